@@ -226,7 +226,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 		MapChanged: fs.mapChanged,
 		Recall:     fs.recall,
 		SizeWanted: fs.sizeWanted,
-		Reporting:  func() { fs.packHeld() },
+		Reporting:  fs.reporting,
 		Lost:       fs.sessionLost,
 	}
 	if m, ok := cfg.Meta.(rangeUser); ok {

@@ -37,6 +37,8 @@ const (
 
 // heldFiles are the files whose names are held.
 type heldFiles struct {
+	packing sync.Mutex // held while files go into packs
+
 	mu    sync.Mutex       // may be taken inside an inode's mu
 	all   map[*inode]*File // the handle, if the program has closed it
 	bytes int64
@@ -130,8 +132,23 @@ func (ino *inode) smallBuffer() *stripeBuf {
 	return nil
 }
 
-// packHeld is called before the client tells the metadata service of names. It reports whether it still holds some.
+// reporting is called before the client tells the metadata service of names.
+func (fs *FS) reporting() {
+	if fs.held.packing.TryLock() { // else the next report has the files that go into packs now
+		defer fs.held.packing.Unlock()
+		fs.pack()
+	}
+}
+
+// packHeld writes the files whose names are held. It reports whether it still holds some.
 func (fs *FS) packHeld() bool {
+	fs.held.packing.Lock()
+	defer fs.held.packing.Unlock()
+	return fs.pack()
+}
+
+// pack is packHeld with held.packing locked.
+func (fs *FS) pack() bool {
 	fs.held.mu.Lock()
 	held := fs.held.all
 	fs.held.all, fs.held.bytes = nil, 0

@@ -75,7 +75,7 @@ func (fs *FS) forget(id rfs.InodeID) {
 		}
 		delete(fs.inodes, id)
 		if len(ino.touched) > 0 || ino.unsyncedLoss != nil {
-			fs.unsynced[id] = unsynced{ino.touched, ino.unsyncedLoss, time.Now()}
+			fs.unsynced[id] = unsynced{ino.layout, ino.touched, ino.unsyncedLoss, time.Now()}
 		}
 	}
 }

@@ -28,6 +28,7 @@ type packMeta interface {
 	ReleaseName(ino rfs.InodeID)
 	BeginPack(last rfs.InodeID) bool
 	PackFiles(files []session.PackedFile) map[rfs.InodeID]bool
+	DelayNames() (end func())
 }
 
 // A packed file is on its way into a pack.

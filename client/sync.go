@@ -68,6 +68,7 @@ type change struct {
 
 // unsynced are the changes of a file whose last handle was closed without a sync. A sync through the next handle covers them.
 type unsynced struct {
+	layout  rfs.Layout
 	touched map[change]bool
 	lost    error // inode.unsyncedLoss: why bytes were lost
 	since   time.Time

@@ -43,7 +43,9 @@ func (c *Copier) Put(ctx context.Context, from []string, to string, recursive bo
 		}
 	}
 	p.batch()
-	if r, err = c.runJobs(ctx, p.jobs); err != nil {
+	end := c.FS.DelayNames()
+	r, err = c.runJobs(ctx, p.jobs)
+	if end(); err != nil {
 		return r, err
 	}
 	return r, p.finish(ctx)
@@ -74,6 +76,8 @@ const (
 	// targets' disks.
 	smallFile             = 128 << 10
 	leastBatch, mostBatch = 32, 256
+	// finishing is how many files of a batch get their names at a time.
+	finishing = 8
 )
 
 type putDir struct {
@@ -241,11 +245,10 @@ func (p *putPlan) finish(ctx context.Context) error {
 	return nil
 }
 
-// putFile copies one file.
 // putFiles copies files. All their bytes are durable before the first copy gets its name. If a file cannot be copied, those before it still are.
 func (c *Copier) putFiles(ctx context.Context, from []source) (r Result, err error) {
 	var copies []*put
-	dirs := map[rfs.InodeID]bool{}
+	var parts []rfs.InodeID
 	for _, s := range from {
 		p := &put{c: c, source: s, h: sha256.New()}
 		if err = p.copy(ctx); err != nil {
@@ -261,20 +264,20 @@ func (c *Copier) putFiles(ctx context.Context, from []source) (r Result, err err
 			continue
 		}
 		copies = append(copies, p)
-		dirs[p.dir] = true
+		parts = append(parts, p.out.Inode())
 	}
-	for dir := range dirs { // until the service has the names, the client may hold the bytes of small files back
-		if e := c.FS.SyncDir(ctx, dir); e != nil {
-			return r, errors.Join(err, fmt.Errorf("put: names of the copies: %w", e))
-		}
+	if e := c.FS.SyncFiles(ctx, parts); e != nil {
+		return r, errors.Join(err, fmt.Errorf("put: %w", e))
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	for _, p := range copies { // at once, so that they share the flushes of the targets' disks
+	for some := range slices.Chunk(copies, max(len(copies)/finishing, 1)) { // where other clients work, too, the service is asked for each file
 		g.Go(func() error {
-			if err := p.finish(ctx); err != nil {
-				return p.failed(err)
+			for _, p := range some {
+				if err := p.finish(ctx); err != nil {
+					return p.failed(err)
+				}
+				c.moved(1, 0)
 			}
-			c.moved(1, 0)
 			return nil
 		})
 	}
@@ -429,13 +432,9 @@ func (p *put) save(ctx context.Context, off int64) error {
 	return p.c.FS.Setxattr(ctx, p.out.Inode(), partAttr, strconv.AppendInt(nil, off, 10), 0)
 }
 
-// finish makes the file durable, gives it the source's attributes and its sum, and closes it.
-// finish makes the part file durable, and gives it its attributes and its name.
+// finish gives the part file, which is durable, the source's attributes, its sum and its name.
 func (p *put) finish(ctx context.Context) error {
 	ino := p.out.Inode()
-	if err := p.sync(ctx, ino); err != nil {
-		return err
-	}
 	if p.marked {
 		if err := p.c.FS.Removexattr(ctx, ino, partAttr); err != nil && !errors.Is(err, rfs.ErrNoAttr) {
 			return err
@@ -454,15 +453,6 @@ func (p *put) finish(ctx context.Context) error {
 		}
 	}
 	return p.c.FS.Rename(ctx, p.dir, p.part, p.dir, p.name, 0)
-}
-
-// sync makes durable what was written through handles that are closed.
-func (p *put) sync(ctx context.Context, ino rfs.InodeID) error {
-	f, err := p.c.FS.Open(ctx, ino, client.OpenRead)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(ctx), f.Close(ctx))
 }
 
 func (p *put) verify(ctx context.Context, ino rfs.InodeID) error {

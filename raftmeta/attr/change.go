@@ -46,6 +46,19 @@ func CheckName(n []byte) wire.Status {
 	return wire.StatusOK
 }
 
+// CheckXattr refuses what cannot be an extended attribute.
+func CheckXattr(name, value []byte) wire.Status {
+	switch {
+	case len(name) == 0:
+		return wire.StatusInvalid
+	case len(name) > rfs.MaxName:
+		return wire.StatusNameTooLong
+	case len(value) > MaxXattr:
+		return wire.StatusNoSpace
+	}
+	return wire.StatusOK
+}
+
 // Touch changes the attributes of a directory to which so many entries were added.
 func (a *Attr) Touch(entries, now int64) {
 	a.Size += entries

@@ -1204,18 +1204,21 @@ func (x *EndSession) GetExpired() bool {
 }
 
 type Create struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Mode          uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
-	Uid           uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
-	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
-	Excl          bool                   `protobuf:"varint,6,opt,name=excl,proto3" json:"excl,omitempty"`
-	Open          uint32                 `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"` // OpenMode
-	Made          *Made                  `protobuf:"bytes,8,opt,name=made,proto3" json:"made,omitempty"`
-	Umask         uint32                 `protobuf:"varint,9,opt,name=umask,proto3" json:"umask,omitempty"`   // comes off the mode, unless the directory has a default ACL
-	Commit        *Commit                `protobuf:"bytes,10,opt,name=commit,proto3" json:"commit,omitempty"` // of a small file that was written and closed before the service heard of its name
-	Pack          bool                   `protobuf:"varint,11,opt,name=pack,proto3" json:"pack,omitempty"`    // the client may have written a pack whose last file this is
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Parent uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name   []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Mode   uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
+	Uid    uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid    uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
+	Excl   bool                   `protobuf:"varint,6,opt,name=excl,proto3" json:"excl,omitempty"`
+	Open   uint32                 `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"` // OpenMode
+	Made   *Made                  `protobuf:"bytes,8,opt,name=made,proto3" json:"made,omitempty"`
+	Umask  uint32                 `protobuf:"varint,9,opt,name=umask,proto3" json:"umask,omitempty"`   // comes off the mode, unless the directory has a default ACL
+	Commit *Commit                `protobuf:"bytes,10,opt,name=commit,proto3" json:"commit,omitempty"` // of a small file that was written and closed before the service heard of its name
+	Pack   bool                   `protobuf:"varint,11,opt,name=pack,proto3" json:"pack,omitempty"`    // the client may have written a pack whose last file this is
+	// What the session did to the new file next: Setattr without a size, Setxattr of a user attribute, and Rename in the directory. If one is refused, Response.batch
+	// has their answers.
+	Then          []*Command `protobuf:"bytes,12,rep,name=then,proto3" json:"then,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1325,6 +1328,13 @@ func (x *Create) GetPack() bool {
 		return x.Pack
 	}
 	return false
+}
+
+func (x *Create) GetThen() []*Command {
+	if x != nil {
+		return x.Then
+	}
+	return nil
 }
 
 // Made has the choices of a client that has already made the inode, in a directory that is delegated to it.
@@ -9417,7 +9427,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"EndSession\x12\x1a\n" +
 	"\bsessions\x18\x01 \x03(\rR\bsessions\x12\x18\n" +
-	"\aexpired\x18\x02 \x01(\bR\aexpired\"\x90\x02\n" +
+	"\aexpired\x18\x02 \x01(\bR\aexpired\"\xb9\x02\n" +
 	"\x06Create\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x12\n" +
@@ -9430,7 +9440,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05umask\x18\t \x01(\rR\x05umask\x12*\n" +
 	"\x06commit\x18\n" +
 	" \x01(\v2\x12.rfs.metapb.CommitR\x06commit\x12\x12\n" +
-	"\x04pack\x18\v \x01(\bR\x04pack\"P\n" +
+	"\x04pack\x18\v \x01(\bR\x04pack\x12'\n" +
+	"\x04then\x18\f \x03(\v2\x13.rfs.metapb.CommandR\x04then\"P\n" +
 	"\x04Made\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\x1c\n" +
@@ -10249,109 +10260,110 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	117, // 49: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
 	7,   // 50: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
 	16,  // 51: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	7,   // 52: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	36,  // 53: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	16,  // 54: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	15,  // 55: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	16,  // 56: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	19,  // 57: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	18,  // 58: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	36,  // 59: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	25,  // 60: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	35,  // 61: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	35,  // 62: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 63: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	32,  // 64: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	32,  // 65: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	37,  // 66: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	42,  // 67: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	45,  // 68: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	43,  // 69: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	51,  // 70: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	83,  // 71: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	56,  // 72: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	36,  // 73: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	63,  // 74: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	64,  // 75: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	65,  // 76: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	66,  // 77: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	67,  // 78: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	68,  // 79: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	69,  // 80: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	70,  // 81: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	71,  // 82: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	72,  // 83: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	75,  // 84: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	77,  // 85: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	73,  // 86: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	74,  // 87: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	62,  // 88: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	118, // 89: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	119, // 90: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	60,  // 91: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	61,  // 92: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	61,  // 93: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	35,  // 94: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	76,  // 95: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	82,  // 96: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	85,  // 97: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	86,  // 98: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	35,  // 99: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	89,  // 100: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	90,  // 101: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	91,  // 102: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	37,  // 103: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	88,  // 104: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	93,  // 105: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	109, // 106: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	82,  // 107: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	78,  // 108: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	106, // 109: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	81,  // 110: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	80,  // 111: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	32,  // 112: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	120, // 113: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	121, // 114: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	25,  // 115: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	79,  // 116: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	61,  // 117: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	32,  // 118: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	32,  // 119: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	83,  // 120: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	84,  // 121: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	19,  // 122: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	36,  // 123: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	82,  // 124: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	87,  // 125: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	122, // 126: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	94,  // 127: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	95,  // 128: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	37,  // 129: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	37,  // 130: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	99,  // 131: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	100, // 132: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	101, // 133: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	102, // 134: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	104, // 135: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	103, // 136: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	105, // 137: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	108, // 138: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	37,  // 139: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	107, // 140: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	37,  // 141: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	108, // 142: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	113, // 143: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	76,  // 144: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	111, // 145: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	112, // 146: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	110, // 147: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	120, // 148: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	80,  // 149: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	150, // [150:150] is the sub-list for method output_type
-	150, // [150:150] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	2,   // 52: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	7,   // 53: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	36,  // 54: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	16,  // 55: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	15,  // 56: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	16,  // 57: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	19,  // 58: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	18,  // 59: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	36,  // 60: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	25,  // 61: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	35,  // 62: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	35,  // 63: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 64: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	32,  // 65: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	32,  // 66: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	37,  // 67: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	42,  // 68: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	45,  // 69: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	43,  // 70: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	51,  // 71: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	83,  // 72: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	56,  // 73: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	36,  // 74: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	63,  // 75: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	64,  // 76: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	65,  // 77: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	66,  // 78: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	67,  // 79: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	68,  // 80: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	69,  // 81: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	70,  // 82: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	71,  // 83: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	72,  // 84: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	75,  // 85: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	77,  // 86: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	73,  // 87: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	74,  // 88: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	62,  // 89: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	118, // 90: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	119, // 91: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	60,  // 92: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	61,  // 93: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	61,  // 94: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	35,  // 95: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	76,  // 96: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	82,  // 97: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	85,  // 98: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	86,  // 99: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	35,  // 100: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	89,  // 101: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	90,  // 102: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	91,  // 103: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	37,  // 104: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	88,  // 105: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	93,  // 106: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	109, // 107: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	82,  // 108: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	78,  // 109: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	106, // 110: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	81,  // 111: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	80,  // 112: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	32,  // 113: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	120, // 114: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	121, // 115: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	25,  // 116: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	79,  // 117: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	61,  // 118: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	32,  // 119: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	32,  // 120: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	83,  // 121: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	84,  // 122: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	19,  // 123: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	36,  // 124: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	82,  // 125: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	87,  // 126: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	122, // 127: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	94,  // 128: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	95,  // 129: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	37,  // 130: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	37,  // 131: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	99,  // 132: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	100, // 133: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	101, // 134: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	102, // 135: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	104, // 136: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	103, // 137: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	105, // 138: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	108, // 139: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	37,  // 140: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	107, // 141: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	37,  // 142: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	108, // 143: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	113, // 144: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	76,  // 145: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	111, // 146: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	112, // 147: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	110, // 148: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	120, // 149: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	80,  // 150: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	151, // [151:151] is the sub-list for method output_type
+	151, // [151:151] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }

@@ -90,6 +90,9 @@ func (n *localNames) unchanged(p spot) bool {
 func (n *localNames) record(d *localDir, e *attr.DirEntry) {
 	name, a := e.Name, e.Attr
 	f, there := d.names[name]
+	if there && f != nil && f.known && !f.private && e.Xattrs != nil && a.Inode == f.attr.Inode && n.unchanged(spot{inode: a.Inode}) {
+		f.xattrs = e.Xattrs
+	}
 	if there && (f == nil || f.known) || !there && d.complete {
 		return
 	}

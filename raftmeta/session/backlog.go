@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,12 @@ type backlog struct {
 	lost  map[rfs.InodeID]struct{} // inodes with a change that was refused, or not reported before the session ended
 	news  chan struct{}            // closed when told rises
 
-	made map[rfs.InodeID]*madeFile // new files of whose names the service has not heard
+	made    map[rfs.InodeID]*madeFile       // new files of whose names the service has not heard
+	vacated map[spot]uint64                 // by name, the number of the last change that took it from a file
+	touched map[rfs.InodeID]*metapb.Command // by directory, the last change if that is one of touch
+
+	delays  int       // how many callers of DelayNames want fewer reports
+	waiting time.Time // since when the report waits for them
 	// packed is the number of the last change that names a file in a pack.
 	packed uint64
 }
@@ -40,6 +46,8 @@ type deferred struct {
 	on   [3]rfs.InodeID     // inodes that the command changes; 0: none
 	done chan<- closeAnswer // capacity 1; nil: nobody waits for the answer
 	told func()             // called after the answer; nil: nothing
+
+	joins bool // the change may join the command that makes its file
 }
 
 // closeAnswer is the answer to a close that had something to commit.
@@ -55,11 +63,14 @@ const (
 	maxBacklog = 4096
 	// backlogDelay is how long a report waits for more changes, unless a caller waits for it.
 	backlogDelay = 10 * time.Millisecond
+	// longDelay is how much longer it waits for callers of DelayNames.
+	longDelay = time.Second
 )
 
 func (q *backlog) init() {
 	q.kick, q.hurry, q.news = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{})
 	q.last, q.lost, q.made = map[rfs.InodeID]uint64{}, map[rfs.InodeID]struct{}{}, map[rfs.InodeID]*madeFile{}
+	q.vacated, q.touched = map[spot]uint64{}, map[rfs.InodeID]*metapb.Command{}
 }
 
 func signal(c chan struct{}) {
@@ -77,11 +88,28 @@ func (q *backlog) begin() {
 	clear(q.last)
 	clear(q.lost)
 	clear(q.made)
+	clear(q.vacated)
+	clear(q.touched)
 	q.packed = 0
 }
 
 func (q *backlog) add(d deferred) {
 	q.mu.Lock()
+	if !q.join(&d) {
+		q.append(d)
+		q.seal(&d)
+	}
+	q.noteMade(&d)
+	full := q.delays > 0 && len(q.ops) > maxBacklog/2
+	q.mu.Unlock()
+	signal(q.kick)
+	if full {
+		signal(q.hurry)
+	}
+}
+
+// append adds a change with a command of its own. mu is held.
+func (q *backlog) append(d deferred) {
 	q.ops = append(q.ops, d)
 	q.added++
 	for _, ino := range d.on {
@@ -89,9 +117,6 @@ func (q *backlog) add(d deferred) {
 			q.last[ino] = q.added
 		}
 	}
-	q.noteMade(&d)
-	q.mu.Unlock()
-	signal(q.kick)
 }
 
 // hasRoom reports whether the session may make more changes without the service.
@@ -166,7 +191,38 @@ func (q *backlog) next() []deferred {
 	if q.ops = q.ops[n:]; len(q.ops) > 0 {
 		signal(q.kick)
 	}
+	for i := range ops {
+		if dir := ops[i].on[0]; q.touched[dir] == ops[i].cmd {
+			delete(q.touched, dir)
+		}
+	}
 	return ops
+}
+
+// DelayNames has reports wait longer, until the caller calls end: for somebody who needs them, a second, or half of a backlog.
+func (c *Client) DelayNames() (end func()) {
+	q := &c.backlog
+	add := func(n int) {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.delays += n
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+// isDelayed reports whether the next report is to wait longer.
+func (q *backlog) isDelayed() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.waiting.IsZero() {
+		q.waiting = time.Now()
+	}
+	if q.delays > 0 && len(q.ops) < maxBacklog/2 && time.Since(q.waiting) < longDelay {
+		return true
+	}
+	q.waiting = time.Time{}
+	return false
 }
 
 // answered notes the results of a report: those in rep or, for all changes, err.
@@ -187,6 +243,9 @@ func (q *backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 			r.err = metapb.Error(wire.OpMeta, wire.Status(answers[i].GetStatus()), answers[i])
 			if a := answers[i].GetCommitted(); len(a) > 0 {
 				r.attr = attr.FromPB(a[0])
+			}
+			for _, a := range answers[i].GetBatch() { // to changes that joined
+				r.err = cmp.Or(r.err, metapb.Error(wire.OpMeta, wire.Status(a.GetStatus()), a))
 			}
 		}
 		if r.err != nil && op.cmd.GetClose() == nil {
@@ -230,10 +289,15 @@ func (c *Client) sendBacklog(ctx context.Context, id rfs.SessionID) {
 		case <-ctx.Done():
 			return
 		}
-		if q.pause(ctx, backlogDelay) && q.isHolding() {
-			q.pause(ctx, packDelay)
+		calm := q.pause(ctx, backlogDelay)
+		if calm && q.isHolding() {
+			calm = q.pause(ctx, packDelay)
 		}
 		c.packHeld()
+		if calm && q.isDelayed() {
+			signal(q.kick)
+			continue
+		}
 		ops := q.next()
 		if len(ops) == 0 {
 			continue

@@ -275,7 +275,8 @@ func TestListedXattrs(t *testing.T) {
 	metatest.OK(t, w.CloseSession(c.Ctx()))
 
 	r, asked := c.reader(attr.Events{})
-	for range 3 {
+	for before := int64(-1); asked.Load() != before; {
+		before = asked.Load()
 		readAll(t, c.Ctx(), r, dir)
 	}
 	check := func(ino rfs.InodeID, want map[string]string) {

@@ -554,5 +554,5 @@ func (c *Client) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID)
 		nd.done++
 		nd.edited()
 	}
-	c.backlog.add(deferred{cmd: cmd, on: [...]rfs.InodeID{d.attr.Inode, nd.attr.Inode, ino}})
+	c.backlog.add(deferred{cmd: cmd, on: [...]rfs.InodeID{d.attr.Inode, nd.attr.Inode, ino}, joins: c.lends()})
 }

@@ -131,8 +131,8 @@ func TestCommitOfANewFile(t *testing.T) {
 	if at := metatest.Must[attr.Attr](t)(a.Commit(c.Ctx(), f.Inode, attr.CommitSpec{Size: 100, Mtime: mtime})); at.Size != 100 || at.Ctime != mtime {
 		t.Errorf("%+v", at)
 	}
-	if n := a.backlog.count() - before; n != 1 {
-		t.Errorf("%d changes are told later, want 1", n)
+	if n := a.backlog.count() - before; n > 1 { // it joins the name, if that is not told yet
+		t.Errorf("%d changes are told later, want 1 at most", n)
 	}
 	mode := uint32(0o600)
 	metatest.Must[attr.Attr](t)(a.Setattr(c.Ctx(), f.Inode, attr.SetAttr{Mode: &mode}))

@@ -36,8 +36,10 @@ func (q *backlog) isHolding() bool {
 // A madeFile is a file that this session made, and of which the service has not heard.
 type madeFile struct {
 	create *metapb.Create
-	number uint64 // of the change that makes it
-	held   bool
+	number uint64            // of the change that makes it
+	sealed bool              // no more changes join that one
+	open   bool              // for writing since it was made, and the size was not set
+	held   bool              // its name is
 	later  []*metapb.Setattr // changes of its attributes that follow
 }
 
@@ -49,15 +51,14 @@ type PackedFile struct {
 	Settled bool
 }
 
-// noteMade notes a new file that is open for writing, and what happens to it. One that is removed or gets another size is of no interest any
-// more. mu is held.
+// noteMade notes a new file, and what happens to it. mu is held.
 func (q *backlog) noteMade(d *deferred) {
 	op, set := d.cmd.GetCreate(), d.cmd.GetSetattr()
 	switch m := q.made[d.on[2]]; {
-	case op.GetMade() != nil && attr.OpenMode(op.GetOpen())&attr.OpenWrite != 0:
-		q.made[d.on[2]] = &madeFile{create: op, number: q.added}
+	case op.GetMade() != nil:
+		q.made[d.on[2]] = &madeFile{create: op, number: q.added, open: attr.OpenMode(op.GetOpen())&attr.OpenWrite != 0}
 	case m != nil && (d.cmd.GetUnlink() != nil || set != nil && set.Size != nil):
-		delete(q.made, d.on[2])
+		m.open, m.held = false, false
 	case m != nil && set != nil:
 		m.later = append(m.later, set)
 	}
@@ -69,11 +70,10 @@ func (q *backlog) closeMade(f *metapb.CloseOne) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	m := q.made[ino]
-	if m == nil || m.held || f.GetCommit() != nil || f.GetMode() != m.create.GetOpen()|uint32(attr.Unwritten) {
+	if m == nil || !m.open || m.held || f.GetCommit() != nil || f.GetMode() != m.create.GetOpen()|uint32(attr.Unwritten) {
 		return false
 	}
-	m.create.Open = 0
-	delete(q.made, ino)
+	m.create.Open, m.open = 0, false
 	return true
 }
 
@@ -96,7 +96,7 @@ func (c *Client) HoldName(ino rfs.InodeID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	m := q.made[ino]
-	if m == nil || !q.open {
+	if m == nil || !m.open || !q.open {
 		return false
 	}
 	m.held = true
@@ -143,7 +143,7 @@ func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
 			op.Commit = nil
 		}
 		q.packed = max(q.packed, m.number)
-		delete(q.made, x.Inode)
+		m.open, m.held, m.later = false, false, nil
 		n.opens.end(x.Inode)
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue

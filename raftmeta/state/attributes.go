@@ -136,13 +136,18 @@ func (s *Machine) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 	case !n.IsRegular() || op.GetSize() < 0:
 		return metapb.Refused(wire.StatusInvalid)
 	}
+	s.commitTo(t, n, op)
+	t.putNode(n)
+	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+}
+
+// commitTo gives an inode the size and the times that its writer reports.
+func (s *Machine) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	s.counters.Clock = max(s.counters.Clock, op.GetClock())
 	n.Commit(op)
 	s.countPacked(t, n)
 	n.reaches(op.Stripes)
 	n.written = true
-	t.putNode(n)
-	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
 func (s *Machine) reserveAppend(t *Tx, op *metapb.ReserveAppend) *metapb.Response {
@@ -164,16 +169,14 @@ func (s *Machine) reserveAppend(t *Tx, op *metapb.ReserveAppend) *metapb.Respons
 
 func (s *Machine) setxattr(t *Tx, op *metapb.Setxattr) *metapb.Response {
 	ino, name, flags := rfs.InodeID(op.GetInode()), op.GetName(), attr.XattrFlags(op.GetFlags())
-	n := t.readNode(ino)
+	n, st := t.readNode(ino), attr.CheckXattr(name, op.GetValue())
 	switch {
 	case n == nil:
 		return metapb.Refused(wire.StatusStale)
-	case len(name) == 0 || flags&^(attr.XattrCreate|attr.XattrReplace) != 0 || flags == attr.XattrCreate|attr.XattrReplace:
+	case flags&^(attr.XattrCreate|attr.XattrReplace) != 0 || flags == attr.XattrCreate|attr.XattrReplace:
 		return metapb.Refused(wire.StatusInvalid)
-	case len(name) > rfs.MaxName:
-		return metapb.Refused(wire.StatusNameTooLong)
-	case len(op.GetValue()) > attr.MaxXattr:
-		return metapb.Refused(wire.StatusNoSpace)
+	case st != wire.StatusOK:
+		return metapb.Refused(st)
 	}
 	k := keyOf(t.half, kXattr).ino(ino).bytes(name)
 	there := t.read(k) != nil

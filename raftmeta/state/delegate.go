@@ -263,7 +263,7 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 			}
 		}
 		if r.GetStatus() == 0 { // the rest is known
-			r = &metapb.Response{Committed: r.GetCommitted()}
+			r = &metapb.Response{Committed: r.GetCommitted(), Batch: r.GetBatch()}
 		} else if ino := cmd.GetCreate().GetMade().GetInode(); s.lastNumber(id) == ino && t.readNode(rfs.InodeID(ino)) == nil {
 			s.purgeUnknown(t, attr.InodeRange{Next: ino, End: ino + 1})
 		}

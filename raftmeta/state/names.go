@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 
@@ -145,7 +146,8 @@ func (s *Machine) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64
 	if len(op.GetName()) == 0 {
 		return s.createUnnamed(t, id, op, pick)
 	}
-	d, p, st := t.vacant(op.GetParent(), op.GetName())
+	name := lastName(op)
+	d, p, st := t.vacant(op.GetParent(), name)
 	if st == wire.StatusExist && !op.GetExcl() {
 		return s.createExisting(t, id, op, p)
 	}
@@ -171,14 +173,66 @@ func (s *Machine) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64
 	if op.GetPack() {
 		s.dropUnused(t, n)
 	}
-	t.putNode(n)
-	t.putEntry(d.Inode, p, op.GetName(), n)
 	t.touchDir(d, 1)
-	rep := &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{Created: true}}
+	answers := s.finishNew(t, n, op.GetThen())
+	t.putNode(n)
+	t.putEntry(d.Inode, p, name, n)
+	rep := &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{Created: true}, Batch: answers}
 	if op.GetOpen() != 0 {
 		s.addOpener(t, id, n.Inode, attr.OpenMode(op.GetOpen()), rep.Open)
 	}
 	return rep
+}
+
+// lastName returns the name that a new file has after all of the command.
+func lastName(op *metapb.Create) []byte {
+	name := op.GetName()
+	for _, next := range op.GetThen() {
+		if to := next.GetRename(); to != nil {
+			name = to.GetNewName()
+		}
+	}
+	return name
+}
+
+// finishNew does to a new inode what its session did after it had made it. It returns nil, or all answers if one is a refusal.
+func (s *Machine) finishNew(t *Tx, n *Inode, then []*metapb.Command) (answers []*metapb.Response) {
+	refused := false
+	for _, cmd := range then {
+		t.now = cmd.GetTime()
+		rep := &metapb.Response{}
+		switch op := cmd.GetOp().(type) {
+		case *metapb.Command_Rename: // lastName has seen to the name, and the session tells the directory's times
+			n.Ctime = t.now
+		case *metapb.Command_Setattr:
+			if c := op.Setattr.GetCommit(); c != nil {
+				s.commitTo(t, n, c)
+			}
+			if no := t.mayGive(n, op.Setattr); no != nil {
+				rep = no
+				break
+			}
+			n.Set(op.Setattr, t.now)
+		case *metapb.Command_Setxattr:
+			st := attr.CheckXattr(op.Setxattr.GetName(), op.Setxattr.GetValue())
+			if !bytes.HasPrefix(op.Setxattr.GetName(), []byte("user.")) {
+				st = wire.StatusBadRequest
+			}
+			if st != wire.StatusOK {
+				rep = metapb.Refused(st)
+				break
+			}
+			t.set(keyOf(t.half, kXattr).ino(n.Inode).bytes(op.Setxattr.GetName()), op.Setxattr.GetValue())
+			n.plain, n.Ctime = false, t.now
+		default:
+			rep = metapb.Refused(wire.StatusBadRequest)
+		}
+		answers, refused = append(answers, rep), refused || rep.GetStatus() != 0
+	}
+	if !refused {
+		return nil
+	}
+	return answers
 }
 
 // createUnnamed makes a file without name, open, that may get one by link.

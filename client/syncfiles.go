@@ -1,0 +1,93 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// DelayNames has the metadata service hear of new names later, until the caller calls end: when somebody asks for them, or after a second. What is done
+// to the new files meanwhile is told with their names, which costs the service less.
+func (fs *FS) DelayNames() (end func()) {
+	if meta, ok := fs.meta.(packMeta); ok {
+		return meta.DelayNames()
+	}
+	return func() {}
+}
+
+// SyncFiles makes the bytes of files durable that this client wrote and closed. Each of their targets gets one SYNC for all. The files' names are durable
+// after SyncDir. Nobody else may sync the files meanwhile.
+func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
+	ctx, done := fs.callContext(ctx)
+	defer done()
+	fs.packHeld()
+	pools := map[rfs.PoolID]*inode{} // each stands for the files of a pool
+	closed := map[rfs.InodeID]unsynced{}
+	var open []rfs.InodeID
+	fs.mu.Lock()
+	for _, id := range files {
+		u, ok := fs.takeUnsynced(id)
+		if !ok {
+			open = append(open, id)
+			continue
+		}
+		all := pools[u.layout.Pool]
+		if all == nil {
+			all = newInode(fs, &attr.Attr{Layout: u.layout})
+			pools[u.layout.Pool] = all
+		}
+		maps.Copy(all.touched, u.touched)
+		closed[id] = u
+	}
+	fs.mu.Unlock()
+	var err error
+	for _, all := range pools {
+		err = errors.Join(err, all.syncSlots(ctx, all.touched))
+	}
+	if err != nil {
+		fs.mu.Lock()
+		defer fs.mu.Unlock()
+		for id, u := range closed {
+			fs.unsynced[id] = u
+		}
+		return err
+	}
+	for _, id := range open {
+		if err := fs.syncFile(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// takeUnsynced returns what is not synced of a file, and forgets it. It returns false for files that are open, or have lost bytes. mu is held.
+func (fs *FS) takeUnsynced(id rfs.InodeID) (u unsynced, ok bool) {
+	ino := fs.inodes[id]
+	if ino == nil {
+		if u = fs.unsynced[id]; u.lost == nil {
+			delete(fs.unsynced, id)
+		}
+		return u, u.lost == nil
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if ino.opens > 0 || ino.unsyncedLoss != nil {
+		return u, false
+	}
+	u = unsynced{layout: ino.layout, touched: ino.touched, since: time.Now()}
+	ino.touched = map[change]bool{}
+	return u, true
+}
+
+// syncFile syncs a file through a handle of its own.
+func (fs *FS) syncFile(ctx context.Context, id rfs.InodeID) error {
+	f, err := fs.Open(ctx, id, OpenRead)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(ctx), f.Close(ctx))
+}
