@@ -205,7 +205,9 @@ func (c *cluster) metaClient(h *host) *session.Client {
 	if c.bug == hastyAnswer {
 		tr = &hasty{Transport: tr, lent: map[uint64]bool{}}
 	}
-	cl, err := session.NewClient(session.Config{Cluster: c.id, Replicas: c.metaAddrs(), Transport: tr, Arena: c.arena, Logger: c.log.With("at", h.name)})
+	cl, err := session.NewClient(session.Config{Cluster: c.id, Replicas: c.metaAddrs(), Transport: tr, Arena: c.arena, Logger: c.log.With("at", h.name),
+		Names: int(c.seed%2) * 8, // half of the runs have clients that forget names
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}

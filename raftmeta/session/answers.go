@@ -93,7 +93,7 @@ func (n *localNames) record(d *localDir, e *attr.DirEntry) {
 	if there && f != nil && f.known && !f.private && e.Xattrs != nil && a.Inode == f.attr.Inode && n.unchanged(spot{inode: a.Inode}) {
 		f.xattrs = e.Xattrs
 	}
-	if there && (f == nil || f.known) || !there && d.complete {
+	if there && (f == nil || f.known) || !there && d.isAbsent(name) {
 		return
 	}
 	if there && f.attr.Inode != 0 && (a == nil || a.Inode != f.attr.Inode) {

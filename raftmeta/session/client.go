@@ -38,6 +38,8 @@ type Config struct {
 	Timeout time.Duration
 	// SyncNames has each change of names reach the service before the call returns, rather than soon after.
 	SyncNames bool
+	// Names is how many names of delegated directories the client keeps. Each takes some 400 bytes. 0 means 131 072.
+	Names int
 }
 
 func (c *Config) validate() error {
@@ -53,6 +55,9 @@ func (c *Config) validate() error {
 	}
 	if c.Timeout < 0 {
 		errs = append(errs, fmt.Errorf("a timeout of %v: want 0 (wait for ever) or more", c.Timeout))
+	}
+	if c.Names < 0 {
+		errs = append(errs, fmt.Errorf("%d names: want 0 (the default) or more", c.Names))
 	}
 	if len(errs) > 0 {
 		return fmt.Errorf("metadata client: %w", errors.Join(errs...))
@@ -121,7 +126,7 @@ func NewClient(cfg Config) (*Client, error) {
 	c.seqs.Init()
 	c.maps.init()
 	c.backlog.init()
-	c.names.begin(0)
+	c.names.begin(0, cfg.Names)
 	c.home.begin()
 	return c, nil
 }

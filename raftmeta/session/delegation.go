@@ -50,11 +50,13 @@ func (c *Client) giveBack(dir rfs.InodeID) (done int) {
 	return done
 }
 
-// shrink gives directories back while localNames uses too much memory. mu is held.
+// shrink forgets names, or gives directories back, while localNames uses too much memory. mu is held.
 func (c *Client) shrink() {
 	n := &c.names
+	for n.size > n.room && c.forgetSome() {
+	}
 	for dir, d := range n.dirs {
-		if n.size <= maxLocalNames && len(n.dirs) <= maxLocalDirs {
+		if n.size <= n.room && len(n.dirs) <= maxLocalDirs {
 			return
 		}
 		if d.inKernel() <= 0 {
@@ -248,7 +250,8 @@ func (n *localNames) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb
 func (c *Client) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 	n := &c.names
 	n.mu.Lock()
-	edits, all := d.edits, []attr.DirEntry{}
+	edits, all, forgotten := d.edits, []attr.DirEntry{}, newNameFilter()
+	d.coming = forgotten
 	n.mu.Unlock()
 	if c.backlog.flush(ctx, dir) != nil {
 		return
@@ -266,14 +269,19 @@ func (c *Client) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 			list[i].Attr, list[i].Xattrs = nil, nil
 		}
 		all = append(all, list...)
-		if end && err == nil && n.dirs[dir] == d {
-			d.complete = true
-			n.size -= len(d.names)
-			maps.DeleteFunc(d.names, func(_ string, f *localFile) bool { return f == nil })
-			n.size += len(d.names)
+		if end && err == nil && n.dirs[dir] == d && d.coming == forgotten {
+			if d.complete, d.others = forgotten.size() == 0, forgotten; d.complete {
+				d.others = nil
+				n.size -= len(d.names)
+				maps.DeleteFunc(d.names, func(_ string, f *localFile) bool { return f == nil })
+				n.size += len(d.names)
+			}
 			if d.edits == edits && !n.isChanging(dir) {
 				d.list = all
 			}
+		}
+		if last && d.coming == forgotten {
+			d.coming = nil
 		}
 		n.endQuestion()
 		n.mu.Unlock()

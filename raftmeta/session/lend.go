@@ -137,12 +137,16 @@ func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, bool) {
 
 // missed notes that a program looks up a name which the client does not know in a delegated directory. When many do, it asks for all names. mu is held.
 func (c *Client) missed(dir rfs.InodeID, d *localDir) {
-	if d.misses++; d.listing || d.misses < max(firstLooks, d.attr.Size/missesToList) || d.attr.Size > maxKept {
+	if d.misses++; d.listing || d.misses < max(firstLooks, d.attr.Size/missesToList) || d.attr.Size > maxFiltered/4 || d.others != nil {
 		return
+	}
+	ask := c.listHere
+	if d.attr.Size > maxKept {
+		ask = c.filterHere
 	}
 	d.listing, d.misses = true, 0
 	c.wg.Go(func() {
-		c.listHere(c.ctx, dir, d)
+		ask(c.ctx, dir, d)
 		c.names.mu.Lock()
 		defer c.names.mu.Unlock()
 		d.listing = false

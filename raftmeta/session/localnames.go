@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +28,7 @@ type localNames struct {
 	dirs  map[rfs.InodeID]*localDir
 	files map[rfs.InodeID]*localFile // all entries of dirs that are no directories and whose inodes are known
 	size  int                        // names in dirs
+	room  int                        // how many fit
 
 	session rfs.SessionID
 	numbers []attr.InodeRange // for new inodes
@@ -56,6 +58,8 @@ type localDir struct {
 	exact    bool                  // these are valid, too
 	names    map[string]*localFile // nil: the name does not exist
 	complete bool                  // names has all names of the directory
+	others   *nameFilter           // all names of the directory that names lacks; nil: not known
+	coming   *nameFilter           // others, on its way
 	list     []attr.DirEntry       // all names, in the order of their cookies; nil: not known. Its entries never change
 	listing  bool                  // list is on its way
 	misses   int64                 // names that programs looked up and that were not known, since the last list
@@ -74,6 +78,7 @@ type localFile struct {
 	// private says that the file was made here and that no other session has opened it; writers is how often it is open
 	// for writing.
 	private bool
+	changed bool // by this session
 	writers int
 	target  string            // of a symbolic link; "": not known
 	xattrs  map[string][]byte // all extended attributes; nil: not known
@@ -98,11 +103,11 @@ const (
 )
 
 // begin is called with each new session.
-func (n *localNames) begin(id rfs.SessionID) {
+func (n *localNames) begin(id rfs.SessionID, names int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.session = id
-	n.dirs, n.files, n.size = map[rfs.InodeID]*localDir{}, map[rfs.InodeID]*localFile{}, 0
+	n.dirs, n.files, n.size, n.room = map[rfs.InodeID]*localDir{}, map[rfs.InodeID]*localFile{}, 0, cmp.Or(names, maxLocalNames)
 	n.numbers, n.getting = nil, false
 	n.tries = map[rfs.InodeID]*tries{}
 	n.opens.reset()
@@ -118,7 +123,7 @@ func (n *localNames) find(dir rfs.InodeID, name string) (d *localDir, f *localFi
 		return nil, nil, false
 	}
 	f, known = d.names[name]
-	return d, f, known || d.complete
+	return d, f, known || d.isAbsent(name)
 }
 
 // attr returns the attributes of an inode, if they are known here, and the directory that has them. mu is held.
@@ -165,7 +170,7 @@ func (n *localNames) put(d *localDir, name string, f *localFile) {
 	if old != nil && n.files[old.attr.Inode] == old {
 		delete(n.files, old.attr.Inode)
 	}
-	if f == nil && d.complete {
+	if f == nil && d.isAbsent(name) {
 		delete(d.names, name)
 	} else {
 		d.names[name] = f
@@ -178,6 +183,15 @@ func (n *localNames) put(d *localDir, name string, f *localFile) {
 	if f != nil && f.attr.Inode != 0 && !f.attr.IsDir() {
 		n.files[f.attr.Inode] = f
 	}
+}
+
+// remove forgets a name. mu is held.
+func (n *localNames) remove(d *localDir, name string) {
+	if f := d.names[name]; f != nil && n.files[f.attr.Inode] == f {
+		delete(n.files, f.attr.Inode)
+	}
+	delete(d.names, name)
+	n.size--
 }
 
 // change notes that a command is under way which may change names or attributes. They count as unknown until the caller
@@ -338,7 +352,7 @@ func (c *Client) makeHere(cmd *metapb.Command, op attr.Creation) (a attr.Attr, g
 		d.attr.Nlink++
 	}
 	d.attr.Touch(1, cmd.Time)
-	f = &localFile{dir: d, name: name, attr: a, known: !a.IsDir(), private: true, target: string(target)}
+	f = &localFile{dir: d, name: name, attr: a, known: !a.IsDir(), private: true, changed: true, target: string(target)}
 	if cmd.GetCreate().GetOpen() != 0 {
 		n.opens.told[ino]++
 	}
@@ -526,6 +540,7 @@ func (c *Client) closeLater(f *metapb.CloseOne, done chan<- closeAnswer) {
 	}
 	if x := n.files[ino]; x != nil && attr.OpenMode(f.GetMode())&attr.OpenWrite != 0 {
 		x.writers--
+		x.changed = true
 	}
 	if done == nil && c.backlog.closeMade(f) {
 		return
@@ -548,6 +563,10 @@ func (c *Client) mayWorkAlone() bool { return c.backlog.hasRoom() && time.Now().
 // postpone puts a command that was carried out here into the backlog. It has changed the directories d and nd, which may
 // be the same, and an inode in them. mu is held.
 func (c *Client) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID) {
+	n := &c.names
+	if f := n.files[ino]; f != nil {
+		f.changed = true
+	}
 	d.done++
 	d.edited()
 	if nd != d {

@@ -281,7 +281,7 @@ func TestRecallWhileAsking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &Client{log: slog.New(slog.DiscardHandler)}
 		c.backlog.init()
-		c.names.begin(1)
+		c.names.begin(1, 0)
 		const dir = 5
 		first, second := make(chan struct{}), make(chan struct{})
 		c.names.try(dir).asked = first

@@ -70,7 +70,7 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	c.sess = s
 	c.mu.Unlock()
 	c.names.allowances.owners.Store(rep.GetOwnersLimited())
-	c.names.begin(s.id)
+	c.names.begin(s.id, c.cfg.Names)
 	c.home.begin()
 	c.backlog.begin()
 	c.wg.Go(func() { defer close(s.pollsDone); c.poll(ctx, s) })
