@@ -29,6 +29,9 @@ func (n *localNames) beginQuestion(at spot) question {
 	if q.d != nil || q.f != nil {
 		n.asking++
 	}
+	if q.d != nil && at.name != "" {
+		n.asked[at]++
+	}
 	return q
 }
 
@@ -41,6 +44,11 @@ func (c *Client) recordAnswer(q question, a *attr.Attr, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	defer n.endQuestion()
+	if q.d != nil && q.at.name != "" {
+		if n.asked[q.at]--; n.asked[q.at] <= 0 { // fewer if the session is a new one
+			delete(n.asked, q.at)
+		}
+	}
 	switch {
 	case err != nil && !errors.Is(err, rfs.ErrNotFound):
 	case q.d != nil && n.dirs[q.at.inode] != q.d, q.f != nil && n.files[q.at.inode] != q.f:

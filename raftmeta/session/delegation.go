@@ -252,7 +252,13 @@ func (c *Client) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 	n.mu.Lock()
 	edits, all, forgotten := d.edits, []attr.DirEntry{}, newNameFilter()
 	d.coming = forgotten
+	d.listings++
 	n.mu.Unlock()
+	defer func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		d.listings--
+	}()
 	if c.backlog.flush(ctx, dir) != nil {
 		return
 	}

@@ -36,6 +36,7 @@ type localNames struct {
 
 	changing map[spot]int      // how many commands under way may change the spot
 	asking   int               // queries under way
+	asked    map[spot]int      // how many of them are about a name
 	changed  map[spot]struct{} // since the first of these queries, by commands that have ended
 
 	tries   map[rfs.InodeID]*tries
@@ -60,6 +61,7 @@ type localDir struct {
 	complete bool                  // names has all names of the directory
 	others   *nameFilter           // all names of the directory that names lacks; nil: not known
 	coming   *nameFilter           // others, on its way
+	listings int                   // under way, with attributes
 	list     []attr.DirEntry       // all names, in the order of their cookies; nil: not known. Its entries never change
 	listing  bool                  // list is on its way
 	misses   int64                 // names that programs looked up and that were not known, since the last list
@@ -113,7 +115,7 @@ func (n *localNames) begin(id rfs.SessionID, names int) {
 	n.opens.reset()
 	n.allowances.reset()
 	if n.changing == nil {
-		n.changing, n.changed = map[spot]int{}, map[spot]struct{}{}
+		n.changing, n.changed, n.asked = map[spot]int{}, map[spot]struct{}{}, map[spot]int{}
 	}
 }
 

@@ -107,7 +107,7 @@ func (c *Client) forgetSome() bool {
 			if seen++; seen > 4*forgotten || left == 0 {
 				break
 			}
-			if f == nil && (n.asking > 0 || q.last[d.attr.Inode] > 0) || f != nil && !n.isIdle(f, q) {
+			if !n.isIdle(d, name, f, q) {
 				continue
 			}
 			if f != nil {
@@ -124,10 +124,15 @@ func (c *Client) forgetSome() bool {
 	return left < forgotten
 }
 
-// isIdle reports whether the service knows all of a file, and no answer under way can be older than its last change. mu is held, and that of the backlog.
-func (n *localNames) isIdle(f *localFile, q *backlog) bool {
+// isIdle reports whether the service knows all of a name, and no answer under way can be older than that. mu is held, and that of the backlog.
+func (n *localNames) isIdle(d *localDir, name string, f *localFile, q *backlog) bool {
+	at := spot{d.attr.Inode, name}
+	if f == nil {
+		return q.vacated[at] <= q.told && n.asked[at] == 0 && d.listings == 0
+	}
 	ino := f.attr.Inode
-	return ino != 0 && !f.attr.IsDir() && f.writers == 0 && n.opens.told[ino] == 0 && n.opens.unknown[ino].count == 0 && q.last[ino] == 0 && (n.asking == 0 || !f.changed)
+	return ino != 0 && !f.attr.IsDir() && f.writers == 0 && n.opens.told[ino] == 0 && n.opens.unknown[ino].count == 0 && q.last[ino] == 0 &&
+		(!f.changed || n.asked[at] == 0 && d.listings == 0)
 }
 
 // filtered returns the number of names for which all filters have room. mu is held.
