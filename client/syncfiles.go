@@ -33,6 +33,8 @@ func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 		u, ok := fs.takeUnsynced(id)
 		if !ok {
 			open = append(open, id)
+		}
+		if len(u.touched) == 0 {
 			continue
 		}
 		all := pools[u.layout.Pool]

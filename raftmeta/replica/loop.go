@@ -467,6 +467,9 @@ func (r *Replica) applyBatch(ents []committed) error {
 	r.stats.appliedIn(time.Since(began))
 	end()
 	r.applied = r.st.Summary()
+	if dir := r.st.WantsPlaces(); dir != 0 {
+		r.wg.Go(func() { _ = r.st.FindPlaces(r.ctx, dir) }) // without it, names are searched for
+	}
 	r.stats.applied.Add(uint64(len(ents)))
 	r.stats.batches.Add(1)
 	if r.leading && r.lead.Load() == nil && last.GetTerm() == r.raft.BasicStatus().HardState.GetTerm() {

@@ -45,7 +45,7 @@ func (c *Client) recordAnswer(q question, a *attr.Attr, err error) {
 	defer n.mu.Unlock()
 	defer n.endQuestion()
 	if q.d != nil && q.at.name != "" {
-		if n.asked[q.at]--; n.asked[q.at] <= 0 { // fewer if the session is a new one
+		if n.asked[q.at]--; n.asked[q.at] == 0 {
 			delete(n.asked, q.at)
 		}
 	}

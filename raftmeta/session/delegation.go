@@ -250,7 +250,7 @@ func (n *localNames) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb
 func (c *Client) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 	n := &c.names
 	n.mu.Lock()
-	edits, all, forgotten := d.edits, []attr.DirEntry{}, newNameFilter()
+	edits, all, forgotten := d.edits, []attr.DirEntry{}, newNameFilter(0)
 	d.coming = forgotten
 	d.listings++
 	n.mu.Unlock()
@@ -276,7 +276,7 @@ func (c *Client) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 		}
 		all = append(all, list...)
 		if end && err == nil && n.dirs[dir] == d && d.coming == forgotten {
-			if d.complete, d.others = forgotten.size() == 0, forgotten; d.complete {
+			if d.complete, d.others = forgotten.room() == 0, forgotten; d.complete {
 				d.others = nil
 				n.size -= len(d.names)
 				maps.DeleteFunc(d.names, func(_ string, f *localFile) bool { return f == nil })

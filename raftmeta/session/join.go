@@ -8,8 +8,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// What programs do to a new file next joins the command that makes it, while that waits in the backlog: tar(1) sets the times of what it has written, and
-// others write under another name first. So the service has one command for such a file.
+// The command that makes a file waits in the backlog for a moment. Changes of the new file join it meanwhile: tar(1) sets the times of what it has written,
+// and others write under another name first. So the service has one command for such a file.
 
 // maxJoined bounds the changes that join a command.
 const maxJoined = 16

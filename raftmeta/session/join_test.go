@@ -14,7 +14,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// What is done to a new file joins the command that makes it, unless the order counts.
+// Changes of a new file join the command that makes it, unless the order counts.
 func TestChangesJoin(t *testing.T) {
 	const dir, a, b = 1, 100, 101
 	change := func(ino rfs.InodeID, cmd *metapb.Command) deferred {

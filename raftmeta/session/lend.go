@@ -137,7 +137,7 @@ func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, bool) {
 
 // missed notes that a program looks up a name which the client does not know in a delegated directory. When many do, it asks for all names. mu is held.
 func (c *Client) missed(dir rfs.InodeID, d *localDir) {
-	if d.misses++; d.listing || d.misses < max(firstLooks, d.attr.Size/missesToList) || d.attr.Size > maxFiltered/4 || d.others != nil {
+	if d.misses++; d.listing || d.misses < max(firstLooks, d.attr.Size/missesToList) || d.attr.Size > maxFiltered/2 || d.others != nil {
 		return
 	}
 	ask := c.listHere

@@ -2,78 +2,43 @@ package session
 
 import (
 	"context"
-	"hash/maphash"
+
+	"github.com/cespare/xxhash/v2"
 
 	"rfs"
+	"rfs/internal/bloom"
 )
 
-// A nameFilter knows of most names that they are not in a set: a Bloom filter, of parts that get larger with the set. It needs ten bits a name, where the
-// names and their attributes would take some 400 bytes.
-type nameFilter struct {
-	seed  maphash.Seed
-	parts [][]uint64
-	room  int // names for which the last part still has room
-}
+// A nameFilter is a set of names of which it matters which ones it lacks. It needs ten bits a name, where the names and their attributes would take some
+// 400 bytes.
+type nameFilter struct{ names *bloom.Set }
 
 const (
-	filterBits   = 10 // by name
-	filterProbes = 6
-	// leastFiltered is the number of names for which the first part of a filter has room. Each part has room for four times as many as the one before.
+	// leastFiltered is the least number of names for which a filter has room.
 	leastFiltered = maxLocalNames
 	// maxFiltered bounds the names for which all filters have room: 40 MB.
 	maxFiltered = 1 << 25
 )
 
-func newNameFilter() *nameFilter { return &nameFilter{seed: maphash.MakeSeed()} }
-
-// size returns the number of names for which the filter has room.
-func (f *nameFilter) size() (n int) {
-	if f == nil {
-		return 0
-	}
-	for _, p := range f.parts {
-		n += len(p) * 64 / filterBits
-	}
-	return n
+// newNameFilter returns a filter that will soon have so many names.
+func newNameFilter(names int64) *nameFilter {
+	return &nameFilter{bloom.New(max(leastFiltered, int(names+names/4)))}
 }
 
 func (f *nameFilter) add(name string) {
-	if f == nil || !f.lacks(name) {
-		return
+	if f != nil {
+		f.names.Add(xxhash.Sum64String(name))
 	}
-	if f.room == 0 {
-		f.room = max(leastFiltered, 3*f.size())
-		f.parts = append(f.parts, make([]uint64, f.room*filterBits/64))
-	}
-	f.room--
-	p := f.parts[len(f.parts)-1]
-	f.probe(name, func(h uint64) bool {
-		p[h/64%uint64(len(p))] |= 1 << (h % 64)
-		return true
-	})
 }
 
-// lacks reports whether the name is surely not in the set.
-func (f *nameFilter) lacks(name string) bool {
-	for _, p := range f.parts {
-		if f.probe(name, func(h uint64) bool { return p[h/64%uint64(len(p))]&(1<<(h%64)) != 0 }) {
-			return false
-		}
-	}
-	return true
-}
+func (f *nameFilter) lacks(name string) bool { return f.names.Lacks(xxhash.Sum64String(name)) }
 
-// probe calls do with the hashes of a name, until it returns false.
-func (f *nameFilter) probe(name string, do func(h uint64) bool) bool {
-	h := maphash.String(f.seed, name)
-	step := h>>32 | 1
-	for range filterProbes {
-		if !do(h) {
-			return false
-		}
-		h += step * 0x9e3779b97f4a7c15
+// room returns the number of names for which the filter has memory: 0 if it never had any.
+func (f *nameFilter) room() int {
+	if f == nil {
+		return 0
 	}
-	return true
+	return f.names.Room()
 }
 
 // isAbsent reports whether a name that is not in names is surely not in the directory.
@@ -99,7 +64,7 @@ func (c *Client) forgetSome() bool {
 			continue
 		}
 		if d.complete {
-			d.complete, d.others = false, newNameFilter()
+			d.complete, d.others = false, newNameFilter(0)
 		}
 		d.list = nil
 		seen := 0
@@ -138,7 +103,7 @@ func (n *localNames) isIdle(d *localDir, name string, f *localFile, q *backlog) 
 // filtered returns the number of names for which all filters have room. mu is held.
 func (n *localNames) filtered() (sum int) {
 	for _, d := range n.dirs {
-		sum += d.others.size()
+		sum += d.others.room()
 	}
 	return sum
 }
@@ -149,8 +114,8 @@ func (c *Client) filterHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 	if c.backlog.flush(ctx, dir) != nil {
 		return
 	}
-	f := newNameFilter()
 	n.mu.Lock()
+	f := newNameFilter(d.attr.Size)
 	d.coming = f
 	n.mu.Unlock()
 	for cookie, last := uint64(0), false; !last; {

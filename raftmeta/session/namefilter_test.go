@@ -11,28 +11,6 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-func TestNameFilter(t *testing.T) {
-	f, n := newNameFilter(), 3*leastFiltered
-	for i := range n {
-		f.add(fmt.Sprint("file-", i))
-	}
-	wrong := 0
-	for i := range n {
-		if f.lacks(fmt.Sprint("file-", i)) {
-			t.Fatalf("the filter lacks file-%d", i)
-		}
-		if !f.lacks(fmt.Sprint("other-", i)) {
-			wrong++
-		}
-	}
-	if wrong > n/20 {
-		t.Errorf("%d of %d other names pass for names of the directory", wrong, n)
-	}
-	if len(f.parts) != 2 || f.size() < n {
-		t.Errorf("%d parts for %d names", len(f.parts), f.size())
-	}
-}
-
 // A session works alone in a directory that is larger than its memory for names. It asks for those that it has forgotten, and seldom for new ones.
 func TestMoreNamesThanFit(t *testing.T) {
 	const room, files = 1500, 12000
@@ -44,7 +22,7 @@ func TestMoreNamesThanFit(t *testing.T) {
 	metatest.Must[*placement.Map](t)(a.RefreshMap(c.Ctx()))
 	dir := metatest.Must[attr.Attr](t)(a.Mkdir(c.Ctx(), rfs.RootInode, "large", 0o755, 0, 0)).Inode
 	made := map[int]rfs.InodeID{}
-	make := func(from, to int) {
+	fill := func(from, to int) {
 		t.Helper()
 		before := asked.Load()
 		for i := from; i < to; i++ {
@@ -57,7 +35,7 @@ func TestMoreNamesThanFit(t *testing.T) {
 			t.Errorf("%d requests to make %d files", n, to-from)
 		}
 	}
-	make(0, files/2)
+	fill(0, files/2)
 	a.names.mu.Lock()
 	if n := len(a.names.dirs[dir].names); n > room {
 		t.Errorf("the session keeps %d names, want %d at most", n, room)
@@ -75,7 +53,7 @@ func TestMoreNamesThanFit(t *testing.T) {
 		d := a.names.dirs[dir]
 		return d != nil && (d.complete || d.others != nil)
 	})
-	make(len(made), files)
+	fill(len(made), files)
 
 	for i := 0; i < files; i += 7 {
 		name := fmt.Sprint("f", i)

@@ -18,17 +18,12 @@ type cache struct {
 	young, old map[string][]byte
 	size       int // of young, bytes
 
-	// entries has the cookies of all entries that a directory has had since it was empty, so that new names need not be searched for. It lacks the
-	// directories that were never empty since the cache was made.
-	entries map[rfs.InodeID]map[uint64]struct{}
-	cookies int // in entries, and dirCookies for each directory
+	free freePlaces
 }
 
 const (
 	// cacheBytes bounds a generation.
 	cacheBytes = 8 << 20
-	// maxCookies bounds the cookies in entries. If there are more, the cache begins anew. A directory takes as much memory as dirCookies.
-	maxCookies, dirCookies = 1 << 20, 16
 )
 
 func (h *cache) get(k key) (v []byte, ok bool) {
@@ -44,18 +39,7 @@ func (h *cache) get(k key) (v []byte, ok bool) {
 		h.add(k, v)
 		return v, true
 	}
-	return nil, h.isFree(k)
-}
-
-// isFree reports whether k is surely no entry of its directory. mu is held.
-func (h *cache) isFree(k key) bool {
-	if k[1] != kEntry {
-		return false
-	}
-	dir, cookie := entryOf(k)
-	known := h.entries[dir]
-	_, taken := known[cookie]
-	return known != nil && !taken
+	return nil, k[1] == kEntry && h.free.has(entryOf(k))
 }
 
 // entryOf returns the directory and the cookie in the key of an entry.
@@ -63,19 +47,18 @@ func entryOf(k key) (rfs.InodeID, uint64) {
 	return rfs.InodeID(binary.BigEndian.Uint64(k[2:])), binary.BigEndian.Uint64(k[10:])
 }
 
-// noteEmpty notes a directory that is empty now.
-func (h *cache) noteEmpty(dir rfs.InodeID) {
+// noteMaking notes that a name is about to be made in a directory.
+func (h *cache) noteMaking(d *Inode) {
 	if h == nil {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if known := h.entries[dir]; known != nil {
-		h.cookies -= len(known)
-	} else if h.cookies += dirCookies; h.entries == nil || h.cookies > maxCookies {
-		h.entries, h.cookies = map[rfs.InodeID]map[uint64]struct{}{}, dirCookies
+	if d.Size == 0 {
+		h.free.add(d.Inode)
+	} else {
+		h.free.miss(d)
 	}
-	h.entries[dir] = map[uint64]struct{}{}
 }
 
 // put notes the value of a key; nil: there is none.
@@ -86,22 +69,9 @@ func (h *cache) put(k key, v []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if k[1] == kEntry && v != nil {
-		h.noteEntry(k)
+		h.free.take(entryOf(k))
 	}
 	h.add(k, v)
-}
-
-// noteEntry notes an entry that exists. mu is held.
-func (h *cache) noteEntry(k key) {
-	dir, cookie := entryOf(k)
-	known := h.entries[dir]
-	if _, noted := known[cookie]; known == nil || noted {
-		return
-	}
-	known[cookie] = struct{}{}
-	if h.cookies++; h.cookies > maxCookies {
-		h.entries, h.cookies = nil, 0
-	}
 }
 
 func (h *cache) add(k key, v []byte) {

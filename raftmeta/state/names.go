@@ -36,9 +36,7 @@ func (t *Tx) vacant(dir uint64, name []byte) (*Inode, place, wire.Status) {
 	if st != wire.StatusOK {
 		return nil, place{}, st
 	}
-	if d.Size == 0 {
-		t.cache.noteEmpty(d.Inode)
-	}
+	t.cache.noteMaking(d)
 	p := t.findEntry(d.Inode, name)
 	if invariants.Enabled && p.ent.typ == 0 && p.cookie != 0 {
 		stored := reader{r: t.Batch, half: t.half} // without the cache

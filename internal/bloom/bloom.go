@@ -1,0 +1,76 @@
+// Package bloom keeps sets of which it only matters what they surely lack, in little memory: Bloom filters.
+//
+//	a set  = parts; the first has room for as many members as expected, each new one for three times as many as all before
+//	a part = 10 bits a member, of which each member sets 6
+package bloom
+
+// A Set is a set of 64-bit hashes. A nil Set lacks nothing.
+type Set struct {
+	first int // members for which the first part has room
+	parts [][]uint64
+	room  int // members for which the last part still has room
+}
+
+const (
+	bits   = 10 // a member
+	probes = 6
+)
+
+// New returns an empty set that will soon have so many members.
+func New(members int) *Set { return &Set{first: members} }
+
+// Room returns the number of members for which the set has memory: 1.25 bytes each.
+func (s *Set) Room() (n int) {
+	if s == nil {
+		return 0
+	}
+	for _, p := range s.parts {
+		n += len(p) * 64 / bits
+	}
+	return n
+}
+
+// Add adds a member.
+func (s *Set) Add(h uint64) {
+	if !s.Lacks(h) {
+		return
+	}
+	if s.room == 0 {
+		s.room = max(s.first, 3*s.Room(), 64)
+		s.parts = append(s.parts, make([]uint64, (s.room*bits+63)/64))
+	}
+	s.room--
+	p := s.parts[len(s.parts)-1]
+	probe(h, func(at uint64) bool {
+		p[at/64%uint64(len(p))] |= 1 << (at % 64)
+		return true
+	})
+}
+
+// Lacks reports whether h is surely no member. It misses some 2% of the others.
+func (s *Set) Lacks(h uint64) bool {
+	if s == nil {
+		return false
+	}
+	for _, p := range s.parts {
+		if probe(h, func(at uint64) bool { return p[at/64%uint64(len(p))]&(1<<(at%64)) != 0 }) {
+			return false
+		}
+	}
+	return true
+}
+
+// probe calls do with the places of a member, until it returns false, and reports whether it never did.
+func probe(h uint64, do func(at uint64) bool) bool {
+	h = (h ^ h>>33) * 0xff51afd7ed558ccd // members may be alike
+	h = (h ^ h>>33) * 0xc4ceb9fe1a85ec53
+	h ^= h >> 33
+	step := h>>32 | h<<32 | 1
+	for range probes {
+		if !do(h) {
+			return false
+		}
+		h += step
+	}
+	return true
+}
