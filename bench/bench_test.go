@@ -3,11 +3,14 @@ package bench
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"rfs"
 )
 
 func nothing(int, int64) {}
@@ -111,5 +114,8 @@ func TestJobsAsked(t *testing.T) {
 		if got := o.jobs()[0].name; got != want {
 			t.Errorf("the first job of %q is %s, want %s", ask, got, want)
 		}
+	}
+	if _, err := Mount(t.Context(), MountOptions{Jobs: []string{"write 1M"}, Progress: io.Discard}); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), "write 1 MiB x1") {
+		t.Errorf("a job that does not exist: %v", err)
 	}
 }

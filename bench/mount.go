@@ -14,6 +14,7 @@ import (
 
 	"github.com/jedib0t/go-pretty/v6/text"
 
+	"rfs"
 	"rfs/internal/cli"
 )
 
@@ -142,12 +143,22 @@ func (o MountOptions) bare() string {
 // Mount runs the same jobs on each file system in turn, round after round, so that
 // other load on the machine slows all of them alike.
 func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
+	systems := o.systems()
+	if len(systems) == 0 {
+		return nil, fmt.Errorf("no file system here has one of the words %q in its name: %w", o.Only, rfs.ErrInvalid)
+	}
+	if len(o.jobs()) == 0 {
+		var names []string
+		for _, j := range (MountOptions{}).jobs() {
+			names = append(names, j.name)
+		}
+		return nil, fmt.Errorf("no job has one of the words %q in its name; the jobs are %s: %w", o.Jobs, strings.Join(names, ", "), rfs.ErrInvalid)
+	}
 	tmp, err := os.MkdirTemp(cmp.Or(o.Dir, "/dev/shm"), "rfs-bench-")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
-	systems := o.systems()
 	for round := range o.Rounds {
 		for _, s := range systems {
 			err := o.runJobs(ctx, tmp, s, func(m Measurement) {
