@@ -143,9 +143,12 @@ type DirEntry struct {
 	Cookie uint64
 	// Attr is set when asked for. Its Size lags if Writers is set.
 	Attr *Attr
-	// Xattrs is all extended attributes of a file, by their names. It is nil if the answer lacks them.
-	Xattrs map[string][]byte
+	// Xattrs is all extended attributes of a file. It is nil if the answer lacks them.
+	Xattrs *Xattrs
 }
+
+// Xattrs has extended attributes by their names.
+type Xattrs map[string][]byte
 
 // CreateSpec says what Create makes.
 type CreateSpec struct {

@@ -234,7 +234,7 @@ func (c *Client) xattrHere(ino rfs.InodeID, name string) (value []byte, known bo
 	}
 	f := n.files[ino]
 	if f != nil && f.xattrs != nil {
-		return f.xattrs[name], true
+		return (*f.xattrs)[name], true
 	}
 	return nil, at.Plain || strings.HasPrefix(name, "system.posix_acl_") && !at.ACL || f != nil && slices.Contains(f.lacks, name)
 }
@@ -249,7 +249,7 @@ func (c *Client) xattrsHere(ino rfs.InodeID) (names []string, known bool) {
 		return nil, false
 	}
 	if f := n.files[ino]; f != nil && f.xattrs != nil {
-		return slices.Sorted(maps.Keys(f.xattrs)), true
+		return slices.Sorted(maps.Keys(*f.xattrs)), true
 	}
 	return nil, at.Plain
 }

@@ -82,9 +82,9 @@ type localFile struct {
 	private bool
 	changed bool // by this session
 	writers int
-	target  string            // of a symbolic link; "": not known
-	xattrs  map[string][]byte // all extended attributes; nil: not known
-	lacks   []string          // names of extended attributes that the inode does not have
+	target  string       // of a symbolic link; "": not known
+	xattrs  *attr.Xattrs // all extended attributes; nil: not known
+	lacks   []string     // names of extended attributes that the inode does not have
 }
 
 const (

@@ -304,10 +304,11 @@ func (c *Client) readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, li
 			out[i].Attr = &a
 		}
 		if x := e.GetXattrs(); x != nil && len(x.GetNames()) == len(x.GetValues()) {
-			out[i].Xattrs = make(map[string][]byte, len(x.GetNames()))
+			all := make(attr.Xattrs, len(x.GetNames()))
 			for j, name := range x.GetNames() {
-				out[i].Xattrs[string(name)] = x.GetValues()[j]
+				all[string(name)] = x.GetValues()[j]
 			}
+			out[i].Xattrs = &all
 		}
 	}
 	return out, rep.GetEof(), nil
