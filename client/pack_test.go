@@ -77,3 +77,48 @@ func TestSmallFilesSharePacks(t *testing.T) {
 		compare(t, openPath(t, b, name, client.OpenRead), p, len(p))
 	}
 }
+
+// Times that a program gives a new small file stay, whether it sets them before it closes the file, as tar(1) does, or afterwards.
+func TestTimesOfPackedFiles(t *testing.T) {
+	d := sharedCluster(t)
+	a, b := newClient(t, d), newClient(t, d)
+	makeSmall(t, a, "times", 5) // the directory is delegated from here on
+	const then = 1e18
+	var files []rfs.InodeID
+	for i := range 40 {
+		f, err := a.CreatePath(t.Context(), fmt.Sprint("/times/", i, "-part"), attr.CreateSpec{Mode: 0o600}, client.OpenWrite)
+		if err != nil {
+			t.Fatal(err)
+		}
+		writeAt(t, f, pattern(1, 100+i), 0)
+		set := func() {
+			if _, err := a.Setattr(t.Context(), f.Inode(), attr.SetAttr{Mtime: new(int64(then + int64(i))), Mode: new(uint32(0o640))}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if i%2 == 0 {
+			set()
+		}
+		if err := f.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if i%2 == 1 {
+			set()
+		}
+		files = append(files, f.Inode())
+	}
+	if err := a.SyncFiles(t.Context(), files); err != nil {
+		t.Fatal(err)
+	}
+	for i, fs := range []*client.FS{a, b} {
+		for j := range files {
+			at, err := fs.Walk(t.Context(), fmt.Sprint("/times/", j, "-part"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if at.Mtime != then+int64(j) || at.Size != int64(100+j) || at.Mode&0o777 != 0o640 {
+				t.Errorf("client %d, file %d: %d bytes, mode %o, mtime %d, want %d", i, j, at.Size, at.Mode, at.Mtime, int64(then)+int64(j))
+			}
+		}
+	}
+}

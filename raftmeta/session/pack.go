@@ -143,7 +143,7 @@ func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
 			op.Commit = nil
 		}
 		q.packed = max(q.packed, m.number)
-		m.open, m.held, m.later = false, false, nil
+		m.open, m.held = false, false
 		n.opens.end(x.Inode)
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue
