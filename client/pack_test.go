@@ -92,7 +92,7 @@ func TestTimesOfPackedFiles(t *testing.T) {
 		}
 		writeAt(t, f, pattern(1, 100+i), 0)
 		set := func() {
-			if _, err := a.Setattr(t.Context(), f.Inode(), attr.SetAttr{Mtime: new(int64(then + int64(i))), Mode: new(uint32(0o640))}); err != nil {
+			if _, err := a.Setattr(t.Context(), f.Inode(), attr.SetAttr{Mtime: new(then + int64(i)), Mode: new(uint32(0o640))}); err != nil {
 				t.Fatal(err)
 			}
 		}
