@@ -87,7 +87,7 @@ func (m *mounted) start(ctx context.Context, dev *node.DevCluster, point string)
 	if m.fs, err = m.conn.Files(ctx); err != nil {
 		return err
 	}
-	m.srv, err = mount.Mount(mount.Config{FS: m.fs, Point: point, Source: "rfs:bench",
+	m.srv, err = mount.Mount(mount.Config{FS: m.fs, Alone: true, Point: point, Source: "rfs:bench",
 		Options: mount.DefaultOptions(os.Geteuid() == 0), Log: slog.New(slog.DiscardHandler)})
 	return err
 }

@@ -21,21 +21,6 @@ func (fs *FS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.At
 	return fs.attrOf(func() (attr.Attr, error) { return fs.meta.Lookup(ctx, dir, name) })
 }
 
-// LookupKept is Lookup of a name that a kernel may keep (attr.Attr.Kept). Of others, and while the client does not know the name, it returns false.
-func (fs *FS) LookupKept(dir rfs.InodeID, name string) (attr.Attr, bool) {
-	m, ok := fs.meta.(interface {
-		LookupKept(dir rfs.InodeID, name string) (attr.Attr, bool)
-	})
-	if !ok {
-		return attr.Attr{}, false
-	}
-	a, ok := m.LookupKept(dir, name)
-	if ok {
-		a, _ = fs.withOpen(a, nil)
-	}
-	return a, ok && a.Kept
-}
-
 // Getattr returns the attributes of an inode. The clients that are writing the file are asked for its size.
 func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
 	ctx, done := fs.callContext(ctx)

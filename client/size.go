@@ -126,7 +126,6 @@ func (ino *inode) merge(a *attr.Attr) {
 	if ino.edits != ino.reportedEdits {
 		a.Mtime = max(a.Mtime, ino.mtime)
 	}
-	a.Kept = a.Kept && ino.writers == 0
 }
 
 // adopt takes over the size from the metadata service, which others may have

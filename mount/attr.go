@@ -55,25 +55,30 @@ func nanoseconds(t time.Time) int64 {
 	return t.UnixNano()
 }
 
-// attrTimeout returns how long the kernel may keep the attributes. It checks each step of a path, and each change of a name, against those of directories.
+// keepNothing is the client.KernelTimes of a mount whose client has other users, too.
+type keepNothing struct{}
+
+func (keepNothing) KeepName(rfs.InodeID, string, *attr.Attr) time.Duration    { return 0 }
+func (keepNothing) KeepAttr(*attr.Attr) time.Duration                         { return 0 }
+func (keepNothing) KeepNew(*attr.Attr) func()                                 { return nil }
+func (keepNothing) LookupKept(rfs.InodeID, string) (attr.Attr, time.Duration) { return attr.Attr{}, 0 }
+
+// attrTimeout returns how long the kernel may keep attributes that no delegation covers. It checks each step of a path, and each change of a name, against those of directories.
 func (fs *fileSystem) attrTimeout(a *attr.Attr) time.Duration {
 	switch {
 	case a.Writers:
 		return 0
-	case a.IsDir() || a.Kept:
+	case a.IsDir():
 		return max(fs.opts.AttrTimeout, attr.KernelTime)
 	}
 	return fs.opts.AttrTimeout
 }
 
-// fillEntry writes the answer to a LOOKUP, or to a request that makes a name.
-func (fs *fileSystem) fillEntry(out *fuse.EntryOut, a *attr.Attr) {
+// fillEntry writes the answer to a LOOKUP, or to a request that makes a name. A delegation covers it for the time kept.
+func (fs *fileSystem) fillEntry(out *fuse.EntryOut, a *attr.Attr, kept time.Duration) {
 	out.NodeId, out.Generation = uint64(a.Inode), 1
-	out.SetEntryTimeout(fs.opts.EntryTimeout)
-	if a.Kept {
-		out.SetEntryTimeout(max(fs.opts.EntryTimeout, attr.KernelTime))
-	}
-	out.SetAttrTimeout(fs.attrTimeout(a))
+	out.SetEntryTimeout(max(fs.opts.EntryTimeout, kept))
+	out.SetAttrTimeout(max(fs.attrTimeout(a), kept))
 	fillAttr(&out.Attr, a)
 	fs.noACL.note(a)
 }
@@ -90,10 +95,16 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 	if err == nil || errors.Is(err, rfs.ErrNotFound) {
 		fs.recent.noteLookup(h.Pid, h.NodeId, name, &a, asked)
 	}
+	if errors.Is(err, rfs.ErrNotFound) {
+		if kept := fs.times.KeepName(node(h.NodeId), name, nil); kept > 0 {
+			out.SetEntryTimeout(kept) // without a node id, the entry says that the name does not exist
+			return fuse.OK
+		}
+	}
 	if err != nil {
 		return c.status(err)
 	}
-	fs.fillEntry(out, &a)
+	fs.fillEntry(out, &a, fs.times.KeepName(node(h.NodeId), name, &a))
 	return fuse.OK
 }
 
@@ -112,7 +123,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 			return c.inodeStatus(err)
 		}
 	}
-	out.SetTimeout(fs.attrTimeout(&a))
+	out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
 	fillAttr(&out.Attr, &a)
 	fs.noACL.note(&a)
 	return fuse.OK

@@ -35,9 +35,13 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name str
 		return c.status(err)
 	}
 	fs.retries.Delete(in.Pid)
-	fs.fillEntry(&out.EntryOut, &a)
+	fs.fillEntry(&out.EntryOut, &a, 0)
+	h := &file{File: f, closed: fs.times.KeepNew(&a)}
+	if h.closed != nil { // else the kernel asks for the attributes at once, to check permissions
+		out.SetAttrTimeout(max(fs.opts.AttrTimeout, attr.KernelTime))
+	}
 	unchanged := a.Ctime == a.Btime // no attributes were set since the file was made
-	fs.opened(f, unchanged && a.Mode&(setUID|setGID) == 0, in.Flags, &out.OpenOut)
+	fs.opened(h, unchanged && a.Mode&(setUID|setGID) == 0, in.Flags, &out.OpenOut)
 	return fuse.OK
 }
 

@@ -55,11 +55,12 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 		if entry == nil {
 			return false
 		}
-		if kept, ok := fs.c.LookupKept(node(in.NodeId), e.Name); ok {
-			a = &kept
+		known, kept := fs.times.LookupKept(node(in.NodeId), e.Name)
+		if kept > 0 {
+			a = &known
 		}
 		if a != nil { // without attributes the kernel looks the name up when it is asked for
-			fs.fillEntry(entry, a)
+			fs.fillEntry(entry, a, kept)
 		}
 		return true
 	})

@@ -23,6 +23,7 @@ type file struct {
 	noCaps, noIDs atomic.Uint64
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
+	closed        func() // of KernelTimes.KeepNew, or nil
 }
 
 // openFlags translates the flags of open(2). Append is not among them: it can be set and
@@ -50,14 +51,13 @@ func openFlags(flags uint32) client.OpenFlags {
 const smallFile = 128 << 10
 
 // opened hands f to the kernel. With unprivileged, the file surely has no set-ID bits and no capabilities.
-func (fs *fileSystem) opened(f *client.File, unprivileged bool, flags uint32, out *fuse.OpenOut) {
-	h := &file{File: f}
+func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse.OpenOut) {
 	if unprivileged {
 		now := fs.privileged.n.Load() + 1
-		h.noCaps.Store(now)
-		h.noIDs.Store(now)
+		f.noCaps.Store(now)
+		f.noIDs.Store(now)
 	}
-	out.Fh = fs.files.add(h)
+	out.Fh = fs.files.add(f)
 	version, _ := f.Versions()
 	keep := fs.kept.open(f.Inode(), version)
 	// The kernel drops the pages of a file each time that it maps a handle for direct I/O. Programs and libraries are mapped by many processes,
@@ -89,7 +89,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 		return c.inodeStatus(err)
 	}
 	fs.retries.Delete(in.Pid)
-	fs.opened(f, false, in.Flags, out)
+	fs.opened(&file{File: f}, false, in.Flags, out)
 	return fuse.OK
 }
 
@@ -273,6 +273,9 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	f, ok := fs.files.remove(in.Fh)
 	if !ok {
 		return
+	}
+	if f.closed != nil {
+		f.closed()
 	}
 	for _, o := range fs.locks.endFile(f) {
 		fs.unlock(c, o)

@@ -17,10 +17,11 @@ import (
 type fileSystem struct {
 	fuse.RawFileSystem // answers ENOSYS to what is not here
 
-	c    *client.FS
-	opts Options
-	log  *slog.Logger
-	logs limitedLog
+	c     *client.FS
+	times client.KernelTimes
+	opts  Options
+	log   *slog.Logger
+	logs  limitedLog
 
 	base     context.Context // of all calls; ends when the mount is cut off
 	cutOff   context.CancelFunc
@@ -47,8 +48,11 @@ type fileSystem struct {
 func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	fs := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
-		c:             cfg.FS, opts: cfg.Options, log: cfg.Log,
+		c:             cfg.FS, times: keepNothing{}, opts: cfg.Options, log: cfg.Log,
 		logs: limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
+	}
+	if cfg.Alone && cfg.FS.KernelTimes() != nil {
+		fs.times = cfg.FS.KernelTimes()
 	}
 	fs.base, fs.cutOff = context.WithCancel(ctx)
 	fs.calls, fs.endCalls = context.WithCancel(fs.base)

@@ -23,6 +23,8 @@ import (
 type Config struct {
 	// FS is the client to serve. The mount does not close it.
 	FS *client.FS
+	// Alone says that nothing but this mount changes files through FS. Only then does the kernel keep names of delegated directories.
+	Alone bool
 	// Root is the directory that the mount shows; nothing outside of it can be reached. Default: the root directory.
 	Root rfs.InodeID
 	// Point is the directory to mount upon.
@@ -115,11 +117,12 @@ func (s *Server) protocol() *fuse.MountOptions {
 		// The kernel may map files shared that are open for direct I/O, does not serialise AIO, sends O_TRUNC with the
 		// open, leaves the clearing of privileges to the mount (instead of a GETXATTR before each write), and
 		// leaves the umask to the metadata service, which knows the default ACLs.
-		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_DONT_MASK | fuse.CAP_SETXATTR_EXT,
-		EnableAcl:         true,
-		PanicHandler:      panicked(s.cfg.Log),
-		Logger:            slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
-		Debug:             o.Debug,
+		ExtraCapabilities:    fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_DONT_MASK | fuse.CAP_SETXATTR_EXT,
+		EnableSymlinkCaching: true, // the target of a link never changes
+		EnableAcl:            true,
+		PanicHandler:         panicked(s.cfg.Log),
+		Logger:               slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
+		Debug:                o.Debug,
 	}
 }
 

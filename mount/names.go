@@ -33,7 +33,7 @@ func (fs *fileSystem) mknod(op string, cancel <-chan struct{}, h *fuse.InHeader,
 	if err != nil {
 		return c.status(err)
 	}
-	fs.fillEntry(out, &a)
+	fs.fillEntry(out, &a, 0)
 	return fuse.OK
 }
 
@@ -45,7 +45,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string,
 	if err != nil {
 		return c.status(err)
 	}
-	fs.fillEntry(out, &a)
+	fs.fillEntry(out, &a, 0)
 	return fuse.OK
 }
 
@@ -133,13 +133,18 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 	return c.status(err)
 }
 
-// found returns the inode that the kernel has found under the name that c moves or removes; 0: not known. If it had kept the name of a directory, the mount
+// found returns the inode that the kernel has found under the name that c moves or removes; 0: not known. If it had kept the name, the mount
 // looks the name up.
 func (fs *fileSystem) found(c *call, name string) (rfs.InodeID, error) {
-	if a, looked := fs.recent.found(c.pid, c.node, name); looked || c.pid == 0 {
+	if a, looked := fs.recent.found(c.pid, c.node, name); looked && a.Inode != 0 || c.pid == 0 {
 		return a.Inode, nil
 	}
-	return fs.removable(c, c.node, name)
+	ino, err := fs.removable(c, c.node, name)
+	if errors.Is(err, rfs.ErrPermission) && !fs.retries.has(c.pid) { // the kernel knows capabilities and mapped ids: it looks again
+		fs.retries.add(c.pid)
+		err = rfs.ErrStale
+	}
+	return ino, err
 }
 
 // removable returns the inode that has a name now, after the check that the kernel does in a sticky directory. The kernel looked
@@ -156,8 +161,10 @@ func (fs *fileSystem) removable(c *call, in uint64, name string) (rfs.InodeID, e
 	if err != nil {
 		return 0, err
 	}
-	uid, ok := fileUser(c.pid)
-	if dir.Mode&syscall.S_ISVTX != 0 && (!ok || uid != 0 && uid != a.UID && uid != dir.UID) {
+	if dir.Mode&syscall.S_ISVTX == 0 {
+		return a.Inode, nil
+	}
+	if uid, ok := fileUser(c.pid); !ok || uid != 0 && uid != a.UID && uid != dir.UID {
 		return 0, rfs.ErrPermission
 	}
 	return a.Inode, nil

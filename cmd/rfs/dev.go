@@ -101,7 +101,7 @@ func mountDev(ctx context.Context, d *node.DevCluster, point string, log *slog.L
 	if err != nil {
 		return nil, err
 	}
-	m, err := mount.Mount(mount.Config{FS: f.FS, Point: point, Source: "rfs:dev", Options: mount.DefaultOptions(os.Geteuid() == 0), Log: log})
+	m, err := mount.Mount(mount.Config{FS: f.FS, Alone: true, Point: point, Source: "rfs:dev", Options: mount.DefaultOptions(os.Geteuid() == 0), Log: log})
 	if err != nil {
 		return nil, errors.Join(err, f.close())
 	}

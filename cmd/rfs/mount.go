@@ -194,7 +194,7 @@ func serveMount(ctx context.Context, o *options, dir, opts, source, job string) 
 	if source == "" {
 		source = "rfs:" + fs.Map().ClusterID.String()[:8]
 	}
-	m, err := mount.Mount(mount.Config{FS: fs.FS, Root: root, Point: dir, Source: source, Options: mo, Log: log})
+	m, err := mount.Mount(mount.Config{FS: fs.FS, Alone: true, Root: root, Point: dir, Source: source, Options: mo, Log: log})
 	if err != nil {
 		return errors.Join(err, fs.close())
 	}

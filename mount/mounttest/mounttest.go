@@ -137,7 +137,7 @@ func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error,
 		if err != nil {
 			return err
 		}
-		m, err := mount.Mount(mount.Config{FS: fs, Point: r.Dir, Source: "rfs:test", Options: o, Log: log})
+		m, err := mount.Mount(mount.Config{FS: fs, Alone: true, Point: r.Dir, Source: "rfs:test", Options: o, Log: log})
 		if err != nil {
 			return errors.Join(err, end())
 		}

@@ -68,13 +68,9 @@ type Attr struct {
 	Regain bool
 	// Plain says that the inode surely has no extended attributes.
 	Plain bool
-	// Kept says that a kernel may keep the name by which it looked the inode up for KernelTime, and the attributes of a file.
-	Kept bool
 }
 
-// KernelTime is how long a kernel may keep names, so that it need not ask again for each step of each path and of each system call. No call takes a name back: the
-// kernel would want a lock that a program may hold which waits for the very recall. The client waits instead until the time is over.
-// FUSE_NOTIFY_INC_EPOCH takes names back without that lock, but the kernel then unmounts what is mounted on directories of rfs.
+// KernelTime is how long a kernel keeps the attributes of directories, against which it checks each step of a path, and the least time for which it keeps a name.
 const KernelTime = 10 * time.Millisecond
 
 func (a *Attr) Type() uint32    { return a.Mode & TypeMask }

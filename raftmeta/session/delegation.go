@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -22,6 +21,8 @@ type tries struct {
 	looks int
 	away  time.Time     // the session does not ask before
 	pause time.Duration // the last one before away
+
+	moving time.Time // the kernel gets no names to keep before
 }
 
 // drop forgets a directory, and returns how many changes were made in it. mu is held.
@@ -59,27 +60,20 @@ func (c *Client) shrink() {
 		if n.size <= n.room && len(n.dirs) <= maxLocalDirs {
 			return
 		}
-		if d.inKernel() <= 0 {
+		if d.kept.left() <= 0 {
 			c.giveBack(dir)
 		}
 	}
 }
 
-// kernelWait is how long after the last answer the kernel has forgotten what it may keep for attr.KernelTime. That time begins when the
-// program that asked runs again, which takes a moment on a busy node.
-const kernelWait = 10 * attr.KernelTime
-
-// inKernel returns how long the kernel may still keep entries of d. mu is held.
-func (d *localDir) inKernel() time.Duration { return kernelWait - time.Since(d.walked) }
-
 // giveBackSoon is giveBack of a directory whose attributes are void, once the kernel has forgotten its entries. mu is held.
 func (c *Client) giveBackSoon(dir rfs.InodeID, d *localDir) {
-	wait := d.inKernel()
+	wait := d.kept.left()
 	if wait <= 0 {
 		c.giveBack(dir)
 		return
 	}
-	d.known, d.leaving = false, true
+	d.known, d.kept.leaving = false, true
 	time.AfterFunc(wait, func() {
 		c.names.mu.Lock()
 		defer c.names.mu.Unlock()
@@ -135,17 +129,11 @@ func (c *Client) recalled(ctx context.Context, dir rfs.InodeID) {
 		}
 		n.mu.Lock()
 	}
-	d := n.dirs[dir]
-	for ; d != nil && d.inKernel() > 0; d = n.dirs[dir] {
-		wait := d.inKernel()
-		d.leaving = true
+	if n.awaitKernel(ctx, dir); ctx.Err() != nil {
 		n.mu.Unlock()
-		pause.For(ctx, wait)
-		if ctx.Err() != nil {
-			return
-		}
-		n.mu.Lock()
+		return
 	}
+	d := n.dirs[dir]
 	if done := c.giveBack(dir); d != nil && d.shared {
 		t.stayAway()
 	} else if done < 8*t.need {

@@ -55,7 +55,7 @@ func (c *Client) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 		}
 		return true
 	}
-	if t.looks < firstLooks || time.Now().Before(t.away) {
+	if t.looks < firstLooks || !t.mayAsk() {
 		n.mu.Unlock()
 		return false
 	}
@@ -77,7 +77,7 @@ func (c *Client) listed(dir rfs.InodeID) {
 		return
 	}
 	t := n.try(dir)
-	if t.asked != nil || time.Now().Before(t.away) {
+	if !t.mayAsk() {
 		return
 	}
 	n.lending++
@@ -91,6 +91,9 @@ func (c *Client) listed(dir rfs.InodeID) {
 		n.lending--
 	})
 }
+
+// mayAsk reports whether the session may ask for the directory for reading now. mu is held.
+func (t *tries) mayAsk() bool { return t.asked == nil && !time.Now().Before(t.away) }
 
 // askFor returns the command that asks for a directory for reading. mu is held.
 func (n *localNames) askFor(t *tries, dir rfs.InodeID) *metapb.Command {
@@ -116,23 +119,6 @@ func (t *tries) stayAway() {
 	}
 	t.pause = min(max(2*t.pause, firstAway), lastAway)
 	t.away = now.Add(t.pause)
-}
-
-// LookupKept returns the attributes of a name that the kernel may keep, if the client knows it.
-func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, bool) {
-	n := &c.names
-	n.mu.Lock()
-	d, _, known := n.find(dir, name)
-	known = known && d.shared
-	n.mu.Unlock()
-	if !known {
-		return attr.Attr{}, false
-	}
-	a, _, _ := c.lookupHere(dir, name)
-	if a == nil || !a.Kept {
-		return attr.Attr{}, false
-	}
-	return *a, true
 }
 
 // missed notes that a program looks up a name which the client does not know in a delegated directory. When many do, it asks for all names. mu is held.

@@ -42,6 +42,7 @@ type localNames struct {
 	tries   map[rfs.InodeID]*tries
 	lending int // directories that the session asks for in the background
 	opens   localOpens
+	waited  time.Time // until when a recall last had to wait long for the kernel
 
 	allowances allowances // has a mutex of its own
 }
@@ -66,8 +67,7 @@ type localDir struct {
 	listing  bool                  // list is on its way
 	misses   int64                 // names that programs looked up and that were not known, since the last list
 	edits    int                   // changes of names by this session
-	walked   time.Time             // when the kernel last got an entry to keep
-	leaving  bool                  // the kernel gets no more of them
+	kept     keptDir
 	grant    uint64
 	done     int // changes that were made without the service
 }
@@ -163,7 +163,7 @@ func (n *localNames) forget(p spot) {
 // edited notes that a name may have changed.
 func (d *localDir) edited() {
 	d.edits++
-	d.list = nil
+	d.list, d.kept.answers = nil, 0
 }
 
 // put sets the inode of a name; nil: the name does not exist. mu is held.
@@ -282,12 +282,8 @@ func (c *Client) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known b
 	case f == nil:
 		return nil, true, 0
 	}
-	if at, in := n.attr(f.attr.Inode); at != nil {
-		copied := *at
-		if (copied.IsDir() || in == d) && d.shared && !d.leaving {
-			d.walked, copied.Kept = time.Now(), true
-		}
-		return &copied, true, 0
+	if at, _ := n.attr(f.attr.Inode); at != nil {
+		return new(*at), true, 0
 	}
 	if f.attr.IsDir() {
 		return nil, false, f.attr.Inode

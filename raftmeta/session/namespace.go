@@ -249,6 +249,15 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 	if err := name("rename to", newName); err != nil {
 		return nil, err
 	}
+	if dir != newDir {
+		err := c.beforeMove(ctx, dir, newDir)
+		if err == nil && flags&attr.RenameExchange != 0 {
+			err = c.beforeMove(ctx, newDir, dir)
+		}
+		if err != nil {
+			return nil, entry("rename", dir, n, err)
+		}
+	}
 	is := c.checked(ctx)
 	cmd := &metapb.Command{Op: &metapb.Command_Rename{Rename: &metapb.Rename{
 		Parent: uint64(dir), Name: []byte(n), NewParent: uint64(newDir), NewName: []byte(newName), Flags: uint32(flags),
