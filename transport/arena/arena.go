@@ -78,6 +78,7 @@ type block struct {
 	class int
 	bufs  []buf // one for each buffer of the class; kept while the block is empty
 	free  []uint16
+	cuts  [classes][]buf // bufs of each class that the block has had
 }
 
 // buf is a transport.Buf.
@@ -290,11 +291,17 @@ func (blk *block) cut(a *Arena, class int) {
 	}
 	size := MinClass << class
 	n := blockSize / size
-	blk.class, blk.bufs, blk.free = class, make([]buf, n), make([]uint16, 0, n)
+	fresh := blk.cuts[class] == nil
+	if fresh {
+		blk.cuts[class] = make([]buf, n)
+	}
+	blk.class, blk.bufs, blk.free = class, blk.cuts[class], blk.free[:0]
 	for i := n - 1; i >= 0; i-- {
 		x := &blk.bufs[i]
-		x.a, x.blk, x.idx = a, blk, uint16(i)
-		x.mem = blk.mem[i*size : (i+1)*size : (i+1)*size]
+		if fresh {
+			x.a, x.blk, x.idx = a, blk, uint16(i)
+			x.mem = blk.mem[i*size : (i+1)*size : (i+1)*size]
+		}
 		blk.free = append(blk.free, uint16(i))
 		if invariants.Enabled {
 			fill(x.mem, poison)
