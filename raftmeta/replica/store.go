@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"rfs"
@@ -29,6 +30,7 @@ func storeOptions(o *Options) *pebble.Options {
 	}
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = blockSize
+		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // names lie by their hashes, so that tables of all levels span each one
 	}
 	return p
 }

@@ -39,7 +39,7 @@ func (t *Tx) vacant(dir uint64, name []byte) (*Inode, place, wire.Status) {
 	t.cache.noteMaking(d)
 	p := t.findEntry(d.Inode, name)
 	if invariants.Enabled && p.ent.typ == 0 && p.cookie != 0 {
-		stored := reader{r: t.Batch, half: t.half} // without the cache
+		stored := reader{r: t.r, half: t.half} // without the cache
 		if v, err := stored.get(keyOf(t.half, kEntry).ino(d.Inode).u64(p.cookie)); v != nil || err != nil {
 			panic(fmt.Sprintf("name %q in %v has no free place at %x: %x, %v", name, d.Inode, p.cookie, v, err))
 		}

@@ -83,7 +83,7 @@ func InitialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placemen
 	for _, m := range members {
 		ms.Voters = append(ms.Voters, m.ID)
 	}
-	t := &Tx{reader: reader{r: b, half: half}, Batch: b}
+	t := newTx(b, half, nil)
 	root := &Inode{Attr: attr.Attr{
 		Inode: rfs.RootInode, Mode: attr.TypeDir | 0o755, Nlink: 2, Parent: rfs.RootInode,
 		Atime: made, Mtime: made, Ctime: made, Btime: made, Change: attr.InitIndex,
@@ -97,23 +97,25 @@ func InitialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placemen
 	t.set(keyOf(half, kMap), codec.EncodeMap(&placement.Map{ClusterID: cluster, Version: version, Epoch: 1}))
 	t.putMembers(&ms)
 	t.putApplied(attr.InitIndex, attr.InitTerm)
-	return t.Err
+	return t.end()
 }
 
 // EmptyState writes the state of a replica that joins a cluster. A snapshot will replace it.
 func EmptyState(b *pebble.Batch, half byte, cluster rfs.UUID) error {
-	t := &Tx{reader: reader{r: b, half: half}, Batch: b}
+	t := newTx(b, half, nil)
 	t.putMembers(&Membership{Cluster: cluster})
 	t.set(keyOf(half, kCounter), (&counters{}).encode())
 	t.set(keyOf(half, kMap), codec.EncodeMap(&placement.Map{}))
 	t.putApplied(0, 0)
-	return t.Err
+	return t.end()
 }
 
 // begin opens a batch. commit, with mu held throughout, makes its changes the state.
 func (s *Machine) begin() *Tx {
-	b := s.db.NewIndexedBatch()
-	return &Tx{reader: reader{b, s.half, s.cache}, Batch: b, dirty: map[uint64]struct{}{}, accounts: s.accounts, cut: s.cut, owners: &s.owners, used: map[rfs.InodeID]struct{}{}, reserved: map[reservation]struct{}{}}
+	t := newTx(s.db.NewIndexedBatch(), s.half, s.cache)
+	t.accounts, t.cut, t.owners = s.accounts, s.cut, &s.owners
+	t.dirty, t.used, t.reserved = map[uint64]struct{}{}, map[rfs.InodeID]struct{}{}, map[reservation]struct{}{}
+	return t
 }
 
 // commit writes the batch with the applied index in it. It is not synced: the
@@ -133,7 +135,7 @@ func (s *Machine) commit(t *Tx, index, term uint64) error {
 	}
 	t.set(keyOf(s.half, kCounter), s.counters.encode())
 	t.putApplied(index, term)
-	if t.Err == nil {
+	if t.end() == nil {
 		t.fail(t.Batch.Commit(pebble.NoSync))
 	}
 	s.index, s.term, s.prepared = index, term, prepared{}

@@ -112,6 +112,7 @@ type Tx struct {
 	Batch *pebble.Batch
 	Err   error
 
+	changes  changes
 	index    uint64 // of the command
 	now      int64
 	told     bool                     // the session has already made the change, which must not be refused for a quota
@@ -141,17 +142,33 @@ func (t *Tx) fail(err error) {
 	}
 }
 
-func (t *Tx) set(k key, v []byte) {
-	if t.Err == nil {
-		t.fail(t.Batch.Set(k, v, nil))
-		t.cache.put(k, v)
-	}
+// newTx returns a Tx that writes to a half of the store through b.
+func newTx(b *pebble.Batch, half byte, h *cache) *Tx {
+	t := &Tx{Batch: b, changes: changes{b, map[string][]byte{}}}
+	t.reader = reader{&t.changes, half, h}
+	return t
 }
 
-func (t *Tx) del(k key) {
+// end puts all changes into Batch, and returns Err.
+func (t *Tx) end() error {
+	t.fail(t.changes.flush())
+	return t.Err
+}
+
+// set keeps v, which must not be changed afterwards.
+func (t *Tx) set(k key, v []byte) {
+	if v == nil {
+		v = []byte{}
+	}
+	t.change(k, v)
+}
+
+func (t *Tx) del(k key) { t.change(k, nil) }
+
+func (t *Tx) change(k key, v []byte) {
 	if t.Err == nil {
-		t.fail(t.Batch.Delete(k, nil))
-		t.cache.put(k, nil)
+		t.changes.values[string(k)] = v
+		t.cache.put(k, v)
 	}
 }
 
