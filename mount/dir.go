@@ -1,35 +1,12 @@
 package mount
 
 import (
-	"context"
-	"sync"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"rfs"
 	"rfs/raftmeta/attr"
 )
-
-// A dir is an open directory. The offsets that the kernel sees are cookies of the metadata service, which stay good
-// however the directory changes, after those of "." and "..":
-//
-//	0 start   1 after "."   2 after ".."   16.. after the entry with this cookie
-//
-// Entries are fetched in batches. A reader that goes on where it was gets the
-// next entry of the batch; one that seeks or rewinds fetches anew.
-type dir struct {
-	ino rfs.InodeID
-
-	mu sync.Mutex // guards all below
-	// batch[next:] come after cookie at; eof says that nothing comes after them.
-	batch []attr.DirEntry
-	next  int
-	at    uint64
-	eof   bool
-}
-
-const dotdot = 2 // the cookie after ".."
 
 func (fs *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	fs.recent.dropAttr(in.Pid)
@@ -78,7 +55,7 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 	defer d.mu.Unlock()
 	off := in.Offset
 	if off <= dotdot {
-		d.seek(dotdot)
+		d.rewind()
 	}
 	for i, name := range []string{".", ".."} {
 		if off == uint64(i) {
@@ -93,7 +70,7 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 		}
 	}
 	for {
-		e, err := d.after(c, fs, off, plus)
+		e, err := d.after(c, fs.c, off, plus)
 		if err != nil && off == in.Offset {
 			return c.inodeStatus(err)
 		}
@@ -101,30 +78,6 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 		if err != nil || e == nil || !add(fuse.DirEntry{Name: e.Name, Mode: e.Type, Ino: uint64(e.Inode), Off: e.Cookie}, e.Attr) {
 			return fuse.OK
 		}
-		d.next, d.at, off = d.next+1, e.Cookie, e.Cookie
+		off = e.Cookie
 	}
-}
-
-// seek makes the next entry the one after cookie off, to be fetched anew.
-func (d *dir) seek(off uint64) { d.batch, d.next, d.at, d.eof = nil, 0, off, false }
-
-// after returns the entry that comes after the cookie off, or nil at the end, and leaves it at batch[next].
-func (d *dir) after(ctx context.Context, fs *fileSystem, off uint64, plus bool) (e *attr.DirEntry, err error) {
-	if off != d.at {
-		d.seek(off)
-	}
-	if d.next == len(d.batch) && !d.eof {
-		if off == dotdot {
-			off = 0
-		}
-		if d.batch, d.eof, err = fs.c.ReadDir(ctx, d.ino, off, 0, plus); err != nil {
-			d.seek(d.at)
-			return nil, err
-		}
-		d.next = 0
-	}
-	if d.next == len(d.batch) {
-		return nil, nil
-	}
-	return &d.batch[d.next], nil
 }

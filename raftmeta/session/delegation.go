@@ -119,15 +119,8 @@ func (c *Client) recalled(ctx context.Context, dir rfs.InodeID) {
 	n := &c.names
 	n.mu.Lock()
 	t := n.try(dir)
-	for ; t.asked != nil; t = n.try(dir) { // the recall has overtaken the answer to Delegate
-		asked := t.asked
-		n.mu.Unlock()
-		select {
-		case <-asked:
-		case <-ctx.Done():
-			return
-		}
-		n.mu.Lock()
+	for ; t.asked != nil && ctx.Err() == nil; t = n.try(dir) { // the recall has overtaken the answer to Delegate
+		n.await(ctx, t.asked)
 	}
 	if n.awaitKernel(ctx, dir); ctx.Err() != nil {
 		n.mu.Unlock()
@@ -194,21 +187,21 @@ func (c *Client) prepareHere(ctx context.Context, dir rfs.InodeID, name string) 
 	if err == nil {
 		rep, err = c.sessionCommand(ctx, cmd)
 	}
+	n.mu.Lock()
 	d := n.recordDelegation(t, cmd, rep, err)
+	n.mu.Unlock()
 	if d == nil {
 		return false
 	}
-	c.log.Debug("a directory is delegated to this session", "session", c.Session(), "dir", dir, "entries", d.attr.Size)
-	if d.attr.Size <= maxListed {
+	c.log.Debug("a directory is delegated to this session", "session", c.Session(), "dir", dir, "entries", rep.GetAttr().GetSize())
+	if rep.GetAttr().GetSize() <= maxListed {
 		c.listHere(ctx, dir, d)
 	}
 	return true
 }
 
-// recordDelegation stores the answer to a Delegate.
+// recordDelegation stores the answer to a Delegate. mu is held.
 func (n *localNames) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Response, err error) *localDir {
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	defer n.endQuestion()
 	n.gotNumbers(cmd, rep)
 	close(t.asked)

@@ -177,7 +177,7 @@ func (c *Client) beforeMove(ctx context.Context, from, to rfs.InodeID) error {
 		t := n.try(to)
 		cmd := n.askFor(t, to)
 		n.mu.Unlock()
-		c.borrow(ctx, t, cmd)
+		c.borrow(ctx, t, cmd, 0)
 		n.mu.Lock()
 	}
 	wait := time.Until(until)

@@ -37,35 +37,50 @@ func (c *Client) lends() bool {
 }
 
 // lookedUp notes that a program looks up a name that the client does not know, and asks for the directory if that is worth it. It reports
-// whether the client has the directory by now.
+// whether the client may know more by now.
 func (c *Client) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 	n := &c.names
 	n.mu.Lock()
+	defer n.mu.Unlock()
 	if n.dirs[dir] != nil || !c.lends() || n.session == 0 {
-		n.mu.Unlock()
-		return false
+		return n.awaitList(ctx, dir)
 	}
 	t := n.try(dir)
 	t.looks++
-	if asked := t.asked; asked != nil {
+	switch {
+	case t.asked != nil:
+		n.await(ctx, t.asked)
+	case t.looks >= firstLooks && t.mayAsk():
+		cmd := n.askFor(t, dir)
 		n.mu.Unlock()
-		select {
-		case <-asked:
-		case <-ctx.Done():
-		}
-		return true
-	}
-	if t.looks < firstLooks || !t.mayAsk() {
-		n.mu.Unlock()
+		c.borrow(ctx, t, cmd, maxListed)
+		n.mu.Lock()
+	default:
 		return false
 	}
-	cmd := n.askFor(t, dir)
-	n.mu.Unlock()
-	d := c.borrow(ctx, t, cmd)
-	if d != nil && d.attr.Size <= maxListed {
-		c.wg.Go(func() { c.listHere(c.ctx, dir, d) })
+	n.awaitList(ctx, dir)
+	return true
+}
+
+// awaitList waits for the list of a directory that is delegated for reading, and reports whether one was on its way. It answers the questions that
+// programs would ask one by one meanwhile. mu is held, and released meanwhile.
+func (n *localNames) awaitList(ctx context.Context, dir rfs.InodeID) bool {
+	d := n.dirs[dir]
+	if d == nil || !d.shared || d.listing == nil || d.attr.Size > maxKept {
+		return false
 	}
-	return d != nil
+	n.await(ctx, d.listing)
+	return true
+}
+
+// await waits until done is closed or ctx ends. mu is held, and released meanwhile.
+func (n *localNames) await(ctx context.Context, done <-chan struct{}) {
+	n.mu.Unlock()
+	defer n.mu.Lock()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
 }
 
 // listed notes that a program lists a directory, and asks for it in the background: the program does not wait.
@@ -83,11 +98,10 @@ func (c *Client) listed(dir rfs.InodeID) {
 	n.lending++
 	cmd := n.askFor(t, dir)
 	c.wg.Go(func() {
-		if d := c.borrow(c.ctx, t, cmd); d != nil && d.attr.Size <= maxListed {
-			c.listHere(c.ctx, dir, d)
-		}
+		c.borrow(c.ctx, t, cmd, maxKept)
 		n.mu.Lock()
 		defer n.mu.Unlock()
+		n.awaitList(c.ctx, dir)
 		n.lending--
 	})
 }
@@ -102,13 +116,17 @@ func (n *localNames) askFor(t *tries, dir rfs.InodeID) *metapb.Command {
 	return &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: uint64(dir), Shared: true}}}
 }
 
-func (c *Client) borrow(ctx context.Context, t *tries, cmd *metapb.Command) *localDir {
+// borrow sends the command of askFor, and begins to list a directory that has no more entries than small.
+func (c *Client) borrow(ctx context.Context, t *tries, cmd *metapb.Command, small int64) {
 	rep, err := c.sessionCommand(ctx, cmd)
-	d := c.names.recordDelegation(t, cmd, rep, err)
-	if d != nil {
+	c.names.mu.Lock()
+	defer c.names.mu.Unlock()
+	if d := c.names.recordDelegation(t, cmd, rep, err); d != nil {
 		c.log.Debug("a directory is delegated to this session for reading", "session", cmd.GetSession(), "dir", d.attr.Inode, "entries", d.attr.Size)
+		if d.attr.Size <= small {
+			c.beginList(d)
+		}
 	}
-	return d
 }
 
 // stayAway has the session leave a directory alone for a while after a recall. mu is held.
@@ -122,20 +140,28 @@ func (t *tries) stayAway() {
 }
 
 // missed notes that a program looks up a name which the client does not know in a delegated directory. When many do, it asks for all names. mu is held.
-func (c *Client) missed(dir rfs.InodeID, d *localDir) {
-	if d.misses++; d.listing || d.misses < max(firstLooks, d.attr.Size/missesToList) || d.attr.Size > maxFiltered/2 || d.others != nil {
+func (c *Client) missed(d *localDir) {
+	if d.misses++; d.misses >= max(firstLooks, d.attr.Size/missesToList) && d.attr.Size <= maxFiltered/2 && d.others == nil {
+		c.beginList(d)
+	}
+}
+
+// beginList asks for all names of a delegated directory in the background, unless they are on their way. mu is held.
+func (c *Client) beginList(d *localDir) {
+	if d.listing != nil {
 		return
 	}
-	ask := c.listHere
+	dir, ask := d.attr.Inode, c.listHere
 	if d.attr.Size > maxKept {
 		ask = c.filterHere
 	}
-	d.listing, d.misses = true, 0
+	d.listing, d.misses = make(chan struct{}), 0
 	c.wg.Go(func() {
 		ask(c.ctx, dir, d)
 		c.names.mu.Lock()
 		defer c.names.mu.Unlock()
-		d.listing = false
+		close(d.listing)
+		d.listing = nil
 	})
 }
 
@@ -145,12 +171,9 @@ func (c *Client) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	d := n.dirs[dir]
-	if d != nil && d.list == nil && cookie == 0 && d.attr.Size <= maxKept && !d.listing {
-		d.listing = true
-		n.mu.Unlock()
-		c.listHere(ctx, dir, d)
-		n.mu.Lock()
-		d.listing = false
+	if d != nil && d.list == nil && (cookie == 0 || d.listing != nil) && d.attr.Size <= maxKept {
+		c.beginList(d)
+		n.await(ctx, d.listing)
 	}
 	if d == nil || n.dirs[dir] != d || d.list == nil || n.isChanging(dir) || !time.Now().Before(c.LeaseUntil()) {
 		return nil, false, false

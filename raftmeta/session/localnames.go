@@ -44,6 +44,9 @@ type localNames struct {
 	opens   localOpens
 	waited  time.Time // until when a recall last had to wait long for the kernel
 
+	reads    []lateRead
+	readsDue *time.Timer // reports them
+
 	allowances allowances // has a mutex of its own
 }
 
@@ -64,7 +67,7 @@ type localDir struct {
 	coming   *nameFilter           // others, on its way
 	listings int                   // under way, with attributes
 	list     []attr.DirEntry       // all names, in the order of their cookies; nil: not known. Its entries never change
-	listing  bool                  // list is on its way
+	listing  chan struct{}         // closed when list or others has come; nil: neither is on its way
 	misses   int64                 // names that programs looked up and that were not known, since the last list
 	edits    int                   // changes of names by this session
 	kept     keptDir
@@ -110,7 +113,7 @@ func (n *localNames) begin(id rfs.SessionID, names int) {
 	defer n.mu.Unlock()
 	n.session = id
 	n.dirs, n.files, n.size, n.room = map[rfs.InodeID]*localDir{}, map[rfs.InodeID]*localFile{}, 0, cmp.Or(names, maxLocalNames)
-	n.numbers, n.getting = nil, false
+	n.numbers, n.getting, n.reads = nil, false, nil
 	n.tries = map[rfs.InodeID]*tries{}
 	n.opens.reset()
 	n.allowances.reset()
@@ -275,7 +278,7 @@ func (c *Client) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known b
 	d, f, known := n.find(dir, name)
 	switch {
 	case !known && d != nil: // the session has not changed that name
-		c.missed(dir, d)
+		c.missed(d)
 		return nil, false, 0
 	case !known || !time.Now().Before(c.LeaseUntil()):
 		return nil, false, dir
@@ -527,7 +530,7 @@ func (c *Client) closeLater(f *metapb.CloseOne, done chan<- closeAnswer) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	ino := rfs.InodeID(f.GetInode())
-	if n.opens.close(ino, f) && done == nil {
+	if local := n.opens.close(ino, f); done == nil && (local || c.readHere(f)) {
 		return
 	}
 	var told func()

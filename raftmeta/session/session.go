@@ -120,7 +120,7 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	err := c.backlog.flush(ctx)
+	err := c.tellReads(ctx) // and all other changes
 	s.stop()
 	<-s.backlogDone
 	select {

@@ -27,8 +27,9 @@ import (
 // Open. The session that opens may be among them, because writes through its earlier handles may still be in its memory.
 
 // accessed notes that a file was read. Change stays as it is, so that clients keep their cached attributes.
+// A report may be late: times that were set after the read stay.
 func (t *Tx) accessed(ino rfs.InodeID) {
-	if n := t.readNode(ino); n != nil && n.Atime < t.now {
+	if n := t.readNode(ino); n != nil && n.Atime < t.now && n.Ctime <= t.now {
 		n.Atime = t.now
 		t.set(keyOf(t.half, kInode).ino(ino), n.encode())
 	}

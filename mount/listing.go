@@ -1,0 +1,94 @@
+package mount
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sort"
+	"sync"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+)
+
+// A dir is an open directory. It lists its entries by inode number: files that were made one after the other lie in one pack, and
+// programs read them in the order of the listing. A large directory, or one with two names of one file, comes in the order of the metadata
+// service's cookies, batch by batch. The offsets that the kernel sees stay good however the directory changes:
+//
+//	0 start   1 after "."   2 after ".."   inode<<8 | 255 after this inode   others: after the entry with this cookie
+type dir struct {
+	ino rfs.InodeID
+
+	mu sync.Mutex // guards all below
+	// batch has the entries after the offset from, with their offsets as cookies; eof says that nothing comes after them.
+	batch []attr.DirEntry
+	from  uint64
+	eof   bool
+}
+
+const (
+	dotdot = 2 // the offset after ".."
+	// byInode is the last byte of an offset that names an inode. That of a cookie counts names with the same 55 bits of SHA-256.
+	byInode = 255
+	// maxSorted is the largest directory that is listed by inode number.
+	maxSorted = 1 << 15
+)
+
+func (d *dir) rewind() { d.batch, d.from, d.eof = nil, 0, false }
+
+// after returns the entry that comes after an offset, or nil at the end.
+func (d *dir) after(ctx context.Context, c *client.FS, off uint64, plus bool) (*attr.DirEntry, error) {
+	find := func() int { return sort.Search(len(d.batch), func(i int) bool { return d.batch[i].Cookie > off }) }
+	i := find()
+	otherOrder := off != dotdot && len(d.batch) > 0 && (byte(off) == byInode) != (byte(d.batch[0].Cookie) == byInode)
+	if off < d.from || i == len(d.batch) && !d.eof || otherOrder {
+		if err := d.fetch(ctx, c, off, plus); err != nil {
+			d.rewind()
+			return nil, err
+		}
+		i = find()
+	}
+	if i == len(d.batch) {
+		return nil, nil
+	}
+	return &d.batch[i], nil
+}
+
+// fetch gets a batch with the entries after an offset. At the start it chooses their order.
+func (d *dir) fetch(ctx context.Context, c *client.FS, off uint64, plus bool) (err error) {
+	start := off == dotdot
+	if start || byte(off) == byInode {
+		off = 0
+	}
+	d.from = off
+	if d.batch, d.eof, err = c.ReadDir(ctx, d.ino, off, 0, plus); err != nil || off != 0 {
+		return err
+	}
+	if start && !d.eof {
+		if a, err := c.Getattr(ctx, d.ino); err != nil || a.Size > maxSorted {
+			return err
+		}
+	}
+	for more := d.batch; !d.eof && len(more) > 0; d.batch = slices.Concat(d.batch, more) {
+		if more, d.eof, err = c.ReadDir(ctx, d.ino, more[len(more)-1].Cookie, 0, plus); err != nil {
+			return err
+		}
+	}
+	if sorted, distinct := sortByInode(d.batch); distinct || !start {
+		d.batch = sorted
+	}
+	return nil
+}
+
+// sortByInode returns a copy of the entries with offsets that name their inodes, and whether each has an offset of its own.
+func sortByInode(list []attr.DirEntry) (sorted []attr.DirEntry, distinct bool) {
+	sorted, distinct = slices.Clone(list), true
+	slices.SortFunc(sorted, func(a, b attr.DirEntry) int { return cmp.Compare(a.Inode, b.Inode) })
+	for i := range sorted {
+		e := &sorted[i]
+		e.Cookie = uint64(e.Inode)<<8 | byInode
+		distinct = distinct && e.Inode < 1<<55 && (i == 0 || e.Inode != sorted[i-1].Inode)
+	}
+	return sorted, distinct
+}
