@@ -402,6 +402,14 @@ func ended(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// acquire is s.Acquire that asks for ctx.Done only if it has to wait. That call costs the context of a mount a timer and a goroutine.
+func acquire(ctx context.Context, s *semaphore.Weighted, n int64) error {
+	if ctx.Err() == nil && s.TryAcquire(n) {
+		return nil
+	}
+	return s.Acquire(ctx, n)
+}
+
 // pause waits for d, a newer map or the end of ctx, whichever is first.
 func (fs *FS) pause(ctx context.Context, d time.Duration, news <-chan struct{}) error {
 	t := time.NewTimer(d)

@@ -49,7 +49,7 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	told := func(attr.Attr) {}
 	if ino := fs.lookupOpen(id); ino != nil { // the new times must replace those of earlier writes, so these are reported first
 		defer ino.access.changed()
-		if ino.reporting.Acquire(ctx, 1) != nil {
+		if acquire(ctx, ino.reporting, 1) != nil {
 			return attr.Attr{}, ended(ctx)
 		}
 		defer ino.reporting.Release(1)

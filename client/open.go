@@ -176,11 +176,11 @@ func (f *File) prepare(ctx context.Context, res *attr.OpenResult) error {
 func (fs *FS) release(ctx context.Context, f *File) error {
 	ino, flags := f.ino, f.flags
 	defer fs.beginOpen(ino.id)()
-	between := ino.io.Acquire(ctx, 1) == nil // a truncation needs the file open
+	between := acquire(ctx, ino.io, 1) == nil // a truncation needs the file open
 	var spec *attr.CommitSpec
 	var told func(attr.Attr)
 	var err error
-	if ino.reporting.Acquire(ctx, 1) == nil {
+	if acquire(ctx, ino.reporting, 1) == nil {
 		defer ino.reporting.Release(1)
 		spec, told = ino.unreported()
 	} else if err = ended(ctx); openMode(flags)&attr.OpenWrite != 0 {

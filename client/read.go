@@ -275,7 +275,7 @@ func (ino *inode) newFetch(ctx context.Context, ahead bool, stripe uint32, in in
 	var err error
 	if ahead {
 		err = fs.reserveAhead(r.reserved)
-	} else if budget.Acquire(ctx, r.reserved) != nil {
+	} else if acquire(ctx, budget, r.reserved) != nil {
 		err = ended(ctx)
 	}
 	if err != nil {

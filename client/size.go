@@ -33,7 +33,7 @@ func (fs *FS) sizeWanted(id rfs.InodeID) {
 
 // commitAttr reports size and mtime to the metadata service, if they changed.
 func (ino *inode) commitAttr(ctx context.Context) error {
-	if ino.reporting.Acquire(ctx, 1) != nil {
+	if acquire(ctx, ino.reporting, 1) != nil {
 		return ended(ctx)
 	}
 	defer ino.reporting.Release(1)

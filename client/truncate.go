@@ -39,7 +39,7 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
-	if ino.io.Acquire(ctx, alone) != nil {
+	if acquire(ctx, ino.io, alone) != nil {
 		return a, ended(ctx)
 	}
 	defer ino.io.Release(alone)
@@ -147,7 +147,7 @@ func (ino *inode) resize(ctx context.Context, set attr.SetAttr) (attr.Attr, erro
 		return attr.Attr{}, err
 	}
 	defer done()
-	if ino.reporting.Acquire(ctx, 1) != nil {
+	if acquire(ctx, ino.reporting, 1) != nil {
 		return attr.Attr{}, ended(ctx)
 	}
 	defer ino.reporting.Release(1)
@@ -249,7 +249,7 @@ func written(off int64, n int, from int64) int { return int(min(max(from-off, 0)
 // between the new end and the written bytes past it.
 func (ino *inode) enter(ctx context.Context) error {
 	for {
-		if ino.io.Acquire(ctx, 1) != nil {
+		if acquire(ctx, ino.io, 1) != nil {
 			return ended(ctx)
 		}
 		if ino.cutOff.Load() == nothingCutOff {
@@ -306,7 +306,7 @@ func (ino *inode) cutSince(n uint64) (least int64, now uint64) {
 func (ino *inode) finishTruncations(ctx context.Context) error {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
-	if ino.io.Acquire(ctx, alone) != nil {
+	if acquire(ctx, ino.io, alone) != nil {
 		return ended(ctx)
 	}
 	defer ino.io.Release(alone)
@@ -575,7 +575,7 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
-	if ino.io.Acquire(ctx, alone) != nil {
+	if acquire(ctx, ino.io, alone) != nil {
 		return ended(ctx)
 	}
 	defer ino.io.Release(alone)

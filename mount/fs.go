@@ -28,6 +28,7 @@ type fileSystem struct {
 	calls    context.Context // of calls that a program waits for; ends when the mount does
 	endCalls context.CancelFunc
 	trace    traces
+	relieve  func() // device.relieve
 
 	recent     recent
 	files      handles[*file]
@@ -48,7 +49,7 @@ type fileSystem struct {
 func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	fs := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
-		c:             cfg.FS, times: keepNothing{}, opts: cfg.Options, log: cfg.Log,
+		c:             cfg.FS, times: keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log,
 		logs: limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
 	}
 	if cfg.Alone && cfg.FS.KernelTimes() != nil {

@@ -68,7 +68,7 @@ func Mount(cfg Config) (*Server, error) {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))
 	}
-	s.fs.pages.drop = s.dev.invalidate
+	s.fs.pages.drop, s.fs.relieve = s.dev.invalidate, s.dev.relieve
 	go func() {
 		defer close(s.ended)
 		if err := s.dev.serve(s.fs.endCalls); err != nil {
@@ -170,7 +170,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 func (s *Server) detach() error {
 	err := unmount(s.point)
 	// Files that were just closed are still being released; give them a moment.
-	for try := 1; errors.Is(err, unix.EBUSY) && try < 6 && !s.isOver(); try++ {
+	for try := 1; errors.Is(err, unix.EBUSY) && try < 6 && !isClosed(s.ended); try++ {
 		time.Sleep(time.Duration(try) * 5 * time.Millisecond)
 		err = unmount(s.point)
 	}
@@ -180,19 +180,10 @@ func (s *Server) detach() error {
 			"point", s.point, "users", fmt.Sprint(hs))
 		err = detach(s.point)
 	}
-	if err == nil || s.isOver() || errors.Is(err, unix.EINVAL) { // EINVAL: somebody else unmounted it
+	if err == nil || isClosed(s.ended) || errors.Is(err, unix.EINVAL) { // EINVAL: somebody else unmounted it
 		return nil
 	}
 	return fmt.Errorf("unmount %s: %w; try `umount -l %s` as root", s.point, err, quote(s.point))
-}
-
-func (s *Server) isOver() bool {
-	select {
-	case <-s.ended:
-		return true
-	default:
-		return false
-	}
 }
 
 // abort cuts the kernel's connection, ends all requests that are under way, and waits for them.

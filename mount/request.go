@@ -27,7 +27,7 @@ import (
 //
 // An exiting process closes its files, with a FLUSH for each. These come without interrupts, since signals do not reach the process any more.
 type call struct {
-	context.Context
+	base      context.Context
 	fs        *fileSystem
 	op        string
 	node      uint64
@@ -36,14 +36,32 @@ type call struct {
 	began     time.Time
 	bytes     int // of file data that it moved
 	trace     uint64
-	cancel    context.CancelFunc
 	interrupt <-chan struct{}
 	anySignal bool // any signal ends it
 	isFlush   bool
-	owner     uint64 // the process's number as an owner of locks; 0: not known
-	watch     sync.Once
-	watcher   *time.Timer
+	owner     uint64                  // the process's number as an owner of locks; 0: not known
+	waits     atomic.Pointer[waiting] // nil until the call first waits or ends
 }
+
+// waiting is the part of a call's context that most calls never need.
+type waiting struct {
+	context.Context
+	cancel  context.CancelFunc
+	watcher atomic.Pointer[time.Timer]
+}
+
+func newWaiting(base context.Context) *waiting {
+	w := new(waiting)
+	w.Context, w.cancel = context.WithCancel(base)
+	return w
+}
+
+// neverWaited is the context of all calls that have ended without waiting.
+var neverWaited = func() *waiting {
+	w := newWaiting(context.Background())
+	w.cancel()
+	return w
+}()
 
 // begin starts a call. The caller defers its end. A call without interrupt is one that no program waits for: it goes on when the mount ends.
 func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHeader) *call {
@@ -52,17 +70,36 @@ func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHead
 	if interrupt == nil {
 		base = fs.base
 	}
-	ctx, cancel := context.WithCancel(transport.WithTrace(base, id))
-	return &call{Context: ctx, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, began: time.Now(), trace: id, cancel: cancel, interrupt: interrupt}
+	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, began: time.Now(), trace: id, interrupt: interrupt}
 }
 
 func (c *call) end() {
 	c.count(time.Now())
-	c.cancel()
-	c.watch.Do(func() {}) // Done starts no watcher any more
-	if c.watcher != nil {
-		c.watcher.Stop()
+	if c.waits.CompareAndSwap(nil, neverWaited) {
+		return
 	}
+	w := c.waits.Load()
+	w.cancel()
+	if t := w.watcher.Load(); t != nil {
+		t.Stop()
+	}
+}
+
+func (c *call) context() context.Context {
+	if w := c.waits.Load(); w != nil {
+		return w.Context
+	}
+	return c.base
+}
+
+func (c *call) Deadline() (time.Time, bool) { return c.base.Deadline() }
+func (c *call) Err() error                  { return c.context().Err() }
+
+func (c *call) Value(key any) any {
+	if transport.IsTraceKey(key) {
+		return &c.trace
+	}
+	return c.context().Value(key)
 }
 
 func (c *call) count(now time.Time) {
@@ -76,14 +113,16 @@ func (c *call) count(now time.Time) {
 // watchAfter is the age at which a call begins to watch its caller: most calls have ended by then.
 const watchAfter = 20 * time.Millisecond
 
-// Done starts the watcher of the caller, since the call is about to wait.
+// Done says that the call is about to wait: another worker takes the next requests, and a watcher looks after the caller.
 func (c *call) Done() <-chan struct{} {
-	c.watch.Do(func() {
-		if c.interrupt != nil {
-			c.watcher = time.AfterFunc(watchAfter, c.watchCaller)
+	if c.waits.Load() == nil {
+		if w := newWaiting(c.base); !c.waits.CompareAndSwap(nil, w) {
+			w.cancel()
+		} else if c.fs.relieve(); c.interrupt != nil {
+			w.watcher.Store(time.AfterFunc(watchAfter, c.watchCaller))
 		}
-	})
-	return c.Context.Done()
+	}
+	return c.waits.Load().Done()
 }
 
 func (c *call) watchCaller() {
@@ -93,7 +132,7 @@ func (c *call) watchCaller() {
 		since = c.fs.callers.closingSince(c.pid)
 	} else {
 		select {
-		case <-c.Context.Done():
+		case <-c.Done():
 			return
 		case <-interrupt:
 			interrupt, since = nil, time.Now()
@@ -114,14 +153,14 @@ func (c *call) watchCaller() {
 			break
 		}
 		select {
-		case <-c.Context.Done():
+		case <-c.Done():
 			return
 		case <-interrupt:
 			interrupt, since = nil, time.Now()
 		case <-tick.C:
 		}
 	}
-	c.cancel()
+	c.waits.Load().cancel()
 }
 
 // status turns the client's error into the reply, and logs faults of the service.
@@ -129,7 +168,7 @@ func (c *call) status(err error) fuse.Status {
 	if err == nil {
 		return fuse.OK
 	}
-	if why := context.Cause(c.Context); errors.Is(why, rfs.ErrSessionLost) {
+	if why := context.Cause(c.context()); errors.Is(why, rfs.ErrSessionLost) {
 		err = why // all calls end with it
 	} else if why != nil {
 		return fuse.EINTR // the caller went away, or the mount is ending

@@ -1,0 +1,230 @@
+package mount
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+)
+
+// A crew is the workers of a device. The client answers most requests from memory, in less time than it takes to wake another
+// worker. So a worker answers one request after the other, and calls the next worker only if
+//
+//	the request waits        for a target, the metadata service or a lock (call.Done)
+//	the request is long      it has more bytes than a small file
+//	requests keep coming     the worker has found inARow of them without a pause
+//	nobody has read any      for stuckTime, whatever the reason
+//
+// Of the workers that find no request one listens to the device, and the others rest.
+type crew struct {
+	listens atomic.Bool   // a worker waits for the device, or was called to
+	calls   chan struct{} // wakes a worker that rests
+	resting atomic.Int32
+	taken   atomic.Uint64 // requests so far
+	watched atomic.Bool   // watch is due
+	ended   chan struct{} // closed when the mount has ended
+
+	mu      sync.Mutex // no worker starts while ended is being closed
+	workers sync.WaitGroup
+}
+
+const (
+	inARow     = 32
+	stuckTime  = 2 * time.Millisecond
+	maxResting = 64
+)
+
+// serve answers requests until the mount has ended and all are answered. It calls over as soon as the mount has ended.
+func (d *device) serve(over func()) error {
+	d.calls, d.ended = make(chan struct{}), make(chan struct{})
+	d.relieve()
+	<-d.ended
+	over()
+	d.workers.Wait()
+	return d.file.Close()
+}
+
+// relieve has a worker listen to the device, unless one does.
+func (d *device) relieve() {
+	if d.listens.Swap(true) {
+		return
+	}
+	select {
+	case d.calls <- struct{}{}:
+		return
+	default:
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !isClosed(d.ended) {
+		d.workers.Go(d.work)
+	}
+}
+
+// work is the life of a worker, which begins as the one that listens. That one also finds out that the mount has ended.
+func (d *device) work() {
+	w := d.newWorker()
+	for w.await() == nil {
+		d.listens.Store(false)
+		d.watch()
+		for n := 1; w.err == nil; n++ {
+			if d.taken.Add(1); n%inARow == 0 || len(w.in) > smallFile || payloadRoom(w.in) > smallFile {
+				d.relieve()
+			}
+			w.answer()
+			w.read()
+		}
+		if d.listens.Swap(true) && !d.rest() {
+			return
+		}
+	}
+	if !errors.Is(w.err, unix.ENODEV) {
+		d.log.Error("the mount has ended: no request can be read", "err", w.err)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	close(d.ended)
+}
+
+// rest returns true when the worker is called to listen, and false if it is to end.
+func (d *device) rest() bool {
+	defer d.resting.Add(-1)
+	if d.resting.Add(1) > maxResting {
+		return false
+	}
+	select {
+	case <-d.calls:
+		return true
+	case <-d.ended:
+		return false
+	}
+}
+
+// watch calls another worker if all are stuck, for as long as none listens.
+func (d *device) watch() {
+	if d.watched.Swap(true) {
+		return
+	}
+	taken := d.taken.Load()
+	time.AfterFunc(stuckTime, func() {
+		if d.taken.Load() == taken {
+			d.relieve()
+		}
+		if d.watched.Store(false); !d.listens.Load() {
+			d.watch()
+		}
+	})
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// A worker has the memory for one request at a time.
+type worker struct {
+	d *device
+	// small has a request without payload in its first page. The answer begins at the end of that page, so that its payload
+	// is on whole pages. Longer requests and answers use large memory.
+	small []byte
+	in    []byte
+	large *[largeSize]byte // the memory that in is a part of, or nil
+
+	ready func(fd uintptr) bool // is poll
+	err   error                 // of read
+
+	ins, outs [1][]byte
+}
+
+func (d *device) newWorker() *worker {
+	w := &worker{d: d, small: make([]byte, 4*pageSize)}
+	w.ready = w.poll
+	return w
+}
+
+// await waits for a request. ENODEV means that the mount has ended.
+func (w *worker) await() error {
+	for {
+		if err := w.d.wait.Read(w.ready); err != nil { // the poller fails when the mount has ended
+			w.read()
+		}
+		// Otherwise another worker was faster, a signal came, or the program has given the request up.
+		if !errors.Is(w.err, unix.EAGAIN) && !errors.Is(w.err, unix.EINTR) && !errors.Is(w.err, unix.ENOENT) {
+			return w.err
+		}
+	}
+}
+
+// poll looks for a request; the poller calls it again when there may be one.
+func (w *worker) poll(uintptr) bool {
+	w.read()
+	return !errors.Is(w.err, unix.EAGAIN)
+}
+
+func (w *worker) read() {
+	w.large = w.d.large.Get().(*[largeSize]byte)
+	b := w.large[pageSize-writeIn:] // a WRITE's payload begins on a page
+	n, err := unix.Read(w.d.fd, b)
+	w.err = err
+	if err != nil {
+		n = 0
+	}
+	w.in = b[:n]
+	if n <= pageSize-outHeader {
+		w.in = w.small[:copy(w.small, w.in)]
+		w.release()
+	}
+}
+
+func (w *worker) release() {
+	if w.large != nil {
+		w.d.large.Put(w.large)
+		w.large = nil
+	}
+}
+
+// answer carries out the request.
+func (w *worker) answer() {
+	out := w.small[pageSize-outHeader:]
+	if room := payloadRoom(w.in); room > 2*pageSize {
+		b := w.d.large.Get().(*[largeSize]byte)
+		defer w.d.large.Put(b)
+		out = b[pageSize-outHeader:]
+	}
+	if w.d.root != fuse.FUSE_ROOT_ID {
+		enterRoot(w.in, w.d.root)
+	}
+	w.ins[0], w.outs[0] = w.in, out
+	n, _ := w.d.fs.HandleRequest(w.ins[:], w.outs[:])
+	w.release()
+	if n == 0 { // the kernel wants no answer
+		return
+	}
+	if _, err := unix.Write(w.d.fd, out[:n]); err != nil && err != unix.ENOENT { // the program has given it up
+		w.d.log.Error("the kernel refused an answer", "err", err)
+	}
+}
+
+// payloadRoom returns how many bytes of payload the kernel takes in answer to a request.
+func payloadRoom(in []byte) uint32 {
+	// The opcodes are those of linux/fuse.h; go-fuse does not export them.
+	const opRead, opGetxattr, opListxattr, opReaddir, opIoctl, opReaddirplus = 15, 22, 23, 28, 39, 44
+	p := unsafe.Pointer(unsafe.SliceData(in))
+	switch (*fuse.InHeader)(p).Opcode {
+	case opRead, opReaddir, opReaddirplus:
+		return (*fuse.ReadIn)(p).Size
+	case opGetxattr, opListxattr:
+		return (*fuse.GetXAttrIn)(p).Size
+	case opIoctl:
+		return (*fuse.IoctlIn)(p).OutSize
+	}
+	return 0
+}
