@@ -191,13 +191,17 @@ func (w *worker) release() {
 	}
 }
 
+// skew is how far into a page the payload of a long answer begins. AMD's Zen 3 copies 16 times slower to an address that lies
+// up to 31 bytes further into its page than the source, and the large buffers of malloc(3) begin 16 bytes into one.
+const skew = 64
+
 // answer carries out the request.
 func (w *worker) answer() {
 	out := w.small[pageSize-outHeader:]
 	if room := payloadRoom(w.in); room > 2*pageSize {
 		b := w.d.large.Get().(*[largeSize]byte)
 		defer w.d.large.Put(b)
-		out = b[pageSize-outHeader:]
+		out = b[pageSize+skew-outHeader:]
 	}
 	if w.d.root != fuse.FUSE_ROOT_ID {
 		enterRoot(w.in, w.d.root)
