@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -22,10 +23,12 @@ type gluster struct {
 	daemon *exec.Cmd
 }
 
-// hasGluster reports whether GlusterFS is installed and can run: it needs root.
-func hasGluster() bool {
-	_, err := exec.LookPath("glusterd")
-	return err == nil && os.Geteuid() == 0
+// canRun reports whether the programs of another file system are installed and can run: they need root.
+func canRun(programs ...string) bool {
+	return os.Geteuid() == 0 && !slices.ContainsFunc(programs, func(p string) bool {
+		_, err := exec.LookPath(p)
+		return err != nil
+	})
 }
 
 const glusterdVol = `volume management
@@ -51,7 +54,7 @@ func newGluster(ctx context.Context, dir string) (_ system, err error) {
 	}()
 	vol := filepath.Join(dir, "glusterd.vol")
 	errs := []error{os.WriteFile(vol, fmt.Appendf(nil, glusterdVol, dir), 0o644)}
-	for _, d := range []string{"w", "run", "mnt0", "mnt1"} {
+	for _, d := range []string{"w", "run"} {
 		errs = append(errs, os.Mkdir(filepath.Join(dir, d), 0o755))
 	}
 	host, err := os.Hostname()
@@ -100,6 +103,9 @@ func run(ctx context.Context, name string, args ...string) error {
 func (g *gluster) mount(ctx context.Context, clients int) ([]string, error) {
 	for i := range clients {
 		point := fmt.Sprintf("%s/mnt%d", g.dir, i)
+		if err := os.MkdirAll(point, 0o755); err != nil {
+			return nil, err
+		}
 		if err := run(ctx, "glusterfs", "--volfile-server=127.0.0.1", "--volfile-id=/v", "-l", fmt.Sprintf("%s/client%d.log", g.dir, i), point); err != nil {
 			return nil, err
 		}
@@ -145,13 +151,4 @@ func (g *gluster) processes() (pids []int) {
 	return pids
 }
 
-func (g *gluster) usage() (sum Usage, err error) {
-	for _, pid := range g.processes() {
-		u, err := processUsage(pid)
-		if err != nil {
-			return sum, err
-		}
-		sum = sum.plus(u)
-	}
-	return sum, nil
-}
+func (g *gluster) usage() (Usage, error) { return usageOf(g.processes()) }

@@ -77,7 +77,7 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it cannot use simulated disks")
 	} else if o.Scheme != (placement.Scheme{K: 4, M: 2}) {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it is measured with ec:4+2")
-	} else if hasGluster() {
+	} else if canRun("glusterd") {
 		systems = append(systems, starter{"GlusterFS 4+2", newHealGluster})
 	} else {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it needs root and the package glusterfs-server")

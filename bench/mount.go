@@ -23,6 +23,7 @@ type MountOptions struct {
 	Rounds   int           // number of times that each file system runs all jobs
 	MiB      int           // data that the sequential jobs write and read
 	Files    int           // number of files that are created, looked at and unlinked, and of small files
+	Clients  []int         // numbers of clients that read the small files at once, a pair of jobs for each
 	Limit    time.Duration // time limit of each of these steps, and of each random job
 	Dir      string        // the folder for the data of all file systems; empty: memory
 	Only     []string      // measure only file systems whose name has one of these words; none: all
@@ -44,7 +45,8 @@ type Measurement struct {
 	System string `json:"system"`
 	Job    string `json:"job"`
 	Work
-	Usage // of the file system's processes
+	Usage   // of the file system's processes
+	Traffic // of rfs only
 }
 
 // A job loads the file system that is mounted on dirs, one for each client.
@@ -56,7 +58,8 @@ type job struct {
 	// background is the longest time after which the file system begins work that the job
 	// left to the background: rfs folds overlays into a stripe that was idle for 5 s.
 	background time.Duration
-	clients    int // 0: one
+	clients    int    // 0: one
+	needs      string // the job that makes its files, or reads them first
 }
 
 // ioThreads is the number of threads of the random jobs.
@@ -67,22 +70,22 @@ func (o MountOptions) jobs() (list []job) {
 		args := fio{"--bs=1M", fmt.Sprintf("--size=%dM", o.MiB/n), fmt.Sprintf("--numjobs=%d", n), "--end_fsync=1",
 			fmt.Sprintf("--filename_format=seq%d.$jobnum", n)}
 		list = append(list,
-			job{fmt.Sprintf("write 1 MiB x%d", n), append(args, "--rw=write").bytes, false, 0, 1},
-			job{fmt.Sprintf("read 1 MiB x%d", n), append(args, "--rw=read").bytes, true, 0, 1})
+			job{fmt.Sprintf("write 1 MiB x%d", n), append(args, "--rw=write").bytes, false, 0, 1, ""},
+			job{fmt.Sprintf("read 1 MiB x%d", n), append(args, "--rw=read").bytes, true, 0, 1, ""})
 	}
 	args := fio{"--bs=4k", "--filename=seq1.0", fmt.Sprintf("--size=%dM", o.MiB), fmt.Sprintf("--numjobs=%d", ioThreads),
 		"--time_based", fmt.Sprintf("--runtime=%d", max(1, int(o.Limit.Seconds()))), "--norandommap"}
 	list = append(list, job{name: fmt.Sprintf("random read 4 KiB x%d", ioThreads), run: append(args, "--rw=randread", "--direct=1").ops, remount: true})
 	n := &workers{count: o.Files, procs: 4, limit: o.Limit}
 	for _, step := range []string{"create", "stat", "unlink"} {
-		list = append(list, job{name: step + " x4", run: n.step(step)})
+		list = append(list, job{name: step + " x4", run: n.step(step), needs: "create"})
 	}
 	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: foldAfter})
 	list = append(list, o.newerJobs()...)
 	want := slices.Clone(o.Jobs)
-	for needed, maker := range map[string]string{"stat x4": "create", "unlink x4": "create", "small files read x4": "small files write", "small files read again x4": "small files write", "small files at random x4": "small files write"} {
-		if len(want) > 0 && hasWord(needed, want) {
-			want = append(want, maker) // it makes the files
+	for _, j := range slices.Backward(list) {
+		if len(want) > 0 && j.needs != "" && hasWord(j.name, want) {
+			want = append(want, j.needs)
 		}
 	}
 	return slices.DeleteFunc(list, func(j job) bool { return !hasWord(j.name, want) })
@@ -97,15 +100,23 @@ func (o MountOptions) newerJobs() []job {
 	synced := &workers{count: o.Files, procs: 4, limit: o.Limit / 2}
 	locks := &workers{count: 1 << 20, procs: 1, limit: o.Limit / 5}
 	shared := &workers{count: o.MiB << 20 / recordSize, procs: 2, limit: o.Limit / 2}
-	list := []job{
-		{name: "small files write x4", run: small.step("small write"), background: foldAfter},
-		{name: "small files read x4", run: small.step("small read"), remount: true},
-		{name: "small files read again x4", run: small.step("small read")},
-		{name: "small files at random x4", run: small.step("small random"), remount: true},
-		{name: "small files synced x4", run: synced.step("small sync"), background: foldAfter},
-		{name: "locks x1", run: locks.step("lock")},
-		{name: "locks: write 4 KiB x1", run: locks.step("write 4 KiB")},
+	const write = "small files write x4"
+	list := []job{{name: write, run: small.step("small write"), background: foldAfter}}
+	twice := func(name, suffix string, clients int, first, again func(context.Context, ...string) (Work, error)) {
+		list = append(list, job{name: name + suffix, run: first, clients: clients, remount: true, needs: write},
+			job{name: name + " again" + suffix, run: again, clients: clients, needs: name + suffix})
 	}
+	twice("small files read", " x4", 1, small.step("small read"), small.step("small read"))
+	list = append(list, job{name: "small files at random x4", run: small.step("small random"), remount: true, needs: write})
+	twice("small files stat", " x4", 1, small.step("small stat"), small.step("small stat"))
+	for _, n := range o.Clients {
+		first, again := small.readByAll()
+		twice("small files read", fmt.Sprintf(", %d clients", n), n, first, again)
+	}
+	list = append(list,
+		job{name: "small files synced x4", run: synced.step("small sync"), background: foldAfter},
+		job{name: "locks x1", run: locks.step("lock")},
+		job{name: "locks: write 4 KiB x1", run: locks.step("write 4 KiB")})
 	for _, how := range []string{"strided", "segments", "separate"} {
 		list = append(list, job{name: "shared file " + how + " x2", run: inRecords(shared.step(how)), clients: 2, background: foldAfter})
 	}
@@ -124,10 +135,13 @@ type starter struct {
 
 func (o MountOptions) systems() []starter {
 	list := []starter{{o.bare(), newBare}, {"null FUSE", newNull}, {"rfs 4+2", newCluster}}
-	if hasGluster() {
+	if canRun("glusterd") {
 		list = append(list, starter{"GlusterFS 4+2", newGluster})
 	} else {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it needs root and the package glusterfs-server")
+	}
+	if canRun("mfsmaster", "mfschunkserver", "mfsmount", "ip") {
+		list = append(list, starter{"MooseFS x3", newMoose})
 	}
 	return slices.DeleteFunc(list, func(s starter) bool { return !hasWord(s.name, o.Only) })
 }
@@ -143,13 +157,16 @@ func (o MountOptions) bare() string {
 // Mount runs the same jobs on each file system in turn, round after round, so that
 // other load on the machine slows all of them alike.
 func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
+	if slices.ContainsFunc(o.Clients, func(n int) bool { return n < 1 }) {
+		return nil, fmt.Errorf("%v clients: want at least one: %w", o.Clients, rfs.ErrInvalid)
+	}
 	systems := o.systems()
 	if len(systems) == 0 {
 		return nil, fmt.Errorf("no file system here has one of the words %q in its name: %w", o.Only, rfs.ErrInvalid)
 	}
 	if len(o.jobs()) == 0 {
 		var names []string
-		for _, j := range (MountOptions{}).jobs() {
+		for _, j := range (MountOptions{Clients: o.Clients}).jobs() {
 			names = append(names, j.name)
 		}
 		return nil, fmt.Errorf("no job has one of the words %q in its name; the jobs are %s: %w", o.Jobs, strings.Join(names, ", "), rfs.ErrInvalid)
@@ -163,7 +180,7 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 		for _, s := range systems {
 			err := o.runJobs(ctx, tmp, s, func(m Measurement) {
 				m.Round = round + 1
-				fmt.Fprintf(o.Progress, "%-14s %-22s %s\n", m.System, m.Job, m.text())
+				fmt.Fprintf(o.Progress, "%-14s %-34s %s%s\n", m.System, m.Job, m.text(), m.counts())
 				out = append(out, m)
 			})
 			if err != nil {
@@ -204,6 +221,7 @@ func (o MountOptions) runJobs(ctx context.Context, tmp string, st starter, repor
 			}
 			defer stop()
 		}
+		traffic := trafficOf(s)
 		before, err := s.usage()
 		if err != nil {
 			return err
@@ -216,7 +234,7 @@ func (o MountOptions) runJobs(ctx context.Context, tmp string, st starter, repor
 		if err != nil {
 			return err
 		}
-		report(Measurement{System: st.name, Job: j.name, Work: w, Usage: after.minus(before)})
+		report(Measurement{System: st.name, Job: j.name, Work: w, Usage: after.minus(before), Traffic: trafficOf(s).since(traffic)})
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -67,6 +68,8 @@ var steps = map[string]func(place) (task, error){
 	"small write":  writeSmall(false),
 	"small sync":   writeSmall(true),
 	"small read":   readListed,
+	"small stat":   statSmall,
+	"small all":    readAllListed,
 	"small random": readAtRandom,
 	"lock":         lockFile,
 	"write 4 KiB":  writeBlocks,
@@ -81,7 +84,7 @@ func eachFile(do func(path string) error) func(place) (task, error) {
 
 // makes says which steps make the parts. The others work on these.
 func makes(step string) bool {
-	return step != "stat" && step != "unlink" && step != "small read" && step != "small random"
+	return !slices.Contains([]string{"stat", "unlink", "small read", "small random", "small stat", "small all"}, step)
 }
 
 // step returns the job in which all processes carry out a step.
@@ -113,7 +116,7 @@ func (n *workers) step(step string) func(context.Context, ...string) (Work, erro
 			if w.End.After(end) {
 				end = w.End
 			}
-			if makes(step) {
+			if makes(step) || step == "small all" {
 				n.made[i] = w.Done
 			}
 		}

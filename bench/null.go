@@ -37,7 +37,7 @@ func newNull(_ context.Context, dir string) (system, error) {
 func (n *null) usage() (Usage, error) { return OwnUsage() }
 func (n *null) close() error          { return n.unmount() }
 
-// mount gives two clients the same mount: nothing is behind it that they could share.
+// mount gives all clients the same mount: nothing is behind it that they could share.
 func (n *null) mount(_ context.Context, clients int) (_ []string, err error) {
 	n.srv, err = fuse.NewServer(n, n.point, &fuse.MountOptions{FsName: "null", Name: "null", MaxWrite: 1 << 20, MaxBackground: 64,
 		DisableSplice: true, DisableReadDirPlus: true, EnableLocks: true, DirectMount: os.Geteuid() == 0})

@@ -1,13 +1,16 @@
 package bench
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 )
 
 // smallKB are the sizes of small files: 1 to 64 KB, 11 on average.
@@ -42,26 +45,54 @@ func writeSmall(sync bool) func(place) (task, error) {
 	}
 }
 
-// readListed reads the small files of its worker in the order in which the directory lists them.
-func readListed(p place) (task, error) {
+// listed returns the paths of the files whose names begin with prefix, in the order in which the directory lists them.
+func (p place) listed(prefix string) (paths []string, err error) {
 	d, err := os.Open(p.dir)
 	if err != nil {
-		return task{}, err
+		return nil, err
 	}
 	defer d.Close()
 	all, err := d.Readdirnames(-1)
-	mine := filepath.Base(p.named("small", 0))
-	mine = mine[:len(mine)-1]
-	var paths []string
 	for _, name := range all {
-		if strings.HasPrefix(name, mine) {
+		if strings.HasPrefix(name, prefix) {
 			paths = append(paths, filepath.Join(p.dir, name))
 		}
 	}
-	if err == nil && len(paths) != p.most {
-		err = fmt.Errorf("%s lists %d files of worker %d, which made %d", p.dir, len(paths), p.worker, p.most)
+	if err == nil && len(paths) < p.most {
+		err = fmt.Errorf("%s lists %d files %s*, of %d that were made", p.dir, len(paths), prefix, p.most)
 	}
+	return paths, err
+}
+
+// readListed reads the small files of its worker.
+func readListed(p place) (task, error) {
+	paths, err := p.listed(fmt.Sprintf("small%d.", p.worker))
 	return task{do: reader(func(i int) string { return paths[i] })}, err
+}
+
+// readAllListed reads the small files of all workers.
+func readAllListed(p place) (task, error) {
+	paths, err := p.listed("small")
+	return task{do: reader(func(i int) string { return paths[i] })}, err
+}
+
+// readByAll returns two jobs. In the first each client reads all files that n made, as far as it gets. In the second it reads these again.
+func (n *workers) readByAll() (first, again func(context.Context, ...string) (Work, error)) {
+	readers := &workers{limit: n.limit}
+	again = readers.step("small all")
+	return func(ctx context.Context, dirs ...string) (Work, error) {
+		files := 0
+		for _, made := range n.made {
+			files += made
+		}
+		readers.procs, readers.made = len(dirs), slices.Repeat([]int{files}, len(dirs))
+		return again(ctx, dirs...)
+	}, again
+}
+
+func statSmall(p place) (task, error) {
+	var st syscall.Stat_t
+	return task{do: func(i int) error { return syscall.Stat(p.named("small", i), &st) }}, nil
 }
 
 func readAtRandom(p place) (task, error) {

@@ -17,7 +17,7 @@ import (
 
 // A system is a file system under test, with its store.
 type system interface {
-	// mount mounts the file system for one client or two, and returns their mount points.
+	// mount mounts the file system for some clients, and returns their mount points.
 	mount(ctx context.Context, clients int) (dirs []string, err error)
 	unmount() error
 	// usage returns what the processes of the file system have used so far.

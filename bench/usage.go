@@ -58,6 +58,18 @@ func machineCPU() (time.Duration, error) {
 	return time.Duration((c.User + c.Nice + c.System + c.IRQ + c.SoftIRQ) * float64(time.Second)), err
 }
 
+// usageOf returns the usage of other processes together.
+func usageOf(pids []int) (sum Usage, err error) {
+	for _, pid := range pids {
+		u, err := processUsage(pid)
+		if err != nil {
+			return sum, err
+		}
+		sum = sum.plus(u)
+	}
+	return sum, nil
+}
+
 // processUsage returns the usage of another process. Its CPU time is in ticks of 10 ms.
 func processUsage(pid int) (Usage, error) {
 	p, err := procfs.NewProc(pid)

@@ -21,9 +21,11 @@ func newMount() *cobra.Command {
     null FUSE       a FUSE file system that stores nothing
     rfs 4+2         a whole cluster of rfs in this process (ec:4+2)
     GlusterFS 4+2   a volume with disperse 6, redundancy 2; only if GlusterFS is installed, and for root
+    MooseFS x3      three chunk servers, three copies; only if MooseFS is installed, and for root
 
 fio writes and reads, sequentially and at random. Four processes create, stat and unlink files.
-Four write, read and sync small files of 1 to 64 KB. One locks and unlocks a file that only it has open, which should take
+Four write, read, stat and sync small files of 1 to 64 KB, and several clients read them all at once.
+One locks and unlocks a file that only it has open, which should take
 no longer than three writes of 4 KiB. Two clients write records of 47008 bytes into one file, in turn or each into its half, and into separate files. The table shows the
 rate of each job and the CPU time of the file system's own processes.`,
 		Example: "  rfs-bench mount\n  rfs-bench mount --only rfs --rounds 1 --cpuprofile rfs.prof\n  rfs-bench mount --dir /var/tmp --jobs locks,'small files synced'",
@@ -43,6 +45,7 @@ rate of each job and the CPU time of the file system's own processes.`,
 	c.Flags().IntVar(&o.MiB, "mib", 512, "MiB that the sequential jobs write and read")
 	c.Flags().IntVar(&o.Rounds, "rounds", 2, "number of times that each file system runs all jobs")
 	c.Flags().IntVar(&o.Files, "files", 10000, "number of files to create, stat and unlink, and of small files")
+	c.Flags().IntSliceVar(&o.Clients, "clients", []int{2, 16}, "`NUMBERS` of clients that read all small files at once")
 	c.Flags().DurationVar(&o.Limit, "limit", 5*time.Second, "end each of these steps, and each random job, after `TIME` at the latest")
 	c.Flags().StringVar(&o.Dir, "dir", "", "keep the data of all file systems below `DIR`, on a disk, instead of in memory")
 	c.Flags().StringSliceVar(&o.Only, "only", nil, "measure only file systems whose names contain one of these `WORDS`")
