@@ -38,6 +38,8 @@ const (
 	rudeGuest bug = "rude-guest"
 	// hastyAnswer answers the recall of a directory that a client has for reading before the client has dropped its names.
 	hastyAnswer bug = "hasty-answer"
+	// slowKernel has the kernel keep names after the client has answered their recall.
+	slowKernel bug = "slow-kernel"
 	// forgetfulWriter makes clients write without reserving room in the quotas.
 	forgetfulWriter bug = "forgetful-writer"
 	// earlyPurge deletes packs from targets while names point to them.

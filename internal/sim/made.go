@@ -44,6 +44,7 @@ type madeOp struct {
 	at        time.Duration
 	synced    bool
 	written   bool // the file holds its inode's number
+	unread    bool // the client does not open the file that it finds
 }
 
 func (o *madeOp) String() string {
@@ -154,6 +155,9 @@ func (w *worker) makeSome(ctx context.Context) error {
 		}
 		return err
 	}
+	if w.rng.IntN(30) == 0 {
+		return w.watchMade(ctx)
+	}
 	if w.rng.IntN(8) == 0 {
 		return w.rewriteMade(ctx, madeName(w.rng.IntN(madeNames)))
 	}
@@ -177,6 +181,9 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	h.mu.Unlock()
 	var a attr.Attr
 	var err error
+	if o.verb != doLook {
+		w.m.kept[o.name] = keptName{} // a kernel knows of its own changes
+	}
 	switch o.verb {
 	case doMake:
 		if o.written = w.rng.IntN(2) == 0; o.written {
@@ -187,7 +194,7 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	case doRemove:
 		a, err = w.m.Unlink(ctx, w.dir, madeName(o.name))
 	default:
-		if a, err = w.m.Lookup(ctx, w.dir, madeName(o.name)); err == nil {
+		if a, err = w.lookThrough(ctx, o.name); err == nil && !o.unread {
 			err = w.readMade(ctx, o.call, a.Inode)
 		}
 	}

@@ -16,6 +16,7 @@ type mount struct {
 	fileSystem
 	host      *host
 	countdown *countdown
+	kept      [madeNames]keptName // by its kernel
 	meta      interface{ Close(context.Context) error }
 }
 

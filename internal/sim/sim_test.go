@@ -22,7 +22,7 @@ var (
 	firstFlag = flag.Int("first", 1, "the first of these seeds")
 	logFlag   = flag.Bool("log", false, "print what all processes log")
 	mixedFlag = flag.Bool("mixed", false, "begin with the first release")
-	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, forgetful-writer, near-writer or early-purge")
+	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer or early-purge")
 )
 
 func logger() *slog.Logger {
@@ -59,7 +59,7 @@ func TestSeeds(t *testing.T) {
 	testAll(t, bin, *seedsFlag)
 	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
 	t.Run("first release", func(t *testing.T) { testMixed(t, bin, hasReleased) })
-	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, forgetfulWriter, nearWriter, twoOwners, earlyPurge} {
+	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge} {
 		t.Run(string(b), func(t *testing.T) { testPlanted(t, bin, b) })
 	}
 }

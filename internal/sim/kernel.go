@@ -1,0 +1,49 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// A keptName is the answer to a look-up, which the kernel of a mount gives again by itself for as long as the client has allowed.
+type keptName struct {
+	attr  attr.Attr
+	err   error
+	until time.Time
+}
+
+// lookThrough looks one of the made names up as a program does: through the kernel.
+func (w *worker) lookThrough(ctx context.Context, name int) (attr.Attr, error) {
+	k := &w.m.kept[name]
+	if time.Now().Before(k.until) {
+		return k.attr, k.err
+	}
+	k.attr, k.err = w.m.Lookup(ctx, w.dir, madeName(name))
+	if fs, ok := w.m.fileSystem.(todays); ok && (k.err == nil || errors.Is(k.err, rfs.ErrNotFound)) {
+		found := &k.attr
+		if k.err != nil {
+			found = nil
+		}
+		life := fs.KernelTimes().KeepName(w.dir, madeName(name), found)
+		if life > 0 && w.c.bug == slowKernel {
+			life += time.Second
+		}
+		k.until = time.Now().Add(life)
+	}
+	return k.attr, k.err
+}
+
+// watchMade looks the names up again and again, so that the client gets their directory for reading, and its kernel keeps them.
+func (w *worker) watchMade(ctx context.Context) error {
+	for i := range 10 * madeNames {
+		if err := w.madeStep(ctx, &madeOp{name: i % madeNames, verb: doLook, unread: true}); err != nil {
+			return err
+		}
+		wait(ctx, millis(w.rng, 6))
+	}
+	return nil
+}
