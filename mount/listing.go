@@ -13,10 +13,12 @@ import (
 )
 
 // A dir is an open directory. It lists its entries by inode number: files that were made one after the other lie in one pack, and
-// programs read them in the order of the listing. A large directory, or one with two names of one file, comes in the order of the metadata
+// programs read them in the order of the listing. A large directory comes in the order of the metadata
 // service's cookies, batch by batch. The offsets that the kernel sees stay good however the directory changes:
 //
-//	0 start   1 after "."   2 after ".."   inode<<8 | 255 after this inode   others: after the entry with this cookie
+//	0, 1, 2                                              the start, after ".", after ".."
+//	inode 40 bits | top of the cookie 15 | byInode 8     after this name of this inode
+//	a cookie                                             after the entry with this cookie
 type dir struct {
 	ino rfs.InodeID
 
@@ -84,11 +86,14 @@ func (d *dir) fetch(ctx context.Context, c *client.FS, off uint64, plus bool) (e
 // sortByInode returns a copy of the entries with offsets that name their inodes, and whether each has an offset of its own.
 func sortByInode(list []attr.DirEntry) (sorted []attr.DirEntry, distinct bool) {
 	sorted, distinct = slices.Clone(list), true
-	slices.SortFunc(sorted, func(a, b attr.DirEntry) int { return cmp.Compare(a.Inode, b.Inode) })
 	for i := range sorted {
 		e := &sorted[i]
-		e.Cookie = uint64(e.Inode)<<8 | byInode
-		distinct = distinct && e.Inode < 1<<55 && (i == 0 || e.Inode != sorted[i-1].Inode)
+		e.Cookie = uint64(e.Inode)<<23 | e.Cookie>>48<<8 | byInode
+		distinct = distinct && e.Inode < 1<<40
+	}
+	slices.SortFunc(sorted, func(a, b attr.DirEntry) int { return cmp.Compare(a.Cookie, b.Cookie) })
+	for i := 1; i < len(sorted); i++ {
+		distinct = distinct && sorted[i].Cookie != sorted[i-1].Cookie
 	}
 	return sorted, distinct
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -26,6 +27,12 @@ func (r *Replica) withNames(ctx context.Context, l *lead, id rfs.SessionID, f fu
 	}
 }
 
+const (
+	manyHolders = 100
+	// answerTime is less than the leader needs for the answer to a recall.
+	answerTime = 10 * time.Microsecond
+)
+
 // awaitNames recalls the delegations of a directory, or the locks of a file, from all sessions but id. It reports whether
 // the sessions have given them back.
 func (r *Replica) awaitNames(ctx context.Context, l *lead, id rfs.SessionID, ino rfs.InodeID) bool {
@@ -43,6 +50,9 @@ func (r *Replica) awaitNames(ctx context.Context, l *lead, id rfs.SessionID, ino
 				e.Mode = uint32(attr.CacheNames) // the session keeps its cache of the file
 			}
 			l.recall(g.Session, e, g.Index)
+		}
+		if len(gs) > manyHolders { // each answer is a change, and each pass is over all that are left
+			pause.For(ctx, time.Duration(len(gs))*answerTime)
 		}
 		select {
 		case <-change:

@@ -141,6 +141,12 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		l.heard(attr.UUIDFrom(op.RegisterTarget.GetId()), op.RegisterTarget.GetCapacity(), op.RegisterTarget.GetUsed())
 	case *metapb.Command_RecallDone:
 		l.recallDone(rfs.SessionID(cmd.GetSession()), rfs.InodeID(op.RecallDone.GetInode()), op.RecallDone.GetAt())
+	case *metapb.Command_Batch:
+		for _, c := range op.Batch.GetCommands() {
+			if done := c.GetRecallDone(); done != nil && done.GetHome() == nil {
+				l.recallDone(rfs.SessionID(cmd.GetSession()), rfs.InodeID(done.GetInode()), done.GetAt())
+			}
+		}
 	case *metapb.Command_Open, *metapb.Command_Create:
 		return r.opened(ctx, l, rfs.SessionID(cmd.GetSession()), rep)
 	case *metapb.Command_Commit: // sessions that write without a cache send one after each write

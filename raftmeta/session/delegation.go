@@ -114,9 +114,10 @@ func (c *Client) maybeMoved(cmd *metapb.Command) {
 	}
 }
 
-// recalled gives a directory back that another session uses.
-func (c *Client) recalled(ctx context.Context, dir rfs.InodeID) {
-	n := &c.names
+// recalled gives a directory back that another session uses. It reports whether the answer to the recall went along, as that of
+// the many sessions does that have a directory for reading.
+func (c *Client) recalled(ctx context.Context, answer *metapb.RecallDone) (answered bool) {
+	n, dir := &c.names, rfs.InodeID(answer.GetInode())
 	n.mu.Lock()
 	t := n.try(dir)
 	for ; t.asked != nil && ctx.Err() == nil; t = n.try(dir) { // the recall has overtaken the answer to Delegate
@@ -124,10 +125,12 @@ func (c *Client) recalled(ctx context.Context, dir rfs.InodeID) {
 	}
 	if n.awaitKernel(ctx, dir); ctx.Err() != nil {
 		n.mu.Unlock()
-		return
+		return false
 	}
 	d := n.dirs[dir]
-	if done := c.giveBack(dir); d != nil && d.shared {
+	answered = d != nil && d.shared
+	if done := c.giveBack(dir); answered {
+		c.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 		t.stayAway()
 	} else if done < 8*t.need {
 		t.need = min(4*t.need, lastNeed)
@@ -138,6 +141,7 @@ func (c *Client) recalled(ctx context.Context, dir rfs.InodeID) {
 	c.log.Debug("a directory was recalled", "dir", dir, "next after", t.need)
 	n.mu.Unlock()
 	_ = c.backlog.flush(ctx, dir)
+	return answered
 }
 
 // try returns the tries of a directory. mu is held.

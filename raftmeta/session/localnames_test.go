@@ -285,7 +285,7 @@ func TestRecallWhileAsking(t *testing.T) {
 		const dir = 5
 		first, second := make(chan struct{}), make(chan struct{})
 		c.names.try(dir).asked = first
-		go c.recalled(t.Context(), dir)
+		go c.recalled(t.Context(), &metapb.RecallDone{Inode: dir})
 		synctest.Wait()
 		for _, next := range []chan struct{}{second, nil} {
 			c.names.mu.Lock()

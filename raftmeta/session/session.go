@@ -240,7 +240,9 @@ func (c *Client) event(ctx context.Context, s *session, e *metapb.Event) {
 		done, end := &metapb.RecallDone{Inode: uint64(r.Inode), Mode: uint32(r.Mode), At: r.At}, func() {}
 		switch locks := k.Recall.GetLocks(); {
 		case k.Recall.GetNames():
-			c.recalled(ctx, r.Inode)
+			if c.recalled(ctx, done) {
+				return
+			}
 		case !locks && s.events.Recall != nil:
 			s.events.Recall(r)
 			fallthrough

@@ -124,12 +124,7 @@ func answerFrom(r reader, q *metapb.Query) (*metapb.Response, error) {
 // noteWriters marks the files in an answer whose size other sessions may know better. mu is held.
 func (s *Machine) noteWriters(rep *metapb.Response, id rfs.SessionID) {
 	note := func(a *metapb.Attr) {
-		for other, o := range s.opens[rfs.InodeID(a.GetInode())] {
-			if other != id && o.writers > 0 && !o.idle {
-				a.Writers = true
-			}
-		}
-		if s.recovers(rfs.InodeID(a.GetInode())) {
+		if ino := rfs.InodeID(a.GetInode()); len(s.writers(id, ino)) > 0 || s.recovers(ino) {
 			a.Writers = true
 		}
 	}

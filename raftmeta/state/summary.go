@@ -100,12 +100,19 @@ func (s *Machine) PendingRecalls(ino rfs.InodeID) (gs []Grant, index uint64, rec
 func (s *Machine) Writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID, recovering bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	return s.writers(id, ino), s.recovers(ino)
+}
+
+func (s *Machine) writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID) {
 	for other, o := range s.opens[ino] {
+		if o.cache == attr.CacheNames && o.writers == 0 { // so are all the others, which may be thousands
+			return nil
+		}
 		if other != id && o.writers > 0 && !o.idle {
 			ids = append(ids, other)
 		}
 	}
-	return ids, s.recovers(ino)
+	return ids
 }
 
 // Answered reports whether a command was applied already.
