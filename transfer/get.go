@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -58,6 +59,10 @@ func (c *Copier) Get(ctx context.Context, from []string, to string, recursive bo
 			}
 		}
 	}
+	// Files that were made one after the other share packs. Those of one directory stay together, and share its descriptor.
+	slices.SortStableFunc(p.files, func(a, b getJob) int {
+		return cmp.Or(cmp.Compare(a.attr.Parent, b.attr.Parent), cmp.Compare(a.attr.Inode, b.attr.Inode))
+	})
 	jobs := make([]job, len(p.files))
 	for i, f := range p.files {
 		jobs[i] = job{1, f.attr.Size, func(ctx context.Context) (Result, error) { return c.getFile(ctx, f) }}

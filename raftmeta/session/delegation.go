@@ -193,12 +193,13 @@ func (c *Client) prepareHere(ctx context.Context, dir rfs.InodeID, name string) 
 	}
 	n.mu.Lock()
 	d := n.recordDelegation(t, cmd, rep, err)
+	list := d != nil && !d.complete && d.attr.Size <= maxListed
 	n.mu.Unlock()
 	if d == nil {
 		return false
 	}
 	c.log.Debug("a directory is delegated to this session", "session", c.Session(), "dir", dir, "entries", rep.GetAttr().GetSize())
-	if rep.GetAttr().GetSize() <= maxListed {
+	if list {
 		c.listHere(ctx, dir, d)
 	}
 	return true

@@ -58,6 +58,7 @@ func TestWhatTheKernelMayKeep(t *testing.T) {
 	c := began(t, 1, nil)
 	dir := c.tree()
 	a, _ := c.lent(dir)
+	a.cfg.SyncNames = true // it has the directory for reading only, whatever it changes
 	look := func(name string) *attr.Attr { return new(metatest.Must[attr.Attr](t)(a.Lookup(c.Ctx(), dir, name))) }
 	old := look("f1")
 	metatest.Must[attr.Attr](t)(a.Setattr(c.Ctx(), old.Inode, attr.SetAttr{Mode: new(uint32(0o600))}))

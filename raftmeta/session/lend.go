@@ -201,6 +201,16 @@ func (c *Client) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64
 	return out, to == len(d.list), true
 }
 
+// lentName returns the name of a file in a directory that is delegated for reading.
+func (n *localNames) lentName(ino rfs.InodeID) (at spot, ok bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if f := n.files[ino]; f != nil && f.known && f.dir.shared {
+		return spot{f.dir.attr.Inode, f.name}, true
+	}
+	return at, false
+}
+
 // isChanging reports whether a command is under way that may change a name in a directory. mu is held.
 func (n *localNames) isChanging(dir rfs.InodeID) bool {
 	for p := range n.changing {

@@ -343,3 +343,26 @@ func TestATreeOfAnotherClientIsRead(t *testing.T) {
 	}
 	t.Error("the client still asks after 1000 walks")
 }
+
+// A client that changes the attributes of all files in a directory gets it for itself.
+func TestAttributesOfManyFilesChange(t *testing.T) {
+	c := began(t, 1, nil)
+	dir := c.tree()
+	a, b := c.lent(dir)
+	defer a.DelayNames()()
+	look := func(cl *Client, i int) attr.Attr {
+		return metatest.Must[attr.Attr](t)(cl.Lookup(c.Ctx(), dir, fmt.Sprint("f", i)))
+	}
+	before := c.proposals()
+	for i := range lentFiles {
+		metatest.Must[attr.Attr](t)(a.Setattr(c.Ctx(), look(a, i).Inode, attr.SetAttr{Mode: new(uint32(0o600))}))
+	}
+	if n := c.proposals() - before; n > lentFiles/4 {
+		t.Errorf("%d commands for %d files", n, lentFiles)
+	}
+	for i := range lentFiles {
+		if mode := look(b, i).Mode; mode&attr.Permissions != 0o600 {
+			t.Errorf("the other client sees the mode %o of file %d", mode, i)
+		}
+	}
+}

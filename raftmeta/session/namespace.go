@@ -104,7 +104,13 @@ func (c *Client) Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr)
 		Atime: set.Atime, Mtime: set.Mtime, Ctime: set.Ctime, Tag: attr.TagToPB(set.Tag),
 		Commit: c.commitOf(ino, set.Commit), Sparse: set.Size != nil && c.countsHoles(),
 	}}}
-	if a, ok := c.setattrHere(cmd); ok {
+	a, ok := c.setattrHere(cmd)
+	if !ok && set.Size == nil && set.Commit == nil { // chmod -R lists a directory, and then changes each file
+		if at, lent := c.names.lentName(ino); lent && c.prepareHere(ctx, at.inode, at.name) {
+			a, ok = c.setattrHere(cmd)
+		}
+	}
+	if ok {
 		return a, nil
 	}
 	rep, err := c.sessionCommand(ctx, cmd)
