@@ -217,6 +217,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.ctx, fs.stop = context.WithCancelCause(context.Background())
 	fs.stats = newStats()
 	fs.refused.init()
+	fs.held.packing = semaphore.NewWeighted(1)
 	fs.spareMem = fs.dirtyMem.Spare(0)
 	fs.owing.init(cfg.Memory/8, fs.spareMem, cfg.Memory/8)
 	fs.targets.init(fs)
@@ -253,7 +254,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 // It closes the files that are still open; later calls on them fail with ErrClosed.
 func (fs *FS) Close(ctx context.Context) error {
 	var errs []error
-	for fs.packHeld() {
+	for fs.packHeld(fs.ctx) {
 	}
 	for _, ino := range fs.openInodes() {
 		if err := errors.Join(ino.flush(ctx), ino.currentRefusal()); err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"rfs"
 	"rfs/placement"
@@ -37,7 +38,7 @@ const (
 
 // heldFiles are the files whose names are held.
 type heldFiles struct {
-	packing sync.Mutex // held while files go into packs
+	packing *semaphore.Weighted // held while files go into packs, which waits for targets
 
 	mu    sync.Mutex       // may be taken inside an inode's mu
 	all   map[*inode]*File // the handle, if the program has closed it
@@ -134,20 +135,22 @@ func (ino *inode) smallBuffer() *stripeBuf {
 
 // reporting is called before the client tells the metadata service of names.
 func (fs *FS) reporting() {
-	if fs.held.packing.TryLock() { // else the next report has the files that go into packs now
-		defer fs.held.packing.Unlock()
+	if fs.held.packing.TryAcquire(1) { // else the next report has the files that go into packs now
+		defer fs.held.packing.Release(1)
 		fs.pack()
 	}
 }
 
-// packHeld writes the files whose names are held. It reports whether it still holds some.
-func (fs *FS) packHeld() bool {
-	fs.held.packing.Lock()
-	defer fs.held.packing.Unlock()
+// packHeld writes the files whose names are held. It reports whether another try is needed, and ctx allows it.
+func (fs *FS) packHeld(ctx context.Context) bool {
+	if acquire(ctx, fs.held.packing, 1) != nil {
+		return false
+	}
+	defer fs.held.packing.Release(1)
 	return fs.pack()
 }
 
-// pack is packHeld with held.packing locked.
+// pack is packHeld for the holder of held.packing.
 func (fs *FS) pack() bool {
 	fs.held.mu.Lock()
 	held := fs.held.all

@@ -24,7 +24,7 @@ func (fs *FS) DelayNames() (end func()) {
 func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	ctx, done := fs.callContext(ctx)
 	defer done()
-	fs.packHeld()
+	fs.packHeld(ctx)
 	pools := map[rfs.PoolID]*inode{} // each stands for the files of a pool
 	closed := map[rfs.InodeID]unsynced{}
 	var open []rfs.InodeID
