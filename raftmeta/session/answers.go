@@ -1,6 +1,7 @@
 package session
 
 import (
+	"context"
 	"errors"
 
 	"rfs"
@@ -9,10 +10,11 @@ import (
 
 // A question is a query under way whose answer localNames may keep.
 type question struct {
-	at   spot
-	d    *localDir  // the directory that at is in, or is
-	done int        // d.done then
-	f    *localFile // if at is that inode
+	at     spot
+	d      *localDir  // the directory that at is in, or is
+	done   int        // d.done then
+	f      *localFile // if at is that inode
+	counts bool       // it has set d.counting
 }
 
 // beginQuestion notes that a query is under way, until recordAnswer is called.
@@ -26,6 +28,9 @@ func (n *localNames) beginQuestion(at spot) question {
 	if q.d != nil {
 		q.done = q.d.done
 	}
+	if q.d != nil && at.name == "" && !q.d.shared && !(q.d.known && q.d.exact) && q.d.counting == nil {
+		q.d.counting, q.counts = make(chan struct{}), true
+	}
 	if q.d != nil || q.f != nil {
 		n.asking++
 	}
@@ -33,6 +38,24 @@ func (n *localNames) beginQuestion(at spot) question {
 		n.asked[at]++
 	}
 	return q
+}
+
+// awaitCount keeps new names out of a directory while the session asks for its size and times. An answer that they overtake is
+// of no use later, and each next question would have the backlog reported at once, with packs of a few files.
+func (n *localNames) awaitCount(ctx context.Context, dir rfs.InodeID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if d := n.dirs[dir]; d != nil && d.counting != nil {
+		n.await(ctx, d.counting)
+	}
+}
+
+// end lets go of those that wait for the answer. mu is held.
+func (q *question) end() {
+	if q.counts {
+		close(q.d.counting)
+		q.d.counting = nil
+	}
 }
 
 // recordAnswer keeps the answer to q, unless localNames knows more by now, or the directory was given back.
@@ -44,6 +67,7 @@ func (c *Client) recordAnswer(q question, a *attr.Attr, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	defer n.endQuestion()
+	q.end()
 	if q.d != nil && q.at.name != "" {
 		if n.asked[q.at]--; n.asked[q.at] == 0 {
 			delete(n.asked, q.at)

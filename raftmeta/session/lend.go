@@ -284,6 +284,7 @@ func (n *localNames) recordXattr(q question, name string, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	defer n.endQuestion()
+	q.end()
 	if f := q.f; f != nil && n.files[q.at.inode] == f && f.known && n.unchanged(q.at) && errors.Is(err, rfs.ErrNoAttr) && len(f.lacks) < maxLacks {
 		f.lacks = append(f.lacks, name)
 	}

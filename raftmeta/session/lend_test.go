@@ -13,6 +13,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -364,5 +365,29 @@ func TestAttributesOfManyFilesChange(t *testing.T) {
 		if mode := look(b, i).Mode; mode&attr.Permissions != 0o600 {
 			t.Errorf("the other client sees the mode %o of file %d", mode, i)
 		}
+	}
+}
+
+// A session learns the attributes of its directory again while programs make names there.
+func TestABusyDirectoryIsCounted(t *testing.T) {
+	c := began(t, 1, nil)
+	a, _ := c.reader(attr.Events{})
+	mknod := func(name string) attr.Attr {
+		made, err := a.Mknod(c.Ctx(), rfs.RootInode, name, attr.MknodSpec{Mode: attr.TypeFIFO})
+		if err != nil {
+			t.Error(err)
+		}
+		return made
+	}
+	mknod("a")
+	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), mknod("b").Inode, rfs.RootInode, "c")) // the service changes the directory
+	q := a.names.beginQuestion(spot{inode: rfs.RootInode})
+	var making sync.WaitGroup
+	making.Go(func() { mknod("d") })
+	rep, err := a.queryInode(c.Ctx(), rfs.RootInode, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(rfs.RootInode)}}})
+	a.recordAnswer(q, new(attr.FromPB(rep.GetAttr())), err)
+	making.Wait()
+	if dir, known := a.getattrHere(rfs.RootInode); !known || dir.Size != 4 {
+		t.Errorf("the directory has %d entries, which is known: %v", dir.Size, known)
 	}
 }

@@ -61,6 +61,7 @@ type localDir struct {
 	shared   bool                  // for reading only: other sessions may have it, too
 	known    bool                  // attr is valid, except for the size, links and times that change with the names
 	exact    bool                  // these are valid, too
+	counting chan struct{}         // closed when the service has answered a question for them; nil: none is under way
 	names    map[string]*localFile // nil: the name does not exist
 	complete bool                  // names has all names of the directory
 	others   *nameFilter           // all names of the directory that names lacks; nil: not known

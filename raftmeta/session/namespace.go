@@ -151,6 +151,7 @@ func (c *Client) masked(mode, umask uint32) (uint32, uint32) {
 
 // make carries a Create or Mknod out here, if the directory is delegated or worth a delegation.
 func (c *Client) make(ctx context.Context, dir rfs.InodeID, cmd *metapb.Command, op attr.Creation) (a attr.Attr, grant uint64, ok bool) {
+	c.names.awaitCount(ctx, dir)
 	if a, grant, ok = c.makeHere(cmd, op); !ok && (c.prepareHere(ctx, dir, string(attr.Subjects(cmd)[0].Name)) || c.allowFiles(ctx, dir, op)) {
 		a, grant, ok = c.makeHere(cmd, op)
 	}
