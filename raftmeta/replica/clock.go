@@ -37,6 +37,10 @@ func readings(cmd *metapb.Command, f func(at *uint64)) {
 		for _, c := range op.Close.GetFiles() {
 			commit(c.GetCommit())
 		}
+	case *metapb.Command_Create:
+		for _, c := range op.Create.GetThen() {
+			readings(c, f)
+		}
 	case *metapb.Command_Batch:
 		for _, c := range op.Batch.GetCommands() {
 			readings(c, f)

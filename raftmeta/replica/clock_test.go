@@ -59,3 +59,13 @@ func TestAClockThatIsAhead(t *testing.T) {
 		t.Errorf("afterwards a truncation has a tag of %v, and it says %q", hlc.Time(at), r.problems())
 	}
 }
+
+// The check of clocks finds the readings in changes that have joined a Create.
+func TestReadingsOfANewFile(t *testing.T) {
+	set := &metapb.Command{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Commit: &metapb.Commit{Clock: 7}}}}
+	found := uint64(0)
+	readings(&metapb.Command{Op: &metapb.Command_Create{Create: &metapb.Create{Then: []*metapb.Command{set}}}}, func(at *uint64) { found = *at })
+	if found != 7 {
+		t.Errorf("the reading is %d", found)
+	}
+}

@@ -57,7 +57,10 @@ func TestFindPlaces(t *testing.T) {
 	if wants := f.s.WantsPlaces(); uint64(wants) != dir {
 		t.Fatalf("directory %v is to be searched, want %v", wants, dir)
 	}
-	fill(2000, 2100) // while it is searched
+	fill(2000, 2100)                          // while it is searched
+	for other := range rfs.InodeID(maxDirs) { // there is no room for another directory
+		f.s.cache.free.dirs[1<<32+other] = struct{}{}
+	}
 	if err := f.s.FindPlaces(t.Context(), rfs.InodeID(dir)); err != nil {
 		t.Fatal(err)
 	}

@@ -49,7 +49,7 @@ func (f *freePlaces) begin() {
 	*f = freePlaces{dirs: map[rfs.InodeID]struct{}{}, taken: bloom.New(1 << 16), misses: map[rfs.InodeID]int64{}}
 }
 
-// add adds a directory, of which taken has all entries.
+// add adds an empty directory.
 func (f *freePlaces) add(dir rfs.InodeID) {
 	if f.dirs == nil || len(f.dirs) >= maxDirs {
 		f.begin()
@@ -87,19 +87,23 @@ func (s *Machine) WantsPlaces() (dir rfs.InodeID) {
 func (s *Machine) FindPlaces(ctx context.Context, dir rfs.InodeID) error {
 	s.mu.RLock()
 	h, half, snap := s.cache, s.half, s.db.NewSnapshot()
+	h.mu.Lock()
+	taken := h.free.taken
+	h.mu.Unlock()
 	s.mu.RUnlock()
 	defer snap.Close()
+	goesOn := func() bool { return h.free.coming == dir && h.free.taken == taken } // else freePlaces has begun anew
 	err := reader{r: snap, half: half}.scan(keyOf(half, kEntry).ino(dir), nil, func(k, _ []byte) (bool, error) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.free.take(dir, binary.BigEndian.Uint64(k[8:]))
-		return h.free.coming == dir, ctx.Err()
+		return goesOn(), ctx.Err()
 	})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.free.coming == dir {
+	if goesOn() {
 		if h.free.coming = 0; err == nil {
-			h.free.add(dir)
+			h.free.dirs[dir] = struct{}{}
 		}
 	}
 	return err

@@ -188,10 +188,10 @@ func (s *Machine) answered(cmd *metapb.Command) *metapb.Response {
 	if a == nil {
 		return nil
 	}
-	if rep := s.partial[RequestID{cmd.GetNonce(), cmd.GetSeq()}]; rep != nil {
-		return rep
-	}
 	if b, ok := a.results[cmd.GetSeq()]; ok {
+		if rep := s.partial[RequestID{cmd.GetNonce(), cmd.GetSeq()}]; rep != nil {
+			return rep
+		}
 		rep := new(metapb.Response)
 		if err := proto.Unmarshal(b, rep); err != nil {
 			return metapb.Refuse(wire.StatusInternal, "the stored answer does not decode: %v", err)
