@@ -105,6 +105,8 @@ type Client struct {
 	home    homeLocks
 	backlog backlog
 	counted counted
+
+	lockWaits chan struct{} // has an element for each wait for a lock that is at the service
 }
 
 // peer is a replica as a client sees it.
@@ -118,7 +120,7 @@ func NewClient(cfg Config) (*Client, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	c := &Client{cfg: cfg, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), nonce: random.Uint64() | 1}
+	c := &Client{lockWaits: make(chan struct{}, maxLockWaits), cfg: cfg, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), nonce: random.Uint64() | 1}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	for _, a := range cfg.Replicas {
 		c.peers = append(c.peers, &peer{addr: a})
@@ -263,6 +265,7 @@ func (c *Client) do(ctx context.Context, op wire.Op, req proto.Message, rep *met
 	}
 	gap, fails := firstPause, 0
 	for ctx.Err() == nil {
+		endTurn := c.takeTurn(ctx, req)
 		p := c.leader()
 		attempt, done := context.WithTimeout(ctx, wait)
 		st, err := wire.Status(0), errHungUp
@@ -271,6 +274,7 @@ func (c *Client) do(ctx context.Context, op wire.Op, req proto.Message, rep *met
 		}
 		late := attempt.Err() != nil
 		done()
+		endTurn()
 		switch {
 		case err == nil && rep.GetPending():
 			answered()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/locks"
@@ -113,6 +115,22 @@ func (c *Client) awaitLock(ctx context.Context, id rfs.SessionID, seq uint64) er
 	rep := new(metapb.Response)
 	req := &metapb.LockWait{Session: uint32(id), Nonce: c.nonce, WaitSeq: seq}
 	return c.do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Wait{Wait: req}}, rep, 0)
+}
+
+// maxLockWaits bounds the waits for locks that are at the service, each for a second at a time. A replica takes 256 requests of
+// a client at once, and heartbeats, unlocks and all other calls need some of these.
+const maxLockWaits = 192
+
+// takeTurn holds a wait for a lock back while too many others are at the service, or until ctx ends. Other requests pass.
+func (c *Client) takeTurn(ctx context.Context, req proto.Message) (end func()) {
+	if r, _ := req.(*metapb.Request); r.GetWait() != nil {
+		select {
+		case c.lockWaits <- struct{}{}:
+			return func() { <-c.lockWaits }
+		case <-ctx.Done():
+		}
+	}
+	return func() {}
 }
 
 // TestLock returns a lock of another owner that keeps spec from being granted, or nil.

@@ -1,0 +1,52 @@
+package session
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/metatest"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// Hundreds of programs that wait for a lock leave room for the client's other requests, and all get it.
+func TestManyWaitForALock(t *testing.T) {
+	const waiters = 300
+	c := began(t, 1, nil)
+	holder, cl := c.session(attr.Events{}), c.client()
+	var at, sent atomic.Int64
+	cl.cfg.Transport = metatest.Tap(cl.cfg.Transport, func(_ transport.Addr, call metatest.Call) metatest.Call {
+		return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+			if req := new(metapb.Request); op == wire.OpMeta && proto.Unmarshal(hdr, req) == nil && req.GetWait() != nil {
+				defer at.Add(-1)
+				if sent.Add(1); at.Add(1) == maxLockWaits+1 {
+					t.Error("too many waits are at the service")
+				}
+			}
+			return call(ctx, op, hdr, src, dst)
+		}
+	})
+	ctx := c.Ctx()
+	metatest.Must[rfs.SessionID](t)(cl.OpenSession(ctx, "waiters", attr.Events{}))
+	ino := metatest.Must[attr.OpenResult](t)(holder.Create(ctx, rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr.Inode
+	metatest.Must[attr.OpenResult](t)(cl.Open(ctx, ino, attr.OpenRead))
+	metatest.OK(t, holder.Lock(ctx, ino, attr.LockSpec{Type: attr.WriteLock, End: 9}, false))
+	var all sync.WaitGroup
+	for owner := range uint64(waiters) {
+		all.Go(func() {
+			if err := cl.Lock(ctx, ino, attr.LockSpec{Owner: owner, Type: attr.ReadLock, End: 9}, true); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	c.Eventually("they wait", func() bool { return sent.Load() >= waiters })
+	metatest.OK(t, holder.Lock(ctx, ino, attr.LockSpec{Type: attr.Unlock, End: 9}, false))
+	all.Wait()
+}
