@@ -1,5 +1,5 @@
 // Package mount serves a client as a file system of the kernel by FUSE. It owns
-// the device (device.go), the translation of kernel requests into client calls, the one table from errors to errno
+// the device and its workers (device.go, worker.go), the translation of kernel requests into client calls, the one table from errors to errno
 // (errno.go), the mount point (point.go), and the life of a mount from `mount` to `umount` (mount.go).
 //
 //	program     open("/mnt/a/f")        write(fd, 1 MiB)          close(fd)
@@ -21,8 +21,8 @@
 // the mount answers the GETATTR with the attributes that the LOOKUP of the same thread brought, so that
 // the metadata service gets one request and not two (recent.go).
 //
-// Where the client has a directory for reading, the kernel keeps names and attributes for 10 ms, and a client that changes something there
-// waits until they are gone. Everywhere it keeps the attributes of directories that long: it checks each step of a path against them.
+// In delegated directories the kernel keeps names, also those that do not exist, and attributes for 10 ms to 0.8 s, and a client that changes something there
+// waits until they are gone (raftmeta/session/kernel.go). Everywhere it keeps the attributes of directories for 10 ms: it checks each step of a path against them.
 //
 // # Bytes
 //
