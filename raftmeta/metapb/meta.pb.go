@@ -1216,7 +1216,7 @@ type Create struct {
 	Umask  uint32                 `protobuf:"varint,9,opt,name=umask,proto3" json:"umask,omitempty"`   // comes off the mode, unless the directory has a default ACL
 	Commit *Commit                `protobuf:"bytes,10,opt,name=commit,proto3" json:"commit,omitempty"` // of a small file that was written and closed before the service heard of its name
 	Pack   bool                   `protobuf:"varint,11,opt,name=pack,proto3" json:"pack,omitempty"`    // the client may have written a pack whose last file this is
-	// What the session did to the new file next: Setattr without a size, Setxattr of a user attribute, and Rename in the directory. If one is refused, Response.batch
+	// The session's next changes of the new file: Setattr without a size, Setxattr of a user attribute, and Rename in the directory. If one is refused, Response.batch
 	// has their answers.
 	Then          []*Command `protobuf:"bytes,12,rep,name=then,proto3" json:"then,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -16,6 +16,7 @@ import (
 type tries struct {
 	changes, need int
 	asked         chan struct{} // closed when the service has answered; nil: the session has not asked
+	crossed       bool          // the session gave the directory back while it asked: the service may get the two in either order
 
 	// For a delegation for reading:
 	looks int
@@ -44,6 +45,9 @@ func (n *localNames) drop(dir rfs.InodeID) (done int) {
 // giveBack ends the delegation of a directory, after all changes that were made in it. mu is held.
 func (c *Client) giveBack(dir rfs.InodeID) (done int) {
 	done = c.names.drop(dir)
+	if t := c.names.tries[dir]; t != nil && t.asked != nil {
+		t.crossed = true
+	}
 	c.tellOpens(func(_, in rfs.InodeID) bool { return in == dir })
 	f := &metapb.CloseOne{Inode: uint64(dir), Mode: uint32(attr.OpenRead | attr.OpenWrite | attr.Unwritten)}
 	cmd := &metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{f}}}}
@@ -210,9 +214,10 @@ func (n *localNames) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb
 	defer n.endQuestion()
 	n.gotNumbers(cmd, rep)
 	close(t.asked)
-	t.asked, t.changes = nil, 0
+	failed := err != nil || t.crossed || rfs.SessionID(cmd.GetSession()) != n.session
+	t.asked, t.crossed, t.changes = nil, false, 0
 	shared := cmd.GetDelegate().GetShared()
-	switch failed := err != nil || rfs.SessionID(cmd.GetSession()) != n.session; {
+	switch {
 	case failed && shared:
 		t.stayAway()
 		return nil

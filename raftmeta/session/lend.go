@@ -162,6 +162,7 @@ func (c *Client) beginList(d *localDir) {
 		defer c.names.mu.Unlock()
 		close(d.listing)
 		d.listing = nil
+		c.shrink()
 	})
 }
 

@@ -391,3 +391,21 @@ func TestABusyDirectoryIsCounted(t *testing.T) {
 		t.Errorf("the directory has %d entries, which is known: %v", dir.Size, known)
 	}
 }
+
+// A session does not believe in a delegation that it has given back while the answer was on its way.
+func TestAnAnswerCrossesAGiveBack(t *testing.T) {
+	c := began(t, 1, nil)
+	a, _ := c.reader(attr.Events{})
+	n := &a.names
+	n.mu.Lock()
+	try := n.try(rfs.RootInode)
+	cmd := n.askFor(try, rfs.RootInode)
+	n.mu.Unlock()
+	rep := metatest.Must[*metapb.Response](t)(a.sessionCommand(c.Ctx(), cmd))
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	a.giveBack(rfs.RootInode)
+	if n.recordDelegation(try, cmd, rep, nil) != nil {
+		t.Error("the session has the directory")
+	}
+}
