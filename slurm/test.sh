@@ -210,6 +210,12 @@ say "prolog and epilog: three nodes share a space, and a dead node's job leaves 
 
 # 3. A cluster on the nodes of the job. They share this machine, so each mounts in a place of its own.
 mkdir -m 1777 "$dir/disk" "$dir/scratch/own"
+# The job's user mounts here. Without udev, /dev/fuse is root's alone: the nodes then get the usual one, in mount namespaces of their own.
+usual_fuse() {
+	unshare --mount bash -c 'mount -t tmpfs -o mode=700 tmpfs "$0" && mknod -m 666 "$0/fuse" c 10 229 && mount --bind "$0/fuse" /dev/fuse && exec "$@"' "$dir/devices" "$@"
+}
+mkdir "$dir/devices"
+as daemon test -w /dev/fuse || in_node=usual_fuse
 configure FirstJobId=2000
 own=$(submit daemon "set -e
 unset RFS_CONFIG
