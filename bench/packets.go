@@ -98,12 +98,13 @@ func (p *peer) servePackets(ctx context.Context, kind string) error {
 
 // packetPort is a port without RoCE.
 type packetPort struct {
-	dev   dpdk.Port
-	tx    *dpdk.Pool
-	burst []*dpdk.Mbuf
-	mem   [barePieces]transport.Buf
-	at    int  // in mem
-	ended bool // by the other end
+	dev    dpdk.Port
+	tx     *dpdk.Pool
+	burst  []*dpdk.Mbuf
+	mem    [barePieces]transport.Buf
+	at     int  // in mem
+	ended  bool // by the other end
+	serves bool
 }
 
 // onPacketPort opens a port, and calls f when it is connected. The process has set up DPDK.
@@ -111,7 +112,7 @@ func onPacketPort(ctx context.Context, mem *arena.Arena, device string, f func(*
 	if device == "" {
 		return errors.New("the server has no port of shared memory")
 	}
-	p := &packetPort{burst: dpdk.NewBurst(bareBurst)}
+	p := &packetPort{burst: dpdk.NewBurst(bareBurst), serves: strings.Contains(device, "role=server")}
 	for i := range p.mem {
 		b, err := mem.Get(ctx, 1<<20)
 		if err != nil {
@@ -123,7 +124,7 @@ func onPacketPort(ctx context.Context, mem *arena.Arena, device string, f func(*
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the thread ends with the goroutine
-		pinBare(strings.Contains(device, "role=server"))
+		pinBare(p.serves)
 		if dpdk.RegisterThread() == nil {
 			defer dpdk.UnregisterThread()
 		}
@@ -182,10 +183,11 @@ func (p *packetPort) open(ctx context.Context, device string, f func(*packetPort
 }
 
 // connect starts the port until it is connected. A client's port connects only when it starts, and the server's may not listen yet.
+// The server's is not stopped again: the client may just have connected, and would send into memory that its driver unmaps.
 func (p *packetPort) connect(ctx context.Context) (err error) {
 	for ctx.Err() == nil {
 		err = p.dev.Start()
-		for range 100 {
+		for i := 0; i < 100 || p.serves && err == nil && ctx.Err() == nil; i++ {
 			if up, _, _ := p.dev.Link(); err == nil && up {
 				return nil
 			}
