@@ -224,5 +224,6 @@ func (t *target) wasDeleted(inode rfs.InodeID) bool {
 // delete drops all shards of an inode, and remembers it.
 func (t *target) delete(inode rfs.InodeID) error {
 	t.remember(func(yield func(rfs.InodeRange) bool) { yield(rfs.InodeRange{First: inode, End: inode + 1}) })
+	defer t.purged.Add(1) // a durable PURGE that finds nothing left of the inode must still flush
 	return t.store.Delete(inode)
 }
