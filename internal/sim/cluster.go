@@ -73,6 +73,7 @@ type cluster struct {
 	mounts        map[*mount]bool
 	clients       atomic.Int64   // that there were
 	zombies       sync.WaitGroup // code of killed processes that has not ended yet
+	metaBack      atomic.Int64   // when all replicas last started after an outage, in ns
 	calmAt        time.Time      // no fault begins after it
 }
 

@@ -77,6 +77,9 @@ func (c *cluster) breakMeta(_ context.Context, rng *rand.Rand) error {
 	for _, d := range broken {
 		c.startMeta(d)
 	}
+	if len(broken) > 1 {
+		c.metaBack.Store(time.Now().UnixNano())
+	}
 	time.Sleep(millis(rng, 3000))
 	return nil
 }
@@ -107,6 +110,13 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 	}
 	if err := c.heal(ctx); err != nil {
 		return err
+	}
+	// After an outage, a new leader may still declare targets down that the map calls up: they have a lease to find it.
+	if unsure := time.Until(time.Unix(0, c.metaBack.Load()).Add(3 * targetLease)); unsure > 0 {
+		time.Sleep(unsure)
+		if err := c.heal(ctx); err != nil {
+			return err
+		}
 	}
 	var unnoticed time.Duration // how long the map may call a target up that was cut off
 	for _, i := range rng.Perm(targets + 1)[:1+rng.IntN(m)] {
