@@ -73,6 +73,7 @@ type history struct {
 	made  []*madeOp
 	holds []*holdOp
 	small []rfs.InodeID // small files that must be there (small.go)
+	links sync.Map      // how many names each of them was given, if several
 
 	deaths map[string]int64 // when each client was killed last
 }

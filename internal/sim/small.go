@@ -15,7 +15,8 @@ import (
 )
 
 // In a directory of its own the first client makes several small files at a time, which share a pack, and soon removes most of them. The pack is
-// then rewritten. Each file is full of its inode's number, and all clients read those that are left.
+// then rewritten. Each file is full of its inode's number, and all clients read those that are left. These get more and more names, which all
+// clients must count at once.
 const (
 	smallFiles = 6 // at a time
 	smallSize  = 7 << 10
@@ -40,6 +41,9 @@ func (w *worker) makeSmall(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := w.linkSmall(ctx, keep); err != nil {
+		return err
+	}
 	var made []rfs.InodeID
 	for range 1 + w.rng.IntN(smallFiles-1) {
 		a, written, err := w.makeFull(ctx, dir, fmt.Sprint("s", h.write()), smallSize, 0)
@@ -62,6 +66,38 @@ func (w *worker) makeSmall(ctx context.Context) error {
 	return nil
 }
 
+// linkSmall gives some of the files one more name.
+func (w *worker) linkSmall(ctx context.Context, all []rfs.InodeID) error {
+	fs, can := w.m.fileSystem.(todays)
+	for _, ino := range all {
+		if !can || w.rng.IntN(3) == 0 {
+			continue
+		}
+		a, err := fs.Link(ctx, ino, w.c.dirs[2], fmt.Sprint("s", w.h.write()))
+		if err != nil {
+			return err
+		}
+		w.h.links.Store(ino, a.Nlink)
+	}
+	return nil
+}
+
+// countLinks fails if a small file has fewer names than it was given before.
+func (w *worker) countLinks(ctx context.Context, ino rfs.InodeID) error {
+	fs, can := w.m.fileSystem.(todays)
+	want, linked := w.h.links.Load(ino)
+	if !can || !linked {
+		return nil
+	}
+	a, err := fs.Getattr(ctx, ino)
+	w.h.mu.Lock()
+	defer w.h.mu.Unlock()
+	if err == nil && a.Nlink < want.(uint32) && slices.Contains(w.h.small, ino) {
+		return fmt.Errorf("%d names, of %d that it was given", a.Nlink, want)
+	}
+	return err
+}
+
 // readSmall reads one of the small files, if it is still there.
 func (w *worker) readSmall(ctx context.Context, i int) error {
 	w.h.mu.Lock()
@@ -79,7 +115,7 @@ func (w *worker) readSmall(ctx context.Context, i int) error {
 			wait(ctx, millis(w.rng, 2000))
 		}
 		n, err = f.ReadAt(ctx, p, 0)
-		err = errors.Join(ignoreEOF(err), f.Close(ctx))
+		err = errors.Join(ignoreEOF(err), w.countLinks(ctx, ino), f.Close(ctx))
 	}
 	w.h.mu.Lock()
 	gone := !slices.Contains(w.h.small, ino)

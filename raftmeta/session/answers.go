@@ -138,7 +138,7 @@ func (n *localNames) record(d *localDir, e *attr.DirEntry) {
 		f = nil
 	default:
 		f.attr = *a
-		f.known = !a.IsDir() && a.Parent == d.attr.Inode && !a.Writers && len(a.Trims) == 0 && n.unchanged(spot{inode: a.Inode})
+		f.known = !a.IsDir() && a.CoveredBy() == d.attr.Inode && !a.Writers && len(a.Trims) == 0 && n.unchanged(spot{inode: a.Inode})
 		if f.known {
 			f.xattrs = e.Xattrs
 		}

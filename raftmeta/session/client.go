@@ -215,7 +215,7 @@ func (c *Client) bindToSession(ctx context.Context, cmd *metapb.Command) error {
 		return c.backlog.flush(ctx)
 	}
 	at := attr.Subjects(cmd)
-	return c.backlog.flush(ctx, rfs.InodeID(at[0].Inode), rfs.InodeID(at[1].Inode))
+	return c.backlog.flush(ctx, rfs.InodeID(at[0].Inode), rfs.InodeID(at[1].Inode), attr.Expected(cmd)[0])
 }
 
 // Settle returns when the metadata service has durably stored all changes that this client made to an inode and, for a

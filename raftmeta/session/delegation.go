@@ -266,7 +266,7 @@ func (c *Client) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 			list[i].Attr, list[i].Xattrs = nil, nil
 		}
 		all = append(all, list...)
-		if end && err == nil && n.dirs[dir] == d && d.coming == forgotten {
+		if end && err == nil && n.dirs[dir] == d && d.coming == forgotten && !d.isGroup() { // files join a group without a recall
 			if d.complete, d.others = forgotten.room() == 0, forgotten; d.complete {
 				d.others = nil
 				n.size -= len(d.names)

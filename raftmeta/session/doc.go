@@ -2,7 +2,7 @@
 // without asking in directories that are delegated to it.
 //
 // A directory that many clients only read is delegated to all of them: each answers look-ups, listings and opens for reading there by itself. These
-// delegations are replicated state, too (package state says why).
+// delegations are replicated state, too (package state says why). Files with several names are delegated by link groups (links.go).
 //
 //	Client.Create, Unlink, ...
 //	    |  a name in a delegated directory          anything else

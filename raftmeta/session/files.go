@@ -25,7 +25,11 @@ func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) 
 	c.names.beginOpen(ino)
 	rep, err := c.sessionCommand(ctx, cmd)
 	c.names.endOpen(ino, rep, err)
-	return openResult(rep), inode("open", ino, err)
+	res := openResult(rep)
+	if mode == attr.OpenRead {
+		c.sawLinked(ctx, &res.Attr)
+	}
+	return res, inode("open", ino, err)
 }
 
 // CloseFile commits spec, which only writers have, and undoes one Open or Create with the same mode. The caller writes its cached bytes before:

@@ -64,7 +64,7 @@ func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Durat
 	defer n.mu.Unlock()
 	d, f, known := n.find(dir, name)
 	if known && (a == nil && f == nil && d.shared || a != nil && f != nil && f.attr.Inode == a.Inode && n.isSteady(a)) {
-		return c.keep(d, a != nil && a.IsDir())
+		return c.keepEntry(d, a)
 	}
 	return 0
 }
@@ -87,7 +87,7 @@ func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Durat
 	defer n.mu.Unlock()
 	if d, f, _ := n.find(dir, name); f != nil {
 		if a, _ := n.attr(f.attr.Inode); a != nil && n.isSteady(a) {
-			return *a, c.keep(d, a.IsDir())
+			return *a, c.keepEntry(d, a)
 		}
 	}
 	return attr.Attr{}, 0
@@ -98,6 +98,18 @@ func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Durat
 func (n *localNames) isSteady(a *attr.Attr) bool {
 	is, _ := n.attr(a.Inode)
 	return is != nil && is.Change == a.Change && is.Ctime == a.Ctime && n.opens.told[a.Inode] == 0 && (a.IsDir() || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0)
+}
+
+// keepEntry chooses the time for a name in d and the attributes a, which are steady or nil. mu is held.
+func (c *Client) keepEntry(d *localDir, a *attr.Attr) time.Duration {
+	life := c.keep(d, a != nil && a.IsDir())
+	if a == nil || life == 0 {
+		return life
+	}
+	if _, in := c.names.attr(a.Inode); in.isGroup() {
+		return min(life, c.keep(in, false))
+	}
+	return life
 }
 
 // keep chooses the time for one answer about d. That of a subdirectory is always short: all paths share its name, so that a longer time would save

@@ -26,7 +26,7 @@ import (
 type localNames struct {
 	mu    sync.Mutex // guards all below; locked before the mutexes of session and backlog
 	dirs  map[rfs.InodeID]*localDir
-	files map[rfs.InodeID]*localFile // all entries of dirs that are no directories and whose inodes are known
+	files map[rfs.InodeID]*localFile // all entries of dirs that are no directories and whose inodes are known; of linked files, those in their groups
 	size  int                        // names in dirs
 	room  int                        // how many fit
 
@@ -186,7 +186,7 @@ func (n *localNames) put(d *localDir, name string, f *localFile) {
 	} else if had && !has {
 		n.size--
 	}
-	if f != nil && f.attr.Inode != 0 && !f.attr.IsDir() {
+	if f != nil && f.attr.Inode != 0 && !f.attr.IsDir() && (!f.attr.IsLinked() || d.isGroup()) {
 		n.files[f.attr.Inode] = f
 	}
 }
@@ -224,6 +224,11 @@ func (c *Client) change(cmd *metapb.Command) (end func()) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	for _, ino := range attr.Expected(cmd) { // the session may have its link group
+		if ino != 0 && n.dirs[ino] == nil {
+			ps = append(ps, spot{inode: ino})
+		}
+	}
 	if f := n.files[rfs.InodeID(cmd.GetSetxattr().GetInode())]; f != nil {
 		f.attr.Plain = false
 	}
@@ -380,7 +385,7 @@ func (c *Client) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	if !c.mayWorkAlone() || !known || f == nil || !n.isCurrent(d) {
 		return a, false
 	}
-	at, _ := n.attr(f.attr.Inode)
+	at := n.changeable(f.attr.Inode)
 	if at == nil || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() || at.IsDir() && at.Size > 0 {
 		return a, false
 	}
@@ -411,7 +416,7 @@ func (c *Client) moveHere(cmd *metapb.Command) bool {
 		attr.RenameFlags(op.GetFlags())&attr.RenameExchange != 0 {
 		return false
 	}
-	at, _ := n.attr(f.attr.Inode)
+	at := n.changeable(f.attr.Inode)
 	if at == nil || !attr.IsExpected(at.Inode, op.GetInode()) || op.GetNewInode() != 0 || at.IsDir() {
 		return false
 	}

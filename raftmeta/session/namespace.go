@@ -66,6 +66,9 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 	rep, err := c.queryInode(ctx, after, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: uint64(dir), Name: []byte(n)}}})
 	a := attr.FromPB(rep.GetAttr())
 	c.recordAnswer(q, &a, err)
+	if c.sawLinked(ctx, &a) {
+		_, _ = c.GetattrLazy(ctx, a.Inode) // the group keeps this answer, if its listing lacked the file
+	}
 	if q.d != nil && err == nil {
 		if here, _, _ = c.lookupHere(dir, n); here != nil { // the kernel may keep it
 			return *here, nil

@@ -88,8 +88,8 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command) rfs.InodeID {
 		return 0
 	case *metapb.Command_Repack:
 		for _, f := range op.Repack.GetFiles() {
-			if n := t.readNode(rfs.InodeID(f.GetInode())); op.Repack.GetNext() != 0 && n != nil && held(n.Parent) {
-				return n.Parent
+			if n := t.readNode(rfs.InodeID(f.GetInode())); op.Repack.GetNext() != 0 && n != nil && held(n.CoveredBy()) {
+				return n.CoveredBy()
 			}
 		}
 		return 0
@@ -118,7 +118,7 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command) rfs.InodeID {
 		dir := rfs.InodeID(n.Inode)
 		if n.Inode != 0 && len(n.Name) == 0 {
 			if x := t.readNode(dir); x != nil && !x.IsDir() {
-				dir = x.Parent
+				dir = x.CoveredBy()
 			}
 		}
 		if held(dir) {
@@ -155,6 +155,9 @@ func (s *Machine) delegate(t *Tx, id rfs.SessionID, op *metapb.Delegate) *metapb
 	}
 	if op.GetInode() != 0 {
 		d, st := t.readDir(rfs.InodeID(op.GetInode()))
+		if group := rfs.InodeID(op.GetInode()); attr.IsGroup(group) && op.GetShared() {
+			d, st = groupNode(group), wire.StatusOK
+		}
 		if st != wire.StatusOK {
 			return metapb.Refused(st)
 		}

@@ -110,8 +110,9 @@ func (s *Machine) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 			dirs = append(dirs, rfs.RootInode) // where CreateJob makes it
 		}
 	case *metapb.Command_RemoveFiles:
-		if dir, _ := s.removedDir(t, rfs.InodeID(op.RemoveFiles.GetSpace())); dir != 0 {
-			dirs = append(dirs, dir)
+		if dir, cookie := s.removedDir(t, rfs.InodeID(op.RemoveFiles.GetSpace())); dir != 0 {
+			_, _, group := s.removable(t, dir, cookie, 1)
+			dirs = append(dirs, dir, group)
 		}
 	}
 	for _, dir := range dirs {
@@ -316,22 +317,26 @@ func (s *Machine) removeFiles(t *Tx, op *metapb.RemoveFiles) *metapb.Response {
 		if _, o := s.holder(0, dir); o != nil {
 			break // the next command has it given back first
 		}
-		n := s.removeNames(t, space, dir, cookie, room)
-		x.Removed += uint64(n)
-		room -= n + 1
+		found, more, group := s.removable(t, dir, cookie, room)
+		s.removeNames(t, space, dir, cookie, found, more)
+		x.Removed += uint64(len(found))
+		if room -= len(found) + 1; group != 0 {
+			break // the next command has that given back first
+		}
 	}
 	s.putJob(t, x)
 	return &metapb.Response{}
 }
 
-// removeNames removes up to most names from a directory, and the directory after its last name.
-func (s *Machine) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, most int) int {
-	type entry struct {
-		cookie uint64
-		inode  rfs.InodeID
-	}
-	var found []entry
-	more := false
+// A doomed is an entry in an ended space.
+type doomed struct {
+	cookie uint64
+	inode  rfs.InodeID
+}
+
+// removable returns up to most entries of a directory from a cookie on, and whether more follow. It stops at a file whose link group a session has,
+// and returns that group.
+func (s *Machine) removable(t *Tx, dir rfs.InodeID, cookie uint64, most int) (found []doomed, more bool, group rfs.InodeID) {
 	prefix := keyOf(t.half, kEntry).ino(dir)
 	// The scan begins after the tombstones of earlier steps.
 	t.fail(t.scan(prefix, keyOf(t.half, kEntry).ino(dir).u64(cookie), func(k, v []byte) (bool, error) {
@@ -339,9 +344,17 @@ func (s *Machine) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, most
 			return false, nil
 		}
 		e, err := decodeDirent(v)
-		found = append(found, entry{binary.BigEndian.Uint64(k[8:]), e.inode})
-		return true, err
+		if group = s.heldGroup(t, 0, e.inode); group == 0 {
+			found = append(found, doomed{binary.BigEndian.Uint64(k[8:]), e.inode})
+		}
+		more = group != 0
+		return !more, err
 	}))
+	return found, more, group
+}
+
+// removeNames removes entries from a directory, and the directory unless it has more.
+func (s *Machine) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found []doomed, more bool) {
 	d, left := t.readNode(dir), int64(0)
 	for _, e := range found {
 		t.del(keyOf(t.half, kEntry).ino(dir).u64(e.cookie))
@@ -360,13 +373,12 @@ func (s *Machine) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, most
 	if more {
 		t.set(key, binary.BigEndian.AppendUint64(nil, cookie))
 		t.touchDir(d, -left)
-		return len(found)
+		return
 	}
 	t.del(key)
 	if d != nil {
 		s.dropNode(t, d)
 	}
-	return len(found)
 }
 
 // mountJob notes that a session uses the space of a job.

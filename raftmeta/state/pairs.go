@@ -60,7 +60,7 @@ func (p *Pairs) Decode(k, v []byte) error {
 			return err
 		}
 		return p.Inode(n)
-	case kind == kOpen && p.Open != nil:
+	case kind == kOpen && p.Open != nil && !attr.IsGroup(rfs.InodeID(binary.BigEndian.Uint64(k))):
 		return p.Open(rfs.InodeID(binary.BigEndian.Uint64(k)))
 	case kind == kRemoved && p.Open != nil:
 		return p.Open(rfs.InodeID(binary.BigEndian.Uint64(k[8:])))

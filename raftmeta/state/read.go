@@ -110,6 +110,9 @@ func answerFrom(r reader, q *metapb.Query) (*metapb.Response, error) {
 	case *metapb.Query_Getattr:
 		return getattr(r, rfs.InodeID(op.Getattr.GetInode()))
 	case *metapb.Query_Readdir:
+		if attr.IsGroup(rfs.InodeID(op.Readdir.GetInode())) {
+			return listGroup(r, op.Readdir)
+		}
 		return readdir(r, op.Readdir)
 	case *metapb.Query_Readlink:
 		return readlink(r, rfs.InodeID(op.Readlink.GetInode()))
@@ -180,8 +183,7 @@ func readdir(r reader, op *metapb.Readdir) (*metapb.Response, error) {
 	case !d.IsDir():
 		return metapb.Refused(wire.StatusNotDir), nil
 	}
-	rep := &metapb.Response{Eof: true}
-	room := int(cmp.Or(op.GetBytes(), readdirDefault))
+	l := newListing(r, op)
 	prefix := keyOf(r.half, kEntry).ino(d.Inode)
 	start := keyOf(r.half, kEntry).ino(d.Inode).u64(op.GetCookie() + 1)
 	err = r.scan(prefix, start, func(k, val []byte) (bool, error) {
@@ -189,31 +191,47 @@ func readdir(r reader, op *metapb.Readdir) (*metapb.Response, error) {
 		if err != nil || x.typ == 0 {
 			return true, err
 		}
-		e := &metapb.DirEntry{
-			Name: slices.Clone(x.name), Inode: uint64(x.inode), Type: uint32(x.typ) << 12, Cookie: binary.BigEndian.Uint64(k[8:]),
-		}
+		var n *Inode
 		if op.GetPlus() {
-			n, err := r.node(x.inode)
-			if n == nil || err != nil {
+			if n, err = r.node(x.inode); n == nil || err != nil {
 				return true, err
 			}
-			e.Attr = n.answer()
-			if op.GetXattrs() && !n.plain && !n.IsDir() {
-				if e.Xattrs, err = r.xattrs(n.Inode); err != nil {
-					return true, err
-				}
+		}
+		return l.add(&metapb.DirEntry{Name: slices.Clone(x.name), Inode: uint64(x.inode), Type: uint32(x.typ) << 12, Cookie: binary.BigEndian.Uint64(k[8:])}, n)
+	})
+	return l.rep, err
+}
+
+// A listing is the answer to a Readdir while it is being made.
+type listing struct {
+	r    reader
+	op   *metapb.Readdir
+	rep  *metapb.Response
+	room int // in bytes
+}
+
+func newListing(r reader, op *metapb.Readdir) *listing {
+	return &listing{r, op, &metapb.Response{Eof: true}, int(cmp.Or(op.GetBytes(), readdirDefault))}
+}
+
+// add adds an entry, with as much of its inode n as the query asks for. It returns false if the entry does not fit.
+func (l *listing) add(e *metapb.DirEntry, n *Inode) (fits bool, err error) {
+	if l.op.GetPlus() {
+		e.Attr = n.answer()
+		if l.op.GetXattrs() && !n.plain && !n.IsDir() {
+			if e.Xattrs, err = l.r.xattrs(n.Inode); err != nil {
+				return false, err
 			}
 		}
-		size := proto.Size(e) + 4
-		if full := op.GetLimit() > 0 && len(rep.Entries) >= int(op.GetLimit()); full || room < size && len(rep.Entries) > 0 {
-			rep.Eof = false
-			return false, nil
-		}
-		room -= size
-		rep.Entries = append(rep.Entries, e)
-		return true, nil
-	})
-	return rep, err
+	}
+	size, has := proto.Size(e)+4, len(l.rep.Entries)
+	if full := l.op.GetLimit() > 0 && has >= int(l.op.GetLimit()); full || l.room < size && has > 0 {
+		l.rep.Eof = false
+		return false, nil
+	}
+	l.room -= size
+	l.rep.Entries = append(l.rep.Entries, e)
+	return true, nil
 }
 
 // maxListed bounds the bytes of a file's extended attributes in a listing.

@@ -163,7 +163,7 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	if id := rfs.SessionID(cmd.GetSession()); id != 0 && s.sessions[id] == nil {
 		return metapb.Refuse(wire.StatusSessionLost, "session %d ended", id)
 	}
-	if dir := s.delegatedCommand(t, cmd); dir != 0 {
+	if dir := cmp.Or(s.delegatedCommand(t, cmd), s.delegatedLinks(t, cmd)); dir != 0 {
 		return &metapb.Response{Delegated: uint64(dir)}
 	}
 	rep := s.step(t, cmd)

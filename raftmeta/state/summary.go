@@ -69,12 +69,12 @@ type Grant struct {
 }
 
 // Delegations returns the grants of the sessions other than id to which a directory is delegated, or of the one which answers for the locks
-// of a file, and the applied index.
+// of a file, and the applied index. A link group is recalled from id, too (delegatedLinks).
 func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, index uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for other, o := range s.opens[ino] {
-		if other != id && o.cache == attr.CacheNames {
+		if (other != id || attr.IsGroup(ino)) && o.cache == attr.CacheNames {
 			gs = append(gs, Grant{Session: other, Index: o.grant})
 		}
 	}
