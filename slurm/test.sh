@@ -4,15 +4,17 @@
 # prolog and epilog, and then with a cluster on the job's own nodes. It needs root, and Debian's slurm-wlm and munge. Everything that it starts ends with it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source=$PWD
 [ "$(id -u)" = 0 ] || { echo "slurm: needs root" >&2; exit 1; }
 for p in slurmctld slurmd munged; do
 	PATH=$PATH:/usr/sbin command -v $p >/dev/null || { echo "slurm: $p is missing: apt-get install slurm-wlm munge" >&2; exit 1; }
 done
 dir=$(mktemp -d /var/tmp/rfs-slurm.XXXXXX) # whatever TMPDIR says: not in /tmp, which a job may have for itself
 chmod 755 "$dir"
-export PATH=$source/bin:$PATH:/usr/sbin SLURM_CONF=$dir/slurm.conf RFS_CONFIG=$dir/data/client.toml
-ports=$((20000 + $$ % 20000))
+umask 022
+install -D -m 755 bin/rfs "$dir/bin/rfs" # the owners of jobs may have no way to the sources
+mkdir -m 1777 "$dir/tmp"
+export PATH=$dir/bin:$PATH:/usr/sbin SLURM_CONF=$dir/slurm.conf RFS_CONFIG=$dir/data/client.toml TMPDIR=$dir/tmp
+ports=$((20000 + $$ % 3000 * 4)) # below those that the kernel gives to outgoing connections
 
 stop_slurm() {
 	local f pids=
@@ -32,14 +34,18 @@ cleanup() {
 	[ -z "${dev:-}" ] || { kill -INT "$dev"; wait "$dev"; }
 	for p in $(grep -lsz "$dir" /proc/[0-9]*/environ); do kill -KILL "$(basename "${p%/environ}")" 2>/dev/null; done # what a killed slurmd left
 	rm -rf --one-file-system "$dir"
+	[ $rc = 0 ] || echo "slurm: FAILED: $why" >&2 # last, where a reader of the log looks
 	exit $rc
 }
+why=interrupted
+set -E
+trap 'why="line $LINENO: $BASH_COMMAND"' ERR
 trap cleanup EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
 say() { echo "slurm: $*"; }
-fail() { echo "slurm: FAILED: $*" >&2; exit 1; }
+fail() { why=$*; exit 1; }
 # eventually TEXT COMMAND...: waits until the command succeeds.
 eventually() {
 	local what=$1 end=$((SECONDS + 300))
@@ -54,16 +60,16 @@ as() { local user=$1; shift; setpriv --reuid "$user" --regid "$(id -g "$user")" 
 submit() {
 	local user=$1 script=$2
 	shift 2
-	printf '#!/bin/bash\n%s\n' "$script" >"$dir/job.$RANDOM"
 	as "$user" sbatch --parsable --chdir=/tmp --output="$dir/out/%j" "$@" <<<"#!/bin/bash
 $script"
 }
-ended() { ! squeue -h -j "$1" 2>/dev/null | grep -q .; }
-has_space() { rfs job ls --json | grep -q "\"name\": \"$1\""; }
-no_space() { ! has_space "$1"; }
-wait_job() { eventually "job $1 has ended" ended "$1"; eventually "the space of job $1 has ended" no_space "$1"; }
+# A question without an answer counts as no. (Slurm answers with an error for jobs that it has forgotten, so it is asked for all.)
+ended() { local jobs; jobs=$(squeue -h -o %F) && ! grep -qx "$1" <<<"$jobs"; }
+has_space() { grep -qE "\"name\": \"$1\"" <<<"$(rfs job ls --json)"; }
+no_space() { local all; all=$(rfs job ls --json) && ! grep -qE "\"name\": \"$1\"" <<<"$all"; }
+wait_job() { eventually "job $1 has ended" ended "$1"; eventually "the space of job $1 has ended" no_space "$1(~[0-9]+)?"; } # also the one that is being staged out
 running() { squeue -h -j "$1" -t R | grep -q .; }
-expect() { grep -q -- "$2" "$dir/out/$1" || { cat "$dir/out/$1" >&2; fail "job $1: want \"$2\""; }; }
+expect() { grep -q -- "$2" "$dir/out/$1" || fail "job $1: want \"$2\": $(cat "$dir/out/$1")"; }
 
 start_ctld() { TMPDIR=$dir/private slurmctld; } # a root's TMPDIR can be closed to the owners of jobs
 in_node= # a command that runs the daemon of a node
@@ -200,7 +206,7 @@ configure Prolog="$dir/prolog" TaskProlog="$dir/task_prolog" Epilog="$dir/epilog
 both=$(submit daemon 'srun bash -c "echo here >\$RFS_JOB_DIR/\$SLURM_PROCID"; srun bash -c "cat \$RFS_JOB_DIR/*"' -N3)
 dead=$(submit games 'echo x >$RFS_JOB_DIR/f; sleep 1000' --no-requeue -w n3)
 wait_job "$both"
-[ "$(grep -c here "$dir/out/$both")" = 9 ] || { cat "$dir/out/$both" >&2; fail "not all nodes see the files of all"; }
+[ "$(grep -c here "$dir/out/$both")" = 9 ] || fail "not all nodes see the files of all: $(cat "$dir/out/$both")"
 eventually "a job runs" running "$dead"
 kill -KILL "$(cat "$dir/run/n3.pid")"
 rm "$dir/run/n3.pid"
@@ -226,10 +232,10 @@ kill -KILL \$pid
 rfs ondemand stop --stage-out results=$dir/proj/own
 ls $dir/disk" -N3)
 eventually "the job has ended" ended "$own"
-[ "$(cat "$dir"/proj/own/*)" = "$(printf 'of n%d\n' 1 2 3)" ] || { cat "$dir/out/$own" >&2; fail "results of a cluster on the job's nodes are lost"; }
+[ "$(cat "$dir"/proj/own/*)" = "$(printf 'of n%d\n' 1 2 3)" ] || fail "results of a cluster on the job's nodes are lost: $(cat "$dir/out/$own")"
 if grep "rfs-ondemand-$own[.]" "$dir/out/$own"; then fail "a node that was killed leaves its data"; fi
 cancelled=$(submit daemon "rfs ondemand start --dir $dir/disk --mount $dir/scratch/own/{node} --capacity 256MiB && echo started; sleep 1000" -N3)
-eventually "the cluster runs" grep -q started "$dir/out/$cancelled"
+eventually "the cluster runs" grep -qs started "$dir/out/$cancelled"
 as daemon scancel "$cancelled"
 eventually "the job has ended" ended "$cancelled"
 eventually "a cancelled job leaves nothing" bash -c "[ -z \"\$(ls -A $dir/disk $dir/scratch/own | grep -v :)\" ]"
@@ -246,6 +252,6 @@ in_node=own_mounts
 configure FirstJobId=3000 JobContainerType=job_container/tmpfs PrologFlags=Contain
 tmp=$(submit daemon 'srun bash -c "echo mine >/tmp/\$SLURM_PROCID; ls /tmp; df /tmp"' -N3)
 eventually "the job has ended" ended "$tmp"
-[ "$(grep -c '^rfs:.* /tmp$' "$dir/out/$tmp")$(grep -c '^[012]$' "$dir/out/$tmp")" = 33 ] || { cat "$dir/out/$tmp" >&2; fail "a job has no /tmp of its own on rfs"; }
+[ "$(grep -c '^rfs:.* /tmp$' "$dir/out/$tmp")$(grep -c '^[012]$' "$dir/out/$tmp")" = 33 ] || fail "a job has no /tmp of its own on rfs: $(cat "$dir/out/$tmp")"
 eventually "the job's /tmp is gone" bash -c "[ -z \"\$(find $dir/mnt/tmp -mindepth 2)\" ]"
 say "job_container/tmpfs: each job has a /tmp of its own on rfs"
