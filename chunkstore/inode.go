@@ -183,8 +183,8 @@ func (s *Store) eachShard(inode rfs.InodeID, from uint32, f func(rfs.ShardKey) e
 }
 
 // Extent returns the file offset behind the inode's last byte, according to the
-// versions on this target, complete or not. Of parity shards only the overlays count:
-// their Full version is as long as the longest data shard, and does not tell which that is.
+// versions on this target, complete or not. The Full version of a parity shard is as long as the longest data shard, and
+// does not tell which that is. It counts for the first one, so that the file is at least that long.
 func (s *Store) Extent(inode rfs.InodeID, layout rfs.Layout) (int64, error) {
 	if err := s.usable(); err != nil {
 		return 0, err
@@ -227,9 +227,13 @@ func (s *Store) Extent(inode rfs.InodeID, layout rfs.Layout) (int64, error) {
 // write them.
 func reachOf(recs []record, key rfs.ShardKey, layout rfs.Layout) (end int64) {
 	var ends [math.MaxUint8 + 1]uint32 // by data shard
+	own := key.Shard
+	if own >= layout.K {
+		own = 0
+	}
 	for _, r := range recs {
-		if r.kind() == Full && key.Shard < layout.K {
-			ends[key.Shard] = max(ends[key.Shard], r.length())
+		if r.kind() == Full {
+			ends[own] = max(ends[own], r.length())
 		}
 		for i := range r.segments() {
 			switch g := r.segment(i); {

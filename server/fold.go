@@ -110,6 +110,22 @@ func (l *stripeLeader) planFold(ctx context.Context, t *target) (*folding, error
 	return f, f.setLengths()
 }
 
+// settleAll settles all versions that the leader has, and returns those that are left.
+func (f *folding) settleAll(ctx context.Context) ([]stripe.Version, error) {
+	vs, err := f.t.versions(f.key)
+	if err != nil {
+		return nil, err
+	}
+	for forward := 1; forward > 0; { // f.held is as it was before that
+		res, err := f.resolveLocked(ctx, stripe.Highest(vs))
+		if err != nil {
+			return nil, err
+		}
+		forward = res.Forward
+	}
+	return f.t.versions(f.key)
+}
+
 // foldFloor returns the tag up to which to fold: that of the last overlay known complete.
 // Writes above it may be under way.
 func foldFloor(vs []stripe.Version) (t rfs.Tag) {

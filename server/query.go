@@ -146,20 +146,6 @@ func (s *Server) sync(ctx context.Context, q *request) {
 	s.targetStat(ctx, q)
 }
 
-// extent returns the file offset behind the inode's last byte on this target.
-func (s *Server) extent(ctx context.Context, q *request) {
-	e, err := wire.DecodeExtent(q.Header())
-	if _, ok := s.admit(ctx, q, err, 0); !ok {
-		return
-	}
-	end, err := q.t.store.Extent(e.Key.Inode, rfs.Layout{Pool: e.Pool, K: e.K, M: e.M, Unit: e.Unit, Cell: e.Cell})
-	if err != nil {
-		q.failStore(err)
-		return
-	}
-	q.reply(wire.StatusOK, wire.AppendExtentReply(q.head[:0], end))
-}
-
 // targetStat returns the space of the target, its state, and the epoch of its map.
 func (s *Server) targetStat(ctx context.Context, q *request) {
 	if q.c.Epoch > s.cmap.Load().Epoch {

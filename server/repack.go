@@ -79,18 +79,8 @@ func (f *folding) openPack(ctx context.Context, parts []wire.PackPart) error {
 	if !f.m.CanWrite(f.pool, f.slot) || !f.allReadable() {
 		return fmt.Errorf("pack %v: a target is away or behind: %w", f.Inode, rfs.ErrUnavailable)
 	}
-	vs, err := f.t.versions(f.key)
+	vs, err := f.settleAll(ctx)
 	if err != nil {
-		return err
-	}
-	for forward := 1; forward > 0; { // f.held is as it was before that
-		res, err := f.resolveLocked(ctx, stripe.Highest(vs))
-		if err != nil {
-			return err
-		}
-		forward = res.Forward
-	}
-	if vs, err = f.t.versions(f.key); err != nil {
 		return err
 	}
 	b := stripe.Base(vs)

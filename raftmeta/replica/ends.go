@@ -19,6 +19,9 @@ import (
 //	EXTENTS   each target says how far its bytes of each file reach
 //	RESOLVE   the slot's leader drops what a truncation has cut off, in the last stripe, the last 2, 4, 8, ...
 //	EXTENTS   until the file ends in a stripe on which all targets agree
+//
+// The last bytes may lie on a target that is down, perhaps with the writer's own node. Parity shards then show in which stripe the file ends, and the
+// slot's leader rebuilds the missing shards of that one (EXTENT with FlagMissing). Zeros at their end look like padding, and do not count.
 
 // settleMost is how many stripes of a file are settled before the targets are asked for its end again.
 const settleMost = 1 << 10
@@ -34,16 +37,32 @@ func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (l
 		if err != nil {
 			return nil, nil, err
 		}
+		var mu sync.Mutex
+		_ = parallel(ask, sizesParallel, func(ino rfs.InodeID) error {
+			mu.Lock()
+			end := ends[ino]
+			mu.Unlock()
+			more, err := c.missingEnd(since, files[ino], end)
+			mu.Lock()
+			defer mu.Unlock()
+			if ends[ino] = max(end, more); err != nil {
+				unsettled[ino] = fmt.Errorf("end of inode %v: %w", ino, err)
+			}
+			return err
+		})
 		m := c.l.r.st.Map()
 		ask = slices.DeleteFunc(ask, func(ino rfs.InodeID) bool {
 			a, end := files[ino], ends[ino]
-			if end <= a.Size {
+			if end == 0 || unsettled[ino] != nil {
 				return true
 			}
 			last, _ := a.Layout.Stripe(end - 1)
 			p, sl, err := since.Slot(a.Layout, last)
 			if err != nil || m.Pool(p.ID).Slots[sl.ID].Epoch != sl.Epoch { // a target may have come back meanwhile
 				return false
+			}
+			if end <= a.Size {
+				return true
 			}
 			at, ok := settled[ino]
 			if !agree(since, sl) && !(ok && last >= at) { // a later stripe is new: another client writes
@@ -52,7 +71,6 @@ func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (l
 			longer[ino] = end
 			return true
 		})
-		var mu sync.Mutex
 		_ = parallel(ask, sizesParallel, func(ino rfs.InodeID) error {
 			last, err := c.settleTail(m, files[ino], ends[ino], n)
 			mu.Lock()
@@ -66,6 +84,47 @@ func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (l
 		since = m
 	}
 	return longer, unsettled, nil
+}
+
+// missingEnd returns the end of the bytes that no live target has, in the stripe in which the bytes of the others end. 0: there are none past the file's size.
+func (c *cleaner) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, error) {
+	l := a.Layout
+	last, _ := l.Stripe(max(end, 1) - 1)
+	if end == 0 || l.K == 1 || (int64(last)+1)*l.StripeSize() <= a.Size || !m.Has(placement.Version2) {
+		return 0, nil
+	}
+	p, sl, err := m.Slot(l, last)
+	for i := 0; err == nil && i < int(l.K); i++ {
+		if !m.Readable(sl, i) {
+			return c.askMissing(m, p, sl, a, last)
+		}
+	}
+	return 0, err
+}
+
+func (c *cleaner) askMissing(m *placement.Map, p *placement.Pool, sl *placement.Slot, a *attr.Attr, stripe uint32) (int64, error) {
+	to, err := toLeader(m, p, sl, a.Inode, stripe, wire.FlagMissing)
+	if err != nil {
+		return 0, err
+	}
+	l := a.Layout
+	b, err := c.call(m, to.Target, wire.OpExtent, wire.AppendExtent(nil, &wire.Extent{Common: to, K: l.K, M: l.M, Unit: l.Unit, Cell: l.Cell}))
+	if err != nil || len(b) == 0 {
+		return 0, err
+	}
+	return wire.DecodeExtentReply(b)
+}
+
+// toLeader returns the common part of a request about a stripe to the leader of its slot.
+func toLeader(m *placement.Map, p *placement.Pool, sl *placement.Slot, ino rfs.InodeID, stripe uint32, flags uint8) (wire.Common, error) {
+	lead := m.Leader(p, sl)
+	if lead < 0 {
+		return wire.Common{}, fmt.Errorf("slot %d of pool %d has no leader: %w", sl.ID, p.ID, rfs.ErrUnavailable)
+	}
+	return wire.Common{
+		Target: sl.Members[lead], Pool: p.ID, Slot: sl.ID, Epoch: sl.Epoch, Flags: flags,
+		Key: rfs.ShardKey{Inode: ino, Stripe: stripe, Shard: uint8(lead)},
+	}, nil
 }
 
 // settleTail settles up to n stripes of a file: those before end that reach past its size. It returns the last one.
@@ -94,14 +153,10 @@ func (c *cleaner) settle(m *placement.Map, ino rfs.InodeID, l rfs.Layout, stripe
 	if err != nil || agree(m, sl) {
 		return err
 	}
-	lead := m.Leader(p, sl)
-	if lead < 0 {
-		return fmt.Errorf("slot %d of pool %d has no leader: %w", sl.ID, p.ID, rfs.ErrUnavailable)
+	to, err := toLeader(m, p, sl, ino, stripe, wire.FlagSync)
+	if err == nil {
+		_, err = c.call(m, to.Target, wire.OpResolve, wire.AppendTagRequest(nil, &wire.TagRequest{Common: to}))
 	}
-	_, err = c.call(m, sl.Members[lead], wire.OpResolve, wire.AppendTagRequest(nil, &wire.TagRequest{Common: wire.Common{
-		Target: sl.Members[lead], Pool: p.ID, Slot: sl.ID, Epoch: sl.Epoch, Flags: wire.FlagSync,
-		Key: rfs.ShardKey{Inode: ino, Stripe: stripe, Shard: uint8(lead)},
-	}}))
 	return err
 }
 

@@ -44,7 +44,7 @@ func (c *cleaner) repackSparse() (more bool) {
 
 func (c *cleaner) repack(p *state.SparsePack) error {
 	op := &metapb.Repack{Pack: uint64(p.Pack)}
-	q := wire.Repack{Common: wire.Common{Key: rfs.ShardKey{Inode: p.Pack}}}
+	var q wire.Repack
 	size := int64(0)
 	for _, f := range p.Files {
 		op.Files = append(op.Files, &metapb.Moved{Inode: uint64(f.Inode), From: f.Off, To: size})
@@ -76,18 +76,14 @@ func (c *cleaner) repack(p *state.SparsePack) error {
 }
 
 // copyPack has the leader of the pack's slot copy what is left of it.
-func (c *cleaner) copyPack(p *state.SparsePack, q *wire.Repack) error {
+func (c *cleaner) copyPack(p *state.SparsePack, q *wire.Repack) (err error) {
 	m := c.l.r.st.Map()
 	pool := m.Pool(p.Layout.Pool)
 	if pool == nil {
 		return fmt.Errorf("no file of the pack is in a pool: %w", rfs.ErrStale)
 	}
-	slot := &pool.Slots[pool.SlotOf(p.Layout, 0)]
-	lead := m.Leader(pool, slot)
-	if lead < 0 {
-		return fmt.Errorf("slot %d of pool %d has no leader: %w", slot.ID, pool.ID, rfs.ErrUnavailable)
+	if q.Common, err = toLeader(m, pool, &pool.Slots[pool.SlotOf(p.Layout, 0)], p.Pack, 0, 0); err == nil {
+		_, err = c.call(m, q.Target, wire.OpRepack, wire.AppendRepack(nil, q))
 	}
-	q.Target, q.Pool, q.Slot, q.Epoch = slot.Members[lead], pool.ID, slot.ID, slot.Epoch
-	_, err := c.call(m, q.Target, wire.OpRepack, wire.AppendRepack(nil, q))
 	return err
 }

@@ -290,7 +290,7 @@ func (r *Replica) freshen(ctx context.Context, l *lead, ino rfs.InodeID, id rfs.
 			return false
 		}
 	}
-	if recovering {
+	if _, recovering = r.st.Writers(id, ino); recovering { // also if a writer has died instead of answering
 		_, settled := r.awaitCaches(ctx, l, ino)
 		return settled
 	}

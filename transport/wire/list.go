@@ -72,6 +72,9 @@ func DecodeListed(b []byte) (key rfs.ShardKey, n int, rest []byte, err error) {
 	return key, int(le.Uint16(b[14:])), b[listedSize:], nil
 }
 
+// FlagMissing of an EXTENT asks the leader of a stripe's slot for the end of the data shards that no live member has. It rebuilds them (since version 2).
+const FlagMissing = 1
+
 // Extent is the header of an EXTENT, which asks for the end of the inode's bytes on a target, as an
 // offset in a file of the layout.
 type Extent struct {
