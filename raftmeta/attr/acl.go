@@ -101,6 +101,9 @@ func (a ACL) classes() (classes [3]*ACLEntry) {
 	return classes
 }
 
+// IsMode reports whether the ACL says no more than the permission bits of a mode.
+func (a ACL) IsMode() bool { return len(a) == 3 }
+
 // Mode returns the permission bits that follow from the ACL.
 func (a ACL) Mode() (mode uint32) {
 	for _, e := range a.classes() {

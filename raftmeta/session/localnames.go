@@ -512,6 +512,18 @@ func (c *Client) setxattrHere(cmd *metapb.Command) bool {
 	return true
 }
 
+// setModeHere sets an access ACL that says no more than a mode, as a Setattr. cp -p and mv give each copy its permissions in that way.
+func (c *Client) setModeHere(ino rfs.InodeID, value []byte) bool {
+	acl, valid := attr.DecodeACL(value)
+	a, known := c.getattrHere(ino)
+	if !valid || !acl.IsMode() || !known || !c.lends() {
+		return false
+	}
+	set := &metapb.Setattr{Inode: uint64(ino), Mode: new(a.Mode&^(attr.TypeMask|attr.Permissions) | acl.Mode())}
+	_, ok := c.setattrHere(&metapb.Command{Op: &metapb.Command_Setattr{Setattr: set}})
+	return ok
+}
+
 // commitHere carries out a Commit, as a part of a Setattr, if this session made the file and no other session has opened
 // it.
 func (c *Client) commitHere(op *metapb.Commit) (a attr.Attr, ok bool) {

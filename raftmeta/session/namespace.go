@@ -362,7 +362,7 @@ func (c *Client) Setxattr(ctx context.Context, ino rfs.InodeID, n string, value 
 		return fmt.Errorf("setxattr %s of %v: %d bytes: at most %d: %w", n, ino, len(value), attr.MaxXattr, rfs.ErrNoSpace)
 	}
 	cmd := &metapb.Command{Op: &metapb.Command_Setxattr{Setxattr: &metapb.Setxattr{Inode: uint64(ino), Name: []byte(n), Value: value, Flags: uint32(flags)}}}
-	if c.setxattrHere(cmd) {
+	if c.setxattrHere(cmd) || flags == 0 && n == attr.ACLAccess && c.setModeHere(ino, value) {
 		return nil
 	}
 	_, err := c.sessionCommand(ctx, cmd)
@@ -384,6 +384,9 @@ func (c *Client) Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, erro
 
 // Removexattr removes an extended attribute.
 func (c *Client) Removexattr(ctx context.Context, ino rfs.InodeID, n string) error {
+	if v, known := c.xattrHere(ino, n); known && v == nil && n == attr.ACLDefault && c.lends() { // cp -p does that to each directory
+		return nil
+	}
 	_, err := c.sessionCommand(ctx, &metapb.Command{Op: &metapb.Command_Removexattr{Removexattr: &metapb.Removexattr{Inode: uint64(ino), Name: []byte(n)}}})
 	return inode("removexattr "+n+" of", ino, err)
 }

@@ -45,7 +45,7 @@ func (t *Tx) setACL(n *Inode, name string, value []byte) wire.Status {
 		return wire.StatusPermission
 	case name == attr.ACLAccess && a != nil:
 		n.Mode = n.Mode&^attr.Permissions | a.Mode()
-		if len(a) == 3 {
+		if a.IsMode() {
 			a = nil
 		}
 	}
@@ -81,7 +81,7 @@ func (t *Tx) inherit(dir, n *Inode, umask uint32) {
 		t.putACL(n, attr.ACLDefault, def)
 	}
 	n.Mode &= ^uint32(attr.Permissions) | def.Mode()
-	if len(def) > 3 {
+	if !def.IsMode() {
 		def.Chmod(n.Mode)
 		t.putACL(n, attr.ACLAccess, def)
 	}
