@@ -128,8 +128,8 @@ func (n *localNames) record(d *localDir, e *attr.DirEntry) {
 	if there && (f == nil || f.known) || !there && d.isAbsent(name) {
 		return
 	}
-	if there && f.attr.Inode != 0 && (a == nil || a.Inode != f.attr.Inode) {
-		return // the answer is older than the inode
+	if there && f.attr.Inode != 0 && (a == nil || a.Inode != f.attr.Inode || f.attr.IsLinked() && !a.IsLinked()) {
+		return // the answer is older than the inode, or than its second name
 	}
 	f = &localFile{dir: d, name: name}
 	switch {

@@ -31,12 +31,6 @@ func (c *cluster) delegated() (*Client, rfs.InodeID) {
 	return cl, dir
 }
 
-func (n *localNames) has(dir rfs.InodeID) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.dirs[dir] != nil
-}
-
 func (c *cluster) proposals() (n uint64) {
 	for _, s := range c.Replicas {
 		n += s.R.Stats().Proposals
@@ -213,7 +207,7 @@ func someChange(ctx context.Context, a *Client, rnd *rand.Rand, dirs, files *[]r
 	case 10, 11:
 		_, _ = a.RenameHold(ctx, d, name(), pick(*dirs), name(), []attr.RenameFlags{0, 0, attr.RenameNoReplace, attr.RenameExchange}[rnd.IntN(4)])
 	case 12:
-		_, _ = a.Link(ctx, pick(*files), d, name())
+		_, _ = a.Link(ctx, pick((*files)[max(len(*files)-1-rnd.IntN(40), 0):]), d, name())
 	case 13:
 		size := rnd.Int64N(100)
 		_, _ = a.Setattr(ctx, pick(*files), attr.SetAttr{Size: &size, Mode: &mode})
@@ -268,5 +262,25 @@ func TestSyncNames(t *testing.T) {
 		if c.proposals() == before {
 			t.Fatal("it returned before the service knew")
 		}
+	}
+}
+
+// cp -p sets the mode of each copy by an ACL, and removes the default ACL of each directory. That takes no command.
+func TestAnACLThatIsAMode(t *testing.T) {
+	c := began(t, 1, nil)
+	a, dir := c.delegated()
+	acl := attr.ACL{{Tag: attr.ACLUserObj, Perm: 7}, {Tag: attr.ACLGroupObj, Perm: 5}, {Tag: attr.ACLOther}}.Encode()
+	before := c.proposals()
+	for i := range lentFiles {
+		sub := metatest.Must[attr.Attr](t)(a.Mkdir(c.Ctx(), dir, fmt.Sprint("d", i), 0o1700, 0, 0)).Inode
+		metatest.OK(t, errors.Join(a.Setxattr(c.Ctx(), sub, attr.ACLAccess, acl, 0), a.Removexattr(c.Ctx(), sub, attr.ACLDefault)))
+	}
+	if n := c.proposals() - before; n >= lentFiles {
+		t.Errorf("%d commands for %d directories", n, lentFiles)
+	}
+	b := c.session(attr.Events{})
+	sub := metatest.Must[attr.Attr](t)(b.Lookup(c.Ctx(), dir, "d7")).Inode
+	if at := metatest.Must[attr.Attr](t)(b.Getattr(c.Ctx(), sub)); at.Mode != attr.TypeDir|0o1750 || at.ACL {
+		t.Errorf("mode %o, with an ACL: %v", at.Mode, at.ACL)
 	}
 }

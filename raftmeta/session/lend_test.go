@@ -380,7 +380,9 @@ func TestABusyDirectoryIsCounted(t *testing.T) {
 		return made
 	}
 	mknod("a")
-	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), mknod("b").Inode, rfs.RootInode, "c")) // the service changes the directory
+	mknod("b")
+	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), mknod("x").Inode, rfs.RootInode, "c"))
+	metatest.Must[attr.Attr](t)(a.Unlink(c.Ctx(), rfs.RootInode, "x")) // the service changes the directory
 	q := a.names.beginQuestion(spot{inode: rfs.RootInode})
 	var making sync.WaitGroup
 	making.Go(func() { mknod("d") })

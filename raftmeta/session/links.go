@@ -2,9 +2,12 @@ package session
 
 import (
 	"context"
+	"time"
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
 )
 
 // A file that has had a second name is an entry of its link group (attr.GroupSize), which has its attributes. Directories only know its inode number.
@@ -25,6 +28,31 @@ func (c *Client) sawLinked(ctx context.Context, a *attr.Attr) bool {
 		n.put(d, name, &localFile{dir: d, name: name, attr: attr.Attr{Inode: a.Inode}})
 	}
 	return d != nil
+}
+
+// linkHere gives a file of a delegated directory its second name, in a delegated directory of the same account. Further names are left to the service.
+func (c *Client) linkHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
+	op := cmd.GetLink()
+	ino, name := rfs.InodeID(op.GetInode()), string(op.GetName())
+	n := &c.names
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	d, old, vacant := n.find(rfs.InodeID(op.GetParent()), name)
+	at, from := n.attr(ino)
+	f := n.files[ino]
+	if !c.mayWorkAlone() || !c.lends() || !vacant || old != nil || !n.isCurrent(d) || attr.CheckName(op.GetName()) != wire.StatusOK ||
+		at == nil || f == nil || from.shared || f.writers > 0 || at.Account != d.attr.Account {
+		return a, false
+	}
+	c.tellOpens(func(open, _ rfs.InodeID) bool { return open == ino })
+	cmd.Time = time.Now().UnixNano()
+	c.postpone(cmd, from, d, ino)
+	a = *at
+	a.Nlink, a.Parent, a.Ctime = a.Nlink+1, 0, cmd.Time
+	d.attr.Touch(1, cmd.Time)
+	n.put(from, f.name, &localFile{dir: from, name: f.name, attr: a, changed: true})
+	n.put(d, name, &localFile{dir: d, name: name, attr: a, changed: true})
+	return a, true
 }
 
 // isGroup reports whether d is a link group.

@@ -178,6 +178,38 @@ func TestAFileJoinsAGroup(t *testing.T) {
 	}
 }
 
+// A client that works alone links its files without a command, and knows its paths afterwards.
+func TestLinksInDelegatedDirectories(t *testing.T) {
+	c := began(t, 1, nil)
+	a, dir := c.delegated()
+	ctx := c.Ctx()
+	env := metatest.Must[attr.Attr](t)(a.Mkdir(ctx, dir, "env", 0o755, 0, 0)).Inode
+	var last attr.Attr
+	before := c.proposals()
+	for i := range lentFiles {
+		last = metatest.Must[attr.Attr](t)(a.Mknod(ctx, dir, fmt.Sprint("p", i), attr.MknodSpec{Mode: attr.TypeFile}))
+		if at := metatest.Must[attr.Attr](t)(a.Link(ctx, last.Inode, env, fmt.Sprint("f", i))); at.Nlink != 2 {
+			t.Errorf("%d names", at.Nlink)
+		}
+	}
+	if n := c.proposals() - before; n >= lentFiles {
+		t.Errorf("%d commands for %d links", n, lentFiles)
+	}
+	name := fmt.Sprint("p", lentFiles-1)
+	a.recordAnswer(a.names.beginQuestion(spot{dir, name}), &last, nil) // from before the link
+	if at := metatest.Must[attr.Attr](t)(a.Lookup(ctx, dir, name)); at.Nlink != 2 {
+		t.Errorf("%d names after a late answer", at.Nlink)
+	}
+	metatest.Must[attr.Attr](t)(a.Link(ctx, last.Inode, env, "third")) // the service changes the directory
+	metatest.Must[attr.Attr](t)(a.Lookup(ctx, dir, "env"))
+	if at, _, _ := a.lookupHere(dir, "env"); at == nil || at.Size != lentFiles+1 {
+		t.Errorf("the client knows %+v of the directory", at)
+	}
+	if at := metatest.Must[attr.Attr](t)(c.session(attr.Events{}).Lookup(ctx, env, "third")); at.Nlink != 3 {
+		t.Errorf("another client counts %d names", at.Nlink)
+	}
+}
+
 // The end of a job's space removes linked files only after their readers have said which they have open.
 func TestLinkedFilesOfASpaceThatEnds(t *testing.T) {
 	c := began(t, 1, nil)

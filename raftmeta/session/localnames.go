@@ -123,6 +123,13 @@ func (n *localNames) begin(id rfs.SessionID, names int) {
 	}
 }
 
+// has reports whether a directory is delegated to the session.
+func (n *localNames) has(dir rfs.InodeID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dirs[dir] != nil
+}
+
 // find returns the inode of a name, if it is known here; a nil file means that the name does not exist. mu is held.
 func (n *localNames) find(dir rfs.InodeID, name string) (d *localDir, f *localFile, known bool) {
 	if d = n.dirs[dir]; d == nil || n.changing[spot{dir, name}] > 0 {

@@ -56,6 +56,10 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 	if here == nil && !known && c.lookedUp(ctx, dir) {
 		here, known, after = c.lookupHere(dir, n)
 	}
+	if here == nil && after != dir && c.names.has(after) { // a delegated subdirectory: the client keeps the answer to this question only
+		_, _ = c.GetattrLazy(ctx, after)
+		here, known, after = c.lookupHere(dir, n)
+	}
 	switch {
 	case here != nil:
 		return *here, nil
@@ -203,7 +207,15 @@ func (c *Client) Link(ctx context.Context, ino, dir rfs.InodeID, n string) (attr
 	if err := name("link", n); err != nil {
 		return attr.Attr{}, err
 	}
-	rep, err := c.sessionCommand(ctx, &metapb.Command{Op: &metapb.Command_Link{Link: &metapb.Link{Inode: uint64(ino), Parent: uint64(dir), Name: []byte(n)}}})
+	cmd := &metapb.Command{Op: &metapb.Command_Link{Link: &metapb.Link{Inode: uint64(ino), Parent: uint64(dir), Name: []byte(n)}}}
+	a, ok := c.linkHere(cmd)
+	if !ok && c.prepareHere(ctx, dir, n) {
+		a, ok = c.linkHere(cmd)
+	}
+	if ok {
+		return a, nil
+	}
+	rep, err := c.sessionCommand(ctx, cmd)
 	return attr.FromPB(rep.GetAttr()), entry("link", dir, n, err)
 }
 

@@ -259,7 +259,7 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 			*metapb.Command_Setattr, *metapb.Command_Open, *metapb.Command_Close, *metapb.Command_RecallDone:
 			t.now = cmd.GetTime()
 			r = s.step(t, cmd)
-		case *metapb.Command_Setxattr:
+		case *metapb.Command_Setxattr, *metapb.Command_Link:
 			if s.cmap.Has(placement.Version2) {
 				t.now = cmd.GetTime()
 				r = s.step(t, cmd)
