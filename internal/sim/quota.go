@@ -66,8 +66,11 @@ func (c *cluster) counted(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
+			seen := map[rfs.InodeID]bool{} // all names of a file are in one directory
 			for _, e := range all {
-				there = there.Add(e.Attr.Counts())
+				if !seen[e.Inode] {
+					there, seen[e.Inode] = there.Add(e.Attr.Counts()), true
+				}
 			}
 		}
 		right := 0

@@ -74,6 +74,9 @@ func (w *worker) linkSmall(ctx context.Context, all []rfs.InodeID) error {
 			continue
 		}
 		a, err := fs.Link(ctx, ino, w.c.dirs[2], fmt.Sprint("s", w.h.write()))
+		if err == nil {
+			err = fs.SyncDir(ctx, w.c.dirs[2]) // else a second name is gone if the client dies
+		}
 		if err != nil {
 			return err
 		}
