@@ -42,8 +42,7 @@ func (s *Server) purge(ctx context.Context, q *request) {
 	}
 	q.t.remember(r.Inodes.From(r.Key.Inode))
 	rep := s.eachInode(ctx, q, &r, func(_ *wire.InodeReply, ino rfs.InodeID) error {
-		q.t.purged.Add(1)
-		return q.t.store.Delete(ino)
+		return q.t.dropShards(ino)
 	})
 	if n := q.t.purged.Load(); rep != nil && rep.Next == 0 && q.c.Flags&wire.FlagDurable != 0 && n > q.t.purgedSafe.Load() {
 		if err := q.t.store.Sync(ctx); err != nil {
@@ -224,6 +223,13 @@ func (t *target) wasDeleted(inode rfs.InodeID) bool {
 // delete drops all shards of an inode, and remembers it.
 func (t *target) delete(inode rfs.InodeID) error {
 	t.remember(func(yield func(rfs.InodeRange) bool) { yield(rfs.InodeRange{First: inode, End: inode + 1}) })
-	defer t.purged.Add(1) // a durable PURGE that finds nothing left of the inode must still flush
+	return t.dropShards(inode)
+}
+
+// dropShards deletes the shards of an inode. It counts that before and afterwards: a durable PURGE must flush as soon as it finds nothing
+// left of the inode, and a flush that began before the deletion does not cover it.
+func (t *target) dropShards(inode rfs.InodeID) error {
+	t.purged.Add(1)
+	defer t.purged.Add(1)
 	return t.store.Delete(inode)
 }

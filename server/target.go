@@ -34,8 +34,8 @@ type target struct {
 	barred     atomic.Pointer[error]  // the reason why a target that is down could not register again
 	syncing    atomic.Int64           // slots still to be synced
 	space      space
-	purged     atomic.Uint64 // inodes that PURGEs have deleted, and how many of these are surely durable
-	purgedSafe atomic.Uint64
+	purged     atomic.Uint64 // rises with each deletion (dropShards)
+	purgedSafe atomic.Uint64 // purged, before the last flush for a PURGE
 	changed    chan struct{} // the map changed
 
 	traffic     traffic
