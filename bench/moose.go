@@ -10,9 +10,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
-
-	"rfs/internal/pause"
 )
 
 // moose is a MooseFS with three chunk servers and three copies of each file, of which any two may be lost. It refuses the
@@ -110,14 +107,12 @@ func (m *moose) await(ctx context.Context, text string, n int) error {
 }
 
 func awaitFile(ctx context.Context, path, text string, n int) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, 30*time.Second, fmt.Errorf("%s does not say %q", path, text))
-	defer cancel()
-	for ; ctx.Err() == nil; pause.For(ctx, 20*time.Millisecond) {
-		if b, _ := os.ReadFile(path); strings.Count(string(b), text) >= n {
-			return nil
+	return retry(ctx, func() error {
+		if b, _ := os.ReadFile(path); strings.Count(string(b), text) < n {
+			return fmt.Errorf("%s does not say %q", path, text)
 		}
-	}
-	return context.Cause(ctx)
+		return nil
+	})
 }
 
 func (m *moose) mount(ctx context.Context, clients int) ([]string, error) {
