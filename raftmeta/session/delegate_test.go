@@ -31,6 +31,12 @@ func (c *cluster) delegated() (*Client, rfs.InodeID) {
 	return cl, dir
 }
 
+func (n *localNames) has(dir rfs.InodeID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dirs[dir] != nil
+}
+
 func (c *cluster) proposals() (n uint64) {
 	for _, s := range c.Replicas {
 		n += s.R.Stats().Proposals

@@ -12,11 +12,10 @@ import (
 
 // A file that has had a second name is an entry of its link group (attr.GroupSize), which has its attributes. Directories only know its inode number.
 
-// sawLinked notes that the service had to answer for a file of a link group, and asks for the group if that is worth it. It reports whether the
-// session has the group.
-func (c *Client) sawLinked(ctx context.Context, a *attr.Attr) bool {
+// sawLinked notes that the service had to answer for a file of a link group, and asks for the group if that is worth it.
+func (c *Client) sawLinked(ctx context.Context, a *attr.Attr) {
 	if !a.IsLinked() || a.Writers {
-		return false
+		return
 	}
 	c.lookedUp(ctx, a.CoveredBy())
 	n := &c.names
@@ -27,7 +26,6 @@ func (c *Client) sawLinked(ctx context.Context, a *attr.Attr) bool {
 		name := attr.NameInGroup(a.Inode)
 		n.put(d, name, &localFile{dir: d, name: name, attr: attr.Attr{Inode: a.Inode}})
 	}
-	return d != nil
 }
 
 // linkHere gives a file of a delegated directory its second name, in a delegated directory of the same account. Further names are left to the service.

@@ -123,11 +123,11 @@ func (n *localNames) begin(id rfs.SessionID, names int) {
 	}
 }
 
-// has reports whether a directory is delegated to the session.
-func (n *localNames) has(dir rfs.InodeID) bool {
+// keepsAttr reports whether the session has a subdirectory, or the group of a linked file, and so keeps the answer to a Getattr of it.
+func (n *localNames) keepsAttr(ino rfs.InodeID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.dirs[dir] != nil
+	return n.dirs[ino] != nil || n.files[ino] != nil
 }
 
 // find returns the inode of a name, if it is known here; a nil file means that the name does not exist. mu is held.
@@ -301,7 +301,7 @@ func (c *Client) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known b
 	if at, _ := n.attr(f.attr.Inode); at != nil {
 		return new(*at), true, 0
 	}
-	if f.attr.IsDir() {
+	if f.attr.IsDir() || f.attr.IsLinked() {
 		return nil, false, f.attr.Inode
 	}
 	return nil, false, d.attr.Inode

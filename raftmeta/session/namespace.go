@@ -56,7 +56,7 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 	if here == nil && !known && c.lookedUp(ctx, dir) {
 		here, known, after = c.lookupHere(dir, n)
 	}
-	if here == nil && after != dir && c.names.has(after) { // a delegated subdirectory: the client keeps the answer to this question only
+	if here == nil && after != dir && c.names.keepsAttr(after) { // the client would not keep the answer to a Lookup
 		_, _ = c.GetattrLazy(ctx, after)
 		here, known, after = c.lookupHere(dir, n)
 	}
@@ -70,9 +70,7 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 	rep, err := c.queryInode(ctx, after, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: uint64(dir), Name: []byte(n)}}})
 	a := attr.FromPB(rep.GetAttr())
 	c.recordAnswer(q, &a, err)
-	if c.sawLinked(ctx, &a) {
-		_, _ = c.GetattrLazy(ctx, a.Inode) // the group keeps this answer, if its listing lacked the file
-	}
+	c.sawLinked(ctx, &a)
 	if q.d != nil && err == nil {
 		if here, _, _ = c.lookupHere(dir, n); here != nil { // the kernel may keep it
 			return *here, nil
