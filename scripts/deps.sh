@@ -5,7 +5,7 @@
 set -euo pipefail
 
 for_what=${1:-test}
-# command:Debian package:Fedora/RHEL package
+# command (or py.MODULE):Debian package:Fedora/RHEL package
 need=("fusermount3:fuse3:fuse3")
 case $for_what in
 demo) ;;
@@ -14,7 +14,8 @@ slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:m
 test)
 	# The race detector needs a C compiler, and scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
 	need+=("gcc:gcc libc6-dev:gcc glibc-devel" "git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
-		"fio:fio:fio" "sqlite3:sqlite3:sqlite" "setfattr:attr:attr" "make:make:make" "ip:iproute2:iproute" "nsenter:util-linux:util-linux")
+		"fio:fio:fio" "sqlite3:sqlite3:sqlite" "setfattr:attr:attr" "make:make:make" "ip:iproute2:iproute" "nsenter:util-linux:util-linux"
+		"py.scipy:python3-scipy:python3-scipy" "py.pandas:python3-pandas:python3-pandas" "py.sympy:python3-sympy:python3-sympy")
 	;;
 *)
 	echo "usage: scripts/deps.sh [demo|bench|test|slurm]" >&2
@@ -36,7 +37,10 @@ have=$(go env GOVERSION | sed 's/^go//; s/[^0-9.].*//')
 debs=() rpms=()
 for n in "${need[@]}"; do
 	IFS=: read -r cmd deb rpm <<<"$n"
-	PATH=$PATH:/sbin:/usr/sbin command -v "$cmd" >/dev/null && continue
+	case $cmd in
+	py.*) /usr/bin/python3 -c "import importlib.util as u; exit(not u.find_spec('${cmd#py.}'))" 2>/dev/null && continue ;;
+	*) PATH=$PATH:/sbin:/usr/sbin command -v "$cmd" >/dev/null && continue ;;
+	esac
 	# shellcheck disable=SC2206 # a field may name two packages
 	debs+=($deb) rpms+=($rpm)
 done

@@ -78,7 +78,7 @@ func TestPrograms(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		f    func(*testing.T, string)
-	}{{"git", git}, {"make", build}, {"toolchain", toolchain}, {"rsync", copies}, {"fio", fio}, {"sqlite", sqlite}, {"files", manyFiles}} {
+	}{{"git", git}, {"make", build}, {"python", python}, {"rsync", copies}, {"fio", fio}, {"sqlite", sqlite}, {"files", manyFiles}} {
 		t.Run(part.name, func(t *testing.T) { part.f(t, dir) })
 	}
 	t.Run("two targets lost", func(t *testing.T) { m.loseTwo(t, dir) })

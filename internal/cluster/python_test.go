@@ -7,50 +7,69 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"rfs/mount/mounttest"
 )
 
-// toolchain installs Go, some 10^4 files, on one client. Then four others start it at once, and each start looks at thousands of files.
-func toolchain(t *testing.T, dir string) {
-	local := goroot(t)
-	home := mkdir(t, dir, "go")
-	mounttest.Check(t, os.Symlink(filepath.Join(local, "pkg"), filepath.Join(home, "pkg")))
+// science is a program that imports some 1 500 modules, and prints results that need their libraries.
+const science = `
+import numpy, pandas, scipy.signal, scipy.stats, sympy
+x = sympy.Symbol("x")
+print(sympy.diff(x**3, x), pandas.Series([1, 2, 3]).sum(), scipy.stats.norm.cdf(0), scipy.signal.convolve([1, 2], [1, 1]))
+print(*(m.__path__[0] for m in (numpy, pandas, scipy, sympy)))
+`
+
+// python installs an environment of 10^4 files on one client as conda does: it copies the packages, and links their files into the
+// environment. Then four other clients start a program from it at once.
+func python(t *testing.T, dir string) {
 	took := func(what string, f func()) {
 		begin := time.Now()
 		f()
 		t.Logf("%v: %s", time.Since(begin).Round(time.Millisecond), what)
 	}
-	// packages reads the sources of all packages. Without its index go opens each file.
-	packages := func(home string) string {
-		return run(t, "/", "env", "GOROOT="+home, "GODEBUG=goindex=0", "GOCACHE="+t.TempDir(), "GOFLAGS=", filepath.Join(local, "bin/go"), "list", "std")
+	// start returns the results of the program, and the directories of its packages.
+	start := func(env string) (results string, packages []string) {
+		out, err := try(t, "/", "env", "PYTHONPATH="+env, "/usr/bin/python3", "-B", "-c", science)
+		results, paths, _ := strings.Cut(out, "\n")
+		if err != nil {
+			t.Errorf("python3: %v; scripts/deps.sh test installs its packages\n%s", err, out)
+		}
+		return results, strings.Fields(paths)
 	}
-	took("installed", func() { quiet(t, local, "cp", "-r", "src", home) })
-	var want string
-	took("started from the local disk", func() { want = packages(local) })
-	if len(strings.Fields(want)) < 100 {
-		t.Fatalf("go knows only %s", want)
+	want, packages := start("")
+	if want != "3*x**2 6 0.5 [1 3 2]" {
+		t.Fatalf("from the local disk: %s", want)
 	}
+	took("copied", func() { quiet(t, dir, "cp", append([]string{"-a", "-t", mkdir(t, dir, "pkgs")}, packages...)...) })
+	took("linked", func() { quiet(t, dir, "cp", "-al", "pkgs", "env") })
+
 	rfs := filepath.Join(os.Getenv("RFS_BIN"), "rfs")
-	var points []string
+	var envs []string
 	for _, name := range []string{"a", "b", "c", "d"} {
 		point := mkdir(t, t.TempDir(), name)
 		run(t, ".", rfs, "mount", "--background", "--config", filepath.Join(dir, "../../client.toml"), point)
 		defer quiet(t, ".", rfs, "umount", point)
-		points = append(points, filepath.Join(point, filepath.Base(dir), "go"))
+		envs = append(envs, filepath.Join(point, filepath.Base(dir), "env"))
 	}
-	for _, when := range []string{"started by four clients at once", "started again"} {
+	startAll := func(when string, envs []string) {
 		took(when, func() {
 			var starts sync.WaitGroup
-			for _, home := range points {
+			for _, env := range envs {
 				starts.Go(func() {
-					if got := packages(home); got != want {
-						t.Errorf("%s: go knows other packages:\n%s", home, got)
+					if got, from := start(env); got != want || !strings.HasPrefix(strings.Join(from, " "), env) {
+						t.Errorf("%s: the program prints %s, with the packages %v", env, got, from)
 					}
 				})
 			}
 			starts.Wait()
 		})
 	}
-	took("removed", func() { quiet(t, dir, "rm", "-r", "go") })
+	startAll("started four times at once from the local disk", make([]string, len(envs)))
+	startAll("started by four clients at once", envs)
+	startAll("started again", envs)
+
+	// The readers see a change through the file's other name at once.
+	quiet(t, dir, "sh", "-c", "echo 'print(end=\"changed \")' >>pkgs/sympy/__init__.py")
+	if got, _ := start(envs[0]); got != "changed "+want {
+		t.Errorf("after a change the program prints %s", got)
+	}
+	took("removed", func() { quiet(t, dir, "rm", "-r", "env", "pkgs") })
 }
