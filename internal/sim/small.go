@@ -46,9 +46,15 @@ func (w *worker) makeSmall(ctx context.Context) error {
 	}
 	var made []rfs.InodeID
 	for range 1 + w.rng.IntN(smallFiles-1) {
-		a, written, err := w.makeFull(ctx, dir, fmt.Sprint("s", h.write()), smallSize, 0)
+		name := fmt.Sprint("s", h.write())
+		a, written, err := w.makeFull(ctx, dir, name, smallSize, 0)
 		if errors.Is(err, rfs.ErrQuota) {
 			break
+		}
+		if fs, can := w.m.fileSystem.(todays); err == nil && can && w.rng.IntN(3) == 0 { // as git stores an object
+			if _, err = fs.Link(ctx, a.Inode, dir, name+"+"); err == nil {
+				_, err = fs.Unlink(ctx, dir, name)
+			}
 		}
 		if err != nil {
 			return err

@@ -11,7 +11,7 @@ import (
 // directory covers its attributes. That of its link group does: all such files among GroupSize inode numbers in a row. Files that were made together,
 // as those of a package are, share a group.
 //
-// Sessions get a group for reading, list it, and give it back like a directory. Its entries are named by their inode numbers. Nothing is stored for a group
+// Sessions get a group, list it, and give it back like a directory. Its entries are named by their inode numbers. Nothing is stored for a group
 // but its delegations.
 
 const (

@@ -116,6 +116,9 @@ func (q *backlog) append(d deferred) {
 		if ino != 0 {
 			q.last[ino] = q.added
 		}
+		if attr.IsGroup(ino) {
+			q.last[anyGroup] = q.added
+		}
 	}
 }
 
@@ -265,6 +268,9 @@ func (q *backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 				delete(q.last, ino)
 			}
 		}
+	}
+	if q.last[anyGroup] <= q.told {
+		delete(q.last, anyGroup)
 	}
 	close(q.news)
 	q.news = make(chan struct{})

@@ -215,7 +215,10 @@ func (c *Client) bindToSession(ctx context.Context, cmd *metapb.Command) error {
 		return c.backlog.flush(ctx)
 	}
 	at := attr.Subjects(cmd)
-	return c.backlog.flush(ctx, rfs.InodeID(at[0].Inode), rfs.InodeID(at[1].Inode), attr.Expected(cmd)[0])
+	if len(at[0].Name) > 0 {
+		return c.backlog.flush(ctx, rfs.InodeID(at[0].Inode), rfs.InodeID(at[1].Inode), attr.Expected(cmd)[0], anyGroup)
+	}
+	return c.backlog.flush(ctx, rfs.InodeID(at[0].Inode), rfs.InodeID(at[1].Inode))
 }
 
 // Settle returns when the metadata service has durably stored all changes that this client made to an inode and, for a
@@ -224,7 +227,11 @@ func (c *Client) Settle(ctx context.Context, ino rfs.InodeID) error { return c.b
 
 // queryInode sends a query about an inode, after the session's earlier changes of the inode.
 func (c *Client) queryInode(ctx context.Context, ino rfs.InodeID, q *metapb.Query) (*metapb.Response, error) {
-	if err := c.backlog.flush(ctx, ino); err != nil {
+	var linked rfs.InodeID
+	if q.GetLookup() != nil {
+		linked = anyGroup
+	}
+	if err := c.backlog.flush(ctx, ino, linked); err != nil {
 		return nil, err
 	}
 	return c.query(ctx, q, 0)

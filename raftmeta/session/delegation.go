@@ -180,6 +180,14 @@ func (c *Client) prepareHere(ctx context.Context, dir rfs.InodeID, name string) 
 		}
 		return !known && (err == nil || errors.Is(err, rfs.ErrNotFound))
 	}
+	n.mu.Unlock()
+	return c.wantChanges(ctx, dir)
+}
+
+// wantChanges counts a change in a directory or link group, and asks for its delegation if that is worth it. It reports whether the session got it.
+func (c *Client) wantChanges(ctx context.Context, dir rfs.InodeID) bool {
+	n := &c.names
+	n.mu.Lock()
 	t := n.try(dir)
 	if t.changes++; t.changes < t.need || t.asked != nil || c.cfg.SyncNames {
 		n.mu.Unlock()

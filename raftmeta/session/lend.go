@@ -206,7 +206,7 @@ func (c *Client) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64
 func (n *localNames) lentName(ino rfs.InodeID) (at spot, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if f := n.files[ino]; f != nil && f.known && f.dir.shared && !f.dir.isGroup() {
+	if f := n.files[ino]; f != nil && f.known && f.dir.shared {
 		return spot{f.dir.attr.Inode, f.name}, true
 	}
 	return at, false

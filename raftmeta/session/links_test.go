@@ -3,6 +3,7 @@ package session
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"rfs"
@@ -200,13 +201,58 @@ func TestLinksInDelegatedDirectories(t *testing.T) {
 	if at := metatest.Must[attr.Attr](t)(a.Lookup(ctx, dir, name)); at.Nlink != 2 {
 		t.Errorf("%d names after a late answer", at.Nlink)
 	}
-	metatest.Must[attr.Attr](t)(a.Link(ctx, last.Inode, env, "third")) // the service changes the directory
+	metatest.Must[attr.Attr](t)(a.Link(ctx, last.Inode, env, "other"))
+	metatest.OK(t, a.Rename(ctx, env, "other", env, "third", 0)) // the service changes the directory
 	metatest.Must[attr.Attr](t)(a.Lookup(ctx, dir, "env"))
 	if at, _, _ := a.lookupHere(dir, "env"); at == nil || at.Size != lentFiles+1 {
 		t.Errorf("the client knows %+v of the directory", at)
 	}
 	if at := metatest.Must[attr.Attr](t)(c.session(attr.Events{}).Lookup(ctx, env, "third")); at.Nlink != 3 {
 		t.Errorf("another client counts %d names", at.Nlink)
+	}
+}
+
+// A client that removes an environment, or links one more, gets the groups for changes. Both it and others see these changes under all names.
+func TestAGroupIsDelegatedForChanges(t *testing.T) {
+	c := began(t, 1, nil)
+	ctx, tree := c.Ctx(), c.tree()
+	env := c.linked(tree)
+	a, _ := c.reader(attr.Events{})
+	c.cached(a, env, "f0")
+	before := c.proposals()
+	for i := range lentFiles - 4 {
+		name := fmt.Sprint("f", i+4)
+		f := metatest.Must[attr.Attr](t)(a.Lookup(ctx, env, name)).Inode
+		metatest.Must[attr.Attr](t)(a.Link(ctx, f, env, name+"+"))
+		metatest.Must[attr.Attr](t)(a.Unlink(WithChecked(ctx, Checked{Inode: f}), env, name))
+	}
+	if n := c.proposals() - before; n >= lentFiles {
+		t.Errorf("%d commands for %d links and unlinks", n, 2*lentFiles)
+	}
+	other := c.session(attr.Events{})
+	listed := func(cl *Client, name string) (attr.Attr, error) {
+		list, _, err := cl.readdir(ctx, tree, 0, 0, true)
+		return *list[slices.IndexFunc(list, func(e attr.DirEntry) bool { return e.Name == name })].Attr, err
+	}
+	for i, see := range []func(name string) (attr.Attr, error){
+		func(name string) (attr.Attr, error) { return a.Lookup(ctx, tree, name) },
+		func(name string) (attr.Attr, error) { return other.Lookup(ctx, tree, name) },
+		func(name string) (attr.Attr, error) { return listed(other, name) },
+	} {
+		name := fmt.Sprint("f", i)
+		c.Eventually("the group is delegated for changes", func() bool {
+			a.names.forgive()
+			f := c.cached(a, env, name).Inode
+			a.prepareLinked(ctx, f)
+			_, lent := a.names.lentName(f)
+			return !lent
+		})
+		end := a.DelayNames()
+		metatest.Must[attr.Attr](t)(a.Unlink(ctx, env, name))
+		if at, err := see(name); err != nil || at.Nlink != 1 {
+			t.Errorf("case %d: %d names: %v", i, at.Nlink, err)
+		}
+		end()
 	}
 }
 

@@ -381,8 +381,8 @@ func (c *Client) makeHere(cmd *metapb.Command, op attr.Creation) (a attr.Attr, g
 	return a, d.grant, true
 }
 
-// removeHere carries out an Unlink in a delegated directory. It removes files without other names, and directories that
-// are empty and delegated, too.
+// removeHere carries out an Unlink in a delegated directory. It removes linked files whose groups are delegated, too, and directories that
+// are empty and delegated.
 func (c *Client) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	op := cmd.GetUnlink()
 	n := &c.names
@@ -392,25 +392,31 @@ func (c *Client) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	if !c.mayWorkAlone() || !known || f == nil || !n.isCurrent(d) {
 		return a, false
 	}
-	at := n.changeable(f.attr.Inode)
-	if at == nil || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() || at.IsDir() && at.Size > 0 {
+	at, in := n.attr(f.attr.Inode)
+	if at == nil || in.isGroup() && in.shared || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() || at.IsDir() && at.Size > 0 {
 		return a, false
 	}
 	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })
 	cmd.Time = time.Now().UnixNano()
-	c.postpone(cmd, d, d, at.Inode)
-	a = *at
-	a.Nlink, a.Ctime = 0, cmd.Time
-	if a.IsDir() {
+	if !in.isGroup() {
+		in = d
+	}
+	c.postpone(cmd, d, in, at.Inode)
+	at.Nlink, at.Ctime = at.Nlink-1, cmd.Time
+	switch a = *at; {
+	case a.IsDir():
+		a.Nlink = 0
 		d.attr.Nlink--
 		n.drop(a.Inode)
+	case in.isGroup() && a.Nlink == 0:
+		n.put(in, attr.NameInGroup(a.Inode), nil)
 	}
 	d.attr.Touch(-1, cmd.Time)
 	n.put(d, f.name, nil)
 	return a, true
 }
 
-// moveHere carries out a Rename between delegated directories of one account. It does not move directories, and does not
+// moveHere carries out a Rename between delegated directories of one account. It does not move directories or linked files, and does not
 // replace files.
 func (c *Client) moveHere(cmd *metapb.Command) bool {
 	op := cmd.GetRename()
@@ -423,8 +429,8 @@ func (c *Client) moveHere(cmd *metapb.Command) bool {
 		attr.RenameFlags(op.GetFlags())&attr.RenameExchange != 0 {
 		return false
 	}
-	at := n.changeable(f.attr.Inode)
-	if at == nil || !attr.IsExpected(at.Inode, op.GetInode()) || op.GetNewInode() != 0 || at.IsDir() {
+	at, _ := n.attr(f.attr.Inode)
+	if at == nil || at.IsLinked() || !attr.IsExpected(at.Inode, op.GetInode()) || op.GetNewInode() != 0 || at.IsDir() {
 		return false
 	}
 	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })

@@ -151,7 +151,7 @@ func TestLateAnswers(t *testing.T) {
 	n := &a.names
 	old := metatest.Must[attr.Attr](t)(a.Getattr(c.Ctx(), dir))
 	f := metatest.Must[attr.Attr](t)(a.Mknod(c.Ctx(), rfs.RootInode, "f", attr.MknodSpec{Mode: attr.TypeFile})).Inode
-	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g")) // further links are commands
+	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g")) // without its link group, further links are commands
 
 	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, dir, "link1")) // so that the attributes of dir are not known
 	q := n.beginQuestion(spot{inode: dir})
@@ -310,7 +310,7 @@ func TestGivenUpCommands(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	f := metatest.Must[attr.Attr](t)(a.Mknod(c.Ctx(), rfs.RootInode, "f", attr.MknodSpec{Mode: attr.TypeFile})).Inode
-	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g")) // further links are commands
+	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g")) // without its link group, further links are commands
 	busy := func() bool {
 		a.names.mu.Lock()
 		defer a.names.mu.Unlock()

@@ -210,6 +210,9 @@ func (c *Client) Link(ctx context.Context, ino, dir rfs.InodeID, n string) (attr
 	if !ok && c.prepareHere(ctx, dir, n) {
 		a, ok = c.linkHere(cmd)
 	}
+	if !ok && c.prepareLinked(ctx, ino) {
+		a, ok = c.linkHere(cmd)
+	}
 	if ok {
 		return a, nil
 	}
@@ -235,6 +238,9 @@ func (c *Client) remove(ctx context.Context, dir rfs.InodeID, op *metapb.Unlink)
 	cmd := &metapb.Command{Op: &metapb.Command_Unlink{Unlink: op}}
 	a, ok := c.removeHere(cmd)
 	if !ok && c.prepareHere(ctx, dir, string(op.GetName())) {
+		a, ok = c.removeHere(cmd)
+	}
+	if !ok && c.prepareLinked(ctx, c.names.inodeOf(dir, string(op.GetName()))) {
 		a, ok = c.removeHere(cmd)
 	}
 	if ok {
@@ -311,7 +317,7 @@ func (c *Client) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, li
 		return list, last, nil
 	}
 	c.listed(dir)
-	if err := c.backlog.flush(ctx, dir); err != nil {
+	if err := c.backlog.flush(ctx, dir, anyGroup); err != nil {
 		return nil, false, inode("readdir", dir, err)
 	}
 	return c.readdir(ctx, dir, cookie, limit, plus)

@@ -57,7 +57,7 @@ func (q *backlog) noteMade(d *deferred) {
 	switch m := q.made[d.on[2]]; {
 	case op.GetMade() != nil:
 		q.made[d.on[2]] = &madeFile{create: op, number: q.added, open: attr.OpenMode(op.GetOpen())&attr.OpenWrite != 0}
-	case m != nil && (d.cmd.GetUnlink() != nil || set != nil && set.Size != nil):
+	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil): // a linked file may have another name
 		m.open, m.held = false, false
 	case m != nil && set != nil:
 		m.later = append(m.later, set)

@@ -155,7 +155,7 @@ func (s *Machine) delegate(t *Tx, id rfs.SessionID, op *metapb.Delegate) *metapb
 	}
 	if op.GetInode() != 0 {
 		d, st := t.readDir(rfs.InodeID(op.GetInode()))
-		if group := rfs.InodeID(op.GetInode()); attr.IsGroup(group) && op.GetShared() {
+		if group := rfs.InodeID(op.GetInode()); attr.IsGroup(group) && s.cmap.Has(placement.Version2) {
 			d, st = groupNode(group), wire.StatusOK
 		}
 		if st != wire.StatusOK {

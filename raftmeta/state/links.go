@@ -8,11 +8,11 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// delegatedLinks returns a link group (attr.GroupSize) that must be given back before cmd, because cmd changes one of its files through a name. 0: there is none.
+// delegatedLinks returns a link group (attr.GroupSize) that must be given back before cmd, because cmd changes or opens one of its files through a name. 0: there is none.
 //
 // The session that asks may keep the group if its command says which inode has the name. Else it cannot know which attributes to forget.
 func (s *Machine) delegatedLinks(t *Tx, cmd *metapb.Command) rfs.InodeID {
-	if op := cmd.GetCreate(); cmd.GetUnlink() == nil && cmd.GetRename() == nil && (op.GetExcl() || attr.OpenMode(op.GetOpen())&attr.OpenWrite == 0) {
+	if op := cmd.GetCreate(); cmd.GetUnlink() == nil && cmd.GetRename() == nil && (op == nil || op.GetExcl()) {
 		return 0
 	}
 	for i, at := range attr.Subjects(cmd) {

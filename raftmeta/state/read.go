@@ -63,10 +63,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 				s.renew(rep)
 			}
 		}
-		if a := rep.GetAttr(); a.GetMode()&attr.TypeMask != attr.TypeDir {
-			if s.isHidden(id, rfs.InodeID(a.GetParent())) { // its attributes are the holder's to know
-				return &metapb.Response{Delegated: a.GetParent()}, nil
-			}
+		if dir := s.hiddenIn(id, rep); dir != 0 {
+			return &metapb.Response{Delegated: uint64(dir)}, nil
 		}
 		if s.endedDelegations == returned { // a delegation ended meanwhile, and its changes may be missing from the answer
 			s.noteWriters(rep, id)
@@ -76,6 +74,24 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 			return rep, err
 		}
 	}
+}
+
+// hiddenIn returns the directory or link group of a file in an answer whose attributes only another session than id knows, or 0. mu is held.
+func (s *Machine) hiddenIn(id rfs.SessionID, rep *metapb.Response) rfs.InodeID {
+	hidden := func(p *metapb.Attr) rfs.InodeID {
+		a := attr.Attr{Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), Parent: rfs.InodeID(p.GetParent())}
+		if !a.IsDir() && s.isHidden(id, a.CoveredBy()) {
+			return a.CoveredBy()
+		}
+		return 0
+	}
+	dir := hidden(rep.GetAttr())
+	for _, e := range rep.GetEntries() {
+		if dir == 0 && e.GetAttr().GetParent() == 0 { // the listed directory covers the others
+			dir = hidden(e.GetAttr())
+		}
+	}
+	return dir
 }
 
 // renew puts newer attributes into an answer that was read from the disk. A writer may have closed its file meanwhile,
