@@ -149,3 +149,24 @@ func TestEachRecoveryIsWaitedFor(t *testing.T) {
 		return len(l.recovering) == 0
 	})
 }
+
+// An open does not go on with the old size while a target may still take the dead writer's bytes, however long its lease is.
+func TestARecoveryWaitsForSilentTargets(t *testing.T) {
+	t.Parallel()
+	c := began(t, 1, nil)
+	r, dead, b := c.Replicas[0].R, c.session(attr.Events{}), c.session(attr.Events{})
+	r.executeOwn(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(dead.Session())}, Expired: true}}})
+	l := r.lead.Load()
+	waits := func() bool {
+		l.mu.Lock()
+		l.recovering[9] = time.Now().Add(-recoverTime)
+		l.mu.Unlock()
+		return l.mayRecover(9)
+	}
+	if !waits() {
+		t.Error("the open goes on")
+	}
+	m := metatest.Must[*placement.Map](t)(b.Map(c.Ctx(), 1))
+	c.fence(b, m)
+	c.Eventually("an open that has waited long enough goes on", func() bool { return !waits() })
+}

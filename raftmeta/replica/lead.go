@@ -45,7 +45,7 @@ type lead struct {
 	targets    map[rfs.TargetID]*pulse
 	fences     map[rfs.TargetID]uint32   // the target knows of all session ends with lower numbers
 	number     uint64                    // of the last event. It begins at term << 32, so that it rises across leaders
-	recovering map[rfs.InodeID]time.Time // files whose size is being recovered, with the time at which the first open began to wait
+	recovering map[rfs.InodeID]time.Time // files whose size is being recovered, with the time at which recoverTime began
 }
 
 // lease is the lease of a session, with the events that the session has not acknowledged.

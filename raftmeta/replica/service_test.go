@@ -765,12 +765,7 @@ func TestTheCleanerFinishesForTheDead(t *testing.T) {
 		t.Error("the size was asked for while the targets still took what the dead session sent")
 	}
 	s.mu.Unlock()
-	var all []attr.TargetReport
-	for _, x := range m.Targets {
-		all = append(all, attr.TargetReport{Target: x.ID, Capacity: x.Capacity})
-	}
-	h := metatest.Must[attr.HeartbeatReply](t)(b.Heartbeat(c.Ctx(), m.Nodes[0].ID, all, 0))
-	metatest.Must[attr.HeartbeatReply](t)(b.Heartbeat(c.Ctx(), m.Nodes[0].ID, all, h.Cursor))
+	c.fence(b, m)
 	p := metatest.Must[attr.OpenResult](t)(b.Open(c.Ctx(), g.Attr.Inode, attr.OpenRead))
 	if p.Attr.Size < 6000 {
 		t.Errorf("opened with size %d: it was to be recovered first", p.Attr.Size)
@@ -807,12 +802,7 @@ func TestACutEndDoesNotComeBackWithItsTarget(t *testing.T) {
 	end := &metapb.EndSession{Sessions: []uint32{uint32(cl.Session())}, Expired: true}
 	c.Replicas[c.Leader()].R.executeOwn(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: end}})
 	b := c.session(attr.Events{})
-	var all []attr.TargetReport
-	for _, x := range m.Targets {
-		all = append(all, attr.TargetReport{Target: x.ID, Capacity: x.Capacity})
-	}
-	h := metatest.Must[attr.HeartbeatReply](t)(b.Heartbeat(c.Ctx(), m.Nodes[0].ID, all, 0))
-	metatest.Must[attr.HeartbeatReply](t)(b.Heartbeat(c.Ctx(), m.Nodes[0].ID, all, h.Cursor))
+	c.fence(b, m)
 	a := metatest.Must[attr.OpenResult](t)(b.Open(c.Ctx(), ino, attr.OpenRead)).Attr
 	if a.Size == 0 || a.Size > a.Layout.StripeSize() {
 		t.Errorf("the file has %d bytes, and its stripes %d", a.Size, a.Layout.StripeSize())
@@ -844,7 +834,7 @@ func TestTheCleanerTrimsWhereTheBytesAre(t *testing.T) {
 	c.Replicas[c.Leader()].R.executeOwn(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: end}})
 	b := c.session(attr.Events{})
 	c.Eventually("swept truncation", func() bool {
-		a := metatest.Must[attr.Attr](t)(b.Getattr(c.Ctx(), a.Inode))
+		a := metatest.Must[attr.Attr](t)(b.GetattrLazy(c.Ctx(), a.Inode))
 		return len(a.Trims) == 1 && a.Trims[0].Swept
 	})
 	s.mu.Lock()
@@ -988,4 +978,15 @@ func scanAll(v state.View, f func(k, v []byte) error) error {
 		from = next
 	}
 	return nil
+}
+
+// fence has all targets say that they refuse the sessions which have ended.
+func (c *cluster) fence(b *session.Client, m *placement.Map) {
+	c.T.Helper()
+	var all []attr.TargetReport
+	for _, x := range m.Targets {
+		all = append(all, attr.TargetReport{Target: x.ID, Capacity: x.Capacity})
+	}
+	h := metatest.Must[attr.HeartbeatReply](c.T)(b.Heartbeat(c.Ctx(), m.Nodes[0].ID, all, 0))
+	metatest.Must[attr.HeartbeatReply](c.T)(b.Heartbeat(c.Ctx(), m.Nodes[0].ID, all, h.Cursor))
 }

@@ -13,7 +13,8 @@ import (
 // together, and answers for those of which it has something.
 
 const (
-	// recoverTime is how long an open of a file waits for its size to be recovered.
+	// recoverTime is how long an open of a file waits for its size to be recovered. The time begins when each target refuses the dead writer or is down: one
+	// that died with the writer takes a lease for that.
 	recoverTime = 10 * time.Second
 	// sizesBatch is how many files the targets are asked for together. Their sizes are known when all targets have answered.
 	sizesBatch = 8192
@@ -104,10 +105,12 @@ func (c *cleaner) certainAttr(ino rfs.InodeID) (*attr.Attr, error) {
 
 // mayRecover reports whether an open should wait for the file's size to be recovered.
 func (l *lead) mayRecover(ino rfs.InodeID) bool {
+	now := l.r.st.Summary()
+	fenced := l.fenced(now.Map, now.FenceBelow)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	began, ok := l.recovering[ino]
-	if !ok {
+	if !ok || !fenced {
 		began = time.Now()
 		l.recovering[ino] = began
 	}
