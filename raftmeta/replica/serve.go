@@ -276,7 +276,7 @@ func (r *Replica) readFailed(st wire.Status) *metapb.Response {
 // freshen asks the other sessions that write the file for its size. It reports false if some have not answered yet.
 func (r *Replica) freshen(ctx context.Context, l *lead, ino rfs.InodeID, id rfs.SessionID) bool {
 	writers, recovering := r.st.Writers(id, ino)
-	if len(writers) == 0 && !recovering {
+	if len(writers) == 0 && !recovering || id != 0 && !r.st.HasSession(id) { // a session that has ended is refused without a wait
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.opts.SessionLease)
