@@ -108,15 +108,16 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 	if rng.IntN(4) == 0 && !c.anyReleased() {
 		return c.fillDisks(ctx, rng)
 	}
-	if err := c.heal(ctx); err != nil {
-		return err
-	}
-	// After an outage, a new leader may still declare targets down that the map calls up: they have a lease to find it.
-	if unsure := time.Until(time.Unix(0, c.metaBack.Load()).Add(3 * targetLease)); unsure > 0 {
-		time.Sleep(unsure)
+	// After an outage, a new leader may still declare targets down that the map calls up: they have a lease to find it. The next outage may come meanwhile.
+	for {
 		if err := c.heal(ctx); err != nil {
 			return err
 		}
+		unsure := time.Until(time.Unix(0, c.metaBack.Load()).Add(3 * targetLease))
+		if unsure <= 0 {
+			break
+		}
+		time.Sleep(unsure)
 	}
 	var unnoticed time.Duration // how long the map may call a target up that was cut off
 	for _, i := range rng.Perm(targets + 1)[:1+rng.IntN(m)] {
