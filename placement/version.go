@@ -18,8 +18,10 @@ const (
 	Version1 Version = 1
 	// Version2 adds the state and the messages that are new in the second release.
 	Version2 Version = 2
+	// Version3 adds the state and the messages that are new in the third release.
+	Version3 Version = 3
 	// Newest is the highest version that this program understands.
-	Newest = Version2
+	Newest = Version3
 )
 
 // Has reports whether the cluster has reached version v.

@@ -117,7 +117,7 @@ func (c *cluster) version() placement.Version {
 	if c.bug == rudeGuest || c.bug == nearWriter { // clients of version 1 never give an idle file up, nor say how far they wrote
 		return placement.Newest
 	}
-	return placement.Newest - placement.Version(c.seed/2%2)
+	return []placement.Version{placement.Newest, placement.Version1, placement.Newest, placement.Version2}[c.seed/2%4]
 }
 
 // rand returns the random numbers of one part of a run: of a fault, of a worker.
