@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/internal/invariants"
 	"rfs/raftmeta/attr"
 )
 
@@ -95,6 +96,8 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 		return 0, err
 	}
 	defer f.ino.endUse()
+	p = invariants.Borrow(p)
+	defer invariants.Spoil(p)
 	n, err = f.ino.write(ctx, f, p, off)
 	return f.ino.awaitVisible(ctx, n, err)
 }
@@ -106,6 +109,8 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 		return 0, 0, err
 	}
 	defer f.ino.endUse()
+	p = invariants.Borrow(p)
+	defer invariants.Spoil(p)
 	off, n, err = f.ino.append(ctx, f, p)
 	n, err = f.ino.awaitVisible(ctx, n, err)
 	return off, n, err

@@ -9,6 +9,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/invariants"
 )
 
 // A crew is the workers of a device. The client answers most requests from memory, in less time than it takes to wake another
@@ -195,7 +197,7 @@ func (w *worker) release() {
 // up to 31 bytes further into its page than the source, and the large buffers of malloc(3) begin 16 bytes into one.
 const skew = 64
 
-// answer carries out the request.
+// answer carries out the request. The next request uses the same memory: a handler copies what it keeps.
 func (w *worker) answer() {
 	out := w.small[pageSize-outHeader:]
 	if room := payloadRoom(w.in); room > 2*pageSize {
@@ -208,6 +210,8 @@ func (w *worker) answer() {
 	}
 	w.ins[0], w.outs[0] = w.in, out
 	n, _ := w.d.fs.HandleRequest(w.ins[:], w.outs[:])
+	invariants.Spoil(w.in)
+	defer invariants.Spoil(out[:n])
 	w.release()
 	if n == 0 { // the kernel wants no answer
 		return

@@ -70,7 +70,14 @@ func CommitToPB(ino rfs.InodeID, c *CommitSpec) *metapb.Commit {
 	if c == nil {
 		return nil
 	}
-	return &metapb.Commit{Inode: uint64(ino), Size: c.Size, Exact: c.Exact, Mtime: c.Mtime, Atime: c.Atime, Clock: c.Clock, Written: c.Written, Stripes: c.Stripes, Place: placeToPB(c.Place)}
+	p := &metapb.Commit{Inode: uint64(ino), Size: c.Size, Exact: c.Exact, Mtime: c.Mtime, Atime: c.Atime, Clock: c.Clock, Place: placeToPB(c.Place)}
+	if c.Written != nil { // copies, because the command may be sent after the caller has changed c
+		p.Written = new(*c.Written)
+	}
+	if c.Stripes != nil {
+		p.Stripes = new(*c.Stripes)
+	}
+	return p
 }
 
 func LockToPB(l LockSpec) *metapb.LockSpec {

@@ -15,6 +15,8 @@ import (
 // The namespace as a client sees it. The service trusts the uid and gid that
 // an authenticated client gives, and does not check permissions: the kernel of
 // the client does (mount option default_permissions).
+//
+// A command may wait in the backlog after its call has returned. So it shares no memory with the arguments of the call.
 
 func name(op, n string) error {
 	if len(n) > rfs.MaxName {
@@ -105,8 +107,8 @@ func (c *Client) getattr(ctx context.Context, ino rfs.InodeID, fresh bool) (attr
 // Setattr changes attributes and returns them all.
 func (c *Client) Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{
-		Inode: uint64(ino), Mode: set.Mode, Uid: set.UID, Gid: set.GID, Size: set.Size,
-		Atime: set.Atime, Mtime: set.Mtime, Ctime: set.Ctime, Tag: attr.TagToPB(set.Tag),
+		Inode: uint64(ino), Mode: copyOf(set.Mode), Uid: copyOf(set.UID), Gid: copyOf(set.GID), Size: copyOf(set.Size),
+		Atime: copyOf(set.Atime), Mtime: copyOf(set.Mtime), Ctime: copyOf(set.Ctime), Tag: attr.TagToPB(set.Tag),
 		Commit: c.commitOf(ino, set.Commit), Sparse: set.Size != nil && c.countsHoles(),
 	}}}
 	a, ok := c.setattrHere(cmd)
@@ -120,6 +122,14 @@ func (c *Client) Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr)
 	}
 	rep, err := c.sessionCommand(ctx, cmd)
 	return attr.FromPB(rep.GetAttr()), inode("setattr", ino, err)
+}
+
+// copyOf returns a copy of an optional value.
+func copyOf[T any](p *T) *T {
+	if p == nil {
+		return nil
+	}
+	return new(*p)
 }
 
 // Create makes a file and opens it, in one command. Without spec.Excl it opens an existing file. An empty name makes a
@@ -377,7 +387,7 @@ func (c *Client) Setxattr(ctx context.Context, ino rfs.InodeID, n string, value 
 	if len(value) > attr.MaxXattr {
 		return fmt.Errorf("setxattr %s of %v: %d bytes: at most %d: %w", n, ino, len(value), attr.MaxXattr, rfs.ErrNoSpace)
 	}
-	cmd := &metapb.Command{Op: &metapb.Command_Setxattr{Setxattr: &metapb.Setxattr{Inode: uint64(ino), Name: []byte(n), Value: value, Flags: uint32(flags)}}}
+	cmd := &metapb.Command{Op: &metapb.Command_Setxattr{Setxattr: &metapb.Setxattr{Inode: uint64(ino), Name: []byte(n), Value: slices.Clone(value), Flags: uint32(flags)}}}
 	if c.setxattrHere(cmd) || flags == 0 && n == attr.ACLAccess && c.setModeHere(ino, value) {
 		return nil
 	}
