@@ -24,13 +24,13 @@ func newClusterUpgrade(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "upgrade",
 		Short: "Raise the cluster's version after all machines have the newer release",
-		Long: `Raise the cluster's version to the newest one that the metadata leader understands. Before that,
+		Long: `Raise the cluster's version to the newest one that all machines understand. Before that,
 daemons and clients of the older release can take part, and all machines behave as that release does.
 Afterwards the cluster refuses the older release, and no daemon can go back to it.
 
-All metadata replicas, targets and mounted clients must have the newer release. If some do not, the
-command lists them and exits with 1. It waits up to half a minute for clients that have gone, until
-their sessions end. If the cluster has the newest version already, nothing changes.`,
+The command lists the metadata replicas, targets and mounted clients that have an older release than the
+metadata leader. If they keep the cluster at its version, it exits with 1. It waits up to half a minute for
+clients that have gone, until their sessions end. If the cluster has the newest version already, nothing changes.`,
 		Example: "  rfs status              # lists the machines that are still to be upgraded\n  rfs cluster upgrade",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {

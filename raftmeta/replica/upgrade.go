@@ -61,14 +61,20 @@ func (l *lead) census() (attr.Versions, *metapb.RaiseVersion) {
 	return v, raise
 }
 
-// upgrade raises the cluster's version, unless a member would not understand it.
+// upgrade raises the cluster's version to the newest one that all members understand.
 func (l *lead) upgrade(ctx context.Context, force bool) *metapb.Response {
 	v, raise := l.census()
 	var rep *metapb.Response
-	switch old, silent := split(v.Behind, force); {
+	old, silent := split(v.Behind, force)
+	to := l.r.opts.newest
+	for _, p := range old {
+		to = min(to, p.Version)
+	}
+	raise.Version = uint32(to)
+	switch {
 	case v.Cluster >= l.r.opts.newest:
 		rep = &metapb.Response{}
-	case len(old) > 0:
+	case to <= v.Cluster:
 		rep = metapb.Refuse(wire.StatusUnsupported, "the cluster stays at version %d: %s", v.Cluster, list(old))
 	case len(silent) > 0:
 		rep = metapb.Refuse(wire.StatusWouldBlock, "the metadata leader waits to hear from all: %s", list(silent))
@@ -78,7 +84,7 @@ func (l *lead) upgrade(ctx context.Context, force bool) *metapb.Response {
 			rep = metapb.Refuse(wire.StatusWouldBlock, "%s", rep.GetDetail())
 		}
 		if rep.GetStatus() == 0 {
-			v.Cluster = l.r.opts.newest
+			v.Cluster, v.Possible = to, max(v.Possible, to)
 			l.r.log.Info("the cluster's version is raised", "version", v.Cluster)
 		}
 	}
@@ -87,7 +93,7 @@ func (l *lead) upgrade(ctx context.Context, force bool) *metapb.Response {
 	return rep
 }
 
-// split separates the members that keep the cluster from its next version from those that the leader may only not have
+// split separates the members that keep the cluster from the newest version from those that the leader may only not have
 // heard yet.
 func split(behind []attr.Participant, force bool) (old, silent []attr.Participant) {
 	for _, p := range behind {

@@ -100,6 +100,31 @@ func TestRollingUpgrade(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
+// A cluster of version 1 with members of the second release gets version 2, and the newest when they are gone.
+func TestUpgradeStopsAtWhatAllUnderstand(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	cl := c.client()
+	metatest.Must[rfs.UUID](t)(cl.ClusterInitAt(c.Ctx(), placement.Version1))
+	old := c.aged(placement.Version2)
+	metatest.Must[rfs.SessionID](t)(old.OpenSession(c.Ctx(), "oldhost", attr.Events{}))
+	v, err := cl.UpgradeCluster(c.Ctx(), false)
+	if err != nil || v.Cluster != placement.Version2 || v.Possible != placement.Version2 || len(v.Behind) != 1 {
+		t.Fatalf("upgraded to %+v, %v; want version 2, and one client behind", v, err)
+	}
+	c.mkdir(old, "beside")
+	if v, err = cl.UpgradeCluster(c.Ctx(), false); !errors.Is(err, rfs.ErrUnsupported) || v.Cluster != placement.Version2 || !strings.Contains(err.Error(), "oldhost") {
+		t.Fatalf("upgraded to %+v, %v; want it kept back by oldhost", v, err)
+	}
+	metatest.OK(t, old.CloseSession(c.Ctx()))
+	if v = metatest.Must[attr.Versions](t)(cl.UpgradeCluster(c.Ctx(), false)); v.Cluster != placement.Newest {
+		t.Fatalf("upgraded to %+v", v)
+	}
+	if _, err := old.OpenSession(c.Ctx(), "oldhost", attr.Events{}); !errors.Is(err, rfs.ErrPermission) {
+		t.Errorf("a session of the second release: %v", err)
+	}
+}
+
 // A target that is down keeps the cluster back, unless that is forced.
 func TestUpgradeWithATargetDown(t *testing.T) {
 	t.Parallel()
