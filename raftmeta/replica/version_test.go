@@ -125,6 +125,17 @@ func TestUpgradeStopsAtWhatAllUnderstand(t *testing.T) {
 	}
 }
 
+// A leader of the second release has nothing to upgrade, which is no success for today's programs.
+func TestUpgradeUnderAnOldLeader(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(o *Options) { o.newest = placement.Version2 })
+	cl := c.client()
+	metatest.Must[rfs.UUID](t)(cl.ClusterInit(c.Ctx()))
+	if v, err := cl.UpgradeCluster(c.Ctx(), false); !errors.Is(err, rfs.ErrUnsupported) || v.Cluster != placement.Version2 || !strings.Contains(err.Error(), "upgrade rfsd") {
+		t.Errorf("upgraded to %+v, %v", v, err)
+	}
+}
+
 // A target that is down keeps the cluster back, unless that is forced.
 func TestUpgradeWithATargetDown(t *testing.T) {
 	t.Parallel()

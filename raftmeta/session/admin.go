@@ -404,6 +404,8 @@ func (c *Client) UpgradeCluster(ctx context.Context, force bool) (attr.Versions,
 		rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Upgrade{Upgrade: &metapb.Upgrade{Force: force}}})
 		v := attr.VersionsFromPB(rep.GetVersions())
 		switch {
+		case err == nil && v.Cluster < placement.Newest && len(v.Behind) == 0:
+			err = fmt.Errorf("it has version %d, and the metadata leader knows no newer one: upgrade rfsd on its host: %w", v.Cluster, rfs.ErrUnsupported)
 		case err == nil:
 			return v, nil
 		case errors.Is(err, rfs.ErrWouldBlock) && ctx.Err() == nil:
