@@ -1,18 +1,28 @@
 #!/usr/bin/env bash
-# usage: scripts/released.sh build    build the programs of the first release, once, and print their folder; "metrics" there has the names of its metrics
-#        scripts/released.sh source   print a folder with its source code
-#        scripts/released.sh api      compare the exported Go API with the first release's: what breaks is printed, exit status 1
+# usage: scripts/released.sh build [N]    build the programs of release N (1), once, and print their folder; "metrics" there has the names of its metrics
+#        scripts/released.sh source [N]   print a folder with its source code
+#        scripts/released.sh api          compare the exported Go API with that of each release: what breaks is printed, exit status 1
 #
-# What the first release stored, and programs written for it, work with every later one: tests try that with its programs.
-# They stay in ~/.cache/rfs, outside the tree.
+# What a release stored, and programs written for it, work with every later one: tests try that with its programs.
+# They stay in ~/.cache/rfs, outside the tree. The exit status is 3 if git lacks the release.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-commit=3a83b2a5324b837e90286bf97de3c264d04b0b2c
-dir=${XDG_CACHE_HOME:-$HOME/.cache}/rfs/released-${commit::12}
+# Release N brought cluster version N.
+commits=([1]=3a83b2a5324b837e90286bf97de3c264d04b0b2c [2]=0d5818a4f73aa1d34efbf4669955ac2d32d8eb54)
+
+# choose N sets commit and dir.
+choose() {
+	[[ $1 == [1-9] && -n ${commits[$1]:-} ]] || {
+		echo "released: there is no release $1: want one of ${!commits[*]}" >&2
+		exit 2
+	}
+	commit=${commits[$1]}
+	dir=${XDG_CACHE_HOME:-$HOME/.cache}/rfs/released-${commit::12}
+}
 
 source_tree() {
 	git cat-file -e "$commit^{commit}" 2>/dev/null || {
-		echo "released: this checkout lacks the history with the first release: git fetch --unshallow" >&2
+		echo "released: this checkout lacks the history with release ${commit::12}: git fetch --unshallow" >&2
 		exit 3
 	}
 	rm -rf "$dir/src"
@@ -22,6 +32,7 @@ source_tree() {
 
 # once FILE FUNCTION: has the function make it, in one process at a time.
 once() {
+	[ ! -e "$1" ] || return 0
 	mkdir -p "$dir"
 	exec 9>"$dir/lock"
 	flock 9
@@ -39,19 +50,27 @@ source_code() { mv "$dir/src" "$dir/source"; }
 
 case ${1:-} in
 build)
+	choose "${2:-1}"
 	once "$dir/bin" build
 	echo "$dir/bin"
 	;;
 source)
+	choose "${2:-1}"
 	once "$dir/source" source_code
 	echo "$dir/source"
 	;;
 api)
-	once "$dir/source" source_code
-	breaks=$(CGO_ENABLED=0 go run ./scripts/apicheck "$dir/source") || {
-		[ -z "$breaks" ] || printf 'programs written for the first release break:\n%s\n' "$breaks" >&2
-		exit 1
-	}
+	status=0
+	for n in "${!commits[@]}"; do
+		choose "$n"
+		once "$dir/source" source_code
+		# With -trimpath the packages that a release shares with today's are compiled once.
+		breaks=$(CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath" go run ./scripts/apicheck "$dir/source") || {
+			[ -z "$breaks" ] || printf 'programs written for release %s (%s) break:\n%s\n' "$n" "${commit::7}" "$breaks" >&2
+			status=1
+		}
+	done
+	exit $status
 	;;
 *)
 	sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" | sed '$d' >&2

@@ -64,9 +64,13 @@ func onClient() (int, error) {
 		return 1, fmt.Errorf("build the daemons: %w", err)
 	}
 	up := command(script, "up")
-	if released, err := exec.Command("../../scripts/released.sh", "build").Output(); err == nil {
-		env = append(env, "RFS_RELEASED="+strings.TrimSpace(string(released)))
-		up.Env = append(env, "RFS_BIN="+strings.TrimSpace(string(released)))
+	old, err := buildReleases()
+	if err != nil {
+		return 1, err
+	}
+	if len(old) > 0 {
+		env = append(env, "RFS_RELEASED="+strings.Join(old, ":"))
+		up.Env = append(env, "RFS_BIN="+old[0])
 	}
 	if err := up.Run(); err != nil {
 		return 1, fmt.Errorf("start the cluster: %w", err)

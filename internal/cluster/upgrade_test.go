@@ -23,20 +23,36 @@ import (
 	"rfs/placement"
 )
 
-// released is the folder with the first release's programs. The cluster starts with them, and is upgraded before the
-// first test. It is empty if the checkout lacks the history.
-var released = os.Getenv("RFS_RELEASED")
+// releases has the folders with the programs of the earlier releases, the first one first. The cluster starts with that, and is
+// upgraded before the first test. It is empty if the checkout lacks the history.
+var releases = filepath.SplitList(os.Getenv("RFS_RELEASED"))
+
+// buildReleases returns what becomes releases.
+func buildReleases() (folders []string, err error) {
+	for v := placement.Version1; v < placement.Newest; v++ {
+		cmd := exec.Command("../../scripts/released.sh", "build", fmt.Sprint(v))
+		cmd.Stderr = os.Stderr
+		out, err := cmd.Output()
+		if cmd.ProcessState.ExitCode() == 3 {
+			return nil, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("build release %d: %w", v, err)
+		}
+		folders = append(folders, strings.TrimSpace(string(out)))
+	}
+	return folders, nil
+}
 
 var upgraded sync.Once
 
 func needReleased(t *testing.T) {
-	if released == "" {
-		t.Skip("needs root and the history with the first release: git fetch --unshallow")
+	if len(releases) == 0 {
+		t.Skip("needs root and the history with the earlier releases: git fetch --unshallow")
 	}
 }
 
 // TestUpgrade checks the result of the upgrade that start makes. The upgrade itself checks, after each daemon, that the
-// files of the first release are intact and can be used.
+// files of the earlier releases are intact and can be used.
 func TestUpgrade(t *testing.T) {
 	needReleased(t)
 	m := start(t)
@@ -52,10 +68,18 @@ type aged struct {
 	lock  *os.File
 }
 
+// upgrade takes the cluster through the releases, so that today's daemons work beside those of each, on what each has stored:
+//
+//	cluster version   daemons                              mount
+//	1                 first release, one by one today's    first release
+//	2                 back to the second release           second release
+//	2                 one by one today's                   second release, then today's
+//	newest            today's                              today's
 func (m *machines) upgrade() {
-	if released == "" {
+	if len(releases) == 0 {
 		return
 	}
+	first, second, today := releases[0], releases[1], os.Getenv("RFS_BIN")
 	m.healthy()
 	a := &aged{t: m.t, files: map[string][]byte{}}
 	a.store("whole")
@@ -63,32 +87,71 @@ func (m *machines) upgrade() {
 	mounttest.Eventually(m.t, "the lost target is down", func() bool { return m.up() == 6 })
 	a.store("degraded")
 	a.check()
-	keys := jsonKeys(m.t, released+"/rfs")
-	for _, n := range []string{"meta1", "meta2", "meta3", "store1", "store2", "store3", "store4", "store5", "store6"} {
+	keys := jsonKeys(m.t, first+"/rfs", firstListings)
+	m.exchangeDaemons(a, "first")
+	a.unlock()
+
+	m.exchange(second, "client")
+	m.raise(placement.Version2)
+	m.exchange(second, daemons...)
+	m.healthy()
+	a.check()
+	s := storeSecond(m, second)
+	maps.Copy(keys, jsonKeys(m.t, second+"/rfs", secondListings))
+	m.do("kill", "store7")
+	mounttest.Eventually(m.t, "the lost target is down", func() bool { return m.up() == 6 })
+	m.exchangeDaemons(a, "second")
+	s.check()
+
+	m.exchange(today, "client")
+	a.check()
+	s.check()
+	m.raise(placement.Newest)
+	a.check()
+	s.check()
+	a.write("upgraded", content(10, 3<<20))
+	now := jsonKeys(m.t, "rfs", secondListings)
+	for k := range keys {
+		if !now[k] {
+			m.t.Errorf("%s was in the JSON of a release and is not in today's", k)
+		}
+	}
+	s.useUp()
+}
+
+var daemons = []string{"meta1", "meta2", "meta3", "store1", "store2", "store3", "store4", "store5", "store6", "store7"}
+
+// exchange ends the processes of nodes, and starts the programs of a folder in their place.
+func (m *machines) exchange(folder string, nodes ...string) {
+	for _, n := range slices.Backward(nodes) { // storage daemons take leave of the replicas
+		m.do("kill", n, "TERM")
+	}
+	for _, n := range nodes {
+		run(m.t, ".", "env", "RFS_BIN="+folder, script, "start", n)
+	}
+}
+
+// exchangeDaemons starts today's daemons one by one, under the mount of a release. store7 is down, and comes last.
+func (m *machines) exchangeDaemons(a *aged, release string) {
+	for _, n := range daemons[:len(daemons)-1] {
 		m.do("kill", n, "TERM")
 		m.do("start", n)
 		mounttest.Eventually(m.t, n+" has caught up", m.caughtUp)
-		a.write(n, content(9, 300<<10))
+		a.write(release+"-"+n, content(9, 300<<10))
 		a.check()
 	}
-	m.do("start", "store7")
-	m.healthy()
+	m.restart("store7")
 	a.check()
 	if out, err := exec.Command("rfs", "cluster", "upgrade").CombinedOutput(); err == nil {
-		m.t.Errorf("the cluster is upgraded while a client of the first release is mounted: %s", out)
+		m.t.Errorf("the cluster is upgraded while a client of the %s release is mounted: %s", release, out)
 	}
-	a.unlock()
-	m.do("kill", "client", "TERM")
-	m.do("start", "client")
-	a.check()
-	run(m.t, ".", "rfs", "cluster", "upgrade")
-	a.check()
-	a.write("upgraded", content(10, 3<<20))
-	now := jsonKeys(m.t, "rfs")
-	for k := range keys {
-		if !now[k] {
-			m.t.Errorf("%s was in the first release's JSON and is not in today's", k)
-		}
+}
+
+// raise upgrades the cluster, which must then have version v.
+func (m *machines) raise(v placement.Version) {
+	out := run(m.t, ".", "rfs", "cluster", "upgrade")
+	if now := m.newest().Version; now != v {
+		m.t.Fatalf("the cluster has version %d, want %d: %s", now, v, out)
 	}
 }
 
@@ -180,10 +243,16 @@ func (a *aged) unlock() {
 	a.lock = nil
 }
 
+// The commands of each release that print JSON.
+var (
+	firstListings  = []string{"status", "pool ls", "target ls", "meta members", "ls /aged/whole", "stat /aged/whole/4096", "version", "config show"}
+	secondListings = append(slices.Clip(firstListings), "quota ls", "job ls", "job show aged", "du /second", "stat /second/small/7")
+)
+
 // jsonKeys returns the paths of all fields in a program's JSON listings.
-func jsonKeys(t *testing.T, program string) map[string]bool {
+func jsonKeys(t *testing.T, program string, listings []string) map[string]bool {
 	keys := map[string]bool{}
-	for _, c := range []string{"status", "pool ls", "target ls", "meta members", "ls /aged/whole", "stat /aged/whole/4096", "version", "config show"} {
+	for _, c := range listings {
 		var v any
 		out := run(t, ".", program, append(strings.Fields(c), "--json")...)
 		if err := json.Unmarshal([]byte(out), &v); err != nil {
@@ -208,9 +277,17 @@ func addKeys(keys map[string]bool, at string, v any) {
 	}
 }
 
-// Each command and flag of the first release still exists.
-func TestCommandsStay(t *testing.T) {
+// Each command and flag of each release still exists.
+func TestCommandsStay(t *testing.T) { eachRelease(t, commandsStay) }
+
+func eachRelease(t *testing.T, test func(t *testing.T, released string)) {
 	needReleased(t)
+	for i, folder := range releases {
+		t.Run(fmt.Sprint("release ", i+1), func(t *testing.T) { test(t, folder) })
+	}
+}
+
+func commandsStay(t *testing.T, released string) {
 	flag := regexp.MustCompile(`\\fB(--?[a-z0-9-]+)\\fP`)
 	for _, program := range []string{"rfs", "rfsd", "rfs-bench"} {
 		old, now := t.TempDir(), t.TempDir()
@@ -235,15 +312,16 @@ func TestCommandsStay(t *testing.T) {
 	}
 }
 
-// Each configuration key and each metric of the first release still exists.
-func TestKeysAndMetricsStay(t *testing.T) {
-	needReleased(t)
+// Each configuration key and each metric of each release still exists.
+func TestKeysAndMetricsStay(t *testing.T) { eachRelease(t, keysAndMetricsStay) }
+
+func keysAndMetricsStay(t *testing.T, released string) {
 	for _, program := range []string{"rfs", "rfsd"} {
 		template := run(t, ".", filepath.Join(released, program), "config", "init")
 		file := filepath.Join(t.TempDir(), "all.toml")
 		mounttest.Check(t, os.WriteFile(file, []byte(regexp.MustCompile(`(?m)^#(\[|[a-z_]+ = )`).ReplaceAllString(template, "$1")), 0o600))
 		if out, _ := try(t, ".", program, "config", "check", file); strings.Contains(out, "unknown key") {
-			t.Errorf("%s config check of the first release's keys: %s", program, out)
+			t.Errorf("%s config check of the release's keys: %s", program, out)
 		}
 	}
 	names, err := os.ReadFile(filepath.Join(released, "metrics"))

@@ -60,8 +60,9 @@ type cluster struct {
 	cache *pebble.Cache
 	turns atomic.Int64 // how many clients have begun to write blocks by turns
 
-	released release // nil: all processes run today's code
-	mixed    bool    // a daemon or client that starts again changes between both releases
+	born     placement.Version // of the earlier release with which the cluster begins, or 0
+	released release           // nil: all processes run today's code
+	mixed    bool              // a daemon or client that starts again changes between both releases
 
 	logEntries uint64 // of a replica's log; 0: the default
 	logBytes   int64
@@ -85,7 +86,7 @@ type daemon struct {
 	node     placement.Node
 	id       rfs.TargetID
 	run      *process // nil: it is down
-	released bool     // it runs the first release
+	released bool     // it runs the earlier release
 }
 
 // A process is one run of a daemon.
@@ -111,8 +112,8 @@ func (c *cluster) clock(name string) func() time.Time {
 
 // version returns the version that the cluster begins with. Half of the seeds begin with the newest.
 func (c *cluster) version() placement.Version {
-	if c.mixed {
-		return placement.Version1
+	if c.born != 0 {
+		return c.born
 	}
 	if c.bug == rudeGuest || c.bug == nearWriter { // clients of version 1 never give an idle file up, nor say how far they wrote
 		return placement.Newest
@@ -150,18 +151,18 @@ func newDaemon(c *cluster, kind string, i int) *daemon {
 }
 
 // newCluster returns a cluster whose pool can be written.
-func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, mixed bool, log *slog.Logger) *cluster {
+func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.Version, log *slog.Logger) *cluster {
 	c := &cluster{t: t, seed: seed, bug: b, log: log, id: rfs.NewUUID(), cache: pebble.NewCache(1 << 20), mounts: map[*mount]bool{}}
 	c.net = newNetwork(seed)
 	var err error
 	if c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true}); err != nil {
 		t.Fatal(err)
 	}
-	if mixed {
-		if newReleased == nil {
-			t.Fatal("this binary lacks the first release: git fetch --unshallow, and build it again")
+	if born != 0 {
+		if releases[born] == nil {
+			t.Fatalf("this binary lacks release %d: git fetch --unshallow, and build it again", born)
 		}
-		c.released, c.mixed = newReleased(c), true
+		c.born, c.released, c.mixed = born, releases[born](c), true
 		c.logEntries, c.logBytes = 20, 4<<10 // so few that replicas send each other snapshots
 	}
 	for i := range replicas {

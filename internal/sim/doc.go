@@ -44,13 +44,13 @@
 // its random numbers from the bubble (replay_test.go). So a failure comes again with its seed,
 // as long as the code is the same: a change that draws or sends one thing more makes another history of it.
 //
-// # The first release
+// # Earlier releases
 //
-// With -mixed a cluster is born with the first release of rfs. Its code comes from git, is compiled into the same
+// With -release N a cluster is born with an earlier release of rfs. Its code comes from git, is compiled into the same
 // binary (released_test.go) and runs on the same network and disks (testdata/released.go). A life then has two storms:
 //
 //   - In the first, each daemon that is killed starts again with the other release, and so does each client.
-//   - In the second, all that starts is today's code. The daemons of the first release are killed before others, and the
+//   - In the second, all that starts is today's code. The daemons of the earlier release are killed before others, and the
 //     cluster is upgraded as soon as none is left.
 //
 // The logs of the replicas are so short that both releases send each other snapshots. One history of both storms is
@@ -60,7 +60,7 @@
 //
 // Eight bugs are planted on the way between the processes (bugs.go), to see that the seeds find them.
 //
-//	go test ./internal/sim -seed 17           one seed again; with -log, what all processes logged
-//	go test ./internal/sim -seed 17 -mixed    the same, born with the first release
-//	make sim SEEDS=1000                       the first thousand, and 200 that are born with the first release
+//	go test ./internal/sim -seed 17               one seed again; with -log, what all processes logged
+//	go test ./internal/sim -seed 17 -release 2    the same, born with the second release
+//	make sim SEEDS=1000                           the first thousand, and 125 for each earlier release
 package sim

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"rfs/placement"
 )
 
 // A release starts processes that run the code of an earlier release.
@@ -15,15 +17,15 @@ type release interface {
 	close() error
 }
 
-// newReleased returns the first release for the processes of a cluster. It is nil in a binary without that code.
-var newReleased func(*cluster) release
+// releases has the earlier releases, by the cluster version that each brought. It is empty in a binary without their code.
+var releases = map[placement.Version]func(*cluster) release{}
 
-// anyReleased reports whether a daemon runs the first release.
+// anyReleased reports whether a daemon runs the earlier release.
 func (c *cluster) anyReleased() bool {
 	return slices.ContainsFunc(append(slices.Clone(c.metas), c.stores...), func(d *daemon) bool { return d.released })
 }
 
-// victim returns the daemon that a fault hits: the i-th, or, once no more of them start, one that runs the first release.
+// victim returns the daemon that a fault hits: the i-th, or, once no more of them start, one that runs the earlier release.
 func (c *cluster) victim(ds []*daemon, i int) *daemon {
 	if old := slices.IndexFunc(ds, func(d *daemon) bool { return d.released }); !c.mixed && old >= 0 {
 		i = old
@@ -31,7 +33,7 @@ func (c *cluster) victim(ds []*daemon, i int) *daemon {
 	return ds[i]
 }
 
-// exchange restarts the daemons that still run the first release, one after the other.
+// exchange restarts the daemons that still run the earlier release, one after the other.
 func (c *cluster) exchange(ctx context.Context) error {
 	rng := c.rand(2)
 	for _, d := range append(slices.Clone(c.metas), c.stores...) {
@@ -54,7 +56,7 @@ func (c *cluster) upgrade(ctx context.Context) error {
 	for {
 		_, err := c.admin.UpgradeCluster(ctx, false)
 		if err == nil && c.anyReleased() {
-			c.t.Error("the cluster was upgraded while daemons ran the first release")
+			c.t.Error("the cluster was upgraded while daemons ran the earlier release")
 		}
 		if err == nil || !wait(ctx, 100*time.Millisecond) {
 			return err

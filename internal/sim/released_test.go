@@ -9,70 +9,79 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"rfs/placement"
 )
 
-// addReleased adds the first release's code to the binary of the seeds, as packages below this one, and testdata/released.go, which
-// starts it. Both releases share the nouns of package rfs and the simulated disk. It reports false if git does not have that release.
-func addReleased(t *testing.T, dir string, overlay map[string]string) bool {
-	out, err := exec.CommandContext(t.Context(), "../../scripts/released.sh", "source").Output()
-	if err != nil {
-		var exit *exec.ExitError
-		if errors.As(err, &exit) {
-			err = fmt.Errorf("%w: %s", err, exit.Stderr)
+// addReleases adds the code of the earlier releases to the binary of the seeds. It reports false if git does not have them.
+func addReleases(t *testing.T, dir string, overlay map[string]string) bool {
+	for v := placement.Version1; v < placement.Newest; v++ {
+		out, err := exec.CommandContext(t.Context(), "../../scripts/released.sh", "source", fmt.Sprint(v)).Output()
+		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 3 {
+			t.Logf("clusters cannot begin with an earlier release: %s", exit.Stderr)
+			return false
 		}
-		t.Logf("clusters cannot begin with the first release: %v", err)
-		return false
-	}
-	here, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	overlay[filepath.Join(here, "released.go")] = filepath.Join(here, "testdata/released.go")
-	root := strings.TrimSpace(string(out))
-	err = filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		rel, _ := filepath.Rel(root, path)
-		if err != nil || d.IsDir() || !strings.HasSuffix(rel, ".go") || strings.HasSuffix(rel, "_test.go") {
-			return err
+		if err == nil {
+			err = addRelease(v, strings.TrimSpace(string(out)), dir, overlay)
 		}
-		src, err := os.ReadFile(path)
 		if err != nil {
-			return err
+			t.Fatalf("release %d: %v", v, err)
 		}
-		text := moved.Replace(string(src))
-		for _, e := range releasedEdits {
-			if e.file == rel {
-				if strings.Count(text, e.old) != 1 {
-					return fmt.Errorf("the first release's %s has no single %q", rel, e.old)
-				}
-				text = strings.Replace(text, e.old, e.new, 1)
-			}
-		}
-		to := filepath.Join(dir, "released", rel)
-		if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
-			return err
-		}
-		overlay[filepath.Join(here, "released", rel)] = to
-		return os.WriteFile(to, []byte(text), 0o600)
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	return true
 }
 
-// moved gives imports of the first release their new paths.
-var moved = strings.NewReplacer(
-	`"rfs/internal/vfs"`, `"rfs/internal/vfs"`,
-	`"rfs/`, `"rfs/internal/sim/released/`)
+// addRelease adds the source in root as packages below this one, and the adapter, which starts it. All releases share the
+// nouns of package rfs and the simulated disk.
+func addRelease(v placement.Version, root, dir string, overlay map[string]string) error {
+	name := fmt.Sprint("released", v)
+	here, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	add := func(from, rel, as string, rename *strings.Replacer) error {
+		src, err := os.ReadFile(from)
+		if err != nil {
+			return err
+		}
+		text := string(src)
+		for _, e := range releasedEdits[v] {
+			if e.file == rel {
+				if strings.Count(text, e.old) != 1 {
+					return fmt.Errorf("%s has no single %q", rel, e.old)
+				}
+				text = strings.Replace(text, e.old, e.new, 1)
+			}
+		}
+		to := filepath.Join(dir, as)
+		overlay[filepath.Join(here, as)] = to
+		return errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), os.WriteFile(to, []byte(rename.Replace(text)), 0o600))
+	}
+	if err := add(adapter, adapter, name+".go", strings.NewReplacer("releasedVersion", fmt.Sprint(v), "released", name)); err != nil {
+		return err
+	}
+	moved := strings.NewReplacer(`"rfs/internal/vfs"`, `"rfs/internal/vfs"`, `"rfs/`, `"rfs/internal/sim/`+name+`/`)
+	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		rel, _ := filepath.Rel(root, path)
+		if err != nil || d.IsDir() || !strings.HasSuffix(rel, ".go") || strings.HasSuffix(rel, "_test.go") {
+			return err
+		}
+		return add(path, rel, filepath.Join(name, rel), moved)
+	})
+}
 
-// releasedEdits change lines of the first release that a simulation cannot run as they are, or whose known faults would hide others:
+const adapter = "testdata/released.go"
+
+// releasedEdits change lines of a release that a simulation cannot run as they are, or whose known faults would hide others. In the first:
 //
 //	client/read.go       a read that rebuilds two shards may take overlays of one for a part of the base, and return wrong bytes
 //	transport/tcp        a server ends its links in the order of a map, which is that of addresses: here in the order in which they came,
 //	                     as today's does, so that a seed replays
 //	raftmeta/cleaner.go  while a replica hands the leadership over, the cleaner's command is refused, and it does the same work again without
 //	                     a pause: simulated time would stand still, and the hand-over never end
-var releasedEdits = []struct{ file, old, new string }{
+//
+// The second release gets the settings that today's daemons have here, and that the first lacks.
+var releasedEdits = map[placement.Version][]struct{ file, old, new string }{placement.Version1: {
 	{"client/read.go", "			pc.state = pieceRead\n			if pc.corrupt {\n", "			pc.state, pc.reply = pieceRead, wire.ReadReply{}\n			if pc.corrupt {\n"},
 	{"transport/tcp/server.go", "	links   map[*link]struct{}\n", "	links   map[*link]int\n	came    int\n"},
 	{"transport/tcp/server.go", "h: h, links: map[*link]struct{}{}", "h: h, links: map[*link]int{}"},
@@ -81,13 +90,18 @@ var releasedEdits = []struct{ file, old, new string }{
 		"	links := slices.SortedFunc(maps.Keys(s.links), func(a, b *link) int { return s.links[a] - s.links[b] })\n"},
 	{"raftmeta/cleaner.go", "		c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}})\n	}\n	return more\n",
 		"		more = c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}}).GetStatus() == 0 && more\n	}\n	return more\n"},
-}
+}, placement.Version2: {
+	{adapter, "LogBytes: r.logBytes", "LogBytes: r.logBytes, RebuildAfter: rebuildAfter, PackRest: packRest"},
+	{adapter, "	releasedmeta \"", "	releasedattr \"rfs/internal/sim/released/raftmeta/attr\"\n	releasedmeta \""},
+	{adapter, "		return &released{", "		releasedattr.Slack = releasedattr.Quota(attr.Slack)\n		return &released{"},
+}}
 
-// testMixed runs clusters that begin with the first release.
-func testMixed(t *testing.T, bin string, hasReleased bool) {
+// testMixed runs clusters that begin with an earlier release.
+func testMixed(t *testing.T, bin string, v placement.Version, hasReleased bool) {
 	if !hasReleased {
-		t.Skip("git does not have the first release")
+		t.Skip("git does not have the earlier releases")
 	}
-	testReplay(t, bin, "-mixed")
-	testAll(t, bin, (*seedsFlag+4)/5, "-mixed")
+	born := fmt.Sprint("-release=", v)
+	testReplay(t, bin, born)
+	testAll(t, bin, (*seedsFlag+7)/8, born)
 }

@@ -58,7 +58,7 @@ const toolchain = "GOTOOLCHAIN=go1.26.8"
 // replays is set in that binary.
 var replays string
 
-// build returns that binary, and whether it has the first release's code. The first build compiles the standard library, too.
+// build returns that binary, and whether it has the earlier releases' code. The first build compiles the standard library, too.
 func build(t *testing.T) (bin string, hasReleased bool) {
 	dir := t.TempDir()
 	golang := func(args ...string) string {
@@ -93,7 +93,7 @@ func build(t *testing.T) (bin string, hasReleased bool) {
 		}
 		overlay.Replace[file] = to
 	}
-	hasReleased = addReleased(t, dir, overlay.Replace)
+	hasReleased = addReleases(t, dir, overlay.Replace)
 	b, err := json.Marshal(overlay)
 	if err != nil {
 		t.Fatal(err)

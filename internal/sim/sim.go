@@ -13,8 +13,8 @@ import (
 )
 
 // run runs one seed in a bubble. It returns a digest of all messages on the network.
-func run(ctx context.Context, t testing.TB, seed uint64, b bug, mixed bool, log *slog.Logger) uint64 {
-	c := newCluster(ctx, t, seed, b, mixed, log)
+func run(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.Version, log *slog.Logger) uint64 {
+	c := newCluster(ctx, t, seed, b, born, log)
 	defer c.close()
 	h := &history{began: time.Now(), deaths: map[string]int64{}}
 	if err := c.run(ctx, h); err != nil {

@@ -14,6 +14,8 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 	"time"
+
+	"rfs/placement"
 )
 
 var (
@@ -21,7 +23,7 @@ var (
 	seedsFlag = flag.Int("seeds", 0, "run this many seeds")
 	firstFlag = flag.Int("first", 1, "the first of these seeds")
 	logFlag   = flag.Bool("log", false, "print what all processes log")
-	mixedFlag = flag.Bool("mixed", false, "begin with the first release")
+	bornFlag  = flag.Int("release", 0, "begin with this earlier release: 1 or 2")
 	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer or early-purge")
 )
 
@@ -49,7 +51,7 @@ func TestSeeds(t *testing.T) {
 	}
 	bin, hasReleased := build(t)
 	if *seedFlag != 0 {
-		cmd := command(t, bin, *seedFlag, "-bug="+*bugFlag, fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-mixed=%v", *mixedFlag))
+		cmd := command(t, bin, *seedFlag, "-bug="+*bugFlag, fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-release=%d", *bornFlag))
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		if err := finish(cmd); err != nil {
 			t.Error(err)
@@ -58,7 +60,9 @@ func TestSeeds(t *testing.T) {
 	}
 	testAll(t, bin, *seedsFlag)
 	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
-	t.Run("first release", func(t *testing.T) { testMixed(t, bin, hasReleased) })
+	for v := placement.Version1; v < placement.Newest; v++ {
+		t.Run(fmt.Sprint("release ", v), func(t *testing.T) { testMixed(t, bin, v, hasReleased) })
+	}
 	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge} {
 		t.Run(string(b), func(t *testing.T) { testPlanted(t, bin, b) })
 	}
@@ -119,6 +123,6 @@ func search(t *testing.T, bin string, first, n int, flags []string, failed func(
 func life(t *testing.T, seed uint64) {
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
-		t.Logf("network: %016x", run(t.Context(), t, seed, bug(*bugFlag), *mixedFlag, logger()))
+		t.Logf("network: %016x", run(t.Context(), t, seed, bug(*bugFlag), placement.Version(*bornFlag), logger()))
 	})
 }

@@ -1,3 +1,6 @@
+// This file is compiled once for each earlier release, whose number is then appended to the word "released" everywhere.
+// It uses the API of the first release, which all later ones keep.
+
 package sim
 
 import (
@@ -21,7 +24,7 @@ import (
 )
 
 func init() {
-	newReleased = func(c *cluster) release {
+	releases[releasedVersion] = func(c *cluster) release {
 		a, err := arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
 		if err != nil {
 			c.t.Fatal(err)
@@ -30,7 +33,7 @@ func init() {
 	}
 }
 
-// released runs the first release's code, in the way in which cluster.go and mount.go run today's.
+// released runs an earlier release's code, in the way in which cluster.go and mount.go run today's.
 type released struct {
 	*cluster
 	arena *arena.Arena
@@ -144,7 +147,7 @@ func (c *releasedConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, ds
 // A releasedFS takes and returns today's types. Of an Attr users want the inode only.
 type releasedFS struct{ *releasedclient.FS }
 
-func asToday(a releasedmeta.Attr, err error) (attr.Attr, error) {
+func releasedInode(a releasedmeta.Attr, err error) (attr.Attr, error) {
 	return attr.Attr{Inode: a.Inode}, err
 }
 
@@ -165,19 +168,19 @@ func (fs releasedFS) Create(ctx context.Context, dir rfs.InodeID, name string, s
 }
 
 func (fs releasedFS) Mkdir(ctx context.Context, dir rfs.InodeID, name string, mode, uid, gid uint32) (attr.Attr, error) {
-	return asToday(fs.FS.Mkdir(ctx, dir, name, mode, uid, gid))
+	return releasedInode(fs.FS.Mkdir(ctx, dir, name, mode, uid, gid))
 }
 
 func (fs releasedFS) Mknod(ctx context.Context, dir rfs.InodeID, name string, spec attr.MknodSpec) (attr.Attr, error) {
-	return asToday(fs.FS.Mknod(ctx, dir, name, releasedmeta.MknodSpec{Mode: spec.Mode}))
+	return releasedInode(fs.FS.Mknod(ctx, dir, name, releasedmeta.MknodSpec{Mode: spec.Mode}))
 }
 
 func (fs releasedFS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
-	return asToday(fs.FS.Lookup(ctx, dir, name))
+	return releasedInode(fs.FS.Lookup(ctx, dir, name))
 }
 
 func (fs releasedFS) Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
-	return asToday(fs.FS.Unlink(ctx, dir, name))
+	return releasedInode(fs.FS.Unlink(ctx, dir, name))
 }
 
 func (fs releasedFS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
