@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"rfs"
+	"rfs/internal/textfile"
 	"rfs/internal/vfs"
 )
 
@@ -20,6 +21,9 @@ const savedPart = 1 << 22
 
 // savedVersion is the version of the file. A check does not go on with another one.
 const savedVersion = 1
+
+// maxSaved limits the bytes of the file. It has room for maxFindings with long paths.
+const maxSaved = 256 << 20
 
 // saved is what the state file has, in JSON.
 type saved struct {
@@ -56,7 +60,7 @@ func (c *checker) load() error {
 	if c.cfg.State == "" {
 		return nil
 	}
-	b, err := os.ReadFile(c.cfg.State)
+	b, err := textfile.Read(c.cfg.State, maxSaved)
 	if errors.Is(err, fs.ErrNotExist) {
 		return c.save(0)
 	}

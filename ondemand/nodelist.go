@@ -2,20 +2,24 @@ package ondemand
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
+
+	"rfs/internal/textfile"
 )
 
 // maxNodes limits how many nodes a list may name. A slip like n[1-10000000] is an error, not gigabytes of names.
 const maxNodes = 1 << 16
 
+// maxNodeFile limits the bytes of a file with names.
+const maxNodeFile = 16 << 20
+
 // ParseNodes returns the names in a list of nodes, each once. The list is written as Slurm does, like "n[01-03,07],gpu1", or is the
 // path of a file with a name on each line, which may repeat as in PBS_NODEFILE.
 func ParseNodes(s string) (names []string, err error) {
 	if strings.Contains(s, "/") {
-		b, err := os.ReadFile(s)
+		b, err := textfile.Read(s, maxNodeFile)
 		if err != nil {
 			return nil, err
 		}
@@ -32,7 +36,7 @@ func ParseNodes(s string) (names []string, err error) {
 		return depth == 0 && strings.ContainsRune(", \t\r\n", r)
 	}) {
 		if names, err = expandNodes(names, part); err != nil {
-			return nil, fmt.Errorf("node list %q: %w", part, err)
+			return nil, fmt.Errorf("node list %.100q: %w", part, err)
 		}
 	}
 	if len(names) == 0 {

@@ -10,6 +10,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"rfs/internal/textfile"
 )
 
 // CheckDaemon reads the configuration, and returns all errors in it and in the files that it names: the cluster key
@@ -42,7 +44,7 @@ func (t Transport) LoadTLS() (*tls.Config, error) {
 	if t.TLSCert == "" {
 		return nil, nil
 	}
-	cert, err := tls.LoadX509KeyPair(t.TLSCert, t.TLSKey)
+	cert, err := t.keyPair()
 	if err != nil {
 		return nil, fmt.Errorf("transport.tls_cert %s, tls_key %s: %w", t.TLSCert, t.TLSKey, err)
 	}
@@ -54,6 +56,18 @@ func (t Transport) LoadTLS() (*tls.Config, error) {
 		ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13}, nil
 }
 
+func (t Transport) keyPair() (tls.Certificate, error) {
+	cert, err := textfile.Read(t.TLSCert, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := textfile.Read(t.TLSKey, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}
+
 // CheckKeyMode returns an error if every user may read the certificate's key. A daemon starts in spite of it.
 func (t Transport) CheckKeyMode() error {
 	if info, err := os.Stat(t.TLSKey); err == nil && info.Mode().Perm()&0o007 != 0 {
@@ -63,7 +77,7 @@ func (t Transport) CheckKeyMode() error {
 }
 
 func (t Transport) authorities() (*x509.CertPool, error) {
-	text, err := os.ReadFile(t.TLSCA)
+	text, err := textfile.Read(t.TLSCA, maxPEM)
 	if err != nil {
 		return nil, fmt.Errorf("transport.tls_ca: %w", err)
 	}
@@ -80,11 +94,11 @@ func (t Transport) CheckTLS(host string, now time.Time) error {
 		return nil
 	}
 	var errs []error
-	text, err := os.ReadFile(t.TLSCert)
+	text, err := textfile.Read(t.TLSCert, maxPEM)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("transport.tls_cert: %w", err))
 	}
-	key, kerr := os.ReadFile(t.TLSKey)
+	key, kerr := textfile.Read(t.TLSKey, maxPEM)
 	if kerr != nil {
 		errs = append(errs, fmt.Errorf("transport.tls_key: %w", kerr))
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/textfile"
 )
 
 // KeySize is the length of a cluster key in bytes. MaxKeys is the most keys that a cluster can have at once.
@@ -133,7 +134,7 @@ func ReadKey(path string) (id Identity, err error) {
 			return id, fmt.Errorf("cluster key %s has mode %04o, so that other users can read it: chmod 600 %s", path, mode, path)
 		}
 	}
-	b, err := os.ReadFile(path)
+	b, err := textfile.Read(path, maxText)
 	if errors.Is(err, os.ErrPermission) {
 		return id, fmt.Errorf("cluster key %s may not be read by this user: run as root, or as the owner of the key", path)
 	}

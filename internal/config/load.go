@@ -7,13 +7,14 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/pelletier/go-toml/v2"
+
+	"rfs/internal/textfile"
 )
 
 // LoadDaemon reads and validates the file.
@@ -33,16 +34,6 @@ func LoadDaemon(path string) (Daemon, error) {
 		return c, errors.Join(unknown, inFile(path, err))
 	}
 	return c, unknown
-}
-
-// WriteClient writes DIR/client.toml, and returns its path.
-func WriteClient(dir string, c Client) (string, error) {
-	path := filepath.Join(dir, "client.toml")
-	b, err := toml.Marshal(c)
-	if err != nil {
-		return "", err
-	}
-	return path, os.WriteFile(path, b, 0o600)
 }
 
 // LoadClient reads and validates the file.
@@ -85,7 +76,7 @@ func (u unread) Unwrap() error        { return u.error }
 // load decodes the file over the defaults in into. Unknown keys are an error that does not wrap ErrUnread,
 // because all other keys have been read.
 func load(path string, into any) error {
-	b, err := os.ReadFile(path)
+	b, err := textfile.Read(path, maxText)
 	if errors.Is(err, os.ErrNotExist) {
 		return unread{fmt.Errorf("%s does not exist: write it, or name another file with --config", path)}
 	}
@@ -103,6 +94,9 @@ func load(path string, into any) error {
 
 // decode decodes the text over the defaults in into. Each line of an error names a line of the text.
 func decode(b []byte, into any) error {
+	if err := checkItems(b); err != nil {
+		return unread{err}
+	}
 	d := toml.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	err := d.Decode(into)
@@ -112,9 +106,12 @@ func decode(b []byte, into any) error {
 	switch {
 	case errors.As(err, &unknown):
 		var all []error
-		for _, e := range unknown.Errors {
+		for _, e := range unknown.Errors[:min(len(unknown.Errors), maxShown)] {
 			line, _ := e.Position()
-			all = append(all, fmt.Errorf("line %d: unknown key %q%s", line, strings.Join(e.Key(), "."), nearest(into, e.Key())))
+			all = append(all, fmt.Errorf("line %d: unknown key %.*q%s", line, maxName, strings.Join(e.Key(), "."), nearest(into, e.Key())))
+		}
+		if more := len(unknown.Errors) - maxShown; more > 0 {
+			all = append(all, fmt.Errorf("%d more unknown keys", more))
 		}
 		return errors.Join(all...)
 	case errors.As(err, &bad):
@@ -158,6 +155,7 @@ func lineOf(text []byte, value string) int {
 func nearest(into any, key toml.Key) string {
 	known := keys(reflect.TypeOf(into).Elem(), "")
 	have := strings.Join(key, ".")
+	have = have[:min(len(have), maxName)]
 	best := slices.MinFunc(known, func(a, b string) int { return distance(a, have) - distance(b, have) })
 	if last := have[strings.LastIndexByte(have, '.')+1:]; distance(best, have) > max(3, len(last)/2) {
 		// The name may be right, and its table wrong.
