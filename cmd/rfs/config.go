@@ -40,7 +40,7 @@ transport.arena is large enough for the cluster's pools.`,
 			if errors.Is(err, config.ErrUnread) {
 				return err
 			}
-			if ferr := config.CheckFiles(cfg.KeyFile, cfg.Transport, ""); err != nil || ferr != nil {
+			if ferr := errors.Join(config.CheckFiles(cfg.KeyFile, cfg.Transport, ""), node.CheckBuild(cfg.Transport)); err != nil || ferr != nil {
 				return cli.Usage("%w", errors.Join(err, ferr))
 			}
 			if err := cfg.Transport.CheckKeyMode(); err != nil {

@@ -177,7 +177,7 @@ func checkFile(ctx context.Context, warnings io.Writer, path string) error {
 	if errors.Is(err, config.ErrUnread) {
 		return err
 	}
-	if aerr := node.CheckAdvertise(cfg); aerr != nil {
+	if aerr := errors.Join(node.CheckAdvertise(cfg), node.CheckBuild(cfg.Transport)); aerr != nil {
 		err = errors.Join(err, fmt.Errorf("%s: %w", path, aerr))
 	}
 	if err != nil {
@@ -207,8 +207,8 @@ func newCluster(path *string) *cobra.Command {
 		Long: `Create a cluster from the metadata replicas that cluster.meta lists. All of them must run ("rfsd run")
 and belong to no cluster yet. If the command fails half-way, run it again with the same configuration.
 
-The cluster gets the newest version that all these replicas understand. With --cluster-version 1, storage
-daemons and clients of the first release can take part until "rfs cluster upgrade".`,
+The cluster gets the newest version that all these replicas understand. With --cluster-version 1 or 2, storage
+daemons and clients of the first or the second release can take part until "rfs cluster upgrade".`,
 		Example: "  rfsd cluster init --config /etc/rfs/rfsd.toml",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
