@@ -163,6 +163,15 @@ func (p Port) Configure(mtu int, pieces bool) error {
 	return errnoOf(C.rfs_dpdk_configure(C.uint16_t(p), C.uint16_t(mtu), m))
 }
 
+// SetMTU sets the longest IP packet of a port that is configured and not started. Some drivers say ENOTSUP.
+//
+// Implements:
+//
+//	int rte_eth_dev_set_mtu(uint16_t port_id, uint16_t mtu);
+func (p Port) SetMTU(mtu int) error {
+	return errnoOf(C.rfs_dpdk_set_mtu(C.uint16_t(p), C.uint16_t(mtu)))
+}
+
 // SetupQueues makes the queues, with about as many descriptors as asked for. Packets arrive in mbufs of the pool.
 //
 // Implements:

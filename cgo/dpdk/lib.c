@@ -35,6 +35,7 @@
 	F(rte_eth_dev_info_get)                                                                                                \
 	F(rte_eth_macaddr_get)                                                                                                 \
 	F(rte_eth_dev_configure)                                                                                               \
+	F(rte_eth_dev_set_mtu)                                                                                                 \
 	F(rte_eth_dev_adjust_nb_rx_tx_desc)                                                                                    \
 	F(rte_eth_rx_queue_setup)                                                                                              \
 	F(rte_eth_tx_queue_setup)                                                                                              \
@@ -146,6 +147,8 @@ int rfs_dpdk_configure(uint16_t port, uint16_t mtu, int multi_segs)
 		c.txmode.offloads = RTE_ETH_TX_OFFLOAD_MULTI_SEGS;
 	return -lib.rte_eth_dev_configure(port, 1, 1, &c);
 }
+
+int rfs_dpdk_set_mtu(uint16_t port, uint16_t mtu) { return -lib.rte_eth_dev_set_mtu(port, mtu); }
 
 int rfs_dpdk_queue_setup(uint16_t port, uint16_t rx, uint16_t tx, struct rte_mempool *pool)
 {

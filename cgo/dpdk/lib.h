@@ -32,6 +32,7 @@ int rfs_dpdk_remove(uint16_t port);
 int rfs_dpdk_info_get(uint16_t port, struct rfs_dpdk_info *info);
 int rfs_dpdk_macaddr_get(uint16_t port, uint8_t mac[6]);
 int rfs_dpdk_configure(uint16_t port, uint16_t mtu, int multi_segs);
+int rfs_dpdk_set_mtu(uint16_t port, uint16_t mtu);
 int rfs_dpdk_queue_setup(uint16_t port, uint16_t rx, uint16_t tx, struct rte_mempool *pool);
 int rfs_dpdk_start(uint16_t port);
 int rfs_dpdk_stop(uint16_t port);

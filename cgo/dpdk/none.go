@@ -36,6 +36,7 @@ func (Port) Remove() error                      { return errNone }
 func (Port) Info() (Info, error)                { return Info{}, errNone }
 func (Port) MAC() ([6]byte, error)              { return [6]byte{}, errNone }
 func (Port) Configure(int, bool) error          { return errNone }
+func (Port) SetMTU(int) error                   { return errNone }
 func (Port) SetupQueues(int, int, *Pool) error  { return errNone }
 func (Port) Start() error                       { return errNone }
 func (Port) Stop() error                        { return errNone }

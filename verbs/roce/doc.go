@@ -17,7 +17,8 @@
 // A lost packet is noticed by a gap in the sequence numbers (PSNs) or by a timeout, and is sent
 // again with all that follow it. The number of packets under way is bounded by a window, which a
 // loss or a mark of a congested switch makes smaller. A READ is sent as several requests, which the
-// window bounds too: so the end that receives the data says how much of it is under way.
+// window bounds too: so the end that receives the data says how much of it is under way. Adapters ask
+// for all at once, so the data has a window at its sender, too (answer.go).
 package roce
 
 import (

@@ -65,9 +65,11 @@ func (q *qpair) lock() {
 // unlock sends the burst, sets the timer and releases the lock.
 func (q *qpair) unlock() {
 	q.flushBurst()
-	if at := q.due(); !at.IsZero() && (q.alarm.IsZero() || at.Before(q.alarm)) {
-		q.alarm = at
-		q.timer.Reset(at.Sub(q.now))
+	for _, at := range [...]time.Time{q.due(), q.answersDue()} {
+		if !at.IsZero() && (q.alarm.IsZero() || at.Before(q.alarm)) {
+			q.alarm = at
+			q.timer.Reset(at.Sub(q.now))
+		}
 	}
 	q.mu.Unlock()
 }
@@ -77,6 +79,9 @@ func (q *qpair) tick() {
 	q.lock()
 	defer q.unlock()
 	q.alarm = time.Time{}
+	if q.in.answers.n > 0 && q.paceAnswers() {
+		q.acknowledge()
+	}
 	if at := q.due(); !at.IsZero() && !q.now.Before(at) {
 		q.expire()
 	}
@@ -116,6 +121,7 @@ func (q *qpair) Modify(a *verbs.QPAttr, mask uint32) error {
 		q.class = a.TrafficClass&^ecnMask | ecnCapable
 		q.peer, q.dest, q.mtu = peer, a.DestQPN, verbs.MTU(a.PathMTU).Bytes()
 		q.in.expected, q.in.serves, q.in.rnrTimer = a.RQPSN, a.MaxDestRd > 0, a.MinRNRTimer
+		q.in.answers = newAnswers(q.pd.h.carrier.Window(), q.mtu)
 		q.pd.h.carrier.Send(q.peer, q.class, nil)
 	case verbs.QPRTS:
 		q.out.begin(a, q.pd.h.carrier.Window()/q.mtu)
@@ -152,7 +158,7 @@ func (q *qpair) fail(e verbs.EventType) {
 	if q.state != verbs.QPError && e != 0 {
 		q.pd.h.event(verbs.EventProvided{Type: e, QPN: q.num})
 	}
-	q.state = verbs.QPError
+	q.state, q.in.answers.n = verbs.QPError, 0
 	for ; q.out.head != q.out.tail; q.out.head++ {
 		q.complete(q.send, q.out.oldest().ID, verbs.StatusFlush)
 	}
@@ -228,9 +234,13 @@ func (q *qpair) input(h *header, payload []byte, congested bool) {
 	switch {
 	case h.op == congestion:
 		q.out.window.shrink(8, q.out.sent)
+		q.shrinkAnswers(8)
 	case q.state == verbs.QPRTS && h.op == acknowledge:
 		q.acknowledged(h)
 	case q.state == verbs.QPRTS && h.traits&response != 0:
+		if congested { // this window bounds the data that is asked for
+			q.out.window.shrink(8, q.out.sent)
+		}
 		q.answered(h, payload)
 	case h.traits&response == 0 && h.op != acknowledge:
 		q.requested(h, payload)
@@ -241,11 +251,16 @@ var reserved [16]byte // the payload of a congestion notification
 
 // endBurst sends what is due after some packets from the peer, and releases the lock.
 func (q *qpair) endBurst() {
-	if q.in.ackDue && (q.state == verbs.QPRTR || q.state == verbs.QPRTS) {
-		q.reply(syndromeACK, (q.in.expected-1)&psnMask)
-	}
+	q.acknowledge()
 	q.transmit()
 	q.unlock()
+}
+
+// acknowledge sends an acknowledgement that is due, unless it has to wait for the data of a READ.
+func (q *qpair) acknowledge() {
+	if q.in.ackDue && q.in.answers.n == 0 && (q.state == verbs.QPRTR || q.state == verbs.QPRTS) {
+		q.reply(syndromeACK, (q.in.expected-1)&psnMask)
+	}
 }
 
 // burst is a run of packets that leave together.

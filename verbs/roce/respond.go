@@ -1,6 +1,7 @@
 package roce
 
 import (
+	"math"
 	"time"
 
 	"rfs/verbs"
@@ -25,6 +26,7 @@ type recvHalf struct {
 	told     bool      // the peer knows which packet is missing
 	ackDue   bool      // the peer has asked for an acknowledgement
 	marked   time.Time // the peer was told last that the path is congested
+	answers  answers
 
 	// The message that has begun.
 	inside  bool
@@ -39,8 +41,11 @@ const markPause = 50 * time.Microsecond
 
 func (in *recvHalf) oldest() *receive { return &in.ring[in.head%uint64(len(in.ring))] }
 
-// reply sends an acknowledgement.
+// reply sends an acknowledgement. The data of earlier READs goes first, or the peer would take it for lost.
 func (q *qpair) reply(syndrome uint8, psn uint32) {
+	if !q.sendAnswers(math.MaxInt) {
+		return
+	}
 	q.in.ackDue = false
 	q.add(&header{op: acknowledge, syndrome: syndrome, psn: psn, msn: q.in.messages}, nil)
 }
@@ -66,7 +71,7 @@ func (q *qpair) requested(h *header, payload []byte) {
 		if h.op != readRequest {
 			in.ackDue = true
 		} else if n+int(packets(int(h.length), q.mtu)) <= 0 {
-			q.serve(h)
+			q.serveAgain(h)
 		}
 		return
 	}
@@ -83,30 +88,6 @@ func (q *qpair) requested(h *header, payload []byte) {
 	if q.serve(h) {
 		in.expected = (in.expected + packets(int(h.length), q.mtu)) & psnMask
 	}
-}
-
-// serve sends the data that a READ asks for. It reports false if that is not granted.
-func (q *qpair) serve(h *header) bool {
-	b, ok := q.grant(h.key, h.addr, int(h.length), verbs.RemoteRead)
-	if !ok {
-		q.reject(nakAccess, verbs.EventQPAccess)
-		return false
-	}
-	q.in.ackDue = false // the data acknowledges what was before it
-	for i, n := uint32(0), packets(len(b), q.mtu); i < n; i++ {
-		r := header{op: readMiddle, psn: (h.psn + i) & psnMask, syndrome: syndromeACK, msn: q.in.messages}
-		switch {
-		case n == 1:
-			r.op = readOnly
-		case i == 0:
-			r.op = readFirst
-		case i == n-1:
-			r.op = readLast
-		}
-		q.add(&r, b[:min(q.mtu, len(b))])
-		b = b[min(q.mtu, len(b)):]
-	}
-	return true
 }
 
 // grant returns memory that the peer may reach. A request of no bytes needs none.

@@ -143,13 +143,20 @@ func setUp(cfg *Config) error {
 	} else {
 		args = append(args, "--in-memory")
 	}
+	addressing, err := sysfs("/sys").addressing(cfg)
+	if err != nil {
+		return err
+	}
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the thread ends with the goroutine, because DPDK pins it
-		done <- dpdk.Init(args)
+		done <- dpdk.Init(append(args, addressing...))
 	}()
-	err := <-done
+	err = <-done
 	_ = os.Remove(dpdk.RuntimeDir()) // it is empty, and DPDK leaves it behind
+	if err != nil && addressing != nil {
+		return fmt.Errorf("dpdk: cannot set up the environment for a card without an IOMMU: %w: run as root, and reserve huge pages (dpdk-hugepages.py --setup 1G)", err)
+	}
 	if err != nil && !cfg.NoHuge {
 		return fmt.Errorf("dpdk: cannot set up the environment: %w: reserve huge pages (dpdk-hugepages.py --setup 1G), or set dpdk.no_huge", err)
 	}

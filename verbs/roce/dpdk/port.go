@@ -78,6 +78,9 @@ func (all *Carriers) openPort(cfg *Config, c Port) (_ *port, err error) {
 			err = fmt.Errorf("dpdk: %s: %w", p.name, err)
 		}
 	}()
+	if err := sysfs("/sys").keepsRoCE(&c); err != nil {
+		p.log.Warn("dpdk: the port will get no packets of RoCE", "device", p.name, "why", err)
+	}
 	if err := dpdk.Probe(c.Device); err != nil {
 		return nil, fmt.Errorf("cannot attach the device: %w: is it bound to vfio-pci (dpdk-devbind.py --status), and may this process use it?", err)
 	}
@@ -128,6 +131,12 @@ func (p *port) setUp(cfg *Config) error {
 	p.pieces = info.Pieces && dpdk.VirtualAddresses() && info.Driver != "net_memif"
 	if err := p.dev.Configure(mtu, p.pieces); err != nil {
 		return fmt.Errorf("MTU %d: %w", mtu, err)
+	}
+	// Some drivers, as ena, tell the card only in this call. Every card takes 1500 without it.
+	if mtu > 1500 {
+		if err := p.dev.SetMTU(mtu); err != nil && !errors.Is(err, unix.ENOTSUP) {
+			return fmt.Errorf("the card refuses the MTU %d: %w: lower dpdk.mtu", mtu, err)
+		}
 	}
 	return p.dev.SetupQueues(queue, queue/2, p.rx)
 }

@@ -1,0 +1,143 @@
+package roce
+
+import (
+	"time"
+
+	"rfs/verbs"
+)
+
+// answers has the READs whose data is still to be sent, oldest first.
+//
+// An adapter asks for a whole message at once, and never acknowledges the data. So a timer takes the place of acknowledgements:
+// a window of packets leaves in each round trip. The window shrinks when the peer reports congestion or asks again, and grows by one
+// packet in each round trip. While it has its full size, a READ that fits into it is answered at once.
+type answers struct {
+	queue [maxReads]answer
+	n     int
+
+	size, least, most int       // packets of the window
+	left              int       // packets that may still leave in this round
+	began             time.Time // this round
+	shrunk            bool      // in this round
+}
+
+// answer is the data of one READ.
+type answer struct {
+	addr             uint64
+	key, length, msn uint32
+	first, next, end uint32 // packets
+}
+
+const (
+	shortestRound = 100 * time.Microsecond
+	longestRound  = leastTimeout / 4 // the peer must not take a pause for a loss
+)
+
+// newAnswers takes the bytes that the carrier may have under way. The parts in which this package asks fit into the window.
+func newAnswers(window, mtu int) answers {
+	most := max(window, askSize) / mtu
+	return answers{size: most, least: askLeast / mtu, most: most}
+}
+
+// shrinkAnswers makes the window smaller by one part of parts, once in a round.
+func (q *qpair) shrinkAnswers(parts int) {
+	a := &q.in.answers
+	q.nextRound()
+	if !a.shrunk {
+		a.size, a.shrunk = max(a.size-a.size/parts, a.least), true
+		a.left = min(a.left, a.size)
+	}
+}
+
+func (q *qpair) round() time.Duration { return min(max(q.out.clock.mean, shortestRound), longestRound) }
+
+// nextRound begins a new round if it is time.
+func (q *qpair) nextRound() {
+	a := &q.in.answers
+	if rounds := q.now.Sub(a.began) / q.round(); rounds > 0 {
+		a.size += int(min(rounds, time.Duration(a.most-a.size)))
+		a.left, a.began, a.shrunk = a.size, q.now, false
+	}
+}
+
+// answersDue returns when more data may leave; zero: there is none.
+func (q *qpair) answersDue() time.Time {
+	if q.in.answers.n == 0 {
+		return time.Time{}
+	}
+	return q.in.answers.began.Add(q.round())
+}
+
+// serve takes a READ, and sends what the window allows. It reports false if the queue pair has failed.
+func (q *qpair) serve(h *header) bool {
+	a := &q.in.answers
+	if _, ok := q.grant(h.key, h.addr, int(h.length), verbs.RemoteRead); !ok {
+		q.reject(nakAccess, verbs.EventQPAccess)
+		return false
+	}
+	if a.n == len(a.queue) && !q.sendAnswers(ahead(a.queue[0].end, a.queue[0].next)) { // the peer asks for more than was agreed
+		return false
+	}
+	if a.n == 0 && a.size == a.most {
+		q.nextRound()
+		a.left = a.size
+	}
+	a.queue[a.n] = answer{addr: h.addr, key: h.key, length: h.length, msn: q.in.messages,
+		first: h.psn, next: h.psn, end: (h.psn + packets(int(h.length), q.mtu)) & psnMask}
+	a.n++
+	q.in.ackDue = false // the data acknowledges what was before it
+	return q.paceAnswers()
+}
+
+// serveAgain takes a READ whose data was lost. The peer asks again for all that came after it, too.
+func (q *qpair) serveAgain(h *header) {
+	a := &q.in.answers
+	for a.n > 0 && ahead(a.queue[a.n-1].end, h.psn) > 0 {
+		a.n--
+	}
+	q.shrinkAnswers(2)
+	q.serve(h)
+}
+
+// paceAnswers sends what the window allows. It reports false if the queue pair has failed.
+func (q *qpair) paceAnswers() bool {
+	q.nextRound()
+	return q.sendAnswers(q.in.answers.left)
+}
+
+// sendAnswers sends up to n packets. It reports false if the queue pair has failed, because the memory is not granted any more.
+func (q *qpair) sendAnswers(n int) bool {
+	a := &q.in.answers
+	for a.n > 0 && n > 0 {
+		x := &a.queue[0]
+		b, ok := q.grant(x.key, x.addr, int(x.length), verbs.RemoteRead)
+		if !ok {
+			q.add(&header{op: acknowledge, syndrome: nakAccess, psn: x.next, msn: x.msn}, nil)
+			q.fail(verbs.EventQPAccess)
+			return false
+		}
+		for ; x.next != x.end && n > 0; n-- {
+			rest := b[ahead(x.next, x.first)*q.mtu:]
+			q.add(&header{op: x.opcode(), psn: x.next, syndrome: syndromeACK, msn: x.msn}, rest[:min(q.mtu, len(rest))])
+			x.next = (x.next + 1) & psnMask
+			a.left--
+		}
+		if x.next == x.end {
+			a.n = copy(a.queue[:], a.queue[1:a.n])
+		}
+	}
+	return true
+}
+
+// opcode returns that of the next packet.
+func (x *answer) opcode() opcode {
+	switch first, last := x.next == x.first, ahead(x.end, x.next) == 1; {
+	case first && last:
+		return readOnly
+	case first:
+		return readFirst
+	case last:
+		return readLast
+	}
+	return readMiddle
+}
