@@ -8,6 +8,8 @@ DESTDIR ?=
 MOUNTDIR ?= /sbin
 UNITDIR  ?= /etc/systemd/system
 TAGS    ?=
+# The oldest glibc with which the packages run: RHEL 8's.
+GLIBC := 2.28
 
 SHELL := /bin/bash
 .SHELLFLAGS := -o pipefail -c
@@ -37,8 +39,10 @@ NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-build: ## build bin/: with RDMA where the headers of libibverbs are (RDMA= for without), else static
-	CGO_ENABLED=$(if $(RDMA),1,0) go build -trimpath -tags '$(strip $(RDMA) $(TAGS))' -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
+build: ## build bin/: with RDMA and DPDK where their headers are (RDMA= for without both), else static; it says what it left out
+	CGO_ENABLED=$(if $(RDMA),1,0) go build -trimpath -tags '$(strip $(RDMA) $(DPDK) $(TAGS))' -ldflags '$(strip $(LDFLAGS) $(LINK))' -o bin/ ./cmd/...
+	@[ -n '$(RDMA)' ] || echo 'build: RDMA is left out. It takes gcc and libibverbs-dev (RHEL: rdma-core-devel): scripts/deps.sh packages'
+	@[ -n '$(DPDK)' ] || echo 'build: DPDK is left out. It takes RDMA, pkg-config and libdpdk-dev (RHEL: dpdk-devel): scripts/deps.sh packages'
 
 deps: ## install what the tests need and this machine lacks
 	scripts/deps.sh test
@@ -64,7 +68,7 @@ bench-heal: ## a lost target: the time until its data is rebuilt, and what that 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench heal
 
-test: ## vet, golangci-lint, the exported API beside the first release's, build without cgo, all tests with the race detector (and the seeds of the fuzz targets), the simulator, jobs in Slurm, RDMA on soft-RoCE
+test: ## vet, golangci-lint, the exported API beside that of each release, build without cgo, all tests with the race detector (and the seeds of the fuzz targets), the simulator, jobs in Slurm, RDMA on soft-RoCE
 	@scripts/deps.sh test
 	@$(MAKE) --no-print-directory vet lint api
 	CGO_ENABLED=0 go build ./...
@@ -78,7 +82,7 @@ test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quo
 	@$(MAKE) --no-print-directory build
 	slurm/test.sh
 
-sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; a fifth as many upgrade the first release
+sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
 	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) | go run ./scripts/testsum
 
 unit: ## the tests only, with the race detector; PKG=./client narrows them
@@ -98,7 +102,7 @@ $(LINT):
 	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
 	mv $@.d/golangci-lint $@ && rmdir $@.d
 
-api: ## say what in the exported Go API breaks programs that were written for the first release
+api: ## say what in the exported Go API breaks programs that were written for an earlier release
 	scripts/released.sh api
 
 fmt: ## gofmt all sources
@@ -114,11 +118,12 @@ man: build ## the man pages and shell completions, into bin/
 	mkdir -p bin/completion
 	for s in bash zsh fish; do for p in rfs rfsd rfs-bench; do bin/$$p completion $$s > bin/completion/$$p.$$s || exit 1; done; done
 
-install: man ## install below DESTDIR and PREFIX (/usr/local), and /sbin/mount.rfs
+install: man ## install below DESTDIR and PREFIX (/usr/local), and /sbin/mount.rfs; make /etc/rfs
 	install -D -m 755 bin/rfs $(DESTDIR)$(PREFIX)/bin/rfs
 	install -D -m 755 bin/rfs-bench $(DESTDIR)$(PREFIX)/bin/rfs-bench
 	install -D -m 755 bin/rfsd $(DESTDIR)$(PREFIX)/sbin/rfsd
 	install -d $(DESTDIR)$(MOUNTDIR)
+	[ -d $(DESTDIR)/etc/rfs ] || install -d $(DESTDIR)/etc/rfs
 	ln -sf $(PREFIX)/bin/rfs $(DESTDIR)$(MOUNTDIR)/mount.rfs
 	install -d $(DESTDIR)$(PREFIX)/share/man/man1 $(DESTDIR)$(PREFIX)/share/man/man8
 	install -m 644 bin/man/*.1 $(DESTDIR)$(PREFIX)/share/man/man1/
@@ -128,10 +133,13 @@ install: man ## install below DESTDIR and PREFIX (/usr/local), and /sbin/mount.r
 	install -m 644 slurm/burst_buffer.* slurm/slurm.conf.example $(DESTDIR)$(PREFIX)/share/rfs/slurm/
 	sed 's,/usr/local/,$(PREFIX)/,' examples/systemd/rfsd.service | install -D -m 644 /dev/stdin $(DESTDIR)$(UNITDIR)/rfsd.service
 
-packages: $(NFPM) ## .deb, .rpm and a tarball of the programs, into bin/packages
+packages: $(NFPM) ## .deb, .rpm and a tarball of the programs, always with RDMA and DPDK and for glibc 2.28 and later, into bin/packages
+	@scripts/deps.sh packages
 	rm -rf bin/packages
-	@$(MAKE) --no-print-directory install DESTDIR=bin/packages/tree PREFIX=/usr MOUNTDIR=/usr/sbin UNITDIR=/usr/lib/systemd/system
-	packaging/build.sh $(NFPM) $(VERSION)
+	packaging/oldlibc.sh $(GLIBC) bin/packages/libc
+	@$(MAKE) --no-print-directory install DESTDIR=bin/packages/tree PREFIX=/usr MOUNTDIR=/usr/sbin UNITDIR=/usr/lib/systemd/system \
+		RDMA=rdma DPDK=dpdk LINK='-extldflags "-L$(CURDIR)/bin/packages/libc"'
+	packaging/build.sh $(NFPM) $(VERSION) $(GLIBC)
 
 $(NFPM):
 	GOBIN=$@.d go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)

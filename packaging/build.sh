@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# usage: packaging/build.sh NFPM VERSION
+# usage: packaging/build.sh NFPM VERSION GLIBC
 # Makes the packages of what `make install` installed below bin/packages/tree.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-nfpm=$1 version=$2 out=bin/packages root=bin/packages/tree
+nfpm=$1 version=$2 glibc=$3 out=bin/packages root=bin/packages/tree
 
 # A version that is no tag (v1.2.3) gets the commit's date, so that later ones replace earlier ones.
 case $version in
@@ -11,10 +11,18 @@ v[0-9]* | [0-9]*.[0-9]*) version=${version#v} ;;
 *) version=0~$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd).$version ;;
 esac
 PACKAGE_VERSION=${version//-/+} PACKAGE_ARCH=$(go env GOARCH)
-# The oldest C library that the programs run with. Programs that are linked statically need none.
-PACKAGE_GLIBC=$(for p in "$root"/usr/bin/* "$root"/usr/sbin/rfsd; do objdump -T "$p" 2>/dev/null || true; done |
-	sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p' | sort -uV | tail -n 1)
-export PACKAGE_VERSION PACKAGE_ARCH PACKAGE_GLIBC=${PACKAGE_GLIBC:-2.17}
+export PACKAGE_VERSION PACKAGE_ARCH PACKAGE_GLIBC=$glibc
+
+# The programs must not depend on the machine that built them.
+for p in "$root"/usr/bin/* "$root"/usr/sbin/rfsd; do
+	go version -m "$p" | grep -e -tags= | grep -w rdma | grep -qw dpdk || { echo "packages: $p lacks RDMA or DPDK" >&2; exit 1; }
+	needs=$({ echo "$glibc"; objdump -T "$p" | sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p'; } | sort -V | tail -n 1)
+	[ "$needs" = "$glibc" ] || { echo "packages: $p needs glibc $needs, and must run with $glibc" >&2; exit 1; }
+	if objdump -p "$p" | grep NEEDED | grep -Ev ' (lib(c|pthread|dl|resolv)\.so|ld-linux)' >&2; then
+		echo "packages: $p needs these libraries to start, which nodes may lack" >&2
+		exit 1
+	fi
+done
 
 "$root/usr/sbin/rfsd" config init >"$out/rfsd.toml"
 rm -f "$out"/*.deb "$out"/*.rpm "$out"/*.tar.gz

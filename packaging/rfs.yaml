@@ -20,6 +20,7 @@ overrides:
 scripts:
   postremove: packaging/rfs.postremove.sh
 contents:
+  - {dst: /etc/rfs, type: dir}
   - {src: bin/packages/tree/usr/bin, dst: /usr/bin, type: tree}
   - {src: /usr/bin/rfs, dst: /usr/sbin/mount.rfs, type: symlink}
   - {src: "bin/packages/tree/usr/share/man/man1/*", dst: /usr/share/man/man1/}

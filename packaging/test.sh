@@ -40,7 +40,7 @@ try() {
 }
 
 released=$(scripts/released.sh build)
-quiet apt-get -qq -y --no-install-recommends install fuse3 gcc libc6-dev binutils libibverbs-dev
+quiet apt-get -qq -y --no-install-recommends install fuse3
 cluster "$released/rfs" 'cd /mnt/rfs; cp -r /usr/share/doc docs; head -c 30M /dev/urandom >big; find . -type f -exec sha256sum {} + >/srv/sums'
 say "the first release stored $(wc -l </srv/sums) files"
 
@@ -70,6 +70,7 @@ say "the .rpm files have the same content"
 quiet git clone "file://$source" /tmp/clone
 quiet make -C /tmp/clone install
 rm -rf /tmp/clone
+[ -d /etc/rfs ] || { echo "packages: make install makes no /etc/rfs" >&2; exit 1; }
 hash -r
 try
 say "git clone and make install do the same job"

@@ -1,16 +1,20 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|test|slurm]
-# Installs the missing packages for `make demo`, `make bench-...`, `make test` or `make test-slurm`, with apt on Debian and Ubuntu. On
-# other systems it prints the names of the packages. Go itself must be installed already.
+# usage: scripts/deps.sh [demo|bench|test|slurm|packages]
+# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm` or `make packages`, with apt
+# on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 set -euo pipefail
 
 for_what=${1:-test}
-# command (or py.MODULE):Debian package:Fedora/RHEL package
+# command (or py.MODULE, or pc.LIBRARY of pkg-config):Debian package:Fedora/RHEL package
 need=("fusermount3:fuse3:fuse3")
 case $for_what in
 demo) ;;
 bench) need+=("fio:fio:fio") ;;
 slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge") ;;
+packages)
+	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
+		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
+	;;
 test)
 	# The race detector needs a C compiler, and scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
 	need+=("gcc:gcc libc6-dev:gcc glibc-devel" "git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
@@ -19,7 +23,7 @@ test)
 		"py.scipy:python3-scipy:python3-scipy" "py.pandas:python3-pandas:python3-pandas" "py.sympy:python3-sympy:python3-sympy")
 	;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|test|slurm]" >&2
+	echo "usage: scripts/deps.sh [demo|bench|test|slurm|packages]" >&2
 	exit 2
 	;;
 esac
@@ -39,6 +43,7 @@ debs=() rpms=()
 for n in "${need[@]}"; do
 	IFS=: read -r cmd deb rpm <<<"$n"
 	case $cmd in
+	pc.*) pkg-config --exists "${cmd#pc.}" 2>/dev/null && continue ;;
 	py.*) /usr/bin/python3 -c "import importlib.util as u; exit(not u.find_spec('${cmd#py.}'))" 2>/dev/null && continue ;;
 	*) PATH=$PATH:/sbin:/usr/sbin command -v "$cmd" >/dev/null && continue ;;
 	esac
@@ -66,7 +71,7 @@ if [ ${#debs[@]} -gt 0 ]; then
 	fi
 fi
 
-if [ ! -e /dev/fuse ]; then
+if [ "$for_what" != packages ] && [ ! -e /dev/fuse ]; then
 	modprobe fuse 2>/dev/null || true
 	[ -e /dev/fuse ] || {
 		echo "deps: /dev/fuse is missing: run 'modprobe fuse' as root; in a container start it with --device /dev/fuse --cap-add SYS_ADMIN" >&2

@@ -4,8 +4,8 @@
 # library itself is opened at run time, so the binaries also run on nodes without it.
 RDMA := $(shell gcc -E -include infiniband/verbs.h -x c /dev/null >/dev/null 2>&1 && echo rdma)
 
-# The same goes for DPDK.
-override TAGS += $(shell pkg-config --exists libdpdk 2>/dev/null && command -v gcc >/dev/null && echo dpdk)
+# The same goes for DPDK, in a build with RDMA.
+DPDK := $(if $(RDMA),$(shell pkg-config --exists libdpdk 2>/dev/null && echo dpdk))
 
 .PHONY: rig test-rdma test-dpdk rig-shell
 
