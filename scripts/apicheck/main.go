@@ -124,7 +124,11 @@ func (c *checker) object(o types.Object) {
 	}
 	switch o := o.(type) {
 	case *types.Const:
-		if n, ok := n.(*types.Const); !ok || !c.fits(o.Type(), n.Type()) || !constant.Compare(o.Val(), token.EQL, n.Val()) {
+		stays := token.EQL
+		if o.Pkg().Name() == "placement" && o.Name() == "Newest" { // it stands for the program's own release
+			stays = token.LEQ
+		}
+		if n, ok := n.(*types.Const); !ok || !c.fits(o.Type(), n.Type()) || !constant.Compare(o.Val(), stays, n.Val()) {
 			c.bad(o, "changed from %v", o.Val())
 		}
 	case *types.Var:

@@ -92,3 +92,14 @@ func Parse(s string) (Addr, error) { return Addr{}, nil }
 		t.Errorf("%v, got\n%q\nwant\n%q", err, breaks, want)
 	}
 }
+
+func TestTheNewestVersionMayOnlyRise(t *testing.T) {
+	with := func(v string) string {
+		return module(t, map[string]string{"placement/p.go": "package placement\n\nconst Newest = " + v + "\n"})
+	}
+	for now, want := range map[string]int{"1": 1, "3": 0} {
+		if breaks, err := compare(with("2"), with(now)); err != nil || len(breaks) != want {
+			t.Errorf("from 2 to %s: %q, %v", now, breaks, err)
+		}
+	}
+}
