@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -35,7 +36,10 @@ func (s *story) rfs(args ...string) (code int, stdout, stderr string) {
 	root := newRoot()
 	root.SetOut(&out)
 	root.SetErr(&errs)
-	root.SetArgs(append([]string{"--config", s.config}, args...))
+	if !slices.Contains(args, "--config") {
+		args = append([]string{"--config", s.config}, args...)
+	}
+	root.SetArgs(args)
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()
 	code = cli.Execute(ctx, root)

@@ -103,6 +103,7 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		return Usage("%w; see `%s --help`", err, c.CommandPath())
 	})
+	refuseRepeats(root)
 	unknown := refuseUnknown(root)
 	err := root.ExecuteContext(ctx)
 	if err == nil {
