@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 	"unicode/utf8"
+
+	"rfs"
 )
 
 // An Entry is a line of a manifest: one name of a staged tree.
@@ -23,15 +25,20 @@ type Entry struct {
 	Path string `json:"path"` // relative to the tree, with slashes; "." is the tree itself
 	// Raw is the path in base64 if it is not valid UTF-8. Path then has a replacement character for each wrong byte.
 	Raw    []byte    `json:"raw,omitempty"`
-	Type   string    `json:"type"` // file, dir or link
+	Type   string    `json:"type"` // file, dir, link, pipe, socket or device
 	Size   int64     `json:"size,omitempty"`
 	Mode   string    `json:"mode"` // octal, as chmod takes it
 	Mtime  time.Time `json:"mtime"`
 	SHA256 string    `json:"sha256,omitempty"` // of a file
 	Target string    `json:"target,omitempty"` // of a symbolic link
 	Same   string    `json:"same,omitempty"`   // the path of the file whose other name (hard link) this is
+	// RawTarget and RawSame are to Target and Same what Raw is to Path.
+	RawTarget []byte `json:"raw_target,omitempty"`
+	RawSame   []byte `json:"raw_same,omitempty"`
 	// Listed is the time that S3 lists for the object, if its metadata has another mtime. Only journals have it.
 	Listed time.Time `json:"listed,omitzero"`
+	// Changed is the ctime of a local source. Only journals have it.
+	Changed time.Time `json:"changed,omitzero"`
 }
 
 // isOf reports whether the source still has the size and the time that it had when it was copied.
@@ -40,27 +47,49 @@ func (e *Entry) isOf(info fs.FileInfo) bool {
 	if !e.Listed.IsZero() {
 		at = e.Listed
 	}
-	return e.Size == info.Size() && at.Equal(info.ModTime())
+	return e.Size == sizeOf(info) && at.Equal(info.ModTime())
 }
 
 // newEntry returns the entry of a local file without its sum or target.
 func newEntry(path string, info fs.FileInfo) Entry {
-	e := Entry{Path: filepath.ToSlash(path), Type: "file", Mode: fmt.Sprintf("%04o", modeBits(info)), Mtime: info.ModTime().UTC()}
-	switch {
-	case info.IsDir():
+	e := Entry{Path: path, Raw: raw(path), Type: "file", Size: sizeOf(info), Mode: fmt.Sprintf("%04o", modeBits(info)), Mtime: info.ModTime().UTC()}
+	switch info.Mode().Type() {
+	case 0:
+	case fs.ModeDir:
 		e.Type = "dir"
-	case info.Mode()&fs.ModeSymlink != 0:
+	case fs.ModeSymlink:
 		e.Type = "link"
+	case fs.ModeNamedPipe:
+		e.Type = "pipe"
+	case fs.ModeSocket:
+		e.Type = "socket"
 	default:
-		e.Size = info.Size()
-	}
-	if !utf8.ValidString(e.Path) {
-		e.Raw = []byte(e.Path)
+		e.Type = "device"
 	}
 	return e
 }
 
-func modeBits(info fs.FileInfo) uint32 { return info.Sys().(*syscall.Stat_t).Mode & 0o7777 }
+// raw returns the bytes of a name that JSON cannot hold, or nil.
+func raw(name string) []byte {
+	if utf8.ValidString(name) {
+		return nil
+	}
+	return []byte(name)
+}
+
+// sizeOf returns the size of a regular file, and 0 for all others.
+func sizeOf(info fs.FileInfo) int64 {
+	if !info.Mode().IsRegular() {
+		return 0
+	}
+	return info.Size()
+}
+
+func statOf(info fs.FileInfo) *syscall.Stat_t { return info.Sys().(*syscall.Stat_t) }
+
+func changeTime(info fs.FileInfo) time.Time { return time.Unix(statOf(info).Ctim.Unix()).UTC() }
+
+func modeBits(info fs.FileInfo) uint32 { return statOf(info).Mode & 0o7777 }
 
 // name returns the exact path.
 func (e *Entry) name() string {
@@ -71,12 +100,14 @@ func (e *Entry) name() string {
 }
 
 // A journal is a manifest in the making. It has an entry for each file that is copied and verified, so that a staging that
-// was interrupted goes on where it was. The line "end N" is the last one while all N files of its share are there.
+// was interrupted goes on where it was. The line "end N ATTEMPT" is the last one while the share has tried all its files, and
+// has N entries.
 type journal struct {
 	f    *os.File
 	done map[string]Entry
 	// ended means that the journal's last line says so.
-	ended bool
+	ended   bool
+	attempt string // of that line
 }
 
 // openJournal opens or makes the journal of a share. Only one process at a time may have it.
@@ -136,6 +167,8 @@ func (j *journal) read() (whole int64, err error) {
 		line = bytes.TrimSpace(line)
 		n, ended := bytes.CutPrefix(line, []byte("end "))
 		if j.ended = ended; ended {
+			n, attempt, _ := bytes.Cut(n, []byte(" "))
+			j.attempt = string(attempt)
 			if want, err := strconv.Atoi(string(n)); err != nil || want > len(j.done) {
 				j.ended = false
 			}
@@ -155,6 +188,7 @@ func (j *journal) write(line string) error {
 
 // add notes a file that is copied and verified.
 func (j *journal) add(e Entry) error {
+	j.done[e.name()] = e
 	b, err := json.Marshal(e)
 	if err == nil {
 		err = j.write(string(b))
@@ -162,9 +196,33 @@ func (j *journal) add(e Entry) error {
 	return err
 }
 
-// end notes that all n files of the share are copied.
-func (j *journal) end(n int) error {
-	return errors.Join(j.write(fmt.Sprintf("end %d", n)), j.f.Sync())
+// end notes that all files of the share were tried.
+func (j *journal) end(attempt string) error {
+	return errors.Join(j.write(fmt.Sprintf("end %d %s", len(j.done), attempt)), j.f.Sync())
+}
+
+// removeIfEmpty removes a journal from which no later try could learn anything.
+func (j *journal) removeIfEmpty() {
+	if len(j.done) == 0 {
+		os.Remove(j.f.Name())
+	}
+}
+
+// removeManifest removes the manifest of an earlier run, durably, before anything changes what it describes.
+func removeManifest(path string) error {
+	if path == "" {
+		return nil
+	}
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("manifest %s is not a regular file: name a file: %w", path, rfs.ErrInvalid)
+	}
+	switch err := os.Remove(path); {
+	case errors.Is(err, os.ErrNotExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("manifest of an earlier run: %w", err)
+	}
+	return syncDir(filepath.Dir(path))
 }
 
 // writeManifest writes the manifest. It exists whole, or not at all.
@@ -198,6 +256,10 @@ func syncDir(dir string) error {
 		return err
 	}
 	defer d.Close()
+	return syncOpenDir(d)
+}
+
+func syncOpenDir(d *os.File) error {
 	if err := d.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems have no fsync of directories
 		return err
 	}

@@ -3,7 +3,6 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -23,32 +23,30 @@ import (
 	"rfs"
 )
 
-// A bucket is a place in S3, s3://BUCKET/PREFIX: one side of a staging. Objects have no modes, links or empty directories.
-// Uploads carry the mode, the mtime and the SHA-256 as metadata, and downloads use these.
+// A bucket is a place in S3, s3://BUCKET/PREFIX: one side of a staging. Uploads carry the mode, the mtime and the SHA-256 as
+// metadata, and downloads use these. As in s3fs, a directory is an empty object whose key ends in a slash, and a symbolic link is an
+// object with the target as its bytes and the type in its mode.
 //
 // Keys and endpoint come from where other programs for S3 look: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
 // ~/.aws/credentials with AWS_PROFILE, AWS_REGION, and AWS_ENDPOINT_URL for servers that are not Amazon's. Region and endpoint
 // can also be in ~/.aws/config.
 type bucket struct {
-	client       *minio.Client
+	client       *minio.Core
 	name, prefix string // the prefix is empty or ends in a slash
 }
 
 // Metadata of objects. rclone writes the mtime the same way.
 const (
 	metaMtime = "Mtime" // seconds since 1970, with a fraction
-	metaMode  = "Mode"  // octal
+	metaMode  = "Mode"  // see parseMode
 	metaSum   = "Sha256"
 )
 
 // InS3 reports whether one side of a staging is in S3, and no local path.
 func InS3(place string) bool { return strings.HasPrefix(place, "s3://") }
 
-// openBucket returns the bucket of an address, or nil if place is a local path.
-func openBucket(place string) (*bucket, error) {
-	if !InS3(place) {
-		return nil, nil
-	}
+// openBucket returns the bucket of an address.
+func openBucket(ctx context.Context, place string) (*bucket, error) {
 	name, prefix, _ := strings.Cut(strings.TrimPrefix(place, "s3://"), "/")
 	if name == "" {
 		return nil, fmt.Errorf("%s: want s3://BUCKET/PREFIX: %w", place, rfs.ErrInvalid)
@@ -64,12 +62,27 @@ func openBucket(place string) (*bucket, error) {
 	if err != nil || endpoint.Host == "" {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL or endpoint_url: want an address like https://s3.example.org: %w", errors.Join(err, rfs.ErrInvalid))
 	}
-	c, err := minio.New(endpoint.Host, &minio.Options{
+	options := minio.Options{
 		Creds:  credentials.NewChainCredentials([]credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}}),
 		Secure: endpoint.Scheme != "http",
 		Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), setting("region")),
-	})
-	return &bucket{c, name, prefix}, err
+	}
+	c, err := minio.NewCore(endpoint.Host, &options)
+	if err != nil {
+		return nil, err
+	}
+	// A server names the right region when it refuses a request. The library follows that only if no region is set.
+	// Other refusals do not count here: a key may be allowed to write objects and nothing else.
+	_, err = c.BucketExists(ctx, name)
+	switch answer := minio.ToErrorResponse(err); {
+	case err != nil && answer.StatusCode == 0:
+		return nil, fmt.Errorf("%s: %w", place, err)
+	case answer.Region != "" && answer.Region != options.Region:
+		options.Region = answer.Region
+		c, err = minio.NewCore(endpoint.Host, &options)
+		return &bucket{c, name, prefix}, err
+	}
+	return &bucket{c, name, prefix}, nil
 }
 
 // awsConfig returns the settings of the profile in ~/.aws/config. They are empty if this user has no such file.
@@ -130,11 +143,10 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 		}
 		empty = false
 		key := strings.TrimPrefix(o.Key, b.prefix)
-		if key == "" || strings.HasSuffix(key, "/") { // some programs store directories as empty objects
-			if err := mkdirs(path.Clean("./"+key), o.LastModified); err != nil {
-				return err
+		if key == "" || strings.HasSuffix(key, "/") {
+			if key = path.Clean("./" + key); dirs[key] {
+				continue
 			}
-			continue
 		}
 		if path.Clean(key) != key || !fs.ValidPath(key) {
 			return fmt.Errorf("object %q: its key is no path: %w", o.Key, rfs.ErrInvalid)
@@ -142,7 +154,17 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 		if err := mkdirs(path.Dir(key), o.LastModified); err != nil {
 			return err
 		}
-		if err := visit(key, newObject(key, o.Size, o.LastModified, syscall.S_IFREG|0o644)); err != nil {
+		info := newObject(key, o.Size, o.LastModified, syscall.S_IFREG|0o644) // a list has no metadata: open finds out about links
+		if strings.HasSuffix(o.Key, "/") {
+			dirs[key] = true
+			if i, err := b.client.StatObject(ctx, b.name, o.Key, minio.StatObjectOptions{}); err == nil {
+				o = i
+			} else if minio.ToErrorResponse(err).Code != minio.NoSuchKey { // some servers list directories that are no objects
+				return fmt.Errorf("object %q: %w", o.Key, err)
+			}
+			info = describeObject(key, &o)
+		}
+		if err := visit(key, info); err != nil {
 			return err
 		}
 	}
@@ -158,72 +180,114 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 	return visit(path.Base(key), newObject(key, o.Size, o.LastModified, syscall.S_IFREG|0o644))
 }
 
-// A download is an object that is being read.
+// describeObject returns what the metadata of an object says.
+func describeObject(path string, i *minio.ObjectInfo) *object {
+	o := newObject(path, i.Size, i.LastModified, parseMode(i.UserMetadata[metaMode], strings.HasSuffix(i.Key, "/")))
+	sec, frac, _ := strings.Cut(i.UserMetadata[metaMtime], ".")
+	s, err := strconv.ParseInt(sec, 10, 64)
+	if ns, nerr := strconv.ParseInt((frac + "000000000")[:9], 10, 64); err == nil && nerr == nil {
+		o.mtime = time.Unix(s, ns)
+	}
+	return o
+}
+
+// parseMode returns the st_mode of an object. Programs write it in different ways, which the type bits tell apart:
+//
+//	0644     rfs       permissions in octal
+//	33188    s3fs      st_mode in decimal
+//	100644   rclone    st_mode in octal
+//
+// Files get no set-ID bits, since objects have no owner whom those could mean.
+func parseMode(text string, dir bool) uint32 {
+	kind, usual, kept := uint64(syscall.S_IFREG), uint64(0o644), uint64(0o777)
+	if dir {
+		kind, usual, kept = syscall.S_IFDIR, 0o755, 0o7777
+	}
+	octal, octalErr := strconv.ParseUint(text, 8, 16)
+	decimal, _ := strconv.ParseUint(text, 10, 32)
+	for _, mode := range []uint64{decimal, octal} {
+		if t := mode &^ 0o7777; t == kind || t == syscall.S_IFLNK && !dir {
+			return uint32(t | mode&kept)
+		}
+	}
+	if octalErr == nil && octal <= 0o7777 {
+		return uint32(kind | octal&kept)
+	}
+	return uint32(kind | usual)
+}
+
+// open opens an object for reading.
+func (b *bucket) open(ctx context.Context, path string) (*original, error) {
+	i, err := b.client.StatObject(ctx, b.name, b.prefix+path, minio.StatObjectOptions{})
+	if err != nil {
+		return nil, err
+	}
+	d := &download{info: describeObject(path, &i), get: func(off int64) (io.ReadCloser, error) {
+		var o minio.GetObjectOptions
+		err := o.SetMatchETag(i.ETag)
+		if err == nil && off > 0 {
+			err = o.SetRange(off, 0)
+		}
+		if err != nil {
+			return nil, err
+		}
+		body, _, _, err := b.client.GetObject(ctx, b.name, b.prefix+path, o)
+		return body, err
+	}}
+	return &original{d, d.info, i.UserMetadata[metaSum]}, nil
+}
+
+// A download is an object that one goroutine reads. Reads that follow each other share one GET.
 type download struct {
-	*minio.Object
 	info fs.FileInfo
-	sum  string // that an upload recorded
+	get  func(off int64) (io.ReadCloser, error) // returns the bytes from off to the end
+	body io.ReadCloser                          // of the GET under way, or nil
+	next int64                                  // the offset of body's next byte
 }
 
 func (d *download) Stat() (fs.FileInfo, error) { return d.info, nil } // GET asks for one ETag, so the object cannot change
 
-func (b *bucket) open(ctx context.Context, f staged) (*download, error) {
-	o, err := b.client.GetObject(ctx, b.name, b.prefix+f.path, minio.GetObjectOptions{})
-	if err != nil {
-		return nil, err
-	}
-	i, err := o.Stat()
-	if err != nil {
-		o.Close()
-		return nil, err
-	}
-	info := newObject(f.path, i.Size, i.LastModified, syscall.S_IFREG|0o644)
-	var mode uint32
-	if _, err := fmt.Sscanf(i.UserMetadata[metaMode], "%o", &mode); err == nil {
-		info.stat.Mode = syscall.S_IFREG | mode&0o777
-	}
-	if sec, frac, _ := strings.Cut(i.UserMetadata[metaMtime], "."); sec != "" {
-		var s, ns int64
-		_, err := fmt.Sscan(sec, &s)
-		if _, nerr := fmt.Sscanf((frac + "000000000")[:9], "%d", &ns); err == nil && nerr == nil {
-			info.mtime = time.Unix(s, ns)
+// ReadAt reads bytes that lie within the object. If the connection breaks after it has delivered some, another GET goes on.
+func (d *download) ReadAt(p []byte, off int64) (n int, err error) {
+	for n < len(p) {
+		fresh := d.body == nil || d.next != off+int64(n)
+		if fresh {
+			d.Close()
+			d.next = off + int64(n)
+			if d.body, err = d.get(d.next); err != nil {
+				return n, err
+			}
+		}
+		k, err := io.ReadFull(d.body, p[n:])
+		n, d.next = n+k, d.next+int64(k)
+		if err != nil {
+			d.Close()
+			if fresh && k == 0 {
+				return n, err
+			}
 		}
 	}
-	return &download{o, info, i.UserMetadata[metaSum]}, nil
+	return n, nil
 }
 
-// upload stores a local file. It reads the file twice: its sum goes ahead of the bytes. The server checks each part
-// that arrives, and refuses a changed one.
-func (b *bucket) upload(ctx context.Context, in content, e *Entry, moved func(int64)) error {
-	h := sha256.New()
-	if _, err := io.Copy(h, &reader{ctx, io.NewSectionReader(in, 0, e.Size)}); err != nil {
-		return err
-	}
-	e.SHA256 = fmt.Sprintf("%x", h.Sum(nil))
-	again := sha256.New()
-	up, err := b.client.PutObject(ctx, b.name, b.prefix+e.name(), io.TeeReader(io.NewSectionReader(in, 0, e.Size), io.MultiWriter(again, counter(moved))), e.Size,
-		minio.PutObjectOptions{ContentType: "application/octet-stream", UserMetadata: map[string]string{
-			metaMtime: fmt.Sprintf("%d.%09d", e.Mtime.Unix(), e.Mtime.Nanosecond()), metaMode: e.Mode, metaSum: e.SHA256,
-		}, SendContentMd5: true, DisableContentSha256: true}) // all servers check MD5; not all understand payload that is signed in chunks
-	if err != nil {
-		return err
-	}
-	if sum := fmt.Sprintf("%x", again.Sum(nil)); sum != e.SHA256 || up.Size != e.Size {
-		return fmt.Errorf("it was changed while it was copied: %w", ErrMismatch)
+func (d *download) Close() error {
+	if d.body != nil {
+		d.body.Close()
+		d.body = nil
 	}
 	return nil
 }
 
-// counter is a writer that reports the numbers of bytes.
-type counter func(int64)
-
-func (c counter) Write(p []byte) (int, error) {
-	c(int64(len(p)))
-	return len(p), nil
-}
-
-// has reports whether an earlier upload of this entry is there.
-func (b *bucket) has(ctx context.Context, e *Entry) bool {
-	i, err := b.client.StatObject(ctx, b.name, b.prefix+e.name(), minio.StatObjectOptions{})
-	return err == nil && i.Size == e.Size && i.UserMetadata[metaSum] == e.SHA256
+// downloadLink makes the symbolic link that an object stands for.
+func (c *stageCopy) downloadLink(in *original, e *Entry) error {
+	if in.info.Size() >= syscall.PathMax {
+		return fmt.Errorf("its mode says that it is a symbolic link, but it has %d bytes: %w", in.info.Size(), rfs.ErrInvalid)
+	}
+	target := make([]byte, in.info.Size())
+	if _, err := in.ReadAt(target, 0); err != nil {
+		return err
+	}
+	c.bytes(in.info.Size())
+	e.Target, e.RawTarget = string(target), raw(string(target))
+	return c.symlink(e.Target, staged{path: e.name(), info: in.info})
 }

@@ -40,7 +40,7 @@ func newS3(t *testing.T) (uploads *atomic.Int64) {
 func TestStagingToS3AndBack(t *testing.T) {
 	uploads := newS3(t)
 	from, back := sourceTree(t), t.TempDir()
-	for _, name := range []string{"soft", "odd \xff\n<name>", "a/deep/empty"} { // S3 has no links, no empty directories, and keys in UTF-8
+	for _, name := range []string{"odd \xff\n<name>"} { // keys are in UTF-8
 		ok(t, os.RemoveAll(filepath.Join(from, name)))
 	}
 	out := Staging{From: from, To: "s3://results/run7/", Manifest: filepath.Join(t.TempDir(), "manifest")}

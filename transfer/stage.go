@@ -3,10 +3,10 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,19 +21,27 @@ import (
 // A Staging copies a tree from one mounted file system to another: into a job's space before the job, and out of it after.
 // One of the two can be in S3.
 //
-//	plan      walk the source
+//	plan      remove the old manifest; walk the source and make the directories
 //	copy      file --read, SHA-256--> .rfs-part-XXXX --read again, SHA-256--> rename; a line in the journal
-//	seal      hard links, symbolic links and the attributes of directories; the manifest comes last
+//	seal      links, pipes and the attributes of directories; the manifest comes last
 //
-// Files keep their mode, mtime and holes, and if root copies also their owner. A file that cannot be copied does not keep
-// the others from it. The same staging, started again, copies only what is not in its journal yet.
+// The copy is what cp -a makes, with two exceptions: a set-group-ID destination gives its group, and a link that is named as
+// the source is followed. A file that cannot be copied does not keep the others from it. The same staging, started again,
+// skips what its journal lists, and does not write files whose copies have the right sum already.
 //
 // Several processes, on several nodes, can share one staging. Each copies its part of the files. The one that finishes last seals.
+// Different stagings can have the same destination at the same time.
 type Staging struct {
-	From, To string // local directories, or s3://BUCKET/PREFIX
+	// From and To are local directories, or s3://BUCKET/PREFIX. From can also be a file, which is copied into To.
+	From, To string
 	// Name is the only name of From that is copied, with everything below it. Empty: all are.
 	Name string
-	// Manifest is the file that lists all names with their sums. It is written when everything is copied and verified.
+	// ID tells this staging from others with the same destination. All shares and all tries need the same. Empty: From and Name.
+	ID string
+	// Attempt names one start of all shares together. A share then waits for the others of this start, and does not take the end
+	// of an earlier one for theirs. Empty: shares are started one by one.
+	Attempt string
+	// Manifest is the file that lists all names with their sums. It is removed first, and written when everything is copied and verified.
 	// Empty: there is none. Copies to S3 need one, because their journal stands beside it.
 	Manifest string
 	// Share is the number, from 0, of this process among Shares. Shares 0 means 1.
@@ -43,6 +51,8 @@ type Staging struct {
 	// Planned, Moved and Skipped are as in a Copier.
 	Planned, Moved func(files int, bytes int64)
 	Skipped        func(path, why string)
+	// Dropped is called once for each name of an extended attribute that the destination does not take. May be nil.
+	Dropped func(path, attribute string)
 }
 
 // StageResult is the outcome of a Staging.
@@ -70,22 +80,26 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	if s.Share < 0 || s.Share >= s.Shares {
 		return r, fmt.Errorf("share %d of %d: %w", s.Share, s.Shares, rfs.ErrInvalid)
 	}
-	c := &stageCopy{Staging: s, linked: map[fileID]string{}}
+	c := &stageCopy{Staging: s, linked: map[fileID]string{}, failed: map[string]bool{}, group: -1}
 	defer c.close()
-	if err := c.open(); err != nil {
+	if err := c.open(ctx); err != nil {
 		return r, fmt.Errorf("stage: %w", err)
 	}
-	if err := c.plan(ctx); err != nil {
-		return r, fmt.Errorf("stage %s: %w", s.From, err)
-	}
-	if c.journal, err = openJournal(s.journalPath(s.Share)); err != nil {
+	if c.journal, err = openJournal(c.journalPath(s.Share)); err != nil {
 		return r, fmt.Errorf("stage to %s: %w", s.To, err)
 	}
-	err = c.files(ctx, s.share(c.names))
-	if err == nil && len(c.result.Failed) == 0 {
-		if err = c.journal.end(len(c.journal.done)); err == nil {
-			err = c.seal(ctx)
-		}
+	if err := withoutUmask(func() error { return c.plan(ctx) }); err != nil {
+		c.journal.removeIfEmpty()
+		return r, fmt.Errorf("stage %s: %w", s.From, err)
+	}
+	mine := c.share()
+	c.planned(mine)
+	err = c.files(ctx, mine)
+	if err == nil {
+		err = c.journal.end(s.Attempt)
+	}
+	if err == nil {
+		err = c.seal(ctx)
 	}
 	return c.result, errors.Join(err, failure(c.result.Failed))
 }
@@ -103,87 +117,83 @@ func failure(failed []string) error {
 	return fmt.Errorf("%d files are not copied; the same command copies the rest:\n  %s", len(failed), text)
 }
 
+// stageCopy is a Staging under way.
+type stageCopy struct {
+	*Staging
+	key          string            // stands for the ID in the names of journals and part files
+	dir, only    string            // the local source: a directory, and its only name that is copied, if any
+	from, to     *tree             // one of them is nil if
+	download, up *bucket           // the source or the destination is in S3
+	top          fs.FileInfo       // of the local destination
+	topIsCopy    bool              // the destination is the copy of the source's top directory, and gets its attributes
+	group        int               // that a set-group-ID destination gives to all copies, or -1
+	names        []staged          // parents come before their children
+	linked       map[fileID]string // the first names of files that have several
+	dropped      sync.Map          // names of attributes for which Dropped was called
+	journal      *journal
+
+	mu     sync.Mutex // guards what follows, and the journal
+	result StageResult
+	failed map[string]bool // the paths in result.Failed
+}
+
 // journalPath names the journal of a share. It stands beside the manifest, or in the destination.
-func (s *Staging) journalPath(share int) string {
-	base := s.Manifest
-	if base == "" {
-		base = filepath.Join(s.To, ".rfs-staging")
-	}
-	return fmt.Sprintf("%s.part-%d-of-%d", base, share+1, s.Shares)
+func (c *stageCopy) journalPath(share int) string {
+	return fmt.Sprintf("%s.%s.part-%d-of-%d", cmp.Or(c.Manifest, filepath.Join(c.To, ".rfs-staging")), c.key, share+1, c.Shares)
+}
+
+// isShared reports whether one of the shares copies the name. The others are left to the process that seals.
+func (c *stageCopy) isShared(n staged) bool {
+	return c.up != nil || n.info.Mode().IsRegular() && n.same == ""
 }
 
 // share returns the files that this process copies. The largest ones are dealt out first, so that the shares are about equal.
-func (s *Staging) share(names []staged) (mine []staged) {
-	var files []staged
-	for _, n := range names {
-		if n.info.Mode().IsRegular() && n.same == "" {
-			files = append(files, n)
-		}
-	}
-	slices.SortStableFunc(files, func(a, b staged) int { return cmp.Compare(b.info.Size(), a.info.Size()) })
-	for i := s.Share; i < len(files); i += s.Shares {
+func (c *stageCopy) share() (mine []staged) {
+	files := slices.DeleteFunc(slices.Clone(c.names), func(n staged) bool { return !c.isShared(n) })
+	slices.SortStableFunc(files, func(a, b staged) int { return cmp.Compare(sizeOf(b.info), sizeOf(a.info)) })
+	for i := c.Share; i < len(files); i += c.Shares {
 		mine = append(mine, files[i])
 	}
 	return mine
 }
 
-// stageCopy is a Staging under way.
-type stageCopy struct {
-	*Staging
-	from, to     *tree             // one of them is nil if
-	download, up *bucket           // the source or the destination is in S3
-	names        []staged          // parents come before their children
-	linked       map[fileID]string // the first names of files that have several
-	journal      *journal
-
-	mu     sync.Mutex // guards result and the journal
-	result StageResult
+// fail notes a name that is not copied.
+func (c *stageCopy) fail(path string, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.failed[path] {
+		c.failed[path] = true
+		c.result.Failed = append(c.result.Failed, fmt.Sprintf("%s: %v", path, err))
+	}
 }
 
 // open opens both sides, and makes the destination if it is a local directory.
-func (c *stageCopy) open() (err error) {
-	if c.download, err = openBucket(c.From); err != nil {
-		return err
-	}
-	if c.up, err = openBucket(c.To); err != nil {
-		return err
-	}
+func (c *stageCopy) open(ctx context.Context) (err error) {
 	switch {
-	case c.download != nil && c.up != nil:
+	case InS3(c.From) && InS3(c.To):
 		return fmt.Errorf("both sides are in S3: %w", rfs.ErrInvalid)
-	case c.up != nil && c.Manifest == "":
+	case InS3(c.To) && c.Manifest == "":
 		return fmt.Errorf("a copy to S3 needs a manifest: %w", rfs.ErrInvalid)
+	case c.From == "" || c.To == "":
+		return fmt.Errorf("the source or the destination is an empty path: %w", rfs.ErrInvalid)
 	}
-	if c.download == nil {
-		if c.from, err = openTree(c.From); err != nil {
-			return err
-		}
-	}
-	if c.up == nil {
-		if err = c.makeTop(); err == nil {
-			c.to, err = openTree(c.To)
-		}
-	}
-	return err
-}
-
-// makeTop makes the destination unless it exists. If all of a directory is copied, it gets the permissions of that.
-func (c *stageCopy) makeTop() error {
-	if err := os.MkdirAll(filepath.Dir(filepath.Clean(c.To)), 0o777); err != nil {
+	c.key = fmt.Sprintf("%.6x", sha256.Sum256([]byte(cmp.Or(c.ID, c.From+"\x00"+c.Name))))
+	if err := removeManifest(c.Manifest); err != nil {
 		return err
 	}
-	err := os.Mkdir(c.To, 0o777)
-	switch {
-	case errors.Is(err, os.ErrExist):
-		return nil
-	case err != nil || c.from == nil || c.Name != "":
-		return err
+	if InS3(c.From) {
+		c.download, err = openBucket(ctx, c.From)
+	} else {
+		err = c.openSource()
 	}
-	info, err := c.from.Stat(".")
 	if err != nil {
 		return err
 	}
-	return os.Chmod(c.To, info.Mode().Perm()|0o700)
+	if InS3(c.To) {
+		c.up, err = openBucket(ctx, c.To)
+		return err
+	}
+	return c.openDestination()
 }
 
 func (c *stageCopy) close() {
@@ -197,61 +207,21 @@ func (c *stageCopy) close() {
 	}
 }
 
-// plan lists the names of the source, and makes the directories.
-func (c *stageCopy) plan(ctx context.Context) error {
-	if c.download != nil {
-		return c.download.walk(ctx, c.add)
+func (c *stageCopy) planned(names []staged) {
+	if c.Planned == nil {
+		return
 	}
-	return fs.WalkDir(c.from.FS(), cmp.Or(c.Name, "."), func(path string, _ fs.DirEntry, err error) error {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		var info fs.FileInfo
-		if err == nil {
-			info, err = c.from.Lstat(path)
-		}
-		if err == nil {
-			return c.add(path, info)
-		}
-		if path != "." { // such as a directory that its owner may not read
-			c.result.Failed = append(c.result.Failed, fmt.Sprintf("%s: %v", path, err))
-			return nil
-		}
-		return err
-	})
-}
-
-// add plans the copy of one name, and makes it if it is a directory.
-func (c *stageCopy) add(path string, info fs.FileInfo) (err error) {
-	if kind := uncopyable(info.Mode()); kind != "" {
-		if c.Skipped != nil {
-			c.Skipped(path, kind)
-		}
-		return nil
-	}
-	n := staged{path: path, info: info}
-	if st := info.Sys().(*syscall.Stat_t); info.Mode().IsRegular() && st.Nlink > 1 && c.up == nil {
-		key := fileID{st.Dev, st.Ino}
-		if n.same = c.linked[key]; n.same == "" {
-			c.linked[key] = path
+	files, bytes := 0, int64(0)
+	for _, n := range names {
+		if n.info.Mode().IsRegular() {
+			files, bytes = files+1, bytes+n.info.Size()
 		}
 	}
-	c.names = append(c.names, n)
-	if info.IsDir() && path != "." && c.up == nil {
-		_, err = c.to.mkdir(path)
-	}
-	return err
+	c.Planned(files, bytes)
 }
 
 // files copies the given files, several at once.
 func (c *stageCopy) files(ctx context.Context, files []staged) error {
-	if c.Planned != nil {
-		var bytes int64
-		for _, f := range files {
-			bytes += f.info.Size()
-		}
-		c.Planned(len(files), bytes)
-	}
 	jobs := c.Jobs
 	if jobs == 0 {
 		jobs = 4
@@ -275,34 +245,39 @@ func (c *stageCopy) note(ctx context.Context, f staged) error {
 	var e Entry
 	var r Result
 	var err error
-	if known && had.isOf(f.info) && c.has(ctx, &had) {
+	skip := known && had.isOf(f.info) && had.Changed.Equal(changeTime(f.info)) && c.has(ctx, &had)
+	if skip {
 		e, r = had, Result{Same: 1}
 		c.bytes(had.Size)
 	} else {
-		e, r, err = c.file(ctx, f)
+		err = c.inWritable(f.path, func() (err error) {
+			e, r, err = c.file(ctx, f)
+			return err
+		})
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	if err != nil {
-		c.result.Failed = append(c.result.Failed, fmt.Sprintf("%s: %v", f.path, err))
+		c.fail(f.path, err)
 		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // nor will the others find room
 			return fmt.Errorf("%s: %w", c.To, err)
 		}
 		return nil
 	}
-	c.result.Files++
-	c.result.Same += r.Same
-	c.result.Bytes += e.Size
-	c.result.Resumed += r.Resumed
-	if c.Moved != nil {
-		c.Moved(1, 0)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if f.info.Mode().IsRegular() {
+		c.result.Files++
+		c.result.Same += r.Same
+		c.result.Bytes += e.Size
+		c.result.Resumed += r.Resumed
+		if c.Moved != nil {
+			c.Moved(1, 0)
+		}
 	}
-	if r.Same > 0 {
+	if skip {
 		return nil
 	}
-	c.journal.done[f.path] = e
 	return c.journal.add(e)
 }

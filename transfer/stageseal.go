@@ -1,0 +1,246 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/random"
+)
+
+// seal ends the staging once all shares have tried their files: it adds the names that are no files of their own, and gives
+// directories their attributes. If nothing has failed, it writes the manifest.
+func (c *stageCopy) seal(ctx context.Context) error {
+	done, ended, err := c.allShares()
+	if err != nil || !ended {
+		return err
+	}
+	if err := c.copyMissing(ctx, done); err != nil {
+		return err
+	}
+	entries := make([]Entry, len(c.names))
+	for i, n := range c.names {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		err := c.inWritable(n.path, func() (err error) {
+			entries[i], err = c.name(n, done)
+			return err
+		})
+		if err != nil {
+			c.fail(n.path, err)
+		}
+		entries[i].Listed, entries[i].Changed = time.Time{}, time.Time{}
+	}
+	if c.up == nil {
+		if err := c.sealDirs(); err != nil {
+			return err
+		}
+	}
+	if len(c.failed) > 0 {
+		return nil
+	}
+	_, topIsCopy := done["."]
+	return c.finish(slices.DeleteFunc(entries, func(e Entry) bool { return e.Path == "" }), topIsCopy && c.up == nil)
+}
+
+// finish writes the manifest and removes the journals. The top directory comes last, because those may be in it.
+func (c *stageCopy) finish(entries []Entry, topIsCopy bool) error {
+	if topIsCopy {
+		c.makeWritable(".")
+	}
+	if c.Manifest != "" {
+		if err := writeManifest(c.Manifest, entries); err != nil {
+			return err
+		}
+	}
+	c.journal.f.Close() // NFS would keep an open file under another name
+	for i := range c.Shares {
+		if err := os.Remove(c.journalPath(i)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	if topIsCopy {
+		if err := c.sealDir(c.names[0]); err != nil {
+			return errors.Join(fmt.Errorf("%s: %w", c.To, err), removeManifest(c.Manifest))
+		}
+	}
+	c.result.Sealed = true
+	return nil
+}
+
+// allShares returns the entries of all journals, and whether all have ended.
+func (c *stageCopy) allShares() (done map[string]Entry, ended bool, err error) {
+	done = map[string]Entry{}
+	for i := range c.Shares {
+		if i == c.Share {
+			continue
+		}
+		j, err := readJournal(c.journalPath(i))
+		if errors.Is(err, os.ErrNotExist) { // not begun yet, or sealed by another process meanwhile
+			return nil, false, nil
+		}
+		if err != nil || !j.ended || c.Attempt != "" && j.attempt != c.Attempt {
+			return nil, false, err
+		}
+		maps.Copy(done, j.done)
+	}
+	maps.Copy(done, c.journal.done)
+	return done, true, nil
+}
+
+// copyMissing copies what the other shares have left: they failed, or saw another tree, or ended so long ago that their copies are gone.
+func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry) error {
+	mine := map[string]bool{}
+	for _, n := range c.share() {
+		mine[n.path] = true
+	}
+	var missing []staged
+	for _, n := range c.names {
+		if !c.isShared(n) || mine[n.path] {
+			continue
+		}
+		// The journals of this attempt are fresh, and a look at each of their files would take as long as a share.
+		e, ok := done[n.path]
+		if !ok || !e.isOf(n.info) || c.Attempt == "" && e.Type == "file" && !c.has(ctx, &e) {
+			missing = append(missing, n)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	err := c.files(ctx, missing)
+	for _, n := range missing {
+		done[n.path] = c.journal.done[n.path]
+	}
+	return err
+}
+
+// name returns the manifest's entry of a name, and makes it if it is a link or a special file. The entry is empty if the name is skipped.
+func (c *stageCopy) name(n staged, done map[string]Entry) (e Entry, err error) {
+	e = newEntry(n.path, n.info)
+	switch {
+	case c.isShared(n):
+		return done[n.path], nil
+	case n.info.IsDir():
+		return e, nil
+	case c.failed[n.same]:
+		return e, fmt.Errorf("it is another name of %s", n.same)
+	case n.same != "":
+		if e = done[n.same]; e.Path == "" {
+			c.skipped(n.path, uncopyable(n.info.Mode()))
+			return e, nil
+		}
+		e.Path, e.Raw, e.Same, e.RawSame = n.path, raw(n.path), n.same, raw(n.same)
+		return e, c.hardLink(n)
+	case e.Type == "link":
+		if e.Target, err = c.from.Readlink(n.path); err == nil {
+			e.RawTarget, err = raw(e.Target), c.symlink(e.Target, n)
+		}
+	default:
+		// Only root makes devices, and some file systems have no special files. These hold no results.
+		if err = c.special(n); errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
+			c.skipped(n.path, uncopyable(n.info.Mode()))
+			e, err = Entry{}, nil
+		}
+	}
+	done[n.path] = e // for its other names
+	return e, err
+}
+
+func (c *stageCopy) hardLink(n staged) error {
+	want, err := c.to.Lstat(n.same)
+	if err != nil {
+		return err
+	}
+	if have, err := c.to.Lstat(n.path); err == nil && os.SameFile(have, want) {
+		return nil
+	}
+	return c.to.replace(n.path, func(path string) error { return c.to.Link(n.same, path) })
+}
+
+func (c *stageCopy) symlink(target string, n staged) error {
+	if have, err := c.to.Readlink(n.path); err != nil || have != target {
+		if err := c.to.replace(n.path, func(path string) error { return c.to.Symlink(target, path) }); err != nil {
+			return err
+		}
+	}
+	return c.copyNameAttrs(n)
+}
+
+// special makes a pipe, a socket or a device.
+func (c *stageCopy) special(n staged) error {
+	st := statOf(n.info)
+	if have, err := c.to.Lstat(n.path); err != nil || have.Mode().Type() != n.info.Mode().Type() || statOf(have).Rdev != st.Rdev {
+		dir, err := c.to.Open(filepath.Dir(n.path))
+		if err != nil {
+			return err
+		}
+		defer dir.Close()
+		err = c.to.replace(n.path, func(path string) error {
+			return unix.Mknodat(int(dir.Fd()), filepath.Base(path), st.Mode&syscall.S_IFMT|0o600, int(st.Rdev))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return c.copyNameAttrs(n)
+}
+
+// replace has create make a name. If the name exists and is no directory, the new one takes its place in one step.
+func (t *tree) replace(path string, create func(path string) error) error {
+	if err := create(path); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	part := filepath.Join(filepath.Dir(path), fmt.Sprintf(".rfs-link-%x", random.Uint64()))
+	if err := create(part); err != nil {
+		return err
+	}
+	defer func() { _ = t.Remove(part) }() // rename also leaves it if both are names of one file
+	return t.Rename(part, path)
+}
+
+// sealDirs gives the directories below the top their attributes, and makes all new names durable.
+func (c *stageCopy) sealDirs() error {
+	for _, n := range slices.Backward(c.names) { // a parent's mode may shut out its owner
+		if n.info.IsDir() && n.path != "." && !c.failed[n.path] {
+			if err := c.sealDir(n); err != nil {
+				c.fail(n.path, err)
+			}
+		}
+	}
+	d, err := c.to.Open(".")
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	return errors.Join(syncOpenDir(d), unix.Syncfs(int(d.Fd())))
+}
+
+func (c *stageCopy) sealDir(n staged) error {
+	var source content
+	if c.from != nil {
+		f, err := c.from.OpenFile(n.path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		source = f
+	}
+	d, err := c.to.OpenFile(n.path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	// syncfs does not reach a file system in user space, such as rfs.
+	return errors.Join(c.copyAttrs(n.path, source, n.info, d), syncOpenDir(d))
+}
