@@ -52,7 +52,7 @@ func (s *Cluster) commands(exe string) (cmds [][]string) {
 	}
 	for _, n := range s.Nodes {
 		words := strings.Fields(strings.ReplaceAll(s.Launch, "{node}", n))
-		cmds = append(cmds, append(words, exe, "ondemand", "node", n))
+		cmds = append(cmds, append(words, exe, "ondemand", "node", "--", n))
 	}
 	return cmds
 }

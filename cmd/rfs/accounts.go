@@ -81,7 +81,7 @@ func getent(database, key string) []string {
 		return f.([]string)
 	}
 	var f []string
-	if out, err := exec.Command("getent", database, key).Output(); err == nil {
+	if out, err := exec.Command("getent", "--", database, key).Output(); err == nil {
 		f = strings.Split(strings.TrimSpace(string(out)), ":")
 	}
 	entries.Store(k, f)

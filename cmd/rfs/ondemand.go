@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -34,14 +35,7 @@ when the job ends: copy results before, for example with "rfs ondemand stop --st
 
 // nameFlag adds the flag that names the cluster, by default as the batch system's job.
 func nameFlag(c *cobra.Command, name *string) {
-	job := "default"
-	for _, env := range []string{"SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID"} {
-		if id, _, _ := strings.Cut(os.Getenv(env), "."); id != "" {
-			job = strings.NewReplacer("[", "_", "]", "").Replace(id) // PBS writes 12[3]
-			break
-		}
-	}
-	c.Flags().StringVar(name, "name", job, "`NAME` of the cluster, by default the job's number")
+	c.Flags().StringVar(name, "name", cmp.Or(batchJob(), "default"), "`NAME` of the cluster, by default the job's number")
 }
 
 // stateOf returns the state directory of a cluster on demand.
@@ -85,7 +79,7 @@ written. A command that is started again finds the running cluster.
 			if err != nil {
 				return err
 			}
-			err = s.Start(state, func() error { return inBackground(c.Context(), "start the cluster", "ondemand", "keep", state) })
+			err = s.Start(state, func() error { return inBackground(c.Context(), "start the cluster", "ondemand", "keep", "--", state) })
 			if err != nil {
 				return err
 			}
@@ -108,6 +102,11 @@ func checkOndemand(s *ondemand.Cluster) error {
 	for _, dir := range []struct{ flag, path string }{{"dir", s.Dir}, {"mount", s.Mount}} {
 		if !filepath.IsAbs(dir.path) {
 			return cli.Usage("--%s %q: want a path that begins with /, as all nodes use it", dir.flag, dir.path)
+		}
+	}
+	for _, name := range s.Nodes {
+		if strings.HasPrefix(name, "-") { // ssh would take it for a flag
+			return cli.Usage("--nodes: %q begins with \"-\": want names of hosts", name)
 		}
 	}
 	n := len(s.Nodes)
@@ -194,13 +193,15 @@ func showOndemand(o *options, c *cobra.Command, state string) error {
 }
 
 func newOndemandStop(o *options) *cobra.Command {
-	var name, results, manifest string
+	var name string
+	var results, manifests []string
 	c := &cobra.Command{
 		Use: "stop", Short: "Stop the cluster of this job, and remove its data from all nodes",
-		Long: `Unmount the cluster on all nodes, stop it, and remove its data. Without a running cluster the command does nothing.
+		Long: `Unmount the cluster on all nodes, stop it, and remove its data. Without a running cluster the command does nothing,
+but fails if it has results to copy.
 
-With --stage-out it copies results first, as "rfs job stage-out" does. If a file cannot be copied, the cluster goes on, and the same command
-tries again. To have all nodes copy, use srun before:
+With --stage-out, which can be repeated, it copies results first, as "rfs job stage-out" does. If a file cannot be copied, the cluster goes
+on, and the same command tries again. To have all nodes copy, use srun before:
 
   RFS_JOB_DIR=/tmp/scratch srun --ntasks-per-node=1 rfs job stage-out $SLURM_JOB_ID results /proj/run7
 
@@ -215,13 +216,11 @@ The cluster also ends with the job. A node that died and comes back may still ha
 			if err != nil {
 				return err
 			}
+			if err := stageResults(c, o, state, results, manifests); err != nil {
+				return err
+			}
 			if !ondemand.Running(state) {
 				return os.RemoveAll(state)
-			}
-			if results != "" {
-				if err := stageResults(c, o, state, results, manifest); err != nil {
-					return err
-				}
 			}
 			down, err := ondemand.Stop(c.Context(), state)
 			if down != "" {
@@ -231,30 +230,9 @@ The cluster also ends with the job. A node that died and comes back may still ha
 		},
 	}
 	nameFlag(c, &name)
-	c.Flags().StringVar(&results, "stage-out", "", "copy the directory PATH of the file system to DESTINATION first: `PATH=DESTINATION`")
-	c.Flags().StringVar(&manifest, "manifest", "", "list all copied names in `FILE`, when everything is copied and verified")
+	c.Flags().StringArrayVar(&results, "stage-out", nil, "copy the directory PATH of the file system to DESTINATION first: `PATH=DESTINATION`; can be repeated")
+	c.Flags().StringArrayVar(&manifests, "manifest", nil, "list all copied names in `FILE`, when everything is copied and verified; one for each --stage-out")
 	return c
-}
-
-// stageResults runs `rfs job stage-out` on the mount of this host.
-func stageResults(c *cobra.Command, o *options, state, results, manifest string) error {
-	path, to, ok := strings.Cut(results, "=")
-	if !ok || path == "" || to == "" {
-		return cli.Usage("--stage-out %q: want PATH=DESTINATION, like results=/proj/run7", results)
-	}
-	spec, err := ondemand.Read(state)
-	if err != nil {
-		return err
-	}
-	for env, value := range map[string]string{jobDir: spec.MountOn(spec.Nodes[0]), stagingEnv: "1"} {
-		if err := os.Setenv(env, value); err != nil {
-			return err
-		}
-	}
-	out := newStageOut(o)
-	out.SetArgs([]string{spec.Name, path, to, "--manifest", manifest})
-	out.SetOut(c.OutOrStdout())
-	return out.ExecuteContext(c.Context())
 }
 
 func newOndemandKeep() *cobra.Command {

@@ -66,7 +66,22 @@ func TestOndemand(t *testing.T) {
 	}
 
 	s.fails(2, "PATH=DESTINATION", "ondemand", "stop", "--stage-out", "results")
-	s.must("ondemand", "stop", "--stage-out", "results="+at("out"))
+	if err := errors.Join(os.Mkdir(at("m", "n1", "logs"), 0o755), os.WriteFile(at("m", "n1", "logs", "f"), []byte("log"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	stop := []string{"ondemand", "stop", "--stage-out", "results=" + at("out"), "--stage-out"}
+	// None of these would save the results, so the cluster goes on.
+	s.fails(2, "ends with the cluster", append(stop, "logs="+at("m", "n2", "saved"))...)
+	s.fails(2, "would both be copied to", append(stop, "logs="+at("out"))...)
+	s.fails(2, "one --manifest for each", append(stop, "logs="+at("logs"), "--manifest", at("manifest"))...)
+	s.fails(4, "no such file", append(stop, "nothing="+at("logs"))...)
+	t.Setenv("SLURM_STEP_NUM_TASKS", "2") // the command copies everything, also in a step of srun
+	t.Setenv("SLURM_PROCID", "1")
+	s.must(append(stop, "logs="+at("logs"))...)
+	if b, err := os.ReadFile(at("logs", "f")); err != nil || string(b) != "log" {
+		t.Errorf("the second result has %q, %v", b, err)
+	}
+	s.fails(1, "nothing is copied", append(stop, "logs="+at("logs"))...)
 	if left, err := os.ReadDir(at("disk")); err != nil || len(left) > 0 {
 		t.Errorf("a node that was killed leaves %v, %v", left, err)
 	}
@@ -105,6 +120,8 @@ func TestOndemandMistakes(t *testing.T) {
 		{"ec:2+1 would fit", "--nodes a,b,c --dir /disk --mount /m --scheme ec:8+2"},
 		{"{node}", "--nodes a,b --dir /disk --mount /m --launch ssh"},
 		{"--launch", "--nodes a,b --dir /disk --mount /m"},
+		{"names of hosts", "--nodes a,-b --dir /disk --mount /m"},
+		{"given twice", "--nodes a,b --nodes c,d --dir /disk --mount /m"},
 		{"--capacity", "--nodes a,b --dir /disk --mount /m --capacity much"},
 		{"node list", "--nodes a[ --dir /disk --mount /m"},
 	} {

@@ -1,32 +1,29 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
-	"syscall"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
-	"rfs/mount"
 	"rfs/transfer"
 )
 
 // jobDir names the environment variable with the directory where a job finds its space.
 const jobDir = "RFS_JOB_DIR"
 
-const stageHelp = `Files keep their mode, mtime and holes, and hard links stay links. Each copy is read again and compared with the
-SHA-256 of its source. A file that cannot be copied does not keep the others from it: the command names it and fails.
-The same command, started again, copies only what is missing.
+const stageHelp = `The copy is what "cp -a" makes, but a set-group-ID destination gives its group, and a link that is named as the source
+is followed. Each copy is read again and compared with the SHA-256 of its source. A file that cannot be copied does not
+keep the others from it: the command names it and fails. The same command, started again, copies only what is missing.
 
 The files are copied as the job's owner. Root can start the command anywhere: it mounts the space for that time. Others
 start it in the job, where $RFS_JOB_DIR names the space. With srun, the processes of the step share the files.
@@ -44,10 +41,7 @@ func newStageIn(o *options) *cobra.Command {
 		Example: "  rfs job stage-in 4711 /proj/in data\n  srun --ntasks-per-node=1 rfs job stage-in $SLURM_JOB_ID /proj/in data",
 		Args:    cli.Args(cobra.ExactArgs(3)),
 		RunE: func(c *cobra.Command, args []string) error {
-			return f.run(c, o, args, func(space string) (from, to string, err error) {
-				to, err = inSpace(space, args[2])
-				return args[1], to, err
-			})
+			return f.run(c, o, stageOrder{job: args[0], outside: args[1], inside: args[2], in: true})
 		},
 	}
 	f.flags(c)
@@ -62,16 +56,13 @@ func newStageOut(o *options) *cobra.Command {
 		Long: `Copy the file PATH of the job's space, or all that the directory PATH holds, into the directory DESTINATION.
 
 With --manifest the command writes a list of all names when everything is copied and verified: a line of JSON each, with
-path, type, size, mode, mtime and SHA-256. While the manifest does not exist, the copy is not complete.
+path, type, size, mode, mtime and SHA-256. It removes an older manifest first: while there is none, the copy is not complete.
 
 ` + stageHelp + cli.ExitHelp,
 		Example: "  rfs job stage-out 4711 results /proj/run7 --manifest /proj/run7.manifest",
 		Args:    cli.Args(cobra.ExactArgs(3)),
 		RunE: func(c *cobra.Command, args []string) error {
-			return f.run(c, o, args, func(space string) (from, to string, err error) {
-				from, err = inSpace(space, args[1])
-				return from, args[2], err
-			})
+			return f.run(c, o, stageOrder{job: args[0], inside: args[1], outside: args[2]})
 		},
 	}
 	f.flags(c)
@@ -101,41 +92,77 @@ func (f *stageFlags) flags(c *cobra.Command) {
 	c.Flags().IntVarP(&f.jobs, "jobs", "j", 4, "number of files to copy at once")
 }
 
-// run stages as the owner of the space. find returns source and destination, given the directory where the space is mounted.
-func (f *stageFlags) run(c *cobra.Command, o *options, args []string, find func(space string) (from, to string, err error)) error {
+// A stageOrder says what a staging copies.
+type stageOrder struct {
+	job             string
+	inside, outside string // a path in the job's space, and one elsewhere
+	in              bool   // the copy goes into the space
+}
+
+// run stages as the owner of the space.
+func (f *stageFlags) run(c *cobra.Command, o *options, order stageOrder) (err error) {
 	if f.jobs < 1 || f.jobs > 256 {
 		return cli.Usage("--jobs %d: want 1 to 256", f.jobs)
 	}
 	s := transfer.Staging{Manifest: f.manifest, Jobs: f.jobs}
-	var err error
 	if s.Share, s.Shares, err = f.shares(); err != nil {
 		return err
 	}
-	space := os.Getenv(jobDir)
+	if f.share == "" && s.Shares > 1 {
+		s.Attempt = os.Getenv("SLURM_JOB_ID") + "." + os.Getenv("SLURM_STEP_ID") + "." + os.Getenv("SLURM_RESTART_COUNT")
+	}
 	if !inJob() {
 		if os.Geteuid() != 0 {
 			return cli.Usage("%s is not set: run this in the job, or as root", jobDir)
 		}
-		return stageAsOwner(c.Context(), o, args[0])
+		return stageAsOwner(c.Context(), o, order.job)
 	}
-	if s.From, s.To, err = find(space); err != nil {
+	space, err := spaceOf(order.job)
+	if err != nil {
 		return err
 	}
-	if !transfer.InS3(s.From) {
-		info, err := os.Stat(s.From)
-		if err != nil {
-			return fmt.Errorf("%s: %w", args[1], errors.Unwrap(err))
-		}
-		if !info.IsDir() {
-			s.From, s.Name = filepath.Split(filepath.Clean(s.From))
-		}
+	if err := order.prepare(&s, space); err != nil {
+		return err
+	}
+	err = stage(c, o, &s, f.quiet)
+	if err != nil && space == passedSpace { // that path means nothing to a person
+		return cli.WithCode(errors.New(strings.ReplaceAll(err.Error(), space, "/jobs/"+order.job)), cli.ExitCode(err))
+	}
+	return err
+}
+
+// prepare sets both sides of a staging, given the directory where the space is mounted.
+func (order stageOrder) prepare(s *transfer.Staging, space string) error {
+	inside, err := inSpace(space, order.inside)
+	if err != nil {
+		return err
+	}
+	if order.outside == "" || order.inside == "" && !order.in {
+		return cli.Usage("a path is empty: \".\" names all of the space")
+	}
+	// The ID is the same wherever the space is mounted, and after `rfs job end --keep` has renamed it.
+	job, _, _ := strings.Cut(order.job, "~")
+	s.From, s.To, s.ID = inside, order.outside, job+" "+filepath.Clean("/"+order.inside)
+	if order.in {
+		s.From, s.To, s.ID = order.outside, inside, job+" "+filepath.Clean(order.outside)
 	}
 	if transfer.InS3(s.To) && s.Manifest == "" {
-		return cli.Usage("a copy to S3 needs --manifest FILE: links and empty directories are only there")
+		return cli.Usage("a copy to S3 needs --manifest FILE, which shows that it is complete")
 	}
-	p := newProgress(c.ErrOrStderr(), f.quiet || o.json)
+	return nil
+}
+
+// stage runs a staging, and shows its progress and its result.
+func stage(c *cobra.Command, o *options, s *transfer.Staging, quiet bool) error {
+	p := newProgress(c.ErrOrStderr(), quiet || o.json)
+	var printing sync.Mutex
 	s.Planned, s.Moved = p.planned, p.moved
 	s.Skipped = func(path, why string) { p.printf("%s is %s: not copied", cli.Name(path), why) }
+	s.Dropped = func(path, attribute string) {
+		printing.Lock()
+		defer printing.Unlock()
+		p.printf("the destination does not take the attribute %s: %s and others are copied without it", cli.Name(attribute), cli.Name(path))
+	}
 	start := time.Now()
 	r, err := s.Run(c.Context())
 	p.end(err)
@@ -153,6 +180,54 @@ func (f *stageFlags) run(c *cobra.Command, o *options, args []string, find func(
 		}
 		fmt.Fprintln(w)
 	}))
+}
+
+// spaceOf returns the directory of a job's space, for a process in that job or in another one.
+func spaceOf(job string) (string, error) {
+	dir := filepath.Clean(os.Getenv(jobDir))
+	if os.Getenv(stagingEnv) != "" || filepath.Base(dir) == job {
+		return dir, nil
+	}
+	own := ownJobNames()
+	amongSpaces := filepath.Base(filepath.Dir(dir)) == "jobs" || slices.Contains(own, filepath.Base(dir))
+	if amongSpaces && filepath.IsLocal(job) && filepath.Base(job) == job && job != "." {
+		other := filepath.Join(filepath.Dir(dir), job)
+		if _, err := os.Stat(other); err == nil {
+			return other, nil
+		}
+	}
+	mounts, _ := os.ReadFile("/proc/self/mounts") // which name a cluster on demand
+	if slices.Contains(own, job) || len(own) == 0 && !amongSpaces || strings.Contains("\n"+string(mounts), "\nrfs:"+job+" "+dir+" ") {
+		return dir, nil
+	}
+	return "", cli.WithCode(fmt.Errorf("the space of job %s is not mounted here, and %s is another job's: set %s to its directory, or run this as root",
+		cli.Name(job), dir, jobDir), cli.ExitNotFound)
+}
+
+// ownJobNames returns the names by which the batch system knows the job of this process.
+func ownJobNames() (names []string) {
+	if job := batchJob(); job != "" {
+		names = append(names, job)
+	}
+	if array := os.Getenv("SLURM_ARRAY_JOB_ID"); array != "" {
+		names = append(names, array+"_"+os.Getenv("SLURM_ARRAY_TASK_ID"))
+	}
+	for _, env := range []string{"SLURM_JOB_ID_HET_GROUP_0", "PBS_JOBID"} {
+		if job := os.Getenv(env); job != "" {
+			names = append(names, job)
+		}
+	}
+	return names
+}
+
+// batchJob returns the number of the job in which this process runs, or "".
+func batchJob() string {
+	for _, env := range []string{"SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID"} {
+		if id, _, _ := strings.Cut(os.Getenv(env), "."); id != "" {
+			return strings.NewReplacer("[", "_", "]", "").Replace(id) // PBS writes 12[3]
+		}
+	}
+	return ""
 }
 
 // inJob reports whether this process runs where the space of its job is mounted. It then needs no cluster to copy files.
@@ -178,68 +253,4 @@ func (f *stageFlags) shares() (i, n int, err error) {
 		return 0, 0, cli.Usage("--share %q: want a number and how many there are, like 2/8", f.share)
 	}
 	return i - 1, n, nil
-}
-
-// stagingEnv is set for the process that copies, so that it does not mount the space again.
-const stagingEnv = "RFS_STAGING"
-
-// stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space.
-func stageAsOwner(ctx context.Context, o *options, job string) (err error) {
-	dir, err := os.MkdirTemp("/run", "rfs-stage-") // not in TMPDIR, which may be root's alone: the owner must get there
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.Remove(dir)) }()
-	if err := mountInBackground(ctx, append(mountFlags(o), "--job", job, "-o", "allow_other"), dir); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, mount.Detach(dir, false)) }()
-	cred, home, err := ownerOf(dir)
-	if err != nil {
-		return err
-	}
-	exe, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, exe, os.Args[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	cmd.Env = append(os.Environ(), jobDir+"="+dir, stagingEnv+"=1", "HOME="+home) // with the keys for S3
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred}
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	var exit *exec.ExitError
-	if err = cmd.Run(); errors.As(err, &exit) {
-		return cli.WithCode(errSaid, max(exit.ExitCode(), 1)) // -1: a signal ended it
-	}
-	return err
-}
-
-// errSaid is the error of a process that has already written what is wrong.
-var errSaid = errors.New("not all files are copied: see above")
-
-// ownerOf returns the user, the groups and the home of a directory's owner.
-func ownerOf(dir string) (cred *syscall.Credential, home string, err error) {
-	info, err := os.Stat(dir)
-	if err != nil {
-		return nil, "", err
-	}
-	st := info.Sys().(*syscall.Stat_t)
-	cred = &syscall.Credential{Uid: st.Uid, Gid: st.Gid}
-	u, err := lookupUserID(strconv.Itoa(int(st.Uid)))
-	if errors.As(err, new(user.UnknownUserIdError)) { // a number needs no name on this host, but then it has no other groups
-		return cred, "/", nil
-	}
-	if err != nil {
-		return nil, "", err
-	}
-	groups, err := groupsOf(u)
-	if err != nil {
-		return nil, "", fmt.Errorf("groups of %s: %w", u.Username, err)
-	}
-	for _, g := range groups {
-		if n, err := strconv.ParseUint(g, 10, 32); err == nil {
-			cred.Groups = append(cred.Groups, uint32(n))
-		}
-	}
-	return cred, u.HomeDir, nil
 }

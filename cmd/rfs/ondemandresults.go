@@ -1,0 +1,123 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/cli"
+	"rfs/ondemand"
+	"rfs/transfer"
+)
+
+// stageResults copies the results of a cluster on demand from the mount of this host. It returns nil only if each of them is
+// verified at a place that outlasts the cluster.
+func stageResults(c *cobra.Command, o *options, state string, results, manifests []string) error {
+	if slices.Equal(results, []string{""}) { // an unset variable of a script says that there are none
+		results = nil
+	}
+	manifests = slices.DeleteFunc(manifests, func(m string) bool { return m == "" })
+	if n := len(manifests); n > 0 && (n != len(results) || n != len(slices.Compact(slices.Sorted(slices.Values(manifests))))) {
+		return cli.Usage("--manifest: want one --manifest for each --stage-out, in their order and with a file of its own, or none")
+	}
+	if len(results) == 0 {
+		return nil
+	}
+	if !ondemand.Running(state) {
+		return fmt.Errorf("no cluster %s was started on this host, or it has ended: nothing is copied", filepath.Base(state))
+	}
+	spec, err := ondemand.Read(state)
+	if err != nil {
+		return err
+	}
+	space, devices := mountsHere(&spec)
+	if space == "" { // the empty mount point would be copied without an error
+		return fmt.Errorf("the cluster %s is not mounted on this host: nothing is copied; run `rfs job stage-out` on another node", spec.Name)
+	}
+	all := make([]transfer.Staging, len(results))
+	for i, result := range results {
+		path, to, ok := strings.Cut(result, "=")
+		if !ok || path == "" || to == "" {
+			return cli.Usage("--stage-out %q: want PATH=DESTINATION, like results=/proj/run7", result)
+		}
+		if len(manifests) > 0 {
+			all[i].Manifest = manifests[i]
+		}
+		if err := (stageOrder{job: spec.Name, inside: path, outside: to}).prepare(&all[i], space); err != nil {
+			return err
+		}
+		for _, place := range []string{to, all[i].Manifest} {
+			if place != "" && !transfer.InS3(place) && slices.Contains(devices, deviceOf(place)) {
+				return cli.Usage("%s is in the file system that ends with the cluster: name a place outside of it", place)
+			}
+		}
+	}
+	if err := checkOverlap(all); err != nil {
+		return err
+	}
+	for i := range all {
+		err = errors.Join(err, stage(c, o, &all[i], false))
+	}
+	return err
+}
+
+// mountsHere returns a mount point of the cluster on this host, or "", and the devices of all of them.
+func mountsHere(spec *ondemand.Cluster) (point string, devices []uint64) {
+	seen := map[string]bool{}
+	for _, node := range spec.Nodes {
+		dir := spec.MountOn(node)
+		var st unix.Statfs_t
+		if !seen[dir] && unix.Statfs(dir, &st) == nil && st.Type == unix.FUSE_SUPER_MAGIC && deviceOf(dir) != deviceOf(filepath.Dir(filepath.Clean(dir))) {
+			point, devices = cmp.Or(point, dir), append(devices, deviceOf(dir))
+		}
+		seen[dir] = true
+	}
+	return point, devices
+}
+
+// deviceOf returns the file system in which a path is, or would be made.
+func deviceOf(path string) uint64 {
+	var st unix.Stat_t
+	for unix.Stat(path, &st) != nil && filepath.Dir(path) != path {
+		path = filepath.Dir(path)
+	}
+	return st.Dev
+}
+
+// checkOverlap refuses stagings of which one would replace a file that another has copied. The stagings report what they cannot read.
+func checkOverlap(all []transfer.Staging) (overlap error) {
+	if len(all) < 2 {
+		return nil
+	}
+	sources := map[string]string{} // by destination
+	for _, s := range all {
+		to, top, walked := s.To, filepath.Dir(s.From), s.From
+		if !transfer.InS3(to) {
+			to, _ = filepath.Abs(to)
+		}
+		if info, err := os.Stat(s.From); err == nil && info.IsDir() {
+			top, walked = s.From, s.From+"/" // it may be a link
+		}
+		_ = filepath.WalkDir(walked, func(from string, e fs.DirEntry, _ error) error {
+			if e == nil || e.IsDir() {
+				return nil
+			}
+			copied := filepath.Join(to, strings.TrimPrefix(from, top))
+			if other, ok := sources[copied]; ok && other != from {
+				overlap = cli.Usage("%s and %s would both be copied to %s: give each --stage-out a destination of its own", cli.Name(other), cli.Name(from), cli.Name(copied))
+				return fs.SkipAll
+			}
+			sources[copied] = from
+			return nil
+		})
+	}
+	return overlap
+}

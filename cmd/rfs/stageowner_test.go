@@ -1,0 +1,105 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"rfs/internal/cli"
+	"rfs/internal/config"
+	"rfs/node"
+)
+
+// In a job, the argument JOB chooses the space.
+func TestSpaceOfAJob(t *testing.T) {
+	dir := t.TempDir()
+	for _, d := range []string{"jobs/7", "jobs/6~1", "7", "8", "scratch"} {
+		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, env := range []string{stagingEnv, "PBS_JOBID", "LSB_JOBID", "SLURM_ARRAY_JOB_ID", "SLURM_JOB_ID_HET_GROUP_0"} {
+		t.Setenv(env, "")
+	}
+	for _, c := range []struct{ own, space, job, want string }{
+		{"7", "jobs/7", "7", "jobs/7"}, {"7", "jobs/7", "6~1", "jobs/6~1"}, {"7", "jobs/7", "5", ""}, {"7", "jobs/7", "..", ""}, {"", "jobs/7", "5", ""},
+		{"7", "7", "8", "8"}, {"7", "7", "9", ""},
+		{"7", "scratch", "7", "scratch"}, {"7", "scratch", "8", ""}, {"", "scratch", "any", "scratch"},
+	} {
+		t.Setenv("SLURM_JOB_ID", c.own)
+		t.Setenv(jobDir, filepath.Join(dir, c.space))
+		have, err := spaceOf(c.job)
+		if strings.TrimPrefix(have, dir+"/") != c.want || (c.want == "") != (cli.ExitCode(err) == cli.ExitNotFound) {
+			t.Errorf("%+v: %q, %v", c, have, err)
+		}
+	}
+}
+
+// Root stages for the owner of a space. Whatever ends the command also ends the copy and the mount.
+func TestStagingByRoot(t *testing.T) {
+	if os.Geteuid() != 0 || !fileExists("/dev/fuse") {
+		t.Skip("needs root and FUSE")
+	}
+	d, err := node.Dev(t.Context(), node.DevOptions{Slots: 8, Capacity: 256 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	s := &story{t: t}
+	dir := t.TempDir()
+	if s.config, err = config.WriteClient(dir, d.ClientConfig()); err != nil {
+		t.Fatal(err)
+	}
+	s.must("job", "create", "1", "--owner", "1234:1234")
+	s.must("job", "create", "roots", "--owner", "0:0")
+	exe, holes := filepath.Join(dir, "rfs"), filepath.Join(dir, "holes") // the owner can reach neither the test's program nor its directory
+	program, err := os.ReadFile("/proc/self/exe")
+	if err := errors.Join(err, os.WriteFile(exe, program, 0o755), os.Chmod(dir, 0o755), os.Chmod(filepath.Dir(dir), 0o755),
+		os.WriteFile(holes, nil, 0o644), os.Truncate(holes, 4<<40)); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("RFS_TEST_IS_RFS", "1")
+	t.Setenv("RFS_CONFIG", s.config)
+	t.Setenv("SUDO_COMMAND", exe+" job")
+	t.Setenv("SUDO_UID", "64030")
+
+	out, err := exec.Command(exe, "job", "stage-in", "--", "roots", s.config, ".").CombinedOutput()
+	if err == nil || !bytes.Contains(out, []byte("never copies as root")) {
+		t.Errorf("a space of root, under sudo: %v: %s", err, out)
+	}
+	out, err = exec.Command(exe, "job", "stage-out", "--", "1", "--help", "--json").CombinedOutput()
+	if err == nil || !bytes.Contains(out, []byte("/jobs/1/--help: no such file")) {
+		t.Errorf("paths that look like flags: %v: %s", err, out)
+	}
+
+	for victim, script := range map[string]string{"rfs": `exec "$@"`, "sudo": `"$@"; exit`} {
+		c := exec.Command("sh", "-c", script, "sh", exe, "job", "stage-in", "1", holes, victim)
+		output, err := c.StdoutPipe()
+		if err := errors.Join(err, c.Start()); err != nil {
+			t.Fatal(err)
+		}
+		until := func(what string, done func() bool) {
+			for end := time.Now().Add(time.Minute); !done(); {
+				if time.Now().After(end) {
+					_ = c.Process.Kill()
+					t.Fatalf("%s: %s", victim, what)
+				}
+			}
+		}
+		until("the copy does not begin", func() bool {
+			_, names, _ := s.rfs("ls", "/jobs/1/"+victim)
+			return strings.Contains(names, ".rfs-part-")
+		})
+		_ = c.Process.Signal(syscall.SIGKILL)
+		_, _ = io.Copy(io.Discard, output) // until the copying process has ended, too
+		_ = c.Wait()
+		until("the space stays mounted", func() bool { return strings.Contains(s.must("job", "show", "1"), "mounted by 0 clients") })
+	}
+}
