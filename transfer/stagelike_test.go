@@ -88,11 +88,7 @@ func generate(t *testing.T, r *rand.Rand, top string) {
 					unix.Setxattr(path, name, []byte(value), 0) // where the file system and the type allow it
 				}
 			}
-			mode := []uint32{0o755, 0o555, 0o500, 0o2750, 0o1777, 0o4711}[r.IntN(6)]
-			if info.IsDir() && mode&0o200 == 0 && os.Geteuid() != 0 { // rsync sets the ACL first, and shuts itself out
-				unix.Removexattr(path, accessACL)
-			}
-			ok(t, unix.Chmod(path, mode))
+			ok(t, unix.Chmod(path, []uint32{0o755, 0o555, 0o500, 0o2750, 0o1777, 0o4711}[r.IntN(6)]))
 		}
 		ok(t, unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{{Sec: 1}, unix.NsecToTimespec(r.Int64N(1.7e18))}, unix.AT_SYMLINK_NOFOLLOW))
 	}
@@ -160,7 +156,11 @@ func TestStagingIsLikeCpAndRsync(t *testing.T) {
 	stage(1 + r.IntN(2))
 	samePortraits(t, "the copy and its source", to, from)
 	unix.Removexattr(dir, defaultACL)
-	for _, tool := range [][]string{{"cp", "-a"}, {"rsync", "-aHAX"}} {
+	tools := [][]string{{"cp", "-a"}}
+	if os.Geteuid() == 0 { // for other users, rsync itself fails in some of the read-only directories
+		tools = append(tools, []string{"rsync", "-aHAX"})
+	}
+	for _, tool := range tools {
 		if _, err := exec.LookPath(tool[0]); err != nil {
 			t.Logf("not compared: %v", err)
 			continue
