@@ -4701,6 +4701,7 @@ func (x *Recovered) GetSize() int64 {
 type Query struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint32                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Nonce   uint64                 `protobuf:"varint,8,opt,name=nonce,proto3" json:"nonce,omitempty"` // of the command that opened the session: it proves that the session is the asker's
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Query_Lookup
@@ -4759,6 +4760,13 @@ func (*Query) Descriptor() ([]byte, []int) {
 func (x *Query) GetSession() uint32 {
 	if x != nil {
 		return x.Session
+	}
+	return 0
+}
+
+func (x *Query) GetNonce() uint64 {
+	if x != nil {
+		return x.Nonce
 	}
 	return 0
 }
@@ -5865,6 +5873,7 @@ type Heartbeat struct {
 	Targets       []*TargetReport        `protobuf:"bytes,2,rep,name=targets,proto3" json:"targets,omitempty"`
 	MapEpoch      uint32                 `protobuf:"varint,3,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
 	EndedSince    uint32                 `protobuf:"varint,4,opt,name=ended_since,json=endedSince,proto3" json:"ended_since,omitempty"` // the cursor of the last answer
+	TakesOpen     bool                   `protobuf:"varint,8,opt,name=takes_open,json=takesOpen,proto3" json:"takes_open,omitempty"`    // the daemon understands HeartbeatReply.open
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5925,6 +5934,13 @@ func (x *Heartbeat) GetEndedSince() uint32 {
 		return x.EndedSince
 	}
 	return 0
+}
+
+func (x *Heartbeat) GetTakesOpen() bool {
+	if x != nil {
+		return x.TakesOpen
+	}
+	return false
 }
 
 type TargetReport struct {
@@ -7465,12 +7481,15 @@ func (x *MapChunk) GetFrom() uint32 {
 }
 
 type HeartbeatReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MapEpoch      uint32                 `protobuf:"varint,1,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
-	EndedCursor   uint32                 `protobuf:"varint,2,opt,name=ended_cursor,json=endedCursor,proto3" json:"ended_cursor,omitempty"`
-	Ended         []uint32               `protobuf:"varint,3,rep,packed,name=ended,proto3" json:"ended,omitempty"`
-	Lease         int64                  `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
-	Down          [][]byte               `protobuf:"bytes,5,rep,name=down,proto3" json:"down,omitempty"` // targets of the node that the map has as down
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	MapEpoch    uint32                 `protobuf:"varint,1,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
+	EndedCursor uint32                 `protobuf:"varint,2,opt,name=ended_cursor,json=endedCursor,proto3" json:"ended_cursor,omitempty"`
+	Ended       []uint32               `protobuf:"varint,3,rep,packed,name=ended,proto3" json:"ended,omitempty"`
+	Lease       int64                  `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
+	Down        [][]byte               `protobuf:"bytes,5,rep,name=down,proto3" json:"down,omitempty"` // targets of the node that the map has as down
+	// If ended lacks sessions that the service no longer lists: all sessions below ended_below have ended, except those in open.
+	EndedBelow    uint32   `protobuf:"varint,8,opt,name=ended_below,json=endedBelow,proto3" json:"ended_below,omitempty"`
+	Open          []uint32 `protobuf:"varint,9,rep,packed,name=open,proto3" json:"open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7540,6 +7559,20 @@ func (x *HeartbeatReply) GetDown() [][]byte {
 	return nil
 }
 
+func (x *HeartbeatReply) GetEndedBelow() uint32 {
+	if x != nil {
+		return x.EndedBelow
+	}
+	return 0
+}
+
+func (x *HeartbeatReply) GetOpen() []uint32 {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
 type EventsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -7552,6 +7585,7 @@ type EventsRequest struct {
 	Trust         int64                  `protobuf:"varint,7,opt,name=trust,proto3" json:"trust,omitempty"`     // ns; for so long the session uses what it caches after an answer; 0: for the lease
 	Counts        []*OpCount             `protobuf:"bytes,16,rep,name=counts,proto3" json:"counts,omitempty"`   // since the last report that was answered; a leader of version 1 is not told
 	Report        uint64                 `protobuf:"varint,17,opt,name=report,proto3" json:"report,omitempty"`  // number of the counts: a leader adds them up once
+	Nonce         uint64                 `protobuf:"varint,24,opt,name=nonce,proto3" json:"nonce,omitempty"`    // as in Query
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7652,6 +7686,13 @@ func (x *EventsRequest) GetCounts() []*OpCount {
 func (x *EventsRequest) GetReport() uint64 {
 	if x != nil {
 		return x.Report
+	}
+	return 0
+}
+
+func (x *EventsRequest) GetNonce() uint64 {
+	if x != nil {
+		return x.Nonce
 	}
 	return 0
 }
@@ -9694,9 +9735,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x03tag\x18\x02 \x01(\v2\x0f.rfs.metapb.TagR\x03tag\"5\n" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x03R\x04size\"\xe6\a\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\"\xfc\a\n" +
 	"\x05Query\x12\x18\n" +
-	"\asession\x18\x01 \x01(\rR\asession\x12,\n" +
+	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
+	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12,\n" +
 	"\x06lookup\x18\x10 \x01(\v2\x12.rfs.metapb.LookupH\x00R\x06lookup\x12/\n" +
 	"\agetattr\x18\x11 \x01(\v2\x13.rfs.metapb.GetattrH\x00R\agetattr\x12/\n" +
 	"\areaddir\x18\x12 \x01(\v2\x13.rfs.metapb.ReaddirH\x00R\areaddir\x122\n" +
@@ -9767,13 +9809,15 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aOpeners\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\"&\n" +
 	"\fListSessions\x12\x16\n" +
-	"\x06fenced\x18\x01 \x01(\bR\x06fenced\"\x91\x01\n" +
+	"\x06fenced\x18\x01 \x01(\bR\x06fenced\"\xb0\x01\n" +
 	"\tHeartbeat\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x122\n" +
 	"\atargets\x18\x02 \x03(\v2\x18.rfs.metapb.TargetReportR\atargets\x12\x1b\n" +
 	"\tmap_epoch\x18\x03 \x01(\rR\bmapEpoch\x12\x1f\n" +
 	"\vended_since\x18\x04 \x01(\rR\n" +
-	"endedSince\"\x86\x01\n" +
+	"endedSince\x12\x1d\n" +
+	"\n" +
+	"takes_open\x18\b \x01(\bR\ttakesOpen\"\x86\x01\n" +
 	"\fTargetReport\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x03R\bcapacity\x12\x12\n" +
@@ -9918,13 +9962,16 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x04 \x01(\fR\x04data\x12\x10\n" +
 	"\x03sum\x18\x05 \x01(\rR\x03sum\x12\x12\n" +
-	"\x04from\x18\x06 \x01(\rR\x04from\"\x90\x01\n" +
+	"\x04from\x18\x06 \x01(\rR\x04from\"\xc5\x01\n" +
 	"\x0eHeartbeatReply\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12!\n" +
 	"\fended_cursor\x18\x02 \x01(\rR\vendedCursor\x12\x14\n" +
 	"\x05ended\x18\x03 \x03(\rR\x05ended\x12\x14\n" +
 	"\x05lease\x18\x04 \x01(\x03R\x05lease\x12\x12\n" +
-	"\x04down\x18\x05 \x03(\fR\x04down\"\x95\x02\n" +
+	"\x04down\x18\x05 \x03(\fR\x04down\x12\x1f\n" +
+	"\vended_below\x18\b \x01(\rR\n" +
+	"endedBelow\x12\x12\n" +
+	"\x04open\x18\t \x03(\rR\x04open\"\xab\x02\n" +
 	"\rEventsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\x12\x12\n" +
@@ -9935,7 +9982,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06ranges\x18\b \x01(\bR\x06ranges\x12\x14\n" +
 	"\x05trust\x18\a \x01(\x03R\x05trust\x12+\n" +
 	"\x06counts\x18\x10 \x03(\v2\x13.rfs.metapb.OpCountR\x06counts\x12\x16\n" +
-	"\x06report\x18\x11 \x01(\x04R\x06report\"\x90\x01\n" +
+	"\x06report\x18\x11 \x01(\x04R\x06report\x12\x14\n" +
+	"\x05nonce\x18\x18 \x01(\x04R\x05nonce\"\x90\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\x06recall\x18\x02 \x01(\v2\x12.rfs.metapb.RecallH\x00R\x06recall\x129\n" +
