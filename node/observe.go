@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/metrics"
+	"rfs/raftmeta/attr"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -82,7 +83,7 @@ func (o *observedConn) Carrier() string {
 type observedHandler struct{ h transport.Handler }
 
 func (o observedHandler) ServeRPC(ctx context.Context, r transport.Request) {
-	if !mayCall(r.Peer().Role, r.Op()) {
+	if attr.PermitOp(r.Peer().Role, r.Op()) != nil {
 		_ = r.Reply(wire.StatusPermission, nil, nil, 0)
 		return
 	}
@@ -100,17 +101,6 @@ func (o observedHandler) ServeRPC(ctx context.Context, r transport.Request) {
 	metrics.Observe(metrics.Server, op, metaLabel, m.status.String(), start, m.bytes)
 	*m = observedRequest{}
 	requests.Put(m)
-}
-
-// mayCall reports whether a peer with that role may use an operation at all. What it may ask of the metadata service depends on the request.
-func mayCall(role rfs.KeyRole, op wire.Op) bool {
-	switch {
-	case role.IsMember():
-		return true
-	case role == rfs.KeyScheduler:
-		return op == wire.OpMeta || op == wire.OpAdmin
-	}
-	return op != wire.OpRaft && op != wire.OpSnapshot // only replicas send these
 }
 
 // observedRequest records the status and size of its reply.

@@ -148,8 +148,13 @@ func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error)
 		return 0, err
 	}
 	s.agent.cursor = rep.Cursor
+	if rep.EndedBelow != 0 {
+		s.endAllBut(rep.EndedBelow, rep.Open)
+	}
 	s.endSessions(rep.Ended)
-	s.cached.end(rep.Ended)
+	if rep.EndedBelow != 0 || len(rep.Ended) > 0 {
+		s.cached.end(s.ended.has)
+	}
 	for id, t := range s.targets {
 		if slices.Contains(rep.Down, id) {
 			s.registerAgain(ctx, t)

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"sync"
 	"sync/atomic"
@@ -64,9 +63,6 @@ const (
 
 // relay passes a PURGE on to other targets, and answers which of them have finished.
 func (s *Server) relay(ctx context.Context, q *request) {
-	if !q.mayCleanUp() {
-		return
-	}
 	r, err := wire.DecodeRelay(q.Header())
 	if _, ok := s.admit(ctx, q, err, 0); !ok {
 		return
@@ -124,19 +120,7 @@ func (s *Server) extents(ctx context.Context, q *request) {
 	}))
 }
 
-// mayCleanUp reports whether the peer may delete files. Else it refuses the request.
-func (q *request) mayCleanUp() bool {
-	if q.Peer().Role.IsMember() {
-		return true
-	}
-	q.fail(wire.StatusPermission, fmt.Errorf("%v needs a %s key", q.op, rfs.KeyMember))
-	return false
-}
-
 func (s *Server) admitInodes(ctx context.Context, q *request) (r wire.InodeRequest, ok bool) {
-	if !q.mayCleanUp() {
-		return r, false
-	}
 	r, err := wire.DecodeInodeRequest(q.Header())
 	_, ok = s.admit(ctx, q, err, 0)
 	return r, ok

@@ -123,14 +123,14 @@ func (ps *cachedPages) dropped(id rfs.InodeID, read pageRead) (awaited bool) {
 }
 
 // end removes the pages of clients whose sessions ended.
-func (ps *cachedPages) end(sessions []rfs.SessionID) {
-	if len(sessions) == 0 || ps.count.Load() == 0 {
+func (ps *cachedPages) end(ended func(rfs.SessionID) bool) {
+	if ps.count.Load() == 0 {
 		return
 	}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for id := range ps.of {
-		ps.remove(id, func(p *cachedPage) bool { return slices.Contains(sessions, p.session) })
+		ps.remove(id, func(p *cachedPage) bool { return ended(p.session) })
 	}
 }
 

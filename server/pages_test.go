@@ -119,7 +119,7 @@ func TestCachedPages(t *testing.T) {
 	}
 	done = await(2, number)
 	c.until("an AWAIT", awaited(2))
-	c.member(2).s.cached.end([]rfs.SessionID{other, reader})
+	c.member(2).s.cached.end(func(id rfs.SessionID) bool { return id == other || id == reader })
 	<-done
 	if n := c.member(2).s.cached.count.Load(); n != 0 {
 		t.Errorf("%d pages are left", n)

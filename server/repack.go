@@ -20,9 +20,6 @@ import (
 //
 // A pack with the new number is deleted if the metadata leader does not hear the answer.
 func (s *Server) repack(ctx context.Context, q *request) {
-	if !q.mayCleanUp() {
-		return
-	}
 	r, err := wire.DecodeRepack(q.Header())
 	sl, ok := s.admit(ctx, q, err, toLeader)
 	if !ok {

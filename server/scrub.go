@@ -2,13 +2,11 @@ package server
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/metrics"
 	"rfs/internal/pause"
@@ -246,10 +244,6 @@ func (s *Server) saveScrub(t *target) {
 // scrub answers how far the target's scrub is. With FlagScrub it begins a pass, unless one that was asked for is under way.
 func (s *Server) scrub(q *request) {
 	x, ask := &q.t.scrub, q.c.Flags&wire.FlagScrub != 0
-	if ask && !q.Peer().Role.IsMember() {
-		q.fail(wire.StatusPermission, fmt.Errorf("a scrub needs a %s key", rfs.KeyMember))
-		return
-	}
 	u, err := q.t.store.Stat()
 	if err != nil {
 		q.failStore(err)

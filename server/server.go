@@ -12,6 +12,7 @@
 //
 // The other files:
 //
+//	access.go            refuses what the peer's key does not allow
 //	commit.go, read.go, query.go   the other requests
 //	leader.go, fold.go   the stripe's leader settles versions that are not known complete, orders writers, and folds overlays
 //	gather.go            writes the stripes of which several clients have parts
@@ -295,6 +296,9 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 		return
 	}
 	q.t = t
+	if !q.permitted() {
+		return
+	}
 	if isBackground(q) {
 		end, err := s.beginPiece(ctx, t, s.periodOf(&c))
 		if err != nil {

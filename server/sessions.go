@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"sync"
 
 	"rfs"
@@ -11,6 +12,16 @@ import (
 type endedSessions struct {
 	mu  sync.RWMutex
 	ids map[rfs.SessionID]struct{}
+	// All sessions with numbers under below have ended, too, except those in open, which is sorted.
+	below rfs.SessionID
+	open  []rfs.SessionID
+}
+
+// reset replaces all that e knows.
+func (e *endedSessions) reset(below rfs.SessionID, open []rfs.SessionID) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.ids, e.below, e.open = nil, below, open
 }
 
 func (e *endedSessions) add(ids []rfs.SessionID) {
@@ -27,8 +38,11 @@ func (e *endedSessions) add(ids []rfs.SessionID) {
 func (e *endedSessions) has(id rfs.SessionID) bool {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
-	_, ok := e.ids[id]
-	return ok
+	if _, ok := e.ids[id]; ok || id >= e.below {
+		return ok
+	}
+	_, open := slices.BinarySearch(e.open, id)
+	return !open
 }
 
 // hasAny reports whether one of the sessions has ended.
@@ -49,5 +63,12 @@ func (s *Server) endSessions(ids []rfs.SessionID) {
 	}
 	s.ended.add(ids)
 	s.gate.Lock() // waits for the changes under way, which began before
+	defer s.gate.Unlock()
+}
+
+// endAllBut is endSessions for all sessions with numbers under below, except those that are open.
+func (s *Server) endAllBut(below rfs.SessionID, open []rfs.SessionID) {
+	s.ended.reset(below, open)
+	s.gate.Lock()
 	defer s.gate.Unlock()
 }

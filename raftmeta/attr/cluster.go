@@ -32,6 +32,10 @@ type HeartbeatReply struct {
 	// daemon refuses their PREPAREs.
 	Ended  []rfs.SessionID
 	Cursor uint32
+	// EndedBelow, if it is not 0, replaces all that the daemon knew: the sessions with lower numbers have ended, except those in Open,
+	// which is in ascending order. The service says so to a daemon that has missed more ends than it lists.
+	EndedBelow rfs.SessionID
+	Open       []rfs.SessionID
 	// Lease is how long the daemon may serve after it sent the heartbeat.
 	Lease time.Duration
 	// Down are targets of the node that are down in the map, or not in it.

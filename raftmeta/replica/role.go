@@ -7,70 +7,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
+	"rfs/transport/wire"
 )
-
-// permitted refuses requests that the peer's key does not allow. With a client's key (rfs.KeyClient) a peer may not change the cluster,
-// speak for one of its servers, end the sessions of others, or manage the spaces of jobs. With a scheduler's key it may do only the last.
-func permitted(p transport.Peer, m proto.Message) error {
-	what := m.ProtoReflect().Descriptor().Name()
-	switch {
-	case p.Role.IsMember():
-		return nil
-	case p.Role == rfs.KeyScheduler:
-		if schedulerMay(m) {
-			return nil
-		}
-		return fmt.Errorf("%s of %s: %w: its cluster key is a scheduler's, which is for the spaces of jobs alone (rfs job)", what, p.Node, rfs.ErrPermission)
-	}
-	switch m := m.(type) {
-	case *metapb.Request:
-		if m.GetQuery().GetHeartbeat() == nil && m.GetQuery().GetListJobs() == nil && m.GetQuery().GetTopJobs() == nil && clientMay(m.GetCommand()) {
-			return nil
-		}
-	case *metapb.AdminRequest:
-		if m.GetStatus() != nil {
-			return nil
-		}
-	case *metapb.EventsRequest:
-		return nil
-	}
-	return fmt.Errorf("%s of %s: %w: its cluster key is a client's, and this takes a member's", what, p.Node, rfs.ErrPermission)
-}
-
-// schedulerMay reports whether a request concerns the spaces of jobs, or only reads the cluster's state, where the pools are.
-func schedulerMay(m proto.Message) bool {
-	switch m := m.(type) {
-	case *metapb.Request:
-		c, q := m.GetCommand(), m.GetQuery()
-		return c.GetCreateJob() != nil || c.GetEndJob() != nil || c.GetExtendJob() != nil || q.GetListJobs() != nil || q.GetTopJobs() != nil || q.GetGetMap() != nil
-	case *metapb.AdminRequest:
-		return m.GetStatus() != nil
-	}
-	return false
-}
-
-func clientMay(c *metapb.Command) bool {
-	switch op := c.GetOp().(type) {
-	case *metapb.Command_RegisterNode, *metapb.Command_RegisterTarget, *metapb.Command_TargetState, *metapb.Command_TargetSpace, *metapb.Command_SlotSynced, *metapb.Command_TargetsSynced,
-		*metapb.Command_CreatePool, *metapb.Command_DrainTarget, *metapb.Command_RemoveTarget, *metapb.Command_RemoveNode, *metapb.Command_RaiseVersion,
-		*metapb.Command_MoveSlots, *metapb.Command_Maintenance,
-		*metapb.Command_CreateJob, *metapb.Command_EndJob, *metapb.Command_ExtendJob, *metapb.Command_RemoveFiles,
-		*metapb.Command_Purged, *metapb.Command_TrimSwept, *metapb.Command_Recovered, *metapb.Command_ResetClock, *metapb.Command_Repair, *metapb.Command_Repack,
-		*metapb.Command_SetQuota, *metapb.Command_CountStep:
-		return false
-	case *metapb.Command_EndSession:
-		return !op.EndSession.GetExpired()
-	case *metapb.Command_Batch:
-		for _, c := range op.Batch.GetCommands() {
-			if !clientMay(c) {
-				return false
-			}
-		}
-	}
-	return true
-}
 
 // receive decodes the message of r, and checks that the peer may send it.
 func receive(ctx context.Context, r transport.Request, arena metapb.Arena, req proto.Message) error {
@@ -78,4 +20,60 @@ func receive(ctx context.Context, r transport.Request, arena metapb.Arena, req p
 		return err
 	}
 	return permitted(r.Peer(), req)
+}
+
+// permitted refuses requests that the peer's key does not allow.
+func permitted(p transport.Peer, m proto.Message) error {
+	if err := attr.PermitMessage(p.Role, m); err != nil {
+		return fmt.Errorf("request of %s: %w", p.Node, err)
+	}
+	return nil
+}
+
+// A session belongs to the client that opened it. The client proves that by the nonce of its commands: a random number that the state
+// stores with the session, so that each leader knows it, and that no answer reveals. Members may act on all sessions.
+
+// checkSessions refuses a request that names the session of another client.
+func (r *Replica) checkSessions(ctx context.Context, p transport.Peer, m *metapb.Request) *metapb.Response {
+	switch k := m.GetKind().(type) {
+	case *metapb.Request_Command:
+		for _, id := range k.Command.GetEndSession().GetSessions() {
+			if no := r.checkOwner(ctx, p, id, k.Command.GetNonce()); no != nil {
+				return no
+			}
+		}
+		return r.checkOwner(ctx, p, k.Command.GetSession(), k.Command.GetNonce())
+	case *metapb.Request_Query:
+		return r.checkAsker(ctx, p, k.Query.GetSession(), k.Query.GetNonce())
+	}
+	return r.checkOwner(ctx, p, m.GetWait().GetSession(), m.GetWait().GetNonce())
+}
+
+// checkAsker is checkOwner for queries and polls, which have no nonce if the client is older than version 3.
+func (r *Replica) checkAsker(ctx context.Context, p transport.Peer, id uint32, nonce uint64) *metapb.Response {
+	if p.Role.IsMember() || nonce == 0 && r.st.Version() < placement.Version3 {
+		return nil
+	}
+	return r.checkOwner(ctx, p, id, nonce)
+}
+
+// checkOwner refuses the use of a session with another nonce than its own. A session that has ended is left to the request's handler.
+func (r *Replica) checkOwner(ctx context.Context, p transport.Peer, id uint32, nonce uint64) *metapb.Response {
+	if p.Role.IsMember() || id == 0 {
+		return nil
+	}
+	owner, begun := r.st.SessionOwner(rfs.SessionID(id))
+	if !begun { // a newer leader may have opened it
+		if st := r.confirmRead(ctx); st != wire.StatusOK {
+			return r.readFailed(st)
+		}
+		owner, begun = r.st.SessionOwner(rfs.SessionID(id))
+	}
+	switch {
+	case !begun: // it may be another client's by the time that a command is applied
+		return metapb.Refuse(wire.StatusSessionLost, "there is no session %d", id)
+	case owner != 0 && owner != nonce:
+		return metapb.Refuse(wire.StatusPermission, "session %d belongs to another client than %s: only a member's cluster key acts on the sessions of others", id, p.Node)
+	}
+	return nil
 }

@@ -74,10 +74,10 @@ func TestWhatASchedulersKeyAllows(t *testing.T) {
 }
 
 func TestWhatAClientsKeyAllows(t *testing.T) {
-	create := &metapb.Command{Op: &metapb.Command_Create{Create: &metapb.Create{}}}
+	create := &metapb.Command{Session: 1, Op: &metapb.Command_Create{Create: &metapb.Create{}}}
 	pool := &metapb.Command{Op: &metapb.Command_CreatePool{CreatePool: &metapb.CreatePool{}}}
 	batch := func(cs ...*metapb.Command) *metapb.Command {
-		return &metapb.Command{Op: &metapb.Command_Batch{Batch: &metapb.Batch{Commands: cs}}}
+		return &metapb.Command{Session: 1, Op: &metapb.Command_Batch{Batch: &metapb.Batch{Commands: cs}}}
 	}
 	for _, tt := range []struct {
 		m     proto.Message
@@ -87,13 +87,16 @@ func TestWhatAClientsKeyAllows(t *testing.T) {
 		{command(batch(create)), true},
 		{command(batch(create, pool)), false},
 		{command(pool), false},
+		{command(&metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{}}}), false}, // the leader releases files of ended sessions so
+		{command(&metapb.Command{Session: 1, Op: &metapb.Command_Create{Create: &metapb.Create{Then: []*metapb.Command{pool}}}}), false},
+		{command(batch(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{}}})), false},
 		{createJob, false}, {endJob, false}, {extendJob, false}, {listJobs, false}, {topJobs, false},
 		{command(&metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}}), false},
 		{command(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{}}}), true},
 		{command(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Expired: true}}}), false},
-		{&metapb.Request{Kind: &metapb.Request_Query{Query: &metapb.Query{Op: &metapb.Query_Lookup{}}}}, true},
+		{&metapb.Request{Kind: &metapb.Request_Query{Query: &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{}}}}}, true},
 		{&metapb.Request{Kind: &metapb.Request_Query{Query: &metapb.Query{Op: &metapb.Query_Heartbeat{Heartbeat: &metapb.Heartbeat{}}}}}, false},
-		{&metapb.EventsRequest{}, true},
+		{&metapb.EventsRequest{Session: 1}, true},
 		{&metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}}, true},
 		{&metapb.AdminRequest{Kind: &metapb.AdminRequest_RemoveMember{RemoveMember: &metapb.RemoveMember{}}}, false},
 		{&metapb.RaftBatch{}, false},

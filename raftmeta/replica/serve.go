@@ -82,6 +82,9 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request) *metapb.
 	if l == nil || r.space.full.Load() {
 		return r.notLeader()
 	}
+	if rep := r.checkSessions(ctx, req.Peer(), m); rep != nil {
+		return rep
+	}
 	if rep := l.checkVersion(m); rep != nil {
 		return rep
 	}
@@ -384,6 +387,9 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metap
 	}
 	if st := r.confirmRead(ctx); st != wire.StatusOK {
 		return r.readFailed(st)
+	}
+	if rep := r.checkAsker(ctx, req.Peer(), m.GetSession(), m.GetNonce()); rep != nil {
+		return rep
 	}
 	if rep := l.checkClientVersion(m); rep != nil {
 		return rep

@@ -46,7 +46,7 @@ func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean b
 // Heartbeat renews the lease of a node's targets and reports on them. cursor is
 // that of the last reply, 0 at first.
 func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.TargetReport, cursor uint32) (attr.HeartbeatReply, error) {
-	h := &metapb.Heartbeat{Node: node[:], EndedSince: cursor}
+	h := &metapb.Heartbeat{Node: node[:], EndedSince: cursor, TakesOpen: true}
 	for _, t := range targets {
 		h.Targets = append(h.Targets, &metapb.TargetReport{
 			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail,
@@ -60,6 +60,10 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 	out := attr.HeartbeatReply{MapEpoch: rfs.Epoch(r.GetMapEpoch()), Cursor: r.GetEndedCursor(), Lease: time.Duration(r.GetLease())}
 	for _, s := range r.GetEnded() {
 		out.Ended = append(out.Ended, rfs.SessionID(s))
+	}
+	out.EndedBelow = rfs.SessionID(r.GetEndedBelow())
+	for _, s := range r.GetOpen() {
+		out.Open = append(out.Open, rfs.SessionID(s))
 	}
 	for _, t := range r.GetDown() {
 		out.Down = append(out.Down, attr.UUIDFrom(t))

@@ -242,6 +242,7 @@ func (c *Client) query(ctx context.Context, q *metapb.Query, lend int) (*metapb.
 	if q.Session == 0 {
 		q.Session = uint32(c.Session())
 	}
+	q.Nonce = c.nonce
 	rep := new(metapb.Response)
 	return rep, c.do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, lend)
 }
@@ -265,6 +266,7 @@ func (c *Client) do(ctx context.Context, op wire.Op, req proto.Message, rep *met
 	wait, most := firstAttempt, lastAttempt
 	if m, ok := req.(*metapb.EventsRequest); ok { // it is answered when there are any
 		wait += time.Duration(m.GetWait())
+		m.Nonce = c.nonce
 	}
 	if end, ok := ctx.Deadline(); ok { // a heartbeat has one: the client asks each replica in that time, also when some are dead
 		most = min(most, max(time.Until(end)/time.Duration(c.peerCount()), leastAttempt))

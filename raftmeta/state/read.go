@@ -421,14 +421,8 @@ func (s *Machine) SessionInfos() (out []*metapb.SessionInfo) {
 func (s *Machine) HeartbeatReply(h *metapb.Heartbeat, lease time.Duration) *metapb.HeartbeatReply {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	rep := &metapb.HeartbeatReply{MapEpoch: uint32(s.cmap.Epoch), EndedCursor: s.counters.nextEnded, Lease: int64(lease)}
-	first := uint32(1)
-	if s.counters.nextEnded > maxEnded {
-		first = s.counters.nextEnded - maxEnded
-	}
-	for n := max(h.GetEndedSince(), first); n < s.counters.nextEnded; n++ {
-		rep.Ended = append(rep.Ended, uint32(s.ended[n]))
-	}
+	rep := &metapb.HeartbeatReply{MapEpoch: uint32(s.cmap.Epoch), Lease: int64(lease)}
+	s.tellEnded(h, rep)
 	for _, t := range h.GetTargets() {
 		if id := attr.UUIDFrom(t.GetTarget()); !t.GetFailed() && !s.cmap.IsUp(id) {
 			rep.Down = append(rep.Down, id[:])

@@ -1,0 +1,39 @@
+package server
+
+import (
+	"fmt"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// permitted reports whether the peer's key allows the request. Else it refuses the request.
+func (q *request) permitted() bool {
+	role := q.Peer().Role
+	err := attr.PermitData(role, q.op, &q.c)
+	if err == nil && !role.IsMember() && q.op == wire.OpPrepare && q.c.Flags&wire.FlagRepair != 0 {
+		err = q.repairsHeld()
+	}
+	if err != nil {
+		q.fail(wire.StatusPermission, err)
+	}
+	return err == nil
+}
+
+// repairsHeld refuses a repair that would add a version, for which neither floors nor tags count. Of a version that the target holds, prepare
+// takes the repair only if it finds its own bytes corrupt.
+func (q *request) repairsHeld() error {
+	p, _, _, err := wire.DecodePrepare(q.Header())
+	if err != nil {
+		return err
+	}
+	w := scratches.Get().(*scratch)
+	defer scratches.Put(w)
+	verdict, _, err := q.t.admitTag(w, &p)
+	if err == nil && verdict == stripe.Accept {
+		err = fmt.Errorf("repair of version %v, which the target does not hold: %w: that takes a %s key", p.Tag, rfs.ErrPermission, rfs.KeyMember)
+	}
+	return err
+}

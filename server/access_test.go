@@ -1,0 +1,73 @@
+package server
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"testing"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// clientRequest comes from a peer with a client's key.
+type clientRequest struct{ localRequest }
+
+func (*clientRequest) Peer() transport.Peer { return transport.Peer{Role: rfs.KeyClient} }
+
+func TestWhatATargetTakesFromAClient(t *testing.T) {
+	c := newTestCluster(t, "ec:2+2", 4)
+	rng, d := rand.New(rand.NewPCG(1, 2)), c.member(0)
+	send := func(what string, want wire.Status, op wire.Op, hdr, payload []byte) {
+		t.Helper()
+		src := c.buf(payload)
+		defer src.Release()
+		r := &clientRequest{localRequest{op: op, hdr: hdr, src: part{src, len(payload)}}}
+		if d.s.ServeRPC(t.Context(), r); r.rep.Status != want {
+			t.Errorf("%s: %v, want %v", what, r.rep.Status, want)
+		}
+	}
+	prepare := func(what string, want wire.Status, session rfs.SessionID, flags uint8, w *write, payload []byte) {
+		t.Helper()
+		p := wire.Prepare{Common: c.common(one, 0), Tag: w.tag, W: w.w, Length: uint32(len(payload))}
+		p.Session, p.Flags = session, flags
+		send(what, want, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, blockCRCs(p.Key, payload)), payload)
+	}
+	w := c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).send().commit()
+	head := c.common(one, 0)
+	intact := func() {
+		t.Helper()
+		buf, target := make([]byte, chunkstore.MaxPayload), d.s.targets[d.id]
+		if _, _, err := target.store.ReadVersion(head.Key, w.tag, chunkstore.Full, buf); err != nil || !bytes.Equal(buf[:unit], w.shards[0]) {
+			t.Fatalf("the shard does not have its bytes: %v", err)
+		}
+		if held, err := target.versions(head.Key); len(held) != 1 || err != nil {
+			t.Fatalf("the target holds %v, %v", held, err)
+		}
+	}
+	const repair = wire.FlagRepair | wire.FlagComplete
+	other := c.full(one, [][]byte{random(rng, unit), random(rng, unit)})
+	send("a DELETE", wire.StatusPermission, wire.OpDelete, wire.AppendCommon(nil, &head), nil)
+	prepare("a write without a session", wire.StatusPermission, 0, 0, other, other.shards[0])
+	prepare("a repair of a new version", wire.StatusPermission, c.session, repair, other, other.shards[0])
+	prepare("a replacement", wire.StatusPermission, c.session, repair|wire.FlagReplace, w, other.shards[0])
+	prepare("a repair of good bytes, which is ignored", wire.StatusOK, c.session, repair, w, other.shards[0])
+	intact()
+	damage(t, d.dir, w.shards[0][12288:12300])
+	prepare("a repair of corrupt bytes", wire.StatusOK, c.session, repair, w, w.shards[0])
+	intact()
+	prepare("a write", wire.StatusOK, c.session, 0, other, other.shards[0])
+}
+
+func TestSessionsThatEndedUnseenAreRefused(t *testing.T) {
+	var e endedSessions
+	e.add([]rfs.SessionID{2, 12})
+	e.reset(10, []rfs.SessionID{3, 7})
+	e.add([]rfs.SessionID{7, 11})
+	for id, want := range map[rfs.SessionID]bool{1: true, 2: true, 3: false, 7: true, 9: true, 10: false, 11: true, 12: false} {
+		if e.has(id) != want {
+			t.Errorf("session %d has ended: %v, want %v", id, !want, want)
+		}
+	}
+}
