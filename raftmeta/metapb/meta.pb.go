@@ -1155,6 +1155,7 @@ type EndSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sessions      []uint32               `protobuf:"varint,1,rep,packed,name=sessions,proto3" json:"sessions,omitempty"`
 	Expired       bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"` // the leases ended: sizes of files open for writing are to be recovered
+	Silent        bool                   `protobuf:"varint,3,opt,name=silent,proto3" json:"silent,omitempty"`   // the leader did not hear from their clients, which may come back; nobody evicted them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1199,6 +1200,13 @@ func (x *EndSession) GetSessions() []uint32 {
 func (x *EndSession) GetExpired() bool {
 	if x != nil {
 		return x.Expired
+	}
+	return false
+}
+
+func (x *EndSession) GetSilent() bool {
+	if x != nil {
+		return x.Silent
 	}
 	return false
 }
@@ -2025,6 +2033,7 @@ type Commit struct {
 	Written       *int64                 `protobuf:"varint,7,opt,name=written,proto3,oneof" json:"written,omitempty"` // upper bound of the bytes that the client wrote since its last commit; none: it did not count
 	Stripes       *uint32                `protobuf:"varint,8,opt,name=stripes,proto3,oneof" json:"stripes,omitempty"` // stripes, from the first on, that the client may have sent bytes of to targets; none: not known
 	Place         *Place                 `protobuf:"bytes,9,opt,name=place,proto3" json:"place,omitempty"`            // the file's bytes lie in a pack, or, if pack is 0, no longer do
+	Run           *Run                   `protobuf:"bytes,10,opt,name=run,proto3" json:"run,omitempty"`               // since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2122,6 +2131,135 @@ func (x *Commit) GetPlace() *Place {
 	return nil
 }
 
+func (x *Commit) GetRun() *Run {
+	if x != nil {
+		return x.Run
+	}
+	return nil
+}
+
+// Run is bytes without a gap that a client has written since its last commit.
+type Run struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64                  `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	Last          int64                  `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"` // the end of the last of them that is not zero; 0: not known
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Run) Reset() {
+	*x = Run{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Run) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Run) ProtoMessage() {}
+
+func (x *Run) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Run.ProtoReflect.Descriptor instead.
+func (*Run) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Run) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *Run) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *Run) GetLast() int64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+// Filled is the beginning of a file that has no holes (attr.Filled).
+type Filled struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	End           int64                  `protobuf:"varint,1,opt,name=end,proto3" json:"end,omitempty"`
+	Last          int64                  `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	Doubt         bool                   `protobuf:"varint,3,opt,name=doubt,proto3" json:"doubt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Filled) Reset() {
+	*x = Filled{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Filled) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Filled) ProtoMessage() {}
+
+func (x *Filled) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Filled.ProtoReflect.Descriptor instead.
+func (*Filled) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Filled) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *Filled) GetLast() int64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *Filled) GetDoubt() bool {
+	if x != nil {
+		return x.Doubt
+	}
+	return false
+}
+
 // Repack begins or ends the rewrite of a pack, which the leader does when less than a half of it is left.
 type Repack struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2134,7 +2272,7 @@ type Repack struct {
 
 func (x *Repack) Reset() {
 	*x = Repack{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2146,7 +2284,7 @@ func (x *Repack) String() string {
 func (*Repack) ProtoMessage() {}
 
 func (x *Repack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2159,7 +2297,7 @@ func (x *Repack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repack.ProtoReflect.Descriptor instead.
 func (*Repack) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Repack) GetPack() uint64 {
@@ -2194,7 +2332,7 @@ type Moved struct {
 
 func (x *Moved) Reset() {
 	*x = Moved{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2344,7 @@ func (x *Moved) String() string {
 func (*Moved) ProtoMessage() {}
 
 func (x *Moved) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2357,7 @@ func (x *Moved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moved.ProtoReflect.Descriptor instead.
 func (*Moved) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Moved) GetInode() uint64 {
@@ -2255,7 +2393,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2405,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2418,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Place) GetPack() uint64 {
@@ -2314,7 +2452,7 @@ type ReserveAppend struct {
 
 func (x *ReserveAppend) Reset() {
 	*x = ReserveAppend{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2326,7 +2464,7 @@ func (x *ReserveAppend) String() string {
 func (*ReserveAppend) ProtoMessage() {}
 
 func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2339,7 +2477,7 @@ func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveAppend.ProtoReflect.Descriptor instead.
 func (*ReserveAppend) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReserveAppend) GetInode() uint64 {
@@ -2366,7 +2504,7 @@ type TrimDone struct {
 
 func (x *TrimDone) Reset() {
 	*x = TrimDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2378,7 +2516,7 @@ func (x *TrimDone) String() string {
 func (*TrimDone) ProtoMessage() {}
 
 func (x *TrimDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2529,7 @@ func (x *TrimDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimDone.ProtoReflect.Descriptor instead.
 func (*TrimDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TrimDone) GetInode() uint64 {
@@ -2420,7 +2558,7 @@ type Setxattr struct {
 
 func (x *Setxattr) Reset() {
 	*x = Setxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2432,7 +2570,7 @@ func (x *Setxattr) String() string {
 func (*Setxattr) ProtoMessage() {}
 
 func (x *Setxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2445,7 +2583,7 @@ func (x *Setxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setxattr.ProtoReflect.Descriptor instead.
 func (*Setxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Setxattr) GetInode() uint64 {
@@ -2486,7 +2624,7 @@ type Removexattr struct {
 
 func (x *Removexattr) Reset() {
 	*x = Removexattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2636,7 @@ func (x *Removexattr) String() string {
 func (*Removexattr) ProtoMessage() {}
 
 func (x *Removexattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2649,7 @@ func (x *Removexattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Removexattr.ProtoReflect.Descriptor instead.
 func (*Removexattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Removexattr) GetInode() uint64 {
@@ -2541,7 +2679,7 @@ type RecallDone struct {
 
 func (x *RecallDone) Reset() {
 	*x = RecallDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2691,7 @@ func (x *RecallDone) String() string {
 func (*RecallDone) ProtoMessage() {}
 
 func (x *RecallDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2704,7 @@ func (x *RecallDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallDone.ProtoReflect.Descriptor instead.
 func (*RecallDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RecallDone) GetInode() uint64 {
@@ -2607,7 +2745,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2619,7 +2757,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2632,7 +2770,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HeldLocks) GetHeld() []*LockSpec {
@@ -2655,7 +2793,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2805,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2818,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -2725,7 +2863,7 @@ type Settle struct {
 
 func (x *Settle) Reset() {
 	*x = Settle{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +2875,7 @@ func (x *Settle) String() string {
 func (*Settle) ProtoMessage() {}
 
 func (x *Settle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +2888,7 @@ func (x *Settle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settle.ProtoReflect.Descriptor instead.
 func (*Settle) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Settle) GetWaitSeq() uint64 {
@@ -2784,7 +2922,7 @@ type SetLayout struct {
 
 func (x *SetLayout) Reset() {
 	*x = SetLayout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2796,7 +2934,7 @@ func (x *SetLayout) String() string {
 func (*SetLayout) ProtoMessage() {}
 
 func (x *SetLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2809,7 +2947,7 @@ func (x *SetLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLayout.ProtoReflect.Descriptor instead.
 func (*SetLayout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SetLayout) GetInode() uint64 {
@@ -2839,7 +2977,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2989,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +3002,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Delegate) GetInode() uint64 {
@@ -2901,7 +3039,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3051,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3064,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Batch) GetCommands() []*Command {
@@ -2963,7 +3101,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +3113,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +3126,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetQuota) GetInode() uint64 {
@@ -3023,7 +3161,7 @@ type Amount struct {
 
 func (x *Amount) Reset() {
 	*x = Amount{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3035,7 +3173,7 @@ func (x *Amount) String() string {
 func (*Amount) ProtoMessage() {}
 
 func (x *Amount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3048,7 +3186,7 @@ func (x *Amount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Amount.ProtoReflect.Descriptor instead.
 func (*Amount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Amount) GetBytes() int64 {
@@ -3077,7 +3215,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3089,7 +3227,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3102,7 +3240,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Reserve) GetAccount() uint64 {
@@ -3130,7 +3268,7 @@ type CountStep struct {
 
 func (x *CountStep) Reset() {
 	*x = CountStep{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +3280,7 @@ func (x *CountStep) String() string {
 func (*CountStep) ProtoMessage() {}
 
 func (x *CountStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +3293,7 @@ func (x *CountStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountStep.ProtoReflect.Descriptor instead.
 func (*CountStep) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CountStep) GetInodes() []uint64 {
@@ -3180,7 +3318,7 @@ type LockSpec struct {
 
 func (x *LockSpec) Reset() {
 	*x = LockSpec{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3192,7 +3330,7 @@ func (x *LockSpec) String() string {
 func (*LockSpec) ProtoMessage() {}
 
 func (x *LockSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3205,7 +3343,7 @@ func (x *LockSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSpec.ProtoReflect.Descriptor instead.
 func (*LockSpec) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LockSpec) GetOwner() uint64 {
@@ -3268,7 +3406,7 @@ type Tag struct {
 
 func (x *Tag) Reset() {
 	*x = Tag{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3280,7 +3418,7 @@ func (x *Tag) String() string {
 func (*Tag) ProtoMessage() {}
 
 func (x *Tag) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3293,7 +3431,7 @@ func (x *Tag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tag.ProtoReflect.Descriptor instead.
 func (*Tag) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Tag) GetHlc() uint64 {
@@ -3329,7 +3467,7 @@ type Addr struct {
 
 func (x *Addr) Reset() {
 	*x = Addr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3479,7 @@ func (x *Addr) String() string {
 func (*Addr) ProtoMessage() {}
 
 func (x *Addr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3492,7 @@ func (x *Addr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addr.ProtoReflect.Descriptor instead.
 func (*Addr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Addr) GetNetwork() string {
@@ -3397,7 +3535,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3547,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3560,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RegisterNode) GetId() []byte {
@@ -3468,7 +3606,7 @@ type RegisterTarget struct {
 
 func (x *RegisterTarget) Reset() {
 	*x = RegisterTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3480,7 +3618,7 @@ func (x *RegisterTarget) String() string {
 func (*RegisterTarget) ProtoMessage() {}
 
 func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3493,7 +3631,7 @@ func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterTarget.ProtoReflect.Descriptor instead.
 func (*RegisterTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RegisterTarget) GetId() []byte {
@@ -3556,7 +3694,7 @@ type TargetState struct {
 
 func (x *TargetState) Reset() {
 	*x = TargetState{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3568,7 +3706,7 @@ func (x *TargetState) String() string {
 func (*TargetState) ProtoMessage() {}
 
 func (x *TargetState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3581,7 +3719,7 @@ func (x *TargetState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetState.ProtoReflect.Descriptor instead.
 func (*TargetState) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TargetState) GetTargets() [][]byte {
@@ -3614,7 +3752,7 @@ type TargetSpace struct {
 
 func (x *TargetSpace) Reset() {
 	*x = TargetSpace{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3626,7 +3764,7 @@ func (x *TargetSpace) String() string {
 func (*TargetSpace) ProtoMessage() {}
 
 func (x *TargetSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3639,7 +3777,7 @@ func (x *TargetSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetSpace.ProtoReflect.Descriptor instead.
 func (*TargetSpace) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TargetSpace) GetSpaces() []*Space {
@@ -3660,7 +3798,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3672,7 +3810,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3685,7 +3823,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Space) GetTarget() []byte {
@@ -3720,7 +3858,7 @@ type SlotSynced struct {
 
 func (x *SlotSynced) Reset() {
 	*x = SlotSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3732,7 +3870,7 @@ func (x *SlotSynced) String() string {
 func (*SlotSynced) ProtoMessage() {}
 
 func (x *SlotSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3745,7 +3883,7 @@ func (x *SlotSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotSynced.ProtoReflect.Descriptor instead.
 func (*SlotSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SlotSynced) GetTarget() []byte {
@@ -3772,7 +3910,7 @@ type TargetsSynced struct {
 
 func (x *TargetsSynced) Reset() {
 	*x = TargetsSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3784,7 +3922,7 @@ func (x *TargetsSynced) String() string {
 func (*TargetsSynced) ProtoMessage() {}
 
 func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3797,7 +3935,7 @@ func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetsSynced.ProtoReflect.Descriptor instead.
 func (*TargetsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TargetsSynced) GetReports() []*SlotSynced {
@@ -3820,7 +3958,7 @@ type SlotEpoch struct {
 
 func (x *SlotEpoch) Reset() {
 	*x = SlotEpoch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3832,7 +3970,7 @@ func (x *SlotEpoch) String() string {
 func (*SlotEpoch) ProtoMessage() {}
 
 func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3845,7 +3983,7 @@ func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotEpoch.ProtoReflect.Descriptor instead.
 func (*SlotEpoch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SlotEpoch) GetSlot() uint32 {
@@ -3898,7 +4036,7 @@ type CreatePool struct {
 
 func (x *CreatePool) Reset() {
 	*x = CreatePool{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3910,7 +4048,7 @@ func (x *CreatePool) String() string {
 func (*CreatePool) ProtoMessage() {}
 
 func (x *CreatePool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3923,7 +4061,7 @@ func (x *CreatePool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePool.ProtoReflect.Descriptor instead.
 func (*CreatePool) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CreatePool) GetName() string {
@@ -3985,7 +4123,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4135,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4148,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DrainTarget) GetTarget() []byte {
@@ -4037,7 +4175,7 @@ type RemoveTarget struct {
 
 func (x *RemoveTarget) Reset() {
 	*x = RemoveTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4049,7 +4187,7 @@ func (x *RemoveTarget) String() string {
 func (*RemoveTarget) ProtoMessage() {}
 
 func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4062,7 +4200,7 @@ func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTarget.ProtoReflect.Descriptor instead.
 func (*RemoveTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RemoveTarget) GetTarget() []byte {
@@ -4088,7 +4226,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4238,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4251,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RemoveNode) GetNode() []byte {
@@ -4133,7 +4271,7 @@ type MoveSlots struct {
 
 func (x *MoveSlots) Reset() {
 	*x = MoveSlots{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4145,7 +4283,7 @@ func (x *MoveSlots) String() string {
 func (*MoveSlots) ProtoMessage() {}
 
 func (x *MoveSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4158,7 +4296,7 @@ func (x *MoveSlots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlots.ProtoReflect.Descriptor instead.
 func (*MoveSlots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *MoveSlots) GetMoves() []*Move {
@@ -4181,7 +4319,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4331,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4344,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Move) GetPool() uint32 {
@@ -4256,7 +4394,7 @@ type Maintenance struct {
 
 func (x *Maintenance) Reset() {
 	*x = Maintenance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4268,7 +4406,7 @@ func (x *Maintenance) String() string {
 func (*Maintenance) ProtoMessage() {}
 
 func (x *Maintenance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4281,7 +4419,7 @@ func (x *Maintenance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
 func (*Maintenance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Maintenance) GetNode() []byte {
@@ -4318,7 +4456,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4330,7 +4468,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4343,7 +4481,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -4397,7 +4535,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4547,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4422,7 +4560,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -4498,7 +4636,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4648,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4661,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -4544,7 +4682,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4556,7 +4694,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4569,7 +4707,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -4603,7 +4741,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4753,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4766,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -4656,7 +4794,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4668,7 +4806,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4681,7 +4819,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -4722,6 +4860,7 @@ type Query struct {
 	//	*Query_ListJobs
 	//	*Query_TopJobs
 	//	*Query_UseRange
+	//	*Query_Untouched
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4729,7 +4868,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4741,7 +4880,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4754,7 +4893,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -4940,6 +5079,15 @@ func (x *Query) GetUseRange() *UseRange {
 	return nil
 }
 
+func (x *Query) GetUntouched() *Untouched {
+	if x != nil {
+		if x, ok := x.Op.(*Query_Untouched); ok {
+			return x.Untouched
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5016,6 +5164,10 @@ type Query_UseRange struct {
 	UseRange *UseRange `protobuf:"bytes,48,opt,name=use_range,json=useRange,proto3,oneof"`
 }
 
+type Query_Untouched struct {
+	Untouched *Untouched `protobuf:"bytes,70,opt,name=untouched,proto3,oneof"` // since version 3
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5052,6 +5204,61 @@ func (*Query_TopJobs) isQuery_Op() {}
 
 func (*Query_UseRange) isQuery_Op() {}
 
+func (*Query_Untouched) isQuery_Op() {}
+
+// Untouched asks what other clients have not done to a file since a session expired that wrote or locked it.
+type Untouched struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Session       uint32                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"` // that expired
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Untouched) Reset() {
+	*x = Untouched{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Untouched) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Untouched) ProtoMessage() {}
+
+func (x *Untouched) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
+func (*Untouched) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *Untouched) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *Untouched) GetSession() uint32 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
 // UseRange precedes a read or write of a file that other sessions use, too. The answer has the attributes. It comes when no other session
 // has a lease of the range, nor, if the range reaches past the file's end, of any bytes there.
 type UseRange struct {
@@ -5069,7 +5276,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5081,7 +5288,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5094,7 +5301,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -5156,7 +5363,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5168,7 +5375,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5181,7 +5388,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -5208,7 +5415,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5220,7 +5427,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5233,7 +5440,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -5253,7 +5460,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5265,7 +5472,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5278,7 +5485,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -5305,7 +5512,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5317,7 +5524,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5330,7 +5537,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -5361,7 +5568,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5373,7 +5580,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5386,7 +5593,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -5440,7 +5647,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5452,7 +5659,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5465,7 +5672,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -5485,7 +5692,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5497,7 +5704,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5510,7 +5717,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -5536,7 +5743,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5548,7 +5755,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5561,7 +5768,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -5581,7 +5788,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5593,7 +5800,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5606,7 +5813,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -5631,7 +5838,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5643,7 +5850,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5656,7 +5863,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 type GetMap struct {
@@ -5671,7 +5878,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5683,7 +5890,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5696,7 +5903,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -5737,7 +5944,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5749,7 +5956,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5762,7 +5969,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -5788,7 +5995,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5800,7 +6007,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +6020,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -5832,7 +6039,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5844,7 +6051,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5857,7 +6064,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -5880,7 +6087,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +6099,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +6112,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -5956,7 +6163,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5968,7 +6175,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5981,7 +6188,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -6029,7 +6236,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6041,7 +6248,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6054,7 +6261,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -6114,15 +6321,17 @@ type Response struct {
 	OwnersLimited uint64         `protobuf:"varint,37,opt,name=owners_limited,json=ownersLimited,proto3" json:"owners_limited,omitempty"` // to an EventsRequest: Raft index of the last change of a user's or group's quota; 0: there was none
 	Jobs          []*Job         `protobuf:"bytes,50,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	Loads         []*JobLoad     `protobuf:"bytes,51,rep,name=loads,proto3" json:"loads,omitempty"`
-	Home          *HeldLocks     `protobuf:"bytes,60,opt,name=home,proto3" json:"home,omitempty"`     // to Lock: from now on the session answers for the locks of the file, of which it holds these
-	Ranges        *RangeLease    `protobuf:"bytes,61,opt,name=ranges,proto3" json:"ranges,omitempty"` // to UseRange
+	Home          *HeldLocks     `protobuf:"bytes,60,opt,name=home,proto3" json:"home,omitempty"`            // to Lock: from now on the session answers for the locks of the file, of which it holds these
+	Ranges        *RangeLease    `protobuf:"bytes,61,opt,name=ranges,proto3" json:"ranges,omitempty"`        // to UseRange
+	Untouched     uint32         `protobuf:"varint,70,opt,name=untouched,proto3" json:"untouched,omitempty"` // to Untouched: the attr.Uses that surely did not happen
+	Evicted       bool           `protobuf:"varint,71,opt,name=evicted,proto3" json:"evicted,omitempty"`     // to an EventsRequest, with StatusSessionLost: an administrator ended the session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6134,7 +6343,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6147,7 +6356,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -6444,6 +6653,20 @@ func (x *Response) GetRanges() *RangeLease {
 	return nil
 }
 
+func (x *Response) GetUntouched() uint32 {
+	if x != nil {
+		return x.Untouched
+	}
+	return 0
+}
+
+func (x *Response) GetEvicted() bool {
+	if x != nil {
+		return x.Evicted
+	}
+	return false
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6456,7 +6679,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6468,7 +6691,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6481,7 +6704,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -6520,7 +6743,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6532,7 +6755,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6545,7 +6768,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -6607,7 +6830,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6619,7 +6842,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6632,7 +6855,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -6714,13 +6937,14 @@ type Attr struct {
 	Account       uint64                 `protobuf:"varint,19,opt,name=account,proto3" json:"account,omitempty"` // that it is counted in; 0: none
 	Place         *Place                 `protobuf:"bytes,20,opt,name=place,proto3" json:"place,omitempty"`
 	Plain         bool                   `protobuf:"varint,21,opt,name=plain,proto3" json:"plain,omitempty"` // it never had an extended attribute (in answers to queries, and to Delegate)
+	Filled        *Filled                `protobuf:"bytes,22,opt,name=filled,proto3" json:"filled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6732,7 +6956,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6745,7 +6969,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -6895,6 +7119,13 @@ func (x *Attr) GetPlain() bool {
 	return false
 }
 
+func (x *Attr) GetFilled() *Filled {
+	if x != nil {
+		return x.Filled
+	}
+	return nil
+}
+
 type Layout struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pool          uint32                 `protobuf:"varint,1,opt,name=pool,proto3" json:"pool,omitempty"`
@@ -6909,7 +7140,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6921,7 +7152,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6934,7 +7165,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -6990,7 +7221,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7002,7 +7233,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7015,7 +7246,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -7050,7 +7281,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7062,7 +7293,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7075,7 +7306,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -7113,7 +7344,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7125,7 +7356,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7138,7 +7369,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -7194,7 +7425,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7206,7 +7437,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7219,7 +7450,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -7249,7 +7480,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7261,7 +7492,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7274,7 +7505,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -7326,7 +7557,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7569,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7582,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -7410,7 +7641,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7653,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7666,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -7496,7 +7727,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7508,7 +7739,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7521,7 +7752,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -7592,7 +7823,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7604,7 +7835,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7617,7 +7848,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -7711,7 +7942,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7723,7 +7954,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7736,7 +7967,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -7800,7 +8031,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7812,7 +8043,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7825,7 +8056,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -7873,7 +8104,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7885,7 +8116,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7898,7 +8129,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -7929,7 +8160,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7941,7 +8172,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7954,7 +8185,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -8016,7 +8247,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8028,7 +8259,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8041,7 +8272,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -8126,7 +8357,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8138,7 +8369,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8151,7 +8382,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -8286,7 +8517,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8298,7 +8529,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8311,7 +8542,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Status) GetLeader() bool {
@@ -8334,7 +8565,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8346,7 +8577,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8359,7 +8590,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -8406,7 +8637,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8418,7 +8649,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8431,7 +8662,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -8450,7 +8681,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8462,7 +8693,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8475,7 +8706,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -8496,7 +8727,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +8739,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8752,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -8547,7 +8778,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8559,7 +8790,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8572,7 +8803,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -8592,7 +8823,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8604,7 +8835,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8617,7 +8848,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -8639,7 +8870,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8651,7 +8882,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8664,7 +8895,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -8700,7 +8931,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8712,7 +8943,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8725,7 +8956,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Participant) GetKind() string {
@@ -8767,7 +8998,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8779,7 +9010,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8792,7 +9023,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Member) GetId() uint64 {
@@ -8851,7 +9082,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +9094,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +9107,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -9082,7 +9313,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9094,7 +9325,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9107,7 +9338,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -9160,7 +9391,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9172,7 +9403,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9185,7 +9416,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -9243,7 +9474,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9255,7 +9486,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9268,7 +9499,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -9312,7 +9543,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9324,7 +9555,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9337,7 +9568,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -9464,11 +9695,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05clock\x18\x01 \x01(\x04R\x05clock\"3\n" +
 	"\vOpenSession\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
-	"\x03job\x18\x02 \x01(\tR\x03job\"B\n" +
+	"\x03job\x18\x02 \x01(\tR\x03job\"Z\n" +
 	"\n" +
 	"EndSession\x12\x1a\n" +
 	"\bsessions\x18\x01 \x03(\rR\bsessions\x12\x18\n" +
-	"\aexpired\x18\x02 \x01(\bR\aexpired\"\xb9\x02\n" +
+	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x16\n" +
+	"\x06silent\x18\x03 \x01(\bR\x06silent\"\xb9\x02\n" +
 	"\x06Create\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x12\n" +
@@ -9544,7 +9776,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12*\n" +
-	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\x89\x02\n" +
+	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xac\x02\n" +
 	"\x06Commit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
@@ -9554,11 +9786,21 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05clock\x18\x06 \x01(\x04R\x05clock\x12\x1d\n" +
 	"\awritten\x18\a \x01(\x03H\x00R\awritten\x88\x01\x01\x12\x1d\n" +
 	"\astripes\x18\b \x01(\rH\x01R\astripes\x88\x01\x01\x12'\n" +
-	"\x05place\x18\t \x01(\v2\x11.rfs.metapb.PlaceR\x05placeB\n" +
+	"\x05place\x18\t \x01(\v2\x11.rfs.metapb.PlaceR\x05place\x12!\n" +
+	"\x03run\x18\n" +
+	" \x01(\v2\x0f.rfs.metapb.RunR\x03runB\n" +
 	"\n" +
 	"\b_writtenB\n" +
 	"\n" +
-	"\b_stripes\"Y\n" +
+	"\b_stripes\"=\n" +
+	"\x03Run\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\x03R\x04last\"D\n" +
+	"\x06Filled\x12\x10\n" +
+	"\x03end\x18\x01 \x01(\x03R\x03end\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x03R\x04last\x12\x14\n" +
+	"\x05doubt\x18\x03 \x01(\bR\x05doubt\"Y\n" +
 	"\x06Repack\x12\x12\n" +
 	"\x04pack\x18\x01 \x01(\x04R\x04pack\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12'\n" +
@@ -9735,7 +9977,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x03tag\x18\x02 \x01(\v2\x0f.rfs.metapb.TagR\x03tag\"5\n" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x03R\x04size\"\xfc\a\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\"\xb3\b\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12,\n" +
@@ -9758,8 +10000,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"listQuotas\x123\n" +
 	"\tlist_jobs\x18( \x01(\v2\x14.rfs.metapb.ListJobsH\x00R\blistJobs\x120\n" +
 	"\btop_jobs\x18) \x01(\v2\x13.rfs.metapb.TopJobsH\x00R\atopJobs\x123\n" +
-	"\tuse_range\x180 \x01(\v2\x14.rfs.metapb.UseRangeH\x00R\buseRangeB\x04\n" +
-	"\x02op\"\xd2\x01\n" +
+	"\tuse_range\x180 \x01(\v2\x14.rfs.metapb.UseRangeH\x00R\buseRange\x125\n" +
+	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouchedB\x04\n" +
+	"\x02op\";\n" +
+	"\tUntouched\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
+	"\asession\x18\x02 \x01(\rR\asession\"\xd2\x01\n" +
 	"\bUseRange\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12'\n" +
 	"\x05range\x18\x02 \x01(\v2\x11.rfs.metapb.RangeR\x05range\x12\x14\n" +
@@ -9826,7 +10072,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xd6\v\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x8e\f\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -9871,7 +10117,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04jobs\x182 \x03(\v2\x0f.rfs.metapb.JobR\x04jobs\x12)\n" +
 	"\x05loads\x183 \x03(\v2\x13.rfs.metapb.JobLoadR\x05loads\x12)\n" +
 	"\x04home\x18< \x01(\v2\x15.rfs.metapb.HeldLocksR\x04home\x12.\n" +
-	"\x06ranges\x18= \x01(\v2\x16.rfs.metapb.RangeLeaseR\x06ranges\"e\n" +
+	"\x06ranges\x18= \x01(\v2\x16.rfs.metapb.RangeLeaseR\x06ranges\x12\x1c\n" +
+	"\tuntouched\x18F \x01(\rR\tuntouched\x12\x18\n" +
+	"\aevicted\x18G \x01(\bR\aevicted\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -9892,7 +10140,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\rR\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
-	"\x05locks\x18\b \x01(\rR\x05locks\"\x89\x04\n" +
+	"\x05locks\x18\b \x01(\rR\x05locks\"\xb5\x04\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -9915,7 +10163,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05holes\x18\x12 \x01(\x03R\x05holes\x12\x18\n" +
 	"\aaccount\x18\x13 \x01(\x04R\aaccount\x12'\n" +
 	"\x05place\x18\x14 \x01(\v2\x11.rfs.metapb.PlaceR\x05place\x12\x14\n" +
-	"\x05plain\x18\x15 \x01(\bR\x05plain\"v\n" +
+	"\x05plain\x18\x15 \x01(\bR\x05plain\x12*\n" +
+	"\x06filled\x18\x16 \x01(\v2\x12.rfs.metapb.FilledR\x06filled\"v\n" +
 	"\x06Layout\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\f\n" +
@@ -10129,7 +10378,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),        // 0: rfs.metapb.Request
 	(*LockWait)(nil),       // 1: rfs.metapb.LockWait
@@ -10148,116 +10397,119 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Close)(nil),          // 14: rfs.metapb.Close
 	(*CloseOne)(nil),       // 15: rfs.metapb.CloseOne
 	(*Commit)(nil),         // 16: rfs.metapb.Commit
-	(*Repack)(nil),         // 17: rfs.metapb.Repack
-	(*Moved)(nil),          // 18: rfs.metapb.Moved
-	(*Place)(nil),          // 19: rfs.metapb.Place
-	(*ReserveAppend)(nil),  // 20: rfs.metapb.ReserveAppend
-	(*TrimDone)(nil),       // 21: rfs.metapb.TrimDone
-	(*Setxattr)(nil),       // 22: rfs.metapb.Setxattr
-	(*Removexattr)(nil),    // 23: rfs.metapb.Removexattr
-	(*RecallDone)(nil),     // 24: rfs.metapb.RecallDone
-	(*HeldLocks)(nil),      // 25: rfs.metapb.HeldLocks
-	(*Lock)(nil),           // 26: rfs.metapb.Lock
-	(*Settle)(nil),         // 27: rfs.metapb.Settle
-	(*SetLayout)(nil),      // 28: rfs.metapb.SetLayout
-	(*Delegate)(nil),       // 29: rfs.metapb.Delegate
-	(*Batch)(nil),          // 30: rfs.metapb.Batch
-	(*SetQuota)(nil),       // 31: rfs.metapb.SetQuota
-	(*Amount)(nil),         // 32: rfs.metapb.Amount
-	(*Reserve)(nil),        // 33: rfs.metapb.Reserve
-	(*CountStep)(nil),      // 34: rfs.metapb.CountStep
-	(*LockSpec)(nil),       // 35: rfs.metapb.LockSpec
-	(*Tag)(nil),            // 36: rfs.metapb.Tag
-	(*Addr)(nil),           // 37: rfs.metapb.Addr
-	(*RegisterNode)(nil),   // 38: rfs.metapb.RegisterNode
-	(*RegisterTarget)(nil), // 39: rfs.metapb.RegisterTarget
-	(*TargetState)(nil),    // 40: rfs.metapb.TargetState
-	(*TargetSpace)(nil),    // 41: rfs.metapb.TargetSpace
-	(*Space)(nil),          // 42: rfs.metapb.Space
-	(*SlotSynced)(nil),     // 43: rfs.metapb.SlotSynced
-	(*TargetsSynced)(nil),  // 44: rfs.metapb.TargetsSynced
-	(*SlotEpoch)(nil),      // 45: rfs.metapb.SlotEpoch
-	(*CreatePool)(nil),     // 46: rfs.metapb.CreatePool
-	(*DrainTarget)(nil),    // 47: rfs.metapb.DrainTarget
-	(*RemoveTarget)(nil),   // 48: rfs.metapb.RemoveTarget
-	(*RemoveNode)(nil),     // 49: rfs.metapb.RemoveNode
-	(*MoveSlots)(nil),      // 50: rfs.metapb.MoveSlots
-	(*Move)(nil),           // 51: rfs.metapb.Move
-	(*Maintenance)(nil),    // 52: rfs.metapb.Maintenance
-	(*RaiseVersion)(nil),   // 53: rfs.metapb.RaiseVersion
-	(*Repair)(nil),         // 54: rfs.metapb.Repair
-	(*Purged)(nil),         // 55: rfs.metapb.Purged
-	(*Cursor)(nil),         // 56: rfs.metapb.Cursor
-	(*TrimSwept)(nil),      // 57: rfs.metapb.TrimSwept
-	(*Recovered)(nil),      // 58: rfs.metapb.Recovered
-	(*Query)(nil),          // 59: rfs.metapb.Query
-	(*UseRange)(nil),       // 60: rfs.metapb.UseRange
-	(*Range)(nil),          // 61: rfs.metapb.Range
-	(*ListQuotas)(nil),     // 62: rfs.metapb.ListQuotas
-	(*Lookup)(nil),         // 63: rfs.metapb.Lookup
-	(*Getattr)(nil),        // 64: rfs.metapb.Getattr
-	(*Readdir)(nil),        // 65: rfs.metapb.Readdir
-	(*Readlink)(nil),       // 66: rfs.metapb.Readlink
-	(*Getxattr)(nil),       // 67: rfs.metapb.Getxattr
-	(*Listxattr)(nil),      // 68: rfs.metapb.Listxattr
-	(*TestLock)(nil),       // 69: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),    // 70: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),         // 71: rfs.metapb.GetMap
-	(*EventDone)(nil),      // 72: rfs.metapb.EventDone
-	(*Openers)(nil),        // 73: rfs.metapb.Openers
-	(*ListSessions)(nil),   // 74: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),      // 75: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),   // 76: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),   // 77: rfs.metapb.ReportTarget
-	(*Response)(nil),       // 78: rfs.metapb.Response
-	(*RangeLease)(nil),     // 79: rfs.metapb.RangeLease
-	(*Quota)(nil),          // 80: rfs.metapb.Quota
-	(*SessionInfo)(nil),    // 81: rfs.metapb.SessionInfo
-	(*Attr)(nil),           // 82: rfs.metapb.Attr
-	(*Layout)(nil),         // 83: rfs.metapb.Layout
-	(*Trim)(nil),           // 84: rfs.metapb.Trim
-	(*OpenResult)(nil),     // 85: rfs.metapb.OpenResult
-	(*DirEntry)(nil),       // 86: rfs.metapb.DirEntry
-	(*Xattrs)(nil),         // 87: rfs.metapb.Xattrs
-	(*Opener)(nil),         // 88: rfs.metapb.Opener
-	(*Statfs)(nil),         // 89: rfs.metapb.Statfs
-	(*MapChunk)(nil),       // 90: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil), // 91: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),  // 92: rfs.metapb.EventsRequest
-	(*Event)(nil),          // 93: rfs.metapb.Event
-	(*Recall)(nil),         // 94: rfs.metapb.Recall
-	(*SizeWanted)(nil),     // 95: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),      // 96: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),  // 97: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),   // 98: rfs.metapb.AdminRequest
-	(*Status)(nil),         // 99: rfs.metapb.Status
-	(*Init)(nil),           // 100: rfs.metapb.Init
-	(*AddMember)(nil),      // 101: rfs.metapb.AddMember
-	(*RemoveMember)(nil),   // 102: rfs.metapb.RemoveMember
-	(*Backup)(nil),         // 103: rfs.metapb.Backup
-	(*Transfer)(nil),       // 104: rfs.metapb.Transfer
-	(*Upgrade)(nil),        // 105: rfs.metapb.Upgrade
-	(*Versions)(nil),       // 106: rfs.metapb.Versions
-	(*Participant)(nil),    // 107: rfs.metapb.Participant
-	(*Member)(nil),         // 108: rfs.metapb.Member
-	(*ReplicaStatus)(nil),  // 109: rfs.metapb.ReplicaStatus
-	(*HoldUp)(nil),         // 110: rfs.metapb.HoldUp
-	(*Rebuild)(nil),        // 111: rfs.metapb.Rebuild
-	(*Balance)(nil),        // 112: rfs.metapb.Balance
-	(*Progress)(nil),       // 113: rfs.metapb.Progress
-	(*CreateJob)(nil),      // 114: rfs.metapb.CreateJob
-	(*EndJob)(nil),         // 115: rfs.metapb.EndJob
-	(*ExtendJob)(nil),      // 116: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),    // 117: rfs.metapb.RemoveFiles
-	(*ListJobs)(nil),       // 118: rfs.metapb.ListJobs
-	(*TopJobs)(nil),        // 119: rfs.metapb.TopJobs
-	(*Job)(nil),            // 120: rfs.metapb.Job
-	(*JobLoad)(nil),        // 121: rfs.metapb.JobLoad
-	(*OpCount)(nil),        // 122: rfs.metapb.OpCount
+	(*Run)(nil),            // 17: rfs.metapb.Run
+	(*Filled)(nil),         // 18: rfs.metapb.Filled
+	(*Repack)(nil),         // 19: rfs.metapb.Repack
+	(*Moved)(nil),          // 20: rfs.metapb.Moved
+	(*Place)(nil),          // 21: rfs.metapb.Place
+	(*ReserveAppend)(nil),  // 22: rfs.metapb.ReserveAppend
+	(*TrimDone)(nil),       // 23: rfs.metapb.TrimDone
+	(*Setxattr)(nil),       // 24: rfs.metapb.Setxattr
+	(*Removexattr)(nil),    // 25: rfs.metapb.Removexattr
+	(*RecallDone)(nil),     // 26: rfs.metapb.RecallDone
+	(*HeldLocks)(nil),      // 27: rfs.metapb.HeldLocks
+	(*Lock)(nil),           // 28: rfs.metapb.Lock
+	(*Settle)(nil),         // 29: rfs.metapb.Settle
+	(*SetLayout)(nil),      // 30: rfs.metapb.SetLayout
+	(*Delegate)(nil),       // 31: rfs.metapb.Delegate
+	(*Batch)(nil),          // 32: rfs.metapb.Batch
+	(*SetQuota)(nil),       // 33: rfs.metapb.SetQuota
+	(*Amount)(nil),         // 34: rfs.metapb.Amount
+	(*Reserve)(nil),        // 35: rfs.metapb.Reserve
+	(*CountStep)(nil),      // 36: rfs.metapb.CountStep
+	(*LockSpec)(nil),       // 37: rfs.metapb.LockSpec
+	(*Tag)(nil),            // 38: rfs.metapb.Tag
+	(*Addr)(nil),           // 39: rfs.metapb.Addr
+	(*RegisterNode)(nil),   // 40: rfs.metapb.RegisterNode
+	(*RegisterTarget)(nil), // 41: rfs.metapb.RegisterTarget
+	(*TargetState)(nil),    // 42: rfs.metapb.TargetState
+	(*TargetSpace)(nil),    // 43: rfs.metapb.TargetSpace
+	(*Space)(nil),          // 44: rfs.metapb.Space
+	(*SlotSynced)(nil),     // 45: rfs.metapb.SlotSynced
+	(*TargetsSynced)(nil),  // 46: rfs.metapb.TargetsSynced
+	(*SlotEpoch)(nil),      // 47: rfs.metapb.SlotEpoch
+	(*CreatePool)(nil),     // 48: rfs.metapb.CreatePool
+	(*DrainTarget)(nil),    // 49: rfs.metapb.DrainTarget
+	(*RemoveTarget)(nil),   // 50: rfs.metapb.RemoveTarget
+	(*RemoveNode)(nil),     // 51: rfs.metapb.RemoveNode
+	(*MoveSlots)(nil),      // 52: rfs.metapb.MoveSlots
+	(*Move)(nil),           // 53: rfs.metapb.Move
+	(*Maintenance)(nil),    // 54: rfs.metapb.Maintenance
+	(*RaiseVersion)(nil),   // 55: rfs.metapb.RaiseVersion
+	(*Repair)(nil),         // 56: rfs.metapb.Repair
+	(*Purged)(nil),         // 57: rfs.metapb.Purged
+	(*Cursor)(nil),         // 58: rfs.metapb.Cursor
+	(*TrimSwept)(nil),      // 59: rfs.metapb.TrimSwept
+	(*Recovered)(nil),      // 60: rfs.metapb.Recovered
+	(*Query)(nil),          // 61: rfs.metapb.Query
+	(*Untouched)(nil),      // 62: rfs.metapb.Untouched
+	(*UseRange)(nil),       // 63: rfs.metapb.UseRange
+	(*Range)(nil),          // 64: rfs.metapb.Range
+	(*ListQuotas)(nil),     // 65: rfs.metapb.ListQuotas
+	(*Lookup)(nil),         // 66: rfs.metapb.Lookup
+	(*Getattr)(nil),        // 67: rfs.metapb.Getattr
+	(*Readdir)(nil),        // 68: rfs.metapb.Readdir
+	(*Readlink)(nil),       // 69: rfs.metapb.Readlink
+	(*Getxattr)(nil),       // 70: rfs.metapb.Getxattr
+	(*Listxattr)(nil),      // 71: rfs.metapb.Listxattr
+	(*TestLock)(nil),       // 72: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),    // 73: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),         // 74: rfs.metapb.GetMap
+	(*EventDone)(nil),      // 75: rfs.metapb.EventDone
+	(*Openers)(nil),        // 76: rfs.metapb.Openers
+	(*ListSessions)(nil),   // 77: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),      // 78: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),   // 79: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),   // 80: rfs.metapb.ReportTarget
+	(*Response)(nil),       // 81: rfs.metapb.Response
+	(*RangeLease)(nil),     // 82: rfs.metapb.RangeLease
+	(*Quota)(nil),          // 83: rfs.metapb.Quota
+	(*SessionInfo)(nil),    // 84: rfs.metapb.SessionInfo
+	(*Attr)(nil),           // 85: rfs.metapb.Attr
+	(*Layout)(nil),         // 86: rfs.metapb.Layout
+	(*Trim)(nil),           // 87: rfs.metapb.Trim
+	(*OpenResult)(nil),     // 88: rfs.metapb.OpenResult
+	(*DirEntry)(nil),       // 89: rfs.metapb.DirEntry
+	(*Xattrs)(nil),         // 90: rfs.metapb.Xattrs
+	(*Opener)(nil),         // 91: rfs.metapb.Opener
+	(*Statfs)(nil),         // 92: rfs.metapb.Statfs
+	(*MapChunk)(nil),       // 93: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil), // 94: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),  // 95: rfs.metapb.EventsRequest
+	(*Event)(nil),          // 96: rfs.metapb.Event
+	(*Recall)(nil),         // 97: rfs.metapb.Recall
+	(*SizeWanted)(nil),     // 98: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),      // 99: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),  // 100: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),   // 101: rfs.metapb.AdminRequest
+	(*Status)(nil),         // 102: rfs.metapb.Status
+	(*Init)(nil),           // 103: rfs.metapb.Init
+	(*AddMember)(nil),      // 104: rfs.metapb.AddMember
+	(*RemoveMember)(nil),   // 105: rfs.metapb.RemoveMember
+	(*Backup)(nil),         // 106: rfs.metapb.Backup
+	(*Transfer)(nil),       // 107: rfs.metapb.Transfer
+	(*Upgrade)(nil),        // 108: rfs.metapb.Upgrade
+	(*Versions)(nil),       // 109: rfs.metapb.Versions
+	(*Participant)(nil),    // 110: rfs.metapb.Participant
+	(*Member)(nil),         // 111: rfs.metapb.Member
+	(*ReplicaStatus)(nil),  // 112: rfs.metapb.ReplicaStatus
+	(*HoldUp)(nil),         // 113: rfs.metapb.HoldUp
+	(*Rebuild)(nil),        // 114: rfs.metapb.Rebuild
+	(*Balance)(nil),        // 115: rfs.metapb.Balance
+	(*Progress)(nil),       // 116: rfs.metapb.Progress
+	(*CreateJob)(nil),      // 117: rfs.metapb.CreateJob
+	(*EndJob)(nil),         // 118: rfs.metapb.EndJob
+	(*ExtendJob)(nil),      // 119: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),    // 120: rfs.metapb.RemoveFiles
+	(*ListJobs)(nil),       // 121: rfs.metapb.ListJobs
+	(*TopJobs)(nil),        // 122: rfs.metapb.TopJobs
+	(*Job)(nil),            // 123: rfs.metapb.Job
+	(*JobLoad)(nil),        // 124: rfs.metapb.JobLoad
+	(*OpCount)(nil),        // 125: rfs.metapb.OpCount
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	59,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	61,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
 	4,   // 3: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
 	5,   // 4: rfs.metapb.Command.end_session:type_name -> rfs.metapb.EndSession
@@ -10270,148 +10522,151 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	13,  // 11: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
 	14,  // 12: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
 	16,  // 13: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
-	20,  // 14: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
-	21,  // 15: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
-	22,  // 16: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
-	23,  // 17: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
-	24,  // 18: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
-	26,  // 19: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
-	27,  // 20: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
-	28,  // 21: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
-	29,  // 22: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
-	30,  // 23: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
-	31,  // 24: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
-	33,  // 25: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
-	38,  // 26: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
-	39,  // 27: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
-	40,  // 28: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
-	41,  // 29: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
-	43,  // 30: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
-	46,  // 31: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
-	47,  // 32: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
-	48,  // 33: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
-	49,  // 34: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	53,  // 35: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
-	50,  // 36: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
-	52,  // 37: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
-	44,  // 38: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	54,  // 39: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	55,  // 40: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	57,  // 41: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	58,  // 42: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	22,  // 14: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
+	23,  // 15: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
+	24,  // 16: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
+	25,  // 17: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
+	26,  // 18: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
+	28,  // 19: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
+	29,  // 20: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
+	30,  // 21: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
+	31,  // 22: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
+	32,  // 23: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
+	33,  // 24: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
+	35,  // 25: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
+	40,  // 26: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
+	41,  // 27: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
+	42,  // 28: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
+	43,  // 29: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
+	45,  // 30: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
+	48,  // 31: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
+	49,  // 32: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
+	50,  // 33: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
+	51,  // 34: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
+	55,  // 35: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	52,  // 36: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
+	54,  // 37: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
+	46,  // 38: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
+	56,  // 39: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	57,  // 40: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	59,  // 41: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	60,  // 42: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
 	3,   // 43: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	34,  // 44: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	17,  // 45: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	114, // 46: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	115, // 47: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	116, // 48: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	117, // 49: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	36,  // 44: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	19,  // 45: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	117, // 46: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	118, // 47: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	119, // 48: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	120, // 49: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
 	7,   // 50: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
 	16,  // 51: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
 	2,   // 52: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
 	7,   // 53: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	36,  // 54: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	38,  // 54: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
 	16,  // 55: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
 	15,  // 56: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
 	16,  // 57: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	19,  // 58: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	18,  // 59: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	36,  // 60: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	25,  // 61: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	35,  // 62: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	35,  // 63: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 64: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	32,  // 65: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	32,  // 66: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	37,  // 67: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	42,  // 68: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	45,  // 69: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	43,  // 70: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	51,  // 71: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	83,  // 72: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	56,  // 73: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	36,  // 74: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	63,  // 75: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	64,  // 76: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	65,  // 77: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	66,  // 78: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	67,  // 79: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	68,  // 80: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	69,  // 81: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	70,  // 82: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	71,  // 83: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	72,  // 84: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	75,  // 85: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	77,  // 86: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	73,  // 87: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	74,  // 88: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	62,  // 89: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	118, // 90: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	119, // 91: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	60,  // 92: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	61,  // 93: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	61,  // 94: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	35,  // 95: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	76,  // 96: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	82,  // 97: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	85,  // 98: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	86,  // 99: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	35,  // 100: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	89,  // 101: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	90,  // 102: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	91,  // 103: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	37,  // 104: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	88,  // 105: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	93,  // 106: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	109, // 107: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	82,  // 108: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	78,  // 109: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	106, // 110: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	81,  // 111: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	80,  // 112: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	32,  // 113: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	120, // 114: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	121, // 115: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	25,  // 116: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	79,  // 117: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	61,  // 118: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	32,  // 119: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	32,  // 120: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	83,  // 121: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	84,  // 122: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	19,  // 123: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	36,  // 124: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	82,  // 125: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	87,  // 126: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	122, // 127: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	94,  // 128: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	95,  // 129: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	37,  // 130: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	37,  // 131: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	99,  // 132: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	100, // 133: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	101, // 134: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	102, // 135: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	104, // 136: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	103, // 137: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	105, // 138: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	108, // 139: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	37,  // 140: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	107, // 141: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	37,  // 142: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	108, // 143: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	113, // 144: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	76,  // 145: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	111, // 146: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	112, // 147: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	110, // 148: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	120, // 149: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	80,  // 150: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	151, // [151:151] is the sub-list for method output_type
-	151, // [151:151] is the sub-list for method input_type
-	151, // [151:151] is the sub-list for extension type_name
-	151, // [151:151] is the sub-list for extension extendee
-	0,   // [0:151] is the sub-list for field type_name
+	21,  // 58: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	17,  // 59: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	20,  // 60: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	38,  // 61: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	27,  // 62: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	37,  // 63: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	37,  // 64: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 65: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	34,  // 66: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	34,  // 67: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	39,  // 68: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	44,  // 69: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	47,  // 70: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	45,  // 71: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	53,  // 72: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	86,  // 73: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	58,  // 74: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	38,  // 75: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	66,  // 76: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	67,  // 77: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	68,  // 78: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	69,  // 79: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	70,  // 80: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	71,  // 81: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	72,  // 82: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	73,  // 83: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	74,  // 84: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	75,  // 85: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	78,  // 86: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	80,  // 87: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	76,  // 88: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	77,  // 89: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	65,  // 90: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	121, // 91: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	122, // 92: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	63,  // 93: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	62,  // 94: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	64,  // 95: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	64,  // 96: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	37,  // 97: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	79,  // 98: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	85,  // 99: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	88,  // 100: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	89,  // 101: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	37,  // 102: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	92,  // 103: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	93,  // 104: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	94,  // 105: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	39,  // 106: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	91,  // 107: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	96,  // 108: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	112, // 109: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	85,  // 110: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	81,  // 111: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	109, // 112: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	84,  // 113: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	83,  // 114: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	34,  // 115: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	123, // 116: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	124, // 117: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	27,  // 118: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	82,  // 119: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	64,  // 120: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	34,  // 121: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	34,  // 122: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	86,  // 123: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	87,  // 124: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	21,  // 125: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	18,  // 126: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	38,  // 127: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	85,  // 128: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	90,  // 129: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	125, // 130: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	97,  // 131: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	98,  // 132: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	39,  // 133: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	39,  // 134: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	102, // 135: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	103, // 136: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	104, // 137: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	105, // 138: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	107, // 139: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	106, // 140: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	108, // 141: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	111, // 142: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	39,  // 143: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	110, // 144: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	39,  // 145: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	111, // 146: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	116, // 147: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	79,  // 148: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	114, // 149: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	115, // 150: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	113, // 151: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	123, // 152: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	83,  // 153: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	154, // [154:154] is the sub-list for method output_type
+	154, // [154:154] is the sub-list for method input_type
+	154, // [154:154] is the sub-list for extension type_name
+	154, // [154:154] is the sub-list for extension extendee
+	0,   // [0:154] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -10476,7 +10731,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[12].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[16].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[59].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[61].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -10495,13 +10750,14 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_ListJobs)(nil),
 		(*Query_TopJobs)(nil),
 		(*Query_UseRange)(nil),
+		(*Query_Untouched)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[89].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[93].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[92].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[96].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[98].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -10516,7 +10772,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   114,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
