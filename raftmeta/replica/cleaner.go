@@ -36,6 +36,8 @@ const (
 	cleanGather = 200 * time.Millisecond
 	// cleanPause is how long the cleaner rests when it had nothing to do, or could not do it.
 	cleanPause = 2 * time.Second
+	// cleanRest is the shortest pause between two steps of a chore.
+	cleanRest = 5 * time.Millisecond
 	// cleanBatch is how many truncations the cleaner reads from the state at a time, and trimParallel how many of them it
 	// finishes at a time.
 	cleanBatch   = 256
@@ -73,11 +75,12 @@ type cleaner struct {
 	ended []purgeRun
 }
 
-// repeat calls pass until the leadership ends: again at once if there is more to do, and else when there is more work.
+// repeat calls pass until the leadership ends: again soon if it got on and there is more to do, and else when there is more work.
 func (c *cleaner) repeat(pass func() (more bool)) {
 	for c.l.ctx.Err() == nil {
 		more := c.l.queue.on(struct{}{})
 		if pass() {
+			pause.For(c.l.ctx, cleanRest)
 			continue
 		}
 		pause.For(c.l.ctx, cleanGather)
@@ -91,6 +94,9 @@ func (c *cleaner) repeat(pass func() (more bool)) {
 	}
 }
 
+// rest pauses after a step of a chore, so that other commands have at least half of the time.
+func (l *lead) rest(began time.Time) { pause.For(l.ctx, max(time.Since(began), cleanRest)) }
+
 // releaseLeftovers releases the files of ended sessions, in steps. It leaves other commands at least half of the time.
 func (l *lead) releaseLeftovers() {
 	for l.ctx.Err() == nil {
@@ -100,7 +106,7 @@ func (l *lead) releaseLeftovers() {
 			if parallel(slices.Collect(slices.Chunk(files, releaseFiles)), releaseParallel, l.release) != nil {
 				pause.For(l.ctx, cleanGather) // the leadership is about to end
 			}
-			pause.For(l.ctx, time.Since(began))
+			l.rest(began)
 			continue
 		}
 		select {
@@ -129,7 +135,7 @@ func (l *lead) countDirs() (more bool) {
 	rep := l.r.withNames(l.ctx, l, 0, func() *metapb.Response {
 		return l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_CountStep{CountStep: step}})
 	})
-	pause.For(l.ctx, time.Since(began))
+	l.rest(began)
 	return rep.GetStatus() == 0
 }
 
@@ -179,7 +185,7 @@ func (c *cleaner) sweepTrims() (more bool) {
 	if err != nil {
 		c.l.r.log.Debug("truncations not swept yet", "err", err)
 	}
-	return len(trims) > 0 && err == nil
+	return len(trims) == cleanBatch && err == nil
 }
 
 func (c *cleaner) sweep(t state.OrphanTrim) error {
@@ -204,9 +210,13 @@ func (c *cleaner) sweep(t state.OrphanTrim) error {
 	return c.execute(&metapb.Command{Op: &metapb.Command_TrimSwept{TrimSwept: &metapb.TrimSwept{Inode: uint64(t.Inode), Tag: attr.TagToPB(t.Tag)}}})
 }
 
-// execute is executeOwn. It fails when the leadership is about to end.
+// execute is executeOwn, which first recalls the delegations that are in the command's way. It fails if their clients do not answer, or when the
+// leadership is about to end.
 func (c *cleaner) execute(cmd *metapb.Command) error {
-	rep := c.l.r.executeOwn(c.l.ctx, cmd)
+	rep := c.l.r.withNames(c.l.ctx, c.l, 0, func() *metapb.Response { return c.l.r.executeOwn(c.l.ctx, cmd) })
+	if rep.GetPending() {
+		return fmt.Errorf("a client has not given its delegation back yet: %w", rfs.ErrUnavailable)
+	}
 	return metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
 }
 

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -12,21 +11,21 @@ import (
 // jobsParallel is how many ended spaces the cleaner empties at a time. Some may wait for clients that have their directories.
 const jobsParallel = 8
 
-// cleanJobs ends the spaces of jobs whose time is over, and removes files of ended spaces.
+// cleanJobs ends the spaces of jobs whose time is over, and removes the files of ended spaces. A pass takes all that are due, so what is still due
+// afterwards cannot be done now.
 func (c *cleaner) cleanJobs() (more bool) {
 	over, removed := c.l.r.st.DueJobs(time.Now().UnixNano())
 	for _, space := range over {
 		c.l.r.log.Info("the time of a job's space is over", "space", space)
 		if err := c.execute(&metapb.Command{Op: &metapb.Command_EndJob{EndJob: &metapb.EndJob{Expired: uint64(space)}}}); err != nil {
 			c.l.r.log.Warn("the space of a job not ended yet", "space", space, "err", err)
-			return false
+			break // the others are in the same directory
 		}
 	}
-	err := parallel(removed, jobsParallel, c.removeFiles)
-	if err != nil {
+	if err := parallel(removed, jobsParallel, c.removeFiles); err != nil {
 		c.l.r.log.Debug("files of ended jobs not removed yet", "err", err)
 	}
-	return len(over)+len(removed) > 0 && err == nil
+	return false
 }
 
 // removeFiles removes all that an ended space has, in steps. It leaves other commands at least half of the time.
@@ -42,7 +41,7 @@ func (c *cleaner) removeFiles(space rfs.InodeID) error {
 		if rep.GetEof() {
 			return nil
 		}
-		pause.For(c.l.ctx, time.Since(began))
+		c.l.rest(began)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -32,14 +31,15 @@ func (c *cleaner) repackSparse() (more bool) {
 	if err != nil {
 		c.l.r.log.Error("packs not read", "err", err)
 	}
-	_ = parallel(packs, repackParallel, func(p state.SparsePack) error {
-		if err := c.repack(&p); err != nil {
+	failed := parallel(packs, repackParallel, func(p state.SparsePack) error {
+		err := c.repack(&p)
+		if err != nil {
 			c.l.r.log.Debug("pack not rewritten yet", "pack", p.Pack, "err", err)
 		}
-		return nil
+		return err
 	})
-	pause.For(c.l.ctx, time.Since(began))
-	return len(packs) == repackBatch
+	c.l.rest(began)
+	return len(packs) == repackBatch && failed == nil
 }
 
 func (c *cleaner) repack(p *state.SparsePack) error {

@@ -433,10 +433,36 @@ func (s *Machine) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 	return x
 }
 
-// listJobs returns the spaces of a job, or all, by their names.
+// listJobs returns the spaces of a job, or all, by their names. A directory that an administrator removed or moved is no space any more.
 func (s *Machine) listJobs(op *metapb.ListJobs) *metapb.Response {
 	s.mu.RLock()
-	defer s.mu.RUnlock()
+	rep, snap := s.recordedJobs(op), s.db.NewSnapshot()
+	r := reader{snap, s.half, new(cache)}
+	s.mu.RUnlock() // the disk may take its time
+	defer snap.Close()
+	parent, err := r.find(rfs.RootInode, []byte(JobsDir))
+	s.mu.RLock()
+	hidden := s.isHidden(0, parent.ent.inode)
+	s.mu.RUnlock()
+	if hidden {
+		return &metapb.Response{Delegated: uint64(parent.ent.inode)}
+	}
+	rep.Jobs = slices.DeleteFunc(rep.Jobs, func(x *metapb.Job) bool {
+		if x.GetEnded() || err != nil {
+			return false
+		}
+		var p place
+		p, err = r.find(parent.ent.inode, []byte(x.GetName()))
+		return p.ent.inode != rfs.InodeID(x.GetInode())
+	})
+	if err != nil {
+		return metapb.Refuse(wire.StatusIO, "/%s not read: %v", JobsDir, err)
+	}
+	return rep
+}
+
+// recordedJobs returns the records of the spaces that op asks for. mu is held.
+func (s *Machine) recordedJobs(op *metapb.ListJobs) *metapb.Response {
 	mounts := map[rfs.InodeID]uint32{}
 	for _, m := range s.jobs.mounts {
 		mounts[m.space]++

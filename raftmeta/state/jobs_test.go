@@ -95,10 +95,16 @@ func TestASpaceThatAnAdministratorRemovedIsNone(t *testing.T) {
 	first := m.want(m.do(0, createJob("1", 7, 0)), wire.StatusOK).GetJobs()[0]
 	jobs := m.lookup(1, JobsDir).GetAttr().GetInode()
 	m.want(m.do(0, &metapb.Command{Op: &metapb.Command_Unlink{Unlink: &metapb.Unlink{Parent: jobs, Name: []byte("1"), Dir: true}}}), wire.StatusOK)
+	if left := m.jobs(); len(left) > 0 {
+		t.Errorf("listed without a directory: %v", left)
+	}
 	if second := m.want(m.do(0, createJob("1", 8, 0)), wire.StatusOK).GetJobs()[0]; second.GetInode() == first.GetInode() {
 		t.Error("the space has no directory")
 	}
 	m.want(m.do(0, &metapb.Command{Op: &metapb.Command_Rename{Rename: &metapb.Rename{Parent: jobs, Name: []byte("1"), NewParent: 1, NewName: []byte("saved")}}}), wire.StatusOK)
+	if left := m.jobs(); len(left) > 0 {
+		t.Errorf("listed though its directory is elsewhere: %v", left)
+	}
 	m.want(m.do(0, endJob("1", 0)), wire.StatusNotFound)
 	m.want(m.lookup(1, "saved"), wire.StatusOK)
 	if left := m.jobs(); len(left) > 0 {
