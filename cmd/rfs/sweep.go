@@ -7,6 +7,9 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -31,7 +34,7 @@ the end of a job was missed.
 The living jobs are what "` + strings.Join(squeue, " ") + `" prints or, with --jobs, the words in a
 file or on standard input, as PBS has them, too: 4711.server keeps the space 4711, 4712[7].server keeps 4712_7, and
 4712[].server keeps those of the whole array. Only spaces are swept whose names begin with a digit. Those that clients have
-mounted stay, and so do those that "rfs job end --keep" has kept.`,
+mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and SLURM_CLUSTERS are ignored.`,
 		Example: "  rfs job sweep\n  rfs job sweep --yes\n  qselect | rfs job sweep --jobs - --yes",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
@@ -75,12 +78,7 @@ func livingJobs(ctx context.Context, from string, stdin io.Reader) (map[string]b
 	var err error
 	switch from {
 	case "":
-		cmd := exec.CommandContext(ctx, squeue[0], squeue[1:]...)
-		var said strings.Builder
-		cmd.Stderr = &said
-		if text, err = cmd.Output(); err != nil {
-			return nil, fmt.Errorf("the living jobs are not known: %s: %w %s", squeue[0], err, strings.TrimSpace(said.String()))
-		}
+		text, err = slurmJobs(ctx)
 	case "-":
 		text, err = io.ReadAll(stdin)
 	default:
@@ -93,6 +91,46 @@ func livingJobs(ctx context.Context, from string, stdin io.Reader) (map[string]b
 		living[name] = true
 	}
 	return living, err
+}
+
+// slurmJobs returns what squeue prints, if that has the jobs of all users.
+func slurmJobs(ctx context.Context) ([]byte, error) {
+	if uid := os.Getuid(); uid != 0 {
+		settings, err := askSlurm(ctx, "scontrol", "show", "config")
+		if err != nil && !errors.Is(err, exec.ErrNotFound) {
+			return nil, err
+		}
+		if hidesJobs(settings, uid) {
+			return nil, errors.New("the living jobs are not known: with PrivateData=jobs, squeue may hide those of other users: run this as root or SlurmUser")
+		}
+	}
+	return askSlurm(ctx, squeue...)
+}
+
+var (
+	privateJobs = regexp.MustCompile(`(?m)^PrivateData\s*=.*\bjobs\b`)
+	slurmUser   = regexp.MustCompile(`(?m)^SlurmUser\s*=.*\((\d+)\)`)
+)
+
+// hidesJobs reports whether Slurm, with the settings that "scontrol show config" prints, may hide jobs from a user who is not root.
+func hidesJobs(settings []byte, uid int) bool {
+	user := slurmUser.FindSubmatch(settings)
+	return privateJobs.Match(settings) && (user == nil || string(user[1]) != strconv.Itoa(uid))
+}
+
+// askSlurm runs a command of Slurm without the caller's preferences, which would hide living jobs or show those of another cluster.
+func askSlurm(ctx context.Context, words ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "SQUEUE_") || strings.HasPrefix(v, "SCONTROL_") || strings.HasPrefix(v, "SLURM_CLUSTERS=")
+	})
+	var said strings.Builder
+	cmd.Stderr = &said
+	text, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("the living jobs are not known: %s: %w %s", words[0], err, strings.TrimSpace(said.String()))
+	}
+	return text, nil
 }
 
 // withoutServer returns the name 4711 of PBS's job 4711.server.

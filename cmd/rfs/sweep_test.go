@@ -1,0 +1,29 @@
+package main
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestSweepIgnoresPreferencesForSqueue(t *testing.T) {
+	dir := t.TempDir()
+	script := "#!/bin/sh\necho 1 $SQUEUE_USERS $SQUEUE_STATES $SLURM_CLUSTERS $SLURM_CONF\n"
+	if err := os.WriteFile(filepath.Join(dir, "squeue"), []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for name, value := range map[string]string{"PATH": dir, "SQUEUE_USERS": "2", "SQUEUE_STATES": "3", "SLURM_CLUSTERS": "4", "SLURM_CONF": "5"} {
+		t.Setenv(name, value)
+	}
+	if living, err := livingJobs(t.Context(), "", nil); err != nil || !maps.Equal(living, map[string]bool{"1": true, "5": true}) {
+		t.Errorf("squeue printed %v, %v: want 1, and 5 from SLURM_CONF", living, err)
+	}
+}
+
+func TestSweepKnowsWhenSlurmHidesJobs(t *testing.T) {
+	const private = "PrivateData             = accounts,jobs\nSlurmUser               = slurm(64030)\n"
+	if !hidesJobs([]byte(private), 1000) || hidesJobs([]byte(private), 64030) || hidesJobs([]byte("PrivateData = none\nOther = jobs\n"), 1000) {
+		t.Error("want that only PrivateData=jobs hides jobs, and not from SlurmUser")
+	}
+}
