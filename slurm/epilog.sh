@@ -3,7 +3,14 @@
 # the mount busy: after a limit it leaves the directory tree, and ends with them.
 export PATH # Slurm sets none: the commands that timeout starts need it
 [ ! -r /etc/rfs/slurm.conf ] || . /etc/rfs/slurm.conf
-dir=${RFS_MOUNT:-/scratch}/$SLURM_JOB_ID
+job=${SLURM_HET_JOB_ID:-$SLURM_JOB_ID}
+dir=${RFS_MOUNT:-/scratch}/$job
+parts=${dir%/*}/.$job.parts # of a heterogeneous job, those on this node (prolog.sh)
+if [ -d "$parts" ]; then
+	[ "$job" = "$SLURM_JOB_ID" ] || rm -f "${dir%/*}/$SLURM_JOB_ID"
+	rm -f "$parts/$SLURM_JOB_ID"
+	rmdir "$parts" 2>/dev/null || exit 0
+fi
 # Exit code 4: nothing is mounted. The command "mountpoint" would wait for a cluster that does not answer.
 timeout "${RFS_UNMOUNT_WAIT:-60}" rfs umount "$dir" || [ $? = 4 ] || rfs umount --lazy "$dir"
 rmdir "$dir" 2>/dev/null

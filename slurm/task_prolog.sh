@@ -1,4 +1,12 @@
 #!/bin/sh
-# TaskProlog in slurm.conf: what it prints as "export" is in the job's environment.
+# TaskProlog in slurm.conf: what it prints as "export" is in the job's environment. A task whose space is not mounted does not start: it would
+# write to the node's disk, or fail much later.
+PATH=/usr/bin:/bin # the environment is the user's
 [ ! -r /etc/rfs/slurm.conf ] || . /etc/rfs/slurm.conf
-echo "export RFS_JOB_DIR=${RFS_MOUNT:-/scratch}/$SLURM_JOB_ID"
+RFS_MOUNT=${RFS_MOUNT:-/scratch}
+job=$(readlink "$RFS_MOUNT/$SLURM_JOB_ID") || job=$SLURM_JOB_ID # a link for a part of a heterogeneous job
+echo "export RFS_JOB_DIR=$RFS_MOUNT/$job"
+# The command "mountpoint" would wait for a cluster that does not answer.
+findmnt --nocanonicalize --mountpoint "$(realpath -m "$RFS_MOUNT")/$job" >/dev/null && exit 0
+echo "rfs: the job's space is not mounted at $RFS_MOUNT/$job: the node's syslog says why, or job_container/tmpfs hides the mount (docs/jobs.md)" >&2
+exit 1

@@ -134,11 +134,12 @@ configure BurstBufferType=burst_buffer/lua
 
 bad=$(submit daemon '#RFS capacity=1G pool=default sise=3' 2>&1) && fail "a wrong directive is taken"
 grep -q "unknown key sise" <<<"$bad" || fail "a wrong directive: $bad"
+submit daemon '#RFS capacity=1.5G pool=default' 2>/dev/null && fail "a capacity is taken that Slurm reads as 1 byte"
 
 staged=$(submit daemon "#RFS capacity=100M pool=default
-#RFS stage_in source=$dir/in destination=data
+#RFS stage_in source='%d/in' destination=data # Slurm replaces the symbol
 #RFS stage_out source=results destination=$dir/proj/run
-cp -r \$RFS_JOB_DIR/data \$RFS_JOB_DIR/results && srun bash -c 'echo \$SLURM_PROCID >\$RFS_JOB_DIR/results/rank\$SLURM_PROCID'" -N2)
+cp -r \$RFS_JOB_DIR/data \$RFS_JOB_DIR/results && srun bash -c 'echo \$SLURM_PROCID >\$RFS_JOB_DIR/results/rank\$SLURM_PROCID'" -N2 --chdir="$dir")
 full=$(submit daemon '#RFS capacity=32M pool=default
 dd if=/dev/zero of=$RFS_JOB_DIR/checkpoint bs=1M count=100; ls -l $RFS_JOB_DIR/checkpoint')
 private=$(submit daemon '#RFS size=10M
@@ -198,7 +199,7 @@ for f in prolog task_prolog epilog epilogslurmctld; do
 	sed -i "2i export PATH='$PATH' RFS_CONFIG='$RFS_CONFIG' SLURM_CONF='$SLURM_CONF'" "$dir/$f"
 	chmod 755 "$dir/$f"
 done
-[ "$(SLURM_JOB_ID=7 "$dir/task_prolog")" = "export RFS_JOB_DIR=/scratch/7" ] || fail "the scripts do not run without settings"
+[ "$(SLURM_JOB_ID=7 "$dir/task_prolog" 2>/dev/null || true)" = "export RFS_JOB_DIR=/scratch/7" ] || fail "the scripts do not run without settings"
 # The nodes share this machine, so each mounts in a place of its own.
 printf 'RFS_MOUNT=%s/$SLURMD_NODENAME\nRFS_SIZE=50M\nRFS_UNMOUNT_WAIT=2\n' "$dir/scratch" >"$dir/rfs.conf"
 mkdir "$dir"/scratch/n{1,2,3}
@@ -207,12 +208,29 @@ both=$(submit daemon 'srun bash -c "echo here >\$RFS_JOB_DIR/\$SLURM_PROCID"; sr
 dead=$(submit games 'echo x >$RFS_JOB_DIR/f; sleep 1000' --no-requeue -w n3)
 wait_job "$both"
 [ "$(grep -c here "$dir/out/$both")" = 9 ] || fail "not all nodes see the files of all: $(cat "$dir/out/$both")"
+# The parts of a heterogeneous job share a space. Slurm starts such a job only when it backfills.
+parts=$(submit daemon '#SBATCH -w n1
+#SBATCH hetjob
+#SBATCH -w n2
+echo shared >$RFS_JOB_DIR/f; srun --het-group=0,1 bash -c "cat \$RFS_JOB_DIR/f"; srun --het-group=1 bash -c "cat \$RFS_JOB_DIR/f"')
+wait_job "$parts"
+[ "$(grep -c shared "$dir/out/$parts")" = 3 ] || fail "the parts of a job do not share a space: $(cat "$dir/out/$parts")"
+eventually "the nodes have unmounted the spaces" bash -c "[ -z \"\$(find $dir/scratch/n[12] -mindepth 1 -maxdepth 1)\" ]"
 eventually "a job runs" running "$dead"
+eventually "the job has begun" test -e "$dir/mnt/jobs/$dead/f"
+# Jobs that get no space do not run, and drain no node.
+printf 'RFS_SIZE=wrong\nRFS_WAIT=0\n' >>"$dir/rfs.conf"
+once=$(submit daemon 'echo started' --no-requeue -w n1,n2)
+again=$(submit daemon 'echo started' -w n1,n2)
+eventually "a job without a space is cancelled" ended "$once"
+eventually "a job without a space is queued again" bash -c "scontrol -o show job $again | grep -q 'JobState=PENDING.*Restarts=1'"
+if grep -s started "$dir/out/$once" "$dir/out/$again"; then fail "a job runs without its space"; fi
+[ -z "$(sinfo -h -t drain -o %N)" ] || fail "a prolog drains nodes: $(sinfo -R)"
 kill -KILL "$(cat "$dir/run/n3.pid")"
 rm "$dir/run/n3.pid"
 scontrol update node=n3 state=down reason=test
 wait_job "$dead"
-say "prolog and epilog: three nodes share a space, and a dead node's job leaves none"
+say "prolog and epilog: three nodes and the parts of a job share a space, no job runs without one, and a dead node's job leaves none"
 
 # 3. A cluster on the nodes of the job. They share this machine, so each mounts in a place of its own.
 mkdir -m 1777 "$dir/disk" "$dir/scratch/own"
