@@ -142,6 +142,7 @@ func (c *Client) recalled(ctx context.Context, answer *metapb.RecallDone) (answe
 		t.need = firstNeed
 	}
 	t.changes = 0
+	delegationsRecalled.Inc()
 	c.log.Debug("a directory was recalled", "dir", dir, "next after", t.need)
 	n.mu.Unlock()
 	_ = c.backlog.flush(ctx, dir)
@@ -242,6 +243,7 @@ func (n *localNames) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb
 	d.attr, d.known, d.exact, d.shared, d.grant = a, true, true, shared, rep.GetOpen().GetGrant()
 	n.opens.newest = max(n.opens.newest, d.grant)
 	n.doubt(d)
+	countDelegation(d)
 	return d
 }
 

@@ -62,6 +62,9 @@ func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
 // Commit reports a writer's size and times, and returns the attributes. If no other session can know the file yet, the
 // service hears of the size together with the name; Settle waits for that.
 func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSpec) (attr.Attr, error) {
+	if spec.Place != nil && spec.Place.Pack == 0 {
+		unpackedFiles.Inc()
+	}
 	op := c.commitOf(ino, &spec)
 	if a, ok := c.commitHere(op); ok {
 		return a, nil

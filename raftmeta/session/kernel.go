@@ -136,6 +136,7 @@ func (c *Client) keep(d *localDir, subdir bool) time.Duration {
 		return 0
 	}
 	k.extend(now.Add(life + kernelLag))
+	keptByKernel.Inc()
 	return life
 }
 

@@ -599,6 +599,7 @@ func (c *Client) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID)
 	if f := n.files[ino]; f != nil {
 		f.changed = true
 	}
+	toldLater.Inc()
 	d.done++
 	d.edited()
 	if nd != d {

@@ -144,6 +144,7 @@ func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
 		}
 		q.packed = max(q.packed, m.number)
 		m.open, m.held = false, false
+		packedFiles.Inc()
 		n.opens.end(x.Inode)
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue
