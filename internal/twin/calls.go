@@ -1,0 +1,396 @@
+package twin
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A caller is the state of a program, and the step that it is taking.
+type caller struct {
+	Step
+	result
+	local   bool
+	handles map[string]*handle
+}
+
+// A handle is an open file. Scripts give it a name.
+type handle struct {
+	fd      int
+	mapping []byte // nil until it is used
+}
+
+// A call is something that a step can do. Step.check describes the form.
+type call struct {
+	form string
+	do   func(*caller) error
+}
+
+// calls has the arguments of each call in a comment. H is a handle. SEED stands for bytes, as in data.
+var calls = map[string]call{
+	"mkdir":    {"pn", func(c *caller) error { return unix.Mkdir(c.Args[0], uint32(c.num(1))) }},    // PATH MODE
+	"mknod":    {"pn", func(c *caller) error { return unix.Mknod(c.Args[0], uint32(c.num(1)), 0) }}, // PATH MODE
+	"rmdir":    {"p", func(c *caller) error { return unix.Rmdir(c.Args[0]) }},
+	"unlink":   {"p", func(c *caller) error { return unix.Unlink(c.Args[0]) }},
+	"link":     {"pp", func(c *caller) error { return unix.Link(c.Args[0], c.Args[1]) }},
+	"symlink":  {"pp", func(c *caller) error { return unix.Symlink(c.Args[0], c.Args[1]) }},
+	"readlink": {"p", func(c *caller) (err error) { c.Text, err = os.Readlink(c.Args[0]); return err }},
+	"rename":   {"ppn", (*caller).rename}, // FROM TO FLAGS
+	"list":     {"p", (*caller).list},
+
+	"stat":        {"p", func(c *caller) error { return c.stat(unix.AT_FDCWD, c.Args[0]) }},
+	"access":      {"pn", func(c *caller) error { return unix.Access(c.Args[0], uint32(c.num(1))) }},
+	"chmod":       {"pn", func(c *caller) error { return unix.Chmod(c.Args[0], uint32(c.num(1))) }},
+	"chown":       {"pnn", func(c *caller) error { return unix.Lchown(c.Args[0], c.num(1), c.num(2)) }},
+	"utimes":      {"pn", (*caller).utimes},                                                                      // PATH NANOSECONDS; 0: now
+	"truncate":    {"pn", func(c *caller) error { return unix.Truncate(c.Args[0], int64(c.num(1))) }},            // PATH SIZE
+	"setxattr":    {"psnnn", (*caller).setxattr},                                                                 // PATH NAME LENGTH SEED FLAGS
+	"removexattr": {"ps", func(c *caller) error { return unix.Lremovexattr(c.Args[0], c.Args[1]) }},              // PATH NAME
+	"getxattr":    {"ps", func(c *caller) (err error) { c.Text, err = xattr(c.Args[0], c.Args[1]); return err }}, // PATH NAME
+	"xattrs":      {"p", func(c *caller) (err error) { c.Text, err = xattrs(c.Args[0]); return err }},
+	"setacl":      {"psn", (*caller).setACL}, // PATH access|default PERMISSIONS
+
+	// These open a file, and close it again.
+	"put":       {"pnn", func(c *caller) error { return c.put(unix.O_TRUNC, false) }}, // PATH LENGTH SEED
+	"putsync":   {"pnn", func(c *caller) error { return c.put(unix.O_TRUNC, true) }},
+	"append":    {"pnn", func(c *caller) error { return c.put(unix.O_APPEND, false) }},
+	"overwrite": {"pnn", func(c *caller) error { return c.put(0, false) }},
+	"get":       {"p", (*caller).get},
+	"sync":      {"p", func(c *caller) error { return withFile(c.Args[0], unix.O_RDONLY, unix.Fsync) }},
+
+	"open":      {"sps", (*caller).open}, // H PATH FLAGS, such as rw,creat
+	"close":     {"s", (*caller).close},
+	"fstat":     {"s", func(c *caller) error { return c.stat(c.fd(0), "") }},
+	"fsync":     {"s", func(c *caller) error { return unix.Fsync(c.fd(0)) }},
+	"fdatasync": {"s", func(c *caller) error { return unix.Fdatasync(c.fd(0)) }},
+	"ftruncate": {"sn", func(c *caller) error { return unix.Ftruncate(c.fd(0), int64(c.num(1))) }},
+	"flink":     {"sp", (*caller).flink},        // H PATH
+	"write":     {"snn", (*caller).write},       // H LENGTH SEED
+	"pwrite":    {"snnn", (*caller).pwrite},     // H OFFSET LENGTH SEED
+	"pread":     {"snn", (*caller).pread},       // H OFFSET LENGTH
+	"fallocate": {"snnn", (*caller).fallocate},  // H MODE OFFSET LENGTH
+	"seek":      {"sn", (*caller).seek},         // H OFFSET
+	"copy":      {"snsnn", (*caller).copyRange}, // H OFFSET H OFFSET LENGTH
+	"load":      {"snn", (*caller).load},        // H OFFSET LENGTH
+	"store":     {"snnnn", (*caller).store},     // H OFFSET LENGTH STRIDE SEED
+	"flock":     {"ss", (*caller).flock},        // H r|w|u
+	"lock":      {"sssnn", (*caller).lock},      // H set|get|ofdset|ofdget r|w|u OFFSET LENGTH
+
+	// These are for programs that run together, and check what they read themselves (together.go).
+	"log":     {"pnn", (*caller).log}, // PATH LENGTH SEED
+	"tail":    {"p", (*caller).tail},
+	"publish": {"pnn", (*caller).publish}, // PATH LENGTH SEED
+	"fetch":   {"p", (*caller).fetch},
+	"paint":   {"psnnn", (*caller).paint}, // PATH write|map OFFSET LENGTH COLOUR
+	"view":    {"pnn", (*caller).view},    // PATH OFFSET LENGTH
+	"count":   {"ps", (*caller).count},    // PATH flock|fcntl
+
+	// The judge starts these tools itself, as root (turns.go): a child of a program would close the program's files. FROM TO
+	"cp":    {"pp", nil},
+	"tar":   {"pp", nil},
+	"rsync": {"pp", nil},
+}
+
+// data returns the n bytes for which a seed stands. None of them is zero.
+func data(n, seed int) []byte {
+	b, r := make([]byte, n+8), rand.NewPCG(uint64(seed), 1)
+	for i := 0; i < n; i += 8 {
+		binary.LittleEndian.PutUint64(b[i:], r.Uint64()|0x0101010101010101)
+	}
+	return b[:n]
+}
+
+func describe(b []byte) string {
+	return fmt.Sprintf("%d bytes (%d zeros, crc %08x)", len(b), bytes.Count(b, []byte{0}), crc32.ChecksumIEEE(b))
+}
+
+func (c *caller) rename() error {
+	return unix.Renameat2(unix.AT_FDCWD, c.Args[0], unix.AT_FDCWD, c.Args[1], uint(c.num(2)))
+}
+
+func (c *caller) list() error {
+	entries, err := os.ReadDir(c.Args[0])
+	c.Text = fmt.Sprint(entries)
+	return err
+}
+
+func (c *caller) stat(fd int, path string) error {
+	var st unix.Stat_t
+	err := unix.Fstatat(fd, path, &st, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH)
+	c.Text, c.Times = describeStat(&st), &times{st.Ino, st.Mtim.Nano(), st.Ctim.Nano()}
+	return err
+}
+
+// past is a time in 2014. Scripts set times before it, and clocks give times after it.
+const past = 1.4e18
+
+// describeStat leaves out st_blocks and the access time (docs/posix.md), and the size of a directory, which POSIX leaves open.
+func describeStat(st *unix.Stat_t) string {
+	s := fmt.Sprintf("mode %#o owner %d:%d links %d", st.Mode, st.Uid, st.Gid, st.Nlink)
+	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		s += fmt.Sprint(" size ", st.Size)
+	}
+	if mtime := st.Mtim.Nano(); mtime < past {
+		s += fmt.Sprint(" mtime ", mtime)
+	}
+	return s
+}
+
+func (c *caller) utimes() error {
+	t := unix.NsecToTimespec(int64(c.num(1)))
+	if c.num(1) == 0 {
+		t.Nsec = unix.UTIME_NOW
+	}
+	return unix.UtimesNanoAt(unix.AT_FDCWD, c.Args[0], []unix.Timespec{t, t}, unix.AT_SYMLINK_NOFOLLOW)
+}
+
+func (c *caller) setxattr() error {
+	return unix.Lsetxattr(c.Args[0], c.Args[1], data(c.num(2), c.num(3)), c.num(4))
+}
+
+func xattr(path, name string) (string, error) {
+	b := make([]byte, 4096)
+	n, err := unix.Lgetxattr(path, name, b)
+	return name + "=" + describe(b[:max(n, 0)]), err
+}
+
+func xattrs(path string) (string, error) {
+	b := make([]byte, 4096)
+	n, err := unix.Llistxattr(path, b)
+	all := strings.FieldsFunc(string(b[:max(n, 0)]), func(r rune) bool { return r == 0 })
+	slices.Sort(all)
+	for i := 0; i < len(all) && err == nil; i++ {
+		all[i], err = xattr(path, all[i])
+	}
+	return strings.Join(all, " "), err
+}
+
+// setACL sets an ACL in the form of linux/posix_acl_xattr.h. The octal digits are for the owner, the ordinary user, the group, the mask and others.
+func (c *caller) setACL() error {
+	b := binary.LittleEndian.AppendUint32(nil, 2)
+	for i, tag := range []uint16{0x01, 0x02, 0x04, 0x10, 0x20} {
+		b = binary.LittleEndian.AppendUint16(b, tag)
+		b = binary.LittleEndian.AppendUint16(b, uint16(c.num(2)>>(12-3*i)&7))
+		b = binary.LittleEndian.AppendUint32(b, userID)
+	}
+	return unix.Setxattr(c.Args[0], "system.posix_acl_"+c.Args[1], b, 0)
+}
+
+func withFile(path string, flags int, use func(fd int) error) error {
+	fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o666)
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(fd), unix.Close(fd))
+}
+
+func writeAll(fd int, b []byte) error {
+	for len(b) > 0 {
+		n, err := unix.Write(fd, b)
+		if err != nil {
+			return err
+		}
+		b = b[n:]
+	}
+	return nil
+}
+
+func (c *caller) put(flags int, sync bool) error {
+	return withFile(c.Args[0], flags|unix.O_WRONLY|unix.O_CREAT, func(fd int) error {
+		if err := writeAll(fd, data(c.num(1), c.num(2))); err != nil || !sync {
+			return err
+		}
+		return unix.Fsync(fd)
+	})
+}
+
+func (c *caller) get() error {
+	b, err := os.ReadFile(c.Args[0])
+	c.Text = describe(b)
+	return err
+}
+
+var openFlags = map[string]int{
+	"r": unix.O_RDONLY, "w": unix.O_WRONLY, "rw": unix.O_RDWR, "creat": unix.O_CREAT, "excl": unix.O_EXCL, "trunc": unix.O_TRUNC, "append": unix.O_APPEND,
+	"sync": unix.O_SYNC, "dsync": unix.O_DSYNC, "direct": unix.O_DIRECT, "nofollow": unix.O_NOFOLLOW, "directory": unix.O_DIRECTORY,
+	"path": unix.O_PATH, "tmpfile": unix.O_TMPFILE,
+}
+
+func (c *caller) open() error {
+	flags := unix.O_CLOEXEC
+	for f := range strings.SplitSeq(c.Args[2], ",") {
+		flags |= openFlags[f]
+	}
+	if c.local { // docs/posix.md: O_DIRECT needs no alignment
+		flags &^= unix.O_DIRECT
+	}
+	if err := c.close(); err != nil {
+		return err
+	}
+	fd, err := unix.Open(c.Args[1], flags, 0o666)
+	if err == nil {
+		c.handles[c.Args[0]] = &handle{fd: fd}
+	}
+	return err
+}
+
+func (c *caller) close() (err error) {
+	h := c.handles[c.Args[0]]
+	if h == nil {
+		return nil
+	}
+	delete(c.handles, c.Args[0])
+	if h.mapping != nil {
+		err = unix.Munmap(h.mapping)
+	}
+	return errors.Join(err, unix.Close(h.fd))
+}
+
+// fd returns the descriptor of an argument that is a handle.
+func (c *caller) fd(i int) int {
+	if h := c.handles[c.Args[i]]; h != nil {
+		return h.fd
+	}
+	return -1
+}
+
+func (c *caller) flink() error {
+	return unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", c.fd(0)), unix.AT_FDCWD, c.Args[1], unix.AT_SYMLINK_FOLLOW)
+}
+
+func (c *caller) moved(n int, err error) error {
+	c.Text = fmt.Sprint(n, " bytes")
+	return err
+}
+
+func (c *caller) write() error {
+	b := data(c.num(1), c.num(2))
+	return c.moved(unix.Writev(c.fd(0), [][]byte{b[:len(b)/3], b[len(b)/3:]}))
+}
+
+func (c *caller) pwrite() error {
+	return c.moved(unix.Pwrite(c.fd(0), data(c.num(2), c.num(3)), int64(c.num(1))))
+}
+
+func (c *caller) pread() error {
+	b := make([]byte, c.num(2))
+	n, err := unix.Pread(c.fd(0), b, int64(c.num(1)))
+	c.Text = describe(b[:max(n, 0)])
+	return err
+}
+
+func (c *caller) fallocate() error {
+	return unix.Fallocate(c.fd(0), uint32(c.num(1)), int64(c.num(2)), int64(c.num(3)))
+}
+
+func sizeOf(fd int) (int, error) {
+	var st unix.Stat_t
+	err := unix.Fstat(fd, &st)
+	return int(st.Size), err
+}
+
+// seek checks SEEK_DATA and SEEK_HOLE against the bytes of the file, because file systems differ in which holes they know.
+func (c *caller) seek() error {
+	fd, off := c.fd(0), int64(c.num(1))
+	b, err := os.ReadFile(fmt.Sprint("/proc/self/fd/", fd))
+	if err != nil {
+		return err
+	}
+	size := int64(len(b))
+	defer func() { _, _ = unix.Seek(fd, off, io.SeekStart) }() // the same position on both sides
+	hole, err := unix.Seek(fd, off, unix.SEEK_HOLE)
+	if err != nil {
+		return err
+	}
+	if hole < off || hole > size || hole < size && b[hole] != 0 {
+		return fmt.Errorf("SEEK_HOLE gives %d in %d bytes", hole, size)
+	}
+	at, err := unix.Seek(fd, off, unix.SEEK_DATA)
+	switch {
+	case errors.Is(err, unix.ENXIO):
+		at = size
+	case err != nil:
+		return err
+	case at < off || at >= size:
+		return fmt.Errorf("SEEK_DATA gives %d in %d bytes", at, size)
+	}
+	if bytes.Count(b[off:at], []byte{0}) != int(at-off) {
+		return fmt.Errorf("SEEK_DATA skips data before %d", at)
+	}
+	return nil
+}
+
+func (c *caller) copyRange() error {
+	for _, fd := range []int{c.fd(0), c.fd(2)} { // docs/posix.md: the call ends at the size that this client saw last
+		if _, err := sizeOf(fd); err != nil {
+			return err
+		}
+	}
+	from, to, done := int64(c.num(1)), int64(c.num(3)), 0
+	for {
+		n, err := unix.CopyFileRange(c.fd(0), &from, c.fd(2), &to, c.num(4)-done, 0)
+		if done += n; err != nil || n == 0 || done == c.num(4) {
+			return c.moved(done, err)
+		}
+	}
+}
+
+// mapped returns the bytes that the file has of the step's range, in a shared mapping that stays until the handle is closed.
+func (c *caller) mapped() (all, part []byte, err error) {
+	const length = 16 << 20
+	size, err := sizeOf(c.fd(0))
+	if err != nil {
+		return nil, nil, err
+	}
+	h := c.handles[c.Args[0]]
+	if h.mapping == nil {
+		if h.mapping, err = unix.Mmap(h.fd, 0, length, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+			return nil, nil, err
+		}
+	}
+	size = min(size, length)
+	return h.mapping, h.mapping[min(c.num(1), size):min(c.num(1)+c.num(2), size)], nil
+}
+
+func (c *caller) load() error {
+	_, b, err := c.mapped()
+	c.Text = describe(bytes.Clone(b))
+	return err
+}
+
+func (c *caller) store() error {
+	all, b, err := c.mapped()
+	if err != nil {
+		return err
+	}
+	for i, x := range data(len(b), c.num(4)) {
+		if i%max(1, c.num(3)) == 0 {
+			b[i] = x
+		}
+	}
+	return unix.Msync(all, unix.MS_SYNC)
+}
+
+func (c *caller) flock() error {
+	return unix.Flock(c.fd(0), map[string]int{"r": unix.LOCK_SH, "w": unix.LOCK_EX, "u": unix.LOCK_UN}[c.Args[1]]|unix.LOCK_NB)
+}
+
+// lock says of a query only whether there is a conflict: POSIX leaves open which of several locks is named.
+func (c *caller) lock() error {
+	cmd := map[string]int{"set": unix.F_SETLK, "get": unix.F_GETLK, "ofdset": unix.F_OFD_SETLK, "ofdget": unix.F_OFD_GETLK}[c.Args[1]]
+	l := unix.Flock_t{Type: map[string]int16{"r": unix.F_RDLCK, "w": unix.F_WRLCK, "u": unix.F_UNLCK}[c.Args[2]], Start: int64(c.num(3)), Len: int64(c.num(4))}
+	err := unix.FcntlFlock(uintptr(c.fd(0)), cmd, &l)
+	if err == nil && strings.HasSuffix(c.Args[1], "get") && l.Type != unix.F_UNLCK {
+		return unix.EAGAIN
+	}
+	return err
+}

@@ -1,0 +1,170 @@
+package twin
+
+import (
+	"bytes"
+	"path"
+	"slices"
+	"time"
+)
+
+// generateCrash has a task work in a directory of its own, and in one that another mount uses, until its mount dies.
+func generateCrash(g *generator) {
+	shared := g.newDir(".")
+	for range 8 {
+		f := g.newFile(g.dir())
+		g.add("put", f, g.size(), g.next())
+		g.add("utimes", f, g.Int64N(past))
+	}
+	g.addFor(judge, "settle")
+	g.addFor("b", "put", g.newFile(shared), 100, g.next())
+	g.addFor("b", "list", shared)
+	g.addFor(judge, "settle")
+	own := g.newDir(".")
+	for range 5 + g.IntN(25) {
+		switch f := g.file(); g.IntN(14) {
+		case 0:
+			g.add("unlink", f)
+			g.moved(f, "")
+		case 1:
+			g.add("rename", f, g.newFile(pick(g, path.Dir(f), shared)), 0)
+			g.moved(f, "")
+		case 2:
+			g.add("mkdir", g.newName(pick(g, own, shared), "d"), "0777")
+		case 3:
+			g.add("link", f, g.newFile(own))
+		case 4:
+			g.add(pick(g, "append", "overwrite"), f, 1+g.size(), g.next())
+		case 5:
+			g.add("setxattr", f, "user.a", 20, g.next(), 0)
+		case 6:
+			g.add("putsync", g.newFile(own), g.size(), g.next())
+		default:
+			g.add("put", g.newFile(own), g.size(), g.next())
+		}
+	}
+	switch g.IntN(3) {
+	case 0:
+		g.add("put", g.newFile(own), g.IntN(5000), g.next())
+		g.add("mkdir", g.newName(shared, "done"), "0777")
+	case 1:
+		g.add("open", "h", g.files[0], "w")
+		g.add("pwrite", "h", 0, 2*stripe, g.next())
+	}
+	g.addFor(judge, "crash", pick(g, 0, 0, 0, 2, 20, 100))
+}
+
+// A moment is the twin's tree after a step.
+type moment struct {
+	step Step
+	tree tree
+}
+
+// untilCrash takes steps by turns until mount a is killed, some milliseconds after the last one. It keeps the twin's tree after each step since the
+// last that was made durable.
+func (r *run) untilCrash(steps []Step) error {
+	var moments []moment
+	if len(steps) == 0 || steps[0].Call != "settle" {
+		steps = slices.Insert(slices.Clone(steps), 0, Step{Who: judge, Call: "settle"})
+	}
+	// The twin goes first, so that the mount gets its steps as fast as from a real program.
+	results := make([]result, len(steps))
+	for i, s := range steps {
+		var err error
+		if s.Call == "crash" {
+			break
+		} else if s.Who != judge {
+			if results[i], err = r.take(s, true); err != nil {
+				return err
+			}
+		}
+		t, err := readTree(r.twinDir())
+		if err != nil {
+			return err
+		}
+		if s.Call == "settle" || s.Call == "putsync" && results[i].Errno == "" {
+			moments = nil
+		}
+		moments = append(moments, moment{s, t})
+	}
+	for i, s := range steps {
+		switch s.Call {
+		case "settle":
+			if err := r.settle(); err != nil {
+				return err
+			}
+		case "crash":
+			return r.crash(time.Duration(s.num(0))*time.Millisecond, moments)
+		default:
+			if got, err := r.take(s, false); err != nil {
+				return err
+			} else if got.String() != results[i].String() {
+				return differs(s.Call, "%v: %v, and on the twin %v", s, got, results[i])
+			}
+		}
+	}
+	return r.compareTrees()
+}
+
+// settle syncs the whole tree, on the mount of the last step.
+func (r *run) settle() error {
+	dir, err := r.dir(r.last)
+	if err != nil {
+		return err
+	}
+	return r.site.command("find", dir, "-type", "f,d", "-exec", "sync", "{}", "+")
+}
+
+func (r *run) crash(after time.Duration, moments []moment) error {
+	m, err := r.mount(0)
+	if err != nil {
+		return err
+	}
+	time.Sleep(after)
+	m.kill()
+	r.killPrograms()
+	got, err := r.lastTree()
+	if err != nil {
+		return err
+	}
+	nearest := moments[0]
+	for i, m := range moments {
+		if len(got.differences(m.tree)) == 0 || i > 0 && isPartOf(got, moments[i-1].tree, m) {
+			return nil
+		}
+		if len(got.differences(m.tree)) <= len(got.differences(nearest.tree)) {
+			nearest = m
+		}
+	}
+	return differs("prefix", "the tree is not the twin's after any step; it is nearest to that after %q: %v", nearest.step, got.compare(nearest.tree))
+}
+
+// isPartOf reports whether got is a tree between the one before a step and the one after it, because the step had not closed its file.
+func isPartOf(got, before tree, after moment) bool {
+	switch after.step.Call {
+	case "put", "putsync", "append", "overwrite", "pwrite":
+	default:
+		return false
+	}
+	changed := before.differences(after.tree)
+	for _, name := range got.differences(after.tree) {
+		if !slices.Contains(changed, name) || got[name].attrs == "" || !isBetween(got[name], before[name], after.tree[name], after.step.Call == "append") {
+			return false
+		}
+	}
+	return true
+}
+
+// isBetween reports whether each byte of a file is old or new. The stripes of one write land in any order, so the file may have holes behind its
+// old end, but not after an append. New bytes have a new mtime.
+func isBetween(got, was, will entry, appended bool) bool {
+	if len(got.bytes) > max(len(was.bytes), len(will.bytes)) || len(got.bytes) < min(len(was.bytes), len(will.bytes)) {
+		return false
+	}
+	for i, b := range got.bytes {
+		isOld, isNew := i < len(was.bytes) && b == was.bytes[i], i < len(will.bytes) && b == will.bytes[i]
+		if isHole := b == 0 && i >= len(was.bytes) && !appended; !isOld && !isNew && !isHole {
+			return false
+		}
+	}
+	return bytes.Equal(got.bytes, was.bytes) || got.stat.Mtim.Nano() >= past
+}

@@ -1,0 +1,25 @@
+// Package twin judges real mounts. It runs a script of system calls on three mounts of a real cluster, and on a local ext4 as their twin.
+//
+//	seed ─► script ─┬─► programs a A, b B, c ─► mounts a, b, c ─► rfsd ─► a disk that can lose its power
+//	                └─► programs a A, b B, c ─► ext4
+//
+// A program is a process. Those with capital letters run as an ordinary user, the others as root. The twin knows rfs only by its commands, so it
+// judges any release. Each kind of script has its own judge:
+//
+//	turns     one step after the other: each result, each change of a time, and the last tree equal the twin's (turns.go)
+//	away      the same, and a mount is silent for longer than its lease
+//	together  all programs at once: nobody reads what nobody wrote, or gets an error that one machine could not give (together.go)
+//	quota     a step fails with EDQUOT exactly if the twin's tree has passed the limit (quota.go)
+//	crash     a mount dies: the tree is the twin's after one of the steps (crash.go)
+//	power     the power fails: what fsync covered is there, and no byte that nobody wrote (power.go)
+//
+// A script is text: its kind, and then a line for each step, with the program, the call (calls.go) and the arguments. The judge itself
+// takes the steps of the program "-".
+//
+//	turns
+//	a put f 3000 1
+//	a setxattr f user.x 20 7 0
+//	b getxattr f user.x
+//
+// Only differences that docs/posix.md lists are exempt. The code says so at each of them.
+package twin

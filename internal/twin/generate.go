@@ -1,0 +1,369 @@
+package twin
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A generator writes a script. It only guesses which names exist, so that some steps fail. It writes phrases of several steps, and stays with
+// one program for a while: a mount gets delegations and makes packs only if it works alone.
+type generator struct {
+	*rand.Rand
+	steps       []Step
+	who         string
+	files, dirs []string
+	open        map[string][]string // handles, by program
+	serial      int
+}
+
+func (g *generator) add(call string, args ...any) { g.addFor(g.who, call, args...) }
+
+func (g *generator) addFor(who, call string, args ...any) {
+	s := Step{Who: who, Call: call, Args: make([]string, len(args))}
+	for i, a := range args {
+		s.Args[i] = fmt.Sprint(a)
+	}
+	g.steps = append(g.steps, s)
+}
+
+func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
+
+func (g *generator) oneIn(n int) bool { return g.IntN(n) == 0 }
+func (g *generator) anyone() string   { return pick(g, "a", "a", "b", "b", "c", "A", "B") }
+func (g *generator) dir() string      { return pick(g, g.dirs...) }
+func (g *generator) next() int        { g.serial++; return g.serial }
+func octal(n int) string              { return fmt.Sprintf("%#o", n) }
+
+// size returns a length or an offset. Many are near the bounds of a page, a small file or a stripe.
+func (g *generator) size() int {
+	if g.oneIn(3) {
+		return pick(g, 1, 4096, 4096, 64<<10, 128<<10, stripe, 2*stripe) + g.IntN(3) - 1
+	}
+	return g.IntN(pick(g, 100, 100, 5000, 5000, 200<<10, 3*stripe))
+}
+
+func (g *generator) newName(dir, prefix string) string {
+	return path.Join(dir, fmt.Sprint(prefix, g.next()))
+}
+
+func (g *generator) newFile(dir string) string {
+	g.files = append(g.files, g.newName(dir, pick(g, "f", "f", "f", "é")))
+	return g.files[len(g.files)-1]
+}
+
+func (g *generator) newDir(parent string) string {
+	d := g.newName(parent, "d")
+	g.add("mkdir", d, "0777")
+	g.dirs = append(g.dirs, d)
+	return d
+}
+
+// file returns a file, often a recent one.
+func (g *generator) file() string {
+	if len(g.files) == 0 {
+		return "none"
+	}
+	return pick(g, g.files[max(0, len(g.files)-pick(g, 2, 6, 1000)):]...)
+}
+
+func (g *generator) fileOrDir() string { return pick(g, g.file(), g.file(), g.dir()) }
+
+// moved notes that all below from is now below to, or gone if to is empty.
+func (g *generator) moved(from, to string) {
+	for _, names := range []*[]string{&g.files, &g.dirs} {
+		for i, name := range *names {
+			if rest, ok := strings.CutPrefix(name, from); ok && (rest == "" || rest[0] == '/') {
+				if (*names)[i] = to + rest; to == "" {
+					(*names)[i] = ""
+				}
+			}
+		}
+		*names = slices.DeleteFunc(*names, func(name string) bool { return name == "" })
+	}
+}
+
+func generateTurns(g *generator) {
+	g.newDir(".")
+	g.phrases(500)
+}
+
+// generateAway leaves a mount alone with open files and a lock while it is silent.
+func generateAway(g *generator) {
+	g.newFiles()
+	log, input := g.newFile("."), g.newFile(".")
+	g.add("put", input, stripe+g.size(), g.next())
+	g.add("open", "log", log, "w,creat,append")
+	g.add("open", "input", input, "rw")
+	g.add("write", "log", g.size(), g.next())
+	g.add("lock", "input", "set", "w", 0, 0)
+	g.add("fsync", "log")
+	g.addFor(judge, "silence", g.who)
+	g.add("write", "log", g.size(), g.next())
+	g.add("pread", "input", 0, stripe)
+	g.addFor("b", "open", "input", input, "rw")
+	g.addFor("b", "lock", "input", "set", "w", 0, 0)
+	g.phrases(150)
+}
+
+func (g *generator) phrases(steps int) {
+	for len(g.steps) < steps {
+		if g.oneIn(3) {
+			g.who = g.anyone()
+		}
+		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look,
+			g.rewrite, g.rewrite, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare)()
+	}
+}
+
+// newFiles does what an archiver does.
+func (g *generator) newFiles() {
+	dir := g.dir()
+	if !g.oneIn(3) {
+		dir = g.newDir(dir)
+	}
+	for range 2 + g.IntN(10) {
+		f := g.newFile(dir)
+		g.add("put", f, pick(g, g.IntN(5000), g.IntN(5000), g.size()), g.next())
+		if g.oneIn(3) {
+			g.setAttr(f)
+		}
+	}
+}
+
+// watched has stats around a change, at times. They come from any mount.
+func (g *generator) watched(name string, change func()) {
+	if g.oneIn(2) {
+		change()
+		return
+	}
+	who := pick(g, g.who, g.who, g.anyone())
+	g.addFor(who, "stat", name)
+	change()
+	g.addFor(who, "stat", name)
+}
+
+func (g *generator) changeNames() {
+	f := g.file()
+	g.watched(pick(g, f, path.Dir(f)), func() {
+		switch g.IntN(9) {
+		case 0, 1:
+			g.add("unlink", f)
+			g.moved(f, "")
+		case 2:
+			g.add("link", f, g.newFile(g.dir()))
+		case 3:
+			g.add("symlink", path.Base(f), g.newFile(path.Dir(f)))
+		case 4, 5:
+			g.add("rename", f, g.newFile(pick(g, path.Dir(f), g.dir())), pick(g, 0, unix.RENAME_NOREPLACE))
+			g.moved(f, "")
+		case 6:
+			g.add("rename", f, g.file(), pick(g, 0, 0, unix.RENAME_NOREPLACE, unix.RENAME_EXCHANGE))
+		case 7:
+			g.add("mknod", g.newName(path.Dir(f), "p"), octal(pick(g, unix.S_IFIFO, unix.S_IFSOCK, unix.S_IFREG)|0o644))
+		case 8:
+			g.add(pick(g, "rmdir", "unlink"), pick(g, g.dir(), f+"/x", strings.Repeat("n", 256)))
+		}
+	})
+}
+
+// moveDir has mounts hand a directory on.
+func (g *generator) moveDir() {
+	d := g.dir()
+	if d == "." {
+		d = g.newDir(d)
+	}
+	for range 1 + g.IntN(3) {
+		to := g.newName(g.dir(), "d")
+		if g.addFor(pick(g, "a", "b", "c"), "rename", d, to, 0); !strings.HasPrefix(to, d+"/") {
+			g.moved(d, to)
+			d = to
+		}
+	}
+}
+
+func (g *generator) changeAttr() {
+	name := g.fileOrDir()
+	g.watched(name, func() { g.setAttr(name) })
+}
+
+func (g *generator) xattrName() string { return pick(g, "user.a", "user.a", "user.b", "trusted.c") }
+
+func (g *generator) setAttr(name string) {
+	if name == "." { // the programs need it
+		return
+	}
+	switch g.IntN(9) {
+	case 0:
+		g.add("chmod", name, octal(pick(g, 0o777, 0o777, 0o755, 0o666, 0o640, 0o1777)))
+	case 1:
+		g.add("chown", name, pick(g, -1, 0, userID), pick(g, 0, userID, otherGroup))
+	case 2:
+		g.add("utimes", name, pick(g, 0, g.Int64N(past), -g.Int64N(past)))
+	case 3:
+		g.add("setacl", name, pick(g, "access", "access", "default"), octal(0o70000|g.IntN(0o10000)))
+	case 4:
+		g.add("removexattr", name, pick(g, g.xattrName(), "system.posix_acl_access"))
+	default:
+		g.add("setxattr", name, g.xattrName(), g.IntN(400), g.next(), pick(g, 0, 0, 0, unix.XATTR_CREATE, unix.XATTR_REPLACE))
+	}
+}
+
+// look does what a program does that searches a tree.
+func (g *generator) look() {
+	dir := path.Dir(g.file())
+	g.add("list", dir)
+	for _, f := range g.files {
+		switch {
+		case path.Dir(f) != dir:
+		case g.oneIn(8):
+			g.add("getxattr", f, g.xattrName())
+		case g.oneIn(8):
+			g.add("access", f, 1+g.IntN(7))
+		default:
+			g.add(pick(g, "stat", "stat", "get", "get", "get", "xattrs", "readlink"), f)
+		}
+	}
+}
+
+func (g *generator) rewrite() {
+	f := g.file()
+	g.watched(f, func() {
+		if g.oneIn(4) {
+			g.add("truncate", f, g.size())
+		} else {
+			g.add(pick(g, "put", "putsync", "append", "append", "overwrite"), f, g.size(), g.next())
+		}
+	})
+	g.addFor(g.anyone(), "get", f)
+}
+
+// handle returns a handle of a program, which may be one of long ago.
+func (g *generator) handle(who string) string {
+	if len(g.open[who]) > 0 && !g.oneIn(3) {
+		return pick(g, g.open[who]...)
+	}
+	flags := pick(g, "rw", "rw", "rw", "rw,creat", "rw,trunc", "rw,append", "rw,creat,excl", "rw,sync", "rw,dsync", "rw,direct", "rw,nofollow", "r", "w")
+	return g.openFile(who, g.file(), flags)
+}
+
+func (g *generator) openFile(who, name, flags string) string {
+	h := fmt.Sprint("h", g.IntN(4))
+	g.addFor(who, "open", h, name, flags)
+	if !slices.Contains(g.open[who], h) {
+		g.open[who] = append(g.open[who], h)
+	}
+	return h
+}
+
+func (g *generator) closeFile(who, h string) {
+	g.addFor(who, "close", h)
+	g.open[who] = slices.DeleteFunc(g.open[who], func(o string) bool { return o == h })
+}
+
+func (g *generator) useHandle() {
+	h := g.handle(g.who)
+	for range 1 + g.IntN(6) {
+		g.transfer(g.who, h)
+	}
+	if g.oneIn(2) {
+		g.closeFile(g.who, h)
+	}
+}
+
+func (g *generator) transfer(who, h string) {
+	const keep, punch, zero = unix.FALLOC_FL_KEEP_SIZE, unix.FALLOC_FL_PUNCH_HOLE, unix.FALLOC_FL_ZERO_RANGE
+	switch g.IntN(16) {
+	case 0, 1:
+		g.addFor(who, "write", h, g.size(), g.next())
+	case 2, 3, 4:
+		g.addFor(who, "pwrite", h, g.size(), g.size(), g.next())
+	case 5, 6:
+		g.addFor(who, "pread", h, g.size(), g.size())
+	case 7:
+		g.addFor(who, "ftruncate", h, g.size())
+		g.addFor(who, "seek", h, g.size())
+	case 8:
+		g.addFor(who, "fallocate", h, pick(g, 0, keep, punch|keep, zero, zero|keep), g.size(), g.size())
+	case 9:
+		g.addFor(who, "seek", h, g.size())
+	case 10:
+		g.addFor(who, "copy", h, g.size(), pick(g, g.open[who]...), g.size(), g.size())
+	case 11:
+		g.addFor(who, "load", h, g.size(), g.size())
+	case 12:
+		g.addFor(who, "store", h, g.size(), g.IntN(20000), pick(g, 1, 1, 700), g.next())
+	case 13:
+		g.addFor(who, pick(g, "fsync", "fdatasync"), h)
+	default:
+		g.addFor(who, "fstat", h)
+	}
+}
+
+// share has two mounts work in one open file.
+func (g *generator) share() {
+	f, who := g.file(), [2]string{g.anyone(), g.anyone()}
+	h := [2]string{g.openFile(who[0], f, "rw,creat"), g.openFile(who[1], f, pick(g, "rw", "rw", "rw,append"))}
+	for range 2 + g.IntN(6) {
+		i := g.IntN(2)
+		for range 1 + g.IntN(3) {
+			g.transfer(who[i], h[i])
+		}
+	}
+}
+
+func (g *generator) lockFile() {
+	f, who := g.file(), [2]string{g.anyone(), g.anyone()}
+	h := [2]string{g.openFile(who[0], f, "rw"), g.openFile(who[1], f, "rw")}
+	family := pick(g, "flock", "", "ofd")
+	for range 3 + g.IntN(4) {
+		switch i := g.IntN(2); {
+		case g.oneIn(8):
+			g.addFor(who[i], "open", h[i], f, "rw")
+		case family == "flock":
+			g.addFor(who[i], "flock", h[i], pick(g, "r", "w", "u"))
+		case g.oneIn(4):
+			g.addFor(who[i], "lock", h[i], family+"get", pick(g, "r", "w"), g.IntN(10), g.IntN(10))
+		default:
+			g.addFor(who[i], "lock", h[i], family+"set", pick(g, "r", "w", "w", "u"), g.IntN(10), g.IntN(10))
+		}
+	}
+}
+
+// rare has the phrases that are dear, or that need files of their own.
+func (g *generator) rare() {
+	switch g.IntN(8) {
+	case 0:
+		g.addFor(judge, "kill", g.who)
+		delete(g.open, g.who)
+	case 1:
+		h := g.openFile(g.who, g.dir(), "rw,tmpfile")
+		g.transfer(g.who, h)
+		g.add("flink", h, g.newFile(g.dir()))
+	case 2: // set-ID bits; docs/posix.md exempts them in files that are open elsewhere
+		f := g.newName(g.dir(), "s")
+		g.add("put", f, 100, g.next())
+		g.add("chmod", f, octal(pick(g, 0o6777, 0o4777, 0o2777)))
+		g.addFor(g.anyone(), pick(g, "append", "put"), f, 10, g.next())
+		g.add("stat", f)
+	case 3:
+		g.add("chmod", g.newDir(g.dir()), "02777")
+		g.add("open", "x", g.fileOrDir(), pick(g, "path", "r,directory"))
+		g.add("close", "x")
+		g.add("sync", g.dir())
+	case 4: // a short hole at the end
+		f, n := g.newFile(g.dir()), g.size()
+		g.add("put", f, n, g.next())
+		g.add("truncate", f, n+50000)
+		who := g.anyone()
+		g.addFor(who, "seek", g.openFile(who, f, "r"), n+20000)
+	default:
+		if from := g.dir(); from != "." {
+			g.addFor(strings.ToLower(g.who), pick(g, "cp", "tar", "rsync"), from, g.newName(".", "copy"))
+		}
+	}
+}

@@ -1,0 +1,253 @@
+package twin
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A Difference is a judge's verdict against rfs. All other errors say that a run could not take place.
+type Difference struct {
+	// Class is the same for all runs that fail in the same way.
+	Class string
+	// Steps is the number of steps after which the difference showed; 0: all.
+	Steps int
+	text  string
+}
+
+func (d *Difference) Error() string { return d.text }
+
+func differs(class, format string, args ...any) *Difference {
+	return &Difference{Class: class, text: fmt.Sprintf(format, args...)}
+}
+
+// differsAt is differs for the result of step i.
+func differsAt(class string, i int, s Step, format string, args ...any) error {
+	d := differs(class, "step %d, %v: %s", i+1, s, fmt.Sprintf(format, args...))
+	d.Steps = i + 1
+	return d
+}
+
+// Mechanisms counts how often each mechanism of the mounts came into play, by the names of their metrics.
+type Mechanisms map[string]int
+
+// A run is one script in a new directory, on new mounts.
+type run struct {
+	site     *Site
+	name     string // of the directory
+	programs map[place]*program
+	used     Mechanisms
+	last     int         // the mount of the last step
+	watchdog *time.Timer // kills the mounts if a step does not end
+	stuck    atomic.Bool
+
+	mu     sync.Mutex
+	mounts map[int]*mount // guarded by mu; they start when they are first used
+}
+
+// A place is a program on a mount, or on the twin.
+type place struct {
+	who  string
+	twin bool
+}
+
+// newMount is the number of the mount on which no program runs.
+const newMount = mounts
+
+// Run runs a script. The error has a *Difference if rfs did wrong.
+func (s *Site) Run(script Script) (Mechanisms, error) {
+	s.serial++
+	if err := os.Truncate(s.path("log"), 0); err != nil {
+		return nil, err
+	}
+	r := &run{site: s, name: fmt.Sprint("run", s.serial), programs: map[place]*program{}, used: Mechanisms{}, mounts: map[int]*mount{}}
+	r.watchdog = time.AfterFunc(patience, func() {
+		r.stuck.Store(true)
+		for _, m := range r.allMounts() {
+			m.kill()
+		}
+	})
+	defer r.watchdog.Stop()
+	dir, err := r.dir(0)
+	if err == nil {
+		err = errors.Join(os.Mkdir(dir, 0), os.Chmod(dir, 0o777), os.Mkdir(r.twinDir(), 0), os.Chmod(r.twinDir(), 0o777))
+	}
+	if err == nil {
+		err = kinds[script.Kind].judge(r, script.Steps)
+	}
+	if r.end(); r.stuck.Load() {
+		err = differs("stuck", "a call did not end within %v, and the mounts were killed: %v", patience, err)
+	}
+	return r.used, err
+}
+
+func (r *run) end() {
+	r.watchdog.Reset(patience)
+	r.killPrograms()
+	if dir, err := r.dir(newMount); err == nil {
+		os.RemoveAll(dir)
+	}
+	os.RemoveAll(r.twinDir())
+	for _, m := range r.allMounts() {
+		r.noteMechanisms(m)
+		m.unmount()
+	}
+}
+
+func (r *run) allMounts() (all []*mount) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, m := range r.mounts {
+		all = append(all, m)
+	}
+	return all
+}
+
+func (r *run) mount(i int) (m *mount, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m = r.mounts[i]; m == nil {
+		if m, err = r.site.mount(); err == nil {
+			r.mounts[i] = m
+		}
+	}
+	return m, err
+}
+
+// dir returns the directory of the run on a mount.
+func (r *run) dir(mount int) (string, error) {
+	m, err := r.mount(mount)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(m.point, r.name), nil
+}
+
+func (r *run) twinDir() string { return r.site.path("local/" + r.name) }
+
+func (r *run) dirOf(at place) (string, error) {
+	if at.twin {
+		return r.twinDir(), nil
+	}
+	return r.dir(mountOf(at.who))
+}
+
+func (r *run) program(at place) (*program, error) {
+	if p := r.programs[at]; p != nil {
+		return p, nil
+	}
+	dir, err := r.dirOf(at)
+	if err != nil {
+		return nil, err
+	}
+	p, err := startProgram(at.who, dir)
+	if err == nil {
+		r.programs[at] = p
+	}
+	return p, err
+}
+
+func (r *run) killProgram(at place) {
+	if p := r.programs[at]; p != nil {
+		p.kill()
+		delete(r.programs, at)
+	}
+}
+
+func (r *run) killPrograms() {
+	for at := range r.programs {
+		r.killProgram(at)
+	}
+}
+
+// keptByKernel is how long a mount may show old attributes of a directory: the 10 ms of docs/posix.md, and two ticks of a slow kernel's clock.
+const keptByKernel = 30 * time.Millisecond
+
+// take has a program take a step on its mount, or on the twin.
+func (r *run) take(s Step, twin bool) (result, error) {
+	r.watchdog.Reset(patience)
+	at := place{s.Who, twin}
+	if !twin && mountOf(s.Who) != r.last {
+		r.last = mountOf(s.Who)
+		time.Sleep(keptByKernel)
+	}
+	if tools[s.Call] != "" {
+		return r.runTool(at, s)
+	}
+	p, err := r.program(at)
+	if err != nil {
+		return result{}, err
+	}
+	return p.take(s), nil
+}
+
+// takeBoth takes step i on the twin and on a mount, and compares the results.
+func (r *run) takeBoth(i int, s Step) (got, want result, err error) {
+	if want, err = r.take(s, true); err != nil {
+		return got, want, err
+	}
+	if got, err = r.take(s, false); err == nil && got.String() != want.String() {
+		err = differsAt(s.Call, i, s, "the result is\n\t%v\nand on the twin\n\t%v", got, want)
+	}
+	return got, want, err
+}
+
+// lastTree returns the tree as a new mount sees it.
+func (r *run) lastTree() (tree, error) {
+	r.watchdog.Reset(patience)
+	dir, err := r.dir(newMount)
+	if err != nil {
+		return nil, err
+	}
+	t, err := readTree(dir)
+	if err != nil {
+		return nil, differs("unreadable", "a new mount cannot read the tree: %v", err)
+	}
+	return t, nil
+}
+
+// compareTrees ends the programs, and compares what they have left.
+func (r *run) compareTrees() error {
+	r.killPrograms()
+	want, err := readTree(r.twinDir())
+	if err != nil {
+		return err
+	}
+	got, err := r.lastTree()
+	if err != nil {
+		return err
+	}
+	return got.compare(want)
+}
+
+var eventLine = regexp.MustCompile(`^rfs_(?:client|session)_events_total\{event="(\w+)"\} (\S+)$`)
+
+// noteMechanisms adds the counts of a mount, unless it is dead.
+func (r *run) noteMechanisms(m *mount) {
+	select {
+	case <-m.ended:
+		return
+	default:
+	}
+	client := http.Client{Timeout: lease, Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := client.Get("http://" + m.metrics + "/metrics")
+	if err != nil {
+		return
+	}
+	defer resp.Body.Close()
+	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
+		if f := eventLine.FindStringSubmatch(lines.Text()); f != nil {
+			if n, _ := strconv.ParseFloat(f[2], 64); n > 0 {
+				r.used[f[1]] += int(n)
+			}
+		}
+	}
+}

@@ -1,0 +1,295 @@
+package twin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	lease    = 10 * time.Second // of a session
+	patience = 90 * time.Second // a step that takes longer never ends
+	targets  = 4
+	stripe   = 512 << 10 // of the pool: small, so that files of many stripes are cheap
+)
+
+// A Site is a cluster of one daemon, and the twin's file system. It needs root, FUSE and loop devices.
+//
+//	DIR/meta     the metadata, which is durable before it is answered for
+//	DIR/disk     an ext4 with the targets
+//	DIR/local    an ext4 as the twin
+//	DIR/mnt/N    the mounts
+type Site struct {
+	bin, dir string
+	daemon   *process
+	guard    *exec.Cmd
+	alive    io.Closer // the guard removes the site when this is closed
+	serial   int       // of runs and mounts
+}
+
+// ErrNoDisk says that the machine does not let the twin mount an image.
+var ErrNoDisk = errors.New("the twin needs root, mkfs.ext4 and loop devices")
+
+// guardScript waits for the end of the process that made the site, however that ends.
+const guardScript = `cat; for m in "$0"/mnt/* "$0"/disk "$0"/local; do umount -clf "$m"; done; rm -rf --one-file-system "$0"`
+
+// NewSite starts a cluster of the programs rfs and rfsd in bin, in a new directory below tmp.
+func NewSite(bin, tmp string) (_ *Site, err error) {
+	s := new(Site)
+	if s.bin, err = filepath.Abs(bin); err != nil {
+		return nil, err
+	}
+	if s.dir, err = os.MkdirTemp(tmp, "rfs-twin"); err != nil {
+		return nil, err
+	}
+	s.guard = exec.Command("sh", "-c", guardScript, s.dir)
+	s.guard.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if s.alive, err = s.guard.StdinPipe(); err != nil {
+		return nil, err
+	}
+	if err := s.guard.Start(); err != nil {
+		return nil, err
+	}
+	if err := s.create(); err != nil {
+		return nil, errors.Join(fmt.Errorf("%w\n%s", err, s.Logs()), s.Close())
+	}
+	return s, nil
+}
+
+func (s *Site) create() error {
+	for _, name := range []string{"disk", "local"} {
+		if err := errors.Join(os.Mkdir(s.path(name), 0o755), s.command("mkfs.ext4", "-q", "-b", "4096", s.path(name+".img"), "2G"), s.mountImage(name)); err != nil {
+			return fmt.Errorf("%w: %w", ErrNoDisk, err)
+		}
+	}
+	if err := errors.Join(s.configure(), s.command(s.bin+"/rfsd", "cluster", "key", s.path("key")), s.startDaemon()); err != nil {
+		return err
+	}
+	err := until("the cluster is made", func() error { return s.command(s.bin+"/rfsd", "cluster", "init", "--config", s.path("rfsd.toml")) })
+	if err != nil {
+		return err
+	}
+	err = until("all targets are up", func() error {
+		out, err := s.output(s.bin+"/rfs", "target", "ls")
+		if err == nil && strings.Count(out, " up ") < targets {
+			err = errors.New(out)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return s.command(s.bin+"/rfs", "pool", "create", "default", "ec:2+1", "--slots", "16", "--unit", fmt.Sprint(stripe/2, "B"), "--cell", "64KiB")
+}
+
+func (s *Site) configure() error {
+	const transport = "[transport]\nmode = \"tcp\"\narena = \"96MiB\"\nwindow = \"16MiB\"\n"
+	address, err := freeAddress()
+	if err != nil {
+		return err
+	}
+	cluster := fmt.Sprintf("key_file = %q\nmeta = [%q]\n", s.path("key"), address)
+	daemon := fmt.Sprintf(`[cluster]
+%s%s[node]
+roles = ["meta", "storage"]
+listen = %q
+advertise = %q
+socket = %q
+state_dir = %q
+[http]
+listen = ""
+[meta]
+dir = %q
+session_lease = "%v"
+`, cluster, transport, address, address, s.path("sock"), s.path("state"), s.path("meta"), lease)
+	for i := range targets {
+		dir := s.path(fmt.Sprint("disk/t", i))
+		if err := os.Mkdir(dir, 0o755); err != nil {
+			return err
+		}
+		daemon += fmt.Sprintf("[[storage.target]]\ndir = %q\ncapacity = \"400MiB\"\n", dir)
+	}
+	return errors.Join(os.WriteFile(s.path("rfsd.toml"), []byte(daemon), 0o600), os.WriteFile(s.path("client.toml"), []byte(cluster+transport), 0o600))
+}
+
+func freeAddress() (string, error) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	return l.Addr().String(), l.Close()
+}
+
+func (s *Site) startDaemon() (err error) {
+	s.daemon, err = s.start("rfsd", "run", "--config", s.path("rfsd.toml"))
+	return err
+}
+
+func (s *Site) mountImage(name string) error {
+	return s.command("mount", "-o", "loop,noinit_itable", s.path(name+".img"), s.path(name))
+}
+
+// cutPower stops the daemon and the mounts that fail with it at one moment, drops what the disk has not flushed, and starts the daemon again.
+func (s *Site) cutPower(failing []*mount) error {
+	const shutdown, withoutFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+	disk, err := os.Open(s.path("disk"))
+	if err != nil {
+		return err
+	}
+	for _, m := range failing {
+		m.signal(unix.SIGSTOP)
+	}
+	s.daemon.signal(unix.SIGSTOP)
+	err = errors.Join(unix.IoctlSetPointerInt(int(disk.Fd()), shutdown, withoutFlush), disk.Close())
+	s.daemon.kill()
+	for _, m := range failing {
+		m.kill()
+	}
+	if err := errors.Join(err, unix.Unmount(s.path("disk"), 0), s.mountImage("disk")); err != nil {
+		return fmt.Errorf("cut the power: %w", err)
+	}
+	return s.startDaemon()
+}
+
+// Logs returns the last lines that the daemon and the mounts have logged in the last run.
+func (s *Site) Logs() string {
+	b, _ := os.ReadFile(s.path("log")) // there may be none yet
+	return string(b[max(0, len(b)-4000):])
+}
+
+// Close ends the cluster and removes all files.
+func (s *Site) Close() error {
+	if s.daemon != nil {
+		s.daemon.kill()
+	}
+	return errors.Join(s.alive.Close(), s.guard.Wait())
+}
+
+func (s *Site) path(name string) string { return filepath.Join(s.dir, name) }
+func (s *Site) env() []string           { return append(os.Environ(), "RFS_CONFIG="+s.path("client.toml")) }
+
+func (s *Site) command(name string, args ...string) error {
+	_, err := s.output(name, args...)
+	return err
+}
+
+func (s *Site) output(name string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env = s.env()
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%v: %w: %s", cmd, err, out)
+	}
+	return string(out), err
+}
+
+// start starts a program of rfs.
+func (s *Site) start(name string, args ...string) (*process, error) {
+	log, err := os.OpenFile(s.path("log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer log.Close()
+	cmd := exec.Command(filepath.Join(s.bin, name), args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = s.env(), log, log
+	return startProcess(cmd)
+}
+
+// A mount is a process of rfs mount.
+type mount struct {
+	*process
+	point   string
+	metrics string // address
+}
+
+// mount returns a new mount when it serves.
+func (s *Site) mount() (*mount, error) {
+	metrics, err := freeAddress()
+	if err != nil {
+		return nil, err
+	}
+	s.serial++
+	m := &mount{point: s.path(fmt.Sprint("mnt/", s.serial)), metrics: metrics}
+	if err := os.MkdirAll(m.point, 0o755); err != nil {
+		return nil, err
+	}
+	if m.process, err = s.start("rfs", "mount", "-o", "metrics="+m.metrics, m.point); err != nil {
+		return nil, err
+	}
+	err = until("the mount serves", func() error {
+		var st unix.Statfs_t
+		if err := unix.Statfs(m.point, &st); err != nil || st.Type == unix.FUSE_SUPER_MAGIC {
+			return err
+		}
+		return errors.New("it is not mounted")
+	})
+	if err != nil {
+		m.kill()
+		return nil, err
+	}
+	return m, nil
+}
+
+// kill ends the mount as a crash does. The forced unmount frees its programs in any case.
+func (m *mount) kill() {
+	m.signal(unix.SIGKILL)
+	_ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) // it may be unmounted already
+	<-m.ended
+}
+
+// unmount ends the mount in order.
+func (m *mount) unmount() {
+	m.signal(unix.SIGTERM)
+	<-m.ended
+	m.kill()
+	os.Remove(m.point)
+}
+
+// A process ends with the one that started it, at the latest.
+type process struct {
+	cmd   *exec.Cmd
+	ended chan struct{}
+}
+
+func startProcess(cmd *exec.Cmd) (*process, error) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	p := &process{cmd, make(chan struct{})}
+	go func() {
+		defer close(p.ended)
+		_ = cmd.Wait() // most are killed
+	}()
+	return p, nil
+}
+
+func (p *process) signal(sig syscall.Signal) { _ = p.cmd.Process.Signal(sig) } // it may have ended
+
+func (p *process) kill() {
+	p.signal(unix.SIGKILL)
+	<-p.ended
+}
+
+// until waits for something that sends no event.
+func until(what string, try func() error) error {
+	for end := time.Now().Add(patience / 2); ; time.Sleep(10 * time.Millisecond) {
+		if err := try(); err == nil {
+			return nil
+		} else if time.Now().After(end) {
+			return fmt.Errorf("waiting until %s: %w", what, err)
+		}
+	}
+}

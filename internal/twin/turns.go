@@ -1,0 +1,120 @@
+package twin
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// turns is what the judge of a run by turns remembers.
+type turns struct {
+	*run
+	seen   map[uint64][2]times // by the inode of rfs: the times at its last stat, and those of the twin's file
+	closed bool                // a file was closed, so that its flock may be about to end
+}
+
+// byTurns goes on after a difference, so that one run shows several kinds of them.
+func (r *run) byTurns(steps []Step) error {
+	t := &turns{run: r, seen: map[uint64][2]times{}}
+	var found []error
+	classes := map[string]bool{}
+	for i, s := range steps {
+		err := t.step(i, s)
+		if d, ok := errors.AsType[*Difference](err); !ok && err != nil || r.stuck.Load() {
+			return err
+		} else if ok && !classes[d.Class] {
+			classes[d.Class], found = true, append(found, d)
+		}
+	}
+	return errors.Join(append(found, r.compareTrees())...)
+}
+
+func (t *turns) step(i int, s Step) error {
+	t.closed = t.closed || s.Call == "close" || s.Call == "open" || s.Call == "kill"
+	switch s.Call {
+	case "kill":
+		t.killProgram(place{s.Args[0], false})
+		t.killProgram(place{s.Args[0], true})
+		return nil
+	case "silence":
+		return t.silence(mountOf(s.Args[0]))
+	}
+	got, want, err := t.takeBoth(i, s)
+	if s.Call == "flock" && t.closed && got.Errno == "EAGAIN" && want.Errno == "" { // docs/posix.md: it ends a moment after the close
+		return until("the flock of a closed file has ended", func() error {
+			if got, _ := t.take(s, false); got.Errno != "" {
+				return err
+			}
+			return nil
+		})
+	}
+	if err != nil || got.Times == nil {
+		return err
+	}
+	return t.compareTimes(i, s, *got.Times, *want.Times)
+}
+
+// compareTimes checks that each time of a file has changed since its last stat exactly if the twin's has.
+func (t *turns) compareTimes(i int, s Step, got, want times) error {
+	was, known := t.seen[got.Inode]
+	t.seen[got.Inode] = [2]times{got, want}
+	awaitTick(want.Ctime)
+	switch {
+	case !known:
+	case was[1].Inode != want.Inode:
+		return differsAt("inode", i, s, "inode %d was another file before", got.Inode)
+	case (got.Mtime != was[0].Mtime) != (want.Mtime != was[1].Mtime):
+		return differsAt("mtime", i, s, "mtime has moved by %d ns since the last stat, and on the twin by %d", got.Mtime-was[0].Mtime, want.Mtime-was[1].Mtime)
+	case (got.Ctime != was[0].Ctime) != (want.Ctime != was[1].Ctime):
+		return differsAt("ctime", i, s, "ctime has moved by %d ns since the last stat, and on the twin by %d", got.Ctime-was[0].Ctime, want.Ctime-was[1].Ctime)
+	}
+	if got.Ctime < got.Mtime && want.Ctime >= want.Mtime {
+		return differsAt("order of times", i, s, "ctime is %d ns before mtime", got.Mtime-got.Ctime)
+	}
+	return nil
+}
+
+// awaitTick returns when the clock by which ext4 sets times has passed ns, so that the next change gets another time.
+func awaitTick(ns int64) {
+	var now unix.Timespec
+	for unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, &now) == nil && now.Nano() <= ns {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// silence stops a mount for longer than its lease, as a switch that restarts would.
+func (t *turns) silence(mount int) error {
+	m, err := t.mount(mount)
+	if err != nil {
+		return err
+	}
+	t.watchdog.Reset(patience)
+	m.signal(unix.SIGSTOP)
+	time.Sleep(lease * 3 / 2)
+	m.signal(unix.SIGCONT)
+	return nil
+}
+
+// tools copy the directory $1 to the new directory $2. The second rsync must find nothing to do.
+var tools = map[string]string{
+	"cp":    `cp -a "$1" "$2"`,
+	"tar":   `o="--xattrs --xattrs-include=* --acls --numeric-owner"; mkdir "$2" && tar -C "$1" $o --sparse --format=posix -c . | tar -C "$2" $o -xp`,
+	"rsync": `rsync -aHAXS "$1/" "$2" && rsync -aHAXi "$1/" "$2"`,
+}
+
+func (r *run) runTool(at place, s Step) (result, error) {
+	dir, err := r.dirOf(at)
+	if err != nil {
+		return result{}, err
+	}
+	cmd := exec.Command("bash", "-fo", "pipefail", "-c", `cd "$0" && [ -d "$1" ] && [ ! -e "$2" ] && `+tools[s.Call], dir, s.Args[0], s.Args[1])
+	cmd.Env = append(os.Environ(), "LC_ALL=C")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return result{Errno: err.Error() + " " + string(out)}, nil //nolint:nilerr // the failure of a tool is a result
+	}
+	return result{Text: string(out)}, nil
+}
