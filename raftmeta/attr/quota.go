@@ -40,7 +40,7 @@ func (a *Account) Full() (part float64) {
 // Name returns the path of a job's space, or else the words of NameAccount.
 func (a *Account) Name() string { return cmp.Or(a.Path, NameAccount(a.Dir)) }
 
-// Slack is by how much each session may pass a limit at most.
+// Slack is by how much each session may pass a limit at most. Since version 3 it may not pass a limit of files, and reserves at most so many more than it needs.
 var Slack = Quota{Bytes: 64 << 20, Files: 1024}
 
 // Unlimited is more than any session adds.
@@ -57,6 +57,20 @@ const (
 
 func UserAccount(uid uint32) rfs.InodeID  { return users<<48 | rfs.InodeID(uid) }
 func GroupAccount(gid uint32) rfs.InodeID { return groups<<48 | rfs.InodeID(gid) }
+
+// reservedBit tells the number of reserved files from that of an inode, a link group or a pack.
+const reservedBit = 1 << 45
+
+// ReservedFiles returns the number under which the leader recalls the files that sessions have reserved in an account, as it recalls a directory.
+func ReservedFiles(account rfs.InodeID) rfs.InodeID { return account | reservedBit }
+
+// ReservedIn is the inverse of ReservedFiles. It returns 0 for other numbers.
+func ReservedIn(recalled rfs.InodeID) rfs.InodeID {
+	if recalled&reservedBit == 0 {
+		return 0
+	}
+	return recalled &^ reservedBit
+}
 
 // IsOwner reports whether an account is of a user or group.
 func IsOwner(account rfs.InodeID) bool { return account.Shard() >= users }

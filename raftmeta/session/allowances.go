@@ -102,6 +102,13 @@ func (as *allowances) take(a *allowance, n int64) bool {
 	return true
 }
 
+// holds reports whether anything is left.
+func (as *allowances) holds(k allowanceKey) bool {
+	as.mu.Lock()
+	defer as.mu.Unlock()
+	return as.has(as.at(k), 1)
+}
+
 // has reports whether n are left. mu is held.
 func (as *allowances) has(a *allowance, n int64) bool {
 	return a.left >= n && a.owners == as.owners.Load() && time.Now().Before(a.until)
@@ -157,7 +164,7 @@ func (c *Client) askFiles(ctx context.Context, of attr.Accounts) (asked bool) {
 	as := &c.names.allowances
 	for _, account := range of {
 		k := allowanceKey{account, true}
-		if account == 0 || as.take(as.get(k), 0) {
+		if account == 0 || as.holds(k) {
 			continue
 		}
 		if c.allow(ctx, k, 1, func() int64 { return 1 }) != nil {
@@ -184,8 +191,8 @@ func (c *Client) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	if as.take(a, n) { // another caller has asked
 		return nil
 	}
-	as.set(a, allowance{}) // from now on all callers wait for the answer
-	all := need()          // before the flush: a file that is closed meanwhile counts twice rather than not at all
+	c.revoke(a)   // from now on all callers wait for the answer
+	all := need() // before the flush: a file that is closed meanwhile counts twice rather than not at all
 	if err := c.backlog.flush(ctx); err != nil {
 		return err
 	}
@@ -209,4 +216,25 @@ func (c *Client) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	}
 	as.set(a, may)
 	return nil
+}
+
+// revoke ends an allowance. All files that were made with it are in the backlog afterwards.
+func (c *Client) revoke(a *allowance) {
+	c.names.mu.Lock()
+	defer c.names.mu.Unlock()
+	c.names.allowances.set(a, allowance{})
+}
+
+// returnFiles answers the recall of the files that the session has reserved in an account, after it has reported those that it made.
+func (c *Client) returnFiles(ctx context.Context, account rfs.InodeID, answer *metapb.RecallDone) {
+	id, a := c.Session(), c.names.allowances.get(allowanceKey{account, true})
+	select {
+	case a.asking <- struct{}{}: // the answer must not end a later reservation
+		defer func() { <-a.asking }()
+	case <-ctx.Done():
+		return
+	}
+	if c.revoke(a); c.backlog.flush(ctx) == nil && id != 0 {
+		_, _ = c.retry(ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_RecallDone{RecallDone: answer}}) // it fails only with the session
+	}
 }

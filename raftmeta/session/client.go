@@ -176,6 +176,15 @@ func isAnswer(err error) bool {
 // caller gives up before the answer, the client cancels the command in the background: it has taken effect by then, or
 // never will. A file that the command opened is closed again.
 func (c *Client) sessionCommand(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
+	rep, err := c.sessionCommandOnce(ctx, cmd)
+	// The session may have removed files of which the service has not heard yet. A Reserve comes after all changes anyway.
+	if errors.Is(err, rfs.ErrQuota) && cmd.GetReserve() == nil && c.backlog.flush(ctx) == nil {
+		return c.sessionCommandOnce(ctx, cmd)
+	}
+	return rep, err
+}
+
+func (c *Client) sessionCommandOnce(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	end := c.change(cmd)
 	if err := c.bindToSession(ctx, cmd); err != nil {
 		end()

@@ -122,6 +122,10 @@ func (c *Client) maybeMoved(cmd *metapb.Command) {
 // the many sessions does that have a directory for reading.
 func (c *Client) recalled(ctx context.Context, answer *metapb.RecallDone) (answered bool) {
 	n, dir := &c.names, rfs.InodeID(answer.GetInode())
+	if account := attr.ReservedIn(dir); account != 0 {
+		c.returnFiles(ctx, account, answer)
+		return true
+	}
 	n.mu.Lock()
 	t := n.try(dir)
 	for ; t.asked != nil && ctx.Err() == nil; t = n.try(dir) { // the recall has overtaken the answer to Delegate

@@ -576,6 +576,7 @@ func (s *Machine) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to p
 		if flags&attr.RenameHold != 0 && id != 0 && old.IsRegular() && old.Nlink == 1 && len(s.opens[old.Inode]) == 0 {
 			rep.Attr, rep.Open = attr.ToPB(&old.Attr), &metapb.OpenResult{}
 			s.addOpener(t, id, old.Inode, attr.OpenRead, rep.Open)
+			old.replaced = s.cmap.Has(placement.Version3)
 		}
 		s.dropLink(t, old)
 	}

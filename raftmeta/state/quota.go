@@ -87,6 +87,26 @@ func (t *Tx) recount(n *Inode, is counted) {
 	}
 }
 
+// Counts returns what the inode adds to its accounts.
+func (n *Inode) Counts() attr.Quota {
+	if n.replaced {
+		return attr.Quota{}
+	}
+	return n.Attr.Counts()
+}
+
+// countAgain is called when a program opens a file. One that a rename has replaced counts again from then on.
+func (t *Tx) countAgain(n *Inode) {
+	if !n.replaced {
+		return
+	}
+	if n.replaced = false; t.accounts[n.Account] == nil { // the quota has ended meanwhile
+		n.Account = 0
+	}
+	t.count(n)
+	t.set(keyOf(t.half, kInode).ino(n.Inode), n.encode()) // no change that anyone sees
+}
+
 // counted is what an inode adds to its accounts.
 type counted struct {
 	by     attr.Accounts
@@ -136,6 +156,8 @@ func (t *Tx) allows(id rfs.InodeID, more attr.Quota) *metapb.Response {
 		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
 	case more.Bytes > 0 && a.limit.Bytes > 0 && sum.Bytes > a.limit.Bytes:
 		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)
+	case more.Files > 0 && t.machine.allReserved(a):
+		return &metapb.Response{Delegated: uint64(attr.ReservedFiles(id))}
 	}
 	return nil
 }

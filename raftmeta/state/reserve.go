@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -16,7 +17,7 @@ import (
 // Reservations. A session tells the service late what it writes, and which files it makes in directories that are delegated to
 // it. If an account has a limit, the session therefore reserves room before it goes on, and uses it up with what it reports.
 //
-// The limit may be passed by attr.Slack for each session that has reserved something:
+// Since version 3 a limit of files is exact (filelimit.go). Other limits may be passed by attr.Slack for each session that has reserved something:
 //
 //	used + sum of reserved <= limit + sessions * Slack
 //
@@ -123,7 +124,9 @@ func (s *Machine) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb.R
 	if need.Bytes > 0 {
 		q.Bytes = share(a.limit.Bytes, used.Bytes, room.Bytes, need.Bytes, attr.Slack.Bytes)
 	}
-	if need.Files > 0 {
+	if need.Files > 0 && a.limit.Files > 0 && s.cmap.Has(placement.Version3) {
+		q.Files = s.shareOfFiles(a, id, need.Files)
+	} else if need.Files > 0 {
 		q.Files = share(a.limit.Files, used.Files, room.Files, need.Files, attr.Slack.Files)
 	}
 	switch {

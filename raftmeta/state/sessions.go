@@ -173,6 +173,7 @@ func (s *Machine) open(t *Tx, id rfs.SessionID, op *metapb.Open) *metapb.Respons
 	case !n.IsRegular() || mode == 0 || mode&^(attr.OpenRead|attr.OpenWrite) != 0 || id == 0:
 		return metapb.Refused(wire.StatusInvalid)
 	}
+	t.countAgain(n)
 	rep := &metapb.Response{Open: &metapb.OpenResult{}}
 	s.addOpener(t, id, n.Inode, mode, rep.Open)
 	rep.Attr = attr.ToPB(&n.Attr)
@@ -279,6 +280,9 @@ func (s *Machine) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 // which it answered.
 func (s *Machine) recallDone(t *Tx, id rfs.SessionID, op *metapb.RecallDone) *metapb.Response {
 	ino := rfs.InodeID(op.GetInode())
+	if account := attr.ReservedIn(ino); account != 0 && s.cmap.Has(placement.Version3) {
+		s.unreserveFiles(t, id, account)
+	}
 	if op.GetHome() != nil {
 		s.fromHome(t, id, ino, op.GetHome())
 	}

@@ -113,7 +113,7 @@ func EmptyState(b *pebble.Batch, half byte, cluster rfs.UUID) error {
 // begin opens a batch. commit, with mu held throughout, makes its changes the state.
 func (s *Machine) begin() *Tx {
 	t := newTx(s.db.NewIndexedBatch(), s.half, s.cache)
-	t.accounts, t.cut, t.owners = s.accounts, s.cut, &s.owners
+	t.machine, t.accounts, t.cut, t.owners = s, s.accounts, s.cut, &s.owners
 	t.dirty, t.used, t.reserved = map[uint64]struct{}{}, map[rfs.InodeID]struct{}{}, map[reservation]struct{}{}
 	return t
 }
@@ -167,6 +167,9 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 		return &metapb.Response{Delegated: uint64(dir)}
 	}
 	rep := s.step(t, cmd)
+	if attr.ReservedIn(rfs.InodeID(rep.GetDelegated())) != 0 { // the command comes again after the recall
+		return rep
+	}
 	s.remember(t, cmd, rep)
 	if done > 0 {
 		rep.Batch = append(before.Batch, rep.Batch...)

@@ -108,6 +108,7 @@ func (r reader) find(dir rfs.InodeID, name []byte) (place, error) {
 // A Tx is a batch of commands that is being applied, with the effects that the leader must know. After an error of the
 // disk it does nothing more.
 type Tx struct {
+	machine *Machine // nil outside commands
 	reader
 	Batch *pebble.Batch
 	Err   error

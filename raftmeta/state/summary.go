@@ -73,6 +73,9 @@ type Grant struct {
 func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, index uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	if account := attr.ReservedIn(ino); account != 0 {
+		return s.fileReservers(account), s.index
+	}
 	for other, o := range s.opens[ino] {
 		if (other != id || attr.IsGroup(ino)) && o.cache == attr.CacheNames {
 			gs = append(gs, Grant{Session: other, Index: o.grant})

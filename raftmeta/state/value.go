@@ -21,6 +21,8 @@ type Inode struct {
 	// reach is one more than the number of stripes, from the first on, that targets may ever have had bytes of. It never falls. 0: more than
 	// nearStripes, or not known, or the file was truncated.
 	reach uint8
+	// replaced says that a rename has replaced the file, which is only kept for programs that are about to open it. It counts for no quota.
+	replaced bool
 }
 
 // nearStripes is how many stripes a file may have had so that only the targets of their slots hear of its removal. All targets
@@ -40,7 +42,7 @@ const inodeFixed = 96
 
 func (n *Inode) encode() []byte {
 	e := codec.NewEncoder(inodeFixed + 40*len(n.Trims) + len(n.target))
-	e.U8(codec.Bit(n.written) | codec.Bit(n.unnamed)<<1 | codec.Bit(n.plain)<<2 | codec.Bit(n.ACL)<<3 | codec.Bit(n.Holes > 0)<<4 | codec.Bit(n.Account > 0)<<5 | codec.Bit(n.reach > 0)<<6 | codec.Bit(n.Place.Pack > 0)<<7)
+	e.U8(codec.Bit(n.written) | codec.Bit(n.unnamed)<<1 | codec.Bit(n.plain)<<2 | codec.Bit(n.ACL)<<3 | codec.Bit(n.Holes > 0)<<4 | codec.Bit(n.Account > 0)<<5 | codec.Bit(n.reach > 0 || n.replaced)<<6 | codec.Bit(n.Place.Pack > 0)<<7)
 	e.U8(n.Layout.K)
 	e.U8(n.Layout.M)
 	for _, v := range [...]uint32{n.Mode, n.Nlink, n.UID, n.GID, n.Rdev} {
@@ -68,8 +70,8 @@ func (n *Inode) encode() []byte {
 	if n.Account > 0 {
 		e.U64(uint64(n.Account))
 	}
-	if n.reach > 0 {
-		e.U8(n.reach)
+	if n.reach > 0 || n.replaced {
+		e.U8(n.reach | codec.Bit(n.replaced)<<7)
 	}
 	if n.Place.Pack > 0 {
 		e.U64(uint64(n.Place.Pack))
@@ -115,8 +117,9 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 		d.Check(n.Account > 0)
 	}
 	if f&64 != 0 {
-		n.reach = d.U8()
-		d.Check(n.reach > 0)
+		b := d.U8()
+		n.reach, n.replaced = b&127, b&128 != 0
+		d.Check(b > 0)
 	}
 	if f&128 != 0 {
 		n.Place = attr.Place{Pack: rfs.InodeID(d.U64()), Start: rfs.SlotID(d.U32()), Off: d.I64()}
