@@ -92,11 +92,14 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 		lookup = fs.lookupAndKeep
 	}
 	a, err := lookup(c, node(h.NodeId), name)
+	if isGone(err) { // also if the directory is: mkdir(2) and link(2) would return an ESTALE to the program
+		err = rfs.ErrNotFound
+	}
 	if err == nil || errors.Is(err, rfs.ErrNotFound) {
 		fs.recent.noteLookup(h.Pid, h.NodeId, name, &a, asked)
 	}
 	if errors.Is(err, rfs.ErrNotFound) {
-		if kept := fs.times.KeepName(node(h.NodeId), name, nil); kept > 0 {
+		if kept := fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, nil); kept > 0 {
 			out.SetEntryTimeout(kept) // without a node id, the entry says that the name does not exist
 			return fuse.OK
 		}
@@ -104,7 +107,8 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 	if err != nil {
 		return c.status(err)
 	}
-	fs.fillEntry(out, &a, fs.times.KeepName(node(h.NodeId), name, &a))
+	fs.fillEntry(out, &a, fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, &a))
+	fs.enterDir(h, out, &a)
 	return fuse.OK
 }
 
@@ -114,10 +118,8 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		c := fs.begin("getattr", cancel, &in.InHeader)
 		defer c.end()
 		var err error
-		if a, err = fs.c.Getattr(c, node(in.NodeId)); errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) {
-			if last, ok := fs.removed.Load(in.NodeId); ok {
-				a, err = last.(attr.Attr), nil
-			}
+		if a, err = fs.c.Getattr(c, node(in.NodeId)); isGone(err) && fs.lastAttr(&in.InHeader, &out.Attr) {
+			return fuse.OK
 		}
 		if err != nil {
 			return c.inodeStatus(err)
@@ -125,6 +127,9 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	}
 	out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
 	fillAttr(&out.Attr, &a)
+	if a.IsDir() && fs.nodes.noteAttr(in.NodeId, in.Pid, &out.Attr) {
+		fs.retries.Delete(in.Pid)
+	}
 	fs.noACL.note(&a)
 	return fuse.OK
 }

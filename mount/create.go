@@ -1,14 +1,11 @@
 package mount
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
-	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -32,7 +29,7 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name str
 		f, a, err = fs.createOrOpen(c, in, name)
 	}
 	if err != nil {
-		return c.status(err)
+		return c.pathStatus(err)
 	}
 	fs.retries.Delete(in.Pid)
 	fs.fillEntry(&out.EntryOut, &a, 0)
@@ -137,45 +134,4 @@ func groups(tid uint32) (gids []uint32) {
 		}
 	}
 	return gids
-}
-
-// retries are the threads that got ESTALE, because the name that they had looked up changed before they used it. The
-// kernel then walks the path once more, in the same system call, and returns the next ESTALE to the program.
-type retries struct{ sync.Map } // by thread id
-
-// retryTime is how long a thread stays in retries if it sends no other request, and how long lookupAndKeep keeps a file open for one.
-const retryTime = time.Second
-
-func (r *retries) has(tid uint32) bool {
-	_, has := r.Load(tid)
-	return has
-}
-
-func (r *retries) add(tid uint32) {
-	mark := new(int)
-	r.Store(tid, mark)
-	time.AfterFunc(retryTime, func() { r.CompareAndDelete(tid, mark) })
-}
-
-// lookupAndKeep is Lookup for a thread that tries again. It opens the file that it finds for a moment, so that the thread
-// can open it even if another client removes the name.
-func (fs *fileSystem) lookupAndKeep(c context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
-	for {
-		a, err := fs.c.Lookup(c, dir, name)
-		if err != nil || !a.IsRegular() {
-			return a, err
-		}
-		f, err := fs.c.Open(c, a.Inode, client.OpenRead)
-		if err == nil {
-			id := fs.files.add(&file{File: f})
-			time.AfterFunc(retryTime, func() {
-				if f, ok := fs.files.remove(id); ok {
-					_ = f.Close(fs.base) // it was open for reading: no bytes can be lost
-				}
-			})
-		}
-		if !errors.Is(err, rfs.ErrNotFound) && !errors.Is(err, rfs.ErrStale) {
-			return a, err
-		}
-	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"rfs"
 	"rfs/raftmeta/attr"
 )
 
@@ -32,12 +33,13 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 		if entry == nil {
 			return false
 		}
-		known, kept := fs.times.LookupKept(node(in.NodeId), e.Name)
+		known, kept := fs.timesIn(in.NodeId).LookupKept(node(in.NodeId), e.Name)
 		if kept > 0 {
 			a = &known
 		}
-		if a != nil { // without attributes the kernel looks the name up when it is asked for
+		if a != nil && !(a.IsDir() && fs.nodes.isElsewhere(a.Inode, in.NodeId)) { // without attributes the kernel looks the name up when it is asked for
 			fs.fillEntry(entry, a, kept)
+			fs.enterDir(&in.InHeader, entry, a)
 		}
 		return true
 	})
@@ -61,7 +63,7 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 		if off == uint64(i) {
 			e := fuse.DirEntry{Name: name, Mode: attr.TypeDir, Off: off + 1}
 			if i == 0 {
-				e.Ino = in.NodeId
+				e.Ino = uint64(d.ino)
 			}
 			if !add(e, nil) {
 				return fuse.OK
@@ -71,8 +73,11 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 	}
 	for {
 		e, err := d.after(c, fs.c, off, plus)
+		if isGone(err) {
+			err = rfs.ErrNotFound // as for a removed directory of a local file system, which readdir(3) takes for an empty one
+		}
 		if err != nil && off == in.Offset {
-			return c.inodeStatus(err)
+			return c.status(err)
 		}
 		// An error after the first entry waits: it comes again with the next request.
 		if err != nil || e == nil || !add(fuse.DirEntry{Name: e.Name, Mode: e.Type, Ino: uint64(e.Inode), Off: e.Cookie}, e.Attr) {

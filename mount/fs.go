@@ -43,6 +43,7 @@ type fileSystem struct {
 	users   threadUsers
 	callers callers
 	retries retries
+	nodes   dirNodes
 	removed sync.Map // by node id, the last attr.Attr of inodes that this mount removed and the kernel has not forgotten
 }
 
@@ -80,5 +81,5 @@ func (fs *fileSystem) close() {
 
 func (fs *fileSystem) String() string { return "rfs" }
 
-// node returns the inode of a node id. They are the same number.
-func node(id uint64) rfs.InodeID { return rfs.InodeID(id) }
+// node returns the inode of a node id. They are the same number, except for some directories that other clients have moved (dirnodes.go).
+func node(id uint64) rfs.InodeID { return rfs.InodeID(id & (1<<inodeBits - 1)) }

@@ -31,9 +31,10 @@ func (fs *fileSystem) mknod(op string, cancel <-chan struct{}, h *fuse.InHeader,
 	spec.UID, spec.GID = h.Uid, h.Gid
 	a, err := fs.c.Mknod(c, node(h.NodeId), name, spec)
 	if err != nil {
-		return c.status(err)
+		return c.pathStatus(err)
 	}
 	fs.fillEntry(out, &a, 0)
+	fs.enterDir(h, out, &a)
 	return fuse.OK
 }
 
@@ -43,7 +44,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string,
 	defer fs.recent.noteChange(in.Oldnodeid)
 	a, err := fs.c.Link(c, node(in.Oldnodeid), node(in.NodeId), name)
 	if err != nil {
-		return c.status(err)
+		return c.pathStatus(err)
 	}
 	fs.fillEntry(out, &a, 0)
 	return fuse.OK
@@ -86,8 +87,9 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 }
 
 // Forget comes soon after a removal, unless the kernel still needs the inode.
-func (fs *fileSystem) Forget(id, _ uint64) {
+func (fs *fileSystem) Forget(id, lookups uint64) {
 	fs.removed.Delete(id)
+	fs.nodes.forget(id, lookups)
 	fs.kept.forget(node(id))
 }
 
@@ -121,11 +123,23 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 			break
 		}
 		is.New, err = fs.removable(c, in.Newdir, newName)
-		if vacant := errors.Is(err, rfs.ErrNotFound); err == nil || vacant {
+		vacant := errors.Is(err, rfs.ErrNotFound)
+		if vacant {
+			if _, err = fs.c.Getattr(c, node(in.Newdir)); isGone(err) { // the rename would be stale for ever
+				err = rfs.ErrNotFound
+			}
+		}
+		if err == nil {
 			err = rename(is, vacant)
 		}
 	}
 	fs.retries.Delete(in.Pid)
+	if err == nil {
+		fs.nodes.renamed(is.Inode, in.NodeId, in.Newdir)
+		if in.Flags&unix.RENAME_EXCHANGE != 0 {
+			fs.nodes.renamed(is.New, in.Newdir, in.NodeId)
+		}
+	}
 	if err == nil && in.Flags&unix.RENAME_EXCHANGE == 0 && (old.IsDir() || old.Nlink == 1) {
 		old.Nlink = 0
 		fs.removed.Store(uint64(old.Inode), old)
@@ -151,13 +165,13 @@ func (fs *fileSystem) found(c *call, name string) (rfs.InodeID, error) {
 // too early: others keep changing the name.
 func (fs *fileSystem) removable(c *call, in uint64, name string) (rfs.InodeID, error) {
 	dir, err := fs.c.Getattr(c, node(in))
-	if errors.Is(err, rfs.ErrStale) {
+	var a attr.Attr
+	if err == nil {
+		a, err = fs.c.Lookup(c, node(in), name)
+	}
+	if isGone(err) {
 		err = rfs.ErrNotFound
 	}
-	if err != nil {
-		return 0, err
-	}
-	a, err := fs.c.Lookup(c, node(in), name)
 	if err != nil {
 		return 0, err
 	}
@@ -174,6 +188,9 @@ func (fs *fileSystem) Readlink(cancel <-chan struct{}, h *fuse.InHeader) ([]byte
 	c := fs.begin("readlink", cancel, h)
 	defer c.end()
 	target, err := fs.c.Readlink(c, node(h.NodeId))
+	if last, ok := fs.retries.found.Load(node(h.NodeId)); ok && isGone(err) {
+		target, err = last.(*foundInode).target, nil
+	}
 	return []byte(target), c.inodeStatus(err)
 }
 
@@ -185,7 +202,7 @@ func (fs *fileSystem) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse
 	defer c.end()
 	s, quota, err := fs.c.StatfsAt(c, node(h.NodeId))
 	if err != nil {
-		return c.status(err)
+		return c.pathStatus(err)
 	}
 	const inodes = 1 << 48 // the numbers of one metadata shard
 	*out = fuse.StatfsOut{

@@ -187,10 +187,7 @@ func (c *call) inodeStatus(err error) fuse.Status {
 	if errors.Is(err, rfs.ErrNotFound) {
 		err = rfs.ErrStale
 	}
-	if errors.Is(err, rfs.ErrStale) {
-		c.fs.retries.add(c.pid)
-	}
-	return c.status(err)
+	return c.pathStatus(err)
 }
 
 // A limitedLog writes at most one line a second for each operation, with the number of omitted ones:

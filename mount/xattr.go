@@ -49,7 +49,7 @@ func (b *withoutACL) has(ino uint64) bool { return b.slot(ino).Load() == ino }
 func (fs *fileSystem) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
 	c := fs.begin("getxattr", cancel, h)
 	defer c.end()
-	if isACL(name) && (fs.noACL.has(h.NodeId) || !fs.c.Map().Has(placement.Version2)) {
+	if isACL(name) && (fs.noACL.has(uint64(node(h.NodeId))) || !fs.c.Map().Has(placement.Version2)) {
 		return 0, c.status(rfs.ErrNoAttr)
 	}
 	if err := fs.xattrSpace(name); err != nil {
@@ -97,7 +97,7 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name
 		return status(syscall.E2BIG)
 	}
 	if isACL(name) {
-		fs.noACL.forget(in.NodeId)
+		fs.noACL.forget(uint64(node(in.NodeId)))
 	}
 	err := fs.c.Setxattr(c, node(in.NodeId), name, data, attr.XattrFlags(in.Flags))
 	if err == nil && in.SetXAttrFlags&fuse.SETXATTR_ACL_KILL_SGID != 0 { // the caller is not in the file's group

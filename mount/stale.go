@@ -1,0 +1,123 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+)
+
+// retries are the threads that got ESTALE, because the name that they had looked up changed before they used it. The
+// kernel then walks the path once more, in the same system call, and returns the next ESTALE to the program.
+type retries struct {
+	sync.Map          // by thread id
+	found    sync.Map // by inode, the *foundInode
+}
+
+// retryTime is how long a thread stays in retries if it sends no other request, and how long lookupAndKeep keeps a file open for one.
+const retryTime = time.Second
+
+func (r *retries) has(tid uint32) bool {
+	_, has := r.Load(tid)
+	return has
+}
+
+func (r *retries) add(tid uint32) {
+	mark := new(int)
+	r.Store(tid, mark)
+	time.AfterFunc(retryTime, func() { r.CompareAndDelete(tid, mark) })
+}
+
+// lookupAndKeep is Lookup for a thread that tries again. It opens the file that it finds for a moment, so that the thread
+// can open it even if another client removes the name.
+func (fs *fileSystem) lookupAndKeep(c context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
+	for {
+		a, err := fs.c.Lookup(c, dir, name)
+		if err != nil || a.IsDir() {
+			return a, err
+		}
+		if !a.IsRegular() {
+			if err := fs.keepFound(c, &a); !isGone(err) {
+				return a, err
+			}
+			continue
+		}
+		f, err := fs.c.Open(c, a.Inode, client.OpenRead)
+		if err == nil {
+			id := fs.files.add(&file{File: f})
+			time.AfterFunc(retryTime, func() {
+				if f, ok := fs.files.remove(id); ok {
+					_ = f.Close(fs.base) // it was open for reading: no bytes can be lost
+				}
+			})
+		}
+		if !isGone(err) {
+			return a, err
+		}
+	}
+}
+
+// A foundInode is neither a regular file nor a directory, and was found for a thread that tries again.
+type foundInode struct {
+	attr   attr.Attr
+	target string // of a symbolic link
+}
+
+// keepFound remembers such an inode for a moment. Others may replace it before the thread asks about it.
+func (fs *fileSystem) keepFound(c context.Context, a *attr.Attr) (err error) {
+	f := &foundInode{attr: *a}
+	if a.Type() == attr.TypeLink {
+		if f.target, err = fs.c.Readlink(c, a.Inode); err != nil {
+			return err
+		}
+	}
+	fs.retries.found.Store(f.attr.Inode, f)
+	time.AfterFunc(retryTime, func() { fs.retries.found.CompareAndDelete(f.attr.Inode, f) })
+	return nil
+}
+
+func isGone(err error) bool { return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) }
+
+// pathStatus is status for calls that may come from a path. If the path has led to a removed inode, ESTALE makes the kernel walk it again. It does that
+// once, so the second time the answer is ENOENT: the path begins in a removed directory, or did not exist at a moment during the call.
+func (c *call) pathStatus(err error) fuse.Status {
+	if errors.Is(err, rfs.ErrStale) {
+		again := c.fs.retries.has(c.pid)
+		if c.fs.retries.add(c.pid); again {
+			return fuse.ENOENT
+		}
+	}
+	return c.status(err)
+}
+
+// lastAttr answers a GETATTR of an inode that is gone with the last attributes, as a local file system does. It reports whether it knows them.
+func (fs *fileSystem) lastAttr(h *fuse.InHeader, out *fuse.Attr) bool {
+	if last, ok := fs.removed.Load(h.NodeId); ok {
+		fillAttr(out, new(last.(attr.Attr)))
+		return true
+	}
+	if last, ok := fs.retries.found.Load(node(h.NodeId)); ok {
+		fillAttr(out, &last.(*foundInode).attr)
+		return true
+	}
+	if fs.opts.EntryTimeout > 0 && !fs.retries.has(h.Pid) { // the kernel may have kept a name that has another inode by now
+		return false
+	}
+	last, ok := fs.nodes.lastAttr(h.NodeId)
+	*out = last
+	return ok
+}
+
+// timesIn returns how long the kernel may keep the names in a directory.
+func (fs *fileSystem) timesIn(dir uint64) client.KernelTimes {
+	if fs.nodes.isDoubled(dir) {
+		return keepNothing{}
+	}
+	return fs.times
+}
