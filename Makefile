@@ -33,7 +33,7 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo bench-mount bench-growth bench-heal deps test sim unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
+.PHONY: help build install packages demo bench-mount bench-growth bench-heal deps test sim twin unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
@@ -84,6 +84,10 @@ test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quo
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
 	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) | go run ./scripts/testsum
+
+twin: ## SEEDS (200) random scripts on real mounts and on a local file system, with crashes and power cuts; takes root
+	@scripts/deps.sh test
+	go test -count 1 -v -timeout $$((15 + $(SEEDS)))m ./internal/twin -run TestTwin -seeds $(SEEDS)
 
 unit: ## the tests only, with the race detector; PKG=./client narrows them
 	@scripts/deps.sh test

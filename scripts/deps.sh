@@ -19,7 +19,7 @@ test)
 	# The race detector needs a C compiler, and scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
 	need+=("gcc:gcc libc6-dev:gcc glibc-devel" "git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
 		"fio:fio:fio" "sqlite3:sqlite3:sqlite" "setfattr:attr:attr" "setfacl:acl:acl" "lua5.1:lua5.1:compat-lua" "make:make:make"
-		"ip:iproute2:iproute" "nsenter:util-linux:util-linux"
+		"ip:iproute2:iproute" "nsenter:util-linux:util-linux" "mkfs.ext4:e2fsprogs:e2fsprogs"
 		"py.scipy:python3-scipy:python3-scipy" "py.pandas:python3-pandas:python3-pandas" "py.sympy:python3-sympy:python3-sympy")
 	;;
 *)
