@@ -154,6 +154,7 @@ type FS struct {
 	drops     drops
 	held      heldFiles
 	readPacks readPacks
+	renewal   renewal
 
 	fetches, versions sync.Pool // of *fetch and *version, to use again
 
@@ -253,6 +254,9 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 // Close writes all dirty bytes, then ends the session and all background work.
 // It closes the files that are still open; later calls on them fail with ErrClosed.
 func (fs *FS) Close(ctx context.Context) error {
+	if next := fs.renewal.next.Load(); next != nil {
+		return next.Close(ctx)
+	}
 	var errs []error
 	for fs.packHeld(fs.ctx) {
 	}
@@ -337,8 +341,11 @@ func (fs *FS) nextMap() <-chan struct{} {
 
 // sessionLost ends the client. Its dirty bytes are void, since other clients may have the leases by now.
 func (fs *FS) sessionLost(err error) {
-	err = fmt.Errorf("%w: %w: unmount and mount again", rfs.ErrSessionLost, err)
-	fs.log.Error("session lost: unwritten bytes of open files are gone", "err", err)
+	err = fmt.Errorf("%w: %w", rfs.ErrSessionLost, err)
+	if !fs.renewal.wanted.Load() {
+		fs.log.Error("session lost: unwritten bytes of open files are gone", "err", err)
+	}
+	fs.saveUnwritten(err)
 	fs.stop(err)
 	fs.dropAll(err)
 	if f := fs.onRecall.Load(); f != nil { // others may change the files from now on

@@ -38,5 +38,5 @@
 // the lease is recalled and the targets refuse them for some seconds more, and when other files need the memory. Each
 // open handle reports a loss once. A write that waits for the targets reports their refusal itself.
 // A lost session ends all open files: their unsynced bytes are gone, and
-// every later call on them fails with rfs.ErrSessionLost.
+// every later call on them fails with rfs.ErrSessionLost. Package resume goes on with a new session.
 package client

@@ -152,7 +152,11 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 	defer done()
 	held, err := fs.meta.RenameHold(ctx, dir, name, newDir, newName, flags)
 	if held != 0 {
-		time.AfterFunc(holdTime, func() { fs.meta.Release(held, attr.OpenRead) })
+		time.AfterFunc(holdTime, func() {
+			if fs.ctx.Err() == nil { // else Meta may have another session by now
+				fs.meta.Release(held, attr.OpenRead)
+			}
+		})
 	}
 	return err
 }

@@ -81,6 +81,9 @@ func (ino *inode) readPages(ctx context.Context, f *File, p []byte, off int64, p
 		return 0, fmt.Errorf("read %d bytes at %d of %v for pages: %w", len(p), off, ino.id, err)
 	}
 	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
+	if err == nil {
+		err = f.Confirm(ctx)
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -48,6 +48,9 @@ func (ino *inode) read(ctx context.Context, f *File, p []byte, off int64) (n int
 	if err := ino.readStripes(ctx, f, p, off, nil); err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
 	}
+	if err := f.Confirm(ctx); err != nil {
+		return 0, err
+	}
 	ino.fs.stats.read.add(int64(len(p)))
 	ino.accessed(f)
 	if eof {

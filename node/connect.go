@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"strings"
@@ -108,8 +109,15 @@ type jobMeta struct {
 	space attr.JobSpace
 }
 
-func (m *jobMeta) OpenSession(ctx context.Context, name string, ev attr.Events) (id rfs.SessionID, err error) {
-	id, m.space, err = m.OpenJobSession(ctx, name, m.job, ev)
+func (m *jobMeta) OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error) {
+	id, space, err := m.OpenJobSession(ctx, name, m.job, ev)
+	switch {
+	case err != nil:
+	case m.space.Inode == 0:
+		m.space = space
+	case m.space.Inode != space.Inode: // the client renews its session, and another space has got the name
+		return 0, errors.Join(fmt.Errorf("the space of job %s has ended: %w", m.job, rfs.ErrNotFound), m.CloseSession(ctx))
+	}
 	return id, err
 }
 

@@ -48,7 +48,7 @@ var rights = map[string]right{
 
 	// Queries.
 	"Lookup": clients, "Getattr": clients, "Readdir": clients, "Readlink": clients, "Getxattr": clients, "Listxattr": clients,
-	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
+	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,
 	"Heartbeat": members,

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -375,7 +376,8 @@ func (l *lead) endExpired(now time.Time) {
 		return
 	}
 	l.r.log.Warn("sessions expired", "sessions", ids)
-	l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: ids, Expired: true}}})
+	op := &metapb.EndSession{Sessions: ids, Expired: true, Silent: l.r.st.Map().Has(placement.Version3)}
+	l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})
 }
 
 // downLate declares targets down that were silent for a lease.

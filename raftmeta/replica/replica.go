@@ -140,10 +140,11 @@ type identity struct {
 //  4. apply committed entries, in one batch with the applied index. It is not synced: after a crash the log is applied again
 //  5. answer the proposals, and the reads that the applied index covers
 type Replica struct {
-	opts Options
-	log  *slog.Logger
-	db   *pebble.DB
-	st   *state.Machine
+	opts      Options
+	log       *slog.Logger
+	db        *pebble.DB
+	st        *state.Machine
+	evictions evictions
 
 	self      atomic.Pointer[identity]
 	soft      atomic.Pointer[softState]

@@ -114,8 +114,12 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		}
 	}
 	cmd.Pick = random.Uint64()
+	r.evictions.note(cmd.GetEndSession())
 	if op := cmd.GetSlotSynced(); op != nil && r.st.Map().Has(placement.Version2) {
 		return l.slotSynced(ctx, op)
+	}
+	if op := cmd.GetLock(); op.GetHome() && r.st.WatchesLocks(rfs.InodeID(op.GetInode()), cmd.GetNonce(), time.Now()) {
+		op.Home = false
 	}
 	if p := cmd.GetCreatePool(); p != nil {
 		r.st.AssignSlots(p)
@@ -396,11 +400,11 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metap
 	}
 	id := rfs.SessionID(m.GetSession())
 	if !r.st.HasSession(id) {
-		return metapb.Refuse(wire.StatusSessionLost, "session %d ended: its lease was not renewed in time, or it was closed", id)
+		return r.evictions.refuse(m.GetSession())
 	}
 	x := l.renew(id)
 	if x == nil {
-		return metapb.Refuse(wire.StatusSessionLost, "session %d ended: its lease was not renewed in time", id)
+		return r.evictions.refuse(m.GetSession())
 	}
 	last := l.heardFrom(x, req, m)
 	l.heardCounts(x, m, last)
@@ -411,7 +415,7 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metap
 	case l.ended():
 		return r.notLeader()
 	case ended:
-		return metapb.Refuse(wire.StatusSessionLost, "session %d ended", id)
+		return r.evictions.refuse(m.GetSession())
 	}
 	return &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease), OwnersLimited: r.st.OwnersLimited()}
 }

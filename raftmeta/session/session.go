@@ -177,6 +177,9 @@ func (c *Client) poll(ctx context.Context, s *session) {
 		err := c.do(ctx, wire.OpEvents, req, rep, 0)
 		switch {
 		case errors.Is(err, rfs.ErrSessionLost):
+			if rep.GetEvicted() {
+				err = fmt.Errorf("%w: %w", err, attr.ErrEvicted)
+			}
 			s.end(err)
 			s.stop()
 			c.home.begin()

@@ -27,7 +27,7 @@ func (s *Machine) load() error {
 	s.accounts = map[rfs.InodeID]*account{}
 	s.cut = map[rfs.InodeID]int64{}
 	s.uncounted, s.toCount = map[rfs.InodeID]uncounted{}, nil
-	s.owners = owners{}
+	s.owners, s.lapses = owners{}, lapses{}
 	s.jobs.reset()
 	s.purges, s.purgedUpTo, s.sparse = 0, 0, 0
 	s.cache = new(cache)

@@ -409,6 +409,7 @@ func (l *session) addLocked(ino rfs.InodeID) {
 // storeLocks grants the requests that a change has made possible, and stores the table.
 func (s *Machine) storeLocks(t *Tx, ino rfs.InodeID, lt *lockTable) {
 	t.effects.Waits = append(t.effects.Waits, lt.grant()...)
+	s.noteLocks(ino, lt)
 	if lt.empty() {
 		s.dropLocks(t, ino)
 		return

@@ -61,6 +61,9 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 	for _, id := range op.GetSessions() {
 		if l := s.sessions[rfs.SessionID(id)]; l != nil {
 			l.died = op.GetExpired()
+			if op.GetSilent() {
+				s.noteLapses(t, rfs.SessionID(id), l)
+			}
 			room = s.releaseOrLeave(t, rfs.SessionID(id), l, room)
 			s.endSession(t, rfs.SessionID(id), l)
 		}
@@ -192,6 +195,9 @@ func (s *Machine) addOpener(t *Tx, id rfs.SessionID, ino rfs.InodeID, mode attr.
 	}
 	if mode&attr.OpenWrite != 0 {
 		o.writers++
+	}
+	if o.writers > 0 {
+		s.noteUse(id, ino, attr.UseWrite)
 	}
 	o.idle = false
 	may := s.allowed(ino, id)

@@ -53,6 +53,7 @@ type Machine struct {
 	cursors          map[rfs.TargetID]PurgeCursor
 	recover          map[rfs.InodeID]rfs.Layout
 	jobs             jobs
+	lapses           lapses
 	accounts         map[rfs.InodeID]*account
 	cut              map[rfs.InodeID]int64 // files whose writers may not have heard of truncations, with the size before
 	uncounted        map[rfs.InodeID]uncounted

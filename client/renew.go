@@ -1,0 +1,179 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// An FS has one session, and ends with it. Package resume goes on with a successor, for which this file has the means.
+
+// lapseMeta is the part of the metadata service that a successor needs. It is no part of Meta, which programs may implement.
+type lapseMeta interface {
+	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
+	Unreported() []rfs.InodeID
+}
+
+// renewal is what an FS leaves to its successor.
+type renewal struct {
+	wanted atomic.Bool
+	next   atomic.Pointer[FS]
+
+	mu        sync.Mutex // taken before the mu of FS and of inodes
+	unwritten map[rfs.InodeID][]Piece
+}
+
+// A Piece is bytes of a file.
+type Piece struct {
+	Off   int64
+	Bytes []byte
+}
+
+// Remains are what writes had left of a file in a client whose session was lost.
+type Remains struct {
+	Unwritten []Piece // bytes that the targets may lack, in the order in which to write them
+	End       int64   // the file reaches this far, though the metadata service may not know it
+	Lost      error   // why other bytes were lost, which the handle has not reported
+}
+
+// ExpectRenewal has the client copy its unwritten bytes when its session is lost, for File.Remains. It returns false if Config.Meta
+// allows no successor.
+func (fs *FS) ExpectRenewal() bool {
+	_, ok := fs.meta.(lapseMeta)
+	fs.renewal.wanted.Store(ok)
+	return ok
+}
+
+// saveUnwritten makes every open file fail with err, and copies the bytes of writes that have returned. The copies take at most
+// as much memory as the buffers that they replace.
+func (fs *FS) saveUnwritten(err error) {
+	r := &fs.renewal
+	if !r.wanted.Load() {
+		return
+	}
+	all := map[rfs.InodeID][]Piece{}
+	r.mu.Lock() // Remains waits for all
+	defer r.mu.Unlock()
+	for _, ino := range fs.openInodes() {
+		ino.mu.Lock()
+		ino.gone = fmt.Errorf("file %v: %w", ino.id, err)
+		for _, buffers := range []map[uint32]*stripeBuf{ino.inFlight, ino.dirty} { // older first
+			for _, b := range buffers {
+				if b.listed && b.mustKeep {
+					all[ino.id] = b.appendPieces(all[ino.id])
+				}
+			}
+		}
+		ino.mu.Unlock()
+	}
+	r.unwritten = all
+}
+
+// appendPieces appends copies of the dirty bytes.
+func (b *stripeBuf) appendPieces(to []Piece) []Piece {
+	l := b.ino.layout
+	var dirty spans[int64]
+	for i := range b.shards {
+		for _, x := range b.shards[i].dirty {
+			for at := x.off; at < x.end; {
+				n, in := min(x.end-at, l.Cell-at%l.Cell), l.StripeOffset(uint8(i), at)
+				dirty.add(in, in+int64(n))
+				at += n
+			}
+		}
+	}
+	for _, x := range dirty {
+		p := Piece{int64(b.stripe)*l.StripeSize() + x.off, make([]byte, x.len())}
+		b.overlay(p.Bytes, x.off)
+		to = append(to, p)
+	}
+	return to
+}
+
+// Remains returns what is left of the file after the session was lost and all calls have ended. Only the first call for a file gets the bytes.
+func (f *File) Remains() Remains {
+	ino, r := f.ino, &f.ino.fs.renewal
+	r.mu.Lock()
+	pieces := r.unwritten[ino.id]
+	delete(r.unwritten, ino.id)
+	r.mu.Unlock()
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	left := Remains{End: max(ino.unreportedEnd, ino.reportingEnd)}
+	if f.seen != ino.losses || errors.Is(ino.lastLoss, rfs.ErrSessionLost) { // a call that is repeated may have taken that report
+		left.Lost = ino.lastLoss
+	}
+	for _, p := range pieces {
+		if n := min(int64(len(p.Bytes)), ino.size-p.Off); n > 0 { // the rest is of a write that failed
+			left.Unwritten = append(left.Unwritten, Piece{p.Off, p.Bytes[:n]})
+		}
+	}
+	return left
+}
+
+// Rewrite writes a piece of Remains at its offset, also with OpenAppend.
+func (f *File) Rewrite(ctx context.Context, p Piece) error {
+	if err := f.begin(ctx, OpenWrite); err != nil {
+		return err
+	}
+	defer f.ino.endUse()
+	_, err := f.ino.write(ctx, f, p.Bytes, p.Off)
+	return err
+}
+
+// Retire ends a client whose session was lost, and on which no call is under way. It returns the directories and files with changes that
+// may not have reached the metadata service. ExpectRenewal must have returned true.
+func (fs *FS) Retire() []rfs.InodeID {
+	_ = fs.Close(context.Background()) // it sends nothing, and says only that the session is lost
+	fs.renewal.mu.Lock()
+	defer fs.renewal.mu.Unlock()
+	fs.renewal.unwritten = nil
+	return fs.meta.(lapseMeta).Unreported()
+}
+
+// Renew returns the successor of a retired client: one with the same settings and a new session. From then on Close closes the successor.
+func (fs *FS) Renew(ctx context.Context) (*FS, error) {
+	next, err := New(ctx, fs.cfg)
+	if err != nil {
+		return nil, err
+	}
+	_ = next.clock.Observe(fs.clock.Now()) // it refuses only a clock that has leapt, and targets correct a low tag
+	next.keepAtimes.Store(fs.keepAtimes.Load())
+	next.onRecall.Store(fs.onRecall.Load())
+	next.ExpectRenewal()
+	fs.renewal.next.Store(next)
+	return next, nil
+}
+
+// Untouched returns the uses that surely no other client has made of a file since the session of a predecessor expired.
+func (fs *FS) Untouched(ctx context.Context, id rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
+	ctx, done := fs.callContext(ctx)
+	defer done()
+	return fs.meta.(lapseMeta).Untouched(ctx, id, since)
+}
+
+// Timeout returns Config.Soft.
+func (fs *FS) Timeout() time.Duration { return fs.cfg.Soft }
+
+// Confirm returns nil if the session is alive. It asks the metadata service only if the lease is due.
+//
+// A read ends with it: the targets may have deleted a file that only an ended session had open, and a deleted shard reads as zeros.
+func (f *File) Confirm(ctx context.Context) error {
+	fs := f.ino.fs
+	if fs.leaseHolds() {
+		return nil
+	}
+	ctx, done := fs.callContext(ctx)
+	defer done()
+	_, err := fs.meta.GetattrLazy(ctx, f.ino.id)
+	if fs.meta.LeaseUntil().IsZero() { // the question was asked in no session
+		return fmt.Errorf("file %v: %w", f.ino.id, rfs.ErrSessionLost)
+	}
+	return err
+}

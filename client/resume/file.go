@@ -1,0 +1,263 @@
+package resume
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+)
+
+// A File is a client.File that outlives its session.
+type File struct {
+	fs     *FS
+	of     *openFile
+	flags  client.OpenFlags
+	handle atomic.Pointer[client.File] // of the last session that could open the file
+	failed atomic.Pointer[error]       // why all calls fail
+	owners map[owner]struct{}          // that took locks through this handle; guarded by FS.mu
+}
+
+// Open is client.FS.Open.
+func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags client.OpenFlags) (f *File, err error) {
+	err = fs.do(ctx, func(ctx context.Context, c *client.FS) error {
+		h, err := c.Open(ctx, id, flags)
+		if err == nil {
+			f = fs.add(h, flags)
+		}
+		return err
+	})
+	return f, err
+}
+
+// Create is client.FS.Create.
+func (fs *FS) Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec, flags client.OpenFlags) (f *File, a attr.Attr, err error) {
+	err = fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) (err error) {
+		var h *client.File
+		if h, a, err = c.Create(ctx, dir, name, spec, flags); err == nil {
+			f = fs.add(h, flags)
+		}
+		return err
+	})
+	return f, a, err
+}
+
+func (fs *FS) add(h *client.File, flags client.OpenFlags) *File {
+	if flags&(client.OpenTruncate|client.OpenAppend) != 0 {
+		flags = flags&^client.OpenTruncate | client.OpenWrite
+	}
+	f := &File{fs: fs, flags: flags}
+	f.handle.Store(h)
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	f.of = fs.file(h.Inode())
+	f.of.handles = append(f.of.handles, f)
+	return f
+}
+
+// Close is client.File.Close. A handle that has failed closes without an error.
+func (f *File) Close(ctx context.Context) error {
+	var flushed, closed error
+	if f.writes() && f.err() == nil {
+		flushed = f.Flush(ctx) // unlike the close, this can be repeated
+	}
+	err := f.fs.do(ctx, func(ctx context.Context, _ *client.FS) error {
+		f.fs.remove(f)
+		if err := f.handle.Load().Close(ctx); f.err() == nil && !errors.Is(err, rfs.ErrSessionLost) {
+			closed = err
+		}
+		return nil
+	})
+	if err != nil { // the caller does not wait for the next session, which may have opened the file already
+		go f.closeLate()
+	}
+	return errors.Join(flushed, closed, err)
+}
+
+// closeLate closes the handle in the next session, if there is one.
+func (f *File) closeLate() {
+	for {
+		err := f.fs.do(context.Background(), func(ctx context.Context, _ *client.FS) error {
+			f.fs.remove(f)
+			_ = f.handle.Load().Close(ctx) // Close has reported an error
+			return nil
+		})
+		if !errors.Is(err, rfs.ErrUnavailable) {
+			return
+		}
+	}
+}
+
+func (f *File) writes() bool { return f.flags&client.OpenWrite != 0 }
+
+// fail makes all later calls fail.
+func (f *File) fail(err error) {
+	if f.failed.CompareAndSwap(nil, &err) {
+		f.fs.log.Error("an open file fails until it is closed", "inode", f.of.id.String(), "err", err)
+	}
+}
+
+func (f *File) err() error {
+	if err := f.failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// do is FS.do with the handle of the present term.
+func (f *File) do(ctx context.Context, call func(context.Context, *client.File) error) error {
+	return f.fs.do(ctx, func(ctx context.Context, _ *client.FS) error {
+		if err := f.err(); err != nil {
+			return err
+		}
+		return call(ctx, f.handle.Load())
+	})
+}
+
+// Append is client.File.Append. It is repeated only if the file is as long as before: else bytes, or room for them, may be there already.
+func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
+	before := int64(-1)
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		if before >= 0 && h.Size() != before {
+			return lost("an append to %v may have taken effect", h.Inode())
+		}
+		if h.Shared() { // others make the file longer, so it is better to wait before the append than in it
+			if err := h.Confirm(ctx); err != nil {
+				return err
+			}
+		}
+		before = h.Size()
+		if off, n, err = h.Append(ctx, p); n > 0 && errors.Is(err, rfs.ErrSessionLost) {
+			return lost("an append to %v ended after %d bytes", h.Inode(), n)
+		}
+		return err
+	})
+	return off, n, err
+}
+
+// WriteAt is client.File.WriteAt.
+func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	if f.flags&client.OpenAppend != 0 {
+		_, n, err = f.Append(ctx, p)
+		return n, err
+	}
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		n, err = h.WriteAt(ctx, p, off)
+		return err
+	})
+	return n, err
+}
+
+// WriteMapped is client.File.WriteMapped. It refuses a page that the kernel read in an earlier session, if others may have written the file since.
+func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		if f.of.oldPages.Load() {
+			f.fail(lost("bytes that were stored into a mapping of %v are lost: another client may have written the file", h.Inode()))
+			return f.err()
+		}
+		n, err = h.WriteMapped(ctx, p, off)
+		return err
+	})
+	return n, err
+}
+
+// CopyRange is client.File.CopyRange.
+func (f *File) CopyRange(ctx context.Context, off int64, dst *File, dstOff, n int64) (done int64, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		if err = dst.err(); err == nil {
+			done, err = h.CopyRange(ctx, off, dst.handle.Load(), dstOff, n)
+		}
+		return err
+	})
+	return done, err
+}
+
+// Sync is client.File.Sync. It also reports changes of the file that were lost with a session.
+func (f *File) Sync(ctx context.Context) error {
+	return f.do(ctx, func(ctx context.Context, h *client.File) error {
+		if err := h.Sync(ctx); err != nil {
+			return err
+		}
+		return f.fs.reportLoss(h.Inode())
+	})
+}
+
+// ReadAt is client.File.ReadAt.
+func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		n, err = h.ReadAt(ctx, p, off)
+		return err
+	})
+	return n, err
+}
+
+// ReadPages is client.File.ReadPages.
+func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *client.Pages, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		n, pages, err = h.ReadPages(ctx, p, off)
+		return err
+	})
+	return n, pages, err
+}
+
+// WriteChanged is client.File.WriteChanged.
+func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error {
+	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.WriteChanged(ctx, p, was, off) })
+}
+
+// Flush is client.File.Flush.
+func (f *File) Flush(ctx context.Context) error {
+	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Flush(ctx) })
+}
+
+// Allocate is client.File.Allocate.
+func (f *File) Allocate(ctx context.Context, mode client.AllocateMode, off, n int64) error {
+	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Allocate(ctx, mode, off, n) })
+}
+
+// SeekData is client.File.SeekData.
+func (f *File) SeekData(ctx context.Context, off int64) (at int64, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		at, err = h.SeekData(ctx, off)
+		return err
+	})
+	return at, err
+}
+
+// SeekHole is client.File.SeekHole.
+func (f *File) SeekHole(ctx context.Context, off int64) (at int64, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		at, err = h.SeekHole(ctx, off)
+		return err
+	})
+	return at, err
+}
+
+// Inode is client.File.Inode.
+func (f *File) Inode() rfs.InodeID { return f.handle.Load().Inode() }
+
+// Size is client.File.Size.
+func (f *File) Size() int64 { return f.handle.Load().Size() }
+
+// Shared is client.File.Shared.
+func (f *File) Shared() bool { return f.handle.Load().Shared() }
+
+// Program is client.File.Program.
+func (f *File) Program() bool { return f.handle.Load().Program() }
+
+// Awaited is client.File.Awaited.
+func (f *File) Awaited() bool { return f.handle.Load().Awaited() }
+
+// Versions is client.File.Versions.
+func (f *File) Versions() (opened, closed uint64) { return f.handle.Load().Versions() }
+
+// NoteRead is client.File.NoteRead.
+func (f *File) NoteRead() {
+	t := f.fs.term.Load()
+	if t.calls.TryRLock() {
+		defer t.calls.RUnlock()
+		f.handle.Load().NoteRead()
+	}
+}

@@ -1,0 +1,264 @@
+package resume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/locks"
+)
+
+// The way in which a file is taken back:
+//
+//	reopen      each handle. Other clients give their caches up, as for any open
+//	relock      each lock, without waiting
+//	Untouched   the service says what others have not done since the session expired. From here on they cannot do it unnoticed
+//	rewrite     the unwritten bytes, if nobody else could write the file
+
+// An openFile is a file with handles or locks. FS.mu guards the lists.
+type openFile struct {
+	id      rfs.InodeID
+	handles []*File
+	locks   []locks.Lock
+
+	oldPages atomic.Bool // the kernel may have pages that others have overwritten
+	claim    *claim      // nil once the file is taken back; set under FS.mu
+}
+
+// A claim is what a lost session had of a file. It stands until a later session has taken all of it back.
+type claim struct {
+	session rfs.SessionID
+	client.Remains
+	done chan struct{} // closed when the file is taken back
+}
+
+// file returns the entry of a file, which it makes if there is none. mu is held.
+func (fs *FS) file(id rfs.InodeID) *openFile {
+	if fs.files[id] == nil {
+		fs.files[id] = &openFile{id: id}
+	}
+	return fs.files[id]
+}
+
+// forget drops an entry without handles and locks. mu is held.
+func (fs *FS) forget(of *openFile) {
+	if len(of.handles)+len(of.locks) == 0 {
+		delete(fs.files, of.id)
+	}
+}
+
+func (fs *FS) remove(f *File) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if i := slices.Index(f.of.handles, f); i >= 0 {
+		f.of.handles = slices.Delete(f.of.handles, i, i+1)
+		fs.forget(f.of)
+	}
+}
+
+func (fs *FS) openFiles() []*openFile {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return slices.Collect(maps.Values(fs.files))
+}
+
+// collect takes the claims out of a client whose session is lost, and retires it. No call is under way until the next term, so that
+// the handles stay the same.
+func (fs *FS) collect(old *client.FS) {
+	for _, of := range fs.openFiles() {
+		cl := &claim{session: old.Session(), done: make(chan struct{})}
+		for _, f := range of.handles {
+			left := f.handle.Load().Remains()
+			if left.Lost != nil && f.writes() {
+				f.fail(lost("%v", left.Lost))
+			}
+			cl.Unwritten, cl.End = append(cl.Unwritten, left.Unwritten...), max(cl.End, left.End)
+		}
+		for _, f := range of.handles {
+			_ = f.handle.Load().Close(old.Context()) // it frees memory, and says only that the session is lost
+		}
+		fs.mu.Lock()
+		of.claim = cmp.Or(of.claim, cl)
+		fs.mu.Unlock()
+	}
+	unreported := old.Retire()
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, id := range unreported {
+		fs.unreported[id] = struct{}{}
+	}
+}
+
+// reclaims is how many files a client takes back at a time.
+const reclaims = 16
+
+// reclaimAll takes all files back. It fails only if ctx has ended or the new session is lost, too.
+func (fs *FS) reclaimAll(ctx context.Context, c *client.FS) error {
+	call := &callContext{caller: ctx, session: c.Context()}
+	defer call.end()
+	var work errgroup.Group
+	work.SetLimit(reclaims)
+	for _, of := range fs.openFiles() {
+		work.Go(func() error {
+			if err := fs.reclaim(call, c, of); err != nil {
+				return err
+			}
+			fs.mu.Lock()
+			defer fs.mu.Unlock()
+			close(of.claim.done)
+			of.claim = nil
+			return nil
+		})
+	}
+	return work.Wait()
+}
+
+// cutShort reports whether err says nothing about a file.
+func cutShort(ctx context.Context, err error) bool {
+	return err != nil && (ctx.Err() != nil || errors.Is(err, rfs.ErrSessionLost))
+}
+
+func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
+	if err := of.reopen(ctx, c); err != nil {
+		return err
+	}
+	fs.mu.Lock()
+	held := slices.Clone(of.locks)
+	fs.mu.Unlock()
+	if len(held) == 0 && !slices.ContainsFunc(of.handles, (*File).writes) {
+		return nil
+	}
+	refused := map[owner]bool{}
+	for i := range held {
+		err := persist(ctx, func() error { return c.Lock(ctx, of.id, held[i].Spec(), false) })
+		if cutShort(ctx, err) {
+			return err
+		} else if err != nil {
+			refused[ownerOf(&held[i])] = true
+		}
+	}
+	var spared attr.Uses
+	if err := persist(ctx, func() (err error) {
+		spared, err = c.Untouched(ctx, of.id, of.claim.session)
+		return err
+	}); cutShort(ctx, err) {
+		return err
+	}
+	for i := range held {
+		if l := &held[i]; spared&attr.UseWriteLock == 0 || l.Type == attr.WriteLock && spared&attr.UseReadLock == 0 {
+			refused[ownerOf(l)] = true
+		}
+	}
+	for who := range refused {
+		fs.loseLocks(of, who)
+		all := attr.LockSpec{Owner: who.number, Flock: who.flock, Type: attr.Unlock, End: ^uint64(0)}
+		if err := persist(ctx, func() error { return c.Lock(ctx, of.id, all, false) }); cutShort(ctx, err) {
+			return err
+		}
+	}
+	// Bytes that were written under a lock need that lock.
+	return of.restore(ctx, c, spared&attr.UseWrite != 0 && len(refused) == 0)
+}
+
+// reopen opens all handles in the new session. That includes those that have failed: the kernel keeps pages of a file while it is open, and
+// relies on recalls for them.
+func (of *openFile) reopen(ctx context.Context, c *client.FS) error {
+	for _, f := range of.handles {
+		var h *client.File
+		err := persist(ctx, func() (err error) {
+			h, err = c.Open(ctx, of.id, f.flags)
+			return err
+		})
+		switch {
+		case err == nil:
+			f.handle.Store(h)
+		case cutShort(ctx, err):
+			return err
+		default:
+			f.fail(lost("%v was removed, or cannot be opened again: %v", of.id, err))
+		}
+	}
+	return nil
+}
+
+// restore writes the unwritten bytes, if the file is untouched. The handles that are open for writing fail if bytes are lost.
+func (of *openFile) restore(ctx context.Context, c *client.FS, untouched bool) error {
+	of.oldPages.Store(!untouched)
+	var err error
+	switch cl := of.claim; {
+	case untouched && (len(cl.Unwritten) > 0 || cl.End > 0):
+		err = of.rewrite(ctx, c)
+	case len(cl.Unwritten) > 0:
+		err = errors.New("another client may have written the file")
+	}
+	if err == nil || cutShort(ctx, err) {
+		return err
+	}
+	for _, f := range of.handles {
+		if f.writes() {
+			f.fail(lost("unwritten bytes of %v are lost: %v", of.id, err))
+		}
+	}
+	return nil
+}
+
+// rewrite puts the unwritten bytes into the new client's buffers. It does not wait for the targets: one that is away would hold all files up.
+func (of *openFile) rewrite(ctx context.Context, c *client.FS) error {
+	i := slices.IndexFunc(of.handles, func(f *File) bool { return f.writes() && f.err() == nil })
+	if i < 0 {
+		return nil
+	}
+	h := of.handles[i].handle.Load()
+	for _, p := range of.claim.Unwritten {
+		if err := persist(ctx, func() error { return h.Rewrite(ctx, p) }); err != nil {
+			return err
+		}
+	}
+	if h.Size() < of.claim.End { // the service has asked the targets for the size, and the open has waited for that
+		return errors.New("the targets lack the end of the file")
+	}
+	return nil
+}
+
+// recallTime bounds how long a recall waits for a file to be taken back, which may itself have to wait for the recall.
+const recallTime = 2 * time.Second
+
+// recalled lets the unwritten bytes of a file go first, since they are older than those of the client that is about to use it.
+func (fs *FS) recalled(id rfs.InodeID) {
+	fs.mu.Lock()
+	var cl *claim
+	if of := fs.files[id]; of != nil {
+		cl = of.claim
+	}
+	fs.mu.Unlock()
+	if cl != nil {
+		select {
+		case <-cl.done:
+		case <-time.After(recallTime):
+		}
+	}
+	fs.recall(id)
+}
+
+// dropPages has the kernel write and drop the pages that it read in earlier sessions.
+func (fs *FS) dropPages(files []*openFile) {
+	var work errgroup.Group
+	work.SetLimit(reclaims)
+	for _, of := range files {
+		work.Go(func() error {
+			fs.recall(of.id)
+			of.oldPages.Store(false)
+			return nil
+		})
+	}
+	_ = work.Wait()
+}

@@ -1,0 +1,233 @@
+// Package resume keeps a client at work across the end of its session, as NFSv4 does after an expired lease. It owns the
+// succession of client.FS, and the list of open files and locks that the next one takes back.
+//
+//	session lost -> calls under way end, and wait -> new session -> each file is taken back -> the calls are repeated
+//
+// Nothing else passes from one session to the next: delegations, leases and reservations of quota begin anew.
+//
+// # What fails
+//
+//	a handle     whose file was removed, whose unwritten bytes another writer may have overtaken, or whose lock
+//	             another client may have held: all calls, until it is closed (reclaim.go)
+//	a directory  in which changes were not reported: the next change or sync, so that no program builds on them
+//	a call       that may have taken effect, and cannot be repeated: see calls.go
+//	everything   if an administrator evicted the client, or the space of its job has ended
+//
+// All fail with rfs.ErrSessionLost.
+package resume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/client"
+	"rfs/internal/pause"
+	"rfs/internal/random"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+)
+
+// An FS is a client.FS that outlives its session. Its methods are those of client.FS, and may be called from any goroutine.
+type FS struct {
+	log    *slog.Logger
+	recall func(rfs.InodeID)
+	term   atomic.Pointer[term]
+	stop   context.CancelFunc
+	work   sync.WaitGroup
+
+	mu         sync.Mutex
+	files      map[rfs.InodeID]*openFile
+	unreported map[rfs.InodeID]struct{} // where changes were lost, and no call has heard of it
+}
+
+// A term is the time of one session.
+type term struct {
+	c     *client.FS
+	ctx   context.Context // of c
+	calls sync.RWMutex    // shared by the calls under way; taken for good when the session is lost
+	over  chan struct{}   // closed when the next term has begun, or err is set
+	err   error           // why none follows
+}
+
+func newTerm(c *client.FS) *term { return &term{c: c, ctx: c.Context(), over: make(chan struct{})} }
+
+// New takes c over. With renew it replaces c when its session is lost, and nobody else may use c but to close it, after Stop.
+// recall is the function of client.FS.OnRecall. It is also called for each file that is taken back.
+func New(c *client.FS, renew bool, recall func(rfs.InodeID), log *slog.Logger) *FS {
+	fs := &FS{log: log, recall: recall, files: map[rfs.InodeID]*openFile{}, unreported: map[rfs.InodeID]struct{}{}}
+	t := newTerm(c)
+	fs.term.Store(t)
+	c.OnRecall(fs.recalled)
+	ctx, stop := context.WithCancel(context.Background())
+	fs.stop = stop
+	if renew && c.ExpectRenewal() {
+		fs.work.Go(func() { fs.run(ctx, t) })
+	} else {
+		t.end(rfs.ErrSessionLost)
+	}
+	return fs
+}
+
+// Stop ends the renewals. Calls go on for as long as the session lasts.
+func (fs *FS) Stop() {
+	fs.stop()
+	fs.work.Wait()
+}
+
+// Session returns the id of the newest session.
+func (fs *FS) Session() rfs.SessionID { return fs.term.Load().c.Session() }
+
+// Map returns the newest cluster map that the client has.
+func (fs *FS) Map() *placement.Map { return fs.term.Load().c.Map() }
+
+func (t *term) end(err error) {
+	t.err = err
+	close(t.over)
+}
+
+// run begins one term after the other.
+func (fs *FS) run(ctx context.Context, t *term) {
+	for {
+		select {
+		case <-t.ctx.Done():
+		case <-ctx.Done():
+		}
+		why := context.Cause(t.ctx)
+		if !errors.Is(why, rfs.ErrSessionLost) || ctx.Err() != nil {
+			t.end(rfs.ErrSessionLost)
+			return
+		}
+		if errors.Is(why, attr.ErrEvicted) {
+			fs.log.Error("all calls fail from now on, and unwritten bytes are lost", "err", why)
+			t.end(why)
+			return
+		}
+		fs.log.Warn("the session has ended: calls wait for a new one", "session", t.c.Session(), "err", why)
+		t.calls.Lock()
+		c, err := fs.succeed(ctx, t.c)
+		if err != nil {
+			if ctx.Err() == nil {
+				fs.log.Error("no new session: all calls fail; unmount", "err", err)
+			}
+			t.end(lost("no new session: %v", err))
+			return
+		}
+		next, files := newTerm(c), fs.openFiles()
+		fs.term.Store(next)
+		t.end(nil)
+		fs.log.Warn("the client goes on with a new session", "session", c.Session())
+		fs.dropPages(files)
+		t = next
+	}
+}
+
+// spread is the time over which clients that come back together ask for their sessions.
+const spread = 500 * time.Millisecond
+
+// succeed returns a successor of old that has taken the files back.
+func (fs *FS) succeed(ctx context.Context, old *client.FS) (*client.FS, error) {
+	for {
+		fs.collect(old)
+		pause.For(ctx, random.Duration(spread))
+		c, err := fs.renew(ctx, old)
+		if err != nil {
+			return nil, err
+		}
+		if err := fs.reclaimAll(ctx, c); err == nil {
+			return c, nil
+		}
+		select { // a target may have told of the next loss before the service
+		case <-c.Context().Done():
+			old = c
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// renew asks for a session until it gets one, or a refusal that will last.
+func (fs *FS) renew(ctx context.Context, old *client.FS) (*client.FS, error) {
+	back := retryPause
+	for {
+		c, err := old.Renew(ctx)
+		if err == nil || ctx.Err() != nil || errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrUnsupported) {
+			return c, err
+		}
+		fs.log.Warn("no new session yet", "err", err)
+		pause.For(ctx, back.Next())
+	}
+}
+
+var retryPause = pause.Growing{First: 100 * time.Millisecond, Last: 5 * time.Second}
+
+// persist calls f until the cluster has answered: a soft client gives up by itself.
+func persist(ctx context.Context, f func() error) error {
+	back := retryPause
+	for {
+		err := f()
+		if !errors.Is(err, rfs.ErrUnavailable) || ctx.Err() != nil {
+			return err
+		}
+		pause.For(ctx, back.Next())
+	}
+}
+
+// A loss is the error of what a new session does not mend. No call is repeated after it.
+type loss string
+
+func lost(format string, args ...any) error { return loss(fmt.Sprintf(format, args...)) }
+
+func (l loss) Error() string { return rfs.ErrSessionLost.Error() + ": " + string(l) }
+func (l loss) Unwrap() error { return rfs.ErrSessionLost }
+
+// do calls f with the client of the present term, and once more in the next term if the session is lost meanwhile.
+func (fs *FS) do(ctx context.Context, f func(context.Context, *client.FS) error) error {
+	for {
+		t := fs.term.Load()
+		if again, err := t.try(ctx, f); !again {
+			return err
+		}
+		if err := t.awaitNext(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// try calls f, unless the term has ended. It reports whether the call belongs into the next one.
+func (t *term) try(ctx context.Context, f func(context.Context, *client.FS) error) (again bool, err error) {
+	if !t.calls.TryRLock() {
+		return true, nil
+	}
+	defer t.calls.RUnlock()
+	if t.ctx.Err() != nil {
+		return true, nil
+	}
+	call := &callContext{caller: ctx, session: t.ctx}
+	defer call.end()
+	if err = f(call, t.c); err == nil {
+		return false, nil
+	}
+	_, final := errors.AsType[loss](err)
+	return !final && (errors.Is(err, rfs.ErrSessionLost) || errors.Is(err, context.Canceled) && t.ctx.Err() != nil), err
+}
+
+func (t *term) awaitNext(ctx context.Context) error {
+	var late <-chan time.Time
+	if d := t.c.Timeout(); d > 0 {
+		late = time.After(d)
+	}
+	select {
+	case <-t.over:
+		return t.err
+	case <-late:
+		return fmt.Errorf("no new session within the soft timeout: %w", rfs.ErrUnavailable)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
