@@ -21,6 +21,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"rfs"
+	"rfs/internal/textfile"
 )
 
 // A bucket is a place in S3, s3://BUCKET/PREFIX: one side of a staging. Uploads carry the mode, the mtime and the SHA-256 as
@@ -89,7 +90,10 @@ func openBucket(ctx context.Context, place string) (*bucket, error) {
 func awsConfig() (setting func(key string) string, err error) {
 	home, _ := os.UserHomeDir()
 	path := cmp.Or(os.Getenv("AWS_CONFIG_FILE"), filepath.Join(home, ".aws", "config"))
-	text, _ := os.ReadFile(path)
+	text, err := textfile.Read(path, 4<<20)
+	if errors.Is(err, textfile.ErrTooLarge) {
+		return nil, err
+	}
 	file, err := ini.Load(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)

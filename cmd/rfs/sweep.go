@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
+	"rfs/internal/textfile"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -72,6 +73,9 @@ mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and S
 	return c
 }
 
+// maxJobList limits the bytes of a list of jobs.
+const maxJobList = 64 << 20
+
 // livingJobs returns the names of jobs that have not ended, and "4712_" for the array 4712[] of PBS.
 func livingJobs(ctx context.Context, from string, stdin io.Reader) (map[string]bool, error) {
 	var text []byte
@@ -80,9 +84,9 @@ func livingJobs(ctx context.Context, from string, stdin io.Reader) (map[string]b
 	case "":
 		text, err = slurmJobs(ctx)
 	case "-":
-		text, err = io.ReadAll(stdin)
+		text, err = textfile.ReadFrom(stdin, "standard input", maxJobList)
 	default:
-		text, err = os.ReadFile(from)
+		text, err = textfile.Read(from, maxJobList)
 	}
 	living := map[string]bool{}
 	for _, name := range strings.Fields(string(text)) {
