@@ -10,7 +10,8 @@ import (
 func TestOwnersOfNameServices(t *testing.T) {
 	dir := t.TempDir()
 	const script = `#!/bin/sh
-case "$1 $2" in
+[ "$1" = -- ] || exit 1 # a name must not become a flag
+case "$2 $3" in
 "passwd ldap-ada" | "passwd 471100") echo "ldap-ada:*:471100:471200:Ada:/home/ada:/bin/sh" ;;
 "group ldap-crew" | "group 471300") echo "ldap-crew:*:471300:" ;;
 *) exit 2 ;;
