@@ -358,9 +358,9 @@ func (g *generator) rare() {
 	case 4: // a short hole at the end
 		f, n := g.newFile(g.dir()), g.size()
 		g.add("put", f, n, g.next())
-		g.add("truncate", f, n+50000)
+		g.add("truncate", f, n+20000)
 		who := g.anyone()
-		g.addFor(who, "seek", g.openFile(who, f, "r"), n+20000)
+		g.addFor(who, "seek", g.openFile(who, f, "r"), n+10000)
 	default:
 		if from := g.dir(); from != "." {
 			g.addFor(strings.ToLower(g.who), pick(g, "cp", "tar", "rsync"), from, g.newName(".", "copy"))

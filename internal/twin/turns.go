@@ -111,7 +111,7 @@ func (r *run) runTool(at place, s Step) (result, error) {
 		return result{}, err
 	}
 	cmd := exec.Command("bash", "-fo", "pipefail", "-c", `cd "$0" && [ -d "$1" ] && [ ! -e "$2" ] && `+tools[s.Call], dir, s.Args[0], s.Args[1])
-	cmd.Env = append(os.Environ(), "LC_ALL=C")
+	cmd.Dir, cmd.Env = "/", append(os.Environ(), "LC_ALL=C")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return result{Errno: err.Error() + " " + string(out)}, nil //nolint:nilerr // the failure of a tool is a result
