@@ -276,6 +276,10 @@ func (g *generator) useHandle() {
 }
 
 func (g *generator) transfer(who, h string) {
+	if g.oneIn(4) {
+		g.addFor(who, "fstat", h)
+		defer g.addFor(who, "fstat", h)
+	}
 	const keep, punch, zero = unix.FALLOC_FL_KEEP_SIZE, unix.FALLOC_FL_PUNCH_HOLE, unix.FALLOC_FL_ZERO_RANGE
 	switch g.IntN(16) {
 	case 0, 1:

@@ -16,17 +16,20 @@ type turns struct {
 	closed bool                // a file was closed, so that its flock may be about to end
 }
 
-// byTurns goes on after a difference, so that one run shows several kinds of them.
+// maxDifferences is how many differences one run shows.
+const maxDifferences = 20
+
 func (r *run) byTurns(steps []Step) error {
 	t := &turns{run: r, seen: map[uint64][2]times{}}
 	var found []error
-	classes := map[string]bool{}
 	for i, s := range steps {
 		err := t.step(i, s)
 		if d, ok := errors.AsType[*Difference](err); !ok && err != nil || r.stuck.Load() {
 			return err
-		} else if ok && !classes[d.Class] {
-			classes[d.Class], found = true, append(found, d)
+		} else if ok {
+			if found = append(found, d); len(found) == maxDifferences {
+				return errors.Join(found...)
+			}
 		}
 	}
 	return errors.Join(append(found, r.compareTrees())...)
