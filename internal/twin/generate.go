@@ -208,8 +208,8 @@ func (g *generator) setAttr(name string) {
 		g.add("setacl", name, pick(g, "access", "access", "default"), octal(0o70000|g.IntN(0o10000)))
 	case 4:
 		g.add("removexattr", name, pick(g, g.xattrName(), "system.posix_acl_access"))
-	default:
-		g.add("setxattr", name, g.xattrName(), g.IntN(400), g.next(), pick(g, 0, 0, 0, unix.XATTR_CREATE, unix.XATTR_REPLACE))
+	default: // never the value that is there: ext4, unlike other file systems, would leave the ctime
+		g.add("setxattr", name, g.xattrName(), 2+g.IntN(400), g.next(), pick(g, 0, 0, 0, unix.XATTR_CREATE, unix.XATTR_REPLACE))
 	}
 }
 

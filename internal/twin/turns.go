@@ -13,7 +13,7 @@ import (
 type turns struct {
 	*run
 	seen   map[uint64][2]times // by the inode of rfs: the times at its last stat, and those of the twin's file
-	closed bool                // a file was closed, so that its flock may be about to end
+	closed bool                // a file was closed, so that its flock or open-file-description lock may be about to end
 }
 
 // maxDifferences is how many differences one run shows.
@@ -44,10 +44,14 @@ func (t *turns) step(i int, s Step) error {
 		return nil
 	case "silence":
 		return t.silence(mountOf(s.Args[0]))
+	case "fallocate":
+		if s.num(1)&^unix.FALLOC_FL_KEEP_SIZE == 0 { // docs/posix.md: it leaves the times unless the file grows
+			clear(t.seen)
+		}
 	}
 	got, want, err := t.takeBoth(i, s)
-	if s.Call == "flock" && t.closed && got.Errno == "EAGAIN" && want.Errno == "" { // docs/posix.md: it ends a moment after the close
-		return until("the flock of a closed file has ended", func() error {
+	if (s.Call == "flock" || s.Call == "lock") && t.closed && got.Errno == "EAGAIN" && want.Errno == "" { // docs/posix.md: it ends a moment after the close
+		return until("the lock of a closed file has ended", func() error {
 			if got, _ := t.take(s, false); got.Errno != "" {
 				return err
 			}
