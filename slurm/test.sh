@@ -174,7 +174,7 @@ wait_job "$private"
 eventually "the job has ended" ended "$refused"
 kept() { rfs job ls | grep -q "^$refused.* kept "; }
 eventually "the results that nobody could take are kept" kept
-path=$(rfs job ls --json | sed -n "s,.*\"path\": \"\(/jobs/$refused[^\"]*\)\".*,\1,p")
+path=$(rfs job ls --json | sed -n "s,.*\"path\": \"\(/jobs/${refused}[^\"]*\)\".*,\1,p")
 [ "$(cat "$dir/mnt$path/f")" = precious ] || fail "results that could not be staged out are lost"
 # No other job ends now: before 24.11, Slurm can let it wait for this staging (docs/jobs.md).
 late=$(submit daemon "#RFS size=10M
@@ -251,7 +251,7 @@ rfs ondemand stop --stage-out results=$dir/proj/own
 ls $dir/disk" -N3)
 eventually "the job has ended" ended "$own"
 [ "$(cat "$dir"/proj/own/*)" = "$(printf 'of n%d\n' 1 2 3)" ] || fail "results of a cluster on the job's nodes are lost: $(cat "$dir/out/$own")"
-if grep "rfs-ondemand-$own[.]" "$dir/out/$own"; then fail "a node that was killed leaves its data"; fi
+if grep "rfs-ondemand-${own}[.]" "$dir/out/$own"; then fail "a node that was killed leaves its data"; fi
 cancelled=$(submit daemon "rfs ondemand start --dir $dir/disk --mount $dir/scratch/own/{node} --capacity 256MiB && echo started; sleep 1000" -N3)
 eventually "the cluster runs" grep -qs started "$dir/out/$cancelled"
 as daemon scancel "$cancelled"
