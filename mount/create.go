@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/client"
+	"rfs/client/resume"
 	"rfs/raftmeta/attr"
 )
 
@@ -48,21 +48,21 @@ func (fs *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fu
 }
 
 // createNew makes and opens a file, or fails with rfs.ErrExist.
-func (fs *fileSystem) createNew(c *call, in *fuse.CreateIn, name string) (*client.File, attr.Attr, error) {
+func (fs *fileSystem) createNew(c *call, in *fuse.CreateIn, name string) (*resume.File, attr.Attr, error) {
 	spec := attr.CreateSpec{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid, Excl: true}
 	return fs.c.Create(c, node(in.NodeId), name, spec, openFlags(in.Flags&^unix.O_TRUNC)) // there is nothing to truncate
 }
 
 // createOrOpen is for an open that came too late twice, because others make and remove the file all the time. The kernel looks a name
 // up again only once in a system call, so the mount itself has to open the file that is there.
-func (fs *fileSystem) createOrOpen(c *call, in *fuse.CreateIn, name string) (*client.File, attr.Attr, error) {
+func (fs *fileSystem) createOrOpen(c *call, in *fuse.CreateIn, name string) (*resume.File, attr.Attr, error) {
 	for {
 		a, err := fs.c.Lookup(c, node(in.NodeId), name)
 		if err == nil {
 			err = fs.mayOpen(c, &a, in)
 		}
 		if err == nil {
-			var f *client.File
+			var f *resume.File
 			if f, err = fs.openExisting(c, &a, in); err == nil {
 				return f, a, nil
 			}
@@ -77,7 +77,7 @@ func (fs *fileSystem) createOrOpen(c *call, in *fuse.CreateIn, name string) (*cl
 	}
 }
 
-func (fs *fileSystem) openExisting(c *call, a *attr.Attr, in *fuse.CreateIn) (*client.File, error) {
+func (fs *fileSystem) openExisting(c *call, a *attr.Attr, in *fuse.CreateIn) (*resume.File, error) {
 	if in.Flags&unix.O_TRUNC != 0 {
 		c.node = uint64(a.Inode)
 		defer fs.recent.noteChange(c.node)

@@ -12,12 +12,13 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/client/resume"
 	"rfs/raftmeta/attr"
 )
 
 // A file is an open file as the kernel holds it.
 type file struct {
-	*client.File
+	*resume.File
 	// noCaps and noIDs are privilegeCount+1 at the last check that found no capabilities, and no set-ID bits,
 	// for a write to take away; 0: no check yet.
 	noCaps, noIDs atomic.Uint64

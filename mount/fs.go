@@ -11,13 +11,14 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/client/resume"
 )
 
 // A fileSystem answers the kernel. Its methods are called by the workers of the device, several at once.
 type fileSystem struct {
 	fuse.RawFileSystem // answers ENOSYS to what is not here
 
-	c     *client.FS
+	c     *resume.FS
 	times client.KernelTimes
 	opts  Options
 	log   *slog.Logger
@@ -50,7 +51,7 @@ type fileSystem struct {
 func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	fs := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
-		c:             cfg.FS, times: keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log,
+		times:         keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log,
 		logs: limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
 	}
 	if cfg.Alone && cfg.FS.KernelTimes() != nil {
@@ -77,6 +78,7 @@ func (fs *fileSystem) close() {
 				"inode", f.Inode().String(), "err", err)
 		}
 	}
+	fs.c.Stop()
 }
 
 func (fs *fileSystem) String() string { return "rfs" }

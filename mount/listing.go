@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/client"
+	"rfs/client/resume"
 	"rfs/raftmeta/attr"
 )
 
@@ -40,7 +40,7 @@ const (
 func (d *dir) rewind() { d.batch, d.from, d.eof = nil, 0, false }
 
 // after returns the entry that comes after an offset, or nil at the end.
-func (d *dir) after(ctx context.Context, c *client.FS, off uint64, plus bool) (*attr.DirEntry, error) {
+func (d *dir) after(ctx context.Context, c *resume.FS, off uint64, plus bool) (*attr.DirEntry, error) {
 	find := func() int { return sort.Search(len(d.batch), func(i int) bool { return d.batch[i].Cookie > off }) }
 	i := find()
 	otherOrder := off != dotdot && len(d.batch) > 0 && (byte(off) == byInode) != (byte(d.batch[0].Cookie) == byInode)
@@ -58,7 +58,7 @@ func (d *dir) after(ctx context.Context, c *client.FS, off uint64, plus bool) (*
 }
 
 // fetch gets a batch with the entries after an offset. At the start it chooses their order.
-func (d *dir) fetch(ctx context.Context, c *client.FS, off uint64, plus bool) (err error) {
+func (d *dir) fetch(ctx context.Context, c *resume.FS, off uint64, plus bool) (err error) {
 	start := off == dotdot
 	if start || byte(off) == byInode {
 		off = 0

@@ -165,16 +165,17 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 	if err != nil {
 		return c.status(err)
 	}
-	if !spec.Flock && spec.Type != attr.Unlock {
-		f, err := fs.file(in.Fh)
-		if err == nil {
-			err = fs.locks.add(c, lockOwner{node(in.NodeId), in.Owner}, f) // before the lock is taken: a close may overtake the answer
-		}
-		if err != nil {
-			return c.status(err)
-		}
+	if spec.Type == attr.Unlock {
+		return c.inodeStatus(fs.c.Lock(c, node(in.NodeId), spec, false))
 	}
-	return c.inodeStatus(fs.c.Lock(c, node(in.NodeId), spec, wait && spec.Type != attr.Unlock))
+	f, err := fs.file(in.Fh)
+	if err == nil && !spec.Flock {
+		err = fs.locks.add(c, lockOwner{node(in.NodeId), in.Owner}, f) // before the lock is taken: a close may overtake the answer
+	}
+	if err != nil {
+		return c.status(err)
+	}
+	return c.inodeStatus(f.Lock(c, spec, wait))
 }
 
 // unlockOwner releases the locks of a process that closes the file.

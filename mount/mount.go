@@ -17,13 +17,15 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/client/resume"
 )
 
 // Config says what to mount where.
 type Config struct {
 	// FS is the client to serve. The mount does not close it.
 	FS *client.FS
-	// Alone says that nothing but this mount changes files through FS. Only then does the kernel keep names of delegated directories.
+	// Alone says that nothing but this mount changes files through FS. Only then does the kernel keep names of delegated directories,
+	// and only then does the mount go on with a new session when that of FS is lost. Closing FS ends the newest session.
 	Alone bool
 	// Root is the directory that the mount shows; nothing outside of it can be reached. Default: the root directory.
 	Root rfs.InodeID
@@ -63,7 +65,8 @@ func Mount(cfg Config) (*Server, error) {
 		return nil, mountError(cfg.Point, root, err)
 	}
 	s := &Server{cfg: cfg, point: point, ended: make(chan struct{})}
-	s.fs = newFileSystem(cfg.FS.Context(), cfg)
+	s.fs = newFileSystem(context.Background(), cfg)
+	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))
@@ -76,7 +79,6 @@ func Mount(cfg Config) (*Server, error) {
 		}
 		s.fs.close()
 	}()
-	cfg.FS.OnRecall(s.recalled)
 	if cfg.Options.NoAtime || cfg.Options.ReadOnly {
 		cfg.FS.KeepAtimes()
 	}

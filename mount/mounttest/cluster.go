@@ -26,7 +26,7 @@ func startCluster(dir string) (*cluster, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTime)
 	defer cancel()
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	dev, err := node.Dev(ctx, node.DevOptions{Dir: dir, Log: log})
+	dev, err := node.Dev(ctx, node.DevOptions{Dir: dir, Log: log, SessionLease: sessionLease()})
 	if err != nil {
 		return nil, fmt.Errorf("start a cluster: %w", err)
 	}
@@ -44,6 +44,9 @@ func (c *cluster) client(o mount.Options) (*client.FS, func() error, error) {
 	conn, err := node.Connect(cfg, c.log)
 	if err != nil {
 		return nil, nil, err
+	}
+	if err := letExpire(ctx, conn); err != nil {
+		return nil, nil, errors.Join(err, conn.Close())
 	}
 	fs, err := conn.Files(ctx)
 	if err != nil {

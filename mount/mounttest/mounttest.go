@@ -66,6 +66,7 @@ func Play(role string, args ...string) *exec.Cmd {
 //	unmount Dir
 //	stop, start Target    a storage daemon, numbered from 0
 //	stop-meta, start-meta Target
+//	expire                all sessions of an Expiring server
 type Request struct {
 	Op, Dir, Options string
 	Target           int
@@ -157,6 +158,8 @@ func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error,
 		return c.dev.StopTarget(r.Target)
 	case "start":
 		return c.startTarget(r.Target)
+	case "expire":
+		return c.expire()
 	case "stop-meta":
 		return c.dev.StopMeta(r.Target)
 	case "start-meta":
