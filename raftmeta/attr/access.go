@@ -114,7 +114,7 @@ func PermitMessage(role rfs.KeyRole, m proto.Message) error {
 
 // permitCommand checks a command and those inside it, which must be changes of a session.
 func permitCommand(role rfs.KeyRole, c *metapb.Command, inSession bool) error {
-	if c.GetEndSession().GetExpired() {
+	if end := c.GetEndSession(); end.GetExpired() || end.GetSilent() {
 		return refusal(role, "the eviction of a client", members)
 	}
 	if err := permit(role, operation(c), inSession); err != nil {

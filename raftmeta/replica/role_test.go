@@ -87,6 +87,7 @@ func TestWhatAClientsKeyAllows(t *testing.T) {
 		{command(batch(create)), true},
 		{command(batch(create, pool)), false},
 		{command(pool), false},
+		{command(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Silent: true}}}), false},
 		{command(&metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{}}}), false}, // the leader releases files of ended sessions so
 		{command(&metapb.Command{Session: 1, Op: &metapb.Command_Create{Create: &metapb.Create{Then: []*metapb.Command{pool}}}}), false},
 		{command(batch(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{}}})), false},
