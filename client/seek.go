@@ -51,6 +51,9 @@ func (ino *inode) seek(ctx context.Context, off int64, data bool) (int64, error)
 			return 0, fmt.Errorf("seek in %v from %d: %w", ino.id, off, err)
 		}
 		if to := seekIn(ino.layout, written, in, data); to < ino.layout.StripeSize() {
+			if data && at-in+to >= size { // a version may reach past the end of the file
+				break
+			}
 			return min(at-in+to, size), nil
 		}
 		at += ino.layout.StripeSize() - in

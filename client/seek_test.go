@@ -122,3 +122,23 @@ func TestSeekAfterPunch(t *testing.T) {
 		t.Errorf("data is at %d, %v", off, err)
 	}
 }
+
+// SeekData never returns the size, though the parity of the last stripe makes its shorter shards look longer than the file.
+func TestSeekInTheLastHole(t *testing.T) {
+	fs := small(t).client(Config{})
+	for i, written := range []int64{1, 5000, 70_000, 150_000, 300_000, 600_000} {
+		f := create(t, fs, string(rune('a'+i)))
+		write(t, f, randomBytes(1, int(written)), 0)
+		for _, size := range []int64{written, written + 1, written + 50_000} {
+			if err := f.Allocate(t.Context(), AllocateExtend, 0, size); err != nil {
+				t.Fatal(err)
+			}
+			holesOf(t, f, size)
+			for off := written; off <= size; off += 1000 {
+				if to, err := f.SeekData(t.Context(), off); !errors.Is(err, io.EOF) && (err != nil || to < off || to >= size) {
+					t.Fatalf("%d of %d bytes written: data from %d on is at %d, %v", written, size, off, to, err)
+				}
+			}
+		}
+	}
+}
