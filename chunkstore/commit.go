@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"rfs"
 )
@@ -18,7 +19,7 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	defer s.lockKey(key).Unlock()
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
-	if err := s.load(w, key); err != nil {
+	if err := s.loadFor(w, key, tag, kind); err != nil {
 		return err
 	}
 	r := find(w.live, tag, kind)
@@ -97,7 +98,7 @@ func (s *Store) retag(key rfs.ShardKey, old, tag rfs.Tag) error {
 	defer s.lockKey(key).Unlock()
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
-	if err := s.load(w, key); err != nil {
+	if err := s.loadFromTag(w, key, slices.MinFunc([]rfs.Tag{old, tag}, rfs.Tag.Compare)); err != nil {
 		return err
 	}
 	if b := base(w.live); b != nil && !b.tag().Less(tag) {

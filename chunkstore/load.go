@@ -15,7 +15,7 @@ type scratch struct {
 	all        []record // all that were loaded: superseded, then live
 	superseded []record // versions that the base supersedes: each is held or condemned
 	live       []record // the base, if there is one, and the versions above it, in order
-	fromBase   bool     // load began at the base: the index may have more superseded versions
+	fromBase   bool     // load began at a tag: the index may have more versions below it
 	steps      int      // index entries that load passed
 
 	key, rec, head []byte // encoded: a key of the index, a record, an extent header
@@ -23,6 +23,8 @@ type scratch struct {
 	kept           []record
 	fragments      []fragment
 	uncovered      []fragment
+	patches        []fragment // of segments with a mask, newest first
+	patch          []byte     // the bytes and the mask of one
 	exact          [1]record
 	crcs           []uint32
 	blockBuf       []byte // of one block, aligned for O_DIRECT
@@ -67,6 +69,15 @@ func (s *Store) load(w *scratch, key rfs.ShardKey) error {
 		x.set(key, b.tag())
 	}
 	return nil
+}
+
+// loadFor loads the records that a change of one version depends on. For an overlay these are the ones from its tag on, so
+// that a write costs the same however many overlays lie below it. w.live then has the base only if that is not below the tag.
+func (s *Store) loadFor(w *scratch, key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
+	if kind == Partial {
+		return s.loadFromTag(w, key, tag)
+	}
+	return s.load(w, key)
 }
 
 // loadAll loads every record that the index has of the shard.
@@ -155,12 +166,23 @@ func (s *Store) Versions(key rfs.ShardKey) ([]Version, error) {
 
 // AppendVersions appends what Versions returns to vs.
 func (s *Store) AppendVersions(vs []Version, key rfs.ShardKey) ([]Version, error) {
-	if err := s.usable(); err != nil {
+	return s.AppendVersionsFrom(vs, key, rfs.Tag{})
+}
+
+// AppendVersionsFrom appends those of the shard's Versions whose tag is from or above. It does not read the others.
+func (s *Store) AppendVersionsFrom(vs []Version, key rfs.ShardKey, from rfs.Tag) ([]Version, error) {
+	err := s.usable()
+	if err != nil {
 		return vs, err
 	}
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
-	if err := s.load(w, key); err != nil {
+	if from.IsZero() {
+		err = s.load(w, key)
+	} else {
+		err = s.loadFromTag(w, key, from)
+	}
+	if err != nil {
 		return vs, err
 	}
 	for _, r := range w.live {

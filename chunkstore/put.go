@@ -58,7 +58,7 @@ func (s *Store) put(key rfs.ShardKey, v Version, payload []byte, crcs []uint32) 
 	defer s.lockKey(key).Unlock()
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
-	if err := s.load(w, key); err != nil {
+	if err := s.loadFor(w, key, v.Tag, v.Kind); err != nil {
 		return err
 	}
 	if b := base(w.live); b != nil {

@@ -91,8 +91,9 @@ func (r *fetch) rebuildOnce(ctx context.Context, pc *piece) error {
 
 // overlaid are the overlays of a range of a data shard.
 type overlaid struct {
-	buf  transport.Buf
-	segs wire.Segments
+	buf     transport.Buf // nil if the payload is on the heap
+	payload []byte
+	segs    wire.Segments
 }
 
 func (o *overlaid) free() {
@@ -112,7 +113,7 @@ func (o *overlaid) apply(pc *piece) {
 			if g.Zero {
 				clear(dst)
 			} else {
-				copy(dst, o.buf.Bytes()[at+int(off-g.Off):])
+				copy(dst, o.payload[at+int(off-g.Off):])
 			}
 		}
 		if !g.Zero {
@@ -129,6 +130,9 @@ func (r *fetch) overlays(ctx context.Context, pc *piece) (b base, o overlaid, er
 			attempt, cancel := context.WithTimeout(ctx, limit)
 			b, o, err = r.overlaysAt(attempt, pc, uint8(p))
 			cancel()
+			if errors.Is(err, errScattered) {
+				b, o, err = r.overlaysInParts(ctx, pc, uint8(p))
+			}
 			if err == nil || errors.Is(err, errUnresolved) || ctx.Err() != nil {
 				return b, o, err
 			}
@@ -161,6 +165,9 @@ func (r *fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base
 		fs.targets.report(t, err)
 		return b, o, err
 	}
+	if wire.TooLong(rep.Status, rep.Header) > 0 {
+		return b, o, errScattered
+	}
 	if rep.Status != wire.StatusOK && rep.Status != wire.StatusUnresolved {
 		return b, o, fmt.Errorf("target %v: %w", t, statusError(wire.OpRead, rep))
 	}
@@ -172,9 +179,39 @@ func (r *fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base
 		pc.reply.Unresolved = reply.Unresolved
 		return b, o, errUnresolved
 	}
-	o.segs = segs
+	o.segs, o.payload = segs, o.buf.Bytes()[:rep.Pushed]
 	b = base{reply.Base, reply.BaseW, reply.Length}
 	return b, o, r.checkSegments(pc, &o, crcs, rep.Pushed)
+}
+
+// errScattered means that the overlays of a range have more segments than a reply can list.
+var errScattered = fmt.Errorf("the overlays are too scattered for one reply: %w", rfs.ErrUnavailable)
+
+// overlaysInParts is overlaysAt for scattered overlays: it asks for ranges that are short enough. It collects them on the heap, which
+// is rare: the data target is away, and the stripe is not folded yet.
+func (r *fetch) overlaysInParts(ctx context.Context, pc *piece, parity uint8) (b base, all overlaid, err error) {
+	for at, n := pc.off, (pc.end-pc.off+1)/2; at < pc.end; {
+		part := piece{shard: pc.shard, off: at, end: min(at+n, pc.end)}
+		under, o, err := r.overlaysAt(ctx, &part, parity)
+		if errors.Is(err, errScattered) && n > 1 {
+			n /= 2
+			continue
+		}
+		if err != nil {
+			pc.reply.Unresolved = part.reply.Unresolved
+			return b, overlaid{}, err
+		}
+		all.segs, all.payload = append(all.segs, o.segs...), append(all.payload, o.payload...)
+		o.free()
+		if at > pc.off && under != b {
+			return b, overlaid{}, errGone
+		}
+		if len(o.segs) < transport.MaxHeader/4 {
+			n = min(2*n, pc.end-pc.off)
+		}
+		b, at = under, part.end
+	}
+	return b, all, nil
 }
 
 // checkSegments compares the payload of overlays with its checksums.

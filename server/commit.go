@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"rfs"
@@ -110,7 +111,7 @@ func (t *target) retagLocked(r *wire.Retag) (stripe.Verdict, rfs.Tag, error) {
 	defer scratches.Put(w)
 	key := stripeOf(r.Key)
 	defer t.lock(key).Unlock()
-	if err := t.held(w, r.Key); err != nil {
+	if err := t.heldFrom(w, r.Key, slices.MinFunc([]rfs.Tag{r.Old, r.New}, rfs.Tag.Compare)); err != nil {
 		return 0, rfs.Tag{}, err
 	}
 	floor, turn := t.limits(key)

@@ -27,30 +27,39 @@ type item struct {
 	slot     rfs.SlotID
 	shard    uint8
 	last     time.Time // of its last PREPARE
-	overlays int       // that came since the janitor last looked
+	overlays int       // that came since the janitor last looked, by stripe.Weight
 	due      bool      // the janitor looks at it next time, whatever its age
 }
 
 func (b *backlog) init() { b.items = make(map[stripe.Stripe]item) }
 
 // recordPrepare adds the stripe of a PREPARE to the backlog, and returns the number of overlays since the janitor last looked at the stripe.
-func (t *target) recordPrepare(p *wire.Prepare, now time.Time) int {
+func (t *target) recordPrepare(p *wire.Prepare, segments int, now time.Time) int {
 	t.work.mu.Lock()
 	defer t.work.mu.Unlock()
 	x := t.work.items[stripeOf(p.Key)]
 	x.pool, x.slot, x.shard, x.last = p.Pool, p.Slot, p.Key.Shard, now
 	if p.Kind() == wire.Partial {
-		x.overlays++
+		x.overlays += stripe.Weight(segments)
 	}
 	t.work.items[stripeOf(p.Key)] = x
 	return x.overlays
 }
 
 // hasNewOverlays reports whether the stripe got overlays since the janitor last looked at it.
-func (t *target) hasNewOverlays(s stripe.Stripe) bool {
+func (t *target) hasNewOverlays(s stripe.Stripe) bool { return t.newOverlays(s) > 0 }
+
+func (t *target) newOverlays(s stripe.Stripe) int {
 	t.work.mu.Lock()
 	defer t.work.mu.Unlock()
-	return t.work.items[s].overlays > 0
+	return t.work.items[s].overlays
+}
+
+// awaitsFold reports whether a client has to send its overlay again later, because this target leads the slot and is behind with
+// the stripe's folds. The wait ends with the janitor's next try, also if that fails: writes go on while a member is being synced.
+func (s *Server) awaitsFold(t *target, sl slot, p *wire.Prepare) bool {
+	return p.Kind() == wire.Partial && p.Session != 0 && p.Flags&wire.FlagRepair == 0 &&
+		s.opts.Fold.Behind(t.newOverlays(stripeOf(p.Key))) && sl.leader() == t.id
 }
 
 // lookSoon makes the janitor look at the stripe next time.
@@ -129,7 +138,7 @@ func (s *Server) loadBacklog(t *target) {
 				}
 				n := len(sh.Versions)
 				if int(sh.Key.Shard) == pos && (n > 1 || versionOf(&sh.Versions[n-1]).State == wire.Prepared) {
-					t.recordPrepare(&wire.Prepare{Common: wire.Common{Key: sh.Key, Pool: pool.ID, Slot: sl.ID}}, time.Now())
+					t.recordPrepare(&wire.Prepare{Common: wire.Common{Key: sh.Key, Pool: pool.ID, Slot: sl.ID}}, 0, time.Now())
 				}
 			}
 		}

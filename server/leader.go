@@ -23,7 +23,7 @@ const minResolveAge = 10 * time.Millisecond
 // yieldTime is how long background work on a stripe leaves the stripe to others that want it.
 const yieldTime = 10 * time.Millisecond
 
-// queryRoom is the memory lent for the answer to a QUERY, in bytes: enough for some 800 overlays.
+// queryRoom is the memory lent at first for the answer to a QUERY, in bytes: enough for some 800 overlays.
 const queryRoom = 64 << 10
 
 // A stripeLeader carries out the leader's work on one stripe, under one map.
@@ -234,22 +234,18 @@ func (l *stripeLeader) call(ctx context.Context, member int, op wire.Op, hdr []b
 	return l.s.call(ctx, l.m, l.ids[member], op, hdr, src, dst)
 }
 
-func (l *stripeLeader) query(ctx context.Context, member int, floor rfs.Tag) ([]stripe.Version, rfs.Tag, error) {
-	buf, err := l.s.opts.Background.Get(ctx, queryRoom)
-	if err != nil {
-		return nil, rfs.Tag{}, err
-	}
-	defer buf.Release()
-	rep, err := l.call(ctx, member, wire.OpQuery, wire.AppendTagRequest(nil, &wire.TagRequest{Common: l.common(member), Tag: floor}), nil, buf)
-	if err != nil {
-		return nil, rfs.Tag{}, err
-	}
-	qr, err := wire.DecodeQueryReply(rep.Header)
-	if err != nil {
-		return nil, rfs.Tag{}, err
-	}
-	vs, _, err := decodeVersions(buf.Bytes()[:rep.Pushed], int(qr.Count))
-	return vs, qr.Trimmed, err
+func (l *stripeLeader) query(ctx context.Context, member int, floor rfs.Tag) (vs []stripe.Version, trimmed rfs.Tag, err error) {
+	hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Common: l.common(member), Tag: floor})
+	err = l.s.callForList(ctx, l.m, l.ids[member], wire.OpQuery, hdr, queryRoom, func(header, list []byte) error {
+		qr, err := wire.DecodeQueryReply(header)
+		if err != nil {
+			return err
+		}
+		trimmed = qr.Trimmed
+		vs, _, err = decodeVersions(list, int(qr.Count))
+		return err
+	})
+	return vs, trimmed, err
 }
 
 // decodeVersions decodes n versions, which share no memory with b, and returns the rest of b.
@@ -304,20 +300,16 @@ func (l *stripeLeader) highest(ctx context.Context) (t rfs.Tag) {
 	var mu sync.Mutex
 	for i := range l.ids {
 		wg.Go(func() {
-			buf, err := l.s.opts.Background.Get(ctx, queryRoom)
-			if err != nil {
-				return
-			}
-			defer buf.Release()
-			rep, err := l.call(ctx, i, wire.OpQuery, wire.AppendTagRequest(nil, &wire.TagRequest{Common: l.common(i)}), nil, buf)
-			if err != nil {
-				return
-			}
-			if qr, err := wire.DecodeQueryReply(rep.Header); err == nil {
-				mu.Lock()
-				t = maxTag(t, maxTag(qr.Highest, qr.Floor))
-				mu.Unlock()
-			}
+			hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Common: l.common(i)})
+			_ = l.s.callForList(ctx, l.m, l.ids[i], wire.OpQuery, hdr, queryRoom, func(header, _ []byte) error {
+				qr, err := wire.DecodeQueryReply(header)
+				if err == nil {
+					mu.Lock()
+					t = maxTag(t, maxTag(qr.Highest, qr.Floor))
+					mu.Unlock()
+				}
+				return err
+			})
 		})
 	}
 	wg.Wait()

@@ -87,16 +87,11 @@ func (l *lister) fetch(ctx context.Context) error {
 // ask returns an Ask for the targets of a map.
 func (s *Server) ask(m *placement.Map) Ask {
 	return func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error) {
-		buf, err := s.opts.Background.Get(ctx, listRoom)
-		if err != nil {
-			return nil, page, err
-		}
-		defer buf.Release()
-		rep, err := s.call(ctx, m, target, op, hdr, nil, buf)
-		if err != nil {
-			return nil, page, err
-		}
-		return rep.Header, append(page, buf.Bytes()[:rep.Pushed]...), nil
+		err = s.callForList(ctx, m, target, op, hdr, listRoom, func(header, list []byte) error {
+			reply, page = header, append(page, list...)
+			return nil
+		})
+		return reply, page, err
 	}
 }
 

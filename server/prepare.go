@@ -40,6 +40,10 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 		q.failStore(err)
 		return
 	}
+	if verdict == stripe.Accept && s.awaitsFold(q.t, sl, &p) {
+		signal(q.t.wakeJanitor)
+		verdict = stripe.Busy
+	}
 	if verdict != stripe.Accept {
 		q.refuse(verdict, highest)
 		return
@@ -79,7 +83,7 @@ func (s *Server) receive(ctx context.Context, q *request, w *scratch, p *wire.Pr
 
 // admitTag decides about p by the versions that the target holds, the stripe's floor and its turn.
 func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag, error) {
-	if err := t.held(w, p.Key); err != nil {
+	if err := t.heldFrom(w, p.Key, p.Tag); err != nil {
 		return 0, rfs.Tag{}, err
 	}
 	floor, turn := t.limits(stripeOf(p.Key))
@@ -154,7 +158,7 @@ func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segmen
 		q.refuse(verdict, highest)
 	default:
 		q.t.errors.Store(0)
-		if q.t.recordPrepare(p, time.Now()) > s.opts.Fold.Overlays {
+		if q.t.recordPrepare(p, segs.Len(), time.Now()) > s.opts.Fold.Overlays {
 			signal(q.t.wakeJanitor)
 		}
 		if p.Kind() == wire.Partial {

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 
 	"rfs"
 	"rfs/chunkstore"
@@ -35,7 +34,7 @@ func (s *Server) query(ctx context.Context, q *request) {
 		out.version(&w.stored[i])
 	}
 	if !out.fits() {
-		q.fail(wire.StatusUnavailable, fmt.Errorf("%d versions of %v do not fit %d bytes", len(w.held), r.Key, q.CapLen()))
+		q.tooLong(len(out.b))
 		return
 	}
 	rep.Count, rep.Bytes = uint32(len(w.held)), uint32(len(out.b))
@@ -116,7 +115,7 @@ func (s *Server) list(ctx context.Context, q *request) {
 		}
 		if rep.Count == l.Max || !out.fits() {
 			if rep.Count == 0 {
-				q.fail(wire.StatusUnavailable, fmt.Errorf("the versions of %v do not fit %d bytes", sh.Key, q.CapLen()))
+				q.tooLong(len(out.b))
 				return
 			}
 			out.b = out.b[:mark]

@@ -130,7 +130,7 @@ func ofShard(segs []chunkstore.Segment, crcs []uint32, dst []byte, shard uint8) 
 func (s *Server) pushSegments(q *request, w *scratch, rep *wire.ReadReply, segs []chunkstore.Segment, crcs []uint32, buf transport.Buf, n int) {
 	hdr := wire.AppendReadReply(w.head[:0], rep, segs, crcs)
 	if len(hdr) > transport.MaxHeader {
-		q.fail(wire.StatusUnavailable, fmt.Errorf("%d segments and %d checksums do not fit a reply: read a shorter range", len(segs), len(crcs)))
+		q.tooLong(len(hdr))
 		return
 	}
 	q.push(wire.StatusOK, hdr, buf, n)

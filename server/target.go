@@ -147,9 +147,12 @@ type scratch struct {
 var scratches = sync.Pool{New: func() any { return &scratch{head: make([]byte, 0, 8<<10)} }}
 
 // held reads the versions that the target holds of a shard into w.
-func (t *target) held(w *scratch, key rfs.ShardKey) (err error) {
+func (t *target) held(w *scratch, key rfs.ShardKey) error { return t.heldFrom(w, key, rfs.Tag{}) }
+
+// heldFrom is held for the versions whose tag is from or above. Lower ones have no say in the admission of that tag.
+func (t *target) heldFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error) {
 	w.held = w.held[:0]
-	if w.stored, err = t.store.AppendVersions(w.stored[:0], key); err != nil {
+	if w.stored, err = t.store.AppendVersionsFrom(w.stored[:0], key, from); err != nil {
 		return err
 	}
 	for i := range w.stored {

@@ -9,7 +9,7 @@ import (
 // A FoldPolicy sets when a leader folds the overlays of a stripe into a Full version. That reads and writes the whole stripe, so the defaults
 // let programs that write a shared file in records finish a stripe of 4 MiB before it is folded.
 type FoldPolicy struct {
-	Overlays int           // fold when more overlays are above the base; default 100
+	Overlays int           // fold when more overlays are above the base, counted by Weight; default 100
 	Bytes    uint64        // or when they have more bytes; default 8 MiB
 	Idle     time.Duration // or when none came for this time, and folding saves space; default 5 s
 }
@@ -28,18 +28,25 @@ func (p FoldPolicy) WithDefaults() FoldPolicy {
 	return p
 }
 
+// Weight returns as how many overlays one with so many segments counts: each segment costs readers and leaders memory and time.
+func Weight(segments int) int { return 1 + segments/20 }
+
+// Behind reports whether writers of a stripe should wait for its leader, given the Weight of the overlays that came since the leader last tried to fold.
+func (p FoldPolicy) Behind(weight int) bool { return weight/4 > p.Overlays }
+
 // Want reports whether the leader should fold a stripe, given the versions that it
 // holds and the time since the last overlay came. A single overlay without a base stays:
 // its m+1 copies take as much space as the shard and the parity would.
 func (p FoldPolicy) Want(vs []Version, since time.Duration) bool {
 	base := Base(vs)
-	n, bytes, shards := 0, uint64(0), map[uint8]bool{}
+	n, weight, bytes, shards := 0, 0, uint64(0), map[uint8]bool{}
 	for i := range vs {
 		v := &vs[i]
 		if v.Kind != wire.Partial || base != nil && v.Less(base.ID) {
 			continue
 		}
 		n++
+		weight += Weight(len(v.Segments))
 		bytes += uint64(v.Length)
 		for _, g := range v.Segments {
 			shards[g.Shard] = true
@@ -48,7 +55,7 @@ func (p FoldPolicy) Want(vs []Version, since time.Duration) bool {
 	switch {
 	case n == 0:
 		return false
-	case n > p.Overlays || bytes > p.Bytes:
+	case weight > p.Overlays || bytes > p.Bytes:
 		return true
 	}
 	return since >= p.Idle && (n > 1 || base != nil || len(shards) > 1)

@@ -47,7 +47,7 @@ import (
 //	DROPPED   as COMMIT: an entry's inode, and its tag, are those of a READ with FlagPages
 //	AWAIT     80 page number 8 | 88
 //
-//	segment   shard 1 | flags 1 (1: zeros, without payload) | reserved 2 | off 4 | len 4
+//	segment   shard 1 | flags 1 (1: zeros, without payload; 2: the mask of the segment before, since version 3) | reserved 2 | off 4 | len 4
 //	entry     inode 8 | stripe 4 | shard 1 | kind 1 | reserved 2 | tag 16
 //
 // Replies with StatusOK carry
@@ -194,7 +194,7 @@ func (s Segments) Len() int { return len(s) / SegmentSize }
 // At returns segment i.
 func (s Segments) At(i int) Segment {
 	b := s[i*SegmentSize:][:SegmentSize]
-	return Segment{Shard: b[0], Zero: b[1]&1 != 0, Off: le.Uint32(b[4:]), Len: le.Uint32(b[8:])}
+	return Segment{Shard: b[0], Zero: b[1]&1 != 0, Mask: b[1]&2 != 0, Off: le.Uint32(b[4:]), Len: le.Uint32(b[8:])}
 }
 
 // Totals returns the number of payload bytes of the segments, and that of their CRCs.
@@ -209,10 +209,16 @@ func (s Segments) Totals() (payload, crcs int) {
 }
 
 func (s Segments) validate() error {
+	var prev Segment
 	for i := range s.Len() {
-		if g := s.At(i); g.Len == 0 || g.Len > MaxShardSize || g.Off > MaxShardSize-g.Len {
+		g := s.At(i)
+		if g.Len == 0 || g.Len > MaxShardSize || g.Off > MaxShardSize-g.Len {
 			return fmt.Errorf("%w: segment %d: %d bytes from %d", ErrHeader, i, g.Len, g.Off)
 		}
+		if !g.Follows(prev) {
+			return fmt.Errorf("%w: segment %d is a mask, but not that of the segment before", ErrHeader, i)
+		}
+		prev = g
 	}
 	return nil
 }
@@ -234,6 +240,9 @@ func appendSegments(b []byte, segs []Segment) []byte {
 		z := uint8(0)
 		if g.Zero {
 			z = 1
+		}
+		if g.Mask {
+			z |= 2
 		}
 		b = append(b, g.Shard, z, 0, 0)
 		b = le.AppendUint32(b, g.Off)
