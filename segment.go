@@ -8,6 +8,29 @@ type Segment struct {
 	Shard    uint8
 	Zero     bool
 	Off, Len uint32
+	// Mask says that the payload is no bytes of the shard, but a bit for each byte of the segment before, lowest bit first. That segment
+	// overwrites only the bytes whose bit is set, among them its first and its last. A mask has that segment's Shard and Off, so its
+	// range lies within it. Masks exist from cluster version 3 on.
+	Mask bool
+}
+
+// MaskOf returns the segment that holds the mask of g.
+func MaskOf(g Segment) Segment {
+	return Segment{Shard: g.Shard, Off: g.Off, Len: (g.Len + 7) / 8, Mask: true}
+}
+
+// Follows reports whether g may stand behind prev in a version. The first segment follows the zero Segment.
+func (g Segment) Follows(prev Segment) bool {
+	return !g.Mask || !prev.Zero && !prev.Mask && g == MaskOf(prev)
+}
+
+// CopyMasked copies those bytes of src to dst whose bit in mask is set, up to the end of the shorter one. Bit number first belongs to src[0].
+func CopyMasked(dst, src, mask []byte, first int) {
+	for i := range min(len(dst), len(src)) {
+		if bit := first + i; mask[bit/8]>>(bit%8)&1 != 0 {
+			dst[i] = src[i]
+		}
+	}
 }
 
 // End returns the offset after the segment's last byte.

@@ -47,7 +47,7 @@
 //
 // The record is also the value of the version's key in the index:
 //
-//	 0  format, 1                 1
+//	 0  format: 1, with masks 2   1
 //	 1  kind: 1 full, 2 partial   1
 //	 2  state: 1 prepared, 2 complete  1      in a header always 1: the mark tells
 //	 3  flags: 1 fold (no new content)  1
@@ -59,7 +59,7 @@
 //	72  segment 4 | block 4              where the extent is
 //	80  payload length            4
 //	84  number of segments        2 + 2 zero
-//	88  segments, each: off 4 | len 4 | shard 1 | zero-flag 1 | 2 zero
+//	88  segments, each: off 4 | len 4 | shard 1 | zero-flag 1 | mask-flag 1 | 1 zero
 //	..  CRC32C of each block of a full version, or of the segments without zero-flag, 4 each (package internal/crc)
 //
 // # Index

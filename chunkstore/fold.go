@@ -34,10 +34,8 @@ func (s *Store) FoldLocal(key rfs.ShardKey, v Version) error {
 		}
 		w.compose(recs, key.Shard, 0, v.Length, sum.Base)
 		w.fillGaps(0, v.Length)
-		for _, f := range w.fragments {
-			if err := s.fetch(w, key, recs, f, dst[f.off:f.end]); err != nil {
-				return err
-			}
+		if err := s.fetchAll(w, key, recs, 0, dst, nil); err != nil {
+			return err
 		}
 		w.crcs = w.crcs[:0]
 		if v.Length > 0 {

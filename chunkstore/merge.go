@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sort"
 
 	"rfs"
 	"rfs/internal/crc"
@@ -52,9 +53,9 @@ func touches(r record, shard uint8, off, end uint32) bool {
 // compose sets w.fragments to the fragments that make up bytes [off, end) of the shard,
 // in order of offset. It goes from the newest record down to the base, or through all if
 // base is zero. Ranges that no record covers have no fragment. Records that are not
-// complete are ignored, except a Full one of the base's tag.
+// complete are ignored, except a Full one of the base's tag. Segments with a mask cover nothing: what is visible of them goes to w.patches.
 func (w *scratch) compose(recs []record, shard uint8, off, end uint32, base rfs.Tag) {
-	w.fragments = w.fragments[:0]
+	w.fragments, w.patches = w.fragments[:0], w.patches[:0]
 	for i := len(recs) - 1; i >= 0; i-- {
 		r := recs[i]
 		if r.kind() == Full {
@@ -67,10 +68,14 @@ func (w *scratch) compose(recs []record, shard uint8, off, end uint32, base rfs.
 			continue
 		}
 		for j := r.segments() - 1; j >= 0; j-- {
-			if g := r.segment(j); g.Shard == shard {
+			if g := r.segment(j); g.Shard == shard && !g.Mask {
 				f := fragment{off: max(off, g.Off), end: min(end, g.End()), rec: i, seg: j}
 				if g.Zero {
 					f.rec = -1
+				}
+				if r.masked(j) {
+					w.patches = append(w.patches, w.findUncovered(f)...)
+					continue
 				}
 				w.addUncovered(f)
 			}
@@ -80,15 +85,28 @@ func (w *scratch) compose(recs []record, shard uint8, off, end uint32, base rfs.
 
 // addUncovered adds the parts of f that no fragment covers yet.
 func (w *scratch) addUncovered(f fragment) {
-	if f.off >= f.end {
+	parts := w.findUncovered(f)
+	if len(parts) == 0 {
 		return
 	}
+	from, to := w.firstAfter(f.off), w.firstAfter(f.end)
+	w.fragments = slices.Insert(w.fragments, from, parts...)
+	slices.SortFunc(w.fragments[from:min(to+len(parts)+1, len(w.fragments))], func(a, b fragment) int { return cmp.Compare(a.off, b.off) })
+}
+
+// firstAfter returns the index of the first fragment that ends after off.
+func (w *scratch) firstAfter(off uint32) int {
+	return sort.Search(len(w.fragments), func(i int) bool { return w.fragments[i].end > off })
+}
+
+// findUncovered returns the parts of f that no fragment covers. They are good until the next call.
+func (w *scratch) findUncovered(f fragment) []fragment {
 	w.uncovered = w.uncovered[:0]
+	if f.off >= f.end {
+		return nil
+	}
 	at := f.off
-	for _, g := range w.fragments {
-		if g.end <= at {
-			continue
-		}
+	for _, g := range w.fragments[w.firstAfter(at):] {
 		if g.off >= f.end {
 			break
 		}
@@ -100,10 +118,7 @@ func (w *scratch) addUncovered(f fragment) {
 	if at < f.end {
 		w.uncovered = append(w.uncovered, fragment{at, f.end, f.rec, f.seg})
 	}
-	w.fragments = append(w.fragments, w.uncovered...)
-	if len(w.fragments) > len(w.uncovered) {
-		slices.SortFunc(w.fragments, func(a, b fragment) int { return cmp.Compare(a.off, b.off) })
-	}
+	return w.uncovered
 }
 
 // fillGaps adds zeros where bytes [off, end) have no fragment.
@@ -142,6 +157,50 @@ func (src source) piece(block uint32) (off, end uint32) {
 // crcOf returns the stored CRC of a block of src.
 func (src source) crcOf(r record, block uint32) uint32 {
 	return r.crc(src.crc + int(block-src.Off/blockSize))
+}
+
+// fetchAll fills dst, which begins at off of the shard, with w.fragments and then w.patches. If written is not nil, it is as long
+// as dst, and fetchAll sets those of its bytes to 1 that they have filled.
+func (s *Store) fetchAll(w *scratch, key rfs.ShardKey, recs []record, off uint32, dst, written []byte) error {
+	for _, f := range w.fragments {
+		if err := s.fetch(w, key, recs, f, dst[f.off-off:f.end-off]); err != nil {
+			return err
+		}
+		if written != nil {
+			setOnes(written[f.off-off : f.end-off])
+		}
+	}
+	for _, f := range slices.Backward(w.patches) {
+		b, mask, first, err := s.fetchPatch(w, key, recs, f)
+		if err != nil {
+			return err
+		}
+		rfs.CopyMasked(dst[f.off-off:], b, mask, first)
+		if written != nil {
+			setOnes(b)
+			rfs.CopyMasked(written[f.off-off:], b, mask, first)
+		}
+	}
+	return nil
+}
+
+func setOnes(b []byte) {
+	for i := range b {
+		b[i] = 1
+	}
+}
+
+// fetchPatch reads a fragment of a segment with a mask, and the part of the mask in which bit number first is that of b[0].
+func (s *Store) fetchPatch(w *scratch, key rfs.ShardKey, recs []record, f fragment) (b, mask []byte, first int, err error) {
+	start := recs[f.rec].segment(f.seg).Off
+	m := fragment{off: start + (f.off-start)/8, end: start + (f.end-start+7)/8, rec: f.rec, seg: f.seg + 1}
+	n, all := int(f.end-f.off), int(f.end-f.off+m.end-m.off)
+	w.patch = slices.Grow(w.patch[:0], all)[:all]
+	b, mask = w.patch[:n], w.patch[n:]
+	if err = s.fetch(w, key, recs, f, b); err == nil {
+		err = s.fetch(w, key, recs, m, mask)
+	}
+	return b, mask, int(f.off-start) % 8, err
 }
 
 // fetch fills dst with a fragment. It reads whole pieces straight into dst. A piece that
@@ -222,7 +281,7 @@ func (w *scratch) checksums(crcs []uint32, key rfs.ShardKey, shard uint8, recs [
 		for w.fragments[i].end <= from {
 			i++
 		}
-		if f := w.fragments[i]; f.rec >= 0 && f.end >= to {
+		if f := w.fragments[i]; f.rec >= 0 && f.end >= to && len(w.patches) == 0 {
 			if known != i {
 				src, known = recs[f.rec].source(key, f.seg), i
 			}

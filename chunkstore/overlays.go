@@ -1,6 +1,7 @@
 package chunkstore
 
 import (
+	"bytes"
 	"fmt"
 
 	"rfs"
@@ -56,6 +57,10 @@ func (s *Store) overlays(w *scratch, key rfs.ShardKey, shard uint8, off, end uin
 		return res, nil
 	}
 	w.compose(w.live, shard, off, end, rfs.Tag{})
+	if len(w.patches) > 0 {
+		err := s.patchedOverlays(w, key, shard, off, dst[:end-off], &res)
+		return res, err
+	}
 	name := crc.Of(key.Inode, key.Stripe, shard)
 	for _, f := range w.fragments {
 		g := Segment{Shard: shard, Zero: f.rec < 0, Off: f.off, Len: f.end - f.off}
@@ -71,4 +76,25 @@ func (s *Store) overlays(w *scratch, key rfs.ShardKey, shard uint8, off, end uin
 		res.CRCs = name.Append(res.CRCs, f.off, p)
 	}
 	return res, nil
+}
+
+// patchedOverlays fills in res for a range with masks. It makes a segment of each run of written bytes, so that readers need not know masks.
+func (s *Store) patchedOverlays(w *scratch, key rfs.ShardKey, shard uint8, off uint32, dst []byte, res *OverlayResult) error {
+	written := make([]byte, len(dst)+1) // the last one ends the last run
+	if err := s.fetchAll(w, key, w.live, off, dst, written); err != nil {
+		return err
+	}
+	name := crc.Of(key.Inode, key.Stripe, shard)
+	for at := 0; ; {
+		gap := bytes.IndexByte(written[at:], 1)
+		if gap < 0 {
+			return nil
+		}
+		at += gap
+		run := dst[at:][:bytes.IndexByte(written[at:], 0)]
+		res.Segments = append(res.Segments, Segment{Shard: shard, Off: off + uint32(at), Len: uint32(len(run))})
+		res.CRCs = name.Append(res.CRCs, off+uint32(at), run)
+		res.N += copy(dst[res.N:], run)
+		at += len(run)
+	}
 }

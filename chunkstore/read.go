@@ -150,10 +150,8 @@ func (s *Store) read(w *scratch, key rfs.ShardKey, at ReadAt, dst []byte) (ReadR
 	w.compose(recs, key.Shard, at.Off, end, res.Base)
 	w.fillGaps(at.Off, end)
 	dst = dst[:res.N]
-	for _, f := range w.fragments {
-		if err := s.fetch(w, key, recs, f, dst[f.off-at.Off:f.end-at.Off]); err != nil {
-			return res, err
-		}
+	if err := s.fetchAll(w, key, recs, at.Off, dst, nil); err != nil {
+		return res, err
 	}
 	res.CRCs = w.checksums(res.CRCs, key, key.Shard, recs, at.Off, dst)
 	return res, nil

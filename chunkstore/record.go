@@ -55,6 +55,7 @@ type record []byte
 
 const (
 	recFormat  = 1
+	recMasked  = 2 // the format of a record with masks, which older programs would take for bytes
 	recFixed   = 88
 	segmentLen = 12
 
@@ -90,6 +91,9 @@ func appendRecord(b []byte, v *Version, crcs []uint32) []byte {
 		if g.Zero {
 			b[len(b)-3] = 1
 		}
+		if g.Mask {
+			b[i], b[len(b)-2] = recMasked, 1
+		}
 	}
 	for _, c := range crcs {
 		b = le.AppendUint32(b, c)
@@ -122,7 +126,12 @@ func (r record) w() (w rfs.ShardSet) {
 
 func (r record) segment(i int) Segment {
 	b := r[recFixed+segmentLen*i:]
-	return Segment{Off: le.Uint32(b), Len: le.Uint32(b[4:]), Shard: b[8], Zero: b[9] != 0}
+	return Segment{Off: le.Uint32(b), Len: le.Uint32(b[4:]), Shard: b[8], Zero: b[9] != 0, Mask: b[10] != 0}
+}
+
+// masked reports whether a mask follows segment i.
+func (r record) masked(i int) bool {
+	return r[0] == recMasked && i+1 < r.segments() && r.segment(i+1).Mask
 }
 
 func (r record) crc(i int) uint32 { return le.Uint32(r[recFixed+segmentLen*r.segments()+4*i:]) }
@@ -157,8 +166,8 @@ func parseRecord(b []byte) (record, error) {
 	if len(b) < recFixed {
 		return nil, fmt.Errorf("record of %d bytes: want %d or more", len(b), recFixed)
 	}
-	if r[0] != recFormat {
-		return nil, fmt.Errorf("record format %d: this rfs knows %d: upgrade it", r[0], recFormat)
+	if r[0] != recFormat && (r[0] != recMasked || r.kind() != Partial) {
+		return nil, fmt.Errorf("record format %d: this rfs knows %d, and %d for overlays: upgrade it", r[0], recFormat, recMasked)
 	}
 	n := r.segments()
 	if n > maxSegments || len(b) < recordLen(n, 0) {
@@ -182,6 +191,9 @@ func parseRecord(b []byte) (record, error) {
 			g := r.segment(i)
 			if g.Len == 0 || g.Len > maxShard || g.Off > maxShard-g.Len {
 				return nil, fmt.Errorf("segment of %d bytes at %d", g.Len, g.Off)
+			}
+			if g.Mask && (r[0] != recMasked || i == 0 || !g.Follows(r.segment(i-1))) {
+				return nil, fmt.Errorf("mask of %d bytes at %d without its segment", g.Len, g.Off)
 			}
 			if !g.Zero {
 				payload += uint64(g.Len)

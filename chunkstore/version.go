@@ -132,10 +132,15 @@ func (v *Version) check(key rfs.ShardKey, payload, crcs int) error {
 	case v.Length > MaxPayload:
 		return bad("%d bytes: at most %d", v.Length, MaxPayload)
 	}
+	var prev Segment
 	for _, g := range v.Segments {
 		if g.Len == 0 || g.Len > maxShard || g.Off > maxShard-g.Len {
 			return bad("segment of %d bytes at %d", g.Len, g.Off)
 		}
+		if !g.Follows(prev) {
+			return bad("mask of %d bytes at %d without its segment", g.Len, g.Off)
+		}
+		prev = g
 	}
 	if n := v.PayloadLen(); n != payload || n > MaxPayload {
 		return bad("payload of %d bytes: want %d, at most %d", payload, n, MaxPayload)

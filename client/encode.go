@@ -7,6 +7,7 @@ import (
 	"rfs"
 	"rfs/erasure"
 	"rfs/internal/crc"
+	"rfs/placement"
 	"rfs/transport/wire"
 )
 
@@ -116,6 +117,9 @@ func (b *stripeBuf) hasMore(at cursor) bool {
 // whether there were any. It lends a single segment in place, and copies several into one buffer.
 func (w *version) gather(ctx context.Context, b *stripeBuf, at *cursor) (more bool, err error) {
 	w.reset()
+	if b.scattered() && w.ino.fs.Map().Has(placement.Version3) {
+		return w.gatherScattered(ctx, b, at)
+	}
 	total := uint32(0)
 	for ; at.shard < len(b.shards); *at = (cursor{shard: at.shard + 1}) {
 		for _, x := range b.shards[at.shard].dirty {

@@ -2,10 +2,12 @@ package client_test
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"testing"
 
 	"rfs/client"
+	"rfs/node"
 )
 
 // Two clients were given the same bytes, and each writes back what it changed of them: both changes stay, over the border of
@@ -41,4 +43,37 @@ func TestWriteChanged(t *testing.T) {
 	if !bytes.Equal(got[:n], want) {
 		t.Errorf("%d bytes, want %d, or they differ", n, len(want))
 	}
+}
+
+// Scattered changes make one version for each stripe, and leave the bytes between them to another client. They can be read
+// without a data target before they are folded.
+func TestScatteredChanges(t *testing.T) {
+	d := startCluster(t, node.DevOptions{})
+	clients := []*client.FS{newClient(t, d), newClient(t, d)}
+	a := createFile(t, clients[0], "/scattered")
+	was := pattern(1, 2*int(a.Layout().StripeSize()))
+	writeAt(t, a, was, 0)
+	want := slices.Clone(was)
+	for i, f := range []*client.File{a, openFile(t, clients[1], a.Inode())} {
+		mine := slices.Clone(was)
+		for at := 3 * i; at < len(mine); at += 8 - 4*i {
+			mine[at] ^= 0xff
+			want[at] ^= 0xff
+		}
+		before := clients[i].Stats().PartialWrites
+		if err := errors.Join(f.WriteChanged(t.Context(), mine, was, 0), f.Flush(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		if n := clients[i].Stats().PartialWrites - before; n != 2 {
+			t.Errorf("%d versions of 2 stripes", n)
+		}
+	}
+	compare(t, a, want, 100_000)
+	mustSync(t, a)
+	for target := range 2 {
+		if err := d.StopTarget(target); err != nil {
+			t.Fatal(err)
+		}
+	}
+	compare(t, a, want, 100_000)
 }

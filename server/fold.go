@@ -296,7 +296,7 @@ func (f *folding) applyOverlay(o stripe.Version, p []byte) error {
 	if _, _, err := f.t.store.ReadVersion(f.key, o.Tag, storeKind(o.Kind), p); err != nil {
 		return err
 	}
-	for _, g := range o.Segments {
+	for i, g := range o.Segments {
 		if int(g.Shard) >= f.view.K {
 			return fmt.Errorf("overlay %v has a segment of shard %d: %w", o.Tag, g.Shard, rfs.ErrCorrupt)
 		}
@@ -305,11 +305,16 @@ func (f *folding) applyOverlay(o stripe.Version, p []byte) error {
 			b = x.Bytes()
 			b = b[min(int(g.Off), len(b)):min(int(g.Off+g.Len), len(b))]
 		}
-		if g.Zero {
+		switch {
+		case g.Zero:
 			clear(b)
 			continue
+		case g.Mask:
+		case i+1 < len(o.Segments) && o.Segments[i+1].Mask:
+			rfs.CopyMasked(b, p[:g.Len], p[g.Len:], 0)
+		default:
+			copy(b, p[:g.Len])
 		}
-		copy(b, p[:g.Len])
 		p = p[g.Len:]
 	}
 	return nil
