@@ -1,6 +1,6 @@
 // Package mount serves a client as a file system of the kernel by FUSE. It owns
 // the device and its workers (device.go, worker.go), the translation of kernel requests into client calls, the one table from errors to errno
-// (errno.go), the mount point (point.go), and the life of a mount from `mount` to `umount` (mount.go).
+// (errno.go), the mount point (point.go), and the life of a mount from `mount` to `umount` (mount.go) or to its death (watchdog.go).
 //
 //	program     open("/mnt/a/f")        write(fd, 1 MiB)          close(fd)
 //	kernel      LOOKUP a, LOOKUP f,     WRITE fh, offset          FLUSH fh, RELEASE fh

@@ -24,7 +24,9 @@ type file struct {
 	noCaps, noIDs atomic.Uint64
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
-	closed        func() // of KernelTimes.KeepNew, or nil
+	direct        bool        // it was opened with FOPEN_DIRECT_IO
+	flocked       atomic.Bool // flock(2) was called for it
+	closed        func()      // of KernelTimes.KeepNew, or nil
 }
 
 // openFlags translates the flags of open(2). Append is not among them: it can be set and
@@ -58,7 +60,6 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 		f.noCaps.Store(now)
 		f.noIDs.Store(now)
 	}
-	out.Fh = fs.files.add(f)
 	version, _ := f.Versions()
 	keep := fs.kept.open(f.Inode(), version)
 	// The kernel drops the pages of a file each time that it maps a handle for direct I/O. Programs and libraries are mapped by many processes,
@@ -67,7 +68,9 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	// Files open for appending are never in the page cache: the kernel cannot know at which offset an append lands.
 	if fs.opts.Cache == CacheNone && !cached || flags&unix.O_APPEND != 0 {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+		f.direct = true
 	}
+	out.Fh = fs.files.add(f)
 	if keep {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 		if cached {
@@ -146,7 +149,8 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	mapped := in.WriteFlags&fuse.WRITE_CACHE != 0 // from a mapping: the bytes keep their offset, also with O_APPEND
 	if in.Flags&unix.O_APPEND != 0 && !mapped {
-		_, n, err = f.Append(c, data)
+		off, n, err := f.Append(c, data)
+		c.fs.pages.wroteAround(f.Inode(), f.direct, off, n)
 		return n, err
 	}
 	if in.Offset > math.MaxInt64-uint64(len(data)) {
@@ -155,7 +159,9 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	if mapped {
 		return c.fs.pages.write(c, f, data, int64(in.Offset))
 	}
-	return f.WriteAt(c, data, int64(in.Offset))
+	n, err = f.WriteAt(c, data, int64(in.Offset))
+	c.fs.pages.wroteAround(f.Inode(), f.direct, int64(in.Offset), n)
+	return n, err
 }
 
 func (fs *fileSystem) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fuse.Status {
@@ -247,6 +253,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 		return c.status(err)
 	}
 	fs.unlockOwner(c, node(in.NodeId), in.LockOwner)
+	if f.flocked.Load() || fs.locks.heldThrough(f) {
+		defer fs.closing.add(f)
+	}
 	err = f.Flush(c)
 	if c.Err() == nil {
 		fs.callers.closed(in.Pid)
@@ -278,12 +287,14 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	if f.closed != nil {
 		f.closed()
 	}
+	unlocked := fs.closing.release(f)
 	for _, o := range fs.locks.endFile(f) {
 		fs.unlock(c, o)
 	}
 	if in.ReleaseFlags&releaseFlock != 0 {
 		fs.unlockAll(c, node(in.NodeId), attr.LockSpec{Owner: in.Fh, Flock: true})
 	}
+	unlocked()
 	c.status(f.Close(c)) // for the log
 	_, version := f.Versions()
 	fs.kept.close(f.Inode(), version)

@@ -35,6 +35,7 @@ type fileSystem struct {
 	files      handles[*file]
 	dirs       handles[*dir]
 	locks      lockOwners
+	closing    closingFiles
 	privileged privilegeCount
 	pages      pages
 	kept       keptPages

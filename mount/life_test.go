@@ -240,8 +240,17 @@ func TestMappedIDs(t *testing.T) {
 		}
 		check(t, unix.Close(fd))
 		check(t, unix.Mkdirat(tree, "d", 0o700))
+		fd, err = unix.Openat(tree, ".", unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+		check(t, err)
+		check(t, unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), tree, "tmp", unix.AT_SYMLINK_FOLLOW))
+		check(t, unix.Close(fd))
 	})
-	for _, n := range []string{"/f", "/d"} {
+	// The kernel refuses a file whose owner the mount does not map, with a name or without.
+	for name, flags := range map[string]int{"root": unix.O_CREAT, ".": unix.O_TMPFILE} {
+		_, err := unix.Openat(tree, name, flags|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+		want(t, "a new file of a user who is not mapped", err, unix.EOVERFLOW)
+	}
+	for _, n := range []string{"/f", "/d", "/tmp"} {
 		if st := stat(t, dir+n); st.Uid != me || st.Gid != me {
 			t.Errorf("%s belongs to %d:%d", n, st.Uid, st.Gid)
 		}

@@ -2,7 +2,9 @@ package mount
 
 import (
 	"context"
+	"errors"
 	"math"
+	"slices"
 	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -93,6 +95,21 @@ func (l *lockOwners) endFile(f *file) (ended []lockOwner) {
 	return ended
 }
 
+// heldThrough reports whether any owner may hold locks that it took through f.
+func (l *lockOwners) heldThrough(f *file) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(f.lockers) > 0
+}
+
+// tookThrough reports whether an owner with the number of o took locks through f.
+func (l *lockOwners) tookThrough(o lockOwner, f *file) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, took := f.lockers[o]
+	return took
+}
+
 func (l *lockOwners) released(o lockOwner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,7 +148,15 @@ func (fs *fileSystem) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkO
 	if err != nil {
 		return c.status(err)
 	}
+	f, err := fs.file(in.Fh)
+	if err != nil {
+		return c.status(err)
+	}
+	closing := fs.closing.beside(f)
 	l, err := fs.c.TestLock(c, node(in.NodeId), spec)
+	if l != nil && awaitClosed(c, closing) {
+		l, err = fs.c.TestLock(c, node(in.NodeId), spec)
+	}
 	if err != nil {
 		return c.inodeStatus(err)
 	}
@@ -169,13 +194,25 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 		return c.inodeStatus(fs.c.Lock(c, node(in.NodeId), spec, false))
 	}
 	f, err := fs.file(in.Fh)
-	if err == nil && !spec.Flock {
-		err = fs.locks.add(c, lockOwner{node(in.NodeId), in.Owner}, f) // before the lock is taken: a close may overtake the answer
-	}
 	if err != nil {
 		return c.status(err)
 	}
-	return c.inodeStatus(f.Lock(c, spec, wait))
+	closing := fs.closing.beside(f)
+	if spec.Flock {
+		f.flocked.Store(true)
+	} else {
+		o := lockOwner{node(in.NodeId), in.Owner}
+		// A new open file may have the number of one whose RELEASE is still to come, and must not inherit its locks.
+		awaitClosed(c, slices.DeleteFunc(slices.Clone(closing), func(x *closingFile) bool { return !fs.locks.tookThrough(o, x.f) }))
+		if err := fs.locks.add(c, o, f); err != nil { // before the lock is taken: a close may overtake the answer
+			return c.status(err)
+		}
+	}
+	err = f.Lock(c, spec, wait)
+	if errors.Is(err, rfs.ErrWouldBlock) && awaitClosed(c, closing) {
+		err = f.Lock(c, spec, wait)
+	}
+	return c.inodeStatus(err)
 }
 
 // unlockOwner releases the locks of a process that closes the file.

@@ -72,23 +72,38 @@ func Mount(cfg Config) (*Server, error) {
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))
 	}
 	s.fs.pages.drop, s.fs.relieve = s.dev.invalidate, s.dev.relieve
+	s.fs.pages.afterWrites = s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0
+	watchdog := make(chan func(), 1)
 	go func() {
 		defer close(s.ended)
 		if err := s.dev.serve(s.fs.endCalls); err != nil {
 			cfg.Log.Warn("the mount's device could not be closed", "err", err)
 		}
+		(<-watchdog)()
 		s.fs.close()
 	}()
 	if cfg.Options.NoAtime || cfg.Options.ReadOnly {
 		cfg.FS.KeepAtimes()
 	}
 	s.tune()
+	watchdog <- s.guard()
 	neverPoll(point)
 	if cfg.Options.Cache == CacheNone && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
 		cfg.Log.Warn("this kernel (before Linux 6.6) maps no file shared that is read and written directly: programs that need it, such as SQLite with a WAL, need the mount option cache=page")
 	}
 	cfg.Log.Info("mounted", "point", point, "source", cfg.Source, "cache", cfg.Options.Cache.String(), "max_io", cfg.Options.MaxRead)
 	return s, nil
+}
+
+// guard starts the watchdog, and returns the function that ends it.
+func (s *Server) guard() (stop func()) {
+	stop, err := startWatchdog(s.conn)
+	if err != nil {
+		s.cfg.Log.Warn("the mount has no watchdog, which needs /bin/sh, and fusectl mounted on /sys/fs/fuse/connections: if this process is killed, "+
+			"programs that map files may hang until root runs `umount -f`", "point", s.point, "err", err)
+		return func() {}
+	}
+	return stop
 }
 
 // recalled is called when another client opens a file that is open here, and one of them writes.
@@ -205,17 +220,29 @@ func (s *Server) abort() error {
 
 // abortConnection has the kernel end a connection, whoever still uses its mount: perhaps a container, which began with a copy of all mounts.
 func abortConnection(number string) error {
-	abort := func(dir string) error { return os.WriteFile(filepath.Join(dir, number, "abort"), []byte("1"), 0) }
-	err := abort("/sys/fs/fuse/connections")
-	if !errors.Is(err, fs.ErrNotExist) {
+	f, err := openAbort(number)
+	if err != nil {
 		return err
+	}
+	_, err = f.WriteString("1")
+	return errors.Join(err, f.Close())
+}
+
+// openAbort opens the file that ends a connection when it is written. It stays with this connection if the kernel uses the number again.
+func openAbort(number string) (*os.File, error) {
+	open := func(dir string) (*os.File, error) {
+		return os.OpenFile(filepath.Join(dir, number, "abort"), os.O_WRONLY, 0)
+	}
+	f, err := open("/sys/fs/fuse/connections")
+	if !errors.Is(err, fs.ErrNotExist) {
+		return f, err
 	}
 	dir, merr := mountNowhere("fusectl") // nobody has mounted it at its place, as in many containers
 	if merr != nil {
-		return errors.Join(err, merr)
+		return nil, errors.Join(err, merr)
 	}
 	defer unix.Close(dir)
-	return abort(fmt.Sprint("/proc/self/fd/", dir))
+	return open(fmt.Sprint("/proc/self/fd/", dir))
 }
 
 // mountNowhere mounts a file system for this process only, and returns a descriptor of its root.

@@ -24,6 +24,8 @@ import (
 type pages struct {
 	drop   func(ino uint64, off, n int64) // returns when the kernel has written and dropped them
 	failed atomic.Uint64                  // writes of pages
+	// afterWrites says that the kernel keeps the pages which a direct write has made old, as it does before Linux 6.6.
+	afterWrites bool
 
 	mu  sync.Mutex
 	was map[page][]byte // guarded by mu
@@ -90,6 +92,13 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 		ps.forget(ino, off, was)
 		given.Dropped()
 	})
+}
+
+// wroteAround notes that n bytes at off were written. A direct write goes around the page cache, where mappings and other handles may have them.
+func (ps *pages) wroteAround(ino rfs.InodeID, direct bool, off int64, n int) {
+	if ps.afterWrites && direct && n > 0 { // the pages of any other write are locked, and the kernel keeps them right
+		ps.dropAll(ino, off, int64(n))
+	}
 }
 
 // dropAll returns when the kernel has dropped the pages. If a write of a dirty page fails, the kernel keeps the page and takes it for

@@ -2,6 +2,9 @@ package mount
 
 import (
 	"errors"
+	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 
@@ -56,10 +59,28 @@ func (fs *fileSystem) dropCaps(c *call, ids bool) (mode *uint32, err error) {
 		return nil, nil
 	}
 	a, err := fs.c.Getattr(c, ino)
-	if m, had := withoutSetID(a.Mode); err == nil && had && !a.IsDir() {
+	if err != nil || a.IsDir() {
+		return nil, err
+	}
+	m, had := withoutSetID(a.Mode)
+	if m&setGID != 0 && !keepsSetGID(c, a.GID) {
+		m, had = m&^setGID, true
+	}
+	if had {
 		mode = &m
 	}
-	return mode, err
+	return mode, nil
+}
+
+// keepsSetGID reports whether the caller could set the set-group-ID bit of a file of this group. Others take it away also without the
+// group's execute bit, as they do on a local file system since Linux 6.2.
+func keepsSetGID(c *call, gid uint32) bool {
+	if c.uid == 0 || isRoot(c.pid) || slices.Contains(groups(c.pid), gid) {
+		return true
+	}
+	ids, _ := threadStatus(c.pid, "Gid")
+	f := strings.Fields(ids) // real, effective, saved, and that for files
+	return len(f) == 4 && f[3] == strconv.FormatUint(uint64(gid), 10)
 }
 
 // withoutSetID returns the mode without the bits that writing and chown take away, and whether it had any. Without

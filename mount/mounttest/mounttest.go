@@ -214,6 +214,9 @@ func FastDir() string {
 	return dir
 }
 
+// Pid returns the id of the process.
+func (s *Server) Pid() int { return s.cmd.Process.Pid }
+
 // Signal sends the process a signal that ends it, and waits for its end.
 func (s *Server) Signal(sig syscall.Signal) error {
 	if err := s.cmd.Process.Signal(sig); err != nil {

@@ -1,0 +1,75 @@
+package mount
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"syscall"
+)
+
+// The kernel frees the programs of a dead mount when the last thread of the mount's process has ended, which closes the device. But a
+// thread in device.invalidate may wait for a page that only this process could finish, and no signal ends that wait. Then process
+// and programs would stay in state D for good. So another process, the watchdog, aborts the connection when this one dies.
+//
+// The stuck thread keeps pipes and pidfds from reporting the death. The parent-death signal comes all the same, since it
+// is sent when the thread ends that started the watchdog. The watchdog is a shell: that is small, and `killall rfs` misses it.
+
+// deathSignal is a real-time signal, which no batch system sends to the processes of a job.
+const deathSignal = syscall.Signal(50)
+
+// watchdogScript has the connection's abort file as descriptor 3, and prints a line when it is ready.
+const watchdogScript = `trap '' HUP INT QUIT TERM USR1 USR2 ALRM TSTP; trap 'echo 1 >&3; exit' %d; echo; read -r line; echo 1 >&3`
+
+// startWatchdog starts the watchdog of a connection. It returns the function that ends it.
+func startWatchdog(conn string) (stop func(), err error) {
+	abort, err := openAbort(conn)
+	if err != nil {
+		return nil, err
+	}
+	defer abort.Close()
+	cmd := exec.Command("/bin/sh", "-c", fmt.Sprintf(watchdogScript, int(deathSignal)), "fuse-watchdog")
+	cmd.Dir, cmd.Env, cmd.ExtraFiles = "/", []string{}, []*os.File{abort}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: deathSignal}
+	started, stopped := make(chan error), make(chan struct{})
+	go func() {
+		defer close(stopped)
+		runtime.LockOSThread() // this thread does nothing else, so it cannot get stuck
+		defer runtime.UnlockOSThread()
+		err := startAndAwaitLine(cmd)
+		if started <- err; err == nil {
+			_ = cmd.Wait()
+		}
+	}()
+	if err := <-started; err != nil {
+		return nil, err
+	}
+	// The watchdog has to outlive a lack of memory. Only root may ask for that.
+	if ownProc() {
+		_ = os.WriteFile("/proc/"+strconv.Itoa(cmd.Process.Pid)+"/oom_score_adj", []byte("-1000"), 0)
+	}
+	return func() {
+		_ = cmd.Process.Kill()
+		<-stopped
+	}, nil
+}
+
+// startAndAwaitLine starts cmd with an input that stays open, and waits until it prints something.
+func startAndAwaitLine(cmd *exec.Cmd) error {
+	if _, err := cmd.StdinPipe(); err != nil {
+		return err
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	if _, err := out.Read(make([]byte, 1)); err != nil {
+		_ = cmd.Wait()
+		return fmt.Errorf("%s ended at once: %v", cmd.Path, cmd.ProcessState)
+	}
+	return nil
+}
