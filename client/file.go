@@ -182,7 +182,7 @@ func (f *File) Allocate(ctx context.Context, mode AllocateMode, off, n int64) er
 	defer f.ino.endUse()
 	switch mode {
 	case AllocateExtend:
-		return f.ino.extend(ctx, off+n)
+		return f.ino.allocate(ctx, off, n)
 	case AllocateKeepSize:
 		return nil
 	case AllocatePunch:
@@ -191,7 +191,7 @@ func (f *File) Allocate(ctx context.Context, mode AllocateMode, off, n int64) er
 		if err := f.ino.punch(ctx, off, n); err != nil {
 			return err
 		}
-		return f.ino.extend(ctx, off+n)
+		return f.ino.allocate(ctx, off, n)
 	}
 	return fmt.Errorf("allocate mode %d: %w", mode, rfs.ErrUnsupported)
 }

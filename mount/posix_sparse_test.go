@@ -26,3 +26,16 @@ func TestBlocksOfASparseFile(t *testing.T) {
 	check(t, unix.Fsync(fd))
 	blocks("synced", 1<<20, 2<<20)
 }
+
+// The blocks of a file count what fallocate has added, so that they do not grow when it is written.
+func TestBlocksAfterFallocate(t *testing.T) {
+	fd := open(t, posix(t)+"/f", unix.O_CREAT|unix.O_RDWR)
+	const size = 3 << 20
+	check(t, unix.Fallocate(fd, 0, 0, size))
+	before := fstat(t, fd).Blocks
+	check(t, write(fd, random(1, 1<<20), 5))
+	check(t, unix.Fsync(fd))
+	if after := fstat(t, fd).Blocks; before*512 < size || after != before {
+		t.Errorf("%d bytes take %d blocks, and %d after a write", size, before, after)
+	}
+}
