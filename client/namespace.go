@@ -64,7 +64,8 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 
 // resize is Setattr with a size: the file is opened for writing, unless it is.
 func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a attr.Attr, err error) {
-	if ino := fs.lookupOpen(id); ino != nil && ino.beginUse(ctx) == nil {
+	// A closed file that waits for its pack needs an open of its own. Else it may go into the pack meanwhile, and grow over its neighbours there.
+	if ino := fs.lookupOpen(id); ino != nil && !ino.owed.Load() && ino.beginUse(ctx) == nil {
 		a, err = ino.truncate(ctx, set)
 		if ino.endUse(); !errors.Is(err, ErrClosed) {
 			return a, err
