@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 }
 
 // fixedSeeds take less than a minute together.
-var fixedSeeds = []int{2}
+var fixedSeeds = []int{0, 1, 2, 4, 5}
 
 func TestTwin(t *testing.T) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
