@@ -155,6 +155,8 @@ type FS struct {
 	held      heldFiles
 	readPacks readPacks
 	renewal   renewal
+	copies    sentCopies
+	patience  patience
 
 	fetches, versions sync.Pool // of *fetch and *version, to use again
 
@@ -247,6 +249,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.askSpace()
 	fs.work.Go(fs.writeBehind)
 	fs.work.Go(fs.giveUpIdle)
+	fs.work.Go(fs.resendLost)
 	fs.work.Go(fs.commits.run)
 	return fs, nil
 }

@@ -126,16 +126,16 @@ func (f *File) Flush(ctx context.Context) error {
 	if f.hold(false) {
 		return nil
 	}
-	return errors.Join(f.report(f.ino.flush(ctx)), f.ino.awaitPages(ctx))
+	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flush(ctx)), f.ino.awaitPages(ctx))
 }
 
-// Sync makes all written bytes of the file durable, and reports its size and mtime to the metadata service.
+// Sync makes all bytes of the file durable that any client has written, and reports its size and mtime to the metadata service.
 // It returns the errors that Flush returns.
 func (f *File) Sync(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
 	}
-	err := f.report(f.ino.sync(ctx))
+	err := f.report(f.ino.sync(ctx, true))
 	if err == nil {
 		err = f.ino.awaitPages(ctx)
 	}
@@ -253,7 +253,7 @@ func (f *File) close(ctx context.Context) error {
 		return nil
 	}
 	ino := f.ino
-	err := f.report(ino.flush(ctx))
+	err := errors.Join(ino.precede(ctx), f.report(ino.flush(ctx)))
 	ino.mu.Lock()
 	f.closed = true
 	f.ahead.drop()

@@ -51,9 +51,11 @@ type inode struct {
 	changes        *sync.WaitGroup // those under way that asked for room in quotas with the size that this client knows
 	owedSince      time.Time
 	lease
-	ranges ranges
-	apart  apart
-	access accessTime
+	ranges  ranges
+	apart   apart
+	access  accessTime
+	appends appends
+	filled  filled
 
 	size            int64
 	place           attr.Place // as of newestChange
@@ -75,8 +77,6 @@ type inode struct {
 	// heard is the newest Attr.Change that came with unfinished truncations; all up to finished are finished.
 	heard, finished uint64
 	cuts            [8]int64 // the sizes of the truncations that the client heard of last, by cutCount
-	// reserving counts the appends that wait for their offset. Until they have it, size does not include them.
-	reserving int
 
 	dirty          map[uint32]*stripeBuf // buffers whose write has not begun
 	inFlight       map[uint32]*stripeBuf // buffers whose write is under way or was refused; one a stripe
@@ -97,6 +97,7 @@ type inode struct {
 	unsyncedLoss error                   // why bytes were lost, until a sync through any handle has reported it
 	gone         error                   // the session ended or the FS was closed
 	touched      map[change]bool         // since the last SYNC
+	foreign      bool                    // other clients may have written bytes that no SYNC of this one has covered
 	readGens     uint64                  // raised when the bytes that were read ahead become void
 	old          map[rfs.TargetID]uint64 // by target, the newest page there of another client's kernel that a write of this client made old
 }
@@ -107,6 +108,7 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 		lease: lease{idleLimit: firstIdle}, changes: new(sync.WaitGroup),
 		dirty: map[uint32]*stripeBuf{}, inFlight: map[uint32]*stripeBuf{}, touched: map[change]bool{},
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1), syncing: make(chan struct{}, 1),
+		appends: appends{turn: make(chan struct{}, 1)}, filled: filled{Filled: a.Filled},
 	}
 	ino.change.L = &ino.mu
 	ino.cutOff.Store(nothingCutOff)

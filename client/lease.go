@@ -51,7 +51,7 @@ func (ino *inode) setCache(m attr.CacheMode, order uint64) (lost bool) {
 	if order < ino.grant {
 		return false
 	}
-	ino.grant = order
+	ino.grant, ino.foreign = order, ino.foreign || m == attr.CacheNone
 	if m == attr.CacheNone && !ino.watched {
 		ino.watched, ino.lastUse = true, time.Now()
 		ino.fs.shared.add(ino)
@@ -112,7 +112,7 @@ func (ino *inode) expectGiveAway(lost bool) {
 // tellAll writes and reports all that only this client knows of the file, since another one is about to use it.
 func (ino *inode) tellAll() {
 	fs := ino.fs
-	if err := errors.Join(ino.giveAway(fs.ctx), ino.commitAttr(fs.ctx)); err != nil {
+	if err := errors.Join(ino.awaitPlaced(fs.ctx), ino.precede(fs.ctx), ino.giveAway(fs.ctx), ino.commitAttr(fs.ctx)); err != nil {
 		fs.log.Error("could not write dirty bytes for a recall", "inode", ino.id, "err", err)
 	}
 	fs.commits.push(fs.ctx)

@@ -38,7 +38,7 @@ func (ps *readPacks) visit(ino *inode, at attr.Place) *File {
 	defer ps.mu.Unlock()
 	i := slices.IndexFunc(ps.last, func(p *readPack) bool { return p.f.ino.id == at.Pack })
 	if i < 0 {
-		pk := newInode(ino.fs, &attr.Attr{Inode: at.Pack, Layout: at.Layout(ino.layout)})
+		pk := newInode(ino.fs, &attr.Attr{Inode: at.Pack, Layout: at.Layout(ino.layout), Filled: attr.Filled{End: attr.MaxFileSize}})
 		ps.last = append(ps.last, &readPack{f: &File{ino: pk}})
 		if i = len(ps.last) - 1; i == rememberedPacks {
 			ps.last[0].f.dropAhead()

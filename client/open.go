@@ -108,7 +108,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	ino.mu.Lock()
 	if ino.opens == 0 { // new, or its last close is under way: other clients may have had the file since
-		ino.cache = attr.CacheNone
+		ino.cache, ino.foreign = attr.CacheNone, !res.Created
 	}
 	ino.opens++
 	if openMode(flags)&attr.OpenWrite != 0 {

@@ -29,6 +29,7 @@ type packMeta interface {
 	BeginPack(last rfs.InodeID) bool
 	PackFiles(files []session.PackedFile) map[rfs.InodeID]bool
 	DelayNames() (end func())
+	Precede(ctx context.Context, ino rfs.InodeID) error
 }
 
 // A packed file is on its way into a pack.
@@ -123,7 +124,11 @@ func (p *pack) write(ctx context.Context) error {
 		if err := w.encode(ctx, b, false); err != nil {
 			return err
 		}
-		return w.commit(ctx, fs.tag())
+		files := make([]rfs.InodeID, len(p.files))
+		for i := range files {
+			files[i] = p.files[i].f.ino.id
+		}
+		return w.commitCopy(ctx, fs.tag(), files)
 	})
 }
 
@@ -185,6 +190,7 @@ func (x *packed) end(p *pack) {
 	ino.newestChange++ // as PackFiles has it
 	maps.Copy(ino.touched, p.ino.touched)
 	x.f.left = ino.newestChange
+	ino.filled.run = attr.Run{}
 	ino.readGens++
 	ino.owed.Store(false)
 }

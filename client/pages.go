@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,15 +78,19 @@ func (ino *inode) readPages(ctx context.Context, f *File, p []byte, off int64, p
 	if err := ino.flush(ctx); err != nil {
 		return 0, err
 	}
-	if err := ino.readStripes(ctx, f, p, off, pages); err != nil {
-		return 0, fmt.Errorf("read %d bytes at %d of %v for pages: %w", len(p), off, ino.id, err)
-	}
-	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
+	var size int64
+	err = ino.fs.untilPresent(ctx, func() (err error) {
+		failed := ino.readStripes(ctx, f, p, off, pages)
+		if failed == nil || errors.Is(failed, errAbsent) {
+			size, err = ino.sizeNow(ctx, off, off+int64(len(p)))
+		}
+		return cmp.Or(err, failed)
+	})
 	if err == nil {
 		err = f.Confirm(ctx)
 	}
 	if err != nil {
-		return 0, err
+		return 0, fmt.Errorf("read %d bytes at %d of %v for pages: %w", len(p), off, ino.id, err)
 	}
 	n = int(min(max(size-off, 0), int64(len(p))))
 	n += len(bytes.TrimRight(p[n:], "\x00"))

@@ -30,6 +30,17 @@ import (
 func (ino *inode) read(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
+	if err := ino.checkEnd(ctx, false); err != nil {
+		return 0, err
+	}
+	err = ino.fs.untilPresent(ctx, func() (err error) {
+		n, err = ino.tryRead(ctx, f, p, off)
+		return err
+	})
+	return n, err
+}
+
+func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
 	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
 	if err == nil && size > ino.cutOff.Load() { // the file grew past a truncation whose client, and the writer's, are gone
 		err = ino.finishTruncations(ctx)
@@ -187,6 +198,7 @@ func (ino *inode) tryStripe(ctx context.Context, f *File, stripe uint32, in int6
 
 // fetchInto reads p from the targets.
 func (ino *inode) fetchInto(ctx context.Context, stripe uint32, in int64, p []byte, pages *Pages) error {
+	must := ino.mustHave(stripe)
 	r, err := ino.newFetch(ctx, false, stripe, in, len(p))
 	if err != nil {
 		return err
@@ -195,6 +207,9 @@ func (ino *inode) fetchInto(ctx context.Context, stripe uint32, in int64, p []by
 	r.pages = pages
 	if err := r.run(ctx); err != nil {
 		return err
+	}
+	if r.absent(in, min(in+int64(len(p)), must)) {
+		return errAbsent
 	}
 	r.copyTo(p, in)
 	return nil
@@ -235,6 +250,7 @@ type piece struct {
 	reply    wire.ReadReply
 	hdr, rep []byte
 	why      error // of pieceLost
+	empty    bool  // the shard has no version
 	corrupt  bool  // the target's bytes do not match their checksums: repair them
 }
 
@@ -566,7 +582,7 @@ func (r *fetch) check(pc *piece, t rfs.TargetID, rep transport.Reply) error {
 	if err != nil {
 		return err
 	}
-	pc.reply = reply
+	pc.reply, pc.empty = reply, reply.Tag.IsZero()
 	p := pc.buf.Bytes()
 	if bad, found := crc.Of(r.ino.id, r.stripe, pc.shard).Mismatch(pc.off, p[:rep.Pushed], crcs.Len(), crcs.At); found {
 		r.ino.fs.stats.crcFailures.inc()

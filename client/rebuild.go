@@ -63,7 +63,8 @@ func (r *fetch) rebuild(ctx context.Context, pc *piece) error {
 type base struct {
 	tag    rfs.Tag
 	w      rfs.ShardSet
-	length uint32 // of its parity: no shard is longer
+	length uint32  // of its parity: no shard is longer
+	top    rfs.Tag // of the newest complete version, which may be an overlay
 }
 
 func (r *fetch) rebuildOnce(ctx context.Context, pc *piece) error {
@@ -80,6 +81,7 @@ func (r *fetch) rebuildOnce(ctx context.Context, pc *piece) error {
 		return err
 	}
 	defer over.free()
+	pc.empty = b.tag.IsZero() && over.segs.Len() == 0
 	if b.tag.IsZero() || !b.w.Has(pc.shard) {
 		clear(pc.buf.Bytes()) // never written, or written without bytes here
 	} else if err := r.rebuildBase(ctx, pc, b); err != nil {
@@ -180,7 +182,7 @@ func (r *fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base
 		return b, o, errUnresolved
 	}
 	o.segs, o.payload = segs, o.buf.Bytes()[:rep.Pushed]
-	b = base{reply.Base, reply.BaseW, reply.Length}
+	b = base{reply.Base, reply.BaseW, reply.Length, reply.Tag}
 	return b, o, r.checkSegments(pc, &o, crcs, rep.Pushed)
 }
 

@@ -368,6 +368,7 @@ func (ino *inode) holdRetries(ctx context.Context) (release func(), err error) {
 
 // cut drops the dirty and the refused bytes from off to end, which are about to be zeros. io is held alone.
 func (ino *inode) cut(off, end int64) {
+	ino.fs.copies.forget(ino.id)
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	for _, b := range ino.dirty {

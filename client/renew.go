@@ -147,6 +147,9 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 	next.keepAtimes.Store(fs.keepAtimes.Load())
 	next.onRecall.Store(fs.onRecall.Load())
 	next.ExpectRenewal()
+	for _, c := range fs.copies.list { // the session may have ended because all servers were without power
+		next.copies.add(c)
+	}
 	fs.renewal.next.Store(next)
 	return next, nil
 }

@@ -70,6 +70,7 @@ func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 	if edits != ino.reportedEdits {
 		ino.reportingEnd, ino.unreportedEnd = max(ino.reportingEnd, ino.unreportedEnd), 0
 		spec.Size, spec.Mtime = ino.reportingEnd, ino.mtime
+		spec.Run, ino.filled.run = ino.filled.run, attr.Run{}
 	}
 	return spec, func(a attr.Attr) {
 		ino.mu.Lock()
@@ -124,7 +125,7 @@ func (ino *inode) merge(a *attr.Attr) {
 	ino.adopt(a)
 	a.Size, a.Holes = ino.size, max(ino.size-ino.otherBytes-(ino.writtenBytes-ino.reportedBytes), 0)
 	if ino.edits != ino.reportedEdits {
-		a.Mtime = max(a.Mtime, ino.mtime)
+		a.Mtime, a.Ctime = max(a.Mtime, ino.mtime), max(a.Ctime, ino.mtime)
 	}
 }
 
@@ -141,7 +142,7 @@ func (ino *inode) adopt(a *attr.Attr) {
 			size = max(size, ino.size)
 		}
 		ino.size, ino.newestChange, ino.otherBytes = size, a.Change, a.Size-a.Holes
-		ino.reportedSize, ino.place = a.Size, a.Place
+		ino.reportedSize, ino.place, ino.filled.Filled = a.Size, a.Place, a.Filled
 		ino.learnAccounts(a)
 	}
 }

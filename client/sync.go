@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -22,9 +24,14 @@ import (
 // it serves again. So SYNC need succeed only on the live members, as long as k
 // of them have every write. If fewer had a write when another member was
 // compared with them, its bytes may be gone: the map says so (Slot.Lost), and sync fails.
-func (ino *inode) sync(ctx context.Context) error {
+//
+// With whole, sync also covers what other clients have written to the file.
+func (ino *inode) sync(ctx context.Context, whole bool) error {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
+	if err := ino.precede(ctx); err != nil {
+		return err
+	}
 	if err := ino.flush(ctx); err != nil {
 		return err
 	}
@@ -35,21 +42,63 @@ func (ino *inode) sync(ctx context.Context) error {
 		return ended(ctx)
 	}
 	ino.mu.Lock()
-	touched := maps.Clone(ino.touched)
+	touched, foreign := maps.Clone(ino.touched), ino.foreign || ino.cache == attr.CacheNone
 	clear(ino.touched)
+	ino.foreign = ino.cache == attr.CacheNone || foreign && !whole
 	ino.mu.Unlock()
 	told := make(chan error, 1)
 	go func() { told <- ino.tellAttr(ctx) }() // the metadata's disks and those of the targets need not wait for each other
 	ino.fs.commits.push(ctx)
-	err := ino.syncSlots(ctx, touched)
+	var err error
+	if foreign && whole {
+		err = ino.touchForeign(ctx, touched)
+	}
+	if err == nil {
+		err = ino.syncSlots(ctx, touched)
+	}
 	merr := <-told
 	if err != nil {
 		ino.mu.Lock()
 		maps.Copy(ino.touched, touched)
+		ino.foreign = ino.foreign || foreign
 		ino.mu.Unlock()
 		return fmt.Errorf("sync %v: %w", ino.id, err)
 	}
 	return merr
+}
+
+// touchForeign has other clients write what they keep of the file, and adds all slots with bytes of it to touched.
+func (ino *inode) touchForeign(ctx context.Context, touched map[change]bool) error {
+	if err := ino.beginUse(ctx); err != nil {
+		return err
+	}
+	defer ino.endUse()
+	size, err := ino.sizeNow(ctx, 0, math.MaxInt64)
+	if err != nil {
+		return err
+	}
+	l, m := ino.layout, ino.fs.Map()
+	if at := ino.placeNow(); at.Pack != 0 {
+		l = at.Layout(l)
+	}
+	if pool := m.Pool(l.Pool); pool != nil && size > 0 {
+		for _, s := range pool.SlotsOf(l, 0, size) {
+			touched[change{s.ID, placement.Epochs{First: s.Epoch, End: s.Epoch + 1}}] = true
+		}
+	}
+	return nil
+}
+
+// precede waits until the metadata service knows this client's earlier changes of names, if the file has bytes to write. Else these bytes could outlive
+// the client while a file that it closed before does not.
+func (ino *inode) precede(ctx context.Context) error {
+	ino.mu.Lock()
+	dirty := len(ino.dirty) > 0
+	ino.mu.Unlock()
+	if meta, ok := ino.fs.meta.(packMeta); ok && dirty {
+		return meta.Precede(ctx, ino.id)
+	}
+	return nil
 }
 
 // tellAttr returns when the metadata service has durably stored size and mtime, and the file's names.
@@ -207,11 +256,18 @@ type flush struct {
 // syncTarget has a target make durable what it has taken so far.
 func (fs *FS) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
 	f := fs.targets.nextFlush(t)
-	select {
-	case <-f.done:
-		return f.rep, f.err
-	case <-ctx.Done():
-		return transport.Reply{}, ended(ctx)
+	for {
+		news := fs.nextMap()
+		if !fs.Map().IsUp(t) {
+			return transport.Reply{}, targetError(t, rfs.ErrUnavailable)
+		}
+		select {
+		case <-f.done:
+			return f.rep, f.err
+		case <-news:
+		case <-ctx.Done():
+			return transport.Reply{}, ended(ctx)
+		}
 	}
 }
 

@@ -78,7 +78,6 @@ func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a at
 	if err != nil {
 		return a, err
 	}
-	before := ino.fs.Map()
 	set.Tag = ino.fs.tag()
 	if a, err = ino.resize(ctx, set); errors.Is(err, rfs.ErrQuota) || errors.Is(err, rfs.ErrWouldBlock) {
 		return a, err
@@ -99,7 +98,6 @@ func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a at
 	if err := ino.carryOut(ctx, &a, reach); err != nil {
 		return a, err
 	}
-	ino.touchAll(before, size, end)
 	a.Trims = nil
 	return a, nil
 }
@@ -120,24 +118,6 @@ func (ino *inode) writtenEnd(ctx context.Context) (end int64, certain func() boo
 		defer ino.mu.Unlock()
 		return !shared && ino.grant == grant && ino.fs.leaseHolds() && !now.Writers && len(now.Trims) == 0
 	}, err
-}
-
-// touchAll makes the next sync cover the targets of the bytes from off to end. Until that SYNC, a power failure can bring
-// bytes back that the targets have dropped there since the map of before.
-func (ino *inode) touchAll(before *placement.Map, off, end int64) {
-	m := ino.fs.Map()
-	_, in := ino.layout.Stripe(off)
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	for at, n := off-in, 0; at < end; at += ino.layout.StripeSize() {
-		stripe, _ := ino.layout.Stripe(at)
-		pool, slot, err := m.Slot(ino.layout, stripe)
-		if n++; err != nil || n > len(pool.Slots) { // the stripes have been in all slots
-			return
-		}
-		first := before.Pool(pool.ID).Slots[slot.ID].Epoch
-		ino.touched[change{slot.ID, placement.Epochs{First: first, End: slot.Epoch + 1}}] = true
-	}
 }
 
 // resize reports the new size to the metadata service, if it fits the quotas.
@@ -279,7 +259,7 @@ func (ino *inode) hear(a *attr.Attr) {
 		return
 	}
 	for _, t := range a.Trims {
-		ino.heard = max(ino.heard, a.Change)
+		ino.heard, ino.filled.run = max(ino.heard, a.Change), attr.Run{}
 		ino.cutOff.Store(min(ino.cutOff.Load(), t.Size))
 		n := ino.cutCount.Load()
 		ino.cuts[n%uint64(len(ino.cuts))] = t.Size
@@ -313,7 +293,6 @@ func (ino *inode) finishTruncations(ctx context.Context) error {
 	if ino.cutOff.Load() == nothingCutOff {
 		return nil
 	}
-	before := ino.fs.Map()
 	if err := ino.commitAttr(ctx); err != nil {
 		return err
 	}
@@ -323,20 +302,14 @@ func (ino *inode) finishTruncations(ctx context.Context) error {
 	}
 	ino.adoptCut(&a)
 	ino.learnPlace(&a)
-	if err := ino.carryOut(ctx, &a, math.MaxInt64); err != nil {
-		return err
-	}
-	for _, t := range a.Trims {
-		ino.touchAll(before, t.Size, math.MaxInt64)
-	}
-	return nil
+	return ino.carryOut(ctx, &a, math.MaxInt64)
 }
 
 // carryOut carries out the truncations in a, and has the service drop their records. No byte was written past reach. io is held alone.
 func (ino *inode) carryOut(ctx context.Context, a *attr.Attr, reach int64) error {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
-	if err := ino.trim(ctx, a.Trims, reach); err != nil {
+	if err := ino.trimDurably(ctx, a.Trims, reach); err != nil {
 		return err
 	}
 	if err := ino.forget(ctx, a.Trims); err != nil {
@@ -374,6 +347,33 @@ func (ino *inode) forget(ctx context.Context, trims []attr.Trim) error {
 		ino.mu.Unlock()
 	}
 	return nil
+}
+
+// trimDurably is trim, after which the targets flush. Once the service has dropped the records, a power failure would bring the bytes back for good.
+func (ino *inode) trimDurably(ctx context.Context, ts []attr.Trim, reach int64) error {
+	fs, least := ino.fs, reach
+	for _, t := range ts {
+		least = min(least, t.Size)
+	}
+	from, _ := ino.layout.Stripe(least)
+	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(ino.layout, from, reach) }
+	flush := func(ctx context.Context, id rfs.TargetID) (wire.Status, error) {
+		rep, err := fs.syncTarget(ctx, id)
+		return rep.Status, err
+	}
+	for {
+		before := fs.Map().Pool(ino.layout.Pool)
+		if err := ino.trim(ctx, ts, reach); err != nil || least == reach {
+			return err
+		}
+		if err := fs.eachTarget(ctx, ino.layout.Pool, slots, flush); err != nil {
+			return fmt.Errorf("truncate %v: %w", ino.id, err)
+		}
+		// A target that has restarted in between may have lost the TRIM.
+		if slices.EqualFunc(slots(before), slots(fs.Map().Pool(ino.layout.Pool)), func(a, b placement.Slot) bool { return a.Epoch == b.Epoch }) {
+			return nil
+		}
+	}
 }
 
 // trim makes the targets drop all bytes past the new ends with lower tags than the truncations. Several clients may do that for one

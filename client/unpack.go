@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"rfs"
@@ -82,9 +83,12 @@ func (ino *inode) unpack(ctx context.Context) error {
 			continue
 		}
 		ino.mu.Lock()
-		stripes := ino.stripes
+		stripes, touched := ino.stripes, maps.Clone(ino.touched)
 		ino.mu.Unlock()
-		a, err := ino.fs.meta.Commit(ctx, ino.id, attr.CommitSpec{Written: new(int64(0)), Stripes: &stripes, Place: &attr.Place{}})
+		if err := ino.syncSlots(ctx, touched); err != nil { // the place in the pack is the only durable copy until then
+			return err
+		}
+		a, err := ino.fs.meta.Commit(ctx, ino.id, attr.CommitSpec{Written: new(int64(0)), Stripes: &stripes, Place: &attr.Place{}, Run: attr.Run{To: size, Last: lastOf(p, 0)}})
 		if err != nil {
 			return err
 		}

@@ -76,7 +76,7 @@ func (ino *inode) writeStripe(b *stripeBuf, p plan) error {
 			if err := w.encode(ctx, b, p.all); err != nil {
 				return err
 			}
-			return w.commit(ctx, fs.tag())
+			return w.commitCopy(ctx, fs.tag(), nil)
 		})
 	}
 	for at := (cursor{}); b.hasMore(at); {
@@ -84,7 +84,7 @@ func (ino *inode) writeStripe(b *stripeBuf, p plan) error {
 			if more, err := w.gather(ctx, b, &at); err != nil || !more {
 				return err
 			}
-			return w.commit(ctx, fs.tag())
+			return w.commitCopy(ctx, fs.tag(), nil)
 		})
 		if err != nil {
 			return err
@@ -155,6 +155,7 @@ type version struct {
 
 	core    writeCore
 	slot    *placement.Slot
+	change  change // once it is committed
 	legs    []leg
 	hdrs    [][]byte // by leg
 	answers chan answer
@@ -531,7 +532,8 @@ func (w *version) committed(in placement.Epochs) {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	ino.touched[change{w.slot.ID, in}] = true
+	w.change = change{w.slot.ID, in}
+	ino.touched[w.change] = true
 }
 
 // abort tells the members that took the version to drop it. Where it does not arrive, the slot's leader rolls the version back later.

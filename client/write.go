@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"rfs"
@@ -27,6 +26,9 @@ const streamMin = 512 << 10
 
 // write copies p into the stripe buffers, and waits for the targets if the client may not keep the bytes.
 func (ino *inode) write(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
+	if err := ino.checkEnd(ctx, true); err != nil {
+		return 0, err
+	}
 	return ino.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
 		if err := ino.admit(ctx); err != nil {
 			return 0, off, err
@@ -51,7 +53,7 @@ func (ino *inode) writeAdmitted(ctx context.Context, f *File, drops uint64, p []
 	if err := ino.fits(off, len(p)); err != nil {
 		return 0, err
 	}
-	w := writeThrough{sync: f.flags&OpenSync != 0, drops: drops}
+	w := writeThrough{sync: f.flags&OpenSync != 0, drops: drops, last: lastOf(p, off)}
 	n, err = ino.fillAll(ctx, &w, p, off)
 	return ino.finishWrite(ctx, &w, off, n, err)
 }
@@ -104,7 +106,16 @@ type writeThrough struct {
 	drops  uint64 // as useRange returned it
 	mapped bool   // the bytes come from a mapping: the write waits only if the file is shared
 	inside int64  // if not 0: the write ended there, within the size that the metadata service knew
+	last   int64  // as in attr.Run
 	on     []awaited
+}
+
+// lastBefore returns last if the write has come that far at end, else 0.
+func (w *writeThrough) lastBefore(end int64) int64 {
+	if w.last > end {
+		return 0
+	}
+	return w.last
 }
 
 // awaited is a buffer that has bytes of the write, from a file offset on.
@@ -137,6 +148,9 @@ func (w *writeThrough) waitFor(b *stripeBuf, from int64) {
 func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, err error) (int, error) {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
+	if w.shared {
+		_ = ino.precede(ctx) // the wait below ends for the same reasons
+	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	for _, x := range w.on {
@@ -169,7 +183,7 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 			ino.edit()
 			w.inside = end
 		} else {
-			ino.grow(end)
+			ino.noteRun(off, end, w.lastBefore(end))
 		}
 		ino.writtenBytes += int64(n) // once more: the service may have heard of these bytes before it heard of the size
 	}
@@ -189,7 +203,7 @@ func (ino *inode) blocked(b *stripeBuf) *stripeBuf {
 func (ino *inode) publish(ctx context.Context, w *writeThrough) error {
 	switch {
 	case w.sync:
-		return ino.sync(ctx)
+		return ino.sync(ctx, false)
 	case w.shared:
 		ctx, done := ino.fs.callContext(ctx)
 		defer done()
@@ -201,93 +215,6 @@ func (ino *inode) publish(ctx context.Context, w *writeThrough) error {
 		return ino.commitAttr(ctx)
 	}
 	return nil
-}
-
-// append writes p at the end of the file.
-func (ino *inode) append(ctx context.Context, f *File, p []byte) (off int64, n int, err error) {
-	placed := false
-	n, err = ino.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
-		if err = ino.admit(ctx); err != nil {
-			return 0, off, err
-		}
-		grown, err := ino.mayAdd(ctx, func() int64 {
-			if placed {
-				return off + int64(len(p)) - ino.size
-			}
-			return int64(len(p))
-		})
-		if err != nil {
-			return 0, off, err
-		}
-		defer grown()
-		if !placed {
-			if off, err = ino.reserveEnd(ctx, int64(len(p))); err != nil {
-				return 0, off, err
-			}
-			placed = true
-		}
-		drops, err := ino.useRange(ctx, &f.wrote, off, off+int64(len(p)))
-		if err != nil {
-			return 0, off, err
-		}
-		had := written(off, len(p), from)
-		n, err = ino.writeAdmitted(ctx, f, drops, p[had:], off+int64(had))
-		if n += had; n < len(p) {
-			ino.returnEnd(off+int64(n), off+int64(len(p)))
-		}
-		return n, off + int64(n), err
-	})
-	return off, n, err
-}
-
-// returnEnd gives the end of a failed append back, if the file has not grown since and no other client knows that end.
-func (ino *inode) returnEnd(to, end int64) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if ino.cache == attr.CacheReadWrite && ino.size == end && ino.unreportedEnd == end && ino.reportingEnd == 0 {
-		ino.size, ino.unreportedEnd = to, to
-	}
-}
-
-// reserveEnd makes the file n bytes longer, and returns where they begin. While no other client has the file open that is the size
-// known here; else the metadata service reserves the bytes.
-func (ino *inode) reserveEnd(ctx context.Context, n int64) (off int64, err error) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	// Appends that began before the lease came are still to be told their offsets.
-	err = ino.wait(ctx, func() bool { return ino.cache != attr.CacheReadWrite || ino.reserving == 0 })
-	if err != nil {
-		return 0, err
-	}
-	if ino.cache == attr.CacheReadWrite {
-		off = ino.size
-		if err = ino.fits(off, int(n)); err == nil {
-			ino.grow(off + n)
-		}
-		return off, err
-	}
-	// When the lease has just gone, the service may not know the end yet.
-	behind := ino.reportedEdits < ino.leasedEdits || ino.unreportedEnd > 0
-	ino.reserving++
-	ino.mu.Unlock()
-	if behind {
-		err = ino.commitAttr(ctx)
-	}
-	for err == nil {
-		off, err = ino.fs.meta.ReserveAppend(ctx, ino.id, n)
-		if !errors.Is(err, rfs.ErrWouldBlock) {
-			break
-		}
-		err = ino.writeThrough(ctx)
-	}
-	ino.mu.Lock()
-	if ino.reserving--; ino.reserving == 0 {
-		ino.change.Broadcast()
-	}
-	if err == nil {
-		ino.grow(off + n)
-	}
-	return off, err
 }
 
 // fill copies p to offset in of a stripe's buffer, one shard after the other. If the write must wait for the buffer, w holds it.
@@ -321,7 +248,7 @@ func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in i
 		}
 	}
 	if len(w.on) == 0 {
-		ino.grow(start + in + int64(len(p)))
+		ino.noteRun(start+in, start+in+int64(len(p)), w.lastBefore(start+in+int64(len(p))))
 	}
 	if b := ino.dirty[stripe]; b != nil && b.full() {
 		if w.tight {

@@ -239,15 +239,16 @@ func whole(cm *placement.Map) bool {
 	return true
 }
 
-// blackout cuts the power of all replicas and storage daemons at once, and starts them again.
-func (c *cluster) blackout(ctx context.Context, rng *rand.Rand) error {
+// blackout cuts the power of all replicas and storage daemons at once, and starts them again. Each disk keeps up to keep percent of what it
+// has not flushed.
+func (c *cluster) blackout(ctx context.Context, rng *rand.Rand, keep int) error {
 	c.log.Info("sim: blackout")
 	all := append(slices.Clone(c.stores), c.metas...)
 	for _, d := range all {
 		d.run.host.kill(true)
 	}
 	for _, d := range all {
-		d.disk = d.disk.CrashClone(vfs.Crash{Keep: rng.IntN(101), Tear: rng.IntN(50)}, rng)
+		d.disk = d.disk.CrashClone(vfs.Crash{Keep: rng.IntN(keep + 1), Tear: rng.IntN(50)}, rng)
 		c.reap(d.run.stop)
 		d.run = nil
 	}

@@ -69,7 +69,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	}
 	rng := c.rand(1)
 	if c.seed%4 == 0 {
-		if err := c.blackout(ctx, rng); err != nil {
+		if err := c.blackout(ctx, rng, 100); err != nil {
 			return err
 		}
 		// Bytes that were not synced may be lost, so the checks of the history begin anew here.

@@ -68,6 +68,8 @@ type Attr struct {
 	Regain bool
 	// Plain says that the inode surely has no extended attributes.
 	Plain bool
+	// Filled is the beginning of a regular file that has no holes.
+	Filled Filled
 }
 
 // KernelTime is how long a kernel keeps the attributes of directories, against which it checks each step of a path, and the least time for which it keeps a name.
@@ -127,6 +129,8 @@ type CommitSpec struct {
 	Stripes *uint32
 	// Place, if set, is where the file's bytes lie from now on: in a pack, or, if it is zero, where Layout says.
 	Place *Place
+	// Run is bytes that the client wrote since its last Commit; zero: it does not say.
+	Run Run
 }
 
 // DirEntry is one name in a directory.

@@ -20,6 +20,7 @@ import (
 func (a *Attr) sized(size, written int64) {
 	data := min(a.Size-a.Holes, size)
 	a.Size, a.Holes = size, max(size-data-min(written, size), 0)
+	a.Filled.cut(size)
 }
 
 // Resize changes the attributes as a Setattr with a size does.
@@ -168,6 +169,7 @@ func (a *Attr) Commit(op *metapb.Commit) {
 	if op.Place != nil {
 		a.Place = placeFromPB(op.Place)
 	}
+	a.fill(op)
 	if changed {
 		a.Ctime = max(a.Ctime, a.Mtime)
 	}

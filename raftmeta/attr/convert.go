@@ -46,6 +46,9 @@ func ToPB(a *Attr) *metapb.Attr {
 	if a.Place != (Place{}) {
 		p.Place = placeToPB(&a.Place)
 	}
+	if f := a.Filled; f != (Filled{}) {
+		p.Filled = &metapb.Filled{End: f.End, Last: f.Last, Doubt: f.Doubt}
+	}
 	for _, t := range a.Trims {
 		p.Trims = append(p.Trims, &metapb.Trim{Size: t.Size, Tag: TagToPB(t.Tag), Swept: t.Swept})
 	}
@@ -58,7 +61,7 @@ func FromPB(p *metapb.Attr) Attr {
 		Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), UID: p.GetUid(), GID: p.GetGid(), Rdev: p.GetRdev(),
 		Size: p.GetSize(), Atime: p.GetAtime(), Mtime: p.GetMtime(), Ctime: p.GetCtime(), Btime: p.GetBtime(),
 		Parent: rfs.InodeID(p.GetParent()), Layout: layoutFromPB(p.GetLayout()), Change: p.GetChange(), Writers: p.GetWriters(), ACL: p.GetAcl(), Plain: p.GetPlain(), Holes: p.GetHoles(), Account: rfs.InodeID(p.GetAccount()),
-		Place: placeFromPB(p.GetPlace()),
+		Place: placeFromPB(p.GetPlace()), Filled: Filled{p.GetFilled().GetEnd(), p.GetFilled().GetLast(), p.GetFilled().GetDoubt()},
 	}
 	for _, t := range p.GetTrims() {
 		a.Trims = append(a.Trims, Trim{Size: t.GetSize(), Tag: TagFromPB(t.GetTag()), Swept: t.GetSwept()})
@@ -76,6 +79,9 @@ func CommitToPB(ino rfs.InodeID, c *CommitSpec) *metapb.Commit {
 	}
 	if c.Stripes != nil {
 		p.Stripes = new(*c.Stripes)
+	}
+	if c.Run != (Run{}) {
+		p.Run = &metapb.Run{From: c.Run.From, To: c.Run.To, Last: c.Run.Last}
 	}
 	return p
 }

@@ -135,6 +135,9 @@ const (
 	WriteLock
 )
 
+// Appender is the owner of the lock by which the appends of clients take turns. It excludes only other Appenders.
+const Appender = 1<<64 - 1
+
 // LockSpec is a lock of the bytes Start to End (inclusive; ^0 is the end of any
 // file). flock's locks cover the whole file. They and POSIX locks do not exclude each other, as on Linux.
 type LockSpec struct {

@@ -50,7 +50,8 @@ func (l *Lock) Same(o *Lock) bool { return l.Who == o.Who && l.Flock == o.Flock 
 
 // Excludes reports whether l keeps o from being granted.
 func (l *Lock) Excludes(o *Lock) bool {
-	return l.Flock == o.Flock && l.Who != o.Who && (l.Type == attr.WriteLock || o.Type == attr.WriteLock) && l.Overlaps(o.Span)
+	kind := l.Flock == o.Flock && (l.Who.Owner == attr.Appender) == (o.Who.Owner == attr.Appender)
+	return kind && l.Who != o.Who && (l.Type == attr.WriteLock || o.Type == attr.WriteLock) && l.Overlaps(o.Span)
 }
 
 // FromPB returns the lock of a session that a message describes, and whether it makes sense.

@@ -107,6 +107,11 @@ func (r *Replica) useRange(ctx context.Context, l *lead, id rfs.SessionID, op *m
 	g.mu.Lock()
 	g.of(ino).begin(id, op)
 	g.mu.Unlock()
+	if _, recovering := r.st.Writers(id, ino); recovering && op.GetThrough() { // an append begins at the end of a dead writer's bytes
+		if _, settled := r.awaitCaches(ctx, l, ino); !settled {
+			return &metapb.Response{Pending: true}
+		}
+	}
 	waits := false
 	for {
 		g.mu.Lock()

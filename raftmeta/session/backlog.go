@@ -39,6 +39,8 @@ type backlog struct {
 	waiting time.Time // since when the report waits for them
 	// packed is the number of the last change that names a file in a pack.
 	packed uint64
+	// changed is the number of the last change that other clients can see, and named that of the last change of a name.
+	changed, named uint64
 }
 
 type deferred struct {
@@ -112,6 +114,12 @@ func (q *backlog) add(d deferred) {
 func (q *backlog) append(d deferred) {
 	q.ops = append(q.ops, d)
 	q.added++
+	if isVisible(d.cmd) {
+		q.changed = q.added
+	}
+	if len(attr.Subjects(d.cmd)[0].Name) > 0 {
+		q.named = q.added
+	}
 	for _, ino := range d.on {
 		if ino != 0 {
 			q.last[ino] = q.added

@@ -220,14 +220,42 @@ func (c *Client) bindToSession(ctx context.Context, cmd *metapb.Command) error {
 		return fmt.Errorf("metadata: no session is open: %w", rfs.ErrSessionLost)
 	}
 	cmd.Session = uint32(id)
-	if cmd.GetRename() != nil || cmd.GetUnlink().GetDir() { // changes inside a directory count, too
-		return c.backlog.flush(ctx)
+	if isVisible(cmd) {
+		if err := c.backlog.flush(ctx); err != nil || cmd.GetRename() != nil || cmd.GetUnlink().GetDir() {
+			return err
+		}
 	}
 	at := attr.Subjects(cmd)
 	if len(at[0].Name) > 0 {
 		return c.backlog.flush(ctx, rfs.InodeID(at[0].Inode), rfs.InodeID(at[1].Inode), attr.Expected(cmd)[0], anyGroup)
 	}
 	return c.backlog.flush(ctx, rfs.InodeID(at[0].Inode), rfs.InodeID(at[1].Inode))
+}
+
+// isVisible reports whether a command tells other clients that a program has come this far. It must not survive the client's death unless all
+// earlier changes do.
+func isVisible(cmd *metapb.Command) bool {
+	switch op := cmd.GetOp().(type) {
+	case *metapb.Command_Create, *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Unlink, *metapb.Command_Rename,
+		*metapb.Command_Setattr, *metapb.Command_Setxattr, *metapb.Command_Removexattr, *metapb.Command_ReserveAppend:
+		return true
+	case *metapb.Command_Lock:
+		return attr.LockType(op.Lock.GetSpec().GetType()) == attr.Unlock
+	}
+	return false
+}
+
+// Precede returns when the service knows the client's earlier changes, so that bytes of a file may follow them to the targets. A file of which
+// the service has not heard need not wait: its name follows these changes.
+func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
+	q := &c.backlog
+	q.mu.Lock()
+	wait := q.made[ino] == nil && q.told < q.changed
+	q.mu.Unlock()
+	if !wait {
+		return nil
+	}
+	return q.flush(ctx)
 }
 
 // Settle returns when the metadata service has durably stored all changes that this client made to an inode and, for a

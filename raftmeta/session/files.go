@@ -129,6 +129,9 @@ func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit
 	if p != nil && !c.countsHoles() {
 		p.Written, p.Stripes = nil, nil
 	}
+	if m := c.CachedMap(); p != nil && (m == nil || !m.Has(placement.Version3)) {
+		p.Run = nil
+	}
 	return p
 }
 

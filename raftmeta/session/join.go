@@ -27,9 +27,9 @@ func (q *backlog) join(d *deferred) bool {
 		}
 	case *metapb.Command_Setxattr:
 	case *metapb.Command_Rename:
-		dir, to := rfs.InodeID(op.Rename.GetNewParent()), string(op.Rename.GetNewName())
-		if op.Rename.GetParent() != uint64(dir) || m.create.GetParent() != uint64(dir) || q.vacated[spot{dir, to}] > m.number {
-			return false // the name was taken when the file was made
+		dir := rfs.InodeID(op.Rename.GetNewParent())
+		if op.Rename.GetParent() != uint64(dir) || m.create.GetParent() != uint64(dir) || q.named > m.number {
+			return false // the new name must not get before a later change of names
 		}
 		q.touch(dir, d.cmd.GetTime())
 	default:

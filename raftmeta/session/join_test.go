@@ -41,12 +41,12 @@ func TestChangesJoin(t *testing.T) {
 		joined []int // to each command
 	}{
 		{"times, attributes and the last name", []deferred{create(a, "part"), set(a, &metapb.Setattr{Mtime: new(int64)}), xattr, rename(a, "part", "a")}, []int{3, 0}},
-		{"two files", []deferred{create(a, "1"), create(b, "2"), rename(b, "2", "b"), rename(a, "1", "a")}, []int{1, 1, 0}},
+		{"a name does not overtake those of a later file", []deferred{create(a, "1"), create(b, "2"), rename(b, "2", "b"), rename(a, "1", "a")}, []int{0, 1, 0, 0}},
 		{"the directory's time is told between", []deferred{create(a, "1"), rename(a, "1", "a"), create(b, "2"), rename(b, "2", "b")}, []int{1, 0, 1, 0}},
 		{"a size", []deferred{create(a, "a"), set(a, &metapb.Setattr{Size: new(int64)}), xattr}, []int{0, 0, 0}},
 		{"a name that was taken", []deferred{create(a, "1"), unlink(b, "b"), rename(a, "1", "b")}, []int{0, 0, 0}},
 		{"a name that was free", []deferred{unlink(b, "b"), create(a, "1"), rename(a, "1", "b")}, []int{0, 1, 0}},
-		{"a name that another new file had", []deferred{create(a, "1"), create(b, "b"), rename(b, "b", "c"), rename(a, "1", "b")}, []int{1, 1, 0}},
+		{"a name that another new file had", []deferred{create(a, "1"), create(b, "b"), rename(b, "b", "c"), rename(a, "1", "b")}, []int{0, 1, 0, 0}},
 	} {
 		var q backlog
 		q.init()

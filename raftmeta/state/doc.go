@@ -53,7 +53,8 @@
 //	inode     version 1 | flags 1 (1: was opened for writing, 2: made without a name, 4: never had an extended attribute, 8: has a POSIX ACL) | k 1 | m 1 | mode 4 | nlink 4 | uid 4 | gid 4 | rdev 4 |
 //	          size 8 | atime 8 | mtime 8 | ctime 8 | btime 8 | parent 8 | change 8 |
 //	          pool 2 | trims 2 | start 4 | unit 4 | cell 4 | 96 trims | holes 8, with flag 16 | account 8, with flag 32 |
-//	          1 + stripes of which targets may have had bytes 1, with flag 64 | place: pack 8, start 4, offset 8, with flag 128 | target of a symbolic link
+//	          1 + stripes of which targets may have had bytes 1, with flag 64 | place: pack 8, start 4, offset 8, with flag 128 | target of a symbolic link,
+//	          or of a regular file, if one is not 0: end of its beginning without holes 8, end of a byte there that is not zero 8, 1 if a writer has died since 1
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2
 //	entry     version 1 | type 1 (st_mode >> 12; 128: and others of the same hash follow) | inode 8 | name; of type 0: a place held for others of the same hash
 //	session   version 1 | nonce 8 | name

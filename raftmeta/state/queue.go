@@ -89,10 +89,14 @@ func (s *Machine) dropRecover(t *Tx, ino rfs.InodeID) {
 func (s *Machine) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	s.dropRecover(t, rfs.InodeID(op.GetInode()))
-	if n != nil && op.GetSize() > n.Size {
-		n.Size = op.GetSize()
-		t.putNode(n)
+	if n == nil || op.GetSize() <= n.Size && !s.cmap.Has(placement.Version3) {
+		return &metapb.Response{}
 	}
+	n.Size = max(n.Size, op.GetSize())
+	if s.cmap.Has(placement.Version3) { // the writer may have changed bytes that it did not report
+		n.Mtime, n.Ctime, n.Filled.Doubt = t.now, t.now, n.Filled.Last > 0
+	}
+	t.putNode(n)
 	return &metapb.Response{}
 }
 

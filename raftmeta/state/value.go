@@ -38,10 +38,10 @@ func (n *Inode) reaches(stripes *uint32) {
 	}
 }
 
-const inodeFixed = 96
+const inodeFixed, filledSize = 96, 17
 
 func (n *Inode) encode() []byte {
-	e := codec.NewEncoder(inodeFixed + 40*len(n.Trims) + len(n.target))
+	e := codec.NewEncoder(inodeFixed + filledSize + 40*len(n.Trims) + len(n.target))
 	e.U8(codec.Bit(n.written) | codec.Bit(n.unnamed)<<1 | codec.Bit(n.plain)<<2 | codec.Bit(n.ACL)<<3 | codec.Bit(n.Holes > 0)<<4 | codec.Bit(n.Account > 0)<<5 | codec.Bit(n.reach > 0 || n.replaced)<<6 | codec.Bit(n.Place.Pack > 0)<<7)
 	e.U8(n.Layout.K)
 	e.U8(n.Layout.M)
@@ -77,6 +77,11 @@ func (n *Inode) encode() []byte {
 		e.U64(uint64(n.Place.Pack))
 		e.U32(uint32(n.Place.Start))
 		e.I64(n.Place.Off)
+	}
+	if n.Filled != (attr.Filled{}) { // of a regular file, which has no target
+		e.I64(n.Filled.End)
+		e.I64(n.Filled.Last)
+		e.U8(codec.Bit(n.Filled.Doubt))
 	}
 	return append(e, n.target...)
 }
@@ -127,7 +132,13 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 	}
 	n.packed = n.inPack()
 	n.counted = counted{n.Accounts(), n.Counts()}
-	n.target = string(d.Rest())
+	if rest := d.Rest(); n.IsRegular() && len(rest) == filledSize {
+		le := binary.LittleEndian
+		n.Filled = attr.Filled{End: int64(le.Uint64(rest)), Last: int64(le.Uint64(rest[8:])), Doubt: rest[16] != 0}
+		d.Check(n.Filled != attr.Filled{} && rest[16] <= 1)
+	} else {
+		n.target = string(rest)
+	}
 	return n, d.End("inode " + ino.String())
 }
 

@@ -1,0 +1,196 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+)
+
+// The size of a file grows after the bytes of an append are there, so that a reader never gets zeros in their place, and an append that does not
+// finish leaves no hole. Appends therefore take turns:
+//
+//	in one client         they hold appends.turn
+//	a file of its own     the end is the size known here; a recall waits for the append
+//	a shared file         the client holds the file's lock for appends (attr.Appender) until the metadata service has the new size
+//
+// Before the cluster has version 3, older clients take no such lock. The service then makes the file longer first.
+
+// appends is the state of a file's appends in this client.
+type appends struct {
+	turn    chan struct{} // capacity 1, full during an append
+	placing bool          // an append relies on the file's lease; guarded by the inode's mu
+}
+
+// append writes p at the end of the file.
+func (ino *inode) append(ctx context.Context, f *File, p []byte) (off int64, n int, err error) {
+	if err := ino.checkEnd(ctx, true); err != nil {
+		return 0, 0, err
+	}
+	select {
+	case ino.appends.turn <- struct{}{}:
+	default: // ctx.Done costs a mount a timer
+		select {
+		case ino.appends.turn <- struct{}{}:
+		case <-ctx.Done():
+			return 0, 0, ended(ctx)
+		}
+	}
+	off, n, err = ino.appendAt(ctx, f, p, ino.ownEnd)
+	switch {
+	case !errors.Is(err, errShared):
+		ino.endPlacing()
+	case ino.fs.Map().Has(placement.Version3):
+		return ino.appendShared(ctx, f, p)
+	default:
+		off, n, err = ino.appendAt(ctx, f, p, func(ctx context.Context) (int64, error) { return ino.reserveEnd(ctx, int64(len(p))) })
+	}
+	<-ino.appends.turn
+	return off, n, err
+}
+
+// appendAt writes p at the offset that end returns.
+func (ino *inode) appendAt(ctx context.Context, f *File, p []byte, end func(context.Context) (int64, error)) (off int64, n int, err error) {
+	placed := false
+	n, err = ino.betweenTruncations(ctx, func(from int64) (n int, _ int64, err error) {
+		if err = ino.admit(ctx); err != nil {
+			return 0, off, err
+		}
+		grown, err := ino.mayAdd(ctx, func() int64 {
+			if placed {
+				return off + int64(len(p)) - ino.size
+			}
+			return int64(len(p))
+		})
+		if err != nil {
+			return 0, off, err
+		}
+		defer grown()
+		if placed {
+			_, err = ino.useRange(ctx, nil, off, off+int64(len(p)))
+		} else {
+			off, err = end(ctx)
+		}
+		if err != nil {
+			return 0, off, err
+		}
+		placed = true
+		had := written(off, len(p), from)
+		n, err = ino.writeAdmitted(ctx, f, noLease, p[had:], off+int64(had))
+		ino.endPlacing()
+		return had + n, off + int64(had+n), err
+	})
+	return off, n, err
+}
+
+// noLease is a count of ranges.drops that no file has: a write to a shared file then waits for the targets, whatever ranges the client has.
+const noLease = math.MaxUint64
+
+var errShared = errors.New("other clients use the file")
+
+// ownEnd returns the end of a file that only this client uses. It stays so until endPlacing.
+func (ino *inode) ownEnd(context.Context) (int64, error) {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if ino.cache != attr.CacheReadWrite {
+		return 0, errShared
+	}
+	ino.appends.placing = true
+	return ino.size, nil
+}
+
+func (ino *inode) endPlacing() {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if ino.appends.placing && ino.recallsWaiting > 0 {
+		ino.change.Broadcast()
+	}
+	ino.appends.placing = false
+}
+
+// awaitPlaced waits for an append that began before the lease was recalled.
+func (ino *inode) awaitPlaced(ctx context.Context) error {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.wait(ctx, func() bool { return !ino.appends.placing })
+}
+
+// appendShared appends under the file's lock for appends, and ends the turn. Bytes that are on their way would land on those of the next append. So the
+// append goes on when its caller gives up, with a copy of p.
+func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, int, error) {
+	fs := ino.fs
+	ctx, done := fs.callContext(ctx)
+	defer done()
+	lock := attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}
+	locked := fs.meta.Lock(ctx, ino.id, lock, true)
+	var off int64
+	var n int
+	var err error
+	appended := make(chan struct{})
+	p = slices.Clone(p)
+	ino.mu.Lock()
+	ino.users++
+	ino.mu.Unlock()
+	go func() {
+		defer func() { <-ino.appends.turn }()
+		defer ino.endUse()
+		if err = locked; err == nil {
+			off, n, err = ino.appendAt(fs.ctx, f, p, ino.sharedEnd)
+		}
+		close(appended)
+		if err != nil {
+			_ = ino.flush(fs.ctx) // the handle reports what is refused
+		}
+		lock.Type = attr.Unlock
+		for errors.Is(fs.meta.Lock(fs.ctx, ino.id, lock, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft client's timeout
+		}
+	}()
+	select {
+	case <-appended:
+		return off, n, err
+	case <-ctx.Done():
+		return 0, 0, ended(ctx)
+	}
+}
+
+// sharedEnd returns the end of a shared file, after all clients have written what they keep of it.
+func (ino *inode) sharedEnd(ctx context.Context) (int64, error) {
+	if off, err := ino.ownEnd(ctx); err == nil { // the lease has come back
+		return off, nil
+	}
+	if ino.fs.ranges == nil {
+		a, err := ino.fs.Getattr(ctx, ino.id)
+		return a.Size, err
+	}
+	a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
+	return a.Size, err
+}
+
+// reserveEnd has the metadata service make the file n bytes longer, and returns where they begin.
+func (ino *inode) reserveEnd(ctx context.Context, n int64) (off int64, err error) {
+	ino.mu.Lock()
+	behind := ino.reportedEdits < ino.leasedEdits || ino.unreportedEnd > 0 // the service does not know the end yet
+	ino.mu.Unlock()
+	if behind {
+		err = ino.commitAttr(ctx)
+	}
+	for err == nil {
+		off, err = ino.fs.meta.ReserveAppend(ctx, ino.id, n)
+		if !errors.Is(err, rfs.ErrWouldBlock) {
+			break
+		}
+		err = ino.writeThrough(ctx)
+	}
+	if err != nil {
+		return 0, err
+	}
+	ino.mu.Lock()
+	ino.grow(off + n)
+	ino.mu.Unlock()
+	_, err = ino.useRange(ctx, nil, off, off+n)
+	return off, err
+}
