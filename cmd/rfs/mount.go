@@ -54,7 +54,8 @@ Options for -o and /etc/fstab:
     metrics=HOST:PORT          serve /metrics for Prometheus and /debug/pprof at this address (default: none)`
 
 func newMount(o *options) *cobra.Command {
-	var opts, source, job string
+	var lists []string
+	var source, job string
 	var background bool
 	c := &cobra.Command{
 		Use:   "mount DIR",
@@ -75,6 +76,7 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
   echo '/etc/rfs/client.toml /scratch rfs _netdev,nofail 0 0' >> /etc/fstab`,
 		Args: cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
+			opts := strings.Join(lists, ",")
 			if job == "" && c.Flags().Changed("job") { // an unset variable of a script: without a job, all files would be mounted
 				return cli.Usage("mount --job: the name of the job is empty")
 			}
@@ -91,7 +93,7 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
 			return serveMount(c.Context(), o, args[0], opts, source, job)
 		},
 	}
-	c.Flags().StringVarP(&opts, "options", "o", "", "mount `OPTIONS`, separated by commas")
+	c.Flags().StringArrayVarP(&lists, "options", "o", nil, "mount `OPTIONS`, separated by commas")
 	c.Flags().BoolVarP(&background, "background", "b", false, "return once the file system is mounted")
 	c.Flags().StringVar(&job, "job", "", "mount only the space of `JOB`")
 	_ = c.RegisterFlagCompletionFunc("job", o.complete(jobNames))

@@ -15,7 +15,7 @@ import (
 
 // newMountHelper returns the command that mount(8) calls: mount.rfs SOURCE DIR [-sfnv] [-o options].
 func newMountHelper() *cobra.Command {
-	var opts string
+	var lists []string
 	var fake, sloppy, noMtab, verbose bool
 	c := &cobra.Command{
 		Use:     "mount.rfs SOURCE DIR [-sfnv] [-o OPTIONS]",
@@ -28,7 +28,7 @@ func newMountHelper() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			opts = strings.Join(append(withheldOptions(args[1]), opts), ",")
+			opts := strings.Join(append(withheldOptions(args[1]), lists...), ",")
 			mo, err := mount.ParseOptions(mount.DefaultOptions(true), opts, sloppy)
 			if err != nil {
 				return cli.Usage("%w", err)
@@ -46,7 +46,7 @@ func newMountHelper() *cobra.Command {
 			return mountInBackground(c.Context(), append(mountFlags(o), "-o", opts, "--source", args[0]), args[1])
 		},
 	}
-	c.Flags().StringVarP(&opts, "options", "o", "", "mount `OPTIONS`, separated by commas")
+	c.Flags().StringArrayVarP(&lists, "options", "o", nil, "mount `OPTIONS`, separated by commas")
 	c.Flags().BoolVarP(&fake, "fake", "f", false, "check the options, but do not mount")
 	c.Flags().BoolVarP(&sloppy, "sloppy", "s", false, "ignore unknown options")
 	c.Flags().BoolVarP(&noMtab, "no-mtab", "n", false, "accepted for mount(8); has no effect")
