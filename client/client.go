@@ -220,6 +220,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.ctx, fs.stop = context.WithCancelCause(context.Background())
 	fs.stats = newStats()
 	fs.refused.init()
+	fs.copies.room = min(maxCopies, cfg.Memory/2)
 	fs.held.packing = semaphore.NewWeighted(1)
 	fs.spareMem = fs.dirtyMem.Spare(0)
 	fs.owing.init(cfg.Memory/8, fs.spareMem, cfg.Memory/8)

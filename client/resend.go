@@ -17,10 +17,10 @@ import (
 // versions, and sends them again when the map says that their slot has lost writes. Targets that restart take no old tags, so a copy gets a
 // new one. It therefore goes only where it covers nothing newer: the stripe has no later version, and no other client has changed the file or is writing it.
 //
-// The copies are on the heap, which costs three allocations for each. A stream pays that for the first half of maxCopies only.
+// The copies are on the heap, which costs three allocations for each. A stream pays that for the first half of that memory only.
 
 const (
-	// maxCopies bounds the memory of the copies, in bytes. The oldest make room for new ones.
+	// maxCopies bounds the memory of the copies, in bytes, as does half of Config.Memory. The oldest make room for new ones.
 	maxCopies = 64 << 20
 	// copyOverhead is what a copy takes beside its payload, in bytes.
 	copyOverhead = 512
@@ -50,6 +50,7 @@ type sentCopies struct {
 	mu   sync.Mutex
 	list []*sentCopy
 	size int64
+	room int64 // the most that size may be
 }
 
 // commitCopy is commit that keeps a copy of the version. files are those of a pack.
@@ -72,7 +73,7 @@ func (w *version) keepCopy(files []rfs.InodeID) {
 		n += parts[i].view.n
 	}
 	all.mu.Lock()
-	crowded := all.size+int64(n) > maxCopies/2
+	crowded := all.size+int64(n) > all.room/2
 	all.mu.Unlock()
 	if crowded && n > int(l.K)*int(l.Cell) {
 		return
@@ -94,7 +95,7 @@ func (s *sentCopies) add(c *sentCopy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.list, s.size = append(s.list, c), s.size+c.size()
-	for s.size > maxCopies {
+	for s.size > s.room {
 		s.size -= s.list[0].size()
 		s.list[0], s.list = nil, s.list[1:]
 	}

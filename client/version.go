@@ -39,7 +39,7 @@ func (ino *inode) plan(b *stripeBuf) plan {
 	case exclusive && start >= ino.zerosFrom && b.cheaperFull():
 		p = plan{kind: wire.Full, all: start < ino.emptyFrom}
 	}
-	p.replaces = start < ino.reportedSize
+	p.replaces = start < ino.reportedSize && !ino.owed.Load() // reports wait for owed bytes
 	end := start + b.end()
 	ino.zerosFrom = max(ino.zerosFrom, end)
 	if ino.emptyFrom < end {
