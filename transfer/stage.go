@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 
 	"golang.org/x/sync/errgroup"
 
@@ -88,7 +87,7 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	if c.journal, err = openJournal(c.journalPath(s.Share)); err != nil {
 		return r, fmt.Errorf("stage to %s: %w", s.To, err)
 	}
-	if err := withoutUmask(func() error { return c.plan(ctx) }); err != nil {
+	if err := cmp.Or(withoutUmask(func() error { return c.plan(ctx) }), c.checkManifest()); err != nil {
 		c.journal.removeIfEmpty()
 		return r, fmt.Errorf("stage %s: %w", s.From, err)
 	}
@@ -260,9 +259,6 @@ func (c *stageCopy) note(ctx context.Context, f staged) error {
 	}
 	if err != nil {
 		c.fail(f.path, err)
-		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // nor will the others find room
-			return fmt.Errorf("%s: %w", c.To, err)
-		}
 		return nil
 	}
 	c.mu.Lock()

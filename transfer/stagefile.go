@@ -131,7 +131,7 @@ func (c *stageCopy) store(ctx context.Context, in *original, e *Entry) (r Result
 		c.bytes(-e.Size)
 		e.SHA256, r.Resumed, err = c.copyTo(ctx, in, out)
 	}
-	if errors.Is(err, ErrMismatch) {
+	if errors.Is(err, ErrMismatch) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // smaller files may still fit
 		return r, errors.Join(err, to.Remove(part))
 	}
 	if err != nil {

@@ -110,6 +110,23 @@ func (c *stageCopy) plan(ctx context.Context) error {
 	return c.journal.add(newEntry(".", info)) // for later tries, and for the share that seals
 }
 
+// checkManifest refuses a manifest that would replace one of the copies.
+func (c *stageCopy) checkManifest() error {
+	if c.Manifest == "" || c.to == nil {
+		return nil
+	}
+	in, err := os.Stat(filepath.Dir(c.Manifest))
+	for _, n := range c.names {
+		if err != nil || filepath.Base(n.path) != filepath.Base(c.Manifest) {
+			continue
+		}
+		if dir, err := c.to.Stat(filepath.Dir(n.path)); err == nil && os.SameFile(dir, in) {
+			return fmt.Errorf("the manifest %s would replace the copy of %s: give it another name: %w", c.Manifest, n.path, rfs.ErrInvalid)
+		}
+	}
+	return nil
+}
+
 // walk adds a name and all below it. The functions of io/fs cannot do that: they refuse names that are not UTF-8.
 func (c *stageCopy) walk(ctx context.Context, path string, info fs.FileInfo) error {
 	if err := cmp.Or(ctx.Err(), c.add(path, info)); err != nil || !info.IsDir() || c.failed[path] {
