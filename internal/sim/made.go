@@ -228,12 +228,12 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 	}
 	var p [8]byte
 	n, err := f.ReadAt(ctx, p[:], 0)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return errors.Join(err, f.Close(ctx))
-	}
 	w.h.mu.Lock()
 	written := slices.ContainsFunc(w.h.made, func(o *madeOp) bool { return o.written && o.inode == ino && o.ret > 0 && o.ret < before })
 	w.h.mu.Unlock()
+	if err != nil && !errors.Is(err, io.EOF) && (written || !errors.Is(err, rfs.ErrCorrupt)) { // its writer may have died with the bytes, after a stat
+		return errors.Join(err, f.Close(ctx))
+	}
 	if written && binary.BigEndian.Uint64(p[:]) != uint64(ino) {
 		// A client whose session has ended may not have heard of it. The file may have been removed, and its bytes with it, since then.
 		if _, err := w.m.Open(ctx, ino, client.OpenRead); errors.Is(err, rfs.ErrSessionLost) {
