@@ -50,7 +50,7 @@ func TestALimitOfFilesIsExact(t *testing.T) {
 	if _, ok := mknod(idle, its, "late", attr.TypeFile); ok || made.Load() != limit-1 || used().Files != limit {
 		t.Fatalf("%d files were made beside the top directory, and %d count; the limit is %d", made.Load(), used().Files, limit)
 	}
-	// What a client removes is free for it at once, in other directories too.
+	// The room of removed files is free for their client at once, in other directories too.
 	for i := range 10 {
 		if _, err := idle.Unlink(t.Context(), its, fmt.Sprint(i)); err != nil {
 			t.Fatal(err)

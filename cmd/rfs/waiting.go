@@ -79,11 +79,11 @@ func (o *options) jobConfigOf(c *cobra.Command, _ []string) (config.Client, erro
 
 // mountConfigOf returns the configuration of `rfs mount`.
 func (o *options) mountConfigOf(c *cobra.Command, _ []string) (config.Client, error) {
-	opts, err := c.Flags().GetString("options")
+	lists, err := c.Flags().GetStringArray("options")
 	if err != nil {
 		return config.Client{}, err
 	}
-	mo, err := mount.ParseOptions(mount.DefaultOptions(true), opts, true)
+	mo, err := mount.ParseOptions(mount.DefaultOptions(true), strings.Join(lists, ","), true)
 	if err != nil {
 		return config.Client{}, err
 	}

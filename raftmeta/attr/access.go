@@ -160,7 +160,7 @@ func refusal(role rfs.KeyRole, what string, r right) error {
 		takes += " or a scheduler's"
 	}
 	if role == rfs.KeyScheduler {
-		return fmt.Errorf("%s: %w: the cluster key is a scheduler's, which is for the spaces of jobs alone (rfs job)", what, rfs.ErrPermission)
+		return fmt.Errorf("%s: %w: its cluster key is a scheduler's, which is for the spaces of jobs alone (rfs job)", what, rfs.ErrPermission)
 	}
-	return fmt.Errorf("%s: %w: the cluster key is a %s's, and this takes %s", what, rfs.ErrPermission, role, takes)
+	return fmt.Errorf("%s: %w: its cluster key is a %s's, and this takes %s", what, rfs.ErrPermission, role, takes)
 }

@@ -24,7 +24,7 @@ type lapse struct {
 	nonce   uint64    // of its client, whose later sessions do not count as others
 	at      int64     // ns since 1970
 	locked  bool      // the session had locks of the file, or answered for them
-	spared  attr.Uses // what no other client has done since
+	spared  attr.Uses // uses that no other client has made since
 }
 
 const (
