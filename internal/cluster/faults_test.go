@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -276,27 +277,25 @@ func TestClientCutOff(t *testing.T) {
 }
 
 // The client's cable is pulled for longer than its session's lease, so that other clients may change its files.
-// Programs on the client get errors, its mount returns no old data, and the next mount finds all synced files.
+// None does. So the program that was writing goes on with the mount's next session, and the next mount finds all its bytes.
 func TestClientLost(t *testing.T) {
 	m := start(t)
 	b := content(5, 16<<20)
 	mounttest.Check(t, store("synced", b, nil))
 	before := m.expired()
 	err := store("lost", b, func() {
+		top, err := os.Open(filepath.Dir(mounted("lost")))
+		mounttest.Check(t, err)
+		mounttest.Check(t, errors.Join(top.Sync(), top.Close())) // a name that is not reported ends with the session
 		m.do("cut", "client")
 		mounttest.Eventually(t, "the session expires", func() bool { return m.expired() > before })
 		m.do("heal", "client")
 	})
-	if err == nil {
-		t.Error("a program was not told that its session was lost while it wrote")
-	}
-	if _, err := os.ReadFile(mounted("synced")); err == nil {
-		t.Error("the mount of a lost session reads")
-	}
+	mounttest.Check(t, err)
+	mounttest.Check(t, verify("synced", b, nil))
 	m.do("kill", "client", "TERM")
 	m.restart("client")
 	mounttest.Check(t, verify("synced", b, nil))
-	mounttest.Check(t, store("lost", b, nil))
 	mounttest.Check(t, verify("lost", b, nil))
 }
 
