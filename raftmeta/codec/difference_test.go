@@ -170,7 +170,7 @@ func TestDifferenceThatDoesNotFit(t *testing.T) {
 			t.Errorf("a map %s: %v", name, err)
 		}
 	}
-	now.Version++
+	now.Version = placement.Newest + 1
 	h = NewMapHistory(was)
 	h.Note(now)
 	if _, err := Advance(was, h.Difference(was.Epoch)); !errors.Is(err, attr.ErrTooOld) {
