@@ -23,8 +23,8 @@ type plan struct {
 	all bool
 	// together has the slot's leader write the stripe with the bytes of other clients, if they come soon. Else the version is Partial.
 	together bool
-	// replaces says that the file has had bytes in the stripe.
-	replaces bool
+	// changes says that other clients may know the file with other bytes.
+	changes bool
 }
 
 // plan chooses a Full version if b has every byte of the stripe, or if the missing ones are
@@ -39,7 +39,7 @@ func (ino *inode) plan(b *stripeBuf) plan {
 	case exclusive && start >= ino.zerosFrom && b.cheaperFull():
 		p = plan{kind: wire.Full, all: start < ino.emptyFrom}
 	}
-	p.replaces = start < ino.reportedSize && !ino.owed.Load() // reports wait for owed bytes
+	p.changes = ino.reportedSize > 0 && !ino.owed.Load() // reports wait for owed bytes
 	end := start + b.end()
 	ino.zerosFrom = max(ino.zerosFrom, end)
 	if ino.emptyFrom < end {
@@ -69,7 +69,7 @@ func (ino *inode) writeStripe(b *stripeBuf, p plan) error {
 	fs := ino.fs
 	ctx, done := fs.callContext(fs.ctx)
 	defer done()
-	if meta, ok := fs.meta.(packMeta); ok && p.replaces { // an old checkpoint goes only when the new one is there
+	if meta, ok := fs.meta.(packMeta); ok && p.changes { // an old checkpoint goes only when the new one is there
 		if err := meta.Precede(ctx, ino.id); err != nil {
 			return err
 		}
