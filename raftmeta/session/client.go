@@ -239,6 +239,8 @@ func isVisible(cmd *metapb.Command) bool {
 	case *metapb.Command_Create, *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Unlink, *metapb.Command_Rename,
 		*metapb.Command_Setattr, *metapb.Command_Setxattr, *metapb.Command_Removexattr, *metapb.Command_ReserveAppend:
 		return true
+	case *metapb.Command_Open: // a file whose writer dies gets a new mtime
+		return attr.OpenMode(op.Open.GetMode())&attr.OpenWrite != 0
 	case *metapb.Command_Lock:
 		return attr.LockType(op.Lock.GetSpec().GetType()) == attr.Unlock
 	}
