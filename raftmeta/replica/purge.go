@@ -100,6 +100,8 @@ func (c *cleaner) purge() (more bool) {
 		b, err := c.removedAfter(m, at, runs)
 		if err != nil {
 			c.l.r.log.Error("removed files not read", "err", err)
+		}
+		if err != nil || b == nil {
 			c.end(runs)
 			continue
 		}
@@ -159,7 +161,7 @@ func (c *cleaner) recordPurged() {
 	}
 }
 
-// removedAfter reads the batch after the cursor of some targets.
+// removedAfter reads the batch after the cursor of some targets. It returns nil while bytes of files that a dead client never reported may still arrive.
 func (c *cleaner) removedAfter(m *placement.Map, at uint64, runs []purgeRun) (b *removedFiles, err error) {
 	b = new(removedFiles)
 	if !m.Has(placement.Version2) {
@@ -168,6 +170,10 @@ func (c *cleaner) removedAfter(m *placement.Map, at uint64, runs []purgeRun) (b 
 		return b, err
 	}
 	files, last, err := c.l.r.st.Queued(at, purgeBatch)
+	unreported := slices.ContainsFunc(files, func(f state.Purge) bool { return f.Layout.K == 0 })
+	if now := c.l.r.st.Summary(); unreported && !c.l.fenced(now.Map, now.FenceBelow) {
+		return nil, err
+	}
 	b.last = last
 	b.divide(c.l.r.st.Map(), files, runs) // a map that is older than the files could lack a target which their slots had got by then
 	return b, err
