@@ -413,7 +413,7 @@ func TestEndangeredSlotsFirst(t *testing.T) {
 	m := &placement.Map{Epoch: 1}
 	var ids []rfs.TargetID
 	for i := range 7 {
-		id := rfs.NewUUID()
+		id := rfs.UUID{byte(i + 1)} // with random ids, all slots of a target may be equally endangered
 		ids = append(ids, id)
 		m.Nodes = append(m.Nodes, placement.Node{ID: id, Domain: string(rune('a' + i))})
 		m.Targets = append(m.Targets, placement.Target{ID: id, Node: id, State: placement.Up, Weight: 1})
