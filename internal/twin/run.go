@@ -45,8 +45,9 @@ type run struct {
 	name     string // of the directory
 	programs map[place]*program
 	used     Mechanisms
-	last     int         // the mount of the last step
-	watchdog *time.Timer // kills the mounts if a step does not end
+	last     int               // the mount of the last step
+	left     [mounts]time.Time // when the turn passed from each mount to another
+	watchdog *time.Timer       // kills the mounts if a step does not end
 	stuck    atomic.Bool
 
 	mu     sync.Mutex
@@ -175,9 +176,9 @@ const keptByKernel = 30 * time.Millisecond
 func (r *run) take(s Step, twin bool) (result, error) {
 	r.watchdog.Reset(patience)
 	at := place{s.Who, twin}
-	if !twin && mountOf(s.Who) != r.last {
-		r.last = mountOf(s.Who)
-		time.Sleep(keptByKernel)
+	if m := mountOf(s.Who); !twin && m != r.last {
+		r.left[r.last], r.last = time.Now(), m
+		time.Sleep(keptByKernel - time.Since(r.left[m]))
 	}
 	if tools[s.Call] != "" {
 		return r.runTool(at, s)

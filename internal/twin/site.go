@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -31,6 +32,7 @@ const (
 //	DIR/mnt/N    the mounts
 type Site struct {
 	bin, dir string
+	host     string // a loopback address of its own, so that no other site takes a port that is free for a moment
 	daemon   *process
 	guard    *exec.Cmd
 	alive    io.Closer // the guard removes the site when this is closed
@@ -45,7 +47,7 @@ const guardScript = `cat; for m in "$0"/mnt/* "$0"/disk "$0"/local; do umount -c
 
 // NewSite starts a cluster of the programs rfs and rfsd in bin, in a new directory below tmp.
 func NewSite(bin, tmp string) (_ *Site, err error) {
-	s := new(Site)
+	s := &Site{host: fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), 1+rand.N(254))}
 	if s.bin, err = filepath.Abs(bin); err != nil {
 		return nil, err
 	}
@@ -94,7 +96,7 @@ func (s *Site) create() error {
 
 func (s *Site) configure() error {
 	const transport = "[transport]\nmode = \"tcp\"\narena = \"96MiB\"\nwindow = \"16MiB\"\n"
-	address, err := freeAddress()
+	address, err := s.freeAddress()
 	if err != nil {
 		return err
 	}
@@ -122,8 +124,8 @@ session_lease = "%v"
 	return errors.Join(os.WriteFile(s.path("rfsd.toml"), []byte(daemon), 0o600), os.WriteFile(s.path("client.toml"), []byte(cluster+transport), 0o600))
 }
 
-func freeAddress() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+func (s *Site) freeAddress() (string, error) {
+	l, err := net.Listen("tcp", s.host+":0")
 	if err != nil {
 		return "", err
 	}
@@ -136,21 +138,16 @@ func (s *Site) startDaemon() (err error) {
 }
 
 func (s *Site) mountImage(name string) error {
-	return s.command("mount", "-o", "loop,noinit_itable", s.path(name+".img"), s.path(name))
+	return s.command("mount", "-o", "loop,noinit_itable,discard", s.path(name+".img"), s.path(name))
 }
 
 // cutPower stops the daemon and the mounts that fail with it at one moment, drops what the disk has not flushed, and starts the daemon again.
 func (s *Site) cutPower(failing []*mount) error {
-	const shutdown, withoutFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
-	disk, err := os.Open(s.path("disk"))
-	if err != nil {
-		return err
-	}
 	for _, m := range failing {
 		m.signal(unix.SIGSTOP)
 	}
 	s.daemon.signal(unix.SIGSTOP)
-	err = errors.Join(unix.IoctlSetPointerInt(int(disk.Fd()), shutdown, withoutFlush), disk.Close())
+	err := s.stopDisk()
 	s.daemon.kill()
 	for _, m := range failing {
 		m.kill()
@@ -159,6 +156,14 @@ func (s *Site) cutPower(failing []*mount) error {
 		return fmt.Errorf("cut the power: %w", err)
 	}
 	return s.startDaemon()
+}
+
+func (s *Site) stopDisk() error {
+	const shutdown, withoutFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+	// A child that another site starts now would keep the disk busy until its exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return withFile(s.path("disk"), unix.O_RDONLY, func(fd int) error { return unix.IoctlSetPointerInt(fd, shutdown, withoutFlush) })
 }
 
 // Logs returns the last lines that the daemon and the mounts have logged in the last run.
@@ -216,7 +221,7 @@ type mount struct {
 
 // mount returns a new mount when it serves.
 func (s *Site) mount() (*mount, error) {
-	metrics, err := freeAddress()
+	metrics, err := s.freeAddress()
 	if err != nil {
 		return nil, err
 	}
