@@ -35,7 +35,7 @@ var layers = [][]string{
 	{"rfs/client/...", "rfs/server/..."},
 	{"rfs/node/..."},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
-	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/..."},
+	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient"},
 	{"rfs/cmd/..."},
 }
 

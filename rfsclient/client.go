@@ -1,0 +1,150 @@
+package rfsclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/client"
+	"rfs/client/resume"
+	"rfs/internal/config"
+	"rfs/mount"
+	"rfs/node"
+)
+
+// A Client is a session with a cluster. Its methods may be called from any goroutine. One Client is enough for a program.
+type Client struct {
+	cluster *node.Cluster
+	first   *client.FS // of the first session; closing it closes its successors
+	files   *resume.FS
+
+	uid, gid, umask uint32 // of new files
+
+	ctx    context.Context // of all calls; Close cancels it
+	cancel context.CancelFunc
+	calls  sync.RWMutex // shared by the calls under way, whose buffers Close must not unmap
+}
+
+// Open connects to the cluster that a client configuration names, such as /etc/rfs/client.toml. If the cluster does not
+// answer within the configuration's timeout (60 s by default), Open fails with rfs.ErrUnavailable, also without soft = true.
+func Open(configPath string) (*Client, error) {
+	if _, err := os.Stat(configPath); err != nil { // LoadClient's error does not match fs.ErrNotExist, and names a flag
+		return nil, fmt.Errorf("rfsclient: configuration: %w", err)
+	}
+	cfg, err := config.LoadClient(configPath)
+	if err != nil {
+		return nil, fmt.Errorf("rfsclient: %w", err)
+	}
+	cluster, err := node.Connect(cfg, logger())
+	if err != nil {
+		return nil, fmt.Errorf("rfsclient: %w", err)
+	}
+	c, err := openSession(cluster)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("rfsclient: cluster of %s: %w", configPath, err), cluster.Close())
+	}
+	return c, nil
+}
+
+func openSession(cluster *node.Cluster) (*Client, error) {
+	timeout := cluster.Config.Timeout.Duration
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	first, err := cluster.Files(ctx)
+	if err != nil && ctx.Err() != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+		defer cancel()
+		err = errors.Join(fmt.Errorf("no answer in %v: %w", timeout, rfs.ErrUnavailable), node.Reach(ctx, cluster.Config))
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{cluster: cluster, first: first, uid: uint32(os.Geteuid()), gid: uint32(os.Getegid()), umask: umask()}
+	c.files = resume.New(first, true, func(rfs.InodeID) {}, logger()) // no kernel keeps pages that a recall must drop
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c, nil
+}
+
+// umask returns the process's umask, or 077 without /proc. umask(2) cannot read it without changing it for all threads.
+func umask() uint32 {
+	status, _ := os.ReadFile("/proc/self/status")
+	_, rest, _ := strings.Cut(string(status), "\nUmask:\t")
+	octal, _, _ := strings.Cut(rest, "\n")
+	mask, err := strconv.ParseUint(octal, 8, 32)
+	if err != nil {
+		return 0o077
+	}
+	return uint32(mask)
+}
+
+// Close writes all unwritten bytes and names, closes the open files, and ends the session. It does not sync. Calls under
+// way fail with fs.ErrClosed. If the cluster does not answer, Close gives up after about the configuration's timeout,
+// but tries small new files for 30 s in any case. An error means that bytes or names may be lost.
+func (c *Client) Close() error {
+	c.cancel()
+	c.calls.Lock()
+	defer c.calls.Unlock()
+	if c.first == nil {
+		return fmt.Errorf("rfsclient: close: %w", fs.ErrClosed)
+	}
+	c.files.Stop()
+	ctx, cancel := context.WithTimeout(context.Background(), c.cluster.Config.Timeout.Duration)
+	defer cancel()
+	err := errors.Join(c.first.Close(ctx), c.cluster.Close())
+	c.first = nil
+	if err != nil {
+		return fmt.Errorf("rfsclient: close: %w", withErrno(err))
+	}
+	return nil
+}
+
+// call runs f unless the Client is closed, and returns its error as package os would. f must not use call again.
+func (c *Client) call(f func() error) error {
+	c.calls.RLock()
+	defer c.calls.RUnlock()
+	if c.ctx.Err() != nil {
+		return fs.ErrClosed
+	}
+	err := f()
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, client.ErrClosed), errors.Is(err, context.Canceled) && c.ctx.Err() != nil:
+		return fs.ErrClosed
+	}
+	return withErrno(err)
+}
+
+// withErrno returns the errno that a mount has for err. The errno stands alone, as os.IsNotExist needs it, unless err
+// is a fault of the cluster: a mount logs these, and here the caller gets the cause.
+func withErrno(err error) error {
+	errno, fault := mount.Errno(err)
+	if !fault {
+		return errno
+	}
+	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, rfs.ErrUnavailable) {
+		err = fmt.Errorf("%w: %w", rfs.ErrUnavailable, err)
+	}
+	return fmt.Errorf("%w: %w", errno, err)
+}
+
+func pathError(op, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &fs.PathError{Op: op, Path: name, Err: err}
+}
+
+func linkError(op, oldname, newname string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &os.LinkError{Op: op, Old: oldname, New: newname, Err: err}
+}

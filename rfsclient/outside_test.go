@@ -1,0 +1,40 @@
+package rfsclient_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestAnotherModule builds the go.mod and the program of docs/go.md outside the checkout, and runs the program.
+func TestAnotherModule(t *testing.T) {
+	t.Parallel()
+	checkout, err := filepath.Abs("..")
+	check(t, err)
+	page, err := os.ReadFile("../docs/go.md")
+	check(t, err)
+	sums, err := os.ReadFile("../go.sum") // in the place of `go mod tidy`, which may need the network
+	check(t, err)
+	block := func(start string) string {
+		m := regexp.MustCompile("(?s)\n```\\w*\n(" + start + " .*?)```").FindSubmatch(page)
+		if m == nil {
+			t.Fatalf("docs/go.md has no block that starts with %q", start)
+		}
+		return string(m[1])
+	}
+	dir := t.TempDir()
+	mod := strings.Replace(block("module"), "=> ../rfs", "=> "+checkout, 1)
+	for name, text := range map[string]string{"go.mod": mod, "go.sum": string(sums), "main.go": block("package")} {
+		check(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+	}
+
+	run := exec.CommandContext(t.Context(), "go", "run", "-mod=mod", ".", os.Getenv("RFS_CONFIG"))
+	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "CGO_ENABLED=0")
+	if out, err := run.CombinedOutput(); err != nil || len(out) > 0 {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	content(t, connect(t, shared), "hello.txt", "hello\n")
+}
