@@ -8,12 +8,3 @@
 // It is built with the tag dpdk and the headers of libdpdk. The libraries are opened at run time, so that the
 // programs also start where there are none.
 package dpdk
-
-// Info describes a port.
-type Info struct {
-	Driver    string
-	MaxPacket int  // bytes of the longest frame; some software drivers name less than they take
-	MaxMTU    int  // bytes
-	Socket    int  // NUMA node, or -1
-	Pieces    bool // sends packets of several pieces
-}

@@ -119,6 +119,16 @@ func TestEachPackageHasADoc(t *testing.T) {
 	}
 }
 
+func TestDocGoHoldsOnlyDocumentation(t *testing.T) {
+	for _, files := range sources(t) {
+		for _, f := range files {
+			if filepath.Base(f.path) == "doc.go" && len(f.ast.Decls) > 0 {
+				t.Errorf("%s has code: move it to a file that is named after it", f.path)
+			}
+		}
+	}
+}
+
 // A file that is built with a tag has a partner that is built without it, so
 // that every build has every name.
 func TestTaggedFilesHavePartners(t *testing.T) {
