@@ -228,6 +228,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.commits.init(fs)
 	fs.shared.kick = make(chan struct{}, 1)
 	events := attr.Events{
+		Opening:    func(nonce uint64) { fs.targets.nonce = nonce },
 		MapChanged: fs.mapChanged,
 		Recall:     fs.recall,
 		SizeWanted: fs.sizeWanted,

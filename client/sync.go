@@ -306,12 +306,12 @@ func (t *targets) flush(id rfs.TargetID, s *targetStats) {
 func (fs *FS) sendSync(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	hdr := wire.AppendCommon(nil, &wire.Common{Target: t, Session: fs.Session()})
+	head := wire.Common{Target: t, Session: fs.Session()}
 	watch := time.AfterFunc(fs.cfg.CallTimeout, func() {
 		defer cancel()
 		for fs.Map().IsUp(t) {
 			attempt, done := context.WithTimeout(ctx, fs.cfg.CallTimeout)
-			_, err := fs.targets.call(attempt, t, wire.OpTargetStat, hdr, nil, nil)
+			_, err := fs.targets.call(attempt, t, wire.OpTargetStat, wire.AppendCommon(nil, &head), nil, nil)
 			done()
 			if err != nil {
 				fs.targets.report(t, err)
@@ -323,7 +323,7 @@ func (fs *FS) sendSync(ctx context.Context, t rfs.TargetID) (transport.Reply, er
 		}
 	})
 	defer watch.Stop()
-	rep, err := fs.targets.call(ctx, t, wire.OpSync, hdr, nil, nil)
+	rep, err := fs.targets.call(ctx, t, wire.OpSync, wire.AppendCommon(nil, &head), nil, nil)
 	if err != nil {
 		fs.targets.report(t, err)
 	}

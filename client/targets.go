@@ -18,7 +18,8 @@ import (
 
 // targets has the connections to the storage daemons, one a node.
 type targets struct {
-	fs *FS
+	fs    *FS
+	nonce uint64 // proves to targets that the session is this client's
 
 	lines transport.Lines
 
@@ -32,7 +33,7 @@ func (t *targets) init(fs *FS) {
 	t.fs, t.lines.T, t.byTarget = fs, fs.cfg.Transport, map[rfs.TargetID]*targetStats{}
 }
 
-// call sends one request to a target, and measures its time.
+// call sends one request to a target, and measures its time. It writes the nonce into hdr, so two calls cannot share one.
 func (t *targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 	return t.callInto(ctx, id, op, hdr, src, dst, nil)
 }
@@ -50,6 +51,7 @@ func targetError(id rfs.TargetID, err error) error { return fmt.Errorf("target %
 
 // callOver is callInto over the connection to the target's node.
 func (t *targets) callOver(ctx context.Context, conn transport.Conn, seen *targetStats, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
+	wire.SetNonce(hdr, t.nonce)
 	begin := time.Now()
 	rep, err := transport.CallInto(ctx, conn, op, hdr, src, dst, into)
 	if err != nil {

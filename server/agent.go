@@ -154,6 +154,7 @@ func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error)
 	s.endSessions(rep.Ended)
 	if rep.EndedBelow != 0 || len(rep.Ended) > 0 {
 		s.cached.end(s.ended.has)
+		s.owners.forget(s.ended.has)
 	}
 	for id, t := range s.targets {
 		if slices.Contains(rep.Down, id) {

@@ -77,6 +77,10 @@ func (s *Server) gather(ctx context.Context, q *request) {
 	if !ok {
 		return
 	}
+	if r.Tag.Session != r.Session && !q.Peer().Role.IsMember() { // the leader writes the part under the session of its tag
+		q.fail(wire.StatusPermission, fmt.Errorf("session %d sends a part with the tag %v of another one", r.Session, r.Tag))
+		return
+	}
 	var hdr []byte
 	switch g := s.gatherings.of(r.Tag); {
 	case q.PayloadLen() > 0:

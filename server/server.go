@@ -13,6 +13,7 @@
 // The other files:
 //
 //	access.go            refuses what the peer's key does not allow
+//	owners.go            refuses requests that name the session of another client
 //	commit.go, read.go, query.go   the other requests
 //	leader.go, fold.go   the stripe's leader settles versions that are not known complete, orders writers, and folds overlays
 //	gather.go            writes the stripes of which several clients have parts
@@ -205,6 +206,7 @@ type Server struct {
 	fetch         chan struct{} // has a token while the map is fetched
 	agent         agent
 	ended         endedSessions
+	owners        owners
 	cached        cachedPages
 	counts        counters
 	failed        chan struct{} // closed when a target has failed
@@ -237,6 +239,7 @@ func New(o Options) (*Server, error) {
 	s.leaderLocks.init()
 	s.gatherings.open, s.gatherings.whole = map[gatherKey]*gathering{}, map[rfs.Tag]*gathering{}
 	s.agent.init()
+	s.owners.init(o.Meta)
 	s.cmap.Store(&placement.Map{})
 	for _, to := range o.Targets {
 		t := newTarget(to, s.clock)
@@ -315,6 +318,9 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 	}()
 	if why := t.outOfService(time.Now()); why != "" {
 		q.fail(wire.StatusUnavailable, errors.New(why))
+		return
+	}
+	if !q.ownsSession(ctx) {
 		return
 	}
 	if c.Session != 0 && q.op != wire.OpAwait { // AWAIT waits for clients

@@ -24,7 +24,7 @@ const (
 // rights is the one table of what the keys' roles allow. It has the operations of the wire by their names, and the messages of the metadata
 // service by their names in meta.proto. An operation that it lacks is for members, and makes a test fail.
 var rights = map[string]right{
-	// Targets. clientFlags restricts some of these further.
+	// Targets. clientFlags restricts some of these further, and a target checks that the session is the client's own.
 	"prepare": sessions, "commit": sessions, "retag": sessions, "abort": sessions, "gather": sessions, "order": sessions, "trim": sessions,
 	"read": sessions, "resolve": sessions, "list": sessions, "sync": sessions, "dropped": sessions, "await": sessions,
 	"target-stat": clients, "scrub": clients,
@@ -51,7 +51,7 @@ var rights = map[string]right{
 	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,
-	"Heartbeat": members,
+	"Heartbeat": members, "ListOwners": members,
 
 	// Administration.
 	"Status": clients | schedulers,

@@ -84,6 +84,8 @@ type Recall struct {
 // Events are the functions that a client with a session calls, each on a goroutine of its
 // own. Any of them may be nil.
 type Events struct {
+	// Opening gets the nonce with which requests to targets prove that the session is theirs. It is called before the session is opened.
+	Opening func(nonce uint64)
 	// MapChanged: the cluster map has a higher epoch than at the last call.
 	MapChanged func(*placement.Map)
 	// Recall writes and commits what is dirty, uses r.Mode from then on, and returns.

@@ -4861,6 +4861,7 @@ type Query struct {
 	//	*Query_TopJobs
 	//	*Query_UseRange
 	//	*Query_Untouched
+	//	*Query_ListOwners
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5088,6 +5089,15 @@ func (x *Query) GetUntouched() *Untouched {
 	return nil
 }
 
+func (x *Query) GetListOwners() *ListOwners {
+	if x != nil {
+		if x, ok := x.Op.(*Query_ListOwners); ok {
+			return x.ListOwners
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5168,6 +5178,10 @@ type Query_Untouched struct {
 	Untouched *Untouched `protobuf:"bytes,70,opt,name=untouched,proto3,oneof"` // since version 3
 }
 
+type Query_ListOwners struct {
+	ListOwners *ListOwners `protobuf:"bytes,75,opt,name=list_owners,json=listOwners,proto3,oneof"` // since version 3
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5206,6 +5220,53 @@ func (*Query_UseRange) isQuery_Op() {}
 
 func (*Query_Untouched) isQuery_Op() {}
 
+func (*Query_ListOwners) isQuery_Op() {}
+
+// ListOwners asks for the nonces of the clients that opened a session and the next ones. Targets check the requests of clients with them.
+type ListOwners struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint32                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOwners) Reset() {
+	*x = ListOwners{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOwners) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOwners) ProtoMessage() {}
+
+func (x *ListOwners) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
+func (*ListOwners) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *ListOwners) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
 // Untouched asks what other clients have not done to a file since a session expired that wrote or locked it.
 type Untouched struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5217,7 +5278,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5229,7 +5290,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5242,7 +5303,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -5276,7 +5337,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5288,7 +5349,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5301,7 +5362,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -5363,7 +5424,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5375,7 +5436,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5388,7 +5449,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -5415,7 +5476,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5488,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5501,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -5460,7 +5521,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5472,7 +5533,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5485,7 +5546,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -5512,7 +5573,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5524,7 +5585,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5537,7 +5598,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -5568,7 +5629,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5580,7 +5641,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5593,7 +5654,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -5647,7 +5708,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +5720,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5672,7 +5733,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -5692,7 +5753,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5704,7 +5765,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5717,7 +5778,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -5743,7 +5804,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5755,7 +5816,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5768,7 +5829,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -5788,7 +5849,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5800,7 +5861,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +5874,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -5838,7 +5899,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5850,7 +5911,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5863,7 +5924,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 type GetMap struct {
@@ -5878,7 +5939,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +5951,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5903,7 +5964,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -5944,7 +6005,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5956,7 +6017,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5969,7 +6030,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -5995,7 +6056,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6007,7 +6068,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6020,7 +6081,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -6039,7 +6100,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6112,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6064,7 +6125,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -6087,7 +6148,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6099,7 +6160,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6112,7 +6173,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -6163,7 +6224,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6175,7 +6236,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6188,7 +6249,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -6236,7 +6297,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6309,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6322,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -6321,17 +6382,18 @@ type Response struct {
 	OwnersLimited uint64         `protobuf:"varint,37,opt,name=owners_limited,json=ownersLimited,proto3" json:"owners_limited,omitempty"` // to an EventsRequest: Raft index of the last change of a user's or group's quota; 0: there was none
 	Jobs          []*Job         `protobuf:"bytes,50,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	Loads         []*JobLoad     `protobuf:"bytes,51,rep,name=loads,proto3" json:"loads,omitempty"`
-	Home          *HeldLocks     `protobuf:"bytes,60,opt,name=home,proto3" json:"home,omitempty"`            // to Lock: from now on the session answers for the locks of the file, of which it holds these
-	Ranges        *RangeLease    `protobuf:"bytes,61,opt,name=ranges,proto3" json:"ranges,omitempty"`        // to UseRange
-	Untouched     uint32         `protobuf:"varint,70,opt,name=untouched,proto3" json:"untouched,omitempty"` // to Untouched: the attr.Uses that surely did not happen
-	Evicted       bool           `protobuf:"varint,71,opt,name=evicted,proto3" json:"evicted,omitempty"`     // to an EventsRequest, with StatusSessionLost: an administrator ended the session
+	Home          *HeldLocks     `protobuf:"bytes,60,opt,name=home,proto3" json:"home,omitempty"`              // to Lock: from now on the session answers for the locks of the file, of which it holds these
+	Ranges        *RangeLease    `protobuf:"bytes,61,opt,name=ranges,proto3" json:"ranges,omitempty"`          // to UseRange
+	Untouched     uint32         `protobuf:"varint,70,opt,name=untouched,proto3" json:"untouched,omitempty"`   // to Untouched: the attr.Uses that surely did not happen
+	Evicted       bool           `protobuf:"varint,71,opt,name=evicted,proto3" json:"evicted,omitempty"`       // to an EventsRequest, with StatusSessionLost: an administrator ended the session
+	Owners        []uint64       `protobuf:"fixed64,75,rep,packed,name=owners,proto3" json:"owners,omitempty"` // to ListOwners: for each number from first on; 0: the session has ended. Empty: first has not begun
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6343,7 +6405,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6356,7 +6418,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -6667,6 +6729,13 @@ func (x *Response) GetEvicted() bool {
 	return false
 }
 
+func (x *Response) GetOwners() []uint64 {
+	if x != nil {
+		return x.Owners
+	}
+	return nil
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6679,7 +6748,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6691,7 +6760,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6704,7 +6773,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -6743,7 +6812,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6755,7 +6824,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6768,7 +6837,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -6830,7 +6899,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6842,7 +6911,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6855,7 +6924,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -6944,7 +7013,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6956,7 +7025,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6969,7 +7038,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -7140,7 +7209,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7152,7 +7221,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7165,7 +7234,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -7221,7 +7290,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7233,7 +7302,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7246,7 +7315,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -7281,7 +7350,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7293,7 +7362,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7306,7 +7375,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -7344,7 +7413,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +7425,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7369,7 +7438,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -7425,7 +7494,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7437,7 +7506,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7450,7 +7519,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -7480,7 +7549,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7492,7 +7561,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7505,7 +7574,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -7557,7 +7626,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7569,7 +7638,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7582,7 +7651,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -7641,7 +7710,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7722,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7666,7 +7735,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -7727,7 +7796,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7739,7 +7808,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7752,7 +7821,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -7823,7 +7892,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7835,7 +7904,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7848,7 +7917,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -7942,7 +8011,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7954,7 +8023,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7967,7 +8036,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -8031,7 +8100,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8043,7 +8112,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8056,7 +8125,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -8104,7 +8173,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8116,7 +8185,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8129,7 +8198,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -8160,7 +8229,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8172,7 +8241,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8185,7 +8254,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -8247,7 +8316,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8259,7 +8328,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8272,7 +8341,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -8357,7 +8426,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8369,7 +8438,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8382,7 +8451,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -8517,7 +8586,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8529,7 +8598,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8542,7 +8611,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Status) GetLeader() bool {
@@ -8565,7 +8634,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8577,7 +8646,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8590,7 +8659,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -8637,7 +8706,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8649,7 +8718,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8662,7 +8731,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -8681,7 +8750,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8693,7 +8762,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8706,7 +8775,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -8727,7 +8796,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8739,7 +8808,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8752,7 +8821,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -8778,7 +8847,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8790,7 +8859,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8803,7 +8872,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -8823,7 +8892,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8835,7 +8904,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8848,7 +8917,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -8870,7 +8939,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8882,7 +8951,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8895,7 +8964,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -8931,7 +9000,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8943,7 +9012,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8956,7 +9025,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Participant) GetKind() string {
@@ -8998,7 +9067,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9010,7 +9079,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9023,7 +9092,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Member) GetId() uint64 {
@@ -9082,7 +9151,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9094,7 +9163,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9107,7 +9176,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -9313,7 +9382,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9325,7 +9394,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9338,7 +9407,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -9391,7 +9460,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9403,7 +9472,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9416,7 +9485,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -9474,7 +9543,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9486,7 +9555,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9499,7 +9568,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -9543,7 +9612,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9555,7 +9624,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9568,7 +9637,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -9977,7 +10046,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x03tag\x18\x02 \x01(\v2\x0f.rfs.metapb.TagR\x03tag\"5\n" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x03R\x04size\"\xb3\b\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\"\xee\b\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12,\n" +
@@ -10001,8 +10070,13 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tlist_jobs\x18( \x01(\v2\x14.rfs.metapb.ListJobsH\x00R\blistJobs\x120\n" +
 	"\btop_jobs\x18) \x01(\v2\x13.rfs.metapb.TopJobsH\x00R\atopJobs\x123\n" +
 	"\tuse_range\x180 \x01(\v2\x14.rfs.metapb.UseRangeH\x00R\buseRange\x125\n" +
-	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouchedB\x04\n" +
-	"\x02op\";\n" +
+	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouched\x129\n" +
+	"\vlist_owners\x18K \x01(\v2\x16.rfs.metapb.ListOwnersH\x00R\n" +
+	"listOwnersB\x04\n" +
+	"\x02op\"\"\n" +
+	"\n" +
+	"ListOwners\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\rR\x05first\";\n" +
 	"\tUntouched\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\"\xd2\x01\n" +
@@ -10072,7 +10146,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x8e\f\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xa6\f\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -10119,7 +10193,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04home\x18< \x01(\v2\x15.rfs.metapb.HeldLocksR\x04home\x12.\n" +
 	"\x06ranges\x18= \x01(\v2\x16.rfs.metapb.RangeLeaseR\x06ranges\x12\x1c\n" +
 	"\tuntouched\x18F \x01(\rR\tuntouched\x12\x18\n" +
-	"\aevicted\x18G \x01(\bR\aevicted\"e\n" +
+	"\aevicted\x18G \x01(\bR\aevicted\x12\x16\n" +
+	"\x06owners\x18K \x03(\x06R\x06owners\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -10378,7 +10453,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),        // 0: rfs.metapb.Request
 	(*LockWait)(nil),       // 1: rfs.metapb.LockWait
@@ -10442,70 +10517,71 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*TrimSwept)(nil),      // 59: rfs.metapb.TrimSwept
 	(*Recovered)(nil),      // 60: rfs.metapb.Recovered
 	(*Query)(nil),          // 61: rfs.metapb.Query
-	(*Untouched)(nil),      // 62: rfs.metapb.Untouched
-	(*UseRange)(nil),       // 63: rfs.metapb.UseRange
-	(*Range)(nil),          // 64: rfs.metapb.Range
-	(*ListQuotas)(nil),     // 65: rfs.metapb.ListQuotas
-	(*Lookup)(nil),         // 66: rfs.metapb.Lookup
-	(*Getattr)(nil),        // 67: rfs.metapb.Getattr
-	(*Readdir)(nil),        // 68: rfs.metapb.Readdir
-	(*Readlink)(nil),       // 69: rfs.metapb.Readlink
-	(*Getxattr)(nil),       // 70: rfs.metapb.Getxattr
-	(*Listxattr)(nil),      // 71: rfs.metapb.Listxattr
-	(*TestLock)(nil),       // 72: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),    // 73: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),         // 74: rfs.metapb.GetMap
-	(*EventDone)(nil),      // 75: rfs.metapb.EventDone
-	(*Openers)(nil),        // 76: rfs.metapb.Openers
-	(*ListSessions)(nil),   // 77: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),      // 78: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),   // 79: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),   // 80: rfs.metapb.ReportTarget
-	(*Response)(nil),       // 81: rfs.metapb.Response
-	(*RangeLease)(nil),     // 82: rfs.metapb.RangeLease
-	(*Quota)(nil),          // 83: rfs.metapb.Quota
-	(*SessionInfo)(nil),    // 84: rfs.metapb.SessionInfo
-	(*Attr)(nil),           // 85: rfs.metapb.Attr
-	(*Layout)(nil),         // 86: rfs.metapb.Layout
-	(*Trim)(nil),           // 87: rfs.metapb.Trim
-	(*OpenResult)(nil),     // 88: rfs.metapb.OpenResult
-	(*DirEntry)(nil),       // 89: rfs.metapb.DirEntry
-	(*Xattrs)(nil),         // 90: rfs.metapb.Xattrs
-	(*Opener)(nil),         // 91: rfs.metapb.Opener
-	(*Statfs)(nil),         // 92: rfs.metapb.Statfs
-	(*MapChunk)(nil),       // 93: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil), // 94: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),  // 95: rfs.metapb.EventsRequest
-	(*Event)(nil),          // 96: rfs.metapb.Event
-	(*Recall)(nil),         // 97: rfs.metapb.Recall
-	(*SizeWanted)(nil),     // 98: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),      // 99: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),  // 100: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),   // 101: rfs.metapb.AdminRequest
-	(*Status)(nil),         // 102: rfs.metapb.Status
-	(*Init)(nil),           // 103: rfs.metapb.Init
-	(*AddMember)(nil),      // 104: rfs.metapb.AddMember
-	(*RemoveMember)(nil),   // 105: rfs.metapb.RemoveMember
-	(*Backup)(nil),         // 106: rfs.metapb.Backup
-	(*Transfer)(nil),       // 107: rfs.metapb.Transfer
-	(*Upgrade)(nil),        // 108: rfs.metapb.Upgrade
-	(*Versions)(nil),       // 109: rfs.metapb.Versions
-	(*Participant)(nil),    // 110: rfs.metapb.Participant
-	(*Member)(nil),         // 111: rfs.metapb.Member
-	(*ReplicaStatus)(nil),  // 112: rfs.metapb.ReplicaStatus
-	(*HoldUp)(nil),         // 113: rfs.metapb.HoldUp
-	(*Rebuild)(nil),        // 114: rfs.metapb.Rebuild
-	(*Balance)(nil),        // 115: rfs.metapb.Balance
-	(*Progress)(nil),       // 116: rfs.metapb.Progress
-	(*CreateJob)(nil),      // 117: rfs.metapb.CreateJob
-	(*EndJob)(nil),         // 118: rfs.metapb.EndJob
-	(*ExtendJob)(nil),      // 119: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),    // 120: rfs.metapb.RemoveFiles
-	(*ListJobs)(nil),       // 121: rfs.metapb.ListJobs
-	(*TopJobs)(nil),        // 122: rfs.metapb.TopJobs
-	(*Job)(nil),            // 123: rfs.metapb.Job
-	(*JobLoad)(nil),        // 124: rfs.metapb.JobLoad
-	(*OpCount)(nil),        // 125: rfs.metapb.OpCount
+	(*ListOwners)(nil),     // 62: rfs.metapb.ListOwners
+	(*Untouched)(nil),      // 63: rfs.metapb.Untouched
+	(*UseRange)(nil),       // 64: rfs.metapb.UseRange
+	(*Range)(nil),          // 65: rfs.metapb.Range
+	(*ListQuotas)(nil),     // 66: rfs.metapb.ListQuotas
+	(*Lookup)(nil),         // 67: rfs.metapb.Lookup
+	(*Getattr)(nil),        // 68: rfs.metapb.Getattr
+	(*Readdir)(nil),        // 69: rfs.metapb.Readdir
+	(*Readlink)(nil),       // 70: rfs.metapb.Readlink
+	(*Getxattr)(nil),       // 71: rfs.metapb.Getxattr
+	(*Listxattr)(nil),      // 72: rfs.metapb.Listxattr
+	(*TestLock)(nil),       // 73: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),    // 74: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),         // 75: rfs.metapb.GetMap
+	(*EventDone)(nil),      // 76: rfs.metapb.EventDone
+	(*Openers)(nil),        // 77: rfs.metapb.Openers
+	(*ListSessions)(nil),   // 78: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),      // 79: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),   // 80: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),   // 81: rfs.metapb.ReportTarget
+	(*Response)(nil),       // 82: rfs.metapb.Response
+	(*RangeLease)(nil),     // 83: rfs.metapb.RangeLease
+	(*Quota)(nil),          // 84: rfs.metapb.Quota
+	(*SessionInfo)(nil),    // 85: rfs.metapb.SessionInfo
+	(*Attr)(nil),           // 86: rfs.metapb.Attr
+	(*Layout)(nil),         // 87: rfs.metapb.Layout
+	(*Trim)(nil),           // 88: rfs.metapb.Trim
+	(*OpenResult)(nil),     // 89: rfs.metapb.OpenResult
+	(*DirEntry)(nil),       // 90: rfs.metapb.DirEntry
+	(*Xattrs)(nil),         // 91: rfs.metapb.Xattrs
+	(*Opener)(nil),         // 92: rfs.metapb.Opener
+	(*Statfs)(nil),         // 93: rfs.metapb.Statfs
+	(*MapChunk)(nil),       // 94: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil), // 95: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),  // 96: rfs.metapb.EventsRequest
+	(*Event)(nil),          // 97: rfs.metapb.Event
+	(*Recall)(nil),         // 98: rfs.metapb.Recall
+	(*SizeWanted)(nil),     // 99: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),      // 100: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),  // 101: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),   // 102: rfs.metapb.AdminRequest
+	(*Status)(nil),         // 103: rfs.metapb.Status
+	(*Init)(nil),           // 104: rfs.metapb.Init
+	(*AddMember)(nil),      // 105: rfs.metapb.AddMember
+	(*RemoveMember)(nil),   // 106: rfs.metapb.RemoveMember
+	(*Backup)(nil),         // 107: rfs.metapb.Backup
+	(*Transfer)(nil),       // 108: rfs.metapb.Transfer
+	(*Upgrade)(nil),        // 109: rfs.metapb.Upgrade
+	(*Versions)(nil),       // 110: rfs.metapb.Versions
+	(*Participant)(nil),    // 111: rfs.metapb.Participant
+	(*Member)(nil),         // 112: rfs.metapb.Member
+	(*ReplicaStatus)(nil),  // 113: rfs.metapb.ReplicaStatus
+	(*HoldUp)(nil),         // 114: rfs.metapb.HoldUp
+	(*Rebuild)(nil),        // 115: rfs.metapb.Rebuild
+	(*Balance)(nil),        // 116: rfs.metapb.Balance
+	(*Progress)(nil),       // 117: rfs.metapb.Progress
+	(*CreateJob)(nil),      // 118: rfs.metapb.CreateJob
+	(*EndJob)(nil),         // 119: rfs.metapb.EndJob
+	(*ExtendJob)(nil),      // 120: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),    // 121: rfs.metapb.RemoveFiles
+	(*ListJobs)(nil),       // 122: rfs.metapb.ListJobs
+	(*TopJobs)(nil),        // 123: rfs.metapb.TopJobs
+	(*Job)(nil),            // 124: rfs.metapb.Job
+	(*JobLoad)(nil),        // 125: rfs.metapb.JobLoad
+	(*OpCount)(nil),        // 126: rfs.metapb.OpCount
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -10554,10 +10630,10 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	3,   // 43: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
 	36,  // 44: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
 	19,  // 45: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	117, // 46: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	118, // 47: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	119, // 48: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	120, // 49: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	118, // 46: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	119, // 47: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	120, // 48: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	121, // 49: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
 	7,   // 50: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
 	16,  // 51: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
 	2,   // 52: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
@@ -10581,92 +10657,93 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	47,  // 70: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
 	45,  // 71: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
 	53,  // 72: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	86,  // 73: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	87,  // 73: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
 	58,  // 74: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
 	38,  // 75: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	66,  // 76: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	67,  // 77: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	68,  // 78: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	69,  // 79: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	70,  // 80: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	71,  // 81: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	72,  // 82: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	73,  // 83: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	74,  // 84: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	75,  // 85: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	78,  // 86: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	80,  // 87: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	76,  // 88: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	77,  // 89: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	65,  // 90: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	121, // 91: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	122, // 92: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	63,  // 93: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	62,  // 94: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	64,  // 95: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	64,  // 96: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	37,  // 97: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	79,  // 98: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	85,  // 99: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	88,  // 100: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	89,  // 101: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	37,  // 102: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	92,  // 103: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	93,  // 104: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	94,  // 105: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	39,  // 106: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	91,  // 107: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	96,  // 108: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	112, // 109: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	85,  // 110: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	81,  // 111: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	109, // 112: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	84,  // 113: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	83,  // 114: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	34,  // 115: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	123, // 116: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	124, // 117: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	27,  // 118: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	82,  // 119: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	64,  // 120: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	34,  // 121: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	34,  // 122: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	86,  // 123: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	87,  // 124: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	21,  // 125: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	18,  // 126: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	38,  // 127: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	85,  // 128: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	90,  // 129: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	125, // 130: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	97,  // 131: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	98,  // 132: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	39,  // 133: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	39,  // 134: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	102, // 135: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	103, // 136: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	104, // 137: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	105, // 138: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	107, // 139: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	106, // 140: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	108, // 141: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	111, // 142: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	39,  // 143: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	110, // 144: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	39,  // 145: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	111, // 146: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	116, // 147: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	79,  // 148: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	114, // 149: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	115, // 150: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	113, // 151: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	123, // 152: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	83,  // 153: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	154, // [154:154] is the sub-list for method output_type
-	154, // [154:154] is the sub-list for method input_type
-	154, // [154:154] is the sub-list for extension type_name
-	154, // [154:154] is the sub-list for extension extendee
-	0,   // [0:154] is the sub-list for field type_name
+	67,  // 76: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	68,  // 77: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	69,  // 78: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	70,  // 79: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	71,  // 80: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	72,  // 81: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	73,  // 82: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	74,  // 83: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	75,  // 84: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	76,  // 85: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	79,  // 86: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	81,  // 87: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	77,  // 88: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	78,  // 89: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	66,  // 90: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	122, // 91: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	123, // 92: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	64,  // 93: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	63,  // 94: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	62,  // 95: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	65,  // 96: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	65,  // 97: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	37,  // 98: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	80,  // 99: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	86,  // 100: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	89,  // 101: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	90,  // 102: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	37,  // 103: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	93,  // 104: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	94,  // 105: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	95,  // 106: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	39,  // 107: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	92,  // 108: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	97,  // 109: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	113, // 110: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	86,  // 111: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	82,  // 112: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	110, // 113: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	85,  // 114: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	84,  // 115: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	34,  // 116: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	124, // 117: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	125, // 118: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	27,  // 119: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	83,  // 120: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	65,  // 121: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	34,  // 122: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	34,  // 123: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	87,  // 124: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	88,  // 125: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	21,  // 126: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	18,  // 127: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	38,  // 128: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	86,  // 129: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	91,  // 130: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	126, // 131: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	98,  // 132: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	99,  // 133: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	39,  // 134: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	39,  // 135: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	103, // 136: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	104, // 137: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	105, // 138: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	106, // 139: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	108, // 140: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	107, // 141: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	109, // 142: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	112, // 143: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	39,  // 144: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	111, // 145: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	39,  // 146: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	112, // 147: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	117, // 148: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	80,  // 149: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	115, // 150: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	116, // 151: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	114, // 152: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	124, // 153: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	84,  // 154: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	155, // [155:155] is the sub-list for method output_type
+	155, // [155:155] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -10751,13 +10828,14 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_TopJobs)(nil),
 		(*Query_UseRange)(nil),
 		(*Query_Untouched)(nil),
+		(*Query_ListOwners)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[92].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[96].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[93].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -10772,7 +10850,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   117,
+			NumMessages:   118,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -43,6 +43,16 @@ func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean b
 	return nil
 }
 
+// SessionOwners returns the nonces of the clients that opened the session first and some of the next ones, or 0 for a session that has
+// ended. The list is empty if first has not begun. It takes a member's key, and version 3 of the cluster.
+func (c *Client) SessionOwners(ctx context.Context, first rfs.SessionID) ([]uint64, error) {
+	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_ListOwners{ListOwners: &metapb.ListOwners{First: uint32(first)}}}, 0)
+	if err != nil {
+		return nil, fmt.Errorf("ask for the owner of session %d: %w", first, err)
+	}
+	return rep.GetOwners(), nil
+}
+
 // Heartbeat renews the lease of a node's targets and reports on them. cursor is
 // that of the last reply, 0 at first.
 func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.TargetReport, cursor uint32) (attr.HeartbeatReply, error) {

@@ -58,6 +58,9 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	if lost := c.session(); lost != nil {
 		<-lost.backlogDone
 	}
+	if ev.Opening != nil {
+		ev.Opening(c.nonce)
+	}
 	sent := time.Now()
 	rep, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: op}})
 	if err != nil {

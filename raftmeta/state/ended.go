@@ -20,6 +20,21 @@ func (s *Machine) SessionOwner(id rfs.SessionID) (nonce uint64, begun bool) {
 	return 0, uint32(id) < s.counters.NextSession
 }
 
+// maxOwners bounds the answer to ListOwners. The mounts of a large job begin together, and a target learns of them with a few queries.
+const maxOwners = 1024
+
+func (s *Machine) listOwners(op *metapb.ListOwners) *metapb.Response {
+	rep := new(metapb.Response)
+	for id := rfs.SessionID(op.GetFirst()); len(rep.Owners) < maxOwners; id++ {
+		nonce, begun := s.SessionOwner(id)
+		if !begun {
+			break
+		}
+		rep.Owners = append(rep.Owners, nonce)
+	}
+	return rep
+}
+
 // tellEnded puts all sessions into rep that have ended since the daemon's cursor. The state lists only the last maxEnded, so a daemon that
 // is further behind hears which sessions have not ended. mu is held.
 func (s *Machine) tellEnded(h *metapb.Heartbeat, rep *metapb.HeartbeatReply) {

@@ -34,6 +34,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.openers(rfs.InodeID(op.Openers.GetInode())), nil
 	case *metapb.Query_Untouched:
 		return s.untouched(op.Untouched), nil
+	case *metapb.Query_ListOwners:
+		return s.listOwners(op.ListOwners), nil
 	case *metapb.Query_ListQuotas:
 		return s.listQuotas(op.ListQuotas)
 	case *metapb.Query_ListJobs:

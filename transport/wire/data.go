@@ -15,7 +15,8 @@ import (
 //
 // Every request begins with the common part:
 //
-//	 0  capability 32       zero until capabilities are issued
+//	 0  nonce 8             with which the client opened its session; zero from servers, and from clients before version 3
+//	 8  reserved 24
 //	32  target 16           that serves the request: a node has several
 //	48  inode 8
 //	56  stripe 4
@@ -161,6 +162,12 @@ func (c *Common) append(b []byte) []byte {
 
 // AppendCommon encodes a request that has only the common part: SYNC, DELETE, TARGET-STAT, SCRUB.
 func AppendCommon(b []byte, c *Common) []byte { return c.append(b) }
+
+// SetNonce puts the nonce of a client into an encoded data request.
+func SetNonce(request []byte, nonce uint64) { le.PutUint64(request, nonce) }
+
+// Nonce returns the nonce in a data request whose common part decodes.
+func Nonce(request []byte) uint64 { return le.Uint64(request) }
 
 // DecodeCommon decodes the common part of any data request.
 func DecodeCommon(b []byte) (c Common, err error) {
