@@ -58,7 +58,7 @@
 //
 // # Planted bugs
 //
-// Eight bugs are planted on the way between the processes (bugs.go), to see that the seeds find them.
+// The bugs of bugs.go are planted between the processes, to check that the seeds find them.
 //
 //	go test ./internal/sim -seed 17               one seed again; with -log, what all processes logged
 //	go test ./internal/sim -seed 17 -release 2    the same, born with the second release
