@@ -85,8 +85,8 @@ func umask() uint32 {
 }
 
 // Close writes all unwritten bytes and names, closes the open files, and ends the session. It does not sync. Calls under
-// way fail with fs.ErrClosed. If the cluster does not answer, Close gives up after about the configuration's timeout,
-// but tries small new files for 30 s in any case. An error means that bytes or names may be lost.
+// way fail with fs.ErrClosed. If the cluster does not answer, Close gives up after the configuration's timeout. Small
+// new files that the targets do not take can add 30 s. An error means that bytes or names may be lost.
 func (c *Client) Close() error {
 	c.cancel()
 	c.calls.Lock()

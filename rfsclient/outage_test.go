@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -34,6 +35,36 @@ func TestClientCloseWritesEverything(t *testing.T) {
 	fails(t, "close of a file", open.Close(), fs.ErrClosed)
 	fails(t, "stat", errOf(c.Stat(dir)), fs.ErrClosed)
 	fails(t, "second close", c.Close(), fs.ErrClosed)
+}
+
+func TestClientCloseEndsCallsUnderWay(t *testing.T) {
+	c := connect(t, shared)
+	dir := newDir(t, c)
+	put(t, c, dir+"/read", large)
+	read := func() error { return errOf(fs.ReadFile(c.FS(), dir+"/read")) }
+	write := func() error {
+		f, err := c.Create(dir + "/written")
+		if err != nil {
+			return err
+		}
+		return errors.Join(errOf(f.Write([]byte(large))), f.Close())
+	}
+	var started, ended sync.WaitGroup
+	for _, call := range []func() error{read, read, write, write} {
+		started.Add(1)
+		ended.Go(func() {
+			err := call()
+			started.Done()
+			for err == nil {
+				err = call()
+			}
+			fails(t, "a call beside Close", err, fs.ErrClosed)
+		})
+	}
+	started.Wait()
+	err := c.Close()
+	ended.Wait()
+	check(t, err)
 }
 
 func TestSyncSurvivesAPowerFailure(t *testing.T) {
