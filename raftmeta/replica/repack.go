@@ -11,7 +11,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// Packs of small files (attr.Place) of which less than a half is left are rewritten, so that a file that stays does not keep the space of all that
+// Packs of small files (attr.Place) that are under half full are rewritten, so that a file that stays does not keep the space of all that
 // were removed. state/pack.go draws the steps. An attempt that fails, or whose leader is gone, is begun again after Options.PackRest.
 
 const (

@@ -47,7 +47,7 @@ type Options struct {
 	// RebuildAfter is how long a target may be down before other targets rebuild its data. It is a minute at most in slots
 	// that would lose data with one more target. Default 10 min.
 	RebuildAfter time.Duration
-	// PackRest is how long less than a half of a pack of small files is left before the pack is rewritten. Default 1 min.
+	// PackRest is how long a pack of small files is under half full before it is rewritten. Default 1 min.
 	PackRest time.Duration
 	// NoBalance keeps slots on their targets, except for those of lost and draining ones.
 	NoBalance bool

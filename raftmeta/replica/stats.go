@@ -29,7 +29,7 @@ type Stats struct {
 	Sessions  int
 	Inodes    uint64
 	Purges    uint64 // removed inodes whose shards are still to be deleted
-	Sparse    int    // packs of small files of which less than a half is left
+	Sparse    int    // packs of small files that are under half full
 	DiskBytes uint64
 }
 

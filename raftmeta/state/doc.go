@@ -27,7 +27,7 @@
 //	r nonce 8 | sequence 8    the answer that it got (metapb.Response)
 //	q number 8                inode removed, its shards not yet
 //	p pack 8                  pack, which has the bytes of small files
-//	b since 8 | pack 8        pack of which less than a half is left
+//	b since 8 | pack 8        pack that is under half full
 //	c target 16               number up to which the target deleted them 8 | how often it was registered again 4, if it was
 //	t inode 8 | tag 16        truncation under way
 //	u inode 8                 account: the tree below a directory, which is counted. That of a user has 0xfffe 2 | uid 6 instead, that of a group 0xffff 2 | gid 6
@@ -65,7 +65,7 @@
 //	open      version 1 | cache 1 (and 128: the session asks before it uses the file) | readers 4 | writers 4 | grant 8
 //	asker     version 1 | session 4 | low 8 | last 8
 //	pack      version 1 | files that have their bytes in it 4 | bytes of these 8 | bytes of all that it ever had 8 | the first and the last of its files 16 |
-//	          since when less than a half is left 8 | pack to which the leader copies that 8 | layout 16
+//	          since when it is under half full 8 | pack to which the leader copies that 8 | layout 16
 //	purge     version 1 | inode 8 | layout 16 (k 0: of files that were never made; unit is how many, from this inode on) |
 //	          stripes that may have shards 1, epochs of their slots 8, if they are known
 //	trimming  version 1 | session 4 | size 8 | layout 16 | end of the bytes that are cut off 8, if it is known

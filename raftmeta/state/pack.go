@@ -18,7 +18,7 @@ import (
 // A session tells all names of a pack before any of these files can leave it (session.PackFiles), so that a pack to which a name
 // will still point is never empty.
 //
-// A pack of which less than a half is left is rewritten by the leader (replica/repack.go):
+// A pack that is under half full is rewritten by the leader (replica/repack.go):
 //
 //	Repack          gives the new pack a number. That of an earlier attempt is deleted: each attempt has a number of its own
 //	REPACK          the slot's leader copies what is left, on the same targets, and makes it durable
@@ -51,7 +51,7 @@ type pack struct {
 	layout      rfs.Layout  // of both; only the first stripe has bytes
 }
 
-// isSparse reports whether less than a half of a pack is left, so that a rewrite frees at least a block on each target.
+// isSparse reports whether a pack is under half full, so that a rewrite frees at least a block on each target.
 func (x *pack) isSparse() bool { return 2*x.live < x.size && x.size-x.live >= rfs.BlockSize }
 
 func (x *pack) encode() []byte {
@@ -200,7 +200,7 @@ func (s *Machine) isCached(ino rfs.InodeID) bool {
 	return false
 }
 
-// A SparsePack is a pack of which less than a half is left.
+// A SparsePack is a pack that is under half full.
 type SparsePack struct {
 	Pack   rfs.InodeID
 	Layout rfs.Layout

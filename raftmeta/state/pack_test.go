@@ -73,7 +73,7 @@ func TestPacks(t *testing.T) {
 	f.check()
 }
 
-// A pack of which less than a half is left is rewritten: the files that it still has move, and it goes with the last of them.
+// A pack that is under half full is rewritten: the files that it still has move, and it goes with the last of them.
 func TestRepack(t *testing.T) {
 	f := newFS(t)
 	pack := attr.PackOf(100)

@@ -60,7 +60,7 @@ type Machine struct {
 	toCount          []rfs.InodeID // uncounted directories, and some that were
 	owners           owners
 	purges           uint64 // how many are queued
-	sparse           int    // packs of which less than a half is left
+	sparse           int    // packs that are under half full
 	purgedUpTo       uint64 // the queue has no number up to this one any more
 	endedDelegations uint64 // how many delegations have ended since the start
 	fenceBelow       uint32 // above the number of the last end of a session that did not end itself

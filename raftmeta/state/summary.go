@@ -21,7 +21,7 @@ type Summary struct {
 	Sessions   int
 	Waits      int    // requests for locks that wait, or were granted and not acknowledged
 	Purges     uint64 // inodes, and ranges of numbers, whose shards are still to be deleted
-	Sparse     int    // packs of which less than a half is left
+	Sparse     int    // packs that are under half full
 	FenceBelow uint32 // each target must refuse the sessions whose ends have numbers below this one
 }
 
