@@ -135,6 +135,7 @@ install: man ## install below DESTDIR and PREFIX (/usr/local), and /sbin/mount.r
 	for p in rfs rfsd rfs-bench; do install -D -m 644 bin/completion/$$p.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/$$p || exit 1; done
 	install -D -m 755 -t $(DESTDIR)$(PREFIX)/share/rfs/slurm slurm/*log*.sh
 	install -m 644 slurm/burst_buffer.* slurm/slurm.conf.example $(DESTDIR)$(PREFIX)/share/rfs/slurm/
+	for f in README.md CONTRIBUTING.md LICENSE docs/*.md docs/*/*.md examples/*/*; do [ ! -f $$f ] || install -D -m 644 $$f $(DESTDIR)$(PREFIX)/share/doc/rfs/$$f || exit 1; done
 	sed 's,/usr/local/,$(PREFIX)/,' examples/systemd/rfsd.service | install -D -m 644 /dev/stdin $(DESTDIR)$(UNITDIR)/rfsd.service
 
 packages: $(NFPM) ## .deb, .rpm and a tarball of the programs, always with RDMA and DPDK and for glibc 2.28 and later, into bin/packages

@@ -27,6 +27,7 @@ contents:
   - {src: bin/packages/tree/usr/share/bash-completion/completions/rfs, dst: /usr/share/bash-completion/completions/rfs}
   - {src: bin/packages/tree/usr/share/bash-completion/completions/rfs-bench, dst: /usr/share/bash-completion/completions/rfs-bench}
   - {src: bin/packages/tree/usr/share/rfs, dst: /usr/share/rfs, type: tree}
+  - {src: bin/packages/tree/usr/share/doc/rfs, dst: /usr/share/doc/rfs, type: tree}
   - {src: examples/six-nodes/client.toml, dst: /usr/share/doc/rfs/examples/client.toml}
   - {src: examples/systemd/scratch.mount, dst: /usr/share/doc/rfs/examples/scratch.mount}
   - {src: LICENSE, dst: /usr/share/doc/rfs/copyright}

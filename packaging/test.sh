@@ -35,6 +35,9 @@ try() {
 		mkdir -p /mnt/again; RFS_CONFIG=/srv/rfs/client.toml rfs mount --background /mnt/again; rfs umount /mnt/again' new
 	for p in 'rfs version' 'rfsd version' 'rfs-bench --help'; do quiet $p; done
 	[ "$(readlink -f /sbin/mount.rfs)" = "$(command -v rfs)" ]
+	local docs
+	docs=$(dirname "$(command -v rfs)")/../share/doc/rfs
+	diff -r "$source/docs" "$docs/docs"
 	quiet systemd-analyze verify --man=no rfsd.service
 	cd "$source"
 }
