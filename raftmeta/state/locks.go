@@ -112,9 +112,11 @@ func (lt *lockTable) end(w *wait, confirmed bool) {
 }
 
 // downgrades reports whether l turns a write lock of its owner into a read lock. Such a lock is confirmed at once,
-// because others may wait for it.
-func (lt *lockTable) downgrades(l *locks.Lock) bool {
-	return l.Type == attr.ReadLock && slices.ContainsFunc(lt.held, func(h locks.Lock) bool { return h.Same(l) && h.Type == attr.WriteLock && h.Overlaps(l.Span) })
+// because others may wait for it. With claims, a write lock that is not confirmed yet counts, too.
+func (lt *lockTable) downgrades(l *locks.Lock, claims bool) bool {
+	replaces := func(h locks.Lock) bool { return h.Same(l) && h.Type == attr.WriteLock && h.Overlaps(l.Span) }
+	return l.Type == attr.ReadLock && (slices.ContainsFunc(lt.held, replaces) ||
+		claims && slices.ContainsFunc(lt.waits, func(w *wait) bool { return w.granted && replaces(w.want) }))
 }
 
 // grant grants the waiting requests that nothing blocks, first come first served, and returns them.
@@ -228,7 +230,7 @@ func (s *Machine) lockHome(id rfs.SessionID, ino rfs.InodeID) (home rfs.SessionI
 func (s *Machine) request(t *Tx, lt *lockTable, w *wait, ino rfs.InodeID, mayWait bool) *metapb.Response {
 	rep := &metapb.Response{}
 	switch {
-	case !lt.blocked(&w.want) && (!mayWait || lt.downgrades(&w.want)):
+	case !lt.blocked(&w.want) && (!mayWait || lt.downgrades(&w.want, s.cmap.Has(placement.Version3))):
 		lt.put(w.want, nil)
 		return rep
 	case !lt.blocked(&w.want):
