@@ -190,6 +190,11 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 	if err != nil {
 		return c.status(err)
 	}
+	if spec.Type != attr.WriteLock { // it may end a write lock
+		if st := fs.dropGuarded(cancel, &in.InHeader); !st.Ok() {
+			return st
+		}
+	}
 	if spec.Type == attr.Unlock {
 		return c.inodeStatus(fs.c.Lock(c, node(in.NodeId), spec, false))
 	}
@@ -212,7 +217,27 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 	if errors.Is(err, rfs.ErrWouldBlock) && awaitClosed(c, closing) {
 		err = f.Lock(c, spec, wait)
 	}
-	return c.inodeStatus(err)
+	if err != nil {
+		return c.inodeStatus(err)
+	}
+	return fs.dropGuarded(cancel, &in.InHeader)
+}
+
+// dropGuarded makes a lock guard stores through mappings, as on NFS. It has the kernel write and drop the file's pages, unless
+// no other client can use them without a recall. It is a call of its own, since only a signal that kills may end it.
+func (fs *fileSystem) dropGuarded(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status {
+	ino := node(h.NodeId)
+	if fs.opts.Cache == CacheNone && !fs.pages.count(ino, 0) {
+		return fuse.OK
+	}
+	c := fs.begin("drop_pages", cancel, h)
+	defer c.end()
+	select {
+	case <-fs.pages.startDrop(ino):
+		return fuse.OK
+	case <-c.Done():
+		return c.status(c.Err())
+	}
 }
 
 // unlockOwner releases the locks of a process that closes the file.

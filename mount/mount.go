@@ -111,13 +111,8 @@ func (s *Server) recalled(ino rfs.InodeID) {
 	s.fs.recent.noteChange(uint64(ino))
 	// The kernel first writes and drops the pages that programs have mapped. It may need the answer to another request for that, which itself
 	// waits for the recall: so the wait has a limit.
-	dropped := make(chan struct{})
-	go func() {
-		defer close(dropped)
-		s.fs.pages.dropAll(ino, 0, 0)
-	}()
 	select {
-	case <-dropped:
+	case <-s.fs.pages.startDrop(ino):
 	case <-time.After(time.Second):
 	}
 }

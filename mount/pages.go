@@ -20,15 +20,16 @@ import (
 //	the page is dirty   the kernel writes it, whole, before it drops it. The mount writes only the bytes that differ
 //	                    from the remembered ones, so that bytes stay that others wrote beside them
 //
-// Pages of files that no other client writes stay until a recall.
+// Pages of files that no other client writes stay until a recall. A lock or an unlock drops the others at once (fileSystem.dropGuarded).
 type pages struct {
 	drop   func(ino uint64, off, n int64) // returns when the kernel has written and dropped them
 	failed atomic.Uint64                  // writes of pages
 	// afterWrites says that the kernel keeps the pages which a direct write has made old, as it does before Linux 6.6.
 	afterWrites bool
 
-	mu  sync.Mutex
-	was map[page][]byte // guarded by mu
+	mu    sync.Mutex
+	was   map[page][]byte     // guarded by mu
+	reads map[rfs.InodeID]int // READs that are under way, or whose pages are still to be dropped; guarded by mu
 }
 
 type page struct {
@@ -64,11 +65,41 @@ func (l *pageLife) next(awaited bool) time.Duration {
 
 // read reads buf for the page cache.
 func (ps *pages) read(ctx context.Context, f *file, writable bool, buf []byte, off int64) (int, error) {
+	ps.count(f.Inode(), 1)
 	n, given, err := f.ReadPages(ctx, buf, off)
 	if given != nil {
 		ps.give(f, writable, off, buf[:n], len(buf), given)
+	} else {
+		ps.keep(f.Inode(), off, len(buf))
 	}
 	return n, err
+}
+
+// count adds n to the READs of a file, and reports whether there are any.
+func (ps *pages) count(ino rfs.InodeID, n int) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if n += ps.reads[ino]; n == 0 {
+		delete(ps.reads, ino)
+		return false
+	}
+	if ps.reads == nil {
+		ps.reads = map[rfs.InodeID]int{}
+	}
+	ps.reads[ino] = n
+	return true
+}
+
+// keep ends a READ whose n bytes at off the kernel may keep. What an earlier READ has left of these pages is out of date.
+func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
+	if !ps.count(ino, -1) {
+		return
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for at := 0; at < n; at += pageSize {
+		delete(ps.was, page{ino, off + int64(at)})
+	}
 }
 
 // give remembers n bytes at off that the kernel is about to get, data and then zeros, and makes it drop them soon.
@@ -90,6 +121,7 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 	time.AfterFunc(life, func() {
 		ps.dropAll(ino, off, int64(n))
 		ps.forget(ino, off, was)
+		ps.count(ino, -1)
 		given.Dropped()
 	})
 }
@@ -108,6 +140,16 @@ func (ps *pages) dropAll(ino rfs.InodeID, off, n int64) {
 		failed = ps.failed.Load()
 		ps.drop(uint64(ino), off, n)
 	}
+}
+
+// startDrop begins dropAll of a whole file. The channel is closed at its end.
+func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} {
+	dropped := make(chan struct{})
+	go func() {
+		defer close(dropped)
+		ps.dropAll(ino, 0, 0)
+	}()
+	return dropped
 }
 
 // forget forgets the bytes, unless the kernel has read them again.
