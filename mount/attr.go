@@ -86,6 +86,7 @@ func (fs *fileSystem) fillEntry(out *fuse.EntryOut, a *attr.Attr, kept time.Dura
 func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	c := fs.begin("lookup", cancel, h)
 	defer c.end()
+	fs.retries.moved(h.Pid, 0)
 	asked := fs.recent.now()
 	lookup := fs.c.Lookup
 	if fs.retries.has(h.Pid) {
@@ -113,6 +114,9 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 }
 
 func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	if fs.retries.moved(in.Pid, in.NodeId) {
+		fs.nodes.arrived(in.NodeId)
+	}
 	a, ok := fs.recent.useAttr(in.Pid, node(in.NodeId))
 	if !ok || in.Flags()&fuse.FUSE_GETATTR_FH != 0 { // with a handle the GETATTR is for lseek(2) or read(2), and follows no LOOKUP
 		c := fs.begin("getattr", cancel, &in.InHeader)
@@ -127,8 +131,8 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	}
 	out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
 	fillAttr(&out.Attr, &a)
-	if a.IsDir() && fs.nodes.noteAttr(in.NodeId, in.Pid, &out.Attr) {
-		fs.retries.Delete(in.Pid)
+	if a.IsDir() && !fs.nodes.noteAttr(in.NodeId, &out.Attr) {
+		out.SetTimeout(0) // the next thread that finds the directory has to send a GETATTR, too
 	}
 	fs.noACL.note(&a)
 	return fuse.OK

@@ -4,11 +4,15 @@ import (
 	"errors"
 	"math"
 	"os"
+	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // A fate says how the thread that waits for an answer goes on.
@@ -120,6 +124,29 @@ func fileUser(tid uint32) (uid uint32, ok bool) {
 func isRoot(tid uint32) bool {
 	uid, ok := fileUser(tid)
 	return ok && uid == 0
+}
+
+// lookingCalls are the usual system calls that walk a path once more after any ESTALE.
+var lookingCalls = func() []int {
+	calls := []int{unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_STATX, unix.SYS_CHDIR, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2, unix.SYS_READLINKAT}
+	// Not all architectures have these: open, stat, lstat, access, readlink, newfstatat.
+	return append(calls, map[string][]int{"amd64": {2, 4, 6, 21, 89, 262}, "arm64": {79}, "riscv64": {79}, "ppc64le": {291}}[runtime.GOARCH]...)
+}()
+
+// onlyLooks reports whether a thread that waits for an answer is known to be in one of lookingCalls. It takes the right to trace the thread.
+func onlyLooks(tid uint32) bool {
+	if tid == 0 || !ownProc() {
+		return false
+	}
+	for range 100 {
+		text, _ := os.ReadFile("/proc/" + strconv.Itoa(int(tid)) + "/syscall")
+		if word, _, _ := strings.Cut(string(text), " "); word != "running\n" {
+			number, err := strconv.Atoi(word)
+			return err == nil && slices.Contains(lookingCalls, number)
+		}
+		time.Sleep(time.Millisecond) // it has sent the request, and is about to wait
+	}
+	return false
 }
 
 // threadStatus returns a line of /proc/TID/status.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -19,7 +20,11 @@ import (
 //	GETATTR of it by the thread   shows that the kernel has moved the dentry
 //	LOOKUP by the thread again    shows that it has not: the directory gets a further node id, and so a new dentry
 //
-// The first way is better where it works: the paths of working directories and the mounts in the directory follow the move.
+// The first way is better where it works: the paths of working directories and the mounts in the directory follow the move. It is only for
+// system calls that try again after ESTALE: mkdir(2) and link(2), for example, return that of their last name at once.
+//
+// The kernel acts on answers in any order: an earlier one may still take the dentry back to its old parent. So for retryTime after the
+// last answer with another parent the mount is not sure where a node is, and treats each LOOKUP of it as a move.
 
 // inodeBits is how many bits of a node id are the inode's number. The others tell the node ids of one directory apart.
 const inodeBits = 48
@@ -40,10 +45,10 @@ type knownDir struct {
 type dirNode struct {
 	id      uint64
 	lookups uint64 // that the kernel has not forgotten
-	parent  uint64 // node id; 0: not known
-	// The thread mover was told that the directory is in movedTo.
-	mover   uint32
-	movedTo uint64
+	parent  uint64 // node id, as the kernel was told last; 0: not known
+	sure    bool   // the dentry is there and stays there, if the kernel has one
+	// When the kernel was last told of the node, and when under another parent.
+	told, left time.Time
 }
 
 func (d *knownDir) under(parent uint64) int {
@@ -54,9 +59,9 @@ func (d *knownDir) index(id uint64) int {
 	return slices.IndexFunc(d.nodes, func(n dirNode) bool { return n.id == id })
 }
 
-// enter chooses the node id for an entry of parent, which goes to the kernel next. It reports whether the kernel has to move a dentry for
-// that. If the thread cannot try its call again, the kernel never has to.
-func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, tid uint32, lastTry bool) (moves bool) {
+// enter chooses the node id for an entry of parent, which goes to the kernel next. It reports whether the kernel may have to move a dentry for
+// that, which it never has without mayMove.
+func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, mayMove bool) (moves bool) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	ino := node(out.NodeId)
@@ -69,23 +74,60 @@ func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, tid uint32, lastTry
 		ds.of[ino] = d
 	}
 	i := d.under(parent)
-	if moves = i < 0 && len(d.nodes) > 0 && !lastTry; moves {
-		i = len(d.nodes) - 1
-		d.nodes[i].parent, d.nodes[i].mover, d.nodes[i].movedTo = 0, tid, parent
-		out.SetAttrTimeout(0)
-	} else if i < 0 {
-		id := uint64(ino)
-		for d.index(id) >= 0 {
-			id += 1 << inodeBits
+	if i < 0 || !d.nodes[i].sure {
+		if i < 0 {
+			i = len(d.nodes) - 1
 		}
-		i, d.nodes = len(d.nodes), append(d.nodes, dirNode{id: id, parent: parent})
-		if i == 1 {
-			ds.doubled.Add(1)
+		if moves = i >= 0 && mayMove && !ds.mayBeInside(parent, d.nodes[i].id); moves {
+			d.nodes[i].sure = false
+			out.SetAttrTimeout(0)
+		} else {
+			i = ds.addNode(d, ino)
 		}
 	}
-	d.nodes[i].lookups++
-	d.last, out.NodeId = out.Attr, d.nodes[i].id
+	n := &d.nodes[i]
+	if n.parent != parent {
+		n.left = n.told
+		d.place(i, parent)
+	}
+	n.lookups, n.told = n.lookups+1, time.Now()
+	d.last, out.NodeId = out.Attr, n.id
 	return moves
+}
+
+// addNode gives a directory a node id that the kernel does not know, and returns its index. mu is held.
+func (ds *dirNodes) addNode(d *knownDir, ino rfs.InodeID) int {
+	id := uint64(ino)
+	for d.index(id) >= 0 {
+		id += 1 << inodeBits
+	}
+	if d.nodes = append(d.nodes, dirNode{id: id, sure: true}); len(d.nodes) == 2 {
+		ds.doubled.Add(1)
+	}
+	return len(d.nodes) - 1
+}
+
+// mayBeInside reports whether the kernel may have a node at or below another one. It cannot move that one into it (ELOOP). mu is held.
+func (ds *dirNodes) mayBeInside(id, outer uint64) bool {
+	for range len(ds.of) + int(ds.doubled.Load()) { // a longer way up is a circle
+		n := ds.find(id)
+		if n == nil { // the root
+			return false
+		}
+		if id == outer || !n.sure {
+			break
+		}
+		id = n.parent
+	}
+	return ds.find(id) != nil
+}
+
+// find returns a node, or nil. mu is held.
+func (ds *dirNodes) find(id uint64) *dirNode {
+	if d := ds.of[node(id)]; d != nil && d.index(id) >= 0 {
+		return &d.nodes[d.index(id)]
+	}
+	return nil
 }
 
 // isElsewhere reports whether the kernel may have a directory under other parents only.
@@ -93,7 +135,7 @@ func (ds *dirNodes) isElsewhere(ino rfs.InodeID, parent uint64) bool {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	d := ds.of[ino]
-	return d != nil && d.under(parent) < 0
+	return d != nil && (d.under(parent) < 0 || !d.nodes[d.under(parent)].sure)
 }
 
 // isDoubled reports whether the kernel has several inodes of a directory. It must not keep names in them: a change in one does not reach the others.
@@ -107,42 +149,41 @@ func (ds *dirNodes) isDoubled(id uint64) bool {
 	return d != nil && len(d.nodes) > 1
 }
 
-// noteAttr is called with the answer to a GETATTR. It reports whether that shows the end of a move.
-func (ds *dirNodes) noteAttr(id uint64, tid uint32, a *fuse.Attr) (moved bool) {
+// arrived notes that the kernel has moved a node as a LOOKUP told it.
+func (ds *dirNodes) arrived(id uint64) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	d := ds.of[node(id)]
-	if d == nil {
-		return false
+	if n := ds.find(id); n != nil && n.parent != 0 && time.Since(n.left) > retryTime {
+		n.sure = true
 	}
-	d.last = *a
-	if i := d.index(id); i >= 0 && d.nodes[i].movedTo != 0 && d.nodes[i].mover == tid && d.under(d.nodes[i].movedTo) < 0 {
-		d.place(i, d.nodes[i].movedTo)
+}
+
+// noteAttr is called with the answer to a GETATTR. It reports whether the mount is sure where the node is, or has given it up.
+func (ds *dirNodes) noteAttr(id uint64, a *fuse.Attr) (settled bool) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	n := ds.find(id)
+	if n == nil {
 		return true
 	}
-	return false
+	ds.of[node(id)].last = *a
+	return n.sure || n.parent == 0
 }
 
 // place notes the parent of a node. What the kernel had there before is out of date.
 func (d *knownDir) place(i int, parent uint64) {
-	if old := d.under(parent); old >= 0 {
-		d.nodes[old].parent = 0
+	if old := d.under(parent); old >= 0 && old != i {
+		d.nodes[old].parent, d.nodes[old].sure = 0, false
 	}
-	d.nodes[i].parent, d.nodes[i].movedTo = parent, 0
+	d.nodes[i].parent = parent
 }
 
 // renamed notes that the kernel moves an inode, if it is a directory, for a rename of this mount.
 func (ds *dirNodes) renamed(ino rfs.InodeID, from, to uint64) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	if d := ds.of[ino]; d != nil {
-		i := d.under(from)
-		if i < 0 {
-			i = slices.IndexFunc(d.nodes, func(n dirNode) bool { return n.movedTo == from })
-		}
-		if i >= 0 {
-			d.place(i, to)
-		}
+	if d := ds.of[ino]; d != nil && d.under(from) >= 0 {
+		d.place(d.under(from), to)
 	}
 }
 
@@ -179,7 +220,11 @@ func (ds *dirNodes) forget(id, lookups uint64) {
 
 // enterDir follows fillEntry for a name that may be a directory's.
 func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Attr) {
-	if a.IsDir() && fs.nodes.enter(out, h.NodeId, h.Pid, fs.retries.has(h.Pid)) {
-		fs.retries.add(h.Pid) // the kernel itself may come upon ESTALE
+	if !a.IsDir() {
+		return
+	}
+	mayMove := fs.nodes.isElsewhere(a.Inode, h.NodeId) && !fs.retries.has(h.Pid) && onlyLooks(h.Pid)
+	if fs.nodes.enter(out, h.NodeId, mayMove) {
+		fs.retries.add(h.Pid, out.NodeId)
 	}
 }

@@ -92,7 +92,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 	if err != nil {
 		return c.inodeStatus(err)
 	}
-	fs.retries.Delete(in.Pid)
+	fs.retries.end(in.Pid)
 	fs.opened(&file{File: f}, false, in.Flags, out)
 	return fuse.OK
 }

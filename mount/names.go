@@ -78,7 +78,7 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 			a, err = remove(session.WithChecked(c, is), node(h.NodeId), name)
 		}
 	}
-	fs.retries.Delete(h.Pid)
+	fs.retries.end(h.Pid)
 	fs.recent.noteChange(uint64(a.Inode))
 	if err == nil && a.Nlink == 0 { // a process may work in it, or have it open with O_PATH, and ask for its attributes
 		fs.removed.Store(uint64(a.Inode), a)
@@ -114,6 +114,13 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		return fs.c.Rename(session.WithChecked(c, is), node(in.NodeId), name, node(in.Newdir), newName, flags)
 	}
 	is := session.Checked{Inode: moved, New: old.Inode}
+	dentries := is // the kernel moves what it has found, also if the mount renames other inodes in the end
+	if in.NodeId != in.Newdir && moved == 0 {
+		dentries.Inode = fs.inodeAt(c, in.NodeId, name)
+	}
+	if in.NodeId != in.Newdir && !looked && in.Flags&unix.RENAME_EXCHANGE != 0 {
+		dentries.New = fs.inodeAt(c, in.Newdir, newName)
+	}
 	err = rename(is, looked && old.Inode == 0)
 	for errors.Is(err, rfs.ErrStale) || errors.Is(err, rfs.ErrExist) && in.Flags&unix.RENAME_NOREPLACE == 0 {
 		if !fs.retries.has(in.Pid) {
@@ -133,11 +140,11 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 			err = rename(is, vacant)
 		}
 	}
-	fs.retries.Delete(in.Pid)
+	fs.retries.end(in.Pid)
 	if err == nil {
-		fs.nodes.renamed(is.Inode, in.NodeId, in.Newdir)
+		fs.nodes.renamed(dentries.Inode, in.NodeId, in.Newdir)
 		if in.Flags&unix.RENAME_EXCHANGE != 0 {
-			fs.nodes.renamed(is.New, in.Newdir, in.NodeId)
+			fs.nodes.renamed(dentries.New, in.Newdir, in.NodeId)
 		}
 	}
 	if err == nil && in.Flags&unix.RENAME_EXCHANGE == 0 && (old.IsDir() || old.Nlink == 1) {
@@ -145,6 +152,12 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		fs.removed.Store(uint64(old.Inode), old)
 	}
 	return c.status(err)
+}
+
+// inodeAt returns the inode that has a name, or 0. The rename itself reports any error.
+func (fs *fileSystem) inodeAt(c *call, dir uint64, name string) rfs.InodeID {
+	a, _ := fs.c.Lookup(c, node(dir), name)
+	return a.Inode
 }
 
 // found returns the inode that the kernel has found under the name that c moves or removes; 0: not known. If it had kept the name, the mount
@@ -155,7 +168,7 @@ func (fs *fileSystem) found(c *call, name string) (rfs.InodeID, error) {
 	}
 	ino, err := fs.removable(c, c.node, name)
 	if errors.Is(err, rfs.ErrPermission) && !fs.retries.has(c.pid) { // the kernel knows capabilities and mapped ids: it looks again
-		fs.retries.add(c.pid)
+		fs.retries.add(c.pid, 0)
 		err = rfs.ErrStale
 	}
 	return ino, err

@@ -47,8 +47,11 @@ func (r *recent) noteLookup(tid uint32, dir uint64, name string, a *attr.Attr, a
 		s.last = foundName{}
 	}
 	s.tid, s.at, s.asked, s.attr = tid, time.Now(), asked, *a
-	s.fresh = a.Inode != 0 && !a.Writers // the writers of a file know its size, the answer to a LOOKUP does not
-	s.last, s.before = foundName{dir, name, *a}, s.last
+	s.fresh = a.Inode != 0 && !a.Writers          // the writers of a file know its size, the answer to a LOOKUP does not
+	if s.last.dir != dir || s.last.name != name { // the kernel asks twice for a name that has changed
+		s.before = s.last
+	}
+	s.last = foundName{dir, name, *a}
 	s.Unlock()
 }
 

@@ -39,6 +39,7 @@ type call struct {
 	interrupt <-chan struct{}
 	anySignal bool // any signal ends it
 	isFlush   bool
+	retry     *retry                  // of the thread, paused; or nil
 	owner     uint64                  // the process's number as an owner of locks; 0: not known
 	waits     atomic.Pointer[waiting] // nil until the call first waits or ends
 }
@@ -70,11 +71,15 @@ func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHead
 	if interrupt == nil {
 		base = fs.base
 	}
-	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, began: time.Now(), trace: id, interrupt: interrupt}
+	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, began: time.Now(), trace: id, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
 }
 
 func (c *call) end() {
-	c.count(time.Now())
+	now := time.Now()
+	c.count(now)
+	if c.retry != nil {
+		c.retry.resume(now.Sub(c.began))
+	}
 	if c.waits.CompareAndSwap(nil, neverWaited) {
 		return
 	}

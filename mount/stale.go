@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -16,22 +17,70 @@ import (
 // retries are the threads that got ESTALE, because the name that they had looked up changed before they used it. The
 // kernel then walks the path once more, in the same system call, and returns the next ESTALE to the program.
 type retries struct {
-	sync.Map          // by thread id
-	found    sync.Map // by inode, the *foundInode
+	threads sync.Map // by thread id, the *retry
+	found   sync.Map // by inode, the *foundInode
 }
 
-// retryTime is how long a thread stays in retries if it sends no other request, and how long lookupAndKeep keeps a file open for one.
+// A retry is the time in which a thread may be walking its path for the second time.
+type retry struct {
+	moving atomic.Uint64 // the node that the thread's last LOOKUP may have made the kernel move, or 0
+	until  atomic.Int64  // in ns since the process began
+	expiry *time.Timer
+}
+
+// retryTime is how long a thread stays in retries, besides the time for which its requests wait, and how long lookupAndKeep keeps a file open for one.
 const retryTime = time.Second
 
-func (r *retries) has(tid uint32) bool {
-	_, has := r.Load(tid)
-	return has
+var started = time.Now()
+
+func (r *retries) of(tid uint32) *retry {
+	x, _ := r.threads.Load(tid)
+	try, _ := x.(*retry)
+	return try
 }
 
-func (r *retries) add(tid uint32) {
-	mark := new(int)
-	r.Store(tid, mark)
-	time.AfterFunc(retryTime, func() { r.CompareAndDelete(tid, mark) })
+func (r *retries) has(tid uint32) bool { return r.of(tid) != nil }
+
+// add notes a thread that gets ESTALE. With a node it gets it from the kernel, and only if that cannot move the node.
+func (r *retries) add(tid uint32, moving uint64) {
+	x := new(retry)
+	x.moving.Store(moving)
+	x.until.Store(int64(time.Since(started) + retryTime))
+	x.expiry = time.AfterFunc(retryTime, func() { r.threads.CompareAndDelete(tid, x) })
+	r.threads.Store(tid, x)
+}
+
+// end notes that a thread's system call ends. Threads outside the mount's pid namespace all have the id 0, and another may still be trying.
+func (r *retries) end(tid uint32) {
+	if tid != 0 {
+		r.threads.Delete(tid)
+	}
+}
+
+// moved is called with each LOOKUP and GETATTR. It reports whether the request is for the node of add, and the first one since.
+func (r *retries) moved(tid uint32, id uint64) bool {
+	x := r.of(tid)
+	if x == nil || x.moving.Swap(0) != id || id == 0 {
+		return false
+	}
+	r.end(tid)
+	return true
+}
+
+// pause stops the clock of a thread that is in retries, for the time of a request. If the result is not nil, the caller resumes it.
+func (r *retries) pause(tid uint32) *retry {
+	if x := r.of(tid); x != nil && x.expiry.Stop() {
+		return x
+	}
+	return nil
+}
+
+// resume starts the clock again. Quick requests use the time up, or a busy thread would stay for long.
+func (x *retry) resume(took time.Duration) {
+	if took > watchAfter {
+		x.until.Add(int64(took))
+	}
+	x.expiry.Reset(time.Duration(x.until.Load()) - time.Since(started))
 }
 
 // lookupAndKeep is Lookup for a thread that tries again. It opens the file that it finds for a moment, so that the thread
@@ -89,7 +138,7 @@ func isGone(err error) bool { return errors.Is(err, rfs.ErrNotFound) || errors.I
 func (c *call) pathStatus(err error) fuse.Status {
 	if errors.Is(err, rfs.ErrStale) {
 		again := c.fs.retries.has(c.pid)
-		if c.fs.retries.add(c.pid); again {
+		if c.fs.retries.add(c.pid, 0); again {
 			return fuse.ENOENT
 		}
 	}

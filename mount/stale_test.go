@@ -2,7 +2,9 @@ package mount_test
 
 import (
 	"errors"
+	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"sync"
 	"testing"
@@ -114,4 +116,48 @@ func TestNoPathIsStale(t *testing.T) {
 	}
 	close(done)
 	wg.Wait()
+}
+
+// Threads of both clients move the same directories between parents, into each other and over each other.
+func TestNoRenameIsStale(t *testing.T) {
+	a, b := two(t)
+	places := []string{"/p/x", "/q/x", "/r/x", "/p/y", "/q/y", "/p/x/z", "/q/x/z", "/q/y/z"}
+	for _, d := range []string{"/p/x/z", "/q/y", "/r"} {
+		check(t, os.MkdirAll(a+d, 0o755))
+	}
+	var wg sync.WaitGroup
+	for i := range 8 {
+		wg.Go(func() {
+			m, r := []string{a, b}[i%2], rand.New(rand.NewPCG(uint64(i), 0))
+			for n := 0; n < *renames && !t.Failed(); n++ {
+				from, to := m+places[r.IntN(len(places))], m+places[r.IntN(len(places))]
+				var err error
+				switch r.IntN(8) {
+				case 0:
+					err = os.Mkdir(from, 0o755)
+				case 1, 2:
+					_, err = os.Stat(from)
+				case 3:
+					err = unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, unix.RENAME_EXCHANGE)
+				default:
+					err = unix.Rename(from, to)
+				}
+				if errors.Is(err, unix.ESTALE) || errors.Is(err, unix.ELOOP) {
+					t.Errorf("step %d, %s to %s: %v", n, from, to, err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+var renames = flag.Int("renames", 300, "steps of each thread in TestNoRenameIsStale")
+
+// The kernel cannot move a directory below one that it has inside of it.
+func TestDirectoriesThatAnotherTurnedInsideOut(t *testing.T) {
+	a, b := two(t)
+	check(t, os.MkdirAll(a+"/outer/inner", 0o755))
+	inner := open(t, a+"/outer/inner", unix.O_RDONLY)
+	check(t, errors.Join(unix.Rename(b+"/outer/inner", b+"/inner"), unix.Rename(b+"/outer", b+"/inner/outer")))
+	want(t, "stat", unix.Fstatat(inner, "outer", new(unix.Stat_t), 0), 0)
 }
