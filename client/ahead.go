@@ -233,7 +233,7 @@ func (f *File) readFromAhead(ctx context.Context, stripe uint32, in int64, p []b
 	ino.mu.Lock()
 	good := err == nil && a.err == nil && a.r.holds(in, len(p)) && gen == ino.readGens && ino.fs.leaseHolds()
 	ino.mu.Unlock()
-	if good = good && !a.r.absent(in, min(in+int64(len(p)), ino.mustHave(stripe))); good {
+	if good = good && !a.r.absent(in, len(p), ino.mustHave(stripe)); good {
 		a.r.copyTo(p, in)
 		ino.fs.stats.hits.inc()
 	}

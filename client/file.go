@@ -126,7 +126,7 @@ func (f *File) Flush(ctx context.Context) error {
 	if f.hold(false) {
 		return nil
 	}
-	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flush(ctx)), f.ino.awaitPages(ctx))
+	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.awaitPages(ctx))
 }
 
 // Sync makes all bytes of the file durable that any client has written, and reports its size and mtime to the metadata service.
@@ -253,7 +253,7 @@ func (f *File) close(ctx context.Context) error {
 		return nil
 	}
 	ino := f.ino
-	err := errors.Join(ino.precede(ctx), f.report(ino.flush(ctx)))
+	err := errors.Join(ino.precede(ctx), f.report(ino.flushToClose(ctx)))
 	ino.mu.Lock()
 	f.closed = true
 	f.ahead.drop()

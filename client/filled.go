@@ -16,18 +16,16 @@ import (
 // had sent them. Such bytes must not read as zeros. The file's attributes say up to where it has no holes (attr.Filled):
 //
 //	noteRun      a writer reports the bytes that it wrote without a gap
-//	absent       a read fails if a shard in that part, or in a pack, has no version at all
+//	absent       a read fails if a shard in that part, or in a pack, has no version at all, or lacks bytes of a dead writer
 //	checkEnd     a last stripe that is there, but too short, has lost an append: the file is cut back, and is whole again
+//
+// Writes whose loss this cannot show are flushed at close (hidden.go).
 
 // errAbsent is the error of a read of bytes that were written, and that no target has.
 var errAbsent = fmt.Errorf("the targets lost their power, or the writer died, before these bytes were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)
 
-const (
-	// absentTime is how long a reader waits for absent bytes, which a living writer sends again (resend.go).
-	absentTime = 2 * time.Second
-	// lastWithin is how far from the end of a write the client looks for a byte that is not zero.
-	lastWithin = 16 << 10
-)
+// absentTime is how long a reader waits for absent bytes, which a living writer sends again (resend.go).
+const absentTime = 2 * time.Second
 
 // filled is guarded by the inode's mu.
 type filled struct {
@@ -38,36 +36,53 @@ type filled struct {
 
 // lastOf returns the end of the last byte that is not zero of p, which begins at off, or 0.
 func lastOf(p []byte, off int64) int64 {
-	from := max(len(p)-lastWithin, 0)
-	if n := len(bytes.TrimRight(p[from:], "\x00")); n > 0 {
-		return off + int64(from+n)
+	for len(p) >= len(zeroBlock) && bytes.Equal(p[len(p)-len(zeroBlock):], zeroBlock[:]) {
+		p = p[:len(p)-len(zeroBlock)]
+	}
+	if n := len(bytes.TrimRight(p, "\x00")); n > 0 {
+		return off + int64(n)
 	}
 	return 0
 }
 
+var zeroBlock [1024]byte
+
 // noteRun notes a write that makes the file reach to end. mu is held.
 func (ino *inode) noteRun(off, end, last int64) {
+	if f := &ino.filled; f.run == (attr.Run{}) && end < f.Last && ino.cache == attr.CacheReadWrite && ino.edits == ino.reportedEdits {
+		f.run = attr.Run{To: f.End, Last: f.Last} // the service drops a Last that a report does not repeat
+	}
 	ino.grow(end)
 	ino.filled.run.Add(off, end, last)
 }
 
-// mustHave returns how many bytes of a stripe the targets must have. Bytes that are dirty here may be reported already.
-func (ino *inode) mustHave(stripe uint32) int64 {
+// expected is what the targets must have of a stripe: a version of each shard with bytes before end, and each byte from unsure to end.
+type expected struct{ unsure, end int64 }
+
+// mustHave returns what the targets must have of a stripe. Bytes that are dirty here may be reported already.
+func (ino *inode) mustHave(stripe uint32) expected {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	if ino.dirty[stripe] != nil || ino.inFlight[stripe] != nil {
-		return 0
+		return expected{}
 	}
-	return max(ino.filled.End-int64(stripe)*ino.layout.StripeSize(), 0)
+	end := ino.filled.End - int64(stripe)*ino.layout.StripeSize()
+	return expected{end - ino.filled.Unsure, end}
 }
 
-// absent reports whether a byte from in to end of the stripe lies in a shard without a version.
-func (r *fetch) absent(in, end int64) bool {
+// absent reports whether the targets lack one of the n bytes from offset in of the stripe that they must have.
+func (r *fetch) absent(in int64, n int, must expected) bool {
+	end := min(in+int64(n), must.end)
 	for i := range r.pieces {
-		if pc := &r.pieces[i]; pc.empty && in < end {
-			if from, to := shardRange(r.ino.layout, in, int(end-in), pc.shard); from < to {
-				return true
-			}
+		pc, from := &r.pieces[i], in
+		if !pc.empty {
+			from = max(in, must.unsure)
+		}
+		if from >= end || !pc.empty && pc.reply.Tag.IsZero() { // a shard that was computed from others has no length
+			continue
+		}
+		if off, to := shardRange(r.ino.layout, from, int(end-from), pc.shard); off < to && (pc.empty || to > pc.reply.Length) {
+			return true
 		}
 	}
 	return false
@@ -157,8 +172,8 @@ func (ino *inode) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	return f.Last, slot.Lost.End + 1
 }
 
-// storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have none. It returns last if a
-// shard cannot be asked for its length.
+// storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have none. Where a
+// shard cannot be asked for its length, the last byte tells whether the end is there, but not how much is left.
 func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err error) {
 	l := ino.layout
 	stripe, in := l.Stripe(last - 1)
@@ -178,13 +193,28 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err err
 		empty, reply := r.pieces[i].empty, r.pieces[i].reply
 		r.free()
 		switch {
-		case err != nil || !empty && reply.Tag.IsZero():
-			return last, err
+		case err != nil:
+			return 0, err
+		case !empty && reply.Tag.IsZero():
+			return last, ino.checkLast(ctx, stripe, in)
 		case reply.Length > 0:
 			end = max(end, last-in+l.StripeOffset(i, reply.Length-1))
 		}
 	}
 	return end, nil
+}
+
+// errEndLost is errAbsent where the file cannot be cut back yet.
+var errEndLost = fmt.Errorf("the last bytes were lost before they were durable, and a target that has the bytes before them does not answer: try again when it is back or rebuilt: %w", rfs.ErrCorrupt)
+
+// checkLast fails if a byte that was not written as zero reads as zero.
+func (ino *inode) checkLast(ctx context.Context, stripe uint32, in int64) error {
+	var p [1]byte
+	err := ino.fetchInto(ctx, stripe, in, p[:], nil)
+	if errors.Is(err, errAbsent) || err == nil && p[0] == 0 {
+		return errEndLost
+	}
+	return err
 }
 
 // cutBack truncates the file to the end of its stored bytes, unless somebody has changed it meanwhile.

@@ -56,6 +56,7 @@ type inode struct {
 	access  accessTime
 	appends appends
 	filled  filled
+	hidden  hidden
 
 	size            int64
 	place           attr.Place // as of newestChange

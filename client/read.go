@@ -208,7 +208,7 @@ func (ino *inode) fetchInto(ctx context.Context, stripe uint32, in int64, p []by
 	if err := r.run(ctx); err != nil {
 		return err
 	}
-	if r.absent(in, min(in+int64(len(p)), must)) {
+	if r.absent(in, len(p), must) {
 		return errAbsent
 	}
 	r.copyTo(p, in)

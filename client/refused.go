@@ -371,6 +371,9 @@ func (ino *inode) cut(off, end int64) {
 	ino.fs.copies.forget(ino.id)
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
+	if run := &ino.filled.run; off < run.Last && run.Last <= end {
+		run.Last = 0
+	}
 	for _, b := range ino.dirty {
 		if b.cut(off, end) {
 			ino.dropDirty(b)

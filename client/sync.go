@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -32,9 +33,18 @@ func (ino *inode) sync(ctx context.Context, whole bool) error {
 	if err := ino.precede(ctx); err != nil {
 		return err
 	}
+	hidden := ino.hiddenWrites()
 	if err := ino.flush(ctx); err != nil {
 		return err
 	}
+	told := make(chan error, 1)
+	go func() { told <- ino.tellAttr(ctx) }() // the metadata's disks and those of the targets need not wait for each other
+	err := ino.syncTouched(ctx, whole, hidden)
+	return cmp.Or(err, <-told)
+}
+
+// syncTouched has the targets make durable what they have taken of the file, which includes so many hidden writes.
+func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) error {
 	select { // a second sync must not return before the first, which took the touched slots over, is done
 	case ino.syncing <- struct{}{}:
 		defer func() { <-ino.syncing }()
@@ -46,8 +56,6 @@ func (ino *inode) sync(ctx context.Context, whole bool) error {
 	clear(ino.touched)
 	ino.foreign = ino.cache == attr.CacheNone || foreign && !whole
 	ino.mu.Unlock()
-	told := make(chan error, 1)
-	go func() { told <- ino.tellAttr(ctx) }() // the metadata's disks and those of the targets need not wait for each other
 	ino.fs.commits.push(ctx)
 	var err error
 	if foreign && whole {
@@ -56,15 +64,15 @@ func (ino *inode) sync(ctx context.Context, whole bool) error {
 	if err == nil {
 		err = ino.syncSlots(ctx, touched)
 	}
-	merr := <-told
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
 	if err != nil {
-		ino.mu.Lock()
 		maps.Copy(ino.touched, touched)
 		ino.foreign = ino.foreign || foreign
-		ino.mu.Unlock()
 		return fmt.Errorf("sync %v: %w", ino.id, err)
 	}
-	return merr
+	ino.hidden.synced = max(ino.hidden.synced, hidden)
+	return nil
 }
 
 // touchForeign has other clients write what they keep of the file, and adds all slots with bytes of it to touched.

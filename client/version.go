@@ -25,6 +25,8 @@ type plan struct {
 	together bool
 	// changes says that other clients may know the file with other bytes.
 	changes bool
+	// gaps says that the bytes may lie behind a hole of which the metadata service has not heard.
+	gaps bool
 }
 
 // plan chooses a Full version if b has every byte of the stripe, or if the missing ones are
@@ -36,10 +38,12 @@ func (ino *inode) plan(b *stripeBuf) plan {
 	switch {
 	case b.full():
 		p = plan{kind: wire.Full, all: true}
+		ino.hidden.whole = start + ino.layout.StripeSize()
 	case exclusive && start >= ino.zerosFrom && b.cheaperFull():
 		p = plan{kind: wire.Full, all: start < ino.emptyFrom}
 	}
 	p.changes = ino.reportedSize > 0 && !ino.owed.Load() // reports wait for owed bytes
+	p.gaps = ino.hidden.gaps && !ino.filled.Gaps && !ino.owed.Load()
 	end := start + b.end()
 	ino.zerosFrom = max(ino.zerosFrom, end)
 	if ino.emptyFrom < end {
@@ -69,7 +73,12 @@ func (ino *inode) writeStripe(b *stripeBuf, p plan) error {
 	fs := ino.fs
 	ctx, done := fs.callContext(fs.ctx)
 	defer done()
-	if meta, ok := fs.meta.(packMeta); ok && p.changes { // an old checkpoint goes only when the new one is there
+	if p.gaps {
+		if err := ino.reportGaps(ctx); err != nil {
+			return err
+		}
+	}
+	if meta, ok := fs.meta.(packMeta); ok && (p.changes || p.gaps) { // an old checkpoint goes only when the new one is there
 		if err := meta.Precede(ctx, ino.id); err != nil {
 			return err
 		}

@@ -107,6 +107,7 @@ type writeThrough struct {
 	mapped bool   // the bytes come from a mapping: the write waits only if the file is shared
 	inside int64  // if not 0: the write ended there, within the size that the metadata service knew
 	last   int64  // as in attr.Run
+	filled int64  // where the write's bytes in buffers end
 	on     []awaited
 }
 
@@ -223,6 +224,8 @@ func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in i
 	defer ino.mu.Unlock()
 	defer func() { ino.writtenBytes += int64(len(p)) }() // under the same lock as the size, and also if some bytes did not fit
 	start := int64(stripe) * ino.layout.StripeSize()
+	ino.noteHidden(start+in, start+in+int64(len(p)), max(ino.size, w.filled))
+	w.filled = start + in + int64(len(p))
 	for i := range ino.layout.K {
 		off, end := shardRange(ino.layout, in, len(p), i)
 		if off == end {

@@ -131,6 +131,8 @@ type CommitSpec struct {
 	Place *Place
 	// Run is bytes that the client wrote since its last Commit; zero: it does not say.
 	Run Run
+	// Gaps sets Filled.Gaps.
+	Gaps bool
 }
 
 // DirEntry is one name in a directory.

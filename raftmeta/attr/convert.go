@@ -47,7 +47,7 @@ func ToPB(a *Attr) *metapb.Attr {
 		p.Place = placeToPB(&a.Place)
 	}
 	if f := a.Filled; f != (Filled{}) {
-		p.Filled = &metapb.Filled{End: f.End, Last: f.Last, Doubt: f.Doubt}
+		p.Filled = &metapb.Filled{End: f.End, Last: f.Last, Doubt: f.Doubt, Gaps: f.Gaps, Unsure: f.Unsure}
 	}
 	for _, t := range a.Trims {
 		p.Trims = append(p.Trims, &metapb.Trim{Size: t.Size, Tag: TagToPB(t.Tag), Swept: t.Swept})
@@ -61,7 +61,7 @@ func FromPB(p *metapb.Attr) Attr {
 		Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), UID: p.GetUid(), GID: p.GetGid(), Rdev: p.GetRdev(),
 		Size: p.GetSize(), Atime: p.GetAtime(), Mtime: p.GetMtime(), Ctime: p.GetCtime(), Btime: p.GetBtime(),
 		Parent: rfs.InodeID(p.GetParent()), Layout: layoutFromPB(p.GetLayout()), Change: p.GetChange(), Writers: p.GetWriters(), ACL: p.GetAcl(), Plain: p.GetPlain(), Holes: p.GetHoles(), Account: rfs.InodeID(p.GetAccount()),
-		Place: placeFromPB(p.GetPlace()), Filled: Filled{p.GetFilled().GetEnd(), p.GetFilled().GetLast(), p.GetFilled().GetDoubt()},
+		Place: placeFromPB(p.GetPlace()), Filled: filledFromPB(p.GetFilled()),
 	}
 	for _, t := range p.GetTrims() {
 		a.Trims = append(a.Trims, Trim{Size: t.GetSize(), Tag: TagFromPB(t.GetTag()), Swept: t.GetSwept()})
@@ -73,7 +73,7 @@ func CommitToPB(ino rfs.InodeID, c *CommitSpec) *metapb.Commit {
 	if c == nil {
 		return nil
 	}
-	p := &metapb.Commit{Inode: uint64(ino), Size: c.Size, Exact: c.Exact, Mtime: c.Mtime, Atime: c.Atime, Clock: c.Clock, Place: placeToPB(c.Place)}
+	p := &metapb.Commit{Inode: uint64(ino), Size: c.Size, Exact: c.Exact, Mtime: c.Mtime, Atime: c.Atime, Clock: c.Clock, Place: placeToPB(c.Place), Gaps: c.Gaps}
 	if c.Written != nil { // copies, because the command may be sent after the caller has changed c
 		p.Written = new(*c.Written)
 	}
@@ -84,6 +84,10 @@ func CommitToPB(ino rfs.InodeID, c *CommitSpec) *metapb.Commit {
 		p.Run = &metapb.Run{From: c.Run.From, To: c.Run.To, Last: c.Run.Last}
 	}
 	return p
+}
+
+func filledFromPB(p *metapb.Filled) Filled {
+	return Filled{End: p.GetEnd(), Last: p.GetLast(), Unsure: p.GetUnsure(), Doubt: p.GetDoubt(), Gaps: p.GetGaps()}
 }
 
 func LockToPB(l LockSpec) *metapb.LockSpec {

@@ -9,8 +9,12 @@ type Filled struct {
 	End int64
 	// Last is the end of a byte that is not zero, near End; 0: none is known. A shard that was rebuilt lacks the zeros at its end, but not this byte.
 	Last int64
+	// Unsure is how many bytes before End a dead writer has not reported, until the next write. A shard that ends before its part of them has lost bytes.
+	Unsure int64
 	// Doubt says that a writer has died since the last write was reported. It may have reported bytes that it had not sent yet.
 	Doubt bool
+	// Gaps says that the targets may have bytes behind a hole that is not reported. Writers set it before they send such bytes, and it stays set.
+	Gaps bool
 }
 
 // A Run is bytes without a gap that a client has written since its last commit.
@@ -36,8 +40,9 @@ func (r *Run) Add(from, to, last int64) {
 // fill notes the writes of a commit, after its size. A truncation that is not finished may still cut their bytes off.
 func (a *Attr) fill(op *metapb.Commit) {
 	f, run := &a.Filled, op.GetRun()
+	f.Gaps = f.Gaps || op.GetGaps()
 	if op.GetMtime() != 0 { // any byte may be zero now
-		f.Last, f.Doubt = 0, false
+		f.Last, f.Unsure, f.Doubt = 0, 0, false
 	}
 	if run == nil || run.GetFrom() > f.End || len(a.Trims) > 0 {
 		return
@@ -47,9 +52,23 @@ func (a *Attr) fill(op *metapb.Commit) {
 	}
 }
 
+// Recover notes the size that the targets have of a file whose writer died. If the writer made no holes, a stripe before that end
+// that the targets lack was on its way, or lost with their power.
+func (a *Attr) Recover(size, now int64) {
+	f := &a.Filled
+	if size > a.Size && f.End == a.Size && !f.Gaps && a.Place.Pack == 0 {
+		f.End, f.Unsure = size, f.Unsure+size-a.Size
+	}
+	a.Size, f.Doubt = max(a.Size, size), f.Last > 0
+	a.Mtime, a.Ctime = now, now // the writer may have changed bytes that it did not report
+}
+
 // cut notes the file's new size.
 func (f *Filled) cut(size int64) {
-	if f.End = min(f.End, size); f.Last > size {
+	if size < f.End {
+		f.End, f.Unsure = size, max(f.Unsure-(f.End-size), 0)
+	}
+	if f.Last > size {
 		f.Last = 0
 	}
 }

@@ -2034,6 +2034,7 @@ type Commit struct {
 	Stripes       *uint32                `protobuf:"varint,8,opt,name=stripes,proto3,oneof" json:"stripes,omitempty"` // stripes, from the first on, that the client may have sent bytes of to targets; none: not known
 	Place         *Place                 `protobuf:"bytes,9,opt,name=place,proto3" json:"place,omitempty"`            // the file's bytes lie in a pack, or, if pack is 0, no longer do
 	Run           *Run                   `protobuf:"bytes,10,opt,name=run,proto3" json:"run,omitempty"`               // since version 3
+	Gaps          bool                   `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`            // the client is about to send bytes that lie behind a hole; since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2138,6 +2139,13 @@ func (x *Commit) GetRun() *Run {
 	return nil
 }
 
+func (x *Commit) GetGaps() bool {
+	if x != nil {
+		return x.Gaps
+	}
+	return false
+}
+
 // Run is bytes without a gap that a client has written since its last commit.
 type Run struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2205,6 +2213,8 @@ type Filled struct {
 	End           int64                  `protobuf:"varint,1,opt,name=end,proto3" json:"end,omitempty"`
 	Last          int64                  `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
 	Doubt         bool                   `protobuf:"varint,3,opt,name=doubt,proto3" json:"doubt,omitempty"`
+	Gaps          bool                   `protobuf:"varint,4,opt,name=gaps,proto3" json:"gaps,omitempty"`
+	Unsure        int64                  `protobuf:"varint,5,opt,name=unsure,proto3" json:"unsure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2258,6 +2268,20 @@ func (x *Filled) GetDoubt() bool {
 		return x.Doubt
 	}
 	return false
+}
+
+func (x *Filled) GetGaps() bool {
+	if x != nil {
+		return x.Gaps
+	}
+	return false
+}
+
+func (x *Filled) GetUnsure() int64 {
+	if x != nil {
+		return x.Unsure
+	}
+	return 0
 }
 
 // Repack begins or ends the rewrite of a pack, which the leader does when less than a half of it is left.
@@ -9845,7 +9869,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12*\n" +
-	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xac\x02\n" +
+	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xc0\x02\n" +
 	"\x06Commit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
@@ -9857,7 +9881,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\astripes\x18\b \x01(\rH\x01R\astripes\x88\x01\x01\x12'\n" +
 	"\x05place\x18\t \x01(\v2\x11.rfs.metapb.PlaceR\x05place\x12!\n" +
 	"\x03run\x18\n" +
-	" \x01(\v2\x0f.rfs.metapb.RunR\x03runB\n" +
+	" \x01(\v2\x0f.rfs.metapb.RunR\x03run\x12\x12\n" +
+	"\x04gaps\x18\v \x01(\bR\x04gapsB\n" +
 	"\n" +
 	"\b_writtenB\n" +
 	"\n" +
@@ -9865,11 +9890,13 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x03Run\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\x03R\x04last\"D\n" +
+	"\x04last\x18\x03 \x01(\x03R\x04last\"p\n" +
 	"\x06Filled\x12\x10\n" +
 	"\x03end\x18\x01 \x01(\x03R\x03end\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x03R\x04last\x12\x14\n" +
-	"\x05doubt\x18\x03 \x01(\bR\x05doubt\"Y\n" +
+	"\x05doubt\x18\x03 \x01(\bR\x05doubt\x12\x12\n" +
+	"\x04gaps\x18\x04 \x01(\bR\x04gaps\x12\x16\n" +
+	"\x06unsure\x18\x05 \x01(\x03R\x06unsure\"Y\n" +
 	"\x06Repack\x12\x12\n" +
 	"\x04pack\x18\x01 \x01(\x04R\x04pack\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12'\n" +

@@ -92,9 +92,10 @@ func (s *Machine) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	if n == nil || op.GetSize() <= n.Size && !s.cmap.Has(placement.Version3) {
 		return &metapb.Response{}
 	}
-	n.Size = max(n.Size, op.GetSize())
-	if s.cmap.Has(placement.Version3) { // the writer may have changed bytes that it did not report
-		n.Mtime, n.Ctime, n.Filled.Doubt = t.now, t.now, n.Filled.Last > 0
+	if s.cmap.Has(placement.Version3) {
+		n.Recover(op.GetSize(), t.now)
+	} else {
+		n.Size = op.GetSize()
 	}
 	t.putNode(n)
 	return &metapb.Response{}

@@ -81,7 +81,10 @@ func (n *Inode) encode() []byte {
 	if n.Filled != (attr.Filled{}) { // of a regular file, which has no target
 		e.I64(n.Filled.End)
 		e.I64(n.Filled.Last)
-		e.U8(codec.Bit(n.Filled.Doubt))
+		e.U8(codec.Bit(n.Filled.Doubt) | codec.Bit(n.Filled.Gaps)<<1)
+		if n.Filled.Unsure > 0 {
+			e.I64(n.Filled.Unsure)
+		}
 	}
 	return append(e, n.target...)
 }
@@ -132,10 +135,13 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 	}
 	n.packed = n.inPack()
 	n.counted = counted{n.Accounts(), n.Counts()}
-	if rest := d.Rest(); n.IsRegular() && len(rest) == filledSize {
-		le := binary.LittleEndian
-		n.Filled = attr.Filled{End: int64(le.Uint64(rest)), Last: int64(le.Uint64(rest[8:])), Doubt: rest[16] != 0}
-		d.Check(n.Filled != attr.Filled{} && rest[16] <= 1)
+	if rest := d.Rest(); n.IsRegular() && (len(rest) == filledSize || len(rest) == filledSize+8) {
+		le, flags, more := binary.LittleEndian, rest[16], rest[filledSize:]
+		n.Filled = attr.Filled{End: int64(le.Uint64(rest)), Last: int64(le.Uint64(rest[8:])), Doubt: flags&1 != 0, Gaps: flags&2 != 0}
+		if len(more) > 0 {
+			n.Filled.Unsure = int64(le.Uint64(more))
+		}
+		d.Check(n.Filled != attr.Filled{} && flags <= 3 && (len(more) == 0 || n.Filled.Unsure > 0))
 	} else {
 		n.target = string(rest)
 	}

@@ -1,0 +1,148 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"rfs"
+	"rfs/client"
+)
+
+const stripeSize = k * unit
+
+func letters(n int) []byte { return bytes.Repeat([]byte{'x'}, n) }
+
+// putAt writes p at an offset of a file, and closes it.
+func (a actor) putAt(name string, p []byte, off int64) {
+	a.s.Helper()
+	f := a.open(name, client.OpenWrite)
+	_, err := f.WriteAt(a.s.ctx, p, off)
+	a.s.must(errors.Join(err, f.Close(a.s.ctx)))
+}
+
+// expectNoZeros checks that each read of a file fails, or returns the bytes of want. It returns how many failed.
+func (a actor) expectNoZeros(name string, want []byte) (failed int) {
+	a.s.Helper()
+	f, p := a.open(name, client.OpenRead), make([]byte, cell/2)
+	for off := 0; off < len(want); off += len(p) {
+		n, err := f.ReadAt(a.s.ctx, p, int64(off))
+		if errors.Is(err, rfs.ErrCorrupt) {
+			failed++
+		} else if err != nil && !errors.Is(err, io.EOF) || !bytes.HasPrefix(want[off:], p[:n]) {
+			a.s.Errorf("%s has %d zeros among %d bytes at %d: %v", name, bytes.Count(p[:n], []byte{0}), n, off, err)
+		}
+	}
+	return failed
+}
+
+func TestClosedFilesGetNoZerosByAPowerCut(t *testing.T) {
+	for name, write := range map[string]func(a, b actor) (want []byte){
+		"behind a hole": func(a, _ actor) []byte {
+			a.putAt("f", letters(stripeSize), stripeSize+5)
+			return slices.Concat(make([]byte, stripeSize+5), letters(stripeSize))
+		},
+		"the second half first": func(a, b actor) []byte {
+			b.putAt("f", letters(stripeSize), stripeSize)
+			a.putAt("f", letters(stripeSize), 0)
+			return letters(2 * stripeSize)
+		},
+		"records by turns": func(a, b actor) []byte {
+			files := []*client.File{a.open("f", client.OpenWrite), b.open("f", client.OpenWrite)}
+			for i := range 3 * stripeSize / 1024 {
+				_, err := files[i%2].WriteAt(a.s.ctx, letters(1024), int64(i*1024))
+				a.s.must(err)
+			}
+			a.s.must(errors.Join(files[0].Close(a.s.ctx), files[1].Close(a.s.ctx)))
+			return letters(3 * stripeSize)
+		},
+		"an append into the next stripe": func(a, b actor) []byte {
+			a.put("f", letters(stripeSize-100))
+			a.sync("f")
+			a.put("f", letters(100))
+			b.put("f", letters(100))
+			return letters(stripeSize + 100)
+		},
+		"an append that ends with zeros": func(a, _ actor) []byte {
+			more := append(letters(1), make([]byte, stripeSize-cell-2)...)
+			a.put("f", letters(cell+1))
+			a.sync("f")
+			a.put("f", more)
+			return append(letters(cell+1), more...)
+		},
+		"an append, then a new header": func(a, _ actor) []byte {
+			a.put("f", letters(2*cell+1))
+			a.sync("f")
+			a.put("f", letters(100))
+			a.putAt("f", letters(10), 0)
+			return letters(2*cell + 101)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tell(t, func(s *story) {
+				a, b := s.actor("a"), s.actor("b")
+				want := write(a, b)
+				s.must(errors.Join(a.SyncDir(s.ctx, s.dir), b.SyncDir(s.ctx, s.dir)))
+				s.powerCut(a, b)
+				s.actor("c").expectNoZeros("f", want)
+			})
+		})
+	}
+}
+
+func TestALostAppendIsNoZerosWhileATargetIsDown(t *testing.T) {
+	for down := range targets {
+		tell(t, func(s *story) {
+			a := s.actor("a")
+			a.put("f", letters(cell+1))
+			a.sync("f")
+			a.put("f", letters(100))
+			s.must(a.SyncDir(s.ctx, s.dir))
+			s.powerCut(a)
+			s.c.stores[down].run.host.kill(true)
+			s.actor("b").expectNoZeros("f", letters(cell+101))
+		})
+	}
+}
+
+func TestStripesThatDiedWithTheirWriterAreNoZeros(t *testing.T) {
+	failed := 0
+	for cutOff := range targets {
+		tell(t, func(s *story) {
+			a, b := s.actor("a"), s.actor("b")
+			f := a.open("f", client.OpenWrite)
+			s.must(a.SyncDir(s.ctx, s.dir))
+			_, err := f.WriteAt(s.ctx, letters(100), 0)
+			s.must(errors.Join(err, f.Sync(s.ctx)))
+			for _, d := range s.c.stores {
+				if d != s.c.stores[cutOff] && d != s.c.stores[(cutOff+1)%targets] {
+					s.c.net.cut(a.m.host.name, d.name, time.Hour)
+				}
+			}
+			_, err = f.WriteAt(s.ctx, letters(4*stripeSize-100), 100)
+			s.must(err)
+			time.Sleep(100 * time.Millisecond)
+			a.m.host.kill(true)
+			failed += b.expectNoZeros("f", letters(4*stripeSize))
+		})
+	}
+	if failed == 0 {
+		t.Error("no stripe was missing")
+	}
+}
+
+func TestHolesOfADeadWriterStayHoles(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		f := a.open("f", client.OpenWrite)
+		s.must(a.SyncDir(s.ctx, s.dir))
+		_, err := f.WriteAt(s.ctx, letters(stripeSize), 2*stripeSize)
+		s.must(err)
+		time.Sleep(time.Second)
+		a.m.host.kill(true)
+		s.actor("b").expect("f", append(make([]byte, 2*stripeSize), letters(stripeSize)...))
+	})
+}
