@@ -1,6 +1,7 @@
 package resume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -12,9 +13,9 @@ import (
 // change is do for a change of a directory or of attributes. If the session was lost during the change, the service may have carried it
 // out. The repetition then fails with twice, which is not passed on: the caller might take it for another program's doing.
 func (fs *FS) change(ctx context.Context, at rfs.InodeID, twice error, f func(context.Context, *client.FS) error) error {
-	repeated := false
+	repeated, heard := false, fs.heard.Load()
 	return fs.do(ctx, func(ctx context.Context, c *client.FS) error {
-		if err := fs.reportLoss(at); err != nil {
+		if err := cmp.Or(fs.reportLoss(at), fs.afterLoss(heard)); err != nil {
 			return err
 		}
 		err := f(ctx, c)
@@ -35,6 +36,17 @@ func (fs *FS) reportLoss(id rfs.InodeID) error {
 	}
 	delete(fs.unreported, id)
 	return lost("the last changes of %v may be lost", id)
+}
+
+// afterLoss returns an error for the first change after changes were lost, wherever these were, and for all changes that began before that one
+// had failed. Else a program could remove its old checkpoint though the new one is gone. heard is FS.heard when the change began.
+func (fs *FS) afterLoss(heard uint64) error {
+	losses := fs.losses.Load()
+	if losses == heard {
+		return nil
+	}
+	fs.heard.Store(losses)
+	return lost("earlier changes of this client may be lost")
 }
 
 // Rename is client.FS.Rename. An exchange is never repeated, since that could undo it.

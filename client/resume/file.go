@@ -22,13 +22,18 @@ type File struct {
 
 // Open is client.FS.Open.
 func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags client.OpenFlags) (f *File, err error) {
-	err = fs.do(ctx, func(ctx context.Context, c *client.FS) error {
+	open := func(ctx context.Context, c *client.FS) error {
 		h, err := c.Open(ctx, id, flags)
 		if err == nil {
 			f = fs.add(h, flags)
 		}
 		return err
-	})
+	}
+	if flags&client.OpenTruncate != 0 {
+		err = fs.change(ctx, id, nil, open)
+	} else {
+		err = fs.do(ctx, open)
+	}
 	return f, err
 }
 

@@ -91,6 +91,9 @@ func (fs *FS) collect(old *client.FS) {
 		fs.mu.Unlock()
 	}
 	unreported := old.Retire()
+	if len(unreported) > 0 {
+		fs.losses.Add(1)
+	}
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, id := range unreported {

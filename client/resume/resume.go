@@ -10,6 +10,7 @@
 //	a handle     whose file was removed, whose unwritten bytes another writer may have overtaken, or whose lock
 //	             another client may have held: all calls, until it is closed (reclaim.go)
 //	a directory  in which changes were not reported: the next change or sync, so that no program builds on them
+//	a change     anywhere, if it is the first after such a loss or has waited for the new session
 //	a call       that may have taken effect, and cannot be repeated: see calls.go
 //	everything   if an administrator evicted the client, or the space of its job has ended
 //
@@ -40,6 +41,9 @@ type FS struct {
 	term   atomic.Pointer[term]
 	stop   context.CancelFunc
 	work   sync.WaitGroup
+
+	losses atomic.Uint64 // sessions that ended with changes that were not reported
+	heard  atomic.Uint64 // losses when a change last failed for them
 
 	mu         sync.Mutex
 	files      map[rfs.InodeID]*openFile

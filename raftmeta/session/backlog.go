@@ -259,7 +259,7 @@ func (q *backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 				r.err = cmp.Or(r.err, metapb.Error(wire.OpMeta, wire.Status(a.GetStatus()), a))
 			}
 		}
-		if r.err != nil && op.cmd.GetClose() == nil {
+		if r.err != nil && op.cmd.GetClose() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() { // these two change nothing that a program sees
 			refused = append(refused, fmt.Errorf("%v: %w", op.cmd, r.err))
 			for _, ino := range op.on {
 				q.lost[ino] = struct{}{} // nobody asks for inode 0
