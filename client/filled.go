@@ -119,7 +119,7 @@ func (p *patience) lasts() bool {
 }
 
 // checkEnd precedes reads and writes. Where bytes may have been lost, it looks once whether the targets have the file's end, and cuts off what they lack.
-// It fails if they lack all of the last stripe, and the caller is about to write behind it.
+// A last stripe that they lack altogether goes only if its writer has died. Else it is of a closed file, and writes behind it fail.
 func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 	last, mark := ino.doubtfulEnd()
 	if last == 0 {
@@ -128,12 +128,14 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
 	var end int64
+	var died bool
 	err := ino.fs.untilPresent(ctx, func() (err error) {
 		a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
 		if err != nil {
 			return err
 		}
 		ino.merge(&a)
+		died = a.Filled.Doubt
 		if last, _ = ino.doubtfulEnd(); last > 0 {
 			if end, err = ino.storedEnd(ctx, last); err == nil && end < last {
 				err = errAbsent
@@ -144,6 +146,8 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 	switch {
 	case errors.Is(err, errAbsent) && end > 0:
 		err = ino.cutBack(ctx, last, end)
+	case errors.Is(err, errAbsent) && died:
+		err = ino.cutBack(ctx, last, last-1-(last-1)%ino.layout.StripeSize())
 	case errors.Is(err, errAbsent) && !write: // a read fails where it meets the loss
 		return nil
 	}
@@ -197,6 +201,8 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err err
 			return 0, err
 		case !empty && reply.Tag.IsZero():
 			return last, ino.checkLast(ctx, stripe, in)
+		case i == 0 && !empty && reply.Length == 0: // the stripe was punched
+			return last, nil
 		case reply.Length > 0:
 			end = max(end, last-in+l.StripeOffset(i, reply.Length-1))
 		}

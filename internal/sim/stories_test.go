@@ -271,6 +271,20 @@ func TestAWriterThatDiesAfterAStatLeavesNoZeros(t *testing.T) {
 	})
 }
 
+func TestALogWhoseFirstLineDiedTakesOthers(t *testing.T) {
+	tell(t, func(s *story) {
+		a, b := s.actor("a"), s.actor("b")
+		f := a.open("log", client.OpenWrite)
+		_, _, err := f.Append(s.ctx, []byte("one\n"))
+		s.must(errors.Join(err, a.SyncDir(s.ctx, s.dir)))
+		_, err = b.Getattr(s.ctx, f.Inode())
+		s.must(err)
+		a.m.host.kill(true)
+		b.put("log", []byte("two\n"))
+		b.expect("log", []byte("two\n"))
+	})
+}
+
 func TestALaterStepOutlivesNoEarlierOne(t *testing.T) {
 	steps := map[string]func(a actor, mark *client.File) error{
 		"mkdir": func(a actor, _ *client.File) error {
