@@ -2,7 +2,6 @@ package chunkstore_test
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -11,10 +10,9 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/chunkstore/storetest"
+	"rfs/internal/testseed"
 	"rfs/internal/vfs"
 )
-
-var seedFlag = flag.Uint64("seed", 0, "run only this seed of the random crash tests")
 
 // crashOptions returns the options of a store so small that its history fills many
 // segments and reuses extents.
@@ -155,10 +153,8 @@ func TestCrashRandom(t *testing.T) {
 		seeds = 5
 	}
 	crashes := 0
-	for seed := uint64(1); seed <= seeds; seed++ {
-		if *seedFlag != 0 {
-			seed, seeds = *seedFlag, *seedFlag
-		}
+	first := testseed.Of(t)
+	for seed := first; seed < first+seeds; seed++ {
 		r := newCrashRun(t, seed)
 		for range 100 {
 			r.step(t)

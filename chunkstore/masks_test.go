@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/internal/crc"
+	"rfs/internal/testseed"
 	"rfs/internal/vfs"
 )
 
@@ -31,8 +32,7 @@ func (r *rewriter) put(segs []Segment, payload []byte) (rfs.Tag, error) {
 // Overlays with masks, without masks and of zeros lie over each other in order: for a reader, for one that rebuilds the shard, and in a fold.
 func TestMasks(t *testing.T) {
 	const size = 100_000
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	r := newRewriter(t, vfs.NewDisk(1<<30))
 	want, folded := make([]byte, size), make([]byte, size)

@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
 // The segments and masks of a buffer have exactly its dirty bytes, for runs and gaps of all lengths.
 func TestScatteredSegments(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	f := create(t, small(t).client(Config{}), "f")
 	unit := f.Layout().Unit

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
@@ -53,8 +54,7 @@ func TestSeekFindsWhatIsNotComplete(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.Close(t.Context())
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	written := make([]bool, size)
 	stripes := map[int64]bool{}

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/testseed"
 	"rfs/raftmeta/attr"
 )
 
@@ -86,8 +87,7 @@ func (u *user) change(ctx context.Context, f *client.File) error {
 // a function that ends them.
 func (c *cluster) load() (stop func() (end func())) {
 	c.t.Helper()
-	seed := rand.Uint64()
-	c.t.Logf("seed %d", seed)
+	seed := testseed.Of(c.t)
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var wg sync.WaitGroup
 	var ends []func()

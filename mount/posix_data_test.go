@@ -10,9 +10,10 @@ import (
 	"runtime"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/testseed"
 )
 
 // random returns n bytes of a seed.
@@ -24,10 +25,9 @@ func random(seed uint64, n int) []byte {
 
 // A random sequence of writes, truncations, punches and reads against the same on a slice.
 func TestRandomIO(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testseed.Of(t)
 	for _, flags := range []int{0, unix.O_SYNC, unix.O_DIRECT} {
 		t.Run(fmt.Sprintf("%#o", flags), func(t *testing.T) {
-			t.Logf("seed %d", seed)
 			r := rand.New(rand.NewPCG(seed, uint64(flags)))
 			d := posix(t)
 			fd := open(t, d+"/f", unix.O_CREAT|unix.O_RDWR|flags)

@@ -1,16 +1,14 @@
 package placement
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
 	"rfs"
+	"rfs/internal/testseed"
 )
-
-var seed = flag.Uint64("seed", 0, "run the random tests with this seed only")
 
 // A site is a cluster with data: each slot has bytes on each of its members, and other programs fill a part of each disk.
 type site struct {
@@ -210,14 +208,8 @@ func TestBalanceMovesNoMoreThanItMust(t *testing.T) {
 
 // Clusters of all kinds come to rest, however the disks are filled, targets join and leave, and leaders change.
 func TestBalanceComesToRest(t *testing.T) {
-	seeds := []uint64{*seed}
-	if *seed == 0 {
-		seeds = nil
-		for range 8 {
-			seeds = append(seeds, rand.Uint64())
-		}
-	}
-	for _, seed := range seeds {
+	first := testseed.Of(t)
+	for seed := first; seed < first+8; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 1))
 			capacity := []func(int) int64{equal, unequal}[rng.IntN(2)]

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"rfs/internal/testseed"
 )
 
 // fillOneByOne is placer.fill without shortlists.
@@ -34,8 +36,7 @@ func (pl *placer) fillOneByOne() {
 
 // Clusters of many shapes, with targets that are down, drain or are huge: the shortlists change nothing but the time.
 func TestShortlistsChooseTheSame(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	for round := range 60 {
 		capacity := []func(int) int64{equal, unequal, func(i int) int64 { return int64(1+i%7/6*50) * tib }}[rnd.IntN(3)]

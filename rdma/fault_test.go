@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/testseed"
 	"rfs/transport"
 	"rfs/transport/tcp"
 	"rfs/transport/transporttest"
@@ -192,8 +193,7 @@ func TestLostReplyAppliedOnce(t *testing.T) {
 	w, net := simWorld(t)
 	load := transporttest.OnceEach{Mem: w.mem}
 	c, server := w.pair(t, load.Serve)
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	failures := 0
 	net.Fault(func(a sim.Attempt) (v sim.Verdict) { // with the network's lock held

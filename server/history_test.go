@@ -2,18 +2,16 @@ package server
 
 import (
 	"bytes"
-	"flag"
 	"math/rand/v2"
 	"testing"
 	"time"
 
 	"rfs"
+	"rfs/internal/testseed"
 	"rfs/placement"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
-
-var seed = flag.Uint64("seed", 1, "of the random history; 0: a new one")
 
 // In a random history writers finish or die, and targets stop, crash and come back, while the janitor
 // and folds run in the background. After each step every stripe equals its model, from whatever
@@ -23,11 +21,7 @@ func TestRandomHistory(t *testing.T) {
 	if testing.Short() {
 		steps = 20
 	}
-	s := *seed
-	if s == 0 {
-		s = rand.Uint64()
-	}
-	t.Logf("-seed %d", s)
+	s := testseed.Of(t)
 	rng := rand.New(rand.NewPCG(s, 1))
 	c := newTestCluster(t, "ec:2+2", 5, func(o *Options) {
 		o.Fold = stripe.FoldPolicy{Overlays: 3, Idle: 30 * time.Millisecond}

@@ -3,7 +3,6 @@ package transfer
 import (
 	"crypto/sha256"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -17,9 +16,9 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-)
 
-var seed = flag.Uint64("seed", 0, "seed of the generated trees; 0: a random one")
+	"rfs/internal/testseed"
+)
 
 const testUser, testGroup, otherGroup = 1234, 1234, 4321
 
@@ -28,7 +27,7 @@ func asUser(t *testing.T) bool {
 	if os.Geteuid() != 0 {
 		return true
 	}
-	c := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", fmt.Sprint("-seed=", *seed))
+	c := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", fmt.Sprint("-seed=", testseed.Of(t)))
 	c.Dir, c.Env = "/", []string{"PATH=" + os.Getenv("PATH")}
 	c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: testUser, Gid: testGroup, Groups: []uint32{otherGroup}}}
 	if out, err := c.CombinedOutput(); err != nil {
@@ -136,11 +135,7 @@ func samePortraits(t *testing.T, what, have, want string) {
 
 func TestStagingIsLikeCpAndRsync(t *testing.T) {
 	asUser(t)
-	s := *seed
-	if s == 0 {
-		s = rand.Uint64()
-	}
-	t.Logf("-seed %d", s)
+	s := testseed.Of(t)
 	r, dir := rand.New(rand.NewPCG(s, 0)), workDir(t)
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	generate(t, r, from)

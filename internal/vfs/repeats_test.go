@@ -6,14 +6,14 @@ import (
 	"io"
 	"math/rand/v2"
 	"testing"
-	"time"
+
+	"rfs/internal/testseed"
 )
 
 // Random writes, some of repeated words, read like those to a plain slice.
 func TestRepeats(t *testing.T) {
 	const blocks, size = 32, 32 * DirectAlign
-	seed := uint64(time.Now().UnixNano())
-	t.Log("seed", seed)
+	seed := testseed.Of(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	below := NewDisk(0)
 	r := NewRepeats(below, 1<<40)

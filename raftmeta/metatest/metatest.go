@@ -4,12 +4,12 @@
 package metatest
 
 import (
-	"flag"
 	"math/rand/v2"
 	"testing"
 	"time"
 
 	"rfs"
+	"rfs/internal/testseed"
 )
 
 // Patience bounds every wait of the tests.
@@ -18,16 +18,9 @@ const Patience = 60 * time.Second
 // ClusterID is the id of the clusters that tests make.
 var ClusterID = rfs.UUID{0xc1}
 
-var seedFlag = flag.Uint64("seed", 0, "seed of the random tests; 0 draws one")
-
 // Seeded returns the random numbers of a test, and logs how to have them again.
 func Seeded(t testing.TB) *rand.Rand {
-	seed := *seedFlag
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	t.Logf("to repeat: -seed %d", seed)
-	return rand.New(rand.NewPCG(seed, 1))
+	return rand.New(rand.NewPCG(testseed.Of(t), 1))
 }
 
 // Must returns a function that returns its first argument, or ends the test with the error.

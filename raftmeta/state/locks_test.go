@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/internal/testseed"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/locks"
 	"rfs/raftmeta/metapb"
@@ -154,8 +155,7 @@ func TestLocks(t *testing.T) {
 
 // A model that knows for each byte who holds it, and settles everything at once.
 func TestLocksAgainstBytes(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	const size, owners = 12, 4
 	lt := &lockTable{}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
@@ -69,7 +70,7 @@ func TestResolveAfterLeaderDied(t *testing.T) {
 // The remaining PREPAREs arrive between any of the leader's actions. If all of them are
 // accepted, the write has returned, and must be there.
 func TestResolveAgainstItsWriter(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testseed.Of(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	eachCase(t, func(t *testing.T, c0 *cluster, v Version, rest0 []*node, _ bool) {
 		for range 8 {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/invariants"
+	"rfs/internal/testseed"
 	"rfs/transport"
 )
 
@@ -64,8 +65,7 @@ func TestSizes(t *testing.T) {
 // Under random gets and releases no two buffers overlap, and in the end all memory is free.
 func TestBuffersNeverOverlap(t *testing.T) {
 	a := newArena(t, 32<<20)
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	type held struct {
 		b    transport.Buf

@@ -15,6 +15,9 @@ import (
 
 // These tests break links, and lose, change and delay bytes on them.
 
+// seed is fixed: a flag would collide with those of programs that use the suite.
+const seed = 1
+
 // once returns a function that closes ch at its first call.
 func once(ch chan struct{}) func() { return sync.OnceFunc(func() { close(ch) }) }
 
@@ -152,8 +155,6 @@ func testLostPush(e *env) {
 func testAppliedOnce(e *env) {
 	load := OnceEach{Mem: e.Mem}
 	c, p := e.throughProxy(load.Serve)
-	seed := rand.Uint64()
-	e.Logf("seed %d", seed)
 	cuts := rand.New(rand.NewPCG(seed, 0))
 	var left, cutting = int64(500_000), sync.Mutex{}
 	p.Set(func(_ bool, piece []byte) bool {
@@ -173,8 +174,6 @@ func testAppliedOnce(e *env) {
 func testBitFlips(e *env) {
 	const n = 50_000
 	c, p := e.throughProxy(e.echo)
-	seed := rand.Uint64()
-	e.Logf("seed %d", seed)
 	var mu sync.Mutex
 	rng := rand.New(rand.NewPCG(seed, 0))
 	flips := 0

@@ -5,11 +5,12 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"testing"
+
+	"rfs/internal/testseed"
 )
 
 func TestCRC(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	p := make([]byte, 5000)
 	for i := range p {

@@ -1,0 +1,16 @@
+// Package testseed owns the flag -seed of the random tests. Without it they run the same way each time; `make test-seeds` draws a new one.
+package testseed
+
+import (
+	"flag"
+	"testing"
+)
+
+var seed = flag.Uint64("seed", 1, "of the random tests")
+
+// Of returns the seed of a test, and logs how to have it again.
+func Of(t testing.TB) uint64 {
+	t.Helper()
+	t.Logf("to repeat: -seed %d", *seed)
+	return *seed
+}
