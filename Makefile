@@ -23,6 +23,7 @@ LDFLAGS := -s -w -X rfs/internal/version.version=$(VERSION) -X rfs/internal/vers
 TIMEOUT  ?= 15m
 FUZZ     ?= 3000x
 SEEDS    ?= 200
+SEED     ?= $(shell date +%s)
 # Packages tested at once: each starts a whole cluster or a crash test of its own.
 PARALLEL ?= 2
 PKG      ?= ./...
@@ -33,7 +34,7 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo bench-mount bench-growth bench-heal deps test sim twin unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
+.PHONY: help build install packages demo bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
@@ -68,14 +69,21 @@ bench-heal: ## a lost target: the time until its data is rebuilt, and what that 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench heal
 
-test: ## vet, golangci-lint, the exported API beside that of each release, build without cgo, all tests with the race detector (and the seeds of the fuzz targets), the simulator, jobs in Slurm, RDMA on soft-RoCE
+test: ## the gate for each change: lint, the exported API, all Go tests with the race detector, fixed seeds of the simulator, RDMA in software
 	@scripts/deps.sh test
 	@$(MAKE) --no-print-directory vet lint api
 	CGO_ENABLED=0 go build ./...
 	@$(MAKE) --no-print-directory unit
-	@$(MAKE) --no-print-directory sim
-	@if [ "$$(id -u)" = 0 ]; then $(MAKE) --no-print-directory test-slurm; else echo "test: jobs in Slurm take root, and are left out"; fi
-	@$(MAKE) --no-print-directory test-rdma
+	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
+	@$(MAKE) --no-print-directory test-rdma RIG=roce
+
+test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
+	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' \
+		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
+
+test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED
+	go test -p $(PARALLEL) -timeout $(TIMEOUT) -json $$(go list -test -f '{{range .Deps}}{{if eq . "rfs/internal/testseed"}}{{$$.ImportPath}}{{end}}{{end}}' ./... | \
+		sed -n 's/\.test$$//p') -seed $(SEED) | go run ./scripts/testsum
 
 test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quotas, requeue, dead nodes, a cluster of their own
 	@scripts/deps.sh slurm
@@ -83,7 +91,7 @@ test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quo
 	slurm/test.sh
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
-	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) | go run ./scripts/testsum
+	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
 
 twin: ## SEEDS (200) random scripts on real mounts and on a local file system, with crashes and power cuts; takes root
 	@scripts/deps.sh test

@@ -63,6 +63,9 @@ func TestSeeds(t *testing.T) {
 	for v := placement.Version1; v < placement.Newest; v++ {
 		t.Run(fmt.Sprint("release ", v), func(t *testing.T) { testMixed(t, bin, v, hasReleased) })
 	}
+	if testing.Short() { // the search for a planted bug takes up to 200 seeds
+		return
+	}
 	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge} {
 		t.Run(string(b), func(t *testing.T) { testPlanted(t, bin, b) })
 	}

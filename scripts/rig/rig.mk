@@ -19,7 +19,7 @@ test-dpdk: ## test RoCE over DPDK, on ports of shared memory: it needs no device
 	dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; \
 	go build -tags dpdk -o "$$dir/" ./cmd/rfs ./cmd/rfsd && unshare --net scripts/rig/dpdk.sh "$$dir"
 
-test-rdma: test-dpdk ## test RDMA on this machine's device, or else on soft-RoCE in a guest, with a whole cluster; and test-dpdk
+test-rdma: ## test RDMA on this machine's device, or else on soft-RoCE in a guest, with a whole cluster
 	@scripts/rig/deps.sh
 	scripts/rig/test.sh $(RDMA_PKG)
 
