@@ -162,7 +162,7 @@ func (ino *inode) sharedEnd(ctx context.Context) (int64, error) {
 	if off, err := ino.ownEnd(ctx); err == nil { // the lease has come back
 		return off, nil
 	}
-	if ino.fs.ranges == nil {
+	if !ino.fs.complete {
 		a, err := ino.fs.Getattr(ctx, ino.id)
 		return a.Size, err
 	}

@@ -16,54 +16,9 @@ import (
 	"rfs/internal/hlc"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/session"
 	"rfs/transport"
 	"rfs/transport/arena"
 )
-
-// Meta is the part of the metadata service that a client needs. *raftmeta.Client implements and documents it.
-type Meta interface {
-	OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error)
-	CloseSession(ctx context.Context) error
-	LeaseUntil() time.Time
-
-	CachedMap() *placement.Map
-	Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error)
-	RefreshMap(ctx context.Context) (*placement.Map, error)
-	ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error
-
-	Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
-	Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
-	GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
-	Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr) (attr.Attr, error)
-	Mkdir(ctx context.Context, dir rfs.InodeID, name string, mode, uid, gid uint32) (attr.Attr, error)
-	Mknod(ctx context.Context, dir rfs.InodeID, name string, spec attr.MknodSpec) (attr.Attr, error)
-	Symlink(ctx context.Context, dir rfs.InodeID, name, target string, uid, gid uint32) (attr.Attr, error)
-	Readlink(ctx context.Context, ino rfs.InodeID) (string, error)
-	Link(ctx context.Context, ino, dir rfs.InodeID, name string) (attr.Attr, error)
-	Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
-	Rmdir(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
-	RenameHold(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) (rfs.InodeID, error)
-	Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
-	Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]byte, error)
-	Setxattr(ctx context.Context, ino rfs.InodeID, name string, value []byte, flags attr.XattrFlags) error
-	Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, error)
-	Removexattr(ctx context.Context, ino rfs.InodeID, name string) error
-	Statfs(ctx context.Context) (attr.Statfs, error)
-	Settle(ctx context.Context, ino rfs.InodeID) error
-
-	Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec) (attr.OpenResult, error)
-	Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error)
-	CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error)
-	Release(ino rfs.InodeID, mode attr.OpenMode)
-	Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSpec) (attr.Attr, error)
-	ReserveAppend(ctx context.Context, ino rfs.InodeID, n int64) (int64, error)
-	TrimDone(ctx context.Context, ino rfs.InodeID, tag rfs.Tag) error
-	Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, wait bool) error
-	TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error)
-}
-
-var _ Meta = (*session.Client)(nil)
 
 // Config configures an FS. Meta, Transport and Arena belong to the caller: Close leaves them open.
 type Config struct {
@@ -136,14 +91,14 @@ func (c *Config) defaults() error {
 
 // FS is a client of one cluster. Its methods may be called from any goroutine.
 type FS struct {
-	cfg     Config
-	meta    Meta
-	ranges  rangeUser // meta, or nil if it grants no range leases
-	log     *slog.Logger
-	clock   *hlc.Clock
-	seq     atomic.Uint32
-	session atomic.Uint32
-	stats   *stats
+	cfg      Config
+	meta     service
+	complete bool // meta is no onlyMeta
+	log      *slog.Logger
+	clock    *hlc.Clock
+	seq      atomic.Uint32
+	session  atomic.Uint32
+	stats    *stats
 
 	ctx  context.Context // ends with Close, or with the session
 	stop context.CancelCauseFunc
@@ -203,7 +158,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 		return nil, err
 	}
 	fs := &FS{
-		cfg: cfg, meta: cfg.Meta, log: cfg.Logger, clock: hlc.New(cfg.Clock),
+		cfg: cfg, log: cfg.Logger, clock: hlc.New(cfg.Clock),
 		dirtyMem:     cfg.Arena.Budget(cfg.Memory / 8 * 3),
 		sendMem:      cfg.Arena.Budget(cfg.Memory / 8),
 		readMem:      cfg.Arena.Budget(cfg.Memory / 8 * 3),
@@ -235,8 +190,10 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 		Reporting:  fs.reporting,
 		Lost:       fs.sessionLost,
 	}
-	if m, ok := cfg.Meta.(rangeUser); ok {
-		fs.ranges, events.RangesWanted = m, fs.rangesWanted
+	if fs.meta, fs.complete = serviceOf(cfg.Meta); fs.complete {
+		events.RangesWanted = fs.rangesWanted
+	} else {
+		fs.log.Warn("Config.Meta does not embed a *raftmeta.Client: the client works without packs, quotas and range leases")
 	}
 	session, err := fs.meta.OpenSession(ctx, cfg.Name, events)
 	if err != nil {

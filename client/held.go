@@ -59,8 +59,7 @@ type targetSpace struct {
 // others. If closed is set, the client closes the handle by then.
 func (f *File) hold(closed bool) bool {
 	ino := f.ino
-	meta, ok := ino.fs.meta.(packMeta)
-	if !ok || f.flags&(OpenWrite|OpenSync) != OpenWrite {
+	if f.flags&(OpenWrite|OpenSync) != OpenWrite {
 		return false
 	}
 	ino.mu.Lock()
@@ -68,7 +67,7 @@ func (f *File) hold(closed bool) bool {
 	h := &ino.fs.held
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if f.closed || ino.smallBuffer() == nil || h.bytes > maxHeld || time.Now().Before(h.slow) || !ino.fs.hasPlenty() || !meta.HoldName(ino.id) {
+	if f.closed || ino.smallBuffer() == nil || h.bytes > maxHeld || time.Now().Before(h.slow) || !ino.fs.hasPlenty() || !ino.fs.meta.HoldName(ino.id) {
 		return false
 	}
 	if h.all == nil {
@@ -208,7 +207,7 @@ func (fs *FS) letGo(ctx context.Context, ino *inode, f *File) error {
 		}
 		return err
 	}
-	fs.meta.(packMeta).ReleaseName(ino.id)
+	fs.meta.ReleaseName(ino.id)
 	if f != nil {
 		fs.finish(f)
 	} else if err == nil {

@@ -20,6 +20,6 @@ var _ KernelTimes = (*session.Client)(nil)
 
 // KernelTimes is for a mount through which all calls of the client come. It returns nil if Config.Meta has no delegations.
 func (fs *FS) KernelTimes() KernelTimes {
-	k, _ := fs.meta.(KernelTimes)
+	k, _ := fs.cfg.Meta.(KernelTimes)
 	return k
 }

@@ -22,16 +22,6 @@ import (
 // A file that is opened again or synced before it is in a pack is written like all others. Packs do not change: what a client has read of one stays
 // good as long as the file's attributes name it.
 
-// packMeta is the part of the metadata service that packs need. *session.Client implements and documents it.
-type packMeta interface {
-	HoldName(ino rfs.InodeID) bool
-	ReleaseName(ino rfs.InodeID)
-	BeginPack(last rfs.InodeID) bool
-	PackFiles(files []session.PackedFile) map[rfs.InodeID]bool
-	DelayNames() (end func())
-	Precede(ctx context.Context, ino rfs.InodeID) error
-}
-
 // A packed file is on its way into a pack.
 type packed struct {
 	f     *File
@@ -58,7 +48,7 @@ func (fs *FS) divide(order []*inode, held map[*inode]*File) (packs []*pack) {
 		ino.mu.Lock()
 		b, size, edits := ino.smallBuffer(), ino.size, ino.edits
 		ino.mu.Unlock()
-		if b == nil || !fs.meta.(packMeta).HoldName(ino.id) { // it was removed
+		if b == nil || !fs.meta.HoldName(ino.id) { // it was removed
 			continue
 		}
 		l := ino.layout
@@ -115,7 +105,7 @@ func (p *pack) write(ctx context.Context) error {
 			return ErrClosed
 		}
 	}
-	if !fs.meta.(packMeta).BeginPack(last.id) {
+	if !fs.meta.BeginPack(last.id) {
 		return ErrClosed
 	}
 	w := newVersion(p.ino, 0, wire.Full)
@@ -165,7 +155,7 @@ func (fs *FS) endPacked(p *pack) {
 			Place: new(x.place(p)),
 		}})
 	}
-	done := fs.meta.(packMeta).PackFiles(list)
+	done := fs.meta.PackFiles(list)
 	for i := range p.files {
 		x := &p.files[i]
 		id := x.f.ino.id

@@ -10,14 +10,6 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// accounting is the part of the metadata service that knows quotas. It is no part of Meta, which programs may implement.
-type accounting interface {
-	Limited(of attr.Accounts) attr.Accounts
-	LearnLimits(ctx context.Context, of attr.Accounts)
-	Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error
-	AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account, error)
-}
-
 func (ino *inode) learnAccounts(a *attr.Attr) {
 	ino.account.Store(uint64(a.Account))
 	if a.Mode != 0 { // the answer to a close names no owner
@@ -27,12 +19,8 @@ func (ino *inode) learnAccounts(a *attr.Attr) {
 
 // accounts returns those that count the file and may have limits.
 func (ino *inode) accounts() attr.Accounts {
-	quotas, ok := ino.fs.meta.(accounting)
-	if !ok {
-		return attr.Accounts{}
-	}
 	owner := ino.owner.Load()
-	return quotas.Limited(attr.Accounts{rfs.InodeID(ino.account.Load()), attr.UserAccount(uint32(owner >> 32)), attr.GroupAccount(uint32(owner))})
+	return ino.fs.meta.Limited(attr.Accounts{rfs.InodeID(ino.account.Load()), attr.UserAccount(uint32(owner >> 32)), attr.GroupAccount(uint32(owner))})
 }
 
 // mayGrow asks for room in the file's quotas before a change makes the file reach to end. The caller holds io. It makes that change,
@@ -76,20 +64,18 @@ func (ino *inode) mayAdd(ctx context.Context, bytes func() int64) (done func(), 
 
 // grow asks for room in an account.
 func (fs *FS) grow(ctx context.Context, account rfs.InodeID, more int64) error {
-	quotas := fs.meta.(accounting)
 	unreported := func() int64 { return fs.unreportedIn(account, nil) }
-	err := quotas.Grow(ctx, account, more, unreported)
+	err := fs.meta.Grow(ctx, account, more, unreported)
 	if errors.Is(err, rfs.ErrQuota) { // bytes that the service has heard of meanwhile may have counted twice
 		fs.unreportedIn(account, func(ino *inode) { _ = ino.commitAttr(ctx) })
-		err = quotas.Grow(ctx, account, more, unreported)
+		err = fs.meta.Grow(ctx, account, more, unreported)
 	}
 	return err
 }
 
 // learnLimits is called before a file gets another user or group.
 func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
-	quotas, ok := fs.meta.(accounting)
-	if !ok || set.UID == nil && set.GID == nil {
+	if set.UID == nil && set.GID == nil {
 		return
 	}
 	var to attr.Accounts
@@ -99,7 +85,7 @@ func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
 	if set.GID != nil {
 		to[2] = attr.GroupAccount(*set.GID)
 	}
-	quotas.LearnLimits(ctx, to)
+	fs.meta.LearnLimits(ctx, to)
 }
 
 // awaitChanges returns when the changes have ended that may have asked for too little room, since they began before this client heard of
@@ -133,12 +119,11 @@ func (fs *FS) unreportedIn(account rfs.InodeID, each func(*inode)) (sum int64) {
 // StatfsAt is Statfs, with the account that counts an inode, nil if there is none.
 func (fs *FS) StatfsAt(ctx context.Context, id rfs.InodeID) (attr.Statfs, *attr.Account, error) {
 	s, err := fs.Statfs(ctx)
-	quotas, ok := fs.meta.(accounting)
-	if err != nil || !ok {
+	if err != nil {
 		return s, nil, err
 	}
 	ctx, done := fs.callContext(ctx)
 	defer done()
-	a, err := quotas.AccountOf(ctx, id)
+	a, err := fs.meta.AccountOf(ctx, id)
 	return s, a, err
 }

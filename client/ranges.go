@@ -18,11 +18,6 @@ import (
 //	rangesWanted   another client needs bytes of which this one has a lease: it writes what it has, and gives all leases of the file back
 //	writeThrough   nobody gets a lease for now: each write waits for the targets
 
-// rangeUser is a Meta that grants range leases.
-type rangeUser interface {
-	UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUse) (attr.Attr, attr.RangeLease, error)
-}
-
 // ranges are the range leases of a file. The inode's mu guards them.
 type ranges struct {
 	held     spans[int64]
@@ -78,7 +73,7 @@ func (ino *inode) keepsBuffer(b *stripeBuf) bool {
 
 // sharesRanges reports whether the clients of the file have leases of ranges. mu is held.
 func (ino *inode) sharesRanges() bool {
-	return ino.fs.ranges != nil && ino.cache == attr.CacheNone && ino.fs.Map().Has(placement.Version2)
+	return ino.fs.complete && ino.cache == attr.CacheNone && ino.fs.Map().Has(placement.Version2)
 }
 
 // useRange precedes a write from off to end. It returns when no other client keeps bytes there, with the count of ranges.drops. If that has
@@ -117,7 +112,7 @@ func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
 	sent := time.Now()
-	a, lease, err := ino.fs.ranges.UseRange(ctx, ino.id, use)
+	a, lease, err := ino.fs.meta.UseRange(ctx, ino.id, use)
 	if err != nil {
 		return a, err
 	}

@@ -14,12 +14,6 @@ import (
 
 // An FS has one session, and ends with it. Package resume goes on with a successor, for which this file has the means.
 
-// lapseMeta is the part of the metadata service that a successor needs. It is no part of Meta, which programs may implement.
-type lapseMeta interface {
-	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
-	Unreported() []rfs.InodeID
-}
-
 // renewal is what an FS leaves to its successor.
 type renewal struct {
 	wanted atomic.Bool
@@ -45,9 +39,8 @@ type Remains struct {
 // ExpectRenewal has the client copy its unwritten bytes when its session is lost, for File.Remains. It returns false if Config.Meta
 // allows no successor.
 func (fs *FS) ExpectRenewal() bool {
-	_, ok := fs.meta.(lapseMeta)
-	fs.renewal.wanted.Store(ok)
-	return ok
+	fs.renewal.wanted.Store(fs.complete)
+	return fs.complete
 }
 
 // saveUnwritten makes every open file fail with err, and copies the bytes of writes that have returned. The copies take at most
@@ -134,7 +127,7 @@ func (fs *FS) Retire() []rfs.InodeID {
 	fs.renewal.mu.Lock()
 	defer fs.renewal.mu.Unlock()
 	fs.renewal.unwritten = nil
-	return fs.meta.(lapseMeta).Unreported()
+	return fs.meta.Unreported()
 }
 
 // Renew returns the successor of a retired client: one with the same settings and a new session. From then on Close closes the successor.
@@ -158,7 +151,7 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 func (fs *FS) Untouched(ctx context.Context, id rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
 	ctx, done := fs.callContext(ctx)
 	defer done()
-	return fs.meta.(lapseMeta).Untouched(ctx, id, since)
+	return fs.meta.Untouched(ctx, id, since)
 }
 
 // Timeout returns Config.Soft.

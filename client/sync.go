@@ -103,8 +103,8 @@ func (ino *inode) precede(ctx context.Context) error {
 	ino.mu.Lock()
 	dirty := len(ino.dirty) > 0
 	ino.mu.Unlock()
-	if meta, ok := ino.fs.meta.(packMeta); ok && dirty {
-		return meta.Precede(ctx, ino.id)
+	if dirty {
+		return ino.fs.meta.Precede(ctx, ino.id)
 	}
 	return nil
 }

@@ -12,12 +12,7 @@ import (
 
 // DelayNames has the metadata service hear of new names later, until the caller calls end: when somebody asks for them, or after a second. What is done
 // to the new files meanwhile is told with their names, which costs the service less.
-func (fs *FS) DelayNames() (end func()) {
-	if meta, ok := fs.meta.(packMeta); ok {
-		return meta.DelayNames()
-	}
-	return func() {}
-}
+func (fs *FS) DelayNames() (end func()) { return fs.meta.DelayNames() }
 
 // SyncFiles makes the bytes of files durable that this client wrote and closed. Each of their targets gets one SYNC for all. The files' names are durable
 // after SyncDir. Nobody else may sync the files meanwhile.

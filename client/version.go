@@ -78,8 +78,8 @@ func (ino *inode) writeStripe(b *stripeBuf, p plan) error {
 			return err
 		}
 	}
-	if meta, ok := fs.meta.(packMeta); ok && (p.changes || p.gaps) { // an old checkpoint goes only when the new one is there
-		if err := meta.Precede(ctx, ino.id); err != nil {
+	if p.changes || p.gaps { // an old checkpoint goes only when the new one is there
+		if err := fs.meta.Precede(ctx, ino.id); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,118 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+// Meta is the part of the metadata service that a client needs. *raftmeta.Client implements and documents it.
+//
+// A wrapper should embed the *raftmeta.Client. With no more than these methods the client works without packs, quotas, range leases and
+// successors, and logs a warning.
+type Meta interface {
+	OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error)
+	CloseSession(ctx context.Context) error
+	LeaseUntil() time.Time
+
+	CachedMap() *placement.Map
+	Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error)
+	RefreshMap(ctx context.Context) (*placement.Map, error)
+	ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error
+
+	Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
+	Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
+	GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
+	Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr) (attr.Attr, error)
+	Mkdir(ctx context.Context, dir rfs.InodeID, name string, mode, uid, gid uint32) (attr.Attr, error)
+	Mknod(ctx context.Context, dir rfs.InodeID, name string, spec attr.MknodSpec) (attr.Attr, error)
+	Symlink(ctx context.Context, dir rfs.InodeID, name, target string, uid, gid uint32) (attr.Attr, error)
+	Readlink(ctx context.Context, ino rfs.InodeID) (string, error)
+	Link(ctx context.Context, ino, dir rfs.InodeID, name string) (attr.Attr, error)
+	Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
+	Rmdir(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
+	RenameHold(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) (rfs.InodeID, error)
+	Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
+	Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]byte, error)
+	Setxattr(ctx context.Context, ino rfs.InodeID, name string, value []byte, flags attr.XattrFlags) error
+	Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, error)
+	Removexattr(ctx context.Context, ino rfs.InodeID, name string) error
+	Statfs(ctx context.Context) (attr.Statfs, error)
+	Settle(ctx context.Context, ino rfs.InodeID) error
+
+	Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec) (attr.OpenResult, error)
+	Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error)
+	CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error)
+	Release(ino rfs.InodeID, mode attr.OpenMode)
+	Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSpec) (attr.Attr, error)
+	ReserveAppend(ctx context.Context, ino rfs.InodeID, n int64) (int64, error)
+	TrimDone(ctx context.Context, ino rfs.InodeID, tag rfs.Tag) error
+	Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, wait bool) error
+	TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error)
+}
+
+// service is all that the client asks of the metadata service. Meta cannot grow, because programs implement it.
+type service interface {
+	Meta
+
+	// packs (pack.go), and the order of names and bytes
+	HoldName(ino rfs.InodeID) bool
+	ReleaseName(ino rfs.InodeID)
+	BeginPack(last rfs.InodeID) bool
+	PackFiles(files []session.PackedFile) map[rfs.InodeID]bool
+	DelayNames() (end func())
+	Precede(ctx context.Context, ino rfs.InodeID) error
+
+	// quotas (quota.go)
+	Limited(of attr.Accounts) attr.Accounts
+	LearnLimits(ctx context.Context, of attr.Accounts)
+	Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error
+	AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account, error)
+
+	// range leases (ranges.go)
+	UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUse) (attr.Attr, attr.RangeLease, error)
+
+	// successors (renew.go)
+	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
+	Unreported() []rfs.InodeID
+}
+
+var _ service = (*session.Client)(nil)
+
+// serviceOf returns m as a service, and whether m has all its methods.
+func serviceOf(m Meta) (s service, complete bool) {
+	if s, ok := m.(service); ok {
+		return s, true
+	}
+	return onlyMeta{m}, false
+}
+
+// onlyMeta is the service of a Meta without further methods. It holds no name back, knows no limit, and grants nothing.
+type onlyMeta struct{ Meta }
+
+func (onlyMeta) HoldName(rfs.InodeID) bool                                    { return false }
+func (onlyMeta) ReleaseName(rfs.InodeID)                                      {}
+func (onlyMeta) BeginPack(rfs.InodeID) bool                                   { return false }
+func (onlyMeta) PackFiles([]session.PackedFile) map[rfs.InodeID]bool          { return nil }
+func (onlyMeta) DelayNames() (end func())                                     { return func() {} }
+func (onlyMeta) Precede(context.Context, rfs.InodeID) error                   { return nil }
+func (onlyMeta) Limited(attr.Accounts) attr.Accounts                          { return attr.Accounts{} }
+func (onlyMeta) LearnLimits(context.Context, attr.Accounts)                   {}
+func (onlyMeta) Grow(context.Context, rfs.InodeID, int64, func() int64) error { return nil }
+func (onlyMeta) Unreported() []rfs.InodeID                                    { return nil }
+
+func (onlyMeta) AccountOf(context.Context, rfs.InodeID) (*attr.Account, error) {
+	return nil, nil
+}
+
+func (onlyMeta) UseRange(context.Context, rfs.InodeID, attr.RangeUse) (attr.Attr, attr.RangeLease, error) {
+	return attr.Attr{}, attr.RangeLease{}, rfs.ErrUnsupported
+}
+
+func (onlyMeta) Untouched(context.Context, rfs.InodeID, rfs.SessionID) (attr.Uses, error) {
+	return 0, nil
+}
