@@ -196,6 +196,9 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 		switch {
 		case err != nil:
 			return nil, false, err
+		case !f.home && h.mustWaitAtService(&l, wait): // it would have to send the locks back, and ask again, for ever
+			f.asking++
+			return f, false, nil
 		case !f.home:
 			return f, c.askFor(f, &l), nil
 		case l.Type != attr.Unlock && !time.Now().Before(c.LeaseUntil()):
@@ -206,7 +209,7 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 				continue
 			}
 		}
-		if wait && !l.Flock && h.remote > 0 && f.blocked(&l) {
+		if h.mustWaitAtService(&l, wait) && f.blocked(&l) {
 			c.sendBack(ino, f)
 			continue
 		}
@@ -233,6 +236,11 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 			return nil, false, context.Cause(ctx)
 		}
 	}
+}
+
+// mustWaitAtService reports whether a request must not wait at home, because it may close a circle with a wait at the service. mu is held.
+func (h *homeLocks) mustWaitAtService(l *locks.Lock, wait bool) bool {
+	return wait && !l.Flock && h.remote > 0
 }
 
 // confirm returns nil if the session is alive, although its lease is due. homeLocks.mu is held, but not while it asks.
