@@ -9,8 +9,10 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,14 +21,17 @@ import (
 type caller struct {
 	Step
 	result
-	local   bool
-	handles map[string]*handle
+	local     bool
+	ids       ids
+	handles   map[string]*handle
+	requested chan error // has the result of a request for a lock
 }
 
 // A handle is an open file. Scripts give it a name.
 type handle struct {
 	fd      int
-	mapping []byte // nil until it is used
+	mapping []byte   // nil until it is used
+	read    []dirent // of a directory
 }
 
 // A call is something that a step can do. Step.check describes the form.
@@ -50,7 +55,9 @@ var calls = map[string]call{
 	"stat":        {"p", func(c *caller) error { return c.stat(unix.AT_FDCWD, c.Args[0]) }},
 	"access":      {"pn", func(c *caller) error { return unix.Access(c.Args[0], uint32(c.num(1))) }},
 	"chmod":       {"pn", func(c *caller) error { return unix.Chmod(c.Args[0], uint32(c.num(1))) }},
-	"chown":       {"pnn", func(c *caller) error { return unix.Lchown(c.Args[0], c.num(1), c.num(2)) }},
+	"chown":       {"pnn", func(c *caller) error { return unix.Lchown(c.Args[0], c.ids.of(c.num(1)), c.ids.of(c.num(2))) }},
+	"atime":       {"p", (*caller).atime},
+	"setcap":      {"p", (*caller).setCapability},
 	"utimes":      {"pn", (*caller).utimes},                                                                      // PATH NANOSECONDS; 0: now
 	"truncate":    {"pn", func(c *caller) error { return unix.Truncate(c.Args[0], int64(c.num(1))) }},            // PATH SIZE
 	"setxattr":    {"psnnn", (*caller).setxattr},                                                                 // PATH NAME LENGTH SEED FLAGS
@@ -64,6 +71,7 @@ var calls = map[string]call{
 	"putsync":   {"pnn", func(c *caller) error { return c.put(unix.O_TRUNC, true) }},
 	"append":    {"pnn", func(c *caller) error { return c.put(unix.O_APPEND, false) }},
 	"overwrite": {"pnn", func(c *caller) error { return c.put(0, false) }},
+	"reserve":   {"pn", (*caller).reserve}, // PATH SIZE
 	"get":       {"p", (*caller).get},
 	"sync":      {"p", func(c *caller) error { return withFile(c.Args[0], unix.O_RDONLY, unix.Fsync) }},
 
@@ -73,17 +81,30 @@ var calls = map[string]call{
 	"fsync":     {"s", func(c *caller) error { return unix.Fsync(c.fd(0)) }},
 	"fdatasync": {"s", func(c *caller) error { return unix.Fdatasync(c.fd(0)) }},
 	"ftruncate": {"sn", func(c *caller) error { return unix.Ftruncate(c.fd(0), int64(c.num(1))) }},
-	"flink":     {"sp", (*caller).flink},        // H PATH
-	"write":     {"snn", (*caller).write},       // H LENGTH SEED
-	"pwrite":    {"snnn", (*caller).pwrite},     // H OFFSET LENGTH SEED
-	"pread":     {"snn", (*caller).pread},       // H OFFSET LENGTH
-	"fallocate": {"snnn", (*caller).fallocate},  // H MODE OFFSET LENGTH
-	"seek":      {"sn", (*caller).seek},         // H OFFSET
-	"copy":      {"snsnn", (*caller).copyRange}, // H OFFSET H OFFSET LENGTH
-	"load":      {"snn", (*caller).load},        // H OFFSET LENGTH
-	"store":     {"snnnn", (*caller).store},     // H OFFSET LENGTH STRIDE SEED
-	"flock":     {"ss", (*caller).flock},        // H r|w|u
-	"lock":      {"sssnn", (*caller).lock},      // H set|get|ofdset|ofdget r|w|u OFFSET LENGTH
+	"fchmod":    {"sn", func(c *caller) error { return unix.Fchmod(c.fd(0), uint32(c.num(1))) }},
+	"setfl":     {"ss", (*caller).setFlags},                                   // H append|rw
+	"createat":  {"sp", (*caller).createAt},                                   // H NAME
+	"readdir":   {"sn", func(c *caller) error { return c.readdir(c.num(1)) }}, // H ENTRIES
+	"seekdir":   {"sn", (*caller).seekdir},                                    // H ENTRIES
+	"listed":    {"ss", (*caller).listed},                                     // H PATTERN
+	"read":      {"sn", (*caller).read},                                       // H LENGTH
+	"sendfile":  {"snn", (*caller).sendfile},                                  // H OFFSET LENGTH
+	"splice":    {"snnn", (*caller).splice},                                   // H OFFSET LENGTH SEED
+	"private":   {"snn", (*caller).private},                                   // H OFFSET LENGTH
+	"flink":     {"sp", (*caller).flink},                                      // H PATH
+	"write":     {"snn", (*caller).write},                                     // H LENGTH SEED
+	"pwrite":    {"snnn", (*caller).pwrite},                                   // H OFFSET LENGTH SEED
+	"pread":     {"snn", (*caller).pread},                                     // H OFFSET LENGTH
+	"fallocate": {"snnn", (*caller).fallocate},                                // H MODE OFFSET LENGTH
+	"seek":      {"sn", (*caller).seek},                                       // H OFFSET
+	"copy":      {"snsnn", (*caller).copyRange},                               // H OFFSET H OFFSET LENGTH
+	"load":      {"snn", (*caller).load},                                      // H OFFSET LENGTH
+	"store":     {"snnnn", (*caller).store},                                   // H OFFSET LENGTH STRIDE SEED
+	"flock":     {"ss", (*caller).flock},                                      // H r|w|u
+	"lock":      {"sssnn", (*caller).lock},                                    // H set|get|ofdset|ofdget r|w|u OFFSET LENGTH
+	"request":   {"snsp", (*caller).request},                                  // H OFFSET H PATH
+	"await":     {"", (*caller).await},
+	"signals":   {"n", (*caller).signals}, // COUNT
 
 	// These are for programs that run together, and check what they read themselves (together.go).
 	"log":     {"pnn", (*caller).log}, // PATH LENGTH SEED
@@ -93,6 +114,7 @@ var calls = map[string]call{
 	"paint":   {"psnnn", (*caller).paint}, // PATH write|map OFFSET LENGTH COLOUR
 	"view":    {"pnn", (*caller).view},    // PATH OFFSET LENGTH
 	"count":   {"ps", (*caller).count},    // PATH flock|fcntl
+	"claim":   {"p", (*caller).claim},
 
 	// The judge starts these tools itself, as root (turns.go): a child of a program would close the program's files. FROM TO
 	"cp":    {"pp", nil},
@@ -145,21 +167,45 @@ func describeStat(st *unix.Stat_t) string {
 	return s
 }
 
-func (c *caller) utimes() error {
-	t := unix.NsecToTimespec(int64(c.num(1)))
-	if c.num(1) == 0 {
-		t.Nsec = unix.UTIME_NOW
+// wasRead is what atime gives for a file that was read after its last write.
+const wasRead = "read since the last write"
+
+func (c *caller) atime() error {
+	var st unix.Stat_t
+	err := unix.Stat(c.Args[0], &st)
+	switch at := st.Atim.Nano(); {
+	case at < past:
+		c.Text = fmt.Sprint("atime ", at)
+	case at >= st.Mtim.Nano():
+		c.Text = wasRead
+	default:
+		c.Text = "written since the last read"
 	}
-	return unix.UtimesNanoAt(unix.AT_FDCWD, c.Args[0], []unix.Timespec{t, t}, unix.AT_SYMLINK_NOFOLLOW)
+	awaitTick(time.Now().UnixNano())
+	return err
+}
+
+func (c *caller) utimes() error {
+	mtime, atime := unix.NsecToTimespec(int64(c.num(1))), unix.NsecToTimespec(int64(c.num(1)/2))
+	if c.num(1) == 0 {
+		mtime.Nsec, atime.Nsec = unix.UTIME_NOW, unix.UTIME_NOW
+	}
+	return unix.UtimesNanoAt(unix.AT_FDCWD, c.Args[0], []unix.Timespec{atime, mtime}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 func (c *caller) setxattr() error {
 	return unix.Lsetxattr(c.Args[0], c.Args[1], data(c.num(2), c.num(3)), c.num(4))
 }
 
+const maxXattr = 64 << 10
+
 func xattr(path, name string) (string, error) {
 	b := make([]byte, 4096)
 	n, err := unix.Lgetxattr(path, name, b)
+	if errors.Is(err, unix.ERANGE) {
+		b = make([]byte, maxXattr)
+		n, err = unix.Lgetxattr(path, name, b)
+	}
 	return name + "=" + describe(b[:max(n, 0)]), err
 }
 
@@ -180,9 +226,17 @@ func (c *caller) setACL() error {
 	for i, tag := range []uint16{0x01, 0x02, 0x04, 0x10, 0x20} {
 		b = binary.LittleEndian.AppendUint16(b, tag)
 		b = binary.LittleEndian.AppendUint16(b, uint16(c.num(2)>>(12-3*i)&7))
-		b = binary.LittleEndian.AppendUint32(b, userID)
+		b = binary.LittleEndian.AppendUint32(b, uint32(c.ids.of(userID)))
 	}
 	return unix.Setxattr(c.Args[0], "system.posix_acl_"+c.Args[1], b, 0)
+}
+
+// setCapability gives a file CAP_NET_RAW, in the form of linux/capability.h.
+func (c *caller) setCapability() error {
+	const revision2 = 0x02000000
+	b := make([]byte, 20)
+	binary.LittleEndian.PutUint64(b, revision2|1<<unix.CAP_NET_RAW<<32)
+	return unix.Setxattr(c.Args[0], "security.capability", b, 0)
 }
 
 func withFile(path string, flags int, use func(fd int) error) error {
@@ -213,6 +267,10 @@ func (c *caller) put(flags int, sync bool) error {
 	})
 }
 
+func (c *caller) reserve() error {
+	return withFile(c.Args[0], unix.O_WRONLY, func(fd int) error { return unix.Fallocate(fd, 0, 0, int64(c.num(1))) })
+}
+
 func (c *caller) get() error {
 	b, err := os.ReadFile(c.Args[0])
 	c.Text = describe(b)
@@ -222,7 +280,7 @@ func (c *caller) get() error {
 var openFlags = map[string]int{
 	"r": unix.O_RDONLY, "w": unix.O_WRONLY, "rw": unix.O_RDWR, "creat": unix.O_CREAT, "excl": unix.O_EXCL, "trunc": unix.O_TRUNC, "append": unix.O_APPEND,
 	"sync": unix.O_SYNC, "dsync": unix.O_DSYNC, "direct": unix.O_DIRECT, "nofollow": unix.O_NOFOLLOW, "directory": unix.O_DIRECTORY,
-	"path": unix.O_PATH, "tmpfile": unix.O_TMPFILE,
+	"path": unix.O_PATH, "tmpfile": unix.O_TMPFILE, "noatime": unix.O_NOATIME,
 }
 
 func (c *caller) open() error {
@@ -267,6 +325,31 @@ func (c *caller) flink() error {
 	return unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", c.fd(0)), unix.AT_FDCWD, c.Args[1], unix.AT_SYMLINK_FOLLOW)
 }
 
+func (c *caller) setFlags() error {
+	_, err := unix.FcntlInt(uintptr(c.fd(0)), unix.F_SETFL, openFlags[c.Args[1]])
+	return err
+}
+
+func (c *caller) createAt() error {
+	fd, err := unix.Openat(c.fd(0), c.Args[1], unix.O_WRONLY|unix.O_CREAT|unix.O_CLOEXEC, 0o666)
+	if err != nil {
+		return err
+	}
+	return unix.Close(fd)
+}
+
+// signals has the next calls meet signals that do not kill, one in a millisecond.
+func (c *caller) signals() error {
+	runtime.LockOSThread()
+	go func(thread, n int) {
+		for range n {
+			time.Sleep(time.Millisecond)
+			_ = unix.Tgkill(os.Getpid(), thread, unix.SIGURG) // the thread lives as long as the process
+		}
+	}(unix.Gettid(), c.num(0))
+	return nil
+}
+
 func (c *caller) moved(n int, err error) error {
 	c.Text = fmt.Sprint(n, " bytes")
 	return err
@@ -274,11 +357,22 @@ func (c *caller) moved(n int, err error) error {
 
 func (c *caller) write() error {
 	b := data(c.num(1), c.num(2))
-	return c.moved(unix.Writev(c.fd(0), [][]byte{b[:len(b)/3], b[len(b)/3:]}))
+	n, err := unix.Writev(c.fd(0), [][]byte{b[:len(b)/3], b[len(b)/3:]})
+	if flags, _ := unix.FcntlInt(uintptr(c.fd(0)), unix.F_GETFL, 0); n > 0 && flags&unix.O_APPEND != 0 {
+		_, err = unix.Seek(c.fd(0), 0, io.SeekEnd) // docs/posix.md: the kernel does not learn where an append went
+	}
+	return c.moved(n, err)
 }
 
 func (c *caller) pwrite() error {
 	return c.moved(unix.Pwrite(c.fd(0), data(c.num(2), c.num(3)), int64(c.num(1))))
+}
+
+func (c *caller) read() error {
+	b := make([]byte, c.num(1))
+	n, err := unix.Readv(c.fd(0), [][]byte{b[:len(b)/3], b[len(b)/3:]})
+	c.Text = describe(b[:max(n, 0)])
+	return err
 }
 
 func (c *caller) pread() error {
@@ -344,6 +438,74 @@ func (c *caller) copyRange() error {
 	}
 }
 
+// withMemory gives use a file in memory.
+func withMemory(use func(*os.File) error) error {
+	fd, err := unix.MemfdCreate("twin", unix.MFD_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	f := os.NewFile(uintptr(fd), "memory")
+	return errors.Join(use(f), f.Close())
+}
+
+// sendfile reads a range.
+func (c *caller) sendfile() error {
+	if _, err := sizeOf(c.fd(0)); err != nil { // docs/posix.md: the call ends at the size that this client saw last
+		return err
+	}
+	return withMemory(func(out *os.File) error {
+		off, done := int64(c.num(1)), 0
+		for n := -1; n != 0; done += n {
+			var err error
+			if n, err = unix.Sendfile(int(out.Fd()), c.fd(0), &off, c.num(2)-done); err != nil {
+				return err
+			}
+		}
+		b := make([]byte, done)
+		_, err := out.ReadAt(b, 0)
+		c.Text = describe(b)
+		return err
+	})
+}
+
+// splice writes a range from a pipe.
+func (c *caller) splice() error {
+	const capacity = 64 << 10
+	var pipe [2]int
+	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
+		return err
+	}
+	defer unix.Close(pipe[0])
+	defer unix.Close(pipe[1])
+	off := int64(c.num(1))
+	for b := range slices.Chunk(data(c.num(2), c.num(3)), capacity) {
+		err := writeAll(pipe[1], b)
+		for end := off + int64(len(b)); off < end && err == nil; {
+			_, err = unix.Splice(pipe[0], nil, c.fd(0), &off, int(end-off), 0)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// private reads a range in a private mapping, and then clears it there, which must not reach the file.
+func (c *caller) private() error {
+	size, err := sizeOf(c.fd(0))
+	if err != nil {
+		return err
+	}
+	m, err := unix.Mmap(c.fd(0), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE)
+	if err != nil {
+		return err
+	}
+	b := m[min(c.num(1), size):min(c.num(1)+c.num(2), size)]
+	c.Text = describe(b)
+	clear(b)
+	return unix.Munmap(m)
+}
+
 // mapped returns the bytes that the file has of the step's range, in a shared mapping that stays until the handle is closed.
 func (c *caller) mapped() (all, part []byte, err error) {
 	const length = 16 << 20
@@ -378,19 +540,4 @@ func (c *caller) store() error {
 		}
 	}
 	return unix.Msync(all, unix.MS_SYNC)
-}
-
-func (c *caller) flock() error {
-	return unix.Flock(c.fd(0), map[string]int{"r": unix.LOCK_SH, "w": unix.LOCK_EX, "u": unix.LOCK_UN}[c.Args[1]]|unix.LOCK_NB)
-}
-
-// lock says of a query only whether there is a conflict: POSIX leaves open which of several locks is named.
-func (c *caller) lock() error {
-	cmd := map[string]int{"set": unix.F_SETLK, "get": unix.F_GETLK, "ofdset": unix.F_OFD_SETLK, "ofdget": unix.F_OFD_GETLK}[c.Args[1]]
-	l := unix.Flock_t{Type: map[string]int16{"r": unix.F_RDLCK, "w": unix.F_WRLCK, "u": unix.F_UNLCK}[c.Args[2]], Start: int64(c.num(3)), Len: int64(c.num(4))}
-	err := unix.FcntlFlock(uintptr(c.fd(0)), cmd, &l)
-	if err == nil && strings.HasSuffix(c.Args[1], "get") && l.Type != unix.F_UNLCK {
-		return unix.EAGAIN
-	}
-	return err
 }

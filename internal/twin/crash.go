@@ -4,10 +4,9 @@ import (
 	"bytes"
 	"path"
 	"slices"
-	"time"
 )
 
-// generateCrash has a task work in a directory of its own, and in one that another mount uses, until its mount dies.
+// generateCrash has a task work in a directory of its own, and in one that another mount uses, until it or its mount dies.
 func generateCrash(g *generator) {
 	shared := g.newDir(".")
 	for range 8 {
@@ -21,26 +20,11 @@ func generateCrash(g *generator) {
 	g.addFor(judge, "settle")
 	own := g.newDir(".")
 	for range 5 + g.IntN(25) {
-		switch f := g.file(); g.IntN(14) {
-		case 0:
-			g.add("unlink", f)
-			g.moved(f, "")
-		case 1:
-			g.add("rename", f, g.newFile(pick(g, path.Dir(f), shared)), 0)
-			g.moved(f, "")
-		case 2:
-			g.add("mkdir", g.newName(pick(g, own, shared), "d"), "0777")
-		case 3:
-			g.add("link", f, g.newFile(own))
-		case 4:
-			g.add(pick(g, "append", "overwrite"), f, 1+g.size(), g.next())
-		case 5:
-			g.add("setxattr", f, "user.a", 20, g.next(), 0)
-		case 6:
-			g.add("putsync", g.newFile(own), g.size(), g.next())
-		default:
-			g.add("put", g.newFile(own), g.size(), g.next())
-		}
+		g.work(own, shared)
+	}
+	within := g.oneIn(2)
+	if within {
+		g.addDeath("a")
 	}
 	switch g.IntN(3) {
 	case 0:
@@ -50,59 +34,105 @@ func generateCrash(g *generator) {
 		g.add("open", "h", g.files[0], "w")
 		g.add("pwrite", "h", 0, 2*stripe, g.next())
 	}
-	g.addFor(judge, "crash", pick(g, 0, 0, 0, 2, 20, 100))
-}
-
-// A moment is the twin's tree after a step.
-type moment struct {
-	step Step
-	tree tree
-}
-
-// untilCrash takes steps by turns until mount a is killed, some milliseconds after the last one. It keeps the twin's tree after each step since the
-// last that was made durable.
-func (r *run) untilCrash(steps []Step) error {
-	var moments []moment
-	if len(steps) == 0 || steps[0].Call != "settle" {
-		steps = slices.Insert(slices.Clone(steps), 0, Step{Who: judge, Call: "settle"})
+	if !within {
+		g.addFor(judge, "crash", "a", 1000*pick(g, 0, 0, 0, 2, 20, 100))
+		return
 	}
-	// The twin goes first, so that the mount gets its steps as fast as from a real program.
-	results := make([]result, len(steps))
-	for i, s := range steps {
-		var err error
-		if s.Call == "crash" {
-			break
-		} else if s.Who != judge {
-			if results[i], err = r.take(s, true); err != nil {
-				return err
-			}
+	for range 10 {
+		g.add("append", g.file(), 1+g.size(), g.next())
+		g.work(own, shared)
+	}
+}
+
+// work adds a step of the task.
+func (g *generator) work(own, shared string) {
+	switch f := g.file(); g.IntN(14) {
+	case 0:
+		g.add("unlink", f)
+		g.moved(f, "")
+	case 1:
+		g.add("rename", f, g.newFile(pick(g, path.Dir(f), shared)), 0)
+		g.moved(f, "")
+	case 2:
+		g.add("mkdir", g.newName(pick(g, own, shared), "d"), "0777")
+	case 3:
+		g.add("link", f, g.newFile(own))
+	case 4:
+		g.add(pick(g, "append", "overwrite"), f, 1+g.size(), g.next())
+	case 5:
+		g.add("setxattr", f, "user.a", 20, g.next(), 0)
+	case 6:
+		g.add("putsync", g.newFile(own), g.size(), g.next())
+	default:
+		g.add("put", g.newFile(own), g.size(), g.next())
+	}
+}
+
+// A moment is the twin's result of a step, and its tree after that.
+type moment struct {
+	step   Step
+	tree   tree
+	result result
+}
+
+// untilCrash takes steps by turns until a death. The tree must then be the twin's after a step that had begun, and not one before the last that
+// was made durable. A mount that lives loses no step that has returned.
+func (r *run) untilCrash(steps []Step) error {
+	moments, err := r.rehearse(append([]Step{{Who: judge, Call: "settle"}}, steps...))
+	if err != nil {
+		return err
+	}
+	var d *death
+	var durable, returned int
+	for i, m := range moments {
+		var got result
+		switch s := m.step; {
+		case s.Call == "settle":
+			err = r.settle()
+		case s.Who == judge:
+			d, err = r.doom(s)
+		default:
+			got, err = r.take(s, false)
 		}
-		t, err := readTree(r.twinDir())
 		if err != nil {
 			return err
 		}
-		if s.Call == "settle" || s.Call == "putsync" && results[i].Errno == "" {
-			moments = nil
+		if got.String() != m.result.String() {
+			if !d.hasBegun() {
+				return differs(m.step.Call, "%v: %v, and on the twin %v", m.step, got, m.result)
+			}
+			r.used["death_in_"+m.step.Call]++
+			moments = moments[:i+1]
+			break
 		}
-		moments = append(moments, moment{s, t})
-	}
-	for i, s := range steps {
-		switch s.Call {
-		case "settle":
-			if err := r.settle(); err != nil {
-				return err
-			}
-		case "crash":
-			return r.crash(time.Duration(s.num(0))*time.Millisecond, moments)
-		default:
-			if got, err := r.take(s, false); err != nil {
-				return err
-			} else if got.String() != results[i].String() {
-				return differs(s.Call, "%v: %v, and on the twin %v", s, got, results[i])
-			}
+		if returned = i; m.step.Call == "settle" || m.step.Call == "putsync" && got.Errno == "" {
+			durable = i
 		}
 	}
-	return r.compareTrees()
+	if d == nil {
+		return r.compareTrees()
+	}
+	if <-d.done; !d.ofMount {
+		durable = returned
+	}
+	return r.compareWithPrefixes(moments[durable:])
+}
+
+// rehearse takes all steps on the twin, so that the mount then gets them as fast as from a real program.
+func (r *run) rehearse(steps []Step) (moments []moment, err error) {
+	for _, s := range steps {
+		m := moment{step: s}
+		if s.Who != judge {
+			if m.result, err = r.take(s, true); err != nil {
+				return nil, err
+			}
+		}
+		if m.tree, err = readTree(r.twinDir()); err != nil {
+			return nil, err
+		}
+		moments = append(moments, m)
+	}
+	return moments, nil
 }
 
 // settle syncs the whole tree, on the mount of the last step.
@@ -114,13 +144,7 @@ func (r *run) settle() error {
 	return r.site.command("find", dir, "-type", "f,d", "-exec", "sync", "{}", "+")
 }
 
-func (r *run) crash(after time.Duration, moments []moment) error {
-	m, err := r.mount(0)
-	if err != nil {
-		return err
-	}
-	time.Sleep(after)
-	m.kill()
+func (r *run) compareWithPrefixes(moments []moment) error {
 	r.killPrograms()
 	got, err := r.lastTree()
 	if err != nil {

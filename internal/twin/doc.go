@@ -8,9 +8,9 @@
 //
 //	turns     one step after the other: each result, each change of a time, and the last tree equal the twin's (turns.go)
 //	away      the same, and a mount is silent for longer than its lease
-//	together  all programs at once: nobody reads what nobody wrote, or gets an error that one machine could not give (together.go)
-//	quota     a step fails with EDQUOT exactly if the twin's tree has passed the limit (quota.go)
-//	crash     a mount dies: the tree is the twin's after one of the steps (crash.go)
+//	together  all programs at once: nobody reads what nobody wrote, or gets an error that one machine could not give, also if one dies (together.go)
+//	quota     a step fails with EDQUOT exactly if the twin's tree has passed the limit of a directory, user or group (quota.go)
+//	crash     a program or its mount dies, between calls or within one: the tree is the twin's after one of the steps (crash.go)
 //	power     the power fails: what fsync covered is there, and no byte that nobody wrote (power.go)
 //
 // A script is text: its kind, and then a line for each step, with the program, the call (calls.go) and the arguments. The judge itself

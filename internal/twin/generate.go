@@ -89,7 +89,7 @@ func (g *generator) moved(from, to string) {
 
 func generateTurns(g *generator) {
 	g.newDir(".")
-	g.phrases(500)
+	g.phrases(600)
 }
 
 // generateAway leaves a mount alone with open files and a lock while it is silent.
@@ -116,7 +116,7 @@ func (g *generator) phrases(steps int) {
 			g.who = g.anyone()
 		}
 		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look,
-			g.rewrite, g.rewrite, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare)()
+			g.rewrite, g.rewrite, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special)()
 	}
 }
 
@@ -191,7 +191,9 @@ func (g *generator) changeAttr() {
 	g.watched(name, func() { g.setAttr(name) })
 }
 
-func (g *generator) xattrName() string { return pick(g, "user.a", "user.a", "user.b", "trusted.c") }
+func (g *generator) xattrName() string {
+	return pick(g, "user.a", "user.a", "user.b", "trusted.c", "security.d")
+}
 
 func (g *generator) setAttr(name string) {
 	if name == "." { // the programs need it
@@ -281,7 +283,7 @@ func (g *generator) transfer(who, h string) {
 		defer g.addFor(who, "fstat", h)
 	}
 	const keep, punch, zero = unix.FALLOC_FL_KEEP_SIZE, unix.FALLOC_FL_PUNCH_HOLE, unix.FALLOC_FL_ZERO_RANGE
-	switch g.IntN(16) {
+	switch g.IntN(21) {
 	case 0, 1:
 		g.addFor(who, "write", h, g.size(), g.next())
 	case 2, 3, 4:
@@ -303,6 +305,17 @@ func (g *generator) transfer(who, h string) {
 		g.addFor(who, "store", h, g.size(), g.IntN(20000), pick(g, 1, 1, 700), g.next())
 	case 13:
 		g.addFor(who, pick(g, "fsync", "fdatasync"), h)
+	case 14:
+		g.addFor(who, "read", h, g.size())
+	case 15:
+		g.addFor(who, "sendfile", h, g.size(), g.size())
+	case 16:
+		g.addFor(who, "splice", h, g.size(), g.size(), g.next())
+	case 17:
+		g.addFor(who, "private", h, g.size(), g.size())
+	case 18:
+		g.addFor(who, "setfl", h, pick(g, "append", "rw"))
+		g.addFor(who, "write", h, g.size(), g.next())
 	default:
 		g.addFor(who, "fstat", h)
 	}
@@ -320,40 +333,17 @@ func (g *generator) share() {
 	}
 }
 
-func (g *generator) lockFile() {
-	f, who := g.file(), [2]string{g.anyone(), g.anyone()}
-	h := [2]string{g.openFile(who[0], f, "rw"), g.openFile(who[1], f, "rw")}
-	family := pick(g, "flock", "", "ofd")
-	for range 3 + g.IntN(4) {
-		switch i := g.IntN(2); {
-		case g.oneIn(8):
-			g.addFor(who[i], "open", h[i], f, "rw")
-		case family == "flock":
-			g.addFor(who[i], "flock", h[i], pick(g, "r", "w", "u"))
-		case g.oneIn(4):
-			g.addFor(who[i], "lock", h[i], family+"get", pick(g, "r", "w"), g.IntN(10), g.IntN(10))
-		default:
-			g.addFor(who[i], "lock", h[i], family+"set", pick(g, "r", "w", "w", "u"), g.IntN(10), g.IntN(10))
-		}
-	}
-}
-
 // rare has the phrases that are dear, or that need files of their own.
 func (g *generator) rare() {
 	switch g.IntN(8) {
 	case 0:
-		g.addFor(judge, "kill", g.who)
-		delete(g.open, g.who)
+		g.kill(g.who)
 	case 1:
 		h := g.openFile(g.who, g.dir(), "rw,tmpfile")
 		g.transfer(g.who, h)
 		g.add("flink", h, g.newFile(g.dir()))
-	case 2: // set-ID bits; docs/posix.md exempts them in files that are open elsewhere
-		f := g.newName(g.dir(), "s")
-		g.add("put", f, 100, g.next())
-		g.add("chmod", f, octal(pick(g, 0o6777, 0o4777, 0o2777)))
-		g.addFor(g.anyone(), pick(g, "append", "put"), f, 10, g.next())
-		g.add("stat", f)
+	case 2:
+		g.privileges()
 	case 3:
 		g.add("chmod", g.newDir(g.dir()), "02777")
 		g.add("open", "x", g.fileOrDir(), pick(g, "path", "r,directory"))
@@ -370,4 +360,87 @@ func (g *generator) rare() {
 			g.addFor(strings.ToLower(g.who), pick(g, "cp", "tar", "rsync"), from, g.newName(".", "copy"))
 		}
 	}
+}
+
+func (g *generator) kill(who string) {
+	g.addFor(judge, "kill", who)
+	delete(g.open, who)
+}
+
+// special has the phrases that each try one promise of docs/posix.md.
+func (g *generator) special() {
+	pick(g, g.stream, g.circle, g.deadWaiter, g.accessTimes, g.accessTimes, g.privileges, g.removedWhileOpen, g.largeXattr,
+		func() { g.add("signals", 200) })()
+}
+
+// privileges changes a file with set-ID bits or a capability. docs/posix.md exempts files that are open elsewhere.
+func (g *generator) privileges() {
+	f, who := g.newName(g.dir(), "s"), g.anyone()
+	g.add("put", f, 100, g.next())
+	g.add("chmod", f, octal(pick(g, 0o6777, 0o4777, 0o2777, 0o2666)))
+	if g.oneIn(2) {
+		g.add("setcap", f)
+	}
+	switch g.IntN(5) {
+	case 0:
+		g.addFor(who, "truncate", f, 10)
+	case 1:
+		g.addFor(who, "chown", f, -1, otherGroup)
+	case 2:
+		g.addFor(who, "open", "x", f, "w")
+		g.addFor(who, "fallocate", "x", 0, 0, 5000)
+		g.addFor(who, "close", "x")
+	default:
+		g.addFor(who, pick(g, "append", "put"), f, 10, g.next())
+	}
+	g.add("stat", f)
+	g.add("xattrs", f)
+}
+
+// accessTimes has a file of its own, because docs/posix.md lets other mounts learn of a read a minute later, and lets an open count as one.
+func (g *generator) accessTimes() {
+	f := g.newName(g.dir(), "r")
+	g.add("put", f, 1+g.size(), g.next())
+	g.add("utimes", f, 2+g.Int64N(past-2))
+	switch who := g.anyone(); g.IntN(4) {
+	case 0:
+		g.addFor(who, "open", "x", f, "r,noatime")
+		g.addFor(who, "pread", "x", 0, 100)
+		g.addFor(who, "close", "x")
+	case 1:
+		g.addFor(who, "append", f, 10, g.next())
+	case 2:
+		g.addFor(who, "chmod", f, "0666")
+	}
+	g.addFor(g.anyone(), "atime", f)
+	reader := g.anyone()
+	for range 1 + g.IntN(2) {
+		g.addFor(reader, "get", f)
+		g.addFor(reader, "atime", f)
+		g.add("append", f, 10, g.next())
+	}
+}
+
+// removedWhileOpen uses a file and a directory that have no name any more.
+func (g *generator) removedWhileOpen() {
+	dir, other := g.newName(g.dir(), "gone"), g.anyone()
+	g.add("mkdir", dir, "0777")
+	g.add("open", "dir", dir, "r,directory")
+	g.add("createat", "dir", "f")
+	h := g.openFile(g.who, dir+"/f", "rw")
+	g.transfer(g.who, h)
+	g.addFor(other, "unlink", dir+"/f")
+	g.addFor(other, "rmdir", dir)
+	g.add("createat", "dir", "g")
+	g.add("fchmod", h, "0600")
+	g.transfer(g.who, h)
+	g.add("fstat", h)
+	g.add("close", "dir")
+}
+
+func (g *generator) largeXattr() {
+	f := g.newName(g.dir(), "x")
+	g.add("put", f, 10, g.next())
+	g.add("setxattr", f, "user.large", pick(g, maxXattr, maxXattr+1, g.IntN(maxXattr)), g.next(), 0)
+	g.addFor(g.anyone(), "getxattr", f, "user.large")
 }

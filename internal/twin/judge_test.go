@@ -96,7 +96,7 @@ func TestOnlyTheFileOfTheLastStepMayBeUnfinished(t *testing.T) {
 	}
 	const old, now = 1, past + 1
 	before := tree{"f": file("ab", old), "other": file("x", old)}
-	after := moment{Step{Call: "append"}, tree{"f": file("abcd", now), "other": before["other"]}}
+	after := moment{step: Step{Call: "append"}, tree: tree{"f": file("abcd", now), "other": before["other"]}}
 	for name, c := range map[string]struct {
 		got   tree
 		right bool
@@ -109,6 +109,34 @@ func TestOnlyTheFileOfTheLastStepMayBeUnfinished(t *testing.T) {
 	} {
 		if isPartOf(c.got, before, after) != c.right {
 			t.Errorf("%s: want %v", name, c.right)
+		}
+	}
+}
+
+func TestOnlyTheStepThatADeathMetMayBeMissing(t *testing.T) {
+	s, err := Parse("together\na log l 5 1\nc log l 5 2\nc log l 5 3\na count n flock\nc count n flock\na claim x\nb claim x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	done, unsure, refused := outcome{}, outcome{unsure: true}, outcome{result: result{Errno: "EEXIST"}}
+	for name, c := range map[string]struct {
+		log    []byte
+		count  byte
+		claims [2]outcome
+		right  bool
+	}{
+		"without it":          {record(5, 1), 1, [2]outcome{done, refused}, true},
+		"with it":             {slices.Concat(record(5, 2), record(5, 1)), 2, [2]outcome{unsure, refused}, true},
+		"a part of it":        {slices.Concat(record(5, 1), record(5, 2)[:20]), 1, [2]outcome{done, refused}, false},
+		"a later record":      {slices.Concat(record(5, 1), record(5, 3)), 1, [2]outcome{done, refused}, false},
+		"a sure record lost":  {record(5, 2), 1, [2]outcome{done, refused}, false},
+		"a sure count lost":   {record(5, 1), 0, [2]outcome{done, refused}, false},
+		"two claims succeed":  {record(5, 1), 1, [2]outcome{done, done}, false},
+		"both claims refused": {record(5, 1), 1, [2]outcome{refused, refused}, false},
+	} {
+		got := tree{"l": {bytes: c.log}, "n": {bytes: []byte{c.count}}}
+		if err := checkSums(got, s.Steps, []outcome{done, unsure, unsure, done, unsure, c.claims[0], c.claims[1]}); (err == nil) != c.right {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

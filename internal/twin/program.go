@@ -7,17 +7,28 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// programEnv marks a process as a program. Its value is the program's letter, a colon, and its directory.
+// programEnv marks a process as a program. Its value is the program's letter, its ids and its directory, with colons between them.
 const programEnv = "RFS_TWIN_PROGRAM"
 
 // The ids of the ordinary user.
 const userID, otherGroup = 1000, 2000
+
+// ids is added to the ids of a script, but for root's. Each run has its own, so that no other run's files count for its quotas.
+type ids int
+
+func (i ids) of(id int) int {
+	if id <= 0 {
+		return id
+	}
+	return id + int(i)
+}
 
 // A program is a process that takes steps in one directory. It is this executable again, in Serve.
 type program struct {
@@ -45,9 +56,9 @@ func (r result) String() string {
 	return "ok"
 }
 
-func startProgram(who, dir string) (*program, error) {
+func startProgram(who string, ids ids, dir string) (*program, error) {
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Env, cmd.Stderr = append(os.Environ(), programEnv+"="+who+":"+dir), os.Stderr
+	cmd.Env, cmd.Stderr = append(os.Environ(), fmt.Sprintf("%s=%s:%d:%s", programEnv, who, ids, dir)), os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
@@ -69,29 +80,31 @@ func (p *program) take(s Step) (r result) {
 
 // Serve returns at once, unless the twin has started this process as a program. An executable that uses the twin calls it first.
 func Serve() {
-	who, dir, ok := strings.Cut(os.Getenv(programEnv), ":")
-	if !ok {
+	f := strings.SplitN(os.Getenv(programEnv), ":", 3)
+	if len(f) < 3 {
 		return
 	}
-	if err := serve(who, dir); !errors.Is(err, io.EOF) {
+	who, dir := f[0], f[2]
+	n, _ := strconv.Atoi(f[1]) // startProgram wrote it
+	if err := serve(who, ids(n), dir); !errors.Is(err, io.EOF) {
 		fmt.Fprintf(os.Stderr, "twin: program %s in %s: %v\n", who, dir, err)
 		os.Exit(1)
 	}
 	os.Exit(0)
 }
 
-func serve(who, dir string) error {
+func serve(who string, ids ids, dir string) error {
 	var st unix.Statfs_t
 	if err := errors.Join(os.Chdir(dir), unix.Statfs(".", &st)); err != nil {
 		return err
 	}
 	unix.Umask(0o002)
 	if who != strings.ToLower(who) {
-		if err := errors.Join(syscall.Setgroups([]int{otherGroup}), syscall.Setgid(userID), syscall.Setuid(userID)); err != nil {
+		if err := errors.Join(syscall.Setgroups([]int{ids.of(otherGroup)}), syscall.Setgid(ids.of(userID)), syscall.Setuid(ids.of(userID))); err != nil {
 			return err
 		}
 	}
-	c := &caller{local: st.Type != unix.FUSE_SUPER_MAGIC, handles: map[string]*handle{}}
+	c := &caller{local: st.Type != unix.FUSE_SUPER_MAGIC, ids: ids, handles: map[string]*handle{}}
 	steps, results := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {
 		var s Step

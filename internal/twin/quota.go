@@ -1,9 +1,12 @@
 package twin
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -11,16 +14,22 @@ import (
 // A usage is what a quota counts, as docs/quotas.md says.
 type usage struct{ bytes, files int }
 
+// A quota is the limit of the run's directory, of the ordinary user, or of that user's group.
+type quota struct {
+	of string // dir, user or group
+	usage
+}
+
 func generateQuota(g *generator) {
-	limit := usage{(2 + g.IntN(6)) * stripe, 10 + g.IntN(20)}
-	g.addFor(judge, "limit", limit.bytes, limit.files)
-	who := pick(g, []string{"a"}, []string{"a", "b"})
+	limit := quota{pick(g, "dir", "user", "group"), usage{(2 + g.IntN(6)) * stripe, 10 + g.IntN(20)}}
+	g.addFor(judge, "limit", limit.of, limit.bytes, limit.files)
+	who := pick(g, []string{"a", "A", "A"}, []string{"a", "A", "A", "b", "B", "B"})
 	for range 80 {
 		if g.oneIn(3) {
 			g.who = pick(g, who...)
 		}
 		size := pick(g, g.IntN(5000), g.IntN(limit.bytes/2))
-		switch f := g.file(); g.IntN(10) {
+		switch f := g.file(); g.IntN(12) {
 		case 0, 1:
 			g.add("put", g.newFile("."), g.IntN(5000), g.next())
 		case 2:
@@ -34,6 +43,10 @@ func generateQuota(g *generator) {
 			g.add("mkdir", g.newName(".", "d"), "0777")
 		case 6:
 			g.add("link", f, g.newFile("."))
+		case 7:
+			g.addFor(strings.ToLower(g.who), "chown", f, pick(g, -1, 0, userID, userID), pick(g, 0, userID, userID, otherGroup))
+		case 8:
+			g.add("reserve", f, 1+size)
 		default: // a job replaces its checkpoint
 			g.add("put", "next", limit.bytes/3, g.next())
 			g.add("rename", "next", "checkpoint", 0)
@@ -42,12 +55,12 @@ func generateQuota(g *generator) {
 }
 
 // underQuota lets the twin, which has no limit, take each step first. Its tree then says whether the step fits.
-func (r *run) underQuota(steps []Step) error {
-	var limit usage
+func (r *run) underQuota(steps []Step) (err error) {
+	var limit quota
 	for i, s := range steps {
-		var err error
 		if s.Who == judge {
-			limit = usage{s.num(0), s.num(1)}
+			limit = quota{s.Args[0], usage{s.num(1), s.num(2)}}
+			defer func(q quota) { err = errors.Join(err, r.removeQuota(q)) }(limit)
 			err = r.setQuota(limit)
 		} else {
 			err = r.takeUnder(limit, i, s)
@@ -59,16 +72,52 @@ func (r *run) underQuota(steps []Step) error {
 	if err := r.compareTrees(); err != nil || limit.files == 0 {
 		return err
 	}
-	return r.compareUsage()
+	return r.compareUsage(limit)
+}
+
+// quotaCommand runs rfs quota for q.
+func (r *run) quotaCommand(verb string, q quota, flags ...string) (string, error) {
+	account := "/" + r.name
+	if q.of != "dir" {
+		account = fmt.Sprint("--", q.of, "=", r.ids.of(userID))
+	}
+	return r.site.output(r.site.bin+"/rfs", append([]string{"quota", verb, account}, flags...)...)
+}
+
+// removeQuota keeps the limit of a user or group from changing how the mounts of later runs work.
+func (r *run) removeQuota(q quota) error {
+	_, err := r.quotaCommand("remove", q)
+	return err
+}
+
+// counted returns the counters of a quota, or an error while old files are still being counted.
+func (r *run) counted(q quota) (usage, error) {
+	out, err := r.quotaCommand("ls", q, "--json")
+	if err != nil {
+		return usage{}, err
+	}
+	var lines []struct {
+		Used     struct{ Bytes, Files int }
+		Counting bool
+	}
+	if err := json.Unmarshal([]byte(out), &lines); err != nil || len(lines) != 1 || lines[0].Counting {
+		return usage{}, errors.Join(err, fmt.Errorf("rfs quota ls says %s", out))
+	}
+	return usage{lines[0].Used.Bytes, lines[0].Used.Files}, nil
 }
 
 // setQuota returns when the mount that made the directory knows the limit. All others start later.
-func (r *run) setQuota(limit usage) error {
-	dir, err := r.dir(0)
-	if err != nil {
+func (r *run) setQuota(limit quota) error {
+	if _, err := r.quotaCommand("set", limit, "--size", fmt.Sprint(limit.bytes, "B"), "--files", fmt.Sprint(limit.files)); err != nil {
 		return err
 	}
-	if err := r.site.command(r.site.bin+"/rfs", "quota", "set", "/"+r.name, "--size", fmt.Sprint(limit.bytes, "B"), "--files", fmt.Sprint(limit.files)); err != nil {
+	if limit.of != "dir" { // docs/quotas.md: a mount may learn of it 10 s later, and nothing shows when it has
+		r.killPrograms()
+		r.unmountAll()
+		return until("old files are counted", func() error { _, err := r.counted(limit); return err })
+	}
+	dir, err := r.dir(0)
+	if err != nil {
 		return err
 	}
 	return until("the quota holds", func() error {
@@ -80,16 +129,17 @@ func (r *run) setQuota(limit usage) error {
 	})
 }
 
-func (r *run) takeUnder(limit usage, i int, s Step) error {
+func (r *run) takeUnder(limit quota, i int, s Step) error {
 	want, err := r.take(s, true)
 	if err != nil {
 		return err
 	}
-	used, err := usageOf(r.twinDir())
+	used, err := r.usageOf(limit)
 	if err != nil {
 		return err
 	}
-	over := limit.bytes > 0 && used.bytes > limit.bytes || limit.files > 0 && used.files > limit.files
+	tooMany := limit.files > 0 && used.files > limit.files
+	over := tooMany || limit.bytes > 0 && used.bytes > limit.bytes
 	if over {
 		want = result{Errno: "EDQUOT"}
 	}
@@ -97,15 +147,16 @@ func (r *run) takeUnder(limit usage, i int, s Step) error {
 	if err != nil {
 		return err
 	}
-	mayPass := over && got.Errno == "" && len(r.allMounts()) > 1 // docs/quotas.md: only a client that writes alone stops exactly at the limit
+	mayPass := over && !tooMany && got.Errno == "" && len(r.allMounts()) > 1 // docs/quotas.md: only a client that writes alone stops exactly at a limit of bytes
 	if got.String() != want.String() && !mayPass {
 		return differsAt(s.Call, i, s, "%v, want %v: the step leads to %+v under a limit of %+v", got, want, used, limit)
 	}
 	if !over {
 		return nil
 	}
-	// The two sides have got differently far. They agree again once the file is empty and gone.
-	for _, undo := range []Step{{s.Who, "truncate", []string{s.Args[0], "0"}}, {s.Who, "unlink", s.Args[:1]}, {s.Who, "rmdir", s.Args[:1]}} {
+	// The two sides have got differently far. They agree again once the file is empty, root's, and gone.
+	root, name := strings.ToLower(s.Who), s.Args[0]
+	for _, undo := range []Step{{root, "truncate", []string{name, "0"}}, {root, "chown", []string{name, "0", "0"}}, {root, "unlink", s.Args[:1]}, {root, "rmdir", s.Args[:1]}} {
 		for _, twin := range []bool{true, false} {
 			if _, err := r.take(undo, twin); err != nil {
 				return err
@@ -115,14 +166,15 @@ func (r *run) takeUnder(limit usage, i int, s Step) error {
 	return nil
 }
 
-func usageOf(dir string) (u usage, err error) {
-	counted := map[uint64]bool{}
-	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+// usageOf returns what the twin has that counts for q.
+func (r *run) usageOf(q quota) (u usage, err error) {
+	counted, id := map[uint64]bool{}, uint32(r.ids.of(userID))
+	err = filepath.WalkDir(r.twinDir(), func(path string, d fs.DirEntry, err error) error {
 		var st unix.Stat_t
 		if err == nil {
 			err = unix.Lstat(path, &st)
 		}
-		if err != nil || counted[st.Ino] {
+		if err != nil || counted[st.Ino] || q.of == "user" && st.Uid != id || q.of == "group" && st.Gid != id {
 			return err
 		}
 		counted[st.Ino] = true
@@ -134,9 +186,9 @@ func usageOf(dir string) (u usage, err error) {
 	return u, err
 }
 
-// compareUsage checks the counters of the quota, which statfs shows in whole blocks.
-func (r *run) compareUsage() error {
-	want, err := usageOf(r.twinDir())
+// compareUsage checks the counters of the quota. statfs shows those of a directory, too, in whole blocks.
+func (r *run) compareUsage(q quota) error {
+	want, err := r.usageOf(q)
 	if err != nil {
 		return err
 	}
@@ -146,12 +198,16 @@ func (r *run) compareUsage() error {
 	}
 	return until("the quota has counted all", func() error {
 		var st unix.Statfs_t
-		if err := unix.Statfs(dir, &st); err != nil {
+		got, err := r.counted(q)
+		if err := errors.Join(err, unix.Statfs(dir, &st)); err != nil {
 			return err
 		}
-		got := usage{int(st.Blocks-st.Bfree) * int(st.Frsize), int(st.Files - st.Ffree)}
-		if got.files != want.files || max(got.bytes-want.bytes, want.bytes-got.bytes) >= int(st.Frsize) {
+		if got != want {
 			return differs("usage", "it counts %+v, and the twin has %+v", got, want)
+		}
+		got = usage{int(st.Blocks-st.Bfree) * int(st.Frsize), int(st.Files - st.Ffree)}
+		if q.of == "dir" && (got.files != want.files || max(got.bytes-want.bytes, want.bytes-got.bytes) >= int(st.Frsize)) {
+			return differs("usage", "statfs shows %+v, and the twin has %+v", got, want)
 		}
 		return nil
 	})

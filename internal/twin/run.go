@@ -43,6 +43,7 @@ type Mechanisms map[string]int
 type run struct {
 	site     *Site
 	name     string // of the directory
+	ids      ids
 	programs map[place]*program
 	used     Mechanisms
 	last     int               // the mount of the last step
@@ -69,7 +70,7 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	if err := os.Truncate(s.path("log"), 0); err != nil {
 		return nil, err
 	}
-	r := &run{site: s, name: fmt.Sprint("run", s.serial), programs: map[place]*program{}, used: Mechanisms{}, mounts: map[int]*mount{}}
+	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[place]*program{}, used: Mechanisms{}, mounts: map[int]*mount{}}
 	r.watchdog = time.AfterFunc(patience, func() {
 		r.stuck.Store(true)
 		for _, m := range r.allMounts() {
@@ -97,10 +98,17 @@ func (r *run) end() {
 		os.RemoveAll(dir)
 	}
 	os.RemoveAll(r.twinDir())
+	r.unmountAll()
+}
+
+func (r *run) unmountAll() {
 	for _, m := range r.allMounts() {
 		r.noteMechanisms(m)
 		m.unmount()
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	clear(r.mounts)
 }
 
 func (r *run) allMounts() (all []*mount) {
@@ -149,7 +157,7 @@ func (r *run) program(at place) (*program, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := startProgram(at.who, dir)
+	p, err := startProgram(at.who, r.ids, dir)
 	if err == nil {
 		r.programs[at] = p
 	}

@@ -39,9 +39,9 @@ type kind struct {
 var kinds = map[string]kind{
 	"turns":    {generateTurns, (*run).byTurns, map[string]string{"kill": "w"}},
 	"away":     {generateAway, (*run).byTurns, map[string]string{"kill": "w", "silence": "w"}},
-	"together": {generateTogether, (*run).together, nil},
-	"quota":    {generateQuota, (*run).underQuota, map[string]string{"limit": "nn"}},
-	"crash":    {generateCrash, (*run).untilCrash, map[string]string{"settle": "", "crash": "n"}},
+	"together": {generateTogether, (*run).together, map[string]string{"kill": "wn", "crash": "wn"}},
+	"quota":    {generateQuota, (*run).underQuota, map[string]string{"limit": "snn"}},
+	"crash":    {generateCrash, (*run).untilCrash, map[string]string{"settle": "", "kill": "wn", "crash": "wn"}},
 	"power":    {generatePower, (*run).untilPowerCut, map[string]string{"cut": "s"}},
 }
 
@@ -119,6 +119,14 @@ func isProgram(who string) bool { return len(who) == 1 && strings.Contains(progr
 
 // mountOf returns the number of the mount on which a program runs.
 func mountOf(who string) int { return int(strings.ToLower(who)[0] - 'a') }
+
+// program returns the program that takes the step, or whose death it is.
+func (s Step) program() string {
+	if s.Who == judge {
+		return s.Args[0]
+	}
+	return s.Who
+}
 
 // num returns an argument that is a number.
 func (s Step) num(i int) int {

@@ -69,8 +69,8 @@ func NewSite(bin, tmp string) (_ *Site, err error) {
 }
 
 func (s *Site) create() error {
-	for _, name := range []string{"disk", "local"} {
-		if err := errors.Join(os.Mkdir(s.path(name), 0o755), s.command("mkfs.ext4", "-q", "-b", "4096", s.path(name+".img"), "2G"), s.mountImage(name)); err != nil {
+	for _, name := range []string{"disk", "local"} { // ea_inode allows attributes of 64 KiB
+		if err := errors.Join(s.command("mkfs.ext4", "-q", "-b", "4096", "-O", "ea_inode", s.path(name+".img"), "2G"), s.mountImage(name)); err != nil {
 			return fmt.Errorf("%w: %w", ErrNoDisk, err)
 		}
 	}
@@ -138,7 +138,7 @@ func (s *Site) startDaemon() (err error) {
 }
 
 func (s *Site) mountImage(name string) error {
-	return s.command("mount", "-o", "loop,noinit_itable,discard", s.path(name+".img"), s.path(name))
+	return s.command("mount", "-o", "X-mount.mkdir,loop,noinit_itable,discard", s.path(name+".img"), s.path(name))
 }
 
 // cutPower stops the daemon and the mounts that fail with it at one moment, drops what the disk has not flushed, and starts the daemon again.
@@ -152,7 +152,8 @@ func (s *Site) cutPower(failing []*mount) error {
 	for _, m := range failing {
 		m.kill()
 	}
-	if err := errors.Join(err, unix.Unmount(s.path("disk"), 0), s.mountImage("disk")); err != nil {
+	// A mount namespace that somebody has made meanwhile has a copy of the mount, and keeps the stopped disk until the mount point is removed.
+	if err := errors.Join(err, unix.Unmount(s.path("disk"), 0), os.Remove(s.path("disk")), s.mountImage("disk")); err != nil {
 		return fmt.Errorf("cut the power: %w", err)
 	}
 	return s.startDaemon()

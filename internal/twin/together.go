@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -22,15 +21,25 @@ import (
 //	publish, fetch   a file of one record, which is replaced by rename and has its head as an attribute
 //	paint, view      a file whose bytes each say their offset, and who wrote them
 //	count            a number that grows under a lock
+//	claim            a file that only one program can make
 
 // canvas is the size of a file for paint.
 const canvas = 3 * stripe
 
 func generateTogether(g *generator) {
 	name := func() string { return path.Join(pick(g, ".", "x", "y", "x/y"), pick(g, "x", "y", "z")) }
-	for range 400 {
+	dies := g.IntN(800) // in half of the scripts
+	for i := range 400 {
+		if i == dies {
+			g.addDeath("c")
+			for range 10 {
+				g.addFor("a", "log", "log", g.IntN(100), g.next())
+				g.addFor("c", "log", "log", g.IntN(pick(g, 100, 70000)), g.next())
+				g.addFor("b", "tail", "log")
+			}
+		}
 		g.who = pick(g, "a", "b", "c")
-		switch g.IntN(12) {
+		switch g.IntN(13) {
 		case 0:
 			g.add("log", "log", g.IntN(pick(g, 100, 100, 70000)), g.next())
 		case 1:
@@ -58,6 +67,8 @@ func generateTogether(g *generator) {
 			g.add(pick(g, "stat", "list", "xattrs"), name())
 			g.add(pick(g, "chmod", "truncate"), name(), "0777")
 			g.add("link", name(), name())
+		case 12:
+			g.add("claim", fmt.Sprint("claim", i/50))
 		}
 	}
 }
@@ -67,7 +78,14 @@ var possibleErrors = map[string]string{
 	"mkdir": "ENOENT ENOTDIR EEXIST", "rmdir": "ENOENT ENOTDIR ENOTEMPTY", "unlink": "ENOENT ENOTDIR EISDIR", "link": "ENOENT ENOTDIR EEXIST EPERM",
 	"rename": "ENOENT ENOTDIR EISDIR ENOTEMPTY EINVAL", "put": "ENOENT ENOTDIR EISDIR", "append": "ENOENT ENOTDIR EISDIR",
 	"truncate": "ENOENT ENOTDIR EISDIR", "stat": "ENOENT ENOTDIR", "chmod": "ENOENT ENOTDIR", "xattrs": "ENOENT ENOTDIR",
-	"list": "ENOENT ENOTDIR ESTALE", // docs/posix.md: an open directory that another client removed
+	"claim": "EEXIST",
+	"list":  "ENOENT ENOTDIR ESTALE", // docs/posix.md: an open directory that another client removed
+}
+
+// An outcome is what became of a step.
+type outcome struct {
+	result
+	unsure bool // a death may have prevented the step
 }
 
 func (r *run) together(steps []Step) error {
@@ -75,30 +93,45 @@ func (r *run) together(steps []Step) error {
 		return err
 	}
 	var running sync.WaitGroup
-	results := make([]result, len(steps))
+	outcomes := make([]outcome, len(steps))
 	for at, p := range r.programs {
-		running.Go(func() {
-			for i, s := range steps {
-				if s.Who == at.who && tools[s.Call] == "" {
-					r.watchdog.Reset(patience)
-					results[i] = p.take(s)
-				}
-			}
-		})
+		running.Go(func() { r.takeOwn(at.who, p, steps, outcomes) })
 	}
 	running.Wait()
 	var found []error
 	failed := map[string]bool{}
 	for i, s := range steps {
-		if e := results[i].Errno; e != "" && !slices.Contains(strings.Fields(possibleErrors[s.Call]), e) && !failed[s.Call] {
+		if e := outcomes[i].Errno; e != "" && !slices.Contains(strings.Fields(possibleErrors[s.Call]), e) && !failed[s.Call] {
 			failed[s.Call], found = true, append(found, differs(s.Call, "step %d, %v: %s", i+1, s, e))
 		}
 	}
 	t, err := r.lastTree()
 	if err == nil {
-		err = checkSums(t, steps)
+		err = checkSums(t, steps, outcomes)
 	}
 	return errors.Join(append(found, err)...)
+}
+
+// takeOwn takes the steps of one program, and notes their outcomes.
+func (r *run) takeOwn(who string, p *program, steps []Step, outcomes []outcome) {
+	var d *death
+	for i, s := range steps {
+		var err error
+		if s.program() != who || tools[s.Call] != "" {
+			continue
+		}
+		if r.watchdog.Reset(patience); s.Who != judge {
+			outcomes[i].result = p.take(s)
+		} else if d, err = r.doom(s); err != nil {
+			outcomes[i].Errno = err.Error()
+		}
+		if d.hasBegun() {
+			outcomes[i] = outcome{unsure: true}
+		}
+	}
+	if d != nil {
+		<-d.done
+	}
 }
 
 // prepareTogether makes the files that the steps expect, and starts the programs.
@@ -109,7 +142,7 @@ func (r *run) prepareTogether(steps []Step) error {
 	}
 	first := map[string][]byte{}
 	for _, s := range steps {
-		if _, err := r.program(place{who: s.Who}); err != nil {
+		if _, err := r.program(place{who: s.program()}); err != nil {
 			return err
 		}
 		switch s.Call {
@@ -127,28 +160,51 @@ func (r *run) prepareTogether(steps []Step) error {
 	return err
 }
 
-// checkSums checks that each record is in its log once, and that no count was lost.
-func checkSums(t tree, steps []Step) error {
-	logged, counted := map[string][]int{}, map[string]uint64{}
-	for _, s := range steps {
-		switch s.Call {
-		case "log":
-			logged[s.Args[0]] = append(logged[s.Args[0]], s.num(2))
-		case "count":
-			counted[s.Args[0]]++
+// checkSums checks that each record is in its log once, that no count was lost, and that one claim of each file has succeeded.
+func checkSums(t tree, steps []Step, outcomes []outcome) error {
+	sure, unsure := map[[2]string][]Step{}, map[[2]string][]Step{} // by call and file
+	files := map[[2]string]bool{}
+	for i, s := range steps {
+		if s.Call != "log" && s.Call != "count" && s.Call != "claim" {
+			continue
+		}
+		key := [2]string{s.Call, s.Args[0]}
+		if files[key] = true; outcomes[i].unsure {
+			unsure[key] = append(unsure[key], s)
+		} else if outcomes[i].Errno == "" {
+			sure[key] = append(sure[key], s)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(logged)) {
-		seeds, rest, err := records(t[name].bytes)
-		slices.Sort(seeds)
-		if slices.Sort(logged[name]); err != nil || rest > 0 || !slices.Equal(seeds, logged[name]) {
-			return differs("log", "%s has the records %v and %d more bytes (%v), want %v", name, seeds, rest, err, logged[name])
+	for key := range files {
+		call, name, done := key[0], key[1], sure[key]
+		least, most := len(done), len(done)+min(1, len(unsure[key]))
+		switch got, _ := binary.Uvarint(t[name].bytes); {
+		case call == "log":
+			if err := checkLog(t[name].bytes, done, unsure[key]); err != nil {
+				return differs(call, "%s: %v", name, err)
+			}
+		case call == "count" && (int(got) < least || int(got) > most):
+			return differs(call, "%s has counted to %d, want %d", name, got, least)
+		case call == "claim" && (least > 1 || most < 1):
+			return differs(call, "%d programs have made %s", least, name)
 		}
 	}
-	for name, want := range counted {
-		if got, _ := binary.Uvarint(t[name].bytes); got != want {
-			return differs("count", "%s has counted to %d, want %d", name, got, want)
-		}
+	return nil
+}
+
+// checkLog checks that a log has the records of the sure steps, and perhaps that of the first unsure one.
+func checkLog(log []byte, sure, unsure []Step) error {
+	got, rest, err := records(log)
+	if len(unsure) > 0 && slices.Contains(got, unsure[0].num(2)) {
+		sure = append(slices.Clip(sure), unsure[0])
+	}
+	var want []int
+	for _, s := range sure {
+		want = append(want, s.num(2))
+	}
+	slices.Sort(got)
+	if slices.Sort(want); err != nil || rest > 0 || !slices.Equal(got, want) {
+		return errors.Join(err, fmt.Errorf("it has the records %v and %d more bytes, want %v", got, rest, want))
 	}
 	return nil
 }
@@ -290,4 +346,8 @@ func (c *caller) count() error {
 		}
 		return err
 	})
+}
+
+func (c *caller) claim() error {
+	return withFile(c.Args[0], unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, func(int) error { return nil })
 }

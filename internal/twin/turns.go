@@ -50,9 +50,9 @@ func (t *turns) step(i int, s Step) error {
 		}
 	}
 	got, want, err := t.takeBoth(i, s)
-	if (s.Call == "flock" || s.Call == "lock") && t.closed && got.Errno == "EAGAIN" && want.Errno == "" { // docs/posix.md: it ends a moment after the close
-		return until("the lock of a closed file has ended", func() error {
-			if got, _ := t.take(s, false); got.Errno != "" {
+	if err != nil && t.mayComeLate(s, got, want) {
+		return until("the result is the twin's", func() error {
+			if got, _ := t.take(s, false); got.String() != want.String() {
 				return err
 			}
 			return nil
@@ -62,6 +62,14 @@ func (t *turns) step(i int, s Step) error {
 		return err
 	}
 	return t.compareTimes(i, s, *got.Times, *want.Times)
+}
+
+// mayComeLate reports whether docs/posix.md lets the twin's result come a moment after a close: the end of a lock, or the time of a read.
+func (t *turns) mayComeLate(s Step, got, want result) bool {
+	if s.Call == "flock" || s.Call == "lock" {
+		return t.closed && got.Errno == "EAGAIN" && want.Errno == ""
+	}
+	return want.Text == wasRead
 }
 
 // compareTimes checks that each time of a file has changed since its last stat exactly if the twin's has.

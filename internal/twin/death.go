@@ -1,0 +1,44 @@
+package twin
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// A death is that of a program, or of its mount, at a moment that no step waits for. So it mostly comes within a call.
+//
+//   - kill PROGRAM MICROSECONDS    the program dies that much later
+//   - crash PROGRAM MICROSECONDS   its mount does
+type death struct {
+	ofMount bool
+	begun   atomic.Bool // from now on the program's steps may fail in any way
+	done    chan struct{}
+}
+
+func (g *generator) addDeath(who string) {
+	g.addFor(judge, pick(g, "crash", "kill"), who, g.IntN(pick(g, 300, 3000, 3000, 30000)))
+}
+
+// doom takes the step of a death.
+func (r *run) doom(s Step) (*death, error) {
+	p, err := r.program(place{who: s.Args[0]})
+	if err != nil {
+		return nil, err
+	}
+	m, err := r.mount(mountOf(s.Args[0]))
+	if err != nil {
+		return nil, err
+	}
+	d := &death{ofMount: s.Call == "crash", done: make(chan struct{})}
+	time.AfterFunc(time.Duration(s.num(1))*time.Microsecond, func() {
+		defer close(d.done)
+		if d.begun.Store(true); d.ofMount {
+			m.kill()
+		}
+		p.kill()
+	})
+	return d, nil
+}
+
+// hasBegun is false for nil.
+func (d *death) hasBegun() bool { return d != nil && d.begun.Load() }
