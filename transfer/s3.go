@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -41,6 +42,7 @@ const (
 	metaMtime = "Mtime" // seconds since 1970, with a fraction
 	metaMode  = "Mode"  // see parseMode
 	metaSum   = "Sha256"
+	metaCtime = "Ctime" // only s3fs writes it, with each change
 )
 
 // InS3 reports whether one side of a staging is in S3, and no local path.
@@ -90,9 +92,16 @@ func openBucket(ctx context.Context, place string) (*bucket, error) {
 func awsConfig() (setting func(key string) string, err error) {
 	home, _ := os.UserHomeDir()
 	path := cmp.Or(os.Getenv("AWS_CONFIG_FILE"), filepath.Join(home, ".aws", "config"))
-	text, err := textfile.Read(path, 4<<20)
-	if errors.Is(err, textfile.ErrTooLarge) {
+	text, err := readAWSFile(path)
+	if err != nil {
 		return nil, err
+	}
+	// The library reads the keys itself, without a limit. A pipe can be read only once.
+	keys := cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(home, ".aws", "credentials"))
+	if info, err := os.Stat(keys); err == nil && info.Mode().Type() != fs.ModeNamedPipe {
+		if _, err := readAWSFile(keys); err != nil {
+			return nil, err
+		}
 	}
 	file, err := ini.Load(text)
 	if err != nil {
@@ -103,6 +112,24 @@ func awsConfig() (setting func(key string) string, err error) {
 		profile = "profile " + name
 	}
 	return func(key string) string { return file.Section(profile).Key(key).String() }, nil
+}
+
+// The limits of the files in ~/.aws. The parser's time grows with the square of the lines.
+const (
+	maxAWSFile  = 4 << 20
+	maxAWSLines = 20_000
+)
+
+// readAWSFile returns the text of a file in ~/.aws, which is empty if the file cannot be read.
+func readAWSFile(path string) ([]byte, error) {
+	text, err := textfile.Read(path, maxAWSFile)
+	switch {
+	case errors.Is(err, textfile.ErrTooLarge):
+		return nil, err
+	case bytes.Count(text, []byte("\n")) > maxAWSLines:
+		return nil, fmt.Errorf("%s is %w, with more than %d lines: is it the right file?", path, textfile.ErrTooLarge, maxAWSLines)
+	}
+	return text, nil
 }
 
 // An object is the fs.FileInfo of an object, or of a directory that its key implies.
@@ -186,7 +213,12 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 
 // describeObject returns what the metadata of an object says.
 func describeObject(path string, i *minio.ObjectInfo) *object {
-	o := newObject(path, i.Size, i.LastModified, parseMode(i.UserMetadata[metaMode], strings.HasSuffix(i.Key, "/")))
+	mode := i.UserMetadata[metaMode]
+	// s3fs also stores pipes, sockets and devices, which become empty files here. The mode of a pipe looks like permissions in octal.
+	if n, err := strconv.ParseUint(mode, 10, 16); err == nil && isOfS3fs(i) && mode[0] != '0' && uncopyable(FileMode(uint32(n))) != "" {
+		mode = fmt.Sprintf("%04o", n&0o777)
+	}
+	o := newObject(path, i.Size, i.LastModified, parseMode(mode, strings.HasSuffix(i.Key, "/")))
 	sec, frac, _ := strings.Cut(i.UserMetadata[metaMtime], ".")
 	s, err := strconv.ParseInt(sec, 10, 64)
 	if ns, nerr := strconv.ParseInt((frac + "000000000")[:9], 10, 64); err == nil && nerr == nil {
@@ -194,6 +226,9 @@ func describeObject(path string, i *minio.ObjectInfo) *object {
 	}
 	return o
 }
+
+// isOfS3fs reports whether s3fs has made or changed an object.
+func isOfS3fs(i *minio.ObjectInfo) bool { return i.UserMetadata[metaCtime] != "" }
 
 // parseMode returns the st_mode of an object. Programs write it in different ways, which the type bits tell apart:
 //
@@ -238,6 +273,9 @@ func (b *bucket) open(ctx context.Context, path string) (*original, error) {
 		body, _, _, err := b.client.GetObject(ctx, b.name, b.prefix+path, o)
 		return body, err
 	}}
+	if isOfS3fs(&i) { // it keeps the sum when it changes the bytes
+		return &original{content: d, info: d.info}, nil
+	}
 	return &original{d, d.info, i.UserMetadata[metaSum]}, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -75,6 +76,7 @@ func TestS3Servers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			start(t)
 			t.Run("there and back", s3ThereAndBack)
+			t.Run("objects of s3fs", s3OfS3fs)
 			t.Run("interruptions", s3Interruptions)
 		})
 	}
@@ -103,6 +105,45 @@ func s3ThereAndBack(t *testing.T) {
 	for _, s := range []Staging{out, in} {
 		_, err := s.Run(t.Context())
 		ok(t, err)
+	}
+}
+
+// The metadata here is what s3fs 1.90 stores in MinIO.
+func s3OfS3fs(t *testing.T) {
+	from, back := t.TempDir(), t.TempDir()
+	ok(t, errors.Join(os.Mkdir(from+"/ours", 0o700), syscall.Chmod(from+"/ours", 0o1750)))
+	_, err := (&Staging{From: from, To: "s3://results/s3fs", Manifest: t.TempDir() + "/manifest"}).Run(t.Context())
+	ok(t, err)
+	b, err := openBucket(t.Context(), "s3://results/s3fs")
+	ok(t, err)
+	ours, err := b.client.StatObject(t.Context(), b.name, "s3fs/ours/", minio.StatObjectOptions{})
+	if mode, _ := strconv.ParseUint(ours.UserMetadata["Mode"], 0, 32); err != nil || mode != 0o1750 { // as s3fs reads it
+		t.Errorf("a directory of mode 1750 has the metadata %v: %v", ours.UserMetadata, err)
+	}
+
+	objects := []struct {
+		key, bytes, mode, sum string
+		want                  uint32
+	}{
+		{"d/", "", "17896", "", syscall.S_IFDIR | 0o2750},
+		{"d/x", "y", "33256", "", syscall.S_IFREG | 0o750},
+		{"link", "d/x", "41471", "", syscall.S_IFLNK | 0o777},
+		{"pipe", "", "4516", "", syscall.S_IFREG | 0o644},
+		{"changed", "new bytes", "0640", strings.Repeat("0", 64), syscall.S_IFREG | 0o640},
+	}
+	for _, o := range objects {
+		meta := map[string]string{"mode": o.mode, "mtime": "1577934245.012000000", "ctime": "1577934246", "sha256": o.sum}
+		_, err := b.client.PutObject(t.Context(), b.name, b.prefix+o.key, strings.NewReader(o.bytes), int64(len(o.bytes)), "", "",
+			minio.PutObjectOptions{UserMetadata: meta, DisableContentSha256: true})
+		ok(t, err)
+	}
+	_, err = (&Staging{From: "s3://results/s3fs", To: back}).Run(t.Context())
+	ok(t, err)
+	for _, o := range objects {
+		info, err := os.Lstat(filepath.Join(back, o.key))
+		if ok(t, err); statOf(info).Mode != o.want || info.ModTime().UnixMilli() != 1577934245012 {
+			t.Errorf("%s has the mode %o, want %o, and the mtime %v", o.key, statOf(info).Mode, o.want, info.ModTime())
+		}
 	}
 }
 

@@ -59,8 +59,11 @@ func (b *bucket) key(e *Entry) string {
 // metadata returns what an entry's object carries.
 func metadata(e *Entry) map[string]string {
 	m := map[string]string{metaMtime: fmt.Sprintf("%d.%09d", e.Mtime.Unix(), e.Mtime.Nanosecond()), metaMode: e.Mode, metaSum: e.SHA256}
-	if e.Type == "link" {
+	switch {
+	case e.Type == "link":
 		m[metaMode] = strconv.Itoa(syscall.S_IFLNK | 0o777)
+	case !strings.HasPrefix(e.Mode, "0"): // s3fs would read it as decimal
+		m[metaMode] = "0" + e.Mode
 	}
 	return m
 }
