@@ -3,6 +3,7 @@ package transfer
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -110,6 +111,12 @@ type journal struct {
 	attempt string // of that line
 }
 
+const (
+	// maxPath bounds the path of a name below the top of a tree, in bytes, and maxLine a line of a journal. JSON takes up to 6 bytes for each of a path.
+	maxPath = 64 << 10
+	maxLine = 16 * maxPath
+)
+
 // openJournal opens or makes the journal of a share. Only one process at a time may have it.
 func openJournal(path string) (*journal, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -141,23 +148,28 @@ func openJournal(path string) (*journal, error) {
 
 // readJournal reads the journal of another share, which may be writing it.
 func readJournal(path string) (*journal, error) {
-	f, err := os.Open(path)
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
 	j := &journal{f: f}
-	_, err = j.read()
-	return j, err
+	if _, err = j.read(); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return j, nil
 }
 
-// read returns the length of the whole lines.
+// read returns the length of the whole lines. The journal ends before a line that is too long, such as the zeros that a crash can leave.
 func (j *journal) read() (whole int64, err error) {
+	if info, err := j.f.Stat(); err != nil || !info.Mode().IsRegular() {
+		return 0, cmp.Or(err, fmt.Errorf("the journal is not a regular file: remove it: %w", rfs.ErrInvalid))
+	}
 	j.done = map[string]Entry{}
-	r := bufio.NewReader(j.f)
+	r := bufio.NewReaderSize(j.f, maxLine)
 	for {
-		line, err := r.ReadBytes('\n')
-		if errors.Is(err, io.EOF) { // perhaps within a line
+		line, err := r.ReadSlice('\n')
+		if errors.Is(err, io.EOF) || errors.Is(err, bufio.ErrBufferFull) { // perhaps within a line
 			return whole, nil
 		}
 		if err != nil {
@@ -208,13 +220,33 @@ func (j *journal) removeIfEmpty() {
 	}
 }
 
-// removeManifest removes the manifest of an earlier run, durably, before anything changes what it describes.
-func removeManifest(path string) error {
-	if path == "" {
-		return nil
-	}
+// checkManifestType refuses a manifest that exists and is not a regular file.
+func checkManifestType(path string) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("manifest %s is not a regular file: name a file: %w", path, rfs.ErrInvalid)
+	}
+	return nil
+}
+
+// IsManifest reports whether a file begins like a manifest.
+func IsManifest(path string) bool {
+	if checkManifestType(path) != nil {
+		return false
+	}
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	var e Entry
+	return json.NewDecoder(io.LimitReader(f, maxLine)).Decode(&e) == nil && e.Path != "" && e.Type != "" && e.Mode != ""
+}
+
+// RemoveManifest removes the manifest of an earlier run, durably, if there is one. Staging.Run does that before anything changes what the manifest
+// describes. A caller does it if the staging fails before it can run.
+func RemoveManifest(path string) error {
+	if err := checkManifestType(path); err != nil || path == "" {
+		return err
 	}
 	switch err := os.Remove(path); {
 	case errors.Is(err, os.ErrNotExist):

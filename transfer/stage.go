@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -89,6 +90,9 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	}
 	if err := cmp.Or(withoutUmask(func() error { return c.plan(ctx) }), c.checkManifest()); err != nil {
 		c.journal.removeIfEmpty()
+		if c.topIsCopy && errors.Is(err, rfs.ErrInvalid) { // no later try will come
+			os.Remove(c.topMark())
+		}
 		return r, fmt.Errorf("stage %s: %w", s.From, err)
 	}
 	mine := c.share()
@@ -136,9 +140,26 @@ type stageCopy struct {
 	failed map[string]bool // the paths in result.Failed
 }
 
-// journalPath names the journal of a share. It stands beside the manifest, or in the destination.
+// notes is the start of the paths of the files that exist until the staging is complete. They stand beside the manifest, or in the destination.
+func (c *stageCopy) notes() string {
+	return cmp.Or(c.Manifest, filepath.Join(c.To, ".rfs-staging")) + "." + c.key + ".part-"
+}
+
+// journalPath names the journal of a share.
 func (c *stageCopy) journalPath(share int) string {
-	return fmt.Sprintf("%s.%s.part-%d-of-%d", cmp.Or(c.Manifest, filepath.Join(c.To, ".rfs-staging")), c.key, share+1, c.Shares)
+	return fmt.Sprintf("%s%d-of-%d", c.notes(), share+1, c.Shares)
+}
+
+// topMark names the empty file that tells other shares and later tries that the destination is the copy of the source's top directory.
+// The inode's number keeps it from speaking for another destination with the same manifest.
+func (c *stageCopy) topMark() string { return fmt.Sprint(c.notes(), "top-", statOf(c.top).Ino) }
+
+func (c *stageCopy) topIsMarked() bool {
+	if c.from == nil || c.to == nil || c.only != "" {
+		return false
+	}
+	_, err := os.Lstat(c.topMark())
+	return err == nil
 }
 
 // isShared reports whether one of the shares copies the name. The others are left to the process that seals.
@@ -177,7 +198,16 @@ func (c *stageCopy) open(ctx context.Context) (err error) {
 		return fmt.Errorf("the source or the destination is an empty path: %w", rfs.ErrInvalid)
 	}
 	c.key = fmt.Sprintf("%.6x", sha256.Sum256([]byte(cmp.Or(c.ID, c.From+"\x00"+c.Name))))
-	if err := removeManifest(c.Manifest); err != nil {
+	if err := checkManifestType(c.Manifest); err != nil {
+		return err
+	}
+	local := !InS3(c.From) && !InS3(c.To)
+	if local { // first, because the removal of a manifest in the destination changes its mtime, and needs it writable
+		if err = c.openSource(); err == nil {
+			err = c.openDestination()
+		}
+	}
+	if err := errors.Join(err, RemoveManifest(c.Manifest)); err != nil || local {
 		return err
 	}
 	if InS3(c.From) {

@@ -36,7 +36,7 @@ func (c *stageCopy) openSource() error {
 // openDestination opens the local destination, and makes it unless it exists.
 //
 // A destination that exists keeps its attributes, for it may be a project's directory. It counts as the copy of the source's
-// top only if an earlier run has left it so: with the same mtime, or read-only like the source.
+// top only if an earlier run has left it so: marked, with the same mtime, or read-only like the source.
 func (c *stageCopy) openDestination() (err error) {
 	parent := filepath.Dir(filepath.Clean(c.To))
 	if err := os.MkdirAll(parent, 0o777); err != nil {
@@ -62,17 +62,24 @@ func (c *stageCopy) openDestination() (err error) {
 		return err
 	}
 	top := statOf(c.top)
-	c.topIsCopy = source != nil && (made || (keepsOwners() || int(top.Uid) == os.Geteuid()) &&
+	c.topIsCopy = source != nil && (made || c.topIsMarked() || (keepsOwners() || int(top.Uid) == os.Geteuid()) &&
 		(c.top.ModTime().Equal(source.ModTime()) || (c.top.Mode()|source.Mode())&0o200 == 0))
 	above, err := os.Stat(parent)
 	inherited := err == nil && above.Mode()&fs.ModeSetgid != 0 && statOf(above).Gid == top.Gid
 	if c.top.Mode()&fs.ModeSetgid != 0 && (inherited || !c.topIsCopy) {
 		c.group = int(top.Gid)
 	}
-	if c.topIsCopy {
-		c.makeWritable(".")
+	if !c.topIsCopy {
+		return nil
 	}
-	return nil
+	c.makeWritable(".")
+	mark, err := os.OpenFile(c.topMark(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) // before anything else changes the mtime
+	if errors.Is(err, os.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return mark.Close()
 }
 
 // withoutUmask calls f in a thread whose umask is 0, if the system allows such a thread. A set-group-ID directory must be made
@@ -104,10 +111,7 @@ func (c *stageCopy) plan(ctx context.Context) error {
 			return fmt.Errorf("it is in %s already: name another destination: %w", c.To, rfs.ErrInvalid)
 		}
 	}
-	if err := c.walk(ctx, top, info); err != nil || !c.topIsCopy {
-		return err
-	}
-	return c.journal.add(newEntry(".", info)) // for later tries, and for the share that seals
+	return c.walk(ctx, top, info)
 }
 
 // checkManifest refuses a manifest that would replace one of the copies.
@@ -177,6 +181,10 @@ func (c *stageCopy) add(path string, info fs.FileInfo) error {
 		return fmt.Errorf("it is %s: name a file or a directory: %w", kind, rfs.ErrInvalid)
 	} else if kind != "" && c.up != nil {
 		c.skipped(path, kind)
+		return nil
+	}
+	if len(path) > maxPath {
+		c.fail(path, fmt.Errorf("its path has more than %d KiB: pack it with tar", maxPath>>10))
 		return nil
 	}
 	n := staged{path: path, info: info}

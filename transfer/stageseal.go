@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -20,6 +21,8 @@ import (
 // seal ends the staging once all shares have tried their files: it adds the names that are no files of their own, and gives
 // directories their attributes. If nothing has failed, it writes the manifest.
 func (c *stageCopy) seal(ctx context.Context) error {
+	// The share that made the destination may have marked it after this one began. Another one that seals removes the mark after the journals.
+	c.topIsCopy = c.topIsCopy || c.topIsMarked()
 	done, ended, err := c.allShares()
 	if err != nil || !ended {
 		return err
@@ -49,32 +52,67 @@ func (c *stageCopy) seal(ctx context.Context) error {
 	if len(c.failed) > 0 {
 		return nil
 	}
-	_, topIsCopy := done["."]
-	return c.finish(slices.DeleteFunc(entries, func(e Entry) bool { return e.Path == "" }), topIsCopy && c.up == nil)
+	return c.finish(slices.DeleteFunc(entries, func(e Entry) bool { return e.Path == "" }))
 }
 
-// finish writes the manifest and removes the journals. The top directory comes last, because those may be in it.
-func (c *stageCopy) finish(entries []Entry, topIsCopy bool) error {
-	if topIsCopy {
+// finish gives the top directory its attributes, writes the manifest and removes the notes. If those are in the top directory, that comes last.
+func (c *stageCopy) finish(entries []Entry) error {
+	in, err := os.Stat(filepath.Dir(c.notes()))
+	inTop := err == nil && c.topIsCopy && os.SameFile(in, c.top)
+	if inTop {
 		c.makeWritable(".")
+	} else if err := c.sealTop(); err != nil {
+		return err
 	}
 	if c.Manifest != "" {
 		if err := writeManifest(c.Manifest, entries); err != nil {
 			return err
 		}
 	}
-	c.journal.f.Close() // NFS would keep an open file under another name
-	for i := range c.Shares {
-		if err := os.Remove(c.journalPath(i)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return err
-		}
+	if err := c.removeNotes(); err != nil {
+		return err
 	}
-	if topIsCopy {
-		if err := c.sealDir(c.names[0]); err != nil {
-			return errors.Join(fmt.Errorf("%s: %w", c.To, err), removeManifest(c.Manifest))
+	if inTop {
+		if err := c.sealTop(); err != nil {
+			return errors.Join(err, RemoveManifest(c.Manifest))
 		}
 	}
 	c.result.Sealed = true
+	return nil
+}
+
+func (c *stageCopy) sealTop() error {
+	if !c.topIsCopy {
+		return nil
+	}
+	if err := c.sealDir(c.names[0]); err != nil {
+		return fmt.Errorf("%s: %w", c.To, err)
+	}
+	return nil
+}
+
+// removeNotes removes the journals, also those of tries with another number of shares, and then the mark of the top directory.
+func (c *stageCopy) removeNotes() error {
+	c.journal.f.Close() // NFS would keep an open file under another name
+	var paths []string
+	for i := range c.Shares {
+		paths = append(paths, c.journalPath(i))
+	}
+	dir, prefix := filepath.Split(c.notes())
+	names, _ := os.ReadDir(dir + ".") // the user may only be allowed to write there
+	for _, e := range names {
+		if strings.HasPrefix(e.Name(), prefix) && !strings.HasSuffix(e.Name(), fmt.Sprint("-of-", c.Shares)) {
+			paths = append(paths, dir+e.Name())
+		}
+	}
+	if c.topIsCopy {
+		paths = append(paths, c.topMark())
+	}
+	for _, path := range paths {
+		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -31,6 +31,11 @@ func stageResults(c *cobra.Command, o *options, state string, results, manifests
 	if len(results) == 0 {
 		return nil
 	}
+	for _, manifest := range manifests {
+		if err := transfer.RemoveManifest(manifest); err != nil {
+			return err
+		}
+	}
 	if !ondemand.Running(state) {
 		return fmt.Errorf("no cluster %s was started on this host, or it has ended: nothing is copied", filepath.Base(state))
 	}

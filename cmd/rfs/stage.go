@@ -113,13 +113,13 @@ func (f *stageFlags) run(c *cobra.Command, o *options, order stageOrder) (err er
 	}
 	if !inJob() {
 		if os.Geteuid() != 0 {
-			return cli.Usage("%s is not set: run this in the job, or as root", jobDir)
+			return errors.Join(cli.Usage("%s is not set: run this in the job, or as root", jobDir), transfer.RemoveManifest(f.manifest))
 		}
-		return stageAsOwner(c.Context(), o, order.job)
+		return stageAsOwner(c.Context(), o, order.job, f.manifest)
 	}
 	space, err := spaceOf(order.job)
 	if err != nil {
-		return err
+		return errors.Join(err, transfer.RemoveManifest(f.manifest))
 	}
 	if err := order.prepare(&s, space); err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/mount"
+	"rfs/transfer"
 )
 
 // A staging that root starts has up to four processes. If one of the first three is killed, nothing stays:
@@ -38,15 +39,18 @@ const (
 )
 
 // stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space.
-func stageAsOwner(ctx context.Context, o *options, job string) (err error) {
+func stageAsOwner(ctx context.Context, o *options, job, manifest string) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if startedBySudo() {
 		go cancelWithCaller(ctx, cancel, os.Getppid())
 	}
 	space, unmounted, err := mountDetached(ctx, o, job)
+	if exit, ok := errors.AsType[*exitError](err); ok && exit.code > 0 {
+		err = cli.WithCode(err, exit.code)
+	}
 	if err != nil {
-		return err
+		return errors.Join(err, dropManifest(manifest, cli.ExitCode(err) == cli.ExitNotFound))
 	}
 	defer func() {
 		if left := errors.Join(space.Close(), unmounted()); err == nil {
@@ -76,6 +80,18 @@ func stageAsOwner(ctx context.Context, o *options, job string) (err error) {
 		return cli.WithCode(errSaid, max(exit.ExitCode(), 1)) // -1: a signal ended it
 	}
 	return err
+}
+
+// dropManifest removes an old manifest if the job has no space, and else says that it stays. Without a space there is no owner to act for, and
+// the path may be a user's text. So root removes nothing but a manifest, and nothing for a batch system that comes through sudo.
+func dropManifest(path string, noSpace bool) error {
+	switch {
+	case !transfer.IsManifest(path):
+		return nil
+	case noSpace && !startedBySudo():
+		return transfer.RemoveManifest(path)
+	}
+	return fmt.Errorf("the manifest %s stays, and describes an earlier run", cli.Name(path))
 }
 
 // mountDetached mounts the space of a job, and returns its open directory as the only way to it. Once that is closed,

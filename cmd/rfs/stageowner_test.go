@@ -42,6 +42,26 @@ func TestSpaceOfAJob(t *testing.T) {
 	}
 }
 
+const oldManifest = `{"path":".","type":"dir","mode":"0755"}`
+
+func TestAManifestGoesIfTheSpaceIsMissing(t *testing.T) {
+	dir := t.TempDir()
+	manifest := filepath.Join(dir, "manifest")
+	t.Setenv(jobDir, filepath.Join(dir, "jobs", "7"))
+	t.Setenv(stagingEnv, map[bool]string{true: "1"}[os.Geteuid() == 0])
+	for code, args := range map[int][]string{
+		cli.ExitNotFound: {"job", "stage-out", "5", ".", dir + "/to"},
+		cli.ExitError:    {"ondemand", "stop", "--name", "none", "--stage-out", "results=" + dir + "/to"},
+	} {
+		if err := os.WriteFile(manifest, []byte(oldManifest), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if have, _, out := (&story{t: t}).rfs(append(args, "--manifest", manifest)...); have != code || fileExists(manifest) {
+			t.Errorf("%v: exit code %d, want %d; the manifest exists: %v: %s", args, have, code, fileExists(manifest), out)
+		}
+	}
+}
+
 // Root stages for the owner of a space. Whatever ends the command also ends the copy and the mount.
 func TestStagingByRoot(t *testing.T) {
 	if os.Geteuid() != 0 || !fileExists("/dev/fuse") {
@@ -77,6 +97,23 @@ func TestStagingByRoot(t *testing.T) {
 	out, err = exec.Command(exe, "job", "stage-out", "--", "1", "--help", "--json").CombinedOutput()
 	if err == nil || !bytes.Contains(out, []byte("/jobs/1/--help: no such file")) {
 		t.Errorf("paths that look like flags: %v: %s", err, out)
+	}
+
+	manifest := filepath.Join(dir, "manifest")
+	for _, c := range []struct {
+		text, sudoUID string
+		stays         bool
+	}{{oldManifest, "0", false}, {oldManifest, "64030", true}, {"root:x:0:0", "0", true}} {
+		cmd := exec.Command(exe, "job", "stage-out", "none", ".", dir, "--manifest", manifest)
+		cmd.Env = append(os.Environ(), "SUDO_UID="+c.sudoUID)
+		if err := os.WriteFile(manifest, []byte(c.text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		out, _ := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != cli.ExitNotFound || fileExists(manifest) != c.stays ||
+			bytes.Contains(out, []byte("an earlier run")) != (c.stays && c.text == oldManifest) {
+			t.Errorf("a job without a space, %+v: %v, the manifest exists: %v: %s", c, cmd.ProcessState, fileExists(manifest), out)
+		}
 	}
 
 	for victim, script := range map[string]string{"rfs": `exec "$@"`, "sudo": `"$@"; exit`} {

@@ -133,6 +133,6 @@ func confirm(in io.Reader, out io.Writer, rec replica.Recovery, dir string) bool
 	fmt.Fprintf(out, `
 All changes after the last command are lost for good, with the contents of files that were created since.
 The other replicas can never be used again. Type "yes" to continue with this one alone: `)
-	answer, _ := bufio.NewReader(in).ReadString('\n')
+	answer, _ := bufio.NewReader(io.LimitReader(in, 1<<10)).ReadString('\n')
 	return strings.EqualFold(strings.TrimSpace(answer), "yes")
 }
