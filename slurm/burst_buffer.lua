@@ -290,8 +290,21 @@ function slurm_bb_pools()
 	return slurm.SUCCESS, '{"pools": [' .. table.concat(pools, ", ") .. "]}"
 end
 
+-- link_script gives the task of an array the script of the array, and with it a directory in Slurm's state. Since 24.11, Slurm names both to
+-- the functions, but no longer makes them. If this fails, the caller says that its file is missing.
+local function link_script(job_script, job_info)
+	local file = io.open(job_script)
+	if file then return file:close() end
+	local dir, state = job_script:match("^((.*)/hash%.%d/job%.%d+)/script$")
+	local array = dir and job_info and tonumber(job_info.array_job_id)
+	if not array or array == 0 then return end
+	run("mkdir", "-p", "-m", "700", "--", dir)
+	run("ln", "--", string.format("%s/hash.%.0f/job.%.0f/script", state, array % 10, array), job_script)
+end
+
 -- slurm_bb_setup makes the space. It has no time to live: nobody knows how long the job will wait in the queue, be suspended or run.
 function slurm_bb_setup(job_id, uid, gid, pool, bb_size, job_script, job_info)
+	link_script(job_script, job_info)
 	local wants, err = parse(job_script, uid, job_info)
 	if not wants then return failed("setup of job " .. job_id, err) end
 	local ok, out = ask("job", "create", "--owner=" .. uid .. ":" .. gid, "--pool=" .. (wants.pool or ""),
@@ -312,7 +325,8 @@ function slurm_bb_data_in(job_id, job_script, uid, gid, job_info)
 end
 
 -- slurm_bb_paths tells the job where its space is.
-function slurm_bb_paths(job_id, job_script, path_file, uid, gid)
+function slurm_bb_paths(job_id, job_script, path_file, uid, gid, job_info)
+	link_script(job_script, job_info) -- setup got another file if the directives have symbols like %a
 	local file, err = io.open(path_file, "w")
 	if not file then return failed("paths of job " .. job_id, err) end
 	file:write("RFS_JOB_DIR=" .. config.mount .. "/jobs/" .. job_id .. "\n")

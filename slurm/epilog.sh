@@ -12,6 +12,7 @@ if [ -d "$parts" ]; then
 	rmdir "$parts" 2>/dev/null || exit 0
 fi
 # Exit code 4: nothing is mounted. The command "mountpoint" would wait for a cluster that does not answer.
-timeout "${RFS_UNMOUNT_WAIT:-60}" rfs umount "$dir" || [ $? = 4 ] || rfs umount --lazy "$dir"
+# With job_container/tmpfs, jobs that began later have copies of the mount: --rmdir takes these away.
+timeout "${RFS_UNMOUNT_WAIT:-60}" rfs umount --rmdir "$dir" || [ $? = 4 ] || rfs umount --lazy "$dir"
 rmdir "$dir" 2>/dev/null
 exit 0

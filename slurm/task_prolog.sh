@@ -8,5 +8,5 @@ job=$(readlink "$RFS_MOUNT/$SLURM_JOB_ID") || job=$SLURM_JOB_ID # a link for a p
 echo "export RFS_JOB_DIR=$RFS_MOUNT/$job"
 # The command "mountpoint" would wait for a cluster that does not answer.
 findmnt --nocanonicalize --mountpoint "$(realpath -m "$RFS_MOUNT")/$job" >/dev/null && exit 0
-echo "rfs: the job's space is not mounted at $RFS_MOUNT/$job: the node's syslog says why, or job_container/tmpfs hides the mount (docs/jobs.md)" >&2
+echo "rfs: the job's space is not mounted at $RFS_MOUNT/$job: the node's syslog says why, or RFS_MOUNT is in a directory that job_container/tmpfs replaces" >&2
 exit 1

@@ -149,6 +149,8 @@ refused=$(submit games "#RFS size=10M
 echo precious >\$RFS_JOB_DIR/f")
 array=$(submit games '#RFS size=10M
 echo $SLURM_ARRAY_TASK_ID >$RFS_JOB_DIR/f; cat $RFS_JOB_DIR/*' --array=1-20)
+symbols=$(submit daemon "#RFS stage_out source=. destination=$dir/proj/task%a
+echo \$SLURM_ARRAY_TASK_ID >\$RFS_JOB_DIR/f" --array=1-3)
 left=$(submit games '#RFS size=10M
 setsid bash -c "exec 7>$RFS_JOB_DIR/open; exec sleep 30" & sleep 0.5')
 
@@ -160,6 +162,8 @@ expect "$full" "Disk quota exceeded"
 wait_job "$left"
 wait_job "$array"
 for i in 1 7 20; do grep -qrx "$i" "$dir/out" || fail "task $i of the array found another space"; done
+wait_job "$symbols"
+eventually "the tasks' results are there" bash -c "[ \"\$(cat $dir/proj/task[123]/f 2>/dev/null | xargs)\" = '1 2 3' ]"
 
 eventually "a job runs" running "$private"
 eventually "the file is there" test -e "$dir/mnt/jobs/$private/f"
@@ -203,7 +207,8 @@ done
 # The nodes share this machine, so each mounts in a place of its own.
 printf 'RFS_MOUNT=%s/$SLURMD_NODENAME\nRFS_SIZE=50M\nRFS_UNMOUNT_WAIT=2\n' "$dir/scratch" >"$dir/rfs.conf"
 mkdir "$dir"/scratch/n{1,2,3}
-configure Prolog="$dir/prolog" TaskProlog="$dir/task_prolog" Epilog="$dir/epilog" FirstJobId=1000 EpilogSlurmctld="$dir/epilogslurmctld" PrologFlags=Alloc
+scripts=(Prolog="$dir/prolog" TaskProlog="$dir/task_prolog" Epilog="$dir/epilog" EpilogSlurmctld="$dir/epilogslurmctld")
+configure FirstJobId=1000 PrologFlags=Alloc "${scripts[@]}"
 both=$(submit daemon 'srun bash -c "echo here >\$RFS_JOB_DIR/\$SLURM_PROCID"; srun bash -c "cat \$RFS_JOB_DIR/*"' -N3)
 dead=$(submit games 'echo x >$RFS_JOB_DIR/f; sleep 1000' --no-requeue -w n3)
 wait_job "$both"
@@ -259,7 +264,7 @@ eventually "the job has ended" ended "$cancelled"
 eventually "a cancelled job leaves nothing" bash -c "[ -z \"\$(ls -A $dir/disk $dir/scratch/own | grep -v :)\" ]"
 say "a cluster on the job's nodes outlives one of them, and leaves nothing"
 
-# 4. A /tmp of its own for each job, on rfs
+# 4. A mount namespace for each job, with its space and a /tmp of its own on rfs
 mkdir "$dir/mnt/tmp"
 printf 'AutoBasePath=true\nBasePath=%s\n' "$dir/mnt/tmp" >"$dir/job_container.conf"
 # Each node has mounts of its own, as on a machine of its own. The plugin replaces /dev/shm, which is busy if something is mounted below it. And Linux 6.18
@@ -267,9 +272,20 @@ printf 'AutoBasePath=true\nBasePath=%s\n' "$dir/mnt/tmp" >"$dir/job_container.co
 cpu=$(taskset -cp $$ | sed 's/.*: //; s/[-,].*//')
 own_mounts() { taskset -c "$cpu" unshare --mount bash -c 'mount -t tmpfs tmpfs /dev/shm && exec "$@"' node "$@"; }
 in_node=own_mounts
-configure FirstJobId=3000 JobContainerType=job_container/tmpfs PrologFlags=Contain
-tmp=$(submit daemon 'srun bash -c "echo mine >/tmp/\$SLURM_PROCID; ls /tmp; df /tmp"' -N3)
+printf 'RFS_MOUNT=%s/$SLURMD_NODENAME\nRFS_UNMOUNT_WAIT=400\n' "$dir/scratch" >"$dir/rfs.conf"
+configure FirstJobId=3000 JobContainerType=job_container/tmpfs PrologFlags=Contain "${scripts[@]}"
+tmp=$(submit daemon 'srun bash -c "echo mine >/tmp/\$SLURM_PROCID; ls /tmp; df /tmp \$RFS_JOB_DIR"' -N3)
 eventually "the job has ended" ended "$tmp"
 [ "$(grep -c '^rfs:.* /tmp$' "$dir/out/$tmp")$(grep -c '^[012]$' "$dir/out/$tmp")" = 33 ] || fail "a job has no /tmp of its own on rfs: $(cat "$dir/out/$tmp")"
 eventually "the job's /tmp is gone" bash -c "[ -z \"\$(find $dir/mnt/tmp -mindepth 2)\" ]"
-say "job_container/tmpfs: each job has a /tmp of its own on rfs"
+[ "$(grep -c "^rfs:.*/$tmp\$" "$dir/out/$tmp")" = 3 ] || fail "a job does not see the prolog's mount: $(cat "$dir/out/$tmp")"
+# The namespace of the second job has a copy of the first one's mount.
+first=$(submit daemon 'echo started; sleep 1000' -w n1)
+eventually "a job runs" grep -qs started "$dir/out/$first"
+second=$(submit games 'echo started; sleep 1000' -w n1)
+eventually "another job runs on its node" grep -qs started "$dir/out/$second"
+scancel "$first"
+wait_job "$first"
+scancel "$second"
+wait_job "$second"
+say "job_container/tmpfs: each job has a /tmp of its own on rfs, sees its space, and does not hold up the epilog of another"

@@ -310,26 +310,34 @@ func readyReporter() func(error) bool {
 }
 
 func newUmount(o *options) *cobra.Command {
-	var lazy bool
+	var lazy, rmdir bool
 	c := &cobra.Command{
 		Use:     "umount DIR",
 		Aliases: []string{"unmount"},
 		Short:   "Unmount the file system and write unwritten data",
 		Long: `Unmount the file system, and wait until its unwritten data is written and its session has ended. With --lazy the
-command does not wait.`,
+command does not wait.
+
+A mount namespace that was made meanwhile, such as that of a container, may have a copy of the mount. The mount ends only with
+that copy, unless --rmdir takes it away.`,
 		Example: "  rfs umount /scratch",
 		Args:    cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
-			if lazy {
-				return mount.Detach(args[0], lazy)
+			wait := func() error { return nil }
+			if !lazy {
+				wait = awaitEnd(c.Context(), args[0], c.ErrOrStderr())
 			}
-			wait := awaitEnd(c.Context(), args[0], c.ErrOrStderr())
-			if err := mount.Detach(args[0], lazy); err != nil {
+			err := mount.Detach(args[0], lazy)
+			if err != nil {
 				return err
 			}
-			return wait()
+			if rmdir {
+				err = os.Remove(args[0])
+			}
+			return errors.Join(err, wait())
 		},
 	}
 	c.Flags().BoolVarP(&lazy, "lazy", "l", false, "remove the mount from the directory tree now; it ends when no program uses it any more")
+	c.Flags().BoolVar(&rmdir, "rmdir", false, "then remove DIR, which takes the mount out of all other mount namespaces, too")
 	return c
 }

@@ -261,10 +261,27 @@ func TestPartsOfAJobShareASpaceOnOneNode(t *testing.T) {
 	if words := part("7", "epilog.sh"); len(words) > 0 {
 		t.Errorf("while a part runs: %v", words)
 	}
-	if words := part("8", "epilog.sh"); !slices.Equal(words, []string{"rfs", "umount", s.dir + "/scratch/7"}) {
+	if words := part("8", "epilog.sh"); !slices.Equal(words, []string{"rfs", "umount", "--rmdir", s.dir + "/scratch/7"}) {
 		t.Errorf("after the last part: %v", words)
 	}
 	if left, err := os.ReadDir(s.dir + "/scratch"); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
+	}
+}
+
+// Since 24.11, Slurm makes neither the directory nor the script of an array's task.
+func TestTheTaskOfAnArrayGetsItsScript(t *testing.T) {
+	s := newSite(t)
+	if err := os.MkdirAll(s.dir+"/hash.7/job.17", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	s.write("hash.7/job.17/script", "#!/bin/sh\n#RFS size=1k\n")
+	s.must(`setup("18", "5", "6", "(null)", "0", "./hash.8/job.18/script", {array_job_id = 17})`,
+		`paths("19", "./hash.9/job.19/script", "./hash.9/job.19/path", "5", "6", {array_job_id = 17})`)
+	if calls := s.calls(); !strings.Contains(calls, "--size=1024B") {
+		t.Errorf("calls: %s", calls)
+	}
+	if text, ok := s.hook(`setup("20", "5", "6", "(null)", "0", "./hash.0/job.20/script", {array_job_id = 0})`); ok {
+		t.Errorf("a job without a script, in no array, gets a space: %s", text)
 	}
 }
