@@ -17,7 +17,7 @@ import (
 // A dirent is an entry that a program has read.
 type dirent struct {
 	name string
-	next int64 // what telldir gives after it
+	next int64 // the position behind it, as telldir gives it
 }
 
 // stream reads a directory in pieces and goes back in it, while others make and remove names that begin with t.
