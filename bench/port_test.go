@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs/cgo/dpdk"
+	"rfs/internal/carrier"
 	"rfs/internal/config"
 )
 
@@ -60,7 +61,7 @@ func TestPortDiesAndReturns(t *testing.T) {
 	callUntil := func(rdma bool) {
 		t.Helper()
 		start, n := time.Now(), 1
-		for ; (carrier(c.conns[0]) == "rdma") != rdma; n++ {
+		for ; (carrier.Of(c.conns[0]) == "rdma") != rdma; n++ {
 			if err := c.check(ctx, 64<<10); err != nil {
 				t.Fatalf("RDMA %v: call %d: %v", rdma, n, err)
 			}

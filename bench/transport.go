@@ -15,6 +15,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/jedib0t/go-pretty/v6/text"
 
+	"rfs/internal/carrier"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/vfs"
@@ -197,7 +198,7 @@ func (c *peerClient) waitForPort(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	for _, conn := range c.conns {
-		for carrier(conn) != "rdma" {
+		for carrier.Of(conn) != "rdma" {
 			select {
 			case <-time.After(20 * time.Millisecond):
 			case <-ctx.Done():
@@ -272,7 +273,7 @@ func (c *peerClient) measure(ctx context.Context, l load) (Transfer, error) {
 	if err := callAll(ctx, workers, l, l.time/10); err != nil { // warm up
 		return Transfer{}, err
 	}
-	t := Transfer{Kind: l.kind, Size: l.size, Depth: l.depth, Conns: len(c.conns), Carrier: carrier(c.conns[0])}
+	t := Transfer{Kind: l.kind, Size: l.size, Depth: l.depth, Conns: len(c.conns), Carrier: carrier.Of(c.conns[0])}
 	before, err := c.cpu(ctx, t.Carrier)
 	if err != nil {
 		return Transfer{}, err
@@ -300,18 +301,11 @@ func quantile(h *hdrhistogram.Histogram, q float64) time.Duration {
 	return time.Duration(h.ValueAtQuantile(q))
 }
 
-func carrier(c transport.Conn) string {
-	if c, ok := c.(interface{ Carrier() string }); ok {
-		return c.Carrier()
-	}
-	return ""
-}
-
 // cpu returns the CPU time of both ends so far. With RDMA it is the time of their
 // machines, because soft-RoCE works in the kernel, where no process is charged.
-func (c *peerClient) cpu(ctx context.Context, carrier string) (time.Duration, error) {
+func (c *peerClient) cpu(ctx context.Context, by string) (time.Duration, error) {
 	r, mine := request{kind: askCPU}, ownCPU
-	if carrier == "rdma" && !c.software {
+	if by == "rdma" && !c.software {
 		r, mine = request{askMachine, vfs.OS.BootID()}, machineCPU
 	}
 	hdr, err := call(ctx, c.conns[0], r, nil, nil)

@@ -13,6 +13,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/carrier"
 	"rfs/internal/config"
 	"rfs/internal/hostid"
 	"rfs/placement"
@@ -138,7 +139,7 @@ func (c *Cluster) files(ctx context.Context, meta client.Meta) (*client.FS, erro
 
 // Probe dials a node. It returns the carrier of the link ("tcp", "unix" or "rdma") and the reason for it, or an empty
 // carrier and the reason why there is no link.
-func (c *Cluster) Probe(ctx context.Context, addr placement.Addr) (carrier, reason string) {
+func (c *Cluster) Probe(ctx context.Context, addr placement.Addr) (by, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	conn, err := c.Transport.Dial(ctx, addr)
@@ -146,13 +147,11 @@ func (c *Cluster) Probe(ctx context.Context, addr placement.Addr) (carrier, reas
 		return "", err.Error()
 	}
 	defer conn.Close()
-	if t, ok := conn.(interface{ Carrier() string }); ok {
-		carrier = t.Carrier()
-	}
-	if reason = c.reason(conn, carrier); carrier == "tcp" && addr.HostID != "" && addr.HostID == hostid.Get() {
+	by = carrier.Of(conn)
+	if reason = c.reason(conn, by); by == "tcp" && addr.HostID != "" && addr.HostID == hostid.Get() {
 		reason = "same host, but its Unix socket cannot be used; " + reason
 	}
-	return carrier, reason
+	return by, reason
 }
 
 // Close ends the connections. Close the client that Files returned first.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/carrier"
 	"rfs/internal/metrics"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
@@ -73,12 +74,7 @@ func (o *observedConn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src
 }
 
 // Carrier tells transport.Line whether the peer has hung up.
-func (o *observedConn) Carrier() string {
-	if c, ok := o.Conn.(interface{ Carrier() string }); ok {
-		return c.Carrier()
-	}
-	return "unknown"
-}
+func (o *observedConn) Carrier() string { return carrier.Of(o.Conn) }
 
 type observedHandler struct{ h transport.Handler }
 

@@ -33,9 +33,7 @@ func (s *Server) missingExtent(ctx context.Context, q *request, key rfs.ShardKey
 	if !ok {
 		return
 	}
-	key.Shard = uint8(sl.pos)
-	f := &folding{stripeLeader: s.newStripeLeader(sl.m, sl.pool, sl.Slot, stripeOf(key)), t: q.t, key: key}
-	end, err := f.missingEnd(ctx, layout)
+	end, err := s.newStripeLeader(sl.m, sl.pool, sl.Slot, stripeOf(key)).newFolding(q.t).missingEnd(ctx, layout)
 	if err != nil {
 		q.fail(wire.StatusUnavailable, err)
 		return

@@ -69,6 +69,11 @@ type folding struct {
 	shards   []transport.Buf
 }
 
+// newFolding begins a folding on the leader's own target.
+func (l *stripeLeader) newFolding(t *target) *folding {
+	return &folding{stripeLeader: l, t: t, key: rfs.ShardKey{Inode: l.Inode, Stripe: l.Stripe.Stripe, Shard: uint8(l.slot.Index(t.id))}}
+}
+
 // planFold settles the stripe, and checks that all members are readable and have the same base.
 func (l *stripeLeader) planFold(ctx context.Context, t *target) (*folding, error) {
 	if !l.m.CanWrite(l.pool, l.slot) { // the overlays are on m+1 members, and a fold would be on too few
@@ -79,7 +84,7 @@ func (l *stripeLeader) planFold(ctx context.Context, t *target) (*folding, error
 			return nil, errCannotFold
 		}
 	}
-	f := &folding{stripeLeader: l, t: t, key: rfs.ShardKey{Inode: l.Inode, Stripe: l.Stripe.Stripe, Shard: uint8(l.slot.Index(t.id))}}
+	f := l.newFolding(t)
 	vs, err := t.versions(f.key)
 	if err != nil {
 		return nil, err

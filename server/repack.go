@@ -47,7 +47,7 @@ func (l *stripeLeader) repack(ctx context.Context, t *target, r *wire.Repack) er
 		return err
 	}
 	defer done()
-	f := &folding{stripeLeader: l, t: t, key: rfs.ShardKey{Inode: l.Inode, Stripe: l.Stripe.Stripe, Shard: uint8(l.slot.Index(t.id))}}
+	f := l.newFolding(t)
 	defer f.free()
 	if err := f.openPack(ctx, r.Parts); err != nil {
 		return err

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"sync"
+
+	"rfs/internal/carrier"
 )
 
 // A Line is a connection to one peer that many callers share. It is dialled when one of
@@ -40,8 +42,7 @@ func (l *Line) Conn(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 func (l *Line) Broken() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c, ok := l.conn.(interface{ Carrier() string })
-	return ok && c.Carrier() == ""
+	return carrier.Of(l.conn) == ""
 }
 
 // claim returns the connection if it is usable, or else a channel to wait on while another
