@@ -49,7 +49,7 @@ Options for -o and /etc/fstab:
                                see changes at once)
     max_read=BYTES, max_background=N
                                limits of FUSE requests
-    config=FILE, key=FILE, transport=auto|rdma|roce|tcp, log=FILE
+    config=FILE, key=FILE, transport=auto|rdma|roce|dpdk|tcp, log=FILE
                                use these instead of the configuration's
     metrics=HOST:PORT          serve /metrics for Prometheus and /debug/pprof at this address (default: none)`
 

@@ -2284,7 +2284,7 @@ func (x *Filled) GetUnsure() int64 {
 	return 0
 }
 
-// Repack begins or ends the rewrite of a pack, which the leader does when less than a half of it is left.
+// Repack begins or ends the rewrite of a pack, which the leader does when it is under half full.
 type Repack struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pack          uint64                 `protobuf:"varint,1,opt,name=pack,proto3" json:"pack,omitempty"`
