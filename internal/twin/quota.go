@@ -154,6 +154,7 @@ func (r *run) takeUnder(limit quota, i int, s Step) error {
 	if !over {
 		return nil
 	}
+	r.used[limit.of+"_quota_met_by_"+s.Call]++
 	// The two sides have got differently far. They agree again once the file is empty, root's, and gone.
 	root, name := strings.ToLower(s.Who), s.Args[0]
 	for _, undo := range []Step{{root, "truncate", []string{name, "0"}}, {root, "chown", []string{name, "0", "0"}}, {root, "unlink", s.Args[:1]}, {root, "rmdir", s.Args[:1]}} {
