@@ -399,9 +399,9 @@ func (g *generator) privileges() {
 
 // accessTimes has a file of its own, because docs/posix.md lets other mounts learn of a read a minute later, and lets an open count as one.
 func (g *generator) accessTimes() {
-	f := g.newName(g.dir(), "r")
-	g.add("put", f, 1+g.size(), g.next())
-	g.add("utimes", f, 2+g.Int64N(past-2))
+	f, root := g.newName(g.dir(), "r"), strings.ToLower(g.who) // whether a new file counts as read depends on a tick of the clock, so utimes must succeed
+	g.addFor(root, "put", f, 1+g.size(), g.next())
+	g.addFor(root, "utimes", f, 2+g.Int64N(past-2))
 	switch who := g.anyone(); g.IntN(4) {
 	case 0:
 		g.addFor(who, "open", "x", f, "r,noatime")
@@ -417,7 +417,7 @@ func (g *generator) accessTimes() {
 	for range 1 + g.IntN(2) {
 		g.addFor(reader, "get", f)
 		g.addFor(reader, "atime", f)
-		g.add("append", f, 10, g.next())
+		g.addFor(root, "append", f, 10, g.next())
 	}
 }
 
