@@ -98,7 +98,7 @@ type patience struct {
 func (fs *FS) untilPresent(ctx context.Context, read func() error) error {
 	for again := false; ; again = true {
 		err := read()
-		if !errors.Is(err, errAbsent) || !fs.patience.lasts() && again {
+		if !errors.Is(err, errAbsent) && !errors.Is(err, errEndLost) || !fs.patience.lasts() && again {
 			return err
 		}
 		if err := fs.pause(ctx, 10*time.Millisecond, nil); err != nil {

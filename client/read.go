@@ -30,13 +30,18 @@ import (
 func (ino *inode) read(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
-	if err := ino.checkEnd(ctx, false); err != nil {
-		return 0, err
+	for range 2 { // a read that waited for its targets may have learned only then that they lost their power
+		if err := ino.checkEnd(ctx, false); err != nil {
+			return 0, err
+		}
+		err = ino.fs.untilPresent(ctx, func() (err error) {
+			n, err = ino.tryRead(ctx, f, p, off)
+			return err
+		})
+		if last, _ := ino.doubtfulEnd(); last == 0 || n == 0 {
+			break
+		}
 	}
-	err = ino.fs.untilPresent(ctx, func() (err error) {
-		n, err = ino.tryRead(ctx, f, p, off)
-		return err
-	})
 	return n, err
 }
 
