@@ -129,10 +129,15 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 			return c.inodeStatus(err)
 		}
 	}
-	out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
 	fillAttr(&out.Attr, &a)
-	if a.IsDir() && !fs.nodes.noteAttr(in.NodeId, &out.Attr) {
+	if !a.IsDir() {
+		out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
+	} else if !fs.nodes.noteAttr(in.NodeId, &out.Attr) {
 		out.SetTimeout(0) // the next thread that finds the directory has to send a GETATTR, too
+	} else if old, root := fs.mtimeMayAge(&a); old && root { // no LOOKUP brings the root's attributes
+		out.SetTimeout(fs.opts.AttrTimeout)
+	} else {
+		out.SetTimeout(fs.attrTimeout(&a))
 	}
 	fs.noACL.note(&a)
 	return fuse.OK

@@ -11,6 +11,7 @@ import (
 
 func (fs *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	fs.recent.dropAttr(in.Pid)
+	fs.nodes.noteListed(in.NodeId)
 	out.Fh = fs.dirs.add(&dir{ino: node(in.NodeId)})
 	return fuse.OK
 }

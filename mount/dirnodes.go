@@ -33,13 +33,15 @@ const inodeBits = 48
 type dirNodes struct {
 	doubled atomic.Int64 // how many have several node ids
 
-	mu sync.Mutex
-	of map[rfs.InodeID]*knownDir // guarded by mu
+	mu         sync.Mutex
+	of         map[rfs.InodeID]*knownDir // guarded by mu
+	rootListed bool                      // guarded by mu
 }
 
 type knownDir struct {
-	nodes []dirNode
-	last  fuse.Attr // as the kernel got them with the last LOOKUP or GETATTR
+	nodes  []dirNode
+	listed bool      // a program has opened it
+	last   fuse.Attr // as the kernel got them with the last LOOKUP or GETATTR
 }
 
 type dirNode struct {
@@ -187,6 +189,27 @@ func (ds *dirNodes) renamed(ino rfs.InodeID, from, to uint64) {
 	}
 }
 
+// noteListed notes that a program has opened a directory.
+func (ds *dirNodes) noteListed(id uint64) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	if d := ds.of[node(id)]; d != nil {
+		d.listed = true
+	} else {
+		ds.rootListed = true
+	}
+}
+
+// isListed reports whether a program may remember the names in a directory, and whether that is the mount's root.
+func (ds *dirNodes) isListed(ino rfs.InodeID) (listed, root bool) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	if d := ds.of[ino]; d != nil {
+		return d.listed, false
+	}
+	return ds.rootListed, true
+}
+
 // lastAttr returns the attributes of a directory that has been removed.
 func (ds *dirNodes) lastAttr(id uint64) (a fuse.Attr, ok bool) {
 	ds.mu.Lock()
@@ -227,4 +250,16 @@ func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Att
 	if fs.nodes.enter(out, h.NodeId, mayMove) {
 		fs.retries.add(h.Pid, out.NodeId)
 	}
+	if out.EntryTimeout() > fs.opts.EntryTimeout {
+		if old, _ := fs.mtimeMayAge(a); old { // with a LOOKUP each stat(2) of the path brings new attributes
+			out.SetEntryTimeout(fs.opts.EntryTimeout)
+		}
+	}
+}
+
+// mtimeMayAge reports whether a directory that a program has listed may change while the kernel keeps its attributes. Such a program may
+// list it again only if stat(2) shows a new mtime, as Python's import does. Changes of a delegated directory wait for the kernel from now on.
+func (fs *fileSystem) mtimeMayAge(a *attr.Attr) (old, root bool) {
+	listed, root := fs.nodes.isListed(a.Inode)
+	return listed && fs.times.KeepAttr(a) == 0, root
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/mount/mounttest"
 )
 
 // manyFiles makes n files of one byte, and returns their names in that order.
@@ -134,5 +136,28 @@ func TestOrderOfAListing(t *testing.T) {
 	got, offs = list(2)
 	if rest, _ := list(offs[10]); len(got) != len(names)+links || !slices.Equal(rest, got[11:]) {
 		t.Errorf("%d entries, and %d after the eleventh", len(got), len(rest))
+	}
+}
+
+// Python's import lists a directory again only if its mtime has changed.
+func TestAListedDirectoryShowsItsNewTimeAtOnce(t *testing.T) {
+	s := mounttest.Own(t)
+	a, b := s.Point(t, "mnt"), s.Mount(t, "second", "")
+	for i := range 8 {
+		check(t, os.MkdirAll(fmt.Sprint(a, "/lib/pkg", i), 0o755))
+	}
+	for i := range 8 {
+		for _, dir := range []string{fmt.Sprint("/lib/pkg", i), ""} {
+			var was unix.Stat_t
+			for range 1 + i%2*60 { // with more, the directories are delegated
+				_, err := os.ReadDir(b + dir)
+				check(t, err)
+				was = stat(t, b+dir)
+			}
+			check(t, os.Mkdir(fmt.Sprint(a, dir, "/new", i), 0o755))
+			if now := stat(t, b+dir); now.Mtim == was.Mtim {
+				t.Errorf("directory %q has its old mtime after change %d", dir, i)
+			}
+		}
 	}
 }

@@ -69,13 +69,18 @@ func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Durat
 	return 0
 }
 
-// KeepAttr is KeepName for the answer to a Getattr of anything but a directory.
+// KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always short.
 func (c *Client) KeepAttr(a *attr.Attr) time.Duration {
 	n := &c.names
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if f := n.files[a.Inode]; f != nil && n.isSteady(a) {
 		return c.keep(f.dir, false)
+	}
+	until := time.Now().Add(attr.KernelTime + kernelLag)
+	if d := n.dirs[a.Inode]; d != nil && n.isSteady(a) && !d.kept.leaving && until.Before(c.LeaseUntil()) {
+		d.kept.extend(until)
+		return attr.KernelTime
 	}
 	return 0
 }
