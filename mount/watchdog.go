@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
+	"strings"
 	"syscall"
 )
 
@@ -15,6 +16,9 @@ import (
 //
 // The stuck thread keeps pipes and pidfds from reporting the death. The parent-death signal comes all the same, since it
 // is sent when the thread ends that started the watchdog. The watchdog is a shell: that is small, and `killall rfs` misses it.
+//
+// The kernel offers no way without a second process. It ends a connection only when all its devices are closed, and the stuck thread holds
+// one. With a clone (FUSE_DEV_IOC_CLONE) for that thread, the death would end only the requests that were read before it.
 
 // deathSignal is a real-time signal, which no batch system sends to the processes of a job.
 const deathSignal = syscall.Signal(50)
@@ -45,7 +49,8 @@ func startWatchdog(conn string) (stop func(), err error) {
 	if err := <-started; err != nil {
 		return nil, err
 	}
-	// The watchdog has to outlive a lack of memory. Only root may ask for that.
+	// The watchdog has to outlive a lack of memory, and the kill of this process's cgroup. Only root may ask for that.
+	leaveCgroups(cmd.Process.Pid)
 	if ownProc() {
 		_ = os.WriteFile("/proc/"+strconv.Itoa(cmd.Process.Pid)+"/oom_score_adj", []byte("-1000"), 0)
 	}
@@ -53,6 +58,30 @@ func startWatchdog(conn string) (stop func(), err error) {
 		_ = cmd.Process.Kill()
 		<-stopped
 	}, nil
+}
+
+// killingHierarchies are the tops of the cgroup hierarchies by which systemd and Slurm find the processes to kill, by their names in /proc/PID/cgroup.
+var killingHierarchies = map[string][]string{
+	"":             {"/sys/fs/cgroup", "/sys/fs/cgroup/unified"},
+	"freezer":      {"/sys/fs/cgroup/freezer"},
+	"name=systemd": {"/sys/fs/cgroup/systemd"},
+}
+
+// leaveCgroups moves a child of this process to the top of these hierarchies, where it may.
+func leaveCgroups(pid int) {
+	text, _ := os.ReadFile("/proc/self/cgroup")
+	for line := range strings.Lines(string(text)) {
+		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		if len(fields) < 3 || fields[2] == "/" {
+			continue
+		}
+		for _, top := range killingHierarchies[fields[1]] {
+			if f, err := os.OpenFile(top+"/cgroup.procs", os.O_WRONLY, 0); err == nil {
+				_, _ = f.WriteString(strconv.Itoa(pid))
+				_ = f.Close()
+			}
+		}
+	}
 }
 
 // startAndAwaitLine starts cmd with an input that stays open, and waits until it prints something.

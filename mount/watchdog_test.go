@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -44,9 +45,47 @@ func threads(pid int) (byState map[byte]int, all int) {
 
 // A mount is killed while it has the kernel drop a page that only the mount could finish. It ends, and so does its program.
 func TestKilledWhileDroppingPages(t *testing.T) {
-	s := mounttest.Own(t)
-	a, b := s.Point(t, "mnt"), s.Point(t, "second")
-	check(t, s.Do(mounttest.Request{Op: "mount", Dir: b}))
+	t.Run("alone", func(t *testing.T) {
+		s := mounttest.Own(t)
+		killWhileDropping(t, s, func() {})
+	})
+	t.Run("with its cgroup", func(t *testing.T) {
+		group := newCgroup(t)
+		s := mounttest.Own(t)
+		check(t, os.WriteFile(group+"/cgroup.procs", fmt.Append(nil, s.Pid()), 0))
+		killWhileDropping(t, s, func() { check(t, os.WriteFile(group+"/cgroup.kill", []byte("1"), 0)) })
+	})
+}
+
+// newCgroup makes a cgroup of version 2 below that of this process, for the time of the test.
+func newCgroup(t *testing.T) string {
+	text, err := os.ReadFile("/proc/self/cgroup")
+	check(t, err)
+	_, own, _ := strings.Cut("\n"+string(text), "\n0::")
+	own, _, _ = strings.Cut(own, "\n")
+	for _, top := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
+		if _, err := os.Stat(top + own + "/cgroup.controllers"); err != nil {
+			continue
+		}
+		dir, err := os.MkdirTemp(top+own, "rfs-test")
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { eventually(t, "the cgroup is empty", func() bool { return os.Remove(dir) == nil }) })
+		if _, err := os.Stat(dir + "/cgroup.kill"); err == nil {
+			return dir
+		}
+	}
+	t.Skip("it needs a cgroup with cgroup.kill (Linux 5.14), and the right to make one")
+	return ""
+}
+
+// killWhileDropping calls kill when a thread of s waits for a page, and then sends SIGKILL to s and its program.
+func killWhileDropping(t *testing.T, s *mounttest.Server, kill func()) {
+	a, b := s.Point(t, "first"), s.Point(t, "second")
+	for _, dir := range []string{a, b} {
+		check(t, s.Do(mounttest.Request{Op: "mount", Dir: dir}))
+	}
 	create(t, a+"/f", make([]byte, 1<<20)...)
 	open(t, b+"/f", unix.O_RDWR) // the file is shared, so that its pages are dropped all the time
 	program := play(t, "store", a+"/f")
@@ -69,6 +108,7 @@ func TestKilledWhileDroppingPages(t *testing.T) {
 		}
 		return stuck
 	})
+	kill()
 	go func() {
 		defer close(ended)
 		_ = s.Signal(syscall.SIGKILL)
