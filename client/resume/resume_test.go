@@ -80,6 +80,7 @@ type scene struct {
 	*testing.T
 	ctx          context.Context
 	dev          *node.DevCluster
+	expiries     expiries
 	cable        *cable
 	first        *client.FS
 	here, others *resume.FS
@@ -89,9 +90,10 @@ func newScene(t *testing.T) *scene {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
-	s := &scene{T: t, ctx: ctx}
+	s := &scene{T: t, ctx: ctx, expiries: make(expiries, 100)}
 	var err error
-	s.dev, err = node.Dev(ctx, node.DevOptions{Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10, SessionLease: 4 * time.Second})
+	s.dev, err = node.Dev(ctx, node.DevOptions{Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10, SessionLease: 4 * time.Second,
+		Log: slog.New(s.expiries)})
 	s.ok(err)
 	t.Cleanup(func() { s.ok(s.dev.Close()) })
 	_, _, s.others = s.client()
@@ -168,15 +170,40 @@ func (s *scene) has(f *resume.File, want string) {
 	}
 }
 
+// expiries is a log that passes on the sessions which the metadata leader is about to end.
+type expiries chan uint32
+
+func (e expiries) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+func (e expiries) WithAttrs([]slog.Attr) slog.Handler           { return e }
+func (e expiries) WithGroup(string) slog.Handler                { return e }
+
+func (e expiries) Handle(_ context.Context, r slog.Record) error {
+	r.Attrs(func(a slog.Attr) bool {
+		if ids, ok := a.Value.Any().([]uint32); ok && r.Message == "sessions expired" {
+			for _, id := range ids {
+				e <- id
+			}
+		}
+		return true
+	})
+	return nil
+}
+
 // expire returns when the service has ended the session of the client that is cut off.
 func (s *scene) expire() {
 	s.Helper()
-	for id := s.here.Session(); ; time.Sleep(20 * time.Millisecond) {
+	id := s.here.Session()
+	for expired := uint32(0); expired != uint32(id); {
+		select {
+		case expired = <-s.expiries:
+		case <-s.ctx.Done():
+			s.Fatalf("session %d does not expire", id)
+		}
+	}
+	for open := true; open; { // the command is on its way
 		list, err := s.dev.Admin().Meta.Sessions(s.ctx)
 		s.ok(err)
-		if !slices.ContainsFunc(list, func(x attr.SessionInfo) bool { return x.ID == id }) {
-			return
-		}
+		open = slices.ContainsFunc(list, func(x attr.SessionInfo) bool { return x.ID == id })
 	}
 }
 
