@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -127,9 +129,10 @@ func (r *run) runTool(at place, s Step) (result, error) {
 	}
 	cmd := exec.Command("bash", "-fo", "pipefail", "-c", `cd "$0" && [ -d "$1" ] && [ ! -e "$2" ] && `+tools[s.Call], dir, s.Args[0], s.Args[1])
 	cmd.Dir, cmd.Env = "/", append(os.Environ(), "LC_ALL=C")
-	out, err := cmd.CombinedOutput()
+	b, err := cmd.CombinedOutput()
+	out := strings.Join(slices.Sorted(strings.Lines(string(b))), "") // the two ends of a pipe warn in any order
 	if err != nil {
-		return result{Errno: err.Error() + " " + string(out)}, nil //nolint:nilerr // the failure of a tool is a result
+		return result{Errno: err.Error() + " " + out}, nil //nolint:nilerr // the failure of a tool is a result
 	}
-	return result{Text: string(out)}, nil
+	return result{Text: out}, nil
 }
