@@ -261,8 +261,8 @@ func (f *File) Versions() (opened, closed uint64) { return f.handle.Load().Versi
 // NoteRead is client.File.NoteRead.
 func (f *File) NoteRead() {
 	t := f.fs.term.Load()
-	if t.calls.TryRLock() {
-		defer t.calls.RUnlock()
+	if t.enter() {
+		defer t.leave()
 		f.handle.Load().NoteRead()
 	}
 }

@@ -55,11 +55,33 @@ type term struct {
 	c     *client.FS
 	ctx   context.Context // of c
 	calls sync.RWMutex    // shared by the calls under way; taken for good when the session is lost
+	left  chan struct{}   // capacity 1: a call has ended since the session was lost
 	over  chan struct{}   // closed when the next term has begun, or err is set
 	err   error           // why none follows
 }
 
-func newTerm(c *client.FS) *term { return &term{c: c, ctx: c.Context(), over: make(chan struct{})} }
+func newTerm(c *client.FS) *term {
+	return &term{c: c, ctx: c.Context(), left: make(chan struct{}, 1), over: make(chan struct{})}
+}
+
+// enter begins a call, unless the term's client is being retired. If it returns true, the caller calls leave.
+func (t *term) enter() bool { return t.calls.TryRLock() }
+
+func (t *term) leave() {
+	if t.calls.RUnlock(); t.ctx.Err() != nil {
+		select {
+		case t.left <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// awaitCalls returns when no call is under way, and none can begin. It waits on a channel: simulated time stands still while anybody waits for a mutex.
+func (t *term) awaitCalls() {
+	for !t.calls.TryLock() {
+		<-t.left
+	}
+}
 
 // New takes c over. With renew it replaces c when its session is lost, and nobody else may use c but to close it, after Stop.
 // recall is the function of client.FS.OnRecall. It is also called for each file that is taken back.
@@ -113,7 +135,7 @@ func (fs *FS) run(ctx context.Context, t *term) {
 			return
 		}
 		fs.log.Warn("the session has ended: calls wait for a new one", "session", t.c.Session(), "err", why)
-		t.calls.Lock()
+		t.awaitCalls()
 		c, err := fs.succeed(ctx, t.c)
 		if err != nil {
 			if ctx.Err() == nil {
@@ -205,10 +227,10 @@ func (fs *FS) do(ctx context.Context, f func(context.Context, *client.FS) error)
 
 // try calls f, unless the term has ended. It reports whether the call belongs into the next one.
 func (t *term) try(ctx context.Context, f func(context.Context, *client.FS) error) (again bool, err error) {
-	if !t.calls.TryRLock() {
+	if !t.enter() {
 		return true, nil
 	}
-	defer t.calls.RUnlock()
+	defer t.leave()
 	if t.ctx.Err() != nil {
 		return true, nil
 	}

@@ -30,11 +30,14 @@ type actor struct {
 	s *story
 }
 
-func tell(t *testing.T, script func(s *story)) {
+func tell(t *testing.T, script func(s *story)) { tellSeed(t, 1, script) }
+
+// tellSeed is tell in the cluster of a seed, which chooses its version.
+func tellSeed(t *testing.T, seed uint64, script func(s *story)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, 1, "", 0, logger())}
+		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, seed, "", 0, logger())}
 		defer s.c.close()
 		s.c.stores = s.c.stores[:targets] // without the spare one
 		a := s.actor("mkdir")
