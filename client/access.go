@@ -9,10 +9,13 @@ import (
 )
 
 // Access times follow Linux's relatime: the client reports a read to the metadata service if the file was changed since the last
-// reported read, or if that was a day ago. The report goes with the close of the file, which costs nothing more, or after a minute.
+// reported read, or if that was a day ago. The report goes with the flush of a handle that only reads, else with the close, or after a minute.
 
 // OpenNoAtime leaves the access time as it is (O_NOATIME).
 const OpenNoAtime OpenFlags = 1 << 16
+
+// OpenStrictAtime has each read count for the access time, as on a mount with strictatime.
+const OpenStrictAtime OpenFlags = 1 << 17
 
 const (
 	accessEvery = 24 * time.Hour
@@ -38,18 +41,26 @@ func (t *accessTime) changed() { t.due.Store(0) }
 // accessed notes that f has read the file.
 func (ino *inode) accessed(f *File) {
 	fs, t, now := ino.fs, &ino.access, time.Now().UnixNano()
-	if now < t.due.Load() || f.flags&OpenNoAtime != 0 || fs.keepAtimes.Load() {
+	if now < t.due.Load() && f.flags&OpenStrictAtime == 0 || f.flags&OpenNoAtime != 0 || fs.keepAtimes.Load() {
 		return
 	}
 	if !t.unreported.CompareAndSwap(0, now) && now-t.unreported.Load() > int64(accessWait) {
-		if mode := ino.tellAccess(); mode != 0 {
-			fs.meta.Release(ino.id, mode)
-		}
+		ino.reportAccess()
+	}
+}
+
+// reportAccess reports a read, if there is one to report. It does not wait for the service.
+func (ino *inode) reportAccess() {
+	if mode := ino.tellAccess(); mode != 0 {
+		ino.fs.meta.Release(ino.id, mode)
 	}
 }
 
 // NoteRead notes that a program may have read the file without this client, from pages that the kernel kept.
 func (f *File) NoteRead() { f.ino.accessed(f) }
+
+// ReadUnreported reports whether a read is still to change the file's access time.
+func (f *File) ReadUnreported() bool { return f.ino.access.unreported.Load() != 0 }
 
 // tellAccess returns the mode that makes a release of the file report a read, or 0 if there is none to report.
 func (ino *inode) tellAccess() attr.OpenMode {

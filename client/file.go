@@ -120,8 +120,12 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 // write-back that this handle has not reported. close(2) waits for it:
 // the bytes survive the loss of m targets, but not of the cluster's power.
 func (f *File) Flush(ctx context.Context) error {
-	if err := f.usable(0); err != nil || f.flags&OpenWrite == 0 { // this handle wrote none of the bytes
+	if err := f.usable(0); err != nil {
 		return err
+	}
+	if f.flags&OpenWrite == 0 { // this handle wrote none of the bytes
+		f.ino.reportAccess()
+		return nil
 	}
 	if f.hold(false) {
 		return nil

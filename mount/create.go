@@ -50,7 +50,7 @@ func (fs *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fu
 // createNew makes and opens a file, or fails with rfs.ErrExist.
 func (fs *fileSystem) createNew(c *call, in *fuse.CreateIn, name string) (*resume.File, attr.Attr, error) {
 	spec := attr.CreateSpec{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid, Excl: true}
-	return fs.c.Create(c, node(in.NodeId), name, spec, openFlags(in.Flags&^unix.O_TRUNC)) // there is nothing to truncate
+	return fs.c.Create(c, node(in.NodeId), name, spec, fs.openFlags(in.Flags&^unix.O_TRUNC)) // there is nothing to truncate
 }
 
 // createOrOpen is for an open that came too late twice, because others make and remove the file all the time. The kernel looks a name
@@ -85,7 +85,7 @@ func (fs *fileSystem) openExisting(c *call, a *attr.Attr, in *fuse.CreateIn) (*r
 			return nil, err
 		}
 	}
-	return fs.c.Open(c, a.Inode, openFlags(in.Flags))
+	return fs.c.Open(c, a.Inode, fs.openFlags(in.Flags))
 }
 
 // mayOpen does the checks of the kernel before it opens an existing file. In doubt it refuses.

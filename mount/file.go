@@ -25,13 +25,14 @@ type file struct {
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
 	direct        bool        // it was opened with FOPEN_DIRECT_IO
+	oldAtime      bool        // it was read from kept pages, so that the kernel does not expect a new access time
 	flocked       atomic.Bool // flock(2) was called for it
 	closed        func()      // of KernelTimes.KeepNew, or nil
 }
 
 // openFlags translates the flags of open(2). Append is not among them: it can be set and
 // unset while the file is open, so each write says whether it is one.
-func openFlags(flags uint32) client.OpenFlags {
+func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 	f := map[uint32]client.OpenFlags{
 		unix.O_RDONLY: client.OpenRead, unix.O_WRONLY: client.OpenWrite, unix.O_RDWR: client.OpenRead | client.OpenWrite,
 	}[flags&unix.O_ACCMODE]
@@ -46,6 +47,9 @@ func openFlags(flags uint32) client.OpenFlags {
 	}
 	if flags&unix.O_NOATIME != 0 {
 		f |= client.OpenNoAtime
+	}
+	if fs.opts.StrictAtime {
+		f |= client.OpenStrictAtime
 	}
 	return f
 }
@@ -75,6 +79,7 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 		if cached {
 			f.NoteRead()
+			f.oldAtime = f.ReadUnreported()
 		}
 	}
 }
@@ -88,7 +93,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 			return c.inodeStatus(err)
 		}
 	}
-	f, err := fs.c.Open(c, node(in.NodeId), openFlags(in.Flags))
+	f, err := fs.c.Open(c, node(in.NodeId), fs.openFlags(in.Flags))
 	if err != nil {
 		return c.inodeStatus(err)
 	}
@@ -257,6 +262,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 		defer fs.closing.add(f)
 	}
 	err = f.Flush(c)
+	if f.oldAtime {
+		fs.pages.drop(in.NodeId, -1, 0) // only the attributes
+	}
 	if c.Err() == nil {
 		fs.callers.closed(in.Pid)
 	}

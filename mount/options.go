@@ -35,6 +35,8 @@ type Options struct {
 	Dev        bool // honour device nodes
 	NoExec     bool
 	NoAtime    bool
+	// StrictAtime has each open file that was read update the access time, and not only the first after a change.
+	StrictAtime bool
 
 	Cache Cache
 	// Soft makes requests fail with EIO when the cluster did not answer for Timeout. The
@@ -76,7 +78,7 @@ func DefaultOptions(root bool) Options {
 // ignored are options of mount(8) and fstab(5) that are for other programs, or that describe how rfs behaves anyway.
 var ignored = []string{
 	"", "rw", "defaults", "auto", "noauto", "user", "nouser", "users", "owner", "group", "_netdev", "nofail", "async",
-	"nosuid", "nodev", "exec", "relatime", "norelatime", "atime", "strictatime", "nodiratime", "diratime", "default_permissions",
+	"nosuid", "nodev", "exec", "norelatime", "atime", "nodiratime", "diratime", "default_permissions",
 	"nolazytime", "lazytime", "hard", "nonempty", "silent", "loud", "noiversion", "nomand",
 }
 
@@ -86,7 +88,9 @@ var setters = map[string]func(*Options){
 	"suid":          func(o *Options) { o.Suid = true },
 	"dev":           func(o *Options) { o.Dev = true },
 	"noexec":        func(o *Options) { o.NoExec = true },
-	"noatime":       func(o *Options) { o.NoAtime = true },
+	"noatime":       func(o *Options) { o.NoAtime, o.StrictAtime = true, false },
+	"strictatime":   func(o *Options) { o.NoAtime, o.StrictAtime = false, true },
+	"relatime":      func(o *Options) { o.StrictAtime = false },
 	"allow_other":   func(o *Options) { o.AllowOther = true },
 	"noallow_other": func(o *Options) { o.AllowOther = false },
 	"soft":          func(o *Options) { o.Soft = true },

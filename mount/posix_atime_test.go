@@ -1,11 +1,14 @@
 package mount_test
 
 import (
+	"fmt"
 	"os"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/mount/mounttest"
 )
 
 func TestAccessTime(t *testing.T) {
@@ -19,20 +22,14 @@ func TestAccessTime(t *testing.T) {
 		check(t, err)
 		check(t, unix.Close(fd))
 	}
-	until := func(what string, ok func() bool) { // a file is released after its close
-		t.Helper()
-		for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal(what)
-			}
-		}
-	}
 	long := time.Now().Add(-48 * time.Hour)
 	check(t, os.Chtimes(f, long, long))
 	read(unix.O_NOATIME)
 	read(0)
-	until("the access time is not updated", func() bool { return atime() > long.UnixNano() })
 	was := atime()
+	if was <= long.UnixNano() {
+		t.Error("the access time is not updated")
+	}
 	read(0)
 	if now := atime(); now != was {
 		t.Errorf("two reads in a row change the access time from %d to %d", was, now)
@@ -42,5 +39,25 @@ func TestAccessTime(t *testing.T) {
 	long = time.Now().Add(-25 * time.Hour)
 	check(t, os.Chtimes(f, long, long.Add(-time.Hour)))
 	read(0)
-	until("a day later the access time is not updated", func() bool { return atime() > long.UnixNano() })
+	if atime() <= long.UnixNano() {
+		t.Error("a day later the access time is not updated")
+	}
+}
+
+func TestStrictAccessTime(t *testing.T) {
+	s, _ := mounttest.Shared(t)
+	dir, err := os.MkdirTemp(s.Mount(t, "strict", "strictatime"), "atime")
+	check(t, err)
+	defer func() { check(t, os.RemoveAll(dir)) }()
+	for _, size := range []int{1, 200 << 10} {
+		f := create(t, fmt.Sprint(dir, "/f", size), make([]byte, size)...)
+		for i := range 30 { // on the way the directory is delegated
+			was := stat(t, f)
+			_, err := os.ReadFile(f)
+			check(t, err)
+			if now := stat(t, f); now.Atim.Nano() <= was.Atim.Nano() || now.Mtim != was.Mtim || now.Ctim != was.Ctim {
+				t.Fatalf("read %d of %d bytes changes %+v into %+v", i, size, was, now)
+			}
+		}
+	}
 }

@@ -258,6 +258,9 @@ func (f *File) Awaited() bool { return f.handle.Load().Awaited() }
 // Versions is client.File.Versions.
 func (f *File) Versions() (opened, closed uint64) { return f.handle.Load().Versions() }
 
+// ReadUnreported is client.File.ReadUnreported.
+func (f *File) ReadUnreported() bool { return f.handle.Load().ReadUnreported() }
+
 // NoteRead is client.File.NoteRead.
 func (f *File) NoteRead() {
 	t := f.fs.term.Load()

@@ -37,6 +37,7 @@ Options for -o and /etc/fstab:
     ro, noatime, noexec, suid, dev
                                as for other file systems; suid and dev are off by default
     remount                    change these five options of a mount: rfs mount -o remount,ro DIR
+    strictatime                update the access time whenever a file was read, not only as relatime does
     allow_other, noallow_other let other users use the mount, or not (default for root: allow_other)
     dirsync                    tell the cluster of each new, removed or renamed file before the call returns.
                                By default changes in a directory that no other client uses may reach it some

@@ -26,6 +26,21 @@ type lateRead struct {
 	at    int64
 }
 
+// sentReads are the last reports of reads that went into the backlog, by inode number. A Lookup cannot wait for that of its file, which it
+// knows only from the answer. localNames.mu guards them.
+type sentReads [maxBatch]lateRead
+
+func (s *sentReads) of(ino rfs.InodeID) *lateRead { return &s[uint64(ino)%uint64(len(s))] }
+
+// addRead gives attributes from the service the access time that they have once the service has heard of this session's read.
+func (n *localNames) addRead(a *attr.Attr) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if r := n.sentReads.of(a.Inode); r.inode == a.Inode && a.Ctime <= r.at {
+		a.Atime = max(a.Atime, r.at)
+	}
+}
+
 // readHere notes a close that has nothing to report but a read. It returns false if the report cannot be late. mu is held.
 func (c *Client) readHere(f *metapb.CloseOne) bool {
 	n := &c.names

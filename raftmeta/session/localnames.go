@@ -44,8 +44,9 @@ type localNames struct {
 	opens   localOpens
 	waited  time.Time // until when a recall last had to wait long for the kernel
 
-	reads    []lateRead
-	readsDue *time.Timer // reports them
+	reads     []lateRead
+	readsDue  *time.Timer // reports them
+	sentReads sentReads
 
 	allowances allowances // has a mutex of its own
 }
@@ -578,8 +579,11 @@ func (c *Client) closeLater(f *metapb.CloseOne, done chan<- closeAnswer) {
 		return
 	}
 	cmd := &metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{f}}}}
-	if at, _ := n.attr(ino); at != nil && attr.OpenMode(f.GetMode())&attr.Accessed != 0 {
-		at.Atime = max(at.Atime, cmd.Time)
+	if attr.OpenMode(f.GetMode())&attr.Accessed != 0 {
+		*n.sentReads.of(ino) = lateRead{ino, cmd.Time}
+		if at, _ := n.attr(ino); at != nil {
+			at.Atime = max(at.Atime, cmd.Time)
+		}
 	}
 	c.backlog.add(deferred{cmd: cmd, on: [...]rfs.InodeID{0, 0, ino}, done: done, told: told})
 }

@@ -71,6 +71,7 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 	q := c.names.beginQuestion(spot{dir, n})
 	rep, err := c.queryInode(ctx, after, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: uint64(dir), Name: []byte(n)}}})
 	a := attr.FromPB(rep.GetAttr())
+	c.names.addRead(&a)
 	c.recordAnswer(q, &a, err)
 	c.sawLinked(ctx, &a)
 	if q.d != nil && err == nil {
