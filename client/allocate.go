@@ -8,6 +8,9 @@ func (ino *inode) allocate(ctx context.Context, off, n int64) error {
 	if err := ino.fits(off+n, 0); err != nil {
 		return err
 	}
+	if err := ino.cutTorn(ctx); err != nil {
+		return err
+	}
 	ino.mu.Lock()
 	ino.writtenBytes += n // first, so that they are reported with the size
 	ino.mu.Unlock()

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -45,7 +46,10 @@ func (ino *inode) append(ctx context.Context, f *File, p []byte) (off int64, n i
 	case !errors.Is(err, errShared):
 		ino.endPlacing()
 	case ino.fs.Map().Has(placement.Version3):
-		return ino.appendShared(ctx, f, p)
+		if off, n, err = ino.appendShared(ctx, f, p); errors.Is(err, errTorn) { // it has waited for a writer that died
+			return ino.append(ctx, f, p)
+		}
+		return off, n, err
 	default:
 		off, n, err = ino.appendAt(ctx, f, p, func(ctx context.Context) (int64, error) { return ino.reserveEnd(ctx, int64(len(p))) })
 	}
@@ -76,6 +80,7 @@ func (ino *inode) appendAt(ctx context.Context, f *File, p []byte, end func(cont
 			off, err = end(ctx)
 		}
 		if err != nil {
+			ino.endPlacing()
 			return 0, off, err
 		}
 		placed = true
@@ -125,8 +130,7 @@ func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, i
 	fs := ino.fs
 	ctx, done := fs.callContext(ctx)
 	defer done()
-	lock := attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}
-	locked := fs.meta.Lock(ctx, ino.id, lock, true)
+	locked := ino.lockAppends(ctx)
 	var off int64
 	var n int
 	var err error
@@ -145,9 +149,7 @@ func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, i
 		if err != nil {
 			_ = ino.flush(fs.ctx) // the handle reports what is refused
 		}
-		lock.Type = attr.Unlock
-		for errors.Is(fs.meta.Lock(fs.ctx, ino.id, lock, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft client's timeout
-		}
+		ino.unlockAppends()
 	}()
 	select {
 	case <-appended:
@@ -157,17 +159,28 @@ func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, i
 	}
 }
 
+// lockAppends takes the file's lock for appends. The caller has the turn, and calls unlockAppends also after an error.
+func (ino *inode) lockAppends(ctx context.Context) error {
+	return ino.fs.meta.Lock(ctx, ino.id, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}, true)
+}
+
+func (ino *inode) unlockAppends() {
+	fs, unlock := ino.fs, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.Unlock}
+	for errors.Is(fs.meta.Lock(fs.ctx, ino.id, unlock, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft client's timeout
+	}
+}
+
 // sharedEnd returns the end of a shared file, after all clients have written what they keep of it.
 func (ino *inode) sharedEnd(ctx context.Context) (int64, error) {
 	if off, err := ino.ownEnd(ctx); err == nil { // the lease has come back
-		return off, nil
+		return off, ino.mayBeTorn()
 	}
 	if !ino.fs.complete {
 		a, err := ino.fs.Getattr(ctx, ino.id)
 		return a.Size, err
 	}
 	a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
-	return a.Size, err
+	return a.Size, cmp.Or(err, ino.mayBeTorn())
 }
 
 // reserveEnd has the metadata service make the file n bytes longer, and returns where they begin.

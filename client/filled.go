@@ -19,10 +19,10 @@ import (
 //	absent       a read fails if a shard in that part, or in a pack, has no version at all, or lacks bytes of a dead writer
 //	checkEnd     a last stripe that is there, but too short, has lost an append: the file is cut back, and is whole again
 //
-// Writes whose loss this cannot show are flushed at close (hidden.go).
+// Writes whose loss this cannot show are flushed at close (hidden.go). The file of a dead writer ends before its first gap (torn.go).
 
 // errAbsent is the error of a read of bytes that were written, and that no target has.
-var errAbsent = fmt.Errorf("the targets lost their power, or the writer died, before these bytes were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)
+var errAbsent = fmt.Errorf("the targets lost these bytes before they were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)
 
 // absentTime is how long a reader waits for absent bytes, which a living writer sends again (resend.go).
 const absentTime = 2 * time.Second
@@ -32,6 +32,7 @@ type filled struct {
 	attr.Filled           // as of newestChange
 	run         attr.Run  // that is not reported
 	checked     rfs.Epoch // one more than the end of the slot's lost epochs when the file's end was found whole
+	torn        torn
 }
 
 // lastOf returns the end of the last byte that is not zero of p, which begins at off, or 0.
@@ -66,8 +67,11 @@ func (ino *inode) mustHave(stripe uint32) expected {
 	if ino.dirty[stripe] != nil || ino.inFlight[stripe] != nil {
 		return expected{}
 	}
-	end := ino.filled.End - int64(stripe)*ino.layout.StripeSize()
-	return expected{end - ino.filled.Unsure, end}
+	f, start := &ino.filled, int64(stripe)*ino.layout.StripeSize()
+	if !f.Doubt {
+		return expected{f.End - start, f.End - start}
+	}
+	return expected{f.Sure() - start, f.End - start}
 }
 
 // absent reports whether the targets lack one of the n bytes from offset in of the stripe that they must have.
@@ -119,8 +123,13 @@ func (p *patience) lasts() bool {
 }
 
 // checkEnd precedes reads and writes. Where bytes may have been lost, it looks once whether the targets have the file's end, and cuts off what they lack.
-// A last stripe that they lack altogether goes only if its writer has died. Else it is of a closed file, and writes behind it fail.
+// It fails if they lack all of the last stripe, and the caller is about to write behind it.
 func (ino *inode) checkEnd(ctx context.Context, write bool) error {
+	if write {
+		if err := ino.cutTorn(ctx); err != nil {
+			return err
+		}
+	}
 	last, mark := ino.doubtfulEnd()
 	if last == 0 {
 		return nil
@@ -128,14 +137,12 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()
 	var end int64
-	var died bool
 	err := ino.fs.untilPresent(ctx, func() (err error) {
 		a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
 		if err != nil {
 			return err
 		}
 		ino.merge(&a)
-		died = a.Filled.Doubt
 		if last, _ = ino.doubtfulEnd(); last > 0 {
 			if end, err = ino.storedEnd(ctx, last); err == nil && end < last {
 				err = errAbsent
@@ -145,9 +152,7 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 	})
 	switch {
 	case errors.Is(err, errAbsent) && end > 0:
-		err = ino.cutBack(ctx, last, end)
-	case errors.Is(err, errAbsent) && died:
-		err = ino.cutBack(ctx, last, last-1-(last-1)%ino.layout.StripeSize())
+		err = ino.cutBack(ctx, end, func() bool { now, _ := ino.doubtfulEnd(); return now == last })
 	case errors.Is(err, errAbsent) && !write: // a read fails where it meets the loss
 		return nil
 	}
@@ -165,12 +170,12 @@ func (ino *inode) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	f := &ino.filled
-	if f.Last == 0 || f.End != ino.size || ino.place.Pack != 0 || ino.stripes > 0 { // a writer hears of its losses from fsync
+	if f.Last == 0 || f.Doubt || f.End != ino.size || ino.place.Pack != 0 || ino.stripes > 0 { // a writer hears of its losses from fsync
 		return 0, 0
 	}
 	stripe, _ := ino.layout.Stripe(f.Last - 1)
 	_, slot, err := ino.fs.Map().Slot(ino.layout, stripe)
-	if err != nil || slot.Lost.End == 0 && !f.Doubt || f.checked > slot.Lost.End || ino.size > (int64(stripe)+1)*ino.layout.StripeSize() {
+	if err != nil || slot.Lost.End == 0 || f.checked > slot.Lost.End || ino.size > (int64(stripe)+1)*ino.layout.StripeSize() {
 		return 0, 0
 	}
 	return f.Last, slot.Lost.End + 1
@@ -188,23 +193,14 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err err
 		if l.ShardLen(i, in+1) == 0 {
 			break
 		}
-		r, err := ino.newFetch(ctx, false, stripe, l.StripeOffset(i, 0), 1)
-		if err != nil {
-			return 0, err
-		}
-		r.direct = true
-		err = r.run(ctx)
-		empty, reply := r.pieces[i].empty, r.pieces[i].reply
-		r.free()
+		length, known, err := ino.shardLength(ctx, stripe, i)
 		switch {
 		case err != nil:
 			return 0, err
-		case !empty && reply.Tag.IsZero():
+		case !known:
 			return last, ino.checkLast(ctx, stripe, in)
-		case i == 0 && !empty && reply.Length == 0: // the stripe was punched
-			return last, nil
-		case reply.Length > 0:
-			end = max(end, last-in+l.StripeOffset(i, reply.Length-1))
+		case length > 0:
+			end = max(end, last-in+l.StripeOffset(i, length-1))
 		}
 	}
 	return end, nil
@@ -223,15 +219,27 @@ func (ino *inode) checkLast(ctx context.Context, stripe uint32, in int64) error 
 	return err
 }
 
-// cutBack truncates the file to the end of its stored bytes, unless somebody has changed it meanwhile.
-func (ino *inode) cutBack(ctx context.Context, last, end int64) error {
-	f, err := ino.fs.Open(ctx, ino.id, OpenWrite)
+// cutBack truncates the file to the end of its stored bytes, if that is still needed. Clients take turns, so that none cuts off what another
+// has written after its own cut.
+func (ino *inode) cutBack(ctx context.Context, end int64, needed func() bool) error {
+	fs := ino.fs
+	f, err := fs.Open(ctx, ino.id, OpenWrite)
 	if err != nil {
 		return err
 	}
-	if now, _ := ino.doubtfulEnd(); now == last {
-		ino.fs.log.Warn("the end of a file was lost before it was durable: the file is shorter now", "inode", ino.id, "size", end)
-		_, err = ino.truncate(ctx, attr.SetAttr{Size: &end})
+	select {
+	case ino.appends.turn <- struct{}{}:
+	case <-ctx.Done():
+		return errors.Join(ended(ctx), f.Close(fs.ctx))
 	}
+	if err = ino.lockAppends(ctx); err == nil {
+		_, err = fs.Getattr(ctx, ino.id)
+	}
+	if err == nil && needed() {
+		fs.log.Warn("the end of a file was lost before it was durable: the file is shorter now", "inode", ino.id, "size", end)
+		_, err = f.Setattr(ctx, attr.SetAttr{Size: &end})
+	}
+	ino.unlockAppends()
+	<-ino.appends.turn
 	return errors.Join(err, f.Close(ctx))
 }

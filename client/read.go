@@ -50,6 +50,9 @@ func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n 
 	if err == nil && size > ino.cutOff.Load() { // the file grew past a truncation whose client, and the writer's, are gone
 		err = ino.finishTruncations(ctx)
 	}
+	if err == nil {
+		size, err = ino.untorn(ctx, size)
+	}
 	switch {
 	case err != nil:
 		return 0, err

@@ -116,7 +116,8 @@ func (f *File) Rewrite(ctx context.Context, p Piece) error {
 		return err
 	}
 	defer f.ino.endUse()
-	_, err := f.ino.write(ctx, f, p.Bytes, p.Off)
+	f.ino.vouch()
+	_, err := f.ino.writeChecked(ctx, f, p.Bytes, p.Off) // the pieces fill the gaps at which checkEnd would cut the file
 	return err
 }
 

@@ -66,7 +66,7 @@ func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 	if edits == ino.reportedEdits && wrote == 0 || ino.gone != nil {
 		return nil, func(attr.Attr) {}
 	}
-	spec = &attr.CommitSpec{Clock: wrote, Written: new(filled - ino.reportedBytes), Stripes: new(ino.stripes)}
+	spec = &attr.CommitSpec{Clock: wrote, Written: new(filled - ino.reportedBytes), Stripes: new(ino.stripes), Unsent: ino.firstUnsent()}
 	if edits != ino.reportedEdits {
 		ino.reportingEnd, ino.unreportedEnd = max(ino.reportingEnd, ino.unreportedEnd), 0
 		spec.Size, spec.Mtime = ino.reportingEnd, ino.mtime
@@ -76,7 +76,7 @@ func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 		ino.mu.Lock()
 		defer ino.mu.Unlock()
 		ino.reportedEdits, ino.reportingEnd, ino.reportedBytes = edits, 0, filled
-		if ino.unreportedClock == wrote {
+		if ino.unreportedClock == wrote && spec.Unsent == 0 { // else a later report says that the targets have all
 			ino.unreportedClock = 0
 		}
 		ino.adopt(&a)

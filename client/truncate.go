@@ -36,6 +36,11 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 	if err := ino.fits(size, 0); err != nil {
 		return a, err
 	}
+	if torn, _, is := ino.tornNow(); is && size > torn.End { // the gaps would become holes
+		if err := ino.cutTorn(ctx); err != nil {
+			return a, err
+		}
+	}
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()

@@ -29,6 +29,11 @@ func (ino *inode) write(ctx context.Context, f *File, p []byte, off int64) (n in
 	if err := ino.checkEnd(ctx, true); err != nil {
 		return 0, err
 	}
+	return ino.writeChecked(ctx, f, p, off)
+}
+
+// writeChecked is write after checkEnd.
+func (ino *inode) writeChecked(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
 	return ino.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
 		if err := ino.admit(ctx); err != nil {
 			return 0, off, err
@@ -180,7 +185,7 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 	}
 	if end := off + int64(n); n > 0 {
 		// Clients of the first release truncate a file without asking the others for the clocks of such writes.
-		if w.shared && !w.sync && end <= ino.reportedSize && ino.fs.Map().Has(placement.Version2) {
+		if w.shared && !w.sync && end <= ino.reportedSize && ino.filled.Unsure == 0 && ino.fs.Map().Has(placement.Version2) {
 			ino.edit()
 			w.inside = end
 		} else {

@@ -24,19 +24,19 @@ func (a actor) putAt(name string, p []byte, off int64) {
 	a.s.must(errors.Join(err, f.Close(a.s.ctx)))
 }
 
-// expectNoZeros checks that each read of a file fails, or returns the bytes of want. It returns how many failed.
-func (a actor) expectNoZeros(name string, want []byte) (failed int) {
+// expectNoZeros checks that each read of a file fails, or returns the bytes of want.
+func (a actor) expectNoZeros(name string, want []byte) {
 	a.s.Helper()
 	f, p := a.open(name, client.OpenRead), make([]byte, cell/2)
 	for off := 0; off < len(want); off += len(p) {
 		n, err := f.ReadAt(a.s.ctx, p, int64(off))
 		if errors.Is(err, rfs.ErrCorrupt) {
-			failed++
-		} else if err != nil && !errors.Is(err, io.EOF) || !bytes.HasPrefix(want[off:], p[:n]) {
+			continue
+		}
+		if err != nil && !errors.Is(err, io.EOF) || !bytes.HasPrefix(want[off:], p[:n]) {
 			a.s.Errorf("%s has %d zeros among %d bytes at %d: %v", name, bytes.Count(p[:n], []byte{0}), n, off, err)
 		}
 	}
-	return failed
 }
 
 func TestClosedFilesGetNoZerosByAPowerCut(t *testing.T) {
@@ -108,29 +108,61 @@ func TestALostAppendIsNoZerosWhileATargetIsDown(t *testing.T) {
 	}
 }
 
-func TestStripesThatDiedWithTheirWriterAreNoZeros(t *testing.T) {
-	failed := 0
-	for cutOff := range targets {
+// tear writes three stripes of a file, of which only two targets get their shards, after it has synced the first 100 bytes.
+func (a actor) tear(reached int) rfs.InodeID {
+	s, f := a.s, a.open("f", client.OpenWrite)
+	_, err := f.WriteAt(s.ctx, letters(100), 0)
+	s.must(errors.Join(err, f.Sync(s.ctx)))
+	for i, d := range s.c.stores {
+		if i != reached && i != (reached+1)%targets {
+			s.c.net.cut(a.m.host.name, d.name, time.Hour)
+		}
+	}
+	go f.WriteAt(a.m.host.life, letters(3*stripeSize-100), 100) //nolint:errcheck // beside a reader it waits for the targets until a dies
+	time.Sleep(100 * time.Millisecond)
+	return f.Inode()
+}
+
+func TestTheFileOfADeadWriterEndsBeforeItsFirstGap(t *testing.T) {
+	torn := 0
+	for reached := range targets {
 		tell(t, func(s *story) {
 			a, b := s.actor("a"), s.actor("b")
-			f := a.open("f", client.OpenWrite)
-			s.must(a.SyncDir(s.ctx, s.dir))
-			_, err := f.WriteAt(s.ctx, letters(100), 0)
-			s.must(errors.Join(err, f.Sync(s.ctx)))
-			for _, d := range s.c.stores {
-				if d != s.c.stores[cutOff] && d != s.c.stores[(cutOff+1)%targets] {
-					s.c.net.cut(a.m.host.name, d.name, time.Hour)
-				}
+			id := a.tear(reached)
+			if reached%2 == 0 {
+				_, err := b.Getattr(s.ctx, id)
+				s.must(err)
 			}
-			_, err = f.WriteAt(s.ctx, letters(4*stripeSize-100), 100)
-			s.must(err)
-			time.Sleep(100 * time.Millisecond)
 			a.m.host.kill(true)
-			failed += b.expectNoZeros("f", letters(4*stripeSize))
+			got, err := b.get("f")
+			if err != nil || len(got) < 100 || !bytes.Equal(got, letters(len(got))) {
+				t.Fatalf("the file has %d bytes, %d of them zeros: %v", len(got), bytes.Count(got, []byte{0}), err)
+			}
+			at, err := b.Getattr(s.ctx, id)
+			if s.must(err); at.Size > int64(len(got)) {
+				torn++
+			}
+			b.put("f", []byte("more"))
+			s.actor("c").expect("f", append(got, "more"...))
 		})
 	}
-	if failed == 0 {
-		t.Error("no stripe was missing")
+	if torn <= targets/2 {
+		t.Errorf("only %d files were torn, and the stat tears %d", torn, targets/2)
+	}
+}
+
+func TestATornLogBesideItsReaderTakesLines(t *testing.T) {
+	for reached := range targets {
+		tell(t, func(s *story) {
+			a, reader, next := s.actor("a"), s.actor("reader"), s.actor("next")
+			reader.open("f", client.OpenRead)
+			a.tear(reached)
+			log := next.open("f", client.OpenWrite)
+			a.m.host.kill(true)
+			off, _, err := log.Append(s.ctx, []byte("more"))
+			s.must(err)
+			reader.expect("f", append(letters(int(off)), "more"...))
+		})
 	}
 }
 

@@ -133,6 +133,8 @@ type CommitSpec struct {
 	Run Run
 	// Gaps sets Filled.Gaps.
 	Gaps bool
+	// Unsent is one more than the offset of the first byte behind Filled.Sure that the targets may lack; 0: they have all.
+	Unsent int64
 }
 
 // DirEntry is one name in a directory.

@@ -156,7 +156,7 @@ func (a *Attr) Commit(op *metapb.Commit) {
 	if !op.GetExact() {
 		size = max(size, a.Size)
 	}
-	changed := size != a.Size
+	changed, whole := size != a.Size, a.Filled.End == a.Size
 	if a.sized(size, max(op.GetWritten(), 0)); op.Written == nil {
 		a.Holes = 0
 	}
@@ -169,7 +169,7 @@ func (a *Attr) Commit(op *metapb.Commit) {
 	if op.Place != nil {
 		a.Place = placeFromPB(op.Place)
 	}
-	a.fill(op)
+	a.fill(op, whole)
 	if changed {
 		a.Ctime = max(a.Ctime, a.Mtime)
 	}

@@ -9,9 +9,10 @@ type Filled struct {
 	End int64
 	// Last is the end of a byte that is not zero, near End; 0: none is known. A shard that was rebuilt lacks the zeros at its end, but not this byte.
 	Last int64
-	// Unsure is how many bytes before End a dead writer has not reported, until the next write. A shard that ends before its part of them has lost bytes.
+	// Unsure is how many bytes before End the targets may lack in part, because their writer had not sent them all. They are all of that one
+	// writer, which has made the file longer with them.
 	Unsure int64
-	// Doubt says that a writer has died since the last write was reported. It may have reported bytes that it had not sent yet.
+	// Doubt says that the writer of the unsure bytes has died. The file then ends before the first one that the targets lack.
 	Doubt bool
 	// Gaps says that the targets may have bytes behind a hole that is not reported. Writers set it before they send such bytes, and it stays set.
 	Gaps bool
@@ -37,18 +38,39 @@ func (r *Run) Add(from, to, last int64) {
 	*r = Run{min(r.From, from), max(r.To, to), max(r.Last, last)}
 }
 
-// fill notes the writes of a commit, after its size. A truncation that is not finished may still cut their bytes off.
-func (a *Attr) fill(op *metapb.Commit) {
+// Sure returns where the unsure bytes begin.
+func (f *Filled) Sure() int64 { return f.End - f.Unsure }
+
+// DropUnsure makes the unsure bytes count as possible holes, since bytes of others may lie behind them.
+func (f *Filled) DropUnsure() {
+	f.cut(f.Sure())
+	f.Doubt = false
+}
+
+// fill notes the writes of a commit, after its size. whole says that the file had no holes before. A truncation that is not finished may still cut their bytes off.
+func (a *Attr) fill(op *metapb.Commit, whole bool) {
 	f, run := &a.Filled, op.GetRun()
 	f.Gaps = f.Gaps || op.GetGaps()
-	if op.GetMtime() != 0 { // any byte may be zero now
-		f.Last, f.Unsure, f.Doubt = 0, 0, false
-	}
-	if run == nil || run.GetFrom() > f.End || len(a.Trims) > 0 {
+	if op.GetMtime() == 0 && op.GetClock() == 0 && run == nil { // no report of writes
 		return
 	}
-	if f.End = max(f.End, min(run.GetTo(), a.Size)); run.GetLast() > 0 && run.GetLast() <= f.End {
-		f.Last = run.GetLast()
+	if f.Doubt { // a writer that has found them whole has them in its run
+		f.DropUnsure()
+	}
+	sure := f.Sure()
+	if op.GetMtime() != 0 { // any byte may be zero now
+		f.Last = 0
+	}
+	if run != nil && run.GetFrom() <= f.End && len(a.Trims) == 0 {
+		if f.End = max(f.End, min(run.GetTo(), a.Size)); run.GetLast() > 0 && run.GetLast() <= f.End {
+			f.Last = run.GetLast()
+		}
+	}
+	if f.Unsure = 0; op.GetUnsent() > 0 {
+		f.Unsure = max(f.End-max(op.GetUnsent()-1, sure), 0)
+	}
+	if !whole {
+		f.DropUnsure()
 	}
 }
 
@@ -59,7 +81,10 @@ func (a *Attr) Recover(size, now int64) {
 	if size > a.Size && f.End == a.Size && !f.Gaps && a.Place.Pack == 0 {
 		f.End, f.Unsure = size, f.Unsure+size-a.Size
 	}
-	a.Size, f.Doubt = max(a.Size, size), f.Last > 0
+	if a.Size = max(a.Size, size); f.End < a.Size {
+		f.DropUnsure()
+	}
+	f.Doubt = f.Unsure > 0
 	a.Mtime, a.Ctime = now, now // the writer may have changed bytes that it did not report
 }
 
@@ -71,4 +96,5 @@ func (f *Filled) cut(size int64) {
 	if f.Last > size {
 		f.Last = 0
 	}
+	f.Doubt = f.Doubt && f.Unsure > 0
 }

@@ -2035,6 +2035,7 @@ type Commit struct {
 	Place         *Place                 `protobuf:"bytes,9,opt,name=place,proto3" json:"place,omitempty"`            // the file's bytes lie in a pack, or, if pack is 0, no longer do
 	Run           *Run                   `protobuf:"bytes,10,opt,name=run,proto3" json:"run,omitempty"`               // since version 3
 	Gaps          bool                   `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`            // the client is about to send bytes that lie behind a hole; since version 3
+	Unsent        int64                  `protobuf:"varint,12,opt,name=unsent,proto3" json:"unsent,omitempty"`        // one more than the offset of the first new byte that the targets may lack; 0: they have all; since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2144,6 +2145,13 @@ func (x *Commit) GetGaps() bool {
 		return x.Gaps
 	}
 	return false
+}
+
+func (x *Commit) GetUnsent() int64 {
+	if x != nil {
+		return x.Unsent
+	}
+	return 0
 }
 
 // Run is bytes without a gap that a client has written since its last commit.
@@ -9869,7 +9877,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12*\n" +
-	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xc0\x02\n" +
+	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xd8\x02\n" +
 	"\x06Commit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
@@ -9882,7 +9890,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05place\x18\t \x01(\v2\x11.rfs.metapb.PlaceR\x05place\x12!\n" +
 	"\x03run\x18\n" +
 	" \x01(\v2\x0f.rfs.metapb.RunR\x03run\x12\x12\n" +
-	"\x04gaps\x18\v \x01(\bR\x04gapsB\n" +
+	"\x04gaps\x18\v \x01(\bR\x04gaps\x12\x16\n" +
+	"\x06unsent\x18\f \x01(\x03R\x06unsentB\n" +
 	"\n" +
 	"\b_writtenB\n" +
 	"\n" +

@@ -130,7 +130,7 @@ func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit
 		p.Written, p.Stripes = nil, nil
 	}
 	if m := c.CachedMap(); p != nil && (m == nil || !m.Has(placement.Version3)) {
-		p.Run, p.Gaps = nil, false
+		p.Run, p.Gaps, p.Unsent = nil, false, 0
 	}
 	return p
 }

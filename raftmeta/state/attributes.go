@@ -144,7 +144,13 @@ func (s *Machine) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 // commitTo gives an inode the size and the times that its writer reports.
 func (s *Machine) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	s.counters.Clock = max(s.counters.Clock, op.GetClock())
-	n.Commit(op)
+	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && s.hasWriters(n.Inode)
+	if shared && !n.Filled.Doubt { // they may be another client's
+		n.Filled.DropUnsure()
+	}
+	if n.Commit(op); shared {
+		n.Filled.DropUnsure()
+	}
 	s.countPacked(t, n)
 	n.reaches(op.Stripes)
 	n.written = true

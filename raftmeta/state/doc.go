@@ -55,7 +55,7 @@
 //	          pool 2 | trims 2 | start 4 | unit 4 | cell 4 | 96 trims | holes 8, with flag 16 | account 8, with flag 32 |
 //	          1 + stripes of which targets may have had bytes 1, with flag 64 | place: pack 8, start 4, offset 8, with flag 128 | target of a symbolic link,
 //	          or of a regular file, if one is not 0: end of its beginning without holes 8, end of a byte there that is not zero 8,
-//	          flags 1 (1: a writer has died since, 2: holes may be unreported), bytes that a dead writer has added 8, if not 0
+//	          flags 1 (1: the writer of the unsure bytes has died, 2: holes may be unreported), unsure bytes at that end 8, if not 0
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2
 //	entry     version 1 | type 1 (st_mode >> 12; 128: and others of the same hash follow) | inode 8 | name; of type 0: a place held for others of the same hash
 //	session   version 1 | nonce 8 | name

@@ -7,7 +7,6 @@ import (
 
 	"rfs"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 )
 
@@ -77,10 +76,6 @@ func (s *Machine) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeI
 		t.putNode(n) // its bytes may have changed, and clients that have some of them go by Attr.Change
 	}
 	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink > 0 && n.IsRegular() {
-		if s.cmap.Has(placement.Version3) && o.cache != attr.CacheReadWrite { // another client may have truncated the file below its writes
-			n.Filled.Gaps = true
-			t.putNode(n)
-		}
 		s.addRecover(t, n)
 	}
 	if o.writers > 0 {

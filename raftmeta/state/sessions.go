@@ -128,6 +128,19 @@ func (s *Machine) users(ino rfs.InodeID) (only rfs.SessionID, writers bool) {
 	return only, writers
 }
 
+// hasWriters reports whether several sessions may write to a file. Idle openers do not count.
+func (s *Machine) hasWriters(ino rfs.InodeID) bool {
+	n := 0
+	for _, o := range s.opens[ino] {
+		if o.writers > 0 && !o.idle {
+			if n++; n > 1 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // mayCache returns the highest cache mode of a session for a file with these users.
 func mayCache(id, only rfs.SessionID, writers bool) attr.CacheMode {
 	switch {

@@ -1,0 +1,174 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"rfs/raftmeta/attr"
+)
+
+// A writer that dies leaves its file torn: stripes go to the targets side by side, and a stat may have published the size of bytes that it had not
+// sent. The file's attributes say which bytes are unsure (attr.Filled). The file ends before the first of them that the targets lack:
+//
+//	firstUnsent  a writer says from where on it reports bytes that are still on their way
+//	untorn       a reader finds that end, and changes nothing: the writer may only have been cut off, and fill the gaps when it is back
+//	cutTorn      the next writer truncates the file there
+
+// tornScans is how many stripes a client looks at side by side.
+const tornScans = 32
+
+// torn is where a torn file ends.
+type torn struct {
+	of  attr.Filled // when it was found
+	end int64
+}
+
+// firstUnsent returns CommitSpec.Unsent. mu is held.
+func (ino *inode) firstUnsent() (unsent int64) {
+	l, sure := ino.layout, ino.filled.Sure()
+	for _, buffers := range [...]map[uint32]*stripeBuf{ino.dirty, ino.inFlight} {
+		for stripe, b := range buffers {
+			start := int64(stripe) * l.StripeSize()
+			for i := range b.shards {
+				for _, x := range b.shards[i].dirty {
+					from, last := start+l.StripeOffset(uint8(i), x.off), start+l.StripeOffset(uint8(i), x.end-1)
+					if last >= sure && (unsent == 0 || from < unsent) {
+						unsent = from + 1
+					}
+				}
+			}
+		}
+	}
+	return unsent
+}
+
+// tornNow returns the attributes of a torn file. A client that has written since the death has cut it, or filled its gaps.
+func (ino *inode) tornNow() (f attr.Filled, known torn, is bool) {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.filled.Filled, ino.filled.torn, ino.filled.Doubt && ino.edits == ino.reportedEdits
+}
+
+// untorn returns how far a file of that size can be read.
+func (ino *inode) untorn(ctx context.Context, size int64) (int64, error) {
+	f, known, is := ino.tornNow()
+	if !is {
+		return size, nil
+	}
+	if known.of != f {
+		end, err := ino.firstGap(ctx, f.Sure(), f.End)
+		if err != nil {
+			return 0, fmt.Errorf("the end of %v, whose writer has died: %w", ino.id, err)
+		}
+		known = torn{f, end}
+		ino.mu.Lock()
+		ino.filled.torn = known
+		ino.mu.Unlock()
+	}
+	if known.end == f.End {
+		return size, nil
+	}
+	return min(size, known.end), nil
+}
+
+// cutTorn truncates a torn file at its first gap.
+func (ino *inode) cutTorn(ctx context.Context) error {
+	f, _, is := ino.tornNow()
+	if !is {
+		return nil
+	}
+	ctx, done := ino.fs.callContext(ctx)
+	defer done()
+	end, err := ino.untorn(ctx, f.End)
+	if err != nil {
+		return err
+	}
+	if end == f.End {
+		ino.vouch()
+		return nil
+	}
+	if err := ino.cutBack(ctx, end, func() bool { now, _, is := ino.tornNow(); return is && now == f }); err != nil {
+		return err
+	}
+	return ino.cutTorn(ctx) // what is left, or what another client has left
+}
+
+// vouch has the next report say that the unsure bytes have no gaps.
+func (ino *inode) vouch() {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if f := &ino.filled; f.Doubt && f.run == (attr.Run{}) {
+		f.run = attr.Run{From: f.Sure(), To: f.End}
+	}
+}
+
+// errTorn says that the file's writer has died since cutTorn.
+var errTorn = errors.New("the file may have gaps")
+
+// mayBeTorn returns errTorn unless cutTorn would do nothing.
+func (ino *inode) mayBeTorn() error {
+	if f, known, is := ino.tornNow(); is && known != (torn{f, f.End}) {
+		return errTorn
+	}
+	return nil
+}
+
+// firstGap returns the first offset between from and to whose byte the targets lack, or to.
+func (ino *inode) firstGap(ctx context.Context, from, to int64) (int64, error) {
+	var mu sync.Mutex
+	first := to
+	before := func(at int64) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return at < first
+	}
+	g, scan := errgroup.WithContext(ctx)
+	g.SetLimit(tornScans)
+	l := ino.layout
+	for stripe, _ := l.Stripe(from); scan.Err() == nil && before(int64(stripe)*l.StripeSize()); stripe++ {
+		start := int64(stripe) * l.StripeSize()
+		g.Go(func() error {
+			for i := range l.K {
+				if !before(start + l.StripeOffset(i, 0)) {
+					break
+				}
+				length, known, err := ino.shardLength(scan, stripe, i)
+				if err != nil {
+					return err
+				}
+				if length = max(length, l.ShardLen(i, max(from-start, 0))); known && length < l.Unit {
+					mu.Lock()
+					first = min(first, start+l.StripeOffset(i, length))
+					mu.Unlock()
+				}
+			}
+			return nil
+		})
+	}
+	if err := cmp.Or(g.Wait(), ctx.Err()); err != nil {
+		return 0, err
+	}
+	return first, nil
+}
+
+// shardLength returns how many bytes a data shard has. That is not known of one that had to be computed from others, unless it has no version.
+func (ino *inode) shardLength(ctx context.Context, stripe uint32, shard uint8) (length uint32, known bool, err error) {
+	r, err := ino.newFetch(ctx, false, stripe, ino.layout.StripeOffset(shard, 0), 1)
+	if err != nil {
+		return 0, false, err
+	}
+	defer r.free()
+	r.direct = true
+	if err := r.run(ctx); err != nil {
+		return 0, false, err
+	}
+	if pc := &r.pieces[shard]; !pc.empty {
+		return pc.reply.Length, !pc.reply.Tag.IsZero(), nil
+	}
+	return 0, true, nil
+}
