@@ -109,6 +109,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 		return c.status(err)
 	}
 	fs.fillEntry(out, &a, fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, &a))
+	fs.sizes.tell(&a, h.Pid)
 	fs.enterDir(h, out, &a)
 	return fuse.OK
 }
@@ -118,15 +119,19 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		fs.nodes.arrived(in.NodeId)
 	}
 	a, ok := fs.recent.useAttr(in.Pid, node(in.NodeId))
-	if !ok || in.Flags()&fuse.FUSE_GETATTR_FH != 0 { // with a handle the GETATTR is for lseek(2) or read(2), and follows no LOOKUP
+	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle { // with a handle the GETATTR is for lseek(2) or read(2), and follows no LOOKUP
 		c := fs.begin("getattr", cancel, &in.InHeader)
 		defer c.end()
+		fs.sizes.ask(node(in.NodeId), in.Pid)
 		var err error
 		if a, err = fs.c.Getattr(c, node(in.NodeId)); isGone(err) && fs.lastAttr(&in.InHeader, &out.Attr) {
 			return fuse.OK
 		}
 		if err != nil {
 			return c.inodeStatus(err)
+		}
+		if fs.sizes.tell(&a, in.Pid) && handle {
+			_ = fs.raiseSize(c, &a) // a read reports why the file's end cannot be read
 		}
 	}
 	fillAttr(&out.Attr, &a)

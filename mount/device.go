@@ -78,6 +78,19 @@ func (d *device) invalidate(ino uint64, off, n int64) {
 	_, _ = d.file.Write(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has no such pages
 }
 
+// store puts one byte into the kernel's page cache, and makes the inode that long at least. It may wait as invalidate does.
+func (d *device) store(ino uint64, off int64, b byte) {
+	var m struct {
+		head fuse.OutHeader
+		body fuse.NotifyStoreOut
+		b    byte
+	}
+	const size = unsafe.Offsetof(m.b) + 1
+	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_STORE_CACHE
+	m.body, m.b = fuse.NotifyStoreOut{Nodeid: ino, Offset: uint64(off), Size: 1}, b
+	_, _ = d.file.Write(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
+}
+
 // neverPoll makes the kernel ask once whether files can be polled. go-fuse says no for a file of this name. Otherwise the kernel
 // would ask when this process opens a file of its own mount, and block the thread that may have to answer.
 func neverPoll(point string) {

@@ -119,8 +119,12 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 		return nil, c.status(err)
 	}
 	var n int
-	if in.ReadFlags&fuse.READ_LOCKOWNER == 0 && fs.opts.Cache == CacheNone { // it is for the page cache
-		n, err = fs.pages.read(c, f, in.Flags&unix.O_ACCMODE == unix.O_RDWR, buf, int64(in.Offset))
+	forCache, writable := in.ReadFlags&fuse.READ_LOCKOWNER == 0, in.Flags&unix.O_ACCMODE == unix.O_RDWR
+	if forCache && writable {
+		fs.sizes.noteMapped(f.Inode())
+	}
+	if forCache && fs.opts.Cache == CacheNone {
+		n, err = fs.pages.read(c, f, writable, buf, int64(in.Offset))
 	} else {
 		n, err = f.ReadAt(c, buf, int64(in.Offset))
 	}

@@ -39,6 +39,7 @@ type fileSystem struct {
 	privileged privilegeCount
 	pages      pages
 	kept       keptPages
+	sizes      sizes
 	noACL      withoutACL
 
 	usage   Usage

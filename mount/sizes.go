@@ -1,0 +1,110 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+)
+
+// lseek(2) with SEEK_END, and a read past the end through the page cache, send a GETATTR and then use the size in the kernel's inode. The kernel
+// ignores an answer if it has taken another one for that inode meanwhile, though that may be the older. So a stat by a second thread could hide
+// what another client has added. Where that may have happened, the mount also stores the file's last byte into the page cache, which
+// always raises the size.
+
+// sizes has the sizes that the kernel was told last, by inode number.
+type sizes struct {
+	store func(ino uint64, off int64, b byte) // device.store
+	files [1024]toldSize
+}
+
+type toldSize struct {
+	mu sync.Mutex
+	toldFile
+}
+
+type toldFile struct {
+	ino     rfs.InodeID
+	size    int64
+	pid     uint32    // that asked last
+	crowded time.Time // when it took over from another thread
+	unsure  bool      // the file has grown, and the kernel may not know
+	mapped  bool      // a program may store into its pages, which nothing must overwrite
+}
+
+// crowdTime bounds how long a thread may take to hand an answer to the kernel's inode.
+const crowdTime = time.Second
+
+// of returns the entry of a file, locked.
+func (s *sizes) of(ino rfs.InodeID) *toldSize {
+	t := &s.files[uint64(ino)%uint64(len(s.files))]
+	if t.mu.Lock(); t.ino != ino {
+		t.toldFile = toldFile{ino: ino, size: -1}
+	}
+	return t
+}
+
+// asks notes that a thread asks for the attributes of a file. mu is held.
+func (t *toldSize) asks(pid uint32) {
+	if t.pid != pid && t.pid != 0 {
+		t.crowded = time.Now()
+	}
+	t.pid = pid
+}
+
+// ask notes a GETATTR that is under way.
+func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
+	t := s.of(ino)
+	defer t.mu.Unlock()
+	t.asks(pid)
+}
+
+// tell notes an answer, and reports whether the kernel may keep a smaller size all the same.
+func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
+	if !a.IsRegular() {
+		return false
+	}
+	t := s.of(a.Inode)
+	defer t.mu.Unlock()
+	t.asks(pid)
+	t.unsure = t.unsure || t.size >= 0 && t.size != a.Size
+	t.size = a.Size
+	return t.unsure && !t.mapped && a.Size > 0 && time.Since(t.crowded) < crowdTime
+}
+
+// noteMapped notes that the kernel reads pages of a file through a handle that can store into them.
+func (s *sizes) noteMapped(ino rfs.InodeID) {
+	t := s.of(ino)
+	defer t.mu.Unlock()
+	t.mapped = true
+}
+
+// raiseSize makes the kernel's size of a file at least that in a.
+func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
+	f, err := fs.c.Open(ctx, a.Inode, client.OpenRead|client.OpenDirect|client.OpenNoAtime)
+	if err != nil {
+		return err
+	}
+	var last [1]byte
+	off := a.Size - 1
+	if n, err := f.ReadAt(ctx, last[:], off); n == 0 {
+		if errors.Is(err, io.EOF) { // the file is shorter by now
+			err = nil
+		}
+		return errors.Join(err, f.Close(ctx))
+	}
+	fs.relieve() // the kernel may wait for a READ of that page
+	fs.sizes.store(uint64(a.Inode), off, last[0])
+	if off%int64(pageSize) == 0 { // the kernel takes that one byte for the whole page, and would keep it
+		fs.pages.drop(uint64(a.Inode), off, 1)
+	}
+	t := fs.sizes.of(a.Inode)
+	t.unsure = t.unsure && t.size != a.Size
+	t.mu.Unlock()
+	return f.Close(ctx)
+}
