@@ -46,6 +46,18 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 		return fs.resize(ctx, id, set)
 	}
 	fs.learnLimits(ctx, &set)
+	a, err := fs.setattr(ctx, id, set)
+	if err != nil || set.Mtime == nil || !a.Writers {
+		return a, err
+	}
+	if _, err := fs.meta.Getattr(ctx, id); err != nil { // other writers report the times of their earlier writes, which the new one must replace
+		return a, err
+	}
+	return fs.setattr(ctx, id, attr.SetAttr{Mtime: set.Mtime})
+}
+
+// setattr is Setattr without a size.
+func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
 	told := func(attr.Attr) {}
 	if ino := fs.lookupOpen(id); ino != nil { // the new times must replace those of earlier writes, so these are reported first
 		defer ino.access.changed()

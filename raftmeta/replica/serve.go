@@ -156,6 +156,12 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		}
 	case *metapb.Command_Open, *metapb.Command_Create:
 		return r.opened(ctx, l, rfs.SessionID(cmd.GetSession()), rep)
+	case *metapb.Command_Setattr: // a client sets the mtime again after the writers have reported theirs
+		if op.Setattr.Mtime != nil && rep.GetAttr() != nil {
+			writers, recovering := r.st.Writers(rfs.SessionID(cmd.GetSession()), rfs.InodeID(op.Setattr.GetInode()))
+			rep = proto.CloneOf(rep)
+			rep.Attr.Writers = len(writers) > 0 || recovering
+		}
 	case *metapb.Command_Commit: // sessions that write without a cache send one after each write
 		if r.st.MayRegain(rfs.InodeID(op.Commit.GetInode()), rfs.SessionID(cmd.GetSession())) {
 			rep = proto.CloneOf(rep)
