@@ -281,6 +281,9 @@ func (c *Client) query(ctx context.Context, q *metapb.Query, lend int) (*metapb.
 	if q.Session == 0 {
 		q.Session = uint32(c.Session())
 	}
+	if q.Session == 0 && (q.GetUseRange() != nil || q.GetEventDone() != nil) { // else a client's key would be refused for it
+		return nil, fmt.Errorf("metadata: no session is open: %w", rfs.ErrSessionLost)
+	}
 	q.Nonce = c.nonce
 	rep := new(metapb.Response)
 	return rep, c.do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, lend)
