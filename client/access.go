@@ -32,6 +32,8 @@ type accessTime struct {
 func (t *accessTime) learn(a *attr.Attr) {
 	if a.Atime > max(a.Mtime, a.Ctime) {
 		t.due.Store(a.Atime + int64(accessEvery))
+	} else {
+		t.changed()
 	}
 }
 

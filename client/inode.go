@@ -113,7 +113,6 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 	}
 	ino.change.L = &ino.mu
 	ino.cutOff.Store(nothingCutOff)
-	ino.access.learn(a)
 	ino.learnAccounts(a)
 	return ino
 }

@@ -115,6 +115,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		ino.writers++
 	}
 	ino.adopt(&res.Attr)
+	ino.access.learn(&res.Attr) // another client may have changed a file that this one still remembers
 	ino.setCache(res.Cache, res.Grant)
 	if r, ok := fs.earlyRecalls[ino.id]; ok {
 		ino.setCache(r.Mode, r.At)

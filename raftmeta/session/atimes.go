@@ -26,8 +26,8 @@ type lateRead struct {
 	at    int64
 }
 
-// sentReads are the last reports of reads that went into the backlog, by inode number. A Lookup cannot wait for that of its file, which it
-// knows only from the answer. localNames.mu guards them.
+// sentReads are the last reads whose reports are late or in the backlog, by inode number. Answers of the service may lack them, and
+// a Lookup cannot wait for that of its file, which it knows only from the answer. localNames.mu guards them.
 type sentReads [maxBatch]lateRead
 
 func (s *sentReads) of(ino rfs.InodeID) *lateRead { return &s[uint64(ino)%uint64(len(s))] }
@@ -49,7 +49,7 @@ func (c *Client) readHere(f *metapb.CloseOne) bool {
 		return false
 	}
 	now := time.Now().UnixNano()
-	a.Atime = max(a.Atime, now)
+	a.Atime, *n.sentReads.of(a.Inode) = max(a.Atime, now), lateRead{a.Inode, now}
 	switch n.reads = append(n.reads, lateRead{a.Inode, now}); len(n.reads) {
 	case 1:
 		n.readsDue = time.AfterFunc(atimeDelay+random.Duration(atimeDelay), func() { _ = c.tellReads(c.ctx) })

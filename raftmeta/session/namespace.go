@@ -100,6 +100,7 @@ func (c *Client) getattr(ctx context.Context, ino rfs.InodeID, fresh bool) (attr
 	q := c.names.beginQuestion(spot{inode: ino})
 	rep, err := c.queryInode(ctx, ino, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(ino), Fresh: fresh}}})
 	a := attr.FromPB(rep.GetAttr())
+	c.names.addRead(&a)
 	c.recordAnswer(q, &a, err)
 	a.Regain = rep.GetOpen() != nil
 	return a, inode("getattr", ino, err)
@@ -347,6 +348,7 @@ func (c *Client) readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, li
 		out[i] = attr.DirEntry{Name: string(e.GetName()), Inode: rfs.InodeID(e.GetInode()), Type: e.GetType(), Cookie: e.GetCookie()}
 		if e.GetAttr() != nil {
 			a := attr.FromPB(e.GetAttr())
+			c.names.addRead(&a)
 			out[i].Attr = &a
 		}
 		if x := e.GetXattrs(); x != nil && len(x.GetNames()) == len(x.GetValues()) {
