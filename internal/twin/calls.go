@@ -383,7 +383,13 @@ func (c *caller) pread() error {
 }
 
 func (c *caller) fallocate() error {
-	return unix.Fallocate(c.fd(0), uint32(c.num(1)), int64(c.num(2)), int64(c.num(3)))
+	fd, mode := c.fd(0), uint32(c.num(1))
+	if err := unix.Fallocate(fd, mode, int64(c.num(2)), int64(c.num(3))); err != nil || mode&^unix.FALLOC_FL_KEEP_SIZE != 0 {
+		return err
+	}
+	// docs/posix.md: only ext4 sets the times where the file does not grow. Both get the same, unless the caller may not write the file any more.
+	_ = unix.UtimesNanoAt(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), nil, 0)
+	return nil
 }
 
 func sizeOf(fd int) (int, error) {

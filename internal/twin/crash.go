@@ -2,8 +2,10 @@ package twin
 
 import (
 	"bytes"
+	"fmt"
 	"path"
 	"slices"
+	"strings"
 )
 
 // generateCrash has a task work in a directory of its own, and in one that another mount uses, until it or its mount dies.
@@ -166,12 +168,26 @@ func (r *run) compareWithPrefixes(moments []moment) error {
 func isPartOf(got, before tree, after moment) bool {
 	switch after.step.Call {
 	case "put", "putsync", "append", "overwrite", "pwrite":
+	case "open":
+		return hasNewMtime(got, after.tree, after.step.Args[1])
 	default:
 		return false
 	}
 	changed := before.differences(after.tree)
 	for _, name := range got.differences(after.tree) {
 		if !slices.Contains(changed, name) || got[name].attrs == "" || !isBetween(got[name], before[name], after.tree[name], after.step.Call == "append") {
+			return false
+		}
+	}
+	return true
+}
+
+// hasNewMtime reports whether two trees differ only in the mtime of one file. docs/posix.md gives a new one to each file that a dead client had open for writing.
+func hasNewMtime(got, want tree, file string) bool {
+	for _, name := range got.differences(want) {
+		g, w := got[name], want[name]
+		old := fmt.Sprint(" mtime ", w.stat.Mtim.Nano())
+		if w.stat.Ino != want[file].stat.Ino || g.attrs != strings.Replace(w.attrs, old, "", 1) || !bytes.Equal(g.bytes, w.bytes) {
 			return false
 		}
 	}
