@@ -89,7 +89,7 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
 				if job != "" {
 					flags = append(flags, "--job", job)
 				}
-				return mountInBackground(c.Context(), flags, args[0])
+				return mountInBackground(c.Context(), flags, args[0], 0)
 			}
 			return serveMount(c.Context(), o, args[0], opts, source, job)
 		},
@@ -117,12 +117,13 @@ func mountFlags(o *options) (args []string) {
 }
 
 // mountInBackground starts `rfs mount` as a process in the background, and waits until the file system is mounted.
-func mountInBackground(ctx context.Context, args []string, dir string) error {
-	return inBackground(ctx, "mount "+dir, slices.Concat([]string{"mount"}, args, []string{"--", dir})...)
+func mountInBackground(ctx context.Context, args []string, dir string, orphaned syscall.Signal) error {
+	return inBackground(ctx, "mount "+dir, orphaned, slices.Concat([]string{"mount"}, args, []string{"--", dir})...)
 }
 
-// inBackground starts rfs with args as a process in the background, which does what, and waits until that is ready.
-func inBackground(ctx context.Context, what string, args ...string) error {
+// inBackground starts rfs with args as a process in the background, which does what, and waits until that is ready. The process gets
+// the signal orphaned, unless that is 0, when the calling thread ends.
+func inBackground(ctx context.Context, what string, orphaned syscall.Signal, args ...string) error {
 	exe, err := os.Executable()
 	if err != nil {
 		return err
@@ -135,7 +136,7 @@ func inBackground(ctx context.Context, what string, args ...string) error {
 	cmd := exec.Command(exe, args...)
 	cmd.ExtraFiles = []*os.File{w}
 	cmd.Env = append(os.Environ(), readyFD+"=3")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: orphaned}
 	err = cmd.Start()
 	_ = w.Close()
 	if err != nil {

@@ -43,7 +43,7 @@ func newMountHelper() *cobra.Command {
 				opts += ",x-rfs-sloppy"
 			}
 			// "mount -a" skips an entry of fstab if /proc/mounts shows its source and directory.
-			return mountInBackground(c.Context(), append(mountFlags(o), "-o", opts, "--source", args[0]), args[1])
+			return mountInBackground(c.Context(), append(mountFlags(o), "-o", opts, "--source", args[0]), args[1], 0)
 		},
 	}
 	c.Flags().StringArrayVarP(&lists, "options", "o", nil, "mount `OPTIONS`, separated by commas")

@@ -27,7 +27,7 @@ import (
 //	sudo     may be the only one that a batch system can signal
 //	rfs      as root; ends when sudo does
 //	rfs      as the owner, copies; the kernel kills it when its parent ends
-//	mount    is in no directory tree; the kernel unmounts it when the two above have ended
+//	mount    is in no directory tree; the kernel unmounts it when the two above have ended. Until it has left the tree, a signal does
 
 const (
 	// stagingEnv is set for the process that copies, so that it does not mount the space again.
@@ -42,6 +42,8 @@ const (
 func stageAsOwner(ctx context.Context, o *options, job, manifest string) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	runtime.LockOSThread() // Pdeathsig comes when this thread ends
+	defer runtime.UnlockOSThread()
 	if startedBySudo() {
 		go cancelWithCaller(ctx, cancel, os.Getppid())
 	}
@@ -73,8 +75,6 @@ func stageAsOwner(ctx context.Context, o *options, job, manifest string) (err er
 	cmd.Env = append(os.Environ(), jobDir+"="+passedSpace, stagingEnv+"=1", "HOME="+home) // with the keys for S3
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, stopTime
-	runtime.LockOSThread() // Pdeathsig comes when this thread ends
-	defer runtime.UnlockOSThread()
 	var exit *exec.ExitError
 	if err = cmd.Run(); errors.As(err, &exit) {
 		return cli.WithCode(errSaid, max(exit.ExitCode(), 1)) // -1: a signal ended it
@@ -102,7 +102,7 @@ func mountDetached(ctx context.Context, o *options, job string) (space *os.File,
 		return nil, nil, err
 	}
 	defer os.Remove(dir)
-	if err := mountInBackground(ctx, append(mountFlags(o), "--job="+job, "-o", "allow_other"), dir); err != nil {
+	if err := mountInBackground(ctx, append(mountFlags(o), "--job="+job, "-o", "allow_other"), dir, syscall.SIGTERM); err != nil {
 		return nil, nil, err
 	}
 	unmounted = awaitEnd(ctx, dir, io.Discard)
