@@ -20,8 +20,11 @@ import (
 // sizes has the sizes that the kernel was told last, by inode number.
 type sizes struct {
 	store func(ino uint64, off int64, b byte) // device.store
-	files [1024]toldSize
+	files [1 << sizeBits]toldSize
 }
+
+// sizeBits gives sizes room for 4 096 files. One that is pushed out by another is not protected until its next change.
+const sizeBits = 12
 
 type toldSize struct {
 	mu sync.Mutex
@@ -40,9 +43,14 @@ type toldFile struct {
 // crowdTime bounds how long a thread may take to hand an answer to the kernel's inode.
 const crowdTime = time.Second
 
+// place returns where the entry of a file is, if it has one. Clients take their inode numbers in blocks of 1 024, so these are spread.
+func (s *sizes) place(ino rfs.InodeID) *toldSize {
+	return &s.files[uint64(ino)*0x9e3779b97f4a7c15>>(64-sizeBits)]
+}
+
 // of returns the entry of a file, locked.
 func (s *sizes) of(ino rfs.InodeID) *toldSize {
-	t := &s.files[uint64(ino)%uint64(len(s.files))]
+	t := s.place(ino)
 	if t.mu.Lock(); t.ino != ino {
 		t.toldFile = toldFile{ino: ino, size: -1}
 	}
@@ -59,9 +67,12 @@ func (t *toldSize) asks(pid uint32) {
 
 // ask notes a GETATTR that is under way.
 func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
-	t := s.of(ino)
+	t := s.place(ino)
+	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.asks(pid)
+	if t.ino == ino {
+		t.asks(pid)
+	}
 }
 
 // tell notes an answer, and reports whether the kernel may keep a smaller size all the same.
