@@ -224,7 +224,7 @@ func (ino *inode) mustWait() bool {
 	}
 	if over {
 		for _, b := range ino.inFlight {
-			if b.resting {
+			if b.resting && !errors.Is(b.err, rfs.ErrSessionLost) { // as in land
 				ino.dropRefused(b)
 			}
 		}

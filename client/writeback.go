@@ -2,9 +2,12 @@ package client
 
 import (
 	"context"
+	"errors"
 	"math"
 	"sync"
 	"time"
+
+	"rfs"
 )
 
 // The way of a stripe's buffer to the targets:
@@ -176,6 +179,8 @@ func (ino *inode) land(b *stripeBuf, err error) {
 		ino.endFlight(b)
 	case !b.mustKeep: // all writes that have bytes in b wait for it, and fail
 		ino.endFlight(b)
+	case errors.Is(err, rfs.ErrSessionLost): // the client is about to hear of that, and then saves the bytes for its next session
+		ino.keepRefused(b)
 	case !ino.keepsBuffer(b) && !ino.owed.Load() && (ino.recallsWaiting == 0 || !time.Now().Before(ino.keepUntil)): // other clients may have written there since
 		ino.dropRefused(b)
 	default:
