@@ -12,8 +12,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The metadata service may know a size whose bytes no target has: the targets lost their power before they had flushed, or the writer died before it
-// had sent them. Such bytes must not read as zeros. The file's attributes say up to where it has no holes (attr.Filled):
+// The metadata service may know a size whose bytes no target has: the targets lost their power before they had flushed.
+// Such bytes must not read as zeros. The file's attributes say up to where it has no holes (attr.Filled):
 //
 //	noteRun      a writer reports the bytes that it wrote without a gap
 //	absent       a read fails if a shard in that part, or in a pack, has no version at all, or lacks bytes of a dead writer

@@ -79,7 +79,9 @@ written. A command that is started again finds the running cluster.
 			if err != nil {
 				return err
 			}
-			err = s.Start(state, func() error { return inBackground(c.Context(), "start the cluster", 0, "ondemand", "keep", "--", state) })
+			err = s.Start(state, func() error {
+				return inBackground(c.Context(), "start the cluster", 0, "ondemand", "keep", "--", state)
+			})
 			if err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/raftmeta/attr"
 )
 
 const stripeSize = k * unit
@@ -118,7 +119,7 @@ func (a actor) tear(reached int) rfs.InodeID {
 			s.c.net.cut(a.m.host.name, d.name, time.Hour)
 		}
 	}
-	go f.WriteAt(a.m.host.life, letters(3*stripeSize-100), 100) //nolint:errcheck // beside a reader it waits for the targets until a dies
+	go func() { _, _ = f.WriteAt(a.m.host.life, letters(3*stripeSize-100), 100) }() // beside a reader it waits for the targets until a dies
 	time.Sleep(100 * time.Millisecond)
 	return f.Inode()
 }
@@ -164,6 +165,24 @@ func TestATornLogBesideItsReaderTakesLines(t *testing.T) {
 			reader.expect("f", append(letters(int(off)), "more"...))
 		})
 	}
+}
+
+func TestAPackedFileOutlivesAWriterThatChangedNothing(t *testing.T) {
+	tell(t, func(s *story) {
+		a, b := s.actor("a"), s.actor("b")
+		a.putAll()
+		f := a.open("small", client.OpenWrite)
+		_, err := f.WriteAt(s.ctx, letters(100), 0)
+		s.must(err)
+		_, err = f.Setattr(s.ctx, attr.SetAttr{Mtime: new(int64(1))}) // as tar does: the size is reported before the bytes are sent
+		s.must(errors.Join(err, f.Close(s.ctx), a.SyncDir(s.ctx, s.dir)))
+		b.open("small", client.OpenWrite)
+		if at, err := b.Getattr(s.ctx, f.Inode()); err != nil || at.Place.Pack == 0 {
+			t.Fatalf("the file is in no pack: %v", err)
+		}
+		b.m.host.kill(true)
+		s.actor("c").expect("small", letters(100))
+	})
 }
 
 func TestHolesOfADeadWriterStayHoles(t *testing.T) {

@@ -78,7 +78,9 @@ func (a *Attr) fill(op *metapb.Commit, whole bool) {
 // that the targets lack was on its way, or lost with their power.
 func (a *Attr) Recover(size, now int64) {
 	f := &a.Filled
-	if size > a.Size && f.End == a.Size && !f.Gaps && a.Place.Pack == 0 {
+	if a.Place.Pack != 0 { // its writer may have reported the size before the pack
+		f.Unsure = 0
+	} else if size > a.Size && f.End == a.Size && !f.Gaps {
 		f.End, f.Unsure = size, f.Unsure+size-a.Size
 	}
 	if a.Size = max(a.Size, size); f.End < a.Size {
