@@ -79,6 +79,11 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 			return *here, nil
 		}
 	}
+	if err == nil && a.IsDir() {
+		if own, known := c.getattrHere(a.Inode); known { // it is delegated, and the service may lack the last changes of its names
+			return own, nil
+		}
+	}
 	return a, entry("lookup", dir, n, err)
 }
 
