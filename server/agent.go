@@ -184,7 +184,7 @@ func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error)
 
 // reportOf returns the state of a target for the heartbeat. A target whose store returns an error fails.
 func (s *Server) reportOf(t *target) attr.TargetReport {
-	r := attr.TargetReport{Target: t.id}
+	r := attr.TargetReport{Target: t.id, Clock: t.newest.Get()}
 	if t.failed.Load() == nil {
 		var err error
 		if r.Capacity, r.Used, err = t.measureSpace(); err != nil {

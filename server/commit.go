@@ -122,6 +122,7 @@ func (t *target) retagLocked(r *wire.Retag) (stripe.Verdict, rfs.Tag, error) {
 	if verdict != stripe.Accept {
 		return verdict, highest, nil
 	}
+	t.newest.Raise(r.New.HLC)
 	return verdict, highest, t.store.Retag(r.Key, r.Old, r.New)
 }
 

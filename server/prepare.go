@@ -175,6 +175,7 @@ func (t *target) putLocked(w *scratch, p *wire.Prepare, segs wire.Segments, payl
 	if err != nil || verdict != stripe.Accept && !(verdict == stripe.Held && mayReplace(p)) {
 		return verdict, highest, err
 	}
+	t.newest.Raise(p.Tag.HLC)
 	v := chunkstore.Version{
 		Tag: p.Tag, Kind: storeKind(p.Kind()), W: p.W, Pool: p.Pool, Slot: p.Slot,
 		Fold: p.Flags&wire.FlagFold != 0, Repair: p.Flags&wire.FlagRepair != 0, Owed: p.Flags&wire.FlagOwed != 0 && p.Session != 0,

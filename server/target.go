@@ -33,6 +33,7 @@ type target struct {
 	down       atomic.Bool            // down in the map, and not registered again yet
 	barred     atomic.Pointer[error]  // the reason why a target that is down could not register again
 	syncing    atomic.Int64           // slots still to be synced
+	newest     hlc.Highest            // of the tags that it has stored
 	space      space
 	purged     atomic.Uint64 // rises with each deletion (dropShards)
 	purgedSafe atomic.Uint64 // purged, before the last flush for a PURGE

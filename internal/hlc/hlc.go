@@ -9,6 +9,7 @@ package hlc
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -61,6 +62,19 @@ func (c *Clock) Observe(t uint64) error {
 	c.last = max(c.last, t)
 	return nil
 }
+
+// Highest is the highest of some readings. Its methods may be called from any goroutine.
+type Highest struct{ reading atomic.Uint64 }
+
+// Raise notes a reading.
+func (h *Highest) Raise(t uint64) {
+	for old := h.reading.Load(); old < t && !h.reading.CompareAndSwap(old, t); {
+		old = h.reading.Load()
+	}
+}
+
+// Get returns the highest reading, or 0.
+func (h *Highest) Get() uint64 { return h.reading.Load() }
 
 // Time returns the time of a reading, without its counter.
 func Time(t uint64) time.Time { return time.UnixMicro(int64(t >> counterBits)).UTC() }

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"testing"
@@ -182,6 +183,25 @@ func TestAPackedFileOutlivesAWriterThatChangedNothing(t *testing.T) {
 		}
 		b.m.host.kill(true)
 		s.actor("c").expect("small", letters(100))
+	})
+}
+
+func TestATruncationCutsWhatADeadWriterWithAFastClockWrote(t *testing.T) {
+	tell(t, func(s *story) {
+		s.c.seed = 2 // the clocks of new hosts are wrong
+		var names []string
+		for i := range 10 {
+			names = append(names, fmt.Sprint(i, "-host"))
+		}
+		slices.SortFunc(names, func(x, y string) int { return s.c.clock(x)().Compare(s.c.clock(y)()) })
+		slow, fast := s.actor(names[0]), s.actor(names[len(names)-1])
+		f := fast.open("f", client.OpenWrite)
+		_, err := f.WriteAt(s.ctx, letters(3*stripeSize), 0)
+		s.must(errors.Join(err, f.Flush(s.ctx), fast.SyncDir(s.ctx, s.dir)))
+		fast.m.host.kill(true)
+		f = slow.open("f", client.OpenWrite)
+		s.must(errors.Join(f.Truncate(s.ctx, 0), f.Truncate(s.ctx, 3*stripeSize), f.Close(s.ctx)))
+		slow.expect("f", make([]byte, 3*stripeSize))
 	})
 }
 

@@ -23,6 +23,8 @@ type TargetReport struct {
 	// Failed says that the target cannot serve, and Detail why. The leader declares it down at once.
 	Failed bool
 	Detail string
+	// Clock is the highest reading in a tag that the target has stored since it started.
+	Clock uint64
 }
 
 // HeartbeatReply is the answer to a daemon's heartbeat.

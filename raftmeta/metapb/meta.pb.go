@@ -4820,6 +4820,7 @@ type Recovered struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Size          int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	Clock         uint64                 `protobuf:"varint,3,opt,name=clock,proto3" json:"clock,omitempty"` // at or above the tags of what the dead writer has stored; since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4864,6 +4865,13 @@ func (x *Recovered) GetInode() uint64 {
 func (x *Recovered) GetSize() int64 {
 	if x != nil {
 		return x.Size
+	}
+	return 0
+}
+
+func (x *Recovered) GetClock() uint64 {
+	if x != nil {
+		return x.Clock
 	}
 	return 0
 }
@@ -6250,6 +6258,7 @@ type TargetReport struct {
 	Used          int64                  `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
 	Failed        bool                   `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
+	Clock         uint64                 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"` // the highest in a tag that the target has stored since it started
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6317,6 +6326,13 @@ func (x *TargetReport) GetDetail() string {
 		return x.Detail
 	}
 	return ""
+}
+
+func (x *TargetReport) GetClock() uint64 {
+	if x != nil {
+		return x.Clock
+	}
+	return 0
 }
 
 type ReportTarget struct {
@@ -10079,10 +10095,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\areturns\x18\x03 \x01(\rR\areturns\"D\n" +
 	"\tTrimSwept\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12!\n" +
-	"\x03tag\x18\x02 \x01(\v2\x0f.rfs.metapb.TagR\x03tag\"5\n" +
+	"\x03tag\x18\x02 \x01(\v2\x0f.rfs.metapb.TagR\x03tag\"K\n" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x03R\x04size\"\xee\b\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xee\b\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12,\n" +
@@ -10173,13 +10190,14 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vended_since\x18\x04 \x01(\rR\n" +
 	"endedSince\x12\x1d\n" +
 	"\n" +
-	"takes_open\x18\b \x01(\bR\ttakesOpen\"\x86\x01\n" +
+	"takes_open\x18\b \x01(\bR\ttakesOpen\"\x9c\x01\n" +
 	"\fTargetReport\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x03R\bcapacity\x12\x12\n" +
 	"\x04used\x18\x03 \x01(\x03R\x04used\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\">\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x14\n" +
+	"\x05clock\x18\x06 \x01(\x04R\x05clock\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xa6\f\n" +

@@ -18,6 +18,16 @@ import (
 // the clocks of two clients may differ by the other half.
 const clockSlack = hlc.MaxAhead / 2
 
+// noteClocks notes the clocks in a heartbeat. A dead writer has not reported its own, and a later truncation needs a tag above its writes.
+func (l *lead) noteClocks(h *metapb.Heartbeat) {
+	limit := hlc.FromTime(time.Now().Add(clockSlack))
+	for _, t := range h.GetTargets() {
+		if t.GetClock() <= limit {
+			l.stored.Raise(t.GetClock())
+		}
+	}
+}
+
 // readings calls f with each reading of the client's clock in a command.
 func readings(cmd *metapb.Command, f func(at *uint64)) {
 	commit := func(c *metapb.Commit) {

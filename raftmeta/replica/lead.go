@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/hlc"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -28,6 +29,8 @@ type lead struct {
 	maps  watch[struct{}]        // the map changed
 	queue watch[struct{}]        // there is something for the cleaner
 	fence watch[struct{}]        // a storage daemon has heard of sessions that ended
+
+	stored hlc.Highest // of the tags that targets have stored (clock.go)
 
 	reports watch[struct{}] // clients are to report what they did
 
@@ -435,6 +438,7 @@ func (l *lead) recordSpace() {
 // heartbeat handles the heartbeat of a storage daemon.
 func (l *lead) heartbeat(ctx context.Context, h *metapb.Heartbeat) *metapb.Response {
 	r := l.r
+	l.noteClocks(h) // first: a fence lets the sizes of files be recovered
 	l.noteFences(h)
 	var failed []rfs.TargetID
 	for _, t := range h.GetTargets() {

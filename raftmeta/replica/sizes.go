@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -90,7 +91,11 @@ func (c *cleaner) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 				end = 0
 			}
 		}
-		return c.execute(&metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: uint64(ino), Size: end}}})
+		op := &metapb.Recovered{Inode: uint64(ino), Size: end}
+		if c.l.r.st.Map().Has(placement.Version3) {
+			op.Clock = c.l.stored.Get()
+		}
+		return c.execute(&metapb.Command{Op: &metapb.Command_Recovered{Recovered: op}})
 	})
 }
 

@@ -59,7 +59,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 	h := &metapb.Heartbeat{Node: node[:], EndedSince: cursor, TakesOpen: true}
 	for _, t := range targets {
 		h.Targets = append(h.Targets, &metapb.TargetReport{
-			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail,
+			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail, Clock: t.Clock,
 		})
 	}
 	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_Heartbeat{Heartbeat: h}}, 0)

@@ -89,6 +89,7 @@ func (s *Machine) dropRecover(t *Tx, ino rfs.InodeID) {
 func (s *Machine) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	s.dropRecover(t, rfs.InodeID(op.GetInode()))
+	s.counters.Clock = max(s.counters.Clock, op.GetClock())
 	if n == nil || op.GetSize() <= n.Size && !s.cmap.Has(placement.Version3) {
 		return &metapb.Response{}
 	}
