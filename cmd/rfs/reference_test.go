@@ -20,7 +20,7 @@ func TestReferenceOfCommands(t *testing.T) {
 // The page has the options of the help, and those that only the parser knows.
 func TestReferenceOfMountOptions(t *testing.T) {
 	unlisted := [][2]string{
-		{"rw, atime, exec, nosuid, nodev", "the defaults; they undo an earlier ro, noatime, noexec, suid or dev"},
+		{"rw, atime, relatime, exec, nosuid, nodev", "the defaults; they undo an earlier ro, noatime, strictatime, noexec, suid or dev"},
 		{"debug", "log each FUSE request"},
 		{"fsname=, subtype=, comment=", "ignored, as are x-... and the options that mount(8) has for itself, such as _netdev and nofail"},
 		{"pool=", "refused: new files go to their directory's pool (rfs mkdir --pool)"},
