@@ -95,7 +95,7 @@ func (ino *inode) cutTorn(ctx context.Context) error {
 	if err := ino.cutBack(ctx, end, func() bool { now, _, is := ino.tornNow(); return is && now == f }); err != nil {
 		return err
 	}
-	return ino.cutTorn(ctx) // what is left, or what another client has left
+	return ino.cutTorn(ctx) // another client may have cut the file first
 }
 
 // vouch has the next report say that the unsure bytes have no gaps.
