@@ -71,16 +71,18 @@ func BenchmarkEndSessions(b *testing.B) {
 // Two clusters get the same random commands. In one, sessions end at once; in the other they leave their files, which are
 // released bit by bit. All who live get the same answers about locks, and in the end nothing differs.
 func TestLeftoversBlockNobody(t *testing.T) {
-	leaveFiles(t, metatest.Seeded(t))
+	leaveFiles(t, metatest.Seeded(t), placement.Version1, placement.Version2)
+	leaveFiles(t, metatest.Seeded(t), placement.Newest, placement.Newest) // since version 3 a downgrade has other results than in version 1
 }
 
 // Two sessions end one after the other, and leave files. A lock that was granted when the first one ended stays granted.
 func TestLeftoversKeepGrants(t *testing.T) {
-	leaveFiles(t, rand.New(rand.NewPCG(6853378532806885717, 1)))
+	leaveFiles(t, rand.New(rand.NewPCG(6853378532806885717, 1)), placement.Version1, placement.Version2)
 }
 
-func leaveFiles(t *testing.T, rnd *rand.Rand) {
-	all := []*machine{newMachineAt(t, placement.Version1).pool(), newMachine(t).pool()}
+// leaveFiles compares clusters of two versions. The first releases the files of a session before the next command, as version 1 does by itself.
+func leaveFiles(t *testing.T, rnd *rand.Rand, atOnce, later placement.Version) {
+	all := []*machine{newMachineAt(t, atOnce).pool(), newMachineAt(t, later).pool()}
 	do := func(id rfs.SessionID, op func() *metapb.Command) *metapb.Response {
 		t.Helper()
 		a, b := all[0].do(id, op()), all[1].do(id, op())
@@ -128,6 +130,10 @@ func leaveFiles(t *testing.T, rnd *rand.Rand) {
 			do(0, func() *metapb.Command {
 				return &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(ids[i])}, Expired: died}}}
 			})
+			for len(all[0].s.leftovers) > 0 {
+				all[0].do(0, closing(all[0].s.Leftovers(ReleaseStep)))
+				all[1].do(0, closing(nil)) // so that the commands of both have the same numbers
+			}
 			left = max(left, len(all[1].s.leftovers))
 			ids[i] = session()
 		case k < 10:
