@@ -75,7 +75,7 @@ test: ## the gate for each change: lint, the exported API, all Go tests with the
 	CGO_ENABLED=0 go build ./...
 	@$(MAKE) --no-print-directory unit
 	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
-	@$(MAKE) --no-print-directory test-rdma RIG=roce
+	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
 
 test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
 	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' \
