@@ -27,19 +27,28 @@ type appends struct {
 	placing bool          // an append relies on the file's lease; guarded by the inode's mu
 }
 
+// takeTurn waits until no other append of this client is under way.
+func (a *appends) takeTurn(ctx context.Context) error {
+	select {
+	case a.turn <- struct{}{}:
+		return nil
+	default: // ctx.Done costs a mount a timer
+	}
+	select {
+	case a.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ended(ctx)
+	}
+}
+
 // append writes p at the end of the file.
 func (ino *inode) append(ctx context.Context, f *File, p []byte) (off int64, n int, err error) {
 	if err := ino.checkEnd(ctx, true); err != nil {
 		return 0, 0, err
 	}
-	select {
-	case ino.appends.turn <- struct{}{}:
-	default: // ctx.Done costs a mount a timer
-		select {
-		case ino.appends.turn <- struct{}{}:
-		case <-ctx.Done():
-			return 0, 0, ended(ctx)
-		}
+	if err := ino.appends.takeTurn(ctx); err != nil {
+		return 0, 0, err
 	}
 	off, n, err = ino.appendAt(ctx, f, p, ino.ownEnd)
 	switch {

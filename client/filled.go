@@ -227,10 +227,8 @@ func (ino *inode) cutBack(ctx context.Context, end int64, needed func() bool) er
 	if err != nil {
 		return err
 	}
-	select {
-	case ino.appends.turn <- struct{}{}:
-	case <-ctx.Done():
-		return errors.Join(ended(ctx), f.Close(fs.ctx))
+	if err := ino.appends.takeTurn(ctx); err != nil {
+		return errors.Join(err, f.Close(fs.ctx))
 	}
 	if err = ino.lockAppends(ctx); err == nil {
 		_, err = fs.Getattr(ctx, ino.id)

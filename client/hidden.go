@@ -21,22 +21,23 @@ type hidden struct {
 	whole          int64  // the end of the last stripe that was sent in one piece
 }
 
-// noteHidden precedes a write from off to end, within one stripe, to a file of that size. mu is held.
-func (ino *inode) noteHidden(off, end, size int64) {
+// noteHidden precedes a write from off to end, within one stripe, to a file of that size, and reports whether it is hidden. mu is held.
+func (ino *inode) noteHidden(off, end, size int64) bool {
 	m, h := ino.fs.Map(), &ino.hidden
 	if end <= ino.filled.End || !m.Has(placement.Version3) {
-		return
+		return false
 	}
 	h.gaps = h.gaps || off > size
 	switch stripe, in := ino.layout.Stripe(off); {
 	case h.gaps || ino.filled.End < ino.reportedSize:
-		h.writes++
+		return true
 	case in == 0 && off == size && off != h.whole && stripe > 0:
-		h.writes++
 		if _, s, err := m.Slot(ino.layout, stripe-1); err == nil { // another client may have completed that stripe
-			ino.touched[change{s.ID, placement.Epochs{First: s.Epoch, End: s.Epoch + 1}}] = true
+			ino.touched[changeNow(s)] = true
 		}
+		return true
 	}
+	return false
 }
 
 // hiddenWrites returns hidden.writes, or 0 if a SYNC has covered them all.

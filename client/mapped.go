@@ -48,6 +48,11 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 	if err := ino.fits(off, len(p)); err != nil {
 		return 0, err
 	}
+	if !f.Shared() { // else ReadPages has cut the file: a store must not wait for a client that waits for its page
+		if err := ino.cutTorn(ctx); err != nil {
+			return 0, err
+		}
+	}
 	return ino.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
 		drops, err := ino.useRange(ctx, nil, off, off+int64(len(p)))
 		if err != nil {

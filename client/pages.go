@@ -49,6 +49,12 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 	if err := f.begin(ctx, OpenRead); err != nil {
 		return 0, nil, err
 	}
+	if f.flags&OpenWrite != 0 { // a program may store into the pages
+		if err := f.ino.cutTorn(ctx); err != nil {
+			f.ino.endUse()
+			return 0, nil, err
+		}
+	}
 	if !f.Shared() {
 		n, err = f.ino.read(ctx, f, p, off)
 		if !f.Shared() { // else a recall may have come before the kernel had the bytes

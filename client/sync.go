@@ -91,7 +91,7 @@ func (ino *inode) touchForeign(ctx context.Context, touched map[change]bool) err
 	}
 	if pool := m.Pool(l.Pool); pool != nil && size > 0 {
 		for _, s := range pool.SlotsOf(l, 0, size) {
-			touched[change{s.ID, placement.Epochs{First: s.Epoch, End: s.Epoch + 1}}] = true
+			touched[changeNow(&s)] = true
 		}
 	}
 	return nil
@@ -121,6 +121,11 @@ func (ino *inode) tellAttr(ctx context.Context) error {
 type change struct {
 	slot rfs.SlotID
 	in   placement.Epochs
+}
+
+// changeNow returns the change of a slot in its current epoch.
+func changeNow(s *placement.Slot) change {
+	return change{s.ID, placement.Epochs{First: s.Epoch, End: s.Epoch + 1}}
 }
 
 // unsynced are the changes of a file whose last handle was closed without a sync. A sync through the next handle covers them.

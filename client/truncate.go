@@ -577,6 +577,9 @@ func (fs *FS) roundOf(ctx context.Context, m *placement.Map, slots []placement.S
 
 // punch makes n bytes from off read as zeros.
 func (ino *inode) punch(ctx context.Context, off, n int64) error {
+	if err := ino.cutTorn(ctx); err != nil {
+		return err
+	}
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.callContext(ctx)
 	defer done()

@@ -229,7 +229,9 @@ func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in i
 	defer ino.mu.Unlock()
 	defer func() { ino.writtenBytes += int64(len(p)) }() // under the same lock as the size, and also if some bytes did not fit
 	start := int64(stripe) * ino.layout.StripeSize()
-	ino.noteHidden(start+in, start+in+int64(len(p)), max(ino.size, w.filled))
+	if ino.noteHidden(start+in, start+in+int64(len(p)), max(ino.size, w.filled)) {
+		defer func() { ino.hidden.writes++ }() // a sync that runs while room waits for memory does not cover the write
+	}
 	w.filled = start + in + int64(len(p))
 	for i := range ino.layout.K {
 		off, end := shardRange(ino.layout, in, len(p), i)

@@ -217,3 +217,73 @@ func TestHolesOfADeadWriterStayHoles(t *testing.T) {
 		s.actor("b").expect("f", append(make([]byte, 2*stripeSize), letters(stripeSize)...))
 	})
 }
+
+func TestNoChangeMakesZerosOfADeadWritersGaps(t *testing.T) {
+	store := func(s *story, f *client.File) error {
+		page := make([]byte, 10)
+		_, pages, err := f.ReadPages(s.ctx, page, 0)
+		if s.must(err); pages != nil {
+			defer pages.Dropped()
+			return f.WriteChanged(s.ctx, make([]byte, 10), page, 0)
+		}
+		_, err = f.WriteMapped(s.ctx, make([]byte, 10), 0)
+		return err
+	}
+	for _, c := range []struct {
+		name   string
+		shared bool
+		clear  func(*story, *client.File) error // the first 10 bytes
+	}{
+		{"a punch", false, func(s *story, f *client.File) error { return f.Punch(s.ctx, 0, 10) }},
+		{"a store", false, store},
+		{"a store beside a reader", true, store},
+		{"a store into another handle's page", false, func(s *story, f *client.File) error {
+			_, err := f.WriteMapped(s.ctx, make([]byte, 10), 0)
+			return err
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			tell(t, func(s *story) {
+				a, b := s.actor("a"), s.actor("b")
+				_, err := b.Getattr(s.ctx, a.tear(0))
+				s.must(err)
+				a.m.host.kill(true)
+				want, err := b.get("f")
+				if s.must(err); len(want) >= 3*stripeSize {
+					t.Fatal("the file is not torn")
+				}
+				if c.shared {
+					s.actor("reader").open("f", client.OpenRead)
+				}
+				f := b.open("f", client.OpenRead|client.OpenWrite)
+				s.must(errors.Join(c.clear(s, f), f.Close(s.ctx)))
+				clear(want[:10])
+				s.actor("c").expect("f", want)
+			})
+		})
+	}
+}
+
+func TestAWriteThatWaitedForMemoryIsFlushedAtClose(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		f, big := a.open("f", client.OpenWrite), a.open("big", client.OpenWrite)
+		s.must(a.SyncDir(s.ctx, s.dir))
+		for _, d := range s.c.stores {
+			s.c.net.cut(a.m.host.name, d.name, time.Second)
+		}
+		done := make(chan error, 2)
+		write := func(f *client.File, n int, off int64) {
+			go func() { _, err := f.WriteAt(s.ctx, letters(n), off); done <- err }()
+			time.Sleep(100 * time.Millisecond)
+		}
+		write(big, 8<<20, 0)
+		write(f, stripeSize, stripeSize)
+		if len(done) > 0 {
+			t.Fatal("a write did not wait for memory")
+		}
+		s.must(errors.Join(f.Sync(s.ctx), <-done, <-done, f.Close(s.ctx), a.SyncDir(s.ctx, s.dir)))
+		s.powerCut(a)
+		s.actor("c").expectNoZeros("f", append(make([]byte, stripeSize), letters(stripeSize)...))
+	})
+}
