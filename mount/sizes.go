@@ -21,6 +21,8 @@ import (
 type sizes struct {
 	store func(ino uint64, off int64, b byte) // device.store
 	files [1 << sizeBits]toldSize
+	// mapped has the files into whose pages a program may store, until the kernel forgets them. Nothing must overwrite those pages.
+	mapped sync.Map
 }
 
 // sizeBits gives sizes room for 4 096 files. One that is pushed out by another is not protected until its next change.
@@ -37,7 +39,6 @@ type toldFile struct {
 	pid     uint32    // that asked last
 	crowded time.Time // when it took over from another thread
 	unsure  bool      // the file has grown, and the kernel may not know
-	mapped  bool      // a program may store into its pages, which nothing must overwrite
 }
 
 // crowdTime bounds how long a thread may take to hand an answer to the kernel's inode.
@@ -85,15 +86,18 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	t.asks(pid)
 	t.unsure = t.unsure || t.size >= 0 && t.size != a.Size
 	t.size = a.Size
-	return t.unsure && !t.mapped && a.Size > 0 && time.Since(t.crowded) < crowdTime
+	if !t.unsure || a.Size == 0 || time.Since(t.crowded) >= crowdTime {
+		return false
+	}
+	_, mapped := s.mapped.Load(a.Inode)
+	return !mapped
 }
 
 // noteMapped notes that the kernel reads pages of a file through a handle that can store into them.
-func (s *sizes) noteMapped(ino rfs.InodeID) {
-	t := s.of(ino)
-	defer t.mu.Unlock()
-	t.mapped = true
-}
+func (s *sizes) noteMapped(ino rfs.InodeID) { s.mapped.LoadOrStore(ino, nil) }
+
+// forget notes that the kernel has dropped an inode, with its pages.
+func (s *sizes) forget(ino rfs.InodeID) { s.mapped.Delete(ino) }
 
 // raiseSize makes the kernel's size of a file at least that in a.
 func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {

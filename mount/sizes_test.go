@@ -1,45 +1,35 @@
-package mount_test
+package mount
 
 import (
-	"io"
-	"os"
-	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/raftmeta/attr"
 )
 
-func TestTheEndIsNewBesideOtherThreadsStats(t *testing.T) {
-	a, b := two(t)
-	create(t, a+"/f")
-	r, err := os.Open(b + "/f") // a small file that nobody writes is read through the page cache
-	check(t, err)
-	defer r.Close()
-	w, err := os.OpenFile(a+"/f", os.O_WRONLY, 0)
-	check(t, err)
-	defer w.Close()
-	var done atomic.Bool
-	var pollers sync.WaitGroup
-	defer pollers.Wait()
-	defer done.Store(true)
-	for _, stat := range []func() (os.FileInfo, error){r.Stat, func() (os.FileInfo, error) { return os.Stat(b + "/f") }} {
-		pollers.Go(func() {
-			for !done.Load() {
-				_, _ = stat()
-			}
-		})
-	}
-	var last [1]byte
-	for i, end := 0, int64(0); i < 200; i++ {
-		p := make([]byte, 1+i%2*1022) // some writes end with the first byte of a page
-		p[len(p)-1] = byte(i)
-		_, err := w.WriteAt(p, end)
-		check(t, err)
-		if end += int64(len(p)); i%3 == 0 {
-			if n, err := r.ReadAt(last[:], end-1); n != 1 || last[0] != byte(i) {
-				t.Fatalf("write %d has returned, and a read of its last byte gives %v: %v", i, last[:n], err)
-			}
-		} else if at, err := r.Seek(0, io.SeekEnd); at != end {
-			t.Fatalf("the file ends at %d, and lseek finds %d: %v", end, at, err)
+func TestNoByteIsStoredIntoAMappedFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(sizes)
+		grows := func(ino rfs.InodeID) bool { // beside a second thread
+			s.tell(&attr.Attr{Inode: ino, Mode: unix.S_IFREG, Size: 1}, 1)
+			return s.tell(&attr.Attr{Inode: ino, Mode: unix.S_IFREG, Size: 2}, 2)
 		}
-	}
+		mapped, other := rfs.InodeID(2), rfs.InodeID(3)
+		for s.place(other) != s.place(mapped) {
+			other++
+		}
+		s.noteMapped(mapped)
+		if !grows(other) {
+			t.Error("the size of a file without mappings is not raised")
+		}
+		if grows(mapped) {
+			t.Error("a file lost its mapping when another took its entry")
+		}
+		if s.forget(mapped); !grows(mapped) {
+			t.Error("a file that the kernel forgot counts as mapped")
+		}
+	})
 }
