@@ -11,7 +11,8 @@
 //	raftmeta          chunkstore           names, layouts, map / shards on disk
 //	placement         erasure              pure functions
 //	rdma                                   gives the links of transport/tcp queue pairs
-//	transport/tcp  transport/dpdk          implementations of transport
+//	transport/tcp                          the door to link
+//	transport/internal/link                the implementation of transport
 //	transport                              Conn, Handler, Buf, the arena, the shared suite
 //	transport/wire                         the bytes
 //	verbs                                  Go-shaped verbs; no C

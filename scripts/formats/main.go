@@ -25,7 +25,7 @@ var sections = []section{
 	{"Tags", "", ".", "Tag"},
 	{"Block checksums", "", "internal/crc", ""},
 	{"The wire: frames", "The same on TCP and Unix sockets, and on what carries rfs later.", "transport/wire", ""},
-	{"The wire: peers that may talk", "", "transport/tcp", "~READY proof"},
+	{"The wire: peers that may talk", "", "transport/internal/link", "~READY proof"},
 	{"The wire: data operations", "Golden encodings are in transport/wire/testdata.", "transport/wire", "CommonSize"},
 	{"The wire: metadata operations", "The messages are in raftmeta/metapb/meta.proto. Fields are added, never renumbered.", "", ""},
 	{"On disk: a target", "", "chunkstore", ""},

@@ -1,127 +1,35 @@
-// Package tcp implements the transport: it carries calls between processes over
-// TCP, over Unix sockets and over RDMA. It is named after TCP because every link
-// between two hosts begins as a TCP stream.
+// Package tcp makes the transport that carries calls between processes over TCP, over
+// Unix sockets and over RDMA. It is named after TCP because every link between two
+// hosts begins as a TCP stream.
 //
-//	client                                              server
-//	Conn: calls, each on a channel                      session: a request, or its reply, for each channel
-//	  |                                                   |
-//	link ============ TCP stream ====================== link    between hosts
-//	link ============ Unix socket ===================== link    on one host: a third of TCP's CPU
-//	     <----------- memory to memory ---------------->        long payload is copied, not sent (copy.go)
-//	link ------------ TCP stream: set-up, farewell ---- link    where both ends have an RDMA device
-//	     ============ queue pair: all else ============         (fabric.go; package rdma makes them)
+// Package transport/internal/link has the code, and documents the fields and methods:
 //
-// A Conn has several links to its peer and outlives them: when one breaks, it is
-// dialled again. The Conn's nonce names it to the server, whose session keeps for
-// each channel the request under way or its reply. A request that is sent again
-// over another link is found there and is not applied twice. Only a request whose
-// pushed payload was lost is executed again.
-//
-// Where things are:
-//
-//	client          conn.go call.go window.go dial.go: calls, credits, dialling
-//	server          server.go session.go request.go pull.go reply.go: handlers, payload in and out
-//	one link        link.go frame.go reader.go writer.go: frames in and out, keepalive
-//	authentication  handshake.go keys.go tls.go; gate.go bounds the peers without it
-//	past the stream fabric.go qpair.go (RDMA), copy.go process.go (memory of a process on this host)
-//
-// These rules keep both ends live:
-//
-//   - A reader never writes. It queues frames, and the writer goroutine, or a
-//     caller that is writing, sends them. So both ends always drain their sockets.
-//   - A caller writes its own request if nobody else is writing and the socket
-//     has room. It never blocks there, so a stopped peer cannot hold it beyond its
-//     deadline.
-//   - Payload is read from the socket straight into its Buf, and written from it.
-//
-// Locks are taken in this order: Transport.mu, then Conn.mu or session.mu, then
-// call.mu or request.mu, then link.mu. None is held while a frame's owner is told
-// that the frame was written.
+//	go doc -all rfs/transport/internal/link
 package tcp
 
-import (
-	"context"
-	"sync"
-	"sync/atomic"
-	"time"
+import "rfs/transport/internal/link"
 
-	"rfs"
-	"rfs/transport"
-	"rfs/transport/wire"
+type (
+	// Transport is a transport.Transport over TCP, Unix sockets and RDMA.
+	Transport = link.Transport
+	// Config is how a Transport is made. Only Key (or TLS) and Cluster are needed.
+	Config = link.Config
+	// Key is a key of the cluster, with its role.
+	Key = link.Key
+	// Conn is the transport.Conn that Dial returns.
+	Conn = link.Conn
+	// Stats counts the work of a Transport since it was made.
+	Stats = link.Stats
+
+	// A Fabric makes queue pairs. Package rdma implements it.
+	Fabric = link.Fabric
+	// A QPair is one end of a queue pair.
+	QPair = link.QPair
+	// Work is one task of a queue pair.
+	Work = link.Work
+	// A WorkOwner hears of the end of each Work that a QPair accepted.
+	WorkOwner = link.WorkOwner
 )
 
-// Transport is a transport.Transport over TCP, Unix sockets and RDMA.
-type Transport struct {
-	cfg   Config
-	nonce rfs.UUID // names this process as a server
-	epoch atomic.Uint32
-	keys  atomic.Pointer[keyring]
-
-	security atomic.Pointer[security]
-	stats    counters
-
-	// Peers that are not yet authenticated. Those on this host have a gate of their
-	// own, so that peers on the network cannot keep them out.
-	remote, local gate
-	refusing      atomic.Int32 // peers that are being told why they were refused
-	refusalLog    logLimit
-	outdatedLog   logLimit // of peers with an old key
-
-	mu       sync.Mutex
-	sessions map[clientKey]*session
-	grant    wire.Grant // the credits that each session has now
-}
-
-var _ transport.Transport = (*Transport)(nil)
-
 // New returns a Transport. It does nothing until Dial or Serve.
-func New(cfg Config) (*Transport, error) {
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-	cfg.setDefaults()
-	if len(cfg.Keys) == 0 && len(cfg.Key) > 0 {
-		cfg.Keys = []Key{{cfg.Key, rfs.KeyMember}}
-	}
-	ring, err := newKeyring(cfg.Keys)
-	if err != nil {
-		return nil, err
-	}
-	t := &Transport{cfg: cfg, nonce: rfs.NewUUID(), sessions: map[clientKey]*session{}}
-	t.keys.Store(&ring)
-	t.security.Store(&security{cfg.TLS, cfg.TLSOptional && cfg.TLS != nil})
-	t.remote.limit, t.local.limit = cfg.MaxHandshakes, cfg.MaxHandshakes
-	t.grant = wire.Grant{Messages: uint32(cfg.Messages), Bytes: uint64(cfg.Bytes), Serial: 1}
-	return t, nil
-}
-
-// header returns a frame header of the type, with the session and the map epoch that all frames carry.
-func (t *Transport) header(typ wire.Type) wire.FrameHeader {
-	return wire.FrameHeader{Version: wire.Major, Type: typ, Session: t.cfg.Session(), MapEpoch: t.cfg.MapEpoch()}
-}
-
-// sawEpoch reports a peer's map epoch to OnMapEpoch if it is higher than any before.
-func (t *Transport) sawEpoch(e rfs.Epoch) {
-	for {
-		seen := t.epoch.Load()
-		if uint32(e) <= seen {
-			return
-		}
-		if t.epoch.CompareAndSwap(seen, uint32(e)) {
-			t.cfg.OnMapEpoch(e)
-			return
-		}
-	}
-}
-
-// sleep waits for d or the end of ctx, and reports whether d passed.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func New(cfg Config) (*Transport, error) { return link.New(cfg) }

@@ -1,0 +1,371 @@
+package link
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"time"
+
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// call is the client's state of the request on one channel. The channel's next request
+// uses it again.
+//
+//	begin -> dispatch -> (link) -> beginReply, endReply -> wait returns
+//	            ^           |
+//	            +- detach --+   the link broke: the request is sent over another
+//
+// The caller's memory is lent while pending > 0, while reading is set, and while a link
+// is set that has not replied. wait returns after that.
+type call struct {
+	c  *Conn
+	ch uint16
+
+	wake chan struct{} // a token makes wait look at the state again
+
+	mu       sync.Mutex
+	active   bool
+	id       wire.RequestID
+	seq      uint64
+	src, dst []byte
+	inline   int  // bytes of src that travel in the request: all or none
+	mark     mark // proves to a peer on this host that src is still lent (copy.go)
+	deadline time.Time
+	ownCRC   bool
+
+	link    *link  // carries the request; nil: it waits for one
+	sent    bool   // to the session of cookie
+	cookie  uint64 // of the server's session
+	attempt uint16
+	pending int // frames of this call that a link has
+
+	reading    bool // a reader writes a reply into dst
+	replied    bool
+	cancelling bool
+	acked      bool // the server acknowledged the CANCEL
+	err        error
+	reply      transport.Reply
+
+	reqFrame, cancelFrame frame
+	spareData             *frame // DATA frames to use again
+}
+
+func newCall(c *Conn, ch uint16) *call {
+	k := &call{c: c, ch: ch, wake: make(chan struct{}, 1)}
+	k.reqFrame.owner, k.cancelFrame.owner = k, k
+	k.cancelFrame.msg = k.cancelFrame.small[:wire.HeaderSize]
+	return k
+}
+
+// signal makes wait look at the state again.
+func (k *call) signal() {
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
+}
+
+// begin lays out the request. Only the caller uses the channel.
+func (k *call) begin(ctx context.Context, op wire.Op, hdr, src, dst, into []byte) {
+	rh := wire.ReqHeader{Op: op, HeaderLen: uint32(len(hdr)), SrcLen: uint32(len(src)), DstLen: uint32(len(dst)), Trace: transport.TraceID(ctx)}
+	const fixed = wire.HeaderSize + wire.ReqHeaderSize
+	inline := len(src) <= transport.MaxInline && fixed+len(hdr)+len(src)+wire.LentSize <= transport.MaxMessage
+	if inline {
+		rh.InlineLen = uint32(len(src))
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.reqFrame.msg = append(k.reqFrame.msg[:0], make([]byte, fixed)...)
+	rh.Put(k.reqFrame.msg[wire.HeaderSize:])
+	k.reqFrame.msg = append(k.reqFrame.msg, hdr...)
+	k.seq++
+	k.id = wire.NewRequestID(k.ch, k.seq)
+	k.inline, k.mark = int(rh.InlineLen), newMark(k.c.nonce, k.id)
+	k.src, k.dst, k.ownCRC = src, dst, k.c.t.cfg.OwnCRC(op)
+	k.deadline, _ = ctx.Deadline()
+	k.link, k.sent, k.attempt = nil, false, 0
+	k.reading, k.replied, k.cancelling, k.acked, k.err = false, false, false, false, nil
+	k.reply = transport.Reply{Header: into[:0]}
+	k.active = true
+	select {
+	case <-k.c.closed:
+		k.err = k.c.err
+	default:
+	}
+}
+
+// waitsForLink reports whether the call is to be put on a link. It is not while a broken
+// link may still have its frame. k.mu is held.
+func (k *call) waitsForLink() bool {
+	return k.active && k.link == nil && k.pending == 0 && !k.replied && !k.cancelling && k.err == nil
+}
+
+// dispatch sends the call over a link, if it needs one and one is up.
+func (k *call) dispatch(mode sendMode) {
+	for {
+		k.mu.Lock()
+		l := (*link)(nil)
+		if k.waitsForLink() {
+			l = k.c.pickLink(k.ch, len(k.src)+len(k.dst))
+		}
+		if l == nil {
+			k.signal()
+			k.mu.Unlock()
+			return
+		}
+		if k.sent && l.cookie != k.cookie {
+			// The server has lost its memory of this request. If it had been
+			// applied, sending it again would apply it twice.
+			k.err = fmt.Errorf("%w: the peer was restarted; the request may have been applied", transport.ErrBroken)
+			k.signal()
+			k.mu.Unlock()
+			return
+		}
+		if k.err = k.bind(l); k.err != nil {
+			k.signal()
+			k.mu.Unlock()
+			return
+		}
+		k.mu.Unlock()
+		if l.send(&k.reqFrame, mode) {
+			return
+		}
+		k.mu.Lock()
+		k.pending--
+		if k.link == l {
+			k.link = nil
+		}
+		k.mu.Unlock()
+	}
+}
+
+// bind makes l carry the call, and adds to the request how l's peer reaches the lent
+// memory. k.mu is held.
+func (k *call) bind(l *link) error {
+	k.reqFrame.payload, k.reqFrame.tail = k.src[:k.inline], nil
+	lentLen := 0
+	switch {
+	case l.qp != nil:
+		lent, err := k.describe(l)
+		if err != nil {
+			return err
+		}
+		lentLen = wire.LentSize
+		k.reqFrame.tail = k.reqFrame.small[:lentLen]
+		lent.Put(k.reqFrame.tail)
+	case l.unix && k.inline == 0 && (len(k.src) > 0 || len(k.dst) >= longPayload):
+		lent := wire.Lent{Takes: l.process.Load() != nil}
+		if len(k.src) > 0 {
+			lent.Src, lent.Dst = address(k.src), address(k.mark[:])
+		}
+		lentLen = wire.LentSize
+		k.reqFrame.payload = k.reqFrame.small[:lentLen] // in the place of an inline payload
+		lent.Put(k.reqFrame.payload)
+	}
+	binary.LittleEndian.PutUint32(k.reqFrame.msg[wire.HeaderSize+28:], uint32(lentLen))
+	k.link, k.sent, k.cookie = l, true, l.cookie
+	k.attempt++
+	k.pending++
+	binary.LittleEndian.PutUint16(k.reqFrame.msg[wire.HeaderSize+2:], k.attempt)
+	k.reqFrame.hdr = k.c.t.header(wire.TypeReq)
+	k.reqFrame.hdr.ID = k.id
+	if !k.deadline.IsZero() {
+		k.reqFrame.hdr.Timeout = uint32(min(max(time.Until(k.deadline).Milliseconds(), 1), 1<<32-1))
+	}
+	return nil
+}
+
+// detach takes the call off a link that broke, and reports whether it is to be sent again.
+func (k *call) detach(l *link) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.link != l {
+		return false
+	}
+	k.link = nil
+	k.signal()
+	return k.waitsForLink()
+}
+
+// fail makes the call end with err as soon as no link has it.
+func (k *call) fail(err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.active && k.err == nil {
+		k.err = err
+	}
+	k.signal()
+}
+
+// written implements frameOwner.
+func (k *call) written(f *frame, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.pending--
+	if f != &k.reqFrame && f != &k.cancelFrame {
+		f.payload = nil
+		f.next, k.spareData = k.spareData, f
+	}
+	if k.pending == 0 && (k.replied || k.cancelling || k.err != nil) {
+		k.signal()
+	}
+}
+
+// carries reports whether l carries the request id now. k.mu is held.
+func (k *call) carries(id wire.RequestID, l *link) bool {
+	return k.active && k.id == id && k.link == l
+}
+
+// beginReply copies the header of a reply and returns the memory for its payload. It
+// reports false if the call no longer waits for this reply.
+func (k *call) beginReply(id wire.RequestID, l *link, hdr []byte) (dst []byte, ok bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !k.carries(id, l) || k.replied || k.acked {
+		return nil, false
+	}
+	k.reading = true
+	k.reply.Header = append(k.reply.Header[:0], hdr...)
+	return k.dst, true
+}
+
+// endReply ends the reading that beginReply allowed: the payload is in dst, or err says
+// why not. With an error the call goes on waiting.
+func (k *call) endReply(st wire.Status, pushed int, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.reading = false
+	if err == nil {
+		k.replied = true
+		k.reply.Status, k.reply.Pushed = st, pushed
+	}
+	k.signal()
+}
+
+// sendData queues the range of src that a PULL asks for.
+func (k *call) sendData(id wire.RequestID, l *link, r wire.Range) error {
+	k.mu.Lock()
+	if !k.carries(id, l) || k.replied || k.cancelling {
+		k.mu.Unlock()
+		return nil
+	}
+	if uint64(r.Off)+uint64(r.Len) > uint64(len(k.src)) {
+		k.mu.Unlock()
+		return fmt.Errorf("%w: PULL of %d bytes from %d of %d", wire.ErrFrame, r.Len, r.Off, len(k.src))
+	}
+	f := k.spareData
+	if f != nil {
+		k.spareData = f.next
+	} else {
+		f = &frame{owner: k}
+		f.msg = f.small[:wire.HeaderSize+wire.RangeSize]
+	}
+	f.hdr = k.c.t.header(wire.TypeData)
+	f.hdr.ID = id
+	if k.ownCRC {
+		f.hdr.Flags |= wire.FlagOwnCRC
+	}
+	r.Put(f.msg[wire.HeaderSize:])
+	f.payload = k.src[r.Off : r.Off+r.Len]
+	k.pending++
+	k.mu.Unlock()
+	if !l.send(f, queueOnly) {
+		k.written(f, errHangup)
+	}
+	return nil
+}
+
+// cancelAcked handles a CANCEL_ACK: the server no longer touches the memory.
+func (k *call) cancelAcked(id wire.RequestID, l *link) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.carries(id, l) && k.cancelling {
+		k.acked = true
+		k.signal()
+	}
+}
+
+// wait returns the reply, or an error, once nothing touches the caller's memory any more.
+func (k *call) wait(ctx context.Context) (transport.Reply, error) {
+	ended := ctx.Done()
+	var overdue <-chan time.Time
+	for {
+		if r, done, err := k.result(ctx); done {
+			return r, err
+		}
+		select {
+		case <-k.wake:
+		case <-ended:
+			ended = nil
+			timer := time.NewTimer(k.c.t.cfg.CancelWait)
+			defer timer.Stop()
+			overdue = timer.C
+			k.cancel()
+		case <-overdue:
+			overdue = nil
+			k.tearDown()
+		}
+	}
+}
+
+// result returns the call's outcome, and frees the call, if nothing touches the memory
+// any more. Else it reports false.
+func (k *call) result(ctx context.Context) (r transport.Reply, done bool, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	over := k.replied || k.acked || k.link == nil && (k.cancelling || k.err != nil)
+	if !over || k.pending > 0 || k.reading {
+		return r, false, nil
+	}
+	switch {
+	case k.replied:
+		r = k.reply
+	case k.err != nil:
+		err = k.err
+	case k.acked:
+		err = ctx.Err()
+	default:
+		err = fmt.Errorf("%w: no link: %w", transport.ErrBroken, ctx.Err())
+	}
+	k.active, k.link, k.mark = false, nil, mark{}
+	k.src, k.dst, k.reply = nil, nil, transport.Reply{}
+	return r, true, err
+}
+
+// cancel asks the server to stop using the memory.
+func (k *call) cancel() {
+	k.c.t.stats.cancels.Add(1)
+	k.mu.Lock()
+	l := k.link
+	if k.replied || k.err != nil {
+		l = nil // the call ends when its last frames are written
+	} else {
+		k.cancelling = true
+	}
+	if l == nil {
+		k.mu.Unlock()
+		return
+	}
+	k.pending++
+	k.cancelFrame.hdr = k.c.t.header(wire.TypeCancel)
+	k.cancelFrame.hdr.ID = k.id
+	k.mu.Unlock()
+	if !l.send(&k.cancelFrame, tryWrite) {
+		k.written(&k.cancelFrame, errHangup)
+	}
+}
+
+// tearDown ends the link, and with it the peer's access to the memory: the peer did not
+// acknowledge a CANCEL in time.
+func (k *call) tearDown() {
+	k.mu.Lock()
+	l := k.link
+	k.mu.Unlock()
+	if l != nil {
+		l.fail(fmt.Errorf("the peer did not acknowledge a CANCEL within %v", k.c.t.cfg.CancelWait))
+		<-l.gone
+	}
+}

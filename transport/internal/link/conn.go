@@ -1,0 +1,334 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// Conn is the client's end of a connection. It implements transport.Conn.
+type Conn struct {
+	t     *Transport
+	addr  transport.Addr
+	nonce rfs.UUID // names the Conn to the server
+
+	ctx    context.Context // ends with the Conn
+	cancel context.CancelFunc
+	wg     sync.WaitGroup // its goroutines
+
+	window window
+	links  [maxStreams]atomic.Pointer[link]
+	calls  [maxMessages]atomic.Pointer[call] // by channel
+
+	localOnce sync.Once             // to log once that the Unix socket did not work
+	noQPair   atomic.Pointer[error] // why the newest link has no queue pair; nil if it has one
+	hungUp    atomic.Uint32         // bit i: the peer hung up when the newest link of stream i waited for the PONG of full size
+
+	mu     sync.Mutex
+	err    error // why the Conn is closed
+	shut   bool
+	closed chan struct{}
+}
+
+var (
+	_ transport.Conn       = (*Conn)(nil)
+	_ transport.IntoCaller = (*Conn)(nil)
+)
+
+// Dial connects to a peer. See transport.Transport.
+func (t *Transport) Dial(ctx context.Context, addr transport.Addr) (transport.Conn, error) {
+	c := &Conn{t: t, addr: addr, nonce: rfs.NewUUID(), closed: make(chan struct{})}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	l, err := c.connect(ctx, 0)
+	if err != nil {
+		c.cancel()
+		return nil, fmt.Errorf("dial %v: %w", addr, err)
+	}
+	t.cfg.Log.Info("transport: connected", "peer", addr, "carrier", l.carrier())
+	c.publish(l)
+	c.wg.Go(func() { c.maintain(0, l) })
+	for i := 1; i < t.cfg.Streams; i++ {
+		c.wg.Go(func() { c.maintain(i, nil) })
+	}
+	return c, nil
+}
+
+// Call makes a call. See transport.Conn.
+func (c *Conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	return c.CallInto(ctx, op, hdr, src, dst, nil)
+}
+
+// CallInto is Call with memory for the reply's header. See transport.IntoCaller.
+func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
+	from, to := bytesOf(src), bytesOf(dst)
+	if len(hdr) > transport.MaxHeader || len(from) > transport.MaxPayload || len(to) > transport.MaxPayload {
+		return transport.Reply{}, fmt.Errorf("%v to %v: header of %d bytes (at most %d), src %d, dst %d (at most %d): %w",
+			op, c.addr, len(hdr), transport.MaxHeader, len(from), len(to), transport.MaxPayload, rfs.ErrInvalid)
+	}
+	if err := ctx.Err(); err != nil {
+		return transport.Reply{}, fmt.Errorf("%v to %v: %w", op, c.addr, err)
+	}
+	cost := uint64(len(from) + len(to))
+	ch, waited, ok := c.window.acquire(ctx, cost, c.closed)
+	if waited {
+		c.t.stats.creditWaits.Add(1)
+	}
+	if !ok {
+		return transport.Reply{}, fmt.Errorf("%v to %v: wait for credits: %w", op, c.addr, c.closeReason(ctx))
+	}
+	c.t.stats.calls.Add(1)
+	k := c.callOn(ch)
+	k.begin(ctx, op, hdr, from, to, into)
+	k.dispatch(tryWrite)
+	r, err := k.wait(ctx)
+	c.window.release(ch, cost)
+	if err != nil {
+		err = fmt.Errorf("%v to %v: %w", op, c.addr, err)
+	}
+	return r, err
+}
+
+func bytesOf(b transport.Buf) []byte {
+	if b == nil {
+		return nil
+	}
+	return b.Bytes()
+}
+
+// callOn returns the call of a channel, which the caller has acquired.
+func (c *Conn) callOn(ch uint16) *call {
+	k := c.calls[ch].Load()
+	if k == nil {
+		k = newCall(c, ch)
+		c.calls[ch].Store(k)
+	}
+	return k
+}
+
+// closeReason returns why the Conn was closed, or why ctx ended.
+func (c *Conn) closeReason(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.err != nil {
+		return c.err
+	}
+	return ctx.Err()
+}
+
+// longPayload is the payload in bytes from which a call counts as long.
+const longPayload = 64 << 10
+
+// pickLink returns a link for a call, or nil if none is up. A link whose server is
+// stopping gets no new calls. Short calls share the first stream, where one read gets
+// several of them and no payload delays them; long calls use the other streams. Queue
+// pairs, which may be on several networks, are used in turn.
+func (c *Conn) pickLink(ch uint16, payload int) *link {
+	n, first := c.t.cfg.Streams, 0
+	if l := c.links[0].Load(); l != nil && l.qp != nil {
+		first = int(ch)
+	} else if payload >= longPayload && n > 1 {
+		first = 1 + int(ch)%(n-1)
+	}
+	for i := range n {
+		l := c.links[(first+i)%n].Load()
+		if l != nil && !l.dead.Load() && !l.draining.Load() {
+			return l
+		}
+	}
+	return nil
+}
+
+// publish makes a link available to calls, and sends those that wait for one.
+func (c *Conn) publish(l *link) {
+	c.links[l.stream].Store(l)
+	c.t.cfg.Log.Debug("transport: link up", "peer", l.peer, "stream", l.stream, "carrier", l.carrier())
+	if c.ctx.Err() != nil {
+		l.fail(errHangup) // the Conn was closed in the meantime
+	}
+	for _, k := range c.allCalls() {
+		k.dispatch(queueOnly)
+	}
+}
+
+// linkGone sends the calls of a link that broke over the other links.
+func (c *Conn) linkGone(l *link) {
+	c.links[l.stream].CompareAndSwap(l, nil)
+	for _, k := range c.allCalls() {
+		if k.detach(l) {
+			c.t.stats.resent.Add(1)
+			k.dispatch(queueOnly)
+		}
+	}
+}
+
+// allCalls returns the calls of all channels that were ever used.
+func (c *Conn) allCalls() []*call {
+	var ks []*call
+	for i := range c.calls {
+		k := c.calls[i].Load()
+		if k != nil {
+			ks = append(ks, k)
+		}
+	}
+	return ks
+}
+
+// Carrier returns what carries new calls now: "unix", "tcp", "rdma", or "" while no link is up.
+func (c *Conn) Carrier() string {
+	if l := c.pickLink(0, 0); l != nil {
+		return l.carrier()
+	}
+	return ""
+}
+
+// Why returns why no queue pair carries the connection. It returns "" if one does, or
+// if none is wanted.
+func (c *Conn) Why() string {
+	if why := c.noQPair.Load(); why != nil && *why != nil {
+		return (*why).Error()
+	}
+	return ""
+}
+
+func (c *Conn) Done() <-chan struct{} { return c.closed }
+
+// Close closes all links and waits for the Conn's goroutines. Calls under way return ErrClosed.
+func (c *Conn) Close() error {
+	c.close(transport.ErrClosed)
+	c.wg.Wait()
+	return nil
+}
+
+// close ends the Conn once, and all calls with err.
+func (c *Conn) close(err error) {
+	c.mu.Lock()
+	if c.shut {
+		c.mu.Unlock()
+		return
+	}
+	c.shut, c.err = true, err
+	close(c.closed)
+	c.mu.Unlock()
+	c.cancel()
+	for _, k := range c.allCalls() {
+		k.fail(err)
+	}
+	for i := range c.links {
+		if l := c.links[i].Load(); l != nil {
+			l.sendGoaway(wire.ReasonBye, "connection closed")
+			l.fail(errHangup)
+		}
+	}
+}
+
+// goaway stops new calls on l. If the server refuses the client for good, the Conn ends.
+func (c *Conn) goaway(l *link, g wire.Goaway) {
+	l.draining.Store(true)
+	if g.Reason.Final() {
+		c.close(fmt.Errorf("%v: %w", c.addr, goawayError(g)))
+	}
+}
+
+// receive handles a frame from the server.
+func (c *Conn) receive(l *link, h *wire.FrameHeader) error {
+	switch h.Type {
+	case wire.TypeResp:
+		return c.onResp(l, h)
+	case wire.TypePull:
+		return c.onPull(l, h)
+	case wire.TypeCancelAck:
+		if _, err := l.body(h); err != nil {
+			return err
+		}
+		if k := c.find(h.ID); k != nil {
+			k.cancelAcked(h.ID, l)
+		}
+		return nil
+	case wire.TypeCredit:
+		var g wire.Grant
+		b, err := l.body(h)
+		if err == nil {
+			err = g.Parse(b)
+		}
+		if err == nil {
+			c.window.update(g)
+			if l.confirmed != nil && l.cookie == 0 { // the first
+				l.cookie, l.probing = g.Cookie, true
+				l.sendPadded(wire.TypePing, fullPacket)
+			}
+		}
+		return err
+	}
+	return fmt.Errorf("%w: %v from a server", wire.ErrFrame, h.Type)
+}
+
+// find returns the call on the channel of the id, which may have another id by now.
+func (c *Conn) find(id wire.RequestID) *call {
+	if id.Channel() >= maxMessages {
+		return nil
+	}
+	return c.calls[id.Channel()].Load()
+}
+
+// onResp reads a reply: its header into the caller's memory, its payload into dst.
+func (c *Conn) onResp(l *link, h *wire.FrameHeader) error {
+	var rh wire.RespHeader
+	b, err := l.rd.message(wire.RespHeaderSize)
+	if err != nil {
+		return err
+	}
+	if err := rh.Parse(b, int(h.Length)); err != nil {
+		return err
+	}
+	crc := wire.CRC(0, b)
+	if b, err = l.rd.message(int(rh.HeaderLen)); err != nil {
+		return err
+	}
+	crc = wire.CRC(crc, b)
+	k := c.find(h.ID)
+	if k == nil {
+		return l.discard(h, crc, int(rh.PushedLen))
+	}
+	dst, ok := k.beginReply(h.ID, l, b)
+	if !ok {
+		return l.discard(h, crc, int(rh.PushedLen))
+	}
+	if h.Flags&wire.FlagTake != 0 {
+		return k.copyPayload(l, h, crc, dst)
+	}
+	n := int(rh.PushedLen + rh.PlacedLen)
+	if n > len(dst) || rh.PlacedLen > 0 && l.qp == nil {
+		err = fmt.Errorf("%w: %d bytes pushed into %d", wire.ErrFrame, n, len(dst))
+	} else {
+		err = l.payload(h, crc, dst[:rh.PushedLen])
+	}
+	if err == nil && rh.PlacedLen > 0 && h.Flags&wire.FlagOwnCRC == 0 && wire.CRC(0, dst[:n]) != rh.PlacedCRC {
+		err = fmt.Errorf("payload that %s wrote: %w", l.peer, wire.ErrCRC)
+	}
+	k.endReply(h.Status, n, err)
+	return err
+}
+
+// onPull queues the range of src that the server asks for.
+func (c *Conn) onPull(l *link, h *wire.FrameHeader) error {
+	if l.qp != nil {
+		return fmt.Errorf("%w: PULL on a queue pair, where the server reads for itself", wire.ErrFrame)
+	}
+	var r wire.Range
+	b, err := l.body(h)
+	if err == nil {
+		err = r.Parse(b)
+	}
+	if err != nil {
+		return err
+	}
+	if k := c.find(h.ID); k != nil {
+		return k.sendData(h.ID, l, r)
+	}
+	return nil
+}

@@ -1,0 +1,146 @@
+package link
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"rfs/transport"
+)
+
+// handlerCtx is the context of a handler. The next request uses it again. Its Done channel
+// is made on first use, and again only after it was closed.
+type handlerCtx struct {
+	trace uint64
+
+	mu       sync.Mutex
+	deadline time.Time
+	timer    *time.Timer
+	done     chan struct{}
+	err      error
+	ended    bool // the handler has returned
+	after    map[*func()]struct{}
+	running  sync.WaitGroup // functions of after, which look at err: the context is not used again before they have
+}
+
+func (c *handlerCtx) begin(timeoutMS uint32, trace uint64) {
+	c.running.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.trace, c.deadline, c.ended = trace, time.Time{}, false
+	if c.err != nil {
+		c.err, c.done = nil, nil
+	}
+	if timeoutMS == 0 {
+		return
+	}
+	d := time.Duration(timeoutMS) * time.Millisecond
+	c.deadline = time.Now().Add(d)
+	if c.timer == nil {
+		c.timer = time.AfterFunc(d, c.expire)
+	} else {
+		c.timer.Reset(d)
+	}
+}
+
+// expire ends the context at its deadline. It ignores a late timer of an earlier request.
+func (c *handlerCtx) expire() {
+	c.mu.Lock()
+	due := !c.ended && !c.deadline.IsZero() && !time.Now().Before(c.deadline)
+	c.mu.Unlock()
+	if due {
+		c.cancel(context.DeadlineExceeded)
+	}
+}
+
+func (c *handlerCtx) cancel(err error) {
+	c.mu.Lock()
+	if c.ended || c.err != nil {
+		c.mu.Unlock()
+		return
+	}
+	c.err = err
+	if c.done != nil {
+		close(c.done)
+	}
+	c.runAfter()
+	c.mu.Unlock()
+}
+
+// runAfter calls the functions that wait for the context's end. mu is held.
+func (c *handlerCtx) runAfter() {
+	for f := range c.after {
+		c.running.Go(*f)
+	}
+	c.after = nil
+}
+
+// end is called when the handler has returned. Contexts derived from c end.
+func (c *handlerCtx) end() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ended = true
+	if c.timer != nil {
+		c.timer.Stop()
+	}
+	if len(c.after) > 0 && c.err == nil {
+		c.err = context.Canceled
+		if c.done != nil {
+			close(c.done)
+		}
+	}
+	c.runAfter()
+}
+
+func (c *handlerCtx) Deadline() (time.Time, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.deadline, !c.deadline.IsZero()
+}
+
+func (c *handlerCtx) Done() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.done == nil {
+		c.done = make(chan struct{})
+		if c.err != nil {
+			close(c.done)
+		}
+	}
+	return c.done
+}
+
+func (c *handlerCtx) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err
+}
+
+func (c *handlerCtx) Value(key any) any {
+	if transport.IsTraceKey(key) {
+		return &c.trace
+	}
+	return nil
+}
+
+// AfterFunc saves each context derived from c a goroutine. See context.AfterFunc.
+func (c *handlerCtx) AfterFunc(f func()) (stop func() bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.err != nil || c.ended {
+		c.running.Go(f)
+		return func() bool { return false }
+	}
+	if c.after == nil {
+		c.after = map[*func()]struct{}{}
+	}
+	key := &f
+	c.after[key] = struct{}{}
+	return func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		_, waiting := c.after[key]
+		delete(c.after, key)
+		return waiting
+	}
+}

@@ -1,0 +1,153 @@
+package link
+
+import (
+	"encoding/binary"
+	"fmt"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/transport/wire"
+)
+
+// Two processes of one user on one host do not send each other long payload through their
+// Unix socket. The receiver copies it straight from the sender's memory, once, with
+// process_vm_readv(2).
+//
+//	client                                              server
+//	REQ, with the addresses of src and its mark  ---->
+//	                            src, then mark   <----  Pull: one system call
+//	                                             <----  RESP, with the addresses of the payload and its mark
+//	the payload, then its mark
+//	TAKEN                                        ---->  Reply returns
+//
+// A mark names one request of one connection. The sender keeps it in memory for as long as
+// the payload is lent, and clears it before the payload's memory is used for something
+// else. The receiver reads the mark after the payload. So the right mark proves that this
+// was the right process, and that the payload was still there.
+//
+// If the mark is wrong, the payload goes through the socket. So does all payload between
+// processes of different users (process.go), and all on a link once the kernel has refused
+// a copy.
+
+// A mark is a connection's nonce and a request's id.
+type mark [24]byte
+
+func newMark(nonce rfs.UUID, id wire.RequestID) (s mark) {
+	copy(s[:], nonce[:])
+	binary.LittleEndian.PutUint64(s[16:], uint64(id))
+	return s
+}
+
+// address returns where another process finds b.
+func address(b []byte) wire.Remote {
+	return wire.Remote{Addr: uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))}
+}
+
+// A copier keeps the arguments of one copy at a time, so that a copy allocates nothing.
+type copier struct {
+	local  [2]unix.Iovec
+	remote [2]unix.RemoteIovec
+	mark   mark
+}
+
+// copy fills dst from address src of l's peer, and reports whether the right mark was at
+// address markAt after that.
+func (c *copier) copy(l *link, src, markAt uint64, want mark, dst []byte) bool {
+	peer := l.process.Load()
+	if peer == nil || markAt == 0 {
+		return false
+	}
+	c.local = [2]unix.Iovec{{Base: unsafe.SliceData(dst)}, {Base: &c.mark[0]}}
+	c.local[0].SetLen(len(dst))
+	c.local[1].SetLen(len(c.mark))
+	c.remote = [2]unix.RemoteIovec{{Base: uintptr(src), Len: len(dst)}, {Base: uintptr(markAt), Len: len(c.mark)}}
+	n, err := peer.read(c.local[:], c.remote[:])
+	c.local[0].Base = nil
+	if err != nil {
+		l.process.Store(nil)
+		l.t.cfg.Log.Debug("transport: cannot copy from the peer's memory, payload goes through the socket", "peer", l.peer, "process", peer.pid, "err", err)
+	}
+	if err != nil || n != len(dst)+len(c.mark) || c.mark != want {
+		return false
+	}
+	l.t.stats.bytesIn.Add(int64(len(dst)))
+	return true
+}
+
+// copyIn fills p from the client's memory. It reports false if that did not work.
+func (r *request) copyIn(l *link, p *pull) bool {
+	r.mu.Lock()
+	lent := r.lent
+	r.mu.Unlock()
+	return p.copier.copy(l, lent.Src.Addr+uint64(p.off), lent.Dst.Addr, newMark(r.s.nonce, r.id), p.dst)
+}
+
+// offerCopy lays out a reply whose payload the client copies from this process. r.mu is held.
+func (r *request) offerCopy() {
+	r.copying, r.mark = true, newMark(r.s.nonce, r.id)
+	lent := wire.Lent{Src: address(r.push), Dst: address(r.mark[:])}
+	lent.Src.Key = uint32(len(r.push))
+	f := &r.respFrame
+	f.hdr.Flags = wire.FlagTake
+	f.payload = f.small[:wire.LentSize]
+	lent.Put(f.payload)
+}
+
+// copyPayload copies the payload of a reply from the server's memory.
+func (k *call) copyPayload(l *link, h *wire.FrameHeader, crc uint32, dst []byte) error {
+	var lent wire.Lent
+	b, err := l.rd.message(wire.LentSize)
+	if err == nil && wire.CRC(crc, b) != h.BodyCRC {
+		err = fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
+	}
+	if err == nil {
+		err = lent.Parse(b)
+	}
+	n := int(lent.Src.Key)
+	if err == nil && n > len(dst) {
+		err = fmt.Errorf("%w: a reply of %d bytes for a buffer of %d", wire.ErrFrame, n, len(dst))
+	}
+	if err != nil {
+		k.endReply(0, 0, err)
+		return err
+	}
+	f := l.newControl(wire.TypeTaken, h.ID, 0)
+	ok := l.copier.copy(l, lent.Src.Addr, lent.Dst.Addr, newMark(k.c.nonce, h.ID), dst[:n])
+	if !ok {
+		err, f.hdr.Status = errHangup, wire.StatusUnavailable
+	}
+	l.send(f, queueOnly)
+	k.endReply(h.Status, n, err) // with an error the call waits for the server to send the payload
+	return nil
+}
+
+// copied handles a TAKEN: the client has copied the payload of the reply, or it could not,
+// and the reply is sent with its payload.
+func (r *request) copied(id wire.RequestID, l *link, st wire.Status) {
+	r.mu.Lock()
+	if r.id != id || r.replyLink != l || !r.copying {
+		r.mu.Unlock()
+		return
+	}
+	r.endCopy()
+	if r.arrived = st == wire.StatusOK; !r.arrived {
+		r.lent.Takes, r.replyLink = false, nil
+	}
+	r.mu.Unlock()
+	r.sendReply(queueOnly)
+}
+
+// stopCopy ends a copy whose client will not send TAKEN any more.
+func (r *request) stopCopy() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.endCopy()
+}
+
+// endCopy notes that the client no longer copies the payload. r.mu is held.
+func (r *request) endCopy() {
+	r.copying = false
+	r.signal()
+}

@@ -1,0 +1,80 @@
+package link
+
+import (
+	"net"
+	"time"
+
+	"rfs/transport/wire"
+)
+
+// A link gets an RDMA queue pair beside its stream where both ends have a Fabric. The queue
+// pair carries all frames, and the device moves payload between the memories of the ends:
+//
+//	client                                              server
+//	REQ, with the addresses of src and dst  -- SEND -->
+//	                                   src  <-- READ --   Pull
+//	                                   dst  <-- WRITE -   Reply
+//	RESP, with the length of the payload    <-- SEND --
+//
+// The stream carries the set-up and GOAWAY, and its end shows that the peer's process
+// ended. The set-up has these steps between READY and CREDIT:
+//
+//	QPAIR with the client's offer   ---->  the server makes and connects its queue pair
+//	the client connects its own     <----  QPAIR with the server's offer; or with the reason
+//	                                       why it has none: then the stream carries all
+//	QPAIR without an offer          ---->
+//	PING of full size               <----  CREDIT, over the queue pair
+//	the link is ready               <----  PONG of full size
+
+// A Fabric makes queue pairs. Package rdma implements it.
+type Fabric interface {
+	// Rails returns the number of networks that are used side by side. Each gets two links of a Conn.
+	Rails() int
+	// Open makes one end of a link's queue pair. Only the client's end lets its peer
+	// reach memory.
+	Open(local, remote net.Addr, stream int, client bool) (QPair, error)
+	// Added returns a channel that is closed when there is a new device, address or route,
+	// with which Open may work where it failed before.
+	Added() <-chan struct{}
+}
+
+// A QPair is one end of a queue pair. Its methods may be called from any goroutine. If it has a method Narrow() error, that is
+// called on the client's end after short messages passed and long ones did not. The next queue pairs to that peer then
+// use shorter packets for a while, or the error says why not.
+type QPair interface {
+	// Offer describes this end, for the peer's Connect.
+	Offer() []byte
+	// Connect returns when this end can receive and send.
+	Connect(offer []byte) error
+	// Lend returns the address and the key by which the peer reaches b, or an error if b is
+	// not memory that can be lent.
+	Lend(b []byte) (wire.Remote, error)
+	// Post queues w behind all earlier Work. It does not wait for the peer. It reports
+	// false if the queue pair has failed; then w still belongs to the caller.
+	Post(w *Work) bool
+	// Run calls received with each message until received or the queue pair fails, and
+	// returns the reason. It still delivers messages that arrived before the failure.
+	Run(received func(msg []byte) error) error
+	// Fail makes Run return soon.
+	Fail()
+	// Drain waits until all posted Work is done, but for no longer than limit.
+	Drain(limit time.Duration)
+	// Close destroys the queue pair, after Run has returned or if Run was never called.
+	// From then on neither the device nor the peer touches memory. Close then calls Done
+	// for all Work that is left.
+	Close() error
+}
+
+// Work is one task of a queue pair: either it reads payload from the peer's memory, or it
+// sends a message, after it has written payload, if any, to the peer's memory.
+type Work struct {
+	Next    *Work     // for the queue pair's use
+	Message [3][]byte // its pieces have at most transport.MaxMessage bytes together; no pieces: a READ
+	Payload []byte    // the device has it until Done
+	Remote  wire.Remote
+	Owner   WorkOwner
+}
+
+// A WorkOwner hears once of each Work that Post accepted, when the memory belongs to the
+// owner again. Work with an error may have been done all the same.
+type WorkOwner interface{ Done(w *Work, err error) }

@@ -1,0 +1,106 @@
+package link
+
+import (
+	"net"
+	"net/netip"
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A gate bounds how many peers are unauthenticated at once. While it is full, a newcomer
+// displaces the oldest peer of the source that has the most, so that no source can keep
+// the others out. A source is an IPv4 address, an IPv6 network of 64 bits, or, on a Unix
+// socket, a user.
+type gate struct {
+	mu    sync.Mutex
+	limit int
+	in    []*newcomer // the oldest first
+}
+
+type newcomer struct {
+	nc     net.Conn
+	source string
+}
+
+// enter lets a peer in, and returns nil when there is no room for its source.
+func (g *gate) enter(nc net.Conn) *newcomer {
+	n := &newcomer{nc, source(nc)}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.in) >= g.limit && !g.displace(n.source) {
+		return nil
+	}
+	g.in = append(g.in, n)
+	return n
+}
+
+// displace cuts off the oldest peer of the source that has the most, if that source then
+// still has at least as many as the newcomer's source. It reports whether it did. g.mu is held.
+func (g *gate) displace(by string) bool {
+	have, most := map[string]int{}, 0
+	for _, n := range g.in {
+		have[n.source]++
+		most = max(most, have[n.source])
+	}
+	if most <= have[by]+1 {
+		return false
+	}
+	for i, n := range g.in {
+		if have[n.source] == most {
+			_ = n.nc.SetDeadline(time.Unix(1, 0)) // its goroutine closes it
+			g.in = append(g.in[:i], g.in[i+1:]...)
+			return true
+		}
+	}
+	return false
+}
+
+// leave removes a peer that is authenticated, or gone.
+func (g *gate) leave(n *newcomer) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for i, x := range g.in {
+		if x == n {
+			g.in = append(g.in[:i], g.in[i+1:]...)
+			return
+		}
+	}
+}
+
+// source returns the key by which the gate counts a peer.
+func source(nc net.Conn) string {
+	if uc, ok := nc.(*net.UnixConn); ok {
+		if c := peerCred(uc); c != nil {
+			return strconv.Itoa(int(c.Uid))
+		}
+		return "unix"
+	}
+	from, err := netip.ParseAddrPort(nc.RemoteAddr().String())
+	if err != nil {
+		return nc.RemoteAddr().String()
+	}
+	at := from.Addr().Unmap().WithZone("")
+	if at.Is6() {
+		if net64, err := at.Prefix(64); err == nil {
+			return net64.String()
+		}
+	}
+	return at.String()
+}
+
+// peerCred returns the process and the user that connected, as the kernel knows them, or nil.
+func peerCred(uc *net.UnixConn) (cred *unix.Ucred) {
+	raw, err := uc.SyscallConn()
+	if err != nil {
+		return nil
+	}
+	_ = raw.Control(func(fd uintptr) {
+		if c, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			cred = c
+		}
+	})
+	return cred
+}

@@ -1,0 +1,105 @@
+package link
+
+import (
+	"errors"
+	"fmt"
+
+	"rfs"
+	"rfs/transport/wire"
+)
+
+// A Key is a cluster key: a secret that peers prove to have, and the role that it gives them.
+type Key struct {
+	Secret []byte // at least 16 random bytes
+	Role   rfs.KeyRole
+}
+
+// ownKey is a Key of this process, with the id by which a HELLO lists it.
+type ownKey struct {
+	Key
+	id wire.KeyID
+}
+
+// keyring has the keys of a process, the preferred one first. If it is empty, TLS alone
+// authenticates peers.
+type keyring []ownKey
+
+func newKeyring(keys []Key) (keyring, error) {
+	var ring keyring
+	for _, k := range keys {
+		if len(k.Secret) < minKey {
+			return nil, fmt.Errorf("tcp: cluster key of %d bytes: want at least %d random ones", len(k.Secret), minKey)
+		}
+		ring = append(ring, ownKey{k, rfs.KeyID(k.Secret)})
+	}
+	if len(ring) > wire.MaxKeys {
+		return nil, fmt.Errorf("tcp: %d cluster keys: at most %d", len(ring), wire.MaxKeys)
+	}
+	return ring, nil
+}
+
+// offered returns the keys that a HELLO lists: those with the role of the first one.
+// So a server that dials another never accepts a proof made with a key that clients have.
+func (r keyring) offered() keyring {
+	var same keyring
+	for _, k := range r {
+		if k.Role == r[0].Role {
+			same = append(same, k)
+		}
+	}
+	return same
+}
+
+func (r keyring) find(id wire.KeyID) (ownKey, bool) {
+	for _, k := range r {
+		if k.id == id {
+			return k, true
+		}
+	}
+	return ownKey{}, false
+}
+
+// outdated reports whether there is a newer key of the same role.
+func (r keyring) outdated(k ownKey) bool {
+	for _, newer := range r {
+		if newer.Role == k.Role {
+			return newer.id != k.id
+		}
+	}
+	return false
+}
+
+// common returns the first key of the client that the server has too. Clients of the first
+// release list no keys. They have one, which is the oldest member key of the server.
+func (r keyring) common(h *wire.Hello) (ownKey, bool) {
+	if len(r) == 0 {
+		return ownKey{}, true
+	}
+	if h.Features&wire.FeatureKeys == 0 {
+		for i := len(r) - 1; i >= 0; i-- {
+			if r[i].Role.IsMember() {
+				return r[i], true
+			}
+		}
+		return ownKey{}, false
+	}
+	for _, id := range h.Keys {
+		if k, ok := r.find(id); ok {
+			return k, true
+		}
+	}
+	return ownKey{}, false
+}
+
+// SetKeys replaces the keys while connections are up. A server closes links that were set
+// up with a removed key, within Config.Keepalive, and their clients dial again with another.
+func (t *Transport) SetKeys(keys []Key) error {
+	ring, err := newKeyring(keys)
+	if err == nil && len(ring) == 0 {
+		err = errors.New("tcp: no cluster key")
+	}
+	if err == nil {
+		t.keys.Store(&ring)
+	}
+	return err
+}

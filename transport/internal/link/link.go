@@ -1,0 +1,301 @@
+package link
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/transport/wire"
+)
+
+// link is one stream to a peer, with an RDMA queue pair beside it where both ends have
+// a device. A reader goroutine runs it (run); a writer goroutine writes what no sender
+// could write by itself.
+type link struct {
+	t      *Transport
+	nc     net.Conn
+	qp     QPair           // nil: the stream carries all
+	raw    syscall.RawConn // nil under TLS
+	unix   bool
+	peer   string // for messages
+	ep     endpoint
+	stream int        // number of the link within its Conn
+	key    wire.KeyID // the cluster key of both ends
+
+	// Of the client's end.
+	cookie    uint64          // names the session that the server had for this link
+	confirmed chan struct{}   // closed when the queue pair has carried CREDIT, and then packets of full size both ways
+	probing   bool            // CREDIT came, and a PONG has to come
+	added     <-chan struct{} // closed when there is a new device since this link was set up
+
+	server *server // of the server's end
+
+	process atomic.Pointer[process] // the peer on this host whose memory may be read; or nil
+
+	// Of the reader.
+	rd     reader
+	hdr    wire.FrameHeader // of the frame being received
+	copier copier
+
+	dead       atomic.Bool
+	draining   atomic.Bool   // the server is stopping: no new calls
+	gone       chan struct{} // closed when nothing of the link runs any more
+	wakeWriter chan struct{} // a token gives the writer goroutine the batch
+
+	// Of the keepalive.
+	timer       *time.Timer
+	lastReads   uint64 // reader.reads at the last tick
+	silentTicks int    // ticks without a read
+
+	mu           sync.Mutex
+	idle         sync.Cond // signalled when nobody writes to a dead link any more
+	head, tail   *frame    // the queue
+	queued       int
+	writing      bool   // a goroutine owns the batch
+	spareControl *frame // control frames to use again
+	err          error  // why the link is dead
+	closed       bool   // the stream is closed too
+
+	// The batch being written, owned by the goroutine that set writing.
+	batch    *frame
+	iovs     []unix.Iovec
+	next     int // first of iovs that is not wholly written
+	blocking bool
+	werr     error
+	rawFn    func(fd uintptr) bool // writev
+	iovArray [batchIOVs]unix.Iovec
+}
+
+// An endpoint handles the frames that a link receives. It is a Conn or a session.
+type endpoint interface {
+	// receive handles one frame, whose body it reads from l. An error ends the link.
+	receive(l *link, h *wire.FrameHeader) error
+	goaway(l *link, g wire.Goaway)
+	// linkGone is called last, when the link no longer reads from or writes to lent memory.
+	linkGone(l *link)
+}
+
+const (
+	maxQueued  = 8192 // frames; a longer queue means that the peer asks and does not read
+	batchIOVs  = 64
+	batchBytes = 1 << 20
+	readBuffer = 16 << 10
+	// unixBuffer has room for a whole shard, so that the socket wakes its writer less often:
+	// a fifth less CPU than with the system's default of 208 KiB.
+	unixBuffer = 1 << 20
+)
+
+var (
+	errDead     = errors.New("peer is silent")
+	errQueue    = errors.New("peer does not read what it asked for")
+	errHangup   = errors.New("this end hung up")
+	errOutdated = errors.New("the cluster key of the link was removed, or TLS is required now")
+)
+
+func (t *Transport) newLink(nc net.Conn, qp QPair, ep endpoint) *link {
+	l := &link{t: t, nc: nc, qp: qp, ep: ep, unix: isUnix(nc), gone: make(chan struct{}), wakeWriter: make(chan struct{}, 1)}
+	l.idle.L = &l.mu
+	if sc, ok := nc.(syscall.Conn); ok {
+		l.raw, _ = sc.SyscallConn()
+	}
+	l.rawFn = l.writev
+	if uc, ok := nc.(*net.UnixConn); ok {
+		_ = uc.SetWriteBuffer(unixBuffer) // the system may allow less
+	}
+	if qp != nil {
+		l.rd.nc = endOfMessage{}
+	} else {
+		l.rd = reader{nc: nc, buf: make([]byte, readBuffer)}
+	}
+	return l
+}
+
+func isUnix(nc net.Conn) bool {
+	_, ok := nc.(*net.UnixConn)
+	return ok
+}
+
+func (l *link) carrier() string {
+	switch {
+	case l.qp != nil:
+		return "rdma"
+	case l.unix:
+		return "unix"
+	}
+	return "tcp"
+}
+
+// gauge returns the count of links that are up on the same carrier.
+func (l *link) gauge() *atomic.Int64 {
+	switch l.carrier() {
+	case "rdma":
+		return &l.t.stats.linksRDMA
+	case "unix":
+		return &l.t.stats.linksUnix
+	}
+	return &l.t.stats.linksTCP
+}
+
+// run reads from the link until it breaks, then tells the owners of all frames and the endpoint.
+func (l *link) run() {
+	l.gauge().Add(1)
+	var beside sync.WaitGroup
+	if l.qp != nil {
+		beside.Go(l.watchStream)
+	} else {
+		beside.Go(func() {
+			for range l.wakeWriter {
+				l.flush(nil, true)
+			}
+		})
+	}
+	l.mu.Lock()
+	l.timer = time.AfterFunc(l.t.cfg.Keepalive, l.tick)
+	l.mu.Unlock()
+
+	if l.qp != nil {
+		l.fail(l.qp.Run(l.receiveMessage))
+		if err := l.qp.Close(); err != nil {
+			l.t.cfg.Log.Error("transport: could not close a queue pair", "peer", l.peer, "err", err)
+		}
+	} else {
+		l.fail(l.read())
+	}
+	l.timer.Stop()
+	left := l.stopWriting()
+	close(l.wakeWriter)
+	beside.Wait()
+	for f := left; f != nil; {
+		f = l.notifyOwner(f, l.err)
+	}
+	l.gauge().Add(-1)
+	l.ep.linkGone(l)
+	close(l.gone)
+}
+
+// stopWriting waits until no goroutine writes, and returns the rest of the queue.
+func (l *link) stopWriting() *frame {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.writing {
+		l.idle.Wait()
+	}
+	left := l.head
+	l.head, l.tail = nil, nil
+	return left
+}
+
+// drain waits until the queue is written, but for no longer than limit.
+func (l *link) drain(limit time.Duration) {
+	if l.qp != nil {
+		l.qp.Drain(limit)
+		return
+	}
+	defer time.AfterFunc(limit, func() { l.fail(errHangup) }).Stop()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.writing {
+		l.idle.Wait()
+	}
+}
+
+// fail ends the link: its reader and its writer return soon.
+func (l *link) fail(err error) {
+	l.mu.Lock()
+	hangUp := !l.closed
+	l.closed = true
+	l.mu.Unlock()
+	l.markDead(err)
+	if !hangUp {
+		return
+	}
+	_ = l.nc.Close()
+	if l.qp != nil {
+		l.qp.Fail()
+	}
+}
+
+// closeUnused ends a link that never ran.
+func (l *link) closeUnused() {
+	_ = l.nc.Close()
+	if l.qp != nil {
+		_ = l.qp.Close()
+	}
+}
+
+// writeFailed ends the link after a failed write. The reader goes on for CancelWait:
+// the peer may have sent replies, or its reason, before it went.
+func (l *link) writeFailed(err error) {
+	l.markDead(err)
+	_ = l.nc.SetReadDeadline(time.Now().Add(l.t.cfg.CancelWait))
+}
+
+// markDead notes why the link ends, once, and stops all writing.
+func (l *link) markDead(err error) {
+	l.mu.Lock()
+	first := l.err == nil
+	if first {
+		l.err = err
+		l.dead.Store(true)
+	}
+	l.mu.Unlock()
+	if !first || errors.Is(err, errHangup) {
+		return
+	}
+	l.t.stats.linkErrors.Add(1)
+	if errors.Is(err, wire.ErrCRC) || errors.Is(err, wire.ErrMagic) || errors.Is(err, wire.ErrFrame) || errors.Is(err, wire.ErrVersion) {
+		l.t.stats.badFrames.Add(1)
+		l.t.cfg.Log.Warn("transport: link dropped: bad frame", "peer", l.peer, "carrier", l.carrier(), "err", err)
+		return
+	}
+	l.t.cfg.Log.Debug("transport: link ended", "peer", l.peer, "carrier", l.carrier(), "err", err)
+}
+
+// closedByPeer reports whether the link ended because the peer, or the peer's kernel, closed it.
+func (l *link) closedByPeer() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, err := range []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE} {
+		if errors.Is(l.err, err) {
+			return true
+		}
+	}
+	return false
+}
+
+// tick runs each Keepalive: it pings a silent peer, and fails the link of one that stays silent.
+func (l *link) tick() {
+	if l.dead.Load() {
+		return
+	}
+	if l.outdated() {
+		l.fail(errOutdated)
+		return
+	}
+	if n := l.rd.reads.Load(); n != l.lastReads {
+		l.lastReads, l.silentTicks = n, 0
+	} else {
+		l.silentTicks++
+	}
+	dead := l.t.cfg.Dead
+	if l.qp != nil {
+		dead *= 6 // a PONG waits behind payload; and if the host is gone, the device reports the unanswered PING
+	}
+	if time.Duration(l.silentTicks)*l.t.cfg.Keepalive >= dead {
+		l.fail(fmt.Errorf("%w for %v", errDead, dead))
+		return
+	}
+	if l.silentTicks > 0 {
+		l.sendControl(wire.TypePing, 0, queueOnly)
+	}
+	l.mu.Lock()
+	l.timer.Reset(l.t.cfg.Keepalive)
+	l.mu.Unlock()
+}

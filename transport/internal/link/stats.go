@@ -1,0 +1,44 @@
+package link
+
+import (
+	"sync/atomic"
+)
+
+// Stats counts the work of a Transport since it was made.
+type Stats struct {
+	LinksTCP, LinksUnix int64 // up now
+	LinksRDMA           int64
+	Clients             int64 // that the server side remembers
+	FramesIn, FramesOut int64
+	BytesIn, BytesOut   int64
+	Calls, Served       int64 // calls made as client, requests served as server
+	Resent              int64 // requests sent again after a link broke
+	Duplicates          int64 // requests received that the server knew already
+	Executed            int64 // of Duplicates: executed again, because their pushed payload was lost
+	Cancels             int64
+	CreditWaits         int64 // calls that waited for the server's credits
+	LinkErrors          int64 // links that ended with an error
+	BadFrames           int64 // of LinkErrors: a checksum did not match, or a frame was malformed
+	Refused             int64 // handshakes that the server side refused
+	Panics              int64 // of handlers
+}
+
+type counters struct {
+	linksTCP, linksUnix, linksRDMA, framesIn, framesOut, bytesIn, bytesOut, calls, served, resent, duplicates,
+	executed, cancels, creditWaits, linkErrors, badFrames, refused, panics atomic.Int64
+}
+
+// Stats returns the counts so far.
+func (t *Transport) Stats() Stats {
+	c := &t.stats
+	t.mu.Lock()
+	clients := len(t.sessions)
+	t.mu.Unlock()
+	return Stats{
+		LinksTCP: c.linksTCP.Load(), LinksUnix: c.linksUnix.Load(), LinksRDMA: c.linksRDMA.Load(), Clients: int64(clients),
+		FramesIn: c.framesIn.Load(), FramesOut: c.framesOut.Load(), BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
+		Calls: c.calls.Load(), Served: c.served.Load(), Resent: c.resent.Load(), Duplicates: c.duplicates.Load(),
+		Executed: c.executed.Load(), Cancels: c.cancels.Load(), CreditWaits: c.creditWaits.Load(),
+		LinkErrors: c.linkErrors.Load(), BadFrames: c.badFrames.Load(), Refused: c.refused.Load(), Panics: c.panics.Load(),
+	}
+}

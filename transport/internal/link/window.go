@@ -1,0 +1,154 @@
+package link
+
+import (
+	"context"
+	"sync"
+
+	"rfs/transport/wire"
+)
+
+// window counts a client's use of the credits that its server granted: requests and
+// payload bytes that may be under way. It also hands out the channels.
+type window struct {
+	mu         sync.Mutex
+	grant      wire.Grant
+	messages   uint32 // in use
+	bytes      uint64
+	channels   []uint16 // free ones; the one freed last is used first
+	next       uint16   // first channel that was never used
+	head, tail *waiter  // served in this order
+	spare      *waiter  // to use again
+}
+
+// waiter is a caller that waits for credits.
+type waiter struct {
+	next    *waiter
+	bytes   uint64
+	channel uint16
+	ready   chan struct{}
+}
+
+// acquire reserves cost bytes and a channel, first come first served. waited reports
+// whether it had to wait; ok is false when ctx or closed ended the wait.
+func (w *window) acquire(ctx context.Context, cost uint64, closed <-chan struct{}) (channel uint16, waited, ok bool) {
+	w.mu.Lock()
+	if w.head == nil && w.fits(cost) {
+		channel = w.reserve(cost)
+		w.mu.Unlock()
+		return channel, false, true
+	}
+	x := w.enqueue(cost)
+	w.mu.Unlock()
+	removed := false
+	select {
+	case <-x.ready:
+	case <-ctx.Done():
+		removed = w.remove(x)
+	case <-closed:
+		removed = w.remove(x)
+	}
+	if removed {
+		return 0, true, false
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	channel = x.channel
+	x.next, w.spare = w.spare, x
+	return channel, true, true
+}
+
+// fits reports whether the grant has room for one more request of cost bytes. A request
+// that is larger than the whole grant fits when nothing else is under way.
+func (w *window) fits(cost uint64) bool {
+	return w.messages < w.grant.Messages && (w.bytes == 0 || w.bytes+cost <= w.grant.Bytes)
+}
+
+// reserve takes the credits and returns a free channel. w.mu is held.
+func (w *window) reserve(cost uint64) uint16 {
+	w.messages++
+	w.bytes += cost
+	if n := len(w.channels); n > 0 {
+		ch := w.channels[n-1]
+		w.channels = w.channels[:n-1]
+		return ch
+	}
+	w.next++
+	return w.next - 1
+}
+
+// release gives a channel and its credits back.
+func (w *window) release(channel uint16, cost uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.messages--
+	w.bytes -= cost
+	w.channels = append(w.channels, channel)
+	w.wakeWaiters()
+}
+
+// update replaces the grant, unless a later one of the same server has overtaken it.
+func (w *window) update(g wire.Grant) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if g.Cookie == w.grant.Cookie && int32(g.Serial-w.grant.Serial) <= 0 {
+		return
+	}
+	g.Messages = min(g.Messages, maxMessages)
+	w.grant = g
+	w.wakeWaiters()
+}
+
+// wakeWaiters serves waiters as far as the grant has room. w.mu is held.
+func (w *window) wakeWaiters() {
+	for w.head != nil && w.fits(w.head.bytes) {
+		x := w.head
+		w.head = x.next
+		if w.head == nil {
+			w.tail = nil
+		}
+		x.channel = w.reserve(x.bytes)
+		x.ready <- struct{}{}
+	}
+}
+
+// enqueue adds a waiter. w.mu is held.
+func (w *window) enqueue(cost uint64) *waiter {
+	x := w.spare
+	if x != nil {
+		w.spare = x.next
+	} else {
+		x = &waiter{ready: make(chan struct{}, 1)}
+	}
+	x.next, x.bytes = nil, cost
+	if w.tail == nil {
+		w.head = x
+	} else {
+		w.tail.next = x
+	}
+	w.tail = x
+	return x
+}
+
+// remove takes x out of the queue. It reports false if x was served meanwhile.
+func (w *window) remove(x *waiter) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var prev *waiter
+	for at := w.head; at != nil; prev, at = at, at.next {
+		if at != x {
+			continue
+		}
+		if prev == nil {
+			w.head = x.next
+		} else {
+			prev.next = x.next
+		}
+		if w.tail == x {
+			w.tail = prev
+		}
+		w.wakeWaiters() // the waiter behind x may need less
+		return true
+	}
+	<-x.ready
+	return false
+}
