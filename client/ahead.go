@@ -2,10 +2,10 @@ package client
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 
+	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
 )
 
@@ -27,11 +27,10 @@ type ahead struct {
 	of      *stream
 	ino     *inode
 	stripe  uint32
-	ready   chan struct{} // closed when r or err is set
-	r       *fetch
-	err     error
-	users   int  // readers that copy from it, and the fetch itself
-	dropped bool // the last user frees it
+	ready   chan struct{}   // closed when the fetch has ended
+	r       *stripeio.Fetch // nil if it failed
+	users   int             // readers that copy from it, and the fetch itself
+	dropped bool            // the last user frees it
 }
 
 const (
@@ -102,23 +101,14 @@ func (s *stream) begin(ino *inode, stripe uint32, size int64) bool {
 	return true
 }
 
-// errNoRoom means that there is no memory to read ahead.
-var errNoRoom = errors.New("no memory to read ahead")
-
 func (a *ahead) fetch(n int) {
 	fs := a.ino.fs
-	ctx, done := fs.callContext(fs.ctx)
+	ctx, done := fs.work.Call(fs.ctx)
 	defer done()
-	r, err := a.ino.newFetch(ctx, true, a.stripe, 0, n)
-	if err == nil {
-		if err = r.run(ctx); err != nil {
-			r.free()
-			r = nil
-		}
-	}
+	r := a.ino.stripes.ReadAhead(ctx, a.stripe, n, fs.aheadShare, fs.evictAhead)
 	a.ino.mu.Lock()
 	defer a.ino.mu.Unlock()
-	a.r, a.err = r, err
+	a.r = r
 	close(a.ready)
 	if r != nil && !a.dropped {
 		fs.aheadStripes.add(a)
@@ -126,27 +116,15 @@ func (a *ahead) fetch(n int) {
 	a.leave()
 }
 
-// reserveAhead reserves n bytes of aheadShare. If need be it frees the stripes that were read ahead first.
-func (fs *FS) reserveAhead(n int64) error {
-	for !fs.aheadShare.TryAcquire(n) {
-		a := fs.aheadStripes.removeOldest()
-		if a == nil {
-			return errNoRoom
-		}
+// evictAhead frees the stripe that was read ahead first, and reports whether there was one.
+func (fs *FS) evictAhead() bool {
+	a := fs.aheadStripes.removeOldest()
+	if a != nil {
 		a.ino.mu.Lock()
+		defer a.ino.mu.Unlock()
 		a.of.remove(a)
-		a.ino.mu.Unlock()
 	}
-	return nil
-}
-
-// dropAhead frees all read-ahead.
-func (fs *FS) dropAhead() {
-	for a := fs.aheadStripes.removeOldest(); a != nil; a = fs.aheadStripes.removeOldest() {
-		a.ino.mu.Lock()
-		a.of.remove(a)
-		a.ino.mu.Unlock()
-	}
+	return a != nil
 }
 
 // aheadList has the stripes that were read ahead, oldest first.
@@ -184,7 +162,7 @@ func (l *aheadList) remove(a *ahead) {
 func (a *ahead) leave() {
 	a.users--
 	if a.users == 0 && a.dropped && a.r != nil {
-		a.r.free()
+		a.r.Free()
 		a.r = nil
 	}
 }
@@ -228,28 +206,16 @@ func (f *File) readFromAhead(ctx context.Context, stripe uint32, in int64, p []b
 	select {
 	case <-a.ready:
 	case <-ctx.Done():
-		err = ended(ctx)
+		err = context.Cause(ctx)
 	}
 	ino.mu.Lock()
-	good := err == nil && a.err == nil && a.r.holds(in, len(p)) && gen == ino.readGens && ino.fs.leaseHolds()
+	good := err == nil && a.r != nil && gen == ino.readGens && ino.fs.leaseHolds()
 	ino.mu.Unlock()
-	if good = good && !a.r.absent(in, len(p), ino.mustHave(stripe)); good {
-		a.r.copyTo(p, in)
-		ino.fs.stats.hits.inc()
+	if good = good && a.r.Read(in, p, ino.mustHave(stripe)); good {
+		ino.fs.counts.Hits.Inc()
 	}
 	ino.mu.Lock()
 	a.leave()
 	ino.mu.Unlock()
 	return good, err
-}
-
-// holds says whether the fetch has file range [in, in+n) of its stripe.
-func (r *fetch) holds(in int64, n int) bool {
-	for i := range r.pieces {
-		pc := &r.pieces[i]
-		if off, end := shardRange(r.ino.layout, in, n, uint8(i)); off < end && (off < pc.off || end > pc.end) {
-			return false
-		}
-	}
-	return true
 }

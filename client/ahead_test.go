@@ -16,8 +16,8 @@ func TestReadAheadWithLittleMemory(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newModel(t, 4, 2, 64<<10, 16<<10, 12)
-			for _, s := range c.stores {
-				s.take(wire.OpRead, fast)
+			for _, s := range c.Stores {
+				s.Take(wire.OpRead, fast)
 			}
 			fs := c.client(Config{Memory: 8 << 20})
 			data := randomBytes(seed, size)

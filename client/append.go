@@ -38,7 +38,7 @@ func (a *appends) takeTurn(ctx context.Context) error {
 	case a.turn <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return ended(ctx)
+		return context.Cause(ctx)
 	}
 }
 
@@ -137,7 +137,7 @@ func (ino *inode) awaitPlaced(ctx context.Context) error {
 // append goes on when its caller gives up, with a copy of p.
 func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, int, error) {
 	fs := ino.fs
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	locked := ino.lockAppends(ctx)
 	var off int64
@@ -164,7 +164,7 @@ func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, i
 	case <-appended:
 		return off, n, err
 	case <-ctx.Done():
-		return 0, 0, ended(ctx)
+		return 0, 0, context.Cause(ctx)
 	}
 }
 

@@ -13,20 +13,13 @@ import (
 	"rfs/transport/wire"
 )
 
-// take has a target serve its requests of one kind one after the other, in d each.
-func (t *modelTarget) take(op wire.Op, d time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.takes = map[wire.Op]time.Duration{op: d}
-}
-
 // reads counts the READs that each target has got, in the order of the map.
 func (c *model) reads() (n []int) {
-	for _, x := range c.m.Targets {
-		s := c.stores[x.ID]
-		s.mu.Lock()
-		n = append(n, s.calls[wire.OpRead])
-		s.mu.Unlock()
+	for _, x := range c.Map.Targets {
+		s := c.Stores[x.ID]
+		s.Mu.Lock()
+		n = append(n, s.Calls[wire.OpRead])
+		s.Mu.Unlock()
 	}
 	return n
 }
@@ -59,8 +52,8 @@ func startJobs(t *testing.T, c *model, n, size int) *jobs {
 	}
 	write(t, j.f[0], j.data, 0)
 	syncFile(t, j.f[0])
-	for _, s := range c.stores {
-		s.take(wire.OpRead, fast)
+	for _, s := range c.Stores {
+		s.Take(wire.OpRead, fast)
 	}
 	return j
 }
@@ -129,11 +122,11 @@ func TestReadsGoAroundASlowTarget(t *testing.T) {
 				c := newModel(t, x.k, x.m, 64<<10, 16<<10, 6)
 				j := startJobs(t, c, x.jobs, x.size)
 				even := j.run(t, 100*time.Millisecond)
-				one := c.stores[c.m.Targets[0].ID]
-				one.take(wire.OpRead, lame)
+				one := c.Stores[c.Map.Targets[0].ID]
+				one.Take(wire.OpRead, lame)
 				j.run(t, 400*time.Millisecond)
 				slow := j.run(t, 400*time.Millisecond)
-				one.take(wire.OpRead, fast)
+				one.Take(wire.OpRead, fast)
 				j.run(t, time.Second)
 				again := j.run(t, 100*time.Millisecond)
 				if even.around > even.n/50 || again.around > again.n/50 {
@@ -159,8 +152,8 @@ func TestNoReadGoesAroundWhenMostTargetsAreSlow(t *testing.T) {
 		c := newModel(t, 4, 2, 64<<10, 16<<10, 6)
 		j := startJobs(t, c, 16, 4096)
 		j.run(t, 100*time.Millisecond)
-		for n := range c.m.Targets {
-			c.stores[c.m.Targets[n].ID].take(wire.OpRead, lame)
+		for n := range c.Map.Targets {
+			c.Stores[c.Map.Targets[n].ID].Take(wire.OpRead, lame)
 			if n < 2 {
 				continue
 			}

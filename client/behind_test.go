@@ -24,8 +24,8 @@ func startNeighbours(t *testing.T, memory int64, n int) *neighbours {
 	for i := range 2 * n {
 		b.files[i%2] = append(b.files[i%2], create(t, b.fs, fmt.Sprint(i)))
 	}
-	for _, s := range c.stores {
-		s.take(wire.OpPrepare, fast)
+	for _, s := range c.Stores {
+		s.Take(wire.OpPrepare, fast)
 	}
 	return b
 }
@@ -33,7 +33,7 @@ func startNeighbours(t *testing.T, memory int64, n int) *neighbours {
 // run has the programs write for a time. It returns the MiB/s of both kinds, and the longest write of those without the target.
 func (b *neighbours) run(t *testing.T, d time.Duration) (rate [2]float64, longest time.Duration) {
 	t.Helper()
-	first, p, began := b.c.m.Targets[0].ID, randomBytes(1, 256<<10), time.Now()
+	first, p, began := b.c.Map.Targets[0].ID, randomBytes(1, 256<<10), time.Now()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for kind := range b.files {
@@ -43,7 +43,7 @@ func (b *neighbours) run(t *testing.T, d time.Duration) (rate [2]float64, longes
 				for time.Since(began) < d {
 					for {
 						*at++
-						if _, slot, err := b.c.m.Slot(f.ino.layout, *at); err != nil || slot.Names(first) == (kind == 0) {
+						if _, slot, err := b.c.Map.Slot(f.ino.layout, *at); err != nil || slot.Names(first) == (kind == 0) {
 							break
 						}
 					}
@@ -79,22 +79,14 @@ func TestWritersBesideASlowTarget(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := startNeighbours(t, 64<<20, 4)
-				first := b.c.stores[b.c.m.Targets[0].ID]
+				first := b.c.Stores[b.c.Map.Targets[0].ID]
 				even, _ := b.run(t, 100*time.Millisecond)
-				first.take(wire.OpPrepare, x.takes)
+				first.Take(wire.OpPrepare, x.takes)
 				slow, longest := b.run(t, 250*time.Millisecond)
 				if slow[1] < even[1]*3/4 || longest > 10*lame {
 					t.Errorf("%.0f MiB/s beside the target, %.0f before it was slow; the longest write took %v", slow[1], even[1], longest)
 				}
-				first.take(wire.OpPrepare, fast)
-				if testing.Verbose() { // the figures of docs/performance.md
-					all := startNeighbours(t, 64<<20, 4)
-					all.fs.owing.most = 1 << 40
-					all.c.stores[all.c.m.Targets[0].ID].take(wire.OpPrepare, x.takes)
-					t.Log("the same, where a target may hold up all:")
-					all.run(t, 250*time.Millisecond)
-					all.c.stores[all.c.m.Targets[0].ID].take(wire.OpPrepare, fast)
-				}
+				first.Take(wire.OpPrepare, fast)
 			})
 		})
 	}

@@ -14,8 +14,8 @@ import (
 // targets of these say yes and keep nothing.
 
 func nullTargets(c *model) {
-	for _, s := range c.stores {
-		s.answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	for _, s := range c.Stores {
+		s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 			return wire.StatusOK, nil, op != wire.OpRead
 		}
 	}
@@ -131,14 +131,14 @@ func BenchmarkTruncate(b *testing.B) {
 
 // served returns how many requests the targets have got, but for COMMITs, which the client sends when it likes.
 func (c *model) served() (n int) {
-	for _, s := range c.stores {
-		s.mu.Lock()
-		for op, calls := range s.calls {
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		for op, calls := range s.Calls {
 			if op != wire.OpCommit {
 				n += calls
 			}
 		}
-		s.mu.Unlock()
+		s.Mu.Unlock()
 	}
 	return n
 }

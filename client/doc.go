@@ -12,14 +12,6 @@
 //	File.Sync         SYNC to each target touched since the last; then size and
 //	                  mtime to the metadata service
 //
-// A stripe's buffer has the layout of the shards on the targets, with one arena buffer a
-// data shard, so that the client lends it to the transport in place:
-//
-//	file     | a0 | a1 | a2 | a3 | b0 | b1 | b2 | b3 | ...      cells of 128 KiB
-//	shard 0  | a0 | b0 | ...            with the exact extents that were written;
-//	shard 1  | a1 | b1 | ...            a buffer covers only a window of its shard
-//	...                                 while little of it is dirty
-//
 // # Cache and consistency
 //
 // A file open on one client is cached there, write-back, by exact byte extents.

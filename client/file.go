@@ -130,7 +130,7 @@ func (f *File) Flush(ctx context.Context) error {
 	if f.hold(false) {
 		return nil
 	}
-	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.awaitPages(ctx))
+	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.stripes.AwaitPages(ctx))
 }
 
 // Sync makes all bytes of the file durable that any client has written, and reports its size and mtime to the metadata service.
@@ -141,7 +141,7 @@ func (f *File) Sync(ctx context.Context) error {
 	}
 	err := f.report(f.ino.sync(ctx, true))
 	if err == nil {
-		err = f.ino.awaitPages(ctx)
+		err = f.ino.stripes.AwaitPages(ctx)
 	}
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
@@ -262,7 +262,7 @@ func (f *File) close(ctx context.Context) error {
 	f.closed = true
 	f.ahead.drop()
 	ino.mu.Unlock()
-	if err != nil && ino.owed.Load() {
+	if err != nil && ino.stripes.Owed.Load() {
 		ino.fs.finish(f)
 		return err
 	}

@@ -109,10 +109,10 @@ func TestSmallFileCostsOneDataShard(t *testing.T) {
 	write(t, f, want, 0)
 	syncFile(t, f)
 	prepares := 0
-	for _, s := range c.stores {
-		s.mu.Lock()
-		prepares += s.calls[wire.OpPrepare]
-		s.mu.Unlock()
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		prepares += s.Calls[wire.OpPrepare]
+		s.Mu.Unlock()
 	}
 	if prepares != 3 {
 		t.Errorf("%d PREPAREs, want 3", prepares)
@@ -183,7 +183,7 @@ func runHistory(t *testing.T, c *model, f *File, r *rand.Rand, seed uint64) {
 			want = append(want, randomBytes(uint64(step), n%5000)...)
 		case op < 19 && step > 150 && killed < 1 && seed%2 == 1:
 			killed++
-			c.kill(c.m.Targets[r.IntN(len(c.m.Targets))].ID)
+			c.Kill(c.Map.Targets[r.IntN(len(c.Map.Targets))].ID)
 		}
 	}
 	check(t, f, want, 50_000)
@@ -201,11 +201,11 @@ func TestReadTakesBackAWriteUnderWay(t *testing.T) {
 	write(t, f, want, 0)
 	syncFile(t, f)
 	_, late := c.targetOf(f.Inode(), 0, 1)
-	late.mu.Lock()
-	late.answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
-		return wire.StatusUnavailable, nil, op == wire.OpPrepare && late.floors[h.Key].IsZero() // until the leader has asked it
+	late.Mu.Lock()
+	late.Answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
+		return wire.StatusUnavailable, nil, op == wire.OpPrepare && late.Floors[h.Key].IsZero() // until the leader has asked it
 	}
-	late.mu.Unlock()
+	late.Mu.Unlock()
 	p := randomBytes(2, 20_000) // of shards 0 and 1
 	write(t, f, p, 1000)
 	copy(want[1000:], p)
@@ -232,53 +232,16 @@ func TestTargetsLost(t *testing.T) {
 	write(t, f, []byte("overlay"), 300_000)
 	copy(want[300_000:], "overlay")
 	syncFile(t, f)
-	c.kill(c.m.Targets[0].ID)
+	c.Kill(c.Map.Targets[0].ID)
 	check(t, f, want, 65_536)
 	write(t, f, want[:500_000], 700_000)
 	copy(want[700_000:], want[:500_000])
 	syncFile(t, f)
-	c.kill(c.m.Targets[1].ID)
+	c.Kill(c.Map.Targets[1].ID)
 	check(t, f, want, 65_536)
 	check(t, f, want, 1<<20)
 	if s := fs.Stats(); s.DegradedReads == 0 {
 		t.Error("no degraded reads were counted")
-	}
-}
-
-// A read has two shards from their targets. It has to read them again, and both targets are down by then. Meanwhile a part of one shard was
-// written, which is no part of the version from which the other is rebuilt.
-func TestRebuiltShardIsNoBase(t *testing.T) {
-	c := small(t)
-	f := create(t, c.client(Config{}), "a")
-	want := randomBytes(3, 4*64<<10)
-	write(t, f, want, 0)
-	syncFile(t, f)
-	r, err := f.ino.newFetch(t.Context(), false, 0, 0, len(want))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.free()
-	read := func(lost ...int) {
-		t.Helper()
-		for _, i := range lost {
-			r.pieces[i].state = pieceLost
-		}
-		if again, err := r.mend(t.Context()); again || err != nil {
-			t.Fatal(again, err)
-		}
-	}
-	if err := r.remap(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	r.round(t.Context(), f.ino.fs.nextMap())
-	read()
-	write(t, f, []byte("overlay"), 100)
-	copy(want[100:], "overlay")
-	syncFile(t, f)
-	read(0, 1)
-	got := make([]byte, len(want))
-	if r.copyTo(got, 0); !bytes.Equal(got, want) {
-		t.Errorf("the first wrong byte is %d", firstWrong(got, want))
 	}
 }
 
@@ -298,19 +261,19 @@ func TestSyncAfterOutage(t *testing.T) {
 		if err := f.ino.flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		away := c.m.Targets[:3]
+		away := c.Map.Targets[:3]
 		for i := range away {
-			c.setState(away[i].ID, placement.Down)
+			c.SetState(away[i].ID, placement.Down)
 		}
 		for i := range away {
 			if restarted {
-				c.change(func(m *placement.Map) (*placement.Map, error) { return placement.ReviveTarget(m, away[i].ID) })
+				c.Change(func(m *placement.Map) (*placement.Map, error) { return placement.ReviveTarget(m, away[i].ID) })
 			} else {
-				c.setState(away[i].ID, placement.Up)
+				c.SetState(away[i].ID, placement.Up)
 			}
 		}
 		for i := range away {
-			c.change(func(m *placement.Map) (*placement.Map, error) {
+			c.Change(func(m *placement.Map) (*placement.Map, error) {
 				var synced []placement.SlotEpoch
 				p := &m.Pools[0]
 				for j := range p.Slots {
@@ -337,9 +300,9 @@ func TestSyncAfterTruncate(t *testing.T) {
 	syncFile(t, f)
 	synced := func(stripe uint32) int {
 		_, s := c.targetOf(f.Inode(), stripe, 0)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.calls[wire.OpSync]
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		return s.Calls[wire.OpSync]
 	}
 	before := [2]int{synced(0), synced(1)}
 	if err := f.Truncate(t.Context(), 0); err != nil {
@@ -363,9 +326,9 @@ func TestSyncAfterTruncateOfWhatAnotherWrote(t *testing.T) {
 	syncFile(t, other)
 	_, s := c.targetOf(f.Inode(), 1, 0)
 	synced := func() int {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.calls[wire.OpSync]
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		return s.Calls[wire.OpSync]
 	}
 	before := synced()
 	if err := f.Truncate(t.Context(), 0); err != nil {
@@ -387,15 +350,15 @@ func TestSyncAfterATruncationOfAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := &c.files[f.Inode()].attr
-	a.Size, a.Trims = 0, []attr.Trim{{Tag: f.ino.fs.tag()}}
+	a.Size, a.Trims = 0, []attr.Trim{{Tag: f.ino.fs.targets.Tag()}}
 	_, s := c.targetOf(f.Inode(), 1, 0)
-	before := s.calls[wire.OpSync]
+	before := s.Calls[wire.OpSync]
 	g, err := c.client(Config{}).Open(t.Context(), f.Inode(), OpenWrite)
 	if err != nil {
 		t.Fatal(err)
 	}
 	syncFile(t, g)
-	if s.calls[wire.OpSync] == before {
+	if s.Calls[wire.OpSync] == before {
 		t.Error("a target that dropped bytes had no SYNC")
 	}
 }
@@ -409,25 +372,25 @@ func TestTruncateWhileAllAreDown(t *testing.T) {
 	asked := 0
 	c.asked = func() {
 		if asked++; asked == 3 {
-			for _, target := range c.m.Targets {
-				c.setState(target.ID, placement.Up)
+			for _, target := range c.Map.Targets {
+				c.SetState(target.ID, placement.Up)
 			}
 		}
 	}
-	for _, target := range c.m.Targets {
-		c.setState(target.ID, placement.Down)
+	for _, target := range c.Map.Targets {
+		c.SetState(target.ID, placement.Down)
 	}
 	if err := f.Truncate(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range c.stores {
-		s.mu.Lock()
-		for key, vs := range s.shards {
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		for key, vs := range s.Shards {
 			if len(vs) > 0 {
 				t.Errorf("%v is still there", key)
 			}
 		}
-		s.mu.Unlock()
+		s.Mu.Unlock()
 	}
 }
 
@@ -440,12 +403,12 @@ func TestReadOfASlowTargetWithoutSpares(t *testing.T) {
 	syncFile(t, f)
 	for _, parity := range []int{4, 5} {
 		id, _ := c.targetOf(f.Inode(), 0, parity)
-		c.kill(id)
+		c.Kill(id)
 	}
 	_, s := c.targetOf(f.Inode(), 0, 0)
-	s.mu.Lock()
-	s.slow = true
-	s.mu.Unlock()
+	s.Mu.Lock()
+	s.Slow = true
+	s.Mu.Unlock()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	got := make([]byte, len(data))
@@ -460,14 +423,14 @@ func TestTargetSilentWhileWriting(t *testing.T) {
 	fs := c.client(Config{})
 	f := create(t, fs, "a")
 	want := randomBytes(4, 4<<20)
-	id := c.m.Targets[2].ID
-	s := c.stores[id]
-	s.mu.Lock()
-	s.silent = true
-	s.mu.Unlock()
+	id := c.Map.Targets[2].ID
+	s := c.Stores[id]
+	s.Mu.Lock()
+	s.Silent = true
+	s.Mu.Unlock()
 	var wg sync.WaitGroup
 	wg.Go(func() { write(t, f, want, 0); syncFile(t, f) })
-	c.setState(id, placement.Down)
+	c.SetState(id, placement.Down)
 	wg.Wait()
 	check(t, f, want, 1<<20)
 }
@@ -483,8 +446,8 @@ func TestCorruptShardIsRepaired(t *testing.T) {
 	_, s := c.targetOf(f.Inode(), 0, 1)
 	key := rfs.ShardKey{Inode: f.Inode(), Shard: 1}
 	corrupt := true
-	s.mu.Lock()
-	s.answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	s.Mu.Lock()
+	s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if op == wire.OpRead && c.Key == key && corrupt {
 			return wire.StatusCorrupt, nil, true
 		}
@@ -493,17 +456,17 @@ func TestCorruptShardIsRepaired(t *testing.T) {
 		}
 		return 0, nil, false
 	}
-	v, _ := s.base(key)
-	right := bytes.Clone(v.data)
-	v.data[5000] ^= 1
-	s.mu.Unlock()
+	v, _ := s.Base(key)
+	right := bytes.Clone(v.Data)
+	v.Data[5000] ^= 1
+	s.Mu.Unlock()
 	check(t, f, want, 100_000)
 	waitFor(t, func() bool { return fs.Stats().Repairs > 0 })
-	s.mu.Lock()
-	if !bytes.Equal(v.data, right) {
+	s.Mu.Lock()
+	if !bytes.Equal(v.Data, right) {
 		t.Error("the shard was not rewritten")
 	}
-	s.mu.Unlock()
+	s.Mu.Unlock()
 	check(t, f, want, 100_000)
 	if s := fs.Stats(); s.CRCFailures == 0 || s.DegradedReads == 0 {
 		t.Errorf("%+v", s)
@@ -517,10 +480,10 @@ func TestConflictRetags(t *testing.T) {
 	f := create(t, fs, "a")
 	want := randomBytes(6, 256<<10)
 	_, s := c.targetOf(f.Inode(), 0, 2)
-	high := rfs.Tag{HLC: fs.clock.Now() + 1<<30, Session: 99}
+	high := rfs.Tag{HLC: fs.targets.Clock.Now() + 1<<30, Session: 99}
 	refused := 0
-	s.mu.Lock()
-	s.answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	s.Mu.Lock()
+	s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if op != wire.OpPrepare || refused == 5 {
 			return 0, nil, false
 		}
@@ -528,15 +491,15 @@ func TestConflictRetags(t *testing.T) {
 		high.HLC += 1 << 20
 		return wire.StatusStaleTag, wire.AppendTagReply(nil, high), true
 	}
-	s.mu.Unlock()
+	s.Mu.Unlock()
 	write(t, f, want, 0)
 	syncFile(t, f)
-	s.mu.Lock()
-	v, _ := s.base(rfs.ShardKey{Inode: f.Inode(), Shard: 2})
-	if !high.Less(v.tag) {
-		t.Errorf("the version has tag %v, not above %v", v.tag, high)
+	s.Mu.Lock()
+	v, _ := s.Base(rfs.ShardKey{Inode: f.Inode(), Shard: 2})
+	if !high.Less(v.Tag) {
+		t.Errorf("the version has tag %v, not above %v", v.Tag, high)
 	}
-	s.mu.Unlock()
+	s.Mu.Unlock()
 	if st := fs.Stats(); st.Retags != 4 || st.Orders != 1 {
 		t.Errorf("%d retags, %d orders, want 4 and 1", st.Retags, st.Orders)
 	}
@@ -557,15 +520,15 @@ func TestNoSpace(t *testing.T) {
 	written := make(chan struct{}) // else the write itself might hear of it
 	wrote := sync.OnceFunc(func() { close(written) })
 	defer wrote()
-	s.mu.Lock()
-	s.answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	s.Mu.Lock()
+	s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if op != wire.OpPrepare {
 			return 0, nil, false
 		}
 		<-written
 		return wire.StatusNoSpace, nil, true
 	}
-	s.mu.Unlock()
+	s.Mu.Unlock()
 	write(t, f, randomBytes(7, 256<<10), 0)
 	wrote()
 	for range 2 {
@@ -577,15 +540,15 @@ func TestNoSpace(t *testing.T) {
 	if n, err := f.WriteAt(t.Context(), []byte("x"), 0); n != 0 || !errors.Is(err, rfs.ErrNoSpace) {
 		t.Fatalf("the write after it: %d, %v", n, err)
 	}
-	s.mu.Lock()
-	s.answer = nil
-	s.mu.Unlock()
+	s.Mu.Lock()
+	s.Answer = nil
+	s.Mu.Unlock()
 	write(t, f, []byte("x"), 0)
 	syncFile(t, f)
 	_, d := c.targetOf(f.Inode(), 0, 0)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if n := len(d.shards[rfs.ShardKey{Inode: f.Inode()}]); n != 2 {
+	d.Mu.Lock()
+	defer d.Mu.Unlock()
+	if n := len(d.Shards[rfs.ShardKey{Inode: f.Inode()}]); n != 2 {
 		t.Errorf("%d versions of shard 0, want only the two that were written", n)
 	}
 }
@@ -679,7 +642,7 @@ func TestTheTagOfAWriteUnderWayIsTold(t *testing.T) {
 	f := create(t, c.client(Config{}), "a")
 	asked := make(chan rfs.Tag, 1)
 	_, data := c.targetOf(f.Inode(), 0, 0)
-	data.answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	data.Answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if p, _, _, err := wire.DecodePrepare(hdr); op == wire.OpPrepare && err == nil {
 			select {
 			case asked <- p.Tag:
@@ -696,9 +659,9 @@ func TestTheTagOfAWriteUnderWayIsTold(t *testing.T) {
 	if spec, _ := f.ino.unreported(); spec == nil || spec.Clock < tag.HLC {
 		t.Errorf("told %+v, while a write has the tag %v", spec, tag)
 	}
-	data.mu.Lock()
-	data.answer = nil
-	data.mu.Unlock()
+	data.Mu.Lock()
+	data.Answer = nil
+	data.Mu.Unlock()
 	wg.Wait()
 }
 
@@ -718,9 +681,9 @@ func TestSyncAfterTheWriterClosed(t *testing.T) {
 	defer g.Close(context.Background())
 	syncFile(t, g)
 	_, s := c.targetOf(f.Inode(), 0, 0)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.calls[wire.OpSync] == 0 {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	if s.Calls[wire.OpSync] == 0 {
 		t.Error("the target was not asked to sync")
 	}
 }
@@ -755,7 +718,7 @@ func TestAnOpenIsGivenUp(t *testing.T) {
 	if err := f.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c.files[f.Inode()].attr.Trims = []attr.Trim{{Size: 500, Tag: f.ino.fs.tag()}}
+	c.files[f.Inode()].attr.Trims = []attr.Trim{{Size: 500, Tag: f.ino.fs.targets.Tag()}}
 	ctx, giveUp := context.WithCancel(t.Context())
 	meta := &lostMeta{&modelMeta{c: c}, giveUp, make(chan struct{})}
 	if _, err := c.client(Config{Meta: meta}).Open(ctx, f.Inode(), OpenWrite); !errors.Is(err, context.Canceled) {
@@ -772,7 +735,7 @@ func TestSessionLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	meta := &modelMeta{c: c}
-	fs, err := New(t.Context(), Config{Meta: meta, Transport: modelTransport{c}, Arena: a})
+	fs, err := New(t.Context(), Config{Meta: meta, Transport: c.Cluster, Arena: a})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
 )
 
@@ -16,15 +18,12 @@ import (
 // Such bytes must not read as zeros. The file's attributes say up to where it has no holes (attr.Filled):
 //
 //	noteRun      a writer reports the bytes that it wrote without a gap
-//	absent       a read fails if a shard in that part, or in a pack, has no version at all, or lacks bytes of a dead writer
+//	mustHave     a read fails if a shard in that part, or in a pack, has no version at all, or lacks bytes of a dead writer
 //	checkEnd     a last stripe that is there, but too short, has lost an append: the file is cut back, and is whole again
 //
 // Writes whose loss this cannot show are flushed at close (hidden.go). The file of a dead writer ends before its first gap (torn.go).
 
-// errAbsent is the error of a read of bytes that were written, and that no target has.
-var errAbsent = fmt.Errorf("the targets lost these bytes before they were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)
-
-// absentTime is how long a reader waits for absent bytes, which a living writer sends again (resend.go).
+// absentTime is how long a reader waits for absent bytes, which a living writer sends again (stripeio.Targets.ResendLost).
 const absentTime = 2 * time.Second
 
 // filled is guarded by the inode's mu.
@@ -57,39 +56,18 @@ func (ino *inode) noteRun(off, end, last int64) {
 	ino.filled.run.Add(off, end, last)
 }
 
-// expected is what the targets must have of a stripe: a version of each shard with bytes before end, and each byte from unsure to end.
-type expected struct{ unsure, end int64 }
-
 // mustHave returns what the targets must have of a stripe. Bytes that are dirty here may be reported already.
-func (ino *inode) mustHave(stripe uint32) expected {
+func (ino *inode) mustHave(stripe uint32) stripeio.Expected {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	if ino.dirty[stripe] != nil || ino.inFlight[stripe] != nil {
-		return expected{}
+		return stripeio.Expected{}
 	}
 	f, start := &ino.filled, int64(stripe)*ino.layout.StripeSize()
 	if !f.Doubt {
-		return expected{f.End - start, f.End - start}
+		return stripeio.Expected{Unsure: f.End - start, End: f.End - start}
 	}
-	return expected{f.Sure() - start, f.End - start}
-}
-
-// absent reports whether the targets lack one of the n bytes from offset in of the stripe that they must have.
-func (r *fetch) absent(in int64, n int, must expected) bool {
-	end := min(in+int64(n), must.end)
-	for i := range r.pieces {
-		pc, from := &r.pieces[i], in
-		if !pc.empty {
-			from = max(in, must.unsure)
-		}
-		if from >= end || !pc.empty && pc.reply.Tag.IsZero() { // a shard that was computed from others has no length
-			continue
-		}
-		if off, to := shardRange(r.ino.layout, from, int(end-from), pc.shard); off < to && (pc.empty || to > pc.reply.Length) {
-			return true
-		}
-	}
-	return false
+	return stripeio.Expected{Unsure: f.Sure() - start, End: f.End - start}
 }
 
 // patience lets readers wait for absent bytes once, and not once for each of thousands of files.
@@ -102,10 +80,10 @@ type patience struct {
 func (fs *FS) untilPresent(ctx context.Context, read func() error) error {
 	for again := false; ; again = true {
 		err := read()
-		if !errors.Is(err, errAbsent) && !errors.Is(err, errEndLost) || !fs.patience.lasts() && again {
+		if !errors.Is(err, stripeio.ErrAbsent) && !errors.Is(err, errEndLost) || !fs.patience.lasts() && again {
 			return err
 		}
-		if err := fs.pause(ctx, 10*time.Millisecond, nil); err != nil {
+		if err := work.Pause(ctx, 10*time.Millisecond, nil); err != nil {
 			return err
 		}
 	}
@@ -134,7 +112,7 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 	if last == 0 {
 		return nil
 	}
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	var end int64
 	err := ino.fs.untilPresent(ctx, func() (err error) {
@@ -145,15 +123,15 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 		ino.merge(&a)
 		if last, _ = ino.doubtfulEnd(); last > 0 {
 			if end, err = ino.storedEnd(ctx, last); err == nil && end < last {
-				err = errAbsent
+				err = stripeio.ErrAbsent
 			}
 		}
 		return err
 	})
 	switch {
-	case errors.Is(err, errAbsent) && end > 0:
+	case errors.Is(err, stripeio.ErrAbsent) && end > 0:
 		err = ino.cutBack(ctx, end, func() bool { now, _ := ino.doubtfulEnd(); return now == last })
-	case errors.Is(err, errAbsent) && !write: // a read fails where it meets the loss
+	case errors.Is(err, stripeio.ErrAbsent) && !write: // a read fails where it meets the loss
 		return nil
 	}
 	if err != nil {
@@ -170,7 +148,7 @@ func (ino *inode) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	f := &ino.filled
-	if f.Last == 0 || f.Doubt || f.End != ino.size || ino.place.Pack != 0 || ino.stripes > 0 { // a writer hears of its losses from fsync
+	if f.Last == 0 || f.Doubt || f.End != ino.size || ino.place.Pack != 0 || ino.stripes.Stripes() > 0 { // a writer hears of its losses from fsync
 		return 0, 0
 	}
 	stripe, _ := ino.layout.Stripe(f.Last - 1)
@@ -193,7 +171,7 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err err
 		if l.ShardLen(i, in+1) == 0 {
 			break
 		}
-		length, known, err := ino.shardLength(ctx, stripe, i)
+		length, known, err := ino.stripes.ShardLength(ctx, stripe, i)
 		switch {
 		case err != nil:
 			return 0, err
@@ -206,14 +184,14 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err err
 	return end, nil
 }
 
-// errEndLost is errAbsent where the file cannot be cut back yet.
+// errEndLost is stripeio.ErrAbsent where the file cannot be cut back yet.
 var errEndLost = fmt.Errorf("the last bytes were lost before they were durable, and a target that has the bytes before them does not answer: try again when it is back or rebuilt: %w", rfs.ErrCorrupt)
 
 // checkLast fails if a byte that was not written as zero reads as zero.
 func (ino *inode) checkLast(ctx context.Context, stripe uint32, in int64) error {
 	var p [1]byte
 	err := ino.fetchInto(ctx, stripe, in, p[:], nil)
-	if errors.Is(err, errAbsent) || err == nil && p[0] == 0 {
+	if errors.Is(err, stripeio.ErrAbsent) || err == nil && p[0] == 0 {
 		return errEndLost
 	}
 	return err
@@ -240,4 +218,22 @@ func (ino *inode) cutBack(ctx context.Context, end int64, needed func() bool) er
 	ino.unlockAppends()
 	<-ino.appends.turn
 	return errors.Join(err, f.Close(ctx))
+}
+
+// stillNeeded is stripeio.Resender.Needed.
+func (fs *FS) stillNeeded(ctx context.Context, c *stripeio.Copy, written time.Time) (bool, error) {
+	for _, id := range c.Files {
+		if a, err := fs.meta.GetattrLazy(ctx, id); a.Place.Pack == c.ID || err != nil && !errors.Is(err, rfs.ErrStale) {
+			return true, err
+		}
+	}
+	if c.Files != nil {
+		return false, nil
+	}
+	a, err := fs.meta.GetattrLazy(ctx, c.ID)
+	if errors.Is(err, rfs.ErrStale) {
+		return false, nil
+	}
+	changed := a.Writers || a.Mtime > written.UnixNano() || len(a.Trims) > 0 || fs.lookupOpen(c.ID) == nil && a.Filled.End < c.End()
+	return !changed, err
 }

@@ -13,13 +13,14 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
 // close(2) of a new small file returns before the targets have its bytes (pack.go). So the client owes them to the program (inode.owed):
 //
-//	hasPlenty    it owes bytes only while all targets have plenty of space, and lets the targets take them from their reserves (wire.FlagOwed)
+//	HasPlenty    it owes bytes only while all targets have plenty of space, and lets the targets take them from their reserves (wire.FlagOwed)
 //	holdName     nobody else hears of the file's name before the targets have the bytes, unless that takes longer than nameTime
 //	finish       what the targets refuse all the same is tried again for as long as the client lives
 
@@ -32,8 +33,6 @@ const (
 	nameTime = 30 * time.Second
 	// maxHeld bounds the bytes of the files whose names are held, and so the space that a client takes from the reserves.
 	maxHeld = 32 << 20
-	// spaceTime is how long the client relies on what the map says of the targets' space.
-	spaceTime = 10 * time.Second
 )
 
 // heldFiles are the files whose names are held.
@@ -44,15 +43,6 @@ type heldFiles struct {
 	all   map[*inode]*File // the handle, if the program has closed it
 	bytes int64
 	slow  time.Time // no name is held until then
-	space targetSpace
-}
-
-// targetSpace is what the client knows of the targets' space. The map does not change with it, so that the client asks for it.
-type targetSpace struct {
-	since  time.Time // when the client last heard of it
-	asking bool
-	of     *placement.Map // of which plenty speaks
-	plenty bool
 }
 
 // hold leaves the bytes of a new small file where they are until the next report of names. It returns false if the file is to be written like
@@ -67,7 +57,7 @@ func (f *File) hold(closed bool) bool {
 	h := &ino.fs.held
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if f.closed || ino.smallBuffer() == nil || h.bytes > maxHeld || time.Now().Before(h.slow) || !ino.fs.hasPlenty() || !ino.fs.meta.HoldName(ino.id) {
+	if f.closed || ino.smallBuffer() == nil || h.bytes > maxHeld || time.Now().Before(h.slow) || !ino.fs.targets.HasPlenty() || !ino.fs.meta.HoldName(ino.id) {
 		return false
 	}
 	if h.all == nil {
@@ -77,7 +67,7 @@ func (f *File) hold(closed bool) bool {
 		h.bytes += ino.size
 	}
 	h.all[ino] = nil
-	if !ino.owed.Swap(true) {
+	if !ino.stripes.Owed.Swap(true) {
 		ino.owedSince = time.Now()
 	}
 	if closed {
@@ -88,44 +78,14 @@ func (f *File) hold(closed bool) bool {
 	return true
 }
 
-// hasPlenty reports whether each target has more space than all clients together may owe. That is true for some GiB beyond the reserve, and for
-// small targets at a quarter of their size. held.mu is held.
-func (fs *FS) hasPlenty() bool {
-	s := &fs.held.space
-	age := time.Since(s.since)
-	if age > spaceTime/2 && !s.asking && fs.ctx.Err() == nil {
-		s.asking = true
-		fs.work.Go(fs.askSpace)
-	}
-	if age > spaceTime {
-		return false
-	}
-	if m := fs.Map(); m != s.of {
-		s.of, s.plenty = m, !slices.ContainsFunc(m.Targets, func(t placement.Target) bool {
-			return t.State == placement.Up && t.Capacity-t.Used < min(t.Capacity/4, t.Capacity/50+32<<30)
-		})
-	}
-	return s.plenty
-}
-
-// askSpace asks for the targets' space.
-func (fs *FS) askSpace() {
-	known, _ := fs.tryRefresh(fs.ctx)
-	fs.held.mu.Lock()
-	defer fs.held.mu.Unlock()
-	if fs.held.space.asking = false; known {
-		fs.held.space.since = time.Now()
-	}
-}
-
 // smallBuffer returns the buffer of a file that could go into a pack: a new one, open once, of which the targets and other clients know nothing. mu is held.
 func (ino *inode) smallBuffer() *stripeBuf {
 	b := ino.dirty[0]
-	refused, tight := ino.fs.refusals.of(ino.layout.Pool)
+	tight, refused := ino.stripes.Refusal()
 	switch {
-	case b == nil || !b.listed || b.queued || len(ino.dirty) > 1 || len(ino.inFlight) > 0 || ino.sent:
+	case b == nil || !b.listed || b.queued || len(ino.dirty) > 1 || len(ino.inFlight) > 0 || ino.stripes.Sent():
 	case ino.opens != 1 || ino.writers != 1 || ino.gone != nil || ino.cache != attr.CacheReadWrite || ino.emptyFrom > 0 || ino.cutOff.Load() != nothingCutOff:
-	case ino.size > int64(ino.layout.Cell) || !b.shards[0].dirty.covers(0, uint32(ino.size)) || refused != nil || tight || !ino.fs.Map().Has(placement.Version2):
+	case ino.size > int64(ino.layout.Cell) || !b.Shards[0].Dirty.Covers(0, uint32(ino.size)) || refused != nil || tight || !ino.fs.Map().Has(placement.Version2):
 	default:
 		return b
 	}
@@ -142,7 +102,7 @@ func (fs *FS) reporting() {
 
 // packHeld writes the files whose names are held. It reports whether another try is needed, and ctx allows it.
 func (fs *FS) packHeld(ctx context.Context) bool {
-	if acquire(ctx, fs.held.packing, 1) != nil {
+	if work.Acquire(ctx, fs.held.packing, 1) != nil {
 		return false
 	}
 	defer fs.held.packing.Release(1)
@@ -161,30 +121,30 @@ func (fs *FS) pack() bool {
 	ctx, cancel := context.WithTimeout(fs.ctx, packTime)
 	defer cancel()
 	order := slices.SortedFunc(maps.Keys(held), func(a, b *inode) int { return cmp.Compare(a.id, b.id) })
-	var work errgroup.Group
-	work.SetLimit(16)
+	var g errgroup.Group
+	g.SetLimit(16)
 	for _, p := range fs.divide(order, held) {
-		work.Go(func() error {
+		g.Go(func() error {
 			if p.write(ctx) == nil {
 				fs.endPacked(p)
 			}
 			return nil
 		})
 	}
-	_ = work.Wait()
+	_ = g.Wait()
 	for _, ino := range order {
 		if f := held[ino]; f == nil || !f.packed() {
-			work.Go(func() error { return fs.letGo(ctx, ino, f) })
+			g.Go(func() error { return fs.letGo(ctx, ino, f) })
 		}
 	}
-	err := work.Wait()
+	err := g.Wait()
 	if ctx.Err() != nil {
 		fs.held.mu.Lock()
 		fs.held.slow = time.Now().Add(slowTime)
 		fs.held.mu.Unlock()
 	}
 	if err != nil {
-		_ = fs.pause(ctx, 100*time.Millisecond, nil)
+		_ = work.Pause(ctx, 100*time.Millisecond, nil)
 	}
 	return err != nil
 }
@@ -211,7 +171,7 @@ func (fs *FS) letGo(ctx context.Context, ino *inode, f *File) error {
 	if f != nil {
 		fs.finish(f)
 	} else if err == nil {
-		ino.owed.Store(false)
+		ino.stripes.Owed.Store(false)
 	}
 	return nil
 }
@@ -225,11 +185,11 @@ func (fs *FS) finish(f *File) {
 	ino := f.ino
 	fs.work.Go(func() {
 		err := errors.Join(ino.flush(fs.ctx), ino.currentRefusal())
-		for err != nil && !errors.Is(err, rfs.ErrSessionLost) && fs.pause(fs.ctx, time.Second, nil) == nil {
+		for err != nil && !errors.Is(err, rfs.ErrSessionLost) && work.Pause(fs.ctx, time.Second, nil) == nil {
 			err = errors.Join(ino.flush(fs.ctx), ino.currentRefusal())
 		}
 		if err == nil {
-			ino.owed.Store(false)
+			ino.stripes.Owed.Store(false)
 		}
 		if err = errors.Join(err, fs.release(fs.ctx, f)); err != nil && !errors.Is(err, ErrClosed) { // FS.Close tells of that
 			fs.log.Error("could not write a file that was closed", "inode", ino.id, "err", err)

@@ -32,9 +32,7 @@ func (ino *inode) noteHidden(off, end, size int64) bool {
 	case h.gaps || ino.filled.End < ino.reportedSize:
 		return true
 	case in == 0 && off == size && off != h.whole && stripe > 0:
-		if _, s, err := m.Slot(ino.layout, stripe-1); err == nil { // another client may have completed that stripe
-			ino.touched[changeNow(s)] = true
-		}
+		ino.stripes.TouchStripe(stripe - 1) // another client may have completed that stripe
 		return true
 	}
 	return false
@@ -56,7 +54,7 @@ func (ino *inode) flushToClose(ctx context.Context) error {
 	if err := ino.flush(ctx); err != nil || hidden == 0 {
 		return err
 	}
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	return ino.syncTouched(ctx, false, hidden)
 }

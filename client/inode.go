@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
 )
 
@@ -19,10 +20,11 @@ const alone = math.MaxInt64
 
 // An inode is the state that all opens of a file in one FS share.
 type inode struct {
-	fs     *FS
-	id     rfs.InodeID
-	layout rfs.Layout
-	made   int64 // when the file was made, in ns
+	fs      *FS
+	id      rfs.InodeID
+	layout  rfs.Layout
+	made    int64            // when the file was made, in ns
+	stripes *stripeio.Object // its Owed is set with mu held
 
 	// Both semaphores are held while their holder waits for targets or the service, so callers wait for them with a context.
 	//
@@ -36,7 +38,6 @@ type inode struct {
 	cutCount  atomic.Uint64 // how often the client heard of an unfinished truncation; stored with mu held
 	syncing   chan struct{} // capacity 1, full during a sync
 	awaited   atomic.Bool   // another client waits for pages that a kernel here has
-	owed      atomic.Bool   // close(2) has returned before the targets had the bytes: they must not be lost (held.go); set with mu held
 
 	account atomic.Uint64 // of a directory, whose quota counts the file; 0: none
 	owner   atomic.Uint64 // its user, and its group in the lower half
@@ -52,29 +53,25 @@ type inode struct {
 	owedSince      time.Time
 	lease
 	ranges  ranges
-	apart   apart
 	access  accessTime
 	appends appends
 	filled  filled
 	hidden  hidden
 
-	size            int64
-	place           attr.Place // as of newestChange
-	mtime           int64      // ns; of the last write by this client
-	edits           uint64     // changes of size and mtime
-	reportedEdits   uint64     // edits that are reported to the metadata service
-	leasedEdits     uint64     // edits when the file was last cached read-write. Until they are reported, only this client knows the file's end
-	unreportedClock uint64     // the highest clock in the tag of a write that is not reported; 0: none
-	newestChange    uint64     // Attr.Change of the newest attributes from the service that are in size
-	reportedSize    int64      // in the newest attributes from the service
+	size          int64
+	place         attr.Place // as of newestChange
+	mtime         int64      // ns; of the last write by this client
+	edits         uint64     // changes of size and mtime
+	reportedEdits uint64     // edits that are reported to the metadata service
+	leasedEdits   uint64     // edits when the file was last cached read-write. Until they are reported, only this client knows the file's end
+	newestChange  uint64     // Attr.Change of the newest attributes from the service that are in size
+	reportedSize  int64      // in the newest attributes from the service
 	// unreportedEnd is the end of the writes that are not reported to the metadata service, and reportingEnd
 	// that of the writes in the report under way. (Size may be larger, and wrong by now: others truncate.)
 	unreportedEnd, reportingEnd int64
 	// writtenBytes counts the bytes that were written since the file is open here, reportedBytes those of them that
 	// are reported. otherBytes is the most that the file has without the unreported ones.
 	writtenBytes, reportedBytes, otherBytes int64
-	sent                                    bool   // bytes were sent to targets since the file is open here
-	stripes                                 uint32 // how many stripes, from the first on, targets may have got bytes of since the file is open here
 	// heard is the newest Attr.Change that came with unfinished truncations; all up to finished are finished.
 	heard, finished uint64
 	cuts            [8]int64 // the sizes of the truncations that the client heard of last, by cutCount
@@ -93,21 +90,19 @@ type inode struct {
 	// they count with CacheReadWrite only.
 	zerosFrom, emptyFrom int64
 
-	lastLoss     error                   // why bytes were lost last
-	losses       uint64                  // how often bytes were lost
-	unsyncedLoss error                   // why bytes were lost, until a sync through any handle has reported it
-	gone         error                   // the session ended or the FS was closed
-	touched      map[change]bool         // since the last SYNC
-	foreign      bool                    // other clients may have written bytes that no SYNC of this one has covered
-	readGens     uint64                  // raised when the bytes that were read ahead become void
-	old          map[rfs.TargetID]uint64 // by target, the newest page there of another client's kernel that a write of this client made old
+	lastLoss     error  // why bytes were lost last
+	losses       uint64 // how often bytes were lost
+	unsyncedLoss error  // why bytes were lost, until a sync through any handle has reported it
+	gone         error  // the session ended or the FS was closed
+	foreign      bool   // other clients may have written bytes that no SYNC of this one has covered
+	readGens     uint64 // raised when the bytes that were read ahead become void
 }
 
 func newInode(fs *FS, a *attr.Attr) *inode {
 	ino := &inode{
-		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, size: a.Size, place: a.Place, newestChange: a.Change, reportedSize: a.Size, zerosFrom: a.Size, emptyFrom: math.MaxInt64,
+		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, stripes: fs.targets.Object(a.Inode, a.Layout), size: a.Size, place: a.Place, newestChange: a.Change, reportedSize: a.Size, zerosFrom: a.Size, emptyFrom: math.MaxInt64,
 		lease: lease{idleLimit: firstIdle}, changes: new(sync.WaitGroup),
-		dirty: map[uint32]*stripeBuf{}, inFlight: map[uint32]*stripeBuf{}, touched: map[change]bool{},
+		dirty: map[uint32]*stripeBuf{}, inFlight: map[uint32]*stripeBuf{},
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1), syncing: make(chan struct{}, 1),
 		appends: appends{turn: make(chan struct{}, 1)}, filled: filled{Filled: a.Filled},
 	}
@@ -177,7 +172,7 @@ func (ino *inode) wait(ctx context.Context, ok func() bool) error {
 	defer stop()
 	for !ok() {
 		if ctx.Err() != nil {
-			return ended(ctx)
+			return context.Cause(ctx)
 		}
 		ino.change.Wait()
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -90,7 +91,7 @@ func (fs *FS) recall(r attr.Recall) {
 	ino.mu.Lock()
 	lost := ino.setCache(r.Mode, r.At)
 	if lost {
-		fs.stats.recalls.inc()
+		fs.counts.Recalls.Inc()
 	}
 	ino.expectGiveAway(lost)
 	ino.mu.Unlock()
@@ -115,7 +116,7 @@ func (ino *inode) tellAll() {
 	if err := errors.Join(ino.awaitPlaced(fs.ctx), ino.precede(fs.ctx), ino.giveAway(fs.ctx), ino.commitAttr(fs.ctx)); err != nil {
 		fs.log.Error("could not write dirty bytes for a recall", "inode", ino.id, "err", err)
 	}
-	fs.commits.push(fs.ctx)
+	fs.targets.PushCommits(fs.ctx)
 }
 
 // beginUse starts an operation on the file's bytes, which endUse ends. It first claims a file that the client had given up.
@@ -145,7 +146,7 @@ func (ino *inode) endUse() {
 // claim asks the service for a new grant of the file.
 func (ino *inode) claim(ctx context.Context) error {
 	fs := ino.fs
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	defer fs.beginOpen(ino.id)()
 	ino.mu.Lock()
@@ -219,7 +220,7 @@ func (ino *inode) giveUp() bool {
 		ino.watched = false
 		return false
 	}
-	clean := len(ino.dirty)+len(ino.inFlight) == 0 && ino.edits == ino.reportedEdits && ino.unreportedClock == 0
+	clean := len(ino.dirty)+len(ino.inFlight) == 0 && ino.edits == ino.reportedEdits && ino.stripes.UnreportedClock() == 0
 	if !ino.unused() || !clean {
 		return true
 	}
@@ -256,7 +257,7 @@ func (fs *FS) giveUpIdle() {
 		case <-fs.ctx.Done():
 			return
 		}
-		if fs.pause(fs.ctx, firstIdle/2, nil) != nil {
+		if work.Pause(fs.ctx, firstIdle/2, nil) != nil {
 			return
 		}
 		s.mu.Lock()

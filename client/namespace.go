@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
 )
 
@@ -16,14 +17,14 @@ import (
 
 // Lookup returns the attributes of what name stands for in dir; "." and ".." too.
 func (fs *FS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.attrOf(func() (attr.Attr, error) { return fs.meta.Lookup(ctx, dir, name) })
 }
 
 // Getattr returns the attributes of an inode. The clients that are writing the file are asked for its size.
 func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.attrOf(func() (attr.Attr, error) { return fs.meta.Getattr(ctx, id) })
 }
@@ -40,7 +41,7 @@ func (fs *FS) withOpen(a attr.Attr, err error) (attr.Attr, error) {
 
 // Setattr changes attributes. A new size truncates the file or extends it with zeros.
 func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	if set.Size != nil {
 		return fs.resize(ctx, id, set)
@@ -61,8 +62,8 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	told := func(attr.Attr) {}
 	if ino := fs.lookupOpen(id); ino != nil { // the new times must replace those of earlier writes, so these are reported first
 		defer ino.access.changed()
-		if acquire(ctx, ino.reporting, 1) != nil {
-			return attr.Attr{}, ended(ctx)
+		if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
+			return attr.Attr{}, err
 		}
 		defer ino.reporting.Release(1)
 		set.Commit, told = ino.unreported()
@@ -77,7 +78,7 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 // resize is Setattr with a size: the file is opened for writing, unless it is.
 func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a attr.Attr, err error) {
 	// A closed file that waits for its pack needs an open of its own. Else it may go into the pack meanwhile, and grow over its neighbours there.
-	if ino := fs.lookupOpen(id); ino != nil && !ino.owed.Load() && ino.beginUse(ctx) == nil {
+	if ino := fs.lookupOpen(id); ino != nil && !ino.stripes.Owed.Load() && ino.beginUse(ctx) == nil {
 		a, err = ino.truncate(ctx, set)
 		if ino.endUse(); !errors.Is(err, ErrClosed) {
 			return a, err
@@ -97,35 +98,35 @@ func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a a
 
 // Mkdir makes a directory.
 func (fs *FS) Mkdir(ctx context.Context, dir rfs.InodeID, name string, mode, uid, gid uint32) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Mkdir(ctx, dir, name, mode, uid, gid)
 }
 
 // Mknod makes a file, device node, FIFO or socket.
 func (fs *FS) Mknod(ctx context.Context, dir rfs.InodeID, name string, spec attr.MknodSpec) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Mknod(ctx, dir, name, spec)
 }
 
 // Symlink makes a symbolic link to target.
 func (fs *FS) Symlink(ctx context.Context, dir rfs.InodeID, name, target string, uid, gid uint32) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Symlink(ctx, dir, name, target, uid, gid)
 }
 
 // Readlink returns the target of a symbolic link.
 func (fs *FS) Readlink(ctx context.Context, id rfs.InodeID) (string, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Readlink(ctx, id)
 }
 
 // Link gives an inode, not a directory, one more name.
 func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	defer fs.endQuestion(fs.beginQuestion())
 	a, err := fs.meta.Link(ctx, id, dir, name)
@@ -135,21 +136,21 @@ func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.
 // Unlink removes a name that is not a directory's, and returns the attributes of what had it. A file that is open
 // anywhere lives until its last close.
 func (fs *FS) Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Unlink(ctx, dir, name)
 }
 
 // Rmdir removes an empty directory, and returns its last attributes.
 func (fs *FS) Rmdir(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Rmdir(ctx, dir, name)
 }
 
 // SyncDir makes all that this client changed in a directory durable.
 func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Settle(ctx, dir)
 }
@@ -161,7 +162,7 @@ const holdTime = 2 * time.Second
 // Rename moves a name, and replaces the file or empty directory that has the new one unless flags say otherwise. Concurrent opens of the new
 // name always find a file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	held, err := fs.meta.RenameHold(ctx, dir, name, newDir, newName, flags)
 	if held != 0 {
@@ -178,7 +179,7 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 // limit (0: as many as fit a message), and whether these are the last; with plus,
 // their attributes. See session.Client.Readdir.
 func (fs *FS) ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	defer fs.endQuestion(fs.beginQuestion())
 	list, last, err := fs.meta.Readdir(ctx, dir, cookie, limit, plus)
@@ -192,35 +193,35 @@ func (fs *FS) ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit
 
 // Getxattr returns an extended attribute.
 func (fs *FS) Getxattr(ctx context.Context, id rfs.InodeID, name string) ([]byte, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Getxattr(ctx, id, name)
 }
 
 // Setxattr sets an extended attribute.
 func (fs *FS) Setxattr(ctx context.Context, id rfs.InodeID, name string, value []byte, flags attr.XattrFlags) error {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Setxattr(ctx, id, name, value, flags)
 }
 
 // Listxattr returns the names of the extended attributes.
 func (fs *FS) Listxattr(ctx context.Context, id rfs.InodeID) ([]string, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Listxattr(ctx, id)
 }
 
 // Removexattr removes an extended attribute.
 func (fs *FS) Removexattr(ctx context.Context, id rfs.InodeID, name string) error {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Removexattr(ctx, id, name)
 }
 
 // Statfs returns the space of the cluster.
 func (fs *FS) Statfs(ctx context.Context) (attr.Statfs, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Statfs(ctx)
 }
@@ -235,7 +236,7 @@ func (fs *FS) Lock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec, wait
 
 // TestLock returns a lock of another owner in the way of spec, or nil.
 func (fs *FS) TestLock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.TestLock(ctx, id, spec)
 }

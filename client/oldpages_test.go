@@ -12,8 +12,8 @@ import (
 func TestPagesNeedVersion2(t *testing.T) {
 	c := small(t)
 	var asked atomic.Int32
-	for _, s := range c.stores {
-		s.answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	for _, s := range c.Stores {
+		s.Answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 			switch op {
 			case wire.OpRead:
 				if r, err := wire.DecodeRead(hdr); err != nil || r.Flags&wire.FlagPages != 0 {
@@ -40,10 +40,10 @@ func TestPagesNeedVersion2(t *testing.T) {
 	if read(); asked.Load() != 0 {
 		t.Errorf("%d requests that the first release does not know", asked.Load())
 	}
-	c.mu.Lock()
-	m, err := placement.RaiseVersion(c.m, placement.Version2)
-	c.m = m
-	c.mu.Unlock()
+	c.Mu.Lock()
+	m, err := placement.RaiseVersion(c.Map, placement.Version2)
+	c.Map = m
+	c.Mu.Unlock()
 	if err != nil {
 		t.Fatal(err)
 	}

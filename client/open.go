@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
 // Open opens a regular file.
 func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	defer fs.beginOpen(id)()
 	res, err := fs.meta.Open(ctx, id, openMode(flags))
@@ -26,7 +28,7 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File,
 // Create makes the file name in the directory, or opens the one that is there
 // unless spec.Excl. Its session's handle counts as opened with flags.
 func (fs *FS) Create(ctx context.Context, parent rfs.InodeID, name string, spec attr.CreateSpec, flags OpenFlags) (*File, attr.Attr, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	spec.Open = openMode(flags)
 	defer fs.beginOpen(0)()
@@ -74,8 +76,8 @@ func (fs *FS) forget(id rfs.InodeID) {
 			return
 		}
 		delete(fs.inodes, id)
-		if len(ino.touched) > 0 || ino.unsyncedLoss != nil {
-			fs.unsynced[id] = unsynced{ino.layout, ino.touched, ino.unsyncedLoss, time.Now()}
+		if touched := ino.stripes.TakeTouched(); len(touched) > 0 || ino.unsyncedLoss != nil {
+			fs.unsynced[id] = unsynced{ino.layout, touched, ino.unsyncedLoss, time.Now()}
 		}
 	}
 }
@@ -102,7 +104,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		ino = newInode(fs, &res.Attr)
 		fs.inodes[ino.id] = ino
 		if u, ok := fs.unsynced[ino.id]; ok {
-			ino.touched, ino.unsyncedLoss = u.touched, u.lost
+			ino.stripes.Touch(u.touched)
+			ino.unsyncedLoss = u.lost
 			delete(fs.unsynced, ino.id)
 		}
 	}
@@ -142,7 +145,7 @@ func (fs *FS) canUse(l rfs.Layout) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
-	if need := 8 * int64(max(l.K+1, l.M)) * classSize(l.Unit); need > fs.cfg.Memory {
+	if need := 8 * int64(max(l.K+1, l.M)) * stripebuf.ClassSize(l.Unit); need > fs.cfg.Memory {
 		return fmt.Errorf("layout of %d+%d shards of %d bytes: the client's memory of %d bytes is too small: raise it to %d: %w",
 			l.K, l.M, l.Unit, fs.cfg.Memory, need, rfs.ErrUnsupported)
 	}
@@ -177,14 +180,14 @@ func (f *File) prepare(ctx context.Context, res *attr.OpenResult) error {
 func (fs *FS) release(ctx context.Context, f *File) error {
 	ino, flags := f.ino, f.flags
 	defer fs.beginOpen(ino.id)()
-	between := acquire(ctx, ino.io, 1) == nil // a truncation needs the file open
+	between := work.Acquire(ctx, ino.io, 1) == nil // a truncation needs the file open
 	var spec *attr.CommitSpec
 	var told func(attr.Attr)
 	var err error
-	if acquire(ctx, ino.reporting, 1) == nil {
+	if work.Acquire(ctx, ino.reporting, 1) == nil {
 		defer ino.reporting.Release(1)
 		spec, told = ino.unreported()
-	} else if err = ended(ctx); openMode(flags)&attr.OpenWrite != 0 {
+	} else if err = context.Cause(ctx); openMode(flags)&attr.OpenWrite != 0 {
 		spec, told = new(attr.CommitSpec), func(attr.Attr) {} // so that the service does not take its last news of the file for all there is
 	}
 	mode := openMode(flags)
@@ -197,7 +200,7 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 		ino.discard()
 		ino.dropRanges()
 	}
-	gone, left, written := ino.gone, uint64(0), ino.stripes > 0
+	gone, left, written := ino.gone, uint64(0), ino.stripes.Stripes() > 0
 	if ino.opens == 0 && ino.cache != attr.CacheNone && gone == nil {
 		left = ino.newestChange // nobody has written since
 	}

@@ -3,9 +3,10 @@ package client
 import (
 	"context"
 	"errors"
-	"maps"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 	"rfs/transport/wire"
@@ -33,9 +34,9 @@ type packed struct {
 
 // A pack is a stripe with the bytes of several files.
 type pack struct {
-	files []packed
-	size  int64
-	ino   *inode // for the write only
+	files   []packed
+	size    int64
+	stripes *stripeio.Object
 }
 
 // divide puts the closed files among the held ones into packs, of one row of cells each.
@@ -66,7 +67,7 @@ func (fs *FS) divide(order []*inode, held map[*inode]*File) (packs []*pack) {
 
 // place returns where the file lies in the pack.
 func (x *packed) place(p *pack) attr.Place {
-	return attr.Place{Pack: p.ino.id, Start: p.ino.layout.Start, Off: x.off}
+	return attr.Place{Pack: p.stripes.ID, Start: p.stripes.Layout.Start, Off: x.off}
 }
 
 // unchanged reports whether the file still has the bytes that went into the pack, and nobody else uses it. mu is held.
@@ -81,23 +82,17 @@ var errNoMemory = errors.New("no memory for a pack")
 func (p *pack) write(ctx context.Context) error {
 	last := p.files[len(p.files)-1].f.ino
 	fs, l := last.fs, last.layout
-	p.ino = newInode(fs, &attr.Attr{Inode: attr.PackOf(last.id), Layout: l})
-	p.ino.owed.Store(true)
-	b := newStripeBuf(p.ino, 0)
-	b.pins = 1
-	defer func() {
-		p.ino.mu.Lock()
-		defer p.ino.mu.Unlock()
-		b.unpin()
-	}()
+	p.stripes = fs.targets.Object(attr.PackOf(last.id), l)
+	p.stripes.Owed.Store(true)
+	b := stripebuf.New(l, 0)
+	defer b.Release()
 	for i := range l.K {
 		if n := l.ShardLen(i, p.size); n > 0 {
 			buf, ok := fs.dirtyMem.TryGet(int(n))
 			if !ok {
 				return errNoMemory
 			}
-			b.shards[i].add(buf, 0)
-			b.shards[i].dirty.add(0, n)
+			b.Shards[i].Fill(buf, n)
 		}
 	}
 	for i := range p.files {
@@ -108,30 +103,23 @@ func (p *pack) write(ctx context.Context) error {
 	if !fs.meta.BeginPack(last.id) {
 		return ErrClosed
 	}
-	w := newVersion(p.ino, 0, wire.Full)
-	defer w.free()
-	return w.inTurn(ctx, b.writeSet(false), func() error {
-		if err := w.encode(ctx, b, false); err != nil {
-			return err
-		}
-		files := make([]rfs.InodeID, len(p.files))
-		for i := range files {
-			files[i] = p.files[i].f.ino.id
-		}
-		return w.commitCopy(ctx, fs.tag(), files)
-	})
+	files := make([]rfs.InodeID, len(p.files))
+	for i := range files {
+		files[i] = p.files[i].f.ino.id
+	}
+	return p.stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files})
 }
 
 // copyTo copies the file's bytes into the pack's buffer, if they are unchanged.
-func (x *packed) copyTo(b *stripeBuf) bool {
+func (x *packed) copyTo(b *stripebuf.Buffer) bool {
 	ino := x.f.ino
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	if !x.unchanged() {
 		return false
 	}
-	eachPiece(b.ino.layout, x.off, int(x.n), func(shard uint8, off uint32, at, n int) {
-		x.b.shards[0].read(b.shards[shard].bytes(off, off+uint32(n)), uint32(at))
+	stripebuf.EachPiece(b.Layout, x.off, int(x.n), func(shard uint8, off uint32, at, n int) {
+		x.b.Shards[0].Read(b.Shards[shard].Bytes(off, off+uint32(n)), uint32(at))
 	})
 	return true
 }
@@ -174,13 +162,13 @@ func (x *packed) end(p *pack) {
 	ino := x.f.ino
 	ino.detach(x.b)
 	x.b.unpin()
-	ino.opens, ino.writers, ino.stripes = 0, 0, 0
-	ino.reportedEdits, ino.reportedBytes, ino.unreportedEnd, ino.unreportedClock = ino.edits, ino.writtenBytes, 0, 0
+	ino.opens, ino.writers = 0, 0
+	ino.reportedEdits, ino.reportedBytes, ino.unreportedEnd = ino.edits, ino.writtenBytes, 0
 	ino.place, ino.otherBytes, ino.reportedSize = x.place(p), ino.size, ino.size
 	ino.newestChange++ // as PackFiles has it
-	maps.Copy(ino.touched, p.ino.touched)
+	ino.stripes.MovedTo(p.stripes)
 	x.f.left = ino.newestChange
 	ino.filled.run = attr.Run{}
 	ino.readGens++
-	ino.owed.Store(false)
+	ino.stripes.Owed.Store(false)
 }

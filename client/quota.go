@@ -48,7 +48,7 @@ func (ino *inode) mayAdd(ctx context.Context, bytes func() int64) (done func(), 
 	if more == 0 {
 		return done, nil
 	}
-	ctx, end := ino.fs.callContext(ctx)
+	ctx, end := ino.fs.work.Call(ctx)
 	defer end()
 	for _, account := range of {
 		if account == 0 {
@@ -122,7 +122,7 @@ func (fs *FS) StatfsAt(ctx context.Context, id rfs.InodeID) (attr.Statfs, *attr.
 	if err != nil {
 		return s, nil, err
 	}
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	a, err := fs.meta.AccountOf(ctx, id)
 	return s, a, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -20,7 +21,7 @@ import (
 
 // ranges are the range leases of a file. The inode's mu guards them.
 type ranges struct {
-	held     spans[int64]
+	held     stripebuf.Extents[int64]
 	drops    uint64    // how often the client gave its leases back
 	newest   uint64    // the highest number of a lease that the client has got
 	returned uint64    // leases with numbers up to this one are given back, also those that are still on their way here
@@ -47,7 +48,7 @@ func (ino *inode) dropRanges() { ino.ranges.drop(ino.ranges.newest) }
 
 // keeps reports whether this client alone uses the bytes from off to end, so that it may keep what it writes there. mu is held.
 func (ino *inode) keeps(off, end int64) bool {
-	return ino.cache == attr.CacheReadWrite || ino.ranges.held.covers(off, end)
+	return ino.cache == attr.CacheReadWrite || ino.ranges.held.Covers(off, end)
 }
 
 // keepsBuffer is keeps for all bytes in b. mu is held.
@@ -55,17 +56,9 @@ func (ino *inode) keepsBuffer(b *stripeBuf) bool {
 	if ino.cache == attr.CacheReadWrite {
 		return true
 	}
-	start := int64(b.stripe) * ino.layout.StripeSize()
-	for i := range b.shards {
-		for _, x := range b.shards[i].dirty {
-			for at := x.off; at < x.end; {
-				n := min(x.end-at, ino.layout.Cell-at%ino.layout.Cell)
-				off := start + ino.layout.StripeOffset(uint8(i), at)
-				if !ino.ranges.held.covers(off, off+int64(n)) {
-					return false
-				}
-				at += n
-			}
+	for off, end := range b.Ranges {
+		if !ino.ranges.held.Covers(off, end) {
+			return false
 		}
 	}
 	return true
@@ -109,7 +102,7 @@ func (ino *inode) useRange(ctx context.Context, p *pattern, off, end int64) (dro
 
 // askRange asks the service for the use of a range, and takes over its answer.
 func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, error) {
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	sent := time.Now()
 	a, lease, err := ino.fs.meta.UseRange(ctx, ino.id, use)
@@ -122,9 +115,9 @@ func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 	r := &ino.ranges
 	r.heard = sent
 	if r.newest = max(r.newest, lease.Number); lease.Number > r.returned && ino.cache == attr.CacheNone {
-		ino.fs.stats.ranges.add(int64(len(lease.Held)))
+		ino.fs.counts.Ranges.Add(int64(len(lease.Held)))
 		for _, x := range lease.Held {
-			r.held.add(x.From, x.To)
+			r.held.Add(x.From, x.To)
 		}
 	}
 	if lease.Through > 0 {
@@ -190,7 +183,7 @@ func (fs *FS) rangesWanted(id rfs.InodeID, number uint64) (pages bool) {
 	r := &ino.ranges
 	pages = r.pages
 	if len(r.held) > 0 {
-		fs.stats.recalls.inc()
+		fs.counts.Recalls.Inc()
 	}
 	r.drop(number)
 	r.pages = pages

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 )
@@ -54,68 +55,6 @@ func (k *refusedStripes) watch(ctx context.Context) (context.Context, context.Ca
 	return ctx, func() { stop(); cancel() }
 }
 
-// refusals is the pools whose write-back failed lately. Until one succeeds, writes to the pool wait for the targets, and report
-// their refusal. For some time after that a write waits for each stripe that it fills, so that few bytes are in memory when the next
-// one is refused.
-type refusals struct {
-	any atomic.Bool
-	mu  sync.Mutex
-	by  map[rfs.PoolID]refusal
-}
-
-type refusal struct {
-	err error // of the last write-back; nil: it succeeded
-	at  time.Time
-}
-
-// careful is how long a pool counts as tight after it refused bytes.
-const careful = 30 * time.Second
-
-// A target with less than 1/nearlyFull of its space free is about to refuse bytes. That is a little more than it reserves.
-const nearlyFull = 32
-
-// expect notes that the pool is about to refuse bytes.
-func (r *refusals) expect(p rfs.PoolID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	x := r.by[p]
-	x.at = time.Now()
-	r.put(p, x)
-}
-
-// put is called with mu held.
-func (r *refusals) put(p rfs.PoolID, x refusal) {
-	if r.by == nil {
-		r.by = map[rfs.PoolID]refusal{}
-	}
-	r.by[p] = x
-	r.any.Store(true)
-}
-
-// of returns why the pool refuses bytes, or nil, and whether it did so lately.
-func (r *refusals) of(p rfs.PoolID) (err error, tight bool) {
-	if !r.any.Load() {
-		return nil, false
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	x := r.by[p]
-	return x.err, !x.at.IsZero() && time.Since(x.at) < careful
-}
-
-func (r *refusals) note(p rfs.PoolID, err error) {
-	if err == nil && !r.any.Load() || errors.Is(err, rfs.ErrSessionLost) {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	x := r.by[p]
-	if x.err = err; err != nil {
-		x.at = time.Now()
-	}
-	r.put(p, x)
-}
-
 // admit returns nil if the file may take more bytes. If some of its bytes were refused, it tries one stripe of them again.
 func (ino *inode) admit(ctx context.Context) error {
 	ino.mu.Lock()
@@ -124,7 +63,7 @@ func (ino *inode) admit(ctx context.Context) error {
 	if b == nil {
 		return nil
 	}
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	b.waiters++
 	defer b.leave()
@@ -146,7 +85,7 @@ func (ino *inode) refused() (first *stripeBuf) {
 		return nil
 	}
 	for _, b := range ino.inFlight {
-		if b.lastRefused > 0 && (first == nil || b.stripe < first.stripe) {
+		if b.lastRefused > 0 && (first == nil || b.Stripe < first.Stripe) {
 			first = b
 		}
 	}
@@ -156,7 +95,7 @@ func (ino *inode) refused() (first *stripeBuf) {
 // refusal returns why the targets do not have bytes that the file took, or nil. mu is held.
 func (ino *inode) refusal() error {
 	if b := ino.refused(); b != nil {
-		return fmt.Errorf("write stripe %d of %v: %w", b.stripe, ino.id, b.err)
+		return fmt.Errorf("write stripe %d of %v: %w", b.Stripe, ino.id, b.err)
 	}
 	return nil
 }
@@ -172,7 +111,7 @@ func (ino *inode) currentRefusal() error {
 func (ino *inode) keepRefused(b *stripeBuf) {
 	if b.lastRefused == 0 {
 		ino.refusedCount++
-		ino.fs.log.Warn("bytes of a file were refused: they are kept, and tried again", "inode", ino.id, "stripe", b.stripe, "err", b.err)
+		ino.fs.log.Warn("bytes of a file were refused: they are kept, and tried again", "inode", ino.id, "stripe", b.Stripe, "err", b.err)
 	}
 	b.lastRefused, b.resting = b.lastTry, true
 	ino.fs.refused.push(b)
@@ -208,7 +147,7 @@ func (ino *inode) giveAway(ctx context.Context) error {
 		if err := ino.flush(ctx); err != nil || !ino.mustWait() {
 			return err
 		}
-		if err := ino.fs.pause(ctx, 100*time.Millisecond, nil); err != nil {
+		if err := work.Pause(ctx, 100*time.Millisecond, nil); err != nil {
 			return err
 		}
 	}
@@ -218,7 +157,7 @@ func (ino *inode) giveAway(ctx context.Context) error {
 func (ino *inode) mustWait() bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	over := !time.Now().Before(ino.keepUntil) && !ino.owed.Load()
+	over := !time.Now().Before(ino.keepUntil) && !ino.stripes.Owed.Load()
 	if ino.refused() == nil || over && ino.cache == attr.CacheReadWrite {
 		return false
 	}
@@ -234,11 +173,11 @@ func (ino *inode) mustWait() bool {
 
 // dropRefused drops the refused bytes of b. All handles of the file report it. mu is held.
 func (ino *inode) dropRefused(b *stripeBuf) {
-	ino.lastLoss = fmt.Errorf("bytes of stripe %d of %v are lost: %w", b.stripe, ino.id, b.err)
+	ino.lastLoss = fmt.Errorf("bytes of stripe %d of %v are lost: %w", b.Stripe, ino.id, b.err)
 	ino.losses++
 	ino.unsyncedLoss = ino.lastLoss
-	ino.fs.stats.lost.inc()
-	ino.fs.log.Error("write-back failed: the bytes are lost", "inode", ino.id, "stripe", b.stripe, "err", b.err)
+	ino.fs.counts.Lost.Inc()
+	ino.fs.log.Error("write-back failed: the bytes are lost", "inode", ino.id, "stripe", b.Stripe, "err", b.err)
 	ino.unlistRefused(b)
 	ino.endFlight(b)
 	ino.change.Broadcast()
@@ -258,7 +197,7 @@ func (fs *FS) retryOldest() {
 
 // dropOldestRefused drops the stripe that was refused first of those that no program relies on, and reports whether there was one.
 func (fs *FS) dropOldestRefused() bool {
-	return fs.withOldest(func(b *stripeBuf) bool { return !b.ino.owed.Load() }, func(ino *inode, b *stripeBuf) {
+	return fs.withOldest(func(b *stripeBuf) bool { return !b.ino.stripes.Owed.Load() }, func(ino *inode, b *stripeBuf) {
 		if b.resting {
 			ino.dropRefused(b)
 		}
@@ -277,7 +216,7 @@ func (fs *FS) withOldest(pick func(*stripeBuf) bool, f func(*inode, *stripeBuf))
 		fs.refused.mu.Unlock()
 		return false
 	}
-	ino, stripe := b.ino, b.stripe
+	ino, stripe := b.ino, b.Stripe
 	fs.refused.mu.Unlock()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
@@ -289,11 +228,10 @@ func (fs *FS) withOldest(pick func(*stripeBuf) bool, f func(*inode, *stripeBuf))
 
 // dirtyMemory waits for memory for stripe buffers, and writes the oldest ones to get some. When refused stripes have all of it,
 // writes to a pool that refuses bytes fail, and writes to other pools get the memory of the stripe that was refused first.
-func (fs *FS) dirtyMemory(ctx context.Context, ino *inode, stripe uint32, n int) (transport.Buf, error) {
-	ctx, done := fs.callContext(ctx)
+func (fs *FS) dirtyMemory(ctx context.Context, o *stripeio.Object, stripe uint32, n int) (transport.Buf, error) {
+	ctx, done := fs.work.Call(ctx)
 	defer done()
-	pool, members := ino.layout.Pool, ino.liveMembers(stripe, everyShard)
-	spare := func() bool { return fs.owing.beside(members) }
+	spare := o.Beside(stripe)
 	if spare() {
 		if buf, ok := fs.spareMem.TryGet(n); ok {
 			return buf, nil
@@ -308,7 +246,7 @@ func (fs *FS) dirtyMemory(ctx context.Context, ino *inode, stripe uint32, n int)
 				end()
 				return buf, nil
 			}
-			if err, _ := fs.refusals.of(pool); err != nil {
+			if _, err := o.Refusal(); err != nil {
 				end()
 				return nil, err
 			}
@@ -324,7 +262,7 @@ func (fs *FS) dirtyMemory(ctx context.Context, ino *inode, stripe uint32, n int)
 		case err == nil:
 			return buf, nil
 		case ctx.Err() != nil:
-			return nil, ended(ctx)
+			return nil, context.Cause(ctx)
 		case !stalled:
 			return nil, err
 		}
@@ -368,38 +306,21 @@ func (ino *inode) holdRetries(ctx context.Context) (release func(), err error) {
 
 // cut drops the dirty and the refused bytes from off to end, which are about to be zeros. io is held alone.
 func (ino *inode) cut(off, end int64) {
-	ino.fs.copies.forget(ino.id)
+	ino.stripes.DropCopies()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	if run := &ino.filled.run; off < run.Last && run.Last <= end {
 		run.Last = 0
 	}
 	for _, b := range ino.dirty {
-		if b.cut(off, end) {
+		if b.listed && b.Cut(off, end) {
 			ino.dropDirty(b)
 		}
 	}
 	for _, b := range ino.inFlight {
-		if b.resting && b.cut(off, end) {
+		if b.resting && b.Cut(off, end) {
 			ino.unlistRefused(b)
 			ino.endFlight(b)
 		}
 	}
-}
-
-// cut drops the file's bytes from off to end from b, and reports whether b is empty then. The inode's mu is held.
-func (b *stripeBuf) cut(off, end int64) (empty bool) {
-	l := b.ino.layout
-	start := int64(b.stripe) * l.StripeSize()
-	off, end = max(off-start, 0), min(end-start, l.StripeSize())
-	if !b.listed || off >= end {
-		return false
-	}
-	left := uint32(0)
-	for i := range b.shards {
-		s := &b.shards[i]
-		s.dirty.cut(shardRange(l, off, int(end-off), uint8(i)))
-		left += s.dirty.end()
-	}
-	return left == 0
 }

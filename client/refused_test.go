@@ -34,8 +34,8 @@ func (x *fault) write(t *testing.T, f *File, p []byte) {
 func faulty(c *model, st wire.Status) *fault {
 	x := &fault{status: st}
 	x.on.Store(true)
-	for _, s := range c.stores {
-		s.answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	for _, s := range c.Stores {
+		s.Answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 			if op != wire.OpPrepare || !x.on.Load() {
 				return 0, nil, false
 			}
@@ -108,8 +108,8 @@ func TestFullForAMoment(t *testing.T) {
 func TestNearlyFull(t *testing.T) {
 	c := small(t)
 	f := create(t, c.client(Config{}), "a")
-	for _, s := range c.stores {
-		s.answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
+	for _, s := range c.Stores {
+		s.Answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			switch {
 			case op == wire.OpSync:
 				return wire.StatusOK, wire.AppendTargetStat(nil, &wire.TargetStat{Capacity: 1000, Used: 990}), true
@@ -298,8 +298,8 @@ func TestWriteThroughIsRefused(t *testing.T) {
 func TestWriteIsRefusedInTheMiddle(t *testing.T) {
 	c := small(t)
 	f := create(t, c.client(Config{NoCache: true}), "a")
-	for _, s := range c.stores {
-		s.answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
+	for _, s := range c.Stores {
+		s.Answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			return wire.StatusNoSpace, nil, op == wire.OpPrepare && h.Key.Stripe == 1
 		}
 	}
@@ -492,7 +492,7 @@ func TestCloseOfAClientWithRefusedBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fs, err := New(t.Context(), Config{Meta: &modelMeta{c: c}, Transport: modelTransport{c}, Arena: a})
+	fs, err := New(t.Context(), Config{Meta: &modelMeta{c: c}, Transport: c.Cluster, Arena: a})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -524,11 +524,11 @@ func TestRefusedBytesOfALostSession(t *testing.T) {
 	if err := f.Close(t.Context()); !errors.Is(err, rfs.ErrSessionLost) {
 		t.Errorf("close: %v", err)
 	}
-	for _, s := range c.stores {
-		s.mu.Lock()
-		if len(s.shards) > 0 || full.refused.Load() != before {
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		if len(s.Shards) > 0 || full.refused.Load() != before {
 			t.Error("bytes were written after the session was lost")
 		}
-		s.mu.Unlock()
+		s.Mu.Unlock()
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/raftmeta/attr"
 )
 
@@ -70,20 +71,13 @@ func (fs *FS) saveUnwritten(err error) {
 
 // appendPieces appends copies of the dirty bytes.
 func (b *stripeBuf) appendPieces(to []Piece) []Piece {
-	l := b.ino.layout
-	var dirty spans[int64]
-	for i := range b.shards {
-		for _, x := range b.shards[i].dirty {
-			for at := x.off; at < x.end; {
-				n, in := min(x.end-at, l.Cell-at%l.Cell), l.StripeOffset(uint8(i), at)
-				dirty.add(in, in+int64(n))
-				at += n
-			}
-		}
+	var dirty stripebuf.Extents[int64]
+	for off, end := range b.Ranges {
+		dirty.Add(off, end)
 	}
 	for _, x := range dirty {
-		p := Piece{int64(b.stripe)*l.StripeSize() + x.off, make([]byte, x.len())}
-		b.overlay(p.Bytes, x.off)
+		p := Piece{x.Off, make([]byte, x.Len())}
+		b.Overlay(p.Bytes, x.Off-b.Start())
 		to = append(to, p)
 	}
 	return to
@@ -137,20 +131,17 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 	if err != nil {
 		return nil, err
 	}
-	_ = next.clock.Observe(fs.clock.Now()) // it refuses only a clock that has leapt, and targets correct a low tag
+	next.targets.Follow(fs.targets)
 	next.keepAtimes.Store(fs.keepAtimes.Load())
 	next.onRecall.Store(fs.onRecall.Load())
 	next.ExpectRenewal()
-	for _, c := range fs.copies.list { // the session may have ended because all servers were without power
-		next.copies.add(c)
-	}
 	fs.renewal.next.Store(next)
 	return next, nil
 }
 
 // Untouched returns the uses that surely no other client has made of a file since the session of a predecessor expired.
 func (fs *FS) Untouched(ctx context.Context, id rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Untouched(ctx, id, since)
 }
@@ -166,7 +157,7 @@ func (f *File) Confirm(ctx context.Context) error {
 	if fs.leaseHolds() {
 		return nil
 	}
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	_, err := fs.meta.GetattrLazy(ctx, f.ino.id)
 	if fs.meta.LeaseUntil().IsZero() { // the question was asked in no session

@@ -38,8 +38,8 @@ func holesOf(t *testing.T, f *File, size int64) []bool {
 // that know all of a stripe are down.
 func TestSeekFindsWhatIsNotComplete(t *testing.T) {
 	c := small(t)
-	for _, s := range c.stores {
-		s.answer = func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
+	for _, s := range c.Stores {
+		s.Answer = func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			return wire.StatusOK, wire.AppendCommitReply(nil, nil), op == wire.OpCommit
 		}
 	}
@@ -80,12 +80,12 @@ func TestSeekFindsWhatIsNotComplete(t *testing.T) {
 	check(f)
 	check(g)
 	// Without its parity targets a stripe is known by its data targets.
-	_, slot, err := c.m.Slot(f.Layout(), uint32(r.IntN(30)))
+	_, slot, err := c.Map.Slot(f.Layout(), uint32(r.IntN(30)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.kill(slot.Members[4])
-	c.kill(slot.Members[5])
+	c.Kill(slot.Members[4])
+	c.Kill(slot.Members[5])
 	check(g)
 }
 
@@ -99,8 +99,8 @@ func TestSeekOverALongHole(t *testing.T) {
 		t.Errorf("data is at %d, %v", off, err)
 	}
 	calls := 0
-	for _, s := range c.stores {
-		calls += s.calls[wire.OpList]
+	for _, s := range c.Stores {
+		calls += s.Calls[wire.OpList]
 	}
 	if calls > 3*8 {
 		t.Errorf("%d calls to 8 slots", calls)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
 )
 
@@ -33,8 +34,8 @@ func (fs *FS) sizeWanted(id rfs.InodeID) {
 
 // commitAttr reports size and mtime to the metadata service, if they changed.
 func (ino *inode) commitAttr(ctx context.Context) error {
-	if acquire(ctx, ino.reporting, 1) != nil {
-		return ended(ctx)
+	if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
+		return err
 	}
 	defer ino.reporting.Release(1)
 	return ino.reportAttr(ctx)
@@ -62,11 +63,11 @@ func (ino *inode) reportAttr(ctx context.Context) error {
 func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	edits, wrote, filled := ino.edits, ino.unreportedClock, ino.writtenBytes
+	edits, wrote, filled := ino.edits, ino.stripes.UnreportedClock(), ino.writtenBytes
 	if edits == ino.reportedEdits && wrote == 0 || ino.gone != nil {
 		return nil, func(attr.Attr) {}
 	}
-	spec = &attr.CommitSpec{Clock: wrote, Written: new(filled - ino.reportedBytes), Stripes: new(ino.stripes), Unsent: ino.firstUnsent()}
+	spec = &attr.CommitSpec{Clock: wrote, Written: new(filled - ino.reportedBytes), Stripes: new(ino.stripes.Stripes()), Unsent: ino.firstUnsent()}
 	if edits != ino.reportedEdits {
 		ino.reportingEnd, ino.unreportedEnd = max(ino.reportingEnd, ino.unreportedEnd), 0
 		spec.Size, spec.Mtime = ino.reportingEnd, ino.mtime
@@ -76,8 +77,8 @@ func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 		ino.mu.Lock()
 		defer ino.mu.Unlock()
 		ino.reportedEdits, ino.reportingEnd, ino.reportedBytes = edits, 0, filled
-		if ino.unreportedClock == wrote && spec.Unsent == 0 { // else a later report says that the targets have all
-			ino.unreportedClock = 0
+		if spec.Unsent == 0 { // else a later report says that the targets have all
+			ino.stripes.Reported(wrote)
 		}
 		ino.adopt(&a)
 	}

@@ -1,13 +1,5 @@
 package client
 
-import (
-	"sync/atomic"
-
-	"github.com/prometheus/client_golang/prometheus"
-
-	"rfs/internal/metrics"
-)
-
 // Stats are counts since the client was made.
 type Stats struct {
 	BytesWritten, BytesRead int64 // of file bytes, by callers
@@ -28,60 +20,14 @@ type Stats struct {
 	RangeLeases             int64 // of ranges of files that other clients write, too
 }
 
-// A count is one of the Stats, and its counterpart in the process's metrics.
-type count struct {
-	n       atomic.Int64
-	process prometheus.Counter
-}
-
-func (c *count) add(n int64) {
-	c.n.Add(n)
-	c.process.Add(float64(n))
-}
-
-func (c *count) inc() { c.add(1) }
-
-type stats struct {
-	written, read, full, partial, gathered, lost, retags, orders, retries, degraded,
-	hedged, around, crcFailures, repairs, resolves, hits, recalls, ranges count
-}
-
-// clientEvents counts what the client library did.
-var clientEvents = func() *prometheus.CounterVec {
-	v := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "rfs_client_events_total",
-		Help: "What the client library did: bytes written and read, versions by kind, read-ahead hits, recalls, lost writes.",
-	}, []string{"event"})
-	metrics.Registry.MustRegister(v)
-	return v
-}()
-
-func newStats() *stats {
-	s := new(stats)
-	for name, c := range map[string]*count{
-		"bytes_written": &s.written, "bytes_read": &s.read, "full_write": &s.full, "partial_write": &s.partial, "gathered_write": &s.gathered,
-		"lost_write": &s.lost, "crc_failure": &s.crcFailures, "repair": &s.repairs,
-		"read_ahead_hit": &s.hits, "recall": &s.recalls, "range_lease": &s.ranges, "read_around": &s.around,
-	} {
-		c.process = clientEvents.WithLabelValues(name)
-	}
-	for reason, c := range map[string]*count{
-		"stale_tag": &s.retags, "order": &s.orders, "write": &s.retries, "degraded": &s.degraded,
-		"slow": &s.hedged, "unresolved": &s.resolves,
-	} {
-		c.process = metrics.Retries.WithLabelValues(reason)
-	}
-	return s
-}
-
 // Stats returns the counts of this client.
 func (fs *FS) Stats() Stats {
-	s := fs.stats
+	s := fs.counts
 	return Stats{
-		BytesWritten: s.written.n.Load(), BytesRead: s.read.n.Load(), FullWrites: s.full.n.Load(),
-		PartialWrites: s.partial.n.Load(), GatheredWrites: s.gathered.n.Load(), LostWrites: s.lost.n.Load(), Retags: s.retags.n.Load(),
-		Orders: s.orders.n.Load(), Retries: s.retries.n.Load(), DegradedReads: s.degraded.n.Load(),
-		HedgedReads: s.hedged.n.Load(), ReadsAround: s.around.n.Load(), CRCFailures: s.crcFailures.n.Load(), Repairs: s.repairs.n.Load(),
-		Resolves: s.resolves.n.Load(), ReadAheadHits: s.hits.n.Load(), Recalls: s.recalls.n.Load(), RangeLeases: s.ranges.n.Load(),
+		BytesWritten: s.Written.Load(), BytesRead: s.Read.Load(), FullWrites: s.Full.Load(),
+		PartialWrites: s.Partial.Load(), GatheredWrites: s.Gathered.Load(), LostWrites: s.Lost.Load(), Retags: s.Retags.Load(),
+		Orders: s.Orders.Load(), Retries: s.Retries.Load(), DegradedReads: s.Degraded.Load(),
+		HedgedReads: s.Hedged.Load(), ReadsAround: s.Around.Load(), CRCFailures: s.CRCFailures.Load(), Repairs: s.Repairs.Load(),
+		Resolves: s.Resolves.Load(), ReadAheadHits: s.Hits.Load(), Recalls: s.Recalls.Load(), RangeLeases: s.Ranges.Load(),
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/raftmeta/attr"
+	"rfs/client/internal/stripeio"
 )
 
 // DelayNames has the metadata service hear of new names later, until the caller calls end: when somebody asks for them, or after a second. What is done
@@ -17,10 +17,10 @@ func (fs *FS) DelayNames() (end func()) { return fs.meta.DelayNames() }
 // SyncFiles makes the bytes of files durable that this client wrote and closed. Each of their targets gets one SYNC for all. The files' names are durable
 // after SyncDir. Nobody else may sync the files meanwhile.
 func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
-	ctx, done := fs.callContext(ctx)
+	ctx, done := fs.work.Call(ctx)
 	defer done()
 	fs.packHeld(ctx)
-	pools := map[rfs.PoolID]*inode{} // each stands for the files of a pool
+	pools := map[rfs.PoolID]unsynced{} // each stands for the files of a pool
 	closed := map[rfs.InodeID]unsynced{}
 	var open []rfs.InodeID
 	fs.mu.Lock()
@@ -32,18 +32,16 @@ func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 		if len(u.touched) == 0 {
 			continue
 		}
-		all := pools[u.layout.Pool]
-		if all == nil {
-			all = newInode(fs, &attr.Attr{Layout: u.layout})
-			pools[u.layout.Pool] = all
+		if pools[u.layout.Pool].touched == nil {
+			pools[u.layout.Pool] = unsynced{layout: u.layout, touched: stripeio.Changes{}}
 		}
-		maps.Copy(all.touched, u.touched)
+		maps.Copy(pools[u.layout.Pool].touched, u.touched)
 		closed[id] = u
 	}
 	fs.mu.Unlock()
 	var err error
 	for _, all := range pools {
-		err = errors.Join(err, all.syncSlots(ctx, all.touched))
+		err = errors.Join(err, fs.targets.Sync(ctx, all.layout, all.touched))
 	}
 	if err != nil {
 		fs.mu.Lock()
@@ -75,9 +73,7 @@ func (fs *FS) takeUnsynced(id rfs.InodeID) (u unsynced, ok bool) {
 	if ino.opens > 0 || ino.unsyncedLoss != nil {
 		return u, false
 	}
-	u = unsynced{layout: ino.layout, touched: ino.touched, since: time.Now()}
-	ino.touched = map[change]bool{}
-	return u, true
+	return unsynced{layout: ino.layout, touched: ino.stripes.TakeTouched(), since: time.Now()}, true
 }
 
 // syncFile syncs a file through a handle of its own.

@@ -1,13 +1,9 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-
-	"golang.org/x/sync/errgroup"
 
 	"rfs/raftmeta/attr"
 )
@@ -18,9 +14,6 @@ import (
 //	firstUnsent  a writer says from where on it reports bytes that are still on their way
 //	untorn       a reader finds that end, and changes nothing: the writer may only have been cut off, and fill the gaps when it is back
 //	cutTorn      the next writer truncates the file there
-
-// tornScans is how many stripes a client looks at side by side.
-const tornScans = 32
 
 // torn is where a torn file ends.
 type torn struct {
@@ -34,9 +27,9 @@ func (ino *inode) firstUnsent() (unsent int64) {
 	for _, buffers := range [...]map[uint32]*stripeBuf{ino.dirty, ino.inFlight} {
 		for stripe, b := range buffers {
 			start := int64(stripe) * l.StripeSize()
-			for i := range b.shards {
-				for _, x := range b.shards[i].dirty {
-					from, last := start+l.StripeOffset(uint8(i), x.off), start+l.StripeOffset(uint8(i), x.end-1)
+			for i := range b.Shards {
+				for _, x := range b.Shards[i].Dirty {
+					from, last := start+l.StripeOffset(uint8(i), x.Off), start+l.StripeOffset(uint8(i), x.End-1)
 					if last >= sure && (unsent == 0 || from < unsent) {
 						unsent = from + 1
 					}
@@ -61,7 +54,7 @@ func (ino *inode) untorn(ctx context.Context, size int64) (int64, error) {
 		return size, nil
 	}
 	if known.of != f {
-		end, err := ino.firstGap(ctx, f.Sure(), f.End)
+		end, err := ino.stripes.FirstGap(ctx, f.Sure(), f.End)
 		if err != nil {
 			return 0, fmt.Errorf("the end of %v, whose writer has died: %w", ino.id, err)
 		}
@@ -82,7 +75,7 @@ func (ino *inode) cutTorn(ctx context.Context) error {
 	if !is {
 		return nil
 	}
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	end, err := ino.untorn(ctx, f.End)
 	if err != nil {
@@ -116,59 +109,4 @@ func (ino *inode) mayBeTorn() error {
 		return errTorn
 	}
 	return nil
-}
-
-// firstGap returns the first offset between from and to whose byte the targets lack, or to.
-func (ino *inode) firstGap(ctx context.Context, from, to int64) (int64, error) {
-	var mu sync.Mutex
-	first := to
-	before := func(at int64) bool {
-		mu.Lock()
-		defer mu.Unlock()
-		return at < first
-	}
-	g, scan := errgroup.WithContext(ctx)
-	g.SetLimit(tornScans)
-	l := ino.layout
-	for stripe, _ := l.Stripe(from); scan.Err() == nil && before(int64(stripe)*l.StripeSize()); stripe++ {
-		start := int64(stripe) * l.StripeSize()
-		g.Go(func() error {
-			for i := range l.K {
-				if !before(start + l.StripeOffset(i, 0)) {
-					break
-				}
-				length, known, err := ino.shardLength(scan, stripe, i)
-				if err != nil {
-					return err
-				}
-				if length = max(length, l.ShardLen(i, max(from-start, 0))); known && length < l.Unit {
-					mu.Lock()
-					first = min(first, start+l.StripeOffset(i, length))
-					mu.Unlock()
-				}
-			}
-			return nil
-		})
-	}
-	if err := cmp.Or(g.Wait(), ctx.Err()); err != nil {
-		return 0, err
-	}
-	return first, nil
-}
-
-// shardLength returns how many bytes a data shard has. That is not known of one that had to be computed from others, unless it has no version.
-func (ino *inode) shardLength(ctx context.Context, stripe uint32, shard uint8) (length uint32, known bool, err error) {
-	r, err := ino.newFetch(ctx, false, stripe, ino.layout.StripeOffset(shard, 0), 1)
-	if err != nil {
-		return 0, false, err
-	}
-	defer r.free()
-	r.direct = true
-	if err := r.run(ctx); err != nil {
-		return 0, false, err
-	}
-	if pc := &r.pieces[shard]; !pc.empty {
-		return pc.reply.Length, !pc.reply.Tag.IsZero(), nil
-	}
-	return 0, true, nil
 }

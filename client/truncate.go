@@ -4,18 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
-	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"rfs"
-	"rfs/placement"
+	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
-	"rfs/transport/wire"
 )
 
 // truncate sets the size, and the other attributes of set. The file must be open for writing, so that the leases of other clients are
@@ -42,10 +37,10 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 		}
 	}
 	defer ino.awaitCut(ctx)
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if acquire(ctx, ino.io, alone) != nil {
-		return a, ended(ctx)
+	if err := work.Acquire(ctx, ino.io, alone); err != nil {
+		return a, err
 	}
 	defer ino.io.Release(alone)
 	for {
@@ -83,7 +78,7 @@ func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a at
 	if err != nil {
 		return a, err
 	}
-	set.Tag = ino.fs.tag()
+	set.Tag = ino.fs.targets.Tag()
 	if a, err = ino.resize(ctx, set); errors.Is(err, rfs.ErrQuota) || errors.Is(err, rfs.ErrWouldBlock) {
 		return a, err
 	} else if err != nil {
@@ -132,8 +127,8 @@ func (ino *inode) resize(ctx context.Context, set attr.SetAttr) (attr.Attr, erro
 		return attr.Attr{}, err
 	}
 	defer done()
-	if acquire(ctx, ino.reporting, 1) != nil {
-		return attr.Attr{}, ended(ctx)
+	if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
+		return attr.Attr{}, err
 	}
 	defer ino.reporting.Release(1)
 	var told func(attr.Attr)
@@ -234,8 +229,8 @@ func written(off int64, n int, from int64) int { return int(min(max(from-off, 0)
 // between the new end and the written bytes past it.
 func (ino *inode) enter(ctx context.Context) error {
 	for {
-		if acquire(ctx, ino.io, 1) != nil {
-			return ended(ctx)
+		if err := work.Acquire(ctx, ino.io, 1); err != nil {
+			return err
 		}
 		if ino.cutOff.Load() == nothingCutOff {
 			return nil
@@ -289,10 +284,10 @@ func (ino *inode) cutSince(n uint64) (least int64, now uint64) {
 
 // finishTruncations carries out the truncations that the service has recorded.
 func (ino *inode) finishTruncations(ctx context.Context) error {
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if acquire(ctx, ino.io, alone) != nil {
-		return ended(ctx)
+	if err := work.Acquire(ctx, ino.io, alone); err != nil {
+		return err
 	}
 	defer ino.io.Release(alone)
 	if ino.cutOff.Load() == nothingCutOff {
@@ -312,9 +307,9 @@ func (ino *inode) finishTruncations(ctx context.Context) error {
 
 // carryOut carries out the truncations in a, and has the service drop their records. No byte was written past reach. io is held alone.
 func (ino *inode) carryOut(ctx context.Context, a *attr.Attr, reach int64) error {
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := ino.trimDurably(ctx, a.Trims, reach); err != nil {
+	if err := ino.stripes.Trim(ctx, a.Trims, reach, ino.recorded); err != nil {
 		return err
 	}
 	if err := ino.forget(ctx, a.Trims); err != nil {
@@ -354,225 +349,10 @@ func (ino *inode) forget(ctx context.Context, trims []attr.Trim) error {
 	return nil
 }
 
-// trimDurably is trim, after which the targets flush. Once the service has dropped the records, a power failure would bring the bytes back for good.
-func (ino *inode) trimDurably(ctx context.Context, ts []attr.Trim, reach int64) error {
-	fs, least := ino.fs, reach
-	for _, t := range ts {
-		least = min(least, t.Size)
-	}
-	from, _ := ino.layout.Stripe(least)
-	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(ino.layout, from, reach) }
-	flush := func(ctx context.Context, id rfs.TargetID) (wire.Status, error) {
-		rep, err := fs.syncTarget(ctx, id)
-		return rep.Status, err
-	}
-	for {
-		before := fs.Map().Pool(ino.layout.Pool)
-		if err := ino.trim(ctx, ts, reach); err != nil || least == reach {
-			return err
-		}
-		if err := fs.eachTarget(ctx, ino.layout.Pool, slots, flush); err != nil {
-			return fmt.Errorf("truncate %v: %w", ino.id, err)
-		}
-		// A target that has restarted in between may have lost the TRIM.
-		if slices.EqualFunc(slots(before), slots(fs.Map().Pool(ino.layout.Pool)), func(a, b placement.Slot) bool { return a.Epoch == b.Epoch }) {
-			return nil
-		}
-	}
-}
-
-// trim makes the targets drop all bytes past the new ends with lower tags than the truncations. Several clients may do that for one
-// truncation, and some of them late.
-//
-// The TRIMs, of all stripes after the one with the new end, do not wait for the zeros in that one. Another client may be writing to
-// the later stripes with a higher tag, and once the leader of a slot has folded old bytes and that write together, no TRIM can part
-// them: see eraseFold. Before it folds, the leader drops what a TRIM has reached on any target of the stripe.
-func (ino *inode) trim(ctx context.Context, ts []attr.Trim, reach int64) error {
-	g, ctx := errgroup.WithContext(ctx)
-	failed := func(t attr.Trim, err error) error {
-		if err != nil {
-			err = fmt.Errorf("truncate %v to %d: %w", ino.id, t.Size, err)
-		}
-		return err
-	}
-	for _, t := range ts {
-		if err := ino.fs.clock.Observe(t.Tag.HLC); err != nil { // later writes get higher tags
-			return failed(t, err)
-		}
-	}
-	for _, t := range ts { // also if the metadata leader has sent the TRIM: it cannot erase folds
-		g.Go(func() error { return failed(t, ino.sweep(ctx, t, reach)) })
-	}
-	g.Go(func() error {
-		for _, t := range ts {
-			if err := ino.zeroEnd(ctx, t); err != nil {
-				return failed(t, err)
-			}
-		}
-		return nil
-	})
-	return g.Wait()
-}
-
-// zeroEnd writes zeros from the new end of the file to the end of that stripe. They take effect once: the targets remember that they
-// were complete. Where no target does, or a later truncation has replaced this one, the metadata service has no record of it any more.
-func (ino *inode) zeroEnd(ctx context.Context, t attr.Trim) error {
-	stripe, in := ino.layout.Stripe(t.Size)
-	if in == 0 {
-		return nil
-	}
-	return ino.zeroRest(ctx, stripe, in, t.Tag, t.Tag)
-}
-
-// zeroRest writes zeros to the end of a stripe, unless the truncation turns out to be finished.
-func (ino *inode) zeroRest(ctx context.Context, stripe uint32, from int64, tag, truncation rfs.Tag) error {
-	err := ino.zero(ctx, stripe, from, ino.layout.StripeSize()-from, tag, func() error { return ino.recorded(ctx, truncation) })
-	if err != nil && !errors.Is(err, errFinished) {
-		return err
-	}
-	ino.fs.commits.push(ctx)
-	return nil
-}
-
-var errFinished = errors.New("another client has finished the truncation")
-
-// recorded returns errFinished if the service has no record of the truncation with the tag any more: bytes with higher tags were written later.
-func (ino *inode) recorded(ctx context.Context, tag rfs.Tag) error {
+// recorded reports whether the service still has the record of the truncation with the tag.
+func (ino *inode) recorded(ctx context.Context, tag rfs.Tag) (bool, error) {
 	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
-	if err == nil && !slices.ContainsFunc(a.Trims, func(t attr.Trim) bool { return t.Tag == tag }) {
-		err = errFinished
-	}
-	return err
-}
-
-// sweep sends TRIM, from the first stripe after the new end on, to each target that may have bytes up to reach. One that
-// is down compares with its peers before it serves again.
-func (ino *inode) sweep(ctx context.Context, t attr.Trim, reach int64) error {
-	from, in := ino.layout.Stripe(t.Size)
-	if in > 0 {
-		from++
-	}
-	if reach <= int64(from)*ino.layout.StripeSize() {
-		return nil
-	}
-	var mu sync.Mutex
-	folds := map[uint32]bool{}
-	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(ino.layout, from, reach) }
-	err := ino.fs.eachTarget(ctx, ino.layout.Pool, slots, func(ctx context.Context, id rfs.TargetID) (wire.Status, error) {
-		for from := from; ; {
-			st, some, err := ino.sendTrim(ctx, id, from, t.Tag)
-			mu.Lock()
-			for _, stripe := range some {
-				folds[stripe] = true
-			}
-			mu.Unlock()
-			if len(some) < wire.MaxFolds || slices.Max(some) == math.MaxUint32 {
-				return st, err
-			}
-			from = slices.Max(some) + 1
-		}
-	})
-	for _, stripe := range slices.Sorted(maps.Keys(folds)) {
-		if err == nil {
-			err = ino.eraseFold(ctx, stripe, t.Tag)
-		}
-	}
-	return err
-}
-
-// sendTrim sends TRIM to one target, which may name stripes for eraseFold.
-func (ino *inode) sendTrim(ctx context.Context, id rfs.TargetID, from uint32, tag rfs.Tag) (wire.Status, []uint32, error) {
-	fs := ino.fs
-	hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Tag: tag, Common: wire.Common{
-		Target: id, Key: rfs.ShardKey{Inode: ino.id, Stripe: from}, Pool: ino.layout.Pool, Session: fs.Session(),
-	}})
-	rep, err := fs.targets.call(ctx, id, wire.OpTrim, hdr, nil, nil)
-	if err != nil || rep.Status != wire.StatusOK {
-		return rep.Status, nil, err
-	}
-	ino.outdate(id, wire.PageNumber(rep.Header))
-	folds, err := wire.TrimFolds(rep.Header)
-	return rep.Status, folds, err
-}
-
-// eraseFold writes zeros over a stripe in which the slot's leader had folded old bytes and a write above the truncation together, before
-// any TRIM arrived. The client of that write hears of the truncation before the write returns, and repeats it.
-func (ino *inode) eraseFold(ctx context.Context, stripe uint32, truncation rfs.Tag) error {
-	tag := ino.fs.tag()
-	tag.HLC = truncation.HLC // The targets refuse it. So the zeros get a tag above the fold, and only while the truncation is recorded.
-	return ino.zeroRest(ctx, stripe, 0, tag, truncation)
-}
-
-// eachTarget calls f for all members of some slots of a pool that are up, at once, and again
-// for those that fail, until each has succeeded or is down. While too many are
-// down it waits: no target would know of the call when they come back.
-//
-// No epoch of a slot guards these calls. With an old map, the client would miss
-// a target that has just come back, and that may have compared itself with its
-// peers before these were called. So eachTarget ends only with a map that the client asked for
-// after the last call: a target that comes back later finds the result on its peers.
-func (fs *FS) eachTarget(ctx context.Context, pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(context.Context, rfs.TargetID) (wire.Status, error)) error {
-	done := map[rfs.TargetID]bool{}
-	back := retryPause
-	for sure := false; ; {
-		news := fs.nextMap()
-		m := fs.Map()
-		p := m.Pool(pool)
-		if p == nil {
-			return fmt.Errorf("pool %d: not in the cluster map: %w", pool, rfs.ErrStale)
-		}
-		some := slots(p)
-		called, missing, err := fs.roundOf(ctx, m, some, done, f)
-		reached := m.ReachesSlots(p, some)
-		if err != nil || called == 0 && sure && reached {
-			return err
-		}
-		if missing > 0 || !reached {
-			if err := fs.pause(ctx, back.Next(), news); err != nil {
-				return err
-			}
-		}
-		if sure, err = fs.tryRefresh(ctx); err != nil {
-			return err
-		}
-	}
-}
-
-// roundOf calls each member that is up and not done yet. It returns how many it called, and how many of these failed.
-func (fs *FS) roundOf(ctx context.Context, m *placement.Map, slots []placement.Slot, done map[rfs.TargetID]bool, f func(context.Context, rfs.TargetID) (wire.Status, error)) (called, missing int, err error) {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	var errs []error
-	mu.Lock() // the first answers wait until all are asked
-	for t := range placement.MembersOf(slots) {
-		if done[t] || !m.IsUp(t) {
-			continue
-		}
-		called++
-		missing++
-		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, fs.cfg.CallTimeout)
-			defer cancel()
-			st, err := f(ctx, t)
-			if err != nil {
-				fs.targets.report(t, err)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case err == nil && st == wire.StatusOK:
-				done[t] = true
-				missing--
-			case err == nil && st == wire.StatusSessionLost:
-				errs = append(errs, rfs.ErrSessionLost)
-			case err == nil && (st == wire.StatusBadRequest || st == wire.StatusUnknownOp || st == wire.StatusInvalid):
-				errs = append(errs, fmt.Errorf("target %v: %v: %w", t, st, rfs.ErrInvalid))
-			}
-		})
-	}
-	mu.Unlock()
-	wg.Wait()
-	return called, missing, errors.Join(errs...)
+	return slices.ContainsFunc(a.Trims, func(t attr.Trim) bool { return t.Tag == tag }), err
 }
 
 // punch makes n bytes from off read as zeros.
@@ -581,10 +361,10 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 		return err
 	}
 	defer ino.awaitCut(ctx)
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if acquire(ctx, ino.io, alone) != nil {
-		return ended(ctx)
+	if err := work.Acquire(ctx, ino.io, alone); err != nil {
+		return err
 	}
 	defer ino.io.Release(alone)
 	if err := ino.unpack(ctx); err != nil {
@@ -611,7 +391,7 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 	for end := min(off+n, size); off < end; {
 		stripe, in := ino.layout.Stripe(off)
 		m := min(end-off, ino.layout.StripeSize()-in)
-		if err := ino.zero(ctx, stripe, in, m, ino.fs.tag(), nil); err != nil {
+		if err := ino.stripes.Zero(ctx, stripe, in, m); err != nil {
 			return fmt.Errorf("punch %v: %w", ino.id, err)
 		}
 		ino.cut(off, off+m)
@@ -623,29 +403,4 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 	ino.readGens++
 	ino.mu.Unlock()
 	return ino.commitAttr(ctx)
-}
-
-// zero writes zeros over n bytes from offset in of a stripe: a Full version
-// without bytes for a whole stripe, else a Partial one whose segments are Zero.
-// Above is version.above.
-func (ino *inode) zero(ctx context.Context, stripe uint32, in, n int64, tag rfs.Tag, above func() error) error {
-	if n == ino.layout.StripeSize() {
-		w := newVersion(ino, stripe, wire.Full)
-		defer w.free()
-		w.above = above
-		for i := range ino.layout.Width() {
-			w.w.Add(uint8(i))
-		}
-		return w.commit(ctx, tag)
-	}
-	w := newVersion(ino, stripe, wire.Partial)
-	defer w.free()
-	w.above = above
-	for i := range ino.layout.K {
-		if off, end := shardRange(ino.layout, in, int(n), i); off < end {
-			w.segs = append(w.segs, wire.Segment{Shard: i, Zero: true, Off: off, Len: end - off})
-		}
-	}
-	w.overlay(view{})
-	return w.commit(ctx, tag)
 }

@@ -40,12 +40,12 @@ func TestTruncateThatDropsNothing(t *testing.T) {
 	if n := c.files[f.Inode()].grant - opens; n > 0 {
 		t.Errorf("the file is opened again %d times", n)
 	}
-	for _, s := range c.stores {
-		s.mu.Lock()
-		if n := s.calls[wire.OpTrim] + s.calls[wire.OpOrder] + s.calls[wire.OpPrepare]; n > 0 {
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		if n := s.Calls[wire.OpTrim] + s.Calls[wire.OpOrder] + s.Calls[wire.OpPrepare]; n > 0 {
 			t.Errorf("a target got %d requests", n)
 		}
-		s.mu.Unlock()
+		s.Mu.Unlock()
 	}
 	// Bytes that were written past the size before do not come back.
 	syncFile(t, f)
@@ -103,10 +103,10 @@ func TestTruncateAsksTheFilesTargets(t *testing.T) {
 }
 
 func (c *model) trims() (n int) {
-	for _, s := range c.stores {
-		s.mu.Lock()
-		n += s.calls[wire.OpTrim]
-		s.mu.Unlock()
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		n += s.Calls[wire.OpTrim]
+		s.Mu.Unlock()
 	}
 	return n
 }
@@ -138,16 +138,16 @@ func testGivenUp(t *testing.T, at wire.Op, grow func(*File) error) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var gone atomic.Bool
-	for _, s := range c.stores {
-		s.mu.Lock()
-		s.answer = func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		s.Answer = func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			if op != at || gone.Load() {
 				return 0, nil, false
 			}
 			cancel()
 			return wire.StatusUnavailable, nil, true
 		}
-		s.mu.Unlock()
+		s.Mu.Unlock()
 	}
 	if err := f.Truncate(ctx, 100); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)

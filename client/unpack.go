@@ -3,13 +3,12 @@ package client
 import (
 	"context"
 	"errors"
-	"maps"
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/internal/hlc"
 	"rfs/raftmeta/attr"
-	"rfs/transport/wire"
 )
 
 // readPacked reads p from the file's pack. It returns false if the file has left it.
@@ -59,7 +58,7 @@ var errUnpacked = errors.New("another client has taken the file out of its pack"
 // unpack copies the bytes of a packed file to where its layout says, and has the metadata service forget the pack. Each client does so before its first
 // change of the file. They all write the copy with the same tag, which is lower than those of the changes.
 func (ino *inode) unpack(ctx context.Context) error {
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	for {
 		ino.mu.Lock()
@@ -82,9 +81,7 @@ func (ino *inode) unpack(ctx context.Context) error {
 			}
 			continue
 		}
-		ino.mu.Lock()
-		stripes, touched := ino.stripes, maps.Clone(ino.touched)
-		ino.mu.Unlock()
+		stripes, touched := ino.stripes.Stripes(), ino.stripes.Touched()
 		if err := ino.syncSlots(ctx, touched); err != nil { // the place in the pack is the only durable copy until then
 			return err
 		}
@@ -105,45 +102,29 @@ func copyTag(ino rfs.InodeID, made int64) rfs.Tag {
 
 // writeCopy writes the first bytes of a file that was in a pack.
 func (ino *inode) writeCopy(ctx context.Context, p []byte, at attr.Place) error {
-	ino.mu.Lock()
 	tag := copyTag(ino.id, ino.made)
-	b := newStripeBuf(ino, 0)
-	ino.mu.Unlock()
-	b.pins = 1
-	defer func() {
-		ino.mu.Lock()
-		defer ino.mu.Unlock()
-		b.unpin()
-	}()
-	if err := ino.fs.clock.Observe(tag.HLC); err != nil {
+	if err := ino.fs.targets.Clock.Observe(tag.HLC); err != nil {
 		return err
 	}
 	buf, ok := ino.fs.dirtyMem.TryGet(len(p))
 	if !ok {
 		var err error
-		if buf, err = ino.fs.dirtyMemory(ctx, ino, 0, len(p)); err != nil {
+		if buf, err = ino.fs.dirtyMemory(ctx, ino.stripes, 0, len(p)); err != nil {
 			return err
 		}
 	}
-	b.shards[0].add(buf, 0)
-	b.shards[0].dirty.add(0, uint32(len(p)))
+	b := stripebuf.New(ino.layout, 0)
+	defer b.Release()
+	b.Shards[0].Fill(buf, uint32(len(p)))
 	copy(buf.Bytes(), p)
-	w := newVersion(ino, 0, wire.Full)
-	defer w.free()
-	w.above = func() error {
+	err := ino.stripes.WriteAs(ctx, b, tag, func() error {
 		a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
 		if err == nil && a.Place != at {
 			ino.learnPlace(&a)
 			err = errUnpacked
 		}
 		return err
-	}
-	err := w.inTurn(ctx, b.writeSet(false), func() error {
-		if err := w.encode(ctx, b, false); err != nil {
-			return err
-		}
-		return w.commit(ctx, tag)
 	})
-	ino.fs.commits.push(ctx)
+	ino.fs.targets.PushCommits(ctx)
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -86,7 +87,7 @@ func (ino *inode) finishWrite(ctx context.Context, w *writeThrough, off int64, n
 			return 0, err // a caller that got a count would pass over the error
 		}
 	}
-	ino.fs.stats.written.add(int64(n))
+	ino.fs.counts.Written.Add(int64(n))
 	return n, err
 }
 
@@ -137,7 +138,7 @@ func (w *writeThrough) mustWait(ino *inode, off, end int64) bool {
 	if w.mapped {
 		return shared
 	}
-	refused, tight := ino.fs.refusals.of(ino.layout.Pool)
+	tight, refused := ino.stripes.Refusal()
 	w.tight = tight
 	return shared || w.sync || refused != nil
 }
@@ -152,7 +153,7 @@ func (w *writeThrough) waitFor(b *stripeBuf, from int64) {
 
 // await waits for the buffers in w. It returns how many of the n bytes from off on are written, or kept to be tried again.
 func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, err error) (int, error) {
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if w.shared {
 		_ = ino.precede(ctx) // the wait below ends for the same reasons
@@ -160,7 +161,7 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	for _, x := range w.on {
-		if ino.dirty[x.b.stripe] == x.b {
+		if ino.dirty[x.b.Stripe] == x.b {
 			ino.launch(x.b)
 		}
 	}
@@ -175,7 +176,7 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 			if b.mustKeep = true; w.sync {
 				failed = first.err
 			}
-		case b.err != nil && (w.sync || ino.inFlight[b.stripe] != b): // without sync, kept bytes count as written
+		case b.err != nil && (w.sync || ino.inFlight[b.Stripe] != b): // without sync, kept bytes count as written
 			failed = b.err
 		}
 		if failed != nil && x.from < off+int64(n) {
@@ -198,7 +199,7 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 
 // blocked returns the refused buffer that b has to follow, or nil. mu is held.
 func (ino *inode) blocked(b *stripeBuf) *stripeBuf {
-	if first := ino.inFlight[b.stripe]; first != nil && first.resting && first != b {
+	if first := ino.inFlight[b.Stripe]; first != nil && first.resting && first != b {
 		return first
 	}
 	return nil
@@ -211,7 +212,7 @@ func (ino *inode) publish(ctx context.Context, w *writeThrough) error {
 	case w.sync:
 		return ino.sync(ctx, false)
 	case w.shared:
-		ctx, done := ino.fs.callContext(ctx)
+		ctx, done := ino.fs.work.Call(ctx)
 		defer done()
 		if w.inside > 0 {
 			if ok, err := ino.reaches(ctx, w.inside); ok || err != nil {
@@ -234,7 +235,7 @@ func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in i
 	}
 	w.filled = start + in + int64(len(p))
 	for i := range ino.layout.K {
-		off, end := shardRange(ino.layout, in, len(p), i)
+		off, end := stripebuf.ShardRange(ino.layout, in, len(p), i)
 		if off == end {
 			continue
 		}
@@ -242,14 +243,7 @@ func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in i
 		if err != nil {
 			return err
 		}
-		s := &b.shards[i]
-		for at := off; at < end; {
-			n := min(end-at, ino.layout.Cell-at%ino.layout.Cell)
-			from := ino.layout.StripeOffset(i, at) - in
-			copy(s.bytes(at, at+n), p[from:from+int64(n)])
-			at += n
-		}
-		s.dirty.add(off, end)
+		b.Write(i, p, in)
 		ino.markDirty(b)
 		if w.mustWait(ino, start+in, start+in+int64(len(p))) {
 			w.waitFor(b, start+in)
@@ -260,7 +254,7 @@ func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in i
 	if len(w.on) == 0 {
 		ino.noteRun(start+in, start+in+int64(len(p)), w.lastBefore(start+in+int64(len(p))))
 	}
-	if b := ino.dirty[stripe]; b != nil && b.full() {
+	if b := ino.dirty[stripe]; b != nil && b.Full() {
 		if w.tight {
 			w.waitFor(b, start+in)
 		}
@@ -281,26 +275,26 @@ func (ino *inode) room(ctx context.Context, stripe uint32, i uint8, off, end uin
 			b = newStripeBuf(ino, stripe)
 			ino.dirty[stripe] = b
 		}
-		s := &b.shards[i]
-		if s.holder(off, end) != nil {
+		s := &b.Shards[i]
+		if s.Has(off, end) {
 			return b, nil
 		}
-		base, size := s.room(off, end, ino.layout.Unit, stream)
+		base, size := s.Room(off, end, ino.layout.Unit, stream)
 		buf, ok := ino.fs.dirtyMem.TryGet(int(size))
 		if ok {
-			s.add(buf, base)
+			s.AddWindow(buf, base)
 			return b, nil
 		}
 		ino.mu.Unlock()
-		buf, err := ino.fs.dirtyMemory(ctx, ino, stripe, int(size))
+		buf, err := ino.fs.dirtyMemory(ctx, ino.stripes, stripe, int(size))
 		ino.mu.Lock()
 		if err != nil {
 			return nil, err
 		}
 		// Another goroutine may have launched the buffer meanwhile, or given it memory.
 		if ino.dirty[stripe] == b && ino.gone == nil {
-			if base2, size2 := s.room(off, end, ino.layout.Unit, stream); base2 == base && size2 == size {
-				s.add(buf, base)
+			if base2, size2 := s.Room(off, end, ino.layout.Unit, stream); base2 == base && size2 == size {
+				s.AddWindow(buf, base)
 				return b, nil
 			}
 		}

@@ -3,18 +3,18 @@ package client
 import (
 	"context"
 	"errors"
-	"math"
 	"sync"
 	"time"
 
 	"rfs"
+	"rfs/client/internal/work"
 )
 
 // The way of a stripe's buffer to the targets:
 //
 //	dirty       bytes arrive; the buffer is in inode.dirty and in the client's dirtyList
 //	launch      it is full, or old, or memory, flush or a write that waits asks: no more bytes arrive
-//	in flight   a goroutine writes the stripe (version.go)
+//	in flight   a goroutine writes the stripe (plan.go)
 //	land        the buffer ends, or the targets refused it, and the client keeps it (refused.go)
 
 // A dirtyList is the buffers with dirty bytes that are not in flight, oldest first.
@@ -57,18 +57,13 @@ func (ino *inode) markDirty(b *stripeBuf) {
 		return
 	}
 	b.listed, b.pins, b.dirtySince = true, 1, time.Now()
-	ino.sends(b.stripe)
+	ino.stripes.WillSend(b.Stripe)
 	ino.fs.dirty.push(b)
-}
-
-// sends notes that targets may get bytes of a stripe. mu is held.
-func (ino *inode) sends(stripe uint32) {
-	ino.stripes = max(ino.stripes, min(stripe, math.MaxUint32-1)+1)
 }
 
 // detach removes b from the dirty set and from the list. mu is held.
 func (ino *inode) detach(b *stripeBuf) {
-	delete(ino.dirty, b.stripe)
+	delete(ino.dirty, b.Stripe)
 	if !b.listed {
 		b.pins = 1 // it never had a byte
 		return
@@ -85,13 +80,13 @@ func (ino *inode) dropDirty(b *stripeBuf) {
 
 // launchOldest launches the buffer that has been dirty longest, of those that need not wait for a slow target. It returns 0 if there is none.
 func (fs *FS) launchOldest() int {
-	return fs.launchOlder(time.Now().Add(time.Hour), 1, fs.owing.delays)
+	return fs.launchOlder(time.Now().Add(time.Hour), 1, func(b *stripeBuf) bool { return b.ino.stripes.Delayed(b.Stripe, &b.delayed) })
 }
 
 // makeRoom launches the buffer that has been dirty longest, because a writer waits for memory. It returns 0 if that brings none. While
 // stripes wait for their turn to be sent, another one would only leave earlier than it must, with fewer bytes.
 func (fs *FS) makeRoom() int {
-	if fs.refused.trying.Load() > 0 && fs.owing.full() {
+	if fs.refused.trying.Load() > 0 && fs.targets.WindowFull() {
 		return 1
 	}
 	return fs.launchOldest()
@@ -109,7 +104,7 @@ func (fs *FS) launchOlder(t time.Time, n int, pass func(*stripeBuf) bool) (done 
 		var ino *inode
 		var stripe uint32
 		if b != nil && b.dirtySince.Before(t) {
-			ino, stripe = b.ino, b.stripe
+			ino, stripe = b.ino, b.Stripe
 		}
 		fs.dirty.mu.Unlock()
 		if ino == nil {
@@ -127,7 +122,7 @@ func (fs *FS) launchOlder(t time.Time, n int, pass func(*stripeBuf) bool) (done 
 
 // writeBehind writes bytes that have been dirty for Config.WriteBehind.
 func (fs *FS) writeBehind() {
-	for fs.pause(fs.ctx, fs.cfg.WriteBehind/2, nil) == nil {
+	for work.Pause(fs.ctx, fs.cfg.WriteBehind/2, nil) == nil {
 		fs.launchOlder(time.Now().Add(-fs.cfg.WriteBehind), 1<<20, func(*stripeBuf) bool { return false })
 		fs.retryOldest()
 		fs.dropSynced()
@@ -136,7 +131,7 @@ func (fs *FS) writeBehind() {
 
 // launch begins to write b, or has it follow the stripe's buffer that is in flight. mu is held.
 func (ino *inode) launch(b *stripeBuf) {
-	if first := ino.inFlight[b.stripe]; first != nil {
+	if first := ino.inFlight[b.Stripe]; first != nil {
 		ino.fs.dirty.mu.Lock()
 		b.queued = true
 		ino.fs.dirty.mu.Unlock()
@@ -144,7 +139,7 @@ func (ino *inode) launch(b *stripeBuf) {
 		return
 	}
 	ino.detach(b)
-	ino.inFlight[b.stripe] = b
+	ino.inFlight[b.Stripe] = b
 	ino.fly(b)
 }
 
@@ -169,7 +164,7 @@ func (ino *inode) fly(b *stripeBuf) {
 // land ends a try to write b.
 func (ino *inode) land(b *stripeBuf, err error) {
 	fs := ino.fs
-	fs.refusals.note(ino.layout.Pool, err)
+	ino.stripes.NoteWriteBack(err)
 	ino.mu.Lock()
 	ino.readGens++ // bytes that were read ahead are older than these
 	again := b.err != nil && err == nil
@@ -181,7 +176,7 @@ func (ino *inode) land(b *stripeBuf, err error) {
 		ino.endFlight(b)
 	case errors.Is(err, rfs.ErrSessionLost): // the client is about to hear of that, and then saves the bytes for its next session
 		ino.keepRefused(b)
-	case !ino.keepsBuffer(b) && !ino.owed.Load() && (ino.recallsWaiting == 0 || !time.Now().Before(ino.keepUntil)): // other clients may have written there since
+	case !ino.keepsBuffer(b) && !ino.stripes.Owed.Load() && (ino.recallsWaiting == 0 || !time.Now().Before(ino.keepUntil)): // other clients may have written there since
 		ino.dropRefused(b)
 	default:
 		ino.keepRefused(b)
@@ -199,11 +194,11 @@ func (ino *inode) land(b *stripeBuf, err error) {
 
 // endFlight ends the flight of b, and launches the buffer that waits behind it. mu is held.
 func (ino *inode) endFlight(b *stripeBuf) {
-	delete(ino.inFlight, b.stripe)
+	delete(ino.inFlight, b.Stripe)
 	if b.lastRefused > 0 {
 		ino.refusedCount--
 	}
-	if next := ino.dirty[b.stripe]; next != nil && next.queued {
+	if next := ino.dirty[b.Stripe]; next != nil && next.queued {
 		ino.launch(next)
 	}
 	b.unpin()
@@ -211,7 +206,7 @@ func (ino *inode) endFlight(b *stripeBuf) {
 
 // flush writes all bytes that are dirty now, and waits for the targets. It keeps bytes that they refuse: File.report tells of these.
 func (ino *inode) flush(ctx context.Context) error {
-	ctx, done := ino.fs.callContext(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()

@@ -68,12 +68,12 @@ func TestWritersOnASlowTarget(t *testing.T) {
 				for range x.clients {
 					w.fs = append(w.fs, c.client(Config{Memory: x.memory, CallTimeout: x.timeout}))
 				}
-				for i, target := range c.m.Targets {
+				for i, target := range c.Map.Targets {
 					d := fast
 					if i == 0 {
 						d = lame
 					}
-					c.stores[target.ID].take(wire.OpPrepare, d)
+					c.Stores[target.ID].Take(wire.OpPrepare, d)
 				}
 				wrote, synced := w.run(t, 64)
 				all, st := sum(wrote), Stats{}
@@ -103,7 +103,7 @@ func TestSyncOfASlowTarget(t *testing.T) {
 		c := newModel(t, 4, 2, 64<<10, 16<<10, 6)
 		f := create(t, c.client(Config{CallTimeout: 100 * time.Millisecond}), "a")
 		write(t, f, randomBytes(1, 1000), 0)
-		c.stores[c.m.Pools[0].Slots[f.ino.layout.Start].Members[5]].take(wire.OpSync, time.Second)
+		c.Stores[c.Map.Pools[0].Slots[f.ino.layout.Start].Members[5]].Take(wire.OpSync, time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := f.Sync(ctx); err != nil {

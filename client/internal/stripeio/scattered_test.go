@@ -1,4 +1,4 @@
-package client
+package stripeio
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
@@ -14,24 +15,25 @@ import (
 func TestScatteredSegments(t *testing.T) {
 	seed := testseed.Of(t)
 	r := rand.New(rand.NewPCG(seed, 0))
-	f := create(t, small(t).client(Config{}), "f")
-	unit := f.Layout().Unit
+	_, o := start(t)
+	unit := o.Layout.Unit
 	for _, longest := range []uint32{1, 9, shortRun, 2 * shortRun} {
-		buf, err := f.ino.fs.sendMem.Get(t.Context(), int(unit))
+		buf, err := o.ts.cfg.Memory.Send.Get(t.Context(), int(unit))
 		if err != nil {
 			t.Fatal(err)
 		}
 		copy(buf.Bytes(), randomBytes(seed, int(unit)))
-		b := &stripeBuf{ino: f.ino, shards: []shardBuf{{}, {windows: []window{{buf: buf}}}}}
+		b := stripebuf.New(o.Layout, 0)
+		b.Shards[1].AddWindow(buf, 0)
 		want, got := bytes.Repeat([]byte{'.'}, int(unit)), bytes.Repeat([]byte{'.'}, int(unit))
 		for off := r.Uint32N(100); off+longest <= unit; off += 1 + r.Uint32N(longest) {
 			end := off + 1 + r.Uint32N(longest)
-			b.shards[1].dirty.add(off, end)
+			b.Shards[1].Dirty.Add(off, end)
 			off += uint32(copy(want[off:end], buf.Bytes()[off:]))
 		}
-		w := newVersion(f.ino, 0, wire.Partial)
-		for at := (cursor{}); b.hasMore(at); w.reset() {
-			if _, err := w.gatherScattered(t.Context(), b, &at); err != nil {
+		w := o.newVersion(0, wire.Partial)
+		for at := (cursor{}); at.hasMore(b); w.reset() {
+			if _, err := w.nextScattered(t.Context(), b, &at); err != nil {
 				t.Fatal(err)
 			}
 			if longest <= shortRun && len(w.segs) != 2 {
@@ -48,7 +50,7 @@ func TestScatteredSegments(t *testing.T) {
 			}
 		}
 		w.free()
-		buf.Release()
+		b.Release()
 		if !bytes.Equal(got, want) {
 			t.Errorf("runs of up to %d bytes: the segments have other bytes", longest)
 		}

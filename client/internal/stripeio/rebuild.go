@@ -1,4 +1,4 @@
-package client
+package stripeio
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/erasure"
 	"rfs/internal/crc"
 	"rfs/transport"
@@ -39,8 +40,7 @@ func isFinal(err error) bool { return errors.Is(err, errTooCorrupt) }
 var errTooCorrupt = fmt.Errorf("too many of its stripe's shards: %w", rfs.ErrCorrupt)
 
 // rebuild fills a piece that its target cannot give.
-func (r *fetch) rebuild(ctx context.Context, pc *piece) error {
-	fs := r.ino.fs
+func (r *Fetch) rebuild(ctx context.Context, pc *piece) error {
 	var err error
 	for range 8 {
 		if err = r.rebuildOnce(ctx, pc); err == nil || ctx.Err() != nil {
@@ -48,7 +48,7 @@ func (r *fetch) rebuild(ctx context.Context, pc *piece) error {
 		}
 		switch {
 		case errors.Is(err, errUnresolved):
-			if _, err := fs.askLeader(ctx, wire.OpResolve, r.ino, r.stripe, pc.reply.Unresolved); err != nil {
+			if _, err := r.obj.askLeader(ctx, wire.OpResolve, r.stripe, pc.reply.Unresolved); err != nil {
 				return err
 			}
 		case errors.Is(err, errGone):
@@ -67,15 +67,14 @@ type base struct {
 	top    rfs.Tag // of the newest complete version, which may be an overlay
 }
 
-func (r *fetch) rebuildOnce(ctx context.Context, pc *piece) error {
-	fs := r.ino.fs
-	ctx, cancel := context.WithTimeout(ctx, fs.cfg.CallTimeout)
+func (r *Fetch) rebuildOnce(ctx context.Context, pc *piece) error {
+	ctx, cancel := context.WithTimeout(ctx, r.ts.cfg.CallTimeout)
 	defer cancel()
-	need := int64(r.ino.layout.K+1) * classSize(pc.end-pc.off)
-	if _, err := fs.owing.begin(ctx, nil, need, nil); err != nil {
+	need := int64(r.obj.Layout.K+1) * stripebuf.ClassSize(pc.end-pc.off)
+	if _, err := r.ts.window.begin(ctx, nil, need, nil); err != nil {
 		return err
 	}
-	defer fs.owing.end(need)
+	defer r.ts.window.end(need)
 	b, over, err := r.overlays(ctx, pc)
 	if err != nil {
 		return err
@@ -125,10 +124,10 @@ func (o *overlaid) apply(pc *piece) {
 }
 
 // overlays asks the parity targets, one after the other, for the base and the overlays of the piece.
-func (r *fetch) overlays(ctx context.Context, pc *piece) (b base, o overlaid, err error) {
-	err = fmt.Errorf("slot %d has no live parity target: %w", r.slot.ID, rfs.ErrUnavailable)
-	for _, limit := range [2]time.Duration{r.slowAfter(), r.ino.fs.cfg.CallTimeout} { // a slow target gets its full time only if no other answers
-		for p := range r.slowLast(int(r.ino.layout.K)) {
+func (r *Fetch) overlays(ctx context.Context, pc *piece) (b base, o overlaid, err error) {
+	err = noParity(r.slot)
+	for _, limit := range [2]time.Duration{r.slowAfter(), r.ts.cfg.CallTimeout} { // a slow target gets its full time only if no other answers
+		for p := range r.slowLast(int(r.obj.Layout.K)) {
 			attempt, cancel := context.WithTimeout(ctx, limit)
 			b, o, err = r.overlaysAt(attempt, pc, uint8(p))
 			cancel()
@@ -146,13 +145,12 @@ func (r *fetch) overlays(ctx context.Context, pc *piece) (b base, o overlaid, er
 	return b, o, err
 }
 
-func (r *fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base, o overlaid, err error) {
-	fs := r.ino.fs
+func (r *Fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base, o overlaid, err error) {
 	t := r.slot.Members[parity]
 	req := wire.Read{Common: r.common(parity), Off: pc.off, N: pc.end - pc.off, Want: pc.shard}
 	req.Flags |= wire.FlagOverlays
 	r.pages.mark(&req)
-	if o.buf, err = fs.sendMem.Get(ctx, int(pc.end-pc.off)); err != nil {
+	if o.buf, err = r.ts.cfg.Memory.Send.Get(ctx, int(pc.end-pc.off)); err != nil {
 		return b, o, err
 	}
 	defer func() {
@@ -162,16 +160,15 @@ func (r *fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base
 		}
 	}()
 	r.spend(pc)
-	rep, err := fs.targets.call(ctx, t, wire.OpRead, wire.AppendRead(nil, &req), nil, o.buf)
+	rep, err := r.ts.ask(ctx, t, wire.OpRead, wire.AppendRead(nil, &req), o.buf)
 	if err != nil {
-		fs.targets.report(t, err)
 		return b, o, err
 	}
 	if wire.TooLong(rep.Status, rep.Header) > 0 {
 		return b, o, errScattered
 	}
 	if rep.Status != wire.StatusOK && rep.Status != wire.StatusUnresolved {
-		return b, o, fmt.Errorf("target %v: %w", t, statusError(wire.OpRead, rep))
+		return b, o, statusError(t, wire.OpRead, rep)
 	}
 	reply, segs, crcs, err := wire.DecodeReadReply(rep.Header)
 	if err != nil {
@@ -191,7 +188,7 @@ var errScattered = fmt.Errorf("the overlays are too scattered for one reply: %w"
 
 // overlaysInParts is overlaysAt for scattered overlays: it asks for ranges that are short enough. It collects them on the heap, which
 // is rare: the data target is away, and the stripe is not folded yet.
-func (r *fetch) overlaysInParts(ctx context.Context, pc *piece, parity uint8) (b base, all overlaid, err error) {
+func (r *Fetch) overlaysInParts(ctx context.Context, pc *piece, parity uint8) (b base, all overlaid, err error) {
 	for at, n := pc.off, (pc.end-pc.off+1)/2; at < pc.end; {
 		part := piece{shard: pc.shard, off: at, end: min(at+n, pc.end)}
 		under, o, err := r.overlaysAt(ctx, &part, parity)
@@ -217,7 +214,7 @@ func (r *fetch) overlaysInParts(ctx context.Context, pc *piece, parity uint8) (b
 }
 
 // checkSegments compares the payload of overlays with its checksums.
-func (r *fetch) checkSegments(pc *piece, o *overlaid, crcs wire.CRCs, pushed int) error {
+func (r *Fetch) checkSegments(pc *piece, o *overlaid, crcs wire.CRCs, pushed int) error {
 	if n, _ := o.segs.Totals(); n != pushed {
 		return fmt.Errorf("overlays of %d bytes in a payload of %d: %w", n, pushed, rfs.ErrCorrupt)
 	}
@@ -227,10 +224,10 @@ func (r *fetch) checkSegments(pc *piece, o *overlaid, crcs wire.CRCs, pushed int
 		if g.Zero {
 			continue
 		}
-		shard := crc.Of(r.ino.id, r.stripe, pc.shard)
+		shard := crc.Of(r.obj.ID, r.stripe, pc.shard)
 		if bad, found := shard.Mismatch(g.Off, o.buf.Bytes()[at:at+int(g.Len)], crcs.Len(), crcs.At); found {
-			r.ino.fs.stats.crcFailures.inc()
-			return fmt.Errorf("overlay of block %d of shard %v/%d/%d: %w", bad, r.ino.id, r.stripe, pc.shard, rfs.ErrCorrupt)
+			r.ts.counts.CRCFailures.Inc()
+			return fmt.Errorf("overlay of block %d of shard %v/%d/%d: %w", bad, r.obj.ID, r.stripe, pc.shard, rfs.ErrCorrupt)
 		}
 		at += int(g.Len)
 		crcs = crcs[4*wire.Blocks(g.Off, g.Len):]
@@ -247,8 +244,8 @@ type source struct {
 }
 
 // rebuildBase fills the piece with the base's bytes, from k other positions.
-func (r *fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
-	fs, l := r.ino.fs, r.ino.layout
+func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
+	l := r.obj.Layout
 	shards := make([][]byte, l.Width())
 	var have, want, tried rfs.ShardSet
 	count := 0
@@ -285,7 +282,7 @@ func (r *fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 					tried.Remove(i)
 				}
 			}
-			slow, limit, errs = rfs.ShardSet{}, fs.cfg.CallTimeout, nil
+			slow, limit, errs = rfs.ShardSet{}, r.ts.cfg.CallTimeout, nil
 			continue
 		}
 		if len(next) == 0 {
@@ -295,7 +292,7 @@ func (r *fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 		for _, s := range next {
 			if s.err != nil {
 				errs = append(errs, s.err)
-				if errors.Is(s.err, context.DeadlineExceeded) && limit < fs.cfg.CallTimeout {
+				if errors.Is(s.err, context.DeadlineExceeded) && limit < r.ts.cfg.CallTimeout {
 					slow.Add(s.shard)
 				}
 				continue
@@ -317,7 +314,7 @@ func (r *fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 }
 
 // hasBase says whether a piece that was read has the base without overlays, over pc's range.
-func (r *fetch) hasBase(o, pc *piece, b base) bool {
+func (r *Fetch) hasBase(o, pc *piece, b base) bool {
 	return o.state == pieceRead && o.buf != nil && o.reply.Tag == b.tag && o.reply.Base == b.tag && o.off <= pc.off && pc.end <= o.end
 }
 
@@ -340,7 +337,7 @@ func tooFew(have, k int, errs []error) error {
 }
 
 // nextSources returns up to n readable positions that were not tried.
-func (r *fetch) nextSources(tried *rfs.ShardSet, n int) (next []*source) {
+func (r *Fetch) nextSources(tried *rfs.ShardSet, n int) (next []*source) {
 	for i := range r.slowLast(0) {
 		if len(next) < n && !tried.Has(uint8(i)) {
 			tried.Add(uint8(i))
@@ -352,9 +349,9 @@ func (r *fetch) nextSources(tried *rfs.ShardSet, n int) (next []*source) {
 
 // slowLast yields the readable positions from a first one on, those of slow targets at the end. Each stripe has an order of its
 // own, so that the load of a slow target spreads over the others.
-func (r *fetch) slowLast(first int) iter.Seq[int] {
-	n := r.ino.layout.Width() - first
-	h := (uint64(r.ino.id) + uint64(r.stripe)) * 0x9e3779b97f4a7c15 >> 33
+func (r *Fetch) slowLast(first int) iter.Seq[int] {
+	n := r.obj.Layout.Width() - first
+	h := (uint64(r.obj.ID) + uint64(r.stripe)) * 0x9e3779b97f4a7c15 >> 33
 	at, step := int(h/2%uint64(n)), 1
 	if h%2 == 1 {
 		step = n - 1 // backwards
@@ -372,7 +369,7 @@ func (r *fetch) slowLast(first int) iter.Seq[int] {
 }
 
 // readBase reads the piece's range of the base from each source, at once, within the time limit.
-func (r *fetch) readBase(ctx context.Context, limit time.Duration, pc *piece, b base, from []*source) {
+func (r *Fetch) readBase(ctx context.Context, limit time.Duration, pc *piece, b base, from []*source) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -382,10 +379,9 @@ func (r *fetch) readBase(ctx context.Context, limit time.Duration, pc *piece, b 
 	wg.Wait()
 }
 
-func (r *fetch) readSource(ctx context.Context, pc *piece, b base, s *source) (err error) {
-	fs := r.ino.fs
+func (r *Fetch) readSource(ctx context.Context, pc *piece, b base, s *source) (err error) {
 	t := r.slot.Members[s.shard]
-	if s.buf, err = fs.sendMem.Get(ctx, int(pc.end-pc.off)); err != nil {
+	if s.buf, err = r.ts.cfg.Memory.Send.Get(ctx, int(pc.end-pc.off)); err != nil {
 		return err
 	}
 	defer func() {
@@ -397,24 +393,24 @@ func (r *fetch) readSource(ctx context.Context, pc *piece, b base, s *source) (e
 	req := wire.Read{Common: r.common(s.shard), Tag: b.tag, Off: pc.off, N: pc.end - pc.off}
 	req.Flags |= wire.FlagExact
 	r.spend(pc)
-	rep, err := fs.targets.read(ctx, t, wire.AppendRead(nil, &req), s.buf, nil)
+	rep, err := r.ts.read(ctx, t, wire.AppendRead(nil, &req), s.buf, nil)
 	switch {
 	case err != nil:
-		fs.targets.report(t, err)
+		r.ts.report(t, err)
 		return err
 	case rep.Status == wire.StatusGone:
 		return fmt.Errorf("target %v: %w", t, errGone)
 	case rep.Status != wire.StatusOK:
-		return fmt.Errorf("target %v: %w", t, statusError(wire.OpRead, rep))
+		return statusError(t, wire.OpRead, rep)
 	}
 	_, _, crcs, err := wire.DecodeReadReply(rep.Header)
 	if err != nil {
 		return err
 	}
 	s.n = rep.Pushed
-	if bad, found := crc.Of(r.ino.id, r.stripe, s.shard).Mismatch(pc.off, s.buf.Bytes()[:s.n], crcs.Len(), crcs.At); found {
-		fs.stats.crcFailures.inc()
-		return fmt.Errorf("target %v: block %d of shard %v/%d/%d: %w", t, bad, r.ino.id, r.stripe, s.shard, rfs.ErrCorrupt)
+	if bad, found := crc.Of(r.obj.ID, r.stripe, s.shard).Mismatch(pc.off, s.buf.Bytes()[:s.n], crcs.Len(), crcs.At); found {
+		r.ts.counts.CRCFailures.Inc()
+		return fmt.Errorf("target %v: block %d of shard %v/%d/%d: %w", t, bad, r.obj.ID, r.stripe, s.shard, rfs.ErrCorrupt)
 	}
 	return nil
 }

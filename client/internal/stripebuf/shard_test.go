@@ -1,4 +1,4 @@
-package client
+package stripebuf
 
 import (
 	"bytes"
@@ -22,20 +22,20 @@ func TestWindowsAgainstOneBuffer(t *testing.T) {
 	const unit = 64 * rfs.BlockSize
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 2))
-		s, live, want := shardBuf{}, 0, make([]byte, unit)
+		s, live, want := Shard{}, 0, make([]byte, unit)
 		for range 60 {
 			off := uint32(r.IntN(unit))
 			end := min(off+1+uint32(r.IntN(3*rfs.BlockSize)), unit)
-			if s.holder(off, end) == nil {
-				base, size := s.room(off, end, unit, r.IntN(100) == 0)
+			if s.windowOf(off, end) == nil {
+				base, size := s.Room(off, end, unit, r.IntN(100) == 0)
 				live += int(size)
-				s.add(heapBuf{make([]byte, size), &live}, base)
+				s.AddWindow(heapBuf{make([]byte, size), &live}, base)
 			}
 			for i := off; i < end; i++ {
 				want[i] = byte(r.Uint32())
 			}
-			copy(s.bytes(off, end), want[off:end])
-			s.dirty.add(off, end)
+			copy(s.Bytes(off, end), want[off:end])
+			s.Dirty.Add(off, end)
 			have, last := 0, uint32(0)
 			for _, w := range s.windows {
 				if w.base < last || w.end() > unit {
@@ -47,15 +47,15 @@ func TestWindowsAgainstOneBuffer(t *testing.T) {
 			if have != live {
 				t.Fatalf("seed %d: windows of %d bytes, memory of %d", seed, have, live)
 			}
-			for _, x := range s.dirty {
-				got := make([]byte, x.len())
-				s.read(got, x.off)
-				if !bytes.Equal(got, want[x.off:x.end]) {
-					t.Fatalf("seed %d: bytes %d to %d differ", seed, x.off, x.end)
+			for _, x := range s.Dirty {
+				got := make([]byte, x.Len())
+				s.Read(got, x.Off)
+				if !bytes.Equal(got, want[x.Off:x.End]) {
+					t.Fatalf("seed %d: bytes %d to %d differ", seed, x.Off, x.End)
 				}
 			}
 		}
-		if s.dirty.covers(0, unit) && len(s.windows) != 1 {
+		if s.Dirty.Covers(0, unit) && len(s.windows) != 1 {
 			t.Fatalf("seed %d: all is dirty in %d windows", seed, len(s.windows))
 		}
 		if s.drop(); live != 0 {

@@ -1,4 +1,4 @@
-package client
+package stripebuf
 
 import (
 	"math/rand/v2"
@@ -10,15 +10,15 @@ func TestExtentsAgainstBitmap(t *testing.T) {
 	const n = 64
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var e extents
+		var e Extents[uint32]
 		var m [n]bool
 		for range 100 {
 			a, b := uint32(r.IntN(n+1)), uint32(r.IntN(n+1))
 			set := r.IntN(3) > 0
 			if set {
-				e.add(a, b)
+				e.Add(a, b)
 			} else {
-				e.cut(a, b)
+				e.Cut(a, b)
 			}
 			for i := a; i < b; i++ {
 				m[i] = set
@@ -28,16 +28,16 @@ func TestExtentsAgainstBitmap(t *testing.T) {
 	}
 }
 
-func checkExtents(t *testing.T, seed uint64, e extents, m []bool, r *rand.Rand) {
+func checkExtents(t *testing.T, seed uint64, e Extents[uint32], m []bool, r *rand.Rand) {
 	t.Helper()
 	var got [64]bool
 	last := -1
 	for _, x := range e {
-		if int(x.off) <= last || x.off >= x.end {
+		if int(x.Off) <= last || x.Off >= x.End {
 			t.Fatalf("seed %d: out of order, adjacent or empty: %v", seed, e)
 		}
-		last = int(x.end)
-		for i := x.off; i < x.end; i++ {
+		last = int(x.End)
+		for i := x.Off; i < x.End; i++ {
 			got[i] = true
 		}
 	}
@@ -50,18 +50,18 @@ func checkExtents(t *testing.T, seed uint64, e extents, m []bool, r *rand.Rand) 
 			t.Fatalf("seed %d: byte %d is %v in %v", seed, i, got[i], e)
 		}
 	}
-	if e.size() != size {
-		t.Fatalf("seed %d: size %d, want %d", seed, e.size(), size)
+	if e.Size() != size {
+		t.Fatalf("seed %d: size %d, want %d", seed, e.Size(), size)
 	}
 	a, b := uint32(r.IntN(65)), uint32(r.IntN(65))
 	want := true
 	for i := a; i < b; i++ {
 		want = want && m[i]
 	}
-	if e.covers(a, b) != want {
+	if e.Covers(a, b) != want {
 		t.Fatalf("seed %d: covers(%d, %d) is %v in %v", seed, a, b, !want, e)
 	}
-	e.gaps(b, func(off, end uint32) {
+	e.Gaps(b, func(off, end uint32) {
 		for i := off; i < end; i++ {
 			if m[i] {
 				t.Fatalf("seed %d: byte %d of %v is in a gap", seed, i, e)

@@ -1,10 +1,10 @@
-package client
+package stripeio
 
 import (
 	"context"
-	"fmt"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/transport/wire"
 )
 
@@ -24,26 +24,26 @@ const (
 	maskedMax = partialMax / 4
 )
 
-// scattered reports whether masks may save segments. The bytes of a buffer that was passed may go to a GATHER, which has no masks.
-func (b *stripeBuf) scattered() bool {
-	for i := range b.shards {
-		if len(b.shards[i].dirty) > fewRuns {
-			return !b.passed
+// scattered reports whether masks may save segments.
+func scattered(b *stripebuf.Buffer) bool {
+	for i := range b.Shards {
+		if len(b.Shards[i].Dirty) > fewRuns {
+			return true
 		}
 	}
 	return false
 }
 
-// gatherScattered is gather with masks.
-func (w *version) gatherScattered(ctx context.Context, b *stripeBuf, at *cursor) (more bool, err error) {
+// nextScattered is nextPartial with masks.
+func (w *version) nextScattered(ctx context.Context, b *stripebuf.Buffer, at *cursor) (more bool, err error) {
 	total := uint32(0)
-	for at.shard < len(b.shards) && len(w.segs)+2 <= segmentsMax {
-		x, masked := nextRuns(b.shards[at.shard].dirty, at.off)
-		if x.len() == 0 {
+	for at.shard < len(b.Shards) && len(w.segs)+2 <= segmentsMax {
+		x, masked := nextRuns(b.Shards[at.shard].Dirty, at.off)
+		if x.Len() == 0 {
 			*at = cursor{shard: at.shard + 1}
 			continue
 		}
-		g := wire.Segment{Shard: uint8(at.shard), Off: x.off, Len: x.len()}
+		g := wire.Segment{Shard: uint8(at.shard), Off: x.Off, Len: x.Len()}
 		mask := rfs.MaskOf(g)
 		if total == partialMax || masked && total+g.Len+mask.Len > partialMax {
 			break
@@ -57,49 +57,42 @@ func (w *version) gatherScattered(ctx context.Context, b *stripeBuf, at *cursor)
 	if total == 0 {
 		return false, nil
 	}
-	buf, err := w.ino.fs.sendMem.Get(ctx, int(total))
-	if err != nil {
-		return true, fmt.Errorf("memory for %d segments: %w", len(w.segs), err)
-	}
-	w.bufs = append(w.bufs, buf)
-	b.readMasked(buf.Bytes()[:total], w.segs)
-	w.overlay(view{buf, 0, int(total)})
-	return true, nil
+	return true, w.carryCopy(ctx, b, total)
 }
 
 // nextRuns returns the range of the next segment from off on, and whether it has several runs. It is empty if nothing is left.
-func nextRuns(dirty extents, off uint32) (x extent, several bool) {
-	runs := dirty[dirty.find(off+1):]
+func nextRuns(dirty stripebuf.Extents[uint32], off uint32) (x stripebuf.Extent[uint32], several bool) {
+	runs := dirty[dirty.Find(off+1):]
 	if len(runs) == 0 {
 		return x, false
 	}
-	x = extent{max(off, runs[0].off), runs[0].end}
-	if x.len() > shortRun {
+	x.Off, x.End = max(off, runs[0].Off), runs[0].End
+	if x.Len() > shortRun {
 		return x, false
 	}
 	for _, r := range runs[1:] {
-		if r.len() > shortRun || r.off-x.end > shortRun || r.end-x.off > maskedMax {
+		if r.Len() > shortRun || r.Off-x.End > shortRun || r.End-x.Off > maskedMax {
 			break
 		}
-		x.end, several = r.end, true
+		x.End, several = r.End, true
 	}
 	return x, several
 }
 
-// readMasked fills p with the payload of segs. Bytes that are not dirty are zeros in it.
-func (b *stripeBuf) readMasked(p []byte, segs []wire.Segment) {
-	clear(p)
+// readSegments fills p with the payload of segs. Bytes that are not dirty are zeros in it.
+func readSegments(b *stripebuf.Buffer, p []byte, segs []wire.Segment) {
 	for i, g := range segs {
-		s := &b.shards[g.Shard]
+		s := &b.Shards[g.Shard]
 		switch {
 		case g.Mask: // it was filled with its segment
 		case i+1 == len(segs) || !segs[i+1].Mask:
-			s.read(p[:g.Len], g.Off)
+			s.Read(p[:g.Len], g.Off)
 		default:
+			clear(p[:g.Len+segs[i+1].Len])
 			mask := p[g.Len:]
-			for _, x := range s.dirty[s.dirty.find(g.Off+1):s.dirty.find(g.End()+1)] {
-				from, to := max(x.off, g.Off)-g.Off, x.end-g.Off
-				s.read(p[from:to], g.Off+from)
+			for _, x := range s.Dirty[s.Dirty.Find(g.Off+1):s.Dirty.Find(g.End()+1)] {
+				from, to := max(x.Off, g.Off)-g.Off, x.End-g.Off
+				s.Read(p[from:to], g.Off+from)
 				for bit := from; bit < to; bit++ {
 					mask[bit/8] |= 1 << (bit % 8)
 				}

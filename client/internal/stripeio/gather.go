@@ -1,12 +1,11 @@
-package client
+package stripeio
 
 import (
 	"context"
 	"errors"
 	"time"
 
-	"rfs"
-	"rfs/placement"
+	"rfs/client/internal/stripebuf"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -14,7 +13,6 @@ import (
 // Clients that write the records of a file by turns have a part of each stripe. As overlays these bytes would go to m+1 targets, and be folded later.
 // So the slot's leader gathers the parts, and writes the stripe as one Full version:
 //
-//	launchPassed     a program has written its last record in a stripe
 //	writeTogether    the client says what it has, and waits until others have the rest
 //	                 its bytes go to the leader
 //	                 it waits until all members have the stripe
@@ -28,10 +26,17 @@ const (
 	firstApart, lastApart = time.Second, time.Minute
 )
 
-// apart is whether other clients write the rest of the client's stripes. The inode's mu guards it.
+// apart is whether other clients write the rest of the client's stripes.
 type apart struct {
 	until time.Time // no GATHER before
 	pause time.Duration
+}
+
+// Apart reports whether other clients have lately failed to send the rest of a stripe, so that Plan.Together would only cost time.
+func (o *Object) Apart() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return time.Now().Before(o.apart.until)
 }
 
 // note takes note of a stripe that was gathered, or not.
@@ -44,78 +49,47 @@ func (a *apart) note(gathered bool) {
 	}
 }
 
-// launchPassed launches the stripes of a program's last write when its next one, a step further, begins behind them. Of such a stripe the client has
-// all that it has leases of. mu is held.
-func (ino *inode) launchPassed(last pattern, next int64) {
-	if time.Now().Before(ino.apart.until) {
-		return
-	}
-	size := ino.layout.StripeSize()
-	for at := last.off / size; at < next/size && at*size < last.end; at++ {
-		if b := ino.dirty[uint32(at)]; b != nil && b.listed && ino.hasAllHeld(b) {
-			b.passed = true
-			ino.launch(b)
-		}
-	}
-}
-
-// hasAllHeld reports whether all bytes of the stripe of which the client has leases are in b. mu is held.
-func (ino *inode) hasAllHeld(b *stripeBuf) bool {
-	size := ino.layout.StripeSize()
-	start, held := int64(b.stripe)*size, ino.ranges.held
-	for i := held.find(start); i < len(held) && held[i].off < start+size; i++ {
-		off, end := max(held[i].off, start), min(held[i].end, start+size)
-		if !b.covers(off-start, int(end-off)) {
-			return false
-		}
-	}
-	return true
-}
-
 var (
 	errApart    = errors.New("other clients did not send the rest of the stripe")
 	errOverlaid = errors.New("the stripe has overlays already")
 )
 
 // writeTogether has the slot's leader write b with the bytes of other clients. After an error the targets may have b all the same.
-func (w *version) writeTogether(ctx context.Context, b *stripeBuf) error {
-	ino, fs := w.ino, w.ino.fs
-	segs := b.segments()
+func (w *version) writeTogether(ctx context.Context, b *stripebuf.Buffer) error {
+	o := w.obj
+	segs := segments(b)
 	if len(segs) > maxGathered {
 		return errApart
 	}
-	c, err := fs.leaderOf(ino, w.stripe)
+	c, err := o.leaderOf(w.stripe)
 	if err != nil {
 		return err
 	}
-	g := wire.Gather{Common: c, Tag: fs.tag()}
-	w.tagged(g.Tag)
+	g := wire.Gather{Common: c, Tag: w.ts.Tag()}
+	o.tagged(w.stripe, g.Tag)
 	_, err = w.sendGather(ctx, &g, segs, nil)
-	for at := (cursor{}); err == nil && b.hasMore(at); {
-		err = w.inTurn(ctx, b.writeSet(true), func() error {
-			if more, err := w.gather(ctx, b, &at); err != nil || !more {
-				return err
-			}
-			_, err := w.sendGather(ctx, &g, segs[:1], w.parts[ino.layout.K].src()) // a parity target would get the same bytes
+	if err == nil {
+		err = w.sendParts(ctx, b, writeSet(b, true), false, func() error { // a GATHER has no masks
+			_, err := w.sendGather(ctx, &g, segs[:1], w.parts[o.Layout.K].src()) // a parity target would get the same bytes
 			return err
 		})
 	}
 	if err == nil {
 		err = w.awaitGathered(ctx, &g, segs)
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	if !errors.Is(err, errOverlaid) {
-		ino.apart.note(err == nil)
+		o.apart.note(err == nil)
 	}
 	return err
 }
 
-// segments returns the dirty bytes of b as segments, in the order in which version.gather takes them.
-func (b *stripeBuf) segments() (segs []wire.Segment) {
-	for i := range b.shards {
-		for _, x := range b.shards[i].dirty {
-			segs = append(segs, wire.Segment{Shard: uint8(i), Off: x.off, Len: x.len()})
+// segments returns the dirty bytes of b as segments, in the order in which nextPartial takes them.
+func segments(b *stripebuf.Buffer) (segs []wire.Segment) {
+	for i := range b.Shards {
+		for _, x := range b.Shards[i].Dirty {
+			segs = append(segs, wire.Segment{Shard: uint8(i), Off: x.Off, Len: x.Len()})
 		}
 	}
 	return segs
@@ -123,10 +97,9 @@ func (b *stripeBuf) segments() (segs []wire.Segment) {
 
 // sendGather sends a GATHER to the slot's leader, and returns the header of the answer. src is nil, or has the next bytes of the part.
 func (w *version) sendGather(ctx context.Context, g *wire.Gather, segs []wire.Segment, src transport.Buf) ([]byte, error) {
-	fs := w.ino.fs
-	ctx, cancel := context.WithTimeout(ctx, fs.cfg.CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, w.ts.cfg.CallTimeout)
 	defer cancel()
-	rep, err := fs.targets.call(ctx, g.Target, wire.OpGather, wire.AppendGather(nil, g, segs), src, nil)
+	rep, err := w.ts.call(ctx, g.Target, wire.OpGather, wire.AppendGather(nil, g, segs), src, nil)
 	switch {
 	case err != nil || rep.Status == wire.StatusOK:
 	case rep.Status == wire.StatusWouldBlock:
@@ -139,7 +112,7 @@ func (w *version) sendGather(ctx context.Context, g *wire.Gather, segs []wire.Se
 
 // awaitGathered returns when all members have the stripe. One of the clients, whose tag the version has, queues the COMMIT hints.
 func (w *version) awaitGathered(ctx context.Context, g *wire.Gather, segs []wire.Segment) error {
-	fs, ino := w.ino.fs, w.ino
+	o := w.obj
 	hdr, err := w.sendGather(ctx, g, segs[:1], nil)
 	if err != nil {
 		return err
@@ -150,15 +123,13 @@ func (w *version) awaitGathered(ctx context.Context, g *wire.Gather, segs []wire
 	}
 	for _, l := range w.legs {
 		if r.Tag == g.Tag {
-			fs.commits.add(l.target, wire.CommitEntry{Key: rfs.ShardKey{Inode: ino.id, Stripe: w.stripe, Shard: l.shard}, Kind: wire.Full, Tag: r.Tag})
+			w.ts.commits.add(l.target, wire.CommitEntry{Key: o.key(w.stripe, l.shard), Kind: wire.Full, Tag: r.Tag})
 		}
 		if r.Pages {
-			ino.outdate(l.target, allPages)
+			o.outdate(l.target, allPages)
 		}
 	}
-	fs.stats.gathered.inc()
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.touched[change{g.Slot, placement.Epochs{First: g.Epoch, End: g.Epoch + 1}}] = true
+	w.ts.counts.Gathered.Inc()
+	o.touch(changeIn(g.Slot, g.Epoch))
 	return nil
 }

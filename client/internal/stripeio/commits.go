@@ -1,4 +1,4 @@
-package client
+package stripeio
 
 import (
 	"context"
@@ -6,14 +6,15 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/work"
 	"rfs/transport/wire"
 )
 
-// commits gathers COMMIT hints by target. It sends them when a target has
+// commits queues COMMIT hints by target. It sends them when a target has
 // hintsMax of them, when the oldest is hintAge old, and before a request that
 // needs this client's versions complete. A lost hint costs a reader one RESOLVE.
 type commits struct {
-	fs   *FS
+	ts   *Targets
 	kick chan struct{} // capacity 1: hints wait
 
 	mu sync.Mutex
@@ -33,10 +34,6 @@ const (
 	hintAge  = 5 * time.Millisecond
 )
 
-func (c *commits) init(fs *FS) {
-	c.fs, c.kick, c.by = fs, make(chan struct{}, 1), map[rfs.TargetID]*hints{}
-}
-
 // add queues a hint.
 func (c *commits) add(t rfs.TargetID, e wire.CommitEntry) {
 	c.mu.Lock()
@@ -49,7 +46,7 @@ func (c *commits) add(t rfs.TargetID, e wire.CommitEntry) {
 	full := len(h.entries) == hintsMax
 	c.mu.Unlock()
 	if full {
-		c.fs.work.Go(func() { c.send(c.fs.ctx, t, h) })
+		c.ts.work.Go(func() { c.send(c.ts.work.Ctx, t, h) })
 		return
 	}
 	select {
@@ -63,20 +60,21 @@ func (c *commits) run() {
 	for {
 		select {
 		case <-c.kick:
-		case <-c.fs.ctx.Done():
+		case <-c.ts.work.Ctx.Done():
 			return
 		}
-		if c.fs.pause(c.fs.ctx, hintAge, nil) != nil {
+		if work.Pause(c.ts.work.Ctx, hintAge, nil) != nil {
 			return
 		}
 		c.each(func(t rfs.TargetID, h *hints) {
-			c.fs.work.Go(func() { c.send(c.fs.ctx, t, h) })
+			c.ts.work.Go(func() { c.send(c.ts.work.Ctx, t, h) })
 		})
 	}
 }
 
-// push sends all queued hints, and returns when the targets have answered these and those that were on their way.
-func (c *commits) push(ctx context.Context) {
+// PushCommits sends all queued hints, and returns when the targets have answered these and those that were on their way.
+func (ts *Targets) PushCommits(ctx context.Context) {
+	c := &ts.commits
 	var wg sync.WaitGroup
 	c.each(func(t rfs.TargetID, h *hints) {
 		wg.Go(func() { c.send(ctx, t, h) })
@@ -108,10 +106,10 @@ func (c *commits) send(ctx context.Context, t rfs.TargetID, h *hints) {
 	c.mu.Lock()
 	h.entries, h.batch = h.batch[:0], h.entries
 	c.mu.Unlock()
-	for rest := h.batch; len(rest) > 0 && c.fs.Map().IsUp(t); {
+	for rest := h.batch; len(rest) > 0 && c.ts.Map().IsUp(t); {
 		n := min(len(rest), wire.MaxEntries)
-		h.hdr = wire.AppendCommit(h.hdr[:0], &wire.Common{Target: t, Session: c.fs.Session()}, rest[:n])
-		if _, err := c.fs.targets.call(ctx, t, wire.OpCommit, h.hdr, nil, nil); err != nil {
+		h.hdr = wire.AppendCommit(h.hdr[:0], &wire.Common{Target: t, Session: c.ts.Session()}, rest[:n])
+		if _, err := c.ts.call(ctx, t, wire.OpCommit, h.hdr, nil, nil); err != nil {
 			return
 		}
 		rest = rest[n:]

@@ -1,10 +1,11 @@
-package client
+package stripeio
 
 import (
 	"context"
 	"fmt"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/erasure"
 	"rfs/internal/crc"
 	"rfs/placement"
@@ -13,33 +14,34 @@ import (
 
 // encode makes w the Full version of the bytes in b, with zeros in the gaps. It computes parity
 // and checksums in one pass over the bytes, erasure.Piece at a time.
-func (w *version) encode(ctx context.Context, b *stripeBuf, all bool) error {
-	l := w.ino.layout
+func (w *version) encode(ctx context.Context, b *stripebuf.Buffer, all bool) error {
+	l := w.obj.Layout
 	code, err := erasure.New(int(l.K), int(l.M))
 	if err != nil {
 		return err
 	}
 	k, longest := int(l.K), uint32(0)
-	for i := range b.shards {
-		longest = max(longest, b.shards[i].dirty.end())
+	for i := range b.Shards {
+		longest = max(longest, b.Shards[i].Dirty.End())
 	}
 	w.shards = w.shards[:0]
-	for i := range b.shards {
-		s := &b.shards[i]
-		n := s.dirty.end()
+	for i := range b.Shards {
+		s := &b.Shards[i]
+		n := s.Dirty.End()
 		w.parts[i].length = n
 		w.shards = append(w.shards, nil)
 		if n > 0 {
-			s.dirty.gaps(n, func(off, end uint32) { clear(s.bytes(off, end)) })
-			w.parts[i].view = view{s.windows[0].buf, 0, int(n)}
-			w.shards[i] = s.bytes(0, n)
+			s.Dirty.Gaps(n, func(off, end uint32) { clear(s.Bytes(off, end)) })
+			buf, _ := s.InPlace(0, n)
+			w.parts[i].view = view{buf, 0, int(n)}
+			w.shards[i] = s.Bytes(0, n)
 		}
 		if n > 0 || all {
 			w.w.Add(uint8(i))
 		}
 	}
 	for i := k; i < l.Width(); i++ {
-		buf, err := w.ino.fs.sendMem.Get(ctx, int(longest))
+		buf, err := w.ts.cfg.Memory.Send.Get(ctx, int(longest))
 		if err != nil {
 			return fmt.Errorf("memory for parity: %w", err)
 		}
@@ -83,7 +85,7 @@ func (w *version) encodePieces(code *erasure.Code, longest int) error {
 		first := uint32(at / rfs.BlockSize)
 		for i, p := range w.pieces {
 			if len(p) > 0 {
-				crc.Of(w.ino.id, w.stripe, uint8(i)).Blocks(w.parts[i].crcs[first:], first, p)
+				crc.Of(w.obj.ID, w.stripe, uint8(i)).Blocks(w.parts[i].crcs[first:], first, p)
 			}
 		}
 	}
@@ -97,43 +99,43 @@ const (
 	segmentsMax = 200
 )
 
-// A cursor is the place up to which gather has taken the dirty bytes of a stripe.
+// A cursor is the place up to which nextPartial has taken the dirty bytes of a stripe.
 type cursor struct {
 	shard int
 	off   uint32
 }
 
 // hasMore reports whether b has dirty bytes beyond at.
-func (b *stripeBuf) hasMore(at cursor) bool {
-	for ; at.shard < len(b.shards); at = (cursor{shard: at.shard + 1}) {
-		if b.shards[at.shard].dirty.end() > at.off {
+func (at cursor) hasMore(b *stripebuf.Buffer) bool {
+	for ; at.shard < len(b.Shards); at = (cursor{shard: at.shard + 1}) {
+		if b.Shards[at.shard].Dirty.End() > at.off {
 			return true
 		}
 	}
 	return false
 }
 
-// gather makes w the next Partial version, of the dirty bytes in b beyond at, and says
-// whether there were any. It lends a single segment in place, and copies several into one buffer.
-func (w *version) gather(ctx context.Context, b *stripeBuf, at *cursor) (more bool, err error) {
+// nextPartial makes w the next Partial version, of the dirty bytes in b beyond at, and says
+// whether there were any. It sends a single segment in place, and copies several into one buffer.
+func (w *version) nextPartial(ctx context.Context, b *stripebuf.Buffer, at *cursor, masks bool) (more bool, err error) {
 	w.reset()
-	if b.scattered() && w.ino.fs.Map().Has(placement.Version3) {
-		return w.gatherScattered(ctx, b, at)
+	if masks && scattered(b) && w.ts.Map().Has(placement.Version3) {
+		return w.nextScattered(ctx, b, at)
 	}
 	total := uint32(0)
-	for ; at.shard < len(b.shards); *at = (cursor{shard: at.shard + 1}) {
-		for _, x := range b.shards[at.shard].dirty {
-			x.off = max(x.off, at.off)
-			if x.off >= x.end {
+	for ; at.shard < len(b.Shards); *at = (cursor{shard: at.shard + 1}) {
+		for _, x := range b.Shards[at.shard].Dirty {
+			x.Off = max(x.Off, at.off)
+			if x.Off >= x.End {
 				continue
 			}
 			if len(w.segs) == segmentsMax || total == partialMax {
 				return true, w.carry(ctx, b, total)
 			}
-			x.end = min(x.end, x.off+partialMax-total)
-			w.segs = append(w.segs, wire.Segment{Shard: uint8(at.shard), Off: x.off, Len: x.len()})
-			total += x.len()
-			at.off = x.end
+			x.End = min(x.End, x.Off+partialMax-total)
+			w.segs = append(w.segs, wire.Segment{Shard: uint8(at.shard), Off: x.Off, Len: x.Len()})
+			total += x.Len()
+			at.off = x.End
 			if total == partialMax {
 				return true, w.carry(ctx, b, total)
 			}
@@ -147,36 +149,36 @@ func (w *version) gather(ctx context.Context, b *stripeBuf, at *cursor) (more bo
 
 // carry fills in the parts of a Partial version from w.segs, with bytes of b: each
 // data target gets its own segments, each parity target all of them.
-func (w *version) carry(ctx context.Context, b *stripeBuf, total uint32) error {
-	whole := view{off: 0, n: int(total)}
-	g := w.segs[0]
-	if from := b.shards[g.Shard].holder(g.Off, g.Off+g.Len); from != nil && len(w.segs) == 1 {
-		whole.Buf, whole.off = from.buf, int(g.Off-from.base)
-	} else {
-		buf, err := w.ino.fs.sendMem.Get(ctx, int(total))
-		if err != nil {
-			return fmt.Errorf("memory for %d segments: %w", len(w.segs), err)
-		}
-		w.bufs = append(w.bufs, buf)
-		whole.Buf = buf
-		n := 0
-		for _, g := range w.segs {
-			b.shards[g.Shard].read(buf.Bytes()[n:n+int(g.Len)], g.Off)
-			n += int(g.Len)
+func (w *version) carry(ctx context.Context, b *stripebuf.Buffer, total uint32) error {
+	if g := w.segs[0]; len(w.segs) == 1 {
+		if buf, off := b.Shards[g.Shard].InPlace(g.Off, g.End()); buf != nil {
+			w.overlay(view{buf, off, int(total)})
+			return nil
 		}
 	}
-	w.overlay(whole)
+	return w.carryCopy(ctx, b, total)
+}
+
+// carryCopy is carry that copies the bytes into one buffer.
+func (w *version) carryCopy(ctx context.Context, b *stripebuf.Buffer, total uint32) error {
+	buf, err := w.ts.cfg.Memory.Send.Get(ctx, int(total))
+	if err != nil {
+		return fmt.Errorf("memory for %d segments: %w", len(w.segs), err)
+	}
+	w.bufs = append(w.bufs, buf)
+	readSegments(b, buf.Bytes()[:total], w.segs)
+	w.overlay(view{buf, 0, int(total)})
 	return nil
 }
 
 // overlay fills in the parts of a Partial version from w.segs, in order of their
 // shards, and the payload of those that are not Zero.
 func (w *version) overlay(whole view) {
-	k := int(w.ino.layout.K)
+	k := int(w.obj.Layout.K)
 	at := 0
 	for i := 0; i < len(w.segs); {
 		shard, from, firstCRC, start := w.segs[i].Shard, i, len(w.crcs), at
-		name := crc.Of(w.ino.id, w.stripe, shard)
+		name := crc.Of(w.obj.ID, w.stripe, shard)
 		for ; i < len(w.segs) && w.segs[i].Shard == shard; i++ {
 			g := w.segs[i]
 			if g.Zero {
@@ -197,7 +199,7 @@ func (w *version) overlay(whole view) {
 		w.parts[r[0]].crcs = w.crcs[r[1]:r[2]]
 	}
 	w.ranges = w.ranges[:0]
-	for i := k; i < w.ino.layout.Width(); i++ {
+	for i := k; i < w.obj.Layout.Width(); i++ {
 		w.w.Add(uint8(i))
 		w.parts[i] = part{length: uint32(at), segs: w.segs, crcs: w.crcs, view: whole}
 	}

@@ -1,4 +1,4 @@
-package client
+package stripeio
 
 import (
 	"context"
@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/work"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -20,7 +22,7 @@ import (
 // The copies are on the heap, which costs three allocations for each. A stream pays that for the first half of that memory only.
 
 const (
-	// maxCopies bounds the memory of the copies, in bytes, as does half of Config.Memory. The oldest make room for new ones.
+	// maxCopies bounds the memory of the copies, in bytes, as does Memory.Copies. The oldest make room for new ones.
 	maxCopies = 64 << 20
 	// copyOverhead is what a copy takes beside its payload, in bytes.
 	copyOverhead = 512
@@ -28,10 +30,10 @@ const (
 	copyTime = 15 * time.Second
 )
 
-// A sentCopy is a committed version that the targets may not have flushed.
-type sentCopy struct {
-	ino     rfs.InodeID
-	files   []rfs.InodeID // of a pack
+// A Copy is a committed version that the targets may not have flushed.
+type Copy struct {
+	ID      rfs.InodeID
+	Files   []rfs.InodeID // of a pack
 	layout  rfs.Layout
 	stripe  uint32
 	kind    wire.Kind
@@ -43,12 +45,12 @@ type sentCopy struct {
 	payload []byte
 }
 
-func (c *sentCopy) size() int64 { return int64(len(c.payload)) + copyOverhead }
+func (c *Copy) size() int64 { return int64(len(c.payload)) + copyOverhead }
 
 // sentCopies has the copies, oldest first.
 type sentCopies struct {
 	mu   sync.Mutex
-	list []*sentCopy
+	list []*Copy
 	size int64
 	room int64 // the most that size may be
 }
@@ -63,7 +65,7 @@ func (w *version) commitCopy(ctx context.Context, tag rfs.Tag, files []rfs.Inode
 }
 
 func (w *version) keepCopy(files []rfs.InodeID) {
-	l, all := w.ino.layout, &w.ino.fs.copies
+	l, all := w.obj.Layout, &w.ts.copies
 	parts := w.parts[:l.K]
 	if w.kind == wire.Partial { // a parity target gets all segments
 		parts = w.parts[l.K : l.K+1]
@@ -78,7 +80,7 @@ func (w *version) keepCopy(files []rfs.InodeID) {
 	if crowded && n > int(l.K)*int(l.Cell) {
 		return
 	}
-	c := &sentCopy{ino: w.ino.id, files: files, layout: l, stripe: w.stripe, kind: w.kind, w: w.w, tag: w.core.tag, change: w.change, at: time.Now(), payload: make([]byte, 0, n)}
+	c := &Copy{ID: w.obj.ID, Files: files, layout: l, stripe: w.stripe, kind: w.kind, w: w.w, tag: w.core.tag, change: w.change, at: time.Now(), payload: make([]byte, 0, n)}
 	for i := range parts {
 		if p := &parts[i]; p.view.n > 0 {
 			c.payload = append(c.payload, p.view.Bytes()...)
@@ -91,7 +93,7 @@ func (w *version) keepCopy(files []rfs.InodeID) {
 	all.add(c)
 }
 
-func (s *sentCopies) add(c *sentCopy) {
+func (s *sentCopies) add(c *Copy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.list, s.size = append(s.list, c), s.size+c.size()
@@ -102,10 +104,10 @@ func (s *sentCopies) add(c *sentCopy) {
 }
 
 // takeLost removes and returns the copies whose slots have lost writes since, and when each file was written last. It drops those from before a time whose slots are in order.
-func (s *sentCopies) takeLost(m *placement.Map, flushed time.Time) (lost []*sentCopy, written map[rfs.InodeID]time.Time) {
+func (s *sentCopies) takeLost(m *placement.Map, flushed time.Time) (lost []*Copy, written map[rfs.InodeID]time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.list = slices.DeleteFunc(s.list, func(c *sentCopy) bool {
+	s.list = slices.DeleteFunc(s.list, func(c *Copy) bool {
 		pool, slot, err := m.Slot(c.layout, c.stripe)
 		switch {
 		case err != nil:
@@ -120,23 +122,24 @@ func (s *sentCopies) takeLost(m *placement.Map, flushed time.Time) (lost []*sent
 	if len(lost) > 0 {
 		written = map[rfs.InodeID]time.Time{}
 		for _, c := range slices.Concat(lost, s.list) {
-			if c.at.After(written[c.ino]) {
-				written[c.ino] = c.at
+			if c.at.After(written[c.ID]) {
+				written[c.ID] = c.at
 			}
 		}
 	}
 	return lost, written
 }
 
-// forget drops the copies of a file, whose bytes this client is about to cut off or punch.
-func (s *sentCopies) forget(ino rfs.InodeID) {
+// DropCopies drops the copies of the object, whose bytes this client is about to cut off or punch.
+func (o *Object) DropCopies() {
+	s := &o.ts.copies
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.list = slices.DeleteFunc(s.list, func(c *sentCopy) bool {
-		if c.ino == ino {
+	s.list = slices.DeleteFunc(s.list, func(c *Copy) bool {
+		if c.ID == o.ID {
 			s.size -= c.size()
 		}
-		return c.ino == ino
+		return c.ID == o.ID
 	})
 }
 
@@ -146,24 +149,32 @@ func (s *sentCopies) hasBefore(t time.Time) bool {
 	return len(s.list) > 0 && s.list[0].at.Before(t)
 }
 
-// resendLost sends the versions again that targets have lost, until the client is closed.
-func (fs *FS) resendLost() {
-	news := fs.nextMap()
-	for fs.pause(fs.ctx, copyTime/3, news) == nil {
-		news = fs.nextMap()
+// A Resender has what ResendLost needs of the client.
+type Resender struct {
+	// Needed reports whether a file still has the copy's bytes, and no other client may have changed them. This client wrote to the object last at written.
+	Needed func(ctx context.Context, c *Copy, written time.Time) (bool, error)
+	// Memory waits for n bytes for the buffer of a stripe.
+	Memory func(ctx context.Context, o *Object, stripe uint32, n int) (transport.Buf, error)
+}
+
+// ResendLost sends the versions again that targets have lost, until the client is closed.
+func (ts *Targets) ResendLost(with Resender) {
+	news := ts.NextMap()
+	for work.Pause(ts.work.Ctx, copyTime/3, news) == nil {
+		news = ts.NextMap()
 		flushed := time.Now().Add(-copyTime)
-		if !fs.copies.hasBefore(flushed) {
+		if !ts.copies.hasBefore(flushed) {
 			flushed = time.Time{}
-		} else if known, _ := fs.tryRefresh(fs.ctx); !known { // the whole cluster may be without power
+		} else if known, _ := ts.TryRefresh(ts.work.Ctx); !known { // the whole cluster may be without power
 			continue
 		}
-		bySlot := map[rfs.SlotID][]*sentCopy{}
-		lost, written := fs.copies.takeLost(fs.Map(), flushed)
+		bySlot := map[rfs.SlotID][]*Copy{}
+		lost, written := ts.copies.takeLost(ts.Map(), flushed)
 		for _, c := range lost {
 			bySlot[c.change.slot] = append(bySlot[c.change.slot], c)
 		}
 		for _, list := range bySlot { // each slot comes back in its own time
-			fs.work.Go(func() { fs.resendAll(list, written) })
+			ts.work.Go(func() { ts.resendAll(with, list, written) })
 		}
 	}
 }
@@ -171,47 +182,30 @@ func (fs *FS) resendLost() {
 var errSuperseded = errors.New("a later change has replaced the write")
 
 // resendAll sends copies of one slot again, in their order.
-func (fs *FS) resendAll(list []*sentCopy, written map[rfs.InodeID]time.Time) {
+func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeID]time.Time) {
 	again := map[uint32]bool{} // the Seq of the new tags
 	for _, c := range list {
-		ino, tag := newInode(fs, &attr.Attr{Inode: c.ino, Layout: c.layout}), fs.tag() // writes that begin after the checks get higher tags
-		err := fs.stillNeeded(fs.ctx, c, written[c.ino])
+		o, tag := ts.Object(c.ID, c.layout), ts.Tag() // writes that begin after the checks get higher tags
+		needed, err := with.Needed(ts.work.Ctx, c, written[c.ID])
+		if err == nil && !needed {
+			continue
+		}
 		var top rfs.Tag
 		if err == nil {
-			top, err = ino.newestTag(fs.ctx, c.stripe)
+			top, err = o.newestTag(ts.work.Ctx, c.stripe)
 		}
 		if err == nil && (top.Less(c.tag) || top.Session == tag.Session && again[top.Seq]) {
 			again[tag.Seq] = true
-			err = c.resend(fs.ctx, ino, tag)
+			err = c.resend(ts.work.Ctx, with, o, tag)
 		}
-		if err != nil && !errors.Is(err, errSuperseded) && fs.ctx.Err() == nil {
-			fs.log.Error("could not send a write again that the targets have lost", "inode", c.ino, "stripe", c.stripe, "err", err)
+		if err != nil && !errors.Is(err, errSuperseded) && ts.work.Ctx.Err() == nil {
+			ts.log.Error("could not send a write again that the targets have lost", "inode", c.ID, "stripe", c.stripe, "err", err)
 		}
 	}
 }
 
-// stillNeeded returns errSuperseded if no file has the copy's bytes any more, or another client may have changed them. This client wrote to the file last at written.
-func (fs *FS) stillNeeded(ctx context.Context, c *sentCopy, written time.Time) error {
-	for _, id := range c.files {
-		if a, err := fs.meta.GetattrLazy(ctx, id); a.Place.Pack == c.ino || err != nil && !errors.Is(err, rfs.ErrStale) {
-			return err
-		}
-	}
-	if c.files != nil {
-		return errSuperseded
-	}
-	a, err := fs.meta.GetattrLazy(ctx, c.ino)
-	if err != nil && !errors.Is(err, rfs.ErrStale) {
-		return err
-	}
-	if err != nil || a.Writers || a.Mtime > written.UnixNano() || len(a.Trims) > 0 || fs.lookupOpen(c.ino) == nil && a.Filled.End < c.end() {
-		return errSuperseded
-	}
-	return nil
-}
-
-// end returns the offset in the file after the copy's last byte.
-func (c *sentCopy) end() (end int64) {
+// End returns the offset in the file after the copy's last byte.
+func (c *Copy) End() (end int64) {
 	for _, g := range c.segs {
 		end = max(end, c.layout.StripeOffset(g.Shard, g.Off+g.Len-1)+1)
 	}
@@ -219,12 +213,12 @@ func (c *sentCopy) end() (end int64) {
 }
 
 // newestTag returns the tag of the stripe's newest complete version. A parity target has them all.
-func (ino *inode) newestTag(ctx context.Context, stripe uint32) (rfs.Tag, error) {
-	r, err := ino.newFetch(ctx, false, stripe, 0, 1)
+func (o *Object) newestTag(ctx context.Context, stripe uint32) (rfs.Tag, error) {
+	r, err := o.waitFetch(ctx, stripe, 0, 1)
 	if err != nil {
 		return rfs.Tag{}, err
 	}
-	defer r.free()
+	defer r.Free()
 	for back := retryPause; ; {
 		if err := r.remap(ctx); err != nil {
 			return rfs.Tag{}, err
@@ -234,17 +228,17 @@ func (ino *inode) newestTag(ctx context.Context, stripe uint32) (rfs.Tag, error)
 			return b.top, nil
 		}
 		if errors.Is(err, errUnresolved) {
-			_, _ = ino.fs.askLeader(ctx, wire.OpResolve, ino, stripe, r.pieces[0].reply.Unresolved) // the next try tells
+			_, _ = o.askLeader(ctx, wire.OpResolve, stripe, r.pieces[0].reply.Unresolved) // the next try tells
 		}
-		if err := errors.Join(ino.fs.pause(ctx, back.Next(), nil), ino.fs.refresh(ctx)); err != nil {
+		if err := o.ts.awaitMap(ctx, back.Next(), nil); err != nil {
 			return rfs.Tag{}, err
 		}
 	}
 }
 
 // resend writes the copy as a new version.
-func (c *sentCopy) resend(ctx context.Context, ino *inode, tag rfs.Tag) error {
-	w := newVersion(ino, c.stripe, c.kind)
+func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag) error {
+	w := o.newVersion(c.stripe, c.kind)
 	defer w.free()
 	w.above = func() error {
 		if w.core.held.Session != 0 { // a write, and not the clock of a target that has restarted
@@ -252,36 +246,35 @@ func (c *sentCopy) resend(ctx context.Context, ino *inode, tag rfs.Tag) error {
 		}
 		return nil
 	}
-	b := newStripeBuf(ino, c.stripe)
-	b.pins = 1
-	defer b.unpin()
-	if err := c.restore(ctx, b); err != nil {
+	b := stripebuf.New(c.layout, c.stripe)
+	defer b.Release()
+	if err := c.restore(ctx, with, o, b); err != nil {
 		return err
 	}
 	return w.inTurn(ctx, c.w, func() error {
 		if c.kind == wire.Partial {
 			w.segs = append(w.segs, c.segs...)
-			w.overlay(view{b.shards[0].windows[0].buf, 0, len(c.payload)})
-		} else if err := w.encode(ctx, b, c.w == b.writeSet(true)); err != nil {
+			buf, _ := b.Shards[0].InPlace(0, uint32(len(c.payload)))
+			w.overlay(view{buf, 0, len(c.payload)})
+		} else if err := w.encode(ctx, b, c.w == writeSet(b, true)); err != nil {
 			return err
 		}
-		return w.commitCopy(ctx, tag, c.files)
+		return w.commitCopy(ctx, tag, c.Files)
 	})
 }
 
 // restore puts the payload into b: shard by shard, or all segments of a Partial version into the first.
-func (c *sentCopy) restore(ctx context.Context, b *stripeBuf) error {
+func (c *Copy) restore(ctx context.Context, with Resender, o *Object, b *stripebuf.Buffer) error {
 	segs, rest := c.segs, c.payload
 	if c.kind == wire.Partial {
 		segs = []wire.Segment{{Len: uint32(len(rest))}}
 	}
 	for _, g := range segs {
-		buf, err := b.ino.fs.dirtyMemory(ctx, b.ino, c.stripe, int(g.Len))
+		buf, err := with.Memory(ctx, o, c.stripe, int(g.Len))
 		if err != nil {
 			return err
 		}
-		b.shards[g.Shard].add(buf, 0)
-		b.shards[g.Shard].dirty.add(0, g.Len)
+		b.Shards[g.Shard].Fill(buf, g.Len)
 		rest = rest[copy(buf.Bytes(), rest[:g.Len]):]
 	}
 	return nil

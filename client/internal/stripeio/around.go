@@ -1,4 +1,4 @@
-package client
+package stripeio
 
 import (
 	"context"
@@ -104,16 +104,16 @@ type readers struct {
 }
 
 // read sends a READ for a range of a shard, and notes how long the answer takes.
-func (t *targets) read(ctx context.Context, id rfs.TargetID, hdr []byte, dst transport.Buf, into []byte) (transport.Reply, error) {
-	conn, err := t.conn(ctx, id)
+func (ts *Targets) read(ctx context.Context, id rfs.TargetID, hdr []byte, dst transport.Buf, into []byte) (transport.Reply, error) {
+	conn, err := ts.conn(ctx, id)
 	if err != nil {
-		return transport.Reply{}, targetError(id, err)
+		return transport.Reply{}, err
 	}
-	seen, class := t.statsOf(id), sizeClass(uint32(len(dst.Bytes())))
+	seen, class := ts.target(id), sizeClass(uint32(len(dst.Bytes())))
 	p := &seen.paces[class]
 	begin := time.Now()
 	p.begin(begin)
-	rep, err := t.callOver(ctx, conn, seen, id, wire.OpRead, hdr, nil, dst, into)
+	rep, err := ts.callOver(ctx, conn, seen, id, wire.OpRead, hdr, nil, dst, into)
 	now := time.Now()
 	took := now.Sub(begin)
 	if err != nil {
@@ -121,7 +121,7 @@ func (t *targets) read(ctx context.Context, id rfs.TargetID, hdr []byte, dst tra
 		return rep, err
 	}
 	p.answered(now, took)
-	t.readers[class].all.weigh(took)
+	ts.readers[class].all.weigh(took)
 	return rep, err
 }
 
@@ -129,15 +129,15 @@ func (t *targets) read(ctx context.Context, id rfs.TargetID, hdr []byte, dst tra
 //
 // To read around a target takes an answer of a parity target and k pieces, of which the fetch reads some anyway. A target becomes slow
 // when it takes longer than all these READs one after the other, and stops being slow at two thirds of that.
-func (r *fetch) forecast() {
-	longest, work := uint32(0), int64(r.ino.layout.K)+3
+func (r *Fetch) forecast() {
+	longest, work := uint32(0), int64(r.obj.Layout.K)+3
 	for i := range r.pieces {
 		if n := r.pieces[i].end - r.pieces[i].off; n > 0 {
 			longest, work = max(longest, n), work-1
 		}
 	}
 	r.class, r.slow = sizeClass(longest), rfs.ShardSet{}
-	r.ino.fs.targets.expect(r)
+	r.ts.expect(r)
 	most, doubt := int64(0), false
 	for i, p := range r.paces {
 		most, doubt = max(most, r.times[i]), doubt || p.slow.Load()
@@ -151,7 +151,7 @@ func (r *fetch) forecast() {
 			r.sorted = append(r.sorted, t)
 		}
 	}
-	k := int(r.ino.layout.K)
+	k := int(r.obj.Layout.K)
 	if len(r.sorted) <= k { // all are needed
 		return
 	}
@@ -173,75 +173,73 @@ func (r *fetch) forecast() {
 }
 
 // expect fills in how long each member of the fetch's slot is expected to take.
-func (t *targets) expect(r *fetch) {
+func (ts *Targets) expect(r *Fetch) {
 	r.paces, r.times = r.paces[:0], r.times[:0]
 	now := time.Now().UnixNano()
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
 	for _, id := range r.slot.Members {
-		p := &t.seen(id).paces[r.class]
+		p := &ts.lookup(id).paces[r.class]
 		d := p.expected(now)
 		if d == 0 {
-			d = t.readers[r.class].all.mean.Load()
+			d = ts.readers[r.class].all.mean.Load()
 		}
 		r.paces, r.times = append(r.paces, p), append(r.times, d)
 	}
 }
 
 // goAround reports whether piece i is to be rebuilt from the others because its target is slow.
-func (r *fetch) goAround(i int) bool {
+func (r *Fetch) goAround(i int) bool {
 	if !r.slow.Has(uint8(i)) || r.direct {
 		return false
 	}
 	r.probe(i)
-	fs := r.ino.fs
-	if fs.targets.readers[r.class].credit.Load() <= 0 {
+	if r.ts.readers[r.class].credit.Load() <= 0 {
 		return false
 	}
-	fs.stats.hedged.inc()
-	fs.stats.around.inc()
-	fs.targets.statsOf(r.slot.Members[i]).around.Inc()
+	r.ts.counts.Hedged.Inc()
+	r.ts.counts.Around.Inc()
+	r.ts.target(r.slot.Members[i]).around.Inc()
 	return true
 }
 
 // earn allows for reads around slow targets.
-func (r *fetch) earn() {
-	if c := &r.ino.fs.targets.readers[r.class].credit; c.Load() < maxCredit {
+func (r *Fetch) earn() {
+	if c := &r.ts.readers[r.class].credit; c.Load() < maxCredit {
 		c.Add(extraReads)
 	}
 }
 
 // spend counts a READ that a read around a slow target costs.
-func (r *fetch) spend(pc *piece) {
+func (r *Fetch) spend(pc *piece) {
 	if errors.Is(pc.why, errAround) {
-		r.ino.fs.targets.readers[r.class].credit.Add(-1)
+		r.ts.readers[r.class].credit.Add(-1)
 	}
 }
 
 // probe reads the piece's range from its slow target, if a probe is due. The bytes are dropped.
-func (r *fetch) probe(i int) {
-	fs, p, pc := r.ino.fs, r.paces[i], &r.pieces[i]
+func (r *Fetch) probe(i int) {
+	p, pc := r.paces[i], &r.pieces[i]
 	now, due := time.Now().UnixNano(), p.probeAt.Load()
-	if now < due || fs.ctx.Err() != nil || !p.probeAt.CompareAndSwap(due, now+int64(fs.cfg.CallTimeout)) {
+	if now < due || r.ts.work.Ctx.Err() != nil || !p.probeAt.CompareAndSwap(due, now+int64(r.ts.cfg.CallTimeout)) {
 		return
 	}
-	buf, ok := fs.readMem.TryGet(int(pc.end - pc.off))
+	buf, ok := r.ts.cfg.Memory.Read.TryGet(int(pc.end - pc.off))
 	if !ok {
 		p.probeAt.Store(now + int64(probeMin))
 		return
 	}
 	t := r.slot.Members[i]
 	hdr := wire.AppendRead(nil, &wire.Read{Common: r.common(uint8(i)), Off: pc.off, N: pc.end - pc.off})
-	fs.work.Go(func() {
+	ts := r.ts // the fetch is free before the probe ends
+	ts.work.Go(func() {
 		defer buf.Release()
-		ctx, cancel := context.WithTimeout(fs.ctx, fs.cfg.CallTimeout)
+		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
 		defer cancel()
 		begin := time.Now()
-		_, err := fs.targets.call(ctx, t, wire.OpRead, hdr, nil, buf)
+		_, err := ts.ask(ctx, t, wire.OpRead, hdr, buf)
 		took := time.Since(begin)
-		if err != nil {
-			fs.targets.report(t, err)
-		} else {
+		if err == nil {
 			p.probed(took)
 		}
 		p.probeAt.Store(time.Now().Add(min(max(8*took, probeMin), probeMax)).UnixNano())

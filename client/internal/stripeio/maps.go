@@ -1,0 +1,71 @@
+package stripeio
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/internal/pause"
+	"rfs/placement"
+)
+
+// mapNews tells waiting goroutines of newer cluster maps.
+type mapNews struct {
+	mu      sync.Mutex
+	epoch   rfs.Epoch     // of the newest map that was announced
+	changed chan struct{} // closed when a newer map comes
+}
+
+// Map returns the newest cluster map that the client has.
+func (ts *Targets) Map() *placement.Map { return ts.cfg.Maps.CachedMap() }
+
+// MapChanged wakes the goroutines that wait for a newer map.
+func (ts *Targets) MapChanged(m *placement.Map) {
+	ts.news.mu.Lock()
+	defer ts.news.mu.Unlock()
+	if m.Epoch > ts.news.epoch {
+		ts.news.epoch = m.Epoch
+		close(ts.news.changed)
+		ts.news.changed = make(chan struct{})
+	}
+}
+
+// NextMap returns a channel that is closed when the map changes after the call.
+func (ts *Targets) NextMap() <-chan struct{} {
+	ts.news.mu.Lock()
+	defer ts.news.mu.Unlock()
+	return ts.news.changed
+}
+
+// Refresh asks for the newest map. Without an answer the client goes on with the one that it has. The error is that of ctx.
+func (ts *Targets) Refresh(ctx context.Context) error {
+	_, err := ts.TryRefresh(ctx)
+	return err
+}
+
+// TryRefresh is refresh that reports whether the service answered.
+func (ts *Targets) TryRefresh(ctx context.Context) (bool, error) {
+	attempt, cancel := context.WithTimeout(ctx, ts.cfg.CallTimeout)
+	defer cancel()
+	m, err := ts.cfg.Maps.RefreshMap(attempt)
+	if err == nil {
+		ts.MapChanged(m)
+	}
+	if ctx.Err() != nil {
+		return false, context.Cause(ctx)
+	}
+	return err == nil, nil
+}
+
+// awaitMap pauses for d or until news, and then asks for the newest map.
+func (ts *Targets) awaitMap(ctx context.Context, d time.Duration, news <-chan struct{}) error {
+	if err := work.Pause(ctx, d, news); err != nil {
+		return err
+	}
+	return ts.Refresh(ctx)
+}
+
+// retryPause is the pause between the tries of a call to targets. Each caller has a copy.
+var retryPause = pause.Growing{First: 5 * time.Millisecond, Last: 500 * time.Millisecond}

@@ -1,0 +1,139 @@
+package stripeio
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// An Object is the stripes of one file or pack.
+type Object struct {
+	ts     *Targets
+	ID     rfs.InodeID
+	Layout rfs.Layout
+
+	// Owed says that close(2) has returned before the targets had the bytes. Targets then take them from their reserves (wire.FlagOwed).
+	Owed atomic.Bool
+
+	stripes atomic.Uint32 // see Stripes; stored with mu held
+
+	mu      sync.Mutex
+	sent    bool                    // a write has got a tag
+	clock   uint64                  // the highest clock in the tag of a write that is not reported; 0: none
+	touched Changes                 // since the last SYNC
+	old     map[rfs.TargetID]uint64 // by target, the newest page there of another client's kernel that a write of this client made old
+	apart   apart
+}
+
+// Object returns a new object, to which nothing was sent.
+func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
+	return &Object{ts: ts, ID: id, Layout: l, touched: Changes{}}
+}
+
+// Stripes returns how many stripes, from the first on, targets may have got bytes of.
+func (o *Object) Stripes() uint32 { return o.stripes.Load() }
+
+// WillSend counts a stripe in Stripes.
+func (o *Object) WillSend(stripe uint32) {
+	if n := min(stripe, math.MaxUint32-1) + 1; n > o.Stripes() {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.stripes.Store(max(o.Stripes(), n))
+	}
+}
+
+// tagged notes the tag of a write. Other clients may read the bytes before the write returns, and then truncate
+// the file. The service must know the tag, to give the truncation a higher one.
+func (o *Object) tagged(stripe uint32, t rfs.Tag) {
+	o.WillSend(stripe)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.sent, o.clock = true, max(o.clock, t.HLC)
+}
+
+// Sent reports whether bytes were sent to targets.
+func (o *Object) Sent() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.sent
+}
+
+// UnreportedClock returns the highest clock in the tag of a write that the metadata service has not heard of, or 0.
+func (o *Object) UnreportedClock() uint64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.clock
+}
+
+// Reported notes that the metadata service has heard of a clock.
+func (o *Object) Reported(clock uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.clock == clock {
+		o.clock = 0
+	}
+}
+
+// MovedTo notes that the bytes went into a pack, and none into stripes of their own. The next SYNC covers the pack.
+func (o *Object) MovedTo(to *Object) {
+	o.Touch(to.Touched())
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.stripes.Store(0)
+	o.clock = 0
+}
+
+func (o *Object) key(stripe uint32, shard uint8) rfs.ShardKey {
+	return rfs.ShardKey{Inode: o.ID, Stripe: stripe, Shard: shard}
+}
+
+// common returns the first part of a request about a shard to the slot's member that has it.
+func (o *Object) common(slot *placement.Slot, stripe uint32, shard uint8) wire.Common {
+	return wire.Common{Target: slot.Members[shard], Key: o.key(stripe, shard), Pool: o.Layout.Pool, Slot: slot.ID, Epoch: slot.Epoch, Session: o.ts.Session()}
+}
+
+// outdated reports whether the slot of a stripe has changed.
+func (o *Object) outdated(stripe uint32, had *placement.Slot) bool {
+	_, slot, err := o.ts.Map().Slot(o.Layout, stripe)
+	return err == nil && slot.Epoch > had.Epoch
+}
+
+// leaderOf returns the first part of a request about a stripe to its slot's leader.
+func (o *Object) leaderOf(stripe uint32) (c wire.Common, err error) {
+	m := o.ts.Map()
+	pool, slot, err := m.Slot(o.Layout, stripe)
+	if err != nil {
+		return c, err
+	}
+	leader := m.Leader(pool, slot)
+	if leader < 0 {
+		return c, noParity(slot)
+	}
+	return o.common(slot, stripe, uint8(leader)), nil
+}
+
+func noParity(slot *placement.Slot) error {
+	return fmt.Errorf("slot %d has no live parity target: %w", slot.ID, rfs.ErrUnavailable)
+}
+
+func unreadable(t rfs.TargetID) error {
+	return fmt.Errorf("target %v is down or syncing: %w", t, rfs.ErrUnavailable)
+}
+
+// askLeader sends RESOLVE or ORDER of a stripe to its slot's leader.
+func (o *Object) askLeader(ctx context.Context, op wire.Op, stripe uint32, tag rfs.Tag) (transport.Reply, error) {
+	c, err := o.leaderOf(stripe)
+	if err != nil {
+		return transport.Reply{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, o.ts.cfg.CallTimeout)
+	defer cancel()
+	return o.ts.ask(ctx, c.Target, op, wire.AppendTagRequest(nil, &wire.TagRequest{Common: c, Tag: tag}), nil)
+}

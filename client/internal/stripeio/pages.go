@@ -1,0 +1,205 @@
+package stripeio
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/placement"
+	"rfs/transport/wire"
+)
+
+// Kernels keep pages of files that other clients write, for mappings, sendfile(2) and splice(2). The targets know of
+// these pages, so that each write can wait until the pages that it made old are gone:
+//
+//	reader   NewPages, Read  READ with FlagPages: the target notes the page
+//	         Pages.Dropped   DROPPED, once the kernel has none of these bytes any more
+//	writer   outdate         the answer to a PREPARE numbers the newest page that it made old
+//	         AwaitPages      AWAIT, before write(2) returns
+//
+// The writer holds no lock while it waits, and a store through a mapping does not wait at all: the kernel that has to drop a page
+// may have to write it first, and others may wait for that.
+
+// Pages are the notes that targets keep of one read for a kernel.
+type Pages struct {
+	obj  *Object
+	read uint32 // number of the READs
+
+	mu sync.Mutex
+	at map[rfs.TargetID]bool // targets that gave bytes and noted the pages; nil: the cluster is too old for that. Guarded by mu
+}
+
+// NewPages returns the pages for a read.
+func (o *Object) NewPages() *Pages {
+	pg := &Pages{obj: o, read: o.ts.pageReads.Add(1)}
+	if o.ts.Map().Has(placement.Version2) {
+		pg.at = map[rfs.TargetID]bool{}
+	}
+	return pg
+}
+
+// mark makes r one of the READs for the pages. pg may be nil.
+func (pg *Pages) mark(r *wire.Read) {
+	if pg == nil {
+		return
+	}
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
+	if pg.at != nil {
+		pg.at[r.Target] = true
+		r.Flags |= wire.FlagPages
+		r.Tag = rfs.Tag{Session: r.Session, Seq: pg.read}
+	}
+}
+
+// Dropped tells the targets that the kernel has none of the bytes any more. It returns when they know, or when a sender will
+// tell them. No READ for these pages may follow.
+func (pg *Pages) Dropped() {
+	pg.mu.Lock()
+	at := pg.at
+	pg.at = nil
+	pg.mu.Unlock()
+	e := wire.CommitEntry{Key: rfs.ShardKey{Inode: pg.obj.ID}, Tag: rfs.Tag{Session: pg.obj.ts.Session(), Seq: pg.read}}
+	var wg sync.WaitGroup
+	for t := range at {
+		wg.Go(func() { pg.obj.ts.drops.add(pg.obj.ts, t, e) })
+	}
+	wg.Wait()
+}
+
+// drops batches the entries of DROPPED messages. While one message is on its way to a target, the next entries queue for the following one.
+type drops struct {
+	mu sync.Mutex
+	by map[rfs.TargetID]*[]wire.CommitEntry // by target, while a sender is at work
+}
+
+// add tells the target, or leaves the entry to the sender that is at work there.
+func (d *drops) add(ts *Targets, t rfs.TargetID, e wire.CommitEntry) {
+	d.mu.Lock()
+	queue := d.by[t]
+	if queue != nil {
+		*queue = append(*queue, e)
+		d.mu.Unlock()
+		return
+	}
+	queue = new([]wire.CommitEntry)
+	d.by[t] = queue
+	d.mu.Unlock()
+	var hdr []byte
+	for batch := []wire.CommitEntry{e}; len(batch) > 0; batch = d.next(t, queue) {
+		hdr = ts.sayDropped(t, batch, hdr)
+	}
+}
+
+// next returns the queued entries. Without any the sender is done.
+func (d *drops) next(t rfs.TargetID, queue *[]wire.CommitEntry) (batch []wire.CommitEntry) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n := min(len(*queue), wire.MaxEntries)
+	if n == 0 {
+		delete(d.by, t)
+	}
+	batch, *queue = (*queue)[:n:n], (*queue)[n:]
+	return batch
+}
+
+// sayDropped tries again until the target has answered: writers wait for that. Otherwise only the end of the target or of the session would free them.
+func (ts *Targets) sayDropped(t rfs.TargetID, batch []wire.CommitEntry, hdr []byte) []byte {
+	hdr = wire.AppendCommit(hdr[:0], &wire.Common{Target: t, Session: ts.Session()}, batch)
+	back := retryPause
+	for ts.Map().NodeOf(t) != nil {
+		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
+		rep, err := ts.call(ctx, t, wire.OpDropped, hdr, nil, nil)
+		cancel()
+		if err == nil && rep.Status != wire.StatusUnavailable {
+			ts.noteAwaited(batch, rep.Header)
+			break
+		}
+		if work.Pause(ts.work.Ctx, back.Next(), nil) != nil {
+			break
+		}
+	}
+	return hdr
+}
+
+// noteAwaited names the files for whose pages writers had waited, by the answer to a DROPPED.
+func (ts *Targets) noteAwaited(batch []wire.CommitEntry, hdr []byte) {
+	awaited, err := wire.DecodeCommitReply(hdr, nil)
+	if err != nil {
+		return
+	}
+	for _, i := range awaited {
+		if int(i) < len(batch) {
+			ts.cfg.Awaited(batch[i].Key.Inode)
+		}
+	}
+}
+
+// allPages stands for the number of the newest page.
+const allPages = math.MaxUint64
+
+// outdate notes that a change on the target made pages of other clients' kernels old, up to the page with the number. 0: none.
+func (o *Object) outdate(t rfs.TargetID, number uint64) {
+	if number == 0 || !o.ts.Map().Has(placement.Version2) {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.old == nil {
+		o.old = map[rfs.TargetID]uint64{}
+	}
+	o.old[t] = max(o.old[t], number)
+}
+
+// AwaitPages returns when no other client's kernel has a page any more that a finished write of this client made old.
+func (o *Object) AwaitPages(ctx context.Context) error {
+	o.mu.Lock()
+	old := maps.Clone(o.old)
+	o.mu.Unlock()
+	if len(old) == 0 {
+		return nil
+	}
+	ctx, done := o.ts.work.Call(ctx)
+	defer done()
+	g, ctx := errgroup.WithContext(ctx)
+	for t, number := range old {
+		g.Go(func() error { return o.awaitPagesAt(ctx, t, number) })
+	}
+	return g.Wait()
+}
+
+// awaitPagesAt waits until a target says that the file's pages up to the number are gone. A target that is down has none.
+func (o *Object) awaitPagesAt(ctx context.Context, t rfs.TargetID, number uint64) error {
+	hdr := wire.AppendAwait(nil, &wire.Common{Target: t, Key: rfs.ShardKey{Inode: o.ID}, Session: o.ts.Session()}, number)
+	back := retryPause
+	for o.ts.Map().IsUp(t) {
+		if o.ts.awaits.Acquire(ctx, 1) != nil {
+			return context.Cause(ctx)
+		}
+		attempt, cancel := context.WithTimeout(ctx, o.ts.cfg.CallTimeout)
+		rep, err := o.ts.call(attempt, t, wire.OpAwait, hdr, nil, nil)
+		cancel()
+		o.ts.awaits.Release(1)
+		if err == nil && rep.Status != wire.StatusUnavailable {
+			break
+		}
+		if err := work.Pause(ctx, back.Next(), nil); err != nil {
+			return fmt.Errorf("another client has old pages of %v: %w", o.ID, err)
+		}
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.old[t] <= number {
+		delete(o.old, t)
+	}
+	return nil
+}
+
+// maxAwaits is the most AWAITs under way: they take message credits that writes need.
+const maxAwaits = 32

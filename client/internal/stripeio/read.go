@@ -1,0 +1,159 @@
+package stripeio
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+
+	"rfs"
+	"rfs/client/internal/stripebuf"
+)
+
+// The way of a read:
+//
+//	Fetch.run     one READ to each data target, in parallel, into arena memory; checksums (fetch.go)
+//	  goAround    leaves out targets that have become slow (around.go)
+//	  rebuild     shards that are missing, slow or corrupt, from the others (rebuild.go)
+//	  repair      rewrites corrupt shards in the background (repair.go)
+
+// ErrAbsent is the error of a read of bytes that were written, and that no target has.
+var ErrAbsent = fmt.Errorf("the targets lost these bytes before they were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)
+
+// Expected is what the targets must have of a stripe: a version of each shard with bytes before End, and each byte from Unsure to End.
+type Expected struct{ Unsure, End int64 }
+
+// Read reads p from offset in of a stripe. Bytes that were never written are zeros, unless they are expected. pages may be nil.
+func (o *Object) Read(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, pages *Pages) error {
+	r, err := o.waitFetch(ctx, stripe, in, len(p))
+	if err != nil {
+		return err
+	}
+	defer r.Free()
+	r.pages = pages
+	if err := r.run(ctx); err != nil {
+		return err
+	}
+	if r.absent(in, len(p), must) {
+		return ErrAbsent
+	}
+	r.copyTo(p, in)
+	return nil
+}
+
+// ReadAhead fetches the first n bytes of a stripe, or returns nil. It takes their memory from share, and calls evict while that has too
+// little, until evict returns false. It never waits for memory: the readers that could free some may be waiting for this fetch.
+func (o *Object) ReadAhead(ctx context.Context, stripe uint32, n int, share *semaphore.Weighted, evict func() bool) *Fetch {
+	r, need := o.newFetch(stripe, 0, n)
+	ok := true
+	for ok && !share.TryAcquire(need) {
+		ok = evict()
+	}
+	if ok {
+		r.budget, r.reserved = share, need
+	}
+	for i := 0; i < len(r.pieces) && ok; i++ {
+		if pc := &r.pieces[i]; pc.off < pc.end {
+			pc.buf, ok = o.ts.cfg.Memory.Read.TryGet(int(pc.end - pc.off))
+		}
+	}
+	if !ok || r.run(ctx) != nil {
+		r.Free()
+		return nil
+	}
+	return r
+}
+
+// Read is Object.Read from the fetched bytes. It returns false if it lacks some.
+func (r *Fetch) Read(in int64, p []byte, must Expected) bool {
+	for i := range r.pieces {
+		pc := &r.pieces[i]
+		if off, end := stripebuf.ShardRange(r.obj.Layout, in, len(p), uint8(i)); off < end && (off < pc.off || end > pc.end) {
+			return false
+		}
+	}
+	if r.absent(in, len(p), must) {
+		return false
+	}
+	r.copyTo(p, in)
+	return true
+}
+
+// absent reports whether the targets lack one of the n bytes from offset in of the stripe that they must have.
+func (r *Fetch) absent(in int64, n int, must Expected) bool {
+	end := min(in+int64(n), must.End)
+	for i := range r.pieces {
+		pc, from := &r.pieces[i], in
+		if !pc.empty {
+			from = max(in, must.Unsure)
+		}
+		if from >= end || !pc.empty && pc.reply.Tag.IsZero() { // a shard that was computed from others has no length
+			continue
+		}
+		if off, to := stripebuf.ShardRange(r.obj.Layout, from, int(end-from), pc.shard); off < to && (pc.empty || to > pc.reply.Length) {
+			return true
+		}
+	}
+	return false
+}
+
+// gapScans is how many stripes a client looks at side by side.
+const gapScans = 32
+
+// FirstGap returns the first offset between from and to whose byte the targets lack, or to.
+func (o *Object) FirstGap(ctx context.Context, from, to int64) (int64, error) {
+	var mu sync.Mutex
+	first := to
+	before := func(at int64) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return at < first
+	}
+	g, scan := errgroup.WithContext(ctx)
+	g.SetLimit(gapScans)
+	l := o.Layout
+	for stripe, _ := l.Stripe(from); scan.Err() == nil && before(int64(stripe)*l.StripeSize()); stripe++ {
+		start := int64(stripe) * l.StripeSize()
+		g.Go(func() error {
+			for i := range l.K {
+				if !before(start + l.StripeOffset(i, 0)) {
+					break
+				}
+				length, known, err := o.ShardLength(scan, stripe, i)
+				if err != nil {
+					return err
+				}
+				if length = max(length, l.ShardLen(i, max(from-start, 0))); known && length < l.Unit {
+					mu.Lock()
+					first = min(first, start+l.StripeOffset(i, length))
+					mu.Unlock()
+				}
+			}
+			return nil
+		})
+	}
+	if err := cmp.Or(g.Wait(), ctx.Err()); err != nil {
+		return 0, err
+	}
+	return first, nil
+}
+
+// ShardLength returns how many bytes a data shard has. That is not known of one that had to be computed from others, unless it has no version.
+func (o *Object) ShardLength(ctx context.Context, stripe uint32, shard uint8) (length uint32, known bool, err error) {
+	r, err := o.waitFetch(ctx, stripe, o.Layout.StripeOffset(shard, 0), 1)
+	if err != nil {
+		return 0, false, err
+	}
+	defer r.Free()
+	r.direct = true
+	if err := r.run(ctx); err != nil {
+		return 0, false, err
+	}
+	if pc := &r.pieces[shard]; !pc.empty {
+		return pc.reply.Length, !pc.reply.Tag.IsZero(), nil
+	}
+	return 0, true, nil
+}

@@ -1,0 +1,285 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+
+	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/work"
+	"rfs/placement"
+	"rfs/transport/wire"
+)
+
+// Find returns the first offset from off on that may have data, or that surely has none, in an object of a size. It returns io.EOF if no data follows.
+//
+// A version counts as soon as a target has it, also while it is not known to be complete. The gaps between written bytes in a Full version count as data, as POSIX allows.
+func (o *Object) Find(ctx context.Context, off, size int64, data bool) (int64, error) {
+	o.ts.PushCommits(ctx) // only a complete version makes holes
+	x := seeker{obj: o, slots: map[rfs.SlotID]*listing{}, max: 2}
+	for at := off; at < size; {
+		stripe, in := o.Layout.Stripe(at)
+		written, err := x.stripe(ctx, stripe)
+		if err != nil {
+			return 0, fmt.Errorf("seek in %v from %d: %w", o.ID, off, err)
+		}
+		if to := seekIn(o.Layout, written, in, data); to < o.Layout.StripeSize() {
+			if data && at-in+to >= size { // a version may reach past the end of the file
+				break
+			}
+			return min(at-in+to, size), nil
+		}
+		at += o.Layout.StripeSize() - in
+		if data {
+			at = max(at, x.skip(stripe)*o.Layout.StripeSize())
+		}
+	}
+	if data {
+		return 0, io.EOF
+	}
+	return size, nil
+}
+
+// extents are bytes of a shard.
+type extents = stripebuf.Extents[uint32]
+
+// seekIn returns the first offset of a stripe from in on that is among the written bytes of its data shards, or is not,
+// and the stripe's size if there is none.
+func seekIn(l rfs.Layout, written []extents, in int64, data bool) int64 {
+	if written == nil {
+		if data {
+			return l.StripeSize()
+		}
+		return in
+	}
+	for in < l.StripeSize() {
+		shard, off, n := l.Locate(in)
+		if to := next(written[shard], off, data); to < off+n {
+			return in + int64(to-off)
+		}
+		in += int64(n)
+	}
+	return l.StripeSize()
+}
+
+// next returns the first offset from off on that is in the set e, or is not.
+func next(e extents, off uint32, in bool) uint32 {
+	for _, x := range e {
+		switch {
+		case x.End <= off:
+		case in:
+			return max(off, x.Off)
+		case off < x.Off:
+			return off
+		default:
+			off = x.End
+		}
+	}
+	if in {
+		return math.MaxUint32
+	}
+	return off
+}
+
+// A seeker goes through the stripes of a file in order, and learns from the targets which bytes were ever written. One
+// LIST covers several stripes of a slot, and says where the slot's next one is. So a hole of any length costs no
+// more than a call for each slot.
+type seeker struct {
+	obj   *Object
+	slots map[rfs.SlotID]*listing
+	max   uint32 // the most stripes that the next LIST covers
+	empty int    // stripes without bytes in a row
+}
+
+// A listing has the written bytes of each data shard, by stripe, of all the file's stripes below end in one slot.
+type listing struct {
+	end     uint64
+	written map[uint32][]extents
+}
+
+// stripe returns the written bytes of each data shard, nil if there are none.
+func (x *seeker) stripe(ctx context.Context, stripe uint32) ([]extents, error) {
+	_, slot, err := x.obj.ts.Map().Slot(x.obj.Layout, stripe)
+	if err != nil {
+		return nil, err
+	}
+	l := x.slots[slot.ID]
+	if l == nil || l.end <= uint64(stripe) {
+		if l, err = x.list(ctx, stripe); err != nil {
+			return nil, err
+		}
+		x.slots[slot.ID] = l
+		x.max = min(2*x.max, 256)
+	}
+	x.empty++
+	if l.written[stripe] != nil {
+		x.empty = 0
+	}
+	return l.written[stripe], nil
+}
+
+// skip returns a stripe above the given one below which there are no bytes: a far one when all slots have been listed.
+func (x *seeker) skip(stripe uint32) int64 {
+	next := uint64(stripe) + 1
+	if pool := x.obj.ts.Map().Pool(x.obj.Layout.Pool); pool == nil || x.empty < len(pool.Slots) {
+		return int64(next)
+	}
+	far := uint64(1) << 32
+	for _, l := range x.slots {
+		far = min(far, l.end)
+		for s := range l.written {
+			if uint64(s) >= next {
+				far = min(far, uint64(s))
+			}
+		}
+	}
+	x.empty = 0
+	return int64(max(next, far))
+}
+
+// list asks the targets of a stripe's slot for a listing from the stripe on, until they answer.
+func (x *seeker) list(ctx context.Context, stripe uint32) (*listing, error) {
+	back := retryPause
+	for {
+		news := x.obj.ts.NextMap()
+		m := x.obj.ts.Map()
+		_, slot, err := m.Slot(x.obj.Layout, stripe)
+		if err != nil {
+			return nil, err
+		}
+		l, err := x.ask(ctx, m, slot, stripe)
+		if err == nil {
+			return l, nil
+		}
+		x.obj.ts.log.Debug("seek waits", "inode", x.obj.ID, "stripe", stripe, "err", err)
+		if err := x.obj.ts.awaitMap(ctx, back.Next(), news); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// ask asks one parity target, which knows the written bytes of all data shards, or all data targets when no parity target answers.
+func (x *seeker) ask(ctx context.Context, m *placement.Map, slot *placement.Slot, stripe uint32) (*listing, error) {
+	var errs []error
+	k := int(x.obj.Layout.K)
+	for i := k; i < len(slot.Members); i++ {
+		if !m.Readable(slot, i) {
+			continue
+		}
+		l := &listing{end: 1 << 32, written: map[uint32][]extents{}}
+		err := x.askMember(ctx, slot, i, stripe, l)
+		if err == nil {
+			return l, nil
+		}
+		errs = append(errs, err)
+	}
+	l := &listing{end: 1 << 32, written: map[uint32][]extents{}}
+	for i := range k {
+		if !m.Readable(slot, i) {
+			return nil, errors.Join(append(errs, unreadable(slot.Members[i]))...)
+		}
+		if err := x.askMember(ctx, slot, i, stripe, l); err != nil {
+			return nil, errors.Join(append(errs, err)...)
+		}
+	}
+	return l, nil
+}
+
+// listRoom is the memory for the answer to a LIST, in bytes.
+const listRoom = 256 << 10
+
+// askMember adds a member's stripes to l.
+func (x *seeker) askMember(ctx context.Context, slot *placement.Slot, pos int, stripe uint32, l *listing) error {
+	ctx, cancel := context.WithTimeout(ctx, x.obj.ts.cfg.CallTimeout)
+	defer cancel()
+	if err := work.Acquire(ctx, x.obj.ts.cfg.Memory.ReadShare, listRoom); err != nil {
+		return err
+	}
+	defer x.obj.ts.cfg.Memory.ReadShare.Release(listRoom)
+	buf, err := x.obj.ts.cfg.Memory.Read.Get(ctx, listRoom)
+	if err != nil {
+		return err
+	}
+	defer buf.Release()
+	t := slot.Members[pos]
+	req := wire.List{Max: x.max, Common: x.obj.common(slot, stripe, uint8(pos))}
+	rep, err := x.obj.ts.ask(ctx, t, wire.OpList, wire.AppendList(nil, &req), buf)
+	if err != nil {
+		return err
+	}
+	if rep.Status != wire.StatusOK {
+		return statusError(t, wire.OpList, rep)
+	}
+	r, err := wire.DecodeListReply(rep.Header)
+	if err != nil {
+		return err
+	}
+	if r.More && r.NextInode == x.obj.ID {
+		l.end = min(l.end, uint64(r.NextStripe))
+	}
+	return l.add(x.obj, uint8(pos), r.Count, buf.Bytes()[:rep.Pushed])
+}
+
+// add adds those entries of a LIST's page that belong to the file.
+func (l *listing) add(o *Object, pos uint8, count uint32, page []byte) error {
+	for range count {
+		key, n, rest, err := wire.DecodeListed(page)
+		if err != nil {
+			return err
+		}
+		if key.Inode != o.ID {
+			return nil // all following entries belong to other files, too
+		}
+		written := l.written[key.Stripe]
+		if written == nil {
+			written = make([]extents, o.Layout.K)
+		}
+		for page = rest; n > 0; n-- {
+			var v wire.Version
+			if v, page, err = wire.DecodeVersion(page); err != nil {
+				return err
+			}
+			addWritten(written, &v, pos)
+		}
+		for i := range written {
+			if len(written[i]) > 0 {
+				l.written[key.Stripe] = written
+			}
+		}
+	}
+	return nil
+}
+
+// addWritten adds a version, in the form of the member at pos, to the written bytes of the data shards. A version that is not
+// complete may still be dropped, so it makes no holes.
+func addWritten(written []extents, v *wire.Version, pos uint8) {
+	complete := v.State == wire.Complete
+	if v.Kind == wire.Full {
+		for i := range written {
+			// A parity shard is as long as the longest data shard of the version.
+			if own := int(pos) == i; int(pos) < len(written) && !own {
+				continue
+			}
+			if complete {
+				written[i] = written[i][:0]
+			}
+			if v.W.Has(uint8(i)) {
+				written[i].Add(0, v.Length)
+			}
+		}
+		return
+	}
+	for i := range v.Segments.Len() {
+		g := v.Segments.At(i)
+		switch {
+		case int(g.Shard) >= len(written):
+		case !g.Zero:
+			written[g.Shard].Add(g.Off, g.Off+g.Len)
+		case complete:
+			written[g.Shard].Cut(g.Off, g.Off+g.Len)
+		}
+	}
+}

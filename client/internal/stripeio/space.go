@@ -1,0 +1,118 @@
+package stripeio
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+)
+
+// refusals is the pools whose write-back failed lately. Until one succeeds, writes to the pool wait for the targets, and report
+// their refusal. For some time after that a write waits for each stripe that it fills, so that few bytes are in memory when the next
+// one is refused.
+type refusals struct {
+	any atomic.Bool
+	mu  sync.Mutex
+	by  map[rfs.PoolID]refusal
+}
+
+type refusal struct {
+	err error // of the last write-back; nil: it succeeded
+	at  time.Time
+}
+
+// careful is how long a pool counts as tight after it refused bytes.
+const careful = 30 * time.Second
+
+// A target with less than 1/nearlyFull of its space free is about to refuse bytes. That is a little more than it reserves.
+const nearlyFull = 32
+
+// expect notes that the pool is about to refuse bytes.
+func (r *refusals) expect(p rfs.PoolID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x := r.by[p]
+	x.at = time.Now()
+	r.put(p, x)
+}
+
+// put is called with mu held.
+func (r *refusals) put(p rfs.PoolID, x refusal) {
+	r.by[p] = x
+	r.any.Store(true)
+}
+
+// Refusal returns whether the pool has refused bytes lately, and why it still does, or nil.
+func (o *Object) Refusal() (tight bool, err error) {
+	r, p := &o.ts.refusals, o.Layout.Pool
+	if !r.any.Load() {
+		return false, nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x := r.by[p]
+	return !x.at.IsZero() && time.Since(x.at) < careful, x.err
+}
+
+// NoteWriteBack notes the result of a write-back for Refusal.
+func (o *Object) NoteWriteBack(err error) {
+	r, p := &o.ts.refusals, o.Layout.Pool
+	if err == nil && !r.any.Load() || errors.Is(err, rfs.ErrSessionLost) {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x := r.by[p]
+	if x.err = err; err != nil {
+		x.at = time.Now()
+	}
+	r.put(p, x)
+}
+
+// spaceTime is how long the client relies on what the map says of the targets' space.
+const spaceTime = 10 * time.Second
+
+// space is what the client knows of the targets' space. The map does not change with it, so that the client asks for it.
+type space struct {
+	mu     sync.Mutex
+	since  time.Time // when the client last heard of it
+	asking bool
+	of     *placement.Map // of which plenty speaks
+	plenty bool
+}
+
+// HasPlenty reports whether each target has more space than the owed bytes of all clients take (Object.Owed). That is true for some GiB beyond the reserve, and for
+// small targets at a quarter of their size.
+func (ts *Targets) HasPlenty() bool {
+	s := &ts.space
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	age := time.Since(s.since)
+	if age > spaceTime/2 && !s.asking && ts.work.Ctx.Err() == nil {
+		s.asking = true
+		ts.work.Go(ts.askSpace)
+	}
+	if age > spaceTime {
+		return false
+	}
+	if m := ts.Map(); m != s.of {
+		s.of, s.plenty = m, !slices.ContainsFunc(m.Targets, func(t placement.Target) bool {
+			return t.State == placement.Up && t.Capacity-t.Used < min(t.Capacity/4, t.Capacity/50+32<<30)
+		})
+	}
+	return s.plenty
+}
+
+// askSpace asks for the targets' space.
+func (ts *Targets) askSpace() {
+	known, _ := ts.TryRefresh(ts.work.Ctx)
+	ts.space.mu.Lock()
+	defer ts.space.mu.Unlock()
+	if ts.space.asking = false; known {
+		ts.space.since = time.Now()
+	}
+}

@@ -1,0 +1,263 @@
+package stripeio
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/placement"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// A change says that writes of this client to a slot were completed in one of the epochs.
+type change struct {
+	slot rfs.SlotID
+	in   placement.Epochs
+}
+
+func changeIn(slot rfs.SlotID, e rfs.Epoch) change {
+	return change{slot, placement.Epochs{First: e, End: e + 1}}
+}
+
+// Changes are writes that no SYNC has covered.
+type Changes map[change]bool
+
+// Add adds whatever the slots have now.
+func (touched Changes) Add(slots ...placement.Slot) {
+	for _, s := range slots {
+		touched[changeIn(s.ID, s.Epoch)] = true
+	}
+}
+
+func (o *Object) touch(c change) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.touched[c] = true
+}
+
+// TouchStripe has the next SYNC cover a stripe, which other clients may have written.
+func (o *Object) TouchStripe(stripe uint32) {
+	if _, s, err := o.ts.Map().Slot(o.Layout, stripe); err == nil {
+		o.touch(changeIn(s.ID, s.Epoch))
+	}
+}
+
+// Touch has the next SYNC cover further changes.
+func (o *Object) Touch(more Changes) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	maps.Copy(o.touched, more)
+}
+
+// Touched returns a copy of the changes that the next SYNC must cover.
+func (o *Object) Touched() Changes {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return maps.Clone(o.touched)
+}
+
+// TakeTouched is Touched for a caller that syncs the changes, or gives them back by Touch.
+func (o *Object) TakeTouched() (touched Changes) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	touched, o.touched = o.touched, Changes{}
+	return touched
+}
+
+// Sync makes changes durable, in slots of the layout's pool. After ErrLost it has removed the lost ones from touched.
+//
+// A target that is lost, or restarts, before its SYNC may have lost writes that it
+// acknowledged. The other members of the slot have them, and it compares its shards with theirs before
+// it serves again. So SYNC need succeed only on the live members, as long as k
+// of them have every write. If fewer had a write when another member was
+// compared with them, its bytes may be gone: the map says so (Slot.Lost), and Sync fails.
+func (ts *Targets) Sync(ctx context.Context, l rfs.Layout, touched Changes) error {
+	if len(touched) == 0 {
+		return nil
+	}
+	back := retryPause
+	synced := map[rfs.TargetID]bool{}
+	newest := rfs.Epoch(0) // of the maps by which the targets answered
+	for {
+		news := ts.NextMap()
+		m := ts.Map()
+		pool := m.Pool(l.Pool)
+		if pool == nil {
+			return noPool(l.Pool)
+		}
+		if err := touched.dropLost(l, pool); err != nil {
+			return err
+		}
+		want, enough := touched.targets(l, m, pool)
+		all, epoch := ts.syncTargets(ctx, pool.ID, want, synced)
+		newest = max(newest, epoch)
+		if all && enough && newest <= m.Epoch { // a newer map may say that one of the targets had restarted
+			return nil
+		}
+		if ts.work.Ctx.Err() != nil {
+			return context.Cause(ts.work.Ctx)
+		}
+		if newest <= m.Epoch {
+			if err := work.Pause(ctx, back.Next(), news); err != nil {
+				return err
+			}
+		}
+		if err := ts.Refresh(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// ErrLost is the error of a Sync of writes that the targets may have lost.
+var ErrLost = fmt.Errorf("bytes may be lost, write them again: %w", rfs.ErrUnavailable)
+
+// dropLost removes the changes that the targets may have lost, and returns an error if there were any. A program that writes the bytes again can then sync them.
+func (touched Changes) dropLost(l rfs.Layout, pool *placement.Pool) (err error) {
+	for c := range touched {
+		if pool.Slots[c.slot].Lost.Meet(c.in) {
+			delete(touched, c)
+			err = fmt.Errorf("more targets of slot %d than its %d parity shards cover were away, or lost what was not synced, since the write: %w", c.slot, l.M, ErrLost)
+		}
+	}
+	return err
+}
+
+// targets returns the live targets of the touched slots, and whether they are enough.
+func (touched Changes) targets(l rfs.Layout, m *placement.Map, pool *placement.Pool) (want map[rfs.TargetID]bool, enough bool) {
+	want, enough = map[rfs.TargetID]bool{}, true
+	for c := range touched {
+		s := &pool.Slots[c.slot]
+		whole := 0
+		for i := range s.Members {
+			if m.IsUp(s.Members[i]) {
+				want[s.Members[i]] = true
+			}
+			if in := s.IncomingAt(i); m.IsUp(in) {
+				want[in] = true
+			}
+			if m.Whole(s, i) {
+				whole++
+			}
+		}
+		enough = enough && whole >= int(l.K)
+	}
+	return want, enough
+}
+
+// syncTargets sends SYNC to the targets that have not answered one yet, and says
+// whether all have now, and the newest map by which one answered.
+func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synced map[rfs.TargetID]bool) (all bool, newest rfs.Epoch) {
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	all = true
+	mu.Lock() // the first answers wait until all are asked
+	for t := range want {
+		if synced[t] {
+			continue
+		}
+		wg.Go(func() {
+			rep, err := ts.syncTarget(ctx, t)
+			st, bad := wire.DecodeTargetStat(rep.Header)
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil && rep.Status == wire.StatusOK && bad == nil {
+				synced[t] = true
+				newest = max(newest, st.MapEpoch)
+				if st.Capacity-min(st.Used, st.Capacity) < st.Capacity/nearlyFull {
+					ts.refusals.expect(pool)
+				}
+			} else {
+				all = false
+			}
+		})
+	}
+	mu.Unlock()
+	wg.Wait()
+	return all, newest
+}
+
+// A flush is a SYNC to one target. The syncs of all files that begin before it is sent share it, so that a disk that hangs has one request of
+// each client, and not one of each file.
+type flush struct {
+	done chan struct{} // closed when rep and err are set
+	rep  transport.Reply
+	err  error
+}
+
+// syncTarget has a target make durable what it has taken so far.
+func (ts *Targets) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
+	f := ts.nextFlush(t)
+	for {
+		news := ts.NextMap()
+		if !ts.Map().IsUp(t) {
+			return transport.Reply{}, targetError(t, rfs.ErrUnavailable)
+		}
+		select {
+		case <-f.done:
+			return f.rep, f.err
+		case <-news:
+		case <-ctx.Done():
+			return transport.Reply{}, context.Cause(ctx)
+		}
+	}
+}
+
+// nextFlush returns the next flush of the target that is not sent yet.
+func (ts *Targets) nextFlush(id rfs.TargetID) *flush {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	s := ts.lookup(id)
+	if s.next == nil {
+		s.next = &flush{done: make(chan struct{})}
+		if !s.flushing {
+			s.flushing = true
+			go ts.flush(id, s)
+		}
+	}
+	return s.next
+}
+
+// flush sends one flush after the other, until none is wanted.
+func (ts *Targets) flush(id rfs.TargetID, s *target) {
+	for {
+		ts.mu.Lock()
+		f := s.next
+		s.next, s.flushing = nil, f != nil
+		ts.mu.Unlock()
+		if f == nil {
+			return
+		}
+		f.rep, f.err = ts.sendSync(ts.work.Ctx, id)
+		close(f.done)
+	}
+}
+
+// sendSync sends SYNC to one target. A slow disk may need longer than CallTimeout to flush what all clients wrote, and a SYNC that was given up
+// would wait for the next flush. So the client waits as long as the target answers other requests.
+func (ts *Targets) sendSync(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	head := wire.Common{Target: t, Session: ts.Session()}
+	watch := time.AfterFunc(ts.cfg.CallTimeout, func() {
+		defer cancel()
+		for ts.Map().IsUp(t) {
+			attempt, done := context.WithTimeout(ctx, ts.cfg.CallTimeout)
+			_, err := ts.ask(attempt, t, wire.OpTargetStat, wire.AppendCommon(nil, &head), nil)
+			done()
+			if err != nil || work.Pause(ctx, ts.cfg.CallTimeout, nil) != nil {
+				return
+			}
+		}
+	})
+	defer watch.Stop()
+	return ts.ask(ctx, t, wire.OpSync, wire.AppendCommon(nil, &head), nil)
+}
+
+func noPool(id rfs.PoolID) error {
+	return fmt.Errorf("pool %d: not in the cluster map: %w", id, rfs.ErrStale)
+}

@@ -1,0 +1,285 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
+
+	"rfs"
+	"rfs/client/internal/counts"
+	"rfs/client/internal/work"
+	"rfs/internal/hlc"
+	"rfs/internal/metrics"
+	"rfs/placement"
+	"rfs/transport"
+	"rfs/transport/arena"
+	"rfs/transport/wire"
+)
+
+// Maps is the source of the cluster map. *session.Client implements and documents it.
+type Maps interface {
+	CachedMap() *placement.Map
+	RefreshMap(ctx context.Context) (*placement.Map, error)
+	ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error
+}
+
+// Memory is the memory for transfers.
+type Memory struct {
+	Send      *arena.Budget       // parity, copied segments and the sources of rebuilds; its limit is the send window
+	Read      *arena.Budget       // fetched bytes
+	ReadShare *semaphore.Weighted // bytes of Read that are promised to reads; the rest is for read-ahead
+	Spare     *arena.Budget       // stripe buffers beside a slow target: its limit is SpareMax while a target is behind, else 0
+	SpareMax  int64
+	Copies    int64 // bytes on the heap for copies of recent writes
+}
+
+// Config configures Targets. All fields but Clock must be set.
+type Config struct {
+	Maps      Maps
+	Transport transport.Transport
+	Memory    Memory
+	Work      *work.Group
+	Counts    *counts.Counts
+	Logger    *slog.Logger
+
+	CallTimeout, SlowRead time.Duration     // as in client.Config
+	Clock                 func() time.Time  // as in client.Config
+	Awaited               func(rfs.InodeID) // is called when a writer had to wait for this client's pages of the file
+}
+
+// Targets are the storage targets as one client sees them.
+type Targets struct {
+	cfg    Config
+	work   *work.Group
+	counts *counts.Counts
+	log    *slog.Logger
+
+	// Nonce proves to targets that the session is this client's. It is set before the first call.
+	Nonce   uint64
+	Clock   *hlc.Clock // of tags
+	session atomic.Uint32
+	seq     atomic.Uint32
+
+	lines             transport.Lines     // one connection for each node
+	fetches, versions sync.Pool           // of *Fetch and *version
+	readers           [2]readers          // by size class
+	repairing         sync.Map            // the rfs.ShardKey of each repair under way
+	awaits            *semaphore.Weighted // AWAITs under way
+	pageReads         atomic.Uint32       // numbers Pages
+
+	news     mapNews
+	window   window
+	commits  commits
+	drops    drops
+	copies   sentCopies
+	refusals refusals
+	space    space
+
+	mu   sync.Mutex // guards byID; each request takes it
+	byID map[rfs.TargetID]*target
+}
+
+// New returns Targets that can be used after SetSession and Start.
+func New(cfg Config) *Targets {
+	ts := &Targets{
+		cfg: cfg, work: cfg.Work, counts: cfg.Counts, log: cfg.Logger, Clock: hlc.New(cfg.Clock),
+		awaits: semaphore.NewWeighted(maxAwaits), byID: map[rfs.TargetID]*target{},
+	}
+	ts.lines.T = cfg.Transport
+	ts.news.changed = make(chan struct{})
+	ts.window.init(cfg.Memory.Send.Limit(), cfg.Memory.Spare, cfg.Memory.SpareMax)
+	ts.commits = commits{ts: ts, kick: make(chan struct{}, 1), by: map[rfs.TargetID]*hints{}}
+	ts.drops.by = map[rfs.TargetID]*[]wire.CommitEntry{}
+	ts.refusals.by = map[rfs.PoolID]refusal{}
+	ts.copies.room = min(maxCopies, cfg.Memory.Copies)
+	return ts
+}
+
+// SetSession sets the session that requests name.
+func (ts *Targets) SetSession(id rfs.SessionID) { ts.session.Store(uint32(id)) }
+
+// Start begins the background work. Config.Maps must have a map.
+func (ts *Targets) Start() {
+	ts.askSpace()
+	ts.work.Go(ts.commits.run)
+}
+
+// Close closes the connections, after the work has ended.
+func (ts *Targets) Close() { ts.lines.Close() }
+
+// Follow takes over the clock and the copies of a predecessor whose work has ended. Its session may have ended because all servers were without power.
+func (ts *Targets) Follow(old *Targets) {
+	_ = ts.Clock.Observe(old.Clock.Now()) // it refuses only a clock that has leapt, and targets correct a low tag
+	for _, c := range old.copies.list {
+		ts.copies.add(c)
+	}
+}
+
+// Session returns the id of the client's session.
+func (ts *Targets) Session() rfs.SessionID { return rfs.SessionID(ts.session.Load()) }
+
+// Tag returns a tag above all that this client has used or seen.
+func (ts *Targets) Tag() rfs.Tag {
+	return rfs.Tag{HLC: ts.Clock.Now(), Session: ts.Session(), Seq: ts.seq.Add(1)}
+}
+
+// call sends one request to a target, and measures its time. It writes the nonce into hdr, so two calls cannot share one.
+func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	conn, err := ts.conn(ctx, id)
+	if err != nil {
+		return transport.Reply{}, err
+	}
+	return ts.callOver(ctx, conn, ts.target(id), id, op, hdr, src, dst, nil)
+}
+
+// ask is call without a payload to send, and reports a target that gives no answer.
+func (ts *Targets) ask(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, dst transport.Buf) (transport.Reply, error) {
+	rep, err := ts.call(ctx, id, op, hdr, nil, dst)
+	if err != nil {
+		ts.report(id, err)
+	}
+	return rep, err
+}
+
+// statusError is the error of a target's answer.
+func statusError(id rfs.TargetID, op wire.Op, rep transport.Reply) error {
+	return targetError(id, &transport.StatusError{Op: op, Status: rep.Status})
+}
+
+func targetError(id rfs.TargetID, err error) error { return fmt.Errorf("target %v: %w", id, err) }
+
+// callOver is call over the connection to the target's node. The reply's header goes into the given memory, if it fits.
+func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *target, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
+	wire.SetNonce(hdr, ts.Nonce)
+	begin := time.Now()
+	rep, err := transport.CallInto(ctx, conn, op, hdr, src, dst, into)
+	if err != nil {
+		return rep, fmt.Errorf("target %v: %v: %w", id, op, err)
+	}
+	now := time.Now()
+	seen.answered.Store(now.UnixNano())
+	seen.observe(op, now.Sub(begin))
+	if op == wire.OpPrepare && rep.Status == wire.StatusNotFound {
+		ts.report(id, errElsewhere)
+	}
+	return rep, nil
+}
+
+// errElsewhere means that a daemon does not have the target: the address that the target's node advertises leads to another node.
+var errElsewhere = errors.New("another daemon answers at its address")
+
+var errNoTarget = errors.New("not in the cluster map")
+
+// conn returns the connection to the node of a target.
+func (ts *Targets) conn(ctx context.Context, id rfs.TargetID) (transport.Conn, error) {
+	at := ts.Map().NodeOf(id)
+	if at == nil {
+		return nil, targetError(id, errNoTarget)
+	}
+	conn, err := ts.lines.Conn(ctx, at.Addr)
+	if err != nil {
+		return nil, targetError(id, err)
+	}
+	return conn, nil
+}
+
+// report tells the metadata service that a target gave no answer, once a second
+// at most. The service decides whether the target is down, and the map says so. A call
+// that this client gave up is no fault of the target.
+func (ts *Targets) report(id rfs.TargetID, err error) {
+	if errors.Is(err, context.Canceled) {
+		return
+	}
+	seen := ts.target(id)
+	ts.mu.Lock()
+	now := time.Now()
+	due := now.Sub(seen.reported) > time.Second
+	if due {
+		seen.reported = now
+	}
+	ts.mu.Unlock()
+	if !due || ts.work.Ctx.Err() != nil {
+		return
+	}
+	metrics.Retries.WithLabelValues("broken").Inc()
+	ts.log.Warn("target gave no answer", "target", id, "err", err)
+	ts.work.Go(func() {
+		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
+		defer cancel()
+		if ts.cfg.Maps.ReportTarget(ctx, id, err.Error()) == nil { // a hint, after which there may be a newer map
+			_ = ts.Refresh(ctx)
+		}
+	})
+}
+
+// A target is this client's experience with a target.
+type target struct {
+	prepare, read, sync prometheus.Observer
+	around              prometheus.Counter
+	reported            time.Time    // guarded by Targets.mu
+	next                *flush       // to be sent; guarded by Targets.mu
+	flushing            bool         // a goroutine sends flushes; guarded by Targets.mu
+	answered            atomic.Int64 // when the last answer came, in ns since 1970
+	paces               [2]pace      // by size class
+}
+
+// requestSeconds is the latency of requests by target.
+var requestSeconds = func() *prometheus.HistogramVec {
+	v := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name:    "rfs_client_target_seconds",
+		Help:    "Time from a request to a target to its answer.",
+		Buckets: prometheus.ExponentialBuckets(50e-6, 2, 20),
+	}, []string{"op", "target"})
+	metrics.Registry.MustRegister(v)
+	return v
+}()
+
+// readsAround counts reads around slow targets.
+var readsAround = func() *prometheus.CounterVec {
+	v := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "rfs_client_reads_around_total",
+		Help: "Reads whose bytes were rebuilt from other targets, because this one is slow.",
+	}, []string{"target"})
+	metrics.Registry.MustRegister(v)
+	return v
+}()
+
+func (ts *Targets) target(id rfs.TargetID) *target {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return ts.lookup(id)
+}
+
+// lookup is target with mu held.
+func (ts *Targets) lookup(id rfs.TargetID) *target {
+	s := ts.byID[id]
+	if s == nil {
+		name := id.String()
+		s = &target{
+			prepare: requestSeconds.WithLabelValues(wire.OpPrepare.String(), name),
+			read:    requestSeconds.WithLabelValues(wire.OpRead.String(), name),
+			sync:    requestSeconds.WithLabelValues(wire.OpSync.String(), name),
+			around:  readsAround.WithLabelValues(name),
+		}
+		ts.byID[id] = s
+	}
+	return s
+}
+
+func (s *target) observe(op wire.Op, d time.Duration) {
+	switch op {
+	case wire.OpPrepare:
+		s.prepare.Observe(d.Seconds())
+	case wire.OpSync:
+		s.sync.Observe(d.Seconds())
+	case wire.OpRead:
+		s.read.Observe(d.Seconds())
+	}
+}

@@ -1,0 +1,243 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/transport/wire"
+)
+
+// A trimmer carries out truncations of an object.
+type trimmer struct {
+	*Object
+	recorded func(context.Context, rfs.Tag) (bool, error)
+}
+
+// Trim carries out truncations, and has the targets flush: once the service has dropped the records, a power failure would bring the bytes back for good.
+// No byte was written past reach. recorded reports whether the metadata service still has the record of the truncation with a tag.
+func (o *Object) Trim(ctx context.Context, trims []attr.Trim, reach int64, recorded func(context.Context, rfs.Tag) (bool, error)) error {
+	least := reach
+	for _, t := range trims {
+		least = min(least, t.Size)
+	}
+	from, _ := o.Layout.Stripe(least)
+	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(o.Layout, from, reach) }
+	flush := func(ctx context.Context, id rfs.TargetID) (wire.Status, error) {
+		rep, err := o.ts.syncTarget(ctx, id)
+		return rep.Status, err
+	}
+	for {
+		before := o.ts.Map().Pool(o.Layout.Pool)
+		if err := (trimmer{o, recorded}).trim(ctx, trims, reach); err != nil || least == reach {
+			return err
+		}
+		if err := o.ts.eachTarget(ctx, o.Layout.Pool, slots, flush); err != nil {
+			return fmt.Errorf("truncate %v: %w", o.ID, err)
+		}
+		// A target that has restarted in between may have lost the TRIM.
+		if slices.EqualFunc(slots(before), slots(o.ts.Map().Pool(o.Layout.Pool)), func(a, b placement.Slot) bool { return a.Epoch == b.Epoch }) {
+			return nil
+		}
+	}
+}
+
+// trim makes the targets drop all bytes past the new ends with lower tags than the truncations. Several clients may do that for one
+// truncation, and some of them late.
+//
+// The TRIMs, of all stripes after the one with the new end, do not wait for the zeros in that one. Another client may be writing to
+// the later stripes with a higher tag, and once the leader of a slot has folded old bytes and that write together, no TRIM can part
+// them: see eraseFold. Before it folds, the leader drops what a TRIM has reached on any target of the stripe.
+func (o trimmer) trim(ctx context.Context, trims []attr.Trim, reach int64) error {
+	g, ctx := errgroup.WithContext(ctx)
+	failed := func(t attr.Trim, err error) error {
+		if err != nil {
+			err = fmt.Errorf("truncate %v to %d: %w", o.ID, t.Size, err)
+		}
+		return err
+	}
+	for _, t := range trims {
+		if err := o.ts.Clock.Observe(t.Tag.HLC); err != nil { // later writes get higher tags
+			return failed(t, err)
+		}
+	}
+	for _, t := range trims { // also if the metadata leader has sent the TRIM: it cannot erase folds
+		g.Go(func() error { return failed(t, o.sweep(ctx, t, reach)) })
+	}
+	g.Go(func() error {
+		for _, t := range trims {
+			if err := o.zeroEnd(ctx, t); err != nil {
+				return failed(t, err)
+			}
+		}
+		return nil
+	})
+	return g.Wait()
+}
+
+// zeroEnd writes zeros from the new end of the file to the end of that stripe. They take effect once: the targets remember that they
+// were complete. Where no target does, or a later truncation has replaced this one, the metadata service has no record of it any more.
+func (o trimmer) zeroEnd(ctx context.Context, t attr.Trim) error {
+	stripe, in := o.Layout.Stripe(t.Size)
+	if in == 0 {
+		return nil
+	}
+	return o.zeroRest(ctx, stripe, in, t.Tag, t.Tag)
+}
+
+// zeroRest writes zeros to the end of a stripe, unless the truncation turns out to be finished.
+func (o trimmer) zeroRest(ctx context.Context, stripe uint32, from int64, tag, truncation rfs.Tag) error {
+	err := o.zero(ctx, stripe, from, o.Layout.StripeSize()-from, tag, func() error {
+		still, err := o.recorded(ctx, truncation)
+		if err == nil && !still { // bytes with higher tags were written later
+			err = errFinished
+		}
+		return err
+	})
+	if err != nil && !errors.Is(err, errFinished) {
+		return err
+	}
+	o.ts.PushCommits(ctx)
+	return nil
+}
+
+var errFinished = errors.New("another client has finished the truncation")
+
+// sweep sends TRIM, from the first stripe after the new end on, to each target that may have bytes up to reach. One that
+// is down compares with its peers before it serves again.
+func (o trimmer) sweep(ctx context.Context, t attr.Trim, reach int64) error {
+	from, in := o.Layout.Stripe(t.Size)
+	if in > 0 {
+		from++
+	}
+	if reach <= int64(from)*o.Layout.StripeSize() {
+		return nil
+	}
+	var mu sync.Mutex
+	folds := map[uint32]bool{}
+	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(o.Layout, from, reach) }
+	err := o.ts.eachTarget(ctx, o.Layout.Pool, slots, func(ctx context.Context, id rfs.TargetID) (wire.Status, error) {
+		for from := from; ; {
+			st, some, err := o.sendTrim(ctx, id, from, t.Tag)
+			mu.Lock()
+			for _, stripe := range some {
+				folds[stripe] = true
+			}
+			mu.Unlock()
+			if len(some) < wire.MaxFolds || slices.Max(some) == math.MaxUint32 {
+				return st, err
+			}
+			from = slices.Max(some) + 1
+		}
+	})
+	for _, stripe := range slices.Sorted(maps.Keys(folds)) {
+		if err == nil {
+			err = o.eraseFold(ctx, stripe, t.Tag)
+		}
+	}
+	return err
+}
+
+// sendTrim sends TRIM to one target, which may name stripes for eraseFold.
+func (o trimmer) sendTrim(ctx context.Context, id rfs.TargetID, from uint32, tag rfs.Tag) (wire.Status, []uint32, error) {
+	hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Tag: tag, Common: wire.Common{
+		Target: id, Key: o.key(from, 0), Pool: o.Layout.Pool, Session: o.ts.Session(),
+	}})
+	rep, err := o.ts.call(ctx, id, wire.OpTrim, hdr, nil, nil)
+	if err != nil || rep.Status != wire.StatusOK {
+		return rep.Status, nil, err
+	}
+	o.outdate(id, wire.PageNumber(rep.Header))
+	folds, err := wire.TrimFolds(rep.Header)
+	return rep.Status, folds, err
+}
+
+// eraseFold writes zeros over a stripe in which the slot's leader had folded old bytes and a write above the truncation together, before
+// any TRIM arrived. The client of that write hears of the truncation before the write returns, and repeats it.
+func (o trimmer) eraseFold(ctx context.Context, stripe uint32, truncation rfs.Tag) error {
+	tag := o.ts.Tag()
+	tag.HLC = truncation.HLC // The targets refuse it. So the zeros get a tag above the fold, and only while the truncation is recorded.
+	return o.zeroRest(ctx, stripe, 0, tag, truncation)
+}
+
+// eachTarget calls f for all members of some slots of a pool that are up, at once, and again
+// for those that fail, until each has succeeded or is down. While too many are
+// down it waits: no target would know of the call when they come back.
+//
+// No epoch of a slot guards these calls. With an old map, the client would miss
+// a target that has just come back, and that may have compared itself with its
+// peers before these were called. So eachTarget ends only with a map that the client asked for
+// after the last call: a target that comes back later finds the result on its peers.
+func (ts *Targets) eachTarget(ctx context.Context, pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(context.Context, rfs.TargetID) (wire.Status, error)) error {
+	done := map[rfs.TargetID]bool{}
+	back := retryPause
+	for sure := false; ; {
+		news := ts.NextMap()
+		m := ts.Map()
+		p := m.Pool(pool)
+		if p == nil {
+			return noPool(pool)
+		}
+		some := slots(p)
+		called, missing, err := ts.roundOf(ctx, m, some, done, f)
+		reached := m.ReachesSlots(p, some)
+		if err != nil || called == 0 && sure && reached {
+			return err
+		}
+		if missing > 0 || !reached {
+			if err := work.Pause(ctx, back.Next(), news); err != nil {
+				return err
+			}
+		}
+		if sure, err = ts.TryRefresh(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// roundOf calls each member that is up and not done yet. It returns how many it called, and how many of these failed.
+func (ts *Targets) roundOf(ctx context.Context, m *placement.Map, slots []placement.Slot, done map[rfs.TargetID]bool, f func(context.Context, rfs.TargetID) (wire.Status, error)) (called, missing int, err error) {
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	var errs []error
+	mu.Lock() // the first answers wait until all are asked
+	for t := range placement.MembersOf(slots) {
+		if done[t] || !m.IsUp(t) {
+			continue
+		}
+		called++
+		missing++
+		wg.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, ts.cfg.CallTimeout)
+			defer cancel()
+			st, err := f(ctx, t)
+			if err != nil {
+				ts.report(t, err)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case err == nil && st == wire.StatusOK:
+				done[t] = true
+				missing--
+			case err == nil && st == wire.StatusSessionLost:
+				errs = append(errs, rfs.ErrSessionLost)
+			case err == nil && (st == wire.StatusBadRequest || st == wire.StatusUnknownOp || st == wire.StatusInvalid):
+				errs = append(errs, fmt.Errorf("target %v: %v: %w", t, st, rfs.ErrInvalid))
+			}
+		})
+	}
+	mu.Unlock()
+	wg.Wait()
+	return called, missing, errors.Join(errs...)
+}

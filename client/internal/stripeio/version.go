@@ -1,0 +1,403 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/internal/pause"
+	"rfs/placement"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// A version is one tagged version of a stripe on its way to the targets.
+type version struct {
+	ts     *Targets
+	obj    *Object
+	stripe uint32
+	kind   wire.Kind
+	w      rfs.ShardSet
+	parts  []part   // by position
+	shards [][]byte // by position, while they are encoded
+	pieces [][]byte
+	ranges [][3]int // of w.crcs by data shard, while an overlay is made
+
+	pending []rfs.TargetID // the targets that were asked to take it, and have not answered (window.go)
+	cost    int64          // its bytes in the send window
+
+	bufs []transport.Buf // parity, or the copied segments; ours to release
+	segs []wire.Segment  // of all shards, in the order of the payload
+	crcs []uint32        // of all parts
+
+	// above, if set, is called before the version gets a tag above others' bytes. Its error ends the write.
+	above func() error
+
+	core    writeCore
+	slot    *placement.Slot
+	change  change // once it is committed
+	legs    []leg
+	hdrs    [][]byte // by leg
+	answers chan answer
+}
+
+// A part is what one position of W is sent. Its slices are views of the version's.
+type part struct {
+	length uint32 // of the shard (Full) or of the payload (Partial)
+	segs   []wire.Segment
+	crcs   []uint32
+	view   view
+}
+
+// A view is a piece of a buffer, as a buffer of its own.
+type view struct {
+	transport.Buf
+	off, n int
+}
+
+func (v *view) Bytes() []byte { return v.Buf.Bytes()[v.off : v.off+v.n : v.off+v.n] }
+
+// src returns the bytes that the part sends, nil if there are none.
+func (p *part) src() transport.Buf {
+	if p.view.n == 0 {
+		return nil
+	}
+	return &p.view
+}
+
+type answer struct {
+	leg    int
+	act    legAction
+	status wire.Status
+	held   rfs.Tag
+	err    error // there is none
+}
+
+func (o *Object) newVersion(stripe uint32, kind wire.Kind) *version {
+	w, _ := o.ts.versions.Get().(*version)
+	if w == nil {
+		w = new(version)
+	}
+	width := o.Layout.Width()
+	if cap(w.parts) < width {
+		w.parts = make([]part, width)
+	}
+	if cap(w.answers) < 2*width {
+		w.answers = make(chan answer, 2*width) // each position has two legs at most
+	}
+	w.ts, w.obj, w.stripe, w.kind, w.parts = o.ts, o, stripe, kind, w.parts[:width]
+	w.reset()
+	return w
+}
+
+// reset drops the bytes, so that the version can send other ones of the same stripe.
+func (w *version) reset() {
+	for _, b := range w.bufs {
+		b.Release()
+	}
+	clear(w.bufs)
+	clear(w.parts)
+	w.w, w.bufs, w.segs, w.crcs = rfs.ShardSet{}, w.bufs[:0], w.segs[:0], w.crcs[:0]
+}
+
+func (w *version) free() {
+	w.reset()
+	w.obj, w.slot, w.above, w.core = nil, nil, nil, writeCore{}
+	w.ts.versions.Put(w)
+}
+
+// commit brings the version to all live members of W, and returns nil when they have it. If it
+// fails, it has the slot's leader drop the version from the members that took it.
+func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
+	w.core = writeCore{}
+	w.obj.tagged(w.stripe, tag)
+	back := retryPause
+	next := func(err error) error { // starts over with a newer map
+		if err == nil {
+			err = w.members(ctx)
+		}
+		if err == nil {
+			w.core.begin(w.legs, tag)
+		}
+		return err
+	}
+	err := next(nil)
+	first := w.slot
+	for err == nil {
+		switch w.core.step() {
+		case stepSend:
+			err = w.send(ctx)
+		case stepRetag:
+			w.ts.counts.Retags.Inc()
+			err = w.retag()
+		case stepOrder:
+			w.ts.counts.Orders.Inc()
+			if err = w.order(ctx); err == nil {
+				err = w.retag()
+			}
+		case stepRemap:
+			w.ts.counts.Retries.Inc()
+			tag = w.core.tag
+			err = next(w.remap(ctx, &back))
+		case stepWait:
+			w.ts.counts.Retries.Inc()
+			news := w.ts.NextMap()
+			if err = work.Pause(ctx, back.Next(), news); err == nil {
+				w.core.resume()
+			}
+		case stepFail:
+			err = w.core.err
+		case stepDone:
+			in := placement.Epochs{First: w.slot.Epoch, End: w.slot.Epoch + 1}
+			if w.core.done { // in any since the first try, maybe
+				in.First = first.Epoch
+			}
+			w.committed(in)
+			return nil
+		}
+	}
+	w.abort()
+	return err
+}
+
+// members takes the slot's members from the newest map. While too few are live, it waits.
+func (w *version) members(ctx context.Context) error {
+	back := retryPause
+	for {
+		news := w.ts.NextMap()
+		m := w.ts.Map()
+		pool, slot, err := m.Slot(w.obj.Layout, w.stripe)
+		if err == nil && m.CanWrite(pool, slot) {
+			w.slot = slot
+			w.legs = w.legs[:0]
+			for i := range slot.Members {
+				if w.w.Has(uint8(i)) {
+					w.addLeg(m, uint8(i), slot.Members[i])
+					w.addLeg(m, uint8(i), slot.IncomingAt(i))
+				}
+			}
+			w.settle(w.legs)
+			return nil
+		}
+		if err := work.Pause(ctx, back.Next(), news); err != nil {
+			return fmt.Errorf("slot of stripe %d has too few live targets: %w", w.stripe, err)
+		}
+		if err := w.ts.Refresh(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+func (w *version) addLeg(m *placement.Map, shard uint8, t rfs.TargetID) {
+	if !t.IsZero() && m.IsUp(t) {
+		w.legs = append(w.legs, leg{shard: shard, target: t})
+	}
+}
+
+// send sends each leg its next request and waits for the answers. When the slot changes, or a target is silent, it gives
+// up the outstanding ones.
+func (w *version) send(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	began := time.Now()
+	timeout := time.NewTimer(w.ts.cfg.CallTimeout)
+	defer timeout.Stop()
+	for len(w.hdrs) < len(w.legs) {
+		w.hdrs = append(w.hdrs, nil)
+	}
+	news := w.ts.NextMap()
+	if w.obj.outdated(w.stripe, w.slot) {
+		cancel()
+	}
+	for i := range w.legs { // data before parity: legs are in the order of positions
+		if act := w.core.next(i); act != actNone {
+			go w.call(ctx, i, act, w.legs[i])
+		}
+	}
+	w.legs = w.core.legs
+	for w.core.open > 0 {
+		select {
+		case a := <-w.answers:
+			w.receive(a)
+		case <-news:
+			news = w.ts.NextMap()
+			if w.obj.outdated(w.stripe, w.slot) {
+				cancel()
+			}
+		case <-timeout.C:
+			if more := w.patience(began); more > 0 {
+				timeout.Reset(more)
+			} else {
+				cancel()
+			}
+		}
+	}
+	return nil
+}
+
+// maxPatience is how many CallTimeouts a request may wait at a target that answers others.
+const maxPatience = 6
+
+var errSilent = errors.New("it is silent")
+
+// patience returns how much longer to wait for the answers to requests that were sent at began. A target that answers other requests has a long
+// queue: a request that was given up would begin at its end again. 0 means that a target is silent, which patience reports.
+func (w *version) patience(began time.Time) time.Duration {
+	least := w.ts.cfg.CallTimeout
+	for _, l := range w.core.legs {
+		if l.state != legSent {
+			continue
+		}
+		heard := max(w.ts.target(l.target).answered.Load(), began.UnixNano())
+		left := w.ts.cfg.CallTimeout - time.Since(time.Unix(0, heard))
+		if left <= 0 || time.Since(began) >= maxPatience*w.ts.cfg.CallTimeout {
+			w.ts.report(l.target, errSilent)
+			return 0
+		}
+		least = min(least, left)
+	}
+	return least
+}
+
+// receive brings an answer to the core.
+func (w *version) receive(a answer) {
+	if a.err != nil {
+		w.ts.report(w.legs[a.leg].target, a.err)
+		w.core.lost(a.leg)
+		return
+	}
+	w.core.answered(a.leg, a.act, a.status, a.held)
+	w.settle(w.legs)
+}
+
+// call carries out one action of a leg.
+func (w *version) call(ctx context.Context, i int, act legAction, l leg) {
+	p := &w.parts[l.shard]
+	c := w.common(l)
+	op, hdr, src := wire.OpPrepare, w.hdrs[i][:0], p.src()
+	if act == actRetag {
+		op, src = wire.OpRetag, nil
+		hdr = wire.AppendRetag(hdr, &wire.Retag{Common: c, Old: l.tag, New: w.core.tag})
+	} else {
+		hdr = wire.AppendPrepare(hdr, &wire.Prepare{Common: c, Tag: w.core.tag, W: w.w, Length: p.length}, p.segs, p.crcs)
+	}
+	w.hdrs[i] = hdr
+	rep, err := w.ts.call(ctx, l.target, op, hdr, src, nil)
+	a := answer{leg: i, act: act, status: rep.Status, err: err}
+	switch {
+	case err != nil:
+	case rep.Status == wire.StatusStaleTag:
+		if a.held, err = wire.DecodeTagReply(rep.Header); err != nil {
+			a.err = err
+		}
+	case rep.Status == wire.StatusOK || rep.Status == wire.StatusExist:
+		w.obj.outdate(l.target, wire.PageNumber(rep.Header))
+	}
+	w.answers <- a
+}
+
+// common is the first part of a request to the leg.
+func (w *version) common(l leg) wire.Common {
+	c := w.obj.common(w.slot, w.stripe, l.shard)
+	c.Target = l.target // it may be an incoming member
+	if w.kind == wire.Partial {
+		c.Flags |= wire.FlagPartial
+	}
+	if w.core.turns >= roundsPerTurn {
+		c.Flags |= wire.FlagOrdered
+	}
+	if w.obj.Owed.Load() {
+		c.Flags |= wire.FlagOwed
+	}
+	return c
+}
+
+// retag begins a round with a tag above all that refused this one.
+func (w *version) retag() error {
+	if w.above != nil {
+		if err := w.above(); err != nil {
+			return err
+		}
+	}
+	err := w.ts.Clock.Observe(w.core.held.HLC)
+	tag := w.core.tag // Session and Seq name the write
+	tag.HLC = w.ts.Clock.Now()
+	if w.above != nil { // a write that is allowed later gets a higher tag, whatever the clocks say
+		tag.HLC = w.core.held.HLC + 1
+	}
+	if err == nil {
+		w.obj.tagged(w.stripe, tag)
+		w.core.retag(tag)
+	}
+	return err
+}
+
+// order asks the slot's leader for a turn. Without an answer the writers contend as before.
+func (w *version) order(ctx context.Context) error {
+	rep, err := w.obj.askLeader(ctx, wire.OpOrder, w.stripe, w.core.held)
+	if err != nil || rep.Status != wire.StatusOK {
+		return work.Pause(ctx, 10*time.Millisecond, nil)
+	}
+	o, err := wire.DecodeOrderReply(rep.Header)
+	if err == nil && w.core.held.Less(o.Highest) {
+		w.core.held = o.Highest
+	}
+	return err
+}
+
+// remap waits a little for a map in which the slot has changed.
+func (w *version) remap(ctx context.Context, b *pause.Growing) error {
+	news := w.ts.NextMap()
+	if err := w.ts.Refresh(ctx); err != nil {
+		return err
+	}
+	if _, slot, err := w.ts.Map().Slot(w.obj.Layout, w.stripe); err == nil && slot.Epoch != w.slot.Epoch {
+		return nil
+	}
+	return work.Pause(ctx, b.Next(), news)
+}
+
+// committed queues the COMMIT hints, and notes the slot and its epochs for the next SYNC.
+func (w *version) committed(in placement.Epochs) {
+	legs := w.core.legs
+	if w.core.done { // the slot's leader completed it, perhaps under a lower tag, and tells the members itself
+		for _, l := range legs {
+			if l.state != legTaken { // it has the write, and did not answer this client
+				w.obj.outdate(l.target, allPages)
+			}
+		}
+		legs = nil
+	}
+	for _, l := range legs {
+		w.ts.commits.add(l.target, wire.CommitEntry{Key: w.obj.key(w.stripe, l.shard), Kind: w.kind, Tag: w.core.tag})
+	}
+	if w.kind == wire.Full {
+		w.ts.counts.Full.Inc()
+	} else {
+		w.ts.counts.Partial.Inc()
+	}
+	w.change = change{w.slot.ID, in}
+	w.obj.touch(w.change)
+}
+
+// abort tells the members that took the version to drop it. Where it does not arrive, the slot's leader rolls the version back later.
+func (w *version) abort() {
+	if w.ts.work.Ctx.Err() != nil || w.slot == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(w.ts.work.Ctx, time.Second)
+	defer cancel()
+	for _, l := range w.core.legs {
+		if l.state != legTaken {
+			continue
+		}
+		e := wire.CommitEntry{Key: w.obj.key(w.stripe, l.shard), Kind: w.kind, Tag: l.tag}
+		c := w.common(l)
+		if _, err := w.ts.call(ctx, l.target, wire.OpAbort, wire.AppendCommit(nil, &c, []wire.CommitEntry{e}), nil, nil); err != nil {
+			return
+		}
+	}
+}

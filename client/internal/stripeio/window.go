@@ -1,0 +1,237 @@
+package stripeio
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/transport/arena"
+)
+
+// A write waits for all live members of its write set, so for the slowest: a reader asks only one target for a shard, and must find
+// there what a write that returned has written. A target that does not answer leaves the slot only by a change of the map.
+// So a slow target delays the stripes that it has a part of. Two limits keep these from taking all memory and delaying all other stripes:
+//
+//	window         One target may occupy 75% of the send window, 16 MiB at most. It is then behind, and gets no more stripes until it answers.
+//	Memory.Spare   A quarter of the memory for dirty bytes is used only while some target is behind, by stripes that need no such target.
+
+// inTurn calls send, which sends a version of the shards in set, when the slot can be written, none of its targets is behind, and there is
+// memory for parity.
+func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() error) error {
+	l := w.obj.Layout
+	w.cost = max(int64(l.M)*int64(l.Unit), partialMax)
+	for begun := false; !begun; {
+		news := w.ts.NextMap()
+		w.w = set
+		err := w.members(ctx)
+		if err == nil {
+			w.pending = w.pending[:0]
+			for _, l := range w.legs {
+				w.pending = append(w.pending, l.target)
+			}
+			begun, err = w.ts.window.begin(ctx, w.pending, w.cost, news)
+		}
+		if err != nil {
+			w.pending = w.pending[:0]
+			return err
+		}
+	}
+	defer w.ts.window.end(w.cost)
+	defer w.settle(nil)
+	w.w = rfs.ShardSet{}
+	defer w.reset()
+	return send()
+}
+
+// settle tells the send window that the version waits only for those of legs that have not taken it.
+func (w *version) settle(legs []leg) {
+	w.pending = slices.DeleteFunc(w.pending, func(t rfs.TargetID) bool {
+		if slices.ContainsFunc(legs, func(l leg) bool { return l.target == t && l.state != legTaken }) {
+			return false
+		}
+		w.ts.window.answered(t, w.cost)
+		return true
+	})
+}
+
+// window is the send window. It lets stripes go in order, and counts the pending bytes of each target.
+type window struct {
+	share int64 // of Memory.Send, for all targets
+	most  int64 // that may be pending at one target
+
+	mu      sync.Mutex
+	used    int64 // of share
+	crowded bool  // a sender waits for share
+	bytes   map[rfs.TargetID]int64
+	caught  uint64    // how often a target caught up
+	senders []*sender // in order of arrival
+
+	behind   atomic.Pointer[[]rfs.TargetID] // targets that get no more stripes now; changed with mu held
+	spare    *arena.Budget                  // is open while some target is behind
+	spareMax int64
+}
+
+// A sender waits for share, and for its targets to catch up.
+type sender struct {
+	members []rfs.TargetID
+	n       int64
+	ready   chan struct{}
+}
+
+// maxPending bounds the pending bytes of one target, since all targets of a node share the credits that the node grants a client.
+const maxPending = 16 << 20
+
+func (s *window) init(share int64, spare *arena.Budget, spareMax int64) {
+	s.share, s.most, s.spare, s.spareMax = share, min(share/4*3, maxPending), spare, spareMax
+	s.bytes = map[rfs.TargetID]int64{}
+	s.behind.Store(&[]rfs.TargetID{})
+}
+
+// isBehind reports whether one of the targets is behind.
+func (s *window) isBehind(members []rfs.TargetID) bool {
+	behind := *s.behind.Load()
+	return len(behind) > 0 && slices.ContainsFunc(members, func(t rfs.TargetID) bool { return slices.Contains(behind, t) })
+}
+
+// setBehind opens the spare memory for stripes without a part on these targets. mu is held.
+func (s *window) setBehind(targets []rfs.TargetID) {
+	s.behind.Store(&targets)
+	open := s.spareMax
+	if len(targets) == 0 {
+		open = 0
+	}
+	s.spare.SetLimit(open)
+}
+
+// begin takes n bytes of share, which are then pending at each of the targets, once none of these is behind. It returns false if there is a newer map before.
+func (s *window) begin(ctx context.Context, members []rfs.TargetID, n int64, news <-chan struct{}) (bool, error) {
+	x := &sender{members, n, make(chan struct{})}
+	s.mu.Lock()
+	s.senders = append(s.senders, x)
+	s.serve()
+	s.mu.Unlock()
+	var err error
+	select {
+	case <-x.ready:
+		return true, nil
+	case <-news:
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.senders, x)
+	if i < 0 { // its turn came meanwhile
+		return true, nil
+	}
+	s.senders = slices.Delete(s.senders, i, i+1)
+	s.serve() // the next one may need less
+	return false, err
+}
+
+// end gives share back.
+func (s *window) end(n int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.used -= n
+	s.serve()
+}
+
+// serve lets senders go in order, but for those whose targets are behind. mu is held.
+func (s *window) serve() {
+	s.crowded = false
+	s.senders = slices.DeleteFunc(s.senders, func(x *sender) bool {
+		if s.crowded || s.isBehind(x.members) {
+			return false
+		}
+		if s.used > 0 && s.used+x.n > s.share {
+			s.crowded = true
+			return false
+		}
+		s.used += x.n
+		s.charge(x.members, x.n)
+		close(x.ready)
+		return true
+	})
+}
+
+// charge adds n pending bytes to each target. mu is held.
+func (s *window) charge(members []rfs.TargetID, n int64) {
+	behind := *s.behind.Load()
+	more := slices.Clone(behind)
+	for _, t := range members {
+		s.bytes[t] += n
+		if s.bytes[t]+n > s.most && !slices.Contains(more, t) {
+			more = append(more, t)
+		}
+	}
+	if len(more) > len(behind) {
+		s.setBehind(more)
+	}
+}
+
+// answered notes that a target has answered for n bytes.
+func (s *window) answered(t rfs.TargetID, n int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.bytes[t] -= n; s.bytes[t] <= 0 {
+		delete(s.bytes, t)
+	}
+	behind := *s.behind.Load()
+	if !slices.Contains(behind, t) || s.bytes[t] > 0 && s.bytes[t]+n > s.most {
+		return
+	}
+	s.setBehind(slices.DeleteFunc(slices.Clone(behind), func(b rfs.TargetID) bool { return b == t }))
+	s.caught++
+	s.serve()
+}
+
+// WindowFull reports whether another stripe would have to wait for the send window.
+func (ts *Targets) WindowFull() bool {
+	s := &ts.window
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.crowded || s.used >= s.share
+}
+
+// Beside returns a function that reports whether some target is behind, but no member of the stripe. The function takes no lock.
+func (o *Object) Beside(stripe uint32) func() bool {
+	s, members := &o.ts.window, o.liveMembers(stripe)
+	return func() bool { return len(*s.behind.Load()) > 0 && !s.isBehind(members) }
+}
+
+// Delayed reports whether a write of the stripe would wait for a target that is behind. memo starts at 0, and saves the look at the map until a target catches up.
+func (o *Object) Delayed(stripe uint32, memo *uint64) bool {
+	s := &o.ts.window
+	if len(*s.behind.Load()) == 0 {
+		return false
+	}
+	s.mu.Lock()
+	now := s.caught + 1
+	s.mu.Unlock()
+	if *memo != now && s.isBehind(o.liveMembers(stripe)) {
+		*memo = now
+	}
+	return *memo == now
+}
+
+// liveMembers returns the targets that a write of the whole stripe goes to, by the newest map.
+func (o *Object) liveMembers(stripe uint32) []rfs.TargetID {
+	m := o.ts.Map()
+	_, slot, err := m.Slot(o.Layout, stripe)
+	if err != nil {
+		return nil
+	}
+	live := make([]rfs.TargetID, 0, len(slot.Members)+1)
+	for i, t := range slot.Members {
+		if m.IsUp(t) {
+			live = append(live, t)
+		}
+		if in := slot.IncomingAt(i); !in.IsZero() && m.IsUp(in) {
+			live = append(live, in)
+		}
+	}
+	return live
+}

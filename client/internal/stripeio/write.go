@@ -1,0 +1,121 @@
+package stripeio
+
+import (
+	"context"
+
+	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/transport/wire"
+)
+
+// A Plan says which kind of version carries the bytes of a buffer.
+type Plan struct {
+	Kind wire.Kind
+	// All puts every data target into W of a Full version. Targets without bytes may have an older version, which this one replaces.
+	All bool
+	// Together has the slot's leader write the stripe with the bytes of other clients, if they come soon. Else Kind applies.
+	Together bool
+	// Masks lets short runs of bytes share a segment of a Partial version (scattered.go).
+	Masks bool
+	// Files are the files whose bytes a pack has.
+	Files []rfs.InodeID
+}
+
+// Write returns when the bytes of b are committed. They must not change meanwhile.
+func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
+	w := o.newVersion(b.Stripe, p.Kind)
+	defer w.free()
+	if p.Together && w.writeTogether(ctx, b) == nil {
+		return nil
+	}
+	commit := func() error { return w.commitCopy(ctx, o.ts.Tag(), p.Files) }
+	if p.Kind == wire.Full {
+		return w.sendFull(ctx, b, p.All, commit)
+	}
+	return w.sendParts(ctx, b, writeSet(b, false), p.Masks, commit)
+}
+
+// WriteAs writes b as a Full version with a given tag. Several clients may do so: it takes effect once.
+// above is called before the version gets a tag above others' bytes, and its error ends the write.
+func (o *Object) WriteAs(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, above func() error) error {
+	w := o.newVersion(b.Stripe, wire.Full)
+	defer w.free()
+	w.above = above
+	return w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) })
+}
+
+// sendFull waits for the send window, makes w the Full version of b, and calls send.
+func (w *version) sendFull(ctx context.Context, b *stripebuf.Buffer, all bool, send func() error) error {
+	return w.inTurn(ctx, writeSet(b, all), func() error {
+		if err := w.encode(ctx, b, all); err != nil {
+			return err
+		}
+		return send()
+	})
+}
+
+// sendParts is sendFull for each Partial version that the bytes of b need.
+func (w *version) sendParts(ctx context.Context, b *stripebuf.Buffer, set rfs.ShardSet, masks bool, send func() error) (err error) {
+	for at := (cursor{}); err == nil && at.hasMore(b); {
+		err = w.inTurn(ctx, set, func() error {
+			if more, err := w.nextPartial(ctx, b, &at, masks); err != nil || !more {
+				return err
+			}
+			return send()
+		})
+	}
+	return err
+}
+
+// Zero writes zeros over n bytes from offset in of a stripe.
+func (o *Object) Zero(ctx context.Context, stripe uint32, in, n int64) error {
+	return o.zero(ctx, stripe, in, n, o.ts.Tag(), nil)
+}
+
+// zero writes a Full version without bytes for a whole stripe, else a Partial one whose segments are Zero. above is as in WriteAs.
+func (o *Object) zero(ctx context.Context, stripe uint32, in, n int64, tag rfs.Tag, above func() error) error {
+	w := o.newVersion(stripe, wire.Partial)
+	defer w.free()
+	w.above = above
+	if n == o.Layout.StripeSize() {
+		w.kind = wire.Full
+		for i := range o.Layout.Width() {
+			w.w.Add(uint8(i))
+		}
+		return w.commit(ctx, tag)
+	}
+	for i := range o.Layout.K {
+		if off, end := stripebuf.ShardRange(o.Layout, in, int(n), i); off < end {
+			w.segs = append(w.segs, wire.Segment{Shard: i, Zero: true, Off: off, Len: end - off})
+		}
+	}
+	w.overlay(view{})
+	return w.commit(ctx, tag)
+}
+
+// writeSet returns the shards that a version with the dirty bytes has. A Full one may have all.
+func writeSet(b *stripebuf.Buffer, all bool) (w rfs.ShardSet) {
+	l := b.Layout
+	for i := range uint8(l.Width()) {
+		if all || i >= l.K || b.Shards[i].Dirty.End() > 0 {
+			w.Add(i)
+		}
+	}
+	return w
+}
+
+// CheaperFull reports whether a Full version, with zeros in the gaps, moves no more bytes than a Partial one.
+func CheaperFull(b *stripebuf.Buffer) bool {
+	var full, dirty, longest int64
+	for i := range b.Shards {
+		s := &b.Shards[i]
+		if !s.Contiguous() {
+			return false
+		}
+		full += int64(s.Dirty.End())
+		dirty += int64(s.Dirty.Size())
+		longest = max(longest, int64(s.Dirty.End()))
+	}
+	m := int64(b.Layout.M)
+	return full+m*longest <= (m+1)*dirty
+}

@@ -1,0 +1,103 @@
+// Package work owns the lifetime of a client's work: its background goroutines, and the contexts of its calls.
+//
+//	Group.Ctx          ends with Close, or with the session
+//	  Group.Go         background work
+//	  Group.Call       one call of a program; it also ends with the caller's context, and after the soft timeout
+package work
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"rfs"
+)
+
+// A Group is the work of one client. Its methods may be called from any goroutine.
+type Group struct {
+	sync.WaitGroup // all background work
+
+	Ctx  context.Context
+	Stop context.CancelCauseFunc // ends Ctx
+	soft time.Duration
+}
+
+// New returns a group whose calls time out after soft, or never if soft is 0.
+func New(soft time.Duration) *Group {
+	g := &Group{soft: soft}
+	g.Ctx, g.Stop = context.WithCancelCause(context.Background())
+	return g
+}
+
+// boundKey marks contexts that end with the group that is their value, and after its soft timeout.
+type boundKey struct{}
+
+// Context returns a context that ends with the group. Call returns such contexts as they are.
+func (g *Group) Context() context.Context {
+	if g.soft > 0 { // each call gets a timeout of its own
+		return g.Ctx
+	}
+	return context.WithValue(g.Ctx, boundKey{}, g)
+}
+
+// Bind is Context for a context that also ends with ctx, and when the caller calls the function.
+func (g *Group) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
+	if g.soft > 0 { // each call gets a timeout of its own
+		return ctx, func() {}
+	}
+	ctx, done := g.Call(ctx)
+	return context.WithValue(ctx, boundKey{}, g), done
+}
+
+// Call returns a context for work that a caller waits for: it ends with
+// ctx, with the group, and after the soft timeout. Nested calls get the same context, so that they share one timeout.
+func (g *Group) Call(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Value(boundKey{}) == g {
+		return ctx, func() {}
+	}
+	if g.soft > 0 {
+		ctx = context.WithValue(ctx, boundKey{}, g)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(g.Ctx, func() { cancel(context.Cause(g.Ctx)) })
+	var timer *time.Timer
+	if g.soft > 0 {
+		timer = time.AfterFunc(g.soft, func() { cancel(errSoft) })
+	}
+	return ctx, func() {
+		stop()
+		if timer != nil {
+			timer.Stop()
+		}
+		cancel(nil)
+	}
+}
+
+var errSoft = fmt.Errorf("no answer within the soft timeout: %w", rfs.ErrUnavailable)
+
+// Acquire is s.Acquire that returns the cause of ctx. It calls ctx.Done only if it has to wait: that call costs the context of a mount a timer and a goroutine.
+func Acquire(ctx context.Context, s *semaphore.Weighted, n int64) error {
+	if ctx.Err() == nil && s.TryAcquire(n) {
+		return nil
+	}
+	if s.Acquire(ctx, n) != nil {
+		return context.Cause(ctx)
+	}
+	return nil
+}
+
+// Pause waits for d, for news, or for the end of ctx, whose cause it returns. news may be nil.
+func Pause(ctx context.Context, d time.Duration, news <-chan struct{}) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-news:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	return nil
+}
