@@ -20,6 +20,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/simnet"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -54,7 +55,7 @@ type cluster struct {
 	seed  uint64
 	bug   bug
 	log   *slog.Logger
-	net   *network
+	net   *simnet.Network
 	id    rfs.UUID
 	arena *arena.Arena
 	cache *pebble.Cache
@@ -91,7 +92,7 @@ type daemon struct {
 
 // A process is one run of a daemon.
 type process struct {
-	host    *host
+	host    *simnet.Host
 	stop    func()                               // ends it cleanly
 	failure func() error                         // why a storage daemon's target failed, or nil
 	inodes  func() iter.Seq2[rfs.InodeID, error] // of which a storage daemon has shards
@@ -129,8 +130,8 @@ func (c *cluster) rand(part int) *rand.Rand {
 	return rand.New(rand.NewPCG(c.seed, uint64(part)))
 }
 
-func (c *cluster) transport(h *host) *tcp.Transport {
-	t, err := tcp.New(tcp.Config{Key: key, Cluster: c.id, Name: h.name, Streams: 1, Dial: h.Dial, HostID: h.name, Log: c.log.With("at", h.name)})
+func (c *cluster) transport(h *simnet.Host) *tcp.Transport {
+	t, err := tcp.New(tcp.Config{Key: key, Cluster: c.id, Name: h.Name, Streams: 1, Dial: h.Dial, HostID: h.Name, Log: c.log.With("at", h.Name)})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -153,7 +154,7 @@ func newDaemon(c *cluster, kind string, i int) *daemon {
 // newCluster returns a cluster whose pool can be written.
 func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.Version, log *slog.Logger) *cluster {
 	c := &cluster{t: t, seed: seed, bug: b, log: log, id: rfs.NewUUID(), cache: pebble.NewCache(1 << 20), mounts: map[*mount]bool{}}
-	c.net = newNetwork(seed)
+	c.net = simnet.New(seed)
 	var err error
 	if c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true}); err != nil {
 		t.Fatal(err)
@@ -171,7 +172,7 @@ func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born plac
 	for _, d := range c.metas {
 		c.startMeta(d)
 	}
-	c.admin = c.metaClient(c.net.boot("admin"))
+	c.admin = c.metaClient(c.net.Boot("admin"))
 	if _, err := c.admin.ClusterInitAt(ctx, c.version()); err != nil {
 		t.Fatal(err)
 	}
@@ -202,12 +203,12 @@ func (c *cluster) format(d *daemon) error {
 	return chunkstore.Format(chunkstore.Options{Dir: "t", FS: d.disk, ClusterID: c.id, TargetID: d.id, Capacity: chunkstore.MinCapacity, SegmentSize: segment, IndexCache: c.cache, Log: c.log})
 }
 
-func (c *cluster) metaClient(h *host) *session.Client {
+func (c *cluster) metaClient(h *simnet.Host) *session.Client {
 	var tr transport.Transport = c.transport(h)
 	if c.bug == hastyAnswer {
 		tr = &hasty{Transport: tr, lent: map[uint64]bool{}}
 	}
-	cl, err := session.NewClient(session.Config{Cluster: c.id, Replicas: c.metaAddrs(), Transport: tr, Arena: c.arena, Logger: c.log.With("at", h.name),
+	cl, err := session.NewClient(session.Config{Cluster: c.id, Replicas: c.metaAddrs(), Transport: tr, Arena: c.arena, Logger: c.log.With("at", h.Name),
 		Names: int(c.seed%2) * 8, // half of the runs have clients that forget names
 	})
 	if err != nil {
@@ -217,7 +218,7 @@ func (c *cluster) metaClient(h *host) *session.Client {
 }
 
 func (c *cluster) startMeta(d *daemon) {
-	h := c.net.boot(d.name)
+	h := c.net.Boot(d.name)
 	if d.released {
 		c.released.startMeta(d, h)
 		return
@@ -238,10 +239,10 @@ func (c *cluster) startMeta(d *daemon) {
 }
 
 // serve answers requests to h until stop is called.
-func (c *cluster) serve(h *host, serve func(context.Context, net.Listener) error) (stop func()) {
+func (c *cluster) serve(h *simnet.Host, serve func(context.Context, net.Listener) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
-	go func() { served <- serve(ctx, h.listen()) }()
+	go func() { served <- serve(ctx, h.Listen()) }()
 	return func() {
 		cancel()
 		c.ended(h, <-served)
@@ -249,15 +250,15 @@ func (c *cluster) serve(h *host, serve func(context.Context, net.Listener) error
 }
 
 // ended fails the test if a process ended with an error and was not killed.
-func (c *cluster) ended(h *host, err error) {
-	if err != nil && h.alive() {
-		c.t.Errorf("%s ends: %v", h.name, err)
+func (c *cluster) ended(h *simnet.Host, err error) {
+	if err != nil && h.Alive() {
+		c.t.Errorf("%s ends: %v", h.Name, err)
 	}
 }
 
 // startStore starts a storage daemon, and returns when it serves.
 func (c *cluster) startStore(ctx context.Context, d *daemon) {
-	h := c.net.boot(d.name)
+	h := c.net.Boot(d.name)
 	if d.released {
 		c.released.startStore(ctx, d, h)
 		return
@@ -290,7 +291,7 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 		err := s.Close()
 		c.ended(h, errors.Join(err, meta.Close(context.Background())))
 	}}
-	if err := s.Start(ctx); err != nil && h.alive() {
+	if err := s.Start(ctx); err != nil && h.Alive() {
 		c.t.Errorf("%s: %v", d.name, err)
 	}
 }
@@ -298,7 +299,7 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 // close ends all processes.
 func (c *cluster) close() {
 	for m := range maps.Clone(c.mounts) { // of workers that failed
-		m.host.kill(false)
+		m.host.Kill(false)
 		_ = c.unmount(context.Background(), m)
 	}
 	_ = c.admin.Close(context.Background())

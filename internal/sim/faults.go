@@ -47,19 +47,19 @@ func millis(rng *rand.Rand, most int) time.Duration {
 
 // breakLink resets the connections between two hosts, or cuts them off from each other for a while, or kills a client.
 func (c *cluster) breakLink(_ context.Context, rng *rand.Rand) error {
-	up := c.net.up()
+	up := c.net.Up()
 	a, b := up[rng.IntN(len(up))], up[rng.IntN(len(up))]
 	switch dice := rng.IntN(10); {
-	case dice == 0 && strings.HasPrefix(a.name, "client"):
-		c.log.Info("sim: kill", "at", a.name)
-		a.kill(false)
+	case dice == 0 && strings.HasPrefix(a.Name, "client"):
+		c.log.Info("sim: kill", "at", a.Name)
+		a.Kill(false)
 	case dice < 6 && a != b:
-		c.log.Info("sim: reset", "a", a.name, "b", b.name)
-		c.net.reset(a.name, b.name)
+		c.log.Info("sim: reset", "a", a.Name, "b", b.Name)
+		c.net.Reset(a.Name, b.Name)
 	case a != b:
 		d := millis(rng, 500)
-		c.log.Info("sim: cut", "a", a.name, "b", b.name, "for", d)
-		c.net.cut(a.name, b.name, d)
+		c.log.Info("sim: cut", "a", a.Name, "b", b.Name, "for", d)
+		c.net.Cut(a.Name, b.Name, d)
 	}
 	return nil
 }
@@ -131,9 +131,9 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 		}
 		c.log.Info("sim: cut off", "at", d.name, "for", long, "from all", how == 2)
 		unnoticed = max(unnoticed, long+targetLease)
-		for _, h := range c.net.up() {
-			if h != d.run.host && (how == 2 || strings.HasPrefix(h.name, "meta")) {
-				c.net.cut(d.name, h.name, long)
+		for _, h := range c.net.Up() {
+			if h != d.run.host && (how == 2 || strings.HasPrefix(h.Name, "meta")) {
+				c.net.Cut(d.name, h.Name, long)
 			}
 		}
 	}
@@ -152,7 +152,7 @@ func (c *cluster) crash(d *daemon, rng *rand.Rand) {
 	how := vfs.Crash{Keep: rng.IntN(101), Tear: rng.IntN(50)}
 	c.log.Info("sim: crash", "at", d.name, "power", power, "ops", ops)
 	end := sync.OnceFunc(func() {
-		p.host.kill(power)
+		p.host.Kill(power)
 		if d.disk = old.Fork(); power {
 			d.disk = old.CrashClone(how, rng)
 		}
@@ -186,7 +186,7 @@ func (c *cluster) heal(ctx context.Context) error {
 		for _, d := range c.stores {
 			if d.run != nil && errors.Is(d.run.failure(), server.ErrCrowded) { // its disk has room again
 				c.log.Info("sim: reopen", "at", d.name)
-				d.run.host.kill(false)
+				d.run.host.Kill(false)
 				c.reap(d.run.stop)
 				d.disk, d.run = d.disk.Fork(), nil
 			}
@@ -245,7 +245,7 @@ func (c *cluster) blackout(ctx context.Context, rng *rand.Rand, keep int) error 
 	c.log.Info("sim: blackout")
 	all := append(slices.Clone(c.stores), c.metas...)
 	for _, d := range all {
-		d.run.host.kill(true)
+		d.run.host.Kill(true)
 	}
 	for _, d := range all {
 		d.disk = d.disk.CrashClone(vfs.Crash{Keep: rng.IntN(keep + 1), Tear: rng.IntN(50)}, rng)

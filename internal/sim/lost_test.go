@@ -104,7 +104,7 @@ func TestALostAppendIsNoZerosWhileATargetIsDown(t *testing.T) {
 			a.put("f", letters(100))
 			s.must(a.SyncDir(s.ctx, s.dir))
 			s.powerCut(a)
-			s.c.stores[down].run.host.kill(true)
+			s.c.stores[down].run.host.Kill(true)
 			s.actor("b").expectNoZeros("f", letters(cell+101))
 		})
 	}
@@ -117,10 +117,10 @@ func (a actor) tear(reached int) rfs.InodeID {
 	s.must(errors.Join(err, f.Sync(s.ctx)))
 	for i, d := range s.c.stores {
 		if i != reached && i != (reached+1)%targets {
-			s.c.net.cut(a.m.host.name, d.name, time.Hour)
+			s.c.net.Cut(a.m.host.Name, d.name, time.Hour)
 		}
 	}
-	go func() { _, _ = f.WriteAt(a.m.host.life, letters(3*stripeSize-100), 100) }() // beside a reader it waits for the targets until a dies
+	go func() { _, _ = f.WriteAt(a.m.host.Life, letters(3*stripeSize-100), 100) }() // beside a reader it waits for the targets until a dies
 	time.Sleep(100 * time.Millisecond)
 	return f.Inode()
 }
@@ -135,7 +135,7 @@ func TestTheFileOfADeadWriterEndsBeforeItsFirstGap(t *testing.T) {
 				_, err := b.Getattr(s.ctx, id)
 				s.must(err)
 			}
-			a.m.host.kill(true)
+			a.m.host.Kill(true)
 			got, err := b.get("f")
 			if err != nil || len(got) < 100 || !bytes.Equal(got, letters(len(got))) {
 				t.Fatalf("the file has %d bytes, %d of them zeros: %v", len(got), bytes.Count(got, []byte{0}), err)
@@ -160,7 +160,7 @@ func TestATornLogBesideItsReaderTakesLines(t *testing.T) {
 			reader.open("f", client.OpenRead)
 			a.tear(reached)
 			log := next.open("f", client.OpenWrite)
-			a.m.host.kill(true)
+			a.m.host.Kill(true)
 			off, _, err := log.Append(s.ctx, []byte("more"))
 			s.must(err)
 			reader.expect("f", append(letters(int(off)), "more"...))
@@ -181,7 +181,7 @@ func TestAPackedFileOutlivesAWriterThatChangedNothing(t *testing.T) {
 		if at, err := b.Getattr(s.ctx, f.Inode()); err != nil || at.Place.Pack == 0 {
 			t.Fatalf("the file is in no pack: %v", err)
 		}
-		b.m.host.kill(true)
+		b.m.host.Kill(true)
 		s.actor("c").expect("small", letters(100))
 	})
 }
@@ -198,7 +198,7 @@ func TestATruncationCutsWhatADeadWriterWithAFastClockWrote(t *testing.T) {
 		f := fast.open("f", client.OpenWrite)
 		_, err := f.WriteAt(s.ctx, letters(3*stripeSize), 0)
 		s.must(errors.Join(err, f.Flush(s.ctx), fast.SyncDir(s.ctx, s.dir)))
-		fast.m.host.kill(true)
+		fast.m.host.Kill(true)
 		f = slow.open("f", client.OpenWrite)
 		s.must(errors.Join(f.Truncate(s.ctx, 0), f.Truncate(s.ctx, 3*stripeSize), f.Close(s.ctx)))
 		slow.expect("f", make([]byte, 3*stripeSize))
@@ -213,7 +213,7 @@ func TestHolesOfADeadWriterStayHoles(t *testing.T) {
 		_, err := f.WriteAt(s.ctx, letters(stripeSize), 2*stripeSize)
 		s.must(err)
 		time.Sleep(time.Second)
-		a.m.host.kill(true)
+		a.m.host.Kill(true)
 		s.actor("b").expect("f", append(make([]byte, 2*stripeSize), letters(stripeSize)...))
 	})
 }
@@ -247,7 +247,7 @@ func TestNoChangeMakesZerosOfADeadWritersGaps(t *testing.T) {
 				a, b := s.actor("a"), s.actor("b")
 				_, err := b.Getattr(s.ctx, a.tear(0))
 				s.must(err)
-				a.m.host.kill(true)
+				a.m.host.Kill(true)
 				want, err := b.get("f")
 				if s.must(err); len(want) >= 3*stripeSize {
 					t.Fatal("the file is not torn")
@@ -270,7 +270,7 @@ func TestAWriteThatWaitedForMemoryIsFlushedAtClose(t *testing.T) {
 		f, big := a.open("f", client.OpenWrite), a.open("big", client.OpenWrite)
 		s.must(a.SyncDir(s.ctx, s.dir))
 		for _, d := range s.c.stores {
-			s.c.net.cut(a.m.host.name, d.name, time.Second)
+			s.c.net.Cut(a.m.host.Name, d.name, time.Second)
 		}
 		done := make(chan error, 2)
 		write := func(f *client.File, n int, off int64) {

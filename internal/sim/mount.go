@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -14,7 +15,7 @@ import (
 // A mount is a client process.
 type mount struct {
 	fileSystem
-	host      *host
+	host      *simnet.Host
 	countdown *countdown
 	kept      [madeNames]keptName // by its kernel
 	meta      interface{ Close(context.Context) error }
@@ -67,11 +68,11 @@ func (fs todays) Create(ctx context.Context, dir rfs.InodeID, name string, spec 
 
 // mount starts a client process of the first release or of today's.
 func (c *cluster) mount(ctx context.Context, name string, released, noCache bool) (*mount, error) {
-	h := c.net.boot(name)
+	h := c.net.Boot(name)
 	c.clients.Add(1)
 	m := &mount{host: h, countdown: &countdown{host: h}}
 	ctx, cancel := context.WithCancel(ctx)
-	defer context.AfterFunc(h.life, cancel)()
+	defer context.AfterFunc(h.Life, cancel)()
 	defer cancel()
 	start := c.startClient
 	if released {
@@ -79,7 +80,7 @@ func (c *cluster) mount(ctx context.Context, name string, released, noCache bool
 	}
 	if err := start(ctx, m, noCache); err != nil {
 		c.reap(func() { _ = m.meta.Close(ctx) })
-		if !h.alive() {
+		if !h.Alive() {
 			return nil, errDied
 		}
 		if now, merr := c.admin.RefreshMap(ctx); released && merr == nil && now.Version == placement.Newest {
@@ -94,7 +95,7 @@ func (c *cluster) mount(ctx context.Context, name string, released, noCache bool
 }
 
 func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error {
-	meta, name := c.metaClient(m.host), m.host.name
+	meta, name := c.metaClient(m.host), m.host.Name
 	m.meta = meta
 	cfg := client.Config{Meta: impatientMeta{meta}, Transport: &tap{c.transport(m.host), c.bug, m.countdown}, Arena: c.arena, Memory: 8 << 20, Name: name, NoCache: noCache,
 		Clock: c.clock(name), Logger: c.log.With("at", name)}
@@ -116,7 +117,7 @@ func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error
 // unmount ends a client, also one that was killed.
 func (c *cluster) unmount(ctx context.Context, m *mount) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer context.AfterFunc(m.host.life, cancel)()
+	defer context.AfterFunc(m.host.Life, cancel)()
 	defer cancel()
 	err := errors.Join(m.Close(ctx), m.meta.Close(ctx))
 	c.mountMu.Lock()
@@ -130,7 +131,7 @@ var errDied = errors.New("the client was killed")
 
 // A countdown kills a client after some of its PREPAREs.
 type countdown struct {
-	host     *host
+	host     *simnet.Host
 	armed    atomic.Bool
 	left     atomic.Int32 // PREPAREs that may leave
 	answered atomic.Int32 // answers until the client dies
@@ -151,14 +152,14 @@ func (d *countdown) prepare(ctx context.Context, call func()) bool {
 	}
 	if d.left.Add(-1) < 0 {
 		if d.answered.Load() == 0 {
-			d.host.kill(false)
+			d.host.Kill(false)
 		}
 		<-ctx.Done()
 		return false
 	}
 	call()
 	if d.answered.Add(-1) == 0 {
-		d.host.kill(false)
+		d.host.Kill(false)
 	}
 	return true
 }

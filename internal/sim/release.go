@@ -5,14 +5,15 @@ import (
 	"slices"
 	"time"
 
+	"rfs/internal/simnet"
 	"rfs/placement"
 )
 
 // A release starts processes that run the code of an earlier release.
 type release interface {
 	format(*daemon) error
-	startMeta(*daemon, *host)
-	startStore(context.Context, *daemon, *host)
+	startMeta(*daemon, *simnet.Host)
+	startStore(context.Context, *daemon, *simnet.Host)
 	startClient(ctx context.Context, m *mount, noCache bool) error
 	close() error
 }

@@ -25,7 +25,7 @@ type returner struct {
 
 // returner starts one. With soft, its calls give up after that time.
 func (s *story) returner(name string, soft time.Duration) (r returner, end func()) {
-	h := s.c.net.boot(name)
+	h := s.c.net.Boot(name)
 	meta := s.c.metaClient(h)
 	c, err := client.New(s.ctx, client.Config{Meta: meta, Transport: s.c.transport(h), Arena: s.c.arena, Memory: 8 << 20, Name: name, Soft: soft, WriteBehind: time.Hour, Logger: s.c.log})
 	s.must(err)
@@ -42,7 +42,7 @@ const awayTime = 10 * sessionLease
 func (r returner) leave() {
 	for _, daemons := range [][]*daemon{r.s.c.metas, r.s.c.stores} {
 		for _, d := range daemons {
-			r.s.c.net.cut(r.name, d.name, awayTime)
+			r.s.c.net.Cut(r.name, d.name, awayTime)
 		}
 	}
 }

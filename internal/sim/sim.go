@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/pause"
 	"rfs/placement"
 )
 
@@ -22,7 +23,7 @@ func run(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.V
 	} else if err := h.check(); err != nil {
 		t.Error(err)
 	}
-	return c.net.log.Sum64()
+	return c.net.Digest()
 }
 
 // run has workers use the cluster in a storm, then checks that the bytes outlast a power cut, the loss of all targets that
@@ -147,4 +148,10 @@ func (c *cluster) workInStorm(ctx context.Context, newWorker func(string, int, b
 		return err
 	}
 	return c.upgrade(ctx)
+}
+
+// wait sleeps for d, and reports false if ctx has ended.
+func wait(ctx context.Context, d time.Duration) bool {
+	pause.For(ctx, d)
+	return ctx.Err() == nil
 }

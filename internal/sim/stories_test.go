@@ -64,7 +64,7 @@ func (s *story) actor(name string) actor {
 // powerCut ends all servers and some clients. The disks lose all that they have not flushed.
 func (s *story) powerCut(with ...actor) {
 	for _, a := range with {
-		a.m.host.kill(true)
+		a.m.host.Kill(true)
 	}
 	s.must(s.c.blackout(s.ctx, s.c.rand(1), 0))
 }
@@ -248,7 +248,7 @@ func TestAppendsThatDoNotFinishLeaveNoHole(t *testing.T) {
 		_, _, err := f.Append(s.ctx, []byte("aa"))
 		s.must(err)
 		a.m.countdown.arm(0)
-		_, _, _ = f.Append(a.m.host.life, []byte("dead"))
+		_, _, _ = f.Append(a.m.host.Life, []byte("dead"))
 		_, _, err = g.Append(s.ctx, []byte("bb"))
 		s.must(err)
 		got, err := b.get("log")
@@ -268,7 +268,7 @@ func TestAWriterThatDiesAfterAStatLeavesNoZeros(t *testing.T) {
 		s.must(err)
 		_, err = b.Getattr(s.ctx, f.Inode())
 		s.must(err)
-		a.m.host.kill(true)
+		a.m.host.Kill(true)
 		b.put("log", []byte("three\n"))
 		b.expect("log", []byte("one\nthree\n"))
 	})
@@ -282,7 +282,7 @@ func TestALogWhoseFirstLineDiedTakesOthers(t *testing.T) {
 		s.must(errors.Join(err, a.SyncDir(s.ctx, s.dir)))
 		_, err = b.Getattr(s.ctx, f.Inode())
 		s.must(err)
-		a.m.host.kill(true)
+		a.m.host.Kill(true)
 		b.put("log", []byte("two\n"))
 		b.expect("log", []byte("two\n"))
 	})
@@ -312,7 +312,7 @@ func TestALaterStepOutlivesNoEarlierOne(t *testing.T) {
 				defer a.DelayNames()()
 				a.put("result", []byte("result"))
 				s.must(step(a, mark))
-				a.m.host.kill(true)
+				a.m.host.Kill(true)
 				b.expect("result", []byte("result"))
 			})
 		})
@@ -336,7 +336,7 @@ func TestTimesFollowTheBytes(t *testing.T) {
 		f = a.open("new", client.OpenWrite)
 		_, err = f.WriteAt(s.ctx, []byte("new"), 0)
 		s.must(errors.Join(err, f.Flush(s.ctx)))
-		a.m.host.kill(true)
+		a.m.host.Kill(true)
 		b.expect("new", []byte("new"))
 		if last, err := b.Getattr(s.ctx, f.Inode()); err != nil || last.Mtime <= first.Mtime {
 			t.Errorf("new bytes under the old mtime: %v", err)

@@ -105,7 +105,7 @@ func (w *worker) noteLostWrites() {
 func (w *worker) while(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	life := w.m.host.life
+	life := w.m.host.Life
 	defer context.AfterFunc(life, cancel)()
 	if err := do(ctx); err != nil && life.Err() != nil {
 		return errDied
@@ -120,7 +120,7 @@ func (w *worker) openAll(ctx context.Context) (err error) {
 		if w.m, err = w.c.mount(ctx, w.name, w.released, w.noCache); err != nil {
 			return err
 		}
-		context.AfterFunc(w.m.host.life, func() { w.h.noteDeath(w.name) })
+		context.AfterFunc(w.m.host.Life, func() { w.h.noteDeath(w.name) })
 	}
 	return w.while(ctx, func(ctx context.Context) (err error) {
 		for i := range w.files {
@@ -135,7 +135,7 @@ func (w *worker) openAll(ctx context.Context) (err error) {
 // abandonMount ends a client that was killed or whose session ended, in the background.
 func (w *worker) abandonMount() {
 	if m := w.m; m != nil {
-		m.host.kill(false)
+		m.host.Kill(false)
 		w.c.reap(func() { _ = w.c.unmount(context.Background(), m) })
 	}
 	w.m, w.files, w.lost = nil, [files]file{}, 0

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"rfs"
+	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
@@ -36,13 +37,15 @@ type Server[R Replica] struct {
 	Stop func() error
 }
 
-// A Cluster is a metadata service over Unix sockets, which ends with its test.
+// A Cluster is a metadata service that ends with its test. A test has it in a bubble, on a simulated network. A benchmark
+// has it on Unix sockets.
 type Cluster[R Replica] struct {
 	T        testing.TB
-	Dir      string
+	Net      *simnet.Network // nil in a benchmark
 	Arena    *arena.Arena
 	Replicas []*Server[R]
 
+	dir   string // of the sockets
 	open  func(s *Server[R], t transport.Transport, join bool) (R, error)
 	leads func(R) bool
 }
@@ -50,7 +53,12 @@ type Cluster[R Replica] struct {
 // NewCluster returns a cluster without replicas. open opens one, which serves by the transport; leads says whether one leads.
 func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Transport, join bool) (R, error), leads func(R) bool) *Cluster[R] {
 	t.Helper()
-	c := &Cluster[R]{T: t, Dir: t.TempDir(), Arena: Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 64 << 20})), open: open, leads: leads}
+	c := &Cluster[R]{T: t, Arena: Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 64 << 20})), open: open, leads: leads}
+	if _, timed := t.(*testing.B); timed {
+		c.dir = t.TempDir()
+	} else {
+		c.Net = simnet.Steady()
+	}
 	t.Cleanup(func() {
 		for i := range c.Replicas {
 			c.Stop(i)
@@ -64,19 +72,32 @@ func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Tra
 
 // Transport returns a transport of the cluster's key.
 func (c *Cluster[R]) Transport(name string) transport.Transport {
-	return Must[*tcp.Transport](c.T)(tcp.New(tcp.Config{
-		Key: bytes.Repeat([]byte{7}, 32), Cluster: ClusterID, Name: name, Streams: 1,
-		BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond,
-		Log: slog.New(slog.DiscardHandler),
-	}))
+	cfg := tcp.Config{Key: bytes.Repeat([]byte{7}, 32), Cluster: ClusterID, Name: name, Streams: 1, Log: slog.New(slog.DiscardHandler)}
+	if c.Net != nil {
+		cfg.Dial = c.Net.Dial
+	}
+	return Must[*tcp.Transport](c.T)(tcp.New(cfg))
+}
+
+// Addr returns the address of a process with this name.
+func (c *Cluster[R]) Addr(name string) transport.Addr {
+	return transport.Addr{Network: "unix", Address: filepath.Join(c.dir, name)}
+}
+
+// Listen returns a listener at the address.
+func (c *Cluster[R]) Listen(a transport.Addr) net.Listener {
+	c.T.Helper()
+	listen := net.Listen
+	if c.Net != nil {
+		listen = c.Net.Listen
+	}
+	return Must[net.Listener](c.T)(listen(a.Network, a.Address))
 }
 
 // Add starts one more replica with an empty store, and returns its place in Replicas.
 func (c *Cluster[R]) Add(join bool) int {
 	i := len(c.Replicas)
-	c.Replicas = append(c.Replicas, &Server[R]{
-		Addr: transport.Addr{Network: "unix", Address: filepath.Join(c.Dir, fmt.Sprint("r", i))}, FS: vfs.NewMem(),
-	})
+	c.Replicas = append(c.Replicas, &Server[R]{Addr: c.Addr(fmt.Sprint("r", i)), FS: vfs.NewMem()})
 	c.Start(i, join)
 	return i
 }
@@ -86,7 +107,7 @@ func (c *Cluster[R]) Start(i int, join bool) {
 	c.T.Helper()
 	s, tr := c.Replicas[i], c.Transport(fmt.Sprint("replica", i))
 	r := Must[R](c.T)(c.open(s, tr, join))
-	l := Must[net.Listener](c.T)(net.Listen("unix", s.Addr.Address))
+	l := c.Listen(s.Addr)
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
 	go func() { served <- tr.Serve(ctx, l, r) }()
@@ -139,11 +160,11 @@ func (c *Cluster[R]) Leader() int {
 	return found
 }
 
-// Eventually waits until f returns true.
+// Eventually waits until f returns true. Its pauses grow, so that the wait for a lease takes some 100 calls.
 func (c *Cluster[R]) Eventually(what string, f func() bool) {
 	c.T.Helper()
-	for deadline := time.Now().Add(Patience); !f(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for began := time.Now(); !f(); time.Sleep(time.Millisecond + time.Since(began)/16) {
+		if time.Since(began) > Patience {
 			c.T.Fatalf("no %s within %v", what, Patience)
 		}
 	}
@@ -161,7 +182,7 @@ type Admin interface {
 func (c *Cluster[R]) Found(cl Admin) {
 	c.T.Helper()
 	Must[rfs.UUID](c.T)(cl.ClusterInit(c.Ctx()))
-	node := placement.Node{ID: rfs.NewUUID(), Name: "n", Addr: placement.Addr{Network: "unix", Address: filepath.Join(c.Dir, "none")}}
+	node := placement.Node{ID: rfs.NewUUID(), Name: "n", Addr: c.Addr("none")}
 	OK(c.T, cl.RegisterNode(c.Ctx(), node))
 	for i := range 6 {
 		OK(c.T, cl.RegisterTarget(c.Ctx(), placement.Target{ID: rfs.UUID{1, byte(i)}, Node: node.ID, Name: fmt.Sprint("t", i), Capacity: 1 << 40}, true))

@@ -1,5 +1,5 @@
-// Package metatest has what the tests of raftmeta's rooms share: a metadata service whose replicas listen on Unix
-// sockets, and short words for what every test does. It imports neither the client nor the replica, so that the
+// Package metatest has what the tests of raftmeta's rooms share: a metadata service on a simulated
+// network, and short words for what every test does. It imports neither the client nor the replica, so that the
 // tests inside of both can use it.
 package metatest
 
@@ -13,7 +13,7 @@ import (
 )
 
 // Patience bounds every wait of the tests.
-const Patience = 60 * time.Second
+const Patience = 3 * time.Minute
 
 // ClusterID is the id of the clusters that tests make.
 var ClusterID = rfs.UUID{0xc1}

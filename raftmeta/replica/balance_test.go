@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -59,7 +60,10 @@ func TestWhenSlotsMove(t *testing.T) {
 
 // A draining target gets empty a few positions at a time, also after another leader was elected.
 func TestADrainGoesOnUnderTheNextLeader(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testADrainGoesOnUnderTheNextLeader)
+}
+
+func testADrainGoesOnUnderTheNextLeader(t *testing.T) {
 	c := began(t, 3, nil)
 	cl := c.client()
 	m := metatest.Must[*placement.Map](t)(cl.RefreshMap(c.Ctx()))

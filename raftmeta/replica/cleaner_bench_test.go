@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -124,8 +122,8 @@ func cleanerCluster(b *testing.B, targets int, options ...func(*Options)) (*clus
 	})
 	cl := c.client()
 	metatest.Must[rfs.UUID](b)(cl.ClusterInit(c.Ctx()))
-	addr := placement.Addr{Network: "unix", Address: filepath.Join(c.Dir, "storage")}
-	l := metatest.Must[net.Listener](b)(net.Listen(addr.Network, addr.Address))
+	addr := c.Addr("storage")
+	l := c.Listen(addr)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended, tr, counts := make(chan error, 1), c.Transport("storage"), new(served)
 	go func() {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -15,8 +16,9 @@ import (
 )
 
 // A process that is killed is known to be dead long before its lease is over: its kernel closes its connections.
-func TestAKilledClientEndsSoon(t *testing.T) {
-	t.Parallel()
+func TestAKilledClientEndsSoon(t *testing.T) { synctest.Test(t, testAKilledClientEndsSoon) }
+
+func testAKilledClientEndsSoon(t *testing.T) {
 	c := began(t, 1, func(o *Options) { o.SessionLease = metatest.Patience })
 	hangup := attr.TrustTime(metatest.Patience)
 	a := c.session(attr.Events{})
@@ -49,8 +51,9 @@ func TestAKilledClientEndsSoon(t *testing.T) {
 	}
 }
 
-func TestEvict(t *testing.T) {
-	t.Parallel()
+func TestEvict(t *testing.T) { synctest.Test(t, testEvict) }
+
+func testEvict(t *testing.T) {
 	c := began(t, 1, nil)
 	lost := make(chan error, 1)
 	a, b := c.session(attr.Events{Lost: func(err error) { lost <- err }}), c.session(attr.Events{})
@@ -135,8 +138,9 @@ func TestEachTargetIsFenced(t *testing.T) {
 }
 
 // A file whose writer dies again is waited for again.
-func TestEachRecoveryIsWaitedFor(t *testing.T) {
-	t.Parallel()
+func TestEachRecoveryIsWaitedFor(t *testing.T) { synctest.Test(t, testEachRecoveryIsWaitedFor) }
+
+func testEachRecoveryIsWaitedFor(t *testing.T) {
 	c := began(t, 1, nil)
 	l := c.Replicas[0].R.lead.Load()
 	if !l.mayRecover(9) {
@@ -152,7 +156,10 @@ func TestEachRecoveryIsWaitedFor(t *testing.T) {
 
 // An open does not go on with the old size while a target may still take the dead writer's bytes, however long its lease is.
 func TestARecoveryWaitsForSilentTargets(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testARecoveryWaitsForSilentTargets)
+}
+
+func testARecoveryWaitsForSilentTargets(t *testing.T) {
 	c := began(t, 1, nil)
 	r, dead, b := c.Replicas[0].R, c.session(attr.Events{}), c.session(attr.Events{})
 	r.executeOwn(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(dead.Session())}, Expired: true}}})

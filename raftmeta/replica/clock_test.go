@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -14,8 +15,9 @@ import (
 )
 
 // A client whose clock is days ahead does not take the clock of truncations along.
-func TestAClockThatIsAhead(t *testing.T) {
-	t.Parallel()
+func TestAClockThatIsAhead(t *testing.T) { synctest.Test(t, testAClockThatIsAhead) }
+
+func testAClockThatIsAhead(t *testing.T) {
 	c := began(t, 1, nil)
 	c.sync = true
 	cl := c.session(attr.Events{})

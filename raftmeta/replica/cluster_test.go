@@ -23,6 +23,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // testNonce is that of commands which no client sends.
 const testNonce = 77
 
+// productionLease is the default of Options.TargetLease. The targets of began have a longer one, as they send no heartbeats.
+const productionLease = 6 * time.Second
+
 // cluster is a metadata service with its clients.
 type cluster struct {
 	*metatest.Cluster[*Replica]
@@ -36,7 +39,7 @@ func newCluster(t testing.TB, n int, options func(*Options)) *cluster {
 	t.Helper()
 	c := &cluster{options: options}
 	c.Cluster = metatest.NewCluster(t, func(s *server, tr transport.Transport, join bool) (*Replica, error) {
-		o := Options{Dir: "store", FS: s.FS, Addr: s.Addr, Transport: tr, Arena: c.Arena, Join: join, Tick: 20 * time.Millisecond}
+		o := Options{Dir: "store", FS: s.FS, Addr: s.Addr, Transport: tr, Arena: c.Arena, Join: join}
 		if c.options != nil {
 			c.options(&o)
 		}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -63,8 +64,9 @@ var nameModel = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprint(input, " -> ", output) },
 }
 
-func TestNamesAreLinearizable(t *testing.T) {
-	t.Parallel()
+func TestNamesAreLinearizable(t *testing.T) { synctest.Test(t, testNamesAreLinearizable) }
+
+func testNamesAreLinearizable(t *testing.T) {
 	rnd := metatest.Seeded(t)
 	c := began(t, 3, nil)
 	const clients, each = 4, 60
@@ -124,8 +126,9 @@ func tryName(ctx context.Context, cl *session.Client, op nameOp) (nameResult, er
 }
 
 // Acknowledged changes are there after a power loss, however much of the rest the disk kept.
-func TestPowerLoss(t *testing.T) {
-	t.Parallel()
+func TestPowerLoss(t *testing.T) { synctest.Test(t, testPowerLoss) }
+
+func testPowerLoss(t *testing.T) {
 	rnd := metatest.Seeded(t)
 	disk := vfs.NewCrashableMem()
 	c := newCluster(t, 1, func(o *Options) { o.FS, o.LogEntries = disk, 40 })

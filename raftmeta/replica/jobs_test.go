@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -21,8 +22,9 @@ func jobOf(t testing.TB) func(attr.JobSpace, error) attr.JobSpace {
 }
 
 // Two schedulers create the space of one job at the same time. Both get the same one.
-func TestTwoCreateOneSpace(t *testing.T) {
-	t.Parallel()
+func TestTwoCreateOneSpace(t *testing.T) { synctest.Test(t, testTwoCreateOneSpace) }
+
+func testTwoCreateOneSpace(t *testing.T) {
 	c := began(t, 3, nil)
 	inodes := make(chan rfs.InodeID, 8)
 	for range cap(inodes) {
@@ -49,8 +51,9 @@ func TestTwoCreateOneSpace(t *testing.T) {
 
 // The leader dies while it removes the files of a job. The next one goes on. A client that still works in the space
 // loses its names, and nothing else.
-func TestRemovalGoesOnAfterALeader(t *testing.T) {
-	t.Parallel()
+func TestRemovalGoesOnAfterALeader(t *testing.T) { synctest.Test(t, testRemovalGoesOnAfterALeader) }
+
+func testRemovalGoesOnAfterALeader(t *testing.T) {
 	c := began(t, 3, nil)
 	admin := c.client()
 	j := jobOf(t)(admin.CreateJob(c.Ctx(), attr.JobSpec{Name: "1"}))
@@ -90,8 +93,9 @@ func TestRemovalGoesOnAfterALeader(t *testing.T) {
 }
 
 // The time of a space is over. It ends with the session of its last client.
-func TestASpaceEndsByItself(t *testing.T) {
-	t.Parallel()
+func TestASpaceEndsByItself(t *testing.T) { synctest.Test(t, testASpaceEndsByItself) }
+
+func testASpaceEndsByItself(t *testing.T) {
 	c := began(t, 1, nil)
 	admin := c.client()
 	jobOf(t)(admin.CreateJob(c.Ctx(), attr.JobSpec{Name: "short", TTL: time.Nanosecond, Force: true}))
@@ -110,8 +114,9 @@ func TestASpaceEndsByItself(t *testing.T) {
 	c.Eventually("end of the space without clients", func() bool { return len(jobsOf(t)(admin.Jobs(c.Ctx(), "used"))) == 0 })
 }
 
-func TestSpacesNeedAnUpgradedCluster(t *testing.T) {
-	t.Parallel()
+func TestSpacesNeedAnUpgradedCluster(t *testing.T) { synctest.Test(t, testSpacesNeedAnUpgradedCluster) }
+
+func testSpacesNeedAnUpgradedCluster(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	cl := c.client()
 	_, err := cl.ClusterInitAt(c.Ctx(), placement.Version1)

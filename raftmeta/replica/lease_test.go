@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -15,7 +16,10 @@ import (
 
 // A leader that is cut off answers queries for a while under its lease, but none after another leads.
 func TestALeaseEndsBeforeTheNextLeader(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testALeaseEndsBeforeTheNextLeader)
+}
+
+func testALeaseEndsBeforeTheNextLeader(t *testing.T) {
 	var cut atomic.Value
 	cut.Store("")
 	c := began(t, 3, func(o *Options) { // calls from and to the address in cut are lost

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -55,7 +56,10 @@ func sieve(t transport.Transport, keeps func(*raftpb.Message) bool) transport.Tr
 // With one replica of three away, a command is committed although the other's answer to its entry is lost, and
 // although nobody proposes another.
 func TestAnAnswerIsLostWithAReplicaAway(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testAnAnswerIsLostWithAReplicaAway)
+}
+
+func testAnAnswerIsLostWithAReplicaAway(t *testing.T) {
 	var lose atomic.Int32
 	c := began(t, 3, func(o *Options) {
 		o.Transport = sieve(o.Transport, func(m *raftpb.Message) bool {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -35,8 +36,9 @@ func (c *cluster) away(id uint64) {
 
 // A replica that was away comes back by a snapshot, although more entries than the log usually keeps are added while the
 // snapshot travels.
-func TestTheLogWaitsForASnapshot(t *testing.T) {
-	t.Parallel()
+func TestTheLogWaitsForASnapshot(t *testing.T) { synctest.Test(t, testTheLogWaitsForASnapshot) }
+
+func testTheLogWaitsForASnapshot(t *testing.T) {
 	var mu sync.Mutex // guards busy and n
 	var busy func()
 	c := began(t, 3, func(o *Options) {
@@ -88,8 +90,9 @@ func TestTheLogWaitsForASnapshot(t *testing.T) {
 
 // A replica that has lost its store does not vote again under its old number. It says so, and comes back by being
 // removed and added.
-func TestALostStore(t *testing.T) {
-	t.Parallel()
+func TestALostStore(t *testing.T) { synctest.Test(t, testALostStore) }
+
+func testALostStore(t *testing.T) {
 	c := began(t, 3, nil)
 	cl := c.session(attr.Events{})
 	c.mkdir(cl, "before")
@@ -124,8 +127,9 @@ func TestALostStore(t *testing.T) {
 }
 
 // An old copy of a store is not taken for the store.
-func TestAnOldStore(t *testing.T) {
-	t.Parallel()
+func TestAnOldStore(t *testing.T) { synctest.Test(t, testAnOldStore) }
+
+func testAnOldStore(t *testing.T) {
 	c := began(t, 3, nil)
 	c.sync = true
 	cl := c.session(attr.Events{})
@@ -167,8 +171,9 @@ func (d darkness) Dial(ctx context.Context, a transport.Addr) (transport.Conn, e
 }
 
 // Two of five members have no power, and are removed one after the other.
-func TestSilentMembersAreRemoved(t *testing.T) {
-	t.Parallel()
+func TestSilentMembersAreRemoved(t *testing.T) { synctest.Test(t, testSilentMembersAreRemoved) }
+
+func testSilentMembersAreRemoved(t *testing.T) {
 	var dark sync.Map
 	c := began(t, 5, func(o *Options) { o.Transport = darkness{o.Transport, &dark} })
 	cl := c.client()
@@ -186,8 +191,9 @@ func TestSilentMembersAreRemoved(t *testing.T) {
 }
 
 // A member is removed only if those that are left can go on.
-func TestTheMajorityStays(t *testing.T) {
-	t.Parallel()
+func TestTheMajorityStays(t *testing.T) { synctest.Test(t, testTheMajorityStays) }
+
+func testTheMajorityStays(t *testing.T) {
 	c := began(t, 3, nil)
 	cl := c.client()
 	l := c.Leader()
@@ -199,7 +205,7 @@ func TestTheMajorityStays(t *testing.T) {
 		t.Errorf("removed one of two: %v", err)
 	}
 	metatest.OK(t, cl.RemoveMember(c.Ctx(), deadID))
-	if _, err := cl.AddMember(c.Ctx(), transport.Addr{Network: "unix", Address: c.Dir + "/nobody"}); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), "start rfsd there") {
+	if _, err := cl.AddMember(c.Ctx(), c.Addr("nobody")); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), "start rfsd there") {
 		t.Errorf("added nobody: %v", err)
 	}
 	c.Start(dead, false)

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"rfs/placement"
 	"rfs/raftmeta/codec"
@@ -13,8 +14,9 @@ import (
 
 // A replica that does not lead gives clients a first map, and the difference to a map of which they have heard. It does not
 // answer clients that want the newest map, or that are of the first release: these would take it for the leader.
-func TestAnyReplicaGivesMaps(t *testing.T) {
-	t.Parallel()
+func TestAnyReplicaGivesMaps(t *testing.T) { synctest.Test(t, testAnyReplicaGivesMaps) }
+
+func testAnyReplicaGivesMaps(t *testing.T) {
 	c := began(t, 3, nil)
 	cl := c.client()
 	old := metatest.Must[*placement.Map](t)(cl.RefreshMap(c.Ctx()))

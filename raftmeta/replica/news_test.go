@@ -2,6 +2,7 @@ package replica
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs/placement"
@@ -10,8 +11,9 @@ import (
 )
 
 // Clients hear of several maps at once, if these follow each other closely.
-func TestNewsOfMapsAreJoined(t *testing.T) {
-	t.Parallel()
+func TestNewsOfMapsAreJoined(t *testing.T) { synctest.Test(t, testNewsOfMapsAreJoined) }
+
+func testNewsOfMapsAreJoined(t *testing.T) {
 	c := began(t, 1, nil)
 	heard := make(chan *placement.Map, 100)
 	cl := c.session(attr.Events{MapChanged: func(m *placement.Map) { heard <- m }})

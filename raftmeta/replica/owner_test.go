@@ -3,8 +3,9 @@ package replica
 import (
 	"context"
 	"errors"
-	"net"
+	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/protobuf/proto"
 
@@ -24,7 +25,8 @@ func (clientRequest) Peer() transport.Peer { return transport.Peer{Node: "node7"
 
 // clientDoor returns an address at which the leader serves all peers as if they had a client's key.
 func (c *cluster) clientDoor() transport.Addr {
-	leader, l := c.Replicas[c.Leader()].R, metatest.Must[net.Listener](c.T)(net.Listen("tcp", "127.0.0.1:0"))
+	door := c.Addr(fmt.Sprint("door-", rfs.NewUUID()))
+	leader, l := c.Replicas[c.Leader()].R, c.Listen(door)
 	ctx, cancel := context.WithCancel(context.Background())
 	tr, served := c.Transport("door"), make(chan error)
 	go func() {
@@ -34,7 +36,7 @@ func (c *cluster) clientDoor() transport.Addr {
 		cancel()
 		<-served
 	})
-	return transport.Addr{Network: "tcp", Address: l.Addr().String()}
+	return door
 }
 
 // asker returns a function that sends messages to the leader with a client's key.
@@ -56,7 +58,9 @@ func (c *cluster) asker() func(proto.Message) (*metapb.Response, error) {
 	}
 }
 
-func TestASessionBelongsToItsOpener(t *testing.T) {
+func TestASessionBelongsToItsOpener(t *testing.T) { synctest.Test(t, testASessionBelongsToItsOpener) }
+
+func testASessionBelongsToItsOpener(t *testing.T) {
 	c := began(t, 3, func(o *Options) { o.SessionLease = metatest.Patience * 10 })
 	const owner, other = 1001, 2001
 	open := &metapb.Command{Nonce: owner, Op: &metapb.Command_OpenSession{OpenSession: &metapb.OpenSession{}}}
@@ -94,7 +98,9 @@ func TestASessionBelongsToItsOpener(t *testing.T) {
 }
 
 // The client proves its session in all that it sends.
-func TestASessionWithAClientsKey(t *testing.T) {
+func TestASessionWithAClientsKey(t *testing.T) { synctest.Test(t, testASessionWithAClientsKey) }
+
+func testASessionWithAClientsKey(t *testing.T) {
 	c := began(t, 1, nil)
 	door := c.clientDoor()
 	cl := metatest.Must[*session.Client](t)(session.NewClient(session.Config{Replicas: []transport.Addr{door}, Transport: c.Transport("client"), Arena: c.Arena}))

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -55,8 +56,9 @@ func sharedFile(c *cluster, all ...*ranger) rfs.InodeID {
 	return o.Attr.Inode
 }
 
-func TestRangeLeases(t *testing.T) {
-	t.Parallel()
+func TestRangeLeases(t *testing.T) { synctest.Test(t, testRangeLeases) }
+
+func testRangeLeases(t *testing.T) {
 	c := began(t, 1, nil)
 	a, b := c.ranger(false), c.ranger(false)
 	ino := sharedFile(c, a, b)
@@ -82,8 +84,9 @@ func TestRangeLeases(t *testing.T) {
 }
 
 // A session that changes the size of a file has the others write their bytes first.
-func TestRangeLeasesAndTheSize(t *testing.T) {
-	t.Parallel()
+func TestRangeLeasesAndTheSize(t *testing.T) { synctest.Test(t, testRangeLeasesAndTheSize) }
+
+func testRangeLeasesAndTheSize(t *testing.T) {
 	c := began(t, 1, nil)
 	a, b := c.ranger(false), c.ranger(false)
 	ino := sharedFile(c, a, b)
@@ -108,8 +111,9 @@ func TestRangeLeasesAndTheSize(t *testing.T) {
 }
 
 // Nobody gets leases of a file whose pages a kernel keeps, or that a session uses which does not ask.
-func TestNoRangeLeasesBesideOthers(t *testing.T) {
-	t.Parallel()
+func TestNoRangeLeasesBesideOthers(t *testing.T) { synctest.Test(t, testNoRangeLeasesBesideOthers) }
+
+func testNoRangeLeasesBesideOthers(t *testing.T) {
 	c := began(t, 1, nil)
 	a, b := c.ranger(false), c.ranger(true)
 	ino := sharedFile(c, a, b)
@@ -132,7 +136,10 @@ func TestNoRangeLeasesBesideOthers(t *testing.T) {
 
 // A new leader has leases given back that it does not know of.
 func TestRangeLeasesOfAnEarlierLeader(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testRangeLeasesOfAnEarlierLeader)
+}
+
+func testRangeLeasesOfAnEarlierLeader(t *testing.T) {
 	c := began(t, 3, nil)
 	a, b := c.ranger(false), c.ranger(false)
 	ino := sharedFile(c, a, b)
@@ -147,8 +154,9 @@ func TestRangeLeasesOfAnEarlierLeader(t *testing.T) {
 }
 
 // Programs with a metadata client of their own, and clients of the first release, never ask before they change a size.
-func TestResizeWithoutRangeLeases(t *testing.T) {
-	t.Parallel()
+func TestResizeWithoutRangeLeases(t *testing.T) { synctest.Test(t, testResizeWithoutRangeLeases) }
+
+func testResizeWithoutRangeLeases(t *testing.T) {
 	c := began(t, 3, nil)
 	a, b := c.session(attr.Events{}), c.session(attr.Events{})
 	ino := sharedFile(c, &ranger{Client: a}, &ranger{Client: b})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -69,8 +70,9 @@ func TestReportsOfUnreachableTargets(t *testing.T) {
 }
 
 // Clients report a target each time that it restarts. That does not add up to a target that they cannot reach.
-func TestReportsEndWithARestart(t *testing.T) {
-	t.Parallel()
+func TestReportsEndWithARestart(t *testing.T) { synctest.Test(t, testReportsEndWithARestart) }
+
+func testReportsEndWithARestart(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	m := metatest.Must[*placement.Map](t)(cl.RefreshMap(c.Ctx()))
@@ -95,9 +97,10 @@ func TestReportsEndWithARestart(t *testing.T) {
 }
 
 // The leader tries a target for longer than the client that reported it waits.
-func TestAReportOutlivesItsRequest(t *testing.T) {
-	t.Parallel()
-	c := began(t, 1, func(o *Options) { o.TargetLease = 10 * time.Second })
+func TestAReportOutlivesItsRequest(t *testing.T) { synctest.Test(t, testAReportOutlivesItsRequest) }
+
+func testAReportOutlivesItsRequest(t *testing.T) {
+	c := began(t, 1, func(o *Options) { o.TargetLease = productionLease })
 	cl := c.session(attr.Events{})
 	id := metatest.Must[*placement.Map](t)(cl.RefreshMap(c.Ctx())).Targets[0].ID // nobody answers at its address
 	r := c.Replicas[0].R
@@ -114,9 +117,10 @@ func TestAReportOutlivesItsRequest(t *testing.T) {
 }
 
 // A target stays up if its slots need it by the time that the leader has tried it.
-func TestATargetThatIsNeededByThen(t *testing.T) {
-	t.Parallel()
-	c := began(t, 1, func(o *Options) { o.TargetLease = 10 * time.Second })
+func TestATargetThatIsNeededByThen(t *testing.T) { synctest.Test(t, testATargetThatIsNeededByThen) }
+
+func testATargetThatIsNeededByThen(t *testing.T) {
+	c := began(t, 1, func(o *Options) { o.TargetLease = productionLease })
 	cl := c.session(attr.Events{})
 	m := metatest.Must[*placement.Map](t)(cl.RefreshMap(c.Ctx()))
 	id, other := m.Targets[0].ID, m.Targets[1].ID

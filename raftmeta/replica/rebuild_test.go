@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -93,8 +94,9 @@ func TestNothingIsPlannedAnew(t *testing.T) {
 }
 
 // Nobody drains a target that is gone: the leader has its positions moved to the others, also after another was elected.
-func TestLostTargetsAreRebuilt(t *testing.T) {
-	t.Parallel()
+func TestLostTargetsAreRebuilt(t *testing.T) { synctest.Test(t, testLostTargetsAreRebuilt) }
+
+func testLostTargetsAreRebuilt(t *testing.T) {
 	c := began(t, 3, func(o *Options) { o.RebuildAfter = 50 * time.Millisecond })
 	cl := c.client()
 	m := metatest.Must[*placement.Map](t)(cl.RefreshMap(c.Ctx()))

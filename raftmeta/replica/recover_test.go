@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -19,8 +20,9 @@ import (
 )
 
 // Two of three replicas are lost for good. The cluster goes on with the third, under a new term, and grows again.
-func TestRecoverFromOneReplica(t *testing.T) {
-	t.Parallel()
+func TestRecoverFromOneReplica(t *testing.T) { synctest.Test(t, testRecoverFromOneReplica) }
+
+func testRecoverFromOneReplica(t *testing.T) {
 	c := began(t, 3, nil)
 	c.sync = true
 	cl := c.session(attr.Events{})
@@ -73,8 +75,9 @@ func TestRecoverFromOneReplica(t *testing.T) {
 }
 
 // A backup is taken while names are made, and becomes a cluster of its own.
-func TestBackup(t *testing.T) {
-	t.Parallel()
+func TestBackup(t *testing.T) { synctest.Test(t, testBackup) }
+
+func testBackup(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	for i := range 200 { // more than a chunk

@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -13,7 +14,9 @@ import (
 
 // A client dies with more open and locked files than one command releases. Another has all its locks at once, even the
 // one that it waits for, and opens all the files. In the end no replica has anything left of the dead client.
-func TestADeadClientHadManyFiles(t *testing.T) {
+func TestADeadClientHadManyFiles(t *testing.T) { synctest.Test(t, testADeadClientHadManyFiles) }
+
+func testADeadClientHadManyFiles(t *testing.T) {
 	c := began(t, 3, nil)
 	c.sync = true
 	a, b := c.session(attr.Events{}), c.session(attr.Events{})

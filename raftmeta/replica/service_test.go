@@ -5,18 +5,18 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
+	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
@@ -64,8 +64,9 @@ func (c *cluster) dump(i int) string {
 	return b.String()
 }
 
-func TestARestartKeepsEverything(t *testing.T) {
-	t.Parallel()
+func TestARestartKeepsEverything(t *testing.T) { synctest.Test(t, testARestartKeepsEverything) }
+
+func testARestartKeepsEverything(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	o := metatest.Must[attr.OpenResult](t)(cl.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite}))
@@ -86,8 +87,9 @@ func TestARestartKeepsEverything(t *testing.T) {
 	}
 }
 
-func TestSnapshotForOneThatWasAway(t *testing.T) {
-	t.Parallel()
+func TestSnapshotForOneThatWasAway(t *testing.T) { synctest.Test(t, testSnapshotForOneThatWasAway) }
+
+func testSnapshotForOneThatWasAway(t *testing.T) {
 	c := began(t, 3, func(o *Options) { o.LogEntries = 20 })
 	c.sync = true
 	cl := c.session(attr.Events{})
@@ -112,8 +114,9 @@ func TestSnapshotForOneThatWasAway(t *testing.T) {
 }
 
 // A log of few but long entries is bounded, too.
-func TestTheLogIsBoundedInBytes(t *testing.T) {
-	t.Parallel()
+func TestTheLogIsBoundedInBytes(t *testing.T) { synctest.Test(t, testTheLogIsBoundedInBytes) }
+
+func testTheLogIsBoundedInBytes(t *testing.T) {
 	c := began(t, 1, func(o *Options) { o.LogBytes = 1 << 20 })
 	cl := c.session(attr.Events{})
 	d := metatest.Must[attr.Attr](t)(cl.Mkdir(c.Ctx(), rfs.RootInode, "d", 0o755, 0, 0))
@@ -128,8 +131,9 @@ func TestTheLogIsBoundedInBytes(t *testing.T) {
 	metatest.Must[[]byte](t)(cl.Getxattr(c.Ctx(), d.Inode, "user.0"))
 }
 
-func TestAReplicaJoinsAndOneLeaves(t *testing.T) {
-	t.Parallel()
+func TestAReplicaJoinsAndOneLeaves(t *testing.T) { synctest.Test(t, testAReplicaJoinsAndOneLeaves) }
+
+func testAReplicaJoinsAndOneLeaves(t *testing.T) {
 	c := began(t, 3, func(o *Options) { o.LogEntries = 20 })
 	c.sync = true
 	cl := c.session(attr.Events{})
@@ -167,15 +171,18 @@ func TestAReplicaJoinsAndOneLeaves(t *testing.T) {
 	}
 }
 
-func TestTheLastReplicaStays(t *testing.T) {
+func TestTheLastReplicaStays(t *testing.T) { synctest.Test(t, testTheLastReplicaStays) }
+
+func testTheLastReplicaStays(t *testing.T) {
 	c := began(t, 1, nil)
 	if err := c.client().RemoveMember(c.Ctx(), 1); !errors.Is(err, rfs.ErrInvalid) {
 		t.Errorf("removed: %v", err)
 	}
 }
 
-func TestInitIsDoneOnce(t *testing.T) {
-	t.Parallel()
+func TestInitIsDoneOnce(t *testing.T) { synctest.Test(t, testInitIsDoneOnce) }
+
+func testInitIsDoneOnce(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	cl := c.client()
 	short, cancel := context.WithTimeout(c.Ctx(), 200*time.Millisecond)
@@ -199,8 +206,9 @@ func TestInitIsDoneOnce(t *testing.T) {
 	})
 }
 
-func TestNoQuorum(t *testing.T) {
-	t.Parallel()
+func TestNoQuorum(t *testing.T) { synctest.Test(t, testNoQuorum) }
+
+func testNoQuorum(t *testing.T) {
 	c := began(t, 3, nil)
 	cl := c.session(attr.Events{})
 	c.Stop(1)
@@ -224,8 +232,9 @@ func TestNoQuorum(t *testing.T) {
 	c.mkdir(cl, "d2")
 }
 
-func TestADamagedLog(t *testing.T) {
-	t.Parallel()
+func TestADamagedLog(t *testing.T) { synctest.Test(t, testADamagedLog) }
+
+func testADamagedLog(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	c.mkdir(cl, "d")
@@ -274,8 +283,9 @@ func (c *cluster) holder(flush func(h *holder, ino rfs.InodeID)) *holder {
 	return h
 }
 
-func TestASecondOpenRecallsTheCache(t *testing.T) {
-	t.Parallel()
+func TestASecondOpenRecallsTheCache(t *testing.T) { synctest.Test(t, testASecondOpenRecallsTheCache) }
+
+func testASecondOpenRecallsTheCache(t *testing.T) {
 	c := began(t, 3, nil)
 	a := c.holder(func(h *holder, ino rfs.InodeID) {
 		metatest.Must[attr.Attr](t)(h.Commit(c.Ctx(), ino, attr.CommitSpec{Size: 1234, Mtime: 5}))
@@ -302,8 +312,9 @@ func TestASecondOpenRecallsTheCache(t *testing.T) {
 }
 
 // A leader that dies while it recalls leaves the recall to the next.
-func TestARecallOutlivesItsLeader(t *testing.T) {
-	t.Parallel()
+func TestARecallOutlivesItsLeader(t *testing.T) { synctest.Test(t, testARecallOutlivesItsLeader) }
+
+func testARecallOutlivesItsLeader(t *testing.T) {
 	c := began(t, 3, nil)
 	hold := make(chan struct{})
 	a := c.holder(func(*holder, rfs.InodeID) { <-hold })
@@ -334,8 +345,9 @@ func TestARecallOutlivesItsLeader(t *testing.T) {
 	}
 }
 
-func TestBlockedLocks(t *testing.T) {
-	t.Parallel()
+func TestBlockedLocks(t *testing.T) { synctest.Test(t, testBlockedLocks) }
+
+func testBlockedLocks(t *testing.T) {
 	c := began(t, 3, nil)
 	a, b := c.session(attr.Events{}), c.session(attr.Events{})
 	ino := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr.Inode
@@ -499,8 +511,8 @@ var missedTrim = rfs.UUID{1, 2}
 func (c *cluster) storages(cl *session.Client) *storage {
 	c.T.Helper()
 	s := &storage{deleted: map[rfs.TargetID]map[rfs.InodeID]bool{}, trimmed: map[rfs.TargetID]uint32{}, calls: map[wire.Op]int{}}
-	addr := filepath.Join(c.Dir, "storage")
-	l := metatest.Must[net.Listener](c.T)(net.Listen("unix", addr))
+	addr := c.Addr("storage")
+	l := c.Listen(addr)
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
 	tr := c.Transport("storage")
@@ -508,15 +520,14 @@ func (c *cluster) storages(cl *session.Client) *storage {
 	c.T.Cleanup(func() { cancel(); <-served })
 	m := metatest.Must[*placement.Map](c.T)(cl.Map(c.Ctx(), 1))
 	n := m.Nodes[0]
-	n.Addr = placement.Addr{Network: "unix", Address: addr}
+	n.Addr = addr
 	metatest.OK(c.T, cl.RegisterNode(c.Ctx(), n))
 	return s
 }
 
 func TestRemovedFilesAreDeletedOnEachTarget(t *testing.T) {
 	for _, v := range []placement.Version{placement.Version1, placement.Version2} {
-		t.Run(fmt.Sprint("version", v), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, fmt.Sprint("version", v), func(t *testing.T) {
 			s := removeFiles(t, v)
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -566,7 +577,10 @@ func removeFiles(t *testing.T, v placement.Version) *storage {
 
 // A small file concerns the targets of one slot. No other one is called for it.
 func TestRemovedSmallFilesConcernFewTargets(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testRemovedSmallFilesConcernFewTargets)
+}
+
+func testRemovedSmallFilesConcernFewTargets(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	s := c.storages(cl)
@@ -654,7 +668,10 @@ func TestListsOfRemovedFiles(t *testing.T) {
 
 // A target that restarts forgets what it was told to delete. While another one still has the files, it hears of them again.
 func TestATargetThatRestartsHearsAgainOfRemovedFiles(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testATargetThatRestartsHearsAgainOfRemovedFiles)
+}
+
+func testATargetThatRestartsHearsAgainOfRemovedFiles(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	s := c.storages(cl)
@@ -681,7 +698,10 @@ func TestATargetThatRestartsHearsAgainOfRemovedFiles(t *testing.T) {
 
 // A daemon that has just started does not know its target yet. The target hears of the removed files later.
 func TestATargetThatIsNotOpenYetHearsOfRemovedFilesLater(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testATargetThatIsNotOpenYetHearsOfRemovedFilesLater)
+}
+
+func testATargetThatIsNotOpenYetHearsOfRemovedFilesLater(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	s := c.storages(cl)
@@ -705,7 +725,10 @@ func TestATargetThatIsNotOpenYetHearsOfRemovedFilesLater(t *testing.T) {
 
 // A target that does not answer holds up no other one.
 func TestASlowTargetHoldsUpOnlyItself(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testASlowTargetHoldsUpOnlyItself)
+}
+
+func testASlowTargetHoldsUpOnlyItself(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	s := c.storages(cl)
@@ -734,7 +757,10 @@ func TestASlowTargetHoldsUpOnlyItself(t *testing.T) {
 }
 
 func TestTheCleanerFinishesForTheDead(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testTheCleanerFinishesForTheDead)
+}
+
+func testTheCleanerFinishesForTheDead(t *testing.T) {
 	c := began(t, 1, nil)
 	c.sync = true
 	cl := c.session(attr.Events{})
@@ -783,7 +809,10 @@ func TestTheCleanerFinishesForTheDead(t *testing.T) {
 
 // A target that was away during a truncation still has the bytes that it cut off. They are not taken for those of a writer that died.
 func TestACutEndDoesNotComeBackWithItsTarget(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testACutEndDoesNotComeBackWithItsTarget)
+}
+
+func testACutEndDoesNotComeBackWithItsTarget(t *testing.T) {
 	c := began(t, 1, nil)
 	c.sync = true
 	cl := c.session(attr.Events{})
@@ -816,7 +845,10 @@ func TestACutEndDoesNotComeBackWithItsTarget(t *testing.T) {
 
 // The cleaner asks only the targets of the stripes that a dead client's truncation cut off.
 func TestTheCleanerTrimsWhereTheBytesAre(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testTheCleanerTrimsWhereTheBytesAre)
+}
+
+func testTheCleanerTrimsWhereTheBytesAre(t *testing.T) {
 	c := began(t, 1, nil)
 	c.sync = true
 	cl := c.session(attr.Events{})
@@ -845,13 +877,14 @@ func TestTheCleanerTrimsWhereTheBytesAre(t *testing.T) {
 }
 
 // A target that is silent for a lease is down; one that comes back is told so.
-func TestSilentTargetsGoDown(t *testing.T) {
-	t.Parallel()
+func TestSilentTargetsGoDown(t *testing.T) { synctest.Test(t, testSilentTargetsGoDown) }
+
+func testSilentTargetsGoDown(t *testing.T) {
 	c := began(t, 3, nil)
-	for i := range c.Replicas { // now with a short lease
+	for i := range c.Replicas { // they start again with a lease that ends
 		c.Stop(i)
 	}
-	c.options = func(o *Options) { o.TargetLease = time.Second }
+	c.options = func(o *Options) { o.TargetLease = productionLease }
 	for i := range c.Replicas {
 		c.Start(i, false)
 	}
@@ -875,7 +908,7 @@ func TestSilentTargetsGoDown(t *testing.T) {
 	})
 	<-changed
 	h := metatest.Must[attr.HeartbeatReply](t)(cl.Heartbeat(c.Ctx(), node, []attr.TargetReport{{Target: rfs.UUID{1, 3}, Capacity: 1 << 40}}, 0))
-	if len(h.Down) != 1 || h.Lease != time.Second {
+	if len(h.Down) != 1 || h.Lease != productionLease {
 		t.Errorf("reply %+v", h)
 	}
 	metatest.OK(t, cl.RegisterTarget(c.Ctx(), placement.Target{ID: rfs.UUID{1, 3}, Node: node, Name: "t3", Capacity: 1 << 40}, true))
@@ -885,8 +918,9 @@ func TestSilentTargetsGoDown(t *testing.T) {
 }
 
 // Long requests and answers go as payload.
-func TestLongMessages(t *testing.T) {
-	t.Parallel()
+func TestLongMessages(t *testing.T) { synctest.Test(t, testLongMessages) }
+
+func testLongMessages(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	value := []byte(strings.Repeat("v", attr.MaxXattr))
@@ -919,7 +953,9 @@ func TestOptionsSayAllThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestClusterOfThree(t *testing.T) {
+func TestClusterOfThree(t *testing.T) { synctest.Test(t, testClusterOfThree) }
+
+func testClusterOfThree(t *testing.T) {
 	c := began(t, 3, nil)
 	cl := c.session(attr.Events{})
 	o := metatest.Must[attr.OpenResult](t)(cl.Create(c.Ctx(), rfs.RootInode, "file", attr.CreateSpec{Mode: 0o644, Open: attr.OpenRead | attr.OpenWrite, Excl: true}))
@@ -941,8 +977,9 @@ func TestClusterOfThree(t *testing.T) {
 	}
 }
 
-func TestFilesSurviveTheirLeader(t *testing.T) {
-	t.Parallel()
+func TestFilesSurviveTheirLeader(t *testing.T) { synctest.Test(t, testFilesSurviveTheirLeader) }
+
+func testFilesSurviveTheirLeader(t *testing.T) {
 	c := began(t, 3, nil)
 	cl := c.session(attr.Events{})
 	for i := range 30 {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/internal/vfs"
@@ -25,6 +27,9 @@ func disks(size int64) (ds map[string]*vfs.Disk, options func(*Options)) {
 			ds[o.Addr.Address] = d
 		}
 		o.FS = d.Pebble()
+		// Timers do not drift in a bubble. With 100 ms each look at the disk could meet the instant, once in 10 ticks, at
+		// which Raft forgets which followers are active, so that the leader would never find one to hand over to.
+		o.Tick = 101 * time.Millisecond
 	}
 }
 
@@ -35,8 +40,9 @@ func used(t *testing.T, d *vfs.Disk) int64 {
 }
 
 // Below the reserve, new names are refused, and names can be removed. When there is space again, all goes on.
-func TestNoSpaceForNames(t *testing.T) {
-	t.Parallel()
+func TestNoSpaceForNames(t *testing.T) { synctest.Test(t, testNoSpaceForNames) }
+
+func testNoSpaceForNames(t *testing.T) {
 	ds, options := disks(1 << 30)
 	c := began(t, 3, options)
 	c.sync = true
@@ -81,8 +87,9 @@ func TestNoSpaceForNames(t *testing.T) {
 }
 
 // Clients make names all the while that one disk alone is nearly full, and when its replica leads again.
-func TestOneShortDiskRefusesNoNames(t *testing.T) {
-	t.Parallel()
+func TestOneShortDiskRefusesNoNames(t *testing.T) { synctest.Test(t, testOneShortDiskRefusesNoNames) }
+
+func testOneShortDiskRefusesNoNames(t *testing.T) {
 	ds, options := disks(1 << 30)
 	c := began(t, 3, options)
 	c.sync = true
@@ -92,6 +99,7 @@ func TestOneShortDiskRefusesNoNames(t *testing.T) {
 	d := ds[s.Addr.Address]
 	metatest.Must[int](t)(metatest.Must[vfs.File](t)(d.Create("junk")).WriteAt(bytes.Repeat([]byte{1}, 16<<20), 0))
 	d.SetCapacity(used(t, d) + 12<<20)
+	time.Sleep(time.Until(time.Now().Truncate(spaceEvery).Add(spaceEvery - 20*time.Millisecond))) // until just before it looks at its disk
 	for n := 0; s.R.lead.Load() != nil; n++ {
 		c.mkdir(cl, fmt.Sprint("d", n))
 	}
@@ -99,8 +107,9 @@ func TestOneShortDiskRefusesNoNames(t *testing.T) {
 }
 
 // A disk without any space stops its replica alone, until there is some: without a panic, a restart or a loss.
-func TestAFullDiskWaits(t *testing.T) {
-	t.Parallel()
+func TestAFullDiskWaits(t *testing.T) { synctest.Test(t, testAFullDiskWaits) }
+
+func testAFullDiskWaits(t *testing.T) {
 	ds, options := disks(1 << 30)
 	c := began(t, 3, options)
 	c.sync = true
@@ -123,8 +132,9 @@ func TestAFullDiskWaits(t *testing.T) {
 }
 
 // A disk that refuses writes ends the replica, and nothing else.
-func TestABrokenDiskEndsTheRole(t *testing.T) {
-	t.Parallel()
+func TestABrokenDiskEndsTheRole(t *testing.T) { synctest.Test(t, testABrokenDiskEndsTheRole) }
+
+func testABrokenDiskEndsTheRole(t *testing.T) {
 	ds, options := disks(1 << 30)
 	c := began(t, 3, options)
 	c.sync = true

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -9,8 +10,9 @@ import (
 )
 
 // The free space follows the targets' heartbeats, also where too little has changed for a new map.
-func TestStatfsFollowsHeartbeats(t *testing.T) {
-	t.Parallel()
+func TestStatfsFollowsHeartbeats(t *testing.T) { synctest.Test(t, testStatfsFollowsHeartbeats) }
+
+func testStatfsFollowsHeartbeats(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.client()
 	m := metatest.Must[*placement.Map](t)(cl.RefreshMap(c.Ctx()))

@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -11,8 +12,9 @@ import (
 )
 
 // A large Batch becomes log entries with a bounded number of changes each. What a client says of such entries does not count.
-func TestLargeBatchesAreDivided(t *testing.T) {
-	t.Parallel()
+func TestLargeBatchesAreDivided(t *testing.T) { synctest.Test(t, testLargeBatchesAreDivided) }
+
+func testLargeBatchesAreDivided(t *testing.T) {
 	c := began(t, 1, nil)
 	r := c.Replicas[c.Leader()].R
 	for _, n := range []int{0, 1, batchStep, batchStep + 1, 3*batchStep - 1} {

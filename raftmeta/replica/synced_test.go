@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -13,7 +14,10 @@ import (
 
 // The reports of many targets make one epoch, also where two of them have the same slot.
 func TestReportsOfSyncedSlotsMakeOneEpoch(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testReportsOfSyncedSlotsMakeOneEpoch)
+}
+
+func testReportsOfSyncedSlotsMakeOneEpoch(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.client()
 	l := c.Replicas[c.Leader()].R.lead.Load()
@@ -74,8 +78,9 @@ func reportTogether(t *testing.T, c *cluster, l *lead, slots map[rfs.TargetID][]
 }
 
 // Positions that move to several targets at the same time make one epoch.
-func TestReportsOfMovesMakeOneEpoch(t *testing.T) {
-	t.Parallel()
+func TestReportsOfMovesMakeOneEpoch(t *testing.T) { synctest.Test(t, testReportsOfMovesMakeOneEpoch) }
+
+func testReportsOfMovesMakeOneEpoch(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.client()
 	l := c.Replicas[c.Leader()].R.lead.Load()

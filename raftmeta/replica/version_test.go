@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/placement"
@@ -32,8 +33,9 @@ func keeps(t *testing.T, cl *session.Client, c *cluster, force bool, names ...st
 }
 
 // A cluster of the first release gets the second one, daemon by daemon, then its version.
-func TestRollingUpgrade(t *testing.T) {
-	t.Parallel()
+func TestRollingUpgrade(t *testing.T) { synctest.Test(t, testRollingUpgrade) }
+
+func testRollingUpgrade(t *testing.T) {
 	newest := placement.Version1
 	c := newCluster(t, 3, func(o *Options) { o.newest = newest })
 	c.sync = true
@@ -102,7 +104,10 @@ func second[T any](_ T, err error) error { return err }
 
 // A cluster of version 1 with members of the second release gets version 2, and the newest when they are gone.
 func TestUpgradeStopsAtWhatAllUnderstand(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testUpgradeStopsAtWhatAllUnderstand)
+}
+
+func testUpgradeStopsAtWhatAllUnderstand(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	cl := c.client()
 	metatest.Must[rfs.UUID](t)(cl.ClusterInitAt(c.Ctx(), placement.Version1))
@@ -126,8 +131,9 @@ func TestUpgradeStopsAtWhatAllUnderstand(t *testing.T) {
 }
 
 // A leader of the second release has nothing to upgrade, which is no success for today's programs.
-func TestUpgradeUnderAnOldLeader(t *testing.T) {
-	t.Parallel()
+func TestUpgradeUnderAnOldLeader(t *testing.T) { synctest.Test(t, testUpgradeUnderAnOldLeader) }
+
+func testUpgradeUnderAnOldLeader(t *testing.T) {
 	c := newCluster(t, 1, func(o *Options) { o.newest = placement.Version2 })
 	cl := c.client()
 	metatest.Must[rfs.UUID](t)(cl.ClusterInit(c.Ctx()))
@@ -137,8 +143,9 @@ func TestUpgradeUnderAnOldLeader(t *testing.T) {
 }
 
 // A target that is down keeps the cluster back, unless that is forced.
-func TestUpgradeWithATargetDown(t *testing.T) {
-	t.Parallel()
+func TestUpgradeWithATargetDown(t *testing.T) { synctest.Test(t, testUpgradeWithATargetDown) }
+
+func testUpgradeWithATargetDown(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	cl := c.client()
 	metatest.Must[rfs.UUID](t)(cl.ClusterInitAt(c.Ctx(), placement.Version1))
@@ -155,7 +162,10 @@ func TestUpgradeWithATargetDown(t *testing.T) {
 
 // Replicas of two releases make one state of a new cluster. One that is still old when the version rises stops, and is whole after its upgrade.
 func TestAnOldReplicaStopsAndComesBack(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testAnOldReplicaStopsAndComesBack)
+}
+
+func testAnOldReplicaStopsAndComesBack(t *testing.T) {
 	upgraded := false
 	c := newCluster(t, 3, func(o *Options) {
 		if !upgraded && strings.HasSuffix(o.Addr.Address, "r2") {
@@ -199,7 +209,10 @@ func TestAnOldReplicaStopsAndComesBack(t *testing.T) {
 
 // A command with a field that the cluster's version does not have never reaches the log.
 func TestCommandsOfLaterVersionsAreRefused(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testCommandsOfLaterVersionsAreRefused)
+}
+
+func testCommandsOfLaterVersionsAreRefused(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	cl := c.client()
 	metatest.Must[rfs.UUID](t)(cl.ClusterInitAt(c.Ctx(), placement.Version1))

@@ -2,6 +2,7 @@ package session
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -10,6 +11,10 @@ import (
 
 // A change that is told later has the values that its arguments had during the call.
 func TestCallersMayReuseTheirArguments(t *testing.T) {
+	synctest.Test(t, testCallersMayReuseTheirArguments)
+}
+
+func testCallersMayReuseTheirArguments(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	metatest.Must[*placement.Map](t)(a.RefreshMap(c.Ctx()))

@@ -3,6 +3,7 @@ package session
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -12,7 +13,9 @@ import (
 
 // A file that has come in the place of a checked one is not removed, moved or replaced, in a directory that is delegated
 // and in one that is not.
-func TestOnlyWhatWasCheckedIsRemoved(t *testing.T) {
+func TestOnlyWhatWasCheckedIsRemoved(t *testing.T) { synctest.Test(t, testOnlyWhatWasCheckedIsRemoved) }
+
+func testOnlyWhatWasCheckedIsRemoved(t *testing.T) {
 	c := began(t, 1, nil)
 	a, delegated := c.delegated()
 	shared := metatest.Must[attr.Attr](t)(a.Mkdir(c.Ctx(), rfs.RootInode, "shared", 0o777, 0, 0)).Inode

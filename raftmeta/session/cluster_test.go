@@ -28,7 +28,7 @@ func newCluster(t testing.TB, n int, options func(*replica.Options)) *cluster {
 	c := &cluster{}
 	c.Cluster = metatest.NewCluster(t, func(s *metatest.Server[*replica.Replica], tr transport.Transport, join bool) (*replica.Replica, error) {
 		o := replica.Options{
-			Dir: "store", FS: s.FS, Addr: s.Addr, Transport: tr, Arena: c.Arena, Join: join, Tick: 20 * time.Millisecond, TargetLease: time.Hour,
+			Dir: "store", FS: s.FS, Addr: s.Addr, Transport: tr, Arena: c.Arena, Join: join, TargetLease: time.Hour,
 		}
 		if options != nil {
 			options(&o)

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -46,7 +47,9 @@ func (c *cluster) proposals() (n uint64) {
 
 // A session that works alone in a directory does not ask for each file. Another session that looks there sees all
 // changes that have returned.
-func TestDelegation(t *testing.T) {
+func TestDelegation(t *testing.T) { synctest.Test(t, testDelegation) }
+
+func testDelegation(t *testing.T) {
 	c := began(t, 3, nil)
 	a, dir := c.delegated()
 	before := c.proposals()
@@ -87,7 +90,9 @@ func TestDelegation(t *testing.T) {
 }
 
 // A session asks for single names of a directory that is too large to be listed.
-func TestALargeDirectory(t *testing.T) {
+func TestALargeDirectory(t *testing.T) { synctest.Test(t, testALargeDirectory) }
+
+func testALargeDirectory(t *testing.T) {
 	c := began(t, 1, nil)
 	b, dir := c.delegated()
 	for i := range maxListed {
@@ -112,7 +117,9 @@ func TestALargeDirectory(t *testing.T) {
 }
 
 // Without the service a session goes on until its backlog is full. Then it waits, and nothing is lost.
-func TestTheServiceIsAwayMeanwhile(t *testing.T) {
+func TestTheServiceIsAwayMeanwhile(t *testing.T) { synctest.Test(t, testTheServiceIsAwayMeanwhile) }
+
+func testTheServiceIsAwayMeanwhile(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	c.Stop(0)
@@ -144,8 +151,9 @@ func TestTheServiceIsAwayMeanwhile(t *testing.T) {
 const treeNames = 7
 
 // A session's own idea of its changes is the same as their effect in the state.
-func TestWhatIsDoneHereIsDoneThere(t *testing.T) {
-	t.Parallel()
+func TestWhatIsDoneHereIsDoneThere(t *testing.T) { synctest.Test(t, testWhatIsDoneHereIsDoneThere) }
+
+func testWhatIsDoneHereIsDoneThere(t *testing.T) {
 	rnd := metatest.Seeded(t)
 	version := placement.Version1 + placement.Version(rnd.IntN(int(placement.Newest)))
 	c := newCluster(t, 1, nil)
@@ -258,7 +266,9 @@ func tree(t *testing.T, ctx context.Context, cl *Client, dir rfs.InodeID, path s
 }
 
 // With SyncNames, no change waits in the backlog.
-func TestSyncNames(t *testing.T) {
+func TestSyncNames(t *testing.T) { synctest.Test(t, testSyncNames) }
+
+func testSyncNames(t *testing.T) {
 	c := began(t, 1, nil)
 	c.sync = true
 	a := c.session(attr.Events{})
@@ -272,7 +282,9 @@ func TestSyncNames(t *testing.T) {
 }
 
 // cp -p sets the mode of each copy by an ACL, and removes the default ACL of each directory. That takes no command.
-func TestAnACLThatIsAMode(t *testing.T) {
+func TestAnACLThatIsAMode(t *testing.T) { synctest.Test(t, testAnACLThatIsAMode) }
+
+func testAnACLThatIsAMode(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	acl := attr.ACL{{Tag: attr.ACLUserObj, Perm: 7}, {Tag: attr.ACLGroupObj, Perm: 5}, {Tag: attr.ACLOther}}.Encode()

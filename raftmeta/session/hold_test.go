@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -15,7 +16,9 @@ import (
 )
 
 // Until the hold ends, a file that a rename replaced can still be opened by a client that has looked its name up before.
-func TestRenameHold(t *testing.T) {
+func TestRenameHold(t *testing.T) { synctest.Test(t, testRenameHold) }
+
+func testRenameHold(t *testing.T) {
 	c := began(t, 1, nil)
 	a, b := c.session(attr.Events{}), c.session(attr.Events{})
 	old := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Mode: 0o644}))
@@ -65,7 +68,9 @@ func gap(t transport.Transport, name string, lost func()) transport.Transport {
 }
 
 // A client that gave up a rename does not keep the file that the rename held.
-func TestRenameHoldThatIsGivenUp(t *testing.T) {
+func TestRenameHoldThatIsGivenUp(t *testing.T) { synctest.Test(t, testRenameHoldThatIsGivenUp) }
+
+func testRenameHoldThatIsGivenUp(t *testing.T) {
 	c := began(t, 1, nil)
 	ctx, giveUp := context.WithCancel(c.Ctx())
 	a := c.client()
@@ -84,7 +89,9 @@ func TestRenameHoldThatIsGivenUp(t *testing.T) {
 }
 
 // A client that gave up a rmdir does not know whether the directory is gone, and makes nothing in it without asking.
-func TestRmdirThatIsGivenUp(t *testing.T) {
+func TestRmdirThatIsGivenUp(t *testing.T) { synctest.Test(t, testRmdirThatIsGivenUp) }
+
+func testRmdirThatIsGivenUp(t *testing.T) {
 	c := began(t, 1, nil)
 	ctx, giveUp := context.WithCancel(c.Ctx())
 	dir := metatest.Must[attr.Attr](t)(c.session(attr.Events{}).Mkdir(c.Ctx(), rfs.RootInode, "gone", 0o755, 0, 0)).Inode
@@ -111,7 +118,9 @@ func TestRmdirThatIsGivenUp(t *testing.T) {
 	}
 }
 
-func TestUnnamedFiles(t *testing.T) {
+func TestUnnamedFiles(t *testing.T) { synctest.Test(t, testUnnamedFiles) }
+
+func testUnnamedFiles(t *testing.T) {
 	c := began(t, 1, nil)
 	cl := c.session(attr.Events{})
 	before := metatest.Must[attr.Statfs](t)(cl.Statfs(c.Ctx())).Inodes

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -24,7 +25,9 @@ func (h *homeLocks) atHome(ino rfs.InodeID) bool {
 }
 
 // A session that alone has a file open asks the service once. When another one wants a lock, the service knows all that are held.
-func TestLocksAtHome(t *testing.T) {
+func TestLocksAtHome(t *testing.T) { synctest.Test(t, testLocksAtHome) }
+
+func testLocksAtHome(t *testing.T) {
 	c := began(t, 3, nil)
 	a, b := c.session(attr.Events{}), c.session(attr.Events{})
 	ino := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Mode: 0o644, Open: attr.OpenWrite})).Attr.Inode
@@ -60,7 +63,9 @@ func TestLocksAtHome(t *testing.T) {
 }
 
 // The open of a second client recalls the cache of the first, and its locks with it.
-func TestLocksGoWithTheCache(t *testing.T) {
+func TestLocksGoWithTheCache(t *testing.T) { synctest.Test(t, testLocksGoWithTheCache) }
+
+func testLocksGoWithTheCache(t *testing.T) {
 	c := began(t, 1, nil)
 	a, b := c.session(attr.Events{}), c.session(attr.Events{})
 	metatest.Must[*placement.Map](t)(a.Map(c.Ctx(), 0)) // it has the cluster's version
@@ -76,7 +81,9 @@ func TestLocksGoWithTheCache(t *testing.T) {
 }
 
 // Locks at home that nobody uses go back when there are too many.
-func TestLocksAtHomeAreBounded(t *testing.T) {
+func TestLocksAtHomeAreBounded(t *testing.T) { synctest.Test(t, testLocksAtHomeAreBounded) }
+
+func testLocksAtHomeAreBounded(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	for i := range maxHomes + 50 {
@@ -283,7 +290,9 @@ func (m *lockModel) step() {
 
 // Three sessions lock parts of three files at random, wait for locks, open the files and close them, end, and lose the leader. Wherever
 // the locks are, each request has the result that it has with all locks in one place.
-func TestLocksAgainstModel(t *testing.T) {
+func TestLocksAgainstModel(t *testing.T) { synctest.Test(t, testLocksAgainstModel) }
+
+func testLocksAgainstModel(t *testing.T) {
 	m := &lockModel{cluster: began(t, 3, nil), rng: metatest.Seeded(t), open: map[[2]int]bool{}}
 	for i := range 3 {
 		m.clients = append(m.clients, m.session(attr.Events{}))

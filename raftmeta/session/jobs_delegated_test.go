@@ -3,6 +3,7 @@ package session
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -22,6 +23,10 @@ func (c *cluster) delegateJobs() (*Client, rfs.InodeID) {
 
 // The leader takes the directory back from an idle client, and does not fill the log with commands that are refused.
 func TestASpaceExpiresUnderADelegation(t *testing.T) {
+	synctest.Test(t, testASpaceExpiresUnderADelegation)
+}
+
+func testASpaceExpiresUnderADelegation(t *testing.T) {
 	c := began(t, 1, nil)
 	admin := c.session(attr.Events{})
 	j := metatest.Must[attr.JobSpace](t)(admin.CreateJob(c.Ctx(), attr.JobSpec{Name: "1"}))
@@ -36,6 +41,10 @@ func TestASpaceExpiresUnderADelegation(t *testing.T) {
 }
 
 func TestASpaceThatIsRemovedUnderADelegationIsNotListed(t *testing.T) {
+	synctest.Test(t, testASpaceThatIsRemovedUnderADelegationIsNotListed)
+}
+
+func testASpaceThatIsRemovedUnderADelegationIsNotListed(t *testing.T) {
 	c := began(t, 1, nil)
 	admin := c.session(attr.Events{})
 	metatest.Must[attr.JobSpace](t)(admin.CreateJob(c.Ctx(), attr.JobSpec{Name: "1"}))

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/placement"
@@ -65,7 +66,9 @@ func TestChangesJoin(t *testing.T) {
 }
 
 // A refused change does not keep a file from the service.
-func TestAJoinedChangeIsRefused(t *testing.T) {
+func TestAJoinedChangeIsRefused(t *testing.T) { synctest.Test(t, testAJoinedChangeIsRefused) }
+
+func testAJoinedChangeIsRefused(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	metatest.Must[*placement.Map](t)(a.RefreshMap(c.Ctx()))
@@ -82,7 +85,9 @@ func TestAJoinedChangeIsRefused(t *testing.T) {
 }
 
 // Another session sees all that one has done to its files, in whichever commands it was told.
-func TestOthersSeeWhatWasJoined(t *testing.T) {
+func TestOthersSeeWhatWasJoined(t *testing.T) { synctest.Test(t, testOthersSeeWhatWasJoined) }
+
+func testOthersSeeWhatWasJoined(t *testing.T) {
 	rnd := metatest.Seeded(t)
 	c := began(t, 1, nil)
 	a, dir := c.delegated()

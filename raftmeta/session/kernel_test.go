@@ -2,9 +2,11 @@ package session
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
+	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 )
@@ -27,7 +29,7 @@ func (c *cluster) busy(cl *Client, dir rfs.InodeID, name string) (until time.Tim
 // A change by another client returns after the kernel has forgotten the name, wherever its own client has moved that.
 func TestAChangeOutlastsTheKernel(t *testing.T) {
 	for _, how := range []string{"stays", "is moved", "is exchanged", "is moved to a directory that was just recalled"} {
-		t.Run("the name "+how, func(t *testing.T) {
+		simnet.Run(t, "the name "+how, func(t *testing.T) {
 			c := began(t, 1, nil)
 			dir := c.tree()
 			a, b := c.lent(dir)
@@ -54,7 +56,9 @@ func TestAChangeOutlastsTheKernel(t *testing.T) {
 	}
 }
 
-func TestWhatTheKernelMayKeep(t *testing.T) {
+func TestWhatTheKernelMayKeep(t *testing.T) { synctest.Test(t, testWhatTheKernelMayKeep) }
+
+func testWhatTheKernelMayKeep(t *testing.T) {
 	c := began(t, 1, nil)
 	dir := c.tree()
 	a, _ := c.lent(dir)
@@ -86,6 +90,10 @@ func TestWhatTheKernelMayKeep(t *testing.T) {
 
 // A writer that goes through a tree which others read waits long for one directory, not for each.
 func TestKernelTimesAreShortAfterARecall(t *testing.T) {
+	synctest.Test(t, testKernelTimesAreShortAfterARecall)
+}
+
+func testKernelTimesAreShortAfterARecall(t *testing.T) {
 	c := began(t, 1, nil)
 	dir := c.tree()
 	a, b := c.lent(dir)
@@ -104,7 +112,9 @@ func TestKernelTimesAreShortAfterARecall(t *testing.T) {
 }
 
 // First readers send no command for a file. The service gets the access times later, and keeps times that were set meanwhile.
-func TestAccessTimesComeLate(t *testing.T) {
+func TestAccessTimesComeLate(t *testing.T) { synctest.Test(t, testAccessTimesComeLate) }
+
+func testAccessTimesComeLate(t *testing.T) {
 	c := began(t, 1, nil)
 	dir := c.tree()
 	a, b := c.lent(dir)
@@ -124,6 +134,7 @@ func TestAccessTimesComeLate(t *testing.T) {
 	if n := c.proposals() - before; n > 0 || read <= made {
 		t.Errorf("%d commands; the reader sees the access time %d after %d", n, read, made)
 	}
+	time.Sleep(time.Microsecond) // a bubble's clock stands still between two calls
 	metatest.Must[attr.Attr](t)(b.Setattr(c.Ctx(), look(b, "f2").Inode, attr.SetAttr{Atime: new(int64(7))}))
 	metatest.OK(t, a.CloseSession(c.Ctx()))
 	later := c.session(attr.Events{})

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -75,7 +76,9 @@ func readAll(t *testing.T, ctx context.Context, cl *Client, dir rfs.InodeID) {
 }
 
 // Many clients read one tree: each needs some commands for a directory, and then none, and no other request either.
-func TestATreeIsReadByMany(t *testing.T) {
+func TestATreeIsReadByMany(t *testing.T) { synctest.Test(t, testATreeIsReadByMany) }
+
+func testATreeIsReadByMany(t *testing.T) {
 	c := began(t, 3, nil)
 	dir := c.tree()
 	const clients = 4
@@ -126,7 +129,9 @@ func (c *cluster) lent(dir rfs.InodeID) (a, b *Client) {
 }
 
 // Each kind of change is seen by the clients that had read the directory, as soon as it has returned.
-func TestAChangeIsSeenByReaders(t *testing.T) {
+func TestAChangeIsSeenByReaders(t *testing.T) { synctest.Test(t, testAChangeIsSeenByReaders) }
+
+func testAChangeIsSeenByReaders(t *testing.T) {
 	c := began(t, 3, nil)
 	dir := c.tree()
 	a, b := c.lent(dir)
@@ -180,6 +185,10 @@ func TestAChangeIsSeenByReaders(t *testing.T) {
 
 // A file that a client opened without the service lives on when another client removes it, and when the client removes it itself.
 func TestAnOpenThatTheServiceDoesNotKnow(t *testing.T) {
+	synctest.Test(t, testAnOpenThatTheServiceDoesNotKnow)
+}
+
+func testAnOpenThatTheServiceDoesNotKnow(t *testing.T) {
 	c := began(t, 1, nil)
 	dir := c.tree()
 	a, b := c.lent(dir)
@@ -214,7 +223,9 @@ func (n *localNames) isUnknown(ino rfs.InodeID) bool {
 }
 
 // A new leader knows which sessions have a directory for reading.
-func TestReadersOutliveALeader(t *testing.T) {
+func TestReadersOutliveALeader(t *testing.T) { synctest.Test(t, testReadersOutliveALeader) }
+
+func testReadersOutliveALeader(t *testing.T) {
 	c := began(t, 3, nil)
 	dir := c.tree()
 	a, b := c.lent(dir)
@@ -226,7 +237,9 @@ func TestReadersOutliveALeader(t *testing.T) {
 }
 
 // A client that has a directory for reading need not ask which files have extended attributes, and sees those that others set.
-func TestXattrsInALentDirectory(t *testing.T) {
+func TestXattrsInALentDirectory(t *testing.T) { synctest.Test(t, testXattrsInALentDirectory) }
+
+func testXattrsInALentDirectory(t *testing.T) {
 	c := began(t, 3, nil)
 	dir := c.tree()
 	r, asked := c.reader(attr.Events{})
@@ -259,7 +272,9 @@ func TestXattrsInALentDirectory(t *testing.T) {
 }
 
 // The listing of a lent directory brings small extended attributes. The client asks for large ones, and forgets all when another one changes some.
-func TestListedXattrs(t *testing.T) {
+func TestListedXattrs(t *testing.T) { synctest.Test(t, testListedXattrs) }
+
+func testListedXattrs(t *testing.T) {
 	c := began(t, 3, nil)
 	dir := c.tree()
 	w := c.session(attr.Events{})
@@ -312,7 +327,9 @@ func TestListedXattrs(t *testing.T) {
 }
 
 // A client reads a tree whose writer still has all directories delegated. Soon it asks for nothing any more.
-func TestATreeOfAnotherClientIsRead(t *testing.T) {
+func TestATreeOfAnotherClientIsRead(t *testing.T) { synctest.Test(t, testATreeOfAnotherClientIsRead) }
+
+func testATreeOfAnotherClientIsRead(t *testing.T) {
 	c := began(t, 3, nil)
 	w := c.session(attr.Events{})
 	top := metatest.Must[attr.Attr](t)(w.Mkdir(c.Ctx(), rfs.RootInode, "tree", 0o755, 0, 0)).Inode
@@ -346,7 +363,9 @@ func TestATreeOfAnotherClientIsRead(t *testing.T) {
 }
 
 // A client that changes the attributes of all files in a directory gets it for itself.
-func TestAttributesOfManyFilesChange(t *testing.T) {
+func TestAttributesOfManyFilesChange(t *testing.T) { synctest.Test(t, testAttributesOfManyFilesChange) }
+
+func testAttributesOfManyFilesChange(t *testing.T) {
 	c := began(t, 1, nil)
 	dir := c.tree()
 	a, b := c.lent(dir)
@@ -369,7 +388,9 @@ func TestAttributesOfManyFilesChange(t *testing.T) {
 }
 
 // A session learns the attributes of its directory again while programs make names there.
-func TestABusyDirectoryIsCounted(t *testing.T) {
+func TestABusyDirectoryIsCounted(t *testing.T) { synctest.Test(t, testABusyDirectoryIsCounted) }
+
+func testABusyDirectoryIsCounted(t *testing.T) {
 	c := began(t, 1, nil)
 	a, _ := c.reader(attr.Events{})
 	mknod := func(name string) attr.Attr {
@@ -395,7 +416,9 @@ func TestABusyDirectoryIsCounted(t *testing.T) {
 }
 
 // A session does not believe in a delegation that it has given back while the answer was on its way.
-func TestAnAnswerCrossesAGiveBack(t *testing.T) {
+func TestAnAnswerCrossesAGiveBack(t *testing.T) { synctest.Test(t, testAnAnswerCrossesAGiveBack) }
+
+func testAnAnswerCrossesAGiveBack(t *testing.T) {
 	c := began(t, 1, nil)
 	a, _ := c.reader(attr.Events{})
 	n := &a.names

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -37,6 +38,10 @@ func (c *cluster) cached(cl *Client, dir rfs.InodeID, name string) (a attr.Attr)
 }
 
 func TestLinkedFilesAreReadWithoutTheService(t *testing.T) {
+	synctest.Test(t, testLinkedFilesAreReadWithoutTheService)
+}
+
+func testLinkedFilesAreReadWithoutTheService(t *testing.T) {
 	c := began(t, 3, nil)
 	env := c.linked(c.tree())
 	cl, asked := c.reader(attr.Events{})
@@ -56,7 +61,9 @@ func TestLinkedFilesAreReadWithoutTheService(t *testing.T) {
 }
 
 // A change through one name is seen under the other one as soon as it has returned, whoever makes it.
-func TestAChangeThroughAnotherName(t *testing.T) {
+func TestAChangeThroughAnotherName(t *testing.T) { synctest.Test(t, testAChangeThroughAnotherName) }
+
+func testAChangeThroughAnotherName(t *testing.T) {
 	c := began(t, 3, nil)
 	ctx, tree := c.Ctx(), c.tree()
 	env := c.linked(tree)
@@ -129,7 +136,9 @@ func (n *localNames) forgive() {
 }
 
 // A linked file that a client opened without the service outlives all of its names.
-func TestAnOpenOfALinkedFile(t *testing.T) {
+func TestAnOpenOfALinkedFile(t *testing.T) { synctest.Test(t, testAnOpenOfALinkedFile) }
+
+func testAnOpenOfALinkedFile(t *testing.T) {
 	c := began(t, 1, nil)
 	ctx, tree := c.Ctx(), c.tree()
 	env := c.linked(tree)
@@ -162,7 +171,9 @@ func TestAnOpenOfALinkedFile(t *testing.T) {
 }
 
 // A client learns a file that gets its second name after the client has listed the group.
-func TestAFileJoinsAGroup(t *testing.T) {
+func TestAFileJoinsAGroup(t *testing.T) { synctest.Test(t, testAFileJoinsAGroup) }
+
+func testAFileJoinsAGroup(t *testing.T) {
 	c := began(t, 1, nil)
 	ctx, w := c.Ctx(), c.session(attr.Events{})
 	late := metatest.Must[attr.Attr](t)(w.Mknod(ctx, rfs.RootInode, "late", attr.MknodSpec{Mode: attr.TypeFile})).Inode
@@ -180,7 +191,9 @@ func TestAFileJoinsAGroup(t *testing.T) {
 }
 
 // A client that works alone links its files without a command, and knows its paths afterwards.
-func TestLinksInDelegatedDirectories(t *testing.T) {
+func TestLinksInDelegatedDirectories(t *testing.T) { synctest.Test(t, testLinksInDelegatedDirectories) }
+
+func testLinksInDelegatedDirectories(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	ctx := c.Ctx()
@@ -213,7 +226,9 @@ func TestLinksInDelegatedDirectories(t *testing.T) {
 }
 
 // A client that removes an environment, or links one more, gets the groups for changes. Both it and others see these changes under all names.
-func TestAGroupIsDelegatedForChanges(t *testing.T) {
+func TestAGroupIsDelegatedForChanges(t *testing.T) { synctest.Test(t, testAGroupIsDelegatedForChanges) }
+
+func testAGroupIsDelegatedForChanges(t *testing.T) {
 	c := began(t, 1, nil)
 	ctx, tree := c.Ctx(), c.tree()
 	env := c.linked(tree)
@@ -257,7 +272,9 @@ func TestAGroupIsDelegatedForChanges(t *testing.T) {
 }
 
 // The end of a job's space removes linked files only after their readers have said which they have open.
-func TestLinkedFilesOfASpaceThatEnds(t *testing.T) {
+func TestLinkedFilesOfASpaceThatEnds(t *testing.T) { synctest.Test(t, testLinkedFilesOfASpaceThatEnds) }
+
+func testLinkedFilesOfASpaceThatEnds(t *testing.T) {
 	c := began(t, 1, nil)
 	ctx, w := c.Ctx(), c.session(attr.Events{})
 	space := metatest.Must[attr.JobSpace](t)(w.CreateJob(ctx, attr.JobSpec{Name: "7"})).Inode

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/placement"
@@ -16,7 +17,9 @@ import (
 )
 
 // A session sees its own changes in a directory also while it gives the directory back.
-func TestLookupWhileGivingBack(t *testing.T) {
+func TestLookupWhileGivingBack(t *testing.T) { synctest.Test(t, testLookupWhileGivingBack) }
+
+func testLookupWhileGivingBack(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	for range 20 {
@@ -31,7 +34,9 @@ func TestLookupWhileGivingBack(t *testing.T) {
 	}
 }
 
-func TestDotsOfADelegatedDirectory(t *testing.T) {
+func TestDotsOfADelegatedDirectory(t *testing.T) { synctest.Test(t, testDotsOfADelegatedDirectory) }
+
+func testDotsOfADelegatedDirectory(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	sub := metatest.Must[attr.Attr](t)(a.Mkdir(c.Ctx(), dir, "sub", 0o755, 0, 0)).Inode
@@ -43,7 +48,9 @@ func TestDotsOfADelegatedDirectory(t *testing.T) {
 }
 
 // A close that waits to be told has a size of which the service does not know when it lists the directory.
-func TestDelegatedWhileAFileIsClosed(t *testing.T) {
+func TestDelegatedWhileAFileIsClosed(t *testing.T) { synctest.Test(t, testDelegatedWhileAFileIsClosed) }
+
+func testDelegatedWhileAFileIsClosed(t *testing.T) {
 	c := began(t, 1, nil)
 	a := c.session(attr.Events{})
 	dir := metatest.Must[attr.Attr](t)(a.Mkdir(c.Ctx(), rfs.RootInode, "d", 0o755, 0, 0)).Inode
@@ -77,11 +84,14 @@ func (q *backlog) count() uint64 {
 }
 
 // A size that drops no byte is set at once, as the other attributes of a file in a delegated directory are.
-func TestSizeOfADelegatedFile(t *testing.T) {
+func TestSizeOfADelegatedFile(t *testing.T) { synctest.Test(t, testSizeOfADelegatedFile) }
+
+func testSizeOfADelegatedFile(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	f := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), dir, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr
 	before := a.backlog.count()
+	time.Sleep(time.Microsecond) // a bubble's clock stands still between two calls
 	if at := metatest.Must[attr.Attr](t)(a.Setattr(c.Ctx(), f.Inode, attr.SetAttr{Size: new(int64(100))})); at.Size != 100 || at.Mtime <= f.Mtime {
 		t.Errorf("%+v", at)
 	}
@@ -98,7 +108,9 @@ func TestSizeOfADelegatedFile(t *testing.T) {
 }
 
 // Extended attributes of a new file are told with its name.
-func TestXattrsOfANewFile(t *testing.T) {
+func TestXattrsOfANewFile(t *testing.T) { synctest.Test(t, testXattrsOfANewFile) }
+
+func testXattrsOfANewFile(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	metatest.Must[*placement.Map](t)(a.RefreshMap(c.Ctx()))
@@ -123,7 +135,9 @@ func TestXattrsOfANewFile(t *testing.T) {
 }
 
 // The size of a new file is told with its name, so that a sync of it waits for one command.
-func TestCommitOfANewFile(t *testing.T) {
+func TestCommitOfANewFile(t *testing.T) { synctest.Test(t, testCommitOfANewFile) }
+
+func testCommitOfANewFile(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	f := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), dir, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr
@@ -145,7 +159,9 @@ func TestCommitOfANewFile(t *testing.T) {
 }
 
 // A late answer of the service does not replace newer knowledge.
-func TestLateAnswers(t *testing.T) {
+func TestLateAnswers(t *testing.T) { synctest.Test(t, testLateAnswers) }
+
+func testLateAnswers(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	n := &a.names
@@ -171,7 +187,9 @@ func TestLateAnswers(t *testing.T) {
 
 // The service knows of opens for writing before the client sends the first bytes: if the client dies, the service must
 // find them.
-func TestWritersAreKnown(t *testing.T) {
+func TestWritersAreKnown(t *testing.T) { synctest.Test(t, testWritersAreKnown) }
+
+func testWritersAreKnown(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	f := metatest.Must[attr.Attr](t)(a.Mknod(c.Ctx(), dir, "f", attr.MknodSpec{Mode: attr.TypeFile})).Inode
@@ -183,7 +201,9 @@ func TestWritersAreKnown(t *testing.T) {
 }
 
 // Nothing is made in a directory that was removed, by this session or by another.
-func TestRemovedDirectory(t *testing.T) {
+func TestRemovedDirectory(t *testing.T) { synctest.Test(t, testRemovedDirectory) }
+
+func testRemovedDirectory(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	other := metatest.Must[attr.Attr](t)(a.Mkdir(c.Ctx(), dir, "other", 0o755, 0, 0)).Inode
@@ -202,7 +222,9 @@ func TestRemovedDirectory(t *testing.T) {
 }
 
 // A close that comes after the session's end does not make CloseSession wait.
-func TestLaterThanTheSession(t *testing.T) {
+func TestLaterThanTheSession(t *testing.T) { synctest.Test(t, testLaterThanTheSession) }
+
+func testLaterThanTheSession(t *testing.T) {
 	c := began(t, 1, nil)
 	lost := make(chan error, 1)
 	a := c.session(attr.Events{Lost: func(err error) { lost <- err }})
@@ -219,6 +241,10 @@ func TestLaterThanTheSession(t *testing.T) {
 
 // A caller that waits for the answer to a close gets the right error when the session is lost meanwhile.
 func TestSessionLostWhileAFileIsClosed(t *testing.T) {
+	synctest.Test(t, testSessionLostWhileAFileIsClosed)
+}
+
+func testSessionLostWhileAFileIsClosed(t *testing.T) {
 	c := began(t, 1, nil)
 	a := c.session(attr.Events{})
 	f := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr.Inode
@@ -265,7 +291,9 @@ func TestLaterForgets(t *testing.T) {
 }
 
 // A session that looks up many names in a large directory does not remember them all.
-func TestLocalNamesAreBounded(t *testing.T) {
+func TestLocalNamesAreBounded(t *testing.T) { synctest.Test(t, testLocalNamesAreBounded) }
+
+func testLocalNamesAreBounded(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	a.names.dirs[dir].complete = false
@@ -306,7 +334,9 @@ func TestRecallWhileAsking(t *testing.T) {
 }
 
 // A command that was given up may still take effect. Until the service has decided that, its names count as unknown.
-func TestGivenUpCommands(t *testing.T) {
+func TestGivenUpCommands(t *testing.T) { synctest.Test(t, testGivenUpCommands) }
+
+func testGivenUpCommands(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	f := metatest.Must[attr.Attr](t)(a.Mknod(c.Ctx(), rfs.RootInode, "f", attr.MknodSpec{Mode: attr.TypeFile})).Inode

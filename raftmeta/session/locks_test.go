@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,7 +18,9 @@ import (
 )
 
 // Hundreds of programs that wait for a lock leave room for the client's other requests, and all get it.
-func TestManyWaitForALock(t *testing.T) {
+func TestManyWaitForALock(t *testing.T) { synctest.Test(t, testManyWaitForALock) }
+
+func testManyWaitForALock(t *testing.T) {
 	const waiters = 300
 	c := began(t, 1, nil)
 	holder, cl := c.session(attr.Events{}), c.client()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/protobuf/proto"
 
@@ -20,7 +21,9 @@ import (
 
 // A client fetches the whole map once, and then differences, from whichever replica. A difference that is spoilt on the way
 // costs it a whole map.
-func TestMapsArriveAsDifferences(t *testing.T) {
+func TestMapsArriveAsDifferences(t *testing.T) { synctest.Test(t, testMapsArriveAsDifferences) }
+
+func testMapsArriveAsDifferences(t *testing.T) {
 	c := began(t, 3, nil)
 	var whole, differences atomic.Int32
 	var spoil atomic.Bool

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/placement"
@@ -12,7 +13,9 @@ import (
 )
 
 // A session works alone in a directory that is larger than its memory for names. It asks for those that it has forgotten, and seldom for new ones.
-func TestMoreNamesThanFit(t *testing.T) {
+func TestMoreNamesThanFit(t *testing.T) { synctest.Test(t, testMoreNamesThanFit) }
+
+func testMoreNamesThanFit(t *testing.T) {
 	const room, files = 1500, 12000
 	c := began(t, 1, nil)
 	a, asked := c.reader(attr.Events{})

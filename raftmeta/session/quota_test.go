@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -12,7 +13,9 @@ import (
 
 // A directory with files gets a quota while a client has it delegated. The files are counted, and so is what the client makes there
 // afterwards.
-func TestQuotaOfADirectoryInUse(t *testing.T) {
+func TestQuotaOfADirectoryInUse(t *testing.T) { synctest.Test(t, testQuotaOfADirectoryInUse) }
+
+func testQuotaOfADirectoryInUse(t *testing.T) {
 	c := began(t, 1, nil)
 	cl, admin := c.session(attr.Events{}), c.client()
 	dir := metatest.Must[attr.Attr](t)(cl.Mkdir(c.Ctx(), rfs.RootInode, "d", 0o755, 0, 0)).Inode

@@ -4,17 +4,19 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
-	"rfs/raftmeta/replica"
 )
 
 // A client that falls silent loses its session, and what it held.
-func TestASilentSessionEnds(t *testing.T) {
-	c := began(t, 1, func(o *replica.Options) { o.SessionLease = 700 * time.Millisecond })
+func TestASilentSessionEnds(t *testing.T) { synctest.Test(t, testASilentSessionEnds) }
+
+func testASilentSessionEnds(t *testing.T) {
+	c := began(t, 1, nil)
 	lost := make(chan error, 1)
 	a := c.client()
 	metatest.Must[rfs.SessionID](t)(a.OpenSession(c.Ctx(), "a", attr.Events{Lost: func(err error) { lost <- err }}))

@@ -21,6 +21,7 @@ import (
 	"rfs/internal/sim/released/transport/arena"
 	"rfs/internal/sim/released/transport/tcp"
 	"rfs/internal/sim/released/transport/wire"
+	"rfs/internal/simnet"
 )
 
 func init() {
@@ -39,27 +40,27 @@ type released struct {
 	arena *arena.Arena
 }
 
-func (r *released) transport(h *host) *tcp.Transport {
-	t, err := tcp.New(tcp.Config{Key: key, Cluster: r.id, Name: h.name, Streams: 1, Dial: h.Dial, HostID: h.name, Log: r.log.With("at", h.name)})
+func (r *released) transport(h *simnet.Host) *tcp.Transport {
+	t, err := tcp.New(tcp.Config{Key: key, Cluster: r.id, Name: h.Name, Streams: 1, Dial: h.Dial, HostID: h.Name, Log: r.log.With("at", h.Name)})
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	return t
 }
 
-func (r *released) metaClient(h *host) *releasedmeta.Client {
+func (r *released) metaClient(h *simnet.Host) *releasedmeta.Client {
 	var replicas []transport.Addr
 	for _, d := range r.metas {
 		replicas = append(replicas, transport.Addr(d.node.Addr))
 	}
-	cl, err := releasedmeta.NewClient(releasedmeta.Config{Cluster: r.id, Replicas: replicas, Transport: r.transport(h), Arena: r.arena, Logger: r.log.With("at", h.name)})
+	cl, err := releasedmeta.NewClient(releasedmeta.Config{Cluster: r.id, Replicas: replicas, Transport: r.transport(h), Arena: r.arena, Logger: r.log.With("at", h.Name)})
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	return cl
 }
 
-func (r *released) startMeta(d *daemon, h *host) {
+func (r *released) startMeta(d *daemon, h *simnet.Host) {
 	tr := r.transport(h)
 	m, err := releasedmeta.Open(releasedmeta.Options{Dir: "meta", FS: d.disk.Pebble(), Addr: transport.Addr(d.node.Addr), Transport: tr, Arena: r.arena,
 		Logger: r.log.With("at", d.name), TargetLease: targetLease, SessionLease: sessionLease, LogEntries: r.logEntries, LogBytes: r.logBytes})
@@ -78,7 +79,7 @@ func (r *released) format(d *daemon) error {
 	return chunkstore.Format(chunkstore.Options{Dir: "t", FS: d.disk, ClusterID: r.id, TargetID: d.id, Capacity: chunkstore.MinCapacity, SegmentSize: segment, IndexCache: r.cache, Log: r.log})
 }
 
-func (r *released) startStore(ctx context.Context, d *daemon, h *host) {
+func (r *released) startStore(ctx context.Context, d *daemon, h *simnet.Host) {
 	log := r.log.With("at", d.name)
 	st, err := chunkstore.Open(chunkstore.Options{Dir: "t", FS: d.disk, ClusterID: r.id, TargetID: d.id, NoDirect: true, Hold: true, IndexCache: r.cache, Log: log})
 	if err != nil {
@@ -99,13 +100,13 @@ func (r *released) startStore(ctx context.Context, d *daemon, h *host) {
 		err := s.Close()
 		r.ended(h, errors.Join(err, meta.Close(context.Background())))
 	}}
-	if err := s.Start(ctx); err != nil && h.alive() {
+	if err := s.Start(ctx); err != nil && h.Alive() {
 		r.t.Errorf("%s: %v", d.name, err)
 	}
 }
 
 func (r *released) startClient(ctx context.Context, m *mount, noCache bool) error {
-	meta, name := r.metaClient(m.host), m.host.name
+	meta, name := r.metaClient(m.host), m.host.Name
 	m.meta = meta
 	fs, err := releasedclient.New(ctx, releasedclient.Config{Meta: meta, Transport: &releasedTap{r.transport(m.host), m.countdown}, Arena: r.arena, Memory: 8 << 20, Name: name, NoCache: noCache,
 		Clock: r.clock(name), Logger: r.log.With("at", name)})

@@ -1,4 +1,13 @@
-package sim
+// Package simnet is a network in memory, for the simulator and for tests in testing/synctest. It owns hosts, the
+// connections between them, and the time that bytes take.
+//
+//	host a                                           host b
+//	Dial --> conn.Write --> stream: chunks, each --> conn.Read <-- Accept
+//	         conn.Read  <-- with its arrival time <- conn.Write
+//
+// A goroutine that waits for the network waits on channels and timers only, so a bubble's time passes meanwhile.
+// Kill, Cut and Reset are the faults.
+package simnet
 
 import (
 	"context"
@@ -16,41 +25,76 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"rfs/internal/pause"
 )
 
-// A network carries streams between hosts. Written bytes arrive later, in the order of their stream.
-type network struct {
-	slow int // of 1000 writes, how many take up to 100 times as long
+// A Network carries streams between hosts. Written bytes arrive later, in the order of their stream.
+type Network struct {
+	anybody *Host // dials for Network.Dial
+	slow    int   // of 1000 writes, how many take up to 100 times as long
 
 	mu      sync.Mutex
-	rng     *rand.Rand
-	hosts   map[string]*host
+	rng     *rand.Rand // nil: the network is steady
+	hosts   map[string]*Host
 	cuts    map[[2]string]time.Time // until when no byte passes between two hosts
 	streams []*stream               // the open ones
 	log     hash.Hash64             // digest of each write: its length, where it goes and when it arrives
 }
 
-func newNetwork(seed uint64) *network {
-	return &network{slow: int(seed % 50), rng: rand.New(rand.NewPCG(seed, 0)), hosts: map[string]*host{}, cuts: map[[2]string]time.Time{}, log: fnv.New64a()}
+// New returns a network whose delays the seed decides: 20 to 220 µs, and up to 100 times as long for a few writes.
+func New(seed uint64) *Network {
+	n := Steady()
+	n.slow, n.rng = int(seed%50), rand.New(rand.NewPCG(seed, 0))
+	return n
 }
 
-// A host is one run of a process, with its end of the network.
-type host struct {
-	n      *network
-	name   string
-	accept chan net.Conn
-	life   context.Context // ends when it is killed
-	end    context.CancelFunc
+// Latency is how long each write takes on a steady network.
+const Latency = 50 * time.Microsecond
+
+// Steady returns a network on which each write takes Latency. In a bubble, a shorter chain of messages always ends before a longer one.
+func Steady() *Network {
+	n := &Network{hosts: map[string]*Host{}, cuts: map[[2]string]time.Time{}, log: fnv.New64a()}
+	n.anybody = &Host{n: n, Name: "anybody", Life: context.Background()}
+	return n
 }
 
-// boot returns the host of a new process. An earlier host of this name must be dead.
-func (n *network) boot(name string) *host {
+// Digest returns a digest of all writes on a network with a seed. Two runs of a seed must have the same.
+func (n *Network) Digest() uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	h := &host{n: n, name: name, accept: make(chan net.Conn, 64)}
-	h.life, h.end = context.WithCancel(context.Background())
+	return n.log.Sum64()
+}
+
+// Dial is Host.Dial for a caller that no fault concerns.
+func (n *Network) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return n.anybody.Dial(ctx, network, address)
+}
+
+// Listen boots a host for the address, and returns its listener. It has the signature of net.Listen.
+func (n *Network) Listen(_, address string) (net.Listener, error) {
+	name, _, _ := strings.Cut(address, ":")
+	return n.Boot(name).Listen(), nil
+}
+
+// A Host is one run of a process, with its end of the network.
+type Host struct {
+	n      *Network
+	Name   string
+	accept chan *conn
+	Life   context.Context // ends when it is killed
+	end    context.CancelFunc
+	deaf   bool // its listener is closed. The network's mu guards it
+}
+
+// Boot returns the host of a new process. An earlier host of this name must be dead.
+func (n *Network) Boot(name string) *Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	h := &Host{n: n, Name: name, accept: make(chan *conn, 1024)}
+	h.Life, h.end = context.WithCancel(context.Background())
 	for _, s := range slices.Clone(n.streams) {
-		if s.from.name == name { // that a power cut left open
+		if s.from.Name == name { // that a power cut left open
 			s.end(syscall.ECONNRESET, true)
 		}
 	}
@@ -58,18 +102,18 @@ func (n *network) boot(name string) *host {
 	return h
 }
 
-// kill takes the host off the network. Bytes that it has sent still arrive; later ones go nowhere. Its peers see their
+// Kill takes the host off the network. Bytes that it has sent still arrive; later ones go nowhere. Its peers see their
 // connections closed. With silent, as when a machine loses its power, peers notice nothing until the name boots again.
-func (h *host) kill(silent bool) {
+func (h *Host) Kill(silent bool) {
 	n := h.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !h.alive() {
+	if !h.Alive() {
 		return
 	}
 	h.end()
 	if !silent {
-		delete(n.hosts, h.name)
+		delete(n.hosts, h.Name)
 	}
 	for _, s := range slices.Clone(n.streams) {
 		switch {
@@ -84,7 +128,8 @@ func (h *host) kill(silent bool) {
 	}
 }
 
-func (h *host) alive() bool { return h.life.Err() == nil }
+// Alive reports whether the host has not been killed.
+func (h *Host) Alive() bool { return h.Life.Err() == nil }
 
 func pair(a, b string) [2]string {
 	if a > b {
@@ -93,8 +138,8 @@ func pair(a, b string) [2]string {
 	return [2]string{a, b}
 }
 
-// cut stops all streams between two hosts for a time. Bytes that are sent meanwhile arrive afterwards.
-func (n *network) cut(a, b string, d time.Duration) {
+// Cut stops all streams between two hosts for a time. Bytes that are sent meanwhile arrive afterwards.
+func (n *Network) Cut(a, b string, d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if until := time.Now().Add(d); until.After(n.cuts[pair(a, b)]) {
@@ -102,23 +147,23 @@ func (n *network) cut(a, b string, d time.Duration) {
 	}
 }
 
-// reset breaks all streams between two hosts. Bytes on their way are lost.
-func (n *network) reset(a, b string) {
+// Reset breaks all streams between two hosts. Bytes on their way are lost.
+func (n *Network) Reset(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, s := range slices.Clone(n.streams) {
-		if pair(s.from.name, s.to.name) == pair(a, b) {
+		if pair(s.from.Name, s.to.Name) == pair(a, b) {
 			s.end(syscall.ECONNRESET, true)
 		}
 	}
 }
 
-// up returns the hosts that are alive.
-func (n *network) up() (out []*host) {
+// Up returns the hosts that are alive.
+func (n *Network) Up() (out []*Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(n.hosts)) {
-		if h := n.hosts[name]; h.alive() {
+		if h := n.hosts[name]; h.Alive() {
 			out = append(out, h)
 		}
 	}
@@ -126,10 +171,13 @@ func (n *network) up() (out []*host) {
 }
 
 // delay draws when a message from one host arrives at another. mu is held.
-func (n *network) delay(from, to string) time.Time {
+func (n *Network) delay(from, to string) time.Time {
 	at := time.Now()
 	if until := n.cuts[pair(from, to)]; until.After(at) {
 		at = until
+	}
+	if n.rng == nil {
+		return at.Add(Latency)
 	}
 	d := 20*time.Microsecond + time.Duration(n.rng.Int64N(int64(200*time.Microsecond)))
 	if n.rng.IntN(1000) < n.slow {
@@ -139,22 +187,22 @@ func (n *network) delay(from, to string) time.Time {
 }
 
 // Dial opens a stream to a listener; it has the signature of net.Dialer.DialContext.
-func (h *host) Dial(ctx context.Context, _, address string) (net.Conn, error) {
+func (h *Host) Dial(ctx context.Context, _, address string) (net.Conn, error) {
 	name, _, _ := strings.Cut(address, ":")
 	n := h.n
 	n.mu.Lock()
-	at := n.delay(h.name, name)
+	at := n.delay(h.Name, name)
 	n.mu.Unlock()
-	if !wait(ctx, time.Until(at)) {
+	if pause.For(ctx, time.Until(at)); ctx.Err() != nil {
 		return nil, fmt.Errorf("dial %s: %w", address, ctx.Err())
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	to := n.hosts[name]
-	if to == nil || !h.alive() {
+	if to == nil || !h.Alive() || to.deaf && to.Alive() {
 		return nil, fmt.Errorf("dial %s: %w", address, syscall.ECONNREFUSED)
 	}
-	if !to.alive() { // without power: no answer comes
+	if !to.Alive() { // without power: no answer comes
 		n.mu.Unlock()
 		<-ctx.Done()
 		n.mu.Lock()
@@ -172,26 +220,15 @@ func (h *host) Dial(ctx context.Context, _, address string) (net.Conn, error) {
 	return near, nil
 }
 
-// wait sleeps for d, and reports false if ctx ended before.
-func wait(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // A listener accepts the connections to a host. A host has one listener.
 type listener struct {
-	h      *host
+	h      *Host
 	closed chan struct{}
 	once   sync.Once
 }
 
-func (h *host) listen() net.Listener { return &listener{h: h, closed: make(chan struct{})} }
+// Listen returns the listener of the host.
+func (h *Host) Listen() net.Listener { return &listener{h: h, closed: make(chan struct{})} }
 
 func (l *listener) Accept() (net.Conn, error) {
 	select {
@@ -202,8 +239,26 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *listener) Close() error   { l.once.Do(func() { close(l.closed) }); return nil }
-func (l *listener) Addr() net.Addr { return addr(l.h.name) }
+// Close has a living host refuse connections, also those that wait to be accepted.
+func (l *listener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	h := l.h
+	h.n.mu.Lock()
+	defer h.n.mu.Unlock()
+	h.deaf = true
+	for h.Alive() {
+		select {
+		case c := <-h.accept:
+			c.in.end(syscall.ECONNRESET, true)
+			c.out.end(syscall.ECONNRESET, true)
+		default:
+			return nil
+		}
+	}
+	return nil
+}
+
+func (l *listener) Addr() net.Addr { return addr(l.h.Name) }
 
 type addr string
 
@@ -212,8 +267,8 @@ func (a addr) String() string { return string(a) }
 
 // A stream is one direction of a connection. Its fields are guarded by the network's mu.
 type stream struct {
-	n        *network
-	from, to *host
+	n        *Network
+	from, to *Host
 	chunks   []chunk
 	last     time.Time // when the newest chunk arrives
 	err      error     // after the chunks: io.EOF, or a reset
@@ -258,10 +313,12 @@ func (s *stream) write(b []byte) (int, error) {
 	case s.err != nil:
 		return 0, syscall.EPIPE
 	}
-	if at := s.n.delay(s.from.name, s.to.name); at.After(s.last) {
+	if at := s.n.delay(s.from.Name, s.to.Name); at.After(s.last) {
 		s.last = at
 	}
-	fmt.Fprintln(s.n.log, s.last.UnixNano(), s.from.name, s.to.name, len(b))
+	if s.n.rng != nil {
+		fmt.Fprintln(s.n.log, s.last.UnixNano(), s.from.Name, s.to.Name, len(b))
+	}
 	s.chunks = append(s.chunks, chunk{s.last, slices.Clone(b)})
 	s.wakeReader()
 	return len(b), nil
@@ -330,8 +387,8 @@ func (c *conn) Close() error {
 	return nil
 }
 
-func (c *conn) LocalAddr() net.Addr  { return addr(c.in.to.name) }
-func (c *conn) RemoteAddr() net.Addr { return addr(c.in.from.name) }
+func (c *conn) LocalAddr() net.Addr  { return addr(c.in.to.Name) }
+func (c *conn) RemoteAddr() net.Addr { return addr(c.in.from.Name) }
 
 func (c *conn) SetDeadline(t time.Time) error      { return c.SetReadDeadline(t) }
 func (c *conn) SetWriteDeadline(t time.Time) error { return nil } // a write never waits
