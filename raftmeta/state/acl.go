@@ -8,8 +8,8 @@ import (
 )
 
 // isACL says whether an extended attribute is one, in clusters that know them.
-func (s *Machine) isACL(name []byte) bool {
-	return (string(name) == attr.ACLAccess || string(name) == attr.ACLDefault) && s.cmap.Has(placement.Version2)
+func (ns *names) isACL(name []byte) bool {
+	return (string(name) == attr.ACLAccess || string(name) == attr.ACLDefault) && ns.cluster.has(placement.Version2)
 }
 
 // putACL stores an ACL, or removes it if it is nil, and notes whether the inode has any.

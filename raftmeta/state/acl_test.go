@@ -27,11 +27,11 @@ func TestBytesThatAreNoACL(t *testing.T) {
 	set := func(name string, value []byte) {
 		f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Setxattr{Setxattr: &metapb.Setxattr{Inode: f.ino("d"), Name: []byte(name), Value: value}}}), wire.StatusOK)
 	}
-	now, old := f.s.cmap, *f.s.cmap
+	now, old := f.s.cluster.cmap, *f.s.cluster.cmap
 	old.Version = placement.Version1
-	f.s.cmap = &old
+	f.s.cluster.cmap = &old
 	set(attr.ACLDefault, (attr.ACL{one(attr.ACLUser, 6, 4321)}).Encode())
-	f.s.cmap = now
+	f.s.cluster.cmap = now
 	set(attr.ACLAccess, rich.Encode())
 	dir, name := f.at("d/f")
 	made := f.do(f.id, &metapb.Command{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: dir, Name: name, Mode: attr.TypeFile | 0o666, Umask: 0o027}}})

@@ -2,15 +2,14 @@ package state
 
 import (
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
 
-func (s *Machine) setattr(t *Tx, id rfs.SessionID, op *metapb.Setattr) *metapb.Response {
+func (ns *names) setattr(t *Tx, id rfs.SessionID, op *metapb.Setattr) *metapb.Response {
 	if op.GetCommit() != nil {
-		s.commitSize(t, op.GetCommit())
+		ns.commitSize(t, op.GetCommit())
 	}
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	if n == nil {
@@ -26,16 +25,16 @@ func (s *Machine) setattr(t *Tx, id rfs.SessionID, op *metapb.Setattr) *metapb.R
 			return metapb.Refuse(wire.StatusNoSpace, "%d truncations of the file are under way: have they been carried out?", len(n.Trims))
 		}
 	}
-	if no := t.mayGive(n, op); no != nil {
+	if no := ns.accounts.mayGive(t, n, op); no != nil {
 		return no
 	}
 	if op.Size != nil {
 		tag := attr.TagFromPB(op.GetTag())
 		if !tag.IsZero() { // above all that others wrote before
-			s.counters.Clock = max(s.counters.Clock+1, tag.HLC)
-			tag.HLC = s.counters.Clock
+			ns.cluster.counters.Clock = max(ns.cluster.counters.Clock+1, tag.HLC)
+			tag.HLC = ns.cluster.counters.Clock
 		}
-		s.resize(t, id, n, op, tag)
+		ns.resize(t, id, n, op, tag)
 	}
 	n.Set(op, t.now)
 	if op.Mode != nil {
@@ -51,13 +50,13 @@ const maxTrims = 256
 
 // resize sets the size. A truncation with a tag is recorded until the targets have dropped the bytes past it. It
 // replaces recorded truncations to larger sizes.
-func (s *Machine) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, tag rfs.Tag) {
-	size, end := op.GetSize(), s.writtenEnd(id, n)
+func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, tag rfs.Tag) {
+	size, end := op.GetSize(), ns.grants.writtenEnd(id, n)
 	if !tag.IsZero() && size < n.Size {
-		s.noteCut(t, n)
+		ns.accounts.noteCut(t, n)
 	}
 	n.Attr.Resize(op, t.now)
-	s.countPacked(t, n)
+	ns.packs.count(t, n)
 	if tag.IsZero() {
 		return
 	}
@@ -79,21 +78,7 @@ func (s *Machine) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, 
 	t.set(keyOf(t.half, kTrim).ino(n.Inode).tag(tag), q.encode())
 }
 
-// writtenEnd returns the end of all bytes that clients have written to a file and not truncated, or MaxFileSize if it is not known.
-// A write to a shared file returns after the service knows the size. The session that asks reports its own with its request.
-func (s *Machine) writtenEnd(id rfs.SessionID, n *Inode) int64 {
-	if !s.cmap.Has(placement.Version2) || s.recovers(n.Inode) {
-		return attr.MaxFileSize
-	}
-	for other, o := range s.opens[n.Inode] {
-		if other != id && o.cache == attr.CacheReadWrite { // it still has to answer a recall
-			return attr.MaxFileSize
-		}
-	}
-	return max(n.Size, 1) // 0 stands for an end that is not known
-}
-
-func (s *Machine) trimDone(t *Tx, op *metapb.TrimDone) *metapb.Response {
+func (ns *names) trimDone(t *Tx, op *metapb.TrimDone) *metapb.Response {
 	n, tag := t.readNode(rfs.InodeID(op.GetInode())), attr.TagFromPB(op.GetTag())
 	if n == nil {
 		return metapb.Refused(wire.StatusStale)
@@ -103,7 +88,7 @@ func (s *Machine) trimDone(t *Tx, op *metapb.TrimDone) *metapb.Response {
 			n.Trims = append(n.Trims[:i], n.Trims[i+1:]...)
 			t.del(keyOf(t.half, kTrim).ino(n.Inode).tag(tag))
 			if len(n.Trims) == 0 {
-				s.dropCut(t, n.Inode)
+				ns.accounts.dropCut(t, n.Inode)
 			}
 			t.putNode(n)
 			break
@@ -113,7 +98,7 @@ func (s *Machine) trimDone(t *Tx, op *metapb.TrimDone) *metapb.Response {
 }
 
 // trimSwept notes that the cleaner has sent the TRIM. The punch remains.
-func (s *Machine) trimSwept(t *Tx, op *metapb.TrimSwept) *metapb.Response {
+func (ns *names) trimSwept(t *Tx, op *metapb.TrimSwept) *metapb.Response {
 	n, tag := t.readNode(rfs.InodeID(op.GetInode())), attr.TagFromPB(op.GetTag())
 	t.del(keyOf(t.half, kTrim).ino(rfs.InodeID(op.GetInode())).tag(tag))
 	if n == nil {
@@ -128,7 +113,7 @@ func (s *Machine) trimSwept(t *Tx, op *metapb.TrimSwept) *metapb.Response {
 	return &metapb.Response{}
 }
 
-func (s *Machine) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
+func (ns *names) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	switch {
 	case n == nil:
@@ -136,27 +121,27 @@ func (s *Machine) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 	case !n.IsRegular() || op.GetSize() < 0:
 		return metapb.Refused(wire.StatusInvalid)
 	}
-	s.commitTo(t, n, op)
+	ns.commitTo(t, n, op)
 	t.putNode(n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
 // commitTo gives an inode the size and the times that its writer reports.
-func (s *Machine) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
-	s.counters.Clock = max(s.counters.Clock, op.GetClock())
-	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && s.hasWriters(n.Inode)
+func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
+	ns.cluster.seeClock(op.GetClock())
+	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && ns.grants.hasWriters(n.Inode)
 	if shared && !n.Filled.Doubt { // they may be another client's
 		n.Filled.DropUnsure()
 	}
 	if n.Commit(op); shared {
 		n.Filled.DropUnsure()
 	}
-	s.countPacked(t, n)
+	ns.packs.count(t, n)
 	n.reaches(op.Stripes)
 	n.written = true
 }
 
-func (s *Machine) reserveAppend(t *Tx, op *metapb.ReserveAppend) *metapb.Response {
+func (ns *names) reserveAppend(t *Tx, op *metapb.ReserveAppend) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	switch {
 	case n == nil:
@@ -173,7 +158,7 @@ func (s *Machine) reserveAppend(t *Tx, op *metapb.ReserveAppend) *metapb.Respons
 	return &metapb.Response{Offset: off}
 }
 
-func (s *Machine) setxattr(t *Tx, op *metapb.Setxattr) *metapb.Response {
+func (ns *names) setxattr(t *Tx, op *metapb.Setxattr) *metapb.Response {
 	ino, name, flags := rfs.InodeID(op.GetInode()), op.GetName(), attr.XattrFlags(op.GetFlags())
 	n, st := t.readNode(ino), attr.CheckXattr(name, op.GetValue())
 	switch {
@@ -192,7 +177,7 @@ func (s *Machine) setxattr(t *Tx, op *metapb.Setxattr) *metapb.Response {
 	case !there && flags == attr.XattrReplace:
 		return metapb.Refused(wire.StatusNoAttr)
 	}
-	if s.isACL(name) {
+	if ns.isACL(name) {
 		if st := t.setACL(n, string(name), op.GetValue()); st != wire.StatusOK {
 			return metapb.Refused(st)
 		}
@@ -205,19 +190,19 @@ func (s *Machine) setxattr(t *Tx, op *metapb.Setxattr) *metapb.Response {
 	return &metapb.Response{}
 }
 
-func (s *Machine) removexattr(t *Tx, op *metapb.Removexattr) *metapb.Response {
+func (ns *names) removexattr(t *Tx, op *metapb.Removexattr) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	if n == nil {
 		return metapb.Refused(wire.StatusStale)
 	}
 	k := keyOf(t.half, kXattr).ino(n.Inode).bytes(op.GetName())
-	if t.read(k) == nil && s.isACL(op.GetName()) {
+	if t.read(k) == nil && ns.isACL(op.GetName()) {
 		return &metapb.Response{} // the mode alone counts already
 	}
 	if t.read(k) == nil {
 		return metapb.Refused(wire.StatusNoAttr)
 	}
-	if s.isACL(op.GetName()) {
+	if ns.isACL(op.GetName()) {
 		t.putACL(n, string(op.GetName()), nil)
 	} else {
 		t.del(k)
@@ -227,12 +212,12 @@ func (s *Machine) removexattr(t *Tx, op *metapb.Removexattr) *metapb.Response {
 	return &metapb.Response{}
 }
 
-func (s *Machine) setLayout(t *Tx, op *metapb.SetLayout) *metapb.Response {
+func (ns *names) setLayout(t *Tx, op *metapb.SetLayout) *metapb.Response {
 	d, st := t.readDir(rfs.InodeID(op.GetInode()))
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
-	if s.cmap.Pool(rfs.PoolID(op.GetPool())) == nil {
+	if ns.cluster.cmap.Pool(rfs.PoolID(op.GetPool())) == nil {
 		return metapb.Refuse(wire.StatusNotFound, "there is no pool %d", op.GetPool())
 	}
 	d.Layout.Pool = rfs.PoolID(op.GetPool())

@@ -9,12 +9,12 @@ import (
 
 // cache holds the inodes, entries and packs that were used last, and notes which of them do not exist, so that commands and
 // queries on them need not search the store. Its values include the changes of the batch that is being applied. Its
-// users hold Machine.mu. A nil cache holds nothing.
+// users hold store.mu. A nil cache holds nothing.
 //
 // There are two generations. What is used moves to the young one. When that is full, it becomes the old one, and the old
 // one is dropped.
 type cache struct {
-	mu         sync.Mutex // of readers, which share Machine.mu
+	mu         sync.Mutex // of readers, which share store.mu
 	young, old map[string][]byte
 	size       int // of young, bytes
 
@@ -44,7 +44,7 @@ func (h *cache) get(k key) (v []byte, ok bool) {
 
 // entryOf returns the directory and the cookie in the key of an entry.
 func entryOf(k key) (rfs.InodeID, uint64) {
-	return rfs.InodeID(binary.BigEndian.Uint64(k[2:])), binary.BigEndian.Uint64(k[10:])
+	return inoAt(k[2:]), binary.BigEndian.Uint64(k[10:])
 }
 
 // noteMaking notes that a name is about to be made in a directory.

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"rfs"
@@ -15,49 +14,47 @@ import (
 //
 //	used + sum of cut off + sum of reserved <= limit + sessions * Slack
 
-const kCut = 'h' // a kind of key, as in key.go
-
-func (s *Machine) loadCut(k, v []byte) error {
+func (ac *accounts) loadCut(k, v []byte) error {
 	d := codec.NewDecoder(v)
-	s.cut[rfs.InodeID(binary.BigEndian.Uint64(k))] = d.I64()
+	ac.cut[inoAt(k)] = d.I64()
 	return d.End("size before truncations")
 }
 
 // noteCut is called before a truncation.
-func (s *Machine) noteCut(t *Tx, n *Inode) {
+func (ac *accounts) noteCut(t *Tx, n *Inode) {
 	accounts := n.Accounts()
 	limited := slices.ContainsFunc(accounts[:], func(id rfs.InodeID) bool {
-		a := s.accounts[id]
+		a := ac.byID[id]
 		return a != nil && a.limit.Bytes > 0
 	})
-	if !limited || n.Size <= s.cut[n.Inode] || !s.cmap.Has(placement.Version2) {
+	if !limited || n.Size <= ac.cut[n.Inode] || !ac.cluster.has(placement.Version2) {
 		return
 	}
-	s.cut[n.Inode] = n.Size
+	ac.cut[n.Inode] = n.Size
 	e := codec.NewEncoder(9)
 	e.I64(n.Size)
 	t.set(keyOf(t.half, kCut).ino(n.Inode), e)
 }
 
-func (s *Machine) dropCut(t *Tx, ino rfs.InodeID) {
-	if _, ok := s.cut[ino]; ok {
-		delete(s.cut, ino)
+func (ac *accounts) dropCut(t *Tx, ino rfs.InodeID) {
+	if _, ok := ac.cut[ino]; ok {
+		delete(ac.cut, ino)
 		t.del(keyOf(t.half, kCut).ino(ino))
 	}
 }
 
 // dropOldCuts drops the sizes of files that no session writes any more: the client that truncated them has died.
-func (s *Machine) dropOldCuts(t *Tx) {
-	for ino := range s.cut {
-		if _, writers := s.users(ino); !writers && !s.recovers(ino) {
-			s.dropCut(t, ino)
+func (ac *accounts) dropOldCuts(t *Tx) {
+	for ino := range ac.cut {
+		if _, writers := ac.grants.users(ino); !writers && !ac.grants.recovers(ino) {
+			ac.dropCut(t, ino)
 		}
 	}
 }
 
 // cutOff returns how many bytes of an account were cut off by truncations of which some writers may not have heard.
-func (t *Tx) cutOff(account rfs.InodeID) (sum int64) {
-	for ino, size := range t.cut {
+func (ac *accounts) cutOff(t *Tx, account rfs.InodeID) (sum int64) {
+	for ino, size := range ac.cut {
 		if n := t.readNode(ino); n != nil {
 			if of := n.Accounts(); slices.Contains(of[:], account) {
 				sum += max(size-n.Size, 0)

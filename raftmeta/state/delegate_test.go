@@ -29,8 +29,8 @@ func TestNumbersOfTheDead(t *testing.T) {
 			f.want(rep.GetBatch()[i], want)
 		}
 		f.check()
-		if f.s.purges != 0 {
-			t.Errorf("numbers that were refused are to be deleted: %d", f.s.purges)
+		if f.s.queue.length != 0 {
+			t.Errorf("numbers that were refused are to be deleted: %d", f.s.queue.length)
 		}
 		f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(f.id)}, Expired: died}}})
 		var want []rfs.InodeID
@@ -46,7 +46,7 @@ func TestNumbersOfTheDead(t *testing.T) {
 		for _, p := range queue {
 			got = append(got, p.Inode)
 		}
-		if !slices.Equal(got, want) || f.s.purges > 2 {
+		if !slices.Equal(got, want) || f.s.queue.length > 2 {
 			t.Errorf("died %v: %v are to be deleted, want %v", died, got, want)
 		}
 		f.check()

@@ -1,9 +1,12 @@
 package state
 
 import (
+	"encoding/binary"
 	"slices"
+	"time"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
@@ -11,22 +14,22 @@ import (
 const maxSpelledOut = 1 << 18
 
 // SessionOwner returns the nonce of the client that opened a session, or 0 if the session has ended, and whether the session has begun at all.
-func (s *Machine) SessionOwner(id rfs.SessionID) (nonce uint64, begun bool) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if l := s.sessions[id]; l != nil {
+func (ss *sessions) SessionOwner(id rfs.SessionID) (nonce uint64, begun bool) {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	if l := ss.live[id]; l != nil {
 		return l.nonce, true
 	}
-	return 0, uint32(id) < s.counters.NextSession
+	return 0, uint32(id) < ss.cluster.counters.NextSession
 }
 
 // maxOwners bounds the answer to ListOwners. The mounts of a large job begin together, and a target learns of them with a few queries.
 const maxOwners = 1024
 
-func (s *Machine) listOwners(op *metapb.ListOwners) *metapb.Response {
+func (ss *sessions) listOwners(op *metapb.ListOwners) *metapb.Response {
 	rep := new(metapb.Response)
 	for id := rfs.SessionID(op.GetFirst()); len(rep.Owners) < maxOwners; id++ {
-		nonce, begun := s.SessionOwner(id)
+		nonce, begun := ss.SessionOwner(id)
 		if !begun {
 			break
 		}
@@ -37,27 +40,71 @@ func (s *Machine) listOwners(op *metapb.ListOwners) *metapb.Response {
 
 // tellEnded puts all sessions into rep that have ended since the daemon's cursor. The state lists only the last maxEnded, so a daemon that
 // is further behind hears which sessions have not ended. mu is held.
-func (s *Machine) tellEnded(h *metapb.Heartbeat, rep *metapb.HeartbeatReply) {
-	since, next := h.GetEndedSince(), s.counters.nextEnded
+func (ss *sessions) tellEnded(h *metapb.Heartbeat, rep *metapb.HeartbeatReply) {
+	since, next := h.GetEndedSince(), ss.cluster.counters.nextEnded
 	first := max(next, maxEnded+1) - maxEnded
 	rep.EndedCursor = next
 	behind := max(since, 1) < first
 	switch {
 	case (behind || since > next) && h.GetTakesOpen(): // a cursor from the future is of a state that was lost
-		rep.EndedBelow = s.counters.NextSession
-		for id := range s.sessions {
+		rep.EndedBelow = ss.cluster.counters.NextSession
+		for id := range ss.live {
 			rep.Open = append(rep.Open, uint32(id))
 		}
 		slices.Sort(rep.Open)
-	case behind && since > 0 && s.counters.NextSession <= maxSpelledOut: // the daemon is older than version 3
-		for id := uint32(1); id < s.counters.NextSession; id++ {
-			if s.sessions[rfs.SessionID(id)] == nil {
+	case behind && since > 0 && ss.cluster.counters.NextSession <= maxSpelledOut: // the daemon is older than version 3
+		for id := uint32(1); id < ss.cluster.counters.NextSession; id++ {
+			if ss.live[rfs.SessionID(id)] == nil {
 				rep.Ended = append(rep.Ended, id)
 			}
 		}
 	default:
 		for n := max(since, first); n < next; n++ {
-			rep.Ended = append(rep.Ended, uint32(s.ended[n]))
+			rep.Ended = append(rep.Ended, uint32(ss.ended[n]))
 		}
 	}
+}
+
+// HeartbeatReply returns the answer to a daemon's heartbeat.
+func (ss *sessions) HeartbeatReply(h *metapb.Heartbeat, lease time.Duration) *metapb.HeartbeatReply {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	rep := &metapb.HeartbeatReply{MapEpoch: uint32(ss.cluster.cmap.Epoch), Lease: int64(lease)}
+	ss.tellEnded(h, rep)
+	for _, t := range h.GetTargets() {
+		if id := attr.UUIDFrom(t.GetTarget()); !t.GetFailed() && !ss.cluster.cmap.IsUp(id) {
+			rep.Down = append(rep.Down, id[:])
+		}
+	}
+	return rep
+}
+
+// OrphanTrim is a truncation whose session ended before it was done.
+type OrphanTrim struct {
+	Inode  rfs.InodeID
+	Tag    rfs.Tag
+	Size   int64
+	End    int64 // attr.Trim.End
+	Layout rfs.Layout
+}
+
+// OrphanTrims returns the first truncations whose sessions ended, about as many as asked for. It leaves out those that
+// the cleaner has swept.
+func (ss *sessions) OrphanTrims(most int) (out []OrphanTrim, err error) {
+	v := ss.View()
+	defer v.Close()
+	err = v.scan(keyOf(v.half, kTrim), nil, func(k, val []byte) (bool, error) {
+		t, err := decodeTruncation(val)
+		if err != nil {
+			return false, err
+		}
+		if !ss.HasSession(t.session) {
+			out = append(out, OrphanTrim{
+				Inode: inoAt(k), Size: t.size, End: t.end, Layout: t.layout,
+				Tag: rfs.Tag{HLC: binary.BigEndian.Uint64(k[8:]), Session: sessionAt(k[16:]), Seq: binary.BigEndian.Uint32(k[20:])},
+			})
+		}
+		return len(out) < most, nil
+	})
+	return out, err
 }

@@ -15,9 +15,9 @@ import (
 // A reservation counts in full until it is replaced or recalled, also if the session has reported files meanwhile.
 
 // reservedFiles returns how many files the sessions other than except may still make in an account without asking.
-func (s *Machine) reservedFiles(a *account, except rfs.SessionID) (sum int64) {
+func (ac *accounts) reservedFiles(a *account, except rfs.SessionID) (sum int64) {
 	for id, q := range a.reserved {
-		if id != except && s.sessions[id] != nil {
+		if id != except && ac.sessions.live[id] != nil {
 			sum += min(q.Files, a.limit.Files) // it may be from the time before the limit
 		}
 	}
@@ -25,20 +25,20 @@ func (s *Machine) reservedFiles(a *account, except rfs.SessionID) (sum int64) {
 }
 
 // shareOfFiles returns how many files a session may have reserved in an account with a limit of files. A result below need is a refusal.
-func (s *Machine) shareOfFiles(a *account, id rfs.SessionID, need int64) int64 {
-	return min(need+attr.Slack.Files, (a.limit.Files-a.used.Files-s.reservedFiles(a, id))/2)
+func (ac *accounts) shareOfFiles(a *account, id rfs.SessionID, need int64) int64 {
+	return min(need+attr.Slack.Files, (a.limit.Files-a.used.Files-ac.reservedFiles(a, id))/2)
 }
 
 // allReserved reports whether reservations take all files that an account has left.
-func (s *Machine) allReserved(a *account) bool {
-	return a != nil && a.used.Files < a.limit.Files && s.cmap.Has(placement.Version3) && a.used.Files+s.reservedFiles(a, 0) >= a.limit.Files
+func (ac *accounts) allReserved(a *account) bool {
+	return a != nil && a.used.Files < a.limit.Files && ac.cluster.has(placement.Version3) && a.used.Files+ac.reservedFiles(a, 0) >= a.limit.Files
 }
 
 // fileReservers returns the sessions that must give back reserved files before an account can get one more.
-func (s *Machine) fileReservers(account rfs.InodeID) (gs []Grant) {
-	if a := s.accounts[account]; s.allReserved(a) {
+func (ac *accounts) fileReservers(account rfs.InodeID) (gs []Grant) {
+	if a := ac.byID[account]; ac.allReserved(a) {
 		for id, q := range a.reserved {
-			if q.Files > 0 && s.sessions[id] != nil {
+			if q.Files > 0 && ac.sessions.live[id] != nil {
 				gs = append(gs, Grant{Session: id})
 			}
 		}
@@ -47,10 +47,10 @@ func (s *Machine) fileReservers(account rfs.InodeID) (gs []Grant) {
 }
 
 // unreserveFiles ends a session's reservation of files. It keeps its bytes.
-func (s *Machine) unreserveFiles(t *Tx, id rfs.SessionID, account rfs.InodeID) {
-	if a := s.accounts[account]; a != nil && a.reserved[id].Files > 0 {
+func (ac *accounts) unreserveFiles(t *Tx, id rfs.SessionID, account rfs.InodeID) {
+	if a := ac.byID[account]; a != nil && a.reserved[id].Files > 0 {
 		a.reserve(id, attr.Quota{Bytes: a.reserved[id].Bytes})
-		t.reserved[reservation{account, id}] = struct{}{}
+		ac.changedReserved[reservation{account, id}] = struct{}{}
 		t.effects.Opens = append(t.effects.Opens, attr.ReservedFiles(account))
 	}
 }

@@ -72,8 +72,8 @@ func (f *freePlaces) miss(d *Inode) {
 }
 
 // WantsPlaces returns a directory for FindPlaces, or 0.
-func (s *Machine) WantsPlaces() (dir rfs.InodeID) {
-	h := s.cache
+func (st *store) WantsPlaces() (dir rfs.InodeID) {
+	h := st.cache
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.free.coming == 0 {
@@ -84,13 +84,13 @@ func (s *Machine) WantsPlaces() (dir rfs.InodeID) {
 }
 
 // FindPlaces reads all entries of a directory, so that new names there need no search any more. Commands are applied meanwhile.
-func (s *Machine) FindPlaces(ctx context.Context, dir rfs.InodeID) error {
-	s.mu.RLock()
-	h, half, snap := s.cache, s.half, s.db.NewSnapshot()
+func (st *store) FindPlaces(ctx context.Context, dir rfs.InodeID) error {
+	st.mu.RLock()
+	h, half, snap := st.cache, st.half, st.db.NewSnapshot()
 	h.mu.Lock()
 	taken := h.free.taken
 	h.mu.Unlock()
-	s.mu.RUnlock()
+	st.mu.RUnlock()
 	defer snap.Close()
 	goesOn := func() bool { return h.free.coming == dir && h.free.taken == taken } // else freePlaces has begun anew
 	err := reader{r: snap, half: half}.scan(keyOf(half, kEntry).ino(dir), nil, func(k, _ []byte) (bool, error) {

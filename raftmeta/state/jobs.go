@@ -17,7 +17,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// The spaces of jobs. A space is a directory in /jobs, and a record with its owner, its end and the job's label.
+// jobs owns the spaces of jobs, and knows which sessions use them. A space is a directory in /jobs, and a record with its owner, its end and the job's label.
 //
 //	CreateJob  ->  /jobs/4711  ->  EndJob, with time to keep  ->  /jobs/4711~1  ->  EndJob
 //	                    \                                                             |
@@ -27,11 +27,16 @@ import (
 // The directory of an ended space is removed like a file that is still open: it has no links, so that nobody can make
 // names in it. RemoveFiles takes the names out of it in steps, so that no command takes long. A directory that it finds there loses its name, too,
 // and its own names are removed later. So the depth of the tree does not matter. The leader goes on until the record is gone.
-
-// jobs are the spaces, as a mirror of their keys, and which sessions use them.
 type jobs struct {
+	*store
+	cluster  *cluster
+	sessions *sessions
+	grants   *grants
+	accounts *accounts
+	names    *names
+
 	spaces map[rfs.InodeID]*metapb.Job // by directory
-	names  map[string]rfs.InodeID      // of the spaces that have not ended
+	byName map[string]rfs.InodeID      // of the spaces that have not ended
 	mounts map[rfs.SessionID]jobMount
 	// from has, for ended spaces, a number up to which there is no directory to be removed. It only saves the scan of tombstones.
 	from map[rfs.InodeID]rfs.InodeID
@@ -54,39 +59,40 @@ const (
 	maxKept = 1000
 )
 
-func (j *jobs) reset() {
-	j.spaces, j.names, j.mounts = map[rfs.InodeID]*metapb.Job{}, map[string]rfs.InodeID{}, map[rfs.SessionID]jobMount{}
-	j.from = map[rfs.InodeID]rfs.InodeID{}
+func (js *jobs) load(r reader) error {
+	js.spaces, js.byName, js.mounts = map[rfs.InodeID]*metapb.Job{}, map[string]rfs.InodeID{}, map[rfs.SessionID]jobMount{}
+	js.from = map[rfs.InodeID]rfs.InodeID{}
+	return r.loadAll(loader{kJob, js.loadJob}, loader{kMount, js.loadMount})
 }
 
 // find returns the space with a name, or nil.
-func (j *jobs) find(name string) *metapb.Job { return j.spaces[j.names[name]] }
+func (js *jobs) find(name string) *metapb.Job { return js.spaces[js.byName[name]] }
 
-func (s *Machine) putJob(t *Tx, x *metapb.Job) {
+func (js *jobs) putJob(t *Tx, x *metapb.Job) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(x)
 	t.fail(err)
 	e := codec.NewEncoder(len(b))
 	t.set(keyOf(t.half, kJob).u64(x.GetInode()), append(e, b...))
-	s.jobs.spaces[rfs.InodeID(x.GetInode())] = x
+	js.spaces[rfs.InodeID(x.GetInode())] = x
 }
 
-func (s *Machine) dropJob(t *Tx, x *metapb.Job) {
+func (js *jobs) dropJob(t *Tx, x *metapb.Job) {
 	t.del(keyOf(t.half, kJob).u64(x.GetInode()))
-	delete(s.jobs.spaces, rfs.InodeID(x.GetInode()))
-	delete(s.jobs.from, rfs.InodeID(x.GetInode()))
-	if s.jobs.names[x.GetName()] == rfs.InodeID(x.GetInode()) {
-		delete(s.jobs.names, x.GetName())
+	delete(js.spaces, rfs.InodeID(x.GetInode()))
+	delete(js.from, rfs.InodeID(x.GetInode()))
+	if js.byName[x.GetName()] == rfs.InodeID(x.GetInode()) {
+		delete(js.byName, x.GetName())
 	}
 }
 
-func (s *Machine) loadJob(_, v []byte) error {
+func (js *jobs) loadJob(_, v []byte) error {
 	d, x := codec.NewDecoder(v), new(metapb.Job)
 	if err := proto.Unmarshal(d.Rest(), x); err != nil || !d.OK() {
 		return fmt.Errorf("%w: space of a job", codec.ErrValue)
 	}
-	s.jobs.spaces[rfs.InodeID(x.GetInode())] = x
+	js.spaces[rfs.InodeID(x.GetInode())] = x
 	if !x.GetEnded() {
-		s.jobs.names[x.GetName()] = rfs.InodeID(x.GetInode())
+		js.byName[x.GetName()] = rfs.InodeID(x.GetInode())
 	}
 	return nil
 }
@@ -100,7 +106,7 @@ func (t *Tx) jobsDir() *Inode {
 }
 
 // delegatedJob is delegatedCommand for the commands on spaces, which change names in the directory of all spaces.
-func (s *Machine) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
+func (js *jobs) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 	var dirs []rfs.InodeID
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_CreateJob, *metapb.Command_EndJob:
@@ -110,13 +116,13 @@ func (s *Machine) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 			dirs = append(dirs, rfs.RootInode) // where CreateJob makes it
 		}
 	case *metapb.Command_RemoveFiles:
-		if dir, cookie := s.removedDir(t, rfs.InodeID(op.RemoveFiles.GetSpace())); dir != 0 {
-			_, _, group := s.removable(t, dir, cookie, 1)
+		if dir, cookie := js.removedDir(t, rfs.InodeID(op.RemoveFiles.GetSpace())); dir != 0 {
+			_, _, group := js.removable(t, dir, cookie, 1)
 			dirs = append(dirs, dir, group)
 		}
 	}
 	for _, dir := range dirs {
-		if _, o := s.holder(0, dir); o != nil {
+		if js.grants.isDelegated(0, dir) {
 			return dir
 		}
 	}
@@ -129,36 +135,36 @@ func (t *Tx) hasDir(parent *Inode, x *metapb.Job) bool {
 	return parent != nil && t.findEntry(parent.Inode, []byte(x.GetName())).ent.inode == rfs.InodeID(x.GetInode())
 }
 
-func (s *Machine) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
+func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	if err := attr.CheckJobName(op.GetName()); err != nil {
 		return metapb.Refuse(wire.StatusInvalid, "%v", err)
 	}
 	parent := t.jobsDir()
-	if x := s.jobs.find(op.GetName()); x != nil {
+	if x := js.find(op.GetName()); x != nil {
 		switch {
 		case !t.hasDir(parent, x):
-			s.dropJob(t, x)
+			js.dropJob(t, x)
 		case x.GetUid() != op.GetUid() || x.GetGid() != op.GetGid():
 			return metapb.Refuse(wire.StatusExist, "job %s has a space, which belongs to %d:%d: end that first (rfs job end %s)", x.GetName(), x.GetUid(), x.GetGid(), x.GetName())
 		default:
-			return &metapb.Response{Jobs: []*metapb.Job{s.jobInfo(x)}}
+			return js.answer(x)
 		}
 	}
 	if op.GetBytes() < 0 || op.GetFiles() < 0 {
-		return metapb.Refuse(wire.StatusInvalid, "a quota of %d bytes and %d files: want 0 (no limit) or more", op.GetBytes(), op.GetFiles())
+		return badQuota(op.GetBytes(), op.GetFiles())
 	}
-	pool := s.cmap.PoolByName(op.GetPool())
+	pool := js.cluster.cmap.PoolByName(op.GetPool())
 	if op.GetPool() != "" && pool == nil {
 		return metapb.Refuse(wire.StatusNotFound, "there is no pool %q: `rfs pool ls` lists them", op.GetPool())
 	}
 	if parent == nil {
-		rep := s.mknod(t, 0, &metapb.Mknod{Parent: uint64(rfs.RootInode), Name: []byte(JobsDir), Mode: attr.TypeDir | 0o755}, 0)
+		rep := js.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(rfs.RootInode), Name: []byte(JobsDir), Mode: attr.TypeDir | 0o755}, 0)
 		if rep.GetStatus() != 0 {
 			return rep
 		}
 		parent = t.readNode(rfs.InodeID(rep.GetAttr().GetInode()))
 	}
-	rep := s.mknod(t, 0, &metapb.Mknod{Parent: uint64(parent.Inode), Name: []byte(op.GetName()), Mode: attr.TypeDir | 0o700, Uid: op.GetUid(), Gid: op.GetGid()}, 0)
+	rep := js.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(parent.Inode), Name: []byte(op.GetName()), Mode: attr.TypeDir | 0o700, Uid: op.GetUid(), Gid: op.GetGid()}, 0)
 	switch wire.Status(rep.GetStatus()) {
 	case wire.StatusOK:
 	case wire.StatusExist:
@@ -177,18 +183,18 @@ func (s *Machine) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 		Name: op.GetName(), Label: op.GetName(), Inode: uint64(n.Inode), Uid: n.UID, Gid: n.GID, Pool: uint32(n.Layout.Pool),
 		Made: t.now, Until: op.GetUntil(), Force: op.GetForce(),
 	}
-	s.jobs.names[x.GetName()] = n.Inode
-	s.putJob(t, x)
-	s.putExpiry(t, n, x)
+	js.byName[x.GetName()] = n.Inode
+	js.putJob(t, x)
+	t.putExpiry(n, x)
 	quota := &metapb.SetQuota{Inode: uint64(n.Inode), Limit: &metapb.Amount{Bytes: op.GetBytes(), Files: op.GetFiles()}}
-	if rep := s.setQuota(t, quota); rep.GetStatus() != 0 {
+	if rep := js.accounts.setQuota(t, quota); rep.GetStatus() != 0 {
 		return rep
 	}
-	return &metapb.Response{Jobs: []*metapb.Job{s.jobInfo(x)}}
+	return js.answer(x)
 }
 
 // putExpiry stores a directory, and tells its user when the space ends.
-func (s *Machine) putExpiry(t *Tx, n *Inode, x *metapb.Job) {
+func (t *Tx) putExpiry(n *Inode, x *metapb.Job) {
 	k := keyOf(t.half, kXattr).ino(n.Inode).bytes([]byte(expiresName))
 	if x.GetUntil() == 0 {
 		t.del(k)
@@ -205,35 +211,35 @@ func unknownJob(name string) *metapb.Response {
 	return metapb.Refuse(wire.StatusNotFound, "job %s has no space: `rfs job ls` lists those that there are", name)
 }
 
-func (s *Machine) extendJob(t *Tx, op *metapb.ExtendJob) *metapb.Response {
-	x := s.jobs.find(op.GetName())
+func (js *jobs) extendJob(t *Tx, op *metapb.ExtendJob) *metapb.Response {
+	x := js.find(op.GetName())
 	if x == nil {
 		return unknownJob(op.GetName())
 	}
 	n := t.readNode(rfs.InodeID(x.GetInode()))
 	if n == nil {
-		s.dropJob(t, x)
+		js.dropJob(t, x)
 		return unknownJob(op.GetName())
 	}
 	x = proto.CloneOf(x)
 	x.Until, x.Force = op.GetUntil(), op.GetForce()
-	s.putJob(t, x)
-	s.putExpiry(t, n, x)
-	return &metapb.Response{Jobs: []*metapb.Job{s.jobInfo(x)}}
+	js.putJob(t, x)
+	t.putExpiry(n, x)
+	return js.answer(x)
 }
 
 // endJob ends a space. A command that the leader gives for a space whose time is over looks again whether it is.
-func (s *Machine) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
-	x := s.jobs.find(op.GetName())
+func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
+	x := js.find(op.GetName())
 	if op.GetExpired() != 0 {
-		x = s.jobs.spaces[rfs.InodeID(op.GetExpired())]
-		if x == nil || !s.isOver(x, t.now) {
+		x = js.spaces[rfs.InodeID(op.GetExpired())]
+		if x == nil || !js.isOver(x, t.now) {
 			return &metapb.Response{}
 		}
 	}
 	parent := t.jobsDir()
 	if x != nil && !t.hasDir(parent, x) {
-		s.dropJob(t, x)
+		js.dropJob(t, x)
 		x = nil
 	}
 	switch {
@@ -246,27 +252,27 @@ func (s *Machine) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 	n, p := t.readNode(rfs.InodeID(x.GetInode())), t.findEntry(parent.Inode, []byte(x.GetName()))
 	if op.GetUntil() > 0 {
 		name, free := t.keptName(parent.Inode, x.GetLabel())
-		if free.cookie == 0 && free.held == 0 {
+		if free.isFull() {
 			return metapb.Refuse(wire.StatusNoSpace, "%d spaces of job %s are kept already: end one (rfs job ls)", maxKept, x.GetLabel())
 		}
 		t.putEntry(parent.Inode, free, []byte(name), n)
 		t.delEntry(parent.Inode, p)
 		t.touchDir(parent, 0)
-		delete(s.jobs.names, old.GetName())
-		s.jobs.names[name] = n.Inode
+		delete(js.byName, old.GetName())
+		js.byName[name] = n.Inode
 		x.Name, x.Kept, x.Until, x.Force = name, true, op.GetUntil(), false
-		s.putJob(t, x)
-		s.putExpiry(t, n, x)
-		return &metapb.Response{Jobs: []*metapb.Job{s.jobInfo(x)}}
+		js.putJob(t, x)
+		t.putExpiry(n, x)
+		return js.answer(x)
 	}
 	t.delEntry(parent.Inode, p)
 	parent.Nlink--
 	t.touchDir(parent, -1)
-	delete(s.jobs.names, old.GetName())
+	delete(js.byName, old.GetName())
 	x.Ended = true
-	s.putJob(t, x)
-	s.detach(t, n.Inode, n)
-	return &metapb.Response{Jobs: []*metapb.Job{s.jobInfo(x)}}
+	js.putJob(t, x)
+	js.detach(t, n.Inode, n)
+	return js.answer(x)
 }
 
 // keptName returns a name for a space that is kept, and the place for it. Names of jobs have no "~".
@@ -281,50 +287,50 @@ func (t *Tx) keptName(parent rfs.InodeID, label string) (string, place) {
 }
 
 // detach takes the last link of a directory, whose names RemoveFiles then removes.
-func (s *Machine) detach(t *Tx, space rfs.InodeID, n *Inode) {
+func (js *jobs) detach(t *Tx, space rfs.InodeID, n *Inode) {
 	n.Nlink, n.Parent, n.Mode, n.Ctime = 0, 0, attr.TypeDir, t.now
 	t.putNode(n)
 	t.set(keyOf(t.half, kRemoved).ino(space).ino(n.Inode), binary.BigEndian.AppendUint64(nil, 0))
-	s.jobs.from[space] = min(s.jobs.from[space], n.Inode)
+	js.from[space] = min(js.from[space], n.Inode)
 	t.effects.Queued = true
 }
 
 // removedDir returns a directory of an ended space whose names are being removed, and the cookie up to which that is done.
-func (s *Machine) removedDir(t *Tx, space rfs.InodeID) (dir rfs.InodeID, cookie uint64) {
-	from := keyOf(t.half, kRemoved).ino(space).ino(s.jobs.from[space])
+func (js *jobs) removedDir(t *Tx, space rfs.InodeID) (dir rfs.InodeID, cookie uint64) {
+	from := keyOf(t.half, kRemoved).ino(space).ino(js.from[space])
 	err := t.scan(keyOf(t.half, kRemoved).ino(space), from, func(k, v []byte) (bool, error) {
-		dir, cookie = rfs.InodeID(binary.BigEndian.Uint64(k[8:])), binary.BigEndian.Uint64(v)
+		dir, cookie = inoAt(k[8:]), binary.BigEndian.Uint64(v)
 		return false, nil
 	})
 	t.fail(err)
-	s.jobs.from[space] = dir
+	js.from[space] = dir
 	return dir, cookie
 }
 
 // removeFiles removes names of an ended space. The answer has Eof when none is left.
-func (s *Machine) removeFiles(t *Tx, op *metapb.RemoveFiles) *metapb.Response {
+func (js *jobs) removeFiles(t *Tx, op *metapb.RemoveFiles) *metapb.Response {
 	space := rfs.InodeID(op.GetSpace())
-	x := proto.CloneOf(s.jobs.spaces[space])
+	x := proto.CloneOf(js.spaces[space])
 	if !x.GetEnded() {
 		return &metapb.Response{Eof: true}
 	}
 	for room := removeStep; room > 0; {
-		dir, cookie := s.removedDir(t, space)
+		dir, cookie := js.removedDir(t, space)
 		if dir == 0 {
-			s.dropJob(t, x)
+			js.dropJob(t, x)
 			return &metapb.Response{Eof: true}
 		}
-		if _, o := s.holder(0, dir); o != nil {
+		if js.grants.isDelegated(0, dir) {
 			break // the next command has it given back first
 		}
-		found, more, group := s.removable(t, dir, cookie, room)
-		s.removeNames(t, space, dir, cookie, found, more)
+		found, more, group := js.removable(t, dir, cookie, room)
+		js.removeNames(t, space, dir, cookie, found, more)
 		x.Removed += uint64(len(found))
 		if room -= len(found) + 1; group != 0 {
 			break // the next command has that given back first
 		}
 	}
-	s.putJob(t, x)
+	js.putJob(t, x)
 	return &metapb.Response{}
 }
 
@@ -336,37 +342,35 @@ type doomed struct {
 
 // removable returns up to most entries of a directory from a cookie on, and whether more follow. It stops at a file whose link group a session has,
 // and returns that group.
-func (s *Machine) removable(t *Tx, dir rfs.InodeID, cookie uint64, most int) (found []doomed, more bool, group rfs.InodeID) {
-	prefix := keyOf(t.half, kEntry).ino(dir)
+func (js *jobs) removable(t *Tx, dir rfs.InodeID, cookie uint64, most int) (found []doomed, more bool, group rfs.InodeID) {
 	// The scan begins after the tombstones of earlier steps.
-	t.fail(t.scan(prefix, keyOf(t.half, kEntry).ino(dir).u64(cookie), func(k, v []byte) (bool, error) {
+	t.fail(t.entries(dir, cookie, func(at uint64, e dirent) (bool, error) {
 		if more = len(found) == most; more {
 			return false, nil
 		}
-		e, err := decodeDirent(v)
-		if group = s.heldGroup(t, 0, e.inode); group == 0 {
-			found = append(found, doomed{binary.BigEndian.Uint64(k[8:]), e.inode})
+		if group = js.grants.heldGroup(t, 0, e.inode); group == 0 {
+			found = append(found, doomed{at, e.inode})
 		}
 		more = group != 0
-		return !more, err
+		return !more, nil
 	}))
 	return found, more, group
 }
 
 // removeNames removes entries from a directory, and the directory unless it has more.
-func (s *Machine) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found []doomed, more bool) {
+func (js *jobs) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found []doomed, more bool) {
 	d, left := t.readNode(dir), int64(0)
 	for _, e := range found {
-		t.del(keyOf(t.half, kEntry).ino(dir).u64(e.cookie))
+		t.del(t.entryKey(dir, e.cookie))
 		cookie = e.cookie
 		if e.inode == 0 {
-			continue // a place that was held
+			continue // a placeholder
 		}
 		left++
 		if n := t.readNode(e.inode); n != nil && n.IsDir() {
-			s.detach(t, space, n)
+			js.detach(t, space, n)
 		} else if n != nil {
-			s.dropLink(t, n)
+			js.names.dropLink(t, n)
 		}
 	}
 	key := keyOf(t.half, kRemoved).ino(space).ino(dir)
@@ -377,36 +381,36 @@ func (s *Machine) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, foun
 	}
 	t.del(key)
 	if d != nil {
-		s.dropNode(t, d)
+		js.names.dropNode(t, d)
 	}
 }
 
-// mountJob notes that a session uses the space of a job.
-func (s *Machine) mountJob(t *Tx, id rfs.SessionID, x *metapb.Job) {
+// mount notes that a session uses the space of a job.
+func (js *jobs) mount(t *Tx, id rfs.SessionID, x *metapb.Job) {
 	m := jobMount{rfs.InodeID(x.GetInode()), x.GetLabel()}
-	s.jobs.mounts[id] = m
+	js.mounts[id] = m
 	e := codec.NewEncoder(8 + len(m.label))
 	e.U64(uint64(m.space))
 	t.set(keyOf(t.half, kMount).u32(uint32(id)), append(e, m.label...))
 }
 
-func (s *Machine) unmountJob(t *Tx, id rfs.SessionID) {
-	if _, ok := s.jobs.mounts[id]; ok {
-		delete(s.jobs.mounts, id)
+func (js *jobs) unmount(t *Tx, id rfs.SessionID) {
+	if _, ok := js.mounts[id]; ok {
+		delete(js.mounts, id)
 		t.del(keyOf(t.half, kMount).u32(uint32(id)))
 	}
 }
 
-func (s *Machine) loadMount(k, v []byte) error {
+func (js *jobs) loadMount(k, v []byte) error {
 	d := codec.NewDecoder(v)
 	m := jobMount{space: rfs.InodeID(d.U64())}
 	m.label = string(d.Rest())
-	s.jobs.mounts[rfs.SessionID(binary.BigEndian.Uint32(k))] = m
+	js.mounts[sessionAt(k)] = m
 	return d.End("mount of a job's space")
 }
 
-func (s *Machine) mountsOf(space rfs.InodeID) (n uint32) {
-	for _, m := range s.jobs.mounts {
+func (js *jobs) mountsOf(space rfs.InodeID) (n uint32) {
+	for _, m := range js.mounts {
 		if m.space == space {
 			n++
 		}
@@ -415,35 +419,35 @@ func (s *Machine) mountsOf(space rfs.InodeID) (n uint32) {
 }
 
 // isOver reports whether a space ends by itself. One that is mounted waits for its clients, unless it was made with force.
-func (s *Machine) isOver(x *metapb.Job, now int64) bool {
-	return !x.GetEnded() && x.GetUntil() > 0 && x.GetUntil() <= now && (x.GetForce() || s.mountsOf(rfs.InodeID(x.GetInode())) == 0)
+func (js *jobs) isOver(x *metapb.Job, now int64) bool {
+	return !x.GetEnded() && x.GetUntil() > 0 && x.GetUntil() <= now && (x.GetForce() || js.mountsOf(rfs.InodeID(x.GetInode())) == 0)
 }
 
-// jobInfo returns a space as answers have it.
-func (s *Machine) jobInfo(x *metapb.Job) *metapb.Job {
-	return s.describeJob(x, s.mountsOf(rfs.InodeID(x.GetInode())))
+// answer returns the answer to a command on a space.
+func (js *jobs) answer(x *metapb.Job) *metapb.Response {
+	return &metapb.Response{Jobs: []*metapb.Job{js.describeJob(x, js.mountsOf(rfs.InodeID(x.GetInode())))}}
 }
 
-func (s *Machine) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
+func (js *jobs) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 	x = proto.CloneOf(x)
 	x.Mounts = mounts
-	if a := s.accounts[rfs.InodeID(x.GetInode())]; a != nil {
+	if a := js.accounts.byID[rfs.InodeID(x.GetInode())]; a != nil {
 		x.LimitBytes, x.LimitFiles, x.UsedBytes, x.UsedFiles = a.limit.Bytes, a.limit.Files, a.used.Bytes, a.used.Files
 	}
 	return x
 }
 
 // listJobs returns the spaces of a job, or all, by their names. A directory that an administrator removed or moved is no space any more.
-func (s *Machine) listJobs(op *metapb.ListJobs) *metapb.Response {
-	s.mu.RLock()
-	rep, snap := s.recordedJobs(op), s.db.NewSnapshot()
-	r := reader{snap, s.half, new(cache)}
-	s.mu.RUnlock() // the disk may take its time
+func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
+	js.mu.RLock()
+	rep, snap := js.recordedJobs(op), js.db.NewSnapshot()
+	r := reader{snap, js.half, new(cache)}
+	js.mu.RUnlock() // the disk may take its time
 	defer snap.Close()
 	parent, err := r.find(rfs.RootInode, []byte(JobsDir))
-	s.mu.RLock()
-	hidden := s.isHidden(0, parent.ent.inode)
-	s.mu.RUnlock()
+	js.mu.RLock()
+	hidden := js.grants.isHidden(0, parent.ent.inode)
+	js.mu.RUnlock()
 	if hidden {
 		return &metapb.Response{Delegated: uint64(parent.ent.inode)}
 	}
@@ -462,15 +466,15 @@ func (s *Machine) listJobs(op *metapb.ListJobs) *metapb.Response {
 }
 
 // recordedJobs returns the records of the spaces that op asks for. mu is held.
-func (s *Machine) recordedJobs(op *metapb.ListJobs) *metapb.Response {
+func (js *jobs) recordedJobs(op *metapb.ListJobs) *metapb.Response {
 	mounts := map[rfs.InodeID]uint32{}
-	for _, m := range s.jobs.mounts {
+	for _, m := range js.mounts {
 		mounts[m.space]++
 	}
 	rep := &metapb.Response{}
-	for x := range maps.Values(s.jobs.spaces) {
+	for x := range maps.Values(js.spaces) {
 		if op.GetName() == "" || op.GetName() == x.GetName() || op.GetName() == x.GetLabel() {
-			rep.Jobs = append(rep.Jobs, s.describeJob(x, mounts[rfs.InodeID(x.GetInode())]))
+			rep.Jobs = append(rep.Jobs, js.describeJob(x, mounts[rfs.InodeID(x.GetInode())]))
 		}
 	}
 	slices.SortFunc(rep.Jobs, func(a, b *metapb.Job) int {
@@ -480,14 +484,14 @@ func (s *Machine) recordedJobs(op *metapb.ListJobs) *metapb.Response {
 }
 
 // DueJobs returns the spaces whose time is over at a time, in ns since 1970, and those whose files are to be removed.
-func (s *Machine) DueJobs(now int64) (over, removed []rfs.InodeID) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for ino, x := range s.jobs.spaces {
+func (js *jobs) DueJobs(now int64) (over, removed []rfs.InodeID) {
+	js.mu.RLock()
+	defer js.mu.RUnlock()
+	for ino, x := range js.spaces {
 		switch {
 		case x.GetEnded():
 			removed = append(removed, ino)
-		case s.isOver(x, now):
+		case js.isOver(x, now):
 			over = append(over, ino)
 		}
 	}
@@ -502,11 +506,11 @@ const (
 )
 
 // EndingJobs returns the spaces that end within a day of now, in ns since 1970, the first ones first. Spaces that were kept after their job are not among them.
-func (s *Machine) EndingJobs(now int64) (out []*metapb.Job) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
+func (js *jobs) EndingJobs(now int64) (out []*metapb.Job) {
+	js.mu.RLock()
+	defer js.mu.RUnlock()
 	var soon []*metapb.Job
-	for _, x := range s.jobs.spaces {
+	for _, x := range js.spaces {
 		if until := x.GetUntil(); until > 0 && until-now <= int64(endsSoon) && until-x.GetMade() > int64(endsSoon) && !x.GetKept() && !x.GetEnded() {
 			soon = append(soon, x)
 		}
@@ -515,24 +519,24 @@ func (s *Machine) EndingJobs(now int64) (out []*metapb.Job) {
 		return cmp.Or(cmp.Compare(a.GetUntil(), b.GetUntil()), cmp.Compare(a.GetName(), b.GetName()))
 	})
 	for _, x := range soon[:min(len(soon), maxEnding)] {
-		out = append(out, s.jobInfo(x))
+		out = append(out, js.answer(x).GetJobs()...)
 	}
 	return out
 }
 
 // JobOf returns the job for which a session works, or "".
-func (s *Machine) JobOf(id rfs.SessionID) string {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.jobs.mounts[id].label
+func (js *jobs) JobOf(id rfs.SessionID) string {
+	js.mu.RLock()
+	defer js.mu.RUnlock()
+	return js.mounts[id].label
 }
 
 // JobClients returns how many sessions work for each job. Those that work for none count for "".
-func (s *Machine) JobClients() map[string]int {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	n := map[string]int{"": len(s.sessions) - len(s.jobs.mounts)}
-	for _, m := range s.jobs.mounts {
+func (js *jobs) JobClients() map[string]int {
+	js.mu.RLock()
+	defer js.mu.RUnlock()
+	n := map[string]int{"": len(js.sessions.live) - len(js.mounts)}
+	for _, m := range js.mounts {
 		n[m.label]++
 	}
 	return n

@@ -179,7 +179,7 @@ func TestRemoveFilesOfRandomTrees(t *testing.T) {
 		m := newMachine(t).pool()
 		m.want(m.do(0, mkdirIn(1, "other")), wire.StatusOK)
 		other := m.lookup(1, "other").GetAttr().GetInode()
-		session, before := m.session(), m.s.counters.Inodes
+		session, before := m.session(), m.s.cluster.counters.Inodes
 		x := m.want(m.do(0, createJob("1", 5, 0)), wire.StatusOK).GetJobs()[0]
 		outside := r.IntN(2) == 0
 		if outside { // without a quota, files may have names outside
@@ -214,7 +214,7 @@ func TestRemoveFilesOfRandomTrees(t *testing.T) {
 		m.want(m.do(session, createIn(x.GetInode(), "late", 0)), wire.StatusNotFound)
 		m.want(m.do(0, &metapb.Command{Op: &metapb.Command_RemoveFiles{RemoveFiles: &metapb.RemoveFiles{Space: x.GetInode()}}}), wire.StatusOK)
 		m.check()
-		metatest.OK(t, m.s.load())
+		metatest.OK(t, m.s.OpenHalf(HalfA))
 		if steps := m.removeAll(); steps < 2 {
 			t.Errorf("%d commands remove all", steps)
 		}
@@ -226,7 +226,7 @@ func TestRemoveFilesOfRandomTrees(t *testing.T) {
 		for name := range maps.Keys(linked) {
 			inodes[m.want(m.lookup(other, name), wire.StatusOK).GetAttr().GetInode()] = true
 		}
-		if got, want := m.s.counters.Inodes, before+1+uint64(len(inodes)); got != want {
+		if got, want := m.s.cluster.counters.Inodes, before+1+uint64(len(inodes)); got != want {
 			t.Errorf("%d inodes are left, want %d", got, want)
 		}
 		for _, kind := range []byte{kJob, kRemoved, kMount, kAccount, kUncounted} {

@@ -31,6 +31,9 @@ const (
 	kRemoved   = 'z'
 	kAccount   = 'u'
 	kUncounted = 'w'
+	kReserved  = 'g'
+	kCut       = 'h'
+	kOwners    = 'U'
 	kMap       = 'M'
 	kCounter   = 'C'
 	kApplied   = 'F'
@@ -59,6 +62,10 @@ func (k key) tag(t rfs.Tag) key {
 	return k.u64(t.HLC).u32(uint32(t.Session)).u32(t.Seq)
 }
 
+// inoAt and sessionAt read the first field of a key's rest.
+func inoAt(k []byte) rfs.InodeID       { return rfs.InodeID(binary.BigEndian.Uint64(k)) }
+func sessionAt(k []byte) rfs.SessionID { return rfs.SessionID(binary.BigEndian.Uint32(k)) }
+
 // after returns the first key that does not have the prefix k.
 func (k key) after() key {
 	end := append(key(nil), k...)
@@ -71,7 +78,7 @@ func (k key) after() key {
 }
 
 // The cookie of an entry is 0 1 | hash of the name 55 | number 8. Names of one hash are numbered from 0. While a higher
-// number is in use, the place of a removed entry is held, so that a lookup may stop at the first free place.
+// number is in use, a removed entry leaves a placeholder, so that a lookup may stop at the first free place.
 //
 // The hash is cut from SHA-256, so that nobody can choose 256 names of one hash.
 const (

@@ -14,6 +14,9 @@ import (
 //
 // Lapses are in memory only, and Apply never reads them. A replica that has restarted, or forgotten a lapse, vouches for nothing.
 type lapses struct {
+	*store
+	sessions *sessions
+
 	of    map[rfs.InodeID][]*lapse
 	order []*lapse // oldest first
 }
@@ -34,32 +37,12 @@ const (
 	watchTime = time.Hour
 )
 
-// noteLapses begins the lapses of a session that is about to end.
-func (s *Machine) noteLapses(t *Tx, id rfs.SessionID, l *session) {
-	add := func(ino rfs.InodeID, locked bool) {
-		x := &lapse{file: ino, session: id, nonce: l.nonce, at: t.now, locked: locked, spared: attr.AllUses}
-		for other, o := range s.opens[ino] {
-			if other != id && o.writers > 0 && !o.idle {
-				x.spared &^= attr.UseWrite
-				break
-			}
-		}
-		s.lapses.add(x)
-	}
-	for ino := range l.locks {
-		add(ino, true)
-	}
-	for ino := range l.opens {
-		if _, locked := l.locks[ino]; !locked && s.opens[ino][id].writers > 0 {
-			add(ino, false)
-		}
-	}
+func (ls *lapses) load(reader) error {
+	ls.of, ls.order = map[rfs.InodeID][]*lapse{}, nil
+	return nil
 }
 
 func (ls *lapses) add(x *lapse) {
-	if ls.of == nil {
-		ls.of = map[rfs.InodeID][]*lapse{}
-	}
 	ls.of[x.file], ls.order = append(ls.of[x.file], x), append(ls.order, x)
 	if len(ls.order) <= maxLapses {
 		return
@@ -72,59 +55,51 @@ func (ls *lapses) add(x *lapse) {
 }
 
 // noteUse notes that a session uses a file.
-func (s *Machine) noteUse(id rfs.SessionID, ino rfs.InodeID, use attr.Uses) {
-	for _, x := range s.lapses.of[ino] {
-		if l := s.sessions[id]; l != nil && l.nonce != x.nonce {
+func (ls *lapses) noteUse(id rfs.SessionID, ino rfs.InodeID, use attr.Uses) {
+	for _, x := range ls.of[ino] {
+		if l := ls.sessions.live[id]; l != nil && l.nonce != x.nonce {
 			x.spared &^= use
 		}
 	}
 }
 
 // noteLocks is noteUse for all who hold locks of a file. A session that answers for them itself may take any.
-func (s *Machine) noteLocks(ino rfs.InodeID, lt *lockTable) {
-	if len(s.lapses.of[ino]) == 0 {
+func (ls *lapses) noteLocks(ino rfs.InodeID, lt *lockTable) {
+	if len(ls.of[ino]) == 0 {
 		return
 	}
 	// Two holders stand for all: one of them is another client than that of a lapse.
 	holders := map[attr.Uses][]rfs.SessionID{attr.UseWriteLock: {lt.home}}
-	note := func(id rfs.SessionID, of attr.LockType) {
-		use := attr.UseReadLock
-		if of == attr.WriteLock {
+	for l := range lt.granted {
+		use, id := attr.UseReadLock, l.Who.Session
+		if l.Type == attr.WriteLock {
 			use = attr.UseWriteLock
 		}
-		if ids := holders[use]; len(ids) < 3 && s.sessions[id] != nil && !slices.Contains(ids, id) {
+		if ids := holders[use]; len(ids) < 3 && ls.sessions.live[id] != nil && !slices.Contains(ids, id) {
 			holders[use] = append(ids, id)
-		}
-	}
-	for i := range lt.held {
-		note(lt.held[i].Who.Session, lt.held[i].Type)
-	}
-	for _, w := range lt.waits {
-		if w.granted {
-			note(w.want.Who.Session, w.want.Type)
 		}
 	}
 	for use, ids := range holders {
 		for _, id := range ids {
-			s.noteUse(id, ino, use)
+			ls.noteUse(id, ino, use)
 		}
 	}
 }
 
 // WatchesLocks reports whether another client than that of nonce may come back for its locks of a file. The leader then keeps
 // the file's locks at the service, where it sees which are taken.
-func (s *Machine) WatchesLocks(ino rfs.InodeID, nonce uint64, now time.Time) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return slices.ContainsFunc(s.lapses.of[ino], func(x *lapse) bool {
+func (ls *lapses) WatchesLocks(ino rfs.InodeID, nonce uint64, now time.Time) bool {
+	ls.mu.RLock()
+	defer ls.mu.RUnlock()
+	return slices.ContainsFunc(ls.of[ino], func(x *lapse) bool {
 		return x.locked && x.nonce != nonce && x.spared&attr.UseWriteLock != 0 && now.Sub(time.Unix(0, x.at)) < watchTime
 	})
 }
 
-func (s *Machine) untouched(op *metapb.Untouched) *metapb.Response {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, x := range s.lapses.of[rfs.InodeID(op.GetInode())] {
+func (ls *lapses) untouched(op *metapb.Untouched) *metapb.Response {
+	ls.mu.RLock()
+	defer ls.mu.RUnlock()
+	for _, x := range ls.of[rfs.InodeID(op.GetInode())] {
 		if x.session == rfs.SessionID(op.GetSession()) {
 			return &metapb.Response{Untouched: uint32(x.spared)}
 		}

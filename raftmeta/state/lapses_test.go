@@ -45,7 +45,7 @@ func TestLapses(t *testing.T) {
 			mode := map[string]attr.OpenMode{"read": attr.OpenRead, "write": attr.OpenWrite}[what]
 			switch {
 			case step == "restart":
-				if err := f.s.load(); err != nil {
+				if err := f.s.OpenHalf(HalfA); err != nil {
 					t.Fatal(err)
 				}
 			case what == "":

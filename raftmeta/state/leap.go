@@ -20,13 +20,13 @@ const (
 // next lost inode numbers, so that the cleaner deletes bytes written under them. clock is the current time.
 func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	t.index = index
-	c := &s.counters
+	c := &s.cluster.counters
 	for n := uint64(0); n < lost; n += attr.MaxNumbers { // the cleaner takes such a piece at a time
-		s.purgeUnknown(t, attr.InodeRange{Next: c.NextInode + n, End: c.NextInode + n + attr.MaxNumbers})
+		s.queue.addUnknown(t, attr.InodeRange{Next: c.NextInode + n, End: c.NextInode + n + attr.MaxNumbers})
 	}
 	c.NextInode += numberLeap
 	c.NextSession += sessionLeap
 	c.NextMember += MemberLeap
-	c.Clock = max(c.Clock, clock)
-	s.putMap(t, placement.Recovered(s.cmap))
+	s.cluster.seeClock(clock)
+	s.queue.followMap(t, s.cluster.setMap(t, placement.Recovered(s.cluster.cmap)))
 }

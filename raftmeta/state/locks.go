@@ -1,21 +1,17 @@
 package state
 
 import (
-	"encoding/binary"
 	"slices"
-
-	"google.golang.org/protobuf/proto"
 
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/codec"
 	"rfs/raftmeta/locks"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
 
-// Locks of files. flock's locks and POSIX locks do not exclude each other.
+// fileLocks owns the locks of files. flock's locks and POSIX locks do not exclude each other.
 //
 // The locks of one owner on a file are in layers. The bottom layer has the confirmed locks. Above it lie the claims, in
 // the order in which they were granted: locks of which the service does not know yet whether their session has heard of
@@ -32,113 +28,49 @@ import (
 // A session that alone uses a file may answer for its locks itself, as for the names of a delegated directory: the locks are
 // at home with it, and the table here is empty. A command or a query of another session about these locks is not
 // carried out: its answer is Response.Delegated. The leader then recalls the locks, and tries again.
+type fileLocks struct {
+	*store
+	cluster  *cluster
+	sessions *sessions
+	lapses   *lapses
+	grants   *grants
 
-// RequestID is the nonce and the sequence number of a command.
-type RequestID struct{ Nonce, Seq uint64 }
-
-// wait is a request for a lock. It waits or, once it is granted, is a claim.
-type wait struct {
-	key     RequestID
-	want    locks.Lock
-	granted bool
-	atOnce  bool         // granted by its command, whose answer is not acknowledged yet
-	spans   []locks.Span // of a claim: the parts that later requests of the owner have not replaced
+	tables map[rfs.InodeID]*lockTable
+	waits  map[RequestID]rfs.InodeID // where each wait is
 }
 
-// lockTable has the locks of one file.
-type lockTable struct {
-	held  []locks.Lock // confirmed: sorted; those of one owner neither overlap nor touch
-	waits []*wait
-	home  rfs.SessionID // answers for the locks itself; 0: none does, else there are no held and no waits
-	since uint64        // Raft index from which on it does
+func (fl *fileLocks) load(r reader) error {
+	fl.tables, fl.waits = map[rfs.InodeID]*lockTable{}, map[RequestID]rfs.InodeID{}
+	return r.loadAll(loader{kLocks, fl.loadLocks})
 }
 
-func (lt *lockTable) empty() bool { return len(lt.held)+len(lt.waits) == 0 && lt.home == 0 }
-
-// blockers calls f with each lock that keeps l from being granted, until f returns false.
-func (lt *lockTable) blockers(l *locks.Lock, f func(*locks.Lock) bool) {
-	for i := range lt.held {
-		if lt.held[i].Excludes(l) && !f(&lt.held[i]) {
-			return
+func (fl *fileLocks) loadLocks(k, v []byte) error {
+	ino := inoAt(k)
+	lt, err := decodeLocks(v)
+	if err != nil {
+		return err
+	}
+	fl.tables[ino] = lt
+	for _, id := range lt.sessions() {
+		if l := fl.sessions.orLeftover(id); l != nil {
+			l.addLocked(ino)
 		}
 	}
 	for _, w := range lt.waits {
-		if !w.granted {
-			continue
-		}
-		for _, s := range w.spans {
-			c := w.want
-			if c.Span = s; c.Excludes(l) && !f(&c) {
-				return
-			}
-		}
+		fl.waits[w.key] = ino
 	}
+	return nil
 }
 
-func (lt *lockTable) blocked(l *locks.Lock) bool {
-	found := false
-	lt.blockers(l, func(*locks.Lock) bool { found = true; return false })
-	return found
-}
-
-// put sets the confirmed lock of l's span for its owner (none, if l unlocks). It takes the span out of the owner's
-// claims that lie below l: all of them or, if l is a claim that is confirmed, those before it.
-func (lt *lockTable) put(l locks.Lock, of *wait) {
-	for _, w := range lt.waits {
-		if w == of {
-			break
-		}
-		if w.granted && w.want.Same(&l) {
-			var left []locks.Span
-			for _, s := range w.spans {
-				left = append(left, s.Minus(l.Span)...)
-			}
-			w.spans = left
-		}
+func (fl *fileLocks) table(ino rfs.InodeID) *lockTable {
+	if fl.tables[ino] == nil {
+		fl.tables[ino] = &lockTable{}
 	}
-	lt.held = locks.Set(lt.held, l)
-}
-
-// end ends a wait or a claim. A claim is confirmed or withdrawn.
-func (lt *lockTable) end(w *wait, confirmed bool) {
-	if w.granted && confirmed {
-		for _, s := range w.spans {
-			l := w.want
-			l.Span = s
-			lt.put(l, w)
-		}
-	}
-	lt.waits = slices.DeleteFunc(lt.waits, func(x *wait) bool { return x == w })
-}
-
-// downgrades reports whether l turns a write lock of its owner into a read lock. Such a lock is confirmed at once,
-// because others may wait for it. With claims, a write lock that is not confirmed yet counts, too.
-func (lt *lockTable) downgrades(l *locks.Lock, claims bool) bool {
-	replaces := func(h locks.Lock) bool { return h.Same(l) && h.Type == attr.WriteLock && h.Overlaps(l.Span) }
-	return l.Type == attr.ReadLock && (slices.ContainsFunc(lt.held, replaces) ||
-		claims && slices.ContainsFunc(lt.waits, func(w *wait) bool { return w.granted && replaces(w.want) }))
-}
-
-// grant grants the waiting requests that nothing blocks, first come first served, and returns them.
-func (lt *lockTable) grant() (granted []RequestID) {
-	for _, w := range lt.waits {
-		if !w.granted && !lt.blocked(&w.want) {
-			w.granted, w.spans = true, []locks.Span{w.want.Span}
-			granted = append(granted, w.key)
-		}
-	}
-	return granted
-}
-
-func (s *Machine) table(ino rfs.InodeID) *lockTable {
-	if s.locks[ino] == nil {
-		s.locks[ino] = &lockTable{}
-	}
-	return s.locks[ino]
+	return fl.tables[ino]
 }
 
 // lock grants, refuses or queues a lock.
-func (s *Machine) lock(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Lock) *metapb.Response {
+func (fl *fileLocks) lock(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Lock) *metapb.Response {
 	ino := rfs.InodeID(op.GetInode())
 	l, ok := locks.FromPB(id, op.GetSpec())
 	if !ok || id == 0 {
@@ -147,13 +79,13 @@ func (s *Machine) lock(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Lock) *m
 	if t.readNode(ino) == nil {
 		return metapb.Refused(wire.StatusStale)
 	}
-	s.unlockLeftovers(t, ino)
-	lt := s.table(ino)
+	fl.unlockLeftovers(t, ino)
+	lt := fl.table(ino)
 	if lt.home == id {
 		return metapb.Refuse(wire.StatusInvalid, "session %d answers for the locks of %v itself", id, ino)
 	}
-	if op.GetHome() && s.cmap.Has(placement.Version2) && s.alone(ino, id, lt) {
-		return &metapb.Response{Home: s.sendHome(t, id, ino, lt)}
+	if op.GetHome() && fl.cluster.has(placement.Version2) && fl.alone(ino, id, lt) {
+		return &metapb.Response{Home: fl.sendHome(t, id, ino, lt)}
 	}
 	rep := &metapb.Response{}
 	switch {
@@ -164,16 +96,16 @@ func (s *Machine) lock(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Lock) *m
 		if l.Flock { // a change of type releases the old lock first, as on Linux
 			lt.put(locks.Lock{Span: l.Span, Who: l.Who, Flock: true, Type: attr.Unlock}, nil)
 		}
-		rep = s.request(t, lt, &wait{key: k, want: l}, ino, op.GetWait())
+		rep = fl.request(t, lt, &wait{key: k, want: l}, ino, op.GetWait())
 	}
-	s.indexLocks(t, id, ino, lt)
-	s.storeLocks(t, ino, lt)
+	fl.note(t, id, ino, lt)
+	fl.put(t, ino, lt)
 	return rep
 }
 
 // alone reports whether no other session uses the file, or its locks.
-func (s *Machine) alone(ino rfs.InodeID, id rfs.SessionID, lt *lockTable) bool {
-	for other, o := range s.opens[ino] {
+func (fl *fileLocks) alone(ino rfs.InodeID, id rfs.SessionID, lt *lockTable) bool {
+	for other, o := range fl.grants.opens[ino] {
 		if other != id && !o.idle {
 			return false
 		}
@@ -184,26 +116,25 @@ func (s *Machine) alone(ino rfs.InodeID, id rfs.SessionID, lt *lockTable) bool {
 
 // sendHome has a session answer for the locks of a file, and returns those that it holds. The session has no request
 // under way, and so has heard of all claims.
-func (s *Machine) sendHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockTable) *metapb.HeldLocks {
+func (fl *fileLocks) sendHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockTable) *metapb.HeldLocks {
 	for len(lt.waits) > 0 {
 		w := lt.waits[0]
 		lt.end(w, true)
-		delete(s.waits, w.key)
-		t.effects.Waits = append(t.effects.Waits, w.key)
+		fl.dropWait(t, w.key)
 	}
 	rep := &metapb.HeldLocks{}
 	for i := range lt.held {
 		rep.Held = append(rep.Held, attr.LockToPB(lt.held[i].Spec()))
 	}
 	*lt = lockTable{home: id, since: t.index}
-	s.indexLocks(t, id, ino, lt)
-	s.storeLocks(t, ino, lt)
+	fl.note(t, id, ino, lt)
+	fl.put(t, ino, lt)
 	return rep
 }
 
 // fromHome takes over the locks of a file from the session that answered for them.
-func (s *Machine) fromHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, op *metapb.HeldLocks) {
-	lt := s.locks[ino]
+func (fl *fileLocks) fromHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, op *metapb.HeldLocks) {
+	lt := fl.tables[ino]
 	if lt == nil || lt.home != id || id == 0 {
 		return
 	}
@@ -213,45 +144,45 @@ func (s *Machine) fromHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, op *metapb.
 			lt.held = locks.Set(lt.held, l)
 		}
 	}
-	s.indexLocks(t, id, ino, lt)
-	s.storeLocks(t, ino, lt)
+	fl.note(t, id, ino, lt)
+	fl.put(t, ino, lt)
 	t.effects.Opens = append(t.effects.Opens, ino)
 }
 
 // lockHome returns the session other than id that answers for the locks of a file, and since when; 0: there is none.
-func (s *Machine) lockHome(id rfs.SessionID, ino rfs.InodeID) (home rfs.SessionID, since uint64) {
-	if lt := s.locks[ino]; lt != nil && lt.home != id && s.sessions[lt.home] != nil {
+func (fl *fileLocks) lockHome(id rfs.SessionID, ino rfs.InodeID) (home rfs.SessionID, since uint64) {
+	if lt := fl.tables[ino]; lt != nil && lt.home != id && fl.sessions.live[lt.home] != nil {
 		return lt.home, lt.since
 	}
 	return 0, 0
 }
 
 // request grants w, or queues it if it may wait.
-func (s *Machine) request(t *Tx, lt *lockTable, w *wait, ino rfs.InodeID, mayWait bool) *metapb.Response {
+func (fl *fileLocks) request(t *Tx, lt *lockTable, w *wait, ino rfs.InodeID, mayWait bool) *metapb.Response {
 	rep := &metapb.Response{}
 	switch {
-	case !lt.blocked(&w.want) && (!mayWait || lt.downgrades(&w.want, s.cmap.Has(placement.Version3))):
+	case !lt.blocked(&w.want) && (!mayWait || lt.downgrades(&w.want, fl.cluster.has(placement.Version3))):
 		lt.put(w.want, nil)
 		return rep
 	case !lt.blocked(&w.want):
 		w.granted, w.atOnce, w.spans = true, true, []locks.Span{w.want.Span}
 	case !mayWait:
 		return metapb.Refused(wire.StatusWouldBlock)
-	case !w.want.Flock && s.deadlock(lt, &w.want):
+	case !w.want.Flock && fl.deadlock(lt, &w.want):
 		return metapb.Refused(wire.StatusDeadlock)
 	default:
 		rep.Waiting = true
 	}
 	lt.waits = append(lt.waits, w)
-	s.waits[w.key] = ino
+	fl.waits[w.key] = ino
 	return rep
 }
 
 // deadlock reports whether the owner of want would wait for itself.
-func (s *Machine) deadlock(lt *lockTable, want *locks.Lock) bool {
+func (fl *fileLocks) deadlock(lt *lockTable, want *locks.Lock) bool {
 	of := map[locks.Owner][]locks.Wait{}
-	for k, ino := range s.waits {
-		table := s.locksOf(ino)
+	for k, ino := range fl.waits {
+		table := fl.of(ino)
 		for _, w := range table.waits {
 			if w.key == k && !w.granted && !w.want.Flock {
 				of[w.want.Who] = append(of[w.want.Who], locks.Wait{Want: &w.want, At: table.blockers})
@@ -261,67 +192,39 @@ func (s *Machine) deadlock(lt *lockTable, want *locks.Lock) bool {
 	return locks.Circle(locks.Wait{Want: want, At: lt.blockers}, of)
 }
 
-// endRequest carries out the command Settle, which confirms or withdraws a request. A request that is withdrawn before
-// it has arrived gets its answer in advance, and so does nothing when it arrives.
-func (s *Machine) endRequest(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Settle) *metapb.Response {
-	if ino, ok := s.waits[k]; ok {
-		s.endWait(t, ino, k, !op.GetCancel())
-		return &metapb.Response{}
-	}
-	a := s.askers[k.Nonce]
-	if !op.GetCancel() || a == nil || k.Seq < a.low {
-		return &metapb.Response{}
-	}
-	rep := new(metapb.Response)
-	if b := a.results[k.Seq]; b != nil {
-		t.fail(proto.Unmarshal(b, rep))
-	}
-	if rep.GetOpen() != nil && op.GetOpen() != 0 {
-		s.close(t, id, &metapb.Close{Files: []*metapb.CloseOne{{Inode: rep.GetAttr().GetInode(), Mode: op.GetOpen() | uint32(attr.Unwritten)}}})
-	}
-	b := []byte{0x08, byte(wire.StatusCancelled)} // a Response with just the status
-	a.results[k.Seq] = b
-	t.set(keyOf(t.half, kResult).u64(k.Nonce).u64(k.Seq), b)
-	return &metapb.Response{}
-}
-
 // confirmClaim confirms a claim that was granted at once by a command, when the session has acknowledged the answer.
-func (s *Machine) confirmClaim(t *Tx, k RequestID) {
-	ino, ok := s.waits[k]
+func (fl *fileLocks) confirmClaim(t *Tx, k RequestID) {
+	ino, ok := fl.waits[k]
 	if !ok {
 		return
 	}
-	if w := s.locks[ino].find(k); w.atOnce {
-		s.endWait(t, ino, k, true)
+	if w := fl.tables[ino].find(k); w.atOnce {
+		fl.endWait(t, ino, k, true)
 	}
 }
 
-func (lt *lockTable) find(k RequestID) *wait {
-	return lt.waits[slices.IndexFunc(lt.waits, func(w *wait) bool { return w.key == k })]
-}
-
-func (s *Machine) endWait(t *Tx, ino rfs.InodeID, k RequestID, confirmed bool) {
-	s.unlockLeftovers(t, ino)
-	if _, ok := s.waits[k]; !ok {
+func (fl *fileLocks) endWait(t *Tx, ino rfs.InodeID, k RequestID, confirmed bool) {
+	fl.unlockLeftovers(t, ino)
+	if _, ok := fl.waits[k]; !ok {
 		return // it was a leftover's
 	}
-	lt := s.locks[ino]
+	lt := fl.tables[ino]
 	w := lt.find(k)
 	lt.end(w, confirmed)
-	delete(s.waits, k)
-	t.effects.Waits = append(t.effects.Waits, k)
-	s.indexLocks(t, w.want.Who.Session, ino, lt)
-	s.storeLocks(t, ino, lt)
+	fl.dropWait(t, k)
+	fl.note(t, w.want.Who.Session, ino, lt)
+	fl.put(t, ino, lt)
 }
 
-// unlockSession drops all locks and waits of a session on a file.
-func (s *Machine) unlockSession(t *Tx, id rfs.SessionID, ino rfs.InodeID) {
-	s.unlockSessions(t, ino, func(other rfs.SessionID) bool { return other == id })
+// dropWait forgets a request that has left its table, and wakes its asker.
+func (fl *fileLocks) dropWait(t *Tx, k RequestID) {
+	delete(fl.waits, k)
+	t.effects.Waits = append(t.effects.Waits, k)
 }
 
 // unlockSessions drops all locks and waits on a file of the sessions that pick chooses.
-func (s *Machine) unlockSessions(t *Tx, ino rfs.InodeID, pick func(rfs.SessionID) bool) {
-	lt := s.locks[ino]
+func (fl *fileLocks) unlockSessions(t *Tx, ino rfs.InodeID, pick func(rfs.SessionID) bool) {
+	lt := fl.tables[ino]
 	if lt == nil {
 		return
 	}
@@ -335,8 +238,7 @@ func (s *Machine) unlockSessions(t *Tx, ino rfs.InodeID, pick func(rfs.SessionID
 		if !pick(w.want.Who.Session) {
 			return false
 		}
-		delete(s.waits, w.key)
-		t.effects.Waits = append(t.effects.Waits, w.key)
+		fl.dropWait(t, w.key)
 		return true
 	})
 	if len(lt.held)+len(lt.waits) == n {
@@ -344,49 +246,33 @@ func (s *Machine) unlockSessions(t *Tx, ino rfs.InodeID, pick func(rfs.SessionID
 	}
 	for _, id := range ids {
 		if pick(id) {
-			s.indexLocks(t, id, ino, lt)
+			fl.note(t, id, ino, lt)
 		}
 	}
-	s.storeLocks(t, ino, lt)
+	fl.put(t, ino, lt)
 }
 
-// dropLocks drops the locks of a file that is gone.
-func (s *Machine) dropLocks(t *Tx, ino rfs.InodeID) {
-	lt := s.locks[ino]
+// drop drops the locks of a file that is gone.
+func (fl *fileLocks) drop(t *Tx, ino rfs.InodeID) {
+	lt := fl.tables[ino]
 	if lt == nil {
 		return
 	}
 	for _, w := range lt.waits {
-		delete(s.waits, w.key)
-		t.effects.Waits = append(t.effects.Waits, w.key)
+		fl.dropWait(t, w.key)
 	}
 	ids := lt.sessions()
 	*lt = lockTable{}
 	for _, id := range ids {
-		s.indexLocks(t, id, ino, lt)
+		fl.note(t, id, ino, lt)
 	}
-	delete(s.locks, ino)
+	delete(fl.tables, ino)
 	t.del(keyOf(t.half, kLocks).ino(ino))
 }
 
-// sessions returns the sessions that have locks in the table or wait for one.
-func (lt *lockTable) sessions() (ids []rfs.SessionID) {
-	for i := range lt.held {
-		ids = append(ids, lt.held[i].Who.Session)
-	}
-	for _, w := range lt.waits {
-		ids = append(ids, w.want.Who.Session)
-	}
-	if lt.home != 0 {
-		ids = append(ids, lt.home)
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
-}
-
-// indexLocks notes whether a session is in the table of a file.
-func (s *Machine) indexLocks(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockTable) {
-	l := s.sessionOf(id)
+// note records whether a session is in the table of a file.
+func (fl *fileLocks) note(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockTable) {
+	l := fl.sessions.orLeftover(id)
 	if l == nil {
 		return
 	}
@@ -398,7 +284,7 @@ func (s *Machine) indexLocks(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockT
 	if delete(l.locks, ino); len(l.locks) == 0 {
 		l.locks = nil
 	}
-	s.dropLeftover(t, id, l)
+	fl.sessions.dropLeftover(t, id, l)
 }
 
 func (l *session) addLocked(ino rfs.InodeID) {
@@ -408,85 +294,49 @@ func (l *session) addLocked(ino rfs.InodeID) {
 	l.locks[ino] = struct{}{}
 }
 
-// storeLocks grants the requests that a change has made possible, and stores the table.
-func (s *Machine) storeLocks(t *Tx, ino rfs.InodeID, lt *lockTable) {
+// put grants the requests that a change has made possible, and stores the table.
+func (fl *fileLocks) put(t *Tx, ino rfs.InodeID, lt *lockTable) {
 	t.effects.Waits = append(t.effects.Waits, lt.grant()...)
-	s.noteLocks(ino, lt)
+	fl.lapses.noteLocks(ino, lt)
 	if lt.empty() {
-		s.dropLocks(t, ino)
+		fl.drop(t, ino)
 		return
 	}
 	t.set(keyOf(t.half, kLocks).ino(ino), lt.encode())
 }
 
-const waitMinSize = 16 + 1 + locks.Size + 4
-
-func (lt *lockTable) encode() []byte {
-	e := codec.NewEncoder(9 + len(lt.held)*locks.Size + len(lt.waits)*(waitMinSize+16))
-	e.U32(uint32(len(lt.held)))
-	e.U32(uint32(len(lt.waits)))
-	for i := range lt.held {
-		lt.held[i].Append(&e)
+func (fl *fileLocks) testLock(id rfs.SessionID, op *metapb.TestLock) *metapb.Response {
+	l, ok := locks.FromPB(id, op.GetSpec())
+	if !ok {
+		return metapb.Refused(wire.StatusInvalid)
 	}
-	for _, w := range lt.waits {
-		e.U64(w.key.Nonce)
-		e.U64(w.key.Seq)
-		e.U8(codec.Bit(w.granted) | codec.Bit(w.atOnce)<<1)
-		w.want.Append(&e)
-		e.U32(uint32(len(w.spans)))
-		for _, s := range w.spans {
-			e.U64(s.Start)
-			e.U64(s.End)
-		}
+	fl.mu.RLock()
+	defer fl.mu.RUnlock()
+	if home, _ := fl.lockHome(id, rfs.InodeID(op.GetInode())); home != 0 {
+		return &metapb.Response{Delegated: op.GetInode()}
 	}
-	if lt.home != 0 {
-		e.U32(uint32(lt.home))
-		e.U64(lt.since)
+	rep := &metapb.Response{}
+	if lt := fl.of(rfs.InodeID(op.GetInode())); lt != nil && l.Type != attr.Unlock {
+		lt.blockers(&l, func(b *locks.Lock) bool {
+			rep.Lock = attr.LockToPB(b.Spec())
+			return false
+		})
 	}
-	return e
+	return rep
 }
 
-func decodeLocks(b []byte) (*lockTable, error) {
-	d := codec.NewDecoder(b)
-	lt := &lockTable{}
-	held, waits := int(d.U32()), int(d.U32())
-	for i := 0; i < held && d.OK(); i++ {
-		var l locks.Lock
-		l.Decode(d)
-		lt.held = append(lt.held, l)
-	}
-	for i := 0; i < waits && d.OK(); i++ {
-		w := &wait{key: RequestID{d.U64(), d.U64()}}
-		f := d.U8()
-		w.granted, w.atOnce = f&1 != 0, f&2 != 0
-		w.want.Decode(d)
-		spans := int(d.U32())
-		for j := 0; j < spans && d.OK(); j++ {
-			w.spans = append(w.spans, locks.Span{Start: d.U64(), End: d.U64()})
-		}
-		lt.waits = append(lt.waits, w)
-	}
-	if d.More() {
-		lt.home, lt.since = rfs.SessionID(d.U32()), d.U64()
-		d.Check(lt.home != 0)
-	}
-	return lt, d.End("locks")
-}
-
-func (s *Machine) loadLocks(k, v []byte) error {
-	ino := rfs.InodeID(binary.BigEndian.Uint64(k))
-	lt, err := decodeLocks(v)
-	if err != nil {
-		return err
-	}
-	s.locks[ino] = lt
-	for _, id := range lt.sessions() {
-		if l := s.sessionOf(id); l != nil {
-			l.addLocked(ino)
-		}
-	}
-	for _, w := range lt.waits {
-		s.waits[w.key] = ino
+// LockStatus returns how a wait for a lock ended, or nil while it goes on.
+func (fl *fileLocks) LockStatus(k RequestID, id rfs.SessionID) *metapb.Response {
+	fl.mu.RLock()
+	defer fl.mu.RUnlock()
+	ino, ok := fl.waits[k]
+	switch {
+	case fl.sessions.live[id] == nil:
+		return sessionLost(id)
+	case !ok:
+		return metapb.Refused(wire.StatusStale) // the file is gone
+	case fl.of(ino).find(k).granted:
+		return &metapb.Response{}
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func (s *lockStory) line(l string) string {
 		s.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(s.ids[w[1]])}}}})
 		return "ok"
 	case "granted":
-		if _, there := s.s.waits[RequestID{testNonce, s.seqs[w[1]]}]; !there {
+		if _, there := s.s.fileLocks.waits[RequestID{testNonce, s.seqs[w[1]]}]; !there {
 			return "gone"
 		}
 		return fmt.Sprint(s.s.LockStatus(RequestID{testNonce, s.seqs[w[1]]}, s.ids[w[1][:1]]) != nil)

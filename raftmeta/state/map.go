@@ -1,22 +1,39 @@
 package state
 
 import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 )
 
+// Map returns the cluster map. Nobody may change it.
+func (c *cluster) Map() *placement.Map {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.cmap
+}
+
+// Version returns the cluster's.
+func (c *cluster) Version() placement.Version {
+	return attr.VersionFrom(uint32(c.Map().Version))
+}
+
 // MapChunkOf returns what the client needs to have the newest map: the difference from its own one, or a piece of the
 // encoded map if the difference is not known or not smaller.
-func (s *Machine) MapChunkOf(op *metapb.GetMap) *metapb.Response {
-	s.mu.RLock()
-	body, sum, epoch := s.mapBytes, s.mapSum, uint32(s.cmap.Epoch)
+func (c *cluster) MapChunkOf(op *metapb.GetMap) *metapb.Response {
+	c.mu.RLock()
+	body, sum, epoch := c.mapBytes, c.mapSum, uint32(c.cmap.Epoch)
 	var difference []byte
 	if op.GetHave() > 0 {
-		difference = s.mapHistory.Difference(rfs.Epoch(op.GetHave()))
+		difference = c.mapHistory.Difference(rfs.Epoch(op.GetHave()))
 	}
-	s.mu.RUnlock()
+	c.mu.RUnlock()
 	if n := len(difference); 0 < n && n < min(len(body), codec.MapChunk) {
 		return &metapb.Response{Map: &metapb.MapChunk{Epoch: epoch, From: op.GetHave(), Size: uint64(n), Data: difference}}
 	}
@@ -38,28 +55,63 @@ type prepared struct {
 
 // Prepare works out what a command will make of the cluster map, and encodes that: it takes some milliseconds in a large cluster, for
 // which readers need not wait. The goroutine that calls it also calls Update, with the same command.
-func (s *Machine) Prepare(cmd *metapb.Command) {
-	if s.prepared.cmd != nil || cmd.GetRaiseVersion() != nil { // a second one changes the map of the first, and a version depends on more
+func (c *cluster) Prepare(cmd *metapb.Command) {
+	if c.prepared.cmd != nil || cmd.GetRaiseVersion() != nil { // a second one changes the map of the first, and a version depends on more
 		return
 	}
-	next, rep, err := s.nextMap(cmd)
-	if err == nil && next != nil && next != s.cmap {
-		s.prepared = prepared{cmd, s.cmap, next, rep, codec.EncodeMap(next)}
+	next, rep, err := c.nextMap(cmd)
+	if err == nil && next != nil && next != c.cmap {
+		c.prepared = prepared{cmd, c.cmap, next, rep, codec.EncodeMap(next)}
 	}
 }
 
 // mapAfter is nextMap, which Prepare may have called already.
-func (s *Machine) mapAfter(cmd *metapb.Command) (*placement.Map, *metapb.Response, error) {
-	if p := &s.prepared; p.cmd == cmd && p.from == s.cmap {
+func (c *cluster) mapAfter(cmd *metapb.Command) (*placement.Map, *metapb.Response, error) {
+	if p := &c.prepared; p.cmd == cmd && p.from == c.cmap {
 		return p.next, p.rep, nil
 	}
-	return s.nextMap(cmd)
+	return c.nextMap(cmd)
 }
 
-// encodeMap encodes the map for commit.
-func (s *Machine) encodeMap() {
-	if s.mapBytes = s.prepared.bytes; s.prepared.next != s.cmap {
-		s.mapBytes = codec.EncodeMap(s.cmap)
+// Space is what a target has told of its disk, in bytes.
+type Space struct{ Capacity, Used int64 }
+
+// StatfsWith answers a Statfs query with what targets have told since. The map has a target's used space only as of its last
+// large change, because a new map costs every client and target.
+func (c *cluster) StatfsWith(told map[rfs.TargetID]Space) *metapb.Response {
+	c.mu.RLock()
+	m, inodes := *c.cmap, c.counters.Inodes
+	c.mu.RUnlock()
+	if len(told) > 0 {
+		m.Targets = slices.Clone(m.Targets)
 	}
-	s.mapSum = codec.Checksum(s.mapBytes)
+	for i := range m.Targets {
+		if x, ok := told[m.Targets[i].ID]; ok {
+			m.Targets[i].Capacity, m.Targets[i].Used = x.Capacity, x.Used
+		}
+	}
+	return statfs(&m, inodes)
+}
+
+// statfs adds up the targets. The space for file bytes follows from the overhead of the first pool.
+func statfs(m *placement.Map, inodes uint64) *metapb.Response {
+	f := &metapb.Statfs{Inodes: inodes}
+	// Files walk all slots, and a target has slots by its capacity: the fullest one ends it.
+	free, up, least := int64(0), int64(0), 1.0
+	for i := range m.Targets {
+		t := &m.Targets[i]
+		f.Capacity += t.Capacity
+		f.Used += t.Used
+		if t.State == placement.Up && !t.Draining {
+			free += max(t.Capacity-t.Used, 0)
+			up += t.Capacity
+			least = min(least, t.Free())
+		}
+	}
+	if len(m.Pools) > 0 {
+		k, w := int64(m.Pools[0].Scheme.K), int64(m.Pools[0].Scheme.Width())
+		f.Usable, f.Free = f.Capacity/w*k, free/w*k
+		f.Avail = proto.Int64(min(f.Free, int64(float64(up)*least)/w*k))
+	}
+	return &metapb.Response{Statfs: f}
 }

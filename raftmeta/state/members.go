@@ -39,27 +39,27 @@ func (m *Membership) ConfState() *raftpb.ConfState {
 }
 
 // AddMember adds a replica to the list, unless it is there, as a part of an Update.
-func (s *Machine) AddMember(id uint64, addr transport.Addr) {
-	if s.members.Member(id) == nil {
-		s.members.Members = append(slices.Clone(s.members.Members), attr.Member{ID: id, Addr: addr})
-		s.counters.NextMember = max(s.counters.NextMember, id+1)
+func (c *cluster) AddMember(id uint64, addr transport.Addr) {
+	if c.members.Member(id) == nil {
+		c.members.Members = append(slices.Clone(c.members.Members), attr.Member{ID: id, Addr: addr})
+		c.counters.NextMember = max(c.counters.NextMember, id+1)
 	}
 }
 
 // DropMember removes a replica from the list, as a part of an Update.
-func (s *Machine) DropMember(id uint64) {
+func (c *cluster) DropMember(id uint64) {
 	var ms []attr.Member
-	for _, m := range s.members.Members {
+	for _, m := range c.members.Members {
 		if m.ID != id {
 			ms = append(ms, m)
 		}
 	}
-	s.members.Members = ms
+	c.members.Members = ms
 }
 
 // Configure stores the Raft configuration, as a part of an Update, and returns the list of replicas.
-func (s *Machine) Configure(t *Tx, cs *raftpb.ConfState) []attr.Member {
-	m := &s.members
+func (c *cluster) Configure(t *Tx, cs *raftpb.ConfState) []attr.Member {
+	m := &c.members
 	m.Voters, m.Learners, m.Outgoing, m.Next, m.AutoLeave = cs.GetVoters(), cs.GetLearners(), cs.GetVotersOutgoing(), cs.GetLearnersNext(), cs.GetAutoLeave()
 	m.Members = slices.Clone(m.Members) // others may be reading the list
 	for i := range m.Members {
@@ -70,8 +70,8 @@ func (s *Machine) Configure(t *Tx, cs *raftpb.ConfState) []attr.Member {
 }
 
 // BecomeOnlyMember makes m the cluster's only replica.
-func (s *Machine) BecomeOnlyMember(t *Tx, m attr.Member) {
-	s.members = Membership{Cluster: s.members.Cluster, Members: []attr.Member{m}, Voters: []uint64{m.ID}}
-	s.counters.NextMember = max(s.counters.NextMember, m.ID+1)
-	t.putMembers(&s.members)
+func (c *cluster) BecomeOnlyMember(t *Tx, m attr.Member) {
+	c.members = Membership{Cluster: c.members.Cluster, Members: []attr.Member{m}, Voters: []uint64{m.ID}}
+	c.counters.NextMember = max(c.counters.NextMember, m.ID+1)
+	t.putMembers(&c.members)
 }

@@ -302,8 +302,8 @@ func (m *model) compare(f *fs) {
 			m.compareDir(f, x, a)
 		}
 	}
-	if f.s.counters.Inodes != there {
-		f.t.Fatalf("%d inodes are counted, the model has %d", f.s.counters.Inodes, there)
+	if f.s.cluster.counters.Inodes != there {
+		f.t.Fatalf("%d inodes are counted, the model has %d", f.s.cluster.counters.Inodes, there)
 	}
 }
 

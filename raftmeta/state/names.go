@@ -13,7 +13,17 @@ import (
 	"rfs/transport/wire"
 )
 
-// Commands on names. Each checks everything before it changes anything.
+// names owns the inodes, with their attributes (attributes.go), and the entries of directories. They have no mirror: the cache has those
+// that were used last. Each command checks everything before it changes anything.
+type names struct {
+	cluster   *cluster
+	queue     *queue
+	sessions  *sessions
+	grants    *grants
+	fileLocks *fileLocks
+	accounts  *accounts
+	packs     *packs
+}
 
 // readDir returns a directory, or why the inode is not one.
 func (t *Tx) readDir(ino rfs.InodeID) (*Inode, wire.Status) {
@@ -40,50 +50,48 @@ func (t *Tx) vacant(dir uint64, name []byte) (*Inode, place, wire.Status) {
 	p := t.findEntry(d.Inode, name)
 	if invariants.Enabled && p.ent.typ == 0 && p.cookie != 0 {
 		stored := reader{r: t.r, half: t.half} // without the cache
-		if v, err := stored.get(keyOf(t.half, kEntry).ino(d.Inode).u64(p.cookie)); v != nil || err != nil {
+		if v, err := stored.get(t.entryKey(d.Inode, p.cookie)); v != nil || err != nil {
 			panic(fmt.Sprintf("name %q in %v has no free place at %x: %x, %v", name, d.Inode, p.cookie, v, err))
 		}
 	}
 	switch {
 	case p.ent.typ != 0:
 		return d, p, wire.StatusExist
-	case p.cookie == 0 && p.held == 0:
-		return d, p, wire.StatusNoSpace // 256 names of one hash
+	case p.isFull():
+		return d, p, wire.StatusNoSpace
 	}
 	return d, p, wire.StatusOK
 }
 
-// putEntry writes an entry into its place, or the held one before it.
+// putEntry writes an entry into its place, or into the placeholder before it.
 func (t *Tx) putEntry(dir rfs.InodeID, p place, name []byte, n *Inode) {
-	at := func(cookie uint64) key { return keyOf(t.half, kEntry).ino(dir).u64(cookie) }
 	x := dirent{typ: uint8(n.Type() >> 12), more: p.ent.more, inode: n.Inode, name: name}
 	switch {
 	case p.ent.typ != 0:
-	case p.held != 0:
-		p.cookie, x.more = p.held, true
+	case p.spare != 0:
+		p.cookie, x.more = p.spare, true
 	case p.cookie%cookieNumbers != 0:
-		last, err := decodeDirent(t.read(at(p.cookie - 1)))
+		last, err := decodeDirent(t.read(t.entryKey(dir, p.cookie-1)))
 		t.fail(err)
 		last.more = true
-		t.set(at(p.cookie-1), last.encode())
+		t.set(t.entryKey(dir, p.cookie-1), last.encode())
 	}
-	t.set(at(p.cookie), x.encode())
+	t.set(t.entryKey(dir, p.cookie), x.encode())
 }
 
-// delEntry removes an entry. If a higher place of its hash is taken, this one
-// is held; else the held ones just below go too.
+// delEntry removes an entry. If a higher place of its hash is taken, a placeholder
+// stays. Else the placeholders just below go too.
 func (t *Tx) delEntry(dir rfs.InodeID, p place) {
-	at := func(cookie uint64) key { return keyOf(t.half, kEntry).ino(dir).u64(cookie) }
-	if p.ent.more && t.read(at(p.cookie+1)) != nil {
-		t.set(at(p.cookie), (&dirent{more: true}).encode())
+	if p.ent.more && t.read(t.entryKey(dir, p.cookie+1)) != nil {
+		t.set(t.entryKey(dir, p.cookie), (&dirent{more: true}).encode())
 		return
 	}
 	for c := p.cookie; ; c-- {
-		t.del(at(c))
+		t.del(t.entryKey(dir, c))
 		if c%cookieNumbers == 0 {
 			return
 		}
-		x, err := decodeDirent(t.read(at(c - 1)))
+		x, err := decodeDirent(t.read(t.entryKey(dir, c-1)))
 		if err != nil || x.typ != 0 {
 			t.fail(err)
 			return
@@ -97,87 +105,89 @@ func (t *Tx) touchDir(d *Inode, entries int64) {
 	t.putNode(d)
 }
 
-// newNode makes an inode in dir.
-func (s *Machine) newNode(t *Tx, dir *Inode, typ uint32, op attr.Creation) *Inode {
+// newNode makes an inode in dir, unless a quota refuses it. The caller stores it.
+func (ns *names) newNode(t *Tx, dir *Inode, typ uint32, op attr.Creation) (*Inode, *metapb.Response) {
+	if no := ns.accounts.allowsNew(t, dir, op); no != nil {
+		return nil, no
+	}
 	ino := op.GetMade().GetInode()
 	if ino == 0 {
-		ino = s.counters.NextInode
-		s.counters.NextInode++
+		ino = ns.cluster.newInodes(1)
 	}
-	s.counters.Inodes++
+	ns.cluster.counters.Inodes++
 	n := &Inode{plain: true, Attr: attr.New(&dir.Attr, rfs.InodeID(ino), typ|op.GetMode()&^attr.TypeMask, op.GetUid(), op.GetGid(), t.now)}
 	if t.told {
 		for _, id := range n.Accounts() {
-			t.spend(id, attr.Quota{Files: 1})
+			ns.accounts.spend(t, id, attr.Quota{Files: 1})
 		}
 	}
-	if s.cmap.Has(placement.Version2) {
+	if ns.cluster.has(placement.Version2) {
 		t.inherit(dir, n, op.GetUmask())
 		if n.IsRegular() {
 			n.reach = 1
 		}
 	}
-	return n
+	return n, nil
 }
 
-// layoutFor returns where a new file of dir begins: where its client said, or by a choice of its own.
-func (s *Machine) layoutFor(dir *Inode, made *metapb.Made, pick uint64) (rfs.Layout, *metapb.Response) {
-	p := s.cmap.Pool(dir.Layout.Pool)
+// newFile makes a regular file in dir, which begins where its client said, or at a slot that pick chooses. The caller stores it.
+func (ns *names) newFile(t *Tx, dir *Inode, op attr.Creation, pick uint64) (*Inode, *metapb.Response) {
+	m, made := ns.cluster.cmap, op.GetMade()
+	p, start := m.Pool(dir.Layout.Pool), rfs.SlotID(made.GetStart())
 	switch {
 	case p == nil:
-		return rfs.Layout{}, metapb.Refuse(wire.StatusNoSpace, "there is no pool %d to put files in: make one (rfs pool create)", dir.Layout.Pool)
+		return nil, metapb.Refuse(wire.StatusNoSpace, "there is no pool %d to put files in: make one (rfs pool create)", dir.Layout.Pool)
 	case made == nil:
-		return p.Layout(attr.ChooseStart(s.cmap, p, pick)), nil
+		start = attr.ChooseStart(m, p, pick)
 	case made.GetStart() >= uint32(len(p.Slots)):
-		return rfs.Layout{}, metapb.Refuse(wire.StatusInvalid, "pool %d has %d slots, and none of number %d", p.ID, len(p.Slots), made.GetStart())
+		return nil, metapb.Refuse(wire.StatusInvalid, "pool %d has %d slots, and none of number %d", p.ID, len(p.Slots), made.GetStart())
 	}
-	return p.Layout(rfs.SlotID(made.GetStart())), nil
+	n, no := ns.newNode(t, dir, attr.TypeFile, op)
+	if no == nil {
+		n.Layout = p.Layout(start)
+	}
+	return n, no
 }
 
-func (s *Machine) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64) *metapb.Response {
+func (ns *names) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64) *metapb.Response {
 	if op.GetOpen() != 0 && id == 0 {
 		return metapb.Refuse(wire.StatusInvalid, "only a session can open files")
 	}
-	if !s.useNumber(t, id, op.GetMade()) {
+	if !ns.sessions.useNumber(t, id, op.GetMade()) {
 		return metapb.Refused(wire.StatusInvalid)
 	}
 	if len(op.GetName()) == 0 {
-		return s.createUnnamed(t, id, op, pick)
+		return ns.createUnnamed(t, id, op, pick)
 	}
 	name := lastName(op)
 	d, p, st := t.vacant(op.GetParent(), name)
 	if st == wire.StatusExist && !op.GetExcl() {
-		return s.createExisting(t, id, op, p)
+		return ns.createExisting(t, id, op, p)
 	}
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
-	l, refusal := s.layoutFor(d, op.GetMade(), pick)
-	if refusal == nil {
-		refusal = t.allowsNew(d, op)
+	n, no := ns.newFile(t, d, op, pick)
+	if no != nil {
+		return no
 	}
-	if refusal != nil {
-		return refusal
-	}
-	n := s.newNode(t, d, attr.TypeFile, op)
-	n.Layout = l
 	if c := op.GetCommit(); c != nil {
 		n.Commit(c)
-		s.countPacked(t, n)
+		ns.packs.count(t, n)
 		for _, id := range n.Accounts() {
-			t.spend(id, attr.Quota{Bytes: n.Size})
+			ns.accounts.spend(t, id, attr.Quota{Bytes: n.Size})
 		}
 	}
 	if op.GetPack() {
-		s.dropUnused(t, n)
+		ns.packs.dropUnused(t, n)
 	}
 	t.touchDir(d, 1)
-	answers := s.finishNew(t, n, op.GetThen())
+	reps := ns.finishNew(t, n, op.GetThen())
 	t.putNode(n)
 	t.putEntry(d.Inode, p, name, n)
-	rep := &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{Created: true}, Batch: answers}
+	rep := &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{Created: true}, Batch: reps}
 	if op.GetOpen() != 0 {
-		s.addOpener(t, id, n.Inode, attr.OpenMode(op.GetOpen()), rep.Open)
+		ns.grants.addOpener(t, id, n.Inode, attr.OpenMode(op.GetOpen()), rep.Open)
 	}
 	return rep
 }
@@ -194,7 +204,7 @@ func lastName(op *metapb.Create) []byte {
 }
 
 // finishNew does to a new inode what its session did after it had made it. It returns nil, or all answers if one is a refusal.
-func (s *Machine) finishNew(t *Tx, n *Inode, then []*metapb.Command) (answers []*metapb.Response) {
+func (ns *names) finishNew(t *Tx, n *Inode, then []*metapb.Command) (reps []*metapb.Response) {
 	refused := false
 	for _, cmd := range then {
 		t.now = cmd.GetTime()
@@ -204,9 +214,9 @@ func (s *Machine) finishNew(t *Tx, n *Inode, then []*metapb.Command) (answers []
 			n.Ctime = t.now
 		case *metapb.Command_Setattr:
 			if c := op.Setattr.GetCommit(); c != nil {
-				s.commitTo(t, n, c)
+				ns.commitTo(t, n, c)
 			}
-			if no := t.mayGive(n, op.Setattr); no != nil {
+			if no := ns.accounts.mayGive(t, n, op.Setattr); no != nil {
 				rep = no
 				break
 			}
@@ -225,16 +235,16 @@ func (s *Machine) finishNew(t *Tx, n *Inode, then []*metapb.Command) (answers []
 		default:
 			rep = metapb.Refused(wire.StatusBadRequest)
 		}
-		answers, refused = append(answers, rep), refused || rep.GetStatus() != 0
+		reps, refused = append(reps, rep), refused || rep.GetStatus() != 0
 	}
 	if !refused {
 		return nil
 	}
-	return answers
+	return reps
 }
 
 // createUnnamed makes a file without name, open, that may get one by link.
-func (s *Machine) createUnnamed(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64) *metapb.Response {
+func (ns *names) createUnnamed(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64) *metapb.Response {
 	d, st := t.readDir(rfs.InodeID(op.GetParent()))
 	switch {
 	case st != wire.StatusOK:
@@ -242,23 +252,19 @@ func (s *Machine) createUnnamed(t *Tx, id rfs.SessionID, op *metapb.Create, pick
 	case op.GetOpen() == 0:
 		return metapb.Refuse(wire.StatusInvalid, "a file without name is gone when it is not open")
 	}
-	l, refusal := s.layoutFor(d, op.GetMade(), pick)
-	if refusal == nil {
-		refusal = t.allowsNew(d, op)
+	n, no := ns.newFile(t, d, op, pick)
+	if no != nil {
+		return no
 	}
-	if refusal != nil {
-		return refusal
-	}
-	n := s.newNode(t, d, attr.TypeFile, op)
-	n.Layout, n.Nlink, n.Parent, n.unnamed = l, 0, 0, true
+	n.Nlink, n.Parent, n.unnamed = 0, 0, true
 	t.putNode(n)
 	rep := &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{Created: true}}
-	s.addOpener(t, id, n.Inode, attr.OpenMode(op.GetOpen()), rep.Open)
+	ns.grants.addOpener(t, id, n.Inode, attr.OpenMode(op.GetOpen()), rep.Open)
 	return rep
 }
 
 // createExisting is create of a name that is there: it opens the file.
-func (s *Machine) createExisting(t *Tx, id rfs.SessionID, op *metapb.Create, p place) *metapb.Response {
+func (ns *names) createExisting(t *Tx, id rfs.SessionID, op *metapb.Create, p place) *metapb.Response {
 	switch uint32(p.ent.typ) << 12 {
 	case attr.TypeFile:
 	case attr.TypeDir:
@@ -273,11 +279,11 @@ func (s *Machine) createExisting(t *Tx, id rfs.SessionID, op *metapb.Create, p p
 		}
 		return &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{}}
 	}
-	return s.open(t, id, &metapb.Open{Inode: uint64(p.ent.inode), Mode: op.GetOpen()})
+	return ns.open(t, id, &metapb.Open{Inode: uint64(p.ent.inode), Mode: op.GetOpen()})
 }
 
-func (s *Machine) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *metapb.Response {
-	if !s.useNumber(t, id, op.GetMade()) {
+func (ns *names) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *metapb.Response {
+	if !ns.sessions.useNumber(t, id, op.GetMade()) {
 		return metapb.Refused(wire.StatusInvalid)
 	}
 	d, p, st := t.vacant(op.GetParent(), op.GetName())
@@ -288,21 +294,18 @@ func (s *Machine) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) 
 	if st := attr.MayMake(&d.Attr, typ, op.GetTarget()); st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
-	var l rfs.Layout
+	var n *Inode
+	var no *metapb.Response
 	if typ == attr.TypeFile {
-		var refusal *metapb.Response
-		if l, refusal = s.layoutFor(d, op.GetMade(), pick); refusal != nil {
-			return refusal
-		}
+		n, no = ns.newFile(t, d, op, pick)
+	} else {
+		n, no = ns.newNode(t, d, typ, op)
 	}
-	if no := t.allowsNew(d, op); no != nil {
+	if no != nil {
 		return no
 	}
-	n := s.newNode(t, d, typ, op)
 	n.Rdev = op.GetRdev()
 	switch n.Type() {
-	case attr.TypeFile:
-		n.Layout = l
 	case attr.TypeLink:
 		n.target = string(op.GetTarget())
 		n.Size = int64(len(n.target))
@@ -313,12 +316,12 @@ func (s *Machine) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) 
 	t.putEntry(d.Inode, p, op.GetName(), n)
 	t.touchDir(d, 1)
 	if op.GetMade().GetDelegated() && n.IsDir() && id != 0 {
-		s.grantNames(t, id, n.Inode, false)
+		ns.grants.grantNames(t, id, n.Inode, false)
 	}
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
-func (s *Machine) link(t *Tx, op *metapb.Link) *metapb.Response {
+func (ns *names) link(t *Tx, op *metapb.Link) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	switch {
 	case n == nil || n.Nlink == 0 && !n.unnamed:
@@ -332,13 +335,13 @@ func (s *Machine) link(t *Tx, op *metapb.Link) *metapb.Response {
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
-	if no := t.mayLink(n, d); no != nil {
+	if no := ns.accounts.mayLink(t, n, d); no != nil {
 		return no
 	}
 	n.Nlink++
 	n.Parent = 0
 	if n.unnamed {
-		s.adopt(t, n, d)
+		ns.accounts.adopt(t, n, d)
 		n.Parent, n.unnamed = d.Inode, false
 	}
 	n.Ctime = t.now
@@ -348,7 +351,7 @@ func (s *Machine) link(t *Tx, op *metapb.Link) *metapb.Response {
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
-func (s *Machine) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
+func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	d, st := t.readDir(rfs.InodeID(op.GetParent()))
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
@@ -363,7 +366,7 @@ func (s *Machine) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	n := t.readNode(p.ent.inode)
 	switch {
 	case n == nil:
-		return metapb.Refuse(wire.StatusInternal, "entry %q of %v names inode %v, which is not there", op.GetName(), d.Inode, p.ent.inode)
+		return dangling(d, p)
 	case n.IsDir() && !op.GetDir():
 		return metapb.Refused(wire.StatusIsDir)
 	case !n.IsDir() && op.GetDir():
@@ -376,20 +379,25 @@ func (s *Machine) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	}
 	t.delEntry(d.Inode, p)
 	t.touchDir(d, -1)
-	s.dropLink(t, n)
+	ns.dropLink(t, n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
+// dangling refuses a command on an entry whose inode is missing.
+func dangling(dir *Inode, p place) *metapb.Response {
+	return metapb.Refuse(wire.StatusInternal, "entry %q of %v names inode %v, which is not there", p.ent.name, dir.Inode, p.ent.inode)
+}
+
 // dropLink removes one name of n. An inode without names is deleted, unless it is open.
-func (s *Machine) dropLink(t *Tx, n *Inode) {
+func (ns *names) dropLink(t *Tx, n *Inode) {
 	n.Nlink--
 	if n.IsDir() {
 		n.Nlink = 0
-		s.revokeNames(t, n.Inode)
+		ns.grants.revokeNames(t, n.Inode)
 	}
 	n.Ctime = t.now
-	if n.Nlink == 0 && len(s.opens[n.Inode]) == 0 {
-		s.dropNode(t, n)
+	if n.Nlink == 0 && len(ns.grants.opens[n.Inode]) == 0 {
+		ns.dropNode(t, n)
 		return
 	}
 	t.putNode(n)
@@ -397,11 +405,11 @@ func (s *Machine) dropLink(t *Tx, n *Inode) {
 
 // dropNode removes an inode that has no name and is not open, and queues its
 // shards for deletion, if there can be any.
-func (s *Machine) dropNode(t *Tx, n *Inode) {
+func (ns *names) dropNode(t *Tx, n *Inode) {
 	ino := n.Inode
 	t.del(keyOf(t.half, kInode).ino(ino))
-	t.recount(n, counted{})
-	s.counters.Inodes--
+	ns.accounts.recount(t, n, counted{})
+	ns.cluster.counters.Inodes--
 	if !n.plain {
 		t.fail(t.scan(keyOf(t.half, kXattr).ino(ino), nil, func(k, _ []byte) (bool, error) {
 			t.del(keyOf(t.half, kXattr).bytes(k))
@@ -412,17 +420,17 @@ func (s *Machine) dropNode(t *Tx, n *Inode) {
 		t.del(keyOf(t.half, kTrim).ino(ino).tag(tr.Tag))
 	}
 	n.Place = attr.Place{}
-	s.countPacked(t, n)
-	s.dropRecover(t, ino)
-	s.dropLocks(t, ino)
-	s.dropUncounted(t, ino)
-	s.dropCut(t, ino)
+	ns.packs.count(t, n)
+	ns.grants.dropRecover(t, ino)
+	ns.fileLocks.drop(t, ino)
+	ns.accounts.dropUncounted(t, ino)
+	ns.accounts.dropCut(t, ino)
 	if n.IsRegular() && n.written {
 		p := &Purge{Inode: ino, Layout: n.Layout}
 		if n.reach > 0 {
 			p.Stripes = max(n.reach-1, 1)
 		}
-		s.addPurge(t, p)
+		ns.queue.add(t, p)
 	}
 }
 
@@ -439,7 +447,7 @@ func (t *Tx) within(dir *Inode, ino rfs.InodeID) bool {
 	return false
 }
 
-func (s *Machine) rename(t *Tx, id rfs.SessionID, op *metapb.Rename) *metapb.Response {
+func (ns *names) rename(t *Tx, id rfs.SessionID, op *metapb.Rename) *metapb.Response {
 	flags := attr.RenameFlags(op.GetFlags()) &^ attr.RenameHold
 	if flags&^(attr.RenameNoReplace|attr.RenameExchange) != 0 || flags == attr.RenameNoReplace|attr.RenameExchange {
 		return metapb.Refused(wire.StatusInvalid)
@@ -466,25 +474,25 @@ func (s *Machine) rename(t *Tx, id rfs.SessionID, op *metapb.Rename) *metapb.Res
 	}
 	n := t.readNode(from.ent.inode)
 	if n == nil {
-		return metapb.Refuse(wire.StatusInternal, "entry %q of %v names inode %v, which is not there", op.GetName(), d.Inode, from.ent.inode)
+		return dangling(d, from)
 	}
 	var old *Inode
 	if to.ent.typ != 0 {
 		if old = t.readNode(to.ent.inode); old == nil {
-			return metapb.Refuse(wire.StatusInternal, "entry %q of %v names inode %v, which is not there", op.GetNewName(), nd.Inode, to.ent.inode)
+			return dangling(nd, to)
 		}
 	}
 	if n.IsDir() && d != nd && t.within(nd, n.Inode) {
 		return metapb.Refused(wire.StatusInvalid)
 	}
 	if flags == attr.RenameExchange {
-		return s.exchange(t, d, nd, n, old, from, to)
+		return ns.exchange(t, d, nd, n, old, from, to)
 	}
-	return s.move(t, id, d, nd, n, old, from, to, op)
+	return ns.move(t, id, d, nd, n, old, from, to, op)
 }
 
 // exchange swaps the inodes of two entries.
-func (s *Machine) exchange(t *Tx, d, nd, n, old *Inode, from, to place) *metapb.Response {
+func (ns *names) exchange(t *Tx, d, nd, n, old *Inode, from, to place) *metapb.Response {
 	switch {
 	case old == nil:
 		return metapb.Refused(wire.StatusNotFound)
@@ -493,17 +501,17 @@ func (s *Machine) exchange(t *Tx, d, nd, n, old *Inode, from, to place) *metapb.
 	case old.IsDir() && d != nd && t.within(d, old.Inode):
 		return metapb.Refused(wire.StatusInvalid)
 	}
-	if no := cmp.Or(t.mayMove(n, d, nd), t.mayMove(old, nd, d)); no != nil {
+	if no := cmp.Or(ns.accounts.mayMove(t, n, d, nd), ns.accounts.mayMove(t, old, nd, d)); no != nil {
 		return no
 	}
-	s.reparent(t, n, d, nd)
-	s.reparent(t, old, nd, d)
+	ns.reparent(t, n, d, nd)
+	ns.reparent(t, old, nd, d)
 	n.Ctime, old.Ctime = t.now, t.now
 	t.putNode(n)
 	t.putNode(old)
 	t.putEntry(d.Inode, from, from.ent.name, old)
 	t.putEntry(nd.Inode, to, to.ent.name, n)
-	s.touchBoth(t, d, nd, 0, 0)
+	t.touchBoth(d, nd, 0, 0)
 	return &metapb.Response{Entries: append(movedDir(n), movedDir(old)...)}
 }
 
@@ -517,8 +525,8 @@ func movedDir(n *Inode) []*metapb.DirEntry {
 }
 
 // reparent notes the directory that now has n, and moves the link that the ".." of a directory is.
-func (s *Machine) reparent(t *Tx, n, from, to *Inode) {
-	s.adopt(t, n, to)
+func (ns *names) reparent(t *Tx, n, from, to *Inode) {
+	ns.accounts.adopt(t, n, to)
 	if n.IsDir() {
 		from.Nlink--
 		to.Nlink++
@@ -528,7 +536,7 @@ func (s *Machine) reparent(t *Tx, n, from, to *Inode) {
 	}
 }
 
-func (s *Machine) touchBoth(t *Tx, d, nd *Inode, gone, come int64) {
+func (t *Tx) touchBoth(d, nd *Inode, gone, come int64) {
 	if d == nd {
 		t.touchDir(d, gone+come)
 		return
@@ -539,10 +547,10 @@ func (s *Machine) touchBoth(t *Tx, d, nd *Inode, gone, come int64) {
 
 // move gives n the new name. An inode that had the name loses it. If the session asks for that, it gets the inode
 // opened.
-func (s *Machine) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to place, op *metapb.Rename) *metapb.Response {
+func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to place, op *metapb.Rename) *metapb.Response {
 	flags := attr.RenameFlags(op.GetFlags())
 	switch {
-	case old == nil && to.cookie == 0 && to.held == 0:
+	case old == nil && to.isFull():
 		return metapb.Refused(wire.StatusNoSpace)
 	case old == nil && n.IsDir() && d != nd && nd.Nlink >= attr.MaxLinks:
 		return metapb.Refused(wire.StatusTooManyLinks)
@@ -558,10 +566,10 @@ func (s *Machine) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to p
 	case old.IsDir() && old.Size > 0:
 		return metapb.Refused(wire.StatusNotEmpty)
 	}
-	if no := t.mayMove(n, d, nd); no != nil {
+	if no := ns.accounts.mayMove(t, n, d, nd); no != nil {
 		return no
 	}
-	s.reparent(t, n, d, nd)
+	ns.reparent(t, n, d, nd)
 	n.Ctime = t.now
 	t.putNode(n)
 	t.putEntry(nd.Inode, to, op.GetNewName(), n)
@@ -573,13 +581,13 @@ func (s *Machine) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to p
 			nd.Nlink--
 			rep.Entries = append(rep.Entries, movedDir(old)...)
 		}
-		if flags&attr.RenameHold != 0 && id != 0 && old.IsRegular() && old.Nlink == 1 && len(s.opens[old.Inode]) == 0 {
+		if flags&attr.RenameHold != 0 && id != 0 && old.IsRegular() && old.Nlink == 1 && len(ns.grants.opens[old.Inode]) == 0 {
 			rep.Attr, rep.Open = attr.ToPB(&old.Attr), &metapb.OpenResult{}
-			s.addOpener(t, id, old.Inode, attr.OpenRead, rep.Open)
-			old.replaced = s.cmap.Has(placement.Version3)
+			ns.grants.addOpener(t, id, old.Inode, attr.OpenRead, rep.Open)
+			old.replaced = ns.cluster.has(placement.Version3)
 		}
-		s.dropLink(t, old)
+		ns.dropLink(t, old)
 	}
-	s.touchBoth(t, d, nd, -1, come)
+	t.touchBoth(d, nd, -1, come)
 	return rep
 }

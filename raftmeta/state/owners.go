@@ -1,7 +1,6 @@
 package state
 
 import (
-	"encoding/binary"
 	"math"
 
 	"rfs"
@@ -19,8 +18,6 @@ import (
 //
 // So it follows from an inode's number whether the accounts have it, and one pass counts for all users and groups.
 
-const kOwners = 'U' // a kind of key, as in key.go
-
 // owners is how far the inodes are counted for their users and groups.
 type owners struct {
 	limited uint64      // Raft index of the last change of a user's or group's quota; 0: there was none, and nothing is counted
@@ -31,68 +28,60 @@ const allInodes = rfs.InodeID(math.MaxUint64)
 
 func (o *owners) isCounting() bool { return o.limited > 0 && o.counted < allInodes }
 
-// countsOwners reports whether an inode is in the accounts of its user and group.
-func (t *Tx) countsOwners(ino rfs.InodeID) bool { return t.owners != nil && ino <= t.owners.counted }
-
-func (s *Machine) putOwners(t *Tx, o owners) {
-	s.owners = o
+func (ac *accounts) putOwners(t *Tx, o owners) {
+	ac.owners = o
 	e := codec.NewEncoder(17)
 	e.U64(o.limited)
 	e.U64(uint64(o.counted))
 	t.set(keyOf(t.half, kOwners), e)
 }
 
-func (s *Machine) loadOwners(_, v []byte) error {
+func (ac *accounts) loadOwners(_, v []byte) error {
 	d := codec.NewDecoder(v)
-	s.owners = owners{d.U64(), rfs.InodeID(d.U64())}
+	ac.owners = owners{d.U64(), rfs.InodeID(d.U64())}
 	return d.End("count of users and groups")
 }
 
-func (s *Machine) setOwnerQuota(t *Tx, id rfs.InodeID, op *metapb.SetQuota) *metapb.Response {
-	limit, a := attr.QuotaFromPB(op.GetLimit()), s.accounts[id]
+func (ac *accounts) setOwnerQuota(t *Tx, id rfs.InodeID, op *metapb.SetQuota) *metapb.Response {
+	limit, a := attr.QuotaFromPB(op.GetLimit()), ac.byID[id]
 	switch {
 	case limit.Bytes < 0 || limit.Files < 0 || uint64(id)&(1<<48-1) > math.MaxUint32:
-		return metapb.Refuse(wire.StatusInvalid, "a quota of %d bytes and %d files: want 0 (no limit) or more", limit.Bytes, limit.Files)
+		return badQuota(limit.Bytes, limit.Files)
 	case op.GetRemove() && (a == nil || a.limit == (attr.Quota{})):
 		return metapb.Refuse(wire.StatusNotFound, "%s has no quota", attr.NameAccount(id))
 	case op.GetRemove():
 		limit = attr.Quota{}
 	}
-	t.addUsed(id, attr.Quota{})
-	s.accounts[id].limit = limit
-	s.putOwners(t, owners{t.index, s.owners.counted})
+	ac.addUsed(id, attr.Quota{})
+	ac.byID[id].limit = limit
+	ac.putOwners(t, owners{t.index, ac.owners.counted})
 	t.effects.Queued = true
 	return &metapb.Response{}
 }
 
 // countOwners counts the next inodes for their users and groups.
-func (s *Machine) countOwners(t *Tx) {
-	if !s.owners.isCounting() {
+func (ac *accounts) countOwners(t *Tx) {
+	if !ac.owners.isCounting() {
 		return
 	}
-	o, room := s.owners, countStep
+	o, room := ac.owners, countStep
 	o.counted = allInodes
-	t.fail(t.scan(keyOf(t.half, kInode), keyOf(t.half, kInode).ino(s.owners.counted+1), func(k, v []byte) (bool, error) {
-		ino := rfs.InodeID(binary.BigEndian.Uint64(k))
+	t.fail(t.nodes(ac.owners.counted+1, allInodes, func(n *Inode) (bool, error) {
 		if room == 0 {
-			o.counted = ino - 1
+			o.counted = n.Inode - 1
 			return false, nil
 		}
 		room--
-		n, err := decodeNode(ino, v)
-		if err != nil {
-			return false, err
-		}
 		for _, id := range n.counted.by[1:] {
-			t.addUsed(id, n.counted.amount)
+			ac.addUsed(id, n.counted.amount)
 		}
 		return true, nil
 	}))
-	s.putOwners(t, o)
+	ac.putOwners(t, o)
 }
 
 // mayGive checks whether the new user and group of an inode have room for it.
-func (t *Tx) mayGive(n *Inode, op *metapb.Setattr) *metapb.Response {
+func (ac *accounts) mayGive(t *Tx, n *Inode, op *metapb.Setattr) *metapb.Response {
 	given := n.Attr
 	given.Set(op, 0)
 	has := n.Accounts()
@@ -100,7 +89,7 @@ func (t *Tx) mayGive(n *Inode, op *metapb.Setattr) *metapb.Response {
 		if id == has[i] {
 			continue
 		}
-		if no := t.allows(id, n.Counts()); no != nil {
+		if no := ac.allows(t, id, n.Counts()); no != nil {
 			return no
 		}
 	}
@@ -108,8 +97,8 @@ func (t *Tx) mayGive(n *Inode, op *metapb.Setattr) *metapb.Response {
 }
 
 // OwnersLimited returns the Raft index of the last change of a quota of a user or group, 0 if there never was one.
-func (s *Machine) OwnersLimited() uint64 {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.owners.limited
+func (ac *accounts) OwnersLimited() uint64 {
+	ac.mu.RLock()
+	defer ac.mu.RUnlock()
+	return ac.owners.limited
 }

@@ -12,7 +12,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// Packs. The state has how many files have their bytes in each pack, and how much of it these are. The last one that leaves a pack
+// packs owns the records of packs. A record says how many files have their bytes in each pack, and how much of it these are. The last one that leaves a pack
 // queues it for deletion.
 //
 // A session tells all names of a pack before any of these files can leave it (session.PackFiles), so that a pack to which a name
@@ -26,6 +26,19 @@ import (
 //
 // No session relies on the old place when a file moves: the leader has recalled the delegations of its directory, and a file that a session
 // caches stays where it is until the next attempt.
+type packs struct {
+	*store
+	cluster *cluster
+	queue   *queue
+	grants  *grants
+
+	sparse int // packs that are under half full
+}
+
+func (ps *packs) load(r reader) error {
+	ps.sparse = 0
+	return r.loadAll(loader{kSparse, func(_, _ []byte) error { ps.sparse++; return nil }})
+}
 
 // packed is a file as its pack counts it.
 type packed struct {
@@ -90,16 +103,16 @@ func sparseKey(half byte, x *pack, id rfs.InodeID) key {
 }
 
 // putPack stores a pack, or drops it if it has no files. since is when it becomes sparse, if it does.
-func (s *Machine) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
+func (ps *packs) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
 	was := x.since != 0
 	if was {
 		t.del(sparseKey(t.half, x, id))
-		s.sparse--
+		ps.sparse--
 	}
 	if x.since = 0; x.files > 0 && x.isSparse() {
 		x.since = max(since, 1)
 		t.set(sparseKey(t.half, x, id), nil)
-		s.sparse++
+		ps.sparse++
 		t.effects.Queued = t.effects.Queued || !was
 	}
 	if x.files > 0 {
@@ -107,19 +120,12 @@ func (s *Machine) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
 		return
 	}
 	t.del(keyOf(t.half, kPack).ino(id))
-	s.purgePack(t, id, x.layout)
-	s.purgePack(t, x.next, x.layout)
+	ps.queue.addPack(t, id, x.layout)
+	ps.queue.addPack(t, x.next, x.layout)
 }
 
-// purgePack queues a pack without files for deletion.
-func (s *Machine) purgePack(t *Tx, id rfs.InodeID, l rfs.Layout) {
-	if id != 0 {
-		s.addPurge(t, &Purge{Inode: id, Layout: l, Stripes: 1})
-	}
-}
-
-// countPacked moves n from the pack that counts it to the one that Attr.Place names. The caller stores n.
-func (s *Machine) countPacked(t *Tx, n *Inode) {
+// count moves n from the pack that counts it to the one that Attr.Place names. The caller stores n.
+func (ps *packs) count(t *Tx, n *Inode) {
 	was, is := n.packed, n.inPack()
 	if n.packed = is; was == is {
 		return
@@ -130,24 +136,24 @@ func (s *Machine) countPacked(t *Tx, n *Inode) {
 		x.live += is.size
 		x.size = max(x.size, is.Off+is.size)
 		x.first, x.last = min(x.first, n.Inode), max(x.last, n.Inode)
-		s.putPack(t, is.Pack, x, cmp.Or(x.since, t.now))
+		ps.putPack(t, is.Pack, x, cmp.Or(x.since, t.now))
 	}
 	if x := t.readPack(was.Pack); was.Pack != 0 && x != nil {
 		x.files--
 		x.live -= was.size
-		s.putPack(t, was.Pack, x, cmp.Or(x.since, t.now))
+		ps.putPack(t, was.Pack, x, cmp.Or(x.since, t.now))
 	}
 }
 
 // dropUnused queues the pack that ends with n for deletion, if no file has its bytes there: the client wrote the pack in vain.
-func (s *Machine) dropUnused(t *Tx, n *Inode) {
+func (ps *packs) dropUnused(t *Tx, n *Inode) {
 	if id := attr.PackOf(n.Inode); t.readPack(id) == nil {
-		s.addPurge(t, &Purge{Inode: id, Layout: rfs.Layout{Unit: 1}}) // only the client knows the layout
+		ps.queue.add(t, &Purge{Inode: id, Layout: rfs.Layout{Unit: 1}}) // only the client knows the layout
 	}
 }
 
 // repack begins or ends the rewrite of a pack.
-func (s *Machine) repack(t *Tx, op *metapb.Repack) *metapb.Response {
+func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 	id, next := rfs.InodeID(op.GetPack()), rfs.InodeID(op.GetNext())
 	x := t.readPack(id)
 	switch {
@@ -155,18 +161,17 @@ func (s *Machine) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 		return metapb.Refused(wire.StatusStale)
 	case next != 0:
 		x.next = 0
-		s.putPack(t, id, x, t.now)
-		s.movePacked(t, op, x.layout)
+		ps.putPack(t, id, x, t.now)
+		ps.movePacked(t, op, x.layout)
 		return &metapb.Response{}
 	}
-	s.purgePack(t, x.next, x.layout)
+	ps.queue.addPack(t, x.next, x.layout)
 	x.next = 0
-	pinned := slices.ContainsFunc(op.GetFiles(), func(f *metapb.Moved) bool { return s.isCached(rfs.InodeID(f.GetInode())) })
+	pinned := slices.ContainsFunc(op.GetFiles(), func(f *metapb.Moved) bool { return ps.grants.isCached(rfs.InodeID(f.GetInode())) })
 	if !pinned {
-		x.next = attr.PackOf(rfs.InodeID(s.counters.NextInode))
-		s.counters.NextInode++
+		x.next = attr.PackOf(rfs.InodeID(ps.cluster.newInodes(1)))
 	}
-	s.putPack(t, id, x, t.now)
+	ps.putPack(t, id, x, t.now)
 	if pinned { // the old pack could not go
 		return metapb.Refused(wire.StatusWouldBlock)
 	}
@@ -174,30 +179,20 @@ func (s *Machine) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 }
 
 // movePacked gives the files of a pack their places in the new one, but for those that have left or that a session caches.
-func (s *Machine) movePacked(t *Tx, op *metapb.Repack, l rfs.Layout) {
+func (ps *packs) movePacked(t *Tx, op *metapb.Repack, l rfs.Layout) {
 	next := rfs.InodeID(op.GetNext())
 	for _, f := range op.GetFiles() {
 		n := t.readNode(rfs.InodeID(f.GetInode()))
-		if n == nil || n.Place.Pack != rfs.InodeID(op.GetPack()) || n.Place.Off != f.GetFrom() || s.isCached(n.Inode) {
+		if n == nil || n.Place.Pack != rfs.InodeID(op.GetPack()) || n.Place.Off != f.GetFrom() || ps.grants.isCached(n.Inode) {
 			continue
 		}
 		n.Place.Pack, n.Place.Off = next, f.GetTo()
-		s.countPacked(t, n)
+		ps.count(t, n)
 		t.putNode(n)
 	}
 	if t.readPack(next) == nil {
-		s.purgePack(t, next, l)
+		ps.queue.addPack(t, next, l)
 	}
-}
-
-// isCached reports whether a session relies on the attributes of a file that it has open. Others ask for the place after each read.
-func (s *Machine) isCached(ino rfs.InodeID) bool {
-	for _, o := range s.opens[ino] {
-		if o.cache != attr.CacheNone {
-			return true
-		}
-	}
-	return false
 }
 
 // A SparsePack is a pack that is under half full.
@@ -214,14 +209,14 @@ type PackedFile struct {
 }
 
 // SparsePacks returns up to most packs that have been sparse since a time, in ns since 1970, or longer.
-func (s *Machine) SparsePacks(since int64, most int) (out []SparsePack, err error) {
-	v := s.View()
+func (ps *packs) SparsePacks(since int64, most int) (out []SparsePack, err error) {
+	v := ps.View()
 	defer v.Close()
 	err = v.scan(keyOf(v.half, kSparse), nil, func(k, _ []byte) (bool, error) {
 		if len(out) == most || int64(binary.BigEndian.Uint64(k)) > since {
 			return false, nil
 		}
-		p, err := v.sparsePack(rfs.InodeID(binary.BigEndian.Uint64(k[8:])))
+		p, err := v.sparsePack(inoAt(k[8:]))
 		out = append(out, p)
 		return true, err
 	})
@@ -234,17 +229,12 @@ func (r reader) sparsePack(id rfs.InodeID) (SparsePack, error) {
 	if x == nil || err != nil {
 		return p, err
 	}
-	err = r.scan(keyOf(r.half, kInode), keyOf(r.half, kInode).ino(x.first), func(k, v []byte) (bool, error) {
-		ino := rfs.InodeID(binary.BigEndian.Uint64(k))
-		if ino > x.last {
-			return false, nil
-		}
-		n, err := decodeNode(ino, v)
-		if err == nil && n.Place.Pack == id {
+	err = r.nodes(x.first, x.last, func(n *Inode) (bool, error) {
+		if n.Place.Pack == id {
 			p.Layout = n.Place.Layout(n.Layout)
-			p.Files = append(p.Files, PackedFile{ino, n.Place.Off, n.Size})
+			p.Files = append(p.Files, PackedFile{n.Inode, n.Place.Off, n.Size})
 		}
-		return true, err
+		return true, nil
 	})
 	slices.SortFunc(p.Files, func(a, b PackedFile) int { return cmp.Compare(a.Off, b.Off) })
 	return p, err

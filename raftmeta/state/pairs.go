@@ -53,17 +53,17 @@ func (p *Pairs) Decode(k, v []byte) error {
 		if err != nil || x.typ == 0 {
 			return err
 		}
-		return p.Entry(Entry{Dir: rfs.InodeID(binary.BigEndian.Uint64(k)), Inode: x.inode, Cookie: binary.BigEndian.Uint64(k[8:]), Type: uint32(x.typ) << 12})
+		return p.Entry(Entry{Dir: inoAt(k), Inode: x.inode, Cookie: binary.BigEndian.Uint64(k[8:]), Type: uint32(x.typ) << 12})
 	case kind == kInode && p.Inode != nil:
-		n, err := decodeNode(rfs.InodeID(binary.BigEndian.Uint64(k)), v)
+		n, err := decodeNode(inoAt(k), v)
 		if err != nil {
 			return err
 		}
 		return p.Inode(n)
-	case kind == kOpen && p.Open != nil && !attr.IsGroup(rfs.InodeID(binary.BigEndian.Uint64(k))):
-		return p.Open(rfs.InodeID(binary.BigEndian.Uint64(k)))
+	case kind == kOpen && p.Open != nil && !attr.IsGroup(inoAt(k)):
+		return p.Open(inoAt(k))
 	case kind == kRemoved && p.Open != nil:
-		return p.Open(rfs.InodeID(binary.BigEndian.Uint64(k[8:])))
+		return p.Open(inoAt(k[8:]))
 	case kind == kNumbers && p.Unnamed != nil:
 		if len(v) != 8 {
 			return codec.ErrValue

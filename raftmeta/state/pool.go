@@ -14,9 +14,9 @@ const maxAssigned = 1 << 20
 
 // AssignSlots has the command that makes a pool say which targets get its slots. Apply then only checks that. To find
 // them takes up to a second, for which all other commands would wait.
-func (s *Machine) AssignSlots(op *metapb.CreatePool) {
+func (c *cluster) AssignSlots(op *metapb.CreatePool) {
 	op.Targets, op.Members = nil, nil
-	m := s.Map()
+	m := c.Map()
 	if !m.Has(placement.Version2) || len(m.Targets) > 1<<16 {
 		return
 	}

@@ -15,7 +15,7 @@ import (
 // newSite returns a machine with so many targets, ten a node.
 func newSite(t testing.TB, targets int) *machine {
 	m := newMachine(t)
-	next := m.s.cmap
+	next := m.s.cluster.cmap
 	for i := range targets {
 		node := rfs.UUID{9, byte(i / 10), byte(i / 10 >> 8)}
 		var err error
@@ -29,7 +29,7 @@ func newSite(t testing.TB, targets int) *machine {
 			t.Fatal(err)
 		}
 	}
-	m.s.cmap = next
+	m.s.cluster.cmap = next
 	return m
 }
 
@@ -44,7 +44,7 @@ func TestPoolsAreAssignedBeforehand(t *testing.T) {
 		m, op := newSite(t, 100), creating(512)
 		change(m, op)
 		m.want(m.do(0, &metapb.Command{Op: &metapb.Command_CreatePool{CreatePool: op}}), wire.StatusOK)
-		return m, m.s.mapBytes
+		return m, m.s.cluster.mapBytes
 	}
 	_, want := make(func(*machine, *metapb.CreatePool) {})
 	before := func(m *machine, op *metapb.CreatePool) {
@@ -71,8 +71,8 @@ func TestPoolsAreAssignedBeforehand(t *testing.T) {
 		before(m, op)
 		m.want(m.do(0, &metapb.Command{Op: &metapb.Command_DrainTarget{DrainTarget: &metapb.DrainTarget{Target: gone[:]}}}), wire.StatusOK)
 	})
-	for i := range m.s.cmap.Pools[0].Slots {
-		if m.s.cmap.Pools[0].Slots[i].Names(gone) {
+	for i := range m.s.cluster.cmap.Pools[0].Slots {
+		if m.s.cluster.cmap.Pools[0].Slots[i].Names(gone) {
 			t.Fatalf("slot %d is on a target that drains", i)
 		}
 	}
@@ -112,7 +112,7 @@ func BenchmarkTargetsDown(b *testing.B) {
 				for _, up := range []bool{false, true} {
 					cmd := &metapb.TargetState{Up: up}
 					for t := range targets {
-						cmd.Targets = append(cmd.Targets, m.s.cmap.Targets[t].ID[:])
+						cmd.Targets = append(cmd.Targets, m.s.cluster.cmap.Targets[t].ID[:])
 					}
 					began := time.Now()
 					m.want(m.do(0, &metapb.Command{Op: &metapb.Command_TargetState{TargetState: cmd}}), wire.StatusOK)

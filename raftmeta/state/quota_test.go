@@ -67,16 +67,16 @@ func (f *fs) checkCounters() {
 	used, all := map[rfs.InodeID]attr.Quota{}, f.inodes()
 	for _, n := range all {
 		for i, id := range n.Accounts() {
-			if i == 0 || n.Inode <= f.s.owners.counted {
+			if i == 0 || n.Inode <= f.s.accounts.owners.counted {
 				used[id] = used[id].Add(n.Counts())
 			}
 		}
-		if d := all[n.Parent]; len(f.s.uncounted) == 0 && d != nil && n.Nlink > 0 && n.Inode != rfs.RootInode && !n.keepsAccount(d) {
+		if d := all[n.Parent]; len(f.s.accounts.uncounted) == 0 && d != nil && n.Nlink > 0 && n.Inode != rfs.RootInode && !n.keepsAccount(d) {
 			f.t.Fatalf("inode %v is in account %v, its directory %v in %v", n.Inode, n.Account, d.Inode, d.Account)
 		}
 	}
 	delete(used, 0)
-	for id, a := range f.s.accounts {
+	for id, a := range f.s.accounts.byID {
 		if a.used != used[id] || a.used.Files == 0 && (!attr.IsOwner(id) || a.limit == attr.Quota{}) {
 			f.t.Fatalf("account %v has %+v, its inodes %+v", id, a.used, used[id])
 		}
@@ -112,7 +112,7 @@ func TestCountersAreExact(t *testing.T) {
 // random does something to random inodes. It may fail.
 func (f *fs) random(rnd *rand.Rand) {
 	some := func() uint64 {
-		return max(1, f.s.counters.NextInode-uint64(rnd.IntN(min(60, int(f.s.counters.NextInode)))))
+		return max(1, f.s.cluster.counters.NextInode-uint64(rnd.IntN(min(60, int(f.s.cluster.counters.NextInode)))))
 	}
 	name := func() []byte { return fmt.Append(nil, "n", rnd.IntN(5)) }
 	owner := func() uint32 { return uint32(rnd.IntN(3)) }
@@ -228,8 +228,8 @@ func TestTreesAreCountedInSteps(t *testing.T) {
 	}
 	for f.count() {
 	}
-	if f.checkCounters(); len(f.s.accounts) > 0 {
-		t.Errorf("%d accounts are left", len(f.s.accounts))
+	if f.checkCounters(); len(f.s.accounts.byID) > 0 {
+		t.Errorf("%d accounts are left", len(f.s.accounts.byID))
 	}
 }
 
@@ -248,14 +248,14 @@ func TestOwnersAreCountedInSteps(t *testing.T) {
 		f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Inode: f.ino(fmt.Sprint("f", i*countStep)), Uid: new(uint32(7))}}}), wire.StatusOK)
 	}
 	root, seven := attr.UserAccount(0), attr.UserAccount(7)
-	if a := f.s.accounts[seven]; a.used.Files != 1 || !f.s.owners.isCounting() {
+	if a := f.s.accounts.byID[seven]; a.used.Files != 1 || !f.s.accounts.owners.isCounting() {
 		t.Errorf("after a step: %+v", a)
 	}
 	f.checkCounters()
 	metatest.OK(t, f.s.OpenHalf(f.s.half)) // as after a restart
 	for f.count() {
 	}
-	if a, b := f.s.accounts[seven], f.s.accounts[root]; a.used.Files != 3 || b.used.Files != 2*countStep+10+1-3 {
+	if a, b := f.s.accounts.byID[seven], f.s.accounts.byID[root]; a.used.Files != 3 || b.used.Files != 2*countStep+10+1-3 {
 		t.Errorf("at last: %+v, %+v", a, b)
 	}
 	f.checkCounters()
@@ -322,7 +322,7 @@ func TestReservationsKeepTheLimit(t *testing.T) {
 	f.quota("q", attr.Quota{Bytes: 2 * limit})
 	rep := f.do(f.id, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: &metapb.Reserve{Account: f.ino("q"), Need: &metapb.Amount{Bytes: 1}}}})
 	f.want(rep, wire.StatusOK)
-	if a := f.s.accounts[rfs.InodeID(f.ino("q"))]; len(a.reserved) != 1 {
+	if a := f.s.accounts.byID[rfs.InodeID(f.ino("q"))]; len(a.reserved) != 1 {
 		t.Errorf("%d sessions have room reserved", len(a.reserved))
 	}
 	f.checkCounters()

@@ -2,20 +2,15 @@ package state
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"io"
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/locks"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -27,30 +22,30 @@ import (
 func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
 	switch op := q.GetOp().(type) {
 	case *metapb.Query_TestLock:
-		return s.testLock(id, op.TestLock), nil
+		return s.fileLocks.testLock(id, op.TestLock), nil
 	case *metapb.Query_Statfs:
-		return s.statfs(), nil
+		return s.StatfsWith(nil), nil
 	case *metapb.Query_Openers:
-		return s.openers(rfs.InodeID(op.Openers.GetInode())), nil
+		return s.grants.openers(rfs.InodeID(op.Openers.GetInode())), nil
 	case *metapb.Query_Untouched:
-		return s.untouched(op.Untouched), nil
+		return s.lapses.untouched(op.Untouched), nil
 	case *metapb.Query_ListOwners:
-		return s.listOwners(op.ListOwners), nil
+		return s.sessions.listOwners(op.ListOwners), nil
 	case *metapb.Query_ListQuotas:
-		return s.listQuotas(op.ListQuotas)
+		return s.accounts.listQuotas(op.ListQuotas)
 	case *metapb.Query_ListJobs:
-		return s.listJobs(op.ListJobs), nil
+		return s.jobs.listJobs(op.ListJobs), nil
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if id != 0 && s.sessions[id] == nil { // files that it had open may be gone
-		return metapb.Refuse(wire.StatusSessionLost, "session %d ended", id), nil
+	if id != 0 && s.sessions.live[id] == nil { // files that it had open may be gone
+		return sessionLost(id), nil
 	}
 	for {
-		if dir := s.delegatedQuery(id, q); dir != 0 {
+		if dir := s.grants.delegatedQuery(id, q); dir != 0 {
 			return &metapb.Response{Delegated: uint64(dir)}, nil
 		}
-		returned := s.endedDelegations
+		returned := s.grants.endedDelegations
 		rep, err := answerFrom(reader{memoryOnly{}, s.half, s.cache}, q)
 		if errors.Is(err, errNotCached) {
 			index, found, snap := s.index, new(cache), s.db.NewSnapshot()
@@ -67,12 +62,12 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 				s.renew(rep)
 			}
 		}
-		if dir := s.hiddenIn(id, rep); dir != 0 {
+		if dir := s.grants.hiddenIn(id, rep); dir != 0 {
 			return &metapb.Response{Delegated: uint64(dir)}, nil
 		}
-		if s.endedDelegations == returned { // a delegation ended meanwhile, and its changes may be missing from the answer
-			s.noteWriters(rep, id)
-			if s.mayRegain(rfs.InodeID(rep.GetAttr().GetInode()), id) {
+		if s.grants.endedDelegations == returned { // a delegation ended meanwhile, and its changes may be missing from the answer
+			s.grants.noteWriters(rep, id)
+			if s.grants.mayRegain(rfs.InodeID(rep.GetAttr().GetInode()), id) {
 				rep.Open = &metapb.OpenResult{}
 			}
 			return rep, err
@@ -80,29 +75,11 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 	}
 }
 
-// hiddenIn returns the directory or link group of a file in an answer whose attributes only another session than id knows, or 0. mu is held.
-func (s *Machine) hiddenIn(id rfs.SessionID, rep *metapb.Response) rfs.InodeID {
-	hidden := func(p *metapb.Attr) rfs.InodeID {
-		a := attr.Attr{Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), Parent: rfs.InodeID(p.GetParent())}
-		if !a.IsDir() && s.isHidden(id, a.CoveredBy()) {
-			return a.CoveredBy()
-		}
-		return 0
-	}
-	dir := hidden(rep.GetAttr())
-	for _, e := range rep.GetEntries() {
-		if dir == 0 && e.GetAttr().GetParent() == 0 { // the listed directory covers the others
-			dir = hidden(e.GetAttr())
-		}
-	}
-	return dir
-}
-
 // renew puts newer attributes into an answer that was read from the disk. A writer may have closed its file meanwhile,
 // and then nothing marks the old attributes as old. mu is held.
-func (s *Machine) renew(rep *metapb.Response) {
+func (st *store) renew(rep *metapb.Response) {
 	newest := func(a *metapb.Attr) *metapb.Attr {
-		n, err := reader{memoryOnly{}, s.half, s.cache}.node(rfs.InodeID(a.GetInode())) // recent changes are in the cache
+		n, err := reader{memoryOnly{}, st.half, st.cache}.node(rfs.InodeID(a.GetInode())) // recent changes are in the cache
 		if n == nil || err != nil {
 			return a
 		}
@@ -114,7 +91,7 @@ func (s *Machine) renew(rep *metapb.Response) {
 	}
 }
 
-// memoryOnly stands for the store while Machine.mu is held: it finds nothing, so that the caller does not wait for the
+// memoryOnly stands for the store while store.mu is held: it finds nothing, so that the caller does not wait for the
 // disk.
 type memoryOnly struct{ pebble.Reader }
 
@@ -144,19 +121,6 @@ func answerFrom(r reader, q *metapb.Query) (*metapb.Response, error) {
 	return metapb.Refuse(wire.StatusUnknownOp, "a query that this version does not know: upgrade this replica"), nil
 }
 
-// noteWriters marks the files in an answer whose size other sessions may know better. mu is held.
-func (s *Machine) noteWriters(rep *metapb.Response, id rfs.SessionID) {
-	note := func(a *metapb.Attr) {
-		if ino := rfs.InodeID(a.GetInode()); len(s.writers(id, ino)) > 0 || s.recovers(ino) {
-			a.Writers = true
-		}
-	}
-	note(rep.GetAttr())
-	for _, e := range rep.GetEntries() {
-		note(e.GetAttr())
-	}
-}
-
 func getattr(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 	n, err := r.node(ino)
 	if n == nil || err != nil {
@@ -165,15 +129,24 @@ func getattr(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 	return &metapb.Response{Attr: n.answer()}, nil
 }
 
-func lookup(r reader, op *metapb.Lookup) (*metapb.Response, error) {
-	d, err := r.node(rfs.InodeID(op.GetParent()))
+// dir returns a directory, or else the answer to a query on it, or the disk's error.
+func (r reader) dir(ino rfs.InodeID) (*Inode, *metapb.Response, error) {
+	d, err := r.node(ino)
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, nil, err
 	case d == nil:
-		return metapb.Refused(wire.StatusStale), nil
+		return nil, metapb.Refused(wire.StatusStale), nil
 	case !d.IsDir():
-		return metapb.Refused(wire.StatusNotDir), nil
+		return nil, metapb.Refused(wire.StatusNotDir), nil
+	}
+	return d, nil, nil
+}
+
+func lookup(r reader, op *metapb.Lookup) (*metapb.Response, error) {
+	d, no, err := r.dir(rfs.InodeID(op.GetParent()))
+	if d == nil {
+		return no, err
 	}
 	ino := d.Inode
 	switch string(op.GetName()) {
@@ -194,22 +167,14 @@ func lookup(r reader, op *metapb.Lookup) (*metapb.Response, error) {
 const readdirDefault = 64 << 10
 
 func readdir(r reader, op *metapb.Readdir) (*metapb.Response, error) {
-	d, err := r.node(rfs.InodeID(op.GetInode()))
-	switch {
-	case err != nil:
-		return nil, err
-	case d == nil:
-		return metapb.Refused(wire.StatusStale), nil
-	case !d.IsDir():
-		return metapb.Refused(wire.StatusNotDir), nil
+	d, no, err := r.dir(rfs.InodeID(op.GetInode()))
+	if d == nil {
+		return no, err
 	}
 	l := newListing(r, op)
-	prefix := keyOf(r.half, kEntry).ino(d.Inode)
-	start := keyOf(r.half, kEntry).ino(d.Inode).u64(op.GetCookie() + 1)
-	err = r.scan(prefix, start, func(k, val []byte) (bool, error) {
-		x, err := decodeDirent(val)
-		if err != nil || x.typ == 0 {
-			return true, err
+	err = r.entries(d.Inode, op.GetCookie()+1, func(cookie uint64, x dirent) (_ bool, err error) {
+		if x.typ == 0 {
+			return true, nil
 		}
 		var n *Inode
 		if op.GetPlus() {
@@ -217,7 +182,19 @@ func readdir(r reader, op *metapb.Readdir) (*metapb.Response, error) {
 				return true, err
 			}
 		}
-		return l.add(&metapb.DirEntry{Name: slices.Clone(x.name), Inode: uint64(x.inode), Type: uint32(x.typ) << 12, Cookie: binary.BigEndian.Uint64(k[8:])}, n)
+		return l.add(&metapb.DirEntry{Name: slices.Clone(x.name), Inode: uint64(x.inode), Type: uint32(x.typ) << 12, Cookie: cookie}, n)
+	})
+	return l.rep, err
+}
+
+// listGroup lists the files of a link group. Their cookies are their inode numbers.
+func listGroup(r reader, op *metapb.Readdir) (*metapb.Response, error) {
+	x, l := attr.GroupRange(rfs.InodeID(op.GetInode())), newListing(r, op)
+	err := r.nodes(rfs.InodeID(max(x.Next, op.GetCookie()+1)), rfs.InodeID(x.End-1), func(n *Inode) (bool, error) {
+		if !n.IsLinked() {
+			return true, nil
+		}
+		return l.add(&metapb.DirEntry{Name: []byte(attr.NameInGroup(n.Inode)), Inode: uint64(n.Inode), Type: n.Type(), Cookie: uint64(n.Inode)}, n)
 	})
 	return l.rep, err
 }
@@ -317,136 +294,4 @@ func listxattr(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 		return true, nil
 	})
 	return rep, err
-}
-
-func (s *Machine) testLock(id rfs.SessionID, op *metapb.TestLock) *metapb.Response {
-	l, ok := locks.FromPB(id, op.GetSpec())
-	if !ok {
-		return metapb.Refused(wire.StatusInvalid)
-	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if home, _ := s.lockHome(id, rfs.InodeID(op.GetInode())); home != 0 {
-		return &metapb.Response{Delegated: op.GetInode()}
-	}
-	rep := &metapb.Response{}
-	if lt := s.locksOf(rfs.InodeID(op.GetInode())); lt != nil && l.Type != attr.Unlock {
-		lt.blockers(&l, func(b *locks.Lock) bool {
-			rep.Lock = attr.LockToPB(b.Spec())
-			return false
-		})
-	}
-	return rep
-}
-
-func (s *Machine) openers(ino rfs.InodeID) *metapb.Response {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	rep := &metapb.Response{}
-	for _, id := range slices.Sorted(maps.Keys(s.opens[ino])) {
-		o := s.opens[ino][id]
-		if s.leftovers[id] != nil {
-			continue
-		}
-		rep.Openers = append(rep.Openers, &metapb.Opener{
-			Session: uint32(id), Readers: o.readers, Writers: o.writers, Cache: uint32(o.cache), Grant: o.grant,
-		})
-	}
-	return rep
-}
-
-// statfs adds up the targets. The space for file bytes follows from the overhead of the first pool.
-func (s *Machine) statfs() *metapb.Response {
-	s.mu.RLock()
-	m, inodes := s.cmap, s.counters.Inodes
-	s.mu.RUnlock()
-	f := &metapb.Statfs{Inodes: inodes}
-	// Files walk all slots, and a target has slots by its capacity: the fullest one ends it.
-	free, up, least := int64(0), int64(0), 1.0
-	for i := range m.Targets {
-		t := &m.Targets[i]
-		f.Capacity += t.Capacity
-		f.Used += t.Used
-		if t.State == placement.Up && !t.Draining {
-			free += max(t.Capacity-t.Used, 0)
-			up += t.Capacity
-			least = min(least, t.Free())
-		}
-	}
-	if len(m.Pools) > 0 {
-		k, w := int64(m.Pools[0].Scheme.K), int64(m.Pools[0].Scheme.Width())
-		f.Usable, f.Free = f.Capacity/w*k, free/w*k
-		f.Avail = proto.Int64(min(f.Free, int64(float64(up)*least)/w*k))
-	}
-	return &metapb.Response{Statfs: f}
-}
-
-// SessionInfos returns all sessions, with the numbers of their open files, directories and locks.
-func (s *Machine) SessionInfos() (out []*metapb.SessionInfo) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	locks := map[rfs.SessionID]uint32{}
-	for _, t := range s.locks {
-		owners := map[rfs.SessionID]struct{}{}
-		if t.home != 0 {
-			owners[t.home] = struct{}{}
-		}
-		for i := range t.held {
-			owners[t.held[i].Who.Session] = struct{}{}
-		}
-		for _, w := range t.waits {
-			if w.granted {
-				owners[w.want.Who.Session] = struct{}{}
-			}
-		}
-		for id := range owners {
-			locks[id]++
-		}
-	}
-	for _, id := range slices.Sorted(maps.Keys(s.sessions)) {
-		x := &metapb.SessionInfo{Id: uint32(id), Name: s.sessions[id].name, Locks: locks[id]}
-		for ino := range s.sessions[id].opens {
-			switch o := s.opens[ino][id]; {
-			case o.cache == attr.CacheNames:
-				x.Dirs++
-			case o.writers > 0:
-				x.Writing++
-				x.Files++
-			default:
-				x.Files++
-			}
-		}
-		out = append(out, x)
-	}
-	return out
-}
-
-// HeartbeatReply returns the answer to a daemon's heartbeat.
-func (s *Machine) HeartbeatReply(h *metapb.Heartbeat, lease time.Duration) *metapb.HeartbeatReply {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	rep := &metapb.HeartbeatReply{MapEpoch: uint32(s.cmap.Epoch), Lease: int64(lease)}
-	s.tellEnded(h, rep)
-	for _, t := range h.GetTargets() {
-		if id := attr.UUIDFrom(t.GetTarget()); !t.GetFailed() && !s.cmap.IsUp(id) {
-			rep.Down = append(rep.Down, id[:])
-		}
-	}
-	return rep
-}
-
-// LockStatus returns how a wait for a lock ended, or nil while it goes on.
-func (s *Machine) LockStatus(k RequestID, id rfs.SessionID) *metapb.Response {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	ino, ok := s.waits[k]
-	switch {
-	case s.sessions[id] == nil:
-		return metapb.Refuse(wire.StatusSessionLost, "session %d ended", id)
-	case !ok:
-		return metapb.Refused(wire.StatusStale) // the file is gone
-	case s.locksOf(ino).find(k).granted:
-		return &metapb.Response{}
-	}
-	return nil
 }

@@ -57,7 +57,7 @@ func BenchmarkEndSessions(b *testing.B) {
 						longest, all = max(longest, time.Since(began)), all+time.Since(began)
 					}
 					step(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: ids[:c.end], Expired: true}}})
-					for len(m.s.leftovers) > 0 {
+					for len(m.s.sessions.leftovers) > 0 {
 						step(closing(m.s.Leftovers(ReleaseStep)))
 					}
 				}
@@ -181,15 +181,15 @@ func leaveFiles(t *testing.T, rnd *rand.Rand, atOnce, later placement.Version) {
 		t.Errorf("at most %d sessions had files left: the test shows little", left)
 	}
 	a, b := all[0].s, all[1].s
-	if x, y := encoded(a.locks), encoded(b.locks); !reflect.DeepEqual(x, y) {
+	if x, y := encoded(a.fileLocks.tables), encoded(b.fileLocks.tables); !reflect.DeepEqual(x, y) {
 		t.Errorf("locks\n%v, want\n%v", y, x)
 	}
 	if !reflect.DeepEqual(a.recover, b.recover) {
 		t.Errorf("to be recovered: %v, want %v", b.recover, a.recover)
 	}
 	for _, id := range ids {
-		if !reflect.DeepEqual(a.sessions[id], b.sessions[id]) {
-			t.Errorf("session %d has %+v, want %+v", id, b.sessions[id], a.sessions[id])
+		if !reflect.DeepEqual(a.sessions.live[id], b.sessions.live[id]) {
+			t.Errorf("session %d has %+v, want %+v", id, b.sessions.live[id], a.sessions.live[id])
 		}
 	}
 }

@@ -9,15 +9,15 @@ import (
 
 // repair corrects what a check of the whole state found wrong. A right count follows from all entries, which no command
 // can read. It holds as long as the inode has not changed since the check, because each change of its names changes it.
-func (s *Machine) repair(t *Tx, op *metapb.Repair) *metapb.Response {
-	s.counters.Inodes += uint64(op.GetInodes()) // may be negative
+func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
+	ns.cluster.counters.Inodes += uint64(op.GetInodes()) // may be negative
 	if op.GetInode() == 0 {
 		return &metapb.Response{}
 	}
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	switch {
 	case n == nil && op.GetDir() != 0:
-		return s.repairName(t, op)
+		return ns.repairName(t, op)
 	case n == nil:
 		return metapb.Refused(wire.StatusStale)
 	case n.Change != op.GetChange():
@@ -34,7 +34,7 @@ func (s *Machine) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 		}
 		t.touchDir(d, 1)
 		n.Parent, n.unnamed = d.Inode, false
-		s.adopt(t, n, d)
+		ns.accounts.adopt(t, n, d)
 	}
 	n.Nlink = op.GetLinks()
 	if n.IsDir() {
@@ -46,7 +46,7 @@ func (s *Machine) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 }
 
 // repairName repairs a name whose inode does not exist. If targets have data of it, it gets a new inode, and else it is removed.
-func (s *Machine) repairName(t *Tx, op *metapb.Repair) *metapb.Response {
+func (ns *names) repairName(t *Tx, op *metapb.Repair) *metapb.Response {
 	d, st := t.readDir(rfs.InodeID(op.GetDir()))
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
@@ -60,7 +60,7 @@ func (s *Machine) repairName(t *Tx, op *metapb.Repair) *metapb.Response {
 		n.Layout, n.Size = l, op.GetSize()
 		t.putNode(n)
 		t.putEntry(d.Inode, p, op.GetName(), n)
-		s.counters.Inodes++
+		ns.cluster.counters.Inodes++
 		return &metapb.Response{}
 	}
 	if uint32(p.ent.typ)<<12 == attr.TypeDir {

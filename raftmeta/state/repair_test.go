@@ -39,7 +39,7 @@ func TestRepairOfNames(t *testing.T) {
 		f.index++
 		_, err := f.s.Update(f.index, 1, func(t *Tx) error {
 			t.del(keyOf(t.half, kInode).ino(rfs.InodeID(ino)))
-			f.s.counters.Inodes--
+			f.s.cluster.counters.Inodes--
 			return nil
 		})
 		metatest.OK(t, err)

@@ -1,11 +1,6 @@
 package state
 
 import (
-	"cmp"
-	"encoding/binary"
-	"maps"
-	"slices"
-
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -24,8 +19,6 @@ import (
 // So sessions with little do not wait for those that have reserved much. The reservation of a session that died counts until the sizes
 // of its files are known.
 
-const kReserved = 'g' // a kind of key, as in key.go
-
 // reservation names what a session has reserved in an account.
 type reservation struct {
 	account rfs.InodeID
@@ -36,14 +29,14 @@ func (r reservation) key(half byte) key {
 	return keyOf(half, kReserved).ino(r.account).u32(uint32(r.session))
 }
 
-func (s *Machine) loadReserved(k, v []byte) error {
+func (ac *accounts) loadReserved(k, v []byte) error {
 	d := codec.NewDecoder(v)
 	q := attr.Quota{Bytes: d.I64(), Files: d.I64()}
-	a := s.accounts[rfs.InodeID(binary.BigEndian.Uint64(k))]
+	a := ac.byID[inoAt(k)]
 	if a == nil {
 		return codec.ErrValue
 	}
-	a.reserve(rfs.SessionID(binary.BigEndian.Uint32(k[8:])), q)
+	a.reserve(sessionAt(k[8:]), q)
 	return d.End("reservation")
 }
 
@@ -56,66 +49,66 @@ func (a *account) reserve(id rfs.SessionID, q attr.Quota) {
 }
 
 // spend uses up what the session of the command has reserved in an account.
-func (t *Tx) spend(id rfs.InodeID, q attr.Quota) {
-	a := t.accounts[id]
+func (ac *accounts) spend(t *Tx, id rfs.InodeID, q attr.Quota) {
+	a := ac.byID[id]
 	if a == nil {
 		return
 	}
 	if had, ok := a.reserved[t.session]; ok {
 		left := had.Sub(q)
 		a.reserved[t.session] = attr.Quota{Bytes: max(left.Bytes, 0), Files: max(left.Files, 0)}
-		t.reserved[reservation{id, t.session}] = struct{}{}
+		ac.changedReserved[reservation{id, t.session}] = struct{}{}
 	}
 }
 
 // putReserved stores the reservations that the batch changed.
-func (s *Machine) putReserved(t *Tx) {
-	for _, r := range slices.SortedFunc(maps.Keys(t.reserved), func(a, b reservation) int {
-		return cmp.Or(cmp.Compare(a.account, b.account), cmp.Compare(a.session, b.session))
-	}) {
+func (ac *accounts) putReserved(t *Tx) {
+	for r := range ac.changedReserved {
 		var q attr.Quota
 		ok := false
-		if a := s.accounts[r.account]; a != nil {
+		if a := ac.byID[r.account]; a != nil {
 			q, ok = a.reserved[r.session]
 		}
 		if !ok {
-			t.del(r.key(s.half))
+			t.del(r.key(t.half))
 			continue
 		}
 		e := codec.NewEncoder(17)
 		e.I64(q.Bytes)
 		e.I64(q.Files)
-		t.set(r.key(s.half), e)
+		t.set(r.key(t.half), e)
 	}
+	clear(ac.changedReserved)
 }
 
 // unreserve drops what a session has reserved.
-func (a *account) unreserve(t *Tx, id rfs.InodeID, session rfs.SessionID) {
+func (ac *accounts) unreserve(id rfs.InodeID, session rfs.SessionID) {
+	a := ac.byID[id]
 	if delete(a.reserved, session); len(a.reserved) == 0 {
 		a.reserved = nil
 	}
-	t.reserved[reservation{id, session}] = struct{}{}
+	ac.changedReserved[reservation{id, session}] = struct{}{}
 }
 
 // reserve gives a session what it needs in an account, and more if there is plenty. That replaces what the session had. It
 // keeps its files if it needs bytes only, and the other way round.
-func (s *Machine) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb.Response {
+func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb.Response {
 	dir, need := rfs.InodeID(op.GetAccount()), attr.QuotaFromPB(op.GetNeed())
 	if id == 0 || need.Bytes < 0 || need.Files < 0 {
 		return metapb.Refused(wire.StatusInvalid)
 	}
-	a := s.accounts[dir]
+	a := ac.byID[dir]
 	if a == nil || a.limit == (attr.Quota{}) {
 		return &metapb.Response{Reserved: attr.QuotaToPB(attr.Unlimited)}
 	}
-	s.dropOldCuts(t)
-	used := a.used.Add(attr.Quota{Bytes: t.cutOff(dir)})
+	ac.dropOldCuts(t)
+	used := a.used.Add(attr.Quota{Bytes: ac.cutOff(t, dir)})
 	room := a.limit.Sub(used).Add(attr.Slack)
-	recovered := len(s.recover)+len(s.leftovers) == 0
+	recovered := len(ac.grants.recover)+len(ac.sessions.leftovers) == 0
 	for other, q := range a.reserved {
 		switch {
-		case recovered && s.sessions[other] == nil:
-			a.unreserve(t, dir, other)
+		case recovered && ac.sessions.live[other] == nil:
+			ac.unreserve(dir, other)
 		case other != id:
 			room = room.Add(attr.Slack).Sub(q)
 		}
@@ -124,8 +117,8 @@ func (s *Machine) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb.R
 	if need.Bytes > 0 {
 		q.Bytes = share(a.limit.Bytes, used.Bytes, room.Bytes, need.Bytes, attr.Slack.Bytes)
 	}
-	if need.Files > 0 && a.limit.Files > 0 && s.cmap.Has(placement.Version3) {
-		q.Files = s.shareOfFiles(a, id, need.Files)
+	if need.Files > 0 && a.limit.Files > 0 && ac.cluster.has(placement.Version3) {
+		q.Files = ac.shareOfFiles(a, id, need.Files)
 	} else if need.Files > 0 {
 		q.Files = share(a.limit.Files, used.Files, room.Files, need.Files, attr.Slack.Files)
 	}
@@ -136,7 +129,7 @@ func (s *Machine) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb.R
 		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d files, and %d are there: remove some, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Files, a.used.Files)
 	}
 	a.reserve(id, q)
-	t.reserved[reservation{dir, id}] = struct{}{}
+	ac.changedReserved[reservation{dir, id}] = struct{}{}
 	return &metapb.Response{Reserved: attr.QuotaToPB(q)}
 }
 

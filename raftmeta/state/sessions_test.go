@@ -3,6 +3,7 @@ package state
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,9 +49,10 @@ func TestCaches(t *testing.T) {
 				switch {
 				case w[0] == "recalls":
 					var out []string
+					gs, _, _ := f.s.PendingRecalls(ino)
 					for _, n := range []string{"A", "B"} {
-						if m, ok := f.s.recalls(ino)[ids[n]]; ok {
-							out = append(out, n+" "+m.String())
+						if i := slices.IndexFunc(gs, func(g Grant) bool { return g.Session == ids[n] }); i >= 0 {
+							out = append(out, n+" "+gs[i].Mode.String())
 						}
 					}
 					at, got = f.index, fmt.Sprint(out)
@@ -65,10 +67,10 @@ func TestCaches(t *testing.T) {
 				case w[1] == "idle" && len(w) == 2:
 					f.do(id, &metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{{Inode: uint64(ino), Mode: uint32(attr.Idle)}}}}})
 				case w[1] == "regains":
-					got = map[bool]string{true: "yes", false: "no"}[f.s.mayRegain(ino, id)]
+					got = map[bool]string{true: "yes", false: "no"}[f.s.grants.mayRegain(ino, id)]
 				case w[1] == "has":
-					if got = "nothing"; f.s.opens[ino][id] != nil {
-						got = f.s.opens[ino][id].cache.String()
+					if got = "nothing"; f.s.grants.opens[ino][id] != nil {
+						got = f.s.grants.opens[ino][id].cache.String()
 					}
 				}
 				if got != want {
@@ -88,8 +90,8 @@ func TestAWriterThatDiesLeavesItsSizeToBeRecovered(t *testing.T) {
 	a, b := rfs.InodeID(f.ino("a")), rfs.InodeID(f.ino("b"))
 	f.do(f.id, &metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{{Inode: uint64(b), Mode: uint32(attr.OpenWrite)}}}}})
 	f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(f.id)}, Expired: true}}})
-	if _, ok := f.s.recover[b]; ok || len(f.s.recover) != 1 {
-		t.Fatalf("to be recovered: %v, want %v alone", f.s.recover, a)
+	if _, ok := f.s.grants.recover[b]; ok || len(f.s.grants.recover) != 1 {
+		t.Fatalf("to be recovered: %v, want %v alone", f.s.grants.recover, a)
 	}
 	f.check()
 	for _, size := range []int64{100, 50} {
@@ -99,7 +101,7 @@ func TestAWriterThatDiesLeavesItsSizeToBeRecovered(t *testing.T) {
 		}
 		f.check()
 	}
-	if len(f.s.recover) != 0 {
+	if len(f.s.grants.recover) != 0 {
 		t.Error("it is still to be recovered")
 	}
 }
@@ -120,7 +122,7 @@ func TestAnOpenThatIsGivenUpIsUndone(t *testing.T) {
 	opened := f.seq
 	undo(opened)
 	undo(opened)
-	if len(f.s.opens[ino]) != 0 {
+	if len(f.s.grants.opens[ino]) != 0 {
 		t.Fatal("it is open")
 	}
 	late := f.seq + 5
@@ -128,7 +130,7 @@ func TestAnOpenThatIsGivenUpIsUndone(t *testing.T) {
 	f.want(f.apply(&metapb.Command{
 		Nonce: testNonce, Seq: late, Session: uint32(f.id), Op: &metapb.Command_Open{Open: &metapb.Open{Inode: uint64(ino), Mode: uint32(attr.OpenWrite)}},
 	}), wire.StatusCancelled)
-	if len(f.s.opens[ino]) != 0 {
+	if len(f.s.grants.opens[ino]) != 0 {
 		t.Fatal("it is open")
 	}
 }
@@ -155,8 +157,8 @@ func TestEndedSessionsAreToldToDaemons(t *testing.T) {
 	for range maxEnded + 5 {
 		end(uint32(m.session()))
 	}
-	if rep = m.s.HeartbeatReply(&metapb.Heartbeat{}, 0); len(rep.GetEnded()) != maxEnded || len(m.s.ended) != maxEnded {
-		t.Errorf("%d told, %d kept, want %d", len(rep.GetEnded()), len(m.s.ended), maxEnded)
+	if rep = m.s.HeartbeatReply(&metapb.Heartbeat{}, 0); len(rep.GetEnded()) != maxEnded || len(m.s.sessions.ended) != maxEnded {
+		t.Errorf("%d told, %d kept, want %d", len(rep.GetEnded()), len(m.s.sessions.ended), maxEnded)
 	}
 	for _, id := range rep.GetEnded() {
 		if id == 0 {
@@ -169,7 +171,7 @@ func TestEndedSessionsAreToldToDaemons(t *testing.T) {
 func TestTargetsComeAndGo(t *testing.T) {
 	m := newMachine(t).pool()
 	id, node := rfs.UUID{1, 0}, rfs.UUID{9}
-	epoch := func() rfs.Epoch { return m.s.cmap.Epoch }
+	epoch := func() rfs.Epoch { return m.s.cluster.cmap.Epoch }
 	register := func(clean bool) {
 		m.want(m.do(0, &metapb.Command{Op: &metapb.Command_RegisterTarget{RegisterTarget: &metapb.RegisterTarget{
 			Id: id[:], Node: node[:], Name: "t0", Capacity: 1 << 30, Clean: clean,
@@ -183,7 +185,7 @@ func TestTargetsComeAndGo(t *testing.T) {
 	}
 	down := &metapb.Command{Op: &metapb.Command_TargetState{TargetState: &metapb.TargetState{Targets: [][]byte{id[:]}}}}
 	m.do(0, down)
-	if m.s.cmap.IsUp(id) || epoch() == before || !m.last.Mapped {
+	if m.s.cluster.cmap.IsUp(id) || epoch() == before || !m.last.Mapped {
 		t.Error("the target is not down")
 	}
 	before = epoch()
@@ -192,7 +194,7 @@ func TestTargetsComeAndGo(t *testing.T) {
 		t.Error("down twice raised the epoch twice")
 	}
 	register(true)
-	p := &m.s.cmap.Pools[0]
+	p := &m.s.cluster.cmap.Pools[0]
 	syncing := 0
 	for i := range p.Slots {
 		if at := p.Slots[i].Index(id); at >= 0 && p.Slots[i].Syncing.Has(uint8(at)) {
@@ -200,10 +202,10 @@ func TestTargetsComeAndGo(t *testing.T) {
 			m.want(m.do(0, &metapb.Command{Op: &metapb.Command_SlotSynced{SlotSynced: &metapb.SlotSynced{
 				Target: id[:], Slots: []*metapb.SlotEpoch{{Slot: uint32(i), Epoch: uint32(p.Slots[i].Epoch)}},
 			}}}), wire.StatusOK)
-			p = &m.s.cmap.Pools[0]
+			p = &m.s.cluster.cmap.Pools[0]
 		}
 	}
-	if syncing != len(p.Slots) || !m.s.cmap.Readable(&p.Slots[0], p.Slots[0].Index(id)) {
+	if syncing != len(p.Slots) || !m.s.cluster.cmap.Readable(&p.Slots[0], p.Slots[0].Index(id)) {
 		t.Errorf("%d slots of %d synced", syncing, len(p.Slots))
 	}
 	rep := m.do(0, &metapb.Command{Op: &metapb.Command_SlotSynced{SlotSynced: &metapb.SlotSynced{Target: id[:], Slots: []*metapb.SlotEpoch{{Epoch: 1}}}}})
@@ -229,7 +231,7 @@ func TestOnlyTheDeadAreFenced(t *testing.T) {
 	end(false)
 	end(true)
 	end(false)
-	if last := f.s.ended[f.s.fenceBelow-1]; last != rfs.SessionID(f.s.counters.NextSession-2) {
-		t.Errorf("the last that died is session %d of %v", last, f.s.ended)
+	if last := f.s.sessions.ended[f.s.sessions.fenceBelow-1]; last != rfs.SessionID(f.s.cluster.counters.NextSession-2) {
+		t.Errorf("the last that died is session %d of %v", last, f.s.sessions.ended)
 	}
 }

@@ -53,15 +53,15 @@ func newMachineAt(t testing.TB, version placement.Version) *machine {
 	b := db.NewBatch()
 	metatest.OK(t, InitialState(b, HalfA, metatest.ClusterID, version, []attr.Member{{ID: 1}}, 1000))
 	metatest.OK(t, b.Commit(pebble.NoSync))
-	m := &machine{t: t, s: &Machine{db: db, half: HalfA}, index: attr.InitIndex}
-	metatest.OK(t, m.s.load())
+	m := &machine{t: t, s: New(db), index: attr.InitIndex}
+	metatest.OK(t, m.s.OpenHalf(HalfA))
 	return m
 }
 
 // raise gives the cluster the newest version.
 func (m *machine) raise() {
 	m.want(m.do(0, &metapb.Command{Op: &metapb.Command_RaiseVersion{RaiseVersion: &metapb.RaiseVersion{
-		Version: uint32(placement.Newest), MapEpoch: uint32(m.s.cmap.Epoch), NextSession: m.s.counters.NextSession, NextMember: m.s.counters.NextMember,
+		Version: uint32(placement.Newest), MapEpoch: uint32(m.s.cluster.cmap.Epoch), NextSession: m.s.cluster.counters.NextSession, NextMember: m.s.cluster.counters.NextMember,
 	}}}), wire.StatusOK)
 }
 
@@ -127,19 +127,19 @@ func (m *machine) query(q *metapb.Query) *metapb.Response {
 // check compares the mirror with what the keys say.
 func (m *machine) check() {
 	m.t.Helper()
-	again := &Machine{db: m.s.db, half: m.s.half}
-	metatest.OK(m.t, again.load())
+	again := New(m.s.db)
+	metatest.OK(m.t, again.OpenHalf(m.s.half))
 	for _, x := range []struct {
 		what string
 		a, b any
 	}{
-		{"index", m.s.index, again.index}, {"counters", m.s.counters, again.counters}, {"sessions", m.s.sessions, again.sessions},
-		{"leftovers", m.s.leftovers, again.leftovers},
-		{"opens", m.s.opens, again.opens}, {"locks", encoded(m.s.locks), encoded(again.locks)}, {"waits", m.s.waits, again.waits},
-		{"askers", m.s.askers, again.askers}, {"ended", m.s.ended, again.ended}, {"cursors", m.s.cursors, again.cursors},
-		{"accounts", m.s.accounts, again.accounts}, {"uncounted", m.s.uncounted, again.uncounted}, {"users and groups", m.s.owners, again.owners},
-		{"recover", m.s.recover, again.recover}, {"purges", m.s.purges, again.purges}, {"map", m.s.mapBytes, again.mapBytes},
-		{"members", m.s.members, again.members},
+		{"index", m.s.index, again.index}, {"counters", m.s.cluster.counters, again.cluster.counters}, {"sessions", m.s.sessions.live, again.sessions.live},
+		{"leftovers", m.s.sessions.leftovers, again.sessions.leftovers},
+		{"opens", m.s.grants.opens, again.grants.opens}, {"locks", encoded(m.s.fileLocks.tables), encoded(again.fileLocks.tables)}, {"waits", m.s.fileLocks.waits, again.fileLocks.waits},
+		{"askers", m.s.answers.askers, again.answers.askers}, {"ended", m.s.sessions.ended, again.sessions.ended}, {"cursors", m.s.queue.cursors, again.queue.cursors},
+		{"accounts", m.s.accounts.byID, again.accounts.byID}, {"uncounted", m.s.accounts.uncounted, again.accounts.uncounted}, {"users and groups", m.s.accounts.owners, again.accounts.owners},
+		{"recover", m.s.grants.recover, again.grants.recover}, {"purges", m.s.queue.length, again.queue.length}, {"map", m.s.cluster.mapBytes, again.cluster.mapBytes},
+		{"members", m.s.cluster.members, again.cluster.members},
 	} {
 		if !reflect.DeepEqual(x.a, x.b) {
 			m.t.Fatalf("the mirror of %s is\n%+v\nits keys say\n%+v", x.what, x.a, x.b)
@@ -338,7 +338,7 @@ func TestEachCommandIsAppliedOnce(t *testing.T) {
 	f.seq = 2000
 	f.run("create b") // acknowledges it
 	f.want(f.apply(cmd), wire.StatusInvalid)
-	if n := len(f.s.askers[testNonce].results); n != 1 {
+	if n := len(f.s.answers.askers[testNonce].results); n != 1 {
 		t.Errorf("%d answers are kept, want 1", n)
 	}
 	f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(f.id)}}}})
@@ -352,7 +352,7 @@ func TestAnswersOfTheIdleAreDropped(t *testing.T) {
 	for i := range uint64(maxIdleAskers + 10) {
 		m.apply(&metapb.Command{Nonce: 1000 + i, Seq: 1, Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{}}})
 	}
-	if n := len(m.s.askers); n > maxIdleAskers {
+	if n := len(m.s.answers.askers); n > maxIdleAskers {
 		t.Errorf("%d askers are kept", n)
 	}
 	m.check()
@@ -375,14 +375,14 @@ func TestOrphansLiveUntilTheLastClose(t *testing.T) {
 	if a := f.want(stat(), wire.StatusOK).GetAttr(); a.GetNlink() != 0 {
 		t.Errorf("nlink %d", a.GetNlink())
 	}
-	if f.s.purges != 0 {
+	if f.s.queue.length != 0 {
 		t.Error("an open file is queued for deletion")
 	}
 	f.check()
 	f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(other)}, Expired: true}}})
 	f.want(stat(), wire.StatusStale)
-	if f.s.purges != 1 || !f.last.Queued {
-		t.Errorf("%d inodes are queued for deletion, want 1", f.s.purges)
+	if f.s.queue.length != 1 || !f.last.Queued {
+		t.Errorf("%d inodes are queued for deletion, want 1", f.s.queue.length)
 	}
 	f.want(f.query(&metapb.Query{Op: &metapb.Query_Getxattr{Getxattr: &metapb.Getxattr{Inode: ino, Name: []byte("user.a")}}}), wire.StatusStale)
 	f.check()
@@ -403,8 +403,8 @@ func TestFilesWithoutBytesAreNotQueued(t *testing.T) {
 	f.id = f.session()
 	for i, name := range []string{"empty", "written", "lost"} {
 		f.run("unlink " + name)
-		if f.s.purges != uint64(i) {
-			t.Errorf("%d queued after %s, want %d", f.s.purges, name, i)
+		if f.s.queue.length != uint64(i) {
+			t.Errorf("%d queued after %s, want %d", f.s.queue.length, name, i)
 		}
 	}
 	f.check()
@@ -452,9 +452,9 @@ func TestRemovedFilesSayHowFarTheyReach(t *testing.T) {
 		}
 		f.check()
 		f.run("unlink a")
-		all, _, err := f.s.Queued(f.s.counters.NextPurge-2, 10)
+		all, _, err := f.s.Queued(f.s.cluster.counters.NextPurge-2, 10)
 		metatest.OK(t, err)
-		if len(all) != 1 || all[0].Inode != rfs.InodeID(ino) || all[0].Stripes != c.want || len(all[0].Slots(f.s.cmap)) != int(c.want) {
+		if len(all) != 1 || all[0].Inode != rfs.InodeID(ino) || all[0].Stripes != c.want || len(all[0].Slots(f.s.cluster.cmap)) != int(c.want) {
 			t.Errorf("%s: queued %+v, want %d stripes", c.what, all, c.want)
 		}
 	}
@@ -474,32 +474,32 @@ func TestRemovedFilesFollowTheirSlots(t *testing.T) {
 		op := &metapb.Purged{}
 		for _, i := range targets {
 			id := rfs.UUID{1, i}
-			op.Cursors = append(op.Cursors, &metapb.Cursor{Target: id[:], Seq: f.s.counters.NextPurge - 1, Returns: f.s.cursors[id].Returns})
+			op.Cursors = append(op.Cursors, &metapb.Cursor{Target: id[:], Seq: f.s.cluster.counters.NextPurge - 1, Returns: f.s.queue.cursors[id].Returns})
 		}
 		f.do(0, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}})
 		f.check()
 	}
 	remove()
-	if pass(0, 1, 2, 3, 4, 5); f.s.purges != 0 {
-		t.Fatalf("%d queued after all have passed", f.s.purges)
+	if pass(0, 1, 2, 3, 4, 5); f.s.queue.length != 0 {
+		t.Fatalf("%d queued after all have passed", f.s.queue.length)
 	}
 	remove()
 	queued := metatest.Must[[]Purge](t)(f.queued())[0]
-	member := queued.Slots(f.s.cmap)[0].Members[0]
+	member := queued.Slots(f.s.cluster.cmap)[0].Members[0]
 	pass(0, 1, 2)
 	f.do(0, &metapb.Command{Time: 5, Op: &metapb.Command_TargetState{TargetState: &metapb.TargetState{Targets: [][]byte{member[:]}}}})
 	pass(3, 4, 5)
 	again := metatest.Must[[]Purge](t)(f.queued())
-	if len(again) != 1 || again[0].Inode != queued.Inode || again[0].epochs <= queued.epochs || f.s.purges != 1 {
+	if len(again) != 1 || again[0].Inode != queued.Inode || again[0].epochs <= queued.epochs || f.s.queue.length != 1 {
 		t.Fatalf("queued %+v, want %+v again", again, queued)
 	}
-	if pass(0, 1, 2, 3, 4, 5); f.s.purges != 0 {
-		t.Errorf("%d queued after all have passed once more", f.s.purges)
+	if pass(0, 1, 2, 3, 4, 5); f.s.queue.length != 0 {
+		t.Errorf("%d queued after all have passed once more", f.s.queue.length)
 	}
 }
 
 func (f *fs) queued() ([]Purge, error) {
-	all, _, err := f.s.Queued(f.s.purgedUpTo, 10)
+	all, _, err := f.s.Queued(f.s.queue.purgedUpTo, 10)
 	return all, err
 }
 
@@ -519,29 +519,29 @@ func TestPurgeQueueWaitsForEachTarget(t *testing.T) {
 	for i := range byte(5) {
 		pass(i, 3)
 	}
-	if f.s.purges != 3 {
-		t.Fatalf("%d queued, want 3: one target has passed none", f.s.purges)
+	if f.s.queue.length != 3 {
+		t.Fatalf("%d queued, want 3: one target has passed none", f.s.queue.length)
 	}
 	pass(5, 2)
-	if f.s.purges != 1 {
-		t.Fatalf("%d queued, want 1", f.s.purges)
+	if f.s.queue.length != 1 {
+		t.Fatalf("%d queued, want 1", f.s.queue.length)
 	}
 	pass(5, 3)
-	if f.s.purges != 0 {
-		t.Fatalf("%d queued, want 0", f.s.purges)
+	if f.s.queue.length != 0 {
+		t.Fatalf("%d queued, want 0", f.s.queue.length)
 	}
 	f.run("create a")
 	f.run("unlink a")
 	f.do(f.id, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(f.id)}}}})
 	f.id = f.session()
 	for i := range byte(6) {
-		if f.s.purges != 1 {
-			t.Fatalf("%d queued, want 1", f.s.purges)
+		if f.s.queue.length != 1 {
+			t.Fatalf("%d queued, want 1", f.s.queue.length)
 		}
 		pass(i, 4)
 	}
-	if f.s.purges != 0 {
-		t.Fatalf("%d queued after all have passed", f.s.purges)
+	if f.s.queue.length != 0 {
+		t.Fatalf("%d queued after all have passed", f.s.queue.length)
 	}
 }
 
@@ -569,12 +569,12 @@ func TestATargetThatIsRegisteredAgainHearsAgainOfRemovedFiles(t *testing.T) {
 	}
 	pass(3, 1) // told between the two
 	pass(5, 0)
-	if at := f.s.PurgeCursors()[back]; f.s.purges != 1 || at != (PurgeCursor{At: 0, Returns: 2}) {
-		t.Fatalf("%d queued, want 1; the target that came back is at %v", f.s.purges, at)
+	if at := f.s.PurgeCursors()[back]; f.s.queue.length != 1 || at != (PurgeCursor{At: 0, Returns: 2}) {
+		t.Fatalf("%d queued, want 1; the target that came back is at %v", f.s.queue.length, at)
 	}
 	pass(3, 2)
-	if f.s.purges != 0 {
-		t.Errorf("%d queued after all have passed", f.s.purges)
+	if f.s.queue.length != 0 {
+		t.Errorf("%d queued after all have passed", f.s.queue.length)
 	}
 }
 
@@ -591,8 +591,8 @@ func TestAnUpgradeTellsTargetsAgainOfRemovedFiles(t *testing.T) {
 	}
 	f.raise()
 	f.check()
-	if at := f.s.PurgeCursors()[told]; f.s.purges != 1 || at != (PurgeCursor{At: 0, Returns: 1}) {
-		t.Errorf("after the upgrade %d are queued, want 1; the target is at %v", f.s.purges, at)
+	if at := f.s.PurgeCursors()[told]; f.s.queue.length != 1 || at != (PurgeCursor{At: 0, Returns: 1}) {
+		t.Errorf("after the upgrade %d are queued, want 1; the target is at %v", f.s.queue.length, at)
 	}
 }
 
@@ -603,7 +603,7 @@ func TestThePurgeQueueShrinksInSteps(t *testing.T) {
 	f.index++
 	_, err := f.s.Update(f.index, 1, func(t *Tx) error {
 		for i := range rfs.InodeID(queued) {
-			f.s.addPurge(t, &Purge{Inode: 1000 + i, Layout: rfs.Layout{K: 4, M: 2}})
+			f.s.queue.add(t, &Purge{Inode: 1000 + i, Layout: rfs.Layout{K: 4, M: 2}})
 		}
 		return nil
 	})
@@ -616,8 +616,8 @@ func TestThePurgeQueueShrinksInSteps(t *testing.T) {
 	for _, left := range []uint64{queued - dropStep, queued - 2*dropStep, 0} {
 		f.do(0, &metapb.Command{Op: &metapb.Command_Purged{Purged: cursors}})
 		f.check()
-		if f.s.purges != left || f.s.HasPurged() != (left > 0) {
-			t.Errorf("%d queued, want %d; more to drop: %v", f.s.purges, left, f.s.HasPurged())
+		if f.s.queue.length != left || f.s.HasPurged() != (left > 0) {
+			t.Errorf("%d queued, want %d; more to drop: %v", f.s.queue.length, left, f.s.HasPurged())
 		}
 		cursors = &metapb.Purged{}
 	}
@@ -787,8 +787,8 @@ func TestNamesOfOneHash(t *testing.T) {
 			}
 			x, err := decodeDirent(v)
 			metatest.OK(t, err)
-			if x.typ == 0 && p.held == 0 {
-				p.held = p.cookie
+			if x.typ == 0 && p.spare == 0 {
+				p.spare = p.cookie
 			}
 			if x.typ != 0 && string(x.name) == name {
 				p.ent = x

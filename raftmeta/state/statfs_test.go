@@ -13,7 +13,6 @@ func TestStatfsAvail(t *testing.T) {
 	for i := range byte(6) {
 		m.Targets = append(m.Targets, placement.Target{ID: rfs.TargetID{i + 1}, Capacity: 6000, Used: 600, State: placement.Up})
 	}
-	s := &Machine{cmap: m}
 	for _, x := range []struct {
 		used        int64
 		state       placement.TargetState
@@ -25,7 +24,7 @@ func TestStatfsAvail(t *testing.T) {
 		{6000, placement.Down, 18000, 18000},
 	} {
 		m.Targets[5].Used, m.Targets[5].State = x.used, x.state
-		if f := s.statfs().GetStatfs(); f.GetFree() != x.free || f.GetAvail() != x.avail || f.GetUsable() != 24000 {
+		if f := statfs(m, 0).GetStatfs(); f.GetFree() != x.free || f.GetAvail() != x.avail || f.GetUsable() != 24000 {
 			t.Errorf("%+v: %v", x, f)
 		}
 	}

@@ -46,7 +46,7 @@ func TestABatchContinues(t *testing.T) {
 		if rep != nil && len(rep.GetBatch()) != all {
 			t.Errorf("the answer has %d results, want %d", len(rep.GetBatch()), all)
 		}
-		if b, err := proto.Marshal(rep); rep != nil && (err != nil || !bytes.Equal(b, f.s.askers[testNonce].results[f.seq])) {
+		if b, err := proto.Marshal(rep); rep != nil && (err != nil || !bytes.Equal(b, f.s.answers.askers[testNonce].results[f.seq])) {
 			t.Errorf("the stored answer differs from the answer: %v", err)
 		}
 	}
@@ -74,7 +74,7 @@ func TestStepsAreBounded(t *testing.T) {
 	ids := m.holdAll(3, 5000)
 	m.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: ids, Expired: true}}})
 	check("the end of sessions with 5000 files")
-	for len(m.s.leftovers) > 0 {
+	for len(m.s.sessions.leftovers) > 0 {
 		m.do(0, closing(m.s.Leftovers(ReleaseStep)))
 		check("the release of their files")
 	}
@@ -89,9 +89,9 @@ func TestPreparedMaps(t *testing.T) {
 	}
 	cmds := []*metapb.Command{down(1, false), down(2, false), down(2, false), down(1, true)}
 	ready.s.Prepare(cmds[0])
-	from := ready.s.prepared.from
-	if from != ready.s.cmap || ready.s.prepared.next.Epoch != from.Epoch+1 {
-		t.Fatalf("prepared %+v from epoch %d", ready.s.prepared, ready.s.cmap.Epoch)
+	from := ready.s.cluster.prepared.from
+	if from != ready.s.cluster.cmap || ready.s.cluster.prepared.next.Epoch != from.Epoch+1 {
+		t.Fatalf("prepared %+v from epoch %d", ready.s.cluster.prepared, ready.s.cluster.cmap.Epoch)
 	}
 	ready.s.Prepare(cmds[1])
 	ready.apply(cmds[0])
@@ -103,7 +103,7 @@ func TestPreparedMaps(t *testing.T) {
 		ready.s.Prepare(cmd)
 	}
 	ready.check()
-	if !bytes.Equal(ready.s.mapBytes, plain.s.mapBytes) {
-		t.Errorf("the prepared map is\n%x, want\n%x", ready.s.mapBytes, plain.s.mapBytes)
+	if !bytes.Equal(ready.s.cluster.mapBytes, plain.s.cluster.mapBytes) {
+		t.Errorf("the prepared map is\n%x, want\n%x", ready.s.cluster.mapBytes, plain.s.cluster.mapBytes)
 	}
 }

@@ -5,11 +5,40 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
+	"rfs/raftmeta/codec"
 )
+
+// store is what the parts of the Machine share: the keys, and the lock of their mirrors. Inodes, entries, attributes and queues are read
+// from Pebble. Small things that are needed all the time (sessions, opens, locks, answers, the map) are also in memory, as a mirror of their keys.
+type store struct {
+	db *pebble.DB
+
+	// mu guards all parts, since one batch changes them together. Update holds it while it changes the mirrors and commits. Readers of
+	// a mirror, or of a few keys, share it. Long reads take a View, and need mu only while the Pebble snapshot is made.
+	mu    sync.RWMutex
+	half  byte
+	cache *cache
+	index uint64 // applied
+	term  uint64 // of index
+}
+
+func (st *store) load(r reader) error {
+	st.cache = new(cache)
+	applied, err := r.get(keyOf(r.half, kApplied))
+	if err != nil {
+		return err
+	}
+	if len(applied) != 16 {
+		return fmt.Errorf("%w: applied index", codec.ErrValue)
+	}
+	st.index, st.term = binary.BigEndian.Uint64(applied), binary.BigEndian.Uint64(applied[8:])
+	return nil
+}
 
 // reader reads keys of one half: of the database, a snapshot or a batch.
 type reader struct {
@@ -63,6 +92,51 @@ func (r reader) scan(prefix, start key, f func(k, v []byte) (bool, error)) error
 	return nil
 }
 
+// A loader fills a mirror from the pairs of one kind of key.
+type loader struct {
+	kind byte
+	pair func(k, v []byte) error
+}
+
+// loadAll runs the loaders in their order.
+func (r reader) loadAll(loaders ...loader) error {
+	for _, l := range loaders {
+		if err := r.scan(keyOf(r.half, l.kind), nil, func(k, v []byte) (bool, error) { return true, l.pair(k, v) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nodes is scan for the inodes from first to last.
+func (r reader) nodes(first, last rfs.InodeID, f func(n *Inode) (bool, error)) error {
+	return r.scan(keyOf(r.half, kInode), keyOf(r.half, kInode).ino(first), func(k, v []byte) (bool, error) {
+		if inoAt(k) > last {
+			return false, nil
+		}
+		n, err := decodeNode(inoAt(k), v)
+		if err != nil {
+			return false, err
+		}
+		return f(n)
+	})
+}
+
+// entries is scan for the entries of a directory, placeholders included, from a cookie on.
+func (r reader) entries(dir rfs.InodeID, from uint64, f func(cookie uint64, x dirent) (bool, error)) error {
+	return r.scan(keyOf(r.half, kEntry).ino(dir), r.entryKey(dir, from), func(k, v []byte) (bool, error) {
+		x, err := decodeDirent(v)
+		if err != nil {
+			return false, err
+		}
+		return f(binary.BigEndian.Uint64(k[8:]), x)
+	})
+}
+
+func (r reader) entryKey(dir rfs.InodeID, cookie uint64) key {
+	return keyOf(r.half, kEntry).ino(dir).u64(cookie)
+}
+
 // node returns an inode, or nil if there is none.
 func (r reader) node(ino rfs.InodeID) (*Inode, error) {
 	v, err := r.get(keyOf(r.half, kInode).ino(ino))
@@ -75,9 +149,12 @@ func (r reader) node(ino rfs.InodeID) (*Inode, error) {
 // place is where a name is in a directory, or would be.
 type place struct {
 	cookie uint64
-	held   uint64 // the first held place before, where a new entry may go; 0: none
+	spare  uint64 // the first placeholder before, where a new entry may go; 0: none
 	ent    dirent // typ 0: the name is not there
 }
+
+// isFull reports whether a new name has no place, because 256 names have its hash.
+func (p place) isFull() bool { return p.cookie == 0 && p.spare == 0 }
 
 // find looks a name up: it goes through the places of the name's hash.
 func (r reader) find(dir rfs.InodeID, name []byte) (place, error) {
@@ -85,7 +162,7 @@ func (r reader) find(dir rfs.InodeID, name []byte) (place, error) {
 	base := cookieOf(name)
 	for n := range uint64(cookieNumbers) {
 		p.cookie = base + n
-		v, err := r.get(keyOf(r.half, kEntry).ino(dir).u64(p.cookie))
+		v, err := r.get(r.entryKey(dir, p.cookie))
 		if v == nil || err != nil {
 			return p, err
 		}
@@ -93,8 +170,8 @@ func (r reader) find(dir rfs.InodeID, name []byte) (place, error) {
 		if err != nil {
 			return p, err
 		}
-		if x.typ == 0 && p.held == 0 {
-			p.held = p.cookie
+		if x.typ == 0 && p.spare == 0 {
+			p.spare = p.cookie
 		}
 		if x.typ != 0 && string(x.name) == string(name) {
 			p.ent = x
@@ -108,24 +185,19 @@ func (r reader) find(dir rfs.InodeID, name []byte) (place, error) {
 // A Tx is a batch of commands that is being applied, with the effects that the leader must know. After an error of the
 // disk it does nothing more.
 type Tx struct {
-	machine *Machine // nil outside commands
 	reader
 	Batch *pebble.Batch
 	Err   error
 
 	changes  changes
-	index    uint64 // of the command
-	now      int64
-	told     bool                     // the session has already made the change, which must not be refused for a quota
-	dirty    map[uint64]struct{}      // askers to write
-	remap    bool                     // the map is to be written
-	accounts map[rfs.InodeID]*account // of the machine
-	cut      map[rfs.InodeID]int64    // of the machine
-	owners   *owners                  // of the machine
-	used     map[rfs.InodeID]struct{} // accounts to write
-	session  rfs.SessionID            // of the command
-	reserved map[reservation]struct{} // reservations to write
+	accounts *accounts // putNode counts each inode there; nil outside an Update
 	effects  Effects
+
+	// The command that is being applied:
+	index   uint64
+	now     int64
+	session rfs.SessionID
+	told    bool // the session has already made the change, which must not be refused for a quota
 }
 
 // Effects are the changes for which requests may wait on the leader.
@@ -196,9 +268,14 @@ func (t *Tx) putNode(n *Inode) {
 	if t.index > 0 {
 		n.Change = t.index
 	}
-	t.count(n)
-	t.set(keyOf(t.half, kInode).ino(n.Inode), n.encode())
+	if t.accounts != nil {
+		t.accounts.count(t, n)
+	}
+	t.putQuietly(n)
 }
+
+// putQuietly stores n and leaves Attr.Change as it is, so that clients keep their cached attributes.
+func (t *Tx) putQuietly(n *Inode) { t.set(keyOf(t.half, kInode).ino(n.Inode), n.encode()) }
 
 func (t *Tx) putMembers(m *Membership) {
 	b, err := json.Marshal(m)

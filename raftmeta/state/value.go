@@ -150,7 +150,7 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 
 // dirent is the value of an entry.
 type dirent struct {
-	typ   uint8 // st_mode >> 12; 0: a held place
+	typ   uint8 // st_mode >> 12; 0: a placeholder
 	more  bool  // the next place of the hash was taken after this one
 	inode rfs.InodeID
 	name  []byte

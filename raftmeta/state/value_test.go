@@ -329,7 +329,7 @@ func TestMapOfALaterVersion(t *testing.T) {
 	}
 	m := newMachine(t)
 	metatest.OK(t, m.s.db.Set(keyOf(HalfA, kMap), b, nil))
-	if err := m.s.load(); !errors.Is(err, attr.ErrTooOld) {
+	if err := m.s.OpenHalf(HalfA); !errors.Is(err, attr.ErrTooOld) {
 		t.Errorf("loaded: %v", err)
 	}
 }

@@ -5,6 +5,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"rfs"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 )
 
@@ -15,10 +17,10 @@ type View struct {
 }
 
 // View returns a view of the present state. The caller closes it.
-func (s *Machine) View() View {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return ViewOf(s.db.NewSnapshot(), s.half)
+func (st *store) View() View {
+	st.mu.RLock()
+	defer st.mu.RUnlock()
+	return ViewOf(st.db.NewSnapshot(), st.half)
 }
 
 // ViewOf returns the view of a half that a snapshot of the store has. Closing it closes the snapshot.
@@ -28,6 +30,17 @@ func ViewOf(snap *pebble.Snapshot, half byte) View {
 
 // Close closes the snapshot of the store.
 func (v View) Close() { v.snap.Close() }
+
+// Attr returns the attributes of an inode, nil if there is none.
+func (st *store) Attr(ino rfs.InodeID) (*attr.Attr, error) {
+	v := st.View()
+	defer v.Close()
+	n, err := v.node(ino)
+	if n == nil || err != nil {
+		return nil, err
+	}
+	return &n.Attr, nil
+}
 
 // First returns the key with which the first chunk begins.
 func (v View) First() []byte { return []byte{v.half} }

@@ -1,0 +1,191 @@
+package state
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// RequestID is the nonce and the sequence number of a command.
+type RequestID struct{ Nonce, Seq uint64 }
+
+// answers owns the answers that askers have not acknowledged, so that a command which comes again is not applied again.
+type answers struct {
+	*store
+	sessions  *sessions
+	fileLocks *fileLocks
+
+	askers map[uint64]*asker
+	dirty  map[uint64]struct{} // askers that the batch has changed
+	// partial has the last answers to Batches that are under way, so that each step need not decode them. It belongs to the goroutine that calls Update.
+	partial map[RequestID]*metapb.Response
+}
+
+const (
+	// maxIdleAskers is of how many askers without a session the answers are kept.
+	maxIdleAskers = 4096
+	// maxPartial bounds answers.partial.
+	maxPartial = 256
+)
+
+func (as *answers) load(r reader) error {
+	as.askers, as.dirty, as.partial = map[uint64]*asker{}, map[uint64]struct{}{}, map[RequestID]*metapb.Response{}
+	return r.loadAll(loader{kAsker, as.loadAsker}, loader{kResult, as.loadResult})
+}
+
+func (as *answers) loadAsker(k, v []byte) (err error) {
+	as.askers[binary.BigEndian.Uint64(k)], err = decodeAsker(v)
+	return err
+}
+
+func (as *answers) loadResult(k, v []byte) error {
+	a := as.askers[binary.BigEndian.Uint64(k)]
+	if a == nil {
+		return fmt.Errorf("%w: the answer %x has no asker", codec.ErrValue, k)
+	}
+	a.results[binary.BigEndian.Uint64(k[8:])] = slices.Clone(v)
+	return nil
+}
+
+// flush stores the askers that the batch has changed.
+func (as *answers) flush(t *Tx) {
+	for nonce := range as.dirty {
+		t.set(keyOf(t.half, kAsker).u64(nonce), as.askers[nonce].encode())
+	}
+	clear(as.dirty)
+}
+
+// Answered reports whether a command was applied already.
+func (as *answers) Answered(k RequestID) bool {
+	as.mu.RLock()
+	defer as.mu.RUnlock()
+	a := as.askers[k.Nonce]
+	return a != nil && (k.Seq < a.low || a.results[k.Seq] != nil)
+}
+
+// answered returns the answer that the command got before, or nil.
+func (as *answers) answered(cmd *metapb.Command) *metapb.Response {
+	a := as.askers[cmd.GetNonce()]
+	if a == nil {
+		return nil
+	}
+	if b, ok := a.results[cmd.GetSeq()]; ok {
+		if rep := as.partial[RequestID{cmd.GetNonce(), cmd.GetSeq()}]; rep != nil {
+			return rep
+		}
+		rep := new(metapb.Response)
+		if err := proto.Unmarshal(b, rep); err != nil {
+			return metapb.Refuse(wire.StatusInternal, "the stored answer does not decode: %v", err)
+		}
+		return rep
+	}
+	if cmd.GetSeq() < a.low {
+		return metapb.Refuse(wire.StatusInvalid, "command %d of %x was answered, and the answer acknowledged", cmd.GetSeq(), cmd.GetNonce())
+	}
+	return nil
+}
+
+// remember stores the answer, or adds it to that of earlier steps, and drops the answers that the asker has acknowledged.
+func (as *answers) remember(t *Tx, cmd *metapb.Command, rep *metapb.Response) {
+	nonce := cmd.GetNonce()
+	a := as.askers[nonce]
+	if a == nil {
+		a = &asker{results: map[uint64][]byte{}}
+		as.askers[nonce] = a
+		as.dropIdleAskers(t)
+	}
+	if cmd.GetSession() != 0 {
+		a.session = rfs.SessionID(cmd.GetSession())
+	}
+	if ack := min(cmd.GetAck(), cmd.GetSeq()); ack > a.low {
+		for _, seq := range slices.Sorted(maps.Keys(a.results)) {
+			if seq < ack {
+				delete(a.results, seq)
+				t.del(keyOf(t.half, kResult).u64(nonce).u64(seq))
+				as.fileLocks.confirmClaim(t, RequestID{nonce, seq})
+			}
+		}
+		a.low = ack
+	}
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(rep)
+	t.fail(err)
+	if cmd.GetBatch().GetAt() > 0 {
+		b = slices.Concat(a.results[cmd.GetSeq()], b) // as if all had been encoded together
+	}
+	a.results[cmd.GetSeq()] = b
+	a.last = t.index
+	t.set(keyOf(t.half, kResult).u64(nonce).u64(cmd.GetSeq()), b)
+	as.dirty[nonce] = struct{}{}
+}
+
+// whole returns rep if it has the results of all changes of its Batch. Else it keeps rep for the next step, and returns nil.
+func (as *answers) whole(k RequestID, rep *metapb.Response, changes int) *metapb.Response {
+	delete(as.partial, k)
+	if len(rep.GetBatch()) >= changes {
+		return rep
+	}
+	if len(as.partial) >= maxPartial {
+		clear(as.partial)
+	}
+	as.partial[k] = rep
+	return nil
+}
+
+// cancel replaces the answer to a request that is withdrawn, and returns the old one, or nil. A request that has not arrived yet gets
+// its answer in advance, and so does nothing when it arrives.
+func (as *answers) cancel(t *Tx, k RequestID) (old *metapb.Response) {
+	a := as.askers[k.Nonce]
+	if a == nil || k.Seq < a.low {
+		return nil
+	}
+	old = new(metapb.Response)
+	t.fail(proto.Unmarshal(a.results[k.Seq], old))
+	a.results[k.Seq] = []byte{0x08, byte(wire.StatusCancelled)} // a Response with just the status
+	t.set(keyOf(t.half, kResult).u64(k.Nonce).u64(k.Seq), a.results[k.Seq])
+	return old
+}
+
+// sessionEnded notes that an asker has lost its session, so that its answers may be dropped.
+func (as *answers) sessionEnded(nonce uint64, id rfs.SessionID) {
+	if a := as.askers[nonce]; a != nil && a.session == id {
+		a.session = 0
+		as.dirty[nonce] = struct{}{}
+	}
+}
+
+// dropIdleAskers drops askers without a session when there are too many: a quarter of them at a time, first those that
+// were silent the longest.
+func (as *answers) dropIdleAskers(t *Tx) {
+	if len(as.askers) < maxIdleAskers+len(as.sessions.live) {
+		return
+	}
+	var idle []uint64
+	for nonce, a := range as.askers {
+		if as.sessions.live[a.session] == nil {
+			idle = append(idle, nonce)
+		}
+	}
+	slices.SortFunc(idle, func(x, y uint64) int {
+		return cmp.Or(cmp.Compare(as.askers[x].last, as.askers[y].last), cmp.Compare(x, y))
+	})
+	for _, nonce := range idle[:max(len(idle)-maxIdleAskers*3/4, 0)] {
+		if as.askers[nonce].last == 0 {
+			continue // it is asking now
+		}
+		for seq := range as.askers[nonce].results {
+			t.del(keyOf(t.half, kResult).u64(nonce).u64(seq))
+		}
+		t.del(keyOf(t.half, kAsker).u64(nonce))
+		delete(as.askers, nonce)
+		delete(as.dirty, nonce)
+	}
+}

@@ -1,0 +1,321 @@
+package state
+
+import (
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// The way of a command: Apply answers it once, delegatedCommand checks that no grant is in its way, and step dispatches it.
+// The commands that concern several parts stand here, too.
+
+// Apply applies the command of the log entry index, once: a command that was applied before under its (nonce, sequence)
+// gets the same answer again.
+//
+// The changes of a large Batch come in several commands with one sequence number. The stored answer has the results of those that
+// were applied, so that a later leader can send all of them again, and the rest is applied. Apply returns nil until the answer is whole.
+func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Response {
+	t.index, t.now, t.session = index, cmd.GetTime(), rfs.SessionID(cmd.GetSession())
+	if cmd.GetNonce() == 0 {
+		return s.step(t, cmd)
+	}
+	before := s.answers.answered(cmd)
+	done, of := len(before.GetBatch()), int(cmd.GetBatch().GetOf())
+	switch {
+	case before != nil && (before.GetStatus() != 0 || done >= of):
+		return before
+	case int(cmd.GetBatch().GetAt()) != done: // it was applied before, or waits for one that was refused
+		return nil
+	}
+	if id := rfs.SessionID(cmd.GetSession()); id != 0 && s.sessions.live[id] == nil {
+		return sessionLost(id)
+	}
+	if dir := s.delegatedCommand(t, cmd, false); dir != 0 {
+		return &metapb.Response{Delegated: uint64(dir)}
+	}
+	rep := s.step(t, cmd)
+	if attr.ReservedIn(rfs.InodeID(rep.GetDelegated())) != 0 { // the command comes again after the recall
+		return rep
+	}
+	s.answers.remember(t, cmd, rep)
+	if done > 0 {
+		rep.Batch = append(before.Batch, rep.Batch...)
+	}
+	return s.answers.whole(RequestID{cmd.GetNonce(), cmd.GetSeq()}, rep, of)
+}
+
+// delegatedCommand returns what a session must give back before cmd: a delegated directory, a file for whose locks it answers, or a
+// link group (attr.GroupSize). 0: there is nothing. Directories come first.
+//
+// A link group is in the way of a command that reaches one of its files by a name, unless that command is a part of a Batch. The session that
+// asks may keep the group if its command says which inode has the name. Else it cannot know which attributes to forget.
+func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs.InodeID {
+	id := rfs.SessionID(cmd.GetSession())
+	held := s.grants.isDelegated
+	var moves, byName bool // the command may move or remove a directory; it changes or opens a file that it finds by a name
+	switch op := cmd.GetOp().(type) {
+	case *metapb.Command_CreateJob, *metapb.Command_EndJob, *metapb.Command_RemoveFiles:
+		return s.jobs.delegatedJob(t, cmd)
+	case *metapb.Command_Batch:
+		for _, c := range op.Batch.GetCommands() {
+			c.Session = cmd.GetSession()
+			if dir := s.delegatedCommand(t, c, true); dir != 0 {
+				return dir
+			}
+		}
+		return 0
+	case *metapb.Command_Repack:
+		for _, f := range op.Repack.GetFiles() {
+			if n := t.readNode(rfs.InodeID(f.GetInode())); op.Repack.GetNext() != 0 && n != nil && held(id, n.CoveredBy()) {
+				return n.CoveredBy()
+			}
+		}
+		return 0
+	case *metapb.Command_Commit, *metapb.Command_ReserveAppend, *metapb.Command_TrimDone:
+		return 0 // nobody caches the attributes of a file that others have open for writing
+	case *metapb.Command_Delegate:
+		if dir := rfs.InodeID(op.Delegate.GetInode()); op.Delegate.GetShared() && s.grants.isHidden(id, dir) {
+			return dir
+		}
+		return 0
+	case *metapb.Command_Lock:
+		if home, _ := s.fileLocks.lockHome(id, rfs.InodeID(op.Lock.GetInode())); home != 0 {
+			return rfs.InodeID(op.Lock.GetInode())
+		}
+		return 0
+	case *metapb.Command_Open:
+		if s.grants.reads(id, op.Open) {
+			held = s.grants.isHidden
+		}
+	case *metapb.Command_Unlink:
+		moves, byName = op.Unlink.GetDir(), true
+	case *metapb.Command_Rename:
+		moves, byName = true, true
+	case *metapb.Command_Create:
+		byName = !op.Create.GetExcl()
+	}
+	byName = byName && !batched
+	group := rfs.InodeID(0)
+	for i, at := range attr.Subjects(cmd) {
+		dir := rfs.InodeID(at.Inode)
+		if dir == 0 {
+			continue
+		}
+		if len(at.Name) == 0 {
+			if n := t.readNode(dir); n != nil && !n.IsDir() {
+				dir = n.CoveredBy()
+			}
+		}
+		if held(id, dir) {
+			return dir
+		}
+		if !moves && !byName {
+			continue
+		}
+		named, spared := t.findEntry(dir, at.Name).ent.inode, rfs.SessionID(0)
+		if moves && held(id, named) {
+			return named
+		}
+		if named == attr.Expected(cmd)[i] {
+			spared = id
+		}
+		if byName && group == 0 {
+			group = s.grants.heldGroup(t, spared, named)
+		}
+	}
+	return group
+}
+
+// step carries a command out.
+func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
+	id := rfs.SessionID(cmd.GetSession())
+	switch op := cmd.GetOp().(type) {
+	case *metapb.Command_OpenSession:
+		return s.openSession(t, cmd.GetNonce(), op.OpenSession)
+	case *metapb.Command_EndSession:
+		return s.endSessions(t, op.EndSession)
+	case *metapb.Command_Create:
+		return s.names.create(t, id, op.Create, cmd.GetPick())
+	case *metapb.Command_Mknod:
+		return s.names.mknod(t, id, op.Mknod, cmd.GetPick())
+	case *metapb.Command_Link:
+		return s.names.link(t, op.Link)
+	case *metapb.Command_Unlink:
+		return s.names.unlink(t, op.Unlink)
+	case *metapb.Command_Rename:
+		return s.names.rename(t, id, op.Rename)
+	case *metapb.Command_Setattr:
+		return s.names.setattr(t, id, op.Setattr)
+	case *metapb.Command_Open:
+		return s.names.open(t, id, op.Open)
+	case *metapb.Command_Close:
+		return s.names.close(t, id, op.Close)
+	case *metapb.Command_Commit:
+		return s.names.commitSize(t, op.Commit)
+	case *metapb.Command_ReserveAppend:
+		return s.names.reserveAppend(t, op.ReserveAppend)
+	case *metapb.Command_TrimDone:
+		return s.names.trimDone(t, op.TrimDone)
+	case *metapb.Command_TrimSwept:
+		return s.names.trimSwept(t, op.TrimSwept)
+	case *metapb.Command_Setxattr:
+		return s.names.setxattr(t, op.Setxattr)
+	case *metapb.Command_Removexattr:
+		return s.names.removexattr(t, op.Removexattr)
+	case *metapb.Command_SetLayout:
+		return s.names.setLayout(t, op.SetLayout)
+	case *metapb.Command_SetQuota:
+		return s.accounts.setQuota(t, op.SetQuota)
+	case *metapb.Command_Reserve:
+		return s.accounts.reserve(t, id, op.Reserve)
+	case *metapb.Command_CountStep:
+		return s.accounts.countDirs(t, op.CountStep)
+	case *metapb.Command_RecallDone:
+		return s.recallDone(t, id, op.RecallDone)
+	case *metapb.Command_Lock:
+		return s.fileLocks.lock(t, RequestID{cmd.GetNonce(), cmd.GetSeq()}, id, op.Lock)
+	case *metapb.Command_Settle:
+		return s.endRequest(t, RequestID{cmd.GetNonce(), op.Settle.GetWaitSeq()}, id, op.Settle)
+	case *metapb.Command_Delegate:
+		return s.grants.delegate(t, id, op.Delegate)
+	case *metapb.Command_Batch:
+		return s.batch(t, id, op.Batch)
+	case *metapb.Command_ResetClock:
+		s.cluster.counters.Clock = op.ResetClock.GetClock()
+		return &metapb.Response{}
+	case *metapb.Command_Purged:
+		return s.queue.purged(t, op.Purged)
+	case *metapb.Command_Recovered:
+		return s.names.recovered(t, op.Recovered)
+	case *metapb.Command_Repair:
+		return s.names.repair(t, op.Repair)
+	case *metapb.Command_Repack:
+		return s.packs.repack(t, op.Repack)
+	case *metapb.Command_CreateJob:
+		return s.jobs.createJob(t, op.CreateJob)
+	case *metapb.Command_ExtendJob:
+		return s.jobs.extendJob(t, op.ExtendJob)
+	case *metapb.Command_EndJob:
+		return s.jobs.endJob(t, op.EndJob)
+	case *metapb.Command_RemoveFiles:
+		return s.jobs.removeFiles(t, op.RemoveFiles)
+	}
+	return s.stepMap(t, cmd)
+}
+
+// batch applies the changes that a session has already made by itself.
+func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Response {
+	rep := &metapb.Response{Batch: make([]*metapb.Response, len(op.GetCommands()))}
+	t.told = true
+	defer func() { t.told = false }()
+	for i, cmd := range op.GetCommands() {
+		r := metapb.Refused(wire.StatusBadRequest)
+		switch cmd.GetOp().(type) {
+		case *metapb.Command_Create, *metapb.Command_Mknod, *metapb.Command_Unlink, *metapb.Command_Rename,
+			*metapb.Command_Setattr, *metapb.Command_Open, *metapb.Command_Close, *metapb.Command_RecallDone:
+			t.now = cmd.GetTime()
+			r = s.step(t, cmd)
+		case *metapb.Command_Setxattr, *metapb.Command_Link:
+			if s.cluster.has(placement.Version2) {
+				t.now = cmd.GetTime()
+				r = s.step(t, cmd)
+			}
+		}
+		if r.GetStatus() == 0 { // the rest is known
+			r = &metapb.Response{Committed: r.GetCommitted(), Batch: r.GetBatch()}
+		} else if ino := cmd.GetCreate().GetMade().GetInode(); s.sessions.lastNumber(id) == ino && t.readNode(rfs.InodeID(ino)) == nil {
+			s.queue.addUnknown(t, attr.InodeRange{Next: ino, End: ino + 1})
+		}
+		rep.Batch[i] = r
+	}
+	return rep
+}
+
+func (s *Machine) openSession(t *Tx, nonce uint64, op *metapb.OpenSession) *metapb.Response {
+	x := s.jobs.find(op.GetJob())
+	switch {
+	case s.cluster.counters.NextSession == 0:
+		return metapb.Refuse(wire.StatusNoSpace, "session numbers are used up")
+	case op.GetJob() != "" && x == nil:
+		return unknownJob(op.GetJob())
+	}
+	id := s.sessions.begin(t, nonce, op.GetName())
+	if x == nil {
+		return &metapb.Response{Session: uint32(id)}
+	}
+	s.jobs.mount(t, id, x)
+	return &metapb.Response{Session: uint32(id), Jobs: s.jobs.answer(x).GetJobs()}
+}
+
+// endSessions ends those of the sessions that are still open.
+func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
+	room := ReleaseStep
+	for _, number := range op.GetSessions() {
+		id := rfs.SessionID(number)
+		if l := s.sessions.live[id]; l != nil {
+			l.died = op.GetExpired()
+			if op.GetSilent() {
+				s.grants.noteLapses(t, id, l)
+			}
+			room = s.names.releaseOrLeave(t, id, l, room)
+			s.jobs.unmount(t, id)
+			s.answers.sessionEnded(l.nonce, id)
+			s.sessions.end(t, id, l)
+		}
+	}
+	return &metapb.Response{}
+}
+
+// recallDone takes back what a session returns after a recall: reserved files, the locks for which it answered, a part of its cache mode.
+func (s *Machine) recallDone(t *Tx, id rfs.SessionID, op *metapb.RecallDone) *metapb.Response {
+	ino := rfs.InodeID(op.GetInode())
+	if account := attr.ReservedIn(ino); account != 0 && s.cluster.has(placement.Version3) {
+		s.accounts.unreserveFiles(t, id, account)
+	}
+	if op.GetHome() != nil {
+		s.fileLocks.fromHome(t, id, ino, op.GetHome())
+	}
+	s.grants.lower(t, id, op)
+	return &metapb.Response{}
+}
+
+// endRequest carries out the command Settle, which confirms or withdraws a request. A withdrawn open is closed again.
+func (s *Machine) endRequest(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Settle) *metapb.Response {
+	if ino, ok := s.fileLocks.waits[k]; ok {
+		s.fileLocks.endWait(t, ino, k, !op.GetCancel())
+	} else if op.GetCancel() {
+		if rep := s.answers.cancel(t, k); rep.GetOpen() != nil && op.GetOpen() != 0 {
+			s.names.close(t, id, &metapb.Close{Files: []*metapb.CloseOne{{Inode: rep.GetAttr().GetInode(), Mode: op.GetOpen() | uint32(attr.Unwritten)}}})
+		}
+	}
+	return &metapb.Response{}
+}
+
+// stepMap carries out a command on the cluster map, which the queue of removed inodes follows.
+func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
+	old := s.cluster.cmap
+	next, rep, err := s.cluster.mapAfter(cmd)
+	switch {
+	case err != nil:
+		return metapb.Refuse(metapb.StatusOf(err), "%v", err)
+	case next == nil:
+		return metapb.Refuse(wire.StatusUnknownOp, "a command that this version does not know: upgrade this replica")
+	case next != old:
+		s.queue.followMap(t, s.cluster.setMap(t, next))
+	}
+	switch id := attr.UUIDFrom(cmd.GetRegisterTarget().GetId()); {
+	case !next.Has(placement.Version2):
+	case !old.Has(placement.Version2): // targets that were registered again before the upgrade have not heard of anything again
+		ids := make([]rfs.TargetID, len(next.Targets))
+		for i := range next.Targets {
+			ids[i] = next.Targets[i].ID
+		}
+		s.queue.again(t, ids...)
+	case cmd.GetRegisterTarget() != nil && old.Target(id) != nil:
+		s.queue.again(t, id)
+	}
+	rep.MapEpoch = uint32(next.Epoch)
+	return rep
+}

@@ -1,0 +1,109 @@
+package state
+
+import (
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// Commands that open and close files.
+
+func (ns *names) open(t *Tx, id rfs.SessionID, op *metapb.Open) *metapb.Response {
+	n := t.readNode(rfs.InodeID(op.GetInode()))
+	mode := attr.OpenMode(op.GetMode())
+	switch {
+	case n == nil:
+		return metapb.Refused(wire.StatusStale)
+	case n.IsDir():
+		return metapb.Refused(wire.StatusIsDir)
+	case !n.IsRegular() || mode == 0 || mode&^(attr.OpenRead|attr.OpenWrite) != 0 || id == 0:
+		return metapb.Refused(wire.StatusInvalid)
+	}
+	ns.accounts.countAgain(t, n)
+	rep := &metapb.Response{Open: &metapb.OpenResult{}}
+	ns.grants.addOpener(t, id, n.Inode, mode, rep.Open)
+	rep.Attr = attr.ToPB(&n.Attr)
+	return rep
+}
+
+func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Response {
+	rep, room := &metapb.Response{}, ReleaseStep
+	for _, f := range op.GetFiles() {
+		ino, mode := rfs.InodeID(f.GetInode()), attr.OpenMode(f.GetMode())
+		if id == 0 {
+			room = ns.releaseFile(t, ino, room)
+		}
+		if f.GetCommit() != nil {
+			a := ns.commitSize(t, f.GetCommit()).GetAttr()
+			rep.Committed = append(rep.Committed, &metapb.Attr{Size: a.GetSize(), Change: a.GetChange(), Holes: a.GetHoles(), Account: a.GetAccount()})
+		}
+		if mode&attr.Accessed != 0 && ns.cluster.has(placement.Version2) {
+			t.accessed(ino)
+		}
+		o := ns.grants.opens[ino][id]
+		if o == nil {
+			continue // closed already: the session's record was dropped with the file
+		}
+		n := max(f.GetCount(), 1)
+		if mode&attr.OpenRead != 0 {
+			o.readers -= min(n, o.readers)
+		}
+		if mode&attr.OpenWrite != 0 {
+			o.writers -= min(n, o.writers)
+			if mode&attr.Unwritten == 0 {
+				t.markWritten(ino, false)
+			}
+		}
+		if mode&attr.Idle != 0 && ns.cluster.has(placement.Version2) {
+			o.idle, o.cache = true, attr.CacheNone
+		}
+		ns.closed(t, id, ino, o)
+	}
+	return rep
+}
+
+// closed stores the openings that remain. The last close of a file without a name deletes the file.
+func (ns *names) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
+	if !ns.grants.closed(t, id, ino, o) {
+		return
+	}
+	if n := t.readNode(ino); n != nil && n.Nlink == 0 && !n.IsDir() { // RemoveFiles deletes directories
+		ns.dropNode(t, n)
+	}
+}
+
+// accessed notes that a file was read. A report may be late: times that were set after the read stay.
+func (t *Tx) accessed(ino rfs.InodeID) {
+	if n := t.readNode(ino); n != nil && n.Atime < t.now && n.Ctime <= t.now {
+		n.Atime = t.now
+		t.putQuietly(n)
+	}
+}
+
+// markWritten notes that there may be shards of a file, if the session had it open for writing and has not said so by a Commit, or if the
+// session ended: then it may have written more than it said.
+func (t *Tx) markWritten(ino rfs.InodeID, ended bool) {
+	if n := t.readNode(ino); n != nil && n.IsRegular() && (!n.written || ended && n.reach > 0) {
+		n.written, n.reach = true, 0
+		t.putQuietly(n)
+	}
+}
+
+// recovered stores the size that the targets found for a file whose writer died.
+func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
+	n := t.readNode(rfs.InodeID(op.GetInode()))
+	ns.grants.dropRecover(t, rfs.InodeID(op.GetInode()))
+	ns.cluster.seeClock(op.GetClock())
+	if n == nil || op.GetSize() <= n.Size && !ns.cluster.has(placement.Version3) {
+		return &metapb.Response{}
+	}
+	if ns.cluster.has(placement.Version3) {
+		n.Recover(op.GetSize(), t.now)
+	} else {
+		n.Size = op.GetSize()
+	}
+	t.putNode(n)
+	return &metapb.Response{}
+}

@@ -1,0 +1,368 @@
+package state
+
+import (
+	"maps"
+	"slices"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
+)
+
+// grants owns what sessions have open and what they may cache: files, delegated directories and link groups (delegate.go). It also
+// knows the files whose writers have died.
+//
+// A session's cache mode of a file is part of the state: the mode that the session was granted last, or has acknowledged
+// after a recall. The openers of a file may have:
+//
+//	one session                    read-write if it has the file open for writing, else read
+//	more, none of them writing     read
+//	more, some of them writing     none
+//
+// A session that does not use an open file for a while may give up its cache (a close with Idle). It then does not count
+// as an opener. Before it reads or writes again, it sends another Open. A session that may cache more than it does hears
+// so with the answers to its commits and getattrs (mayRegain), and gets the higher mode by another Open, too.
+//
+// An Open takes effect at once. The leader recalls the caches of sessions that now have too much before it answers the
+// Open. The session that opens may be among them, because writes through its earlier handles may still be in its memory.
+type grants struct {
+	*store
+	cluster  *cluster
+	sessions *sessions
+	lapses   *lapses
+
+	opens            map[rfs.InodeID]map[rfs.SessionID]*open
+	recover          map[rfs.InodeID]rfs.Layout // files whose sizes are still to be recovered
+	endedDelegations uint64                     // how many delegations have ended since the start
+}
+
+func (g *grants) load(r reader) error {
+	g.opens, g.recover = map[rfs.InodeID]map[rfs.SessionID]*open{}, map[rfs.InodeID]rfs.Layout{}
+	return r.loadAll(loader{kOpen, g.loadOpen}, loader{kRecover, g.loadRecover})
+}
+
+func (g *grants) loadOpen(k, v []byte) error {
+	o, err := decodeOpen(v)
+	g.addOpen(inoAt(k), sessionAt(k[8:]), o)
+	return err
+}
+
+func (g *grants) loadRecover(k, v []byte) error {
+	d := codec.BareDecoder(v)
+	g.recover[inoAt(k)] = d.Layout()
+	return d.End("file to recover")
+}
+
+func (g *grants) addOpen(ino rfs.InodeID, id rfs.SessionID, o *open) {
+	if g.opens[ino] == nil {
+		g.opens[ino] = map[rfs.SessionID]*open{}
+	}
+	g.opens[ino][id] = o
+	if l := g.sessions.orLeftover(id); l != nil {
+		l.opens[ino] = struct{}{}
+	}
+}
+
+func openKey(half byte, ino rfs.InodeID, id rfs.SessionID) key {
+	return keyOf(half, kOpen).ino(ino).u32(uint32(id))
+}
+
+// put stores a session's openings of a file. Requests that wait for the file look at it again.
+func (g *grants) put(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
+	t.set(openKey(t.half, ino, id), o.encode())
+	t.effects.Opens = append(t.effects.Opens, ino)
+}
+
+// addOpener records one more opening of the file.
+func (g *grants) addOpener(t *Tx, id rfs.SessionID, ino rfs.InodeID, mode attr.OpenMode, res *metapb.OpenResult) {
+	o := g.opens[ino][id]
+	if o == nil {
+		o = &open{}
+		g.addOpen(ino, id, o)
+	}
+	if mode&attr.OpenRead != 0 {
+		o.readers++
+	}
+	if mode&attr.OpenWrite != 0 {
+		o.writers++
+	}
+	if o.writers > 0 {
+		g.lapses.noteUse(id, ino, attr.UseWrite)
+	}
+	o.idle = false
+	may := g.allowed(ino, id)
+	if may >= o.cache { // else it is recalled: only the session can say that it has come down
+		o.cache, o.grant = may, t.index
+	}
+	g.put(t, id, ino, o)
+	res.Cache, res.Grant = uint32(may), t.index
+}
+
+// closed stores the openings that remain after a close, and reports whether no session has the inode open any more.
+func (g *grants) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) (last bool) {
+	if o.readers+o.writers > 0 {
+		if o.writers == 0 {
+			o.cache = min(o.cache, attr.CacheRead)
+		}
+		g.put(t, id, ino, o)
+		return false
+	}
+	t.effects.Opens = append(t.effects.Opens, ino)
+	t.del(openKey(t.half, ino, id))
+	delete(g.opens[ino], id)
+	if o.cache == attr.CacheNames {
+		g.endedDelegations++
+	}
+	if l := g.sessions.orLeftover(id); l != nil {
+		delete(l.opens, ino)
+		g.sessions.dropLeftover(t, id, l)
+	}
+	if len(g.opens[ino]) > 0 {
+		return false
+	}
+	delete(g.opens, ino)
+	return true
+}
+
+// lower lowers the cache mode of a session that answers a recall, unless it got a new grant since the recall.
+func (g *grants) lower(t *Tx, id rfs.SessionID, op *metapb.RecallDone) {
+	ino := rfs.InodeID(op.GetInode())
+	if o := g.opens[ino][id]; o != nil && o.grant <= op.GetAt() {
+		o.cache = min(o.cache, attr.CacheMode(op.GetMode()))
+		g.put(t, id, ino, o)
+	}
+}
+
+// users returns the one session that uses a file (0 if there are none or more), and whether any session may write to it.
+// Idle openers do not count.
+func (g *grants) users(ino rfs.InodeID) (only rfs.SessionID, writers bool) {
+	n := 0
+	for id, o := range g.opens[ino] {
+		if o.idle {
+			continue
+		}
+		n++
+		only, writers = id, writers || o.writers > 0
+		if n > 1 && writers {
+			break
+		}
+	}
+	if n != 1 {
+		only = 0
+	}
+	return only, writers
+}
+
+// Users returns the sessions that use a file.
+func (g *grants) Users(ino rfs.InodeID) (ids []rfs.SessionID) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for id, o := range g.opens[ino] {
+		if !o.idle {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// hasWriters reports whether several sessions may write to a file. Idle openers do not count.
+func (g *grants) hasWriters(ino rfs.InodeID) bool {
+	n := 0
+	for _, o := range g.opens[ino] {
+		if o.writers > 0 && !o.idle {
+			if n++; n > 1 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// mayCache returns the highest cache mode of a session for a file with these users.
+func mayCache(id, only rfs.SessionID, writers bool) attr.CacheMode {
+	switch {
+	case !writers:
+		return attr.CacheRead
+	case id == only:
+		return attr.CacheReadWrite
+	}
+	return attr.CacheNone
+}
+
+// allowed returns the highest cache mode of a session that uses the file.
+func (g *grants) allowed(ino rfs.InodeID, id rfs.SessionID) attr.CacheMode {
+	only, writers := g.users(ino)
+	return mayCache(id, only, writers)
+}
+
+// A Grant is the cache mode of an inode that a session must lower.
+type Grant struct {
+	Session rfs.SessionID
+	Mode    attr.CacheMode // that it may keep
+	Index   uint64         // Raft index of the grant
+	Locks   bool           // the session answers for the locks of the file
+}
+
+// PendingRecalls returns the sessions that must lower their cache of a file, the applied index, and whether the file's
+// size is still to be recovered.
+func (g *grants) PendingRecalls(ino rfs.InodeID) (gs []Grant, index uint64, recovering bool) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	only, writers := g.users(ino)
+	for id, o := range g.opens[ino] {
+		if may := mayCache(id, only, writers); o.cache > may {
+			gs = append(gs, Grant{Session: id, Mode: may, Index: o.grant})
+		}
+	}
+	return gs, g.index, g.recovers(ino)
+}
+
+// MayRegain reports whether a session that uses a file may have a higher cache mode than it has.
+func (g *grants) MayRegain(ino rfs.InodeID, id rfs.SessionID) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return g.mayRegain(ino, id)
+}
+
+// mayRegain reports whether a session that uses the file may have a higher cache mode than it has.
+func (g *grants) mayRegain(ino rfs.InodeID, id rfs.SessionID) bool {
+	o := g.opens[ino][id]
+	return o != nil && !o.idle && o.cache < attr.CacheReadWrite && o.cache < g.allowed(ino, id)
+}
+
+// isCached reports whether a session relies on the attributes of a file that it has open. Others ask for the place after each read.
+func (g *grants) isCached(ino rfs.InodeID) bool {
+	for _, o := range g.opens[ino] {
+		if o.cache != attr.CacheNone {
+			return true
+		}
+	}
+	return false
+}
+
+// Writers returns the sessions other than id that may know a newer size of a file, and whether the size is still to be
+// recovered.
+func (g *grants) Writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID, recovering bool) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return g.writers(id, ino), g.recovers(ino)
+}
+
+func (g *grants) writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID) {
+	for other, o := range g.opens[ino] {
+		if o.cache == attr.CacheNames && o.writers == 0 { // so are all the others, which may be thousands
+			return nil
+		}
+		if other != id && o.writers > 0 && !o.idle {
+			ids = append(ids, other)
+		}
+	}
+	return ids
+}
+
+// noteWriters marks the files in an answer whose size other sessions may know better. mu is held.
+func (g *grants) noteWriters(rep *metapb.Response, id rfs.SessionID) {
+	note := func(a *metapb.Attr) {
+		if ino := rfs.InodeID(a.GetInode()); len(g.writers(id, ino)) > 0 || g.recovers(ino) {
+			a.Writers = true
+		}
+	}
+	note(rep.GetAttr())
+	for _, e := range rep.GetEntries() {
+		note(e.GetAttr())
+	}
+}
+
+// writtenEnd returns the end of all bytes that clients have written to a file and not truncated, or MaxFileSize if it is not known.
+// A write to a shared file returns after the service knows the size. The session that asks reports its own with its request.
+func (g *grants) writtenEnd(id rfs.SessionID, n *Inode) int64 {
+	if !g.cluster.has(placement.Version2) || g.recovers(n.Inode) {
+		return attr.MaxFileSize
+	}
+	for other, o := range g.opens[n.Inode] {
+		if other != id && o.cache == attr.CacheReadWrite { // it still has to answer a recall
+			return attr.MaxFileSize
+		}
+	}
+	return max(n.Size, 1) // 0 stands for an end that is not known
+}
+
+func (g *grants) openers(ino rfs.InodeID) *metapb.Response {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	rep := &metapb.Response{}
+	for _, id := range slices.Sorted(maps.Keys(g.opens[ino])) {
+		o := g.opens[ino][id]
+		if g.sessions.leftovers[id] != nil {
+			continue
+		}
+		rep.Openers = append(rep.Openers, &metapb.Opener{
+			Session: uint32(id), Readers: o.readers, Writers: o.writers, Cache: uint32(o.cache), Grant: o.grant,
+		})
+	}
+	return rep
+}
+
+func (g *grants) addRecover(t *Tx, n *Inode) {
+	if n.Holes > 0 { // the dead session may have written into them
+		n.Holes = 0
+		t.putNode(n)
+	}
+	e := codec.Encoder{}
+	e.Layout(n.Layout)
+	g.recover[n.Inode] = n.Layout
+	t.set(keyOf(t.half, kRecover).ino(n.Inode), e)
+	t.effects.Queued = true
+}
+
+func (g *grants) dropRecover(t *Tx, ino rfs.InodeID) {
+	if _, ok := g.recover[ino]; ok {
+		delete(g.recover, ino)
+		t.del(keyOf(t.half, kRecover).ino(ino))
+		t.effects.Opens = append(t.effects.Opens, ino)
+	}
+}
+
+// recovers reports whether the size of a file is still to be recovered, because a session died that wrote it.
+func (g *grants) recovers(ino rfs.InodeID) bool {
+	if _, ok := g.recover[ino]; ok || len(g.sessions.leftovers) == 0 {
+		return ok
+	}
+	for id, o := range g.opens[ino] {
+		if l := g.sessions.leftovers[id]; l != nil && l.died && o.writers > 0 && !o.idle {
+			return true
+		}
+	}
+	return false
+}
+
+// Unrecovered returns the layouts of the files whose writers died, and whose sizes are still to be recovered.
+func (g *grants) Unrecovered() map[rfs.InodeID]rfs.Layout {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return maps.Clone(g.recover)
+}
+
+// noteLapses begins the lapses of a session that is about to end.
+func (g *grants) noteLapses(t *Tx, id rfs.SessionID, l *session) {
+	add := func(ino rfs.InodeID, locked bool) {
+		x := &lapse{file: ino, session: id, nonce: l.nonce, at: t.now, locked: locked, spared: attr.AllUses}
+		for other, o := range g.opens[ino] {
+			if other != id && o.writers > 0 && !o.idle {
+				x.spared &^= attr.UseWrite
+				break
+			}
+		}
+		g.lapses.add(x)
+	}
+	for ino := range l.locks {
+		add(ino, true)
+	}
+	for ino := range l.opens {
+		if _, locked := l.locks[ino]; !locked && g.opens[ino][id].writers > 0 {
+			add(ino, false)
+		}
+	}
+}
