@@ -159,7 +159,7 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	}
 	if parent == nil {
 		rep := js.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(rfs.RootInode), Name: []byte(JobsDir), Mode: attr.TypeDir | 0o755}, 0)
-		if rep.GetStatus() != 0 {
+		if rep.GetStatus() != 0 || rep.GetDelegated() != 0 {
 			return rep
 		}
 		parent = t.readNode(rfs.InodeID(rep.GetAttr().GetInode()))
@@ -167,6 +167,9 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	rep := js.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(parent.Inode), Name: []byte(op.GetName()), Mode: attr.TypeDir | 0o700, Uid: op.GetUid(), Gid: op.GetGid()}, 0)
 	switch wire.Status(rep.GetStatus()) {
 	case wire.StatusOK:
+		if rep.GetDelegated() != 0 { // sessions have reserved the owner's last files: the command comes again after the recall
+			return rep
+		}
 	case wire.StatusExist:
 		return metapb.Refuse(wire.StatusExist, "/%s/%s exists, and is not the space of a job: rename or remove it", JobsDir, op.GetName())
 	case wire.StatusNotDir:

@@ -285,3 +285,30 @@ func TestEndingJobs(t *testing.T) {
 		t.Errorf("%d are named", n)
 	}
 }
+
+// The directory of a space, and that of all spaces, count for the quotas of their owners.
+func TestCreateJobWaitsForReservedFiles(t *testing.T) {
+	for _, uid := range []uint32{0, 1000} {
+		f, account := newFS(t), attr.UserAccount(uid)
+		limit := func(files int64) {
+			if st := f.setQuota(account, &metapb.SetQuota{Limit: &metapb.Amount{Files: files}}); st != wire.StatusOK {
+				t.Fatal(st)
+			}
+		}
+		limit(100)
+		for f.count() {
+		}
+		f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: &metapb.Reserve{Account: uint64(account), Need: &metapb.Amount{Files: 1}}}}), wire.StatusOK)
+		limit(10) // the session has reserved all of that
+
+		cmd, reserved := createJob("1", uid, 0), uint64(attr.ReservedFiles(account))
+		if rep := f.do(0, cmd); rep.GetDelegated() != reserved {
+			t.Fatalf("user %d: %v, want a recall of the reserved files", uid, rep)
+		}
+		f.want(f.apply(&metapb.Command{Session: uint32(f.id), Op: &metapb.Command_RecallDone{RecallDone: &metapb.RecallDone{Inode: reserved}}}), wire.StatusOK)
+		if rep := f.want(f.apply(cmd), wire.StatusOK); len(rep.GetJobs()) != 1 || len(f.jobs()) != 1 {
+			t.Fatalf("user %d: after the recall: %v", uid, rep)
+		}
+		f.check()
+	}
+}
