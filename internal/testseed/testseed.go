@@ -14,3 +14,13 @@ func Of(t testing.TB) uint64 {
 	t.Logf("to repeat: -seed %d", *seed)
 	return *seed
 }
+
+// Steps returns the length of a random test: fixed without -seed, and searching with it.
+func Steps[N any](fixed, searching N) N {
+	flag.Visit(func(f *flag.Flag) {
+		if f.Name == "seed" {
+			fixed = searching
+		}
+	})
+	return fixed
+}

@@ -22,11 +22,11 @@ type cluster struct {
 // startTime bounds how long a cluster may take to start or stop, on a machine that does much else.
 const startTime = 2 * time.Minute
 
-func startCluster(dir string) (*cluster, error) {
+func startCluster(dir string, replicas int) (*cluster, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTime)
 	defer cancel()
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	dev, err := node.Dev(ctx, node.DevOptions{Dir: dir, Log: log, SessionLease: sessionLease()})
+	dev, err := node.Dev(ctx, node.DevOptions{Dir: dir, Replicas: replicas, Log: log, SessionLease: sessionLease()})
 	if err != nil {
 		return nil, fmt.Errorf("start a cluster: %w", err)
 	}

@@ -21,6 +21,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -76,7 +77,8 @@ type reply struct{ Error string }
 
 // serve is the serving process.
 func serve() error {
-	c, err := startCluster(os.Args[1])
+	replicas, _ := strconv.Atoi(os.Args[2])
+	c, err := startCluster(os.Args[1], replicas)
 	if err != nil {
 		return err
 	}
@@ -180,7 +182,7 @@ type Server struct {
 	out *bufio.Reader
 }
 
-func startServer() (*Server, error) {
+func startServer(replicas int) (*Server, error) {
 	if _, err := os.Stat("/dev/fuse"); err != nil {
 		return nil, nil // the tests skip
 	}
@@ -188,7 +190,7 @@ func startServer() (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{dir: dir, cmd: exec.Command(os.Args[0], filepath.Join(dir, "cluster"))}
+	s := &Server{dir: dir, cmd: exec.Command(os.Args[0], filepath.Join(dir, "cluster"), strconv.Itoa(replicas))}
 	s.cmd.Env = append(os.Environ(), roleVar+"=serve")
 	s.cmd.Stderr = os.Stderr
 	// Its own process group: an interrupt from the terminal ends the tests, whose end ends it.
@@ -284,9 +286,11 @@ func (s *Server) Mount(t testing.TB, name, options string) string {
 }
 
 // shared is the server of all tests that leave it intact.
-var shared sharedServer
+var shared = sharedServer{replicas: 1}
 
 type sharedServer struct {
+	replicas int
+
 	once sync.Once
 	s    *Server
 	root string
@@ -299,7 +303,7 @@ func (h *sharedServer) get(t testing.TB) *Server {
 		t.Skip("mounting needs root")
 	}
 	h.once.Do(func() {
-		h.s, h.err = startServer()
+		h.s, h.err = startServer(h.replicas)
 		if h.s != nil && h.err == nil {
 			h.root = h.s.Point(t, "mnt")
 			h.err = h.s.Do(Request{Op: "mount", Dir: h.root, Options: "suid,dev"})
@@ -326,10 +330,10 @@ func Shared(t testing.TB) (*Server, string) {
 	return s, shared.root
 }
 
-// Own returns a server that ends with the test; it is mounted at Point("mnt").
+// Own returns a server with three metadata replicas that ends with the test; it is mounted at Point("mnt").
 func Own(t testing.TB) *Server {
 	t.Helper()
-	h := sharedServer{}
+	h := sharedServer{replicas: 3}
 	t.Cleanup(h.stop)
 	return h.get(t)
 }
