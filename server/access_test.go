@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/server/internal/peer"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -23,7 +24,7 @@ func TestWhatATargetTakesFromAClient(t *testing.T) {
 		t.Helper()
 		src := c.buf(payload)
 		defer src.Release()
-		r := &clientRequest{localRequest{op: op, hdr: hdr, src: part{src, len(payload)}}}
+		r := &clientRequest{localRequest{op: op, hdr: hdr, src: peer.Prefix(src, len(payload))}}
 		if d.s.ServeRPC(t.Context(), r); r.rep.Status != want {
 			t.Errorf("%s: %v, want %v", what, r.rep.Status, want)
 		}
@@ -32,7 +33,7 @@ func TestWhatATargetTakesFromAClient(t *testing.T) {
 		t.Helper()
 		p := wire.Prepare{Common: c.common(one, 0), Tag: w.tag, W: w.w, Length: uint32(len(payload))}
 		p.Session, p.Flags = session, flags
-		send(what, want, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, blockCRCs(p.Key, payload)), payload)
+		send(what, want, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, peer.BlockCRCs(p.Key, payload)), payload)
 	}
 	w := c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).send().commit()
 	head := c.common(one, 0)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"rfs"
-	"rfs/placement"
+	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
 
@@ -41,7 +41,7 @@ func (s *Server) admit(ctx context.Context, q *request, malformed error, need co
 	return sl, q.answerUnmet(s.unmet(q, sl, st, need), sl, st)
 }
 
-// beginChange checks the conditions of admit again. If they hold, the caller stores its change and
+// beginChange checks the conditions of admit again. If they are met, the caller stores its change and
 // then calls endChange. A newer map, and the end of a session, wait for that.
 func (s *Server) beginChange(q *request, need condition) bool {
 	s.gate.RLock()
@@ -65,11 +65,11 @@ func (s *Server) unmet(q *request, sl slot, st wire.Status, need condition) cond
 	switch {
 	case st != wire.StatusOK:
 		return inSlot
-	case need&toLeader != 0 && sl.leader() != q.c.Target:
+	case need&toLeader != 0 && sl.LeaderID() != q.c.Target:
 		return toLeader
 	case need&liveSession != 0 && q.c.Session != 0 && (s.ended.has(q.c.Session) || s.ended.hasAny(q.others)):
 		return liveSession
-	case need&takesWrites != 0 && q.t.takesOver(sl):
+	case need&takesWrites != 0 && q.t.resync.TakesOver(sl.Slot):
 		return takesWrites
 	}
 	return 0
@@ -82,12 +82,12 @@ func (q *request) answerUnmet(unmet condition, sl slot, st wire.Status) (ok bool
 		return true
 	case inSlot:
 		if st == wire.StatusStaleEpoch {
-			q.reply(st, wire.AppendStaleEpoch(q.head[:0], sl.Epoch, sl.m.Epoch))
+			q.reply(st, wire.AppendStaleEpoch(q.head[:0], sl.Epoch, sl.Map.Epoch))
 			break
 		}
-		q.fail(st, fmt.Errorf("slot %d of pool %d, epoch %d: not on this target, or newer than its map of epoch %d", q.c.Slot, q.c.Pool, q.c.Epoch, sl.m.Epoch))
+		q.fail(st, fmt.Errorf("slot %d of pool %d, epoch %d: not on this target, or newer than its map of epoch %d", q.c.Slot, q.c.Pool, q.c.Epoch, sl.Map.Epoch))
 	case toLeader:
-		q.reply(wire.StatusNotLeader, wire.AppendNotLeader(q.head[:0], sl.leader()))
+		q.reply(wire.StatusNotLeader, wire.AppendNotLeader(q.head[:0], sl.LeaderID()))
 	case liveSession:
 		q.fail(wire.StatusSessionLost, fmt.Errorf("session %d: %w", q.c.Session, rfs.ErrSessionLost))
 	case takesWrites:
@@ -98,36 +98,24 @@ func (q *request) answerUnmet(unmet condition, sl slot, st wire.Status) (ok bool
 
 // slot is the slot of a request, under one map.
 type slot struct {
-	m    *placement.Map
-	pool *placement.Pool
-	*placement.Slot
+	peer.Slot
 	pos int // of the target asked
-}
-
-// leader returns the target that resolves the slot's stripes, or zero.
-func (sl *slot) leader() (id rfs.TargetID) {
-	if i := leaderOf(sl.m, sl.pool, sl.Slot); i >= 0 {
-		id = sl.Members[i]
-	}
-	return id
 }
 
 // locate finds the slot of a request in the server's map, and checks the request's epoch and the target's place in it.
 func (s *Server) locate(c *wire.Common) (sl slot, st wire.Status) {
-	sl.m = s.cmap.Load()
-	sl.pool = sl.m.Pool(c.Pool)
-	if sl.pool == nil || int(c.Slot) >= len(sl.pool.Slots) {
-		return sl, wire.StatusUnavailable // the pool is newer than the map
-	}
-	sl.Slot = &sl.pool.Slots[c.Slot]
+	var found bool
+	sl.Slot, found = peer.Find(s.cmap.Load(), c.Pool, c.Slot)
 	switch {
+	case !found:
+		return sl, wire.StatusUnavailable
 	case c.Epoch < sl.Epoch:
 		return sl, wire.StatusStaleEpoch
 	case c.Epoch > sl.Epoch:
 		return sl, wire.StatusUnavailable
 	}
 	sl.pos = sl.Position(c.Target)
-	if sl.pos < 0 || !sl.m.IsUp(c.Target) {
+	if sl.pos < 0 || !sl.Map.IsUp(c.Target) {
 		return sl, wire.StatusUnavailable
 	}
 	return sl, wire.StatusOK
@@ -136,8 +124,8 @@ func (s *Server) locate(c *wire.Common) (sl slot, st wire.Status) {
 // locateNewest is locate, but fetches the map first if the request has a newer epoch.
 func (s *Server) locateNewest(ctx context.Context, c *wire.Common) (sl slot, st wire.Status) {
 	sl, st = s.locate(c)
-	if st == wire.StatusUnavailable && (sl.Slot == nil || c.Epoch > sl.Epoch) {
-		s.refreshMap(ctx, sl.m.Epoch+1)
+	if st == wire.StatusUnavailable && (sl.Pool == nil || c.Epoch > sl.Epoch) {
+		s.refreshMap(ctx, sl.Map.Epoch+1)
 		sl, st = s.locate(c)
 	}
 	return sl, st

@@ -11,6 +11,7 @@ import (
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/server/internal/chore"
 )
 
 // firstRetry and lastRetry bound the pause after a failed call to the metadata service.
@@ -32,13 +33,6 @@ type agent struct {
 }
 
 func (a *agent) init() { a.beat = make(chan struct{}, 1) }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
 
 // Start registers the node and its targets, and returns when they serve. The node's
 // listener must be served before, because peers call as soon as the node is registered.
@@ -73,10 +67,15 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	s.wg.Go(func() { s.heartbeats(lease) })
 	for _, t := range s.targets {
-		s.wg.Go(func() { s.janitor(t) })
-		s.wg.Go(func() { s.syncer(t) })
+		s.wg.Go(t.janitor.Run)
+		s.wg.Go(t.resync.Run)
 		s.wg.Go(func() { s.releaser(t) })
-		s.wg.Go(func() { s.scrubber(t) })
+		s.wg.Go(func() {
+			t.scrub.Run()
+			if t.failed.Load() == nil {
+				t.scrub.Save()
+			}
+		})
 	}
 	return nil
 }
@@ -89,23 +88,10 @@ func (s *Server) retry(ctx context.Context, what string, f func(context.Context)
 			return err
 		}
 		s.log.Warn(what+" failed: trying again", "err", err)
-		if !wait(ctx, again.Next(), nil) {
+		if !chore.Wait(ctx, again.Next(), nil) {
 			return errors.Join(ctx.Err(), err)
 		}
 	}
-}
-
-// wait waits for d, or until wake receives. It returns false if ctx ends first.
-func wait(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-wake:
-	case <-ctx.Done():
-		return false
-	}
-	return true
 }
 
 // register adds a target to the map. One that was down before is up again, and must be synced.
@@ -121,7 +107,7 @@ func (s *Server) register(ctx context.Context, t *target, clean bool) error {
 
 // heartbeats keeps the lease until the server is closed.
 func (s *Server) heartbeats(lease time.Duration) {
-	for wait(s.ctx, lease/6, s.agent.beat) {
+	for chore.Wait(s.ctx, lease/6, s.agent.beat) {
 		ctx, cancel := context.WithTimeout(s.ctx, lease/2)
 		l, err := s.heartbeat(ctx)
 		cancel()
@@ -170,7 +156,7 @@ func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error)
 	for _, t := range s.targets {
 		s.leaveIfCrowded(ctx, t, rep.Lease)
 	}
-	// A serving target's map is at most half a lease old: reportOnce relies on that.
+	// A serving target's map is at most half a lease old: the takeover of a slot relies on that.
 	if s.cmap.Load().Epoch < rep.MapEpoch {
 		return rep.Lease, nil
 	}

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs/placement"
-	"rfs/transport"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
 
@@ -17,32 +17,23 @@ import (
 // Folds are no background work, as the overlays that they merge would fill the target.
 
 const (
-	// piecePeriod is the time in which a target does one piece at least, and urgentPeriod the same for a scrub that
-	// an admin has asked for.
-	piecePeriod  = time.Second
-	urgentPeriod = time.Second / 10
+	// piecePeriod is the time in which a target does one piece at least.
+	piecePeriod = time.Second
 	// noPeriod is for slots that would lose data with one more member: one piece after the other.
 	noPeriod = time.Duration(0)
-	// backgroundTimeout bounds a READ or PREPARE that may have to wait for clients.
-	backgroundTimeout = maxWait + 2*callTimeout
-	// resyncTimeout bounds the background work on one stripe.
-	resyncTimeout = 10 * backgroundTimeout
-	// copiesPerLeader is how many stripes a target repairs at a time in the background, as their leader.
-	copiesPerLeader = 2
 )
 
 // traffic is what a target knows of the requests that it serves.
 type traffic struct {
-	begun  atomic.Int64  // requests of clients so far
-	copies chan struct{} // has a token for each stripe that the target repairs in the background
-	room   chan struct{} // a piece has ended: another one may begin
+	begun atomic.Int64  // requests of clients so far
+	room  chan struct{} // a piece has ended: another one may begin
 
 	mu       sync.Mutex // guards throttle
 	throttle throttle
 }
 
 func (x *traffic) init() {
-	x.copies, x.room = make(chan struct{}, copiesPerLeader), make(chan struct{}, 1)
+	x.room = make(chan struct{}, 1)
 	x.throttle = newThrottle()
 }
 
@@ -72,10 +63,10 @@ func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration
 		pause := x.throttle.begin(now, asked, period)
 		x.mu.Unlock()
 		if pause == 0 {
-			signal(x.room) // there may be room for one more
+			chore.Signal(x.room) // there may be room for one more
 			return func() { x.endPiece(now, s.opts.ProcessorsBusy()) }, nil
 		}
-		if !wait(ctx, min(pause, time.Second), x.room) {
+		if !chore.Wait(ctx, min(pause, time.Second), x.room) {
 			return nil, ctx.Err()
 		}
 		if why := t.failed.Load(); why != nil {
@@ -89,29 +80,13 @@ func (x *traffic) endPiece(began time.Duration, busy bool) {
 	x.mu.Lock()
 	x.throttle.end(now-began, now, busy)
 	x.mu.Unlock()
-	signal(x.room)
+	chore.Signal(x.room)
 }
 
 // periodOf returns the period for work on the slot of a request.
 func (s *Server) periodOf(c *wire.Common) time.Duration {
-	m := s.cmap.Load()
-	if p := m.Pool(c.Pool); p != nil && int(c.Slot) < len(p.Slots) && m.SpareMembers(p, &p.Slots[c.Slot]) <= 0 {
+	if sl, ok := peer.Find(s.cmap.Load(), c.Pool, c.Slot); ok && sl.Map.SpareMembers(sl.Pool, sl.Slot) <= 0 {
 		return noPeriod
 	}
 	return piecePeriod
-}
-
-// inBackground makes the leader read and write shards as background work, as a part of that of target t.
-func (l *stripeLeader) inBackground(t *target) {
-	if l.m.Has(placement.Version2) {
-		l.background, l.copies = wire.FlagBackground, t.traffic.copies
-	}
-}
-
-// transfer sends a READ or PREPARE to a member.
-func (l *stripeLeader) transfer(ctx context.Context, member int, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	if l.background == 0 {
-		return l.call(ctx, member, op, hdr, src, dst)
-	}
-	return l.s.callFor(ctx, backgroundTimeout, l.m, l.ids[member], op, hdr, src, dst)
 }

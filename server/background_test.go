@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -13,40 +12,6 @@ import (
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
-
-// Background work on a stripe ends when other work wants the stripe, and goes on afterwards.
-func TestBackgroundLetsOthersGoFirst(t *testing.T) {
-	var locks namedLocks
-	locks.init()
-	turn, unlock, err := locks.lockUntilWanted(t.Context(), one, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		free, err := locks.lock(t.Context(), one)
-		if err != nil {
-			t.Error(err)
-			return
-		}
-		free()
-	})
-	<-turn.Done()
-	unlock()
-	wg.Wait()
-	if turn, unlock, err = locks.lockUntilWanted(t.Context(), one, true); err != nil {
-		t.Fatal(err)
-	}
-	defer unlock()
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, _, err := locks.lockUntilWanted(ctx, one, true); !errors.Is(err, context.Canceled) {
-		t.Error(err)
-	}
-	if turn.Err() != nil {
-		t.Error("background work gives the stripe to other background work")
-	}
-}
 
 // A stripe that is synced again and again is still there for others.
 func TestOthersGetTheStripe(t *testing.T) {
@@ -62,21 +27,18 @@ func TestOthersGetTheStripe(t *testing.T) {
 	for range 3 {
 		syncs.Go(func() {
 			for ctx.Err() == nil {
-				m := c.meta.get()
-				l := d.s.newStripeLeader(m, &m.Pools[0], &m.Pools[0].Slots[0], one)
-				l.inBackground(d.s.targets[d.id])
-				if _, err := l.resolve(ctx, rfs.Tag{}); err != nil && ctx.Err() == nil {
+				j := c.job(d, one)
+				j.InBackground(d.id)
+				if _, err := d.s.leader.Resolve(ctx, j, rfs.Tag{}); err != nil && ctx.Err() == nil {
 					t.Error(err)
 				}
 			}
 		})
 	}
 	for range 100 {
-		unlock, err := d.s.leaderLocks.lock(c.ctx(), one)
-		if err != nil {
+		if _, err := d.s.leader.Resolve(c.ctx(), c.job(d, one), rfs.Tag{}); err != nil {
 			t.Fatal(err)
 		}
-		unlock()
 	}
 }
 

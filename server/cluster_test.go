@@ -22,6 +22,7 @@ import (
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/arena"
@@ -444,7 +445,7 @@ func (w *write) at(pos int) (hdr, payload []byte) {
 	var crcs []uint32
 	if w.kind == wire.Full {
 		payload = w.shards[pos]
-		crcs = blockCRCs(p.Key, payload)
+		crcs = peer.BlockCRCs(p.Key, payload)
 	} else {
 		p.Flags |= wire.FlagPartial
 		for i, g := range w.segs {
@@ -471,7 +472,7 @@ func (w *write) prepareAt(id rfs.TargetID, pos int) transport.Reply {
 	copy(hdr[32:48], id[:])
 	src := w.c.buf(payload)
 	defer src.Release()
-	return w.c.call(id, wire.OpPrepare, hdr, part{src, len(payload)}, nil)
+	return w.c.call(id, wire.OpPrepare, hdr, peer.Prefix(src, len(payload)), nil)
 }
 
 // live returns the positions of W that have a live member.
@@ -581,7 +582,7 @@ func (c *cluster) readAt(x stripe.Stripe, pos int, flags, want uint8, tag rfs.Ta
 		c.t.Fatal(err)
 	}
 	if flags&wire.FlagOverlays == 0 && rep.Status == wire.StatusOK {
-		if err := checkBlocks(r.Key, uint8(pos), 0, dst.Bytes()[:rep.Pushed], crcs.Append(nil)); err != nil {
+		if err := peer.CheckBlocks(r.Key, uint8(pos), 0, dst.Bytes()[:rep.Pushed], crcs.Append(nil)); err != nil {
 			c.t.Fatal(err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -33,7 +34,7 @@ func (s *Server) commit(ctx context.Context, q *request) {
 func (t *target) commit(entries wire.Entries) (missing []uint16, err error) {
 	for i := range entries.Len() {
 		e := entries.At(i)
-		switch err := t.store.Commit(e.Key, e.Tag, storeKind(e.Kind)); {
+		switch err := t.store.Commit(e.Key, e.Tag, peer.StoreKind(e.Kind)); {
 		case errors.Is(err, rfs.ErrNotFound):
 			if !e.Tag.Less(t.store.Floor(e.Key.Inode, e.Key.Stripe)) {
 				missing = append(missing, uint16(i))
@@ -41,7 +42,7 @@ func (t *target) commit(entries wire.Entries) (missing []uint16, err error) {
 		case err != nil:
 			return nil, err
 		}
-		t.endTurn(stripeOf(e.Key), e.Tag.Session)
+		t.endTurn(peer.StripeOf(e.Key), e.Tag.Session)
 	}
 	return missing, nil
 }
@@ -62,9 +63,9 @@ func (s *Server) abort(ctx context.Context, q *request) {
 	if c.Session != 0 {
 		if _, ok := s.admit(ctx, q, err, 0); ok {
 			for i := range entries.Len() {
-				q.t.lookSoon(stripeOf(entries.At(i).Key))
+				q.t.janitor.LookSoon(peer.StripeOf(entries.At(i).Key))
 			}
-			signal(q.t.wakeJanitor)
+			q.t.janitor.Wake()
 			q.answerCommit(nil, nil)
 		}
 		return
@@ -81,9 +82,9 @@ func (s *Server) abort(ctx context.Context, q *request) {
 
 // drop promises to refuse the version from now on, and drops it.
 func (t *target) drop(e wire.CommitEntry) error {
-	defer t.lock(stripeOf(e.Key)).Unlock()
-	t.promise(stripeOf(e.Key), e.Tag)
-	return t.store.Drop(e.Key, e.Tag, storeKind(e.Kind))
+	defer t.lock(peer.StripeOf(e.Key)).Unlock()
+	t.promise(peer.StripeOf(e.Key), e.Tag)
+	return t.store.Drop(e.Key, e.Tag, peer.StoreKind(e.Kind))
 }
 
 // retag gives a prepared version a higher tag.
@@ -109,7 +110,7 @@ func (s *Server) retag(ctx context.Context, q *request) {
 func (t *target) retagLocked(r *wire.Retag) (stripe.Verdict, rfs.Tag, error) {
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
-	key := stripeOf(r.Key)
+	key := peer.StripeOf(r.Key)
 	defer t.lock(key).Unlock()
 	if err := t.heldFrom(w, r.Key, slices.MinFunc([]rfs.Tag{r.Old, r.New}, rfs.Tag.Compare)); err != nil {
 		return 0, rfs.Tag{}, err

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/server/internal/chore"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -91,7 +92,7 @@ func (s *Server) relay(ctx context.Context, q *request) {
 func (s *Server) purgeOn(ctx context.Context, m *placement.Map, id rfs.TargetID, r *wire.Relay) (found uint32) {
 	p := wire.InodeRequest{Extent: wire.Extent{Common: wire.Common{Target: id, Flags: r.Flags}}, Inodes: r.Inodes}
 	for {
-		rep, err := s.callFor(ctx, relayTime, m, id, wire.OpPurge, wire.AppendInodeRequest(nil, &p), nil, nil)
+		rep, err := s.host.CallFor(ctx, relayTime, m, id, wire.OpPurge, wire.AppendInodeRequest(nil, &p), nil, nil)
 		if err != nil {
 			return wire.NotRelayed
 		}
@@ -141,7 +142,7 @@ func (s *Server) eachInode(ctx context.Context, q *request, r *wire.InodeRequest
 			}
 			if now.Sub(step) > inodesStep {
 				if begun := q.t.traffic.begun.Load(); begun != seen {
-					wait(ctx, now.Sub(step), nil)
+					chore.Wait(ctx, now.Sub(step), nil)
 					seen = begun
 				}
 				step = time.Now()

@@ -1,6 +1,10 @@
 package server
 
-import "fmt"
+import (
+	"fmt"
+
+	"rfs/server/internal/chore"
+)
 
 // A failed target refuses all requests, and the metadata service hears of it at once, so
 // that clients go on without it. Then the server's owner closes the server, repairs the
@@ -47,5 +51,5 @@ func (s *Server) fail(t *target, err error) {
 		close(s.failed)
 	})
 	s.log.Debug("target out of service", "target", t.name, "err", err) // the owner logs Err
-	signal(s.agent.beat)
+	chore.Signal(s.agent.beat)
 }

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/leader"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -72,15 +75,14 @@ func TestTrimDuringFold(t *testing.T) {
 			model := c.model()
 			c.partial(one, seg(0, 10, 5000), random(rng, 5000)).send().commit().apply(model)
 
-			leader := c.member(c.leader())
-			c.stop(leader)
+			d := c.member(c.leader())
+			c.stop(d)
 			f := &foldStop{Transport: c.tr, answered: answered, stopped: make(chan struct{}), goOn: make(chan struct{})}
 			c.opts.Transport = f
-			c.start(leader)
+			c.start(d)
 			c.synced()
 			fold := func() error {
-				s, m := leader.s, leader.s.cmap.Load()
-				return s.newStripeLeader(m, &m.Pools[0], &m.Pools[0].Slots[c.slotIn], one).fold(t.Context(), s.targets[leader.id])
+				return c.foldOn(d, one)
 			}
 			ended := make(chan error, 1)
 			go func() { ended <- fold() }()
@@ -89,7 +91,7 @@ func TestTrimDuringFold(t *testing.T) {
 				c.trim(one, i, truncation)
 			}
 			close(f.goOn)
-			if err := <-ended; !errors.Is(err, errCannotFold) {
+			if err := <-ended; !errors.Is(err, leader.ErrCannotFold) {
 				t.Errorf("fold that a TRIM overtook: %v", err)
 			}
 			c.check(one, model)
@@ -122,8 +124,7 @@ func TestTrimAfterFold(t *testing.T) {
 	truncation := c.nextTag()
 	c.partial(one, seg(0, 10, 5000), random(rng, 5000)).send().commit()
 	leader := c.member(c.leader())
-	m := leader.s.cmap.Load()
-	if err := leader.s.newStripeLeader(m, &m.Pools[0], &m.Pools[0].Slots[c.slotIn], one).fold(t.Context(), leader.s.targets[leader.id]); err != nil {
+	if err := c.foldOn(leader, one); err != nil {
 		t.Fatal(err)
 	}
 	check := func(want ...uint32) {
@@ -154,8 +155,7 @@ func TestAFoldEndsWhereTheFileWasTruncated(t *testing.T) {
 		c.partial(one, zeros).send().commit().apply(model)
 		c.partial(one, seg(0, written-100, 100), random(rng, 100)).send().commit().apply(model)
 		leader := c.member(c.leader())
-		m := leader.s.cmap.Load()
-		if err := leader.s.newStripeLeader(m, &m.Pools[0], &m.Pools[0].Slots[c.slotIn], one).fold(t.Context(), leader.s.targets[leader.id]); err != nil {
+		if err := c.foldOn(leader, one); err != nil {
 			t.Fatal(err)
 		}
 		c.check(one, model)
@@ -169,4 +169,20 @@ func TestAFoldEndsWhereTheFileWasTruncated(t *testing.T) {
 			t.Errorf("the targets have bytes up to %d, want %d", end, want)
 		}
 	}
+}
+
+// job returns a Job of d for a stripe of the cluster's slot, under d's map.
+func (c *cluster) job(d *daemon, x stripe.Stripe) heal.Job {
+	m := d.s.Map()
+	sl, _ := peer.Find(m, m.Pools[0].ID, c.slotIn)
+	return d.s.healer.Job(sl, x)
+}
+
+// foldOn has d fold a stripe.
+func (c *cluster) foldOn(d *daemon, x stripe.Stripe) error {
+	return d.s.leader.Fold(c.t.Context(), &d.s.targets[d.id].chores, c.job(d, x))
+}
+
+func (t *target) versions(key rfs.ShardKey) ([]stripe.Version, error) {
+	return peer.Stored(t.store, key)
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/server/internal/peer"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -41,7 +42,7 @@ func (g *gathered) write() (rfs.Tag, wire.Status) {
 	}
 	for _, b := range [][]byte{g.b[:cell+100], g.b[cell+100:]} {
 		buf := g.c.buf(b)
-		rep := g.send(part{buf, len(b)})
+		rep := g.send(peer.Prefix(buf, len(b)))
 		if buf.Release(); rep.Status != wire.StatusOK {
 			return rfs.Tag{}, rep.Status
 		}

@@ -20,18 +20,23 @@ func (s *Server) Conditions() map[rfs.TargetID]Condition {
 	out := make(map[rfs.TargetID]Condition, len(s.targets))
 	now := time.Now()
 	for id, t := range s.targets {
-		var c Condition
+		c := Condition{Scrub: t.scrub.Condition()}
 		if until := t.serveUntil.Load(); until != 0 && started.Add(time.Duration(until)).Before(now) {
 			c.Refuses = started.Add(time.Duration(until))
 		}
-		x := &t.scrub
-		x.mu.Lock()
-		c.Scrub = wire.ScrubReply{Late: x.plan.late(now, s.opts.ScrubEvery), Every: s.opts.ScrubEvery, Pass: wireScrubPass(&x.plan.Pass)}
-		for _, f := range x.plan.Found {
-			c.Scrub.Found = append(c.Scrub.Found, wire.ScrubFinding{Key: f.Key, At: f.At, Repaired: f.Repaired})
-		}
-		x.mu.Unlock()
 		out[id] = c
 	}
 	return out
+}
+
+// scrub answers how far the target's scrub is. With FlagScrub it begins a pass.
+func (s *Server) scrub(q *request) {
+	u, err := q.t.store.Stat()
+	if err != nil {
+		q.failStore(err)
+		return
+	}
+	rep := q.t.scrub.Progress(q.c.Flags&wire.FlagScrub != 0)
+	rep.Stored = u.Used
+	q.reply(wire.StatusOK, wire.AppendScrubReply(q.head[:0], &rep))
 }

@@ -6,6 +6,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/server/internal/chore"
 )
 
 // refreshMap fetches the map of epoch min or a later one from the metadata service.
@@ -20,7 +21,7 @@ func (s *Server) refreshMap(ctx context.Context, min rfs.Epoch) {
 	if s.cmap.Load().Epoch >= min {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, chore.CallTimeout)
 	defer cancel()
 	m, err := s.opts.Meta.Map(ctx, min)
 	if err != nil {
@@ -43,7 +44,7 @@ func (s *Server) setMap(m *placement.Map) {
 	if newer {
 		s.log.Debug("cluster map", "epoch", m.Epoch)
 		for _, t := range s.targets {
-			signal(t.changed)
+			t.resync.MapChanged()
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/server/internal/chore"
 	"rfs/transport/wire"
 )
 
@@ -68,7 +69,7 @@ func (o *owners) has(id rfs.SessionID, nonce uint64) bool {
 // ask returns the nonce of a session, or 0 if it has ended, and whether it has begun at all. It asks the service unless the answer to another request
 // has brought the expected nonce meanwhile. A nonce that differs may be old: a state that is restored from a backup can use a number again.
 func (o *owners) ask(ctx context.Context, id rfs.SessionID, expected uint64) (nonce uint64, begun bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, chore.CallTimeout)
 	defer cancel()
 	select {
 	case o.asking <- struct{}{}:

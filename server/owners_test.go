@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
 
@@ -32,7 +33,7 @@ func TestATargetChecksWhoseSessionARequestNames(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { m.Meta, o.Meta = o.Meta, m })
 	rng := rand.New(rand.NewPCG(1, 2))
 	sl, _ := c.member(0).s.locate(new(c.common(one, 0)))
-	pos := c.slot().Position(sl.leader())
+	pos := c.slot().Position(sl.LeaderID())
 	d := c.member(pos)
 	from := func(op wire.Op, hdr []byte, nonce uint64) *clientRequest {
 		wire.SetNonce(hdr, nonce)
@@ -53,9 +54,9 @@ func TestATargetChecksWhoseSessionARequestNames(t *testing.T) {
 		t.Helper()
 		w := c.full(one, [][]byte{random(rng, unit), random(rng, unit)})
 		p := wire.Prepare{Common: head(id), Tag: w.tag, W: w.w, Length: unit}
-		r, src := from(wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, blockCRCs(p.Key, w.shards[pos])), nonce), c.buf(w.shards[pos])
+		r, src := from(wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, peer.BlockCRCs(p.Key, w.shards[pos])), nonce), c.buf(w.shards[pos])
 		defer src.Release()
-		r.src = part{src, unit}
+		r.src = peer.Prefix(src, unit)
 		send(what, want, r)
 	}
 

@@ -9,8 +9,8 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/crc"
 	"rfs/internal/metrics"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -40,8 +40,8 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 		q.failStore(err)
 		return
 	}
-	if verdict == stripe.Accept && s.awaitsFold(q.t, sl, &p) {
-		signal(q.t.wakeJanitor)
+	if verdict == stripe.Accept && q.t.janitor.AwaitsFold(sl.Slot, &p) {
+		q.t.janitor.Wake()
 		verdict = stripe.Busy
 	}
 	if verdict != stripe.Accept {
@@ -73,7 +73,7 @@ func (s *Server) receive(ctx context.Context, q *request, w *scratch, p *wire.Pr
 		payload = buf.Bytes()[:p.Length]
 		q.bytes += len(payload)
 	}
-	if err := checkPayload(p, segs, w.crcs, payload); err != nil {
+	if err := peer.CheckPayload(p, segs, w.crcs, payload); err != nil {
 		metrics.CRCFailures.WithLabelValues("wire", q.t.label).Inc()
 		q.fail(wire.StatusBadPayload, err)
 		return
@@ -86,7 +86,7 @@ func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag,
 	if err := t.heldFrom(w, p.Key, p.Tag); err != nil {
 		return 0, rfs.Tag{}, err
 	}
-	floor, turn := t.limits(stripeOf(p.Key))
+	floor, turn := t.limits(peer.StripeOf(p.Key))
 	ask := stripe.Ask{ID: stripe.ID{Tag: p.Tag, Kind: p.Kind()}, Session: p.Session, Repair: p.Flags&(wire.FlagRepair|wire.FlagFold) != 0}
 	verdict, highest := stripe.Admit(ask, w.held, floor, turn, time.Now())
 	if verdict != stripe.Held && !ask.Repair && t.store.WasComplete(p.Tag) {
@@ -111,9 +111,9 @@ func (t *target) admitRepair(ctx context.Context, s *Server, p *wire.Prepare) (s
 		return stripe.Held, nil
 	}
 	defer buf.Release()
-	_, _, err = t.store.ReadVersion(p.Key, p.Tag, storeKind(p.Kind()), buf.Bytes())
+	_, _, err = t.store.ReadVersion(p.Key, p.Tag, peer.StoreKind(p.Kind()), buf.Bytes())
 	if err == nil { // the page cache may have what the disk has lost
-		err = t.store.Verify(p.Key, p.Tag, storeKind(p.Kind()))
+		err = t.store.Verify(p.Key, p.Tag, peer.StoreKind(p.Kind()))
 	}
 	if err == nil || errors.Is(err, chunkstore.ErrGone) {
 		return stripe.Held, nil
@@ -151,33 +151,28 @@ func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segmen
 			q.reply(wire.StatusOK, nil)
 			return
 		}
-		q.refuse(stripe.Stale, maxTag(highest, q.t.store.Floor(p.Key.Inode, p.Key.Stripe)))
+		q.refuse(stripe.Stale, peer.MaxTag(highest, q.t.store.Floor(p.Key.Inode, p.Key.Stripe)))
 	case err != nil:
 		q.failStore(err)
 	case verdict != stripe.Accept:
 		q.refuse(verdict, highest)
 	default:
 		q.t.errors.Store(0)
-		if q.t.recordPrepare(p, segs.Len(), time.Now()) > s.opts.Fold.Overlays {
-			signal(q.t.wakeJanitor)
-		}
-		if p.Kind() == wire.Partial {
-			s.gatherings.overlaid(gatherKey{stripeOf(p.Key), p.Target})
-		}
+		q.t.janitor.Prepared(p, segs.Len())
 		q.stored(wire.StatusOK, segs)
 	}
 }
 
 // putLocked admits p and puts it under the stripe's lock.
 func (t *target) putLocked(w *scratch, p *wire.Prepare, segs wire.Segments, payload []byte, crcs []uint32) (stripe.Verdict, rfs.Tag, error) {
-	defer t.lock(stripeOf(p.Key)).Unlock()
+	defer t.lock(peer.StripeOf(p.Key)).Unlock()
 	verdict, highest, err := t.admitTag(w, p)
 	if err != nil || verdict != stripe.Accept && !(verdict == stripe.Held && mayReplace(p)) {
 		return verdict, highest, err
 	}
 	t.newest.Raise(p.Tag.HLC)
 	v := chunkstore.Version{
-		Tag: p.Tag, Kind: storeKind(p.Kind()), W: p.W, Pool: p.Pool, Slot: p.Slot,
+		Tag: p.Tag, Kind: peer.StoreKind(p.Kind()), W: p.W, Pool: p.Pool, Slot: p.Slot,
 		Fold: p.Flags&wire.FlagFold != 0, Repair: p.Flags&wire.FlagRepair != 0, Owed: p.Flags&wire.FlagOwed != 0 && p.Session != 0,
 	}
 	if p.Kind() == wire.Full {
@@ -200,43 +195,4 @@ func (t *target) putLocked(w *scratch, p *wire.Prepare, segs wire.Segments, payl
 		err = cmp.Or(t.store.Delete(p.Key.Inode), fmt.Errorf("inode %v was deleted: %w", p.Key.Inode, rfs.ErrStale))
 	}
 	return stripe.Accept, highest, err
-}
-
-// checkPayload compares each block of the payload with its checksum.
-func checkPayload(p *wire.Prepare, segs wire.Segments, crcs []uint32, payload []byte) error {
-	if p.Kind() == wire.Full {
-		return checkBlocks(p.Key, p.Key.Shard, 0, payload, crcs)
-	}
-	for i := range segs.Len() {
-		g := segs.At(i)
-		if g.Zero {
-			continue
-		}
-		if err := checkBlocks(p.Key, g.Shard, g.Off, payload[:g.Len], crcs); err != nil {
-			return err
-		}
-		payload, crcs = payload[g.Len:], crcs[g.CRCs():]
-	}
-	return nil
-}
-
-// checkBlocks compares b, which begins at off of a shard, with the checksums of its blocks, the first of crcs.
-func checkBlocks(key rfs.ShardKey, shard uint8, off uint32, b []byte, crcs []uint32) error {
-	sum := func(i int) uint32 { return crcs[i] }
-	if block, bad := crc.Of(key.Inode, key.Stripe, shard).Mismatch(off, b, len(crcs), sum); bad {
-		return fmt.Errorf("block %d of shard %d of %v: %w", block, shard, key, rfs.ErrCorrupt)
-	}
-	return nil
-}
-
-// blockCRCs returns the checksums of the blocks of a shard that has the bytes b.
-func blockCRCs(key rfs.ShardKey, b []byte) []uint32 {
-	return crc.Of(key.Inode, key.Stripe, key.Shard).Append(nil, 0, b)
-}
-
-func maxTag(a, b rfs.Tag) rfs.Tag {
-	if a.Less(b) {
-		return b
-	}
-	return a
 }

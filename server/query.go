@@ -5,6 +5,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
 
@@ -30,7 +31,7 @@ func (s *Server) query(ctx context.Context, q *request) {
 	defer out.buf.Release()
 	for i := range w.held {
 		v := &w.held[i]
-		rep.Highest = maxTag(rep.Highest, v.Tag)
+		rep.Highest = peer.MaxTag(rep.Highest, v.Tag)
 		out.version(&w.stored[i])
 	}
 	if !out.fits() {
@@ -43,8 +44,8 @@ func (s *Server) query(ctx context.Context, q *request) {
 
 // promiseHeld promises the floor and reads the versions held, both under the stripe's lock.
 func (t *target) promiseHeld(w *scratch, key rfs.ShardKey, floor rfs.Tag) (rfs.Tag, error) {
-	defer t.lock(stripeOf(key)).Unlock()
-	return t.promise(stripeOf(key), floor), t.held(w, key)
+	defer t.lock(peer.StripeOf(key)).Unlock()
+	return t.promise(peer.StripeOf(key), floor), t.held(w, key)
 }
 
 // A page is a list for a peer, built in arena memory as large as the peer's buffer.
@@ -74,7 +75,7 @@ func newPage(ctx context.Context, s *Server, q *request) *page {
 func (p *page) fits() bool { return len(p.b) <= p.max && len(p.b) <= len(p.buf.Bytes()) }
 
 func (p *page) version(v *chunkstore.Version) {
-	x := wire.Version{Tag: v.Tag, W: v.W, Length: uint32(v.PayloadLen()), Kind: wireKind(v.Kind), Fold: v.Fold}
+	x := wire.Version{Tag: v.Tag, W: v.W, Length: uint32(v.PayloadLen()), Kind: peer.WireKind(v.Kind), Fold: v.Fold}
 	if v.State == chunkstore.Complete {
 		x.State = wire.Complete
 	}
@@ -161,4 +162,9 @@ func (s *Server) targetStat(ctx context.Context, q *request) {
 		st.State = uint8(x.State)
 	}
 	q.reply(wire.StatusOK, wire.AppendTargetStat(q.head[:0], &st))
+}
+
+// tooLong answers that a list of n bytes does not fit the reply.
+func (q *request) tooLong(n int) {
+	q.reply(wire.StatusUnavailable, wire.AppendTooLong(q.head[:0], n))
 }

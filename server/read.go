@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"rfs/chunkstore"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -19,7 +20,7 @@ func (s *Server) read(ctx context.Context, q *request) {
 		return
 	}
 	// Clients read only from members that are in sync. Servers (session 0) ask for exact versions, on any member.
-	if q.c.Session != 0 && (sl.Members[sl.pos] != q.c.Target || !sl.m.Readable(sl.Slot, sl.pos)) {
+	if q.c.Session != 0 && (sl.Members[sl.pos] != q.c.Target || !sl.Map.Readable(sl.Slot.Slot, sl.pos)) {
 		q.reply(wire.StatusUnavailable, nil)
 		return
 	}
@@ -144,7 +145,7 @@ func (q *request) failRead(err error) {
 	}
 	if bad := new(chunkstore.CorruptError); errors.As(err, &bad) {
 		s, t, c := q.s, q.t, q.c
-		s.wg.Go(func() { s.repairCorrupt(t, c, stripe.ID{Tag: bad.Tag, Kind: wireKind(bad.Kind)}) })
+		s.wg.Go(func() { s.healer.RepairCorrupt(&t.chores, c, stripe.ID{Tag: bad.Tag, Kind: peer.WireKind(bad.Kind)}) })
 	}
 	q.failStore(err)
 }

@@ -6,6 +6,8 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
 
@@ -42,7 +44,7 @@ func (s *Server) syncPeers(t *target, flags uint8) bool {
 	for id := range peersOf(m, t.id) {
 		wg.Go(func() {
 			hdr := wire.AppendCommon(nil, &wire.Common{Target: id, Flags: flags})
-			if _, err := s.callFor(s.ctx, 4*callTimeout, m, id, wire.OpSync, hdr, nil, nil); err != nil {
+			if _, err := s.host.CallFor(s.ctx, 4*chore.CallTimeout, m, id, wire.OpSync, hdr, nil, nil); err != nil {
 				s.log.Debug("peer has not flushed", "target", t.name, "peer", id, "err", err)
 				mu.Lock()
 				defer mu.Unlock()
@@ -57,17 +59,14 @@ func (s *Server) syncPeers(t *target, flags uint8) bool {
 // peersOf returns the live targets of t's slots, without t.
 func peersOf(m *placement.Map, t rfs.TargetID) map[rfs.TargetID]bool {
 	peers := map[rfs.TargetID]bool{}
-	for p := range m.Pools {
-		for i := range m.Pools[p].Slots {
-			sl := &m.Pools[p].Slots[i]
-			if !sl.Names(t) {
-				continue
-			}
-			for j := range sl.Members {
-				for _, id := range [2]rfs.TargetID{sl.Members[j], sl.IncomingAt(j)} {
-					if id != t && m.IsUp(id) {
-						peers[id] = true
-					}
+	for sl := range peer.All(m) {
+		if !sl.Names(t) {
+			continue
+		}
+		for j := range sl.Members {
+			for _, id := range [2]rfs.TargetID{sl.Members[j], sl.IncomingAt(j)} {
+				if id != t && m.IsUp(id) {
+					peers[id] = true
 				}
 			}
 		}

@@ -1,9 +1,12 @@
 package server
 
 import (
+	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,7 +14,11 @@ import (
 	"rfs"
 	"rfs/internal/vfs"
 	"rfs/placement"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -204,7 +211,7 @@ func TestFalselyDown(t *testing.T) {
 	}
 	back := c.member(1)
 	c.down(back)
-	signal(back.s.agent.beat) // it hears of it
+	chore.Signal(back.s.agent.beat) // it hears of it
 	c.until("the member that was alive all the time is read again", func() bool { return c.meta.get().Readable(c.slot(), 1) })
 	c.spread()
 	for x, model := range models {
@@ -233,44 +240,13 @@ func TestOnlyTheAbsentHasIt(t *testing.T) {
 	c.spread()
 	c.until("they compare themselves", func() bool {
 		s, waiting := c.slot(), c.member(3).s.targets[c.member(3).id]
-		waiting.mu.Lock()
-		defer waiting.mu.Unlock()
-		return len(waiting.absences) > 0 || !s.Syncing.Has(2) && !s.Syncing.Has(3)
+		return waiting.resync.AwaitsAbsent() || !s.Syncing.Has(2) && !s.Syncing.Has(3)
 	})
-	signal(away.s.agent.beat) // it hears of it
+	chore.Signal(away.s.agent.beat) // it hears of it
 	c.until("the third is back", func() bool { return c.meta.get().IsUp(away.id) })
 	c.spread()
 	c.synced()
 	c.check(one, model)
-}
-
-// A target that waited for an absent one waits anew after it was down itself.
-func TestWaitForAbsentBeginsAnew(t *testing.T) {
-	x := &target{absences: map[slotRef]absence{}}
-	var absent rfs.ShardSet
-	absent.Add(2)
-	if !x.awaitsAbsent(slotRef{}, absent, 5, time.Hour) {
-		t.Error("no hope for one that has just gone")
-	}
-	x.absences[slotRef{}] = absence{absent, 5, time.Now().Add(-2 * time.Hour)}
-	if x.awaitsAbsent(slotRef{}, absent, 5, time.Hour) {
-		t.Error("hope for one that has been absent for long")
-	}
-	if !x.awaitsAbsent(slotRef{}, absent, 6, time.Hour) {
-		t.Error("no hope for one that may have been back meanwhile")
-	}
-}
-
-// A target that is being synced hears that it is down before it has begun with a slot.
-func TestDownWhileSynced(t *testing.T) {
-	c := newTestCluster(t, "ec:2+2", 4)
-	c.full(one, [][]byte{{1}, {2}}).send()
-	d := c.member(0)
-	c.down(d)
-	m := c.meta.get()
-	if err := d.s.compareSlot(t.Context(), d.s.targets[d.id], m, &m.Pools[0], &m.Pools[0].Slots[c.slotIn]); !errors.Is(err, rfs.ErrUnavailable) {
-		t.Error(err)
-	}
 }
 
 // While all members of a slot are down, its incoming targets find no leader.
@@ -280,9 +256,8 @@ func TestNobodyToAsk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pool := &m.Pools[0]
-	sl := &pool.Slots[c.slotIn]
-	if err := c.daemons[0].s.askLeader(t.Context(), m, pool, sl, leaderOf(m, pool, sl), one, rfs.Tag{}, wire.FlagSync); !errors.Is(err, rfs.ErrUnavailable) {
+	sl, _ := peer.Find(m, m.Pools[0].ID, c.slotIn)
+	if err := sl.AskLeader(t.Context(), c.daemons[0].s.host, one, rfs.Tag{}, wire.FlagSync); !errors.Is(err, rfs.ErrUnavailable) {
 		t.Error(err)
 	}
 }
@@ -353,8 +328,8 @@ func TestSlotsAreReportedTogether(t *testing.T) {
 		}
 	}()
 	defer close(c.meta.synced)
-	c.until("all slots are in sync", func() bool { return len(toSync(c.meta.get(), d.id)) == 0 })
-	if n := reports.Load(); n > 1+syncSlots { // the last may not have been ready with the others
+	c.until("all slots are in sync", func() bool { return len(heal.ToSync(c.meta.get(), d.id)) == 0 })
+	if n := reports.Load(); n > 1+heal.SyncSlots { // the last may not have been ready with the others
 		t.Errorf("%d more reports for %d slots", n, slots)
 	}
 }
@@ -385,10 +360,10 @@ func TestNewSlotsDoNotWait(t *testing.T) {
 	c.meta.synced = make(chan chan struct{})
 	c.start(d)
 	first := <-c.meta.synced // the metadata service does not answer the first report yet
-	was := len(toSync(c.meta.get(), d.id))
+	was := len(heal.ToSync(c.meta.get(), d.id))
 	c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.StartDrain(m, drained.id) })
 	c.spread()
-	now := len(toSync(c.meta.get(), d.id))
+	now := len(heal.ToSync(c.meta.get(), d.id))
 	if now <= was {
 		t.Fatalf("the target has %d slots to sync after the drain, and %d before", now, was)
 	}
@@ -400,51 +375,12 @@ func TestNewSlotsDoNotWait(t *testing.T) {
 		}
 	}()
 	c.until("all slots are in sync", func() bool {
-		return !slices.ContainsFunc(c.daemons, func(d *daemon) bool { return len(toSync(c.meta.get(), d.id)) > 0 })
+		return !slices.ContainsFunc(c.daemons, func(d *daemon) bool { return len(heal.ToSync(c.meta.get(), d.id)) > 0 })
 	})
 	for _, d := range c.daemons { // they may still report
 		c.stop(d)
 	}
 	close(c.meta.synced)
-}
-
-// A target syncs the most endangered slots first. They do not wait until others are done.
-func TestEndangeredSlotsFirst(t *testing.T) {
-	m := &placement.Map{Epoch: 1}
-	var ids []rfs.TargetID
-	for i := range 7 {
-		id := rfs.UUID{byte(i + 1)} // with random ids, all slots of a target may be equally endangered
-		ids = append(ids, id)
-		m.Nodes = append(m.Nodes, placement.Node{ID: id, Domain: string(rune('a' + i))})
-		m.Targets = append(m.Targets, placement.Target{ID: id, Node: id, State: placement.Up, Weight: 1})
-	}
-	m.Index()
-	m, err := placement.AddPool(m, "p", placement.Scheme{K: 2, M: 2}, unit, cell, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, id := range ids[:2] {
-		if m, err = placement.SetTargetState(m, placement.Down, id); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if m, err = placement.StartDrain(m, ids[0]); err != nil {
-		t.Fatal(err)
-	}
-	todo := toSync(m, ids[4])
-	if len(todo) < 2 || todo[0].spare >= todo[len(todo)-1].spare {
-		t.Fatalf("slots of one danger only: %v", todo)
-	}
-	if !slices.IsSortedFunc(todo, func(a, b endangered) int { return a.spare - b.spare }) {
-		t.Errorf("order of the slots: %v", todo)
-	}
-	r := resync{running: map[slotRef]int{}}
-	for i := range syncSlots {
-		r.running[slotRef{9, rfs.SlotID(i)}] = 1
-	}
-	if r.mayBegin(1) || !r.mayBegin(0) {
-		t.Errorf("with %d slots under way that can lose one member, another one may begin: %v, and one that cannot lose any: %v", syncSlots, r.mayBegin(1), r.mayBegin(0))
-	}
 }
 
 // The power fails everywhere after half of the targets have flushed an overwrite that nobody synced. Too
@@ -502,7 +438,7 @@ func TestRepairAfterDelete(t *testing.T) {
 	hdr[61] |= wire.FlagRepair | wire.FlagComplete
 	src := c.buf(payload)
 	defer src.Release()
-	if rep := c.call(d.id, wire.OpPrepare, hdr, part{src, len(payload)}, nil); rep.Status != wire.StatusStale {
+	if rep := c.call(d.id, wire.OpPrepare, hdr, peer.Prefix(src, len(payload)), nil); rep.Status != wire.StatusStale {
 		t.Fatal(rep.Status)
 	}
 	has := func(pos int) bool {
@@ -549,26 +485,35 @@ func TestFoldAfterDelete(t *testing.T) {
 	c.full(one, [][]byte{random(rng, 3000), random(rng, 3000)}).send().commit()
 	c.partial(one, seg(0, 10, 100), random(rng, 100)).send().commit()
 	d := c.member(c.leader())
-	m := d.s.Map()
-	l := d.s.newStripeLeader(m, &m.Pools[0], c.slot(), one)
-	f, err := l.planFold(t.Context(), d.s.targets[d.id])
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.free()
-	if err := f.read(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := l.delete(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	for i := range l.ids {
-		if err := f.prepare(t.Context(), i); !errors.Is(err, rfs.ErrStale) {
-			t.Errorf("a fold of a deleted inode on position %d: %v", i, err)
+	var deleted sync.Once
+	var refused atomic.Int32
+	host := *d.s.host
+	host.Send = func(ctx context.Context, m *placement.Map, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+		if op != wire.OpPrepare {
+			return d.s.send(ctx, m, id, op, hdr, src, dst)
 		}
-		d := c.member(i)
-		if vs, err := d.s.targets[d.id].versions(c.common(one, i).Key); err != nil || len(vs) > 0 {
-			t.Errorf("position %d has versions of a deleted inode: %v, %v", i, vs, err)
+		deleted.Do(func() { // the leader has read the stripe
+			for i := range c.n() {
+				r := c.common(one, i)
+				r.Session = 0
+				if _, err := d.s.host.Call(ctx, m, r.Target, wire.OpDelete, wire.AppendCommon(nil, &r), nil, nil); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		rep, err := d.s.send(ctx, m, id, op, hdr, src, dst)
+		if err == nil && rep.Status == wire.StatusStale {
+			refused.Add(1)
 		}
+		pos := c.slot().Position(id)
+		if vs, err := c.daemon(id).s.targets[id].versions(c.common(one, pos).Key); err != nil || len(vs) > 0 {
+			t.Errorf("position %d has versions of a deleted inode: %v, %v", pos, vs, err)
+		}
+		return rep, err
+	}
+	job := heal.New(&host, d.s.opts.Heavy, maps.Keys(d.s.targets)).Job(c.job(d, one).Slot, one)
+	err := d.s.leader.Fold(t.Context(), &d.s.targets[d.id].chores, job)
+	if !errors.Is(err, rfs.ErrStale) || int(refused.Load()) != c.n() {
+		t.Errorf("%d of %d positions refused a fold of a deleted inode: %v", refused.Load(), c.n(), err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -15,8 +16,7 @@ import (
 func (c *cluster) foldNow(x stripe.Stripe) {
 	c.t.Helper()
 	leader := c.member(c.leader())
-	s, m := leader.s, leader.s.cmap.Load()
-	if err := s.newStripeLeader(m, &m.Pools[0], &m.Pools[0].Slots[c.slotIn], x).fold(c.ctx(), s.targets[leader.id]); err != nil {
+	if err := c.foldOn(leader, x); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -54,7 +54,7 @@ func TestLongListsOfVersions(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	model := c.model()
 	away := c.member(0)
-	for v := range uint32(listRoom/(200*wire.SegmentSize) + 1) {
+	for v := range uint32(peer.ListRoom/(200*wire.SegmentSize) + 1) {
 		if v == 50 {
 			c.stop(away)
 			c.down(away)

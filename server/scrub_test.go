@@ -8,7 +8,6 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/erasure"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/server/stripe"
@@ -148,41 +147,6 @@ func TestScrubGoesOn(t *testing.T) {
 	})
 }
 
-// The steps of a pass are even, and the pass ends in time also if the target was down for a third of it.
-func TestScrubPlan(t *testing.T) {
-	const every, used = 30 * 24 * time.Hour, 1 << 40
-	begin := time.Unix(1_800_000_000, 0)
-	for _, down := range []time.Duration{0, every / 3} {
-		now, p := begin, scrubPlan{}
-		p.Begin(now, false)
-		first := p.pause(now, every, used)
-		for p.Last.Ended.IsZero() {
-			pause := p.pause(now, every, used)
-			if down == 0 && (pause < first*9/10 || pause > first*11/10) && p.Pass.Space < used {
-				t.Fatalf("a pause of %v, the first was %v", pause, first)
-			}
-			if now = now.Add(pause); p.Pass.Space == used/4 {
-				now = now.Add(down)
-			}
-			p.add(&chunkstore.Scrubbed{Blocks: 256, Space: scrubStep, End: p.Pass.Space == used-scrubStep}, now)
-		}
-		if took := p.Last.Ended.Sub(begin); took > every || took < every*8/10 {
-			t.Errorf("down for %v: the pass took %v", down, took)
-		}
-	}
-	var p scrubPlan
-	p.Begin(begin, false)
-	if pause := p.pause(begin, every, 0); pause < every*8/10 {
-		t.Errorf("an empty target reads again after %v", pause)
-	}
-	if p.late(begin.Add(every), every) || !p.late(begin.Add(every+1), every) {
-		t.Error("a pass is late after the time that it may take, and not before")
-	}
-	if p.Begin(begin, true); p.pause(begin, every, used) != 0 {
-		t.Error("a pass that was asked for waits")
-	}
-}
-
 // A shard that a member has lost without a trace is back after a scrub of the slot's leader. Members that agree are left alone.
 func TestScrubSettlesMembers(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
@@ -197,7 +161,14 @@ func TestScrubSettlesMembers(t *testing.T) {
 		}
 	}
 	leader := c.member(c.leader())
-	settled := func() int64 { return leader.s.targets[leader.id].scrub.settled.Load() }
+	settled := func() (n int64) {
+		leader.s.measure(func(name string, v float64, _ ...string) {
+			if name == "rfs_scrub_stripes_total" {
+				n = int64(v)
+			}
+		})
+		return n
+	}
 	for pos := range c.n() {
 		d, key := c.member(pos), rfs.ShardKey{Inode: 77, Stripe: uint32(pos), Shard: uint8(pos)}
 		store := d.s.targets[d.id].store
@@ -248,42 +219,5 @@ func TestScrubChecksParity(t *testing.T) {
 	}
 	if r := c.scrubNow(leader); r.Last.Bad != 0 {
 		t.Fatalf("all stripes are whole: %+v", r)
-	}
-}
-
-// One odd shard is told from the others if there is more than one parity shard. With one, the data counts as right.
-func TestOddShards(t *testing.T) {
-	rng := rand.New(rand.NewPCG(29, 30))
-	for _, x := range [][2]int{{1, 2}, {2, 1}, {2, 2}, {4, 2}, {3, 3}} {
-		k, m := x[0], x[1]
-		code, err := erasure.New(k, m)
-		if err != nil {
-			t.Fatal(err)
-		}
-		shards, spare := make([][]byte, k+m), make([][]byte, m)
-		for i := range k {
-			shards[i] = random(rng, 5000>>i)
-		}
-		for j := range m {
-			shards[k+j], spare[j] = make([]byte, 5000), make([]byte, 5000)
-		}
-		if err := code.Encode(shards[:k], shards[k:]); err != nil {
-			t.Fatal(err)
-		}
-		if odd, err := oddShards(code, shards, spare); err != nil || !odd.IsEmpty() {
-			t.Fatalf("%d+%d: %v, %v: want none", k, m, odd, err)
-		}
-		for i := range shards {
-			var want rfs.ShardSet
-			if want.Add(uint8(i)); m == 1 {
-				want = rfs.ShardSet{}
-				want.Add(uint8(k))
-			}
-			shards[i][100] ^= 8
-			if odd, err := oddShards(code, shards, spare); err != nil || odd != want {
-				t.Errorf("%d+%d, shard %d: %v, %v: want %v", k, m, i, odd, err, want)
-			}
-			shards[i][100] ^= 8
-		}
 	}
 }

@@ -15,26 +15,25 @@
 //	access.go            refuses what the peer's key does not allow
 //	owners.go            refuses requests that name the session of another client
 //	commit.go, read.go, query.go   the other requests
-//	leader.go, fold.go   the stripe's leader settles versions that are not known complete, orders writers, and folds overlays
-//	gather.go            writes the stripes of which several clients have parts
-//	repack.go            copies what is left of a pack of small files into a new one
-//	janitor.go           finds the stripes that need their leader
-//	resync.go            compares a target with the other members of its slots
-//	repair.go            copies or rebuilds shards
+//	leader.go            the requests to a slot's leader
 //	agent.go             registration, heartbeats, fencing
 //	fail.go, space.go    a target whose disk fails or is full of other files leaves the cluster
 //	release.go           frees overwritten versions
 //	background.go, throttle.go   background work waits for the target's clients
-//	scrub.go, scrubplan.go   read and check all that is stored
-//	scrubslots.go, scrubparity.go   compare the members of a slot, and parity with data, during the scrub
 //	pages.go             knows the pages in clients' page caches, for which writers wait
+//
+// The packages under internal own the work that involves other members. They see the server only as a chore.Host:
+//
+//	leader               settles versions that are not known complete, folds overlays, gathers stripes, repacks
+//	heal                 copies or rebuilds shards, and syncs a target with the other members of its slots
+//	scrub                reads and checks all that is stored, and compares the members of a slot
 //
 // # When lost shards are rebuilt
 //
 // The leader of a stripe rebuilds a shard from k others, or copies it if another target has it:
 //
 //   - At once, when a read or the scrub finds a block with a wrong checksum.
-//   - When a target comes back that was down, or lost data in a crash: syncer compares
+//   - When a target comes back that was down, or lost data in a crash: its heal.Resync compares
 //     its slots with the other members, and the leader repairs the stripes that differ.
 //   - When a slot gets a new target, because it has too few live members to be written,
 //     because the operator drains the old target, or because the old target stays down.
@@ -56,6 +55,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,6 +66,10 @@ import (
 	"rfs/internal/metrics"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/leader"
+	"rfs/server/internal/scrub"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -84,7 +88,7 @@ type Meta interface {
 	ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error
 }
 
-// Arena lends memory for payload.
+// Arena provides memory for payload.
 type Arena interface {
 	Get(ctx context.Context, n int) (transport.Buf, error)
 }
@@ -193,13 +197,14 @@ func (o *Options) validate() error {
 
 // A Server answers the data requests of a node's targets. It is a transport.Handler.
 type Server struct {
-	opts        Options
-	log         *slog.Logger
-	clock       *hlc.Clock
-	targets     map[rfs.TargetID]*target
-	peers       *transport.Lines
-	leaderLocks namedLocks // by stripe: one leader's work at a time
-	gatherings  gatherings
+	opts    Options
+	log     *slog.Logger
+	clock   *hlc.Clock
+	targets map[rfs.TargetID]*target
+	peers   *transport.Lines
+	host    *chore.Host
+	healer  *heal.Healer
+	leader  *leader.Leader
 
 	gate          sync.RWMutex // see Locks
 	cmap          atomic.Pointer[placement.Map]
@@ -208,7 +213,6 @@ type Server struct {
 	ended         endedSessions
 	owners        owners
 	cached        cachedPages
-	counts        counters
 	failed        chan struct{} // closed when a target has failed
 	failOnce      sync.Once
 	failure       error // set before failed is closed
@@ -236,8 +240,6 @@ func New(o Options) (*Server, error) {
 	if s.peers = o.Peers; s.peers == nil {
 		s.peers = &transport.Lines{T: o.Transport}
 	}
-	s.leaderLocks.init()
-	s.gatherings.open, s.gatherings.whole = map[gatherKey]*gathering{}, map[rfs.Tag]*gathering{}
 	s.agent.init()
 	s.owners.init(o.Meta)
 	s.cmap.Store(&placement.Map{})
@@ -247,11 +249,33 @@ func New(o Options) (*Server, error) {
 			s.stop()
 			return nil, fmt.Errorf("storage server: target %v is given twice, as %q and %q", t.id, s.targets[t.id].name, t.name)
 		}
-		s.loadScrub(t)
 		s.targets[t.id] = t
 	}
+	s.openRooms()
 	s.removeMetrics = metrics.AddSource(s.measure)
 	return s, nil
+}
+
+// openRooms makes the types that do the work of the server and of each target. Start runs them.
+func (s *Server) openRooms() {
+	o := &s.opts
+	s.host = &chore.Host{Ctx: s.ctx, Go: s.wg.Go, Log: s.log, Tick: o.Tick, Memory: o.Background, Map: s.Map, RefreshMap: s.refreshMap, Send: s.send}
+	s.healer = heal.New(s.host, o.Heavy, maps.Keys(s.targets))
+	s.leader = leader.New(s.host, func(id rfs.TargetID, inode rfs.InodeID) bool {
+		return s.targets[id] != nil && s.targets[id].wasDeleted(inode)
+	})
+	for _, t := range s.targets {
+		t.janitor = leader.NewJanitor(s.leader, s.healer, &t.chores, o.Fold, o.ResolveAfter)
+		t.scrub = scrub.New(s.host, &t.chores, scrub.Options{
+			Every: o.ScrubEvery, Label: t.label, Healer: s.healer, Resolve: s.leader.Resolve,
+			BeginPiece: func(period time.Duration) (func(), error) { return s.beginPiece(s.ctx, t, period) },
+			DiskError:  func(err error) { t.statusOf(s, err) },
+		})
+		t.resync = heal.NewResync(s.host, &t.chores, heal.ResyncOptions{
+			Meta: o.Meta, Scrub: t.scrub, MapLock: s.gate.RLocker(), Stripes: o.SyncStripes,
+			Lease: func() time.Duration { return time.Duration(s.agent.lease.Load()) },
+		})
+	}
 }
 
 // End tells all background work to end, heartbeats included, and does not wait for it. It is for
@@ -330,7 +354,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 }
 
 func (s *Server) dispatch(ctx context.Context, q *request) {
-	defer q.endChange() // after a panic; a gate that stays locked would hold the heartbeats up
+	defer q.endChange() // after a panic; a gate that stays locked would block the heartbeats
 	switch q.op {
 	case wire.OpPrepare:
 		s.prepare(ctx, q)

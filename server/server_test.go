@@ -7,12 +7,15 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -37,7 +40,7 @@ func TestFencing(t *testing.T) {
 	if rep := w.prepare(0); rep.Status == wire.StatusOK {
 		t.Fatal("a target that was declared down took a write")
 	}
-	signal(gone.s.agent.beat)
+	chore.Signal(gone.s.agent.beat)
 	c.until("it is registered again", func() bool { return c.meta.get().IsUp(gone.id) })
 	c.synced()
 	if rep := w.prepare(0); rep.Status != wire.StatusOK {
@@ -61,7 +64,7 @@ func TestFencing(t *testing.T) {
 	c.meta.silent = false
 	c.meta.ended = append(c.meta.ended, c.session)
 	c.meta.mu.Unlock()
-	signal(d.s.agent.beat)
+	chore.Signal(d.s.agent.beat)
 	c.until("the target serves again", func() bool { return w.prepare(1).Status != wire.StatusUnavailable })
 	if rep := w.prepare(1); rep.Status != wire.StatusSessionLost {
 		t.Fatalf("a session that ended: %v", rep.Status)
@@ -164,7 +167,7 @@ func TestJanitorSettles(t *testing.T) {
 		d := c.member(pos)
 		c.until("nothing is prepared", func() bool {
 			vs, err := d.s.targets[d.id].versions(c.common(one, pos).Key)
-			return err == nil && len(vs) > 0 && highestPrepared(vs).IsZero()
+			return err == nil && len(vs) > 0 && !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.State == wire.Prepared })
 		})
 	}
 	c.check(one, model)
@@ -250,7 +253,7 @@ func TestRefusals(t *testing.T) {
 		{"resolve at who does not lead", wire.OpResolve, change(func(h []byte) {})[:96], wire.StatusNotLeader},
 		{"a read into nothing", wire.OpRead, wire.AppendRead(nil, &wire.Read{Common: c.common(one, 1), N: 4096}), wire.StatusBadRequest},
 	} {
-		if rep := c.call(id, x.op, x.hdr, part{src, len(payload)}, nil); rep.Status != x.want {
+		if rep := c.call(id, x.op, x.hdr, peer.Prefix(src, len(payload)), nil); rep.Status != x.want {
 			t.Errorf("%s: %v, want %v", x.name, rep.Status, x.want)
 		}
 	}

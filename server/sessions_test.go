@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -32,7 +34,7 @@ func TestNothingIsStoredOfAnEndedSession(t *testing.T) {
 	hdr, payload := w.at(0)
 	src := c.buf(payload)
 	defer src.Release()
-	r := &slowPayload{localRequest{op: wire.OpPrepare, hdr: hdr, src: part{src, len(payload)}}, make(chan struct{}), make(chan struct{})}
+	r := &slowPayload{localRequest{op: wire.OpPrepare, hdr: hdr, src: peer.Prefix(src, len(payload))}, make(chan struct{}), make(chan struct{})}
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
@@ -42,7 +44,7 @@ func TestNothingIsStoredOfAnEndedSession(t *testing.T) {
 	c.meta.mu.Lock()
 	c.meta.ended = append(c.meta.ended, c.session)
 	c.meta.mu.Unlock()
-	signal(d.s.agent.beat)
+	chore.Signal(d.s.agent.beat)
 	c.until("the target refuses the session", func() bool { return d.s.ended.has(c.session) })
 	close(r.arrives)
 	<-answered

@@ -1,11 +1,6 @@
 package server
 
-import (
-	"sync/atomic"
-
-	"rfs/internal/metrics"
-	"rfs/server/stripe"
-)
+import "rfs/internal/metrics"
 
 // measure passes Stats to Prometheus.
 func (s *Server) measure(emit metrics.Emit) {
@@ -19,7 +14,7 @@ func (s *Server) measure(emit metrics.Emit) {
 	emit("rfs_resync_slots_total", float64(st.SlotsSynced), n)
 	emit("rfs_resync_stripes_total", float64(st.StripesCompared), n)
 	for _, t := range s.targets {
-		s.measureScrub(t, emit)
+		t.scrub.Measure(emit)
 	}
 	emit("rfs_stripe_backlog", float64(st.Backlog), n)
 }
@@ -38,46 +33,20 @@ type Stats struct {
 	Backlog                      int // stripes that the janitor has to look at
 }
 
-type counters struct {
-	settled, forward, back, lost       atomic.Int64
-	repairs, repairBytes, repairErrors atomic.Int64
-	folds, foldErrors                  atomic.Int64
-	repacks, repackErrors              atomic.Int64
-	gathers                            atomic.Int64
-	slotsSynced, compared              atomic.Int64
-}
-
-func (c *counters) resolved(r stripe.Result) {
-	c.settled.Add(1)
-	c.forward.Add(int64(r.Forward))
-	c.back.Add(int64(r.Back))
-	c.lost.Add(int64(r.Lost))
-}
-
-func (c *counters) repaired(n int, err error) {
-	if err != nil {
-		c.repairErrors.Add(1)
-		return
-	}
-	c.repairs.Add(1)
-	c.repairBytes.Add(int64(n))
-}
-
 // Stats returns the server's counters.
 func (s *Server) Stats() Stats {
-	c := &s.counts
+	c, h := &s.leader.Counts, s.healer
 	st := Stats{
-		Settled: c.settled.Load(), Forward: c.forward.Load(), Back: c.back.Load(), Lost: c.lost.Load(),
-		Repairs: c.repairs.Load(), RepairBytes: c.repairBytes.Load(), RepairErrors: c.repairErrors.Load(),
-		Folds: c.folds.Load(), FoldErrors: c.foldErrors.Load(),
-		Repacks: c.repacks.Load(), RepackErrors: c.repackErrors.Load(), Gathers: c.gathers.Load(),
-		SlotsSynced: c.slotsSynced.Load(), StripesCompared: c.compared.Load(),
+		Settled: c.Settled.Load(), Forward: c.Forward.Load(), Back: c.Back.Load(), Lost: c.Lost.Load(),
+		Repairs: h.Repairs.Load(), RepairBytes: h.RepairBytes.Load(), RepairErrors: h.RepairErrors.Load(),
+		Folds: c.Folds.Load(), FoldErrors: c.FoldErrors.Load(),
+		Repacks: c.Repacks.Load(), RepackErrors: c.RepackErrors.Load(), Gathers: c.Gathers.Load(),
 	}
 	for _, t := range s.targets {
-		st.SlotsSyncing += t.syncing.Load()
-		t.work.mu.Lock()
-		st.Backlog += len(t.work.items)
-		t.work.mu.Unlock()
+		st.SlotsSyncing += t.resync.Syncing.Load()
+		st.SlotsSynced += t.resync.Synced.Load()
+		st.StripesCompared += t.resync.Compared.Load()
+		st.Backlog += t.janitor.Backlog()
 	}
 	return st
 }

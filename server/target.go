@@ -2,7 +2,6 @@ package server
 
 import (
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +10,11 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/hlc"
 	"rfs/internal/metrics"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/leader"
+	"rfs/server/internal/peer"
+	"rfs/server/internal/scrub"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -26,32 +30,29 @@ type target struct {
 	weight float64
 	store  *chunkstore.Store
 
+	chores  chore.Target // the target as these three see it
+	janitor *leader.Janitor
+	resync  *heal.Resync
+	scrub   *scrub.Scrubber
+
 	// serveUntil is the end of the first half of the lease, in nanoseconds since started; 0: the target is fenced.
 	serveUntil atomic.Int64
 	errors     atomic.Int64           // disk errors in a row
 	failed     atomic.Pointer[string] // the reason why the target is out of service for good
 	down       atomic.Bool            // down in the map, and not registered again yet
 	barred     atomic.Pointer[error]  // the reason why a target that is down could not register again
-	syncing    atomic.Int64           // slots still to be synced
 	newest     hlc.Highest            // of the tags that it has stored
 	space      space
 	purged     atomic.Uint64 // rises with each deletion (dropShards)
 	purgedSafe atomic.Uint64 // purged, before the last flush for a PURGE
-	changed    chan struct{} // the map changed
 
-	traffic     traffic
-	scrub       scrub
-	wakeJanitor chan struct{}    // wakes the janitor
-	stripes     [1024]sync.Mutex // see Server's Locks
+	traffic traffic
+	stripes [1024]sync.Mutex // see Server's Locks
 
-	mu        sync.Mutex // guards all below
-	floors    *stripe.Floors
-	turns     map[stripe.Stripe]stripe.Turn
-	takeovers map[slotRef]int     // takeovers under way: the target takes no PREPARE in these slots yet
-	absences  map[slotRef]absence // of slots that are being synced
-	deleted   deletions
-
-	work backlog
+	mu      sync.Mutex // guards all below
+	floors  *stripe.Floors
+	turns   map[stripe.Stripe]stripe.Turn
+	deleted deletions
 }
 
 // started is the origin of the monotonic times in this package.
@@ -62,14 +63,13 @@ var started = time.Now()
 func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t := &target{
 		id: o.Store.Identity().Target, name: o.Name, weight: o.Weight, store: o.Store,
-		floors: stripe.NewFloors(maxFloors), turns: make(map[stripe.Stripe]stripe.Turn), takeovers: make(map[slotRef]int), absences: make(map[slotRef]absence),
+		floors: stripe.NewFloors(maxFloors), turns: make(map[stripe.Stripe]stripe.Turn),
 	}
 	t.label = t.id.String()[:8]
 	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // an alert sees only an increase, not a counter that begins at 1
 	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
-	t.work.init()
 	t.traffic.init()
-	t.changed, t.wakeJanitor = make(chan struct{}, 1), make(chan struct{}, 1)
+	t.chores = chore.Target{ID: t.id, Name: t.name, Store: t.store, Serves: func() bool { return t.outOfService(time.Now()) == "" }}
 	return t
 }
 
@@ -132,10 +132,6 @@ func (t *target) endTurn(s stripe.Stripe, id rfs.SessionID) {
 	}
 }
 
-func stripeOf(k rfs.ShardKey) stripe.Stripe {
-	return stripe.Stripe{Inode: k.Inode, Stripe: k.Stripe}
-}
-
 // A scratch is the memory of one request, used again by later ones.
 type scratch struct {
 	stored []chunkstore.Version
@@ -157,45 +153,9 @@ func (t *target) heldFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error
 		return err
 	}
 	for i := range w.stored {
-		w.held = append(w.held, versionOf(&w.stored[i]))
+		w.held = append(w.held, peer.VersionOf(&w.stored[i]))
 	}
 	return nil
-}
-
-func versionOf(v *chunkstore.Version) stripe.Version {
-	x := stripe.Version{ID: stripe.ID{Tag: v.Tag, Kind: wireKind(v.Kind)}, W: v.W, Length: v.Length, Fold: v.Fold}
-	if v.State == chunkstore.Complete {
-		x.State = wire.Complete
-	}
-	if v.Kind == chunkstore.Partial {
-		x.Length = uint32(v.PayloadLen())
-		x.Segments = slices.Clone(v.Segments)
-	}
-	return x
-}
-
-func wireKind(k chunkstore.Kind) wire.Kind {
-	if k == chunkstore.Partial {
-		return wire.Partial
-	}
-	return wire.Full
-}
-
-func storeKind(k wire.Kind) chunkstore.Kind {
-	if k == wire.Partial {
-		return chunkstore.Partial
-	}
-	return chunkstore.Full
-}
-
-// versions returns the versions that the target holds of a shard. They share no memory with a scratch.
-func (t *target) versions(key rfs.ShardKey) ([]stripe.Version, error) {
-	w := scratches.Get().(*scratch)
-	defer scratches.Put(w)
-	if err := t.held(w, key); err != nil {
-		return nil, err
-	}
-	return slices.Clone(w.held), nil
 }
 
 // statusOf returns the status that tells the client of an error of the store. It counts

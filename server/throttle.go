@@ -5,6 +5,7 @@ import (
 	"math/bits"
 	"time"
 
+	"rfs/server/internal/chore"
 	"rfs/transport/wire"
 )
 
@@ -49,8 +50,6 @@ const (
 	// In the first aloneTime of each aloneEvery no piece begins, so that the throttle sees requests that meet none.
 	aloneEvery = 4 * time.Second
 	aloneTime  = aloneEvery / 20
-	// maxWait is the longest time that a piece waits.
-	maxWait = 10 * time.Second
 )
 
 // never is a time before all others.
@@ -116,7 +115,7 @@ func (h *throttle) begin(now, asked, period time.Duration) (wait time.Duration) 
 		}
 		idle = true
 	}
-	if left := min(h.begun+period, asked+maxWait) - now; !idle && left > 0 {
+	if left := min(h.begun+period, asked+chore.MaxWait) - now; !idle && left > 0 {
 		if wait = h.room(now); wait > 0 {
 			return min(wait, left)
 		}
@@ -133,7 +132,7 @@ func (h *throttle) room(now time.Duration) time.Duration {
 	}
 	window := min(h.window, h.cores)
 	if float64(h.active) >= max(window, 1) {
-		return maxWait // until one ends
+		return chore.MaxWait // until one ends
 	}
 	return h.ended + time.Duration(float64(h.took)*max(1/window-1, 0)) - now
 }

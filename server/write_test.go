@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/server/internal/leader"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -236,16 +237,13 @@ func TestNoFoldWithTooFewMembers(t *testing.T) {
 	model := c.model()
 	c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).send().commit().apply(model)
 	c.partial(one, seg(0, 10, 5000), random(rng, 5000)).send().commit().apply(model)
-	leader := c.member(c.leader())
-	fold := func() error {
-		s, m := leader.s, leader.s.cmap.Load()
-		return s.newStripeLeader(m, &m.Pools[0], &m.Pools[0].Slots[c.slotIn], one).fold(t.Context(), s.targets[leader.id])
-	}
+	first := c.member(c.leader())
+	fold := func() error { return c.foldOn(first, one) }
 	for _, d := range []*daemon{c.member(0), c.member(1)} {
 		c.stop(d)
 		c.down(d)
 	}
-	if err := fold(); !errors.Is(err, errCannotFold) {
+	if err := fold(); !errors.Is(err, leader.ErrCannotFold) {
 		t.Errorf("with two of four members: %v", err)
 	}
 	c.check(one, model)

@@ -1,15 +1,18 @@
-package server
+package leader
 
 import (
 	"context"
 	"fmt"
 
 	"rfs"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
 
-// repack copies the parts of a pack that files still have into a new pack, for the metadata leader. Both packs are on the same targets.
+// Repack copies the parts of a pack that files still have into a new pack, for the metadata leader. Both packs are on the same targets.
 //
 //	settle the pack              it is complete on all members
 //	read its k data shards       as for a fold
@@ -19,35 +22,27 @@ import (
 //	SYNC all                     the old pack may go after the answer
 //
 // A pack with the new number is deleted if the metadata leader does not hear the answer.
-func (s *Server) repack(ctx context.Context, q *request) {
-	r, err := wire.DecodeRepack(q.Header())
-	sl, ok := s.admit(ctx, q, err, toLeader)
-	if !ok {
-		return
+func (ld *Leader) Repack(ctx context.Context, t *chore.Target, j heal.Job, r *wire.Repack) error {
+	j.InBackground(t.ID)
+	if err := ld.newFolding(t, j).repack(ctx, r); err != nil {
+		ld.Counts.RepackErrors.Add(1)
+		return err
 	}
-	l := s.newStripeLeader(sl.m, sl.pool, sl.Slot, stripeOf(r.Key))
-	l.inBackground(q.t)
-	if err := l.repack(ctx, q.t, &r); err != nil {
-		s.counts.repackErrors.Add(1)
-		q.fail(wire.StatusUnavailable, err)
-		return
-	}
-	s.counts.repacks.Add(1)
-	q.reply(wire.StatusOK, nil)
+	ld.Counts.Repacks.Add(1)
+	return nil
 }
 
-func (l *stripeLeader) repack(ctx context.Context, t *target, r *wire.Repack) error {
-	ctx, unlock, err := l.s.leaderLocks.lockUntilWanted(ctx, l.Stripe, true) // a reader need not wait: there will be another attempt
+func (f *folding) repack(ctx context.Context, r *wire.Repack) error {
+	ctx, unlock, err := f.locks.LockUntilWanted(ctx, f.Stripe, true) // a reader need not wait: there will be another attempt
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	done, err := l.startHeavy(ctx)
+	done, err := f.StartHeavy(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	f := l.newFolding(t)
 	defer f.free()
 	if err := f.openPack(ctx, r.Parts); err != nil {
 		return err
@@ -55,10 +50,8 @@ func (l *stripeLeader) repack(ctx context.Context, t *target, r *wire.Repack) er
 	if err := f.read(ctx); err != nil {
 		return err
 	}
-	next := *l
-	next.Inode = r.Next
-	f.stripeLeader = &next
-	f.join(r.Parts)
+	f.Inode = r.Next
+	f.compact(r.Parts)
 	if err := f.encode(); err != nil {
 		return err
 	}
@@ -66,14 +59,14 @@ func (l *stripeLeader) repack(ctx context.Context, t *target, r *wire.Repack) er
 		return err
 	}
 	return f.eachMember(func(i int) error {
-		_, err := f.s.callFor(ctx, backgroundTimeout, f.m, f.ids[i], wire.OpSync, wire.AppendCommon(nil, &wire.Common{Target: f.ids[i]}), nil, nil)
+		_, err := f.host.CallFor(ctx, chore.BackgroundTimeout, f.Slot.Map, f.Targets[i], wire.OpSync, wire.AppendCommon(nil, &wire.Common{Target: f.Targets[i]}), nil, nil)
 		return err
 	})
 }
 
 // openPack settles the pack, and checks that all members have it.
 func (f *folding) openPack(ctx context.Context, parts []wire.PackPart) error {
-	if !f.m.CanWrite(f.pool, f.slot) || !f.allReadable() {
+	if !f.Slot.CanWrite() || !f.AllReadable() {
 		return fmt.Errorf("pack %v: a target is away or behind: %w", f.Inode, rfs.ErrUnavailable)
 	}
 	vs, err := f.settleAll(ctx)
@@ -88,7 +81,7 @@ func (f *folding) openPack(ctx context.Context, parts []wire.PackPart) error {
 	if err := f.setLengths(); err != nil {
 		return err
 	}
-	l, end := f.pool.Layout(0), int64(0)
+	l, end := f.Slot.Pool.Layout(0), int64(0)
 	for _, p := range parts {
 		if int64(p.Off) < end || int64(p.Off)+int64(p.Len) > l.StripeSize() {
 			return fmt.Errorf("pack %v: the part at %d is not behind the one before it, or ends outside of the stripe: %w", f.Inode, p.Off, rfs.ErrInvalid)
@@ -101,9 +94,9 @@ func (f *folding) openPack(ctx context.Context, parts []wire.PackPart) error {
 	return nil
 }
 
-// join moves the parts to the begin of the stripe, one after the other, and cuts off the rest.
-func (f *folding) join(parts []wire.PackPart) {
-	l, to := f.pool.Layout(0), int64(0)
+// compact moves the parts to the start of the stripe, one after the other, and cuts off the rest.
+func (f *folding) compact(parts []wire.PackPart) {
+	l, to := f.Slot.Pool.Layout(0), int64(0)
 	for _, p := range parts {
 		for from, end := int64(p.Off), int64(p.Off)+int64(p.Len); from < end; {
 			src, at, n := l.Locate(from)
@@ -115,7 +108,7 @@ func (f *folding) join(parts []wire.PackPart) {
 	}
 	for i := range f.shards {
 		if f.length[i] = l.ShardLen(uint8(i), to); f.shards[i] != nil {
-			f.shards[i] = part{f.shards[i], int(f.length[i])}
+			f.shards[i] = peer.Prefix(f.shards[i], int(f.length[i]))
 		}
 	}
 }
@@ -128,11 +121,11 @@ func (f *folding) store(ctx context.Context, member int) error {
 			a.Version.W.Add(uint8(i))
 		}
 	}
-	key := f.common(member).Key
+	key := f.Common(member).Key
 	n := int(f.length[key.Shard])
 	if n == 0 {
 		return nil
 	}
 	buf := f.shards[key.Shard]
-	return f.sendVersion(ctx, a, n, buf, nil, blockCRCs(key, buf.Bytes()))
+	return f.SendVersion(ctx, a, n, buf, nil, peer.BlockCRCs(key, buf.Bytes()))
 }

@@ -1,4 +1,4 @@
-package server
+package scrub
 
 import (
 	"slices"
@@ -10,35 +10,35 @@ import (
 // The plan of a scrub: what a target reads next, and when. It has no clock, no disk and no goroutine.
 
 const (
-	// scrubStep is how many bytes a target reads at a time.
-	scrubStep = 1 << 20
+	// stepBytes is how many bytes a target reads at a time.
+	stepBytes = 1 << 20
 	// maxFindings is how many bad versions a target remembers and reports. It remembers more, up to maxUnrepaired, if they are not repaired yet.
 	maxFindings   = 64
 	maxUnrepaired = 4096
 )
 
-// A scrubPlan is the state of a target's scrub.
-type scrubPlan struct{ chunkstore.ScrubState }
+// A plan is the state of a target's scrub.
+type plan struct{ chunkstore.ScrubState }
 
 // pause returns the time until the next step. Steps at even intervals fill nine tenths of the time
 // that a pass may take, which leaves some for a target that is busy or down. used is the space of all that is stored.
-func (p *scrubPlan) pause(now time.Time, every time.Duration, used int64) time.Duration {
+func (p *plan) pause(now time.Time, every time.Duration, used int64) time.Duration {
 	if p.Asked {
 		return 0
 	}
 	period := every / 10 * 9
 	left := min(max(p.Pass.Begun.Add(period).Sub(now), 0), period) // a clock may be set back
-	steps := (max(used-p.Pass.Space, 0) + scrubStep - 1) / scrubStep
+	steps := (max(used-p.Pass.Space, 0) + stepBytes - 1) / stepBytes
 	return left / time.Duration(steps+1)
 }
 
 // late reports whether the pass should have ended.
-func (p *scrubPlan) late(now time.Time, every time.Duration) bool {
+func (p *plan) late(now time.Time, every time.Duration) bool {
 	return every > 0 && now.Sub(p.Pass.Begun) > every
 }
 
 // add adds the result of a step. At the end of a pass it begins the next one.
-func (p *scrubPlan) add(r *chunkstore.Scrubbed, now time.Time) {
+func (p *plan) add(r *chunkstore.Scrubbed, now time.Time) {
 	p.Pass.Blocks += r.Blocks
 	p.Pass.Space += r.Space
 	p.found(r.Bad, now)
@@ -51,7 +51,7 @@ func (p *scrubPlan) add(r *chunkstore.Scrubbed, now time.Time) {
 }
 
 // found records bad versions.
-func (p *scrubPlan) found(bad []chunkstore.BadVersion, now time.Time) {
+func (p *plan) found(bad []chunkstore.BadVersion, now time.Time) {
 	p.Pass.Bad += int64(len(bad))
 	for _, b := range bad {
 		p.Found = slices.DeleteFunc(p.Found, func(f chunkstore.ScrubFinding) bool { return sameVersion(&f.BadVersion, &b) })
@@ -69,7 +69,7 @@ func (p *scrubPlan) found(bad []chunkstore.BadVersion, now time.Time) {
 }
 
 // repaired records that versions that were found bad are whole again.
-func (p *scrubPlan) repaired(whole []chunkstore.BadVersion) {
+func (p *plan) repaired(whole []chunkstore.BadVersion) {
 	for i := range p.Found {
 		f := &p.Found[i]
 		if f.Repaired || !slices.ContainsFunc(whole, func(b chunkstore.BadVersion) bool { return sameVersion(&f.BadVersion, &b) }) {
@@ -85,7 +85,7 @@ func (p *scrubPlan) repaired(whole []chunkstore.BadVersion) {
 }
 
 // toRepair returns the versions that were found bad and are not repaired yet.
-func (p *scrubPlan) toRepair() (bad []chunkstore.BadVersion) {
+func (p *plan) toRepair() (bad []chunkstore.BadVersion) {
 	for _, f := range p.Found {
 		if !f.Repaired {
 			bad = append(bad, f.BadVersion)

@@ -1,4 +1,4 @@
-package server
+package leader
 
 import (
 	"cmp"
@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/placement"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -18,10 +21,10 @@ import (
 // Clients that write the records of a file by turns have a part of each stripe. The slot's leader writes these stripes for them, so that the bytes need
 // no overlays and no fold:
 //
-//	announce          a client says which part it has, and waits until others have the rest
-//	takePart          the leader pulls the bytes into its memory. The client waits for no other one meanwhile: each has memory for a few parts only
+//	Announce          a client says which part it has, and waits until others have the rest
+//	Part.Take         the leader pulls the bytes into its memory. The client waits for no other one meanwhile: each has memory for a few parts only
 //	writeGathered     the leader sends all members a Full version, as a client would
-//	result            the client waits for that
+//	Part.Result       the client waits for that
 //
 // The version has the lowest tag of the clients' requests. A client whose request fails or is not answered writes its bytes itself, with a higher tag. So they
 // lie above the leader's version, if that is stored later.
@@ -34,8 +37,10 @@ const (
 )
 
 var (
-	errNotGathered = errors.New("other clients have not sent the rest of the stripe")
-	errOverlaid    = errors.New("a client has written its part of the stripe by itself")
+	// ErrNotGathered means that the leader does not write the stripe.
+	ErrNotGathered = errors.New("other clients have not sent the rest of the stripe")
+	// ErrOverlaid means that the other clients should write their parts by themselves, too.
+	ErrOverlaid = errors.New("a client has written its part of the stripe by itself")
 )
 
 // gatherings are the stripes that clients have announced parts of.
@@ -70,73 +75,52 @@ type gatherPart struct {
 	segs []wire.Segment // once the stripe is whole: those whose bytes are not in its memory yet; guarded by mu
 }
 
-// gather answers a GATHER.
-func (s *Server) gather(ctx context.Context, q *request) {
-	r, segs, err := wire.DecodeGather(q.Header())
-	sl, ok := s.admit(ctx, q, err, toLeader|liveSession|takesWrites)
-	if !ok {
-		return
-	}
-	if r.Tag.Session != r.Session && !q.Peer().Role.IsMember() { // the leader writes the part under the session of its tag
-		q.fail(wire.StatusPermission, fmt.Errorf("session %d sends a part with the tag %v of another one", r.Session, r.Tag))
-		return
-	}
-	var hdr []byte
-	switch g := s.gatherings.of(r.Tag); {
-	case q.PayloadLen() > 0:
-		err = s.takePart(ctx, q, g, r.Tag)
-	case g != nil:
-		hdr, err = g.result(ctx, q.head[:0])
-	default:
-		l := s.newStripeLeader(sl.m, sl.pool, sl.Slot, stripeOf(r.Key))
-		err = s.announce(ctx, l, gatherKey{l.Stripe, r.Target}, r.Tag, segs)
-	}
-	switch {
-	case errors.Is(err, errOverlaid):
-		q.reply(wire.StatusWouldBlock, nil)
-	case err != nil:
-		q.fail(wire.StatusUnavailable, err)
-	default:
-		q.reply(wire.StatusOK, hdr)
-	}
+// A Part is one client's part of a stripe whose parts are all announced.
+type Part struct {
+	g   *gathering
+	tag rfs.Tag
 }
 
-// of returns the whole stripe of a part, or nil.
-func (x *gatherings) of(tag rfs.Tag) *gathering {
+// Part returns the part with a tag, or false if its stripe is not whole.
+func (ld *Leader) Part(tag rfs.Tag) (Part, bool) {
+	x := &ld.gatherings
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.whole[tag]
+	g := x.whole[tag]
+	return Part{g, tag}, g != nil
 }
 
-// announce adds a part to its stripe, and returns when the leader has memory for the whole stripe.
-func (s *Server) announce(ctx context.Context, l *stripeLeader, key gatherKey, tag rfs.Tag, segs wire.Segments) error {
+// Announce adds a part to its stripe, and returns when the leader has memory for the whole stripe. jan is the janitor of the leading target.
+func (ld *Leader) Announce(ctx context.Context, jan *Janitor, j heal.Job, tag rfs.Tag, segs wire.Segments) error {
+	key := gatherKey{j.Stripe, jan.t.ID}
 	part := &gatherPart{tag: tag}
 	for i := range segs.Len() {
 		part.segs = append(part.segs, segs.At(i))
 	}
-	x := &s.gatherings
+	x := &ld.gatherings
 	x.mu.Lock()
-	if s.targets[key.target].hasNewOverlays(key.Stripe) { // with mu held, so that none comes unseen
+	if jan.newOverlays(key.Stripe) > 0 { // with mu held, so that none comes unseen
 		x.mu.Unlock()
-		return errOverlaid
+		return ErrOverlaid
 	}
 	g := x.open[key]
-	if g != nil && g.epoch != l.slot.Epoch {
-		x.end(key, errNotGathered)
+	if g != nil && g.epoch != j.Slot.Epoch {
+		x.end(key, ErrNotGathered)
 		g = nil
 	}
 	if g == nil {
-		g = &gathering{epoch: l.slot.Epoch, ready: make(chan struct{}), here: make(chan struct{}), done: make(chan struct{})}
+		g = &gathering{epoch: j.Slot.Epoch, ready: make(chan struct{}), here: make(chan struct{}), done: make(chan struct{})}
 		x.open[key] = g
 	}
 	g.parts = append(g.parts, part)
-	if g.isWhole(l) {
+	if g.isWhole(j.Slot.Pool) {
 		delete(x.open, key)
 		for _, p := range g.parts {
 			x.whole[p.tag] = g
 		}
 		g.missing = len(g.parts)
-		s.wg.Go(func() { s.writeGathered(l, g) })
+		f := ld.newFolding(jan.t, j)
+		ld.host.Go(func() { f.writeGathered(g) })
 	}
 	x.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
@@ -145,7 +129,7 @@ func (s *Server) announce(ctx context.Context, l *stripeLeader, key gatherKey, t
 	case <-g.ready:
 	case <-ctx.Done():
 		if x.withdraw(g, key, tag) {
-			return errNotGathered
+			return ErrNotGathered
 		}
 		<-g.ready
 	}
@@ -168,8 +152,8 @@ func (x *gatherings) withdraw(g *gathering, key gatherKey, tag rfs.Tag) bool {
 }
 
 // isWhole reports whether the parts are each byte of the stripe, once. x.mu is held.
-func (g *gathering) isWhole(l *stripeLeader) bool {
-	k, unit := l.view.K, int64(l.pool.Unit)
+func (g *gathering) isWhole(pool *placement.Pool) bool {
+	k, unit := pool.Scheme.K, int64(pool.Unit)
 	left := int64(k) * unit
 	for _, p := range g.parts {
 		for _, s := range p.segs {
@@ -194,26 +178,9 @@ func (g *gathering) isWhole(l *stripeLeader) bool {
 	return true
 }
 
-// takePart pulls the next bytes of a part into the stripe's memory.
-func (s *Server) takePart(ctx context.Context, q *request, g *gathering, tag rfs.Tag) error {
-	if g == nil {
-		return errNotGathered
-	}
-	part := g.parts[slices.IndexFunc(g.parts, func(p *gatherPart) bool { return p.tag == tag })]
-	buf, err := s.opts.Arena.Get(ctx, q.PayloadLen())
-	if err != nil {
-		return err
-	}
-	defer buf.Release()
-	if err := q.Pull(ctx, buf, 0, q.PayloadLen()); err != nil {
-		return err
-	}
-	q.bytes += q.PayloadLen()
-	return g.take(part, buf.Bytes()[:q.PayloadLen()])
-}
-
-// result returns the reply when all members have the stripe.
-func (g *gathering) result(ctx context.Context, hdr []byte) ([]byte, error) {
+// Result returns the reply when all members have the stripe.
+func (pt Part) Result(ctx context.Context, hdr []byte) ([]byte, error) {
+	g := pt.g
 	select {
 	case <-g.done:
 		return wire.AppendGatherReply(hdr, &g.reply), g.err
@@ -222,8 +189,10 @@ func (g *gathering) result(ctx context.Context, hdr []byte) ([]byte, error) {
 	}
 }
 
-// take copies the next bytes of a part to their places.
-func (g *gathering) take(part *gatherPart, p []byte) error {
+// Take copies the next bytes of the part to their places.
+func (pt Part) Take(p []byte) error {
+	g := pt.g
+	part := g.parts[slices.IndexFunc(g.parts, func(p *gatherPart) bool { return p.tag == pt.tag })]
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for g.err == nil && len(p) > 0 {
@@ -247,10 +216,9 @@ func (g *gathering) take(part *gatherPart, p []byte) error {
 }
 
 // writeGathered waits for the bytes of a stripe whose parts are announced, and writes it.
-func (s *Server) writeGathered(l *stripeLeader, g *gathering) {
-	ctx, cancel := context.WithTimeout(s.ctx, gatherTime)
+func (f *folding) writeGathered(g *gathering) {
+	ctx, cancel := context.WithTimeout(f.host.Ctx, gatherTime)
 	defer cancel()
-	f := &folding{stripeLeader: l}
 	err := f.makeRoom(ctx)
 	g.mu.Lock()
 	g.shards, g.err = f.shards, err
@@ -261,26 +229,26 @@ func (s *Server) writeGathered(l *stripeLeader, g *gathering) {
 		case <-g.here:
 			err = f.writeParts(ctx, g)
 		case <-ctx.Done():
-			err = errNotGathered
+			err = ErrNotGathered
 		}
 	}
-	time.AfterFunc(gatherTime, func() { s.gatherings.forget(g) }) // clients still ask for the result
+	time.AfterFunc(gatherTime, func() { f.gatherings.forget(g) }) // clients still ask for the result
 	g.mu.Lock()
 	g.err = err
 	f.free()
 	g.mu.Unlock()
 	close(g.done)
 	if err == nil {
-		s.counts.gathers.Add(1)
+		f.Counts.Gathers.Add(1)
 	}
-	s.log.Debug("stripe gathered", "inode", l.Inode, "stripe", l.Stripe.Stripe, "clients", len(g.parts), "err", err)
+	f.host.Log.Debug("stripe gathered", "inode", f.Inode, "stripe", f.Stripe.Stripe, "clients", len(g.parts), "err", err)
 }
 
 // overlaid ends the wait for the parts of a stripe that got an overlay.
 func (x *gatherings) overlaid(key gatherKey) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.end(key, errOverlaid)
+	x.end(key, ErrOverlaid)
 }
 
 // end ends the wait for the parts of a stripe. mu is held.
@@ -302,11 +270,11 @@ func (x *gatherings) forget(g *gathering) {
 
 // makeRoom allocates the memory for a whole stripe.
 func (f *folding) makeRoom(ctx context.Context) (err error) {
-	f.length = make([]uint32, f.view.K+f.view.M)
+	f.length = make([]uint32, f.View.K+f.View.M)
 	f.shards = make([]transport.Buf, len(f.length))
 	for i := range f.shards {
-		f.length[i] = f.pool.Unit
-		if f.shards[i], err = f.s.opts.Background.Get(ctx, int(f.pool.Unit)); err != nil {
+		f.length[i] = f.Slot.Pool.Unit
+		if f.shards[i], err = f.host.Memory.Get(ctx, int(f.Slot.Pool.Unit)); err != nil {
 			f.free()
 			return err
 		}
@@ -316,12 +284,12 @@ func (f *folding) makeRoom(ctx context.Context) (err error) {
 
 // writeParts writes the stripe to all members, or has them drop it. Meanwhile nobody settles the stripe, so that no member gets a COMMIT.
 func (f *folding) writeParts(ctx context.Context, g *gathering) error {
-	unlock, err := f.s.leaderLocks.lock(ctx, f.Stripe)
+	unlock, err := f.locks.Lock(ctx, f.Stripe)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if !f.m.CanWrite(f.pool, f.slot) {
+	if !f.Slot.CanWrite() {
 		return rfs.ErrUnavailable
 	}
 	tags := make([]rfs.Tag, len(g.parts))
@@ -333,13 +301,13 @@ func (f *folding) writeParts(ctx context.Context, g *gathering) error {
 	if err := f.encode(); err != nil {
 		return err
 	}
-	pages := make([]uint64, len(f.ids))
+	pages := make([]uint64, len(f.Targets))
 	err = f.eachMember(func(i int) (err error) {
 		pages[i], err = f.sendGathered(ctx, i, tags[1:])
 		return err
 	})
 	if err != nil {
-		return errors.Join(err, f.drop(f.s.ctx))
+		return errors.Join(err, f.drop(f.host.Ctx))
 	}
 	g.reply = wire.GatherReply{Tag: f.id.Tag, Pages: slices.Max(pages) > 0}
 	return nil
@@ -347,17 +315,17 @@ func (f *folding) writeParts(ctx context.Context, g *gathering) error {
 
 // sendGathered sends a member its shard of the stripe, and returns the page number of the answer.
 func (f *folding) sendGathered(ctx context.Context, member int, others []rfs.Tag) (page uint64, err error) {
-	p := wire.Prepare{Common: f.common(member), Tag: f.id.Tag}
+	p := wire.Prepare{Common: f.Common(member), Tag: f.id.Tag}
 	p.Session = f.id.Tag.Session
 	for i := range f.shards {
 		p.W.Add(uint8(i))
 	}
 	shard := f.shards[p.Key.Shard]
 	p.Length = f.length[p.Key.Shard]
-	hdr := wire.AppendPrepare(nil, &p, nil, blockCRCs(p.Key, shard.Bytes()))
+	hdr := wire.AppendPrepare(nil, &p, nil, peer.BlockCRCs(p.Key, shard.Bytes()))
 	for _, t := range others {
 		hdr = wire.AppendSession(hdr, t.Session)
 	}
-	rep, err := f.call(ctx, member, wire.OpPrepare, hdr, shard, nil)
+	rep, err := f.Call(ctx, member, wire.OpPrepare, hdr, shard, nil)
 	return wire.PageNumber(rep.Header), err
 }

@@ -1,4 +1,4 @@
-package server
+package leader
 
 import (
 	"context"
@@ -9,15 +9,18 @@ import (
 
 	"rfs"
 	"rfs/erasure"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// errCannotFold means that a fold must wait: a member is away or behind, a version is not settled, or a TRIM has overtaken it.
-var errCannotFold = errors.New("stripe cannot be folded now")
+// ErrCannotFold means that a fold must wait: a member is away or behind, a version is not settled, or a TRIM has overtaken it.
+var ErrCannotFold = errors.New("stripe cannot be folded now")
 
-// fold makes a new Full version out of the base and the complete overlays, on all live members:
+// Fold makes a new Full version out of the base and the complete overlays, on all live members:
 //
 //	settle all versions          so that no new one can come up to the fold's tag
 //	read the k base shards       exactly those of the base's tag
@@ -29,38 +32,38 @@ var errCannotFold = errors.New("stripe cannot be folded now")
 //
 // The fold has the tag of the last overlay that it includes. It has no new content, so
 // that readers may see the fold or the overlays. If a step fails, the fold is dropped again.
-func (l *stripeLeader) fold(ctx context.Context, t *target) (err error) {
-	unlock, err := l.s.leaderLocks.lock(ctx, l.Stripe)
+func (ld *Leader) Fold(ctx context.Context, t *chore.Target, j heal.Job) error {
+	f := ld.newFolding(t, j)
+	unlock, err := f.locks.Lock(ctx, f.Stripe)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	f, err := l.planFold(ctx, t)
-	if err != nil {
+	if err := f.plan(ctx); err != nil {
 		return err
 	}
-	done, err := l.startHeavy(ctx)
+	done, err := f.StartHeavy(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
 	defer f.free()
-	if err = f.run(ctx); errors.Is(err, errCannotFold) {
+	if err = f.run(ctx); errors.Is(err, ErrCannotFold) {
 		return err
 	}
 	if err != nil {
-		l.s.counts.foldErrors.Add(1)
-		l.s.log.Warn("fold failed", "inode", l.Inode, "stripe", l.Stripe.Stripe, "err", err)
+		f.Counts.FoldErrors.Add(1)
+		f.host.Log.Warn("fold failed", "inode", f.Inode, "stripe", f.Stripe.Stripe, "err", err)
 		return err
 	}
-	l.s.counts.folds.Add(1)
+	f.Counts.Folds.Add(1)
 	return nil
 }
 
-// A folding is one fold under way.
+// A folding has a whole stripe in memory: for a fold, a gathered write or a repack.
 type folding struct {
-	*stripeLeader
-	t        *target
+	work
+	t        *chore.Target
 	key      rfs.ShardKey // of the leader's own shard
 	base     stripe.Version
 	overlays []stripe.Version // complete, in order
@@ -70,31 +73,30 @@ type folding struct {
 }
 
 // newFolding begins a folding on the leader's own target.
-func (l *stripeLeader) newFolding(t *target) *folding {
-	return &folding{stripeLeader: l, t: t, key: rfs.ShardKey{Inode: l.Inode, Stripe: l.Stripe.Stripe, Shard: uint8(l.slot.Index(t.id))}}
+func (ld *Leader) newFolding(t *chore.Target, j heal.Job) *folding {
+	return &folding{work: work{Leader: ld, Job: j}, t: t, key: rfs.ShardKey{Inode: j.Inode, Stripe: j.Stripe.Stripe, Shard: uint8(j.Slot.Index(t.ID))}}
 }
 
-// planFold settles the stripe, and checks that all members are readable and have the same base.
-func (l *stripeLeader) planFold(ctx context.Context, t *target) (*folding, error) {
-	if !l.m.CanWrite(l.pool, l.slot) { // the overlays are on m+1 members, and a fold would be on too few
-		return nil, errCannotFold
+// plan settles the stripe, and checks that all members are readable and have the same base.
+func (f *folding) plan(ctx context.Context) error {
+	if !f.Slot.CanWrite() { // the overlays are on m+1 members, and a fold would be on too few
+		return ErrCannotFold
 	}
-	for _, m := range l.view.Members {
+	for _, m := range f.View.Members {
 		if !m.Readable {
-			return nil, errCannotFold
+			return ErrCannotFold
 		}
 	}
-	f := l.newFolding(t)
-	vs, err := t.versions(f.key)
+	vs, err := peer.Stored(f.t.Store, f.key)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	floor := foldFloor(vs)
-	if _, err := l.resolveLocked(ctx, floor); err != nil {
-		return nil, err
+	if _, err := f.resolveLocked(ctx, floor); err != nil {
+		return err
 	}
-	if vs, err = t.versions(f.key); err != nil {
-		return nil, err
+	if vs, err = peer.Stored(f.t.Store, f.key); err != nil {
+		return err
 	}
 	if b := stripe.Base(vs); b != nil {
 		f.base = *b
@@ -103,32 +105,32 @@ func (l *stripeLeader) planFold(ctx context.Context, t *target) (*folding, error
 		switch {
 		case floor.Less(v.Tag) || !f.base.ID.Less(v.ID):
 		case v.State == wire.Prepared:
-			return nil, fmt.Errorf("%w: version %v is not settled", errCannotFold, v.Tag)
+			return fmt.Errorf("%w: version %v is not settled", ErrCannotFold, v.Tag)
 		case v.Kind == wire.Partial:
 			f.overlays = append(f.overlays, v)
 		}
 	}
 	if len(f.overlays) == 0 {
-		return nil, errCannotFold
+		return ErrCannotFold
 	}
 	f.id = stripe.ID{Tag: f.overlays[len(f.overlays)-1].Tag, Kind: wire.Full}
-	return f, f.setLengths()
+	return f.setLengths()
 }
 
 // settleAll settles all versions that the leader has, and returns those that are left.
 func (f *folding) settleAll(ctx context.Context) ([]stripe.Version, error) {
-	vs, err := f.t.versions(f.key)
+	vs, err := peer.Stored(f.t.Store, f.key)
 	if err != nil {
 		return nil, err
 	}
-	for forward := 1; forward > 0; { // f.held is as it was before that
+	for forward := 1; forward > 0; { // f.stored is as it was before that
 		res, err := f.resolveLocked(ctx, stripe.Highest(vs))
 		if err != nil {
 			return nil, err
 		}
 		forward = res.Forward
 	}
-	return f.t.versions(f.key)
+	return peer.Stored(f.t.Store, f.key)
 }
 
 // foldFloor returns the tag up to which to fold: that of the last overlay known complete.
@@ -136,7 +138,7 @@ func (f *folding) settleAll(ctx context.Context) ([]stripe.Version, error) {
 func foldFloor(vs []stripe.Version) (t rfs.Tag) {
 	for i := range vs {
 		if vs[i].Kind == wire.Partial && vs[i].State == wire.Complete {
-			t = maxTag(t, vs[i].Tag)
+			t = peer.MaxTag(t, vs[i].Tag)
 		}
 	}
 	return t
@@ -145,28 +147,28 @@ func foldFloor(vs []stripe.Version) (t rfs.Tag) {
 // setLengths checks that all members have the base, and computes the lengths of the new shards. Zeros at the end of a shard are no part of it: a
 // truncation wrote them, and the ends of shards tell the size of a file whose writer died.
 func (f *folding) setLengths() error {
-	f.length = make([]uint32, f.view.K+f.view.M)
-	for i := range f.view.K {
+	f.length = make([]uint32, f.View.K+f.View.M)
+	for i := range f.View.K {
 		if f.base.W.Has(uint8(i)) {
 			f.length[i] = f.base.Length // the most that it can be; a live member's own length follows
 		}
 	}
-	for i, m := range f.view.Members {
-		b := stripe.Base(f.held[i])
+	for i, m := range f.View.Members {
+		b := stripe.Base(f.stored[i])
 		if b == nil {
 			b = new(stripe.Version)
 		}
 		if b.Tag != f.base.Tag && (f.base.W.Has(m.Pos) || !b.Tag.IsZero()) {
-			return fmt.Errorf("%w: position %d has the base %v, the leader %v", errCannotFold, m.Pos, b.Tag, f.base.Tag)
+			return fmt.Errorf("%w: position %d has the base %v, the leader %v", ErrCannotFold, m.Pos, b.Tag, f.base.Tag)
 		}
-		if int(m.Pos) < f.view.K {
+		if int(m.Pos) < f.View.K {
 			f.length[m.Pos] = b.Length
 		}
 	}
 	for _, o := range f.overlays {
 		for _, g := range o.Segments {
 			switch {
-			case int(g.Shard) >= f.view.K:
+			case int(g.Shard) >= f.View.K:
 			case !g.Zero:
 				f.length[g.Shard] = max(f.length[g.Shard], g.End())
 			case g.End() >= f.length[g.Shard]:
@@ -174,7 +176,7 @@ func (f *folding) setLengths() error {
 			}
 		}
 	}
-	data, parity := f.length[:f.view.K], f.length[f.view.K:]
+	data, parity := f.length[:f.View.K], f.length[f.View.K:]
 	for i := range parity {
 		parity[i] = slices.Max(data)
 	}
@@ -218,30 +220,30 @@ func (f *folding) drop(ctx context.Context) error {
 
 // eachMember calls do for all members at once.
 func (f *folding) eachMember(do func(member int) error) error {
-	errs := make([]error, len(f.ids))
+	errs := make([]error, len(f.Targets))
 	var wg sync.WaitGroup
-	for i := range f.ids {
+	for i := range f.Targets {
 		wg.Go(func() { errs[i] = do(i) })
 	}
 	wg.Wait()
 	return errors.Join(errs...)
 }
 
-// checkTrims returns errCannotFold if a TRIM has reached the member since the stripe was settled. It may have dropped versions
-// after the leader read them, and before a data target merged its own. No later TRIM can part what the fold has joined.
+// checkTrims returns ErrCannotFold if a TRIM has reached the member since the stripe was settled. It may have dropped versions
+// after the leader read them, and before a data target merged its own. A later TRIM cannot split what the fold has merged.
 func (f *folding) checkTrims(ctx context.Context, member int) error {
-	_, trimmed, err := f.query(ctx, member, rfs.Tag{})
+	_, trimmed, err := f.Query(ctx, member, rfs.Tag{})
 	if err == nil && f.trimmed.Less(trimmed) {
-		err = fmt.Errorf("%w: position %d was trimmed below %v meanwhile", errCannotFold, f.view.Members[member].Pos, trimmed)
+		err = fmt.Errorf("%w: position %d was trimmed below %v meanwhile", ErrCannotFold, f.View.Members[member].Pos, trimmed)
 	}
 	return err
 }
 
 // read fills the data shards with the base's bytes.
 func (f *folding) read(ctx context.Context) error {
-	f.shards = make([]transport.Buf, f.view.K+f.view.M)
+	f.shards = make([]transport.Buf, f.View.K+f.View.M)
 	src := make(map[uint8]int)
-	for i, m := range f.view.Members {
+	for i, m := range f.View.Members {
 		src[m.Pos] = i
 	}
 	for i := range f.shards {
@@ -249,10 +251,10 @@ func (f *folding) read(ctx context.Context) error {
 			continue
 		}
 		var err error
-		if f.shards[i], err = f.s.opts.Background.Get(ctx, int(f.length[i])); err != nil {
+		if f.shards[i], err = f.host.Memory.Get(ctx, int(f.length[i])); err != nil {
 			return err
 		}
-		if i >= f.view.K {
+		if i >= f.View.K {
 			continue
 		}
 		if err = f.readShard(ctx, uint8(i), src); err != nil {
@@ -269,22 +271,22 @@ func (f *folding) readShard(ctx context.Context, pos uint8, src map[uint8]int) e
 		return nil
 	}
 	if member, ok := src[pos]; ok {
-		n, err := f.readExact(ctx, member, f.base.Tag, 0, uint32(len(b)), f.shards[pos])
+		n, err := f.ReadExact(ctx, member, f.base.Tag, 0, uint32(len(b)), f.shards[pos])
 		if err == nil {
 			clear(b[n:])
 			return nil
 		}
-		f.s.log.Warn("base shard is rebuilt for a fold", "inode", f.Inode, "stripe", f.Stripe.Stripe, "position", pos, "err", err)
+		f.host.Log.Warn("base shard is rebuilt for a fold", "inode", f.Inode, "stripe", f.Stripe.Stripe, "position", pos, "err", err)
 	}
 	clear(b)
 	n := min(len(b), int(f.base.Length))
-	return f.reconstruct(ctx, f.base.Tag, f.base.W, src, pos, b[:n])
+	return f.Reconstruct(ctx, f.base.Tag, f.base.W, src, pos, b[:n])
 }
 
 // applyOverlays writes the overlays over the data shards.
 func (f *folding) applyOverlays(ctx context.Context) error {
 	for _, o := range f.overlays {
-		buf, err := f.s.opts.Background.Get(ctx, max(rfs.BlockSize, int(o.Length)))
+		buf, err := f.host.Memory.Get(ctx, max(rfs.BlockSize, int(o.Length)))
 		if err != nil {
 			return err
 		}
@@ -298,11 +300,11 @@ func (f *folding) applyOverlays(ctx context.Context) error {
 }
 
 func (f *folding) applyOverlay(o stripe.Version, p []byte) error {
-	if _, _, err := f.t.store.ReadVersion(f.key, o.Tag, storeKind(o.Kind), p); err != nil {
+	if _, _, err := f.t.Store.ReadVersion(f.key, o.Tag, peer.StoreKind(o.Kind), p); err != nil {
 		return err
 	}
 	for i, g := range o.Segments {
-		if int(g.Shard) >= f.view.K {
+		if int(g.Shard) >= f.View.K {
 			return fmt.Errorf("overlay %v has a segment of shard %d: %w", o.Tag, g.Shard, rfs.ErrCorrupt)
 		}
 		var b []byte
@@ -326,7 +328,7 @@ func (f *folding) applyOverlay(o stripe.Version, p []byte) error {
 }
 
 func (f *folding) encode() error {
-	code, err := erasure.New(f.view.K, f.view.M)
+	code, err := erasure.New(f.View.K, f.View.M)
 	if err != nil {
 		return err
 	}
@@ -336,32 +338,32 @@ func (f *folding) encode() error {
 			all[i] = b.Bytes()
 		}
 	}
-	if f.length[f.view.K] == 0 {
+	if f.length[f.View.K] == 0 {
 		return nil // all shards are zeros
 	}
-	return code.Encode(all[:f.view.K], all[f.view.K:])
+	return code.Encode(all[:f.View.K], all[f.View.K:])
 }
 
 // prepare sends a member its part of the fold. A data target gets no bytes: it merges its own versions.
 func (f *folding) prepare(ctx context.Context, member int) error {
-	c := f.common(member)
+	c := f.Common(member)
 	pos := c.Key.Shard
 	p := wire.Prepare{Common: c, Tag: f.id.Tag, Length: f.length[pos]}
 	for i := range f.shards {
 		p.W.Add(uint8(i))
 	}
 	p.Flags = wire.FlagFold
-	if int(pos) < f.view.K {
+	if int(pos) < f.View.K {
 		p.Flags |= wire.FlagLocal
-		_, err := f.call(ctx, member, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, nil), nil, nil)
+		_, err := f.Call(ctx, member, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, nil), nil, nil)
 		return err
 	}
 	var src transport.Buf
 	var crcs []uint32
 	if f.shards[pos] != nil {
 		src = f.shards[pos]
-		crcs = blockCRCs(c.Key, src.Bytes())
+		crcs = peer.BlockCRCs(c.Key, src.Bytes())
 	}
-	_, err := f.call(ctx, member, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, crcs), src, nil)
+	_, err := f.Call(ctx, member, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, crcs), src, nil)
 	return err
 }

@@ -1,0 +1,129 @@
+// Package chore has what a server gives to the rooms that work for it in the background: the
+// cluster map, memory, calls to targets, and its own targets. No room sees more of the server.
+//
+//	server                       answers requests, and makes one Host
+//	  scrub                      reads and checks all that a target stores
+//	  leader                     settles, folds and gathers stripes; the janitor
+//	  heal                       repairs versions, and syncs a target with its slots
+//	  peer                       the members of a slot, and the versions that they store
+//	  chore                      Host, Target, Locks
+//
+// A room imports only those below it.
+package chore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/placement"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+const (
+	// CallTimeout bounds a call to another target. It is longer than half a lease: a target
+	// that does not answer in that time is declared down.
+	CallTimeout = 5 * time.Second
+	// MaxWait is the longest time that a piece of background work waits for a target's clients.
+	MaxWait = 10 * time.Second
+	// BackgroundTimeout bounds a READ or PREPARE that may have to wait for clients.
+	BackgroundTimeout = MaxWait + 2*CallTimeout
+	// StripeTimeout bounds the background work on one stripe.
+	StripeTimeout = 10 * BackgroundTimeout
+)
+
+// A Host is the server in which the rooms work.
+type Host struct {
+	Ctx    context.Context // ends when the server is closed
+	Go     func(func())    // starts a goroutine that the server's Close waits for
+	Log    *slog.Logger
+	Tick   time.Duration // the unit of pauses: server.Options.Tick
+	Memory interface {
+		Get(ctx context.Context, n int) (transport.Buf, error)
+	}
+
+	Map func() *placement.Map
+	// RefreshMap fetches a map of epoch min or later. If there is none yet, the old one stays.
+	RefreshMap func(ctx context.Context, min rfs.Epoch)
+	// Send sends a request to a target of this server or of another.
+	Send func(ctx context.Context, m *placement.Map, t rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error)
+}
+
+// A Target is one of the server's own targets.
+type Target struct {
+	ID    rfs.TargetID
+	Name  string
+	Store *chunkstore.Store
+	// Serves reports whether the target takes requests: it is neither fenced nor failed.
+	Serves func() bool
+}
+
+// Call sends a request to a target of this server or of another. For a status other than OK it returns the reply and an error.
+func (h *Host) Call(ctx context.Context, m *placement.Map, t rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	return h.CallFor(ctx, CallTimeout, m, t, op, hdr, src, dst)
+}
+
+// CallFor is Call with a timeout of d.
+func (h *Host) CallFor(ctx context.Context, d time.Duration, m *placement.Map, t rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	rep, err := h.Send(ctx, m, t, op, hdr, src, dst)
+	if err == nil && rep.Status != wire.StatusOK {
+		err = &transport.StatusError{Op: op, Status: rep.Status}
+	}
+	if err != nil {
+		return rep, fmt.Errorf("target %v: %w", t, err)
+	}
+	return rep, nil
+}
+
+// CallForList calls a target for a list of versions, and hands the reply to use. It offers room bytes, and more if the target needs them:
+// a stripe whose versions cannot be listed could never be folded or synced.
+func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.TargetID, op wire.Op, hdr []byte, room int, use func(header, list []byte) error) error {
+	buf, err := h.Memory.Get(ctx, room)
+	if err != nil {
+		return err
+	}
+	rep, err := h.Call(ctx, m, target, op, hdr, nil, buf)
+	if err == nil {
+		err = use(rep.Header, buf.Bytes()[:rep.Pushed])
+	}
+	buf.Release()
+	if need := wire.TooLong(rep.Status, rep.Header); need > room && room < transport.MaxPayload {
+		return h.CallForList(ctx, m, target, op, hdr, min(2*need, transport.MaxPayload), use) // more versions may have come
+	}
+	return err
+}
+
+// RefreshIfStale fetches the map if err says that a peer has a newer one.
+func (h *Host) RefreshIfStale(err error, m *placement.Map) {
+	if errors.Is(err, rfs.ErrStaleEpoch) {
+		h.RefreshMap(h.Ctx, m.Epoch+1)
+	}
+}
+
+// Wait waits for d, or until wake receives. It returns false if ctx ends first.
+func Wait(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-wake:
+	case <-ctx.Done():
+		return false
+	}
+	return true
+}
+
+// Signal wakes the goroutine that waits for c, now or when it waits next. c has room for one.
+func Signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

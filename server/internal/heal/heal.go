@@ -1,0 +1,187 @@
+// Package heal restores what a target lacks. It owns the tokens that bound the repairs of a server,
+// and for each target the state of its sync.
+//
+//	Resync     one for each target: compares the slots in which it may have missed writes with the other members,
+//	  |        sends RESOLVE to the leader for each stripe that differs, and reports the slot to the metadata service
+//	  v
+//	(the leader decides which versions a member lacks)
+//	  |
+//	  v
+//	Job        work on one stripe: copies a version from a member that has it, or rebuilds it from k others
+//
+// A Job also replaces a version whose checksums are wrong (Healer.RepairCorrupt) or that does not fit
+// the other shards (Job.CheckParity).
+package heal
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/peer"
+	"rfs/server/stripe"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+const (
+	// copiesPerLeader is how many stripes a target repairs at a time in the background, as their leader.
+	copiesPerLeader = 2
+	// queryRoom is the first size of the buffer for the answer to a QUERY, in bytes: enough for some 800 overlays.
+	queryRoom = 64 << 10
+)
+
+// A Healer makes the Jobs of one server.
+type Healer struct {
+	host    *chore.Host
+	heavy   chan struct{}                  // has a token for each repair and fold that somebody waits for
+	copies  map[rfs.TargetID]chan struct{} // the same for the background work of each target
+	corrupt chore.Locks[corruptShard]      // one repair of a shard at a time
+
+	Repairs, RepairBytes, RepairErrors atomic.Int64
+}
+
+type corruptShard struct {
+	target rfs.TargetID
+	key    rfs.ShardKey
+}
+
+// New returns the Healer of a server with these targets. Servers that share memory share heavy.
+func New(h *chore.Host, heavy chan struct{}, targets iter.Seq[rfs.TargetID]) *Healer {
+	x := &Healer{host: h, heavy: heavy, copies: make(map[rfs.TargetID]chan struct{})}
+	for id := range targets {
+		x.copies[id] = make(chan struct{}, copiesPerLeader)
+	}
+	return x
+}
+
+// RepairCorrupt rebuilds a version on t whose bytes have a wrong checksum. c names the shard, and the epoch of its slot.
+func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
+	if h.host.Ctx.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(h.host.Ctx, 4*chore.CallTimeout)
+	defer cancel()
+	unlock, err := h.corrupt.Lock(ctx, corruptShard{t.ID, c.Key})
+	if err != nil {
+		return
+	}
+	defer unlock()
+	sl, ok := peer.Find(h.host.Map(), c.Pool, c.Slot)
+	if !ok || sl.Epoch != c.Epoch || sl.Position(t.ID) < 0 || !sl.Map.IsUp(t.ID) {
+		return
+	}
+	j := h.Job(sl, peer.StripeOf(c.Key))
+	if err := j.repairStored(ctx, slices.Index(j.Targets, t.ID), id, rfs.ShardSet{}); err != nil {
+		h.host.Log.Warn("corrupt shard not repaired", "target", t.Name, "key", c.Key, "version", id.Tag, "err", err)
+		return
+	}
+	h.host.Log.Info("corrupt shard repaired", "target", t.Name, "key", c.Key, "version", id.Tag)
+}
+
+// A Job is work on one stripe, under one map. Its methods name a member by its index in View.Members.
+type Job struct {
+	stripe.Stripe
+	Slot    peer.Slot
+	View    stripe.View
+	Targets []rfs.TargetID // of View.Members
+
+	host       *chore.Host
+	healer     *Healer
+	tokens     chan struct{} // see StartHeavy
+	background uint8         // FlagBackground if no client waits for the work
+	replace    bool          // repairs replace shards whose bytes have the right checksums
+}
+
+// Job returns a Job for a stripe of the slot.
+func (h *Healer) Job(sl peer.Slot, x stripe.Stripe) Job {
+	j := Job{Stripe: x, Slot: sl, host: h.host, healer: h, tokens: h.heavy}
+	j.View, j.Targets = sl.View()
+	return j
+}
+
+// InBackground makes the Job a part of the background work of target t: its reads and writes wait for clients.
+func (j *Job) InBackground(t rfs.TargetID) {
+	if j.Slot.Map.Has(placement.Version2) {
+		j.background, j.tokens = wire.FlagBackground, j.healer.copies[t]
+	}
+}
+
+// IsBackground reports whether the Job's reads and writes wait for clients.
+func (j *Job) IsBackground() bool { return j.background != 0 }
+
+// Common returns the common part of a request to a member.
+func (j *Job) Common(member int) wire.Common {
+	return j.Slot.Common(j.Targets[member], j.Stripe, j.View.Members[member].Pos)
+}
+
+// AllReadable reports whether each position has one member, which is in sync.
+func (j *Job) AllReadable() bool {
+	return len(j.Targets) == len(j.Slot.Members) && !slices.ContainsFunc(j.View.Members, func(m stripe.Member) bool { return !m.Readable })
+}
+
+// StartHeavy waits until one more repair or fold may begin, since these take much memory. Background work has
+// tokens of its own, because it may have to wait for clients.
+func (j *Job) StartHeavy(ctx context.Context) (unlock func(), err error) {
+	select {
+	case j.tokens <- struct{}{}:
+		return func() { <-j.tokens }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// Call sends a request to a member.
+func (j *Job) Call(ctx context.Context, member int, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	return j.host.Call(ctx, j.Slot.Map, j.Targets[member], op, hdr, src, dst)
+}
+
+// transfer sends a READ or PREPARE to a member.
+func (j *Job) transfer(ctx context.Context, member int, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	if j.background == 0 {
+		return j.Call(ctx, member, op, hdr, src, dst)
+	}
+	return j.host.CallFor(ctx, chore.BackgroundTimeout, j.Slot.Map, j.Targets[member], op, hdr, src, dst)
+}
+
+// Query returns the versions that a member stores, and the tag below which a TRIM made versions dead. The member promises to refuse new tags up to floor.
+func (j *Job) Query(ctx context.Context, member int, floor rfs.Tag) (vs []stripe.Version, trimmed rfs.Tag, err error) {
+	hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Common: j.Common(member), Tag: floor})
+	err = j.host.CallForList(ctx, j.Slot.Map, j.Targets[member], wire.OpQuery, hdr, queryRoom, func(header, list []byte) error {
+		qr, err := wire.DecodeQueryReply(header)
+		if err != nil {
+			return err
+		}
+		trimmed = qr.Trimmed
+		vs, _, err = peer.DecodeVersions(list, int(qr.Count))
+		return err
+	})
+	return vs, trimmed, err
+}
+
+// Highest returns the highest tag that the members store or promised, of those that answer.
+func (j *Job) Highest(ctx context.Context) (t rfs.Tag) {
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	for i := range j.Targets {
+		wg.Go(func() {
+			hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Common: j.Common(i)})
+			_ = j.host.CallForList(ctx, j.Slot.Map, j.Targets[i], wire.OpQuery, hdr, queryRoom, func(header, _ []byte) error {
+				qr, err := wire.DecodeQueryReply(header)
+				if err == nil {
+					mu.Lock()
+					t = peer.MaxTag(t, peer.MaxTag(qr.Highest, qr.Floor))
+					mu.Unlock()
+				}
+				return err
+			})
+		})
+	}
+	wg.Wait()
+	return t
+}

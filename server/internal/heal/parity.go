@@ -1,0 +1,146 @@
+package heal
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/erasure"
+	"rfs/server/internal/chore"
+	"rfs/server/stripe"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// CheckParity compares the shards of a Full version with each other, and replaces those that do not fit. It returns their positions.
+func (j *Job) CheckParity(f *chunkstore.FullVersion) (odd rfs.ShardSet, err error) {
+	ctx, cancel := context.WithTimeout(j.host.Ctx, chore.StripeTimeout)
+	defer cancel()
+	if odd, err = j.findOdd(ctx, f); err != nil || odd.IsEmpty() {
+		return odd, err
+	}
+	j.host.Log.Error("shards have right checksums and do not fit each other: they are replaced", "inode", j.Inode, "stripe", j.Stripe.Stripe, "positions", odd)
+	j.replace = true
+	for i, m := range j.View.Members {
+		if odd.Has(m.Pos) {
+			if err := j.repairStored(ctx, i, stripe.ID{Tag: f.Tag, Kind: wire.Full}, odd); err != nil {
+				return rfs.ShardSet{}, err
+			}
+		}
+	}
+	return odd, nil
+}
+
+// findOdd reads all shards of a Full version, a range at a time, up to the first range that does not fit.
+func (j *Job) findOdd(ctx context.Context, f *chunkstore.FullVersion) (odd rfs.ShardSet, err error) {
+	done, err := j.StartHeavy(ctx)
+	if err != nil {
+		return odd, err
+	}
+	defer done()
+	code, err := erasure.New(j.View.K, j.View.M)
+	if err != nil {
+		return odd, err
+	}
+	window := min(rebuildWindow, max(int(f.Length), rfs.BlockSize))
+	bufs := make([]transport.Buf, j.View.K+2*j.View.M) // the last m are for the parity that is computed
+	defer func() {
+		for _, b := range bufs {
+			if b != nil {
+				b.Release()
+			}
+		}
+	}()
+	for i := range bufs {
+		if bufs[i], err = j.host.Memory.Get(ctx, window); err != nil {
+			return odd, err
+		}
+	}
+	for off := 0; off < int(f.Length) && odd.IsEmpty(); off += window {
+		n := min(window, int(f.Length)-off)
+		shards := make([][]byte, j.View.K+j.View.M)
+		for i, m := range j.View.Members {
+			if !f.W.Has(m.Pos) {
+				continue // zeros
+			}
+			got, err := j.ReadExact(ctx, i, f.Tag, uint32(off), uint32(n), bufs[m.Pos])
+			if err != nil {
+				return odd, err
+			}
+			shards[m.Pos] = bufs[m.Pos].Bytes()[:got]
+		}
+		spare := make([][]byte, j.View.M)
+		for i := range spare {
+			spare[i] = bufs[len(shards)+i].Bytes()[:n]
+		}
+		if odd, err = oddShards(code, shards, spare); err != nil {
+			return odd, err
+		}
+	}
+	return odd, nil
+}
+
+// oddShards returns the shards that do not fit the others, or none. If the others agree without a single shard, it is
+// that one. Else the data counts as right, because that is what readers get. spare has m buffers as long as the longest shard.
+func oddShards(code *erasure.Code, shards, spare [][]byte) (odd rfs.ShardSet, err error) {
+	k, m := code.K(), code.M()
+	if err := code.Encode(shards[:k], spare); err != nil {
+		return odd, err
+	}
+	for j, p := range spare {
+		if !equalPadded(shards[k+j], p) {
+			odd.Add(uint8(k + j))
+		}
+	}
+	if odd.IsEmpty() || m == 1 {
+		return odd, nil
+	}
+	for i := range shards {
+		fits, err := fitWithout(code, shards, spare, i)
+		if err != nil {
+			return odd, err
+		}
+		if fits {
+			odd = rfs.ShardSet{}
+			odd.Add(uint8(i))
+			break
+		}
+	}
+	return odd, nil
+}
+
+// fitWithout reports whether the shards without one fit each other. It computes m-1 of them from the k others.
+func fitWithout(code *erasure.Code, shards, spare [][]byte, without int) (bool, error) {
+	var have, want rfs.ShardSet
+	try, count := slices.Clone(shards), 0
+	for i := range shards {
+		switch {
+		case i == without:
+		case count < code.K():
+			have.Add(uint8(i))
+			count++
+		default:
+			want.Add(uint8(i))
+			try[i], spare = spare[0], spare[1:]
+		}
+	}
+	if err := code.Reconstruct(try, have, want); err != nil {
+		return false, err
+	}
+	for i := range shards {
+		if want.Has(uint8(i)) && !equalPadded(shards[i], try[i]) {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// equalPadded reports whether a, with zeros at its end, is b.
+func equalPadded(a, b []byte) bool {
+	if len(a) > len(b) || !bytes.Equal(a, b[:len(a)]) {
+		return false
+	}
+	return !slices.ContainsFunc(b[len(a):], func(x byte) bool { return x != 0 })
+}

@@ -1,0 +1,383 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"rfs"
+	"rfs/erasure"
+	"rfs/server/internal/peer"
+	"rfs/server/stripe"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// rebuildWindow is how much of a shard is rebuilt at a time, in bytes.
+const rebuildWindow = 256 << 10
+
+// Repair stores a version on a member that lacks it. It copies the part from another target
+// of the same position, if there is one, or computes it from the parts of other positions.
+func (j *Job) Repair(ctx context.Context, a stripe.Action, stored [][]stripe.Version) error {
+	unlock, err := j.StartHeavy(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	switch {
+	case a.Blank:
+		return j.sendRepair(ctx, a, 0, nil, nil, nil)
+	case a.ID.Kind == wire.Partial:
+		return j.repairOverlay(ctx, a, stored)
+	}
+	pos := j.View.Members[a.Member].Pos
+	for _, h := range a.From {
+		if j.View.Members[h].Pos == pos {
+			if err = j.copyFull(ctx, a, h, stored); err == nil {
+				return nil
+			}
+		}
+	}
+	return j.rebuild(ctx, a, stored)
+}
+
+// repairStored rebuilds a version that a member stores, without the positions in except.
+func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except rfs.ShardSet) error {
+	a := stripe.Action{Do: stripe.Repair, Member: member, ID: id}
+	stored := make([][]stripe.Version, len(j.Targets))
+	for i := range j.Targets {
+		var err error
+		if stored[i], _, err = j.Query(ctx, i, rfs.Tag{}); err != nil {
+			continue // others may be enough
+		}
+		for _, v := range stored[i] {
+			if v.ID != id {
+				continue
+			}
+			if i == a.Member {
+				a.Version = v
+			} else if !except.Has(j.View.Members[i].Pos) {
+				a.From = append(a.From, i)
+			}
+		}
+	}
+	if a.Member < 0 || a.Version.Tag.IsZero() {
+		return nil // superseded meanwhile
+	}
+	a.Version.State = wire.Complete
+	return j.Repair(ctx, a, stored)
+}
+
+// sendRepair stores the version of a on its member, which lacks it.
+func (j *Job) sendRepair(ctx context.Context, a stripe.Action, n int, buf transport.Buf, segs []wire.Segment, crcs []uint32) error {
+	if err := j.SendVersion(ctx, a, n, buf, segs, crcs); err != nil {
+		j.healer.RepairErrors.Add(1)
+		return err
+	}
+	j.healer.Repairs.Add(1)
+	j.healer.RepairBytes.Add(int64(n))
+	return nil
+}
+
+// SendVersion stores the version of a on its member.
+func (j *Job) SendVersion(ctx context.Context, a stripe.Action, n int, buf transport.Buf, segs []wire.Segment, crcs []uint32) error {
+	p := wire.Prepare{Common: j.Common(a.Member), Tag: a.ID.Tag, W: a.Version.W, Length: uint32(n)}
+	p.Flags = wire.FlagRepair | j.background
+	if a.ID.Kind == wire.Partial {
+		p.Flags |= wire.FlagPartial
+	}
+	if a.Version.Fold {
+		p.Flags |= wire.FlagFold
+	}
+	if a.Version.State == wire.Complete {
+		p.Flags |= wire.FlagComplete
+	}
+	if j.replace {
+		p.Flags |= wire.FlagReplace
+	}
+	var src transport.Buf
+	if n > 0 {
+		src = peer.Prefix(buf, n)
+	}
+	_, err := j.transfer(ctx, a.Member, wire.OpPrepare, wire.AppendPrepare(nil, &p, segs, crcs), src, nil)
+	return err
+}
+
+// lengthOn returns the length of a version among those that a member stores.
+func lengthOn(stored []stripe.Version, id stripe.ID) uint32 {
+	if i := slices.IndexFunc(stored, func(v stripe.Version) bool { return v.ID == id }); i >= 0 {
+		return stored[i].Length
+	}
+	return 0
+}
+
+// ReadExact reads a range of the Full version of a tag from a member, checks it, and returns its length.
+func (j *Job) ReadExact(ctx context.Context, member int, tag rfs.Tag, off, n uint32, buf transport.Buf) (int, error) {
+	r := wire.Read{Common: j.Common(member), Tag: tag, Off: off, N: n}
+	r.Flags = wire.FlagExact | j.background
+	rep, err := j.transfer(ctx, member, wire.OpRead, wire.AppendRead(nil, &r), nil, buf)
+	if err != nil {
+		return 0, err
+	}
+	_, _, crcs, err := wire.DecodeReadReply(rep.Header)
+	if err != nil {
+		return 0, err
+	}
+	err = peer.CheckBlocks(r.Key, r.Key.Shard, off, buf.Bytes()[:rep.Pushed], crcs.Append(nil))
+	return rep.Pushed, err
+}
+
+// copyFull copies a Full version from another target of the same position.
+func (j *Job) copyFull(ctx context.Context, a stripe.Action, from int, stored [][]stripe.Version) error {
+	n := lengthOn(stored[from], a.ID)
+	if n == 0 {
+		return j.sendRepair(ctx, a, 0, nil, nil, nil)
+	}
+	buf, err := j.host.Memory.Get(ctx, int(n))
+	if err != nil {
+		return err
+	}
+	defer buf.Release()
+	got, err := j.ReadExact(ctx, from, a.ID.Tag, 0, n, buf)
+	if err != nil {
+		return err
+	}
+	key := j.Common(a.Member).Key
+	return j.sendRepair(ctx, a, got, buf, nil, peer.BlockCRCs(key, buf.Bytes()[:got]))
+}
+
+// rebuild computes a Full version's part from k others.
+func (j *Job) rebuild(ctx context.Context, a stripe.Action, stored [][]stripe.Version) error {
+	pos := j.View.Members[a.Member].Pos
+	src, size := j.sources(a, stored)
+	if size == 0 {
+		return j.sendRepair(ctx, a, 0, nil, nil, nil)
+	}
+	out, err := j.host.Memory.Get(ctx, int(size))
+	if err != nil {
+		return err
+	}
+	defer out.Release()
+	b := out.Bytes()[:size]
+	if err := j.Reconstruct(ctx, a.ID.Tag, a.Version.W, src, pos, b); err != nil {
+		return err
+	}
+	if int(pos) < j.View.K { // trailing zeros may be padding: the shard's length is unknown here
+		for len(b) > 0 && b[len(b)-1] == 0 {
+			b = b[:len(b)-1]
+		}
+	}
+	key := j.Common(a.Member).Key
+	return j.sendRepair(ctx, a, len(b), out, nil, peer.BlockCRCs(key, b))
+}
+
+// sources returns one member of each position that stores the version, and the length of the longest part.
+func (j *Job) sources(a stripe.Action, stored [][]stripe.Version) (src map[uint8]int, size uint32) {
+	src = make(map[uint8]int)
+	for _, h := range a.From {
+		pos := j.View.Members[h].Pos
+		if old, ok := src[pos]; !ok || !j.View.Members[old].Readable {
+			src[pos] = h
+		}
+		size = max(size, lengthOn(stored[h], a.ID))
+	}
+	return src, size
+}
+
+// Reconstruct fills dst with the part at position pos of the Full version of a tag. src
+// has a member for each position that has its part; positions outside of w are zeros. It
+// leaves out sources that fail, as long as k are left.
+func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src map[uint8]int, pos uint8, dst []byte) error {
+	code, err := erasure.New(j.View.K, j.View.M)
+	if err != nil {
+		return err
+	}
+	bufs := make([]transport.Buf, 0, j.View.K)
+	defer func() {
+		for _, b := range bufs {
+			b.Release()
+		}
+	}()
+	for range j.View.K {
+		b, err := j.host.Memory.Get(ctx, min(rebuildWindow, max(len(dst), rfs.BlockSize)))
+		if err != nil {
+			return err
+		}
+		bufs = append(bufs, b)
+	}
+	bad := rfs.ShardSet{}
+	for off := 0; off < len(dst); {
+		n := min(rebuildWindow, len(dst)-off)
+		shards := make([][]byte, j.View.K+j.View.M)
+		shards[pos] = dst[off : off+n]
+		have, err := j.readParts(ctx, tag, w, src, pos, &bad, uint32(off), uint32(n), bufs, shards)
+		if err != nil {
+			return err
+		}
+		var want rfs.ShardSet
+		want.Add(pos)
+		if err := code.Reconstruct(shards, have, want); err != nil {
+			return err
+		}
+		off += n
+	}
+	return nil
+}
+
+// readParts reads a range of k parts other than pos into shards, side by side. If some fail, it reads others instead.
+func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src map[uint8]int, pos uint8, bad *rfs.ShardSet, off, n uint32, bufs []transport.Buf, shards [][]byte) (have rfs.ShardSet, err error) {
+	var left []uint8
+	count := 0
+	for i := range shards {
+		p := uint8(i)
+		if _, ok := src[p]; p == pos || bad.Has(p) || w.Has(p) && !ok {
+			continue
+		}
+		if w.Has(p) {
+			left = append(left, p)
+		} else if count < j.View.K {
+			have.Add(p) // zeros
+			count++
+		}
+	}
+	var failed error
+	for bufs = slices.Clone(bufs); count < j.View.K; {
+		now := left[:min(j.View.K-count, len(left))]
+		if left = left[len(now):]; len(now) == 0 {
+			return have, fmt.Errorf("rebuild position %d of %v/%d: %d parts of version %v, it takes %d: %w", pos, j.Inode, j.Stripe.Stripe, count, tag, j.View.K, cmp.Or(failed, rfs.ErrUnavailable))
+		}
+		got, errs := make([]int, len(now)), make([]error, len(now))
+		var wg sync.WaitGroup
+		for i, p := range now {
+			wg.Go(func() { got[i], errs[i] = j.ReadExact(ctx, src[p], tag, off, n, bufs[i]) })
+		}
+		wg.Wait()
+		var free []transport.Buf
+		for i, p := range now {
+			if errs[i] != nil {
+				bad.Add(p)
+				failed = errs[i]
+				free = append(free, bufs[i])
+				continue
+			}
+			shards[p] = bufs[i].Bytes()[:got[i]]
+			have.Add(p)
+			count++
+		}
+		bufs = append(free, bufs[len(now):]...)
+	}
+	return have, nil
+}
+
+// An overlay is a Partial version in memory, whole or just its segments of one shard.
+type overlay struct {
+	buf  transport.Buf
+	n    int
+	segs []wire.Segment
+	crcs []uint32
+}
+
+func (o *overlay) free() {
+	if o.buf != nil {
+		o.buf.Release()
+	}
+}
+
+// readVersion reads the segments of shard want, or all, of a Partial version from a member.
+func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want uint8, stored [][]stripe.Version) (o overlay, err error) {
+	if o.buf, err = j.host.Memory.Get(ctx, max(rfs.BlockSize, int(lengthOn(stored[member], id)))); err != nil {
+		return o, err
+	}
+	r := wire.Read{Common: j.Common(member), Tag: id.Tag, Want: want}
+	r.Flags = wire.FlagVersion | j.background
+	rep, err := j.transfer(ctx, member, wire.OpRead, wire.AppendRead(nil, &r), nil, o.buf)
+	if err != nil {
+		o.free()
+		return overlay{}, err
+	}
+	_, segs, crcs, err := wire.DecodeReadReply(rep.Header)
+	if err != nil {
+		o.free()
+		return overlay{}, err
+	}
+	o.n, o.crcs = rep.Pushed, crcs.Append(nil)
+	for i := range segs.Len() {
+		o.segs = append(o.segs, segs.At(i))
+	}
+	p := wire.Prepare{Common: r.Common, Length: uint32(o.n)}
+	p.Flags = wire.FlagPartial
+	if n, _ := segs.Totals(); n != o.n {
+		err = fmt.Errorf("overlay %v of %d bytes: its segments have %d: %w", id.Tag, o.n, n, rfs.ErrCorrupt)
+	} else {
+		err = peer.CheckPayload(&p, segs, o.crcs, o.buf.Bytes()[:o.n])
+	}
+	if err != nil {
+		o.free()
+		return overlay{}, err
+	}
+	return o, nil
+}
+
+// repairOverlay copies a Partial version. It takes it from a member of the same position or
+// from one of a parity position; or, for a parity position, from all data positions of W.
+func (j *Job) repairOverlay(ctx context.Context, a stripe.Action, stored [][]stripe.Version) error {
+	pos, k := j.View.Members[a.Member].Pos, uint8(j.View.K)
+	want := uint8(wire.AllShards)
+	if pos < k {
+		want = pos
+	}
+	err := error(nil)
+	for _, h := range a.From {
+		if from := j.View.Members[h].Pos; from != pos && from < k {
+			continue
+		}
+		o, e := j.readVersion(ctx, h, a.ID, want, stored)
+		if err = e; err != nil {
+			continue
+		}
+		err = j.sendRepair(ctx, a, o.n, o.buf, o.segs, o.crcs)
+		o.free()
+		return err
+	}
+	if pos < k {
+		return cmp.Or(err, fmt.Errorf("no live target has the overlay %v of %v/%d: %w", a.ID.Tag, j.Inode, j.Stripe.Stripe, rfs.ErrUnavailable))
+	}
+	return j.assembleOverlay(ctx, a, stored)
+}
+
+// assembleOverlay makes a parity position's overlay out of the data positions'.
+func (j *Job) assembleOverlay(ctx context.Context, a stripe.Action, stored [][]stripe.Version) error {
+	size := 0
+	for _, h := range a.From {
+		size += int(lengthOn(stored[h], a.ID))
+	}
+	buf, err := j.host.Memory.Get(ctx, max(size, rfs.BlockSize))
+	if err != nil {
+		return err
+	}
+	all := overlay{buf: buf}
+	defer all.free()
+	var done rfs.ShardSet
+	for _, h := range a.From {
+		pos := j.View.Members[h].Pos
+		if done.Has(pos) || int(pos) >= j.View.K {
+			continue
+		}
+		o, err := j.readVersion(ctx, h, a.ID, pos, stored)
+		if err != nil {
+			return err
+		}
+		done.Add(pos)
+		all.n += copy(buf.Bytes()[all.n:], o.buf.Bytes()[:o.n])
+		all.segs, all.crcs = append(all.segs, o.segs...), append(all.crcs, o.crcs...)
+		o.free()
+	}
+	for i := range j.View.K {
+		if pos := uint8(i); a.Version.W.Has(pos) && !done.Has(pos) {
+			return fmt.Errorf("overlay %v of %v/%d: no live target has the part of position %d: %w", a.ID.Tag, j.Inode, j.Stripe.Stripe, i, rfs.ErrUnavailable)
+		}
+	}
+	return j.sendRepair(ctx, a, all.n, buf, all.segs, all.crcs)
+}

@@ -1,0 +1,440 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/placement"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/peer"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+const (
+	SyncSlots = 4 // slots of a target that are synced at a time, not counting less endangered ones
+	// absentTicks is how many ticks a member waits for absent members, which may have the only
+	// copies of writes that it lost. Then it goes on without them, and fsync of these writes
+	// fails: see placement.Map.Lost.
+	absentTicks = 30
+)
+
+// ResyncOptions connect a Resync with its server.
+type ResyncOptions struct {
+	Meta interface {
+		SlotsSynced(ctx context.Context, t rfs.TargetID, slots []placement.SlotEpoch) (rfs.Epoch, error)
+	}
+	// Scrub hears of the versions that the target has got back, and when it is in sync in all slots.
+	Scrub interface {
+		Restored([]chunkstore.BadVersion)
+		InSync()
+	}
+	Lease   func() time.Duration // of the target, as the metadata service last gave it
+	MapLock sync.Locker          // the server's map stays the same while it is held
+	Stripes int                  // of a slot that are synced at a time
+}
+
+// A Resync brings a target up to date: it syncs the slots in which the target is a member that may have missed
+// writes, and those that move to it. It drops the shards of slots that moved away.
+type Resync struct {
+	opts    ResyncOptions
+	host    *chore.Host
+	t       *chore.Target
+	changed chan struct{} // the map changed
+
+	Syncing          atomic.Int64 // slots still to be synced
+	Synced, Compared atomic.Int64 // slots and stripes so far
+
+	// Only Run's goroutine uses these. Work runs on other goroutines, which send what they have done as events.
+	events    chan func()
+	work      sync.WaitGroup
+	running   map[peer.SlotRef]int       // slots that are being compared, with the members that each could lose when that began
+	rest      map[peer.SlotRef]time.Time // slots that are not compared before this time
+	ready     []comparison               // to be reported
+	reporting bool
+	sweeping  bool
+	looked    *placement.Map // by which strays were dropped last, or could not be
+	swept     *placement.Map // by which all strays were dropped
+
+	mu        sync.Mutex               // guards all below
+	takeovers map[peer.SlotRef]int     // takeovers under way: the target takes no PREPARE in these slots yet
+	absences  map[peer.SlotRef]absence // of slots that are being synced
+}
+
+// A comparison is a slot that was compared, and the epoch in which the target had come up by then.
+type comparison struct {
+	placement.SlotEpoch
+	since rfs.Epoch
+}
+
+// NewResync returns the Resync of a target. It does nothing until Run.
+func NewResync(h *chore.Host, t *chore.Target, o ResyncOptions) *Resync {
+	return &Resync{
+		opts: o, host: h, t: t, changed: make(chan struct{}, 1), events: make(chan func()), swept: &placement.Map{},
+		running: make(map[peer.SlotRef]int), rest: make(map[peer.SlotRef]time.Time),
+		takeovers: make(map[peer.SlotRef]int), absences: make(map[peer.SlotRef]absence),
+	}
+}
+
+// MapChanged makes Run look at the server's map again.
+func (r *Resync) MapChanged() { chore.Signal(r.changed) }
+
+// Run keeps the target in sync until the server is closed.
+func (r *Resync) Run() {
+	defer r.work.Wait()
+	for {
+		next := time.NewTimer(r.step(time.Now()))
+		select {
+		case <-next.C:
+		case <-r.changed:
+		case f := <-r.events:
+			f()
+		case <-r.host.Ctx.Done():
+			next.Stop()
+			return
+		}
+		next.Stop()
+	}
+}
+
+// step begins what can be done now, and returns the time until the next step if nothing happens before.
+func (r *Resync) step(now time.Time) (pause time.Duration) {
+	m := r.host.Map()
+	todo := ToSync(m, r.t.ID)
+	r.Syncing.Store(int64(len(todo)))
+	if len(todo) == 0 && m.IsUp(r.t.ID) {
+		r.opts.Scrub.InSync()
+	}
+	if !r.t.Serves() || !m.IsUp(r.t.ID) {
+		return r.host.Tick
+	}
+	maps.DeleteFunc(r.rest, func(_ peer.SlotRef, until time.Time) bool { return !now.Before(until) })
+	pause = time.Hour
+	for _, x := range todo {
+		if until, rests := r.rest[x.SlotRef]; rests {
+			pause = min(pause, until.Sub(now))
+		} else if _, runs := r.running[x.SlotRef]; !runs && r.mayBegin(x.spare) {
+			r.compare(x)
+		}
+	}
+	if !r.sweeping && r.looked != m {
+		r.sweep(m)
+	}
+	return pause
+}
+
+// mayBegin reports whether the target may begin with a slot that can lose so many members. Less endangered slots are not in its way.
+func (r *Resync) mayBegin(spare int) bool {
+	n := 0
+	for _, other := range r.running {
+		if other <= spare {
+			n++
+		}
+	}
+	return n < SyncSlots
+}
+
+// do runs work on a goroutine of its own, and then the function that it returns on the Run's.
+func (r *Resync) do(work func() (then func())) {
+	r.work.Go(func() {
+		then := work()
+		select {
+		case r.events <- then:
+		case <-r.host.Ctx.Done():
+		}
+	})
+}
+
+func (r *Resync) compare(x Endangered) {
+	r.running[x.SlotRef] = x.spare
+	began := time.Now()
+	r.do(func() func() {
+		c, err := r.syncSlot(r.host.Ctx, x.SlotRef)
+		return func() {
+			delete(r.running, x.SlotRef)
+			if err == nil {
+				r.rest[x.SlotRef] = time.Now().Add(1 << 62) // until it is reported
+				r.ready = append(r.ready, c)
+				r.report()
+				return
+			}
+			// Slots that fail slowly leave half of the time to the others.
+			r.rest[x.SlotRef] = time.Now().Add(max(r.host.Tick, time.Since(began)))
+			r.host.Log.Debug("slot not synced yet", "target", r.t.Name, "pool", x.Pool, "slot", x.Slot, "err", err)
+		}
+	})
+}
+
+// report reports the slots that are ready. Each report changes the map for everyone, so all slots that get ready
+// during one share the next.
+func (r *Resync) report() {
+	if r.reporting || len(r.ready) == 0 {
+		return
+	}
+	batch := r.ready
+	r.ready, r.reporting = nil, true
+	r.do(func() func() {
+		r.reportSynced(batch)
+		return func() {
+			for _, c := range batch { // the map may still show it, if it changed or the service did not answer
+				r.rest[peer.SlotRef{Pool: c.Pool, Slot: c.Slot}] = time.Now().Add(r.host.Tick)
+			}
+			r.reporting = false
+			r.report()
+		}
+	})
+}
+
+func (r *Resync) sweep(m *placement.Map) {
+	r.sweeping, r.looked = true, m
+	swept := r.swept
+	r.do(func() func() {
+		swept = r.dropStrays(m, swept)
+		return func() { r.sweeping, r.swept = false, swept }
+	})
+}
+
+// An Endangered slot can lose spare more members without losing data.
+type Endangered struct {
+	peer.SlotRef
+	spare int
+}
+
+// needsSync reports whether the target must be synced in the slot.
+func needsSync(sl *placement.Slot, t rfs.TargetID) bool {
+	i := sl.Index(t)
+	return i >= 0 && sl.Syncing.Has(uint8(i)) || sl.IncomingIndex(t) >= 0
+}
+
+// ToSync returns the slots in which the target must be synced, the most endangered first.
+func ToSync(m *placement.Map, t rfs.TargetID) (list []Endangered) {
+	for sl := range peer.All(m) {
+		if needsSync(sl.Slot, t) {
+			list = append(list, Endangered{sl.Ref(), m.SpareMembers(sl.Pool, sl.Slot)})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Endangered) int { return cmp.Compare(a.spare, b.spare) })
+	return list
+}
+
+// syncSlot syncs the target in one slot, as of the epoch that it returns:
+//
+//	LIST all live members at the slot's epoch     from then on they refuse requests of older epochs
+//	compare the lists, stripe by stripe           stripe.Decide finds the stripes that differ
+//	RESOLVE these with FlagSync                   the leader repairs, drops and completes versions
+//	SYNC                                          the versions that the target got are durable
+func (r *Resync) syncSlot(ctx context.Context, ref peer.SlotRef) (c comparison, err error) {
+	m := r.host.Map()
+	sl, _ := peer.Find(m, ref.Pool, ref.Slot)
+	if needsSync(sl.Slot, r.t.ID) {
+		if err = r.compareSlot(ctx, sl); err == nil {
+			err = r.t.Store.Sync(ctx)
+		}
+		r.host.RefreshIfStale(err, m)
+	}
+	up := placement.SlotEpoch{Pool: ref.Pool, Slot: ref.Slot, Epoch: sl.Epoch, Lost: m.Lost(sl.Pool, sl.Slot)}
+	return comparison{up, m.Target(r.t.ID).Since}, err
+}
+
+// reportSynced tells the metadata service in which slots the target is in sync, until the map
+// shows it. It leaves out slots that changed meanwhile so that they must be compared again.
+func (r *Resync) reportSynced(list []comparison) {
+	for m := r.host.Map(); m.IsUp(r.t.ID); m = r.host.Map() {
+		var left []comparison
+		var say []placement.SlotEpoch
+		for _, x := range list {
+			sl := &m.Pool(x.Pool).Slots[x.Slot]
+			switch {
+			case !needsSync(sl, r.t.ID):
+				r.Synced.Add(1)
+			case sl.Epoch == x.Epoch, sl.Index(r.t.ID) >= 0 && m.Target(r.t.ID).Since == x.since:
+				// A member that was up since the comparison has got all writes since then.
+				x.Epoch = sl.Epoch
+				left, say = append(left, x), append(say, x.SlotEpoch)
+			}
+		}
+		if list = left; len(list) == 0 {
+			return
+		}
+		epoch, err := r.reportOnce(m, say)
+		if err != nil || r.host.Map().Epoch < epoch {
+			return
+		}
+	}
+}
+
+// An absence has the positions of a slot whose targets are absent, and since when a target waits for them.
+type absence struct {
+	absent rfs.ShardSet
+	up     rfs.Epoch // epoch in which the waiting target came up; after a new start it waits anew
+	since  time.Time
+}
+
+// stillWaits reports whether the target still waits for absent targets of the slot. It waits for
+// the same ones up to a limit. up is the epoch in which the target came up.
+func (r *Resync) stillWaits(ref peer.SlotRef, absent rfs.ShardSet, up rfs.Epoch, limit time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if absent.IsEmpty() {
+		delete(r.absences, ref)
+		return false
+	}
+	if h := r.absences[ref]; h.absent != absent || h.up != up {
+		r.absences[ref] = absence{absent, up, time.Now()}
+	}
+	return time.Since(r.absences[ref].since) < limit
+}
+
+// AwaitsAbsent reports whether a slot that is being synced has absent targets.
+func (r *Resync) AwaitsAbsent() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.absences) > 0
+}
+
+// compareSlot compares the slot's stripes on all live members, and sends RESOLVE to the leader for those that differ.
+func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
+	m := sl.Map
+	v, ids := sl.View()
+	v.Sync = true
+	me := slices.Index(ids, r.t.ID)
+	if me < 0 {
+		return fmt.Errorf("target %s is down in the map of epoch %d: %w", r.t.Name, m.Epoch, rfs.ErrUnavailable)
+	}
+	away := v.Absent
+	for i := range sl.Members {
+		if in := sl.IncomingAt(i); !in.IsZero() && !m.IsUp(in) {
+			away.Add(uint8(i))
+		}
+	}
+	waits := r.stillWaits(sl.Ref(), away, m.Target(r.t.ID).Since, absentTicks*r.host.Tick)
+	if v.Cold() && !v.Quorate() || waits && m.Lost(sl.Pool, sl.Slot).End > 0 {
+		return fmt.Errorf("slot %d of pool %d: too few targets are up again: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
+	}
+	lists, err := peer.OpenInventory(ctx, peer.AskBy(r.host, m), sl, rfs.ShardKey{})
+	if err != nil {
+		return err
+	}
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	var failed error
+	free := make(chan struct{}, r.opts.Stripes)
+	defer wg.Wait()
+	for {
+		x, stored, err := lists.Next(ctx)
+		if err != nil {
+			return err
+		}
+		if stored == nil {
+			wg.Wait()
+			return failed
+		}
+		r.Compared.Add(1)
+		floor := peer.HighestTag(stored, inDoubt(&v, stored, me))
+		p := stripe.Decide(&v, floor, r.t.Store.Floor(x.Inode, x.Stripe), stored)
+		if p.Empty() {
+			continue
+		}
+		select {
+		case free <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		wg.Go(func() {
+			defer func() { <-free }()
+			err := sl.AskLeader(ctx, r.host, x, rfs.Tag{}, wire.FlagSync)
+			if err != nil {
+				mu.Lock()
+				failed = err
+				mu.Unlock()
+				return
+			}
+			r.opts.Scrub.Restored(Lacked(&p, sl.Ref(), x, &v, me))
+		})
+		mu.Lock()
+		err = failed
+		mu.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// inDoubt reports whether some members of W lack a version that others store, and that is not
+// complete on a readable member. W includes this member, number me. Such a version may be complete
+// without anybody knowing, or dropped. A version that all of W store is a write under way.
+func inDoubt(v *stripe.View, stored [][]stripe.Version, me int) bool {
+	has := func(i int, id stripe.ID) bool {
+		return slices.ContainsFunc(stored[i], func(x stripe.Version) bool { return x.ID == id })
+	}
+	for i, owner := range v.Members {
+		for _, x := range stored[i] {
+			if x.State == wire.Complete && owner.Readable || !x.W.Has(v.Members[me].Pos) {
+				continue
+			}
+			for j, m := range v.Members {
+				if x.W.Has(m.Pos) && !has(j, x.ID) {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// dropStrays drops the shards of slots and positions that the target does not have any
+// more by map m. It looks only at slots that changed since the map swept, for which all were
+// dropped before. It returns m, or swept if it could not finish.
+func (r *Resync) dropStrays(m, swept *placement.Map) *placement.Map {
+	for sl := range peer.All(m) {
+		if was, ok := peer.Find(swept, sl.Pool.ID, sl.ID); ok && was.Epoch == sl.Epoch {
+			continue
+		}
+		member, incoming := sl.Index(r.t.ID), sl.IncomingIndex(r.t.ID)
+		for sh, err := range r.t.Store.Scan(sl.Pool.ID, sl.ID, rfs.ShardKey{}) {
+			if err != nil || r.host.Ctx.Err() != nil {
+				return swept
+			}
+			if pos := int(sh.Key.Shard); pos == member || pos == incoming {
+				if member < 0 || incoming < 0 {
+					break // the target has one position here, and its first shard tells that of all
+				}
+				continue
+			}
+			if err := r.dropStray(sl, sh.Key); err != nil {
+				r.host.Log.Debug("stray shard not dropped", "target", r.t.Name, "key", sh.Key, "err", err)
+				return swept
+			}
+		}
+	}
+	return m
+}
+
+// dropStray drops a shard that the target should not have as of sl. Later the slot may come back to the target, with writes.
+func (r *Resync) dropStray(sl peer.Slot, key rfs.ShardKey) error {
+	r.opts.MapLock.Lock()
+	defer r.opts.MapLock.Unlock()
+	if now := r.host.Map().Pool(sl.Pool.ID).Slots[sl.ID].Epoch; now != sl.Epoch {
+		return fmt.Errorf("slot %d of pool %d has changed: %w", sl.ID, sl.Pool.ID, rfs.ErrStaleEpoch)
+	}
+	return r.t.Store.DropShard(key)
+}
+
+// Lacked returns the versions that member i lacks by a plan.
+func Lacked(p *stripe.Plan, ref peer.SlotRef, x stripe.Stripe, v *stripe.View, i int) (lacked []chunkstore.BadVersion) {
+	for _, a := range p.Repairs {
+		if a.Member == i && !a.Blank {
+			key := rfs.ShardKey{Inode: x.Inode, Stripe: x.Stripe, Shard: v.Members[i].Pos}
+			lacked = append(lacked, chunkstore.BadVersion{Pool: ref.Pool, Slot: ref.Slot, Key: key, Tag: a.ID.Tag, Kind: peer.StoreKind(a.ID.Kind)})
+		}
+	}
+	return lacked
+}

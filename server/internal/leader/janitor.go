@@ -1,0 +1,230 @@
+package leader
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/peer"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// A Janitor has the backlog of one target: the stripes that changed lately. A dead writer may have left prepared
+// versions in them, and their overlays may be worth folding.
+type Janitor struct {
+	host         *chore.Host
+	leader       *Leader
+	healer       *heal.Healer
+	t            *chore.Target
+	fold         stripe.FoldPolicy
+	resolveAfter time.Duration
+	wake         chan struct{}
+
+	mu    sync.Mutex // guards items; taken after gatherings.mu
+	items map[stripe.Stripe]item
+}
+
+// An item is a stripe of the backlog.
+type item struct {
+	pool     rfs.PoolID
+	slot     rfs.SlotID
+	shard    uint8
+	last     time.Time // of its last PREPARE
+	overlays int       // that came since the janitor last looked, by stripe.Weight
+	due      bool      // the janitor looks at it next time, whatever its age
+}
+
+// NewJanitor returns the Janitor of a target. It has versions settled that are still prepared at the age of resolveAfter.
+func NewJanitor(ld *Leader, h *heal.Healer, t *chore.Target, fold stripe.FoldPolicy, resolveAfter time.Duration) *Janitor {
+	return &Janitor{host: ld.host, leader: ld, healer: h, t: t, fold: fold, resolveAfter: resolveAfter, wake: make(chan struct{}, 1), items: make(map[stripe.Stripe]item)}
+}
+
+// Prepared adds the stripe of a stored PREPARE to the backlog. An overlay also ends the wait for other parts of its stripe.
+func (j *Janitor) Prepared(p *wire.Prepare, segments int) {
+	if j.add(p, segments) > j.fold.Overlays {
+		j.Wake()
+	}
+	if p.Kind() == wire.Partial {
+		j.leader.gatherings.overlaid(gatherKey{peer.StripeOf(p.Key), j.t.ID})
+	}
+}
+
+// add adds the stripe of a PREPARE to the backlog, and returns the number of overlays since the janitor last looked at the stripe.
+func (j *Janitor) add(p *wire.Prepare, segments int) int {
+	now := time.Now()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	x := j.items[peer.StripeOf(p.Key)]
+	x.pool, x.slot, x.shard, x.last = p.Pool, p.Slot, p.Key.Shard, now
+	if p.Kind() == wire.Partial {
+		x.overlays += stripe.Weight(segments)
+	}
+	j.items[peer.StripeOf(p.Key)] = x
+	return x.overlays
+}
+
+// Wake ends the janitor's pause.
+func (j *Janitor) Wake() { chore.Signal(j.wake) }
+
+// Backlog returns the number of stripes that the janitor has to look at.
+func (j *Janitor) Backlog() int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return len(j.items)
+}
+
+// AwaitsFold reports whether a client has to send its overlay again later, because this target leads the slot and is behind with
+// the stripe's folds. The wait ends with the janitor's next try, also if that fails: writes go on while a member is being synced.
+func (j *Janitor) AwaitsFold(sl peer.Slot, p *wire.Prepare) bool {
+	return p.Kind() == wire.Partial && p.Session != 0 && p.Flags&wire.FlagRepair == 0 &&
+		j.fold.Behind(j.newOverlays(peer.StripeOf(p.Key))) && sl.LeaderID() == j.t.ID
+}
+
+// newOverlays returns the overlays that the stripe got since the janitor last looked at it.
+func (j *Janitor) newOverlays(s stripe.Stripe) int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.items[s].overlays
+}
+
+// LookSoon makes the janitor look at the stripe next time.
+func (j *Janitor) LookSoon(s stripe.Stripe) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if x, ok := j.items[s]; ok {
+		x.due = true
+		j.items[s] = x
+	}
+}
+
+// dueItems returns the items to look at now. They stay in the backlog until finishItem.
+func (j *Janitor) dueItems(quiet time.Duration, now time.Time) map[stripe.Stripe]item {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	due := make(map[stripe.Stripe]item)
+	for s, x := range j.items {
+		if x.due || x.overlays > j.fold.Overlays || now.Sub(x.last) >= quiet {
+			due[s] = x
+		}
+	}
+	return due
+}
+
+// finishItem removes an item that is done, unless the stripe changed meanwhile. It postpones one that is not.
+func (j *Janitor) finishItem(s stripe.Stripe, was item, done bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	x, ok := j.items[s]
+	if !ok {
+		return
+	}
+	if done && x.last.Equal(was.last) {
+		delete(j.items, s)
+		return
+	}
+	x.due, x.overlays = false, x.overlays-was.overlays
+	if !done {
+		x.last = time.Now()
+	}
+	j.items[s] = x
+}
+
+// Run settles versions that dead writers left prepared, and folds overlays, until the server is closed.
+func (j *Janitor) Run() {
+	j.load()
+	quiet := min(j.resolveAfter, j.fold.Idle)
+	for chore.Wait(j.host.Ctx, j.host.Tick, j.wake) {
+		if !j.t.Serves() {
+			continue
+		}
+		due := j.dueItems(quiet, time.Now())
+		for _, x := range slices.SortedFunc(maps.Keys(due), func(a, b stripe.Stripe) int { return due[a].last.Compare(due[b].last) }) {
+			if j.host.Ctx.Err() != nil {
+				return
+			}
+			j.finishItem(x, due[x], j.resolveAndFold(x, due[x]))
+		}
+	}
+}
+
+// load adds the stripes to the backlog that have prepared versions or overlays when the server starts.
+func (j *Janitor) load() {
+	for sl := range peer.All(j.host.Map()) {
+		pos := sl.Position(j.t.ID)
+		if pos < 0 {
+			continue
+		}
+		for sh, err := range j.t.Store.Scan(sl.Pool.ID, sl.ID, rfs.ShardKey{}) {
+			if err != nil || j.host.Ctx.Err() != nil {
+				break
+			}
+			n := len(sh.Versions)
+			if int(sh.Key.Shard) == pos && (n > 1 || sh.Versions[n-1].State != chunkstore.Complete) {
+				j.add(&wire.Prepare{Common: wire.Common{Key: sh.Key, Pool: sl.Pool.ID, Slot: sl.ID}}, 0)
+			}
+		}
+	}
+}
+
+// resolveAndFold has a stripe's old prepared versions settled, and folds its overlays if this target
+// is the leader. It returns false if the janitor must look at the stripe again.
+func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
+	sl, ok := peer.Find(j.host.Map(), it.pool, it.slot)
+	if !ok {
+		return false
+	}
+	if sl.Position(j.t.ID) != int(it.shard) {
+		return true // the slot has moved to another target
+	}
+	key := rfs.ShardKey{Inode: x.Inode, Stripe: x.Stripe, Shard: it.shard}
+	vs, err := peer.Stored(j.t.Store, key)
+	if err != nil || sl.Leader() < 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(j.host.Ctx, 4*chore.CallTimeout)
+	defer cancel()
+	since := time.Since(it.last)
+	if tag := highestPrepared(vs); !tag.IsZero() {
+		aged := since >= j.resolveAfter || it.due
+		if !aged && it.overlays <= j.fold.Overlays {
+			return false
+		}
+		if aged && sl.AskLeader(ctx, j.host, x, tag, 0) != nil {
+			return false
+		}
+		if vs, err = peer.Stored(j.t.Store, key); err != nil {
+			return false
+		}
+	}
+	if sl.LeaderID() != j.t.ID || !hasOverlays(vs) {
+		return true
+	}
+	if !j.fold.Want(vs, since) {
+		return since >= j.fold.Idle
+	}
+	if err := j.leader.Fold(ctx, j.t, j.healer.Job(sl, x)); err != nil {
+		j.host.Log.Debug("stripe not folded", "inode", x.Inode, "stripe", x.Stripe, "err", err)
+		return false
+	}
+	return true
+}
+
+func highestPrepared(vs []stripe.Version) (t rfs.Tag) {
+	for i := range vs {
+		if vs[i].State == wire.Prepared {
+			t = peer.MaxTag(t, vs[i].Tag)
+		}
+	}
+	return t
+}
+
+func hasOverlays(vs []stripe.Version) bool {
+	return slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.Kind == wire.Partial })
+}

@@ -1,0 +1,177 @@
+// Package leader does the work of a slot's leader. It owns the locks by which one piece of that work at a time
+// touches a stripe, the stripes that are being gathered, and each target's backlog of stripes that changed lately.
+//
+//	PREPARE ---> Janitor ---> Fold         merges overlays into a new Full version
+//	                |
+//	RESOLVE <-------+
+//	   +--------------------> Resolve      completes or drops each version that is not known complete
+//	GATHER -----------------> Announce     writes a stripe of which several clients have parts
+//	REPACK -----------------> Repack       copies the live bytes of a pack into a new one
+//	EXTENT -----------------> MissingEnd   finds the end of data shards that no member has
+//
+// Package stripe makes the decisions. A heal.Job reaches the members, and repairs what they lack.
+package leader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// yieldTime is how long background work on a stripe leaves the stripe to others that want it.
+const yieldTime = 10 * time.Millisecond
+
+// A Leader leads stripes for all targets of one server.
+type Leader struct {
+	host       *chore.Host
+	knowsGone  func(rfs.TargetID, rfs.InodeID) bool
+	locks      chore.Locks[stripe.Stripe]
+	gatherings gatherings
+
+	Counts struct {
+		Settled, Forward, Back, Lost atomic.Int64 // stripes settled; versions completed, dropped, lost
+		Folds, FoldErrors            atomic.Int64
+		Repacks, RepackErrors        atomic.Int64
+		Gathers                      atomic.Int64
+	}
+}
+
+// New returns the Leader of a server. wasDeleted reports whether a target is one of that server's, and knows that a file was deleted.
+func New(h *chore.Host, wasDeleted func(rfs.TargetID, rfs.InodeID) bool) *Leader {
+	return &Leader{host: h, knowsGone: wasDeleted, gatherings: gatherings{open: map[gatherKey]*gathering{}, whole: map[rfs.Tag]*gathering{}}}
+}
+
+// A work is the leader's work on one stripe, under one map.
+type work struct {
+	*Leader
+	heal.Job
+	stored  [][]stripe.Version // by each member, when the stripe was settled
+	trimmed rfs.Tag            // versions with lower tags were dead then, because of a TRIM
+}
+
+// Resolve settles the versions of a stripe up to floor. It locks the stripe against the Leader's other work.
+// Background work lets other work on the stripe go first, and then begins again.
+func (ld *Leader) Resolve(ctx context.Context, j heal.Job, floor rfs.Tag) (stripe.Result, error) {
+	l := &work{Leader: ld, Job: j}
+	for {
+		turn, unlock, err := l.locks.LockUntilWanted(ctx, l.Stripe, l.IsBackground())
+		if err != nil {
+			return stripe.Result{}, err
+		}
+		res, err := l.resolveLocked(turn, floor)
+		wanted := turn.Err() != nil && ctx.Err() == nil
+		unlock()
+		if err == nil || !wanted {
+			return res, err
+		}
+		chore.Wait(ctx, yieldTime, nil)
+	}
+}
+
+// resolveLocked runs a Resolver, and each of its actions on a goroutine of its own.
+func (l *work) resolveLocked(ctx context.Context, floor rfs.Tag) (stripe.Result, error) {
+	r, todo := stripe.NewResolver(&l.View, floor)
+	events := make(chan stripe.Event)
+	for {
+		for _, a := range todo {
+			if a.Do == stripe.Answer {
+				l.stored, l.trimmed = r.Held(), r.Trimmed()
+				l.Counts.Settled.Add(1)
+				l.Counts.Forward.Add(int64(a.Result.Forward))
+				l.Counts.Back.Add(int64(a.Result.Back))
+				l.Counts.Lost.Add(int64(a.Result.Lost))
+				if a.Result.Lost > 0 {
+					l.host.Log.Error("complete versions are lost, because too few targets still have them: the versions below them are visible again", "inode", l.Inode, "stripe", l.Stripe.Stripe, "versions", a.Result.Lost)
+				}
+				if !a.Result.Settled {
+					err := l.unresolvedError(a.Result.Stuck)
+					if a.Result.Stuck != (stripe.ID{}) && l.wasDeleted() {
+						err = errors.Join(err, l.delete(ctx))
+					}
+					return a.Result, err
+				}
+				return a.Result, nil
+			}
+			go func() { events <- l.do(ctx, r, a) }()
+		}
+		todo = r.Step(<-events)
+	}
+}
+
+// unresolvedError returns the reason why a stripe could not be settled.
+func (l *work) unresolvedError(stuck stripe.ID) error {
+	if (stuck == stripe.ID{}) {
+		return fmt.Errorf("a target of the stripe does not answer, or too few are up again: %w", rfs.ErrUnavailable)
+	}
+	var has []string
+	for i, m := range l.View.Members {
+		for _, v := range l.stored[i] {
+			if v.ID == stuck {
+				has = append(has, fmt.Sprintf("%d (%v)", m.Pos, v.State))
+			}
+		}
+	}
+	return fmt.Errorf("version %v is on positions %s: it can neither be completed nor dropped with the targets that are up: %w", stuck.Tag, strings.Join(has, ", "), rfs.ErrUnavailable)
+}
+
+func (l *work) do(ctx context.Context, r *stripe.Resolver, a stripe.Action) stripe.Event {
+	e := stripe.Event{Do: a.Do, Member: a.Member}
+	var err error
+	switch a.Do {
+	case stripe.Query:
+		e.Held, e.Trimmed, err = l.Query(ctx, a.Member, a.Floor)
+	case stripe.Drop:
+		_, err = l.sendCommitOrAbort(ctx, a.Member, wire.OpAbort, a.ID)
+	case stripe.Commit:
+		e.Missing, err = l.sendCommitOrAbort(ctx, a.Member, wire.OpCommit, a.ID)
+	case stripe.Repair:
+		if err = l.Repair(ctx, a, r.Held()); errors.Is(err, rfs.ErrStale) {
+			err = errors.Join(err, l.delete(ctx))
+		}
+	}
+	if e.OK = err == nil; err != nil {
+		l.host.Log.Debug("stripe not settled", "inode", l.Inode, "stripe", l.Stripe.Stripe, "do", a.Do, "position", l.View.Members[a.Member].Pos, "err", err)
+		l.host.RefreshIfStale(err, l.Slot.Map)
+	}
+	return e
+}
+
+// delete makes all members delete a file again that one of them knows to be deleted. The others
+// missed the DELETE, or a client that counted as dead wrote to them after it.
+func (l *work) delete(ctx context.Context) (err error) {
+	for i := range l.Targets {
+		c := l.Common(i)
+		_, e := l.Call(ctx, i, wire.OpDelete, wire.AppendCommon(nil, &c), nil, nil)
+		err = errors.Join(err, e)
+	}
+	return err
+}
+
+// wasDeleted reports whether a target of this server knows that the file was deleted. Then
+// the stuck version is a leftover on a member that missed the DELETE.
+func (l *work) wasDeleted() bool {
+	return slices.ContainsFunc(l.Targets, func(id rfs.TargetID) bool { return l.knowsGone(id, l.Inode) })
+}
+
+// sendCommitOrAbort sends COMMIT or ABORT of one version to a member. missing reports whether
+// the member did not have the version.
+func (l *work) sendCommitOrAbort(ctx context.Context, member int, op wire.Op, id stripe.ID) (missing bool, err error) {
+	c := l.Common(member)
+	hdr := wire.AppendCommit(nil, &c, []wire.CommitEntry{{Key: c.Key, Kind: id.Kind, Tag: id.Tag}})
+	rep, err := l.Call(ctx, member, op, hdr, nil, nil)
+	if err != nil {
+		return false, err
+	}
+	gone, err := wire.DecodeCommitReply(rep.Header, nil)
+	return len(gone) > 0, err
+}

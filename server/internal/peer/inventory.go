@@ -1,0 +1,124 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/server/internal/chore"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// ListRoom is the memory for a page of LIST, in bytes.
+const ListRoom = 128 << 10
+
+// An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload to page.
+type Ask func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error)
+
+// AskBy returns an Ask by which a server reaches the targets of a map.
+func AskBy(h *chore.Host, m *placement.Map) Ask {
+	return func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error) {
+		err = h.CallForList(ctx, m, target, op, hdr, ListRoom, func(header, list []byte) error {
+			reply, page = header, append(page, list...)
+			return nil
+		})
+		return reply, page, err
+	}
+}
+
+// An Inventory lists the stripes of a slot, with the versions that each member stores.
+// The members are asked at slightly different moments.
+type Inventory struct {
+	View    stripe.View
+	Targets []rfs.TargetID // of View.Members
+
+	lists []*lister
+}
+
+// OpenInventory gets the first page of all live members, from the stripe of a key on. After that they all are at the slot's epoch.
+func OpenInventory(ctx context.Context, ask Ask, sl Slot, from rfs.ShardKey) (*Inventory, error) {
+	v, ids := sl.View()
+	lists := make([]*lister, len(ids))
+	errs := make([]error, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		l := &lister{ask: ask, more: true, req: wire.List{Max: 1 << 20, Common: sl.Common(id, StripeOf(from), v.Members[i].Pos)}}
+		lists[i] = l
+		wg.Go(func() { errs[i] = l.next(ctx) })
+	}
+	wg.Wait()
+	return &Inventory{v, ids, lists}, errors.Join(errs...)
+}
+
+// Next returns the lowest stripe left on the lists, with the versions of each member, and moves
+// the lists past it. stored is nil at the end.
+func (in *Inventory) Next(ctx context.Context) (x stripe.Stripe, stored [][]stripe.Version, err error) {
+	low := rfs.ShardKey{}
+	for _, l := range in.lists {
+		if l.stored != nil && (stored == nil || (rfs.ShardKey{Inode: l.key.Inode, Stripe: l.key.Stripe}).Compare(low) < 0) {
+			low = rfs.ShardKey{Inode: l.key.Inode, Stripe: l.key.Stripe}
+			stored = make([][]stripe.Version, len(in.lists))
+		}
+	}
+	if stored == nil {
+		return x, nil, nil
+	}
+	x = StripeOf(low)
+	for i, l := range in.lists {
+		if l.stored != nil && StripeOf(l.key) == x {
+			stored[i] = l.stored
+			if err := l.next(ctx); err != nil {
+				return x, nil, err
+			}
+		}
+	}
+	return x, stored, nil
+}
+
+// A lister reads the list of shards that a member stores of a slot, page by page.
+type lister struct {
+	ask    Ask
+	req    wire.List
+	more   bool
+	key    rfs.ShardKey
+	stored []stripe.Version // versions of key; nil: the list has ended
+	page   []byte
+	left   uint32
+}
+
+// next moves to the member's next stripe.
+func (l *lister) next(ctx context.Context) (err error) {
+	for l.left == 0 {
+		if !l.more {
+			l.stored = nil
+			return nil
+		}
+		if err := l.fetch(ctx); err != nil {
+			return err
+		}
+	}
+	l.left--
+	var n int
+	if l.key, n, l.page, err = wire.DecodeListed(l.page); err != nil {
+		return err
+	}
+	l.stored, l.page, err = DecodeVersions(l.page, n)
+	return err
+}
+
+func (l *lister) fetch(ctx context.Context) error {
+	head, page, err := l.ask(ctx, l.req.Target, wire.OpList, wire.AppendList(nil, &l.req), l.page[:0])
+	if err != nil {
+		return err
+	}
+	r, err := wire.DecodeListReply(head)
+	if err != nil {
+		return err
+	}
+	l.page, l.left = page, r.Count
+	l.more, l.req.Key.Inode, l.req.Key.Stripe = r.More, r.NextInode, r.NextStripe
+	return nil
+}

@@ -1,0 +1,132 @@
+// Package peer describes the members of a slot as a server or fsck sees them: which of them take
+// part in writes, which one leads, and which versions each one stores. It keeps no state between calls.
+//
+//	Slot.View      position  0    1    2    3    1 (incoming)
+//	Inventory      stripe 7  v5   v5   v5   v5   -       one LIST for each member, merged by stripe
+//	               stripe 9  v2   -    v2   v2   v2
+package peer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/server/internal/chore"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// A SlotRef names a slot.
+type SlotRef struct {
+	Pool rfs.PoolID
+	Slot rfs.SlotID
+}
+
+// Compare orders slots as a store does: by pool, then by number.
+func (a SlotRef) Compare(b SlotRef) int {
+	return cmp.Or(cmp.Compare(a.Pool, b.Pool), cmp.Compare(a.Slot, b.Slot))
+}
+
+// A Slot is a slot under one map.
+type Slot struct {
+	Map  *placement.Map
+	Pool *placement.Pool
+	*placement.Slot
+}
+
+// Find returns a slot of m. If the pool is newer than the map, it returns false and a Slot that has only the map.
+func Find(m *placement.Map, pool rfs.PoolID, id rfs.SlotID) (Slot, bool) {
+	p := m.Pool(pool)
+	if p == nil || int(id) >= len(p.Slots) {
+		return Slot{Map: m}, false
+	}
+	return Slot{m, p, &p.Slots[id]}, true
+}
+
+// All returns the slots of all pools of m, in their order.
+func All(m *placement.Map) iter.Seq[Slot] {
+	return func(yield func(Slot) bool) {
+		for p := range m.Pools {
+			for i := range m.Pools[p].Slots {
+				if !yield(Slot{m, &m.Pools[p], &m.Pools[p].Slots[i]}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Ref returns the name of the slot.
+func (sl Slot) Ref() SlotRef { return SlotRef{sl.Pool.ID, sl.ID} }
+
+// CanWrite reports whether enough members are up for a write.
+func (sl Slot) CanWrite() bool { return sl.Map.CanWrite(sl.Pool, sl.Slot) }
+
+// Common returns the common part of a request about a stripe, for the target at a position.
+func (sl Slot) Common(t rfs.TargetID, x stripe.Stripe, pos uint8) wire.Common {
+	return wire.Common{Target: t, Pool: sl.Pool.ID, Slot: sl.ID, Epoch: sl.Epoch, Key: rfs.ShardKey{Inode: x.Inode, Stripe: x.Stripe, Shard: pos}}
+}
+
+// View returns the members that take part in the writes of a slot. A member that is
+// down and draining counts as given up.
+func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
+	m := sl.Map
+	v.K, v.M = int(sl.Pool.Scheme.K), int(sl.Pool.Scheme.M)
+	for i, id := range sl.Members {
+		switch t := m.Target(id); {
+		case m.IsUp(id):
+			v.Members = append(v.Members, stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: m.Whole(sl.Slot, i)})
+			ids = append(ids, id)
+		case t != nil && !t.Draining:
+			v.Absent.Add(uint8(i))
+		}
+		if in := sl.IncomingAt(i); !in.IsZero() && m.IsUp(in) {
+			v.Members = append(v.Members, stripe.Member{Pos: uint8(i)})
+			ids = append(ids, in)
+		}
+	}
+	return v, ids
+}
+
+// Leader returns the position that resolves the slot's stripes, or -1. It is the slot's
+// leader, or, if no member is readable, the first live member from the parity positions on.
+func (sl Slot) Leader() int {
+	if i := sl.Map.Leader(sl.Pool, sl.Slot); i >= 0 {
+		return i
+	}
+	for j := range sl.Members {
+		i := (int(sl.Pool.Scheme.K) + j) % len(sl.Members)
+		if sl.Map.IsUp(sl.Members[i]) {
+			return i
+		}
+	}
+	return -1
+}
+
+// LeaderID returns the target at the position of Leader, or zero.
+func (sl Slot) LeaderID() (id rfs.TargetID) {
+	if i := sl.Leader(); i >= 0 {
+		id = sl.Members[i]
+	}
+	return id
+}
+
+// AskLeader sends RESOLVE to the leader of a stripe.
+func (sl Slot) AskLeader(ctx context.Context, h *chore.Host, x stripe.Stripe, tag rfs.Tag, flags uint8) error {
+	leader := sl.Leader()
+	if leader < 0 {
+		return fmt.Errorf("no member of slot %d of pool %d is up: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
+	}
+	r := wire.TagRequest{Tag: tag, Common: sl.Common(sl.Members[leader], x, uint8(leader))}
+	r.Flags = flags
+	d := 4 * chore.CallTimeout
+	if flags&wire.FlagSync != 0 {
+		d = chore.StripeTimeout
+	}
+	_, err := h.CallFor(ctx, d, sl.Map, r.Target, wire.OpResolve, wire.AppendTagRequest(nil, &r), nil, nil)
+	h.RefreshIfStale(err, sl.Map)
+	return err
+}

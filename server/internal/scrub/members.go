@@ -1,0 +1,183 @@
+package scrub
+
+import (
+	"context"
+	"time"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/internal/hlc"
+	"rfs/placement"
+	"rfs/server/internal/chore"
+	"rfs/server/internal/heal"
+	"rfs/server/internal/peer"
+	"rfs/server/stripe"
+)
+
+// The scrub of a target reads the shards that the target has. It cannot see a shard that the index has lost. So the
+// leader of a slot also compares the lists of all members, once in each pass:
+//
+//	list the stripes of all members     some differ, because writes and deletions are under way
+//	go on with the scrub                these end meanwhile
+//	ask the members about each stripe   that still differs: as its leader, settle it
+
+const (
+	// settledTicks is how long the leader leaves writes and deletions to end, in ticks.
+	settledTicks = 30
+	// youngTicks is the age of a version, in ticks, below which the janitor cares for its stripe.
+	youngTicks = 60
+	// maxUnequal is how many stripes of a slot are settled in one pass.
+	maxUnequal = 1 << 14
+)
+
+// An unequalStripe is one of which the members store different versions, and that is looked at again when writes have ended.
+type unequalStripe struct {
+	peer.SlotRef
+	stripe.Stripe
+	due time.Time
+}
+
+// compareSlots compares the slots that a step of the scrub has left behind, as far as the target leads them. It returns the shards
+// that members lacked, and have got back. At the end of a pass it waits until all stripes that differ are settled.
+func (s *Scrubber) compareSlots(from chunkstore.ScrubPlace, r *chunkstore.Scrubbed) (missing []chunkstore.BadVersion) {
+	for sl := range peer.All(s.host.Map()) {
+		ref := sl.Ref()
+		if !passed(ref, from, r) {
+			continue
+		}
+		if _, ok := s.lead(sl, stripe.Stripe{}); !ok {
+			continue
+		}
+		unequal, err := s.compareMembers(s.host.Ctx, sl)
+		if err != nil && s.host.Ctx.Err() == nil {
+			s.host.Log.Warn("members of a slot not compared: the next scrub does it", "pool", ref.Pool, "slot", ref.Slot, "err", err)
+		}
+		due := time.Now().Add(settledTicks * s.host.Tick)
+		for _, st := range unequal {
+			s.unequal = append(s.unequal, unequalStripe{ref, st, due})
+		}
+	}
+	for len(s.unequal) > 0 {
+		u := s.unequal[0]
+		if left := time.Until(u.due); left > 0 && (!r.End || !chore.Wait(s.host.Ctx, left, nil)) {
+			break
+		}
+		s.unequal = s.unequal[1:]
+		lacked, err := s.settleUnequal(s.host.Ctx, &u)
+		if err != nil && s.host.Ctx.Err() == nil {
+			s.host.Log.Warn("members of a stripe disagree, and could not be settled: the next scrub does it", "inode", u.Inode, "stripe", u.Stripe.Stripe, "err", err)
+		}
+		missing = append(missing, lacked...)
+	}
+	return missing
+}
+
+// passed reports whether a step that began at a place has left the slot behind.
+func passed(ref peer.SlotRef, from chunkstore.ScrubPlace, r *chunkstore.Scrubbed) bool {
+	return ref.Compare(peer.SlotRef{Pool: from.Pool, Slot: from.Slot}) >= 0 && (r.End || ref.Compare(peer.SlotRef{Pool: r.Next.Pool, Slot: r.Next.Slot}) < 0)
+}
+
+// lead returns a Job for a stripe if the target leads its slot. It returns false for slots with members that are
+// away or being synced, because those are compared when they return.
+func (s *Scrubber) lead(sl peer.Slot, x stripe.Stripe) (j heal.Job, ok bool) {
+	if i := sl.Map.Leader(sl.Pool, sl.Slot); i < 0 || sl.Members[i] != s.t.ID {
+		return j, false
+	}
+	j = s.opts.Healer.Job(sl, x)
+	return j, j.AllReadable()
+}
+
+// compareMembers returns the stripes of which the members store different versions.
+func (s *Scrubber) compareMembers(ctx context.Context, sl peer.Slot) (unequal []stripe.Stripe, err error) {
+	lists, err := peer.OpenInventory(ctx, peer.AskBy(s.host, sl.Map), sl, rfs.ShardKey{})
+	if err != nil {
+		return nil, err
+	}
+	for len(unequal) < maxUnequal {
+		x, stored, err := lists.Next(ctx)
+		if err != nil || stored == nil {
+			return unequal, err
+		}
+		if p := s.decide(&lists.View, x, stored); p != nil {
+			unequal = append(unequal, x)
+		}
+	}
+	return unequal, nil
+}
+
+// decide returns what must happen to a stripe because the members store different versions of it, all of them old, or nil.
+func (s *Scrubber) decide(v *stripe.View, x stripe.Stripe, stored [][]stripe.Version) *stripe.Plan {
+	floor := peer.HighestTag(stored, true)
+	if time.Since(hlc.Time(floor.HLC)) < youngTicks*s.host.Tick {
+		return nil
+	}
+	if p := stripe.Decide(v, floor, s.t.Store.Floor(x.Inode, x.Stripe), stored); !p.Empty() {
+		return &p
+	}
+	return nil
+}
+
+// settleUnequal asks the members for their versions once more, and settles the stripe if these still differ. It returns the
+// shards that members lacked.
+func (s *Scrubber) settleUnequal(ctx context.Context, x *unequalStripe) (lacked []chunkstore.BadVersion, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 4*chore.CallTimeout)
+	defer cancel()
+	sl, _ := peer.Find(s.host.Map(), x.Pool, x.Slot)
+	j, ok := s.lead(sl, x.Stripe)
+	if !ok {
+		return nil, nil
+	}
+	stored := make([][]stripe.Version, len(j.Targets))
+	for i := range j.Targets {
+		if stored[i], _, err = j.Query(ctx, i, rfs.Tag{}); err != nil {
+			return nil, err
+		}
+	}
+	p := s.decide(&j.View, x.Stripe, stored)
+	if p == nil {
+		return nil, nil
+	}
+	j.View.Sync = true
+	if _, err = s.opts.Resolve(ctx, j, rfs.Tag{}); err != nil {
+		return nil, err
+	}
+	s.settled.Add(1)
+	s.host.Log.Warn("members of a stripe disagreed: settled", "inode", x.Inode, "stripe", x.Stripe.Stripe)
+	for i := range j.Targets {
+		lacked = append(lacked, heal.Lacked(p, x.SlotRef, x.Stripe, &j.View, i)...)
+	}
+	return lacked, nil
+}
+
+// Checksums show that a shard is as it was written. They do not show that the shards of a stripe fit each other:
+// memory that fails while a client encodes leaves wrong parity with right checksums. So the leader of a
+// slot also reads the other shards of the stripes whose parity its own scrub has read, and computes the parity anew.
+
+// checkParity checks the stripes of Full versions that the target leads. It returns the shards that did not fit, and are replaced.
+func (s *Scrubber) checkParity(full []chunkstore.FullVersion) (replaced []chunkstore.BadVersion) {
+	for i := range full {
+		f := &full[i]
+		sl, ok := peer.Find(s.host.Map(), f.Pool, f.Slot)
+		if !ok || !sl.Map.Has(placement.Version2) {
+			continue
+		}
+		j, ok := s.lead(sl, peer.StripeOf(f.Key))
+		if !ok {
+			continue
+		}
+		j.InBackground(s.t.ID)
+		odd, err := j.CheckParity(f)
+		if err != nil { // mostly because the stripe has a newer version
+			s.host.Log.Debug("parity not checked", "inode", f.Key.Inode, "stripe", f.Key.Stripe, "err", err)
+			continue
+		}
+		for pos := range sl.Members {
+			if odd.Has(uint8(pos)) {
+				key := f.Key
+				key.Shard = uint8(pos)
+				replaced = append(replaced, chunkstore.BadVersion{Pool: f.Pool, Slot: f.Slot, Key: key, Tag: f.Tag, Kind: chunkstore.Full})
+			}
+		}
+	}
+	return replaced
+}
