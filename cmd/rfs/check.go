@@ -1,15 +1,14 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"log/slog"
 
 	"github.com/spf13/cobra"
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 )
 
@@ -31,14 +30,13 @@ The exit code is 5 if the check finds damage. Leftovers of a crash are no damage
 		Args:    cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
 			opts.Data = !quick
-			p := newProgress(c.ErrOrStderr(), o.json)
-			p.things = "targets"
-			r, err := checkTarget(c.Context(), args[0], opts, rebuild, p)
-			p.end(err)
+			p := admin.NewProgress(c.ErrOrStderr(), "targets", o.json)
+			r, err := admin.CheckTarget(c.Context(), args[0], opts, rebuild, p)
+			p.End(err)
 			if err != nil {
 				return err
 			}
-			if err := o.print(c.OutOrStdout(), r, func(w io.Writer) { showReport(w, r) }); err != nil {
+			if err := o.print(c.OutOrStdout(), r, func(w io.Writer) { admin.ShowCheck(w, r) }); err != nil {
 				return err
 			}
 			if !r.OK() {
@@ -52,31 +50,4 @@ The exit code is 5 if the check finds damage. Leftovers of a crash are no damage
 	c.Flags().BoolVar(&opts.Repair, "repair", false, "rewrite bad headers from the index")
 	c.Flags().BoolVar(&rebuild, "rebuild", false, "make a new index from the headers on the disk")
 	return c
-}
-
-func checkTarget(ctx context.Context, dir string, opts chunkstore.CheckOptions, rebuild bool, p *progress) (*chunkstore.Report, error) {
-	o := chunkstore.Options{Dir: dir, Log: slog.New(slog.DiscardHandler)}
-	opts.Progress = p.setDone
-	if rebuild {
-		return chunkstore.Rebuild(ctx, o, opts.Progress)
-	}
-	return chunkstore.Check(ctx, o, opts)
-}
-
-func showReport(w io.Writer, r *chunkstore.Report) {
-	fmt.Fprintf(w, "target %v of cluster %v in %s\n", r.Target, r.Cluster, r.Dir)
-	fmt.Fprintf(w, "  %d shards, %d versions (%d not known complete), %s of data in %s, %d segments\n",
-		r.Shards, r.Versions, r.Prepared, cli.Bytes(r.Bytes), cli.Bytes(r.Extents), r.Segments)
-	if r.Unsynced+r.Stale+r.Superseded > 0 {
-		fmt.Fprintf(w, "  harmless leftovers of a crash: %d unsynced versions, %d stale headers, %d superseded versions\n", r.Unsynced, r.Stale, r.Superseded)
-	}
-	if r.Repaired+r.Dropped > 0 {
-		fmt.Fprintf(w, "  repaired %d headers, dropped %d versions\n", r.Repaired, r.Dropped)
-	}
-	for _, p := range r.Problems {
-		fmt.Fprintln(w, "  "+p)
-	}
-	if r.OK() {
-		fmt.Fprintln(w, "ok")
-	}
 }

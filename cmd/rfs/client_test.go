@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"testing"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/raftmeta/attr"
@@ -21,11 +21,11 @@ func (s *story) clients() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	fs, err := open(s.t.Context(), cfg, slog.New(slog.DiscardHandler))
+	fs, err := admin.Open(s.t.Context(), cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	defer fs.close()
+	defer fs.End()
 	f, err := fs.CreatePath(s.t.Context(), "/evicted", attr.CreateSpec{Mode: 0o600}, client.OpenWrite)
 	if err != nil {
 		s.t.Fatal(err)
@@ -49,19 +49,4 @@ func (s *story) clients() {
 		}
 	}
 	s.fails(cli.ExitNotFound, "rfs client ls", "client", "evict", fmt.Sprint(fs.Session()))
-}
-
-func TestClientsOf(t *testing.T) {
-	all := []attr.SessionInfo{{ID: 1, Name: "node1.site:77"}, {ID: 2, Name: "node1.site:78"}, {ID: 3, Name: "node11:5"}, {ID: 4, Name: "[::1]:9"}}
-	for name, want := range map[string][]rfs.SessionID{
-		"node1": {1, 2}, "NODE1.site": {1, 2}, "node1.site:78": {2}, "node11": {3}, "4": {4}, "[::1]": {4}, "node": nil, "7": nil, "": nil,
-	} {
-		var got []rfs.SessionID
-		for _, s := range clientsOf(all, name) {
-			got = append(got, s.ID)
-		}
-		if !slices.Equal(got, want) {
-			t.Errorf("%q stands for %v, want %v", name, got, want)
-		}
-	}
 }

@@ -2,14 +2,13 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
-	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )
 
@@ -54,35 +53,8 @@ func upgradeCluster(ctx context.Context, o *options, w io.Writer, meta *session.
 	if v.Cluster == 0 { // no replica answered
 		return err
 	}
-	if perr := o.print(w, v, func(w io.Writer) { showVersions(w, v) }); perr != nil {
+	if perr := o.print(w, v, func(w io.Writer) { admin.ShowVersions(w, v) }); perr != nil {
 		return perr
 	}
 	return err
-}
-
-// showVersions prints the cluster's version, and the participants that must be upgraded before the next one.
-func showVersions(w io.Writer, v attr.Versions) {
-	switch {
-	case len(v.Behind) > 0 && v.Possible == v.Cluster:
-		fmt.Fprintf(w, "version %d; to be upgraded before the next one:\n\n", v.Cluster)
-	case v.Possible > v.Cluster:
-		fmt.Fprintf(w, "version %d; version %d is possible: `rfs cluster upgrade`\n", v.Cluster, v.Possible)
-	default:
-		fmt.Fprintf(w, "version %d\n", v.Cluster)
-	}
-	if len(v.Behind) == 0 {
-		return
-	}
-	t := cli.Table(w, "kind", "name", "understands")
-	for _, p := range v.Behind {
-		understands := fmt.Sprint("version ", p.Version)
-		if p.Version == 0 {
-			understands = "not heard from"
-		}
-		if p.Down {
-			understands += ", down"
-		}
-		t.AppendRow([]any{p.Kind, p.Name, understands})
-	}
-	t.Render()
 }

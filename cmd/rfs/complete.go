@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/admin"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -32,7 +33,7 @@ func (o *options) complete(list func(context.Context, *node.Cluster) []string) c
 func clientNodes(ctx context.Context, cl *node.Cluster) (names []string) {
 	all, _ := cl.Meta.Sessions(ctx)
 	for i := range all {
-		names = append(names, hostOf(&all[i]))
+		names = append(names, admin.HostOf(&all[i]))
 	}
 	return names
 }
@@ -67,7 +68,7 @@ func poolNames(m *placement.Map) (names []string) {
 
 func targetNames(m *placement.Map) (names []string) {
 	for i := range m.Targets {
-		names = append(names, targetName(m, &m.Targets[i]))
+		names = append(names, admin.TargetName(m, &m.Targets[i]))
 	}
 	return names
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/mount"
 	"rfs/transfer"
@@ -81,22 +82,29 @@ func (f *copyFlags) flags(c *cobra.Command, verify string) {
 	c.Flags().IntVarP(&f.jobs, "jobs", "j", 4, "number of large files to copy at once, or up to 16 times as many small ones")
 }
 
+// checkJobs checks the flag --jobs.
+func checkJobs(n int) error {
+	if n < 1 || n > 256 {
+		return cli.Usage("--jobs %d: want 1 to 256", n)
+	}
+	return nil
+}
+
 func (f *copyFlags) run(c *cobra.Command, o *options, do func(*transfer.Copier) (transfer.Result, error)) error {
-	if f.jobs < 1 || f.jobs > 256 {
-		return cli.Usage("--jobs %d: want 1 to 256", f.jobs)
+	if err := checkJobs(f.jobs); err != nil {
+		return err
 	}
 	fs, err := o.files(c.Context())
 	if err != nil {
 		return err
 	}
-	p := newProgress(c.ErrOrStderr(), f.quiet || o.json)
+	p := admin.NewProgress(c.ErrOrStderr(), "files", f.quiet || o.json)
 	start, uid, usage := time.Now(), uint32(os.Geteuid()), new(mount.Usage)
-	fs.cluster.Meta.CountBy(usage.Counts)
-	r, err := do(&transfer.Copier{FS: fs.FS, Jobs: f.jobs, Verify: f.verify, Planned: p.planned, Moved: p.moved,
-		Did:     func(op string, bytes int, took time.Duration) { usage.Add(uid, op, bytes, took) },
-		Skipped: func(path, why string) { p.printf("%s is %s: not copied", cli.Name(path), why) }})
-	p.end(err)
-	if err = errors.Join(err, fs.close()); err != nil {
+	fs.Cluster.Meta.CountBy(usage.Counts)
+	r, err := do(&transfer.Copier{FS: fs.FS, Jobs: f.jobs, Verify: f.verify, Planned: p.Planned, Moved: p.Moved, Skipped: p.Skipped,
+		Did: func(op string, bytes int, took time.Duration) { usage.Add(uid, op, bytes, took) }})
+	p.End(err)
+	if err = errors.Join(err, fs.End()); err != nil {
 		return err
 	}
 	return o.print(c.OutOrStdout(), r, func(w io.Writer) {

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"rfs/internal/admin"
 )
 
 // manyFiles copies a tree of small files there and back. The copies share packs.
@@ -28,7 +30,7 @@ func (s *story) manyFiles(dir string) {
 	if out := s.must("put", "-r", tree, "/"); !strings.Contains(out, "300 were unchanged") {
 		t.Errorf("the same put again: %q", out)
 	}
-	var st []fileStatus
+	var st []admin.FileStatus
 	if err := json.Unmarshal([]byte(s.must(names...)), &st); err != nil {
 		t.Fatal(err)
 	}

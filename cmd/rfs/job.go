@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"rfs"
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"
@@ -64,18 +62,13 @@ attribute user.rfs.expires of the directory has the time.`,
 		Args:    cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			s.Name, s.TTL = args[0], ttl.Duration.Duration
-			if s.UID, s.GID, err = parseOwner(owner); err != nil {
+			if s.UID, s.GID, err = admin.ParseOwner(owner); err != nil {
 				return err
 			}
 			if err := attr.CheckJobName(s.Name); err != nil {
 				return cli.Usage("%w", err)
 			}
-			bytes, err := config.ParseSize(size)
-			if err == nil {
-				s.Limit.Bytes = bytes.Bytes
-				s.Limit.Files, err = parseCount(count)
-			}
-			if err != nil {
+			if s.Limit, err = admin.ParseLimit(size, count); err != nil {
 				return cli.Usage("job create: %w", err)
 			}
 			return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
@@ -98,74 +91,15 @@ attribute user.rfs.expires of the directory has the time.`,
 	return c
 }
 
-// parseOwner reads USER[:GROUP].
-func parseOwner(s string) (uid, gid uint32, err error) {
-	if s == "" {
-		return 0, 0, cli.Usage("job create: say whose space it is, like --owner alice")
-	}
-	name, group, hasGroup := strings.Cut(s, ":")
-	bad := func(err error) error {
-		return cli.Usage("--owner %q: %w: want USER or USER:GROUP, names or numbers", s, err)
-	}
-	u, err := lookupUser(name)
-	if n, nerr := strconv.ParseUint(name, 10, 32); nerr == nil {
-		uid = uint32(n)
-		if u, err = lookupUserID(name); err != nil && hasGroup {
-			err = nil // a number needs no name on this host
-		}
-	} else if err == nil {
-		n, _ := strconv.ParseUint(u.Uid, 10, 32)
-		uid = uint32(n)
-	}
-	if err != nil {
-		return 0, 0, bad(err)
-	}
-	if !hasGroup {
-		group = u.Gid
-	}
-	n, err := strconv.ParseUint(group, 10, 32)
-	if err != nil {
-		g, err := lookupGroup(group)
-		if err != nil {
-			return 0, 0, bad(err)
-		}
-		n, _ = strconv.ParseUint(g.Gid, 10, 32)
-	}
-	return uid, uint32(n), nil
-}
-
 func newJobLs(o *options) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Short: "List the spaces of all jobs, also those that are being removed",
 		Example: "  rfs job ls\n  rfs job ls --json", Args: cli.Args(cobra.NoArgs),
-		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
-			all, err := cl.Meta.Jobs(ctx, "")
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), all, func(w io.Writer) { showJobs(w, all, time.Now()) })
+		RunE: listing(o, admin.ShowJobs, func(ctx context.Context, cl *node.Cluster) ([]attr.JobSpace, error) {
+			return cl.Meta.Jobs(ctx, "")
 		}),
 	}
 }
-
-func showJobs(w io.Writer, all []attr.JobSpace, now time.Time) {
-	t := cli.Table(w, "job", "state", "owner", "used", "files", "ends", "mounts", "path")
-	for i := range all {
-		j := &all[i]
-		t.AppendRow([]any{j.Name, j.State, userName(j.UID) + ":" + groupName(j.GID), usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files), jobEnds(j, now), j.Mounts, j.Path})
-	}
-	t.Render()
-}
-
-// usedOf prints an amount and its limit.
-func usedOf(format func(int64) string, used, limit int64) string {
-	if limit == 0 {
-		return format(used)
-	}
-	return format(used) + " of " + format(limit)
-}
-
-func formatCount(n int64) string { return strconv.FormatInt(n, 10) }
 
 func newJobShow(o *options) *cobra.Command {
 	return &cobra.Command{
@@ -186,49 +120,11 @@ func newJobShow(o *options) *cobra.Command {
 			}
 			return o.print(c.OutOrStdout(), all, func(w io.Writer) {
 				for i := range all {
-					pool := ""
-					if p := m.Pool(all[i].Pool); p != nil {
-						pool = p.Name
-					}
-					showJob(w, &all[i], pool, time.Now())
+					admin.ShowJob(w, &all[i], m)
 				}
 			})
 		}),
 	}
-}
-
-func showJob(w io.Writer, j *attr.JobSpace, pool string, now time.Time) {
-	fmt.Fprintf(w, "%s: %s, of %s:%s, in pool %s, created %s\n", j.Name, j.State, userName(j.UID), groupName(j.GID), pool, j.Created.Format(time.DateTime))
-	switch {
-	case j.State == attr.JobRemoving:
-		fmt.Fprintf(w, "  %d files and directories are removed so far\n", j.Removed)
-		return
-	case j.Expires == nil:
-		fmt.Fprintln(w, "  it does not end by itself")
-	default:
-		fmt.Fprintf(w, "  it ends %s, in %s\n", j.Expires.Local().Format(time.DateTime), jobEnds(j, now))
-	}
-	fmt.Fprintf(w, "  %s in %s files and directories\n", usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files))
-	fmt.Fprintf(w, "  path %s, mounted by %d clients\n", j.Path, j.Mounts)
-}
-
-// jobEnds returns how long a space still lasts.
-func jobEnds(j *attr.JobSpace, now time.Time) string {
-	switch {
-	case j.State == attr.JobRemoving:
-		return ""
-	case j.Expires == nil:
-		return "never"
-	case j.Expires.Before(now) && j.Mounts > 0:
-		return "when it is unmounted"
-	case j.Expires.Before(now):
-		return "now"
-	}
-	left := j.Expires.Sub(now).Round(time.Minute)
-	if days := left / (24 * time.Hour); days > 0 {
-		return fmt.Sprintf("%dd%dh", days, left%(24*time.Hour)/time.Hour)
-	}
-	return fmt.Sprintf("%dh%02dm", left/time.Hour, left%time.Hour/time.Minute)
 }
 
 func newJobExtend(o *options) *cobra.Command {
@@ -250,20 +146,13 @@ func newJobExtend(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return o.print(c.OutOrStdout(), j, func(w io.Writer) { fmt.Fprintf(w, "%s: %s\n", j.Path, endsAt(&j)) })
+			return o.print(c.OutOrStdout(), j, func(w io.Writer) { fmt.Fprintf(w, "%s: %s\n", j.Path, admin.EndsAt(&j)) })
 		}),
 	}
 	c.Flags().Var(&ttl, "ttl", "the time that is left, like 12h or 3d")
 	c.Flags().BoolVar(&forever, "forever", false, "the space does not end by itself")
 	c.Flags().BoolVar(&force, "force", false, forceHelp)
 	return c
-}
-
-func endsAt(j *attr.JobSpace) string {
-	if j.Expires == nil {
-		return "does not end by itself"
-	}
-	return "ends " + j.Expires.Local().Format(time.DateTime)
 }
 
 func newJobEnd(o *options) *cobra.Command {
@@ -294,7 +183,7 @@ If the job has no space any more, the command succeeds.`,
 			return errors.Join(append(errs, o.print(c.OutOrStdout(), ended, func(w io.Writer) {
 				for i := range ended {
 					if j := &ended[i]; j.State == attr.JobKept {
-						fmt.Fprintf(w, "%s: %s\n", j.Path, endsAt(j))
+						fmt.Fprintf(w, "%s: %s\n", j.Path, admin.EndsAt(j))
 					}
 				}
 			}))...)

@@ -9,18 +9,17 @@ package main
 import (
 	"context"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/mountd"
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	ctx, stop := mountd.Notify(context.Background())
 	defer stop()
 	root := newRoot()
 	if filepath.Base(os.Args[0]) == "mount.rfs" {
@@ -74,9 +73,4 @@ It finds the cluster through a configuration file: --config, else $RFS_CONFIG, e
 	group("play", newDev(), newDemo())
 	root.AddCommand(newVersion(), cli.ManCommand("1"))
 	return root
-}
-
-// notify returns a context that the next signal ends.
-func notify(ctx context.Context) (context.Context, context.CancelFunc) {
-	return signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 }

@@ -1,21 +1,17 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/vfs"
 	"rfs/node"
-	"rfs/raftmeta/attr"
 )
 
 func newMeta(o *options) *cobra.Command {
@@ -24,54 +20,13 @@ func newMeta(o *options) *cobra.Command {
 	return c
 }
 
-// memberStatus is what `rfs meta members` shows of a replica.
-type memberStatus struct {
-	attr.Member
-	Role  string   `json:"role"`            // leader, voter, learner, or lost if its store is gone
-	Wrong []string `json:"wrong,omitempty"` // problems with their remedies
-}
-
 func newMetaMembers(o *options) *cobra.Command {
 	return &cobra.Command{
 		Use: "members", Aliases: []string{"ls"}, Short: "List the metadata replicas",
 		Long: `List the metadata replicas and their problems. A replica that does not answer, or has lost its
 store, stays a member until "rfs meta remove". Until then it counts for the majority that the others need.`,
 		Example: "  rfs meta members --json", Args: cli.Args(cobra.NoArgs),
-		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
-			leader, err := cl.Meta.LeaderStatus(ctx)
-			if err != nil {
-				return err
-			}
-			members := make([]memberStatus, len(leader.Members))
-			for i, s := range cl.Meta.StatusOf(ctx, leader.Members) {
-				m := memberStatus{Member: leader.Members[i], Role: "voter", Wrong: s.Wrong}
-				switch {
-				case s.Err == nil && s.ID != m.ID: // another replica, or one without a store, answers at this address
-					m.Role = "lost"
-				case m.ID == leader.ID:
-					m.Role = "leader"
-				case m.Learner:
-					m.Role = "learner"
-					m.Wrong = append(m.Wrong, fmt.Sprintf("it does not vote yet: run `rfs meta add %s` again", m.Addr.Address))
-				}
-				if s.Err != nil {
-					m.Wrong = []string{fmt.Sprintf("does not answer: %v", s.Err)}
-				}
-				members[i] = m
-			}
-			return o.print(c.OutOrStdout(), members, func(w io.Writer) {
-				t := cli.Table(w, "replica", "address", "role")
-				for _, m := range members {
-					t.AppendRow([]any{m.ID, m.Addr.Address, m.Role})
-				}
-				t.Render()
-				for _, m := range members {
-					for _, wrong := range m.Wrong {
-						fmt.Fprintf(w, "%s: %s\n", m.Addr.Address, wrong)
-					}
-				}
-			})
-		}),
+		RunE: listing(o, admin.ShowMembers, admin.Members),
 	}
 }
 
@@ -144,13 +99,6 @@ and then extended, its old bytes come back where zeros belong. Copy these files 
 	}
 }
 
-// backupResult is what `rfs meta backup --json` prints.
-type backupResult struct {
-	File  string `json:"file"`
-	Keys  uint64 `json:"keys"`
-	Bytes int64  `json:"bytes"`
-}
-
 func newMetaBackup(o *options) *cobra.Command {
 	return &cobra.Command{
 		Use:   "backup FILE",
@@ -172,11 +120,7 @@ If a majority of the metadata replicas is ever lost, "rfsd cluster recover --fro
 			if err != nil {
 				return err
 			}
-			p := newProgress(c.ErrOrStderr(), o.json)
-			p.planned(1, int64(leader.Inodes)*inodeBytes)
-			res := backupResult{File: args[0]}
-			res.Keys, res.Bytes, err = backup(c.Context(), cluster, args[0], p)
-			p.end(err)
+			res, err := admin.Backup(c.Context(), cluster, args[0], leader.Inodes, admin.NewProgress(c.ErrOrStderr(), "files", o.json))
 			if err != nil {
 				return err
 			}
@@ -186,35 +130,3 @@ If a majority of the metadata replicas is ever lost, "rfsd cluster recover --fro
 		},
 	}
 }
-
-// backup writes the metadata to a temporary file beside path, and renames it to path when it is complete and synced.
-func backup(ctx context.Context, cl *node.Cluster, path string, p *progress) (keys uint64, size int64, err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part") // mode 0600
-	if err != nil {
-		return 0, 0, err
-	}
-	defer func() {
-		if err != nil {
-			_ = os.Remove(f.Name())
-		}
-	}()
-	defer f.Close()
-	w, last := bufio.NewWriterSize(f, 1<<20), int64(0)
-	keys, size, err = cl.Meta.Backup(ctx, w, func(bytes int64) { p.moved(0, bytes-last); last = bytes })
-	if err == nil {
-		err = w.Flush()
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err == nil {
-		err = vfs.OS.SyncDir(filepath.Dir(path))
-	}
-	return keys, size, err
-}
-
-// inodeBytes is the approximate size of a file's metadata in a backup, for the progress bar.
-const inodeBytes = 250

@@ -1,15 +1,13 @@
 package main
 
 import (
-	"fmt"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
+	"rfs/internal/mountd"
 	"rfs/mount"
 )
 
@@ -28,7 +26,7 @@ func newMountHelper() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			opts := strings.Join(append(withheldOptions(args[1]), lists...), ",")
+			opts := strings.Join(append(mountd.WithheldOptions(args[1]), lists...), ",")
 			mo, err := mount.ParseOptions(mount.DefaultOptions(true), opts, sloppy)
 			if err != nil {
 				return cli.Usage("%w", err)
@@ -43,7 +41,7 @@ func newMountHelper() *cobra.Command {
 				opts += ",x-rfs-sloppy"
 			}
 			// "mount -a" skips an entry of fstab if /proc/mounts shows its source and directory.
-			return mountInBackground(c.Context(), append(mountFlags(o), "-o", opts, "--source", args[0]), args[1], 0)
+			return mountd.MountInBackground(c.Context(), append(mountFlags(o), "-o", opts, "--source", args[0]), args[1], 0)
 		},
 	}
 	c.Flags().StringArrayVarP(&lists, "options", "o", nil, "mount `OPTIONS`, separated by commas")
@@ -52,38 +50,6 @@ func newMountHelper() *cobra.Command {
 	c.Flags().BoolVarP(&noMtab, "no-mtab", "n", false, "accepted for mount(8); has no effect")
 	c.Flags().BoolVarP(&verbose, "verbose", "v", false, "accepted for mount(8); has no effect")
 	return c
-}
-
-// withheldOptions returns the options suid and dev if the user asked for them. mount(8) does not pass these two on, because
-// they are its defaults. So they are read from the command line of mount(8), which started this process, and from fstab.
-func withheldOptions(dir string) (asked []string) {
-	var lists []string
-	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", os.Getppid()))
-	args := strings.Split(string(line), "\x00")
-	for i, a := range args {
-		name, value, _ := strings.Cut(a, "=")
-		switch {
-		case name == "--options" && value != "":
-			lists = append(lists, value)
-		case name == "--options" || !strings.HasPrefix(a, "--") && strings.HasPrefix(a, "-") && strings.HasSuffix(a, "o"):
-			lists = append(lists, args[min(i+1, len(args)-1)])
-		case strings.HasPrefix(a, "-o"):
-			lists = append(lists, a[2:])
-		}
-	}
-	fstab, _ := os.ReadFile("/etc/fstab")
-	for entry := range strings.Lines(string(fstab)) {
-		if f := strings.Fields(entry); len(f) > 3 && f[2] == "rfs" && filepath.Clean(f[1]) == filepath.Clean(dir) {
-			lists = append(lists, f[3])
-		}
-	}
-	words := strings.Split(strings.Join(lists, ","), ",")
-	for _, word := range []string{"suid", "dev"} {
-		if slices.Contains(words, word) {
-			asked = append(asked, word)
-		}
-	}
-	return asked
 }
 
 // sourceOptions returns the options for a mount source: a configuration file, a list of metadata replicas, or "rfs".

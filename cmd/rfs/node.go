@@ -3,16 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"rfs"
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/node"
-	"rfs/placement"
 )
 
 func newNode(o *options) *cobra.Command {
@@ -48,7 +45,7 @@ The command can be repeated, and counts the time anew. "rfs status" shows how lo
 			if err != nil {
 				return err
 			}
-			n, err := findNode(m, args[0])
+			n, err := admin.FindNode(m, args[0])
 			if err != nil {
 				return err
 			}
@@ -69,42 +66,3 @@ The command can be repeated, and counts the time anew. "rfs status" shows how lo
 }
 
 const longestMaintenance = 30 * 24 * time.Hour
-
-// findNode finds a node by its name, or by at least 4 first digits of its id.
-func findNode(m *placement.Map, name string) (*placement.Node, error) {
-	var found []*placement.Node
-	for i := range m.Nodes {
-		if n := &m.Nodes[i]; n.Name == name || len(name) >= 4 && strings.HasPrefix(n.ID.String(), strings.ToLower(name)) {
-			found = append(found, n)
-		}
-	}
-	switch len(found) {
-	case 1:
-		return found[0], nil
-	case 0:
-		return nil, fmt.Errorf("node %s: %w: `rfs status` lists them", name, rfs.ErrNotFound)
-	}
-	return nil, cli.Usage("node %s: %d nodes have this name, or ids that begin with it: use more digits of the id, as `rfs status --json` shows it", name, len(found))
-}
-
-// showRebuild prints which nodes are in maintenance, how far the rebuild of lost targets is, and which slots move.
-func showRebuild(w io.Writer, s status) {
-	for _, n := range s.Nodes {
-		if n.Maintenance != nil {
-			fmt.Fprintf(w, "\nnode %s is in maintenance until %s: `rfs node maintenance --end %s` ends it\n", n.Name, n.Maintenance.Format(time.DateTime), n.Name)
-		}
-	}
-	if r := s.Rebuild; r.Left > 0 {
-		fmt.Fprintf(w, "\nrebuild: %d shards of slots are lost, and %d of them are being rebuilt%s\n", r.Left, r.Moving, timeLeft(r.TimeLeft))
-	}
-	if b := s.Balance; b.Left > 0 {
-		fmt.Fprintf(w, "\nbalance: %d shards of slots are to move to other targets, and %d of them are on their way%s\n", b.Left, b.Moving, timeLeft(b.TimeLeft))
-	}
-}
-
-func timeLeft(d time.Duration) string {
-	if d <= 0 {
-		return ""
-	}
-	return fmt.Sprintf("; about %v left", d.Round(time.Second))
-}

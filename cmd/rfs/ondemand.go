@@ -2,17 +2,17 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/mountd"
+	"rfs/internal/staging"
 	"rfs/node"
 	"rfs/ondemand"
 	"rfs/placement"
@@ -35,7 +35,7 @@ when the job ends: copy results before, for example with "rfs ondemand stop --st
 
 // nameFlag adds the flag that names the cluster, by default as the batch system's job.
 func nameFlag(c *cobra.Command, name *string) {
-	c.Flags().StringVar(name, "name", cmp.Or(batchJob(), "default"), "`NAME` of the cluster, by default the job's number")
+	c.Flags().StringVar(name, "name", cmp.Or(staging.BatchJob(), "default"), "`NAME` of the cluster, by default the job's number")
 }
 
 // stateOf returns the state directory of a cluster on demand.
@@ -72,7 +72,7 @@ written. A command that is started again finds the running cluster.
 				return cli.Usage("--capacity: %w", err)
 			}
 			s.Capacity = size.Bytes
-			if err := checkOndemand(&s); err != nil {
+			if err := admin.CheckOndemand(&s); err != nil {
 				return err
 			}
 			state, err := stateOf(s.Name)
@@ -80,7 +80,7 @@ written. A command that is started again finds the running cluster.
 				return err
 			}
 			err = s.Start(state, func() error {
-				return inBackground(c.Context(), "start the cluster", 0, "ondemand", "keep", "--", state)
+				return mountd.InBackground(c.Context(), "start the cluster", 0, "ondemand", "keep", "--", state)
 			})
 			if err != nil {
 				return err
@@ -99,41 +99,6 @@ written. A command that is started again finds the running cluster.
 	return c
 }
 
-// checkOndemand returns what is wrong with the flags, and chooses a scheme if there is none.
-func checkOndemand(s *ondemand.Cluster) error {
-	for _, dir := range []struct{ flag, path string }{{"dir", s.Dir}, {"mount", s.Mount}} {
-		if !filepath.IsAbs(dir.path) {
-			return cli.Usage("--%s %q: want a path that begins with /, as all nodes use it", dir.flag, dir.path)
-		}
-	}
-	for _, name := range s.Nodes {
-		if strings.HasPrefix(name, "-") { // ssh would take it for a flag
-			return cli.Usage("--nodes: %q begins with \"-\": want names of hosts", name)
-		}
-	}
-	n := len(s.Nodes)
-	if n < 2 {
-		return cli.Usage("--nodes names one node: a cluster that survives its loss needs two or more; `rfs dev` runs a cluster on one")
-	}
-	if s.Scheme == "" {
-		s.Scheme = ondemand.SchemeFor(n)
-	}
-	scheme, err := placement.ParseScheme(s.Scheme)
-	if err != nil {
-		return cli.Usage("--scheme: %w", err)
-	}
-	if scheme.Width() > n {
-		return cli.Usage("--scheme %s needs %d nodes, and there are %d: %s would fit", s.Scheme, scheme.Width(), n, ondemand.SchemeFor(n))
-	}
-	if s.Launch != "" && !strings.Contains(s.Launch, "{node}") {
-		return cli.Usage("--launch %q: want {node} where the name of the node belongs, like \"ssh {node}\"", s.Launch)
-	}
-	if _, err := exec.LookPath("srun"); s.Launch == "" && (err != nil || os.Getenv("SLURM_JOB_ID") == "") {
-		return cli.Usage("this is not a Slurm job: say with --launch which command runs another one on a node, like \"ssh {node}\"")
-	}
-	return nil
-}
-
 func newOndemandStatus(o *options) *cobra.Command {
 	var name string
 	c := &cobra.Command{
@@ -150,48 +115,17 @@ func newOndemandStatus(o *options) *cobra.Command {
 	return c
 }
 
-// An ondemandState is a cluster on demand as `rfs ondemand status` shows it.
-type ondemandState struct {
-	Name   string            `json:"name"`
-	Scheme string            `json:"scheme"`
-	Mount  string            `json:"mount"`
-	Config string            `json:"config"`
-	Nodes  map[string]string `json:"nodes"` // "up" or "down"
-}
-
 func showOndemand(o *options, c *cobra.Command, state string) error {
-	if !ondemand.Running(state) {
-		return fmt.Errorf("no cluster %s was started on this host, or it has ended: `rfs ondemand start` starts one", filepath.Base(state))
-	}
-	spec, err := ondemand.Read(state)
+	s, err := admin.ReadOndemand(state)
 	if err != nil {
 		return err
 	}
-	s := ondemandState{spec.Name, spec.Scheme, spec.Mount, filepath.Join(state, "client.toml"), map[string]string{}}
 	own := *o
 	own.config = s.Config
-	cl, ctx, done, err := own.connect(c.Context())
-	if err != nil {
-		return err
-	}
-	defer done()
-	m, err := cl.Meta.RefreshMap(ctx)
-	if err != nil {
-		return err
-	}
-	for i := range m.Targets {
-		s.Nodes[m.NodeOf(m.Targets[i].ID).Domain] = m.Targets[i].State.String()
-	}
-	return o.print(c.OutOrStdout(), s, func(w io.Writer) {
-		up := m.UpTargets()
-		fmt.Fprintf(w, "%s on %d of %d nodes, mounted on %s\n", s.Scheme, up, len(spec.Nodes), s.Mount)
-		for _, n := range spec.Nodes {
-			if s.Nodes[n] != placement.Up.String() {
-				fmt.Fprintf(w, "%s is down\n", n)
-			}
-		}
-		fmt.Fprintf(w, "\n  export RFS_CONFIG=%s     # for `rfs status`\n", s.Config)
-	})
+	return own.withMap(func(c *cobra.Command, m *placement.Map) error {
+		s.SetNodes(m)
+		return o.print(c.OutOrStdout(), s, s.Show)
+	})(c, nil)
 }
 
 func newOndemandStop(o *options) *cobra.Command {
@@ -218,7 +152,11 @@ The cluster also ends with the job. A node that died and comes back may still ha
 			if err != nil {
 				return err
 			}
-			if err := stageResults(c, o, state, results, manifests); err != nil {
+			all, err := staging.Results(state, results, manifests)
+			for i := range all {
+				err = errors.Join(err, stage(c, o, &all[i], false))
+			}
+			if err != nil {
 				return err
 			}
 			if !ondemand.Running(state) {
@@ -242,9 +180,9 @@ func newOndemandKeep() *cobra.Command {
 		Use: "keep DIR", Hidden: true, Short: "Keep a cluster on demand alive, for `rfs ondemand start`", Args: cli.Args(cobra.ExactArgs(1)),
 		Example: "  rfs ondemand keep /tmp/rfs-ondemand-1000/4711",
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			report := readyReporter()
+			report := mountd.ReadyReporter()
 			defer func() { report(err) }()
-			if err := os.Unsetenv(readyFD); err != nil { // the nodes do not report
+			if err := os.Unsetenv(mountd.ReadyFD); err != nil { // the nodes do not report
 				return err
 			}
 			return ondemand.Keep(c.Context(), args[0], func() { report(nil) })

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"rfs/internal/admin"
 )
 
 // Four nodes on this machine make a cluster for a job. One dies.
@@ -58,7 +60,7 @@ func TestOndemand(t *testing.T) {
 	if b, err := os.ReadFile(at("m", "n2", "results", "f")); err != nil || string(b) != text {
 		t.Errorf("another node reads %d bytes, %v", len(b), err)
 	}
-	var state ondemandState
+	var state admin.OndemandState
 	for state.Nodes["n4"] != "down" {
 		if err := json.Unmarshal([]byte(s.must("ondemand", "status", "--json")), &state); err != nil {
 			t.Fatal(err)

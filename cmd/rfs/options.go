@@ -12,14 +12,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/client"
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"
 	"rfs/placement"
 )
 
-// options holds the flags of all commands.
+// options has the flags of all commands.
 type options struct {
 	config  string
 	meta    []string
@@ -28,9 +28,6 @@ type options struct {
 	json    bool
 	verbose bool
 }
-
-// askTimeout is how long a command waits for the cluster's answer, unless it mounts or copies files.
-const askTimeout = 15 * time.Second
 
 func (o *options) flags(root *cobra.Command) {
 	f := root.PersistentFlags()
@@ -77,7 +74,7 @@ func (o *options) client() (config.Client, error) {
 }
 
 // connect returns the cluster for a command that shows or changes it, with a context
-// that ends after --timeout or askTimeout.
+// that ends after --timeout or admin.AskTimeout.
 func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, context.CancelFunc, error) {
 	cfg, err := o.client()
 	if err != nil {
@@ -90,7 +87,7 @@ func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, 
 	}
 	wait := o.timeout
 	if wait == 0 {
-		wait = askTimeout
+		wait = admin.AskTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	return c, ctx, func() { cancel(); _ = c.Close() }, nil
@@ -98,7 +95,7 @@ func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, 
 
 // files connects a client for a command that mounts or copies files. The client waits
 // for the cluster for ever, unless the configuration or --timeout says otherwise.
-func (o *options) files(ctx context.Context) (*files, error) {
+func (o *options) files(ctx context.Context) (*admin.Files, error) {
 	cfg, err := o.client()
 	if err != nil {
 		return nil, err
@@ -106,39 +103,7 @@ func (o *options) files(ctx context.Context) (*files, error) {
 	if o.timeout > 0 {
 		cfg.Soft, cfg.Timeout = true, config.Duration{Duration: o.timeout}
 	}
-	return open(ctx, cfg, o.logger())
-}
-
-// files is a client of the cluster's files.
-type files struct {
-	*client.FS
-	cluster *node.Cluster
-	ctx     context.Context // ends when the user interrupts
-}
-
-// close writes unwritten data and ends the session. It takes at most a minute, or 5 s
-// after an interrupt.
-func (f *files) close() error {
-	timeout := time.Minute
-	if f.ctx.Err() != nil {
-		timeout = 5 * time.Second
-	}
-	end, cancel := context.WithTimeout(context.WithoutCancel(f.ctx), timeout)
-	defer cancel()
-	return errors.Join(f.FS.Close(end), f.cluster.Close())
-}
-
-// open connects to the cluster and opens a session.
-func open(ctx context.Context, cfg config.Client, log *slog.Logger) (*files, error) {
-	c, err := node.Connect(cfg, log)
-	if err != nil {
-		return nil, err
-	}
-	fs, err := c.Files(ctx)
-	if err != nil {
-		return nil, errors.Join(err, c.Close())
-	}
-	return &files{fs, c, ctx}, nil
+	return admin.Open(ctx, cfg, o.logger())
 }
 
 // logger returns a log to standard error with --verbose, and else one that discards everything.
@@ -177,6 +142,17 @@ func (o *options) withCluster(do clusterFunc) func(*cobra.Command, []string) err
 	}
 }
 
+// listing returns a command that prints the answer of ask.
+func listing[T any](o *options, show func(io.Writer, T), ask func(context.Context, *node.Cluster) (T, error)) func(*cobra.Command, []string) error {
+	return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
+		v, err := ask(ctx, cl)
+		if err != nil {
+			return err
+		}
+		return o.print(c.OutOrStdout(), v, func(w io.Writer) { show(w, v) })
+	})
+}
+
 // withMap runs do with the newest cluster map.
 func (o *options) withMap(do func(*cobra.Command, *placement.Map) error) func(*cobra.Command, []string) error {
 	return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
@@ -197,7 +173,7 @@ func (o *options) withTarget(do targetFunc) func(*cobra.Command, []string) error
 		if err != nil {
 			return err
 		}
-		t, err := findTarget(m, args[0])
+		t, err := admin.FindTarget(m, args[0])
 		if err != nil {
 			return err
 		}
@@ -205,16 +181,16 @@ func (o *options) withTarget(do targetFunc) func(*cobra.Command, []string) error
 	})
 }
 
-// withFiles runs do for each path. It gives up after --timeout or askTimeout.
-func (o *options) withFiles(c *cobra.Command, paths []string, do func(ctx context.Context, fs *files, path string) error) (err error) {
+// withFiles runs do for each path. It gives up after --timeout or admin.AskTimeout.
+func (o *options) withFiles(c *cobra.Command, paths []string, do func(ctx context.Context, fs *admin.Files, path string) error) (err error) {
 	if o.timeout == 0 {
-		o.timeout = askTimeout
+		o.timeout = admin.AskTimeout
 	}
 	fs, err := o.files(c.Context())
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, fs.close()) }()
+	defer func() { err = errors.Join(err, fs.End()) }()
 	for _, p := range paths {
 		if err := do(c.Context(), fs, p); err != nil {
 			return fmt.Errorf("%s %s: %w", c.Name(), p, err)

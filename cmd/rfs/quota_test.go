@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"rfs/internal/admin"
 	"rfs/internal/config"
 	"rfs/node"
 	"rfs/raftmeta/attr"
@@ -38,7 +39,7 @@ func TestQuotaCommands(t *testing.T) {
 	s.fails(1, " is 1048576 bytes", "put", filepath.Join(dir, "big"), "/q/")
 	s.must("rm", "-r", "-f", "/q/big")
 
-	var lines []quotaLine
+	var lines []admin.QuotaLine
 	if err := json.Unmarshal([]byte(s.must("quota", "ls", "--json", "/q")), &lines); err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +49,7 @@ func TestQuotaCommands(t *testing.T) {
 	if out := s.must("quota", "ls"); !strings.Contains(out, "/q/inner") {
 		t.Errorf("quota ls: %s", out)
 	}
-	sizes := func() (sums []treeSize) {
+	sizes := func() (sums []admin.TreeSize) {
 		if err := json.Unmarshal([]byte(s.must("du", "--json", "/q", "/")), &sums); err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +76,7 @@ func TestQuotaCommands(t *testing.T) {
 	s.fails(1, "the quota of user "+uid+" is 6 files", "mkdir", "-p", "/q/1/2/3/4/5/6")
 	s.must("quota", "rm", "--user", uid)
 	s.must("mkdir", "-p", "/q/1/2/3/4/5/6")
-	if out := s.must("quota", "ls"); !strings.Contains(out, "group 4711") || !strings.Contains(out, "user "+userName(uint32(os.Getuid()))) {
+	if out := s.must("quota", "ls"); !strings.Contains(out, "group 4711") || !strings.Contains(out, "user "+admin.UserName(uint32(os.Getuid()))) {
 		t.Errorf("quota ls: %s", out)
 	}
 	s.fails(2, "no such person", "quota", "set", "--user", "no such person")

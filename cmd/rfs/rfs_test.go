@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"
@@ -148,7 +149,7 @@ func (s *story) listings(t *testing.T) {
 			t.Errorf("rfs %s --json printed %q", strings.Join(args, " "), out)
 		}
 	}
-	var st status
+	var st admin.Status
 	if err := json.Unmarshal([]byte(s.must("status", "--json")), &st); err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +166,7 @@ func (s *story) listings(t *testing.T) {
 		on   bool
 	}{{[]string{"--for", "1h"}, true}, {[]string{"--end"}, false}} {
 		s.must(append([]string{"node", "maintenance", st.Nodes[0].Name}, x.args...)...)
-		var now status
+		var now admin.Status
 		if err := json.Unmarshal([]byte(s.must("status", "--json")), &now); err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +194,7 @@ func (s *story) files(dir string) {
 	if out := s.must("put", "-r", tree, "/a/b"); !strings.Contains(out, "2 were unchanged") {
 		t.Errorf("the same put again: %q", out)
 	}
-	var st []fileStatus
+	var st []admin.FileStatus
 	if err := json.Unmarshal([]byte(s.must("stat", "--json", "/a/b/tree/big")), &st); err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +248,7 @@ func (s *story) owners(dir string) {
 		s.must("put", "-r", src, "/job")
 		s.must("get", "-r", "/job/in", back)
 	}
-	var st []fileStatus
+	var st []admin.FileStatus
 	if err := json.Unmarshal([]byte(s.must("stat", "--json", "/job/in/sub/secret", "/job/in/sub")), &st); err != nil {
 		t.Fatal(err)
 	}
@@ -289,7 +290,7 @@ func (s *story) cut(after int64, then func(), copy func(ctx context.Context, c *
 	if err := copy(ctx, c); !errors.Is(err, context.Canceled) {
 		s.t.Errorf("interrupted: %v", err)
 	}
-	return fs.close()
+	return fs.End()
 }
 
 // interrupted breaks off a put and a get half way. Started again, each resumes.

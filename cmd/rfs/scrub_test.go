@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 )
 
@@ -17,8 +18,8 @@ func (s *story) scrub(cluster, dir string) {
 	data := randomFile(t, src, 3<<20)
 	s.must("mkdir", "/deep")
 	s.must("put", src, "/deep/rotten")
-	var list []scrubStatus
-	look := func() (checked, bad, repaired int64, found []scrubFinding) {
+	var list []admin.ScrubStatus
+	look := func() (checked, bad, repaired int64, found []admin.ScrubFinding) {
 		if err := json.Unmarshal([]byte(s.must("target", "scrub", "--all", "--wait", "--json")), &list); err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"rfs/internal/staging"
 )
 
 // A job stages its results out to S3, and the next job stages them in.
@@ -20,7 +22,7 @@ func TestStagingWithS3(t *testing.T) {
 	server := httptest.NewServer(gofakes3.New(backend).Server())
 	defer server.Close()
 	space := t.TempDir()
-	for name, v := range map[string]string{jobDir: space, stagingEnv: "1", "AWS_ENDPOINT_URL": server.URL, "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_REGION": "us-east-1"} {
+	for name, v := range map[string]string{staging.JobDir: space, staging.CopierEnv: "1", "AWS_ENDPOINT_URL": server.URL, "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_REGION": "us-east-1"} {
 		t.Setenv(name, v)
 	}
 	if err := os.MkdirAll(filepath.Join(space, "run/a"), 0o755); err != nil {

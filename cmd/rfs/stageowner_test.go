@@ -14,41 +14,17 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/staging"
 	"rfs/node"
 )
-
-// In a job, the argument JOB chooses the space.
-func TestSpaceOfAJob(t *testing.T) {
-	dir := t.TempDir()
-	for _, d := range []string{"jobs/7", "jobs/6~1", "7", "8", "scratch"} {
-		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, env := range []string{stagingEnv, "PBS_JOBID", "LSB_JOBID", "SLURM_ARRAY_JOB_ID", "SLURM_JOB_ID_HET_GROUP_0"} {
-		t.Setenv(env, "")
-	}
-	for _, c := range []struct{ own, space, job, want string }{
-		{"7", "jobs/7", "7", "jobs/7"}, {"7", "jobs/7", "6~1", "jobs/6~1"}, {"7", "jobs/7", "5", ""}, {"7", "jobs/7", "..", ""}, {"", "jobs/7", "5", ""},
-		{"7", "7", "8", "8"}, {"7", "7", "9", ""},
-		{"7", "scratch", "7", "scratch"}, {"7", "scratch", "8", ""}, {"", "scratch", "any", "scratch"},
-	} {
-		t.Setenv("SLURM_JOB_ID", c.own)
-		t.Setenv(jobDir, filepath.Join(dir, c.space))
-		have, err := spaceOf(c.job)
-		if strings.TrimPrefix(have, dir+"/") != c.want || (c.want == "") != (cli.ExitCode(err) == cli.ExitNotFound) {
-			t.Errorf("%+v: %q, %v", c, have, err)
-		}
-	}
-}
 
 const oldManifest = `{"path":".","type":"dir","mode":"0755"}`
 
 func TestAManifestGoesIfTheSpaceIsMissing(t *testing.T) {
 	dir := t.TempDir()
 	manifest := filepath.Join(dir, "manifest")
-	t.Setenv(jobDir, filepath.Join(dir, "jobs", "7"))
-	t.Setenv(stagingEnv, map[bool]string{true: "1"}[os.Geteuid() == 0])
+	t.Setenv(staging.JobDir, filepath.Join(dir, "jobs", "7"))
+	t.Setenv(staging.CopierEnv, map[bool]string{true: "1"}[os.Geteuid() == 0])
 	for code, args := range map[int][]string{
 		cli.ExitNotFound: {"job", "stage-out", "5", ".", dir + "/to"},
 		cli.ExitError:    {"ondemand", "stop", "--name", "none", "--stage-out", "results=" + dir + "/to"},

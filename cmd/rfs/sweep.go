@@ -2,27 +2,16 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
-	"regexp"
-	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/textfile"
 	"rfs/node"
-	"rfs/raftmeta/attr"
 )
-
-// squeue lists all jobs that Slurm knows and that have not ended: each job's own number, and its number in an array.
-var squeue = []string{"squeue", "--noheader", "--all", "--array", "--format=%A %i %F"}
 
 func newJobSweep(o *options) *cobra.Command {
 	var from string
@@ -32,25 +21,17 @@ func newJobSweep(o *options) *cobra.Command {
 		Long: `List the spaces of jobs that the batch system no longer knows; with --yes, end them. Such spaces are left when
 the end of a job was missed.
 
-The living jobs are what "` + strings.Join(squeue, " ") + `" prints or, with --jobs, the words in a
+The living jobs are what "` + strings.Join(admin.Squeue, " ") + `" prints or, with --jobs, the words in a
 file or on standard input, as PBS has them, too: 4711.server keeps the space 4711, 4712[7].server keeps 4712_7, and
 4712[].server keeps those of the whole array. Only spaces are swept whose names begin with a digit. Those that clients have
 mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and SLURM_CLUSTERS are ignored.`,
 		Example: "  rfs job sweep\n  rfs job sweep --yes\n  qselect | rfs job sweep --jobs - --yes",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
-			all, err := cl.Meta.Jobs(ctx, "") // before the list: a job is known before it has a space
+			gone, err := admin.Sweepable(ctx, cl, from, c.InOrStdin(), force)
 			if err != nil {
 				return err
 			}
-			living, err := livingJobs(ctx, from, c.InOrStdin())
-			if err == nil && len(living) == 0 && !force {
-				err = errors.New("the list of living jobs is empty: if no job runs, give --force")
-			}
-			if err != nil {
-				return err
-			}
-			gone := sweepable(all, living, force)
 			for i := range gone {
 				if !yes {
 					break
@@ -60,7 +41,7 @@ mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and S
 				}
 			}
 			return o.print(c.OutOrStdout(), gone, func(w io.Writer) {
-				showJobs(w, gone, time.Now())
+				admin.ShowJobs(w, gone)
 				if len(gone) > 0 && !yes {
 					fmt.Fprintln(w, "--yes ends them")
 				}
@@ -71,89 +52,4 @@ mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and S
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "end the spaces")
 	c.Flags().BoolVar(&force, "force", false, "also end spaces that are mounted, and accept an empty list of living jobs")
 	return c
-}
-
-// maxJobList limits the bytes of a list of jobs.
-const maxJobList = 64 << 20
-
-// livingJobs returns the names of jobs that have not ended, and "4712_" for the array 4712[] of PBS.
-func livingJobs(ctx context.Context, from string, stdin io.Reader) (map[string]bool, error) {
-	var text []byte
-	var err error
-	switch from {
-	case "":
-		text, err = slurmJobs(ctx)
-	case "-":
-		text, err = textfile.ReadFrom(stdin, "standard input", maxJobList)
-	default:
-		text, err = textfile.Read(from, maxJobList)
-	}
-	living := map[string]bool{}
-	for _, name := range strings.Fields(string(text)) {
-		name, _, _ = strings.Cut(name, "+") // a part of a heterogeneous job
-		name = strings.TrimSuffix(strings.Replace(withoutServer(name), "[", "_", 1), "]")
-		living[name] = true
-	}
-	return living, err
-}
-
-// slurmJobs returns what squeue prints, if that has the jobs of all users.
-func slurmJobs(ctx context.Context) ([]byte, error) {
-	if uid := os.Getuid(); uid != 0 {
-		settings, err := askSlurm(ctx, "scontrol", "show", "config")
-		if err != nil && !errors.Is(err, exec.ErrNotFound) {
-			return nil, err
-		}
-		if hidesJobs(settings, uid) {
-			return nil, errors.New("the living jobs are not known: with PrivateData=jobs, squeue may hide those of other users: run this as root or SlurmUser")
-		}
-	}
-	return askSlurm(ctx, squeue...)
-}
-
-var (
-	privateJobs = regexp.MustCompile(`(?m)^PrivateData\s*=.*\bjobs\b`)
-	slurmUser   = regexp.MustCompile(`(?m)^SlurmUser\s*=.*\((\d+)\)`)
-)
-
-// hidesJobs reports whether Slurm, with the settings that "scontrol show config" prints, may hide jobs from a user who is not root.
-func hidesJobs(settings []byte, uid int) bool {
-	user := slurmUser.FindSubmatch(settings)
-	return privateJobs.Match(settings) && (user == nil || string(user[1]) != strconv.Itoa(uid))
-}
-
-// askSlurm runs a command of Slurm without the caller's preferences, which would hide living jobs or show those of another cluster.
-func askSlurm(ctx context.Context, words ...string) ([]byte, error) {
-	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return strings.HasPrefix(v, "SQUEUE_") || strings.HasPrefix(v, "SCONTROL_") || strings.HasPrefix(v, "SLURM_CLUSTERS=")
-	})
-	var said strings.Builder
-	cmd.Stderr = &said
-	text, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("the living jobs are not known: %s: %w %s", words[0], err, strings.TrimSpace(said.String()))
-	}
-	return text, nil
-}
-
-// withoutServer returns the name 4711 of PBS's job 4711.server.
-func withoutServer(name string) string {
-	name, _, _ = strings.Cut(name, ".")
-	return name
-}
-
-// sweepable returns the spaces that sweep ends.
-func sweepable(all []attr.JobSpace, living map[string]bool, force bool) []attr.JobSpace {
-	gone := []attr.JobSpace{}
-	for i := range all {
-		j := &all[i]
-		numbered := j.Name[0] >= '0' && j.Name[0] <= '9'
-		name := withoutServer(j.Name)
-		array, _, _ := strings.Cut(name, "_")
-		if j.State == attr.JobActive && numbered && !living[name] && !living[array+"_"] && (j.Mounts == 0 || force) {
-			gone = append(gone, *j)
-		}
-	}
-	return gone
 }

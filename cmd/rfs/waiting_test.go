@@ -11,6 +11,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/staging"
 )
 
 // firstLine ends a command when it has printed something.
@@ -68,8 +69,8 @@ func TestStagingInAJobNeedsNoCluster(t *testing.T) {
 	if err := os.WriteFile(os.Getenv("RFS_CONFIG"), []byte("meta = ['127.0.0.1:1']\nkey_file = '/nothing'\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv(jobDir, t.TempDir())
-	t.Setenv(stagingEnv, "1")
+	t.Setenv(staging.JobDir, t.TempDir())
+	t.Setenv(staging.CopierEnv, "1")
 	o := &options{}
 	for name, waits := range map[string]bool{"stage-in": false, "stage-out": false, "ls": true} {
 		c, _, err := newJob(o).Find([]string{name})

@@ -1,8 +1,9 @@
-package main
+package admin
 
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"rfs/raftmeta/attr"
 )
@@ -21,11 +22,30 @@ func TestVersionsAreShown(t *testing.T) {
 		}}, []string{"version 1; to be upgraded", "3 (c:7440)             version 1", "n7/t0                  not heard from, down", "login1:77 (session 9)  not heard from"}},
 	} {
 		var b strings.Builder
-		showVersions(&b, tt.v)
+		ShowVersions(&b, tt.v)
 		for _, want := range tt.says {
 			if !strings.Contains(b.String(), want) {
 				t.Errorf("%+v is shown as\n%s\nwant %q", tt.v, b.String(), want)
 			}
+		}
+	}
+}
+
+// Status shows how many shards move, with the time that is left as far as that is known.
+func TestStatusShowsWhatMoves(t *testing.T) {
+	for _, x := range []struct {
+		s    Status
+		want string
+	}{
+		{Status{}, ""},
+		{Status{Balance: attr.Balance{Left: 90, Moving: 8}}, "balance: 90 shards of slots are to move to other targets, and 8 of them are on their way"},
+		{Status{Balance: attr.Balance{Left: 90, Moving: 8, TimeLeft: 95 * time.Second}}, "balance: 90 shards of slots are to move to other targets, and 8 of them are on their way; about 1m35s left"},
+		{Status{Rebuild: attr.Rebuild{Left: 40, Moving: 20, TimeLeft: time.Minute}}, "rebuild: 40 shards of slots are lost, and 20 of them are being rebuilt; about 1m0s left"},
+	} {
+		var b strings.Builder
+		showRebuild(&b, x.s)
+		if got := strings.TrimSpace(b.String()); got != x.want {
+			t.Errorf("%q, want %q", got, x.want)
 		}
 	}
 }

@@ -1,13 +1,17 @@
-package main
+package mountd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/mount"
 )
 
 // After the kernel has unmounted the file system, the process of the mount writes what is unwritten and ends its session. `rfs umount`
@@ -15,6 +19,22 @@ import (
 //
 //	rfs mount     listens on @rfs-mount-MAJOR:MINOR until all is written
 //	rfs umount    connects, unmounts, and reads until the connection ends. Nobody has to accept it
+
+// Unmount unmounts dir and, unless lazy, waits until all is written. With rmdir it removes dir in between. It tells notice of a long wait.
+func Unmount(ctx context.Context, dir string, lazy, rmdir bool, notice io.Writer) error {
+	wait := func() error { return nil }
+	if !lazy {
+		wait = AwaitEnd(ctx, dir, notice)
+	}
+	err := mount.Detach(dir, lazy)
+	if err != nil {
+		return err
+	}
+	if rmdir {
+		err = os.Remove(dir)
+	}
+	return errors.Join(err, wait())
+}
 
 // endSocket returns the name of the socket of the mount at dir.
 func endSocket(dir string) (string, error) {
@@ -32,9 +52,9 @@ func announceEnd(dir string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(context.Background(), "unix", name)
 }
 
-// awaitEnd returns a function that waits for the end of the mount at dir, or of ctx. It does not wait for processes that announce
+// AwaitEnd returns a function that waits for the end of the mount at dir, or of ctx. It does not wait for processes that announce
 // none: those that died, of the first release, and of `rfs dev`.
-func awaitEnd(ctx context.Context, dir string, notice io.Writer) (wait func() error) {
+func AwaitEnd(ctx context.Context, dir string, notice io.Writer) (wait func() error) {
 	name, err := endSocket(dir)
 	if err != nil {
 		return func() error { return nil }

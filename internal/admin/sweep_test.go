@@ -1,10 +1,14 @@
-package main
+package admin
 
 import (
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"rfs/internal/textfile"
+	"rfs/ondemand"
 )
 
 func TestSweepIgnoresPreferencesForSqueue(t *testing.T) {
@@ -25,5 +29,14 @@ func TestSweepKnowsWhenSlurmHidesJobs(t *testing.T) {
 	const private = "PrivateData             = accounts,jobs\nSlurmUser               = slurm(64030)\n"
 	if !hidesJobs([]byte(private), 1000) || hidesJobs([]byte(private), 64030) || hidesJobs([]byte("PrivateData = none\nOther = jobs\n"), 1000) {
 		t.Error("want that only PrivateData=jobs hides jobs, and not from SlurmUser")
+	}
+}
+
+func TestListsWithoutAnEndAreRefused(t *testing.T) {
+	if _, err := livingJobs(t.Context(), "/dev/zero", nil); !errors.Is(err, textfile.ErrTooLarge) {
+		t.Errorf("jobs: %v", err)
+	}
+	if _, err := ondemand.ParseNodes("/dev/zero"); !errors.Is(err, textfile.ErrTooLarge) {
+		t.Errorf("nodes: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package admin
 
 import (
 	"fmt"
@@ -11,8 +11,8 @@ import (
 	"rfs/internal/cli"
 )
 
-// progress shows one bar for a whole copy if the output is a terminal.
-type progress struct {
+// Progress shows one bar for a whole command if the output is a terminal.
+type Progress struct {
 	out         io.Writer
 	things      string // that are counted
 	bars        *mpb.Progress
@@ -21,15 +21,17 @@ type progress struct {
 	bytes       atomic.Int64
 }
 
-func newProgress(out io.Writer, quiet bool) *progress {
-	p := &progress{out: out, things: "files"}
+// NewProgress returns a Progress that counts things, such as "files", and their bytes.
+func NewProgress(out io.Writer, things string, quiet bool) *Progress {
+	p := &Progress{out: out, things: things}
 	if f := cli.Terminal(out); f != nil && !quiet {
 		p.bars = mpb.New(mpb.WithOutput(f), mpb.WithWidth(40))
 	}
 	return p
 }
 
-func (p *progress) planned(files int, bytes int64) {
+// Planned sets the size of the whole work.
+func (p *Progress) Planned(files int, bytes int64) {
 	p.files.Store(int64(files))
 	if p.bars == nil {
 		return
@@ -42,7 +44,8 @@ func (p *progress) planned(files int, bytes int64) {
 			decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 8})))
 }
 
-func (p *progress) moved(files int, bytes int64) {
+// Moved adds work that is done.
+func (p *Progress) Moved(files int, bytes int64) {
 	p.done.Add(int64(files))
 	n := p.bytes.Add(bytes)
 	if p.bar != nil {
@@ -50,7 +53,11 @@ func (p *progress) moved(files int, bytes int64) {
 	}
 }
 
-func (p *progress) printf(format string, args ...any) {
+// Skipped names a file that is not copied, and says what kind it is.
+func (p *Progress) Skipped(path, kind string) { p.Printf("%s is %s: not copied", cli.Name(path), kind) }
+
+// Printf prints a line above the bar.
+func (p *Progress) Printf(format string, args ...any) {
 	if p.bars != nil {
 		fmt.Fprintf(p.bars, format+"\n", args...)
 	} else {
@@ -58,7 +65,8 @@ func (p *progress) printf(format string, args ...any) {
 	}
 }
 
-func (p *progress) end(err error) {
+// End completes the bar, or leaves it as it is after an error.
+func (p *Progress) End(err error) {
 	if p.bars == nil {
 		return
 	}
@@ -73,9 +81,9 @@ func (p *progress) end(err error) {
 }
 
 // setDone moves the bar to done of total bytes.
-func (p *progress) setDone(done, total int64) {
+func (p *Progress) setDone(done, total int64) {
 	if p.bars != nil && p.bar == nil {
-		p.planned(1, total)
+		p.Planned(1, total)
 	}
 	if p.bar != nil {
 		p.bar.SetCurrent(done)

@@ -1,4 +1,4 @@
-package main
+package admin
 
 import (
 	"os"
@@ -24,14 +24,14 @@ esac
 	for owner, want := range map[string][2]uint32{
 		"ldap-ada": {471100, 471200}, "471100": {471100, 471200}, "ldap-ada:ldap-crew": {471100, 471300}, "471100:471300": {471100, 471300},
 	} {
-		if uid, gid, err := parseOwner(owner); err != nil || uid != want[0] || gid != want[1] {
+		if uid, gid, err := ParseOwner(owner); err != nil || uid != want[0] || gid != want[1] {
 			t.Errorf("%s: %d:%d, %v; want %v", owner, uid, gid, err, want)
 		}
 	}
-	if _, _, err := parseOwner("ldap-eve"); err == nil {
+	if _, _, err := ParseOwner("ldap-eve"); err == nil {
 		t.Error("a user whom nobody knows is taken")
 	}
-	if u, g := userName(471100), groupName(471300); u != "ldap-ada" || g != "ldap-crew" {
+	if u, g := UserName(471100), groupName(471300); u != "ldap-ada" || g != "ldap-crew" {
 		t.Errorf("names: %s, %s", u, g)
 	}
 }

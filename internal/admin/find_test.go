@@ -1,4 +1,4 @@
-package main
+package admin
 
 import (
 	"strings"
@@ -18,15 +18,15 @@ func TestFindTarget(t *testing.T) {
 	}}
 	m.Index()
 	for name, want := range map[string]int{"node1/nvme0": 0, "AA01": 0, "bb02": 1, m.Targets[2].ID.String(): 2} {
-		if got, err := findTarget(m, name); err != nil || got != &m.Targets[want] {
+		if got, err := FindTarget(m, name); err != nil || got != &m.Targets[want] {
 			t.Errorf("%s: got %v, %v", name, got, err)
 		}
 	}
-	_, err := findTarget(m, "node1/nvme1")
+	_, err := FindTarget(m, "node1/nvme1")
 	if err == nil || !strings.Contains(err.Error(), m.Targets[1].ID.String()+" (down)") || !strings.Contains(err.Error(), m.Targets[2].ID.String()) {
 		t.Errorf("two targets of one name: %v", err)
 	}
-	if _, err := findTarget(m, "node1/nvme9"); err == nil {
+	if _, err := FindTarget(m, "node1/nvme9"); err == nil {
 		t.Error("found a target that is not there")
 	}
 }

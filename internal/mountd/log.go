@@ -1,4 +1,4 @@
-package main
+package mountd
 
 import (
 	"fmt"
@@ -31,9 +31,9 @@ const (
 	priorityInfo  = 6
 )
 
-// init opens the log for crashes before anything else can crash. mountInBackground has made the arguments.
+// init opens the log for crashes before anything else can crash. MountInBackground has made the arguments.
 func init() {
-	if os.Getenv(readyFD) == "" || len(os.Args) < 3 {
+	if os.Getenv(ReadyFD) == "" || len(os.Args) < 3 {
 		return
 	}
 	dir, opts := os.Args[len(os.Args)-1], ""
@@ -56,7 +56,7 @@ func mountLog(path, dir string, verbose bool) (*slog.Logger, func(), error) {
 		level = "debug"
 	}
 	cfg := config.Log{Level: level, Format: "text"}
-	if path == "" && os.Getenv(readyFD) == "" {
+	if path == "" && os.Getenv(ReadyFD) == "" {
 		return node.NewLogger(os.Stderr, cfg), func() {}, nil
 	}
 	f, err := openMountLog(path, dir, priorityInfo)

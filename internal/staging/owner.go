@@ -1,4 +1,4 @@
-package main
+package staging
 
 import (
 	"context"
@@ -17,7 +17,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/admin"
 	"rfs/internal/cli"
+	"rfs/internal/mountd"
 	"rfs/mount"
 	"rfs/transfer"
 )
@@ -30,8 +32,8 @@ import (
 //	mount    is in no directory tree; the kernel unmounts it when the two above have ended. Until it has left the tree, a signal does
 
 const (
-	// stagingEnv is set for the process that copies, so that it does not mount the space again.
-	stagingEnv = "RFS_STAGING"
+	// CopierEnv is set for the process that copies, so that it does not mount the space again.
+	CopierEnv = "RFS_STAGING"
 	// passedSpace is where that process finds the space.
 	passedSpace = "/proc/self/fd/3"
 	// stopTime is how long that process has to clean up after a signal.
@@ -39,7 +41,7 @@ const (
 )
 
 // stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space.
-func stageAsOwner(ctx context.Context, o *options, job, manifest string) (err error) {
+func stageAsOwner(ctx context.Context, mountFlags []string, job, manifest string) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	runtime.LockOSThread() // Pdeathsig comes when this thread ends
@@ -47,9 +49,9 @@ func stageAsOwner(ctx context.Context, o *options, job, manifest string) (err er
 	if startedBySudo() {
 		go cancelWithCaller(ctx, cancel, os.Getppid())
 	}
-	space, unmounted, err := mountDetached(ctx, o, job)
-	if exit, ok := errors.AsType[*exitError](err); ok && exit.code > 0 {
-		err = cli.WithCode(err, exit.code)
+	space, unmounted, err := mountDetached(ctx, mountFlags, job)
+	if exit, ok := errors.AsType[*mountd.ExitError](err); ok && exit.Code > 0 {
+		err = cli.WithCode(err, exit.Code)
 	}
 	if err != nil {
 		return errors.Join(err, dropManifest(manifest, cli.ExitCode(err) == cli.ExitNotFound))
@@ -72,7 +74,7 @@ func stageAsOwner(ctx context.Context, o *options, job, manifest string) (err er
 	}
 	cmd := exec.CommandContext(ctx, exe, os.Args[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, []*os.File{space}
-	cmd.Env = append(os.Environ(), jobDir+"="+passedSpace, stagingEnv+"=1", "HOME="+home) // with the keys for S3
+	cmd.Env = append(os.Environ(), JobDir+"="+passedSpace, CopierEnv+"=1", "HOME="+home) // with the keys for S3
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, stopTime
 	var exit *exec.ExitError
@@ -96,16 +98,16 @@ func dropManifest(path string, noSpace bool) error {
 
 // mountDetached mounts the space of a job, and returns its open directory as the only way to it. Once that is closed,
 // unmounted waits until all is written.
-func mountDetached(ctx context.Context, o *options, job string) (space *os.File, unmounted func() error, err error) {
+func mountDetached(ctx context.Context, mountFlags []string, job string) (space *os.File, unmounted func() error, err error) {
 	dir, err := os.MkdirTemp("/run", "rfs-stage-")
 	if err != nil {
 		return nil, nil, err
 	}
 	defer os.Remove(dir)
-	if err := mountInBackground(ctx, append(mountFlags(o), "--job="+job, "-o", "allow_other"), dir, syscall.SIGTERM); err != nil {
+	if err := mountd.MountInBackground(ctx, append(mountFlags, "--job="+job, "-o", "allow_other"), dir, syscall.SIGTERM); err != nil {
 		return nil, nil, err
 	}
-	unmounted = awaitEnd(ctx, dir, io.Discard)
+	unmounted = mountd.AwaitEnd(ctx, dir, io.Discard)
 	space, err = os.OpenFile(dir, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err = errors.Join(err, mount.Detach(dir, true)); err != nil {
 		space.Close()
@@ -143,14 +145,14 @@ func ownerOf(dir *os.File) (cred *syscall.Credential, home string, err error) {
 	}
 	st := info.Sys().(*syscall.Stat_t)
 	cred = &syscall.Credential{Uid: st.Uid, Gid: st.Gid}
-	u, err := lookupUserID(strconv.Itoa(int(st.Uid)))
+	u, err := admin.LookupUserID(strconv.Itoa(int(st.Uid)))
 	if errors.As(err, new(user.UnknownUserIdError)) { // a number needs no name on this host, but then it has no other groups
 		return cred, "/", nil
 	}
 	if err != nil {
 		return nil, "", err
 	}
-	groups, err := groupsOf(u)
+	groups, err := admin.GroupsOf(u)
 	if err != nil {
 		return nil, "", fmt.Errorf("groups of %s: %w", u.Username, err)
 	}

@@ -1,8 +1,7 @@
-package main
+package staging
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -10,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/cli"
@@ -18,60 +16,57 @@ import (
 	"rfs/transfer"
 )
 
-// stageResults copies the results of a cluster on demand from the mount of this host. It returns nil only if each of them is
-// verified at a place that outlasts the cluster.
-func stageResults(c *cobra.Command, o *options, state string, results, manifests []string) error {
+// Results returns the stagings that copy the results (PATH=DESTINATION) of a cluster on demand from the mount of this host.
+// It returns none and an error unless each of them leads to a place that outlasts the cluster.
+func Results(state string, results, manifests []string) ([]transfer.Staging, error) {
 	if slices.Equal(results, []string{""}) { // an unset variable of a script says that there are none
 		results = nil
 	}
 	manifests = slices.DeleteFunc(manifests, func(m string) bool { return m == "" })
 	if n := len(manifests); n > 0 && (n != len(results) || n != len(slices.Compact(slices.Sorted(slices.Values(manifests))))) {
-		return cli.Usage("--manifest: want one --manifest for each --stage-out, in their order and with a file of its own, or none")
+		return nil, cli.Usage("--manifest: want one --manifest for each --stage-out, in their order and with a file of its own, or none")
 	}
 	if len(results) == 0 {
-		return nil
+		return nil, nil
 	}
 	for _, manifest := range manifests {
 		if err := transfer.RemoveManifest(manifest); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if !ondemand.Running(state) {
-		return fmt.Errorf("no cluster %s was started on this host, or it has ended: nothing is copied", filepath.Base(state))
+		return nil, fmt.Errorf("no cluster %s was started on this host, or it has ended: nothing is copied", filepath.Base(state))
 	}
 	spec, err := ondemand.Read(state)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	space, devices := mountsHere(&spec)
 	if space == "" { // the empty mount point would be copied without an error
-		return fmt.Errorf("the cluster %s is not mounted on this host: nothing is copied; run `rfs job stage-out` on another node", spec.Name)
+		return nil, fmt.Errorf("the cluster %s is not mounted on this host: nothing is copied; run `rfs job stage-out` on another node", spec.Name)
 	}
 	all := make([]transfer.Staging, len(results))
 	for i, result := range results {
 		path, to, ok := strings.Cut(result, "=")
 		if !ok || path == "" || to == "" {
-			return cli.Usage("--stage-out %q: want PATH=DESTINATION, like results=/proj/run7", result)
+			return nil, cli.Usage("--stage-out %q: want PATH=DESTINATION, like results=/proj/run7", result)
 		}
 		if len(manifests) > 0 {
 			all[i].Manifest = manifests[i]
 		}
-		if err := (stageOrder{job: spec.Name, inside: path, outside: to}).prepare(&all[i], space); err != nil {
-			return err
+		if err := (Order{Job: spec.Name, Inside: path, Outside: to}).prepare(&all[i], space); err != nil {
+			return nil, err
 		}
 		for _, place := range []string{to, all[i].Manifest} {
 			if place != "" && !transfer.InS3(place) && slices.Contains(devices, deviceOf(place)) {
-				return cli.Usage("%s is in the file system that ends with the cluster: name a place outside of it", place)
+				return nil, cli.Usage("%s is in the file system that ends with the cluster: name a place outside of it", place)
 			}
 		}
 	}
 	if err := checkOverlap(all); err != nil {
-		return err
+		return nil, err
 	}
-	for i := range all {
-		err = errors.Join(err, stage(c, o, &all[i], false))
-	}
-	return err
+	return all, nil
 }
 
 // mountsHere returns a mount point of the cluster on this host, or "", and the devices of all of them.

@@ -1,0 +1,75 @@
+// Package admin does what the commands of rfs ask for: it questions and changes a cluster, and prints
+// the answers for people. It knows no flags. Most commands have three parts here:
+//
+//	AskStatus(cluster) ---> Status ---+--> Status.Show   a table
+//	                                  +--> cli.JSON      with --json: the tags of the type are the format
+//
+// The package owns the JSON formats and the wording of the tables. Errors carry their exit code (package cli).
+package admin
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"rfs"
+	"rfs/client"
+	"rfs/internal/config"
+	"rfs/node"
+)
+
+// AskTimeout is how long a command waits for the cluster's answer, unless it mounts or copies files.
+const AskTimeout = 15 * time.Second
+
+// Files is a client of the cluster's files.
+type Files struct {
+	*client.FS
+	Cluster *node.Cluster
+	ctx     context.Context // ends when the user interrupts
+}
+
+// End writes unwritten data and ends the session. It takes at most a minute, or 5 s
+// after an interrupt.
+func (f *Files) End() error {
+	timeout := time.Minute
+	if f.ctx.Err() != nil {
+		timeout = 5 * time.Second
+	}
+	end, cancel := context.WithTimeout(context.WithoutCancel(f.ctx), timeout)
+	defer cancel()
+	return errors.Join(f.FS.Close(end), f.Cluster.Close())
+}
+
+// Open connects to the cluster and opens a session.
+func Open(ctx context.Context, cfg config.Client, log *slog.Logger) (*Files, error) {
+	c, err := node.Connect(cfg, log)
+	if err != nil {
+		return nil, err
+	}
+	fs, err := c.Files(ctx)
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return &Files{fs, c, ctx}, nil
+}
+
+// OpenJob is Open for the space of a job. It also returns the inode of the space. Without a job, that is the root directory.
+func OpenJob(ctx context.Context, cfg config.Client, job string, log *slog.Logger) (*Files, rfs.InodeID, error) {
+	if job == "" {
+		fs, err := Open(ctx, cfg, log)
+		return fs, rfs.RootInode, err
+	}
+	c, err := node.Connect(cfg, log)
+	if err != nil {
+		return nil, 0, err
+	}
+	fs, space, err := c.JobFiles(ctx, job)
+	if err != nil {
+		return nil, 0, errors.Join(err, c.Close())
+	}
+	return &Files{fs, c, ctx}, space.Inode, nil
+}
+
+// IgnoreInterrupt gives End its whole minute after an interrupt, too.
+func (f *Files) IgnoreInterrupt() { f.ctx = context.WithoutCancel(f.ctx) }

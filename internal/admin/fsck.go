@@ -1,0 +1,199 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/vbauerster/mpb/v8"
+	"github.com/vbauerster/mpb/v8/decor"
+
+	"rfs/fsck"
+	"rfs/internal/cli"
+	"rfs/node"
+)
+
+// Exit codes of `rfs fsck`, which are added up, as those of fsck(8) are.
+const (
+	fsckRepaired   = 1
+	fsckLeft       = 4
+	FsckIncomplete = 8
+)
+
+// Fsck checks the cluster until ctx ends, and shows its progress on stderr. The first answer must come before ask ends.
+func Fsck(ctx, ask context.Context, cluster *node.Cluster, cfg fsck.Config, stderr io.Writer, quiet bool) (*FsckReport, error) {
+	leader, err := cluster.Meta.LeaderStatus(ask)
+	if err != nil {
+		return nil, cli.WithCode(err, FsckIncomplete)
+	}
+	bars := newStages(stderr, quiet)
+	bars.metadata = int64(leader.Inodes) * inodeBytes
+	cfg.Meta, cfg.Transport, cfg.Arena, cfg.Progress = cluster.Meta, cluster.Transport, cluster.Arena, bars.show
+	res, err := fsck.Run(ctx, cfg)
+	bars.end()
+	if errors.Is(err, context.Canceled) {
+		if cfg.State != "" {
+			fmt.Fprintf(stderr, "interrupted: run the same command again, and the check goes on from the state in %s\n", cfg.State)
+		}
+		return nil, err
+	}
+	if err != nil {
+		return nil, cli.WithCode(fmt.Errorf("fsck: %w", err), FsckIncomplete)
+	}
+	return newFsckReport(ctx, cluster, res)
+}
+
+// fsckFinding is a finding as people read it.
+type fsckFinding struct {
+	fsck.Finding
+	Targets []string `json:"targets,omitempty"` // node/target
+	Text    string   `json:"text"`
+	Remedy  string   `json:"remedy,omitempty"` // missing if it is repaired
+}
+
+// FsckReport is what `rfs fsck --json` prints.
+type FsckReport struct {
+	Inodes    int             `json:"inodes"`
+	Stripes   int64           `json:"stripes"`
+	Findings  []fsckFinding   `json:"findings"`
+	More      int             `json:"more"` // findings that are not listed
+	Unchecked []fsckUnchecked `json:"unchecked"`
+
+	result *fsck.Result
+}
+
+type fsckUnchecked struct {
+	Target string `json:"target"`
+	Reason string `json:"reason"`
+}
+
+func newFsckReport(ctx context.Context, cl *node.Cluster, res *fsck.Result) (*FsckReport, error) {
+	m, err := cl.Meta.Map(ctx, 0)
+	if err != nil {
+		return nil, cli.WithCode(err, FsckIncomplete)
+	}
+	r := &FsckReport{result: res, Inodes: res.Inodes, Stripes: res.Stripes, More: res.More, Findings: []fsckFinding{}, Unchecked: []fsckUnchecked{}}
+	for i := range res.Findings {
+		f := fsckFinding{Finding: res.Findings[i], Text: res.Findings[i].String()}
+		for _, id := range f.Finding.Targets {
+			f.Targets = append(f.Targets, targetLabel(m, id))
+		}
+		if !f.Repaired {
+			f.Remedy = f.Finding.Remedy()
+		}
+		r.Findings = append(r.Findings, f)
+	}
+	for _, u := range res.Unchecked {
+		r.Unchecked = append(r.Unchecked, fsckUnchecked{targetLabel(m, u.Target), u.Reason})
+	}
+	return r, nil
+}
+
+// Show prints the findings with their remedies.
+func (r *FsckReport) Show(w io.Writer, repair bool) {
+	for i := range r.Findings {
+		f := &r.Findings[i]
+		file := f.Path
+		if file == "" {
+			file = "inode " + f.Inode.String()
+		}
+		if f.Kind == fsck.WrongCount {
+			file = "the whole file system"
+		}
+		switch {
+		case f.Repaired:
+			fmt.Fprintf(w, "%s: %s: repaired\n", file, f.Text)
+		case repair && f.Problem != "":
+			fmt.Fprintf(w, "%s: %s: not repaired: %s\n", file, f.Text, f.Problem)
+		default:
+			fmt.Fprintf(w, "%s: %s: %s\n", file, f.Text, f.Remedy)
+		}
+	}
+	if r.More > 0 {
+		fmt.Fprintf(w, "and %d more\n", r.More)
+	}
+	for _, u := range r.Unchecked {
+		fmt.Fprintf(w, "target %s was not checked completely: %s\n", u.Target, u.Reason)
+	}
+	fmt.Fprintf(w, "checked %d files and directories, %d stripes\n", r.Inodes, r.Stripes)
+}
+
+// Err returns an error with the exit code of the result, or nil if the cluster is whole.
+func (r *FsckReport) Err() error {
+	res := r.result
+	left := res.Left()
+	code, text := 0, ""
+	add := func(c int, s string) {
+		if code += c; text != "" {
+			text += "; "
+		}
+		text += s
+	}
+	if n := len(res.Findings) + res.More - left; n > 0 {
+		add(fsckRepaired, fmt.Sprintf("errors repaired: %d", n))
+	}
+	if left > 0 {
+		add(fsckLeft, fmt.Sprintf("errors left: %d", left))
+	}
+	if len(res.Unchecked) > 0 {
+		add(FsckIncomplete, fmt.Sprintf("targets not checked completely: %d", len(res.Unchecked)))
+	}
+	if code == 0 {
+		return nil
+	}
+	return cli.WithCode(errors.New("fsck: "+text), code)
+}
+
+// stages shows how far the check is, with a bar for each of its stages, if the output is a terminal.
+type stages struct {
+	mu   sync.Mutex
+	bars *mpb.Progress // nil: no terminal
+	bar  *mpb.Bar
+	now  fsck.Stage
+
+	metadata int64 // its approximate size in bytes
+}
+
+func newStages(out io.Writer, quiet bool) *stages {
+	s := new(stages)
+	if f := cli.Terminal(out); f != nil && !quiet {
+		s.bars = mpb.New(mpb.WithOutput(f), mpb.WithWidth(40))
+	}
+	return s
+}
+
+func (s *stages) show(now fsck.Stage, done, total int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.bars == nil {
+		return
+	}
+	if now != s.now {
+		s.finish()
+		s.now = now
+		count := decor.CountersNoUnit("%d / %d")
+		if now == fsck.ReadingNames {
+			total, count = s.metadata, decor.CountersKibiByte("% .1f / % .1f")
+		}
+		s.bar = s.bars.AddBar(total, mpb.PrependDecorators(decor.Name(string(now)+" ")), mpb.AppendDecorators(count, decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 8})))
+	}
+	s.bar.SetCurrent(done)
+}
+
+// finish ends the present bar. mu is held.
+func (s *stages) finish() {
+	if s.bar != nil {
+		s.bar.Abort(false) // one that is full stays full
+	}
+}
+
+func (s *stages) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.bars != nil {
+		s.finish()
+		s.bars.Wait()
+	}
+}

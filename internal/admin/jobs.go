@@ -1,0 +1,80 @@
+package admin
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"rfs/internal/cli"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+)
+
+// ShowJobs prints a table of spaces.
+func ShowJobs(w io.Writer, all []attr.JobSpace) {
+	now := time.Now()
+	t := cli.Table(w, "job", "state", "owner", "used", "files", "ends", "mounts", "path")
+	for i := range all {
+		j := &all[i]
+		t.AppendRow([]any{j.Name, j.State, UserName(j.UID) + ":" + groupName(j.GID), usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files), jobEnds(j, now), j.Mounts, j.Path})
+	}
+	t.Render()
+}
+
+// usedOf prints an amount and its limit.
+func usedOf(format func(int64) string, used, limit int64) string {
+	if limit == 0 {
+		return format(used)
+	}
+	return format(used) + " of " + format(limit)
+}
+
+func formatCount(n int64) string { return strconv.FormatInt(n, 10) }
+
+// ShowJob prints all that is known of a space.
+func ShowJob(w io.Writer, j *attr.JobSpace, m *placement.Map) {
+	pool := ""
+	if p := m.Pool(j.Pool); p != nil {
+		pool = p.Name
+	}
+	fmt.Fprintf(w, "%s: %s, of %s:%s, in pool %s, created %s\n", j.Name, j.State, UserName(j.UID), groupName(j.GID), pool, j.Created.Format(time.DateTime))
+	switch {
+	case j.State == attr.JobRemoving:
+		fmt.Fprintf(w, "  %d files and directories are removed so far\n", j.Removed)
+		return
+	case j.Expires == nil:
+		fmt.Fprintln(w, "  it does not end by itself")
+	default:
+		fmt.Fprintf(w, "  it ends %s, in %s\n", j.Expires.Local().Format(time.DateTime), jobEnds(j, time.Now()))
+	}
+	fmt.Fprintf(w, "  %s in %s files and directories\n", usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files))
+	fmt.Fprintf(w, "  path %s, mounted by %d clients\n", j.Path, j.Mounts)
+}
+
+// jobEnds returns how long a space still lasts.
+func jobEnds(j *attr.JobSpace, now time.Time) string {
+	switch {
+	case j.State == attr.JobRemoving:
+		return ""
+	case j.Expires == nil:
+		return "never"
+	case j.Expires.Before(now) && j.Mounts > 0:
+		return "when it is unmounted"
+	case j.Expires.Before(now):
+		return "now"
+	}
+	left := j.Expires.Sub(now).Round(time.Minute)
+	if days := left / (24 * time.Hour); days > 0 {
+		return fmt.Sprintf("%dd%dh", days, left%(24*time.Hour)/time.Hour)
+	}
+	return fmt.Sprintf("%dh%02dm", left/time.Hour, left%time.Hour/time.Minute)
+}
+
+// EndsAt says when a space ends.
+func EndsAt(j *attr.JobSpace) string {
+	if j.Expires == nil {
+		return "does not end by itself"
+	}
+	return "ends " + j.Expires.Local().Format(time.DateTime)
+}

@@ -1,0 +1,105 @@
+package admin
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"rfs/internal/cli"
+	"rfs/internal/vfs"
+	"rfs/node"
+	"rfs/raftmeta/attr"
+)
+
+// MemberStatus is what `rfs meta members` shows of a replica.
+type MemberStatus struct {
+	attr.Member
+	Role  string   `json:"role"`            // leader, voter, learner, or lost if its store is gone
+	Wrong []string `json:"wrong,omitempty"` // problems with their remedies
+}
+
+// Members lists the metadata replicas with their problems.
+func Members(ctx context.Context, cl *node.Cluster) ([]MemberStatus, error) {
+	leader, err := cl.Meta.LeaderStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	members := make([]MemberStatus, len(leader.Members))
+	for i, s := range cl.Meta.StatusOf(ctx, leader.Members) {
+		m := MemberStatus{Member: leader.Members[i], Role: "voter", Wrong: s.Wrong}
+		switch {
+		case s.Err == nil && s.ID != m.ID: // another replica, or one without a store, answers at this address
+			m.Role = "lost"
+		case m.ID == leader.ID:
+			m.Role = "leader"
+		case m.Learner:
+			m.Role = "learner"
+			m.Wrong = append(m.Wrong, fmt.Sprintf("it does not vote yet: run `rfs meta add %s` again", m.Addr.Address))
+		}
+		if s.Err != nil {
+			m.Wrong = []string{fmt.Sprintf("does not answer: %v", s.Err)}
+		}
+		members[i] = m
+	}
+	return members, nil
+}
+
+// ShowMembers prints a table of replicas, and their problems.
+func ShowMembers(w io.Writer, members []MemberStatus) {
+	t := cli.Table(w, "replica", "address", "role")
+	for _, m := range members {
+		t.AppendRow([]any{m.ID, m.Addr.Address, m.Role})
+	}
+	t.Render()
+	for _, m := range members {
+		for _, wrong := range m.Wrong {
+			fmt.Fprintf(w, "%s: %s\n", m.Addr.Address, wrong)
+		}
+	}
+}
+
+// BackupResult is what `rfs meta backup --json` prints.
+type BackupResult struct {
+	File  string `json:"file"`
+	Keys  uint64 `json:"keys"`
+	Bytes int64  `json:"bytes"`
+}
+
+// Backup writes the metadata to a temporary file beside path, and renames it to path when it is complete and synced.
+// The number of inodes gives the length of the progress bar.
+func Backup(ctx context.Context, cl *node.Cluster, path string, inodes uint64, p *Progress) (res BackupResult, err error) {
+	p.Planned(1, int64(inodes)*inodeBytes)
+	defer func() { p.End(err) }()
+	res.File = path
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part") // mode 0600
+	if err != nil {
+		return res, err
+	}
+	defer func() {
+		if err != nil {
+			_ = os.Remove(f.Name())
+		}
+	}()
+	defer f.Close()
+	w, last := bufio.NewWriterSize(f, 1<<20), int64(0)
+	res.Keys, res.Bytes, err = cl.Meta.Backup(ctx, w, func(bytes int64) { p.Moved(0, bytes-last); last = bytes })
+	if err == nil {
+		err = w.Flush()
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err == nil {
+		err = vfs.OS.SyncDir(filepath.Dir(path))
+	}
+	return res, err
+}
+
+// inodeBytes is the approximate size of a file's metadata in a backup, for the progress bar.
+const inodeBytes = 250

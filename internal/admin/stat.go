@@ -1,0 +1,132 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path"
+
+	"rfs"
+	"rfs/internal/cli"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+)
+
+// FileStatus is what `rfs stat` shows.
+type FileStatus struct {
+	Entry
+	Path    string        `json:"path"`
+	Pool    string        `json:"pool,omitempty"`
+	Scheme  string        `json:"scheme,omitempty"`
+	Unit    uint32        `json:"unit,omitempty"`
+	Cell    uint32        `json:"cell,omitempty"`
+	Start   rfs.SlotID    `json:"start_slot"`
+	Pack    string        `json:"pack,omitempty"`        // that has the bytes of a small file
+	Offset  int64         `json:"pack_offset,omitempty"` // of the file's bytes in the pack
+	Count   int64         `json:"stripe_count"`
+	Stripes []stripePlace `json:"stripes,omitempty"`
+}
+
+type stripePlace struct {
+	Stripe uint32       `json:"stripe"`
+	Slot   rfs.SlotID   `json:"slot"`
+	Epoch  rfs.Epoch    `json:"epoch"`
+	Shards []shardPlace `json:"shards"`
+}
+
+type shardPlace struct {
+	Shard  int          `json:"shard"`
+	Parity bool         `json:"parity"`
+	Target string       `json:"target"`
+	ID     rfs.TargetID `json:"id"`
+	State  string       `json:"state"`
+}
+
+// StatFile describes a file, with the places of its first stripes, or of all if stripes is negative.
+func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStatus, err error) {
+	a, err := fs.WalkNoFollow(ctx, p)
+	if err != nil {
+		return s, err
+	}
+	s = FileStatus{Entry: newEntry(path.Base(path.Clean("/"+p)), a), Path: path.Clean("/" + p)}
+	if a.Type() == attr.TypeLink {
+		s.Link, err = fs.Readlink(ctx, a.Inode)
+	}
+	if !a.IsRegular() || err != nil {
+		return s, err
+	}
+	m, l := fs.Map(), a.Layout
+	if a.Place.Pack != 0 {
+		l, s.Pack, s.Offset = a.Place.Layout(l), a.Place.Pack.String(), a.Place.Off
+	}
+	s.Scheme, s.Unit, s.Cell, s.Start = placement.Scheme{K: l.K, M: l.M}.String(), l.Unit, l.Cell, l.Start
+	s.Count = (a.Size + l.StripeSize() - 1) / l.StripeSize()
+	for i := range uint32(s.Count) {
+		if stripes >= 0 && int(i) >= stripes {
+			break
+		}
+		pool, slot, err := m.Slot(l, i)
+		if err != nil {
+			return s, err
+		}
+		s.Pool = pool.Name
+		s.Stripes = append(s.Stripes, place(m, i, slot, int(l.K)))
+	}
+	if p := m.Pool(l.Pool); p != nil {
+		s.Pool = p.Name
+	}
+	return s, nil
+}
+
+func place(m *placement.Map, stripe uint32, slot *placement.Slot, k int) stripePlace {
+	out := stripePlace{Stripe: stripe, Slot: slot.ID, Epoch: slot.Epoch}
+	for i, id := range slot.Members {
+		sh := shardPlace{Shard: i, Parity: i >= k, ID: id, Target: targetLabel(m, id), State: "unknown"}
+		if t := m.Target(id); t != nil {
+			sh.State = t.State.String()
+			if t.State == placement.Up && slot.Syncing.Has(uint8(i)) {
+				sh.State = "syncing"
+			}
+		}
+		out.Shards = append(out.Shards, sh)
+	}
+	return out
+}
+
+// Show prints the description.
+func (s FileStatus) Show(w io.Writer) {
+	fmt.Fprintf(w, "%s: %s, %s, inode %v, %d links, %s:%s\n", cli.Name(s.Path), s.Type, s.Mode, s.Inode, s.Links, UserName(s.UID), groupName(s.GID))
+	if s.Link != "" {
+		fmt.Fprintf(w, "  points to %s\n", cli.Name(s.Link))
+	}
+	fmt.Fprintf(w, "  %d bytes (%s), changed %s\n", s.Size, cli.Bytes(s.Size), s.Mtime.Format("2006-01-02 15:04:05.000000000 -0700"))
+	if s.Scheme == "" {
+		return
+	}
+	fmt.Fprintf(w, "  pool %s, %s, shards of %s in rows of %s, %d stripes from slot %d\n",
+		s.Pool, s.Scheme, cli.Bytes(int64(s.Unit)), cli.Bytes(int64(s.Cell)), s.Count, s.Start)
+	if s.Pack != "" {
+		fmt.Fprintf(w, "  shares a stripe with other small files: pack %s, offset %d\n", s.Pack, s.Offset)
+	}
+	if len(s.Stripes) == 0 {
+		return
+	}
+	t := cli.Table(w, "stripe", "slot", "shard", "target", "state")
+	for _, st := range s.Stripes {
+		for i, sh := range st.Shards {
+			kind := "data"
+			if sh.Parity {
+				kind = "parity"
+			}
+			row := []any{"", "", fmt.Sprintf("%d %s", sh.Shard, kind), sh.Target, sh.State}
+			if i == 0 {
+				row[0], row[1] = st.Stripe, st.Slot
+			}
+			t.AppendRow(row)
+		}
+	}
+	t.Render()
+	if left := s.Count - int64(len(s.Stripes)); left > 0 {
+		fmt.Fprintf(w, "%d more stripes: show them with --stripes -1\n", left)
+	}
+}
