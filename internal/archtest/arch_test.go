@@ -37,10 +37,18 @@ var layers = [][]string{
 	{"rfs/client/internal/stripeio", "rfs/client/internal/targettest"},
 	{"rfs/client/internal/cache"},
 	{"rfs/client/internal/pack"},
+	{"rfs/server/internal/chore", "rfs/server/stripe"},
+	{"rfs/server/internal/peer"},
+	{"rfs/server/internal/heal"},
+	{"rfs/server/internal/leader"},
+	{"rfs/server/internal/scrub"},
 	{"rfs/client/...", "rfs/server/..."},
 	{"rfs/node/..."},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
 	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient"},
+	{"rfs/internal/admin"},
+	{"rfs/internal/mountd"},
+	{"rfs/internal/staging", "rfs/internal/demo"},
 	{"rfs/cmd/..."},
 }
 
@@ -54,6 +62,9 @@ var rooms = []string{
 // folder: a leaf helper another, and rooms in their order.
 func mayImport(from, to string) bool {
 	a, b := layerOf(from), layerOf(to)
+	if to == "rfs/server/stripe" && family(from) == "rfs/client" { // it stands lower only for the rooms of server
+		return false
+	}
 	if b < a {
 		return true
 	}
@@ -202,6 +213,8 @@ func TestLayerRules(t *testing.T) {
 	}{
 		{"rfs/cmd/rfs", "rfs/node", true},
 		{"rfs/mount", "rfs/client", true},
+		{"rfs/mount", "rfs/internal/mountd", false},
+		{"rfs/server/internal/heal", "rfs/server/internal/leader", false},
 		{"rfs/client", "rfs/mount", false},
 		{"rfs/client", "rfs/server", false},
 		{"rfs/raftmeta", "rfs/raftmeta/metapb", true},

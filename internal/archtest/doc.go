@@ -4,6 +4,7 @@
 // They also look up the functions that docs/design.md names, and refuse comments without a subject.
 //
 //	cmd/*                                  flags and wiring only
+//	internal/staging, mountd, admin        the logic of the commands of rfs, from the top down
 //	bench                ondemand          workloads and reports / a cluster on the nodes of a job
 //	mount                transfer          kernel requests / copies -> client calls
 //	node                                   roles wired into one process
