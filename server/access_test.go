@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/chunkstore"
@@ -17,7 +18,9 @@ type clientRequest struct{ localRequest }
 
 func (*clientRequest) Peer() transport.Peer { return transport.Peer{Role: rfs.KeyClient} }
 
-func TestWhatATargetTakesFromAClient(t *testing.T) {
+func TestWhatATargetTakesFromAClient(t *testing.T) { synctest.Test(t, testWhatATargetTakesFromAClient) }
+
+func testWhatATargetTakesFromAClient(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng, d := rand.New(rand.NewPCG(1, 2)), c.member(0)
 	send := func(what string, want wire.Status, op wire.Op, hdr, payload []byte) {

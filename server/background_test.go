@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -14,7 +15,9 @@ import (
 )
 
 // A stripe that is synced again and again is still there for others.
-func TestOthersGetTheStripe(t *testing.T) {
+func TestOthersGetTheStripe(t *testing.T) { synctest.Test(t, testOthersGetTheStripe) }
+
+func testOthersGetTheStripe(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.RaiseVersion(m, placement.Version2) })
 	c.spread()
@@ -43,7 +46,9 @@ func TestOthersGetTheStripe(t *testing.T) {
 }
 
 // A target whose clients need all of its disk still gets its lost shards back.
-func TestRebuildOfBusyTargets(t *testing.T) {
+func TestRebuildOfBusyTargets(t *testing.T) { synctest.Test(t, testRebuildOfBusyTargets) }
+
+func testRebuildOfBusyTargets(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.RaiseVersion(m, placement.Version2) })
 	c.spread()

@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -19,6 +20,7 @@ import (
 	"rfs/chunkstore"
 	"rfs/erasure"
 	"rfs/internal/crc"
+	"rfs/internal/simnet"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -30,11 +32,16 @@ import (
 	"rfs/transport/wire"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	started = started.Add(time.Until(time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC))) // before the time of a bubble, too
+	goleak.VerifyTestMain(m)
+}
 
 const (
 	unit = 64 << 10
 	cell = 16 << 10
+	// patience bounds each wait. A member waits 30 s for absent ones, and a scrub leaves a version alone for a minute.
+	patience = 5 * time.Minute
 )
 
 // meta is a metadata service for a server: it uses the transitions of the real state
@@ -140,12 +147,14 @@ type daemon struct {
 	conn   transport.Conn // the test client's
 }
 
-// A cluster is daemons over Unix sockets, each with a store on disk.
+// A cluster is daemons, each with a store on disk. A test has them in a bubble, on a simulated network. A benchmark has
+// them on Unix sockets.
 type cluster struct {
 	t       testing.TB
 	meta    *meta
 	arena   *arena.Arena
 	tr      *tcp.Transport
+	listen  func(network, address string) (net.Listener, error)
 	id      rfs.UUID
 	scheme  placement.Scheme
 	daemons []*daemon
@@ -167,13 +176,13 @@ func newClusterOn(t testing.TB, disk func() *vfs.Disk, scheme string, targets in
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
+	a, err := arena.New(arena.Config{Bytes: 256 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &cluster{t: t, arena: a, id: rfs.NewUUID(), scheme: sch, session: 7,
 		meta: &meta{m: &placement.Map{Epoch: 1}, lease: time.Hour}}
-	c.opts = Options{Meta: c.meta, Arena: a, Tick: 10 * time.Millisecond, ResolveAfter: time.Hour, Fold: stripe.FoldPolicy{Idle: time.Hour}}
+	c.opts = Options{Meta: c.meta, Arena: a, ResolveAfter: time.Hour, Fold: stripe.FoldPolicy{Idle: time.Hour}}
 	level := slog.LevelError + 4
 	if testing.Verbose() && os.Getenv("RFS_TEST_LOG") != "" {
 		level = slog.LevelDebug
@@ -182,8 +191,13 @@ func newClusterOn(t testing.TB, disk func() *vfs.Disk, scheme string, targets in
 	for _, f := range change {
 		f(&c.opts)
 	}
-	key := bytes.Repeat([]byte{9}, 32)
-	if c.tr, err = tcp.New(tcp.Config{Key: key, Cluster: c.id, Name: "test", Streams: 1, Log: c.opts.Log}); err != nil {
+	cfg := tcp.Config{Key: bytes.Repeat([]byte{9}, 32), Cluster: c.id, Name: "test", Streams: 1, Log: c.opts.Log}
+	c.listen = net.Listen
+	if _, timed := t.(*testing.B); !timed {
+		n := simnet.Steady()
+		cfg.Dial, c.listen = n.Dial, n.Listen
+	}
+	if c.tr, err = tcp.New(cfg); err != nil {
 		t.Fatal(err)
 	}
 	c.opts.Transport = c.tr
@@ -196,14 +210,9 @@ func newClusterOn(t testing.TB, disk func() *vfs.Disk, scheme string, targets in
 			t.Error(err)
 		}
 	})
-	sock, err := os.MkdirTemp("", "rfs")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(sock) })
 	for i := range targets {
 		d := &daemon{dir: filepath.Join(dirs, fmt.Sprint("target", i)), id: rfs.NewUUID()}
-		d.node = placement.Node{ID: rfs.NewUUID(), Name: fmt.Sprint("n", i), Addr: placement.Addr{Network: "unix", Address: filepath.Join(sock, fmt.Sprint(i))}}
+		d.node = placement.Node{ID: rfs.NewUUID(), Name: fmt.Sprint("n", i), Addr: placement.Addr{Network: "unix", Address: filepath.Join(dirs, fmt.Sprint(i))}}
 		if d.disk = disk(); d.disk != nil {
 			d.dir = "/target"
 		}
@@ -242,8 +251,7 @@ func (c *cluster) start(d *daemon) {
 	if d.s, err = New(o); err != nil {
 		c.t.Fatal(err)
 	}
-	os.Remove(d.node.Addr.Address)
-	l, err := net.Listen("unix", d.node.Addr.Address)
+	l, err := c.listen("unix", d.node.Addr.Address)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -298,7 +306,7 @@ func (c *cluster) kill(d *daemon) {
 }
 
 func (c *cluster) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	c.t.Cleanup(cancel)
 	return ctx
 }
@@ -339,9 +347,9 @@ func (c *cluster) daemon(id rfs.TargetID) *daemon {
 // until waits for something to become true.
 func (c *cluster) until(what string, ok func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			c.t.Fatalf("waited a minute for: %s", what)
+	for began := time.Now(); !ok(); time.Sleep(time.Millisecond + time.Since(began)/16) {
+		if time.Since(began) > patience {
+			c.t.Fatalf("waited %v for: %s", patience, what)
 		}
 	}
 }
@@ -544,9 +552,9 @@ func (c *cluster) model() [][]byte {
 
 func random(rng *rand.Rand, n int) []byte {
 	b := make([]byte, n)
-	for i := range b {
-		b[i] = byte(rng.Uint32())
-	}
+	var seed [32]byte
+	binary.LittleEndian.PutUint64(seed[:], rng.Uint64())
+	_, _ = rand.NewChaCha8(seed).Read(b)
 	return b
 }
 

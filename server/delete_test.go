@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/server/stripe"
@@ -31,7 +32,9 @@ func (c *cluster) inodes(id rfs.TargetID, op wire.Op, ranges ...rfs.InodeRange) 
 	return h
 }
 
-func TestManyInodesInOneRequest(t *testing.T) {
+func TestManyInodesInOneRequest(t *testing.T) { synctest.Test(t, testManyInodesInOneRequest) }
+
+func testManyInodesInOneRequest(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(51, 52))
 	files := []rfs.InodeID{10, 11, 15, 1 << 40}
@@ -59,7 +62,9 @@ func TestManyInodesInOneRequest(t *testing.T) {
 }
 
 // A target passes a PURGE on to others. One that is not there does not keep the rest from finishing.
-func TestATargetPassesAPurgeOn(t *testing.T) {
+func TestATargetPassesAPurgeOn(t *testing.T) { synctest.Test(t, testATargetPassesAPurgeOn) }
+
+func testATargetPassesAPurgeOn(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	c.full(stripe.Stripe{Inode: 10}, [][]byte{random(rand.New(rand.NewPCG(53, 54)), 1000), nil}).send().commit()
 	r := wire.Relay{
@@ -80,7 +85,9 @@ func TestATargetPassesAPurgeOn(t *testing.T) {
 }
 
 // A target that has to delete something itself gives a RELAY up when it is cancelled, as at the end of the daemon.
-func TestARelayEndsWithItsContext(t *testing.T) {
+func TestARelayEndsWithItsContext(t *testing.T) { synctest.Test(t, testARelayEndsWithItsContext) }
+
+func testARelayEndsWithItsContext(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	c.full(stripe.Stripe{Inode: 10}, [][]byte{random(rand.New(rand.NewPCG(53, 54)), 1000), nil}).send().commit()
 	s, id := c.member(0).s, c.member(0).id

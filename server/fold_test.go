@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -61,7 +62,9 @@ func (f *foldStop) stop(ctx context.Context) {
 
 // A TRIM passes while the leader folds old bytes and a write above the truncation together. The old bytes are gone, also from
 // the parity, and the next fold succeeds.
-func TestTrimDuringFold(t *testing.T) {
+func TestTrimDuringFold(t *testing.T) { synctest.Test(t, testTrimDuringFold) }
+
+func testTrimDuringFold(t *testing.T) {
 	for _, answered := range []bool{false, true} {
 		for _, old := range []wire.Kind{wire.Full, wire.Partial} {
 			c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Fold = stripe.FoldPolicy{Overlays: 100, Idle: time.Hour} })
@@ -117,7 +120,9 @@ func (c *cluster) trim(from stripe.Stripe, pos int, tag rfs.Tag) []uint32 {
 
 // The leader folds old bytes and a write above a truncation together before the first TRIM. Each member names the stripe to the client,
 // also again, until other bytes have replaced the fold.
-func TestTrimAfterFold(t *testing.T) {
+func TestTrimAfterFold(t *testing.T) { synctest.Test(t, testTrimAfterFold) }
+
+func testTrimAfterFold(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Fold = stripe.FoldPolicy{Overlays: 100, Idle: time.Hour} })
 	rng := rand.New(rand.NewPCG(15, 16))
 	c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).send().commit()
@@ -145,6 +150,10 @@ func TestTrimAfterFold(t *testing.T) {
 // A truncation wrote zeros to the end of a stripe. They do not count as bytes of the file after a fold either: the size of a file whose writer died
 // follows from the ends that the targets tell.
 func TestAFoldEndsWhereTheFileWasTruncated(t *testing.T) {
+	synctest.Test(t, testAFoldEndsWhereTheFileWasTruncated)
+}
+
+func testAFoldEndsWhereTheFileWasTruncated(t *testing.T) {
 	const cut = 10000
 	for _, written := range []uint32{cut - 5000, cut + 5000} { // the end of a later write
 		c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Fold = stripe.FoldPolicy{Overlays: 100, Idle: time.Hour} })

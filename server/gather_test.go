@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/server/internal/peer"
@@ -70,7 +71,9 @@ func together(parts ...*gathered) (tags []rfs.Tag, st []wire.Status) {
 }
 
 // Two clients have a half of a stripe each. The leader writes it whole.
-func TestGather(t *testing.T) {
+func TestGather(t *testing.T) { synctest.Test(t, testGather) }
+
+func testGather(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(21, 22))
 	data := [][]byte{random(rng, unit), random(rng, unit)}
@@ -97,7 +100,9 @@ func TestGather(t *testing.T) {
 }
 
 // A stripe that has bytes of a client whose session has ended is not written.
-func TestGatherForADeadClient(t *testing.T) {
+func TestGatherForADeadClient(t *testing.T) { synctest.Test(t, testGatherForADeadClient) }
+
+func testGatherForADeadClient(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(23, 24))
 	data := [][]byte{random(rng, unit), random(rng, unit)}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -16,7 +17,9 @@ import (
 // In a random history writers finish or die, and targets stop, crash and come back, while the janitor
 // and folds run in the background. After each step every stripe equals its model, from whatever
 // members it is read.
-func TestRandomHistory(t *testing.T) {
+func TestRandomHistory(t *testing.T) { synctest.Test(t, testRandomHistory) }
+
+func testRandomHistory(t *testing.T) {
 	steps := 60
 	if testing.Short() {
 		steps = 20

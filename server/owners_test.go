@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/placement"
@@ -28,6 +29,10 @@ func (m *ownersMeta) SessionOwners(_ context.Context, first rfs.SessionID) ([]ui
 }
 
 func TestATargetChecksWhoseSessionARequestNames(t *testing.T) {
+	synctest.Test(t, testATargetChecksWhoseSessionARequestNames)
+}
+
+func testATargetChecksWhoseSessionARequestNames(t *testing.T) {
 	const mine, theirs, ended, future = 1, 2, 3, 4
 	m := &ownersMeta{nonces: []uint64{mine: 101, theirs: 201, ended: 0}}
 	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { m.Meta, o.Meta = o.Meta, m })

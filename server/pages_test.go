@@ -2,6 +2,7 @@ package server
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/transport/wire"
@@ -37,7 +38,9 @@ func (c *cluster) drop(client rfs.SessionID, pos int, reads ...uint32) int {
 }
 
 // A target tells writers of the pages that they outdate, and of no others. It answers an AWAIT when these are gone.
-func TestCachedPages(t *testing.T) {
+func TestCachedPages(t *testing.T) { synctest.Test(t, testCachedPages) }
+
+func testCachedPages(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	const reader, other = 100, 101
 	bytes := make([]byte, 8192)

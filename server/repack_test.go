@@ -3,13 +3,16 @@ package server
 import (
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
 
 // A pack is copied into a new one without the files that have gone.
-func TestRepack(t *testing.T) {
+func TestRepack(t *testing.T) { synctest.Test(t, testRepack) }
+
+func testRepack(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(17, 18))
 	data := [][]byte{random(rng, cell), random(rng, cell-100)}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -24,7 +25,9 @@ import (
 
 // A member that comes back gets the versions that it missed, and drops those that were
 // trimmed, deleted or dropped without it.
-func TestResync(t *testing.T) {
+func TestResync(t *testing.T) { synctest.Test(t, testResync) }
+
+func testResync(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(11, 12))
 	for pos := range 4 {
@@ -91,7 +94,9 @@ func TestResync(t *testing.T) {
 }
 
 // The whole cluster loses its processes at once and comes back by itself.
-func TestColdRestart(t *testing.T) {
+func TestColdRestart(t *testing.T) { synctest.Test(t, testColdRestart) }
+
+func testColdRestart(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(13, 14))
 	models := map[stripe.Stripe][][]byte{}
@@ -118,7 +123,9 @@ func TestColdRestart(t *testing.T) {
 }
 
 // Clean restarts that the metadata service never noticed need no sync, and keep all promises.
-func TestCleanRestart(t *testing.T) {
+func TestCleanRestart(t *testing.T) { synctest.Test(t, testCleanRestart) }
+
+func testCleanRestart(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(15, 16))
 	model := c.model()
@@ -144,7 +151,9 @@ func TestCleanRestart(t *testing.T) {
 
 // The shards of a drained target move while clients read and write the stripe. Those of a target
 // that is lost for good are rebuilt in the same way.
-func TestDrain(t *testing.T) {
+func TestDrain(t *testing.T) { synctest.Test(t, testDrain) }
+
+func testDrain(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		c := newTestCluster(t, "ec:2+2", 5)
 		rng := rand.New(rand.NewPCG(17, 18))
@@ -190,7 +199,9 @@ func TestDrain(t *testing.T) {
 
 // Two members are lost, and a third is declared down although it lives. No write can have
 // returned without the third, so that the slot can be read again when it is back.
-func TestFalselyDown(t *testing.T) {
+func TestFalselyDown(t *testing.T) { synctest.Test(t, testFalselyDown) }
+
+func testFalselyDown(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(31, 32))
 	models := map[stripe.Stripe][][]byte{}
@@ -223,8 +234,10 @@ func TestFalselyDown(t *testing.T) {
 
 // A power failure takes a write from two targets, and the third one that has it is declared
 // down. They wait for the third one, although enough targets are up to go on.
-func TestOnlyTheAbsentHasIt(t *testing.T) {
-	c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4, func(o *Options) { o.Tick = time.Second })
+func TestOnlyTheAbsentHasIt(t *testing.T) { synctest.Test(t, testOnlyTheAbsentHasIt) }
+
+func testOnlyTheAbsentHasIt(t *testing.T) {
+	c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(41, 42))
 	model := c.model()
 	c.partial(one, seg(0, 0, 3000), random(rng, 3000)).send().commit().apply(model)
@@ -250,7 +263,9 @@ func TestOnlyTheAbsentHasIt(t *testing.T) {
 }
 
 // While all members of a slot are down, its incoming targets find no leader.
-func TestNobodyToAsk(t *testing.T) {
+func TestNobodyToAsk(t *testing.T) { synctest.Test(t, testNobodyToAsk) }
+
+func testNobodyToAsk(t *testing.T) {
 	c := newTestCluster(t, "replica:2", 4)
 	m, err := placement.SetTargetState(c.meta.get(), placement.Down, c.slot().Members...)
 	if err != nil {
@@ -264,7 +279,9 @@ func TestNobodyToAsk(t *testing.T) {
 
 // A target compares a slot with its peers, and is then down for a moment before it can report the slot. It has
 // missed writes meanwhile, so it does not report the slot but compares it again.
-func TestMissedWhileSynced(t *testing.T) {
+func TestMissedWhileSynced(t *testing.T) { synctest.Test(t, testMissedWhileSynced) }
+
+func testMissedWhileSynced(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(33, 34))
 	model := c.model()
@@ -293,7 +310,9 @@ func TestMissedWhileSynced(t *testing.T) {
 }
 
 // Each report of slots in sync changes the map for everyone. So slots that get ready during one report share the next.
-func TestSlotsAreReportedTogether(t *testing.T) {
+func TestSlotsAreReportedTogether(t *testing.T) { synctest.Test(t, testSlotsAreReportedTogether) }
+
+func testSlotsAreReportedTogether(t *testing.T) {
 	c := newTestCluster(t, "ec:2+1", 3)
 	const slots = 32
 	for _, d := range c.daemons {
@@ -335,7 +354,9 @@ func TestSlotsAreReportedTogether(t *testing.T) {
 }
 
 // A target that is being synced gets more slots, and does not finish with the first ones before it takes them.
-func TestNewSlotsDoNotWait(t *testing.T) {
+func TestNewSlotsDoNotWait(t *testing.T) { synctest.Test(t, testNewSlotsDoNotWait) }
+
+func testNewSlotsDoNotWait(t *testing.T) {
 	c := newTestCluster(t, "ec:2+1", 4)
 	const slots = 16
 	for _, d := range c.daemons {
@@ -385,7 +406,9 @@ func TestNewSlotsDoNotWait(t *testing.T) {
 
 // The power fails everywhere after half of the targets have flushed an overwrite that nobody synced. Too
 // few targets have it. All of them then have the version that was synced before.
-func TestPowerLoss(t *testing.T) {
+func TestPowerLoss(t *testing.T) { synctest.Test(t, testPowerLoss) }
+
+func testPowerLoss(t *testing.T) {
 	c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:4+2", 6)
 	rng := rand.New(rand.NewPCG(37, 38))
 	write := func() *write {
@@ -425,7 +448,9 @@ func TestPowerLoss(t *testing.T) {
 
 // A repair that arrives after its inode was deleted leaves nothing behind. Targets that missed the DELETE
 // learn of it from one that got it.
-func TestRepairAfterDelete(t *testing.T) {
+func TestRepairAfterDelete(t *testing.T) { synctest.Test(t, testRepairAfterDelete) }
+
+func testRepairAfterDelete(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(35, 36))
 	w := c.full(one, [][]byte{random(rng, 100), random(rng, 100)}).send().commit()
@@ -461,7 +486,9 @@ func TestRepairAfterDelete(t *testing.T) {
 }
 
 // A target that missed the DELETE of a file still has a version. The stripe can be settled nevertheless.
-func TestRestOfADeletedFile(t *testing.T) {
+func TestRestOfADeletedFile(t *testing.T) { synctest.Test(t, testRestOfADeletedFile) }
+
+func testRestOfADeletedFile(t *testing.T) {
 	c := newTestCluster(t, "ec:4+2", 6)
 	rng := rand.New(rand.NewPCG(45, 46))
 	w := c.full(one, [][]byte{random(rng, 100), random(rng, 100), random(rng, 100), random(rng, 100)}).send().commit()
@@ -479,7 +506,9 @@ func TestRestOfADeletedFile(t *testing.T) {
 }
 
 // A fold that is under way when its inode is deleted leaves nothing behind.
-func TestFoldAfterDelete(t *testing.T) {
+func TestFoldAfterDelete(t *testing.T) { synctest.Test(t, testFoldAfterDelete) }
+
+func testFoldAfterDelete(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Fold = stripe.FoldPolicy{Idle: time.Hour} })
 	rng := rand.New(rand.NewPCG(43, 44))
 	c.full(one, [][]byte{random(rng, 3000), random(rng, 3000)}).send().commit()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -26,7 +27,9 @@ func neverFold(o *Options) {
 }
 
 // An overlay with a mask reaches a member that was away, and its fold has the right bytes and parity.
-func TestMaskIsSyncedAndFolded(t *testing.T) {
+func TestMaskIsSyncedAndFolded(t *testing.T) { synctest.Test(t, testMaskIsSyncedAndFolded) }
+
+func testMaskIsSyncedAndFolded(t *testing.T) {
 	c := newTestCluster(t, "ec:3+2", 5, neverFold)
 	rng := rand.New(rand.NewPCG(1, 2))
 	model := c.model()
@@ -49,7 +52,9 @@ func TestMaskIsSyncedAndFolded(t *testing.T) {
 }
 
 // A stripe can be synced and folded though its versions fit neither the first QUERY nor the first LIST.
-func TestLongListsOfVersions(t *testing.T) {
+func TestLongListsOfVersions(t *testing.T) { synctest.Test(t, testLongListsOfVersions) }
+
+func testLongListsOfVersions(t *testing.T) {
 	c := newTestCluster(t, "ec:3+2", 5, neverFold)
 	rng := rand.New(rand.NewPCG(3, 4))
 	model := c.model()
@@ -73,7 +78,9 @@ func TestLongListsOfVersions(t *testing.T) {
 }
 
 // While the leader does not get to fold a stripe, it takes a limited number of overlays. Then the writer goes on.
-func TestWritersWaitForFolds(t *testing.T) {
+func TestWritersWaitForFolds(t *testing.T) { synctest.Test(t, testWritersWaitForFolds) }
+
+func testWritersWaitForFolds(t *testing.T) {
 	heavy := make(chan struct{}, 1)
 	heavy <- struct{}{} // no fold can begin
 	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Fold.Overlays, o.Heavy = 5, heavy })

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -56,7 +57,9 @@ func find(t *testing.T, d *vfs.Disk, b []byte) int64 {
 }
 
 // A scrub finds each kind of damage on any member, and the member has its shards back afterwards.
-func TestScrubRepairs(t *testing.T) {
+func TestScrubRepairs(t *testing.T) { synctest.Test(t, testScrubRepairs) }
+
+func testScrubRepairs(t *testing.T) {
 	c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(21, 22))
 	models := map[stripe.Stripe][][]byte{}
@@ -116,7 +119,9 @@ func TestScrubRepairs(t *testing.T) {
 }
 
 // A target scrubs by itself, and after a restart it goes on where it was.
-func TestScrubGoesOn(t *testing.T) {
+func TestScrubGoesOn(t *testing.T) { synctest.Test(t, testScrubGoesOn) }
+
+func testScrubGoesOn(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(23, 24))
 	for i := range uint32(4) {
@@ -148,7 +153,9 @@ func TestScrubGoesOn(t *testing.T) {
 }
 
 // A shard that a member has lost without a trace is back after a scrub of the slot's leader. Members that agree are left alone.
-func TestScrubSettlesMembers(t *testing.T) {
+func TestScrubSettlesMembers(t *testing.T) { synctest.Test(t, testScrubSettlesMembers) }
+
+func testScrubSettlesMembers(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(25, 26))
 	models := map[stripe.Stripe][][]byte{}
@@ -194,7 +201,9 @@ func TestScrubSettlesMembers(t *testing.T) {
 }
 
 // Shards with right checksums that do not fit the others are found and replaced, on any member.
-func TestScrubChecksParity(t *testing.T) {
+func TestScrubChecksParity(t *testing.T) { synctest.Test(t, testScrubChecksParity) }
+
+func testScrubChecksParity(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.RaiseVersion(m, placement.Version2) })
 	c.spread()

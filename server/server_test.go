@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -24,7 +25,9 @@ var one = stripe.Stripe{Inode: 100, Stripe: 3}
 
 // A target refuses requests of another epoch, and sends its own. It refuses everything while the metadata
 // service does not hear from it, and the writes of clients whose sessions have ended.
-func TestFencing(t *testing.T) {
+func TestFencing(t *testing.T) { synctest.Test(t, testFencing) }
+
+func testFencing(t *testing.T) {
 	c := newTestCluster(t, "ec:2+1", 3)
 	w := c.full(one, [][]byte{{1}, {2}})
 	hdr, payload := w.at(1)
@@ -72,7 +75,9 @@ func TestFencing(t *testing.T) {
 }
 
 // Targets find damage on the wire and on disk, and repair it from the other shards.
-func TestCorruption(t *testing.T) {
+func TestCorruption(t *testing.T) { synctest.Test(t, testCorruption) }
+
+func testCorruption(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(19, 20))
 	model := c.model()
@@ -154,7 +159,9 @@ func damage(t *testing.T, dir string, mark []byte) {
 }
 
 // The janitor settles versions that a dead writer left, without a reader.
-func TestJanitorSettles(t *testing.T) {
+func TestJanitorSettles(t *testing.T) { synctest.Test(t, testJanitorSettles) }
+
+func testJanitorSettles(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.ResolveAfter = 20 * time.Millisecond })
 	rng := rand.New(rand.NewPCG(21, 22))
 	w := c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).sendEventually() // the janitor may be faster
@@ -174,7 +181,9 @@ func TestJanitorSettles(t *testing.T) {
 }
 
 // A full target refuses writes with NO-SPACE, and still reads and deletes.
-func TestFullTarget(t *testing.T) {
+func TestFullTarget(t *testing.T) { synctest.Test(t, testFullTarget) }
+
+func testFullTarget(t *testing.T) {
 	c := newTestCluster(t, "ec:2+1", 3)
 	var last stripe.Stripe
 	var st wire.Status
@@ -201,7 +210,9 @@ func TestFullTarget(t *testing.T) {
 }
 
 // A target whose disk keeps failing goes out of service, and the metadata service hears of it.
-func TestFailingDisk(t *testing.T) {
+func TestFailingDisk(t *testing.T) { synctest.Test(t, testFailingDisk) }
+
+func testFailingDisk(t *testing.T) {
 	c := newTestCluster(t, "ec:2+1", 3)
 	d := c.member(1)
 	tg := d.s.targets[d.id]
@@ -224,7 +235,9 @@ func TestFailingDisk(t *testing.T) {
 }
 
 // A server refuses malformed and misdirected requests.
-func TestRefusals(t *testing.T) {
+func TestRefusals(t *testing.T) { synctest.Test(t, testRefusals) }
+
+func testRefusals(t *testing.T) {
 	c := newTestCluster(t, "ec:2+1", 3)
 	w := c.full(one, [][]byte{{1}, {2}})
 	good, payload := w.at(1)

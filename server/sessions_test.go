@@ -3,7 +3,9 @@ package server
 import (
 	"context"
 	"math/rand/v2"
+	"runtime"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/server/internal/chore"
@@ -27,6 +29,10 @@ func (r *slowPayload) Pull(ctx context.Context, dst transport.Buf, off, n int) e
 
 // A target that refuses a session stores no change of it any more, because other clients read the files from then on.
 func TestNothingIsStoredOfAnEndedSession(t *testing.T) {
+	synctest.Test(t, testNothingIsStoredOfAnEndedSession)
+}
+
+func testNothingIsStoredOfAnEndedSession(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	d := c.member(0)
 	w := c.partial(stripe.Stripe{Inode: 1}, seg(0, 0, 1000), random(rand.New(rand.NewPCG(1, 1)), 1000))
@@ -58,6 +64,10 @@ func TestNothingIsStoredOfAnEndedSession(t *testing.T) {
 
 // endSessions waits for the changes that are being stored.
 func TestTheEndOfASessionWaitsForItsWrites(t *testing.T) {
+	synctest.Test(t, testTheEndOfASessionWaitsForItsWrites)
+}
+
+func testTheEndOfASessionWaitsForItsWrites(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	d := c.member(0)
 	d.s.gate.RLock() // as a PREPARE does that is being stored
@@ -66,13 +76,10 @@ func TestTheEndOfASessionWaitsForItsWrites(t *testing.T) {
 		defer close(refused)
 		d.s.endSessions([]rfs.SessionID{c.session})
 	}()
-	c.until("it waits", func() bool {
-		free := d.s.gate.TryRLock()
-		if free {
-			d.s.gate.RUnlock()
-		}
-		return !free
-	})
+	for d.s.gate.TryRLock() { // without a pause: a bubble's time stands still while a goroutine waits for a mutex
+		d.s.gate.RUnlock()
+		runtime.Gosched()
+	}
 	select {
 	case <-refused:
 		t.Error("the target says that it refuses the session while it stores a write of it")

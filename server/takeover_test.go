@@ -3,6 +3,7 @@ package server
 import (
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"rfs/placement"
 	"rfs/server/stripe"
@@ -10,6 +11,10 @@ import (
 
 // Writes go on while the metadata service gathers the reports of positions that move. What they leave is on the new member.
 func TestWritesDoNotWaitForTheReportOfAMove(t *testing.T) {
+	synctest.Test(t, testWritesDoNotWaitForTheReportOfAMove)
+}
+
+func testWritesDoNotWaitForTheReportOfAMove(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 5)
 	rng := rand.New(rand.NewPCG(51, 52))
 	x := stripe.Stripe{Inode: 6, Stripe: 1}

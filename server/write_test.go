@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -18,7 +19,9 @@ func seg(shard uint8, off, n uint32) []wire.Segment {
 }
 
 // Readers get the bytes of a write, whole and in parts, directly and rebuilt, committed or not.
-func TestWriteAndRead(t *testing.T) {
+func TestWriteAndRead(t *testing.T) { synctest.Test(t, testWriteAndRead) }
+
+func testWriteAndRead(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(1, 2))
 	model := c.model()
@@ -51,7 +54,9 @@ func TestWriteAndRead(t *testing.T) {
 }
 
 // A writer whose tag is refused takes one above the versions held. It sends no payload again to targets that have it.
-func TestConflictAndRetag(t *testing.T) {
+func TestConflictAndRetag(t *testing.T) { synctest.Test(t, testConflictAndRetag) }
+
+func testConflictAndRetag(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(3, 4))
 	model := c.model()
@@ -100,7 +105,9 @@ func TestConflictAndRetag(t *testing.T) {
 
 // The writer dies after any of its PREPAREs, in any order of members. Its write is there whole or not
 // at all, for all readers and for good. A PREPARE that arrives late is refused, or the write is there.
-func TestWriterDies(t *testing.T) {
+func TestWriterDies(t *testing.T) { synctest.Test(t, testWriterDies) }
+
+func testWriterDies(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(5, 6))
 	for n, kind := range []string{"full", "partial", "partial of two"} {
@@ -157,7 +164,9 @@ func TestWriterDies(t *testing.T) {
 }
 
 // While a session has the turn, the leader refuses all others.
-func TestOrder(t *testing.T) {
+func TestOrder(t *testing.T) { synctest.Test(t, testOrder) }
+
+func testOrder(t *testing.T) {
 	c := newTestCluster(t, "ec:2+1", 3)
 	other := c.partial(one, seg(0, 0, 10), make([]byte, 10)).send()
 	order := func() (wire.OrderReply, wire.Status) {
@@ -196,7 +205,9 @@ func TestOrder(t *testing.T) {
 }
 
 // The leader folds overlays in the background, while readers read.
-func TestFold(t *testing.T) {
+func TestFold(t *testing.T) { synctest.Test(t, testFold) }
+
+func testFold(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Fold = stripe.FoldPolicy{Overlays: 4, Idle: time.Hour} })
 		rng := rand.New(rand.NewPCG(7, 8))
@@ -231,7 +242,9 @@ func TestFold(t *testing.T) {
 }
 
 // The leader does not fold while only k members are live: the overlays are on m+1 members, and the fold would be on k.
-func TestNoFoldWithTooFewMembers(t *testing.T) {
+func TestNoFoldWithTooFewMembers(t *testing.T) { synctest.Test(t, testNoFoldWithTooFewMembers) }
+
+func testNoFoldWithTooFewMembers(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Fold = stripe.FoldPolicy{Overlays: 100, Idle: time.Hour} })
 	rng := rand.New(rand.NewPCG(7, 9))
 	model := c.model()
@@ -250,7 +263,9 @@ func TestNoFoldWithTooFewMembers(t *testing.T) {
 }
 
 // With m members away, clients can still read and write everything.
-func TestDegraded(t *testing.T) {
+func TestDegraded(t *testing.T) { synctest.Test(t, testDegraded) }
+
+func testDegraded(t *testing.T) {
 	for _, away := range [][]int{{0}, {2}, {0, 1}, {1, 3}, {2, 3}} {
 		c := newTestCluster(t, "ec:2+2", 4)
 		rng := rand.New(rand.NewPCG(9, 10))
@@ -281,7 +296,9 @@ func TestDegraded(t *testing.T) {
 // A writer loses an answer and sends its write again. Meanwhile the first try was rolled forward, read
 // and overwritten. The targets tell the writer so, and the old bytes do not come back, even if all members
 // have restarted since.
-func TestRedoOfACompleteWrite(t *testing.T) {
+func TestRedoOfACompleteWrite(t *testing.T) { synctest.Test(t, testRedoOfACompleteWrite) }
+
+func testRedoOfACompleteWrite(t *testing.T) {
 	c := newTestCluster(t, "ec:2+2", 4)
 	rng := rand.New(rand.NewPCG(39, 40))
 	first := []*write{
