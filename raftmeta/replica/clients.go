@@ -34,7 +34,6 @@ func (l *lead) heardFrom(x *lease, req transport.Request, m *metapb.EventsReques
 	now := time.Now()
 	last = x.at
 	x.contact = contact{at: now, addr: req.Peer().Addr, trusted: x.until}
-	x.ranges = m.GetRanges()
 	if trust := time.Duration(m.GetTrust()); trust > 0 {
 		x.trusted = now.Add(trust)
 	}
@@ -71,9 +70,7 @@ func (l *lead) expired(now time.Time, lease time.Duration) (ids []uint32) {
 
 // isGone reports whether the session's process has hung up, and has not come back.
 func (c *contact) isGone(now time.Time) bool {
-	select {
-	case <-c.hangup:
-	default:
+	if !isClosed(c.hangup) {
 		return false
 	}
 	if c.hungUp.IsZero() {
@@ -127,24 +124,16 @@ func (l *lead) fenced(m *placement.Map, ended uint32) bool {
 // listSessions returns all sessions. If the request asks for that, it first waits until all targets refuse the sessions
 // that have ended.
 func (r *Replica) listSessions(ctx context.Context, l *lead, op *metapb.ListSessions) *metapb.Response {
-	pending := time.NewTimer(pendingAfter)
-	defer pending.Stop()
-	for {
-		news, mapped := l.fence.on(struct{}{}), l.maps.on(struct{}{})
-		if now := r.st.Summary(); !op.GetFenced() || l.fenced(now.Map, now.FenceBelow) {
-			return &metapb.Response{Sessions: l.contacts(r.st.SessionInfos())}
+	if !l.await(ctx, func() <-chan struct{} {
+		news := l.fence.on(struct{}{})
+		if now := r.st.Summary(); op.GetFenced() && !l.fenced(now.Map, now.FenceBelow) {
+			return news
 		}
-		select {
-		case <-news:
-		case <-mapped:
-		case <-pending.C:
-			return &metapb.Response{Pending: true}
-		case <-ctx.Done():
-			return &metapb.Response{Pending: true}
-		case <-l.done:
-			return r.notLeader()
-		}
+		return nil
+	}) {
+		return l.pending()
 	}
+	return &metapb.Response{Sessions: l.contacts(r.st.SessionInfos())}
 }
 
 // contacts adds the last contact to each session.

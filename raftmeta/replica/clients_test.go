@@ -98,7 +98,7 @@ func TestAFirewallEndsNoSessions(t *testing.T) {
 	close(closed)
 	l := &lead{sessions: map[rfs.SessionID]*lease{}}
 	for id := range rfs.SessionID(4) {
-		l.sessions[id] = newLease(began.Add(metatest.Patience))
+		l.sessions[id] = &lease{until: began.Add(metatest.Patience)}
 	}
 	hangUp := func(ids ...rfs.SessionID) {
 		for _, id := range ids {

@@ -2,10 +2,12 @@ package replica
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/metapb"
 )
 
@@ -17,25 +19,20 @@ const (
 )
 
 // holdUps returns the clients that hold others up, the slowest first. names has those of all sessions.
-func (l *lead) holdUps(names map[rfs.SessionID]string) (out []*metapb.HoldUp) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	now := time.Now()
-	for id, x := range l.sessions {
-		h := &metapb.HoldUp{Session: uint32(id), Client: names[id]}
-		for ino, r := range x.recalled {
-			waited := int64(now.Sub(r.since))
-			if waited < int64(holdUpAfter) {
+func (l *lead) holdUps(names map[rfs.SessionID]string) []*metapb.HoldUp {
+	of := map[rfs.SessionID]*metapb.HoldUp{}
+	l.grants.step(func(core *grant.Leader) {
+		for r, waited := range core.Unanswered {
+			if waited < holdUpAfter {
 				continue
 			}
-			if h.Recalls++; waited > h.Waited {
-				h.Inode, h.Waited = uint64(ino), waited
+			h := cmp.Or(of[r.Holder], &metapb.HoldUp{Session: uint32(r.Holder), Client: names[r.Holder]})
+			of[r.Holder] = h
+			if h.Recalls++; int64(waited) > h.Waited {
+				h.Inode, h.Waited = uint64(r.Object), int64(waited)
 			}
 		}
-		if h.Recalls > 0 {
-			out = append(out, h)
-		}
-	}
-	slices.SortFunc(out, func(a, b *metapb.HoldUp) int { return cmp.Compare(b.Waited, a.Waited) })
+	})
+	out := slices.SortedFunc(maps.Values(of), func(a, b *metapb.HoldUp) int { return cmp.Compare(b.Waited, a.Waited) })
 	return out[:min(len(out), maxHoldUps)]
 }

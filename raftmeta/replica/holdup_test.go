@@ -1,23 +1,26 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
 )
 
 // A client that does not answer its recalls is named after some seconds, with the oldest of them, until it has answered all.
 func TestHoldUps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &lead{sessions: map[rfs.SessionID]*lease{7: newLease(time.Time{}), 8: newLease(time.Time{})}}
+		l := &lead{grants: grants{core: grant.NewLeader(nil, 1, slices.Values([]rfs.SessionID{7, 8}))}}
 		names := map[rfs.SessionID]string{7: "node1:4711", 8: "node2:4712"}
-		l.recall(7, &metapb.Recall{Inode: 100, At: 5}, 1)
+		l.grants.recall(grant.File, 100, []state.Grant{{Session: 7, Index: 1}}, 5)
 		time.Sleep(3 * time.Second)
-		l.recall(7, &metapb.Recall{Inode: 100, At: 9}, 6) // for another client, after a new grant
-		l.recall(7, &metapb.Recall{Inode: 200, At: 9, Names: true}, 1)
+		l.grants.recall(grant.File, 100, []state.Grant{{Session: 7, Index: 6}}, 9) // for another client, after a new grant
+		l.grants.recall(grant.Names, 200, []state.Grant{{Session: 7, Index: 1}}, 9)
 		if h := l.holdUps(names); len(h) != 0 {
 			t.Errorf("after 3 s: %v", h)
 		}
@@ -30,8 +33,8 @@ func TestHoldUps(t *testing.T) {
 		if h := l.holdUps(names); len(h) != 1 || h[0].GetRecalls() != 2 {
 			t.Errorf("after 9 s: %v", h)
 		}
-		l.recallDone(7, 100, 9)
-		l.recallDone(7, 200, 9)
+		l.grants.applied(7, &metapb.RecallDone{Inode: 100, At: 9})
+		l.grants.applied(7, &metapb.RecallDone{Inode: 200, At: 9})
 		if h := l.holdUps(names); len(h) != 0 {
 			t.Errorf("after the answers: %v", h)
 		}

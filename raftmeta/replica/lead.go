@@ -2,10 +2,12 @@ package replica
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/internal/hlc"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -28,7 +30,7 @@ type lead struct {
 	waits watch[state.RequestID] // a lock was granted, or its wait ended
 	maps  watch[struct{}]        // the map changed
 	queue watch[struct{}]        // there is something for the cleaner
-	fence watch[struct{}]        // a storage daemon has heard of sessions that ended
+	fence watch[struct{}]        // a storage daemon has heard of sessions that ended, or the map changed
 
 	stored hlc.Highest // of the tags that targets have stored (clock.go)
 
@@ -42,36 +44,21 @@ type lead struct {
 	synced gatherer
 	news   mapNews
 	loads  loads
-	ranges rangeLeases
+	grants grants
 
 	mu         sync.Mutex
 	sessions   map[rfs.SessionID]*lease
 	targets    map[rfs.TargetID]*pulse
 	fences     map[rfs.TargetID]uint32   // the target knows of all session ends with lower numbers
-	number     uint64                    // of the last event. It begins at term << 32, so that it rises across leaders
 	recovering map[rfs.InodeID]time.Time // files whose size is being recovered, with the time at which recoverTime began
 }
 
-// lease is the lease of a session, with the events that the session has not acknowledged.
+// lease is the lease of a session.
 type lease struct {
 	contact
-	until    time.Time
-	events   []*metapb.Event
-	recalled map[rfs.InodeID]recall // sent and not acknowledged
-	asked    map[uint64]*question   // by number, those that it has not answered
-	kick     chan struct{}          // closed when there is an event, or the session ended
-	last     uint64                 // number of the last event that was sent to it
-	report   uint64                 // number of its last counts that were added up
-	old      bool                   // the session is older than the leadership
-	ranges   bool                   // the session asks before it uses a shared file
-	expired  bool                   // the session's end is under way, and no renewal stops it
-	ended    bool
-}
-
-// A recall is an event that takes a lease back, with the time at which the session was asked first.
-type recall struct {
-	*metapb.Recall
-	since time.Time
+	until   time.Time
+	report  uint64 // number of its last counts that were added up
+	expired bool   // the session's end is under way, and no renewal stops it
 }
 
 // pulse is the last heartbeat of a target.
@@ -80,49 +67,19 @@ type pulse struct {
 	capacity, used int64
 }
 
-// watch wakes the requests that wait for a change of K.
-type watch[K comparable] struct {
-	mu sync.Mutex
-	m  map[K]chan struct{}
-}
-
-// on returns a channel that is closed at the next change of k. The caller takes it before it looks at the state.
-func (w *watch[K]) on(k K) <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.m == nil {
-		w.m = map[K]chan struct{}{}
-	}
-	c := w.m[k]
-	if c == nil {
-		c = make(chan struct{})
-		w.m[k] = c
-	}
-	return c
-}
-
-func (w *watch[K]) wake(k K) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if c := w.m[k]; c != nil {
-		close(c)
-		delete(w.m, k)
-	}
-}
-
 // newLead begins the leadership, in the loop, when the state has the leader's own first entry.
 func (r *Replica) newLead(term uint64) *lead {
 	l := &lead{
-		r: r, term: term, done: make(chan struct{}), number: term << 32,
+		r: r, term: term, done: make(chan struct{}),
 		sessions: map[rfs.SessionID]*lease{}, fences: map[rfs.TargetID]uint32{}, targets: map[rfs.TargetID]*pulse{}, recovering: map[rfs.InodeID]time.Time{},
 	}
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
 	l.ctx, l.stop = context.WithCancel(r.ctx)
 	now := time.Now()
 	for id := range r.st.SessionNames() {
-		l.sessions[id] = newLease(now.Add(r.opts.SessionLease))
-		l.sessions[id].old = true
+		l.sessions[id] = &lease{until: now.Add(r.opts.SessionLease)}
 	}
+	l.grants.core = grant.NewLeader(r.st, term, maps.Keys(l.sessions))
 	for _, t := range r.st.Map().Targets {
 		l.targets[t.ID] = &pulse{seen: now}
 	}
@@ -130,10 +87,6 @@ func (r *Replica) newLead(term uint64) *lead {
 	r.wg.Go(l.clean)
 	r.wg.Go(l.rebuildLost)
 	return l
-}
-
-func newLease(until time.Time) *lease {
-	return &lease{until: until, recalled: map[rfs.InodeID]recall{}, asked: map[uint64]*question{}, kick: make(chan struct{})}
 }
 
 // end ends the leadership, and wakes all requests that wait for it.
@@ -146,13 +99,14 @@ func (l *lead) end() {
 func (l *lead) changed(e *state.Effects) {
 	for _, ino := range e.Opens {
 		l.opens.wake(ino)
-		l.usersChanged(ino)
+		l.grants.step(func(core *grant.Leader) { core.UsersChanged(ino) })
 	}
 	for _, k := range e.Waits {
 		l.waits.wake(k)
 	}
 	if e.Mapped {
 		l.maps.wake(struct{}{})
+		l.fence.wake(struct{}{})
 		l.mapChanged()
 	}
 	if e.Queued {
@@ -166,22 +120,8 @@ func (l *lead) changed(e *state.Effects) {
 func (l *lead) endSession(id rfs.SessionID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	x := l.sessions[id]
-	if x == nil {
-		return
-	}
-	x.ended = true
-	for _, q := range x.asked {
-		close(q.answered)
-	}
-	x.wake()
 	delete(l.sessions, id)
-}
-
-// wake has the session's poll look again. mu is held.
-func (x *lease) wake() {
-	close(x.kick)
-	x.kick = make(chan struct{})
+	l.grants.step(func(core *grant.Leader) { core.Ended(id) })
 }
 
 // renew extends the lease of a session that is in the state. It returns nil if the session's end is already under way.
@@ -190,8 +130,9 @@ func (l *lead) renew(id rfs.SessionID) *lease {
 	defer l.mu.Unlock()
 	x := l.sessions[id]
 	if x == nil {
-		x = newLease(time.Time{})
+		x = &lease{}
 		l.sessions[id] = x
+		l.grants.step(func(core *grant.Leader) { core.Opened(id) })
 	}
 	if x.expired {
 		return nil
@@ -199,138 +140,6 @@ func (l *lead) renew(id rfs.SessionID) *lease {
 	x.until = time.Now().Add(l.r.opts.SessionLease)
 	return x
 }
-
-// recall sends a session the event to lower its cache of a file, or to give a directory back, unless it has sent one
-// since the grant.
-func (l *lead) recall(id rfs.SessionID, e *metapb.Recall, grant uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	x := l.sessions[id]
-	if x == nil {
-		return
-	}
-	ino := rfs.InodeID(e.GetInode())
-	old, again := x.recalled[ino]
-	if again && old.GetAt() >= grant && old.GetMode() <= e.GetMode() {
-		return
-	}
-	if !again {
-		old.since = time.Now()
-	}
-	x.recalled[ino] = recall{e, old.since}
-	l.post(x, &metapb.Event{Kind: &metapb.Event_Recall{Recall: e}})
-}
-
-// post queues an event. mu is held.
-func (l *lead) post(x *lease, e *metapb.Event) {
-	l.number++
-	e.Number = l.number
-	x.events = append(x.events, e)
-	x.wake()
-}
-
-func (l *lead) recallDone(id rfs.SessionID, ino rfs.InodeID, at uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if x := l.sessions[id]; x != nil && x.recalled[ino].GetAt() <= at {
-		delete(x.recalled, ino)
-	}
-}
-
-// A question is a SizeWanted that a session was sent.
-type question struct {
-	number   uint64
-	inode    rfs.InodeID
-	answered chan struct{} // closed when the session has answered, or ended
-}
-
-// ask asks a session for the size of a file, or to give back its range leases of it. If the session has not fetched an earlier such question yet
-// with a number above since, its answer to that is new enough.
-func (l *lead) ask(id rfs.SessionID, ino rfs.InodeID, ranges bool, since uint64) *question {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	x := l.sessions[id]
-	if x == nil {
-		q := &question{number: l.number, inode: ino, answered: make(chan struct{})}
-		close(q.answered)
-		return q
-	}
-	for _, e := range x.events {
-		w, n := e.GetSizeWanted(), e.GetNumber()
-		if q := x.asked[n]; q != nil && q.inode == ino && w.GetRanges() == ranges && n > max(x.last, since) {
-			return q
-		}
-	}
-	l.post(x, &metapb.Event{Kind: &metapb.Event_SizeWanted{SizeWanted: &metapb.SizeWanted{Inode: uint64(ino), Ranges: ranges}}})
-	q := &question{number: l.number, inode: ino, answered: make(chan struct{})}
-	x.asked[q.number] = q
-	return q
-}
-
-// await returns when the question is answered, or false if the time or the leadership ends before.
-func (l *lead) await(ctx context.Context, q *question) bool {
-	select {
-	case <-q.answered:
-		return true
-	case <-ctx.Done():
-		return false
-	case <-l.done:
-		return false
-	}
-}
-
-// answered ends a question.
-func (l *lead) answered(id rfs.SessionID, op *metapb.EventDone) {
-	l.mu.Lock()
-	var q *question
-	if x := l.sessions[id]; x != nil {
-		q = x.asked[op.GetNumber()]
-		delete(x.asked, op.GetNumber())
-	}
-	l.mu.Unlock()
-	if q == nil {
-		return
-	}
-	if op.GetPages() {
-		l.ranges.keepPages(q.inode, id)
-	}
-	close(q.answered)
-}
-
-// poll waits for events that the session has not seen, or for a newer map, until ctx ends or the session is to report.
-func (l *lead) poll(ctx context.Context, x *lease, seen uint64, have rfs.Epoch) (events []*metapb.Event, epoch rfs.Epoch, ended bool) {
-	report := l.reports.on(struct{}{})
-	for {
-		l.mu.Lock()
-		n := 0
-		for n < len(x.events) && x.events[n].GetNumber() <= seen {
-			n++
-		}
-		x.events = x.events[n:]
-		events, ended = x.events[:min(len(x.events), maxEvents)], x.ended
-		if len(events) > 0 {
-			x.last = max(x.last, events[len(events)-1].GetNumber())
-		}
-		kick := x.kick
-		l.mu.Unlock()
-		epoch = l.news.told()
-		if len(events) > 0 || ended || epoch > have {
-			return events, epoch, ended
-		}
-		select {
-		case <-kick:
-		case <-report:
-			return nil, epoch, false
-		case <-ctx.Done():
-			return nil, epoch, false
-		case <-l.done:
-			return nil, epoch, false
-		}
-	}
-}
-
-// maxEvents bounds the events of one answer, which must fit a header.
-const maxEvents = 128
 
 // watchLeases ends sessions and declares targets down whose leases have ended.
 func (l *lead) watchLeases() {

@@ -46,11 +46,9 @@ func (l *lead) mapChanged() {
 func (l *lead) tellMap() {
 	n := &l.news
 	n.epoch.Store(uint32(l.r.st.Map().Epoch))
+	l.grants.polls.wakeAll()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, x := range l.sessions {
-		x.wake()
-	}
 	n.queued, n.next = false, time.Now().Add(newsTime*time.Duration(len(l.sessions)))
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"
 )
@@ -168,22 +167,5 @@ func testResizeWithoutRangeLeases(t *testing.T) {
 	size := int64(5)
 	if _, err := b.Setattr(c.Ctx(), ino, attr.SetAttr{Size: &size, Tag: rfs.Tag{HLC: 1}}); err != nil {
 		t.Errorf("truncated: %v", err)
-	}
-}
-
-// A session that writes one record after the other gets ranges ahead, but not those for which another one waits.
-func TestRangesAheadEndWhereOthersWait(t *testing.T) {
-	f := &fileRanges{waiting: []*heldRange{{from: 50, to: 60, session: 2}}}
-	for _, c := range []struct {
-		session rfs.SessionID
-		ahead   bool
-		to      int64
-	}{{1, true, 50}, {1, false, 100}, {2, true, 100}} {
-		if x := f.free(c.session, &metapb.Range{From: 10, To: 100}, c.ahead); x.GetTo() != c.to {
-			t.Errorf("session %d, ahead %v: free to %d, want %d", c.session, c.ahead, x.GetTo(), c.to)
-		}
-	}
-	if x := f.free(1, &metapb.Range{From: 55, To: 100}, true); x != nil {
-		t.Errorf("free within the range for which another session waits: %v", x)
 	}
 }

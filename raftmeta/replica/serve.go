@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -16,9 +17,6 @@ import (
 	"rfs/transport"
 	"rfs/transport/wire"
 )
-
-// pendingAfter is how long a request waits here before its answer is "pending". The client then sends it again.
-const pendingAfter = time.Second
 
 // ServeRPC implements transport.Handler.
 func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
@@ -132,7 +130,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	}
 	rep := r.withNames(ctx, l, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
 		if ino := resized(cmd); ino != 0 && r.st.Map().Has(placement.Version2) {
-			return r.resize(ctx, l, ino, cmd, execute)
+			return l.resize(ctx, ino, cmd, execute)
 		}
 		return execute()
 	})
@@ -147,11 +145,11 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	case *metapb.Command_RegisterTarget:
 		l.heard(attr.UUIDFrom(op.RegisterTarget.GetId()), op.RegisterTarget.GetCapacity(), op.RegisterTarget.GetUsed())
 	case *metapb.Command_RecallDone:
-		l.recallDone(rfs.SessionID(cmd.GetSession()), rfs.InodeID(op.RecallDone.GetInode()), op.RecallDone.GetAt())
+		l.grants.applied(rfs.SessionID(cmd.GetSession()), op.RecallDone)
 	case *metapb.Command_Batch:
 		for _, c := range op.Batch.GetCommands() {
 			if done := c.GetRecallDone(); done != nil && done.GetHome() == nil {
-				l.recallDone(rfs.SessionID(cmd.GetSession()), rfs.InodeID(done.GetInode()), done.GetAt())
+				l.grants.applied(rfs.SessionID(cmd.GetSession()), done)
 			}
 		}
 	case *metapb.Command_Open, *metapb.Command_Create:
@@ -175,15 +173,13 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 // and returns the newer attributes.
 func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	ino := rfs.InodeID(rep.GetAttr().GetInode())
-	waited, settled := r.awaitCaches(ctx, l, ino)
-	if settled && r.st.Map().Has(placement.Version2) && len(r.st.Users(ino)) > 1 && !l.knowRanges(id) {
-		settled = !r.useRange(ctx, l, id, &metapb.UseRange{Inode: uint64(ino), Range: &metapb.Range{}, Through: true}).GetPending()
+	waited, settled := l.recallCaches(ctx, ino)
+	if settled && r.st.Map().Has(placement.Version2) && len(r.st.Users(ino)) > 1 && !l.grants.asks(id) {
+		settled = !l.useRange(ctx, id, &metapb.UseRange{Inode: uint64(ino), Range: &metapb.Range{}, Through: true}).GetPending()
 	}
 	switch {
-	case !settled && l.ended():
-		return r.notLeader()
 	case !settled:
-		return &metapb.Response{Pending: true}
+		return l.pending()
 	case !waited:
 		return rep
 	}
@@ -196,57 +192,17 @@ func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *me
 	return rep
 }
 
-func (l *lead) ended() bool {
-	select {
-	case <-l.done:
-		return true
-	default:
-		return false
-	}
-}
-
-// awaitCaches recalls the caches of a file that are too high. It waits until the sessions have answered or ended, and
-// until the file's size is known.
-func (r *Replica) awaitCaches(ctx context.Context, l *lead, ino rfs.InodeID) (waited, settled bool) {
-	pending := time.NewTimer(pendingAfter)
-	defer pending.Stop()
-	for {
-		change := l.opens.on(ino)
-		excess, at, recovering := r.st.PendingRecalls(ino)
-		if len(excess) == 0 && !(recovering && l.mayRecover(ino)) {
-			return waited, true
-		}
-		waited = true
-		for _, g := range excess {
-			l.recall(g.Session, &metapb.Recall{Inode: uint64(ino), Mode: uint32(g.Mode), At: at}, g.Index)
-		}
-		select {
-		case <-change:
-		case <-pending.C:
-			return true, false
-		case <-ctx.Done():
-			return true, false
-		case <-l.done:
-			return true, false
-		}
-	}
-}
-
 func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *metapb.Response {
 	id := rfs.SessionID(q.GetSession())
 	if op, ok := q.GetOp().(*metapb.Query_EventDone); ok {
-		l.answered(id, op.EventDone)
+		l.grants.step(func(core *grant.Leader) { core.Answer(id, op.EventDone.GetNumber(), op.EventDone.GetPages()) })
 		return &metapb.Response{}
 	}
-	if op, ok := q.GetOp().(*metapb.Query_Getattr); ok && op.Getattr.GetFresh() {
-		if st := r.confirmRead(ctx); st != wire.StatusOK {
-			return r.readFailed(st)
-		}
-		if !r.freshen(ctx, l, rfs.InodeID(op.Getattr.GetInode()), id) {
-			return &metapb.Response{Pending: true}
-		}
-	} else if st := r.confirmRead(ctx); st != wire.StatusOK {
+	if st := r.confirmRead(ctx); st != wire.StatusOK {
 		return r.readFailed(st)
+	}
+	if op := q.GetGetattr(); op.GetFresh() && !l.recallSize(ctx, id, rfs.InodeID(op.GetInode())) {
+		return &metapb.Response{Pending: true}
 	}
 	switch op := q.GetOp().(type) {
 	case *metapb.Query_GetMap:
@@ -263,7 +219,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	case *metapb.Query_TopJobs:
 		return l.topJobs(ctx, op.TopJobs)
 	case *metapb.Query_UseRange:
-		return r.useRange(ctx, l, id, op.UseRange)
+		return l.useRange(ctx, id, op.UseRange)
 	}
 	return r.withNames(ctx, l, id, func() *metapb.Response { return r.read(id, q) })
 }
@@ -286,30 +242,6 @@ func (r *Replica) readFailed(st wire.Status) *metapb.Response {
 	return metapb.Refused(st)
 }
 
-// freshen asks the other sessions that write the file for its size. It reports false if some have not answered yet.
-func (r *Replica) freshen(ctx context.Context, l *lead, ino rfs.InodeID, id rfs.SessionID) bool {
-	writers, recovering := r.st.Writers(id, ino)
-	if len(writers) == 0 && !recovering || id != 0 && !r.st.HasSession(id) { // a session that has ended is refused without a wait
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, r.opts.SessionLease)
-	defer cancel()
-	questions := make([]*question, len(writers))
-	for i, s := range writers {
-		questions[i] = l.ask(s, ino, false, 0)
-	}
-	for _, q := range questions {
-		if !l.await(ctx, q) {
-			return false
-		}
-	}
-	if _, recovering = r.st.Writers(id, ino); recovering { // also if a writer has died instead of answering
-		_, settled := r.awaitCaches(ctx, l, ino)
-		return settled
-	}
-	return true
-}
-
 // hasMap reports whether m asks for a map of some epoch or later, which this replica has. It need not lead to answer that.
 // Clients of the first release ask only the leader, and would take a replica that answers for it.
 func (r *Replica) hasMap(m *metapb.Request) bool {
@@ -322,23 +254,15 @@ func (r *Replica) hasMap(m *metapb.Request) bool {
 }
 
 func (r *Replica) serveMap(ctx context.Context, l *lead, op *metapb.GetMap) *metapb.Response {
-	pending := time.NewTimer(pendingAfter)
-	defer pending.Stop()
-	for {
-		change := l.maps.on(struct{}{})
-		if uint32(r.st.Map().Epoch) >= op.GetMin() {
-			return r.st.MapChunkOf(op)
+	if !l.await(ctx, func() <-chan struct{} {
+		if change := l.maps.on(struct{}{}); uint32(r.st.Map().Epoch) < op.GetMin() {
+			return change
 		}
-		select {
-		case <-change:
-		case <-pending.C:
-			return &metapb.Response{Pending: true}
-		case <-ctx.Done():
-			return metapb.Refused(wire.StatusCancelled)
-		case <-l.done:
-			return r.notLeader()
-		}
+		return nil
+	}) {
+		return l.pendingOrCancelled(ctx)
 	}
+	return r.st.MapChunkOf(op)
 }
 
 // reported handles a client's report that a target does not answer. The leader declares the target down if its
@@ -363,24 +287,18 @@ func (r *Replica) serveWait(ctx context.Context, l *lead, op *metapb.LockWait) *
 	if st := r.confirmRead(ctx); st != wire.StatusOK {
 		return r.readFailed(st)
 	}
-	pending := time.NewTimer(pendingAfter)
-	defer pending.Stop()
 	k := state.RequestID{Nonce: op.GetNonce(), Seq: op.GetWaitSeq()}
-	for {
+	var rep *metapb.Response
+	if !l.await(ctx, func() <-chan struct{} {
 		change := l.waits.on(k)
-		if rep := r.st.LockStatus(k, rfs.SessionID(op.GetSession())); rep != nil {
-			return rep
+		if rep = r.st.LockStatus(k, rfs.SessionID(op.GetSession())); rep == nil {
+			return change
 		}
-		select {
-		case <-change:
-		case <-pending.C:
-			return &metapb.Response{Pending: true}
-		case <-ctx.Done():
-			return metapb.Refused(wire.StatusCancelled)
-		case <-l.done:
-			return r.notLeader()
-		}
+		return nil
+	}) {
+		return l.pendingOrCancelled(ctx)
 	}
+	return rep
 }
 
 func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metapb.Response {
@@ -416,11 +334,11 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metap
 	l.heardCounts(x, m, last)
 	wait, cancel := context.WithTimeout(ctx, min(max(time.Duration(m.GetWait()), 0), r.opts.SessionLease/3))
 	defer cancel()
-	events, epoch, ended := l.poll(wait, x, m.GetSeen(), rfs.Epoch(m.GetMapEpoch()))
+	events, epoch, alive := l.poll(wait, m)
 	switch {
 	case l.ended():
 		return r.notLeader()
-	case ended:
+	case !alive:
 		return r.evictions.refuse(m.GetSession())
 	}
 	return &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease), OwnersLimited: r.st.OwnersLimited()}

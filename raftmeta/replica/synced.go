@@ -9,7 +9,6 @@ import (
 
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
-	"rfs/transport/wire"
 )
 
 // A target that was away, or that takes positions over, reports its slots in sync as it is done with them, and each report
@@ -46,18 +45,15 @@ func (l *lead) slotSynced(ctx context.Context, op *metapb.SlotSynced) *metapb.Re
 	if first {
 		l.proposeSynced(l.r.st.Map(), g)
 	}
-	pending := time.NewTimer(pendingAfter)
-	defer pending.Stop()
-	select {
-	case <-g.done:
-		return proto.CloneOf(g.answer)
-	case <-pending.C:
-		return &metapb.Response{Pending: true}
-	case <-ctx.Done():
-		return metapb.Refused(wire.StatusCancelled)
-	case <-l.done:
-		return l.r.notLeader()
+	if !l.await(ctx, func() <-chan struct{} {
+		if isClosed(g.done) {
+			return nil
+		}
+		return g.done
+	}) {
+		return l.pendingOrCancelled(ctx)
 	}
+	return proto.CloneOf(g.answer)
 }
 
 // gather adds a report to the next command. The caller with the first report proposes the command.

@@ -1,0 +1,88 @@
+package grant
+
+import (
+	"math"
+
+	"rfs"
+)
+
+// A Grant allows one session to work on a part of an object without asking the metadata service.
+type Grant struct {
+	Holder rfs.SessionID
+	Object rfs.InodeID
+	Scope
+	Mode Mode
+	// Number orders the grant against recalls: a recall with a lower number is older, and leaves the grant alone.
+	Number uint64
+}
+
+// A Scope is the part of an object that a grant covers.
+type Scope struct {
+	Kind Kind
+	Span // of a Range
+}
+
+// A Span is the bytes of a file from one offset up to, but not including, another.
+type Span struct{ From, To int64 }
+
+// Whole is all bytes that a file can have.
+var Whole = Span{To: math.MaxInt64}
+
+// Kind says what a grant covers.
+type Kind uint8
+
+const (
+	File  Kind = iota // the bytes of a file, which the holder caches
+	Range             // some bytes of a file that several sessions use
+	Size              // the size and mtime of a file, which a writer reports late
+	Names             // the names of a directory or link group, and the attributes of its files
+	Locks             // the locks of a file, for which the holder answers itself
+)
+
+// Mode is what a session may do within a scope. Its values are those of attr.CacheMode.
+type Mode uint8
+
+const (
+	None  Mode = iota
+	Read       // the session answers from its memory
+	Write      // the session also makes changes in its memory, and reports them later
+)
+
+// kinds is the table of conflicts.
+var kinds = [...]struct {
+	// endedBy has, for each mode of a grant, the weakest use by another session that conflicts with it. None: no use does.
+	endedBy [Write + 1]Mode
+	// replicated says that the grants are a part of Raft's state. Their numbers are Raft indexes, and a command answers their recalls.
+	// Only the leader knows the other kinds. Their numbers come from its counter, and a query answers their recalls.
+	replicated bool
+}{
+	File:  {endedBy: [...]Mode{Read: Write, Write: Read}, replicated: true},
+	Range: {endedBy: [...]Mode{Write: Read}},
+	Size:  {endedBy: [...]Mode{Write: Read}},
+	Names: {endedBy: [...]Mode{Read: Write, Write: Read}, replicated: true},
+	Locks: {endedBy: [...]Mode{Write: Read}, replicated: true},
+}
+
+// Conflicts reports whether a grant of this kind and mode must be recalled before another session uses its scope.
+func (k Kind) Conflicts(held, use Mode) bool {
+	weakest := kinds[k].endedBy[held]
+	return weakest != None && use >= weakest
+}
+
+// Replicated reports whether the grants of this kind outlast a change of leader.
+func (k Kind) Replicated() bool { return kinds[k].replicated }
+
+// A Recall asks a session to report what only it knows of an object, and to lower its grant.
+type Recall struct {
+	Holder rfs.SessionID
+	Object rfs.InodeID
+	Kind   Kind
+	Keep   Mode   // the mode that the holder may keep
+	At     uint64 // for a replicated kind, the Raft index at which the leader saw the conflict: later grants stand
+	Number uint64 // from the leader's counter, which rises across leaders
+}
+
+// includes reports whether the answer to r also answers next, a recall of the same object. Locks go back together with a file's lease.
+func (r *Recall) includes(next *Recall) bool {
+	return next.Kind == Locks || r.Kind != Locks && r.Keep <= next.Keep
+}

@@ -1,0 +1,182 @@
+package grant
+
+import (
+	"iter"
+	"time"
+
+	"rfs"
+)
+
+// State is the part of the replicated state that a Leader reads.
+type State interface {
+	// Users returns the sessions that have a file open and have not given it up.
+	Users(rfs.InodeID) []rfs.SessionID
+	HasSession(rfs.SessionID) bool
+}
+
+// A Leader is what the metadata leader knows of grants: the recalls that are under way, and the range leases.
+//
+// It has no clock, lock, network or goroutine. One step is Tick, one event (any other method), and Ready.
+type Leader struct {
+	state    State
+	now      time.Time
+	number   uint64 // of the last recall or range lease
+	sessions map[rfs.SessionID]*session
+	files    map[rfs.InodeID]*file
+	ready    Ready
+}
+
+// Ready says which requests a step has woken.
+type Ready struct {
+	Polls    []rfs.SessionID // have a new recall, or have ended
+	Answered []uint64        // the numbers of recalls of kinds that are not replicated
+}
+
+// session has the recalls of one session.
+type session struct {
+	queue    []Recall                   // the session has not acknowledged that it has them
+	sent     uint64                     // the highest number that it was sent
+	recalled map[rfs.InodeID]unanswered // recalls of replicated kinds, the last one for each object
+	asked    map[uint64]rfs.InodeID     // the objects of the other unanswered recalls, by their numbers
+
+	old    bool // it is older than the leadership
+	polled bool
+	asks   bool // it asks before it uses a shared file. Programs with a metadata client of their own may not
+}
+
+// unanswered is a recall, with the time at which its object was first recalled from the session.
+type unanswered struct {
+	Recall
+	since time.Time
+}
+
+// NewLeader begins a leadership. Old are the sessions that exist already.
+func NewLeader(state State, term uint64, old iter.Seq[rfs.SessionID]) *Leader {
+	l := &Leader{state: state, number: term << 32, sessions: map[rfs.SessionID]*session{}, files: map[rfs.InodeID]*file{}}
+	for id := range old {
+		l.Opened(id)
+		l.sessions[id].old = true
+	}
+	return l
+}
+
+// Tick begins a step, and sets its time.
+func (l *Leader) Tick(now time.Time) {
+	l.now, l.ready = now, Ready{l.ready.Polls[:0], l.ready.Answered[:0]}
+}
+
+// Ready ends a step. The result is valid until the next Tick.
+func (l *Leader) Ready() Ready { return l.ready }
+
+// Opened notes a new session.
+func (l *Leader) Opened(id rfs.SessionID) {
+	l.sessions[id] = &session{recalled: map[rfs.InodeID]unanswered{}, asked: map[uint64]rfs.InodeID{}}
+}
+
+// Ended notes the end of a session, which answers all its recalls.
+func (l *Leader) Ended(id rfs.SessionID) {
+	if s := l.sessions[id]; s != nil {
+		for number := range s.asked {
+			l.ready.Answered = append(l.ready.Answered, number)
+		}
+		l.ready.Polls = append(l.ready.Polls, id)
+		delete(l.sessions, id)
+	}
+}
+
+// Recall has the holder lower a grant to the mode keep. At is the applied index, if the kind is replicated. The result is the recall
+// to wait for. That is an earlier one if its answer will do, so that requests may call Recall as often as they like.
+func (l *Leader) Recall(g Grant, keep Mode, at uint64) Recall {
+	r := Recall{Holder: g.Holder, Object: g.Object, Kind: g.Kind, Keep: keep, At: at, Number: l.number}
+	s := l.sessions[g.Holder]
+	if s == nil {
+		return r
+	}
+	if earlier, ok := s.underWay(&r, g.Number); ok {
+		return earlier
+	}
+	l.number++
+	r.Number = l.number
+	s.queue = append(s.queue, r)
+	l.ready.Polls = append(l.ready.Polls, r.Holder)
+	if !r.Kind.Replicated() {
+		s.asked[r.Number] = r.Object
+	} else if first, again := s.recalled[r.Object]; again {
+		s.recalled[r.Object] = unanswered{r, first.since}
+	} else {
+		s.recalled[r.Object] = unanswered{r, l.now}
+	}
+	return r
+}
+
+// underWay returns a recall that is newer than the grant with a number, and whose answer will do for r. An answer to a recall that is
+// not replicated tells of the moment at which the session got the recall, so the session must not have been sent it yet.
+func (s *session) underWay(r *Recall, number uint64) (Recall, bool) {
+	if r.Kind.Replicated() {
+		w, ok := s.recalled[r.Object]
+		return w.Recall, ok && w.At >= number && w.includes(r)
+	}
+	for _, q := range s.queue {
+		if _, open := s.asked[q.Number]; open && q.Object == r.Object && q.Kind == r.Kind && q.Number > max(s.sent, number) {
+			return q, true
+		}
+	}
+	return Recall{}, false
+}
+
+// Poll returns the first recalls after the number that a session has seen, at most limit. It returns false if the session has ended.
+// Asks says that the session asks before it uses a shared file.
+func (l *Leader) Poll(id rfs.SessionID, seen uint64, asks bool, limit int) ([]Recall, bool) {
+	s := l.sessions[id]
+	if s == nil {
+		return nil, false
+	}
+	s.polled, s.asks = true, asks
+	for len(s.queue) > 0 && s.queue[0].Number <= seen {
+		s.queue = s.queue[1:]
+	}
+	out := s.queue[:min(len(s.queue), limit)]
+	if len(out) > 0 {
+		s.sent = max(s.sent, out[len(out)-1].Number)
+	}
+	return out, true
+}
+
+// Applied notes that the state has a session's answer to the recall of a replicated grant.
+func (l *Leader) Applied(id rfs.SessionID, object rfs.InodeID, at uint64) {
+	if s := l.sessions[id]; s != nil && s.recalled[object].At <= at {
+		delete(s.recalled, object)
+	}
+}
+
+// Answer notes a session's answer to the recall of a kind that is not replicated. Pages says that its kernel keeps pages of the file.
+func (l *Leader) Answer(id rfs.SessionID, number uint64, pages bool) {
+	if !l.Awaits(id, number) {
+		return
+	}
+	s := l.sessions[id]
+	if pages {
+		l.file(s.asked[number]).keepPages(id)
+	}
+	delete(s.asked, number)
+	l.ready.Answered = append(l.ready.Answered, number)
+}
+
+// Awaits reports whether the recall of a kind that is not replicated is still unanswered.
+func (l *Leader) Awaits(id rfs.SessionID, number uint64) (open bool) {
+	if s := l.sessions[id]; s != nil {
+		_, open = s.asked[number]
+	}
+	return open
+}
+
+// Unanswered yields the unanswered recalls of replicated grants, each with the time for which the leader has waited.
+func (l *Leader) Unanswered(yield func(Recall, time.Duration) bool) {
+	for _, s := range l.sessions {
+		for _, w := range s.recalled {
+			if !yield(w.Recall, l.now.Sub(w.since)) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,295 @@
+package grant
+
+import (
+	"maps"
+	"slices"
+	"sort"
+	"time"
+
+	"rfs"
+)
+
+// Range leases. A session may hold ranges of a file that other sessions use, too, and keep what it writes there in memory. It asks the
+// leader before it reads or writes bytes of which it has no lease. The leader first recalls the leases that are in the way.
+//
+// Only the leader knows the leases. A new leader therefore recalls them from all sessions of a file, when the file is first used.
+//
+// All sessions write through for some time after the size was changed other than by a write, and after so many recalls that leases are worth nothing.
+
+const (
+	// resizeTime is how long nobody gets a lease after a change of the size: more changes may follow.
+	resizeTime = 50 * time.Millisecond
+	// contendedTime is how long nobody gets one after more than maxRecalls recalls in that time.
+	contendedTime = time.Second
+	maxRecalls    = 8
+)
+
+// file has the range leases of a file.
+type file struct {
+	cleared bool                   // no session has a lease of an earlier leader
+	held    []Grant                // in order, disjoint
+	waiting []*Use                 // wait for recalls: others do not get their ranges ahead
+	pages   map[rfs.SessionID]bool // sessions whose kernels keep pages of the file, which only writes to targets make old
+	resizes int                    // changes of the size under way
+	voids   uint64                 // counts the calls of writeThrough
+	through time.Time              // until then nobody gets a lease
+	recalls int                    // counted from since
+	since   time.Time
+}
+
+// A Use is a session's request to read or write a range of a shared file. It passes through
+//
+//	Begin -> Ask -> (recalls are answered -> Returned -> Ask)... -> End
+//
+// The caller reads the file's attributes before each Ask.
+type Use struct {
+	Grant             // Write asks for a lease. Number is the highest one of the leases that the session has given back
+	More     []Span   // further leases that it would like, as far as nobody is in the way
+	Through  bool     // nobody shall have a lease for some time
+	Pages    bool     // nobody shall have one while this session uses the file: its kernel keeps pages
+	Recalls  []Recall // set by Ask: the caller waits for their answers
+	Clearing bool     // set by Ask: the recalls are for leases of an earlier leader
+
+	voids   uint64 // file.voids before the caller read the attributes
+	waitsIn *file
+}
+
+// A Lease is the answer to a Use.
+type Lease struct {
+	Number  uint64
+	Held    []Span
+	Through time.Duration // for so long the session need not ask again: nobody has a lease, or gets one
+}
+
+func (l *Leader) file(ino rfs.InodeID) *file {
+	f := l.files[ino]
+	if f == nil {
+		f = &file{}
+		l.files[ino] = f
+	}
+	return f
+}
+
+// Begin notes what a session says about its use of the file.
+func (l *Leader) Begin(u *Use) {
+	f := l.file(u.Object)
+	f.drop(u.Holder, u.Number)
+	if u.Pages {
+		f.keepPages(u.Holder)
+	}
+	if u.Through {
+		f.writeThrough(l.now, resizeTime)
+	}
+	u.voids = f.voids
+}
+
+// Ask lets a use go on, and returns the leases for a write. If other sessions may have leases in the way, it recalls these and returns false.
+// The file has that size; truncating says that a truncation of it is not finished.
+func (l *Leader) Ask(u *Use, size int64, truncating bool) (Lease, bool) {
+	f := l.file(u.Object)
+	need := u.Span
+	if u.Pages || l.now.Before(f.through) {
+		need = Whole
+	} else if need.To > size && u.Mode == Read { // others may have made the file longer
+		need = Span{min(need.From, size), Whole.To}
+	}
+	others := l.inTheWay(f, u.Holder, u.Object, need, u.Mode)
+	if len(others) == 0 && f.cleared {
+		if u.Mode != Write {
+			return Lease{}, true
+		}
+		return l.lease(f, u, truncating), true
+	}
+	if f.cleared {
+		f.countRecall(l.now)
+	}
+	if u.waitsIn == nil {
+		u.waitsIn, f.waiting = f, append(f.waiting, u)
+	}
+	u.Recalls, u.Clearing = nil, !f.cleared
+	for _, id := range slices.Sorted(maps.Keys(others)) {
+		u.Recalls = append(u.Recalls, l.Recall(Grant{Holder: id, Object: u.Object, Scope: Scope{Kind: Range}, Number: others[id]}, None, 0))
+	}
+	return Lease{}, false
+}
+
+// Returned drops the leases that Ask has recalled. All of u.Recalls are answered and, if a holder has died, the file's size is recovered.
+func (l *Leader) Returned(u *Use) {
+	f := l.file(u.Object)
+	for _, r := range u.Recalls {
+		f.drop(r.Holder, r.Number)
+	}
+	f.cleared, u.voids = f.cleared || u.Clearing, f.voids
+}
+
+// End ends a use, whether it went on or not.
+func (l *Leader) End(u *Use) {
+	if f := u.waitsIn; f != nil {
+		f.waiting = slices.DeleteFunc(f.waiting, func(w *Use) bool { return w == u })
+	}
+}
+
+// inTheWay returns the sessions whose leases conflict with a use by id, each with the highest number of these. Until the file is cleared,
+// those are all sessions that may have leases of an earlier leader, and id may be one of them.
+func (l *Leader) inTheWay(f *file, id rfs.SessionID, ino rfs.InodeID, x Span, use Mode) map[rfs.SessionID]uint64 {
+	out := map[rfs.SessionID]uint64{}
+	if !f.cleared {
+		for _, user := range l.state.Users(ino) {
+			if s := l.sessions[user]; s != nil && s.old && (s.asks || !s.polled) {
+				out[user] = 0
+			}
+		}
+		return out
+	}
+	for _, g := range f.within(x) {
+		if g.Holder != id && Range.Conflicts(g.Mode, use) {
+			out[g.Holder] = max(out[g.Holder], g.Number)
+		}
+	}
+	return out
+}
+
+// lease grants the ranges that a use asks for, unless all sessions have to write through.
+func (l *Leader) lease(f *file, u *Use, truncating bool) Lease {
+	if f.resizes > 0 || f.voids != u.voids || truncating || len(f.pages) > 0 || !l.Asks(l.state.Users(u.Object)...) {
+		f.writeThrough(l.now, resizeTime)
+	}
+	switch left := f.through.Sub(l.now); {
+	case left > 0 && len(f.held) > 0: // the session may have some itself
+		return Lease{}
+	case left > 0:
+		return Lease{Through: left}
+	}
+	l.number++
+	out, g := Lease{Number: l.number}, u.Grant
+	g.Number = l.number
+	for i, x := range append([]Span{u.Span}, u.More...) {
+		if g.Span = f.free(u.Holder, x, i > 0); g.From < g.To {
+			f.add(g)
+			out.Held = append(out.Held, g.Span)
+		}
+	}
+	return out
+}
+
+// Asks reports whether all of the sessions ask before they use a shared file.
+func (l *Leader) Asks(ids ...rfs.SessionID) bool {
+	return !slices.ContainsFunc(ids, func(id rfs.SessionID) bool { return l.sessions[id] == nil || !l.sessions[id].asks })
+}
+
+// BeginResize precedes a command that changes the size of a file, and EndResize follows it. If other sessions may have leases, BeginResize
+// returns their number, and the command must not run. A command that was applied before may always get its answer again.
+func (l *Leader) BeginResize(id rfs.SessionID, ino rfs.InodeID, applied bool) (holders int) {
+	f := l.file(ino)
+	others := l.inTheWay(f, id, ino, Whole, Write)
+	if delete(others, id); len(others) > 0 && !applied {
+		return len(others)
+	}
+	f.resizes++
+	f.writeThrough(l.now, resizeTime)
+	return 0
+}
+
+// EndResize follows the command of BeginResize.
+func (l *Leader) EndResize(ino rfs.InodeID) {
+	f := l.file(ino)
+	f.resizes--
+	f.writeThrough(l.now, resizeTime)
+	l.UsersChanged(ino)
+}
+
+// UsersChanged forgets the leases of sessions that do not use a file any more. A holder that has ended may have died. The next use of
+// the file then begins as under a new leader, and waits until the size is recovered.
+func (l *Leader) UsersChanged(ino rfs.InodeID) {
+	f := l.files[ino]
+	if f == nil {
+		return
+	}
+	users := l.state.Users(ino)
+	if len(users) == 0 && f.resizes == 0 {
+		delete(l.files, ino)
+		return
+	}
+	gone := func(id rfs.SessionID) bool { return !slices.Contains(users, id) }
+	f.held = slices.DeleteFunc(f.held, func(g Grant) bool {
+		if !gone(g.Holder) {
+			return false
+		}
+		f.cleared = f.cleared && l.state.HasSession(g.Holder)
+		return true
+	})
+	maps.DeleteFunc(f.pages, func(id rfs.SessionID, _ bool) bool { return gone(id) })
+}
+
+func (f *file) keepPages(id rfs.SessionID) {
+	if f.pages == nil {
+		f.pages = map[rfs.SessionID]bool{}
+	}
+	f.pages[id] = true
+}
+
+// writeThrough has all sessions write through for some time. Uses that are under way get no leases.
+func (f *file) writeThrough(now time.Time, long time.Duration) {
+	f.voids++
+	if until := now.Add(long); until.After(f.through) {
+		f.through = until
+	}
+}
+
+// countRecall has all sessions write through after many recalls.
+func (f *file) countRecall(now time.Time) {
+	if now.Sub(f.since) > contendedTime {
+		f.since, f.recalls = now, 0
+	}
+	if f.recalls++; f.recalls > maxRecalls {
+		f.writeThrough(now, contendedTime)
+	}
+}
+
+// find returns the index of the first lease that ends after at.
+func (f *file) find(at int64) int {
+	return sort.Search(len(f.held), func(i int) bool { return f.held[i].To > at })
+}
+
+// within returns the leases that overlap a span.
+func (f *file) within(x Span) []Grant {
+	rest := f.held[f.find(x.From):]
+	return rest[:sort.Search(len(rest), func(i int) bool { return rest[i].From >= x.To })]
+}
+
+// free returns the part of a span up to the first lease of another session, which may be empty. A span ahead of what the session
+// writes also ends where another session waits.
+func (f *file) free(id rfs.SessionID, x Span, ahead bool) Span {
+	for _, g := range f.within(x) {
+		if g.Holder != id {
+			x.To = g.From
+			break
+		}
+	}
+	for _, w := range f.waiting {
+		if ahead && w.Holder != id && w.To > x.From {
+			x.To = min(x.To, w.From)
+		}
+	}
+	return x
+}
+
+// add puts a lease in its place, and merges it with those of the same session that it touches.
+func (f *file) add(g Grant) {
+	i := f.find(g.From)
+	if i > 0 && f.held[i-1].To == g.From && f.held[i-1].Holder == g.Holder {
+		i--
+	}
+	j := i
+	for ; j < len(f.held) && f.held[j].From <= g.To && f.held[j].Holder == g.Holder; j++ {
+		g.From, g.To = min(g.From, f.held[j].From), max(g.To, f.held[j].To)
+	}
+	f.held = slices.Replace(f.held, i, j, g)
+}
+
+// drop removes the leases of a session with numbers up to the one given.
+func (f *file) drop(id rfs.SessionID, number uint64) {
+	if number > 0 {
+		f.held = slices.DeleteFunc(f.held, func(g Grant) bool { return g.Holder == id && g.Number <= number })
+	}
+}

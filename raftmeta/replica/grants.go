@@ -1,0 +1,200 @@
+package replica
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/internal/pause"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+)
+
+// grants drives the core of package grant: it adds the lock and the clock, and wakes the requests that wait.
+type grants struct {
+	mu      sync.Mutex // taken after lead.mu, and before the state's
+	core    *grant.Leader
+	polls   watch[rfs.SessionID]
+	answers watch[uint64] // by the number of the recall
+}
+
+// step hands one event to the core.
+func (g *grants) step(event func(*grant.Leader)) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.core.Tick(time.Now())
+	event(g.core)
+	ready := g.core.Ready()
+	for _, id := range ready.Polls {
+		g.polls.wake(id)
+	}
+	for _, number := range ready.Answered {
+		g.answers.wake(number)
+	}
+}
+
+// asks reports whether a session asks before it uses a shared file.
+func (g *grants) asks(id rfs.SessionID) (yes bool) {
+	g.step(func(core *grant.Leader) { yes = core.Asks(id) })
+	return yes
+}
+
+// applied notes that the state has the answer to a recall.
+func (g *grants) applied(id rfs.SessionID, done *metapb.RecallDone) {
+	g.step(func(core *grant.Leader) { core.Applied(id, rfs.InodeID(done.GetInode()), done.GetAt()) })
+}
+
+// recall recalls grants of the state, which has applied the index at.
+func (g *grants) recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64) {
+	for _, h := range held {
+		x := grant.Grant{Holder: h.Session, Object: ino, Scope: grant.Scope{Kind: kind}, Number: h.Index}
+		if h.Locks {
+			x.Kind = grant.Locks
+		}
+		g.step(func(core *grant.Leader) { core.Recall(x, grant.Mode(h.Mode), at) })
+	}
+}
+
+// eventOf returns a recall as it travels.
+func eventOf(r grant.Recall) *metapb.Event {
+	if !r.Kind.Replicated() {
+		wanted := &metapb.SizeWanted{Inode: uint64(r.Object), Ranges: r.Kind == grant.Range}
+		return &metapb.Event{Number: r.Number, Kind: &metapb.Event_SizeWanted{SizeWanted: wanted}}
+	}
+	e := &metapb.Recall{Inode: uint64(r.Object), Mode: uint32(r.Keep), At: r.At, Names: r.Kind == grant.Names, Locks: r.Kind == grant.Locks}
+	if e.Locks {
+		e.Mode = uint32(attr.CacheNames) // the highest mode: the session keeps its cache of the file
+	}
+	return &metapb.Event{Number: r.Number, Kind: &metapb.Event_Recall{Recall: e}}
+}
+
+// maxEvents bounds the events of one answer, which must fit a header.
+const maxEvents = 128
+
+// poll waits for recalls that the session has not seen, or for a newer map, until ctx ends or the session is to report.
+func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest) (events []*metapb.Event, epoch rfs.Epoch, alive bool) {
+	id, report := rfs.SessionID(m.GetSession()), l.reports.on(struct{}{})
+	for {
+		var news <-chan struct{}
+		l.grants.step(func(core *grant.Leader) {
+			var recalls []grant.Recall
+			if recalls, alive = core.Poll(id, m.GetSeen(), m.GetRanges(), maxEvents); alive {
+				news = l.grants.polls.on(id)
+			}
+			for _, r := range recalls {
+				events = append(events, eventOf(r))
+			}
+		})
+		if epoch = l.news.told(); len(events) > 0 || !alive || epoch > rfs.Epoch(m.GetMapEpoch()) {
+			return events, epoch, alive
+		}
+		select {
+		case <-news:
+			continue
+		case <-report:
+		case <-ctx.Done():
+		case <-l.done:
+		}
+		return nil, epoch, true
+	}
+}
+
+// withNames calls f again until its answer needs no directory that is delegated to another session, and no locks for which
+// another one answers.
+func (r *Replica) withNames(ctx context.Context, l *lead, id rfs.SessionID, f func() *metapb.Response) *metapb.Response {
+	for {
+		rep := f()
+		if rep.GetDelegated() == 0 {
+			return rep
+		}
+		if !l.recallNames(ctx, id, rfs.InodeID(rep.GetDelegated())) {
+			return l.pending()
+		}
+	}
+}
+
+const (
+	manyHolders = 100
+	// answerTime is less than the leader needs for the answer to a recall.
+	answerTime = 10 * time.Microsecond
+)
+
+// recallNames recalls the delegations of a directory, or the locks of a file, from all sessions but id. It reports whether
+// the sessions have given them back.
+func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
+	return l.await(ctx, func() <-chan struct{} {
+		change := l.opens.on(ino)
+		held, at := l.r.st.Delegations(id, ino)
+		if len(held) == 0 {
+			return nil
+		}
+		l.grants.recall(grant.Names, ino, held, at)
+		if len(held) > manyHolders { // each answer is a change, and each pass is over all that are left
+			pause.For(ctx, time.Duration(len(held))*answerTime)
+		}
+		return change
+	})
+}
+
+// recallCaches recalls the leases of a file that its openers do not allow. It waits until their holders have answered or ended, and
+// until the file's size is known.
+func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) (waited, settled bool) {
+	settled = l.await(ctx, func() <-chan struct{} {
+		change := l.opens.on(ino)
+		held, at, recovering := l.r.st.PendingRecalls(ino)
+		if len(held) == 0 && !(recovering && l.mayRecover(ino)) {
+			return nil
+		}
+		waited = true
+		l.grants.recall(grant.File, ino, held, at)
+		return change
+	})
+	return waited, settled
+}
+
+// awaitSize waits until the size of a file whose writer has died is recovered. It reports false if that takes long.
+func (l *lead) awaitSize(ctx context.Context, ino rfs.InodeID) bool {
+	_, settled := l.recallCaches(ctx, ino)
+	return settled
+}
+
+// recallSize has the other sessions that write a file report its size. It reports false if some have not answered yet.
+func (l *lead) recallSize(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
+	st := l.r.st
+	writers, recovering := st.Writers(id, ino)
+	if len(writers) == 0 && !recovering || id != 0 && !st.HasSession(id) { // a session that has ended is refused without a wait
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.r.opts.SessionLease)
+	defer cancel()
+	recalls := make([]grant.Recall, len(writers))
+	l.grants.step(func(core *grant.Leader) {
+		for i, writer := range writers {
+			recalls[i] = core.Recall(grant.Grant{Holder: writer, Object: ino, Scope: grant.Scope{Kind: grant.Size}}, grant.Write, 0)
+		}
+	})
+	if !l.awaitAnswers(ctx, recalls) {
+		return false
+	}
+	_, recovering = st.Writers(id, ino) // also if a writer has died instead of answering
+	return !recovering || l.awaitSize(ctx, ino)
+}
+
+// awaitAnswers waits for the answers to recalls that are not replicated. It reports false if ctx or the leadership ends before.
+func (l *lead) awaitAnswers(ctx context.Context, recalls []grant.Recall) bool {
+	for _, r := range recalls {
+		var answer <-chan struct{}
+		l.grants.step(func(core *grant.Leader) {
+			if core.Awaits(r.Holder, r.Number) {
+				answer = l.grants.answers.on(r.Number)
+			}
+		})
+		if answer != nil && !l.sleep(ctx, answer) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,107 @@
+package replica
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// pendingAfter is how long a request waits here before its answer is "pending". The client then sends it again.
+const pendingAfter = time.Second
+
+// await calls look until it returns nil. Any other result is a channel that is closed when it is worth looking again. Await reports
+// false if pendingAfter has passed before, or if ctx or the leadership has ended.
+func (l *lead) await(ctx context.Context, look func() <-chan struct{}) bool {
+	change := look()
+	if change == nil {
+		return true // most requests need no timer
+	}
+	ctx, cancel := context.WithTimeout(ctx, pendingAfter)
+	defer cancel()
+	for ; change != nil; change = look() {
+		if !l.sleep(ctx, change) {
+			return false
+		}
+	}
+	return true
+}
+
+// sleep waits until a channel is closed. It reports false if ctx or the leadership ends before.
+func (l *lead) sleep(ctx context.Context, until <-chan struct{}) bool {
+	select {
+	case <-until:
+		return true
+	case <-ctx.Done():
+	case <-l.done:
+	}
+	return false
+}
+
+// pending is the answer to a request that has waited in vain.
+func (l *lead) pending() *metapb.Response {
+	if l.ended() {
+		return l.r.notLeader()
+	}
+	return &metapb.Response{Pending: true}
+}
+
+// pendingOrCancelled is pending for a request whose ctx ends only when the client or the replica gives the request up.
+func (l *lead) pendingOrCancelled(ctx context.Context) *metapb.Response {
+	if ctx.Err() != nil && !l.ended() {
+		return metapb.Refused(wire.StatusCancelled)
+	}
+	return l.pending()
+}
+
+func (l *lead) ended() bool { return isClosed(l.done) }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// watch wakes the requests that wait for a change of K.
+type watch[K comparable] struct {
+	mu sync.Mutex
+	m  map[K]chan struct{}
+}
+
+// on returns a channel that is closed at the next change of k. The caller takes it before it looks at the state.
+func (w *watch[K]) on(k K) <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.m == nil {
+		w.m = map[K]chan struct{}{}
+	}
+	c := w.m[k]
+	if c == nil {
+		c = make(chan struct{})
+		w.m[k] = c
+	}
+	return c
+}
+
+func (w *watch[K]) wake(k K) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c := w.m[k]; c != nil {
+		close(c)
+		delete(w.m, k)
+	}
+}
+
+func (w *watch[K]) wakeAll() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, c := range w.m {
+		close(c)
+	}
+	clear(w.m)
+}
