@@ -57,6 +57,7 @@ type world struct {
 	sessions map[rfs.SessionID]uint64 // the last recall that each has seen
 	users    map[rfs.InodeID][]rfs.SessionID
 	uses     map[rfs.SessionID]*Use
+	holder   holder
 }
 
 func (w *world) Users(ino rfs.InodeID) []rfs.SessionID { return w.users[ino] }
@@ -141,6 +142,10 @@ func (w *world) handle(event string, a args) {
 		l.EndResize(ino)
 	case "leases":
 		w.sayLeases(ino)
+	case "tries":
+		w.handleTries(a)
+	case "pause":
+		w.handlePause(a)
 	case "conflicts":
 		w.sayConflicts()
 	default:

@@ -18,6 +18,9 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
+// firstNeed is the number of changes after which a session first asks for a directory (grant.ForChanges).
+const firstNeed = 2
+
 // delegated returns a client that has the names of a new directory.
 func (c *cluster) delegated() (*Client, rfs.InodeID) {
 	c.T.Helper()

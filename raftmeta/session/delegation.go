@@ -7,23 +7,18 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
-// tries decides when a directory is worth a delegation: after some changes by this session, and after more each time
-// that another session soon wanted the directory back.
+// tries decides when a directory is worth a delegation.
 type tries struct {
-	changes, need int
-	asked         chan struct{} // closed when the service has answered; nil: the session has not asked
-	crossed       bool          // the session gave the directory back while it asked: the service may get the two in either order
-
-	// For a delegation for reading:
-	looks int
-	away  time.Time     // the session does not ask before
-	pause time.Duration // the last one before away
-
-	moving time.Time // the kernel gets no names to keep before
+	grant.Transit
+	changes grant.Tries // for changes
+	reading grant.Pause // for reading, after firstLooks look-ups
+	looks   int
+	moving  time.Time // the kernel gets no names to keep before
 }
 
 // drop forgets a directory, and returns how many changes were made in it. mu is held.
@@ -45,8 +40,8 @@ func (n *localNames) drop(dir rfs.InodeID) (done int) {
 // giveBack ends the delegation of a directory, after all changes that were made in it. mu is held.
 func (c *Client) giveBack(dir rfs.InodeID) (done int) {
 	done = c.names.drop(dir)
-	if t := c.names.tries[dir]; t != nil && t.asked != nil {
-		t.crossed = true
+	if t := c.names.tries[dir]; t != nil {
+		t.Cross()
 	}
 	c.tellOpens(func(_, in rfs.InodeID) bool { return in == dir })
 	f := &metapb.CloseOne{Inode: uint64(dir), Mode: uint32(attr.OpenRead | attr.OpenWrite | attr.Unwritten)}
@@ -128,8 +123,8 @@ func (c *Client) recalled(ctx context.Context, answer *metapb.RecallDone) (answe
 	}
 	n.mu.Lock()
 	t := n.try(dir)
-	for ; t.asked != nil && ctx.Err() == nil; t = n.try(dir) { // the recall has overtaken the answer to Delegate
-		n.await(ctx, t.asked)
+	for ; t.UnderWay() && ctx.Err() == nil; t = n.try(dir) { // the recall has overtaken the answer to Delegate
+		n.await(ctx, t.Arrived())
 	}
 	if n.awaitKernel(ctx, dir); ctx.Err() != nil {
 		n.mu.Unlock()
@@ -140,14 +135,12 @@ func (c *Client) recalled(ctx context.Context, answer *metapb.RecallDone) (answe
 	if done := c.giveBack(dir); answered {
 		c.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 		t.stayAway()
-	} else if done < 8*t.need {
-		t.need = min(4*t.need, lastNeed)
 	} else {
-		t.need = firstNeed
+		t.changes.Lasted(int64(done))
 	}
-	t.changes = 0
+	t.changes.Recount()
 	delegationsRecalled.Inc()
-	c.log.Debug("a directory was recalled", "dir", dir, "next after", t.need)
+	c.log.Debug("a directory was recalled", "dir", dir, "next after", t.changes.Length())
 	n.mu.Unlock()
 	_ = c.backlog.flush(ctx, dir)
 	return answered
@@ -158,9 +151,9 @@ func (n *localNames) try(dir rfs.InodeID) *tries {
 	t := n.tries[dir]
 	if t == nil {
 		if len(n.tries) >= maxTries {
-			maps.DeleteFunc(n.tries, func(_ rfs.InodeID, t *tries) bool { return t.asked == nil })
+			maps.DeleteFunc(n.tries, func(_ rfs.InodeID, t *tries) bool { return !t.UnderWay() })
 		}
-		t = &tries{need: firstNeed}
+		t = &tries{changes: grant.NewTries(grant.ForChanges), reading: grant.NewPause(grant.ForReading)}
 		n.tries[dir] = t
 	}
 	return t
@@ -194,13 +187,11 @@ func (c *Client) wantChanges(ctx context.Context, dir rfs.InodeID) bool {
 	n := &c.names
 	n.mu.Lock()
 	t := n.try(dir)
-	if t.changes++; t.changes < t.need || t.asked != nil || c.cfg.SyncNames {
+	if !t.changes.Use() || t.UnderWay() || c.cfg.SyncNames {
 		n.mu.Unlock()
 		return false
 	}
-	t.asked = make(chan struct{})
-	n.asking++
-	cmd := &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: uint64(dir), Numbers: n.wantNumbers()}}}
+	cmd := n.askFor(t, dir, grant.Write)
 	n.mu.Unlock()
 
 	var rep *metapb.Response
@@ -222,20 +213,32 @@ func (c *Client) wantChanges(ctx context.Context, dir rfs.InodeID) bool {
 	return true
 }
 
+// askFor returns the command that asks for a delegation. The caller hands the answer to recordDelegation. mu is held.
+func (n *localNames) askFor(t *tries, dir rfs.InodeID, mode grant.Mode) *metapb.Command {
+	t.Begin()
+	n.asking++
+	op := &metapb.Delegate{Inode: uint64(dir), Shared: mode == grant.Read}
+	if op.Shared {
+		t.looks = 0
+	} else {
+		op.Numbers = n.wantNumbers()
+	}
+	return &metapb.Command{Op: &metapb.Command_Delegate{Delegate: op}}
+}
+
 // recordDelegation stores the answer to a Delegate. mu is held.
 func (n *localNames) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Response, err error) *localDir {
 	defer n.endQuestion()
 	n.gotNumbers(cmd, rep)
-	close(t.asked)
-	failed := err != nil || t.crossed || rfs.SessionID(cmd.GetSession()) != n.session
-	t.asked, t.crossed, t.changes = nil, false, 0
+	failed := !t.End() || err != nil || rfs.SessionID(cmd.GetSession()) != n.session
+	t.changes.Recount()
 	shared := cmd.GetDelegate().GetShared()
 	switch {
 	case failed && shared:
 		t.stayAway()
 		return nil
 	case failed:
-		t.need = min(2*t.need, lastNeed)
+		t.changes.Refused()
 		return nil
 	}
 	a := attr.FromPB(rep.GetAttr())

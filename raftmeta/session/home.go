@@ -5,9 +5,9 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/locks"
@@ -39,13 +39,11 @@ type homeLocks struct {
 // lockedFile is a file with locks, or one about which the service was asked. homeLocks.mu guards it.
 type lockedFile struct {
 	home   bool
-	moving chan struct{} // closed when the locks have moved, or stay; nil: they do not move
+	move   grant.Transit // of the locks, in either direction
+	tries  grant.Tries   // decides when to ask the service to hand them over
 	asking int           // requests under way at the service
 	held   []locks.Lock  // at home
 	waits  []*homeWait   // at home, in their order
-	// refusals counts the requests since the service was asked to hand the locks over, and did not; pause is after how many the
-	// client asks again.
-	refusals, pause int
 }
 
 // homeWait is a request that waits at home.
@@ -60,8 +58,6 @@ const (
 	maxHomes = 256
 	// maxLockedFiles is the number of files above which those without locks are forgotten.
 	maxLockedFiles = 4096
-	// lastRefusals bounds lockedFile.pause.
-	lastRefusals = 64
 )
 
 // begin is called with each new session, and when one is lost.
@@ -70,7 +66,7 @@ func (h *homeLocks) begin() {
 	defer h.mu.Unlock()
 	for _, f := range h.files {
 		f.drop()
-		f.endMove()
+		f.move.End()
 	}
 	h.files, h.homes = map[rfs.InodeID]*lockedFile{}, 0
 	h.sendBackAt, h.forgetAt = maxHomes, maxLockedFiles
@@ -92,13 +88,13 @@ func (h *homeLocks) file(ctx context.Context, ino rfs.InodeID) (*lockedFile, err
 			if len(h.files) >= h.forgetAt {
 				h.forget()
 			}
-			f = &lockedFile{}
+			f = &lockedFile{tries: grant.NewTries(grant.ForLocks)}
 			h.files[ino] = f
 		}
-		if f.moving == nil {
+		if !f.move.UnderWay() {
 			return f, nil
 		}
-		moved := f.moving
+		moved := f.move.Arrived()
 		h.mu.Unlock()
 		select {
 		case <-moved:
@@ -114,7 +110,7 @@ func (h *homeLocks) file(ctx context.Context, ino rfs.InodeID) (*lockedFile, err
 // forget drops files of which nothing is known. mu is held.
 func (h *homeLocks) forget() {
 	for ino, f := range h.files {
-		if !f.home && f.moving == nil && f.asking == 0 {
+		if !f.home && !f.move.UnderWay() && f.asking == 0 {
 			delete(h.files, ino)
 		}
 	}
@@ -201,7 +197,7 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 			return f, false, nil
 		case !f.home:
 			return f, c.askFor(f, &l), nil
-		case l.Type != attr.Unlock && !time.Now().Before(c.LeaseUntil()):
+		case l.Type != attr.Unlock && !c.leaseHolds():
 			if err := c.confirm(ctx, ino); err != nil {
 				return nil, false, err
 			}
@@ -224,7 +220,7 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 		}
 		h.mu.Lock()
 		switch {
-		case w.granted && time.Now().Before(c.LeaseUntil()):
+		case w.granted && c.leaseHolds():
 			return nil, false, nil
 		case w.granted:
 			if err := c.confirm(ctx, ino); errors.Is(err, rfs.ErrSessionLost) {
@@ -262,7 +258,7 @@ func (c *Client) testHome(ctx context.Context, ino rfs.InodeID, l locks.Lock) (f
 	if f, err = h.file(ctx, ino); err != nil {
 		return nil, nil, err
 	}
-	if !f.home || !time.Now().Before(c.LeaseUntil()) && c.confirm(ctx, ino) != nil || !f.home {
+	if !f.home || !c.leaseHolds() && c.confirm(ctx, ino) != nil || !f.home {
 		f.asking++
 		return f, nil, nil
 	}
@@ -280,11 +276,11 @@ func (c *Client) testHome(ctx context.Context, ino rfs.InodeID, l locks.Lock) (f
 // begun. homeLocks.mu is held.
 func (c *Client) askFor(f *lockedFile, l *locks.Lock) bool {
 	f.asking++
-	f.refusals++
-	if m := c.CachedMap(); f.asking > 1 || l.Type == attr.Unlock || f.refusals < f.pause || m == nil || !m.Has(placement.Version2) {
+	worth := f.tries.Use()
+	if m := c.CachedMap(); !worth || f.asking > 1 || l.Type == attr.Unlock || m == nil || !m.Has(placement.Version2) {
 		return false
 	}
-	f.moving = make(chan struct{})
+	f.move.Begin()
 	return true
 }
 
@@ -293,13 +289,13 @@ func (c *Client) gotHome(ino rfs.InodeID, f *lockedFile, id rfs.SessionID, home 
 	h := &c.home
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	f.endMove()
-	f.refusals = 0
+	f.move.End()
+	f.tries.Recount()
 	if home == nil {
-		f.pause = min(2*f.pause+1, lastRefusals)
+		f.tries.Refused()
 		return
 	}
-	f.pause = 0
+	f.tries.Reset()
 	if h.files[ino] != f { // the session has ended
 		return
 	}
@@ -314,14 +310,6 @@ func (c *Client) gotHome(ino rfs.InodeID, f *lockedFile, id rfs.SessionID, home 
 	}
 }
 
-// endMove ends a move of the locks, if there is one. homeLocks.mu is held.
-func (f *lockedFile) endMove() {
-	if f.moving != nil {
-		close(f.moving)
-		f.moving = nil
-	}
-}
-
 // sendSomeBack gives files without locks back to the service, until half as many are at home. homeLocks.mu is held.
 func (c *Client) sendSomeBack(but *lockedFile) {
 	h := &c.home
@@ -329,7 +317,7 @@ func (c *Client) sendSomeBack(but *lockedFile) {
 		if h.homes <= maxHomes/2 {
 			break
 		}
-		if f != but && f.home && f.moving == nil && len(f.held)+len(f.waits) == 0 {
+		if f != but && f.home && !f.move.UnderWay() && len(f.held)+len(f.waits) == 0 {
 			c.sendBack(ino, f)
 		}
 	}
@@ -338,11 +326,12 @@ func (c *Client) sendSomeBack(but *lockedFile) {
 
 // sendBack gives the locks of a file back to the service, in the background. homeLocks.mu is held.
 func (c *Client) sendBack(ino rfs.InodeID, f *lockedFile) {
-	done := &metapb.RecallDone{Inode: uint64(ino), Mode: uint32(attr.CacheNames), Home: c.home.leave(f)}
+	done := answerTo(grant.Recall{Object: ino, Kind: grant.Locks})
+	done.Home = c.home.leave(f)
 	c.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, on: [...]rfs.InodeID{0, 0, ino}, told: func() {
 		c.home.mu.Lock()
 		defer c.home.mu.Unlock()
-		f.endMove()
+		f.move.End()
 	}})
 	signal(c.backlog.hurry)
 }
@@ -357,7 +346,7 @@ func (h *homeLocks) leave(f *lockedFile) *metapb.HeldLocks {
 		h.homes--
 	}
 	f.drop()
-	f.moving = make(chan struct{})
+	f.move.Begin()
 	return out
 }
 
@@ -390,7 +379,7 @@ func (c *Client) recallLocks(ctx context.Context, done *metapb.RecallDone, must 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.files[ino]
-	if !must && (f == nil || !f.home || f.moving != nil) {
+	if !must && (f == nil || !f.home || f.move.UnderWay()) {
 		return func() {}
 	}
 	f, err := h.file(ctx, ino)
@@ -401,6 +390,6 @@ func (c *Client) recallLocks(ctx context.Context, done *metapb.RecallDone, must 
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		f.endMove()
+		f.move.End()
 	}
 }

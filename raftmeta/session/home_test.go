@@ -17,6 +17,9 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
+// longestBackoff is the most requests for locks before a session asks for them again (grant.ForLocks).
+const longestBackoff = 64
+
 // atHome reports whether the locks of a file are at home.
 func (h *homeLocks) atHome(ino rfs.InodeID) bool {
 	h.mu.Lock()
@@ -54,7 +57,7 @@ func testLocksAtHome(t *testing.T) {
 		t.Errorf("a lock that another session has: %v", err)
 	}
 	metatest.OK(t, b.CloseSession(c.Ctx()))
-	for range lastRefusals + 1 { // it holds a lock all the time
+	for range longestBackoff + 1 { // it holds a lock all the time
 		metatest.OK(t, a.Lock(c.Ctx(), ino, spec(attr.WriteLock, 20, 29), false))
 	}
 	if !a.home.atHome(ino) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
@@ -193,7 +194,7 @@ func (c *Client) beforeMove(ctx context.Context, from, to rfs.InodeID) error {
 	}
 	if time.Now().Before(until) && n.dirs[to] == nil && c.lends() && n.try(to).mayAsk() {
 		t := n.try(to)
-		cmd := n.askFor(t, to)
+		cmd := n.askFor(t, to, grant.Read)
 		n.mu.Unlock()
 		c.borrow(ctx, t, cmd, 0)
 		n.mu.Lock()

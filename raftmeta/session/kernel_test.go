@@ -43,7 +43,7 @@ func TestAChangeOutlastsTheKernel(t *testing.T) {
 			default:
 				if how != "is moved" {
 					a.names.mu.Lock()
-					a.names.try(in).away = time.Now().Add(time.Hour)
+					a.names.try(in).reading.Begin(time.Now().Add(time.Hour))
 					a.names.mu.Unlock()
 				}
 				metatest.OK(t, a.Rename(c.Ctx(), dir, "f1", in, "f1", 0))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -20,10 +21,6 @@ import (
 const (
 	// firstLooks is the number of look-ups after which the session asks for a directory.
 	firstLooks = 3
-	// firstAway is how long the session leaves a directory alone after a recall. The time is doubled, up to lastAway, each time that
-	// the next recall comes soon.
-	firstAway = 100 * time.Millisecond
-	lastAway  = 10 * time.Second
 	// maxLending bounds the directories that the session asks for in the background.
 	maxLending = 16
 	// maxKept is the largest directory of which the client keeps a list.
@@ -48,10 +45,10 @@ func (c *Client) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 	t := n.try(dir)
 	t.looks++
 	switch {
-	case t.asked != nil:
-		n.await(ctx, t.asked)
+	case t.UnderWay():
+		n.await(ctx, t.Arrived())
 	case t.looks >= firstLooks && t.mayAsk():
-		cmd := n.askFor(t, dir)
+		cmd := n.askFor(t, dir, grant.Read)
 		n.mu.Unlock()
 		c.borrow(ctx, t, cmd, maxListed)
 		n.mu.Lock()
@@ -96,7 +93,7 @@ func (c *Client) listed(dir rfs.InodeID) {
 		return
 	}
 	n.lending++
-	cmd := n.askFor(t, dir)
+	cmd := n.askFor(t, dir, grant.Read)
 	c.wg.Go(func() {
 		c.borrow(c.ctx, t, cmd, maxKept)
 		n.mu.Lock()
@@ -107,14 +104,7 @@ func (c *Client) listed(dir rfs.InodeID) {
 }
 
 // mayAsk reports whether the session may ask for the directory for reading now. mu is held.
-func (t *tries) mayAsk() bool { return t.asked == nil && !time.Now().Before(t.away) }
-
-// askFor returns the command that asks for a directory for reading. mu is held.
-func (n *localNames) askFor(t *tries, dir rfs.InodeID) *metapb.Command {
-	t.asked, t.looks = make(chan struct{}), 0
-	n.asking++
-	return &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: uint64(dir), Shared: true}}}
-}
+func (t *tries) mayAsk() bool { return !t.UnderWay() && t.reading.Over(time.Now()) }
 
 // borrow sends the command of askFor, and begins to list a directory that has no more entries than small.
 func (c *Client) borrow(ctx context.Context, t *tries, cmd *metapb.Command, small int64) {
@@ -129,14 +119,11 @@ func (c *Client) borrow(ctx context.Context, t *tries, cmd *metapb.Command, smal
 	}
 }
 
-// stayAway has the session leave a directory alone for a while after a recall. mu is held.
+// stayAway has the session leave a directory alone for a while after a recall or refusal. mu is held.
 func (t *tries) stayAway() {
 	now := time.Now()
-	if now.Sub(t.away) > 4*t.pause {
-		t.pause = 0 // it had the directory for long
-	}
-	t.pause = min(max(2*t.pause, firstAway), lastAway)
-	t.away = now.Add(t.pause)
+	t.reading.Adapt(now)
+	t.reading.Begin(now)
 }
 
 // missed notes that a program looks up a name which the client does not know in a delegated directory. When many do, it asks for all names. mu is held.
@@ -176,7 +163,7 @@ func (c *Client) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64
 		c.beginList(d)
 		n.await(ctx, d.listing)
 	}
-	if d == nil || n.dirs[dir] != d || d.list == nil || n.isChanging(dir) || !time.Now().Before(c.LeaseUntil()) {
+	if d == nil || n.dirs[dir] != d || d.list == nil || n.isChanging(dir) || !c.leaseHolds() {
 		return nil, false, false
 	}
 	from, _ := slices.BinarySearchFunc(d.list, cookie+1, func(e attr.DirEntry, at uint64) int {
@@ -227,7 +214,7 @@ func (c *Client) readlinkHere(ino rfs.InodeID) string {
 	n := &c.names
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if at, _ := n.attr(ino); at != nil && n.files[ino] != nil && time.Now().Before(c.LeaseUntil()) {
+	if at, _ := n.attr(ino); at != nil && n.files[ino] != nil && c.leaseHolds() {
 		return n.files[ino].target
 	}
 	return ""
@@ -249,7 +236,7 @@ func (c *Client) xattrHere(ino rfs.InodeID, name string) (value []byte, known bo
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	at, _ := n.attr(ino)
-	if at == nil || !time.Now().Before(c.LeaseUntil()) {
+	if at == nil || !c.leaseHolds() {
 		return nil, false
 	}
 	f := n.files[ino]
@@ -265,7 +252,7 @@ func (c *Client) xattrsHere(ino rfs.InodeID) (names []string, known bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	at, _ := n.attr(ino)
-	if at == nil || !time.Now().Before(c.LeaseUntil()) {
+	if at == nil || !c.leaseHolds() {
 		return nil, false
 	}
 	if f := n.files[ino]; f != nil && f.xattrs != nil {

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
@@ -424,7 +425,7 @@ func testAnAnswerCrossesAGiveBack(t *testing.T) {
 	n := &a.names
 	n.mu.Lock()
 	try := n.try(rfs.RootInode)
-	cmd := n.askFor(try, rfs.RootInode)
+	cmd := n.askFor(try, rfs.RootInode, grant.Read)
 	n.mu.Unlock()
 	rep := metatest.Must[*metapb.Response](t)(a.sessionCommand(c.Ctx(), cmd))
 	n.mu.Lock()

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"time"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -69,21 +68,20 @@ func (c *Client) linkHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 		return a, false
 	}
 	c.tellOpens(func(open, _ rfs.InodeID) bool { return open == ino })
-	cmd.Time = time.Now().UnixNano()
 	c.postpone(cmd, from, d, ino)
 	at.Nlink, at.Parent, at.Ctime = at.Nlink+1, 0, cmd.Time
 	d.attr.Touch(1, cmd.Time)
 	n.put(d, name, &localFile{dir: d, name: name, attr: *at, changed: true})
 	if !from.isGroup() {
-		n.joinGroup(f)
+		n.moveToGroup(f)
 	}
 	c.shrink()
 	return *at, true
 }
 
-// joinGroup moves the attributes of a file that has just got its second name to its link group, or forgets them if the session does not have that
+// moveToGroup moves the attributes of a file that has just got its second name to its link group, or forgets them if the session does not have that
 // for changes. mu is held.
-func (n *localNames) joinGroup(f *localFile) {
+func (n *localNames) moveToGroup(f *localFile) {
 	n.put(f.dir, f.name, &localFile{dir: f.dir, name: f.name, attr: f.attr, changed: true})
 	if g := n.dirs[f.attr.CoveredBy()]; g != nil && !g.shared {
 		f.dir, f.name, f.private = g, attr.NameInGroup(f.attr.Inode), false

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 )
@@ -131,7 +132,7 @@ func (n *localNames) forgive() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, t := range n.tries {
-		t.away, t.pause = t.away.Add(-lastAway), 0
+		t.reading = grant.NewPause(grant.ForReading)
 	}
 }
 

@@ -93,8 +93,6 @@ type localFile struct {
 }
 
 const (
-	firstNeed = 2
-	lastNeed  = 4096
 	// maxTries bounds the directories of which tries are remembered.
 	maxTries = 4096
 	// maxListed is the largest directory that is listed when it is delegated. A listing also shows which names do not
@@ -294,7 +292,7 @@ func (c *Client) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known b
 	case !known && d != nil: // the session has not changed that name
 		c.missed(d)
 		return nil, false, 0
-	case !known || !time.Now().Before(c.LeaseUntil()):
+	case !known || !c.leaseHolds():
 		return nil, false, dir
 	case f == nil:
 		return nil, true, 0
@@ -312,7 +310,7 @@ func (c *Client) getattrHere(ino rfs.InodeID) (a attr.Attr, known bool) {
 	n := &c.names
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if at, _ := n.attr(ino); at != nil && time.Now().Before(c.LeaseUntil()) {
+	if at, _ := n.attr(ino); at != nil && c.leaseHolds() {
 		return *at, true
 	}
 	return a, false
@@ -398,7 +396,6 @@ func (c *Client) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 		return a, false
 	}
 	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })
-	cmd.Time = time.Now().UnixNano()
 	if !in.isGroup() {
 		in = d
 	}
@@ -435,7 +432,6 @@ func (c *Client) moveHere(cmd *metapb.Command) bool {
 		return false
 	}
 	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })
-	cmd.Time = time.Now().UnixNano()
 	c.postpone(cmd, d, nd, at.Inode)
 	moved := *f
 	moved.dir, moved.name, moved.attr.Parent, moved.attr.Ctime = nd, string(op.GetNewName()), nd.attr.Inode, cmd.Time
@@ -455,7 +451,7 @@ func (c *Client) openHere(cmd *metapb.Command) (res attr.OpenResult, ok bool) {
 	defer n.mu.Unlock()
 	ino := rfs.InodeID(op.GetInode())
 	f := n.files[ino]
-	if at, _ := n.attr(ino); at == nil || f == nil || !at.IsRegular() || attr.OpenMode(op.GetMode()) != attr.OpenRead || !time.Now().Before(c.LeaseUntil()) {
+	if at, _ := n.attr(ino); at == nil || f == nil || !at.IsRegular() || attr.OpenMode(op.GetMode()) != attr.OpenRead || !c.leaseHolds() {
 		return res, false
 	}
 	if c.lends() && n.opens.told[ino] == 0 {
@@ -465,7 +461,6 @@ func (c *Client) openHere(cmd *metapb.Command) (res attr.OpenResult, ok bool) {
 		return res, false
 	}
 	n.opens.told[ino]++
-	cmd.Time = time.Now().UnixNano()
 	c.postpone(cmd, f.dir, f.dir, f.attr.Inode)
 	res = attr.OpenResult{Attr: f.attr, Cache: attr.CacheRead, Grant: f.dir.grant}
 	if f.writers > 0 {
@@ -489,7 +484,6 @@ func (c *Client) setattrHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	if given.Set(op, 0); c.Limited(given.Accounts()) != c.Limited(at.Accounts()) {
 		return a, false
 	}
-	cmd.Time = time.Now().UnixNano()
 	c.postpone(cmd, d, d, at.Inode)
 	if op.GetCommit() != nil {
 		at.Commit(op.GetCommit())
@@ -519,7 +513,6 @@ func (c *Client) setxattrHere(cmd *metapb.Command) bool {
 	if !c.mayWorkAlone() || at == nil || f == nil || !f.private || !c.lends() {
 		return false
 	}
-	cmd.Time = time.Now().UnixNano()
 	c.postpone(cmd, d, d, at.Inode)
 	f.xattrs, f.lacks, at.Plain = nil, nil, false
 	at.Ctime = cmd.Time
@@ -552,7 +545,7 @@ func (c *Client) commitHere(op *metapb.Commit) (a attr.Attr, ok bool) {
 	at.Commit(op)
 	ctime := at.Ctime
 	set := &metapb.Setattr{Inode: op.GetInode(), Commit: op, Ctime: &ctime}
-	c.postpone(&metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Setattr{Setattr: set}}, d, d, at.Inode)
+	c.postpone(&metapb.Command{Op: &metapb.Command_Setattr{Setattr: set}}, d, d, at.Inode)
 	return *at, true
 }
 
@@ -594,14 +587,17 @@ func (n *localNames) isCurrent(d *localDir) bool {
 }
 
 // mayWorkAlone reports whether the session may make changes without the service.
-func (c *Client) mayWorkAlone() bool { return c.backlog.hasRoom() && time.Now().Before(c.LeaseUntil()) }
+func (c *Client) mayWorkAlone() bool { return c.backlog.hasRoom() && c.leaseHolds() }
 
 // postpone puts a command that was carried out here into the backlog. It has changed the directories d and nd, which may
-// be the same, and an inode in them. mu is held.
+// be the same, and an inode in them. The command gets the present time unless it has one. mu is held.
 func (c *Client) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID) {
 	n := &c.names
 	if f := n.files[ino]; f != nil {
 		f.changed = true
+	}
+	if cmd.Time == 0 {
+		cmd.Time = time.Now().UnixNano()
 	}
 	toldLater.Inc()
 	d.done++

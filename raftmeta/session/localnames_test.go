@@ -312,19 +312,18 @@ func TestRecallWhileAsking(t *testing.T) {
 		c.backlog.init()
 		c.names.begin(1, 0)
 		const dir = 5
-		first, second := make(chan struct{}), make(chan struct{})
-		c.names.try(dir).asked = first
+		c.names.try(dir).Begin()
 		go c.recalled(t.Context(), &metapb.RecallDone{Inode: dir})
 		synctest.Wait()
-		for _, next := range []chan struct{}{second, nil} {
+		for _, again := range []bool{true, false} {
 			c.names.mu.Lock()
-			asked := c.names.try(dir).asked
-			c.names.try(dir).asked = next
-			c.names.mu.Unlock()
 			if c.backlog.added != 0 {
 				t.Error("given back")
 			}
-			close(asked)
+			if c.names.try(dir).End(); again {
+				c.names.try(dir).Begin()
+			}
+			c.names.mu.Unlock()
 			synctest.Wait()
 		}
 		if c.backlog.added != 1 {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
@@ -62,7 +63,7 @@ func (c *Client) borrowNow(ctx context.Context, dir rfs.InodeID) error {
 	n := &c.names
 	n.mu.Lock()
 	t := n.try(dir)
-	cmd := n.askFor(t, dir)
+	cmd := n.askFor(t, dir, grant.Read)
 	n.mu.Unlock()
 	c.borrow(ctx, t, cmd, -1)
 	if _, known := c.getattrHere(dir); !known {

@@ -116,6 +116,9 @@ func (c *Client) LeaseUntil() time.Time {
 	return s.until
 }
 
+// leaseHolds reports whether the session is known to be alive. All its grants are valid only then.
+func (c *Client) leaseHolds() bool { return time.Now().Before(c.LeaseUntil()) }
+
 // CloseSession ends the session: its opens and locks go. It does nothing without one.
 func (c *Client) CloseSession(ctx context.Context) error {
 	id := c.Session()
@@ -237,38 +240,11 @@ func (c *Client) mapChanged(ctx context.Context, s *session, e rfs.Epoch) {
 	}
 }
 
-// event calls the function of Events for e, then acknowledges e.
+// event answers a recall.
 func (c *Client) event(ctx context.Context, s *session, e *metapb.Event) {
-	var err error
-	switch k := e.GetKind().(type) {
-	case *metapb.Event_Recall:
-		r := attr.Recall{Inode: rfs.InodeID(k.Recall.GetInode()), Mode: attr.CacheMode(k.Recall.GetMode()), At: k.Recall.GetAt()}
-		done, end := &metapb.RecallDone{Inode: uint64(r.Inode), Mode: uint32(r.Mode), At: r.At}, func() {}
-		switch locks := k.Recall.GetLocks(); {
-		case k.Recall.GetNames():
-			if c.recalled(ctx, done) {
-				return
-			}
-		case !locks && s.events.Recall != nil:
-			s.events.Recall(r)
-			fallthrough
-		default:
-			end = c.recallLocks(ctx, done, locks)
+	if r, known := recallOf(s.id, e); known {
+		if err := c.answerRecall(ctx, &s.events, r); err != nil && ctx.Err() == nil {
+			c.log.Warn("event not acknowledged", "session", s.id, "event", e.GetNumber(), "err", err)
 		}
-		_, err = c.retry(ctx, &metapb.Command{Session: uint32(s.id), Op: &metapb.Command_RecallDone{RecallDone: done}})
-		end()
-	case *metapb.Event_SizeWanted:
-		ino, done := rfs.InodeID(k.SizeWanted.GetInode()), &metapb.EventDone{Number: e.GetNumber()}
-		_ = c.backlog.flush(ctx, ino)
-		switch {
-		case !k.SizeWanted.GetRanges() && s.events.SizeWanted != nil:
-			s.events.SizeWanted(ino)
-		case k.SizeWanted.GetRanges() && s.events.RangesWanted != nil:
-			done.Pages = s.events.RangesWanted(ino, e.GetNumber())
-		}
-		_, err = c.query(ctx, &metapb.Query{Session: uint32(s.id), Op: &metapb.Query_EventDone{EventDone: done}}, 0)
-	}
-	if err != nil && ctx.Err() == nil {
-		c.log.Warn("event not acknowledged", "session", s.id, "event", e.GetNumber(), "err", err)
 	}
 }

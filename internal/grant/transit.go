@@ -1,0 +1,30 @@
+package grant
+
+// A Transit is a grant on its way between the service and a session, which has one for each object. While it is under way the session does
+// not ask again, and a recall waits, because it may have overtaken the grant. The lock of the session's object guards it.
+type Transit struct {
+	arrived chan struct{}
+	crossed bool
+}
+
+// Begin notes that the session asks for the grant, or sends it back.
+func (t *Transit) Begin() { t.arrived = make(chan struct{}) }
+
+// UnderWay reports whether the transit has begun and not ended.
+func (t *Transit) UnderWay() bool { return t.arrived != nil }
+
+// Arrived returns a channel that End closes. The transit must be under way.
+func (t *Transit) Arrived() <-chan struct{} { return t.arrived }
+
+// Cross notes that the session gives the object back. If it is asking for it, too, the service may get the two in either order.
+func (t *Transit) Cross() { t.crossed = t.UnderWay() }
+
+// End ends the transit, if one is under way. It reports false after Cross: the session must not believe in the grant.
+func (t *Transit) End() (valid bool) {
+	if t.UnderWay() {
+		close(t.arrived)
+	}
+	valid = !t.crossed
+	*t = Transit{}
+	return valid
+}

@@ -1,0 +1,73 @@
+package session
+
+import (
+	"context"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// recallOf returns an event as a recall. It reports false for an event that this version does not know.
+func recallOf(id rfs.SessionID, e *metapb.Event) (grant.Recall, bool) {
+	r := grant.Recall{Holder: id, Number: e.GetNumber()}
+	if w := e.GetSizeWanted(); w != nil {
+		if r.Object, r.Kind = rfs.InodeID(w.GetInode()), grant.Size; w.GetRanges() {
+			r.Kind = grant.Range
+		}
+		return r, true
+	}
+	p := e.GetRecall()
+	r.Object, r.At = rfs.InodeID(p.GetInode()), p.GetAt()
+	switch {
+	case p.GetNames():
+		r.Kind = grant.Names
+	case p.GetLocks():
+		r.Kind = grant.Locks
+	default:
+		r.Kind, r.Keep = grant.File, grant.Mode(p.GetMode())
+	}
+	return r, p != nil
+}
+
+// answerTo returns the answer to the recall of a replicated grant.
+func answerTo(r grant.Recall) *metapb.RecallDone {
+	done := &metapb.RecallDone{Inode: uint64(r.Object), Mode: uint32(r.Keep), At: r.At}
+	if r.Kind == grant.Locks {
+		done.Mode = uint32(attr.CacheNames) // the highest mode: the session keeps its cache of the file
+	}
+	return done
+}
+
+// answerRecall reports what only this session knows within the scope of a recall, and then answers it.
+func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Recall) (err error) {
+	if !r.Kind.Replicated() {
+		done := &metapb.EventDone{Number: r.Number}
+		_ = c.backlog.flush(ctx, r.Object)
+		switch {
+		case r.Kind == grant.Size && ev.SizeWanted != nil:
+			ev.SizeWanted(r.Object)
+		case r.Kind == grant.Range && ev.RangesWanted != nil:
+			done.Pages = ev.RangesWanted(r.Object, r.Number)
+		}
+		_, err = c.query(ctx, &metapb.Query{Session: uint32(r.Holder), Op: &metapb.Query_EventDone{EventDone: done}}, 0)
+		return err
+	}
+	done := answerTo(r)
+	switch r.Kind {
+	case grant.Names:
+		if c.recalled(ctx, done) {
+			return nil
+		}
+	case grant.File:
+		if ev.Recall != nil {
+			ev.Recall(attr.Recall{Inode: r.Object, Mode: attr.CacheMode(r.Keep), At: r.At})
+		}
+		defer c.recallLocks(ctx, done, false)()
+	case grant.Locks:
+		defer c.recallLocks(ctx, done, true)()
+	}
+	_, err = c.retry(ctx, &metapb.Command{Session: uint32(r.Holder), Op: &metapb.Command_RecallDone{RecallDone: done}})
+	return err
+}
