@@ -101,7 +101,7 @@ type inode struct {
 func newInode(fs *FS, a *attr.Attr) *inode {
 	ino := &inode{
 		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, stripes: fs.targets.Object(a.Inode, a.Layout), size: a.Size, place: a.Place, newestChange: a.Change, reportedSize: a.Size, zerosFrom: a.Size, emptyFrom: math.MaxInt64,
-		lease: lease{idleLimit: firstIdle}, changes: new(sync.WaitGroup),
+		lease: newLease(), changes: new(sync.WaitGroup),
 		dirty: map[uint32]*stripeBuf{}, inFlight: map[uint32]*stripeBuf{},
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1), syncing: make(chan struct{}, 1),
 		appends: appends{turn: make(chan struct{}, 1)}, filled: filled{Filled: a.Filled},

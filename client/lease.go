@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs/client/internal/work"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -22,27 +23,24 @@ import (
 //
 // A claim is one more Open of the file, which the service grants like any other, followed by its Release.
 
-const (
-	// firstIdle is the time without use after which the client gives a shared file up. The time is doubled, up to lastIdle, each time that
-	// the file is used again sooner than that.
-	firstIdle = 250 * time.Millisecond
-	lastIdle  = 8 * time.Second
-	// recallPause is how long after a recall this client leaves the lease to others: a client that opens the file again and again need not recall it each time.
-	recallPause = 100 * time.Millisecond
-)
+// idleCheck is how often the client looks for shared files that it does not use: half the shortest time of grant.ForIdle.
+const idleCheck = 125 * time.Millisecond
 
 // lease is guarded by the inode's mu.
 type lease struct {
 	cache     attr.CacheMode
-	grant     uint64 // the number of the grant or recall that set cache
-	givenUp   bool   // the client has given the file up
-	users     int    // operations on the file's bytes under way
-	claims    int    // claims under way
-	recalled  time.Time
-	lastUse   time.Time     // the last use, while the file was shared
-	givenUpAt time.Time     // when it last gave the file up
-	idleLimit time.Duration // time without use until it gives the file up
-	watched   bool          // it is in sharedFiles
+	grant     uint64      // the number of the grant or recall that set cache
+	givenUp   bool        // the client has given the file up
+	users     int         // operations on the file's bytes under way
+	claims    int         // claims under way
+	regaining grant.Pause // begins with a recall
+	idle      grant.Pause // begins when the client gives the file up. Its length is the time without use that leads to that
+	lastUse   time.Time   // the last use, while the file was shared
+	watched   bool        // it is in sharedFiles
+}
+
+func newLease() lease {
+	return lease{regaining: grant.NewPause(grant.ForFile), idle: grant.NewPause(grant.ForIdle)}
 }
 
 // setCache takes over the cache mode of a grant or recall unless that is older than the one in
@@ -62,7 +60,7 @@ func (ino *inode) setCache(m attr.CacheMode, order uint64) (lost bool) {
 	}
 	if m < ino.cache {
 		ino.readGens++
-		ino.recalled = time.Now()
+		ino.regaining.Begin(time.Now())
 		if lost = ino.cache == attr.CacheReadWrite; lost {
 			ino.leasedEdits = ino.edits
 		}
@@ -163,11 +161,7 @@ func (ino *inode) claim(ctx context.Context) error {
 		ino.setCache(res.Cache, res.Grant) // also puts the inode back into sharedFiles
 		if ino.givenUp {
 			ino.givenUp = false
-			if time.Since(ino.givenUpAt) < ino.idleLimit {
-				ino.idleLimit = min(2*ino.idleLimit, lastIdle)
-			} else {
-				ino.idleLimit = firstIdle
-			}
+			ino.idle.Adapt(time.Now())
 		}
 	}
 	ino.mu.Unlock()
@@ -179,7 +173,7 @@ func (ino *inode) regain() {
 	fs := ino.fs
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if fs.cfg.NoCache || ino.givenUp || ino.claims > 0 || ino.opens == 0 || ino.gone != nil || fs.ctx.Err() != nil || time.Since(ino.recalled) < recallPause {
+	if fs.cfg.NoCache || ino.givenUp || ino.claims > 0 || ino.opens == 0 || ino.gone != nil || fs.ctx.Err() != nil || !ino.regaining.Over(time.Now()) {
 		return
 	}
 	ino.claims++
@@ -194,7 +188,7 @@ func (ino *inode) regain() {
 
 // unused reports whether no operation has used the shared file for some time. mu is held.
 func (ino *inode) unused() bool {
-	return ino.users+ino.claims == 0 && time.Since(ino.lastUse) >= ino.idleLimit
+	return ino.users+ino.claims == 0 && time.Since(ino.lastUse) >= ino.idle.Length()
 }
 
 // reportUnused reports what writes within the size of an unused file have left unreported.
@@ -226,7 +220,8 @@ func (ino *inode) giveUp() bool {
 	}
 	// mu is held, so that this message reaches the service before any later claim.
 	ino.fs.meta.Release(ino.id, attr.Idle)
-	ino.givenUp, ino.givenUpAt, ino.watched = true, time.Now(), false
+	ino.givenUp, ino.watched = true, false
+	ino.idle.Begin(time.Now())
 	ino.dropRanges()
 	return false
 }
@@ -257,7 +252,7 @@ func (fs *FS) giveUpIdle() {
 		case <-fs.ctx.Done():
 			return
 		}
-		if work.Pause(fs.ctx, firstIdle/2, nil) != nil {
+		if work.Pause(fs.ctx, idleCheck, nil) != nil {
 			return
 		}
 		s.mu.Lock()
