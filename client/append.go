@@ -23,8 +23,11 @@ import (
 
 // appends is the state of a file's appends in this client.
 type appends struct {
-	turn    chan struct{} // capacity 1, full during an append
-	placing bool          // an append relies on the file's lease; guarded by the inode's mu
+	turn chan struct{} // capacity 1, full during an append
+
+	// The inode's mu guards these.
+	placing bool          // an append relies on the file's lease
+	placed  chan struct{} // closed when placing ends; nil if no recall waits for that
 }
 
 // takeTurn waits until no other append of this client is under way.
@@ -120,17 +123,29 @@ func (ino *inode) ownEnd(context.Context) (int64, error) {
 func (ino *inode) endPlacing() {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.appends.placing && ino.recallsWaiting > 0 {
-		ino.change.Broadcast()
+	if ino.appends.placed != nil {
+		close(ino.appends.placed)
 	}
-	ino.appends.placing = false
+	ino.appends.placing, ino.appends.placed = false, nil
 }
 
 // awaitPlaced waits for an append that began before the lease was recalled.
 func (ino *inode) awaitPlaced(ctx context.Context) error {
 	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.wait(ctx, func() bool { return !ino.appends.placing })
+	if ino.appends.placing && ino.appends.placed == nil {
+		ino.appends.placed = make(chan struct{})
+	}
+	placed := ino.appends.placed
+	ino.mu.Unlock()
+	if placed == nil {
+		return nil
+	}
+	select {
+	case <-placed:
+		return ino.awaitPlaced(ctx)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // appendShared appends under the file's lock for appends, and ends the turn. Bytes that are on their way would land on those of the next append. So the

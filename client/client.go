@@ -13,7 +13,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/client/internal/cache"
 	"rfs/client/internal/counts"
+	"rfs/client/internal/pack"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
 	"rfs/placement"
@@ -101,17 +103,12 @@ type FS struct {
 	work     *work.Group
 	ctx      context.Context // work.Ctx
 	targets  *stripeio.Targets
+	cache    *cache.Cache
 
 	held      heldFiles
-	readPacks readPacks
+	readPacks pack.Reader
 	renewal   renewal
 	patience  patience
-
-	dirtyMem   *arena.Budget       // stripe buffers
-	spareMem   *arena.Budget       // stripe buffers beside a slow target
-	aheadShare *semaphore.Weighted // bytes of readMem promised to read-ahead
-	memWaiters atomic.Int32        // writers that wait for dirtyMem
-	refused    refusedStripes
 
 	mu           sync.Mutex // guards the next four; taken before an inode's mu, never inside it
 	inodes       map[rfs.InodeID]*inode
@@ -124,9 +121,6 @@ type FS struct {
 	onRecall   atomic.Pointer[func(rfs.InodeID)]
 
 	unsynced map[rfs.InodeID]unsynced // of closed files; guarded by mu
-
-	dirty        dirtyList
-	aheadStripes aheadList
 }
 
 // New opens a session with the metadata service and returns a client of its
@@ -137,25 +131,23 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	}
 	fs := &FS{
 		cfg: cfg, log: cfg.Logger, counts: counts.New(), work: work.New(cfg.Soft),
-		dirtyMem:     cfg.Arena.Budget(cfg.Memory / 8 * 3),
-		aheadShare:   semaphore.NewWeighted(cfg.Memory / 4),
 		inodes:       map[rfs.InodeID]*inode{},
 		opening:      map[rfs.InodeID]int{},
 		unsynced:     map[rfs.InodeID]unsynced{},
 		earlyRecalls: map[rfs.InodeID]attr.Recall{},
 	}
 	fs.ctx = fs.work.Ctx
-	fs.refused.init()
 	fs.held.packing = semaphore.NewWeighted(1)
-	fs.spareMem = fs.dirtyMem.Spare(0)
+	mem := cache.Divide(cfg.Arena, cfg.Memory)
 	fs.targets = stripeio.New(stripeio.Config{
 		Maps: cfg.Meta, Transport: cfg.Transport, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger,
 		CallTimeout: cfg.CallTimeout, SlowRead: cfg.SlowRead, Clock: cfg.Clock, Awaited: fs.noteAwaited,
-		Memory: stripeio.Memory{
-			Send: cfg.Arena.Budget(cfg.Memory / 8), Read: cfg.Arena.Budget(cfg.Memory / 8 * 3), ReadShare: semaphore.NewWeighted(cfg.Memory / 8),
-			Spare: fs.spareMem, SpareMax: cfg.Memory / 8, Copies: cfg.Memory / 2,
-		},
+		Memory: mem.Memory,
 	})
+	fs.cache = cache.New(cache.Config{
+		Memory: mem, Targets: fs.targets, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger, WriteBehind: cfg.WriteBehind, ReadAhead: cfg.ReadAhead,
+	})
+	fs.readPacks = pack.Reader{Targets: fs.targets, Cache: fs.cache, Valid: fs.leaseHolds}
 	fs.shared.kick = make(chan struct{}, 1)
 	events := attr.Events{
 		Opening:    func(nonce uint64) { fs.targets.Nonce = nonce },
@@ -183,7 +175,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.targets.Start()
 	fs.work.Go(fs.writeBehind)
 	fs.work.Go(fs.giveUpIdle)
-	fs.work.Go(func() { fs.targets.ResendLost(stripeio.Resender{Needed: fs.stillNeeded, Memory: fs.dirtyMemory}) })
+	fs.work.Go(func() { fs.targets.ResendLost(stripeio.Resender{Needed: fs.stillNeeded, Memory: fs.cache.Memory}) })
 	return fs, nil
 }
 
@@ -197,7 +189,7 @@ func (fs *FS) Close(ctx context.Context) error {
 	for fs.packHeld(fs.ctx) {
 	}
 	for _, ino := range fs.openInodes() {
-		if err := errors.Join(ino.flush(ctx), ino.currentRefusal()); err != nil {
+		if err := ino.flushAll(ctx); err != nil {
 			errs = append(errs, err)
 		}
 		if err := ino.commitAttr(ctx); err != nil {
@@ -208,8 +200,7 @@ func (fs *FS) Close(ctx context.Context) error {
 	fs.dropAll(ErrClosed)
 	fs.work.Stop(ErrClosed)
 	fs.work.Wait()
-	for fs.evictAhead() {
-	}
+	fs.cache.Close()
 	if err := fs.meta.CloseSession(ctx); err != nil {
 		errs = append(errs, err)
 	}

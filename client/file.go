@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/client/internal/cache"
 	"rfs/internal/invariants"
 	"rfs/raftmeta/attr"
 )
@@ -19,8 +20,8 @@ type File struct {
 	ino   *inode
 	flags OpenFlags
 	once  sync.Once // of Close
-	ahead stream    // guarded by ino.mu
-	wrote pattern   // guarded by ino.mu
+	ahead cache.Stream
+	wrote pattern // guarded by ino.mu
 
 	// guarded by ino.mu
 	seen   uint64 // the inode's count of write errors when this handle last reported
@@ -55,7 +56,7 @@ const (
 )
 
 // ErrClosed is returned by the methods of a File or FS that was closed.
-var ErrClosed = errors.New("client: closed")
+var ErrClosed = cache.ErrClosed
 
 // Inode returns which file this is.
 func (f *File) Inode() rfs.InodeID { return f.ino.id }
@@ -146,9 +147,9 @@ func (f *File) Sync(ctx context.Context) error {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	if err == nil { // a loss before this handle was opened counts, too
-		err = f.ino.unsyncedLoss
+		err = f.ino.buffers.Lost.Unsynced
 	}
-	f.ino.unsyncedLoss = nil
+	f.ino.buffers.Lost.Unsynced = nil
 	return err
 }
 
@@ -260,7 +261,7 @@ func (f *File) close(ctx context.Context) error {
 	err := errors.Join(ino.precede(ctx), f.report(ino.flushToClose(ctx)))
 	ino.mu.Lock()
 	f.closed = true
-	f.ahead.drop()
+	f.ahead.Drop()
 	ino.mu.Unlock()
 	if err != nil && ino.stripes.Owed.Load() {
 		ino.fs.finish(f)
@@ -284,8 +285,8 @@ func (f *File) usable(want OpenFlags) error {
 	switch {
 	case f.closed:
 		return ErrClosed
-	case f.ino.gone != nil:
-		return f.ino.gone
+	case f.ino.buffers.Err() != nil:
+		return f.ino.buffers.Err()
 	case f.flags&want != want:
 		return fmt.Errorf("file %v is not open for that: %w", f.ino.id, rfs.ErrPermission)
 	}
@@ -297,11 +298,11 @@ func (f *File) report(err error) error {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	if err == nil {
-		err = f.ino.refusal()
+		err = f.ino.buffers.Refusal()
 	}
-	if f.seen != f.ino.losses && err == nil {
-		err = f.ino.lastLoss
+	if f.seen != f.ino.buffers.Lost.Count && err == nil {
+		err = f.ino.buffers.Lost.Last
 	}
-	f.seen = f.ino.losses
+	f.seen = f.ino.buffers.Lost.Count
 	return err
 }

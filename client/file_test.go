@@ -631,8 +631,8 @@ func TestALeaseIsRecalledTwice(t *testing.T) {
 	fs.recall(r)
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	if n := len(f.ino.dirty) + len(f.ino.inFlight); n > 0 {
-		t.Errorf("the recall is answered, and %d stripes are not written", n)
+	if dirty, inFlight := f.ino.buffers.Count(); dirty+inFlight > 0 {
+		t.Errorf("the recall is answered, and %d stripes are not written", dirty+inFlight)
 	}
 }
 

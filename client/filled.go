@@ -60,7 +60,7 @@ func (ino *inode) noteRun(off, end, last int64) {
 func (ino *inode) mustHave(stripe uint32) stripeio.Expected {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.dirty[stripe] != nil || ino.inFlight[stripe] != nil {
+	if ino.buffers.Has(stripe) {
 		return stripeio.Expected{}
 	}
 	f, start := &ino.filled, int64(stripe)*ino.layout.StripeSize()

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/client/internal/cache"
 	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -73,18 +74,19 @@ func (f *File) hold(closed bool) bool {
 	if closed {
 		h.all[ino] = f
 		f.closed = true
-		f.ahead.drop()
+		f.ahead.Drop()
 	}
 	return true
 }
 
 // smallBuffer returns the buffer of a file that could go into a pack: a new one, open once, of which the targets and other clients know nothing. mu is held.
-func (ino *inode) smallBuffer() *stripeBuf {
-	b := ino.dirty[0]
+func (ino *inode) smallBuffer() *cache.Buffer {
+	b := ino.buffers.Dirty(0)
+	dirty, inFlight := ino.buffers.Count()
 	tight, refused := ino.stripes.Refusal()
 	switch {
-	case b == nil || !b.listed || b.queued || len(ino.dirty) > 1 || len(ino.inFlight) > 0 || ino.stripes.Sent():
-	case ino.opens != 1 || ino.writers != 1 || ino.gone != nil || ino.cache != attr.CacheReadWrite || ino.emptyFrom > 0 || ino.cutOff.Load() != nothingCutOff:
+	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes.Sent():
+	case ino.opens != 1 || ino.writers != 1 || ino.buffers.Err() != nil || ino.cache != attr.CacheReadWrite || ino.emptyFrom > 0 || ino.cutOff.Load() != nothingCutOff:
 	case ino.size > int64(ino.layout.Cell) || !b.Shards[0].Dirty.Covers(0, uint32(ino.size)) || refused != nil || tight || !ino.fs.Map().Has(placement.Version2):
 	default:
 		return b
@@ -152,9 +154,9 @@ func (fs *FS) pack() bool {
 // letGo writes a file whose name is held like any other, releases the name, and closes f, if that is not nil. If the targets do not take the bytes,
 // it returns an error and holds the name further on, but no longer than nameTime.
 func (fs *FS) letGo(ctx context.Context, ino *inode, f *File) error {
-	err := errors.Join(ino.flush(ctx), ino.currentRefusal())
+	err := ino.flushAll(ctx)
 	ino.mu.Lock()
-	late := ino.gone != nil || time.Since(ino.owedSince) > nameTime
+	late := ino.buffers.Err() != nil || time.Since(ino.owedSince) > nameTime
 	ino.mu.Unlock()
 	if err != nil && !late && fs.ctx.Err() == nil {
 		fs.held.mu.Lock()
@@ -184,9 +186,9 @@ func (fs *FS) finish(f *File) {
 	}
 	ino := f.ino
 	fs.work.Go(func() {
-		err := errors.Join(ino.flush(fs.ctx), ino.currentRefusal())
+		err := ino.flushAll(fs.ctx)
 		for err != nil && !errors.Is(err, rfs.ErrSessionLost) && work.Pause(fs.ctx, time.Second, nil) == nil {
-			err = errors.Join(ino.flush(fs.ctx), ino.currentRefusal())
+			err = ino.flushAll(fs.ctx)
 		}
 		if err == nil {
 			ino.stripes.Owed.Store(false)

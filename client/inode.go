@@ -1,8 +1,6 @@
 package client
 
 import (
-	"context"
-	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -11,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/client/internal/cache"
 	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
 )
@@ -45,8 +44,8 @@ type inode struct {
 
 	rememberedFor uint64 // after its last close the inode is remembered for the questions before this one; guarded by fs.mu
 
-	mu     sync.Mutex // guards all below; never held during a call to targets or the service
-	change sync.Cond  // a write has ended, or gone was set
+	mu      sync.Mutex // guards all below; never held during a call to targets or the service
+	buffers *cache.File
 
 	opens, writers int
 	changes        *sync.WaitGroup // those under way that asked for room in quotas with the size that this client knows
@@ -76,37 +75,22 @@ type inode struct {
 	heard, finished uint64
 	cuts            [8]int64 // the sizes of the truncations that the client heard of last, by cutCount
 
-	dirty          map[uint32]*stripeBuf // buffers whose write has not begun
-	inFlight       map[uint32]*stripeBuf // buffers whose write is under way or was refused; one a stripe
-	lastSerial     uint64                // of the last stripeBuf
-	refusedCount   int                   // of inFlight, the buffers that the targets refused
-	tries          uint64                // tries to write a stripe
-	retriesHeld    bool                  // refused buffers are not tried again now
-	recallsWaiting int                   // recalls that wait for the writes of refused buffers
-	keepUntil      time.Time             // when the first of these gives refused buffers up
-
 	// From zerosFrom on all bytes on the targets read as zeros; from emptyFrom on
 	// no version was ever stored. Both are true only while no other client can write, so
 	// they count with CacheReadWrite only.
 	zerosFrom, emptyFrom int64
 
-	lastLoss     error  // why bytes were lost last
-	losses       uint64 // how often bytes were lost
-	unsyncedLoss error  // why bytes were lost, until a sync through any handle has reported it
-	gone         error  // the session ended or the FS was closed
-	foreign      bool   // other clients may have written bytes that no SYNC of this one has covered
-	readGens     uint64 // raised when the bytes that were read ahead become void
+	foreign bool // other clients may have written bytes that no SYNC of this one has covered
 }
 
 func newInode(fs *FS, a *attr.Attr) *inode {
 	ino := &inode{
 		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, stripes: fs.targets.Object(a.Inode, a.Layout), size: a.Size, place: a.Place, newestChange: a.Change, reportedSize: a.Size, zerosFrom: a.Size, emptyFrom: math.MaxInt64,
 		lease: newLease(), changes: new(sync.WaitGroup),
-		dirty: map[uint32]*stripeBuf{}, inFlight: map[uint32]*stripeBuf{},
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1), syncing: make(chan struct{}, 1),
 		appends: appends{turn: make(chan struct{}, 1)}, filled: filled{Filled: a.Filled},
 	}
-	ino.change.L = &ino.mu
+	ino.buffers = fs.cache.NewFile(ino.stripes, ino, &ino.mu)
 	ino.cutOff.Store(nothingCutOff)
 	ino.learnAccounts(a)
 	return ino
@@ -136,45 +120,8 @@ func (fs *FS) lookupOpen(id rfs.InodeID) *inode {
 func (fs *FS) dropAll(err error) {
 	for _, ino := range fs.openInodes() {
 		ino.mu.Lock()
-		if ino.gone == nil {
-			ino.gone = fmt.Errorf("file %v: %w", ino.id, err)
-		}
-		ino.discard()
-		ino.change.Broadcast()
+		ino.buffers.Fail(err)
+		ino.buffers.Discard()
 		ino.mu.Unlock()
 	}
-}
-
-// discard drops dirty and refused bytes, and the read-ahead. mu is held.
-func (ino *inode) discard() {
-	ino.readGens++
-	for _, b := range ino.dirty {
-		ino.dropDirty(b)
-	}
-	for _, b := range ino.inFlight {
-		if ino.unlistRefused(b) {
-			ino.unsyncedLoss = b.err
-			ino.endFlight(b)
-		}
-	}
-}
-
-// wait waits on change until ok, which is called with mu held, or the end of ctx.
-func (ino *inode) wait(ctx context.Context, ok func() bool) error {
-	if ok() {
-		return nil
-	}
-	stop := context.AfterFunc(ctx, func() {
-		ino.mu.Lock()
-		ino.change.Broadcast()
-		ino.mu.Unlock()
-	})
-	defer stop()
-	for !ok() {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		ino.change.Wait()
-	}
-	return nil
 }

@@ -59,7 +59,7 @@ func (ino *inode) setCache(m attr.CacheMode, order uint64) (lost bool) {
 		m = attr.CacheNone
 	}
 	if m < ino.cache {
-		ino.readGens++
+		ino.buffers.Invalidate()
 		ino.regaining.Begin(time.Now())
 		if lost = ino.cache == attr.CacheReadWrite; lost {
 			ino.leasedEdits = ino.edits
@@ -91,21 +91,13 @@ func (fs *FS) recall(r attr.Recall) {
 	if lost {
 		fs.counts.Recalls.Inc()
 	}
-	ino.expectGiveAway(lost)
+	ino.buffers.Recalled(lost)
 	ino.mu.Unlock()
 	if f := fs.onRecall.Load(); f != nil {
 		(*f)(r.Inode)
 	}
 	// The client also writes if it lost the lease before: a new leader recalls it again, and its answer means that all bytes are written.
 	ino.tellAll()
-}
-
-// expectGiveAway precedes a giveAway, which tries refused bytes for some time. mu is held.
-func (ino *inode) expectGiveAway(lost bool) {
-	if lost || ino.recallsWaiting == 0 {
-		ino.keepUntil = time.Now().Add(ino.fs.cfg.WriteBehind)
-	}
-	ino.recallsWaiting++ // until giveAway ends
 }
 
 // tellAll writes and reports all that only this client knows of the file, since another one is about to use it.
@@ -115,6 +107,12 @@ func (ino *inode) tellAll() {
 		fs.log.Error("could not write dirty bytes for a recall", "inode", ino.id, "err", err)
 	}
 	fs.targets.PushCommits(fs.ctx)
+}
+
+func (ino *inode) giveAway(ctx context.Context) error {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.buffers.GiveAway(ctx)
 }
 
 // beginUse starts an operation on the file's bytes, which endUse ends. It first claims a file that the client had given up.
@@ -173,7 +171,7 @@ func (ino *inode) regain() {
 	fs := ino.fs
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if fs.cfg.NoCache || ino.givenUp || ino.claims > 0 || ino.opens == 0 || ino.gone != nil || fs.ctx.Err() != nil || !ino.regaining.Over(time.Now()) {
+	if fs.cfg.NoCache || ino.givenUp || ino.claims > 0 || ino.opens == 0 || ino.buffers.Err() != nil || fs.ctx.Err() != nil || !ino.regaining.Over(time.Now()) {
 		return
 	}
 	ino.claims++
@@ -196,7 +194,7 @@ func (ino *inode) reportUnused() {
 	ino.mu.Lock()
 	unused := ino.unused()
 	if unused {
-		ino.launchAll()
+		ino.buffers.LaunchAll()
 	}
 	ino.mu.Unlock()
 	if unused {
@@ -210,11 +208,11 @@ func (ino *inode) reportUnused() {
 func (ino *inode) giveUp() bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.opens == 0 || ino.gone != nil || ino.givenUp || ino.cache != attr.CacheNone || !ino.fs.Map().Has(placement.Version2) {
+	if ino.opens == 0 || ino.buffers.Err() != nil || ino.givenUp || ino.cache != attr.CacheNone || !ino.fs.Map().Has(placement.Version2) {
 		ino.watched = false
 		return false
 	}
-	clean := len(ino.dirty)+len(ino.inFlight) == 0 && ino.edits == ino.reportedEdits && ino.stripes.UnreportedClock() == 0
+	clean := ino.buffers.Clean() && ino.edits == ino.reportedEdits && ino.stripes.UnreportedClock() == 0
 	if !ino.unused() || !clean {
 		return true
 	}

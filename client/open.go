@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/cache"
 	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -76,8 +76,8 @@ func (fs *FS) forget(id rfs.InodeID) {
 			return
 		}
 		delete(fs.inodes, id)
-		if touched := ino.stripes.TakeTouched(); len(touched) > 0 || ino.unsyncedLoss != nil {
-			fs.unsynced[id] = unsynced{ino.layout, touched, ino.unsyncedLoss, time.Now()}
+		if touched := ino.stripes.TakeTouched(); len(touched) > 0 || ino.buffers.Lost.Unsynced != nil {
+			fs.unsynced[id] = unsynced{ino.layout, touched, ino.buffers.Lost.Unsynced, time.Now()}
 		}
 	}
 }
@@ -105,7 +105,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		fs.inodes[ino.id] = ino
 		if u, ok := fs.unsynced[ino.id]; ok {
 			ino.stripes.Touch(u.touched)
-			ino.unsyncedLoss = u.lost
+			ino.buffers.Lost.Unsynced = u.lost
 			delete(fs.unsynced, ino.id)
 		}
 	}
@@ -126,7 +126,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	if res.Created {
 		ino.emptyFrom = 0
 	}
-	f := &File{ino: ino, flags: flags, seen: ino.losses, mode: res.Attr.Mode}
+	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: res.Attr.Mode}
+	f.ahead.Init(ino.buffers)
 	if ino.opens == 1 && ino.cache != attr.CacheNone && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
 		f.opened = res.Attr.Change
 	}
@@ -145,7 +146,7 @@ func (fs *FS) canUse(l rfs.Layout) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
-	if need := 8 * int64(max(l.K+1, l.M)) * stripebuf.ClassSize(l.Unit); need > fs.cfg.Memory {
+	if need := cache.Least(l); need > fs.cfg.Memory {
 		return fmt.Errorf("layout of %d+%d shards of %d bytes: the client's memory of %d bytes is too small: raise it to %d: %w",
 			l.K, l.M, l.Unit, fs.cfg.Memory, need, rfs.ErrUnsupported)
 	}
@@ -197,10 +198,10 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 		ino.writers--
 	}
 	if ino.opens == 0 {
-		ino.discard()
+		ino.buffers.Discard()
 		ino.dropRanges()
 	}
-	gone, left, written := ino.gone, uint64(0), ino.stripes.Stripes() > 0
+	gone, left, written := ino.buffers.Err(), uint64(0), ino.stripes.Stripes() > 0
 	if ino.opens == 0 && ino.cache != attr.CacheNone && gone == nil {
 		left = ino.newestChange // nobody has written since
 	}

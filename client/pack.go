@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"rfs"
+	"rfs/client/internal/cache"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
@@ -26,22 +27,22 @@ import (
 // A packed file is on its way into a pack.
 type packed struct {
 	f     *File
-	b     *stripeBuf // that had its bytes, and which these were:
+	b     *cache.Buffer // that had its bytes, and which these were:
 	edits uint64
 	off   int64 // in the pack
 	n     int64
 }
 
 // A pack is a stripe with the bytes of several files.
-type pack struct {
+type newPack struct {
 	files   []packed
 	size    int64
 	stripes *stripeio.Object
 }
 
 // divide puts the closed files among the held ones into packs, of one row of cells each.
-func (fs *FS) divide(order []*inode, held map[*inode]*File) (packs []*pack) {
-	open := map[rfs.PoolID]*pack{}
+func (fs *FS) divide(order []*inode, held map[*inode]*File) (packs []*newPack) {
+	open := map[rfs.PoolID]*newPack{}
 	for _, ino := range order {
 		if held[ino] == nil {
 			continue
@@ -55,7 +56,7 @@ func (fs *FS) divide(order []*inode, held map[*inode]*File) (packs []*pack) {
 		l := ino.layout
 		p := open[l.Pool]
 		if p == nil || p.size+size > int64(l.K)*int64(l.Cell) || l.Unit != p.files[0].f.ino.layout.Unit {
-			p = &pack{}
+			p = &newPack{}
 			open[l.Pool] = p
 			packs = append(packs, p)
 		}
@@ -66,7 +67,7 @@ func (fs *FS) divide(order []*inode, held map[*inode]*File) (packs []*pack) {
 }
 
 // place returns where the file lies in the pack.
-func (x *packed) place(p *pack) attr.Place {
+func (x *packed) place(p *newPack) attr.Place {
 	return attr.Place{Pack: p.stripes.ID, Start: p.stripes.Layout.Start, Off: x.off}
 }
 
@@ -79,7 +80,7 @@ func (x *packed) unchanged() bool {
 var errNoMemory = errors.New("no memory for a pack")
 
 // write writes the pack's bytes to the targets.
-func (p *pack) write(ctx context.Context) error {
+func (p *newPack) write(ctx context.Context) error {
 	last := p.files[len(p.files)-1].f.ino
 	fs, l := last.fs, last.layout
 	p.stripes = fs.targets.Object(attr.PackOf(last.id), l)
@@ -88,7 +89,7 @@ func (p *pack) write(ctx context.Context) error {
 	defer b.Release()
 	for i := range l.K {
 		if n := l.ShardLen(i, p.size); n > 0 {
-			buf, ok := fs.dirtyMem.TryGet(int(n))
+			buf, ok := fs.cache.TryMemory(int(n))
 			if !ok {
 				return errNoMemory
 			}
@@ -127,7 +128,7 @@ func (x *packed) copyTo(b *stripebuf.Buffer) bool {
 // endPacked closes the files of a pack that is on its targets, but for those that were changed or opened meanwhile.
 //
 // It holds the locks of all files at once, which only one goroutine at a time does: their names get places together, before any of them can leave the pack.
-func (fs *FS) endPacked(p *pack) {
+func (fs *FS) endPacked(p *newPack) {
 	fs.mu.Lock() // no open begins
 	defer fs.mu.Unlock()
 	var list []session.PackedFile
@@ -158,10 +159,9 @@ func (fs *FS) endPacked(p *pack) {
 }
 
 // end closes the handle of a file whose name has a place in a pack. mu is held.
-func (x *packed) end(p *pack) {
+func (x *packed) end(p *newPack) {
 	ino := x.f.ino
-	ino.detach(x.b)
-	x.b.unpin()
+	ino.buffers.Discard()
 	ino.opens, ino.writers = 0, 0
 	ino.reportedEdits, ino.reportedBytes, ino.unreportedEnd = ino.edits, ino.writtenBytes, 0
 	ino.place, ino.otherBytes, ino.reportedSize = x.place(p), ino.size, ino.size
@@ -169,6 +169,5 @@ func (x *packed) end(p *pack) {
 	ino.stripes.MovedTo(p.stripes)
 	x.f.left = ino.newestChange
 	ino.filled.run = attr.Run{}
-	ino.readGens++
 	ino.stripes.Owed.Store(false)
 }

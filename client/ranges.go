@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client/internal/cache"
 	"rfs/client/internal/stripebuf"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -51,8 +52,8 @@ func (ino *inode) keeps(off, end int64) bool {
 	return ino.cache == attr.CacheReadWrite || ino.ranges.held.Covers(off, end)
 }
 
-// keepsBuffer is keeps for all bytes in b. mu is held.
-func (ino *inode) keepsBuffer(b *stripeBuf) bool {
+// Keeps is keeps for all bytes in b. mu is held.
+func (ino *inode) Keeps(b *cache.Buffer) bool {
 	if ino.cache == attr.CacheReadWrite {
 		return true
 	}
@@ -187,7 +188,7 @@ func (fs *FS) rangesWanted(id rfs.InodeID, number uint64) (pages bool) {
 	}
 	r.drop(number)
 	r.pages = pages
-	ino.expectGiveAway(false)
+	ino.buffers.Recalled(false)
 	ino.mu.Unlock()
 	ino.tellAll()
 	return pages

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -53,7 +54,9 @@ func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n 
 	}
 	eof := int64(len(p)) > size-off
 	p = p[:min(int64(len(p)), size-off)]
-	f.readAhead(off, len(p), size)
+	ino.mu.Lock()
+	f.ahead.Advance(off, len(p), size, ino.cache != attr.CacheNone && f.flags&OpenDirect == 0 && ino.place.Pack == 0)
+	ino.mu.Unlock()
 	if err := ino.readStripes(ctx, f, p, off, nil); err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
 	}
@@ -141,57 +144,19 @@ func (ino *inode) readStripe(ctx context.Context, f *File, stripe uint32, in int
 func (ino *inode) tryStripe(ctx context.Context, f *File, stripe uint32, in int64, p []byte) (done bool, err error) {
 	ino.mu.Lock()
 	grant := ino.grant
-	var pinned [2]*stripeBuf // older first
-	for i, b := range [2]*stripeBuf{ino.inFlight[stripe], ino.dirty[stripe]} {
-		if b == nil || !b.listed {
-			continue
-		}
-		if b.Covers(in, len(p)) {
-			for _, o := range pinned[:i] {
-				if o != nil {
-					o.unpin()
-				}
-			}
-			b.Overlay(p, in)
-			if d := ino.dirty[stripe]; d != nil && d != b && d.listed {
-				d.Overlay(p, in)
-			}
-			ino.mu.Unlock()
-			return true, nil
-		}
-		b.pins++
-		pinned[i] = b
-	}
+	pins, done := ino.buffers.Pin(stripe, in, p)
 	ino.mu.Unlock()
-
-	hit, err := f.readFromAhead(ctx, stripe, in, p)
+	if done {
+		return true, nil
+	}
+	hit, err := f.ahead.Read(ctx, stripe, in, p, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
 	if err == nil && !hit {
 		err = ino.fetchInto(ctx, stripe, in, p, nil)
 	}
-
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	done = true
-	if ino.grant != grant || ino.cache != attr.CacheReadWrite {
-		for _, b := range pinned {
-			landed := b != nil && b != ino.inFlight[stripe] && b != ino.dirty[stripe]
-			done = done && !(landed && b.mustKeep)
-		}
-	}
-	for _, b := range [4]*stripeBuf{pinned[0], pinned[1], ino.inFlight[stripe], ino.dirty[stripe]} {
-		if b != nil && b.listed && err == nil {
-			b.Overlay(p, in)
-		}
-	}
-	for _, b := range pinned {
-		if b != nil {
-			b.unpin()
-		}
-	}
-	if err == nil && ino.gone != nil {
-		err = ino.gone
-	}
-	return done, err
+	landed := ino.buffers.Overlay(pins, stripe, in, p)
+	return !landed || ino.grant == grant && ino.Alone(), cmp.Or(err, ino.buffers.Err())
 }
 
 // fetchInto reads p from the targets.

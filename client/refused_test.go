@@ -57,7 +57,7 @@ func refusedOnce(t *testing.T, f *File) {
 	waitFor(t, func() bool {
 		f.ino.mu.Lock()
 		defer f.ino.mu.Unlock()
-		return f.ino.refusedCount > 0
+		return f.ino.buffers.Refusal() != nil
 	})
 }
 
@@ -162,7 +162,7 @@ func TestCloseGivesUp(t *testing.T) {
 	f := create(t, fs, "a")
 	faulty(c, wire.StatusNoSpace).write(t, f, randomBytes(1, 300_000))
 	wantNoSpace(t, "close", f.Close(t.Context()))
-	if n := fs.dirtyMem.Used(); n > 0 {
+	if n, _ := fs.cache.Used(); n > 0 {
 		t.Errorf("%d bytes of memory are still in use", n)
 	}
 }
@@ -176,15 +176,15 @@ func TestTryThatOutlivesTheFile(t *testing.T) {
 	write(t, f, randomBytes(1, 1000), 0)
 	wantNoSpace(t, "flush", f.Flush(t.Context()))
 	full.late.Lock()
-	fs.retryOldest()
+	fs.cache.WriteBehind()
 	f.once.Do(func() { // like Close after its flush
 		if err := fs.release(t.Context(), f); err != nil {
 			t.Error(err)
 		}
 	})
 	full.late.Unlock()
-	waitFor(t, func() bool { return fs.refused.trying.Load() == 0 })
-	if n := fs.dirtyMem.Used(); n > 0 {
+	waitFor(t, func() bool { _, tries := fs.cache.Used(); return tries == 0 })
+	if n, _ := fs.cache.Used(); n > 0 {
 		t.Errorf("%d bytes of memory are still in use", n)
 	}
 }
@@ -434,10 +434,10 @@ func TestRecallsOfWhatIsRefused(t *testing.T) {
 	wantNoSpace(t, "sync", f.Sync(t.Context()))
 	f.ino.mu.Lock()
 	r := attr.Recall{Inode: f.Inode(), Mode: attr.CacheNone, At: f.ino.grant + 1}
-	f.ino.recallsWaiting++ // the other recall
+	f.ino.buffers.Recalled(false) // the other recall
 	f.ino.mu.Unlock()
 	fs.recall(r)
-	if err := f.ino.currentRefusal(); err != nil {
+	if err := f.ino.refusal(); err != nil {
 		t.Errorf("the recall is answered, and the client still tries to %v", err)
 	}
 }
@@ -480,7 +480,8 @@ func TestRefusedBytesAreWrittenBehind(t *testing.T) {
 	waitFor(t, func() bool {
 		f.ino.mu.Lock()
 		defer f.ino.mu.Unlock()
-		return len(f.ino.inFlight) == 0
+		_, inFlight := f.ino.buffers.Count()
+		return inFlight == 0
 	})
 	check(t, f, randomBytes(1, 1<<20), 1<<20)
 }

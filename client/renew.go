@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/client/internal/stripebuf"
 	"rfs/raftmeta/attr"
 )
 
@@ -56,31 +55,11 @@ func (fs *FS) saveUnwritten(err error) {
 	defer r.mu.Unlock()
 	for _, ino := range fs.openInodes() {
 		ino.mu.Lock()
-		ino.gone = fmt.Errorf("file %v: %w", ino.id, err)
-		for _, buffers := range []map[uint32]*stripeBuf{ino.inFlight, ino.dirty} { // older first
-			for _, b := range buffers {
-				if b.listed && b.mustKeep {
-					all[ino.id] = b.appendPieces(all[ino.id])
-				}
-			}
-		}
+		ino.buffers.Fail(err)
+		ino.buffers.Unwritten(func(off int64, p []byte) { all[ino.id] = append(all[ino.id], Piece{off, p}) })
 		ino.mu.Unlock()
 	}
 	r.unwritten = all
-}
-
-// appendPieces appends copies of the dirty bytes.
-func (b *stripeBuf) appendPieces(to []Piece) []Piece {
-	var dirty stripebuf.Extents[int64]
-	for off, end := range b.Ranges {
-		dirty.Add(off, end)
-	}
-	for _, x := range dirty {
-		p := Piece{x.Off, make([]byte, x.Len())}
-		b.Overlay(p.Bytes, x.Off-b.Start())
-		to = append(to, p)
-	}
-	return to
 }
 
 // Remains returns what is left of the file after the session was lost and all calls have ended. Only the first call for a file gets the bytes.
@@ -93,8 +72,8 @@ func (f *File) Remains() Remains {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	left := Remains{End: max(ino.unreportedEnd, ino.reportingEnd)}
-	if f.seen != ino.losses || errors.Is(ino.lastLoss, rfs.ErrSessionLost) { // a call that is repeated may have taken that report
-		left.Lost = ino.lastLoss
+	if f.seen != ino.buffers.Lost.Count || errors.Is(ino.buffers.Lost.Last, rfs.ErrSessionLost) { // a call that is repeated may have taken that report
+		left.Lost = ino.buffers.Lost.Last
 	}
 	for _, p := range pieces {
 		if n := min(int64(len(p.Bytes)), ino.size-p.Off); n > 0 { // the rest is of a write that failed

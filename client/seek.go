@@ -24,7 +24,7 @@ func (ino *inode) seek(ctx context.Context, off int64, data bool) (int64, error)
 		if err := ino.flush(ctx); err != nil {
 			return 0, err
 		}
-		if ino.currentRefusal() == nil { // else the targets do not know of all bytes
+		if ino.refusal() == nil { // else the targets do not know of all bytes
 			return ino.stripes.Find(ctx, off, size, data)
 		}
 	}

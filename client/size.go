@@ -64,10 +64,10 @@ func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	edits, wrote, filled := ino.edits, ino.stripes.UnreportedClock(), ino.writtenBytes
-	if edits == ino.reportedEdits && wrote == 0 || ino.gone != nil {
+	if edits == ino.reportedEdits && wrote == 0 || ino.buffers.Err() != nil {
 		return nil, func(attr.Attr) {}
 	}
-	spec = &attr.CommitSpec{Clock: wrote, Written: new(filled - ino.reportedBytes), Stripes: new(ino.stripes.Stripes()), Unsent: ino.firstUnsent()}
+	spec = &attr.CommitSpec{Clock: wrote, Written: new(filled - ino.reportedBytes), Stripes: new(ino.stripes.Stripes()), Unsent: ino.buffers.FirstUnsent(ino.filled.Sure())}
 	if edits != ino.reportedEdits {
 		ino.reportingEnd, ino.unreportedEnd = max(ino.reportingEnd, ino.unreportedEnd), 0
 		spec.Size, spec.Mtime = ino.reportingEnd, ino.mtime

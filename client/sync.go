@@ -90,9 +90,9 @@ func (ino *inode) touchForeign(ctx context.Context, touched stripeio.Changes) er
 // the client while a file that it closed before does not.
 func (ino *inode) precede(ctx context.Context) error {
 	ino.mu.Lock()
-	dirty := len(ino.dirty) > 0
+	dirty, _ := ino.buffers.Count()
 	ino.mu.Unlock()
-	if dirty {
+	if dirty > 0 {
 		return ino.fs.meta.Precede(ctx, ino.id)
 	}
 	return nil
@@ -110,7 +110,7 @@ func (ino *inode) tellAttr(ctx context.Context) error {
 type unsynced struct {
 	layout  rfs.Layout
 	touched stripeio.Changes
-	lost    error // inode.unsyncedLoss: why bytes were lost
+	lost    error // cache.Losses.Unsynced: why bytes were lost
 	since   time.Time
 }
 
@@ -130,8 +130,7 @@ func (ino *inode) syncSlots(ctx context.Context, touched stripeio.Changes) error
 	if errors.Is(err, stripeio.ErrLost) {
 		ino.mu.Lock()
 		defer ino.mu.Unlock()
-		ino.lastLoss = err
-		ino.losses++
+		ino.buffers.Lost.Note(err)
 	}
 	return err
 }

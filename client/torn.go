@@ -11,7 +11,7 @@ import (
 // A writer that dies leaves its file torn: stripes go to the targets side by side, and a stat may have published the size of bytes that it had not
 // sent. The file's attributes say which bytes are unsure (attr.Filled). The file ends before the first of them that the targets lack:
 //
-//	firstUnsent  a writer says from where on it reports bytes that are still on their way
+//	unreported   a writer says from where on it reports bytes that are still on their way
 //	untorn       a reader finds that end, and changes nothing: the writer may only have been cut off, and fill the gaps when it is back
 //	cutTorn      the next writer truncates the file there
 
@@ -19,25 +19,6 @@ import (
 type torn struct {
 	of  attr.Filled // when it was found
 	end int64
-}
-
-// firstUnsent returns CommitSpec.Unsent. mu is held.
-func (ino *inode) firstUnsent() (unsent int64) {
-	l, sure := ino.layout, ino.filled.Sure()
-	for _, buffers := range [...]map[uint32]*stripeBuf{ino.dirty, ino.inFlight} {
-		for stripe, b := range buffers {
-			start := int64(stripe) * l.StripeSize()
-			for i := range b.Shards {
-				for _, x := range b.Shards[i].Dirty {
-					from, last := start+l.StripeOffset(uint8(i), x.Off), start+l.StripeOffset(uint8(i), x.End-1)
-					if last >= sure && (unsent == 0 || from < unsent) {
-						unsent = from + 1
-					}
-				}
-			}
-		}
-	}
-	return unsent
 }
 
 // tornNow returns the attributes of a torn file. A client that has written since the death has cut it, or filled its gaps.

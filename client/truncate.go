@@ -69,11 +69,10 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 
 // cutTo truncates a file of which bytes may be past the new size. io is held alone.
 func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a attr.Attr, err error) {
-	release, err := ino.holdRetries(ctx)
-	if err != nil {
+	defer ino.resumeRetries()
+	if err := ino.suspendRetries(ctx); err != nil {
 		return a, err
 	}
-	defer release()
 	end, certain, err := ino.writtenEnd(ctx)
 	if err != nil {
 		return a, err
@@ -88,8 +87,10 @@ func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a at
 		return a, err
 	}
 	ino.cut(size, math.MaxInt64)
-	if size == 0 {
-		ino.forgive()
+	if size == 0 { // lost bytes do not matter any more
+		ino.mu.Lock()
+		ino.buffers.Lost.Unsynced = nil
+		ino.mu.Unlock()
 	}
 	reach := int64(math.MaxInt64)
 	if certain() {
@@ -100,6 +101,30 @@ func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a at
 	}
 	a.Trims = nil
 	return a, nil
+}
+
+// suspendRetries writes all dirty bytes. Refused ones are not tried again until resumeRetries. io is held alone.
+func (ino *inode) suspendRetries(ctx context.Context) error {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.buffers.Suspend(ctx)
+}
+
+func (ino *inode) resumeRetries() {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	ino.buffers.Resume()
+}
+
+// cut drops what this client has of the bytes from off to end, which are about to be zeros. io is held alone.
+func (ino *inode) cut(off, end int64) {
+	ino.stripes.DropCopies()
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if run := &ino.filled.run; off < run.Last && run.Last <= end {
+		run.Last = 0
+	}
+	ino.buffers.Cut(off, end)
 }
 
 // writtenEnd returns the end of all bytes that any client may have written, and a function that reports whether that is certain. It is
@@ -150,7 +175,7 @@ func (ino *inode) adoptCut(a *attr.Attr) {
 		a.Change, ino.size = max(a.Change, ino.newestChange), a.Size
 	}
 	ino.adopt(a)
-	ino.readGens++
+	ino.buffers.Invalidate()
 }
 
 // extend makes the file at least size bytes long.
@@ -317,7 +342,7 @@ func (ino *inode) carryOut(ctx context.Context, a *attr.Attr, reach int64) error
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	ino.readGens++ // bytes that were read ahead may be cut off
+	ino.buffers.Invalidate() // bytes that were read ahead may be cut off
 	if ino.finished = max(ino.finished, a.Change); ino.heard <= ino.finished {
 		ino.cutOff.Store(nothingCutOff)
 	}
@@ -370,11 +395,10 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 	if err := ino.unpack(ctx); err != nil {
 		return err
 	}
-	release, err := ino.holdRetries(ctx)
-	if err != nil {
+	defer ino.resumeRetries()
+	if err := ino.suspendRetries(ctx); err != nil {
 		return err
 	}
-	defer release()
 	ino.mu.Lock()
 	size, shared := ino.size, ino.cache != attr.CacheReadWrite
 	ino.mu.Unlock()
@@ -400,7 +424,7 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 	ino.mu.Lock()
 	ino.mtime = time.Now().UnixNano()
 	ino.edits++
-	ino.readGens++
+	ino.buffers.Invalidate()
 	ino.mu.Unlock()
 	return ino.commitAttr(ctx)
 }

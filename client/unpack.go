@@ -13,7 +13,7 @@ import (
 
 // readPacked reads p from the file's pack. It returns false if the file has left it.
 func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.Place) (bool, error) {
-	failed := ino.readPack(ctx, p, at.Off+off, at)
+	failed := ino.fs.readPacks.Read(ctx, ino.stripes, at, p, off)
 	there, err := ino.stillIn(ctx, at)
 	if there && err == nil { // else the targets may have deleted the pack meanwhile
 		err = failed
@@ -106,10 +106,10 @@ func (ino *inode) writeCopy(ctx context.Context, p []byte, at attr.Place) error 
 	if err := ino.fs.targets.Clock.Observe(tag.HLC); err != nil {
 		return err
 	}
-	buf, ok := ino.fs.dirtyMem.TryGet(len(p))
+	buf, ok := ino.fs.cache.TryMemory(len(p))
 	if !ok {
 		var err error
-		if buf, err = ino.fs.dirtyMemory(ctx, ino.stripes, 0, len(p)); err != nil {
+		if buf, err = ino.fs.cache.Memory(ctx, ino.stripes, 0, len(p)); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"rfs"
-	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/cache"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -13,14 +13,12 @@ import (
 // The way of a write, and the lock of each step:
 //
 //	enter        io shared                 finish the truncations that were given up, here or elsewhere (truncate.go)
-//	admit        mu                        try bytes again that the targets refused (refused.go)
+//	admit        mu                        try bytes again that the targets refused
 //	fillAll      io shared                 cut the bytes at stripes
 //	fill         mu                        copy them into the stripe's buffer
-//	launch       mu                        take the buffer off the dirty set: it is full, or flush, age or memory ask for it
-//	writeStripe  none, a goroutine         plan, encode, send; the buffer does not change any more
-//	land         mu                        give the memory back, or keep the refused bytes; launch the buffer that waits behind
-//
-// Each stripe has one buffer in flight at most. Bytes that arrive meanwhile gather in a new buffer, which follows it.
+//	Launch       mu                        the buffer is full, or flush, age or memory ask for it (package cache)
+//	writeStripe  none, a goroutine         encode and send it; the buffer does not change any more (writeback.go)
+//	Land         mu                        give the memory back, or keep the refused bytes
 
 // A write of streamMin bytes or more allocates the whole buffers of its stripes at once.
 const streamMin = 512 << 10
@@ -52,6 +50,13 @@ func (ino *inode) writeChecked(ctx context.Context, f *File, p []byte, off int64
 		n, err = ino.writeAdmitted(ctx, f, drops, p[had:], off+int64(had))
 		return had + n, off + int64(had+n), err
 	})
+}
+
+// admit returns nil if the file may take more bytes.
+func (ino *inode) admit(ctx context.Context) error {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.buffers.Admit(ctx)
 }
 
 // writeAdmitted is write with io held, after admit and useRange. If it fails, the first n bytes are written.
@@ -114,7 +119,7 @@ type writeThrough struct {
 	inside int64  // if not 0: the write ended there, within the size that the metadata service knew
 	last   int64  // as in attr.Run
 	filled int64  // where the write's bytes in buffers end
-	on     []awaited
+	on     cache.Waits
 }
 
 // lastBefore returns last if the write has come that far at end, else 0.
@@ -123,12 +128,6 @@ func (w *writeThrough) lastBefore(end int64) int64 {
 		return 0
 	}
 	return w.last
-}
-
-// awaited is a buffer that has bytes of the write, from a file offset on.
-type awaited struct {
-	b    *stripeBuf
-	from int64
 }
 
 // mustWait reports whether the write has to wait for its bytes from off to end. mu is held.
@@ -143,14 +142,6 @@ func (w *writeThrough) mustWait(ino *inode, off, end int64) bool {
 	return shared || w.sync || refused != nil
 }
 
-// waitFor has the write wait for b, which has its bytes from a file offset on. mu is held.
-func (w *writeThrough) waitFor(b *stripeBuf, from int64) {
-	if n := len(w.on); n == 0 || w.on[n-1].b != b {
-		b.waiters++
-		w.on = append(w.on, awaited{b, from})
-	}
-}
-
 // await waits for the buffers in w. It returns how many of the n bytes from off on are written, or kept to be tried again.
 func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, err error) (int, error) {
 	ctx, done := ino.fs.work.Call(ctx)
@@ -160,29 +151,8 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	for _, x := range w.on {
-		if ino.dirty[x.b.Stripe] == x.b {
-			ino.launch(x.b)
-		}
-	}
-	for _, x := range w.on {
-		b := x.b
-		failed := ino.wait(ctx, func() bool { return b.tries > 0 || ino.gone != nil || ino.blocked(b) != nil })
-		switch first := ino.blocked(b); {
-		case failed != nil:
-		case ino.gone != nil:
-			failed = ino.gone
-		case b.tries == 0: // b waits behind a stripe that was refused, and is kept with it
-			if b.mustKeep = true; w.sync {
-				failed = first.err
-			}
-		case b.err != nil && (w.sync || ino.inFlight[b.Stripe] != b): // without sync, kept bytes count as written
-			failed = b.err
-		}
-		if failed != nil && x.from < off+int64(n) {
-			n, err = int(max(x.from-off, 0)), failed
-		}
-		b.leave()
+	if end, failed := ino.buffers.Await(ctx, w.on, off+int64(n), w.sync); failed != nil {
+		n, err = int(max(end-off, 0)), failed
 	}
 	if end := off + int64(n); n > 0 {
 		// Clients of the first release truncate a file without asking the others for the clocks of such writes.
@@ -195,14 +165,6 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 		ino.writtenBytes += int64(n) // once more: the service may have heard of these bytes before it heard of the size
 	}
 	return n, err
-}
-
-// blocked returns the refused buffer that b has to follow, or nil. mu is held.
-func (ino *inode) blocked(b *stripeBuf) *stripeBuf {
-	if first := ino.inFlight[b.Stripe]; first != nil && first.resting && first != b {
-		return first
-	}
-	return nil
 }
 
 // publish ends a write that waited for the targets. With OpenSync it makes the bytes durable; in a shared file, the size known to others. A
@@ -224,7 +186,7 @@ func (ino *inode) publish(ctx context.Context, w *writeThrough) error {
 	return nil
 }
 
-// fill copies p to offset in of a stripe's buffer, one shard after the other. If the write must wait for the buffer, w holds it.
+// fill copies p to offset in of a stripe's buffer, one shard after the other. If the write must wait for the buffer, it is added to w.
 func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in int64, p []byte, stream bool) error {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
@@ -235,69 +197,27 @@ func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in i
 	}
 	w.filled = start + in + int64(len(p))
 	for i := range ino.layout.K {
-		off, end := stripebuf.ShardRange(ino.layout, in, len(p), i)
-		if off == end {
-			continue
-		}
-		b, err := ino.room(ctx, stripe, i, off, end, stream)
+		b, err := ino.buffers.Put(ctx, stripe, i, p, in, stream)
 		if err != nil {
 			return err
 		}
-		b.Write(i, p, in)
-		ino.markDirty(b)
+		if b == nil {
+			continue
+		}
 		if w.mustWait(ino, start+in, start+in+int64(len(p))) {
-			w.waitFor(b, start+in)
+			w.on.Add(b, start+in)
 		} else {
-			b.mustKeep = true
+			b.Keep()
 		}
 	}
 	if len(w.on) == 0 {
 		ino.noteRun(start+in, start+in+int64(len(p)), w.lastBefore(start+in+int64(len(p))))
 	}
-	if b := ino.dirty[stripe]; b != nil && b.Full() {
+	if b := ino.buffers.Dirty(stripe); b != nil && b.Full() {
 		if w.tight {
-			w.waitFor(b, start+in)
+			w.on.Add(b, start+in)
 		}
-		ino.launch(b)
+		ino.buffers.Launch(b)
 	}
 	return nil
-}
-
-// room returns the stripe's buffer with memory for [off, end) of shard i. While it waits for memory it
-// releases mu, so that dirty buffers can be written.
-func (ino *inode) room(ctx context.Context, stripe uint32, i uint8, off, end uint32, stream bool) (*stripeBuf, error) {
-	for {
-		if ino.gone != nil {
-			return nil, ino.gone
-		}
-		b := ino.dirty[stripe]
-		if b == nil {
-			b = newStripeBuf(ino, stripe)
-			ino.dirty[stripe] = b
-		}
-		s := &b.Shards[i]
-		if s.Has(off, end) {
-			return b, nil
-		}
-		base, size := s.Room(off, end, ino.layout.Unit, stream)
-		buf, ok := ino.fs.dirtyMem.TryGet(int(size))
-		if ok {
-			s.AddWindow(buf, base)
-			return b, nil
-		}
-		ino.mu.Unlock()
-		buf, err := ino.fs.dirtyMemory(ctx, ino.stripes, stripe, int(size))
-		ino.mu.Lock()
-		if err != nil {
-			return nil, err
-		}
-		// Another goroutine may have launched the buffer meanwhile, or given it memory.
-		if ino.dirty[stripe] == b && ino.gone == nil {
-			if base2, size2 := s.Room(off, end, ino.layout.Unit, stream); base2 == base && size2 == size {
-				s.AddWindow(buf, base)
-				return b, nil
-			}
-		}
-		buf.Release()
-	}
 }

@@ -1,4 +1,4 @@
-package client
+package cache
 
 import (
 	"sync"
@@ -7,23 +7,24 @@ import (
 	"rfs/client/internal/stripebuf"
 )
 
-// A stripeBuf holds the bytes of one stripe that are not on the targets yet.
-// Its inode's mu guards it until its write begins; from then on nothing
+// A Buffer has the bytes of one stripe that are not on the targets yet.
+// The file's lock guards it until its write begins; from then on nothing
 // changes but pins, and the bytes may be read.
-type stripeBuf struct {
-	ino *inode
+type Buffer struct {
 	stripebuf.Buffer
-	serial uint64 // the inode's buffers are numbered
+	Passed bool // for the owner: other clients have the rest of the stripe, and write it now
+
+	file   *File
+	serial uint64 // the file's buffers are numbered
 	pins   int    // one until its write has landed, and one of each reader that lays it over what it reads
 	listed bool   // it has had dirty bytes
-	passed bool   // other clients have the rest of the stripe, and write it now
 
-	// The inode's mu guards these always.
+	// The file's lock guards these always.
 	mustKeep    bool   // a write that put bytes here has returned: refused bytes must be kept
 	waiters     int    // writes that wait for the next try
 	tries       int    // tries to write the buffer that have ended
 	err         error  // of the last try
-	lastTry     uint64 // number of the last try, among all tries of the inode
+	lastTry     uint64 // number of the last try, among all tries of the file
 	lastRefused uint64 // number of the last refused try; 0: none. The buffer is kept since then
 	resting     bool   // the buffer is kept, and no try is under way
 
@@ -31,21 +32,24 @@ type stripeBuf struct {
 	dirtySince   time.Time // when the first byte became dirty
 	queued       bool      // this buffer is written as soon as the stripe's write under way has ended
 	delayed      uint64    // for stripeio.Object.Delayed
-	older, newer *stripeBuf
+	older, newer *Buffer
 }
 
-var stripeBufs = sync.Pool{New: func() any { return new(stripeBuf) }}
+var buffers = sync.Pool{New: func() any { return new(Buffer) }}
 
-func newStripeBuf(ino *inode, stripe uint32) *stripeBuf {
-	b := stripeBufs.Get().(*stripeBuf)
-	ino.lastSerial++
-	*b = stripeBuf{ino: ino, Buffer: b.Buffer, serial: ino.lastSerial}
-	b.Reuse(ino.layout, stripe)
+func (f *File) newBuffer(stripe uint32) *Buffer {
+	b := buffers.Get().(*Buffer)
+	f.lastSerial++
+	*b = Buffer{file: f, Buffer: b.Buffer, serial: f.lastSerial}
+	b.Reuse(f.stripes.Layout, stripe)
 	return b
 }
 
-// unpin releases b's memory when nobody else has it pinned. mu is held.
-func (b *stripeBuf) unpin() {
+// Keep notes that a write with bytes in b has returned, so that b must be kept if the targets refuse it.
+func (b *Buffer) Keep() { b.mustKeep = true }
+
+// unpin releases b's memory when nobody else has it pinned.
+func (b *Buffer) unpin() {
 	if b.pins--; b.pins > 0 {
 		return
 	}
@@ -53,16 +57,16 @@ func (b *stripeBuf) unpin() {
 	b.reuse()
 }
 
-// leave ends the wait of a write for b. mu is held.
-func (b *stripeBuf) leave() {
+// leave ends the wait of a write for b.
+func (b *Buffer) leave() {
 	b.waiters--
 	b.reuse()
 }
 
 // reuse puts b into the pool of buffers when nobody needs it any more.
-func (b *stripeBuf) reuse() {
+func (b *Buffer) reuse() {
 	if b.pins == 0 && b.waiters == 0 {
-		b.ino = nil
-		stripeBufs.Put(b)
+		b.file = nil
+		buffers.Put(b)
 	}
 }

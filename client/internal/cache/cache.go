@@ -1,0 +1,155 @@
+package cache
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs/client/internal/counts"
+	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
+)
+
+// Config configures a Cache. All fields must be set.
+type Config struct {
+	Memory  Memory
+	Targets *stripeio.Targets
+	Work    *work.Group
+	Counts  *counts.Counts
+	Logger  *slog.Logger
+
+	WriteBehind time.Duration // the age at which dirty bytes are written, and how long a recall waits for refused ones
+	ReadAhead   int           // stripes ahead of a sequential reader; negative: none
+}
+
+// A Cache has what all files of a client share. Its methods may be called from any goroutine that holds no file's lock.
+type Cache struct {
+	cfg     Config
+	mem     Memory
+	targets *stripeio.Targets
+	work    *work.Group
+
+	dirty   list // buffers with dirty bytes that are not in flight
+	refused list // buffers that the targets refused, and that no try is writing
+	ahead   aheadList
+
+	trying  atomic.Int64 // tries under way, of all buffers
+	waiters atomic.Int32 // writers that wait for memory
+	stall   stall
+}
+
+// New returns an empty cache.
+func New(cfg Config) *Cache {
+	c := &Cache{cfg: cfg, mem: cfg.Memory, targets: cfg.Targets, work: cfg.Work}
+	c.stall.ctx, c.stall.end = context.WithCancel(context.Background())
+	return c
+}
+
+// Close frees the read-ahead, after the work has ended.
+func (c *Cache) Close() {
+	for c.evictAhead() {
+	}
+}
+
+// Used returns the bytes of Memory.Dirty that are in use, and the number of tries under way.
+func (c *Cache) Used() (bytes, tries int64) { return c.mem.Dirty.Used(), c.trying.Load() }
+
+// WriteBehind launches the buffers that have been dirty for Config.WriteBehind, and tries the oldest refused one again.
+func (c *Cache) WriteBehind() {
+	c.launchOlder(time.Now().Add(-c.cfg.WriteBehind), 1<<20, func(*Buffer) bool { return false })
+	c.retryOldest()
+}
+
+// launchOlder launches at most n buffers that became dirty before t, but for those that pass returns true for. It returns how many.
+func (c *Cache) launchOlder(t time.Time, n int, pass func(*Buffer) bool) (done int) {
+	for ; done < n; done++ {
+		// A buffer that waits behind one in flight is passed over: it follows by itself.
+		f, stripe, since := c.dirty.first(func(b *Buffer) bool { return !b.queued && !pass(b) })
+		if f == nil || !since.Before(t) {
+			break
+		}
+		f.mu.Lock()
+		if b := f.Dirty(stripe); b != nil {
+			f.Launch(b)
+		}
+		f.mu.Unlock()
+	}
+	return done
+}
+
+// retryOldest tries the stripe again that was refused first.
+func (c *Cache) retryOldest() {
+	c.withOldest(func(*Buffer) bool { return true }, (*File).retry)
+}
+
+// dropOldestRefused drops the stripe that was refused first of those that no program relies on, and reports whether there was one.
+func (c *Cache) dropOldestRefused() bool {
+	return c.withOldest(func(b *Buffer) bool { return !b.file.stripes.Owed.Load() }, func(f *File, b *Buffer) {
+		if b.resting {
+			f.dropRefused(b)
+		}
+	})
+}
+
+// withOldest calls do for the stripe that was refused first of those that pick returns true for, with its file's lock held. It reports whether there
+// was one.
+func (c *Cache) withOldest(pick func(*Buffer) bool, do func(*File, *Buffer)) bool {
+	f, stripe, _ := c.refused.first(pick)
+	if f == nil {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if b := f.inFlight[stripe]; b != nil {
+		do(f, b)
+	}
+	return true
+}
+
+// A list has buffers, oldest first.
+type list struct {
+	mu             sync.Mutex
+	oldest, newest *Buffer
+}
+
+// first describes the oldest buffer that pick returns true for; f is nil if there is none. The buffer itself may end as soon as the list's lock is free.
+func (d *list) first(pick func(*Buffer) bool) (f *File, stripe uint32, dirtySince time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for b := d.oldest; b != nil; b = b.newer {
+		if pick(b) {
+			return b.file, b.Stripe, b.dirtySince
+		}
+	}
+	return nil, 0, time.Time{}
+}
+
+func (d *list) push(b *Buffer) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	b.older = d.newest
+	if b.older != nil {
+		b.older.newer = b
+	} else {
+		d.oldest = b
+	}
+	d.newest = b
+}
+
+func (d *list) remove(b *Buffer) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if b.older != nil {
+		b.older.newer = b.newer
+	} else {
+		d.oldest = b.newer
+	}
+	if b.newer != nil {
+		b.newer.older = b.older
+	} else {
+		d.newest = b.older
+	}
+	b.older, b.newer = nil, nil
+}

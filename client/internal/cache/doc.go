@@ -1,0 +1,19 @@
+// Package cache owns the file bytes that a client keeps in memory: dirty bytes, bytes that the targets refused, and read-ahead. It divides
+// the client's memory (memory.go). It knows no size and no lease: the Owner of a file decides how a buffer is written, and whether it may be kept.
+//
+// The way of a stripe's Buffer:
+//
+//	            Put              Launch               Land
+//	write(2) ------> dirty ---------------> in flight ------> ends
+//	                 full, old, short of     |     ^
+//	                 memory, or flushed      v     |  flush, the next write, write-behind
+//	                                         refused --------> lost: close, recall, or another file needs the memory
+//
+// Each stripe has one buffer in flight at most. Bytes that arrive meanwhile go into a new buffer, which follows it.
+//
+// # Locks
+//
+// A File shares the lock of its owner, because a write changes bytes and size in one step, under a lease that a recall must not take in
+// between. A Stream has a lock of its own, which is taken inside that one. All files share the locks of the three lists in Cache: these are taken
+// last, once for each buffer or stripe, and never for each write or read.
+package cache

@@ -1,0 +1,175 @@
+package cache
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/stripeio"
+)
+
+// An Owner knows a file's lease. A File calls it with the lock held.
+type Owner interface {
+	// Send begins a try to write b, in the background. That calls File.Land when it has ended.
+	Send(b *Buffer)
+	// Alone reports whether no other client uses the file, Keeps whether none uses the bytes in b.
+	Alone() bool
+	Keeps(b *Buffer) bool
+	// IsOpen reports whether a handle is left that could report an error.
+	IsOpen() bool
+}
+
+// A File is the cached bytes of one file. The caller of each method but Land holds the lock. Methods that take a context release it while they wait.
+type File struct {
+	cache   *Cache
+	stripes *stripeio.Object
+	owner   Owner
+	gen     atomic.Uint64 // raised when the bytes that were read ahead become void
+
+	mu     *sync.Mutex // guards all below
+	change sync.Cond   // a try has ended, or err was set
+	err    error       // the session ended or the client was closed
+
+	dirty      map[uint32]*Buffer // buffers whose write has not begun
+	inFlight   map[uint32]*Buffer // buffers whose write is under way or was refused
+	lastSerial uint64             // of the last Buffer
+	tries      uint64             // tries to write a stripe
+
+	refusedCount   int       // of inFlight, the buffers that the targets refused
+	suspended      bool      // refused buffers are not tried again now
+	recallsWaiting int       // recalls that wait for the writes of refused buffers
+	keepUntil      time.Time // when the first of these gives refused buffers up
+	Lost           Losses
+}
+
+// NewFile returns the empty cache of a file. mu is the owner's lock.
+func (c *Cache) NewFile(stripes *stripeio.Object, owner Owner, mu *sync.Mutex) *File {
+	return &File{cache: c, stripes: stripes, owner: owner, mu: mu, change: sync.Cond{L: mu}, dirty: map[uint32]*Buffer{}, inFlight: map[uint32]*Buffer{}}
+}
+
+// Err returns why the file takes no more bytes, or nil.
+func (f *File) Err() error { return f.err }
+
+// Fail sets Err, unless it is set, and ends all waits.
+func (f *File) Fail(err error) {
+	if f.err == nil {
+		f.err = fmt.Errorf("file %v: %w", f.stripes.ID, err)
+	}
+	f.change.Broadcast()
+}
+
+// Invalidate makes the bytes void that were read ahead.
+func (f *File) Invalidate() { f.gen.Add(1) }
+
+// Has reports whether the stripe has a buffer.
+func (f *File) Has(stripe uint32) bool { return f.dirty[stripe] != nil || f.inFlight[stripe] != nil }
+
+// Count returns the number of buffers that are dirty, and of those that are in flight or refused.
+func (f *File) Count() (dirty, inFlight int) { return len(f.dirty), len(f.inFlight) }
+
+// Clean reports whether the file has no buffer.
+func (f *File) Clean() bool { return len(f.dirty)+len(f.inFlight) == 0 }
+
+// Dirty returns the stripe's buffer that has dirty bytes and is not launched, or nil.
+func (f *File) Dirty(stripe uint32) *Buffer {
+	if b := f.dirty[stripe]; b != nil && b.listed {
+		return b
+	}
+	return nil
+}
+
+// all yields the buffers that have bytes. Of two for one stripe the older comes first.
+func (f *File) all(yield func(*Buffer) bool) {
+	for _, buffers := range [...]map[uint32]*Buffer{f.inFlight, f.dirty} {
+		for _, b := range buffers {
+			if b.listed && !yield(b) {
+				return
+			}
+		}
+	}
+}
+
+// FirstUnsent returns one more than the file offset of the first run of dirty bytes that reaches past sure, or 0 if there is none.
+func (f *File) FirstUnsent(sure int64) (unsent int64) {
+	for b := range f.all {
+		for i := range b.Shards {
+			for _, x := range b.Shards[i].Dirty {
+				from, last := b.Start()+b.Layout.StripeOffset(uint8(i), x.Off), b.Start()+b.Layout.StripeOffset(uint8(i), x.End-1)
+				if last >= sure && (unsent == 0 || from < unsent) {
+					unsent = from + 1
+				}
+			}
+		}
+	}
+	return unsent
+}
+
+// Unwritten calls add with copies of the bytes of writes that have returned, in the order in which to write them.
+func (f *File) Unwritten(add func(off int64, p []byte)) {
+	for b := range f.all {
+		if !b.mustKeep {
+			continue
+		}
+		var dirty stripebuf.Extents[int64]
+		for off, end := range b.Ranges {
+			dirty.Add(off, end)
+		}
+		for _, x := range dirty {
+			p := make([]byte, x.Len())
+			b.Overlay(p, x.Off-b.Start())
+			add(x.Off, p)
+		}
+	}
+}
+
+// Discard drops dirty and refused bytes, and the read-ahead.
+func (f *File) Discard() {
+	f.Invalidate()
+	for _, b := range f.dirty {
+		f.dropDirty(b)
+	}
+	for _, b := range f.inFlight {
+		if f.unlistRefused(b) {
+			f.Lost.Unsynced = b.err
+			f.endFlight(b)
+		}
+	}
+}
+
+// Cut drops the dirty and the refused bytes from off to end, which are about to be zeros. No write may be under way.
+func (f *File) Cut(off, end int64) {
+	for _, b := range f.dirty {
+		if b.listed && b.Cut(off, end) {
+			f.dropDirty(b)
+		}
+	}
+	for _, b := range f.inFlight {
+		if b.resting && b.Cut(off, end) {
+			f.unlistRefused(b)
+			f.endFlight(b)
+		}
+	}
+}
+
+// wait waits on change until ok, which is called with the lock held, or the end of ctx.
+func (f *File) wait(ctx context.Context, ok func() bool) error {
+	if ok() {
+		return nil
+	}
+	stop := context.AfterFunc(ctx, func() {
+		f.mu.Lock()
+		f.change.Broadcast()
+		f.mu.Unlock()
+	})
+	defer stop()
+	for !ok() {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		f.change.Wait()
+	}
+	return nil
+}

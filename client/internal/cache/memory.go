@@ -1,0 +1,126 @@
+package cache
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/stripeio"
+	"rfs/transport"
+	"rfs/transport/arena"
+)
+
+// Memory is the budgets into which a client's memory is divided:
+//
+//	3/8   Dirty        stripe buffers
+//	1/8   Spare        stripe buffers beside a slow target
+//	1/8   Send         parity on its way, and rebuilds
+//	1/8   ReadShare    reads       } both take their buffers
+//	1/4   AheadShare   read-ahead  } from Read
+type Memory struct {
+	stripeio.Memory
+	Dirty      *arena.Budget
+	AheadShare *semaphore.Weighted
+}
+
+// Divide divides so many bytes of an arena. The copies of recent writes take up to half as many again, on the heap.
+func Divide(a *arena.Arena, total int64) Memory {
+	eighth := total / 8
+	dirty := a.Budget(3 * eighth)
+	return Memory{Dirty: dirty, AheadShare: semaphore.NewWeighted(total / 4), Memory: stripeio.Memory{
+		Spare: dirty.Spare(0), SpareMax: eighth, Send: a.Budget(eighth),
+		Read: a.Budget(3 * eighth), ReadShare: semaphore.NewWeighted(eighth), Copies: total / 2,
+	}}
+}
+
+// Least returns the least total with which Divide leaves room to rebuild or to encode one stripe of a layout.
+func Least(l rfs.Layout) int64 { return 8 * int64(max(l.K+1, l.M)) * stripebuf.ClassSize(l.Unit) }
+
+// TryMemory returns n bytes for a stripe buffer, if that needs no wait.
+func (c *Cache) TryMemory(n int) (transport.Buf, bool) { return c.mem.Dirty.TryGet(n) }
+
+// Memory waits for memory for stripe buffers, and writes the oldest ones to get some. When refused stripes have all of it,
+// writes to a pool that refuses bytes fail, and writes to other pools get the memory of the stripe that was refused first.
+func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n int) (transport.Buf, error) {
+	ctx, done := c.work.Call(ctx)
+	defer done()
+	spare := o.Beside(stripe)
+	if spare() {
+		if buf, ok := c.mem.Spare.TryGet(n); ok {
+			return buf, nil
+		}
+	}
+	c.waiters.Add(1)
+	defer c.waiters.Add(-1)
+	for {
+		wait, end := c.stall.watch(ctx)
+		if c.makeRoom() == 0 && c.trying.Load() == 0 {
+			if buf, ok := c.mem.Dirty.TryGet(n); ok {
+				end()
+				return buf, nil
+			}
+			if _, err := o.Refusal(); err != nil {
+				end()
+				return nil, err
+			}
+			if c.dropOldestRefused() {
+				end()
+				continue
+			}
+		}
+		buf, err := c.mem.Dirty.GetOr(wait, n, spare)
+		stalled := wait.Err() != nil
+		end()
+		switch {
+		case err == nil:
+			return buf, nil
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case !stalled:
+			return nil, err
+		}
+	}
+}
+
+// makeRoom launches the buffer that has been dirty longest, because a writer waits for memory. It returns 0 if that brings none. While
+// stripes wait for their turn to be sent, another one would only leave earlier than it must, with fewer bytes.
+func (c *Cache) makeRoom() int {
+	if c.trying.Load() > 0 && c.targets.WindowFull() {
+		return 1
+	}
+	return c.launchOldest()
+}
+
+// launchOldest launches the buffer that has been dirty longest, of those that need not wait for a slow target. It returns 0 if there is none.
+func (c *Cache) launchOldest() int {
+	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.file.stripes.Delayed(b.Stripe, &b.delayed) })
+}
+
+// A stall wakes the writers that wait for memory when no try is under way that could free some.
+type stall struct {
+	mu  sync.Mutex
+	ctx context.Context // ends with the next wake
+	end context.CancelFunc
+}
+
+// wake ends the contexts of watch.
+func (s *stall) wake() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.end()
+	s.ctx, s.end = context.WithCancel(context.Background())
+}
+
+// watch returns a context that ends with ctx or with the next wake.
+func (s *stall) watch(ctx context.Context) (context.Context, context.CancelFunc) {
+	s.mu.Lock()
+	stalled := s.ctx
+	s.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(stalled, cancel)
+	return ctx, func() { stop(); cancel() }
+}

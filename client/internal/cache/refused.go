@@ -1,0 +1,182 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/work"
+)
+
+// The client keeps bytes that write(2) took and the targets refused (no space, a soft mount's timeout), and tries them again:
+//
+//	fsync, close             try all of the file's, and fail as long as one is refused
+//	recall of the lease      tries all of the file's, for some seconds
+//	the file's next write    tries one of them first; if that is refused, the write fails and takes nothing
+//	write-behind             tries the oldest of the client's; when it succeeds, the next
+//
+// A refused stripe keeps its place: bytes that are written to it meanwhile wait behind it, and readers see both. The client drops
+// it when the file is closed or truncated, when the lease is recalled and the targets still refuse it, and when another file
+// needs the memory. All handles of the file report bytes that are lost. Owed bytes (stripeio.Object.Owed) are dropped only when they are truncated.
+
+// Losses are the times that bytes of a file were lost.
+type Losses struct {
+	Count    uint64
+	Last     error // why bytes were lost last
+	Unsynced error // why refused bytes were lost, until a sync through any handle has reported it
+}
+
+// Note counts a loss.
+func (l *Losses) Note(err error) { l.Count, l.Last = l.Count+1, err }
+
+// Admit returns nil if the file may take more bytes. If some of its bytes were refused, it tries one stripe of them again.
+func (f *File) Admit(ctx context.Context) error {
+	b := f.refused()
+	if b == nil {
+		return nil
+	}
+	ctx, done := f.cache.work.Call(ctx)
+	defer done()
+	b.waiters++
+	defer b.leave()
+	tries := b.tries
+	f.retry(b)
+	err := f.wait(ctx, func() bool { return b.tries > tries || f.err != nil })
+	switch {
+	case err != nil:
+		return err
+	case f.err != nil:
+		return f.err
+	}
+	return b.err
+}
+
+// refused returns the first stripe that was refused and has not been written since, or nil.
+func (f *File) refused() (first *Buffer) {
+	if f.refusedCount == 0 {
+		return nil
+	}
+	for _, b := range f.inFlight {
+		if b.lastRefused > 0 && (first == nil || b.Stripe < first.Stripe) {
+			first = b
+		}
+	}
+	return first
+}
+
+// Refusal returns why the targets do not have bytes that the file took, or nil.
+func (f *File) Refusal() error {
+	if b := f.refused(); b != nil {
+		return fmt.Errorf("write stripe %d of %v: %w", b.Stripe, f.stripes.ID, b.err)
+	}
+	return nil
+}
+
+// keepRefused puts b, which was refused, aside.
+func (f *File) keepRefused(b *Buffer) {
+	if b.lastRefused == 0 {
+		f.refusedCount++
+		f.cache.cfg.Logger.Warn("bytes of a file were refused: they are kept, and tried again", "inode", f.stripes.ID, "stripe", b.Stripe, "err", b.err)
+	}
+	b.lastRefused, b.resting = b.lastTry, true
+	f.cache.refused.push(b)
+}
+
+// retry tries b again, if it is kept and retries are not suspended.
+func (f *File) retry(b *Buffer) {
+	if !f.suspended && f.err == nil && f.unlistRefused(b) {
+		f.fly(b)
+	}
+}
+
+// unlistRefused removes b from the kept stripes, and reports whether it was one.
+func (f *File) unlistRefused(b *Buffer) bool {
+	if !b.resting {
+		return false
+	}
+	b.resting = false
+	f.cache.refused.remove(b)
+	return true
+}
+
+// dropRefused drops the refused bytes of b. All handles of the file report it.
+func (f *File) dropRefused(b *Buffer) {
+	f.Lost.Note(fmt.Errorf("bytes of stripe %d of %v are lost: %w", b.Stripe, f.stripes.ID, b.err))
+	f.Lost.Unsynced = f.Lost.Last
+	f.cache.cfg.Counts.Lost.Inc()
+	f.cache.cfg.Logger.Error("write-back failed: the bytes are lost", "inode", f.stripes.ID, "stripe", b.Stripe, "err", b.err)
+	f.unlistRefused(b)
+	f.endFlight(b)
+	f.change.Broadcast()
+}
+
+// Recalled begins a recall, which GiveAway ends. anew says that the recall takes a lease away, and so starts the time for refused bytes again.
+func (f *File) Recalled(anew bool) {
+	if anew || f.recallsWaiting == 0 {
+		f.keepUntil = time.Now().Add(f.cache.cfg.WriteBehind)
+	}
+	f.recallsWaiting++
+}
+
+// GiveAway writes all dirty bytes of a file whose lease was recalled. The other client waits for refused ones, too, until
+// keepUntil. Then they are lost. When GiveAway returns, no try to write them is under way any more, nor one of bytes that had
+// waited behind them.
+func (f *File) GiveAway(ctx context.Context) error {
+	defer func() { f.recallsWaiting-- }()
+	for {
+		if err := f.Flush(ctx); err != nil || !f.mustWait() {
+			return err
+		}
+		f.mu.Unlock()
+		err := work.Pause(ctx, 100*time.Millisecond, nil)
+		f.mu.Lock()
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// mustWait reports whether a recall has to wait for refused bytes. It drops them when their time is over.
+func (f *File) mustWait() bool {
+	over := !time.Now().Before(f.keepUntil) && !f.stripes.Owed.Load()
+	if f.refused() == nil || over && f.owner.Alone() {
+		return false
+	}
+	if over {
+		for _, b := range f.inFlight {
+			if b.resting && !errors.Is(b.err, rfs.ErrSessionLost) { // as in Land
+				f.dropRefused(b)
+			}
+		}
+	}
+	return true
+}
+
+// Suspend writes all dirty bytes, and returns when no try is under way. Refused bytes are not tried again until Resume, which follows also after an error.
+// No write may be under way.
+func (f *File) Suspend(ctx context.Context) error {
+	if err := f.Flush(ctx); err != nil || f.refusedCount == 0 {
+		return err
+	}
+	f.suspended = true
+	return f.wait(ctx, func() bool {
+		for _, b := range f.inFlight {
+			if !b.resting {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// Resume ends Suspend.
+func (f *File) Resume() {
+	if f.suspended {
+		f.suspended = false
+		for _, b := range f.inFlight {
+			f.retry(b)
+		}
+	}
+}

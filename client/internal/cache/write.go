@@ -1,0 +1,122 @@
+package cache
+
+import (
+	"context"
+	"time"
+
+	"rfs/client/internal/stripebuf"
+)
+
+// Put copies the part of p that belongs to shard i into the stripe's buffer, and returns that, or nil if p has no such part. p begins at offset in of the
+// stripe. A stream gets memory for the whole shard at once. The caller then calls Keep of the buffer, or adds it to its Waits.
+func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int64, stream bool) (*Buffer, error) {
+	off, end := stripebuf.ShardRange(f.stripes.Layout, in, len(p), i)
+	if off == end {
+		return nil, nil
+	}
+	b, err := f.room(ctx, stripe, i, off, end, stream)
+	if err != nil {
+		return nil, err
+	}
+	b.Write(i, p, in)
+	if !b.listed {
+		b.listed, b.pins, b.dirtySince = true, 1, time.Now()
+		f.stripes.WillSend(stripe)
+		f.cache.dirty.push(b)
+	}
+	return b, nil
+}
+
+// room returns the stripe's buffer with memory for [off, end) of shard i. While it waits for memory it
+// releases the lock, so that dirty buffers can be written.
+func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32, stream bool) (*Buffer, error) {
+	for {
+		if f.err != nil {
+			return nil, f.err
+		}
+		b := f.dirty[stripe]
+		if b == nil {
+			b = f.newBuffer(stripe)
+			f.dirty[stripe] = b
+		}
+		s := &b.Shards[i]
+		if s.Has(off, end) {
+			return b, nil
+		}
+		base, size := s.Room(off, end, f.stripes.Layout.Unit, stream)
+		buf, ok := f.cache.mem.Dirty.TryGet(int(size))
+		if ok {
+			s.AddWindow(buf, base)
+			return b, nil
+		}
+		f.mu.Unlock()
+		buf, err := f.cache.Memory(ctx, f.stripes, stripe, int(size))
+		f.mu.Lock()
+		if err != nil {
+			return nil, err
+		}
+		// Another goroutine may have launched the buffer meanwhile, or given it memory.
+		if f.dirty[stripe] == b && f.err == nil {
+			if base2, size2 := s.Room(off, end, f.stripes.Layout.Unit, stream); base2 == base && size2 == size {
+				s.AddWindow(buf, base)
+				return b, nil
+			}
+		}
+		buf.Release()
+	}
+}
+
+// Waits are the buffers that one write waits for.
+type Waits []awaited
+
+// awaited is a buffer that has bytes of the write, from a file offset on.
+type awaited struct {
+	b    *Buffer
+	from int64
+}
+
+// Add has the write wait for b, which has its bytes from a file offset on. The file's lock is held.
+func (w *Waits) Add(b *Buffer, from int64) {
+	if n := len(*w); n == 0 || (*w)[n-1].b != b {
+		b.waiters++
+		*w = append(*w, awaited{b, from})
+	}
+}
+
+// Await launches the buffers of a write that ends at end, and waits for one try of each. It returns where the written bytes end, and why that is sooner.
+// Unless strict is set, refused bytes that are kept count as written.
+func (f *File) Await(ctx context.Context, w Waits, end int64, strict bool) (_ int64, err error) {
+	for _, x := range w {
+		if f.dirty[x.b.Stripe] == x.b {
+			f.Launch(x.b)
+		}
+	}
+	for _, x := range w {
+		b := x.b
+		failed := f.wait(ctx, func() bool { return b.tries > 0 || f.err != nil || f.blocked(b) != nil })
+		switch first := f.blocked(b); {
+		case failed != nil:
+		case f.err != nil:
+			failed = f.err
+		case b.tries == 0: // b waits behind a stripe that was refused, and is kept with it
+			if b.mustKeep = true; strict {
+				failed = first.err
+			}
+		case b.err != nil && (strict || f.inFlight[b.Stripe] != b):
+			failed = b.err
+		}
+		if failed != nil && x.from < end {
+			end, err = x.from, failed
+		}
+		b.leave()
+	}
+	return end, err
+}
+
+// blocked returns the refused buffer that b has to follow, or nil.
+func (f *File) blocked(b *Buffer) *Buffer {
+	if first := f.inFlight[b.Stripe]; first != nil && first.resting && first != b {
+		return first
+	}
+	return nil
+}

@@ -1,0 +1,132 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"rfs"
+)
+
+// Launch begins to write b, or has it follow the stripe's buffer that is in flight.
+func (f *File) Launch(b *Buffer) {
+	if first := f.inFlight[b.Stripe]; first != nil {
+		f.cache.dirty.mu.Lock()
+		b.queued = true
+		f.cache.dirty.mu.Unlock()
+		f.retry(first)
+		return
+	}
+	f.detach(b)
+	f.inFlight[b.Stripe] = b
+	f.fly(b)
+}
+
+// LaunchAll launches all buffers of the file.
+func (f *File) LaunchAll() {
+	for _, b := range f.dirty {
+		if b.listed {
+			f.Launch(b)
+		}
+	}
+}
+
+// fly begins a try to write b.
+func (f *File) fly(b *Buffer) {
+	f.tries++
+	b.lastTry = f.tries
+	f.cache.trying.Add(1)
+	f.owner.Send(b)
+}
+
+// Land ends a try to write b. It takes the lock itself.
+func (f *File) Land(b *Buffer, err error) {
+	c := f.cache
+	f.stripes.NoteWriteBack(err)
+	f.mu.Lock()
+	f.Invalidate() // bytes that were read ahead are older than these
+	again := b.err != nil && err == nil
+	b.tries, b.err = b.tries+1, err
+	switch {
+	case err == nil, f.err != nil, !f.owner.IsOpen(): // the last close has reported that the bytes are refused
+		f.endFlight(b)
+	case !b.mustKeep: // all writes that have bytes in b wait for it, and fail
+		f.endFlight(b)
+	case errors.Is(err, rfs.ErrSessionLost): // the client is about to hear of that, and then saves the bytes for its next session
+		f.keepRefused(b)
+	case !f.owner.Keeps(b) && !f.stripes.Owed.Load() && (f.recallsWaiting == 0 || !time.Now().Before(f.keepUntil)): // other clients may have written there since
+		f.dropRefused(b)
+	default:
+		f.keepRefused(b)
+	}
+	f.change.Broadcast()
+	f.mu.Unlock()
+	if again {
+		c.retryOldest()
+	}
+	left := c.trying.Add(-1)
+	if c.waiters.Load() > 0 && c.makeRoom() == 0 && left == 0 {
+		c.stall.wake()
+	}
+}
+
+// endFlight ends the flight of b, and launches the buffer that waits behind it.
+func (f *File) endFlight(b *Buffer) {
+	delete(f.inFlight, b.Stripe)
+	if b.lastRefused > 0 {
+		f.refusedCount--
+	}
+	if next := f.dirty[b.Stripe]; next != nil && next.queued {
+		f.Launch(next)
+	}
+	b.unpin()
+}
+
+// Flush writes all bytes that are dirty now, and waits for the targets. It keeps bytes that they refuse: Refusal tells of these.
+func (f *File) Flush(ctx context.Context) error {
+	ctx, done := f.cache.work.Call(ctx)
+	defer done()
+	upTo, began := f.lastSerial, f.tries
+	for _, b := range f.inFlight {
+		f.retry(b)
+	}
+	f.LaunchAll()
+	old := func(m map[uint32]*Buffer) bool {
+		for stripe, b := range m {
+			first := f.inFlight[stripe]
+			if !b.listed || b.serial > upTo || first != nil && first.lastRefused > began {
+				continue
+			}
+			if first != nil {
+				f.retry(first) // the try that failed had begun before
+			}
+			return true
+		}
+		return false
+	}
+	err := f.wait(ctx, func() bool { return f.err != nil || !old(f.dirty) && !old(f.inFlight) })
+	if err == nil {
+		err = f.err
+	}
+	return err
+}
+
+// ErrClosed ends the wait of a write whose bytes were discarded.
+var ErrClosed = errors.New("client: closed")
+
+// detach removes b from the dirty set and from the list.
+func (f *File) detach(b *Buffer) {
+	delete(f.dirty, b.Stripe)
+	if !b.listed {
+		b.pins = 1 // it never had a byte
+		return
+	}
+	f.cache.dirty.remove(b)
+}
+
+// dropDirty drops b with its bytes.
+func (f *File) dropDirty(b *Buffer) {
+	f.detach(b)
+	b.tries, b.err = b.tries+1, ErrClosed // ends the wait of a write
+	b.unpin()
+}
