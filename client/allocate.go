@@ -1,6 +1,12 @@
 package client
 
-import "context"
+import (
+	"context"
+	"fmt"
+
+	"rfs/client/internal/work"
+	"rfs/raftmeta/attr"
+)
 
 // allocate makes the file reach to off+n, and counts the n bytes as written. No space is set aside for them, but programs check the
 // blocks of a file to see whether fallocate(2) has worked.
@@ -12,7 +18,80 @@ func (ino *inode) allocate(ctx context.Context, off, n int64) error {
 		return err
 	}
 	ino.mu.Lock()
-	ino.writtenBytes += n // first, so that they are reported with the size
+	ino.size.written += n // first, so that they are reported with the size
 	ino.mu.Unlock()
 	return ino.extend(ctx, off+n)
+}
+
+// extend makes the file at least size bytes long.
+func (ino *inode) extend(ctx context.Context, size int64) error {
+	ino.mu.Lock()
+	if size <= ino.size.now && ino.cache == attr.CacheReadWrite {
+		ino.mu.Unlock()
+		return nil
+	}
+	ino.mu.Unlock()
+	if err := ino.fits(size, 0); err != nil {
+		return err
+	}
+	_, err := ino.betweenTruncations(ctx, func(int64) (int, int64, error) {
+		done, err := ino.mayGrow(ctx, size)
+		if err != nil {
+			return 0, size, err
+		}
+		defer done()
+		ino.mu.Lock()
+		ino.grow(size)
+		ino.mu.Unlock()
+		return 0, size, ino.commitAttr(ctx)
+	})
+	return err
+}
+
+// punch makes n bytes from off read as zeros.
+func (ino *inode) punch(ctx context.Context, off, n int64) error {
+	if err := ino.cutTorn(ctx); err != nil {
+		return err
+	}
+	defer ino.awaitCut(ctx)
+	ctx, done := ino.fs.work.Call(ctx)
+	defer done()
+	if err := work.Acquire(ctx, ino.io, alone); err != nil {
+		return err
+	}
+	defer ino.io.Release(alone)
+	if err := ino.unpack(ctx); err != nil {
+		return err
+	}
+	defer ino.resumeRetries()
+	if err := ino.suspendRetries(ctx); err != nil {
+		return err
+	}
+	ino.mu.Lock()
+	size, shared := ino.size.now, ino.cache != attr.CacheReadWrite
+	ino.mu.Unlock()
+	if shared {
+		if err := ino.writeThrough(ctx); err != nil {
+			return err
+		}
+		a, err := ino.fs.Getattr(ctx, ino.id)
+		if err != nil {
+			return err
+		}
+		size = a.Size
+	}
+	for end := min(off+n, size); off < end; {
+		stripe, in := ino.layout.Stripe(off)
+		m := min(end-off, ino.layout.StripeSize()-in)
+		if err := ino.stripes.Zero(ctx, stripe, in, m); err != nil {
+			return fmt.Errorf("punch %v: %w", ino.id, err)
+		}
+		ino.cut(off, off+m)
+		off += m
+	}
+	ino.mu.Lock()
+	ino.size.edit()
+	ino.buffers.Invalidate()
+	ino.mu.Unlock()
+	return ino.commitAttr(ctx)
 }

@@ -78,7 +78,7 @@ func (ino *inode) appendAt(ctx context.Context, f *File, p []byte, end func(cont
 		}
 		grown, err := ino.mayAdd(ctx, func() int64 {
 			if placed {
-				return off + int64(len(p)) - ino.size
+				return off + int64(len(p)) - ino.size.now
 			}
 			return int64(len(p))
 		})
@@ -117,7 +117,7 @@ func (ino *inode) ownEnd(context.Context) (int64, error) {
 		return 0, errShared
 	}
 	ino.appends.placing = true
-	return ino.size, nil
+	return ino.size.now, nil
 }
 
 func (ino *inode) endPlacing() {
@@ -210,7 +210,7 @@ func (ino *inode) sharedEnd(ctx context.Context) (int64, error) {
 // reserveEnd has the metadata service make the file n bytes longer, and returns where they begin.
 func (ino *inode) reserveEnd(ctx context.Context, n int64) (off int64, err error) {
 	ino.mu.Lock()
-	behind := ino.reportedEdits < ino.leasedEdits || ino.unreportedEnd > 0 // the service does not know the end yet
+	behind := ino.size.reportedEdits < ino.size.leasedEdits || ino.size.unreportedEnd > 0 // the service does not know the end yet
 	ino.mu.Unlock()
 	if behind {
 		err = ino.commitAttr(ctx)

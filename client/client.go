@@ -105,7 +105,7 @@ type FS struct {
 	targets  *stripeio.Targets
 	cache    *cache.Cache
 
-	held      heldFiles
+	packs     pack.Writer
 	readPacks pack.Reader
 	renewal   renewal
 	patience  patience
@@ -137,7 +137,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 		earlyRecalls: map[rfs.InodeID]attr.Recall{},
 	}
 	fs.ctx = fs.work.Ctx
-	fs.held.packing = semaphore.NewWeighted(1)
+	fs.meta, fs.complete = serviceOf(cfg.Meta)
 	mem := cache.Divide(cfg.Arena, cfg.Memory)
 	fs.targets = stripeio.New(stripeio.Config{
 		Maps: cfg.Meta, Transport: cfg.Transport, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger,
@@ -148,16 +148,17 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 		Memory: mem, Targets: fs.targets, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger, WriteBehind: cfg.WriteBehind, ReadAhead: cfg.ReadAhead,
 	})
 	fs.readPacks = pack.Reader{Targets: fs.targets, Cache: fs.cache, Valid: fs.leaseHolds}
+	fs.packs = pack.Writer{Names: fs.meta, Targets: fs.targets, Cache: fs.cache, Work: fs.work, End: fs.endPacked, Turn: semaphore.NewWeighted(1)}
 	fs.shared.kick = make(chan struct{}, 1)
 	events := attr.Events{
 		Opening:    func(nonce uint64) { fs.targets.Nonce = nonce },
 		MapChanged: fs.targets.MapChanged,
 		Recall:     fs.recall,
 		SizeWanted: fs.sizeWanted,
-		Reporting:  fs.reporting,
+		Reporting:  fs.packs.TryWrite,
 		Lost:       fs.sessionLost,
 	}
-	if fs.meta, fs.complete = serviceOf(cfg.Meta); fs.complete {
+	if fs.complete {
 		events.RangesWanted = fs.rangesWanted
 	} else {
 		fs.log.Warn("Config.Meta does not embed a *raftmeta.Client: the client works without packs, quotas and range leases")
@@ -186,7 +187,7 @@ func (fs *FS) Close(ctx context.Context) error {
 		return next.Close(ctx)
 	}
 	var errs []error
-	for fs.packHeld(fs.ctx) {
+	for fs.packs.Write(fs.ctx) {
 	}
 	for _, ino := range fs.openInodes() {
 		if err := ino.flushAll(ctx); err != nil {

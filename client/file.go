@@ -128,7 +128,7 @@ func (f *File) Flush(ctx context.Context) error {
 		f.ino.reportAccess()
 		return nil
 	}
-	if f.hold(false) {
+	if f.waitForPack(false) {
 		return nil
 	}
 	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.stripes.AwaitPages(ctx))
@@ -254,7 +254,7 @@ func (f *File) Close(ctx context.Context) (err error) {
 }
 
 func (f *File) close(ctx context.Context) error {
-	if f.hold(true) {
+	if f.waitForPack(true) {
 		return nil
 	}
 	ino := f.ino

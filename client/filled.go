@@ -28,7 +28,7 @@ const absentTime = 2 * time.Second
 
 // filled is guarded by the inode's mu.
 type filled struct {
-	attr.Filled           // as of newestChange
+	attr.Filled           // as of sizes.change
 	run         attr.Run  // that is not reported
 	checked     rfs.Epoch // one more than the end of the slot's lost epochs when the file's end was found whole
 	torn        torn
@@ -49,7 +49,7 @@ var zeroBlock [1024]byte
 
 // noteRun notes a write that makes the file reach to end. mu is held.
 func (ino *inode) noteRun(off, end, last int64) {
-	if f := &ino.filled; f.run == (attr.Run{}) && end < f.Last && ino.cache == attr.CacheReadWrite && ino.edits == ino.reportedEdits {
+	if f := &ino.filled; f.run == (attr.Run{}) && end < f.Last && ino.cache == attr.CacheReadWrite && !ino.size.edited() {
 		f.run = attr.Run{To: f.End, Last: f.Last} // the service drops a Last that a report does not repeat
 	}
 	ino.grow(end)
@@ -148,12 +148,12 @@ func (ino *inode) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	f := &ino.filled
-	if f.Last == 0 || f.Doubt || f.End != ino.size || ino.place.Pack != 0 || ino.stripes.Stripes() > 0 { // a writer hears of its losses from fsync
+	if f.Last == 0 || f.Doubt || f.End != ino.size.now || ino.size.place.Pack != 0 || ino.stripes.Stripes() > 0 { // a writer hears of its losses from fsync
 		return 0, 0
 	}
 	stripe, _ := ino.layout.Stripe(f.Last - 1)
 	_, slot, err := ino.fs.Map().Slot(ino.layout, stripe)
-	if err != nil || slot.Lost.End == 0 || f.checked > slot.Lost.End || ino.size > (int64(stripe)+1)*ino.layout.StripeSize() {
+	if err != nil || slot.Lost.End == 0 || f.checked > slot.Lost.End || ino.size.now > (int64(stripe)+1)*ino.layout.StripeSize() {
 		return 0, 0
 	}
 	return f.Last, slot.Lost.End + 1

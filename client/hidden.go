@@ -29,7 +29,7 @@ func (ino *inode) noteHidden(off, end, size int64) bool {
 	}
 	h.gaps = h.gaps || off > size
 	switch stripe, in := ino.layout.Stripe(off); {
-	case h.gaps || ino.filled.End < ino.reportedSize:
+	case h.gaps || ino.filled.End < ino.size.reported:
 		return true
 	case in == 0 && off == size && off != h.whole && stripe > 0:
 		ino.stripes.TouchStripe(stripe - 1) // another client may have completed that stripe

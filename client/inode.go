@@ -17,7 +17,7 @@ import (
 // alone is all of inode.io.
 const alone = math.MaxInt64
 
-// An inode is the state that all opens of a file in one FS share.
+// An inode is the state that all opens of a file in one FS share. Each of its parts has one job.
 type inode struct {
 	fs      *FS
 	id      rfs.InodeID
@@ -33,66 +33,44 @@ type inode struct {
 	// report has the last size. It is taken before mu.
 	io        *semaphore.Weighted
 	reporting *semaphore.Weighted
-	cutOff    atomic.Int64  // from here on bytes may be left of unfinished truncations; stored with mu held
-	cutCount  atomic.Uint64 // how often the client heard of an unfinished truncation; stored with mu held
-	syncing   chan struct{} // capacity 1, full during a sync
-	awaited   atomic.Bool   // another client waits for pages that a kernel here has
 
-	account atomic.Uint64 // of a directory, whose quota counts the file; 0: none
-	owner   atomic.Uint64 // its user, and its group in the lower half
-	growing atomic.Int64  // bytes that changes under way add to the file
+	awaited       atomic.Bool // another client waits for pages that a kernel here has
+	rememberedFor uint64      // after its last close the inode is remembered for the questions before this one; guarded by fs.mu
 
-	rememberedFor uint64 // after its last close the inode is remembered for the questions before this one; guarded by fs.mu
-
-	mu      sync.Mutex // guards all below; never held during a call to targets or the service
-	buffers *cache.File
+	mu sync.Mutex // guards all below, but for atomics and channels; never held during a call to targets or the service
 
 	opens, writers int
-	changes        *sync.WaitGroup // those under way that asked for room in quotas with the size that this client knows
-	owedSince      time.Time
-	lease
-	ranges  ranges
-	access  accessTime
-	appends appends
-	filled  filled
-	hidden  hidden
+	owedSince      time.Time // when stripes.Owed was set
 
-	size          int64
-	place         attr.Place // as of newestChange
-	mtime         int64      // ns; of the last write by this client
-	edits         uint64     // changes of size and mtime
-	reportedEdits uint64     // edits that are reported to the metadata service
-	leasedEdits   uint64     // edits when the file was last cached read-write. Until they are reported, only this client knows the file's end
-	newestChange  uint64     // Attr.Change of the newest attributes from the service that are in size
-	reportedSize  int64      // in the newest attributes from the service
-	// unreportedEnd is the end of the writes that are not reported to the metadata service, and reportingEnd
-	// that of the writes in the report under way. (Size may be larger, and wrong by now: others truncate.)
-	unreportedEnd, reportingEnd int64
-	// writtenBytes counts the bytes that were written since the file is open here, reportedBytes those of them that
-	// are reported. otherBytes is the most that the file has without the unreported ones.
-	writtenBytes, reportedBytes, otherBytes int64
-	// heard is the newest Attr.Change that came with unfinished truncations; all up to finished are finished.
-	heard, finished uint64
-	cuts            [8]int64 // the sizes of the truncations that the client heard of last, by cutCount
-
-	// From zerosFrom on all bytes on the targets read as zeros; from emptyFrom on
-	// no version was ever stored. Both are true only while no other client can write, so
-	// they count with CacheReadWrite only.
-	zerosFrom, emptyFrom int64
-
-	foreign bool // other clients may have written bytes that no SYNC of this one has covered
+	lease               // what the client may cache
+	ranges  ranges      // the same for ranges of a shared file
+	buffers *cache.File // dirty and refused bytes
+	blank   blank       // where a write may fill a stripe with zeros
+	size    sizes       // size, mtime and place
+	access  accessTime  // atime
+	quota   quota       // the accounts that count the file
+	cuts    cuts        // unfinished truncations
+	appends appends     // the turns of appends
+	syncs   syncs       // fsync
+	filled  filled      // which bytes the targets must have
+	hidden  hidden      // writes that close has to sync
 }
 
 func newInode(fs *FS, a *attr.Attr) *inode {
 	ino := &inode{
-		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, stripes: fs.targets.Object(a.Inode, a.Layout), size: a.Size, place: a.Place, newestChange: a.Change, reportedSize: a.Size, zerosFrom: a.Size, emptyFrom: math.MaxInt64,
-		lease: newLease(), changes: new(sync.WaitGroup),
-		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1), syncing: make(chan struct{}, 1),
-		appends: appends{turn: make(chan struct{}, 1)}, filled: filled{Filled: a.Filled},
+		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, stripes: fs.targets.Object(a.Inode, a.Layout),
+		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1),
+		lease:   newLease(),
+		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},
+		size:    sizes{now: a.Size, reported: a.Size, place: a.Place, change: a.Change},
+		quota:   quota{changes: new(sync.WaitGroup)},
+		appends: appends{turn: make(chan struct{}, 1)},
+		syncs:   syncs{turn: make(chan struct{}, 1)},
+		filled:  filled{Filled: a.Filled},
 	}
 	ino.buffers = fs.cache.NewFile(ino.stripes, ino, &ino.mu)
-	ino.cutOff.Store(nothingCutOff)
-	ino.learnAccounts(a)
+	ino.cuts.from.Store(noCut)
+	ino.quota.learn(a)
 	return ino
 }
 

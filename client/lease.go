@@ -50,7 +50,7 @@ func (ino *inode) setCache(m attr.CacheMode, order uint64) (lost bool) {
 	if order < ino.grant {
 		return false
 	}
-	ino.grant, ino.foreign = order, ino.foreign || m == attr.CacheNone
+	ino.grant, ino.syncs.foreign = order, ino.syncs.foreign || m == attr.CacheNone
 	if m == attr.CacheNone && !ino.watched {
 		ino.watched, ino.lastUse = true, time.Now()
 		ino.fs.shared.add(ino)
@@ -62,12 +62,12 @@ func (ino *inode) setCache(m attr.CacheMode, order uint64) (lost bool) {
 		ino.buffers.Invalidate()
 		ino.regaining.Begin(time.Now())
 		if lost = ino.cache == attr.CacheReadWrite; lost {
-			ino.leasedEdits = ino.edits
+			ino.size.leasedEdits = ino.size.edits
 		}
 	}
 	if m == attr.CacheReadWrite && ino.cache != m {
 		// Other clients may have written up to the size, which is exact now, and beyond it before they truncated the file.
-		ino.zerosFrom, ino.emptyFrom = max(ino.zerosFrom, ino.size), math.MaxInt64
+		ino.blank.zerosFrom, ino.blank.emptyFrom = max(ino.blank.zerosFrom, ino.size.now), math.MaxInt64
 	}
 	if ino.cache = m; m != attr.CacheNone {
 		ino.dropRanges()
@@ -212,7 +212,7 @@ func (ino *inode) giveUp() bool {
 		ino.watched = false
 		return false
 	}
-	clean := ino.buffers.Clean() && ino.edits == ino.reportedEdits && ino.stripes.UnreportedClock() == 0
+	clean := ino.buffers.Clean() && !ino.size.edited() && ino.stripes.UnreportedClock() == 0
 	if !ino.unused() || !clean {
 		return true
 	}

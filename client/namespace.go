@@ -155,20 +155,20 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.meta.Settle(ctx, dir)
 }
 
-// holdTime is how long a file outlives the rename that replaced it: a program may have looked up its
+// replacedTime is how long a file outlives the rename that replaced it: a program may have looked up its
 // name, and be about to open it.
-const holdTime = 2 * time.Second
+const replacedTime = 2 * time.Second
 
 // Rename moves a name, and replaces the file or empty directory that has the new one unless flags say otherwise. Concurrent opens of the new
 // name always find a file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	held, err := fs.meta.RenameHold(ctx, dir, name, newDir, newName, flags)
-	if held != 0 {
-		time.AfterFunc(holdTime, func() {
+	replaced, err := fs.meta.RenameHold(ctx, dir, name, newDir, newName, flags)
+	if replaced != 0 {
+		time.AfterFunc(replacedTime, func() {
 			if fs.ctx.Err() == nil { // else Meta may have another session by now
-				fs.meta.Release(held, attr.OpenRead)
+				fs.meta.Release(replaced, attr.OpenRead)
 			}
 		})
 	}

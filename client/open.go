@@ -111,7 +111,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	ino.mu.Lock()
 	if ino.opens == 0 { // new, or its last close is under way: other clients may have had the file since
-		ino.cache, ino.foreign = attr.CacheNone, !res.Created
+		ino.cache, ino.syncs.foreign = attr.CacheNone, !res.Created
 	}
 	ino.opens++
 	if openMode(flags)&attr.OpenWrite != 0 {
@@ -124,7 +124,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		ino.setCache(r.Mode, r.At)
 	}
 	if res.Created {
-		ino.emptyFrom = 0
+		ino.blank.emptyFrom = 0
 	}
 	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: res.Attr.Mode}
 	f.ahead.Init(ino.buffers)
@@ -203,7 +203,7 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 	}
 	gone, left, written := ino.buffers.Err(), uint64(0), ino.stripes.Stripes() > 0
 	if ino.opens == 0 && ino.cache != attr.CacheNone && gone == nil {
-		left = ino.newestChange // nobody has written since
+		left = ino.size.change // nobody has written since
 	}
 	ino.mu.Unlock()
 	if between {

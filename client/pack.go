@@ -3,171 +3,144 @@ package client
 import (
 	"context"
 	"errors"
+	"time"
 
 	"rfs"
-	"rfs/client/internal/cache"
-	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/pack"
 	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
-	"rfs/transport/wire"
 )
 
-// Small files that programs close within a moment share a stripe, a pack (attr.Place). The way of such a file (held.go, unpack.go):
-//
-//	hold         close(2) leaves the bytes in their buffer, and the client keeps the file's name from the metadata service
-//	packHeld     before the client reports names, it copies the bytes of all these files into packs
-//	pack.write   a Full version of one stripe: a PREPARE to each of its targets for all files
-//	endPacked    the files are closed, and the service hears of each name with its size and place
-//	unpack       the first change copies the bytes to where the file's own layout says
-//
-// A file that is opened again or synced before it is in a pack is written like all others. Packs do not change: what a client has read of one stays
-// good as long as the file's attributes name it.
+// nameTime is how long the client keeps a name back while the targets refuse the file's bytes. Where there is no space, another client may have to see
+// names to remove files.
+const nameTime = 30 * time.Second
 
-// A packed file is on its way into a pack.
-type packed struct {
-	f     *File
-	b     *cache.Buffer // that had its bytes, and which these were:
-	edits uint64
-	off   int64 // in the pack
-	n     int64
-}
+// A smallFile is a handle that waits for a pack (package pack).
+type smallFile File
 
-// A pack is a stripe with the bytes of several files.
-type newPack struct {
-	files   []packed
-	size    int64
-	stripes *stripeio.Object
-}
-
-// divide puts the closed files among the held ones into packs, of one row of cells each.
-func (fs *FS) divide(order []*inode, held map[*inode]*File) (packs []*newPack) {
-	open := map[rfs.PoolID]*newPack{}
-	for _, ino := range order {
-		if held[ino] == nil {
-			continue
-		}
-		ino.mu.Lock()
-		b, size, edits := ino.smallBuffer(), ino.size, ino.edits
-		ino.mu.Unlock()
-		if b == nil || !fs.meta.HoldName(ino.id) { // it was removed
-			continue
-		}
-		l := ino.layout
-		p := open[l.Pool]
-		if p == nil || p.size+size > int64(l.K)*int64(l.Cell) || l.Unit != p.files[0].f.ino.layout.Unit {
-			p = &newPack{}
-			open[l.Pool] = p
-			packs = append(packs, p)
-		}
-		p.files = append(p.files, packed{f: held[ino], b: b, edits: edits, off: p.size, n: size})
-		p.size += size
-	}
-	return packs
-}
-
-// place returns where the file lies in the pack.
-func (x *packed) place(p *newPack) attr.Place {
-	return attr.Place{Pack: p.stripes.ID, Start: p.stripes.Layout.Start, Off: x.off}
-}
-
-// unchanged reports whether the file still has the bytes that went into the pack, and nobody else uses it. mu is held.
-func (x *packed) unchanged() bool {
-	ino := x.f.ino
-	return ino.smallBuffer() == x.b && ino.edits == x.edits
-}
-
-var errNoMemory = errors.New("no memory for a pack")
-
-// write writes the pack's bytes to the targets.
-func (p *newPack) write(ctx context.Context) error {
-	last := p.files[len(p.files)-1].f.ino
-	fs, l := last.fs, last.layout
-	p.stripes = fs.targets.Object(attr.PackOf(last.id), l)
-	p.stripes.Owed.Store(true)
-	b := stripebuf.New(l, 0)
-	defer b.Release()
-	for i := range l.K {
-		if n := l.ShardLen(i, p.size); n > 0 {
-			buf, ok := fs.cache.TryMemory(int(n))
-			if !ok {
-				return errNoMemory
-			}
-			b.Shards[i].Fill(buf, n)
-		}
-	}
-	for i := range p.files {
-		if !p.files[i].copyTo(b) {
-			return ErrClosed
-		}
-	}
-	if !fs.meta.BeginPack(last.id) {
-		return ErrClosed
-	}
-	files := make([]rfs.InodeID, len(p.files))
-	for i := range files {
-		files[i] = p.files[i].f.ino.id
-	}
-	return p.stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files})
-}
-
-// copyTo copies the file's bytes into the pack's buffer, if they are unchanged.
-func (x *packed) copyTo(b *stripebuf.Buffer) bool {
-	ino := x.f.ino
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if !x.unchanged() {
+// waitForPack leaves the bytes of a new small file where they are until the next report of names. It returns false if the file is to be written like
+// others. If closed is set, the client closes the handle by then.
+func (f *File) waitForPack(closed bool) bool {
+	ino := f.ino
+	if f.flags&(OpenWrite|OpenSync) != OpenWrite {
 		return false
 	}
-	stripebuf.EachPiece(b.Layout, x.off, int(x.n), func(shard uint8, off uint32, at, n int) {
-		x.b.Shards[0].Read(b.Shards[shard].Bytes(off, off+uint32(n)), uint32(at))
-	})
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if f.closed || ino.packContent().Buffer == nil || !ino.fs.packs.Add((*smallFile)(f), ino.size.now, closed) {
+		return false
+	}
+	if !ino.stripes.Owed.Swap(true) {
+		ino.owedSince = time.Now()
+	}
+	if closed {
+		f.closed = true
+		f.ahead.Drop()
+	}
 	return true
 }
 
-// endPacked closes the files of a pack that is on its targets, but for those that were changed or opened meanwhile.
+// packContent returns the content of a file that could go into a pack: a new one, open once, of which the targets and other clients know nothing. mu is held.
+func (ino *inode) packContent() pack.Content {
+	b := ino.buffers.Dirty(0)
+	dirty, inFlight := ino.buffers.Count()
+	tight, refused := ino.stripes.Refusal()
+	switch {
+	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes.Sent():
+	case ino.opens != 1 || ino.writers != 1 || ino.buffers.Err() != nil || ino.cache != attr.CacheReadWrite || ino.blank.emptyFrom > 0 || ino.cuts.unfinished():
+	case ino.size.now > int64(ino.layout.Cell) || !b.Shards[0].Dirty.Covers(0, uint32(ino.size.now)) || refused != nil || tight || !ino.fs.Map().Has(placement.Version2):
+	default:
+		return pack.Content{Buffer: b, Size: ino.size.now, Edits: ino.size.edits}
+	}
+	return pack.Content{}
+}
+
+func (f *smallFile) Stripes() *stripeio.Object { return f.ino.stripes }
+
+func (f *smallFile) Content(do func(pack.Content)) {
+	f.ino.mu.Lock()
+	defer f.ino.mu.Unlock()
+	do(f.ino.packContent())
+}
+
+// WriteAlone fails while the targets do not take the bytes, but no longer than nameTime.
+func (f *smallFile) WriteAlone(ctx context.Context, closed bool) error {
+	ino, fs := f.ino, f.ino.fs
+	err := ino.flushAll(ctx)
+	ino.mu.Lock()
+	late := ino.buffers.Err() != nil || time.Since(ino.owedSince) > nameTime
+	ino.mu.Unlock()
+	if err != nil && !late && fs.ctx.Err() == nil {
+		return err
+	}
+	fs.meta.ReleaseName(ino.id)
+	if closed {
+		fs.finish((*File)(f))
+	} else if err == nil {
+		ino.stripes.Owed.Store(false)
+	}
+	return nil
+}
+
+// finish closes, in the background, a handle whose program does not wait for that any more. It first tries to write the bytes until the targets
+// have taken them.
+func (fs *FS) finish(f *File) {
+	if fs.ctx.Err() != nil {
+		return
+	}
+	ino := f.ino
+	fs.work.Go(func() {
+		err := ino.flushAll(fs.ctx)
+		for err != nil && !errors.Is(err, rfs.ErrSessionLost) && work.Pause(fs.ctx, time.Second, nil) == nil {
+			err = ino.flushAll(fs.ctx)
+		}
+		if err == nil {
+			ino.stripes.Owed.Store(false)
+		}
+		if err = errors.Join(err, fs.release(fs.ctx, f)); err != nil && !errors.Is(err, ErrClosed) { // FS.Close tells of that
+			fs.log.Error("could not write a file that was closed", "inode", ino.id, "err", err)
+		}
+	})
+}
+
+// endPacked is pack.Writer.End.
 //
 // It holds the locks of all files at once, which only one goroutine at a time does: their names get places together, before any of them can leave the pack.
-func (fs *FS) endPacked(p *newPack) {
+func (fs *FS) endPacked(p *pack.Pack) {
 	fs.mu.Lock() // no open begins
 	defer fs.mu.Unlock()
 	var list []session.PackedFile
-	for i := range p.files {
-		x := &p.files[i]
-		ino := x.f.ino
+	for _, m := range p.Members {
+		ino := m.File.(*smallFile).ino
 		ino.mu.Lock()
-		if fs.opening[ino.id] > 0 || !x.unchanged() {
-			continue
+		if fs.opening[ino.id] == 0 && ino.packContent() == m.Content {
+			spec := attr.CommitSpec{Size: ino.size.now, Mtime: ino.size.mtime, Written: new(ino.size.written), Place: new(m.Place)}
+			list = append(list, session.PackedFile{Inode: ino.id, Settled: !ino.size.edited(), Spec: spec})
 		}
-		list = append(list, session.PackedFile{Inode: ino.id, Settled: ino.edits == ino.reportedEdits, Spec: attr.CommitSpec{
-			Size: ino.size, Mtime: ino.mtime, Written: new(ino.writtenBytes),
-			Place: new(x.place(p)),
-		}})
 	}
 	done := fs.meta.PackFiles(list)
-	for i := range p.files {
-		x := &p.files[i]
-		id := x.f.ino.id
-		if done[id] {
-			x.end(p)
+	for i := range p.Members {
+		m := &p.Members[i]
+		f := m.File.(*smallFile)
+		if m.Ended = done[f.ino.id]; m.Ended {
+			f.closeAt(p.Stripes, m.Place)
 		}
-		x.f.ino.mu.Unlock()
-		if done[id] {
-			fs.forgetLater(id)
+		f.ino.mu.Unlock()
+		if m.Ended {
+			fs.forgetLater(f.ino.id)
 		}
 	}
 }
 
-// end closes the handle of a file whose name has a place in a pack. mu is held.
-func (x *packed) end(p *newPack) {
-	ino := x.f.ino
+// closeAt closes the handle of a file whose name has a place in a pack. mu is held.
+func (f *smallFile) closeAt(in *stripeio.Object, at attr.Place) {
+	ino := f.ino
 	ino.buffers.Discard()
-	ino.opens, ino.writers = 0, 0
-	ino.reportedEdits, ino.reportedBytes, ino.unreportedEnd = ino.edits, ino.writtenBytes, 0
-	ino.place, ino.otherBytes, ino.reportedSize = x.place(p), ino.size, ino.size
-	ino.newestChange++ // as PackFiles has it
-	ino.stripes.MovedTo(p.stripes)
-	x.f.left = ino.newestChange
-	ino.filled.run = attr.Run{}
+	ino.stripes.MovedTo(in)
 	ino.stripes.Owed.Store(false)
+	ino.size.packed(at)
+	ino.opens, ino.writers, ino.filled.run, f.left = 0, 0, attr.Run{}, ino.size.change
 }

@@ -81,5 +81,5 @@ func (fs *FS) attrOf(ask func() (attr.Attr, error)) (attr.Attr, error) {
 func (ino *inode) isNewer(a *attr.Attr) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return a.Change < ino.newestChange
+	return a.Change < ino.size.change
 }

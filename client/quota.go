@@ -5,29 +5,38 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"rfs"
 	"rfs/raftmeta/attr"
 )
 
-func (ino *inode) learnAccounts(a *attr.Attr) {
-	ino.account.Store(uint64(a.Account))
+// quota is what the quotas know of a file.
+type quota struct {
+	account atomic.Uint64   // of a directory, whose quota counts the file; 0: none
+	owner   atomic.Uint64   // its user, and its group in the lower half
+	growing atomic.Int64    // bytes that changes under way add to the file
+	changes *sync.WaitGroup // those under way that asked for room with the size that this client knows; guarded by the inode's mu
+}
+
+func (q *quota) learn(a *attr.Attr) {
+	q.account.Store(uint64(a.Account))
 	if a.Mode != 0 { // the answer to a close names no owner
-		ino.owner.Store(uint64(a.UID)<<32 | uint64(a.GID))
+		q.owner.Store(uint64(a.UID)<<32 | uint64(a.GID))
 	}
 }
 
 // accounts returns those that count the file and may have limits.
 func (ino *inode) accounts() attr.Accounts {
-	owner := ino.owner.Load()
-	return ino.fs.meta.Limited(attr.Accounts{rfs.InodeID(ino.account.Load()), attr.UserAccount(uint32(owner >> 32)), attr.GroupAccount(uint32(owner))})
+	owner := ino.quota.owner.Load()
+	return ino.fs.meta.Limited(attr.Accounts{rfs.InodeID(ino.quota.account.Load()), attr.UserAccount(uint32(owner >> 32)), attr.GroupAccount(uint32(owner))})
 }
 
 // mayGrow asks for room in the file's quotas before a change makes the file reach to end. The caller holds io. It makes that change,
 // reports the size if the file is shared, and then calls done. It fails with rfs.ErrQuota if there is too little room, so that nothing is
 // refused later that write has taken.
 func (ino *inode) mayGrow(ctx context.Context, end int64) (done func(), err error) {
-	return ino.mayAdd(ctx, func() int64 { return end - ino.size })
+	return ino.mayAdd(ctx, func() int64 { return end - ino.size.now })
 }
 
 // mayAdd is mayGrow for a number of bytes, which it asks for with mu held.
@@ -37,12 +46,12 @@ func (ino *inode) mayAdd(ctx context.Context, bytes func() int64) (done func(), 
 		return func() {}, nil
 	}
 	ino.mu.Lock()
-	more, changes := max(bytes(), 0), ino.changes
+	more, changes := max(bytes(), 0), ino.quota.changes
 	changes.Add(1)
 	ino.mu.Unlock()
-	ino.growing.Add(more)
+	ino.quota.growing.Add(more)
 	done = func() {
-		ino.growing.Add(-more)
+		ino.quota.growing.Add(-more)
 		changes.Done()
 	}
 	if more == 0 {
@@ -92,8 +101,8 @@ func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
 // a smaller size.
 func (ino *inode) awaitChanges() {
 	ino.mu.Lock()
-	old := ino.changes
-	ino.changes = new(sync.WaitGroup)
+	old := ino.quota.changes
+	ino.quota.changes = new(sync.WaitGroup)
 	ino.mu.Unlock()
 	old.Wait()
 }
@@ -106,12 +115,12 @@ func (fs *FS) unreportedIn(account rfs.InodeID, each func(*inode)) (sum int64) {
 			continue
 		}
 		ino.mu.Lock()
-		grown := max(ino.unreportedEnd, ino.reportingEnd) - ino.reportedSize
+		grown := ino.size.ownEnd() - ino.size.reported
 		ino.mu.Unlock()
 		if grown > 0 && each != nil {
 			each(ino)
 		}
-		sum += max(grown, 0) + ino.growing.Load()
+		sum += max(grown, 0) + ino.quota.growing.Load()
 	}
 	return sum
 }

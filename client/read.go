@@ -38,7 +38,7 @@ func (ino *inode) read(ctx context.Context, f *File, p []byte, off int64) (n int
 
 func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
 	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
-	if err == nil && size > ino.cutOff.Load() { // the file grew past a truncation whose client, and the writer's, are gone
+	if err == nil && size > ino.cuts.from.Load() { // the file grew past a truncation whose client, and the writer's, are gone
 		err = ino.finishTruncations(ctx)
 	}
 	if err == nil {
@@ -55,7 +55,7 @@ func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n 
 	eof := int64(len(p)) > size-off
 	p = p[:min(int64(len(p)), size-off)]
 	ino.mu.Lock()
-	f.ahead.Advance(off, len(p), size, ino.cache != attr.CacheNone && f.flags&OpenDirect == 0 && ino.place.Pack == 0)
+	f.ahead.Advance(off, len(p), size, ino.cache != attr.CacheNone && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0)
 	ino.mu.Unlock()
 	if err := ino.readStripes(ctx, f, p, off, nil); err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
@@ -74,7 +74,7 @@ func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n 
 // sizeNow returns the file's size as a read from off to end must see it. No other client keeps bytes there then.
 func (ino *inode) sizeNow(ctx context.Context, off, end int64) (int64, error) {
 	ino.mu.Lock()
-	size, shares := ino.size, ino.sharesRanges()
+	size, shares := ino.size.now, ino.sharesRanges()
 	cached := ino.cache != attr.CacheNone || end <= size && ino.ranges.held.Covers(off, end)
 	ino.mu.Unlock()
 	if cached && ino.fs.leaseHolds() {

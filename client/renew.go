@@ -71,12 +71,12 @@ func (f *File) Remains() Remains {
 	r.mu.Unlock()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	left := Remains{End: max(ino.unreportedEnd, ino.reportingEnd)}
+	left := Remains{End: ino.size.ownEnd()}
 	if f.seen != ino.buffers.Lost.Count || errors.Is(ino.buffers.Lost.Last, rfs.ErrSessionLost) { // a call that is repeated may have taken that report
 		left.Lost = ino.buffers.Lost.Last
 	}
 	for _, p := range pieces {
-		if n := min(int64(len(p.Bytes)), ino.size-p.Off); n > 0 { // the rest is of a write that failed
+		if n := min(int64(len(p.Bytes)), ino.size.now-p.Off); n > 0 { // the rest is of a write that failed
 			left.Unwritten = append(left.Unwritten, Piece{p.Off, p.Bytes[:n]})
 		}
 	}

@@ -1,149 +1,99 @@
 package client
 
 import (
-	"context"
-	"fmt"
 	"time"
 
-	"rfs"
-	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
 )
 
-// sizeWanted is called for the metadata service: another client asks for the file's attributes, perhaps to finish a truncation. A write
-// under way must hear of that, and later ones must ask for room in quotas.
-func (fs *FS) sizeWanted(id rfs.InodeID) {
-	ino := fs.lookupOpen(id)
-	if ino == nil {
-		return
-	}
-	err := ino.commitAttr(fs.ctx)
-	if err == nil && (ino.writing() || ino.accounts() != (attr.Accounts{})) {
-		var a attr.Attr
-		if a, err = fs.meta.GetattrLazy(fs.ctx, id); err == nil {
-			ino.merge(&a)
-			if len(a.Trims) > 0 {
-				ino.awaitChanges()
-			}
-		}
-	}
-	if err != nil {
-		fs.log.Error("could not report file size", "inode", id, "err", err)
-	}
+// sizes is a file's size, mtime and place: what the metadata service has said, and what this client has changed since. The inode's mu guards it.
+//
+//	grow, edit     a write changes the file
+//	beginReport    the changes so far go to the service; later ones wait for the next report
+//	endReport      the service has them
+//	adopt          an answer of the service has attributes
+type sizes struct {
+	now   int64      // the size as this client knows it
+	mtime int64      // ns; of the last write by this client
+	place attr.Place // as of change
+
+	change   uint64 // Attr.Change of the newest attributes from the service
+	reported int64  // the size in these
+
+	edits         uint64 // changes of size and mtime
+	reportedEdits uint64
+	leasedEdits   uint64 // edits when the file was last cached read-write. Until they are reported, only this client knows the file's end
+
+	// unreportedEnd is the end of the writes that are not reported, and reportingEnd
+	// that of the writes in the report under way. (now may be larger, and wrong: others truncate.)
+	unreportedEnd, reportingEnd int64
+	// written counts the bytes that were written since the file is open here, reportedBytes those of them that
+	// are reported. otherBytes is the most that the file has without the unreported ones.
+	written, reportedBytes, otherBytes int64
 }
 
-// commitAttr reports size and mtime to the metadata service, if they changed.
-func (ino *inode) commitAttr(ctx context.Context) error {
-	if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
-		return err
-	}
-	defer ino.reporting.Release(1)
-	return ino.reportAttr(ctx)
+// edit notes a change that left the file as long as the metadata service knows it.
+func (s *sizes) edit() {
+	s.mtime = time.Now().UnixNano()
+	s.edits++
 }
 
-// reportAttr is commitAttr with reporting held.
-func (ino *inode) reportAttr(ctx context.Context) error {
-	spec, told := ino.unreported()
-	if spec == nil {
-		return nil
-	}
-	a, err := ino.fs.meta.Commit(ctx, ino.id, *spec)
-	if err != nil {
-		return fmt.Errorf("commit the size of %v: %w", ino.id, err)
-	}
-	told(a)
-	if a.Regain {
-		ino.regain()
-	}
-	return nil
+// grow notes that the file reaches to end. An edit goes with it.
+func (s *sizes) grow(end int64) { s.now, s.unreportedEnd = max(s.now, end), max(s.unreportedEnd, end) }
+
+// edited reports whether the service lacks a change.
+func (s *sizes) edited() bool { return s.edits != s.reportedEdits }
+
+// ownEnd returns the end of the writes that the service may not know, or 0.
+func (s *sizes) ownEnd() int64 { return max(s.unreportedEnd, s.reportingEnd) }
+
+// A report is the changes that are on their way to the service.
+type report struct {
+	edits   uint64
+	written int64
 }
 
-// unreported returns the changes that the metadata service does not know, or nil, and a function to call with its answer.
-// reporting is held until then.
-func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	edits, wrote, filled := ino.edits, ino.stripes.UnreportedClock(), ino.writtenBytes
-	if edits == ino.reportedEdits && wrote == 0 || ino.buffers.Err() != nil {
-		return nil, func(attr.Attr) {}
+// beginReport puts the unreported changes into spec. Without an endReport the next report has them again.
+func (s *sizes) beginReport(spec *attr.CommitSpec) report {
+	spec.Written = new(s.written - s.reportedBytes)
+	if s.edited() {
+		s.reportingEnd, s.unreportedEnd = s.ownEnd(), 0
+		spec.Size, spec.Mtime = s.reportingEnd, s.mtime
 	}
-	spec = &attr.CommitSpec{Clock: wrote, Written: new(filled - ino.reportedBytes), Stripes: new(ino.stripes.Stripes()), Unsent: ino.buffers.FirstUnsent(ino.filled.Sure())}
-	if edits != ino.reportedEdits {
-		ino.reportingEnd, ino.unreportedEnd = max(ino.reportingEnd, ino.unreportedEnd), 0
-		spec.Size, spec.Mtime = ino.reportingEnd, ino.mtime
-		spec.Run, ino.filled.run = ino.filled.run, attr.Run{}
-	}
-	return spec, func(a attr.Attr) {
-		ino.mu.Lock()
-		defer ino.mu.Unlock()
-		ino.reportedEdits, ino.reportingEnd, ino.reportedBytes = edits, 0, filled
-		if spec.Unsent == 0 { // else a later report says that the targets have all
-			ino.stripes.Reported(wrote)
-		}
-		ino.adopt(&a)
-	}
+	return report{s.edits, s.written}
 }
 
-// grow notes a change that made the file reach to end. mu is held.
-func (ino *inode) grow(end int64) {
-	ino.size, ino.unreportedEnd = max(ino.size, end), max(ino.unreportedEnd, end)
-	ino.edit()
+func (s *sizes) endReport(r report) {
+	s.reportedEdits, s.reportedBytes, s.reportingEnd = r.edits, r.written, 0
 }
 
-// edit notes a change that left the file as long as the metadata service knows it. mu is held.
-func (ino *inode) edit() {
-	ino.mtime = time.Now().UnixNano()
-	ino.edits++
-	ino.access.changed()
+// packed notes that the service has heard of all changes, together with the file's place in a pack.
+func (s *sizes) packed(at attr.Place) {
+	s.reportedEdits, s.reportedBytes, s.unreportedEnd = s.edits, s.written, 0
+	s.place, s.otherBytes, s.reported = at, s.now, s.now
+	s.change++ // as PackFiles has it
 }
 
-// reaches asks the metadata service whether the file still reaches to end. If another client has truncated it meanwhile, the
-// answer also names the truncation, and the next report has the end.
-func (ino *inode) reaches(ctx context.Context, end int64) (bool, error) {
-	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
-	if err != nil {
-		return false, err
-	}
-	if a.Regain {
-		ino.regain()
-	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.adopt(&a)
-	if a.Size < end {
-		ino.grow(end)
-	}
-	return a.Size >= end, nil
-}
-
-// merge takes over newer attributes from a, and puts this client's newer size and mtime into a.
-func (ino *inode) merge(a *attr.Attr) {
-	if a.Regain {
-		ino.regain()
-	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.adopt(a)
-	a.Size, a.Holes = ino.size, max(ino.size-ino.otherBytes-(ino.writtenBytes-ino.reportedBytes), 0)
-	if ino.edits != ino.reportedEdits {
-		a.Mtime, a.Ctime = max(a.Mtime, ino.mtime), max(a.Ctime, ino.mtime)
-	}
-}
-
-// adopt takes over the size from the metadata service, which others may have
-// changed, unless a is older than the attributes that the client has. mu is held.
+// adopt takes over the size in a, which others may have changed. It returns false, and does nothing, if it has newer attributes.
 //
 // While this client alone may write the file, the size only grows: a was perhaps on its way when the session took note of a larger
-// size, of which the service hears later. Only resize makes it smaller.
-func (ino *inode) adopt(a *attr.Attr) {
-	ino.hear(a)
-	if a.Change >= ino.newestChange {
-		size := max(a.Size, ino.unreportedEnd, ino.reportingEnd)
-		if ino.opens > 0 && ino.cache == attr.CacheReadWrite {
-			size = max(size, ino.size)
-		}
-		ino.size, ino.newestChange, ino.otherBytes = size, a.Change, a.Size-a.Holes
-		ino.reportedSize, ino.place, ino.filled.Filled = a.Size, a.Place, a.Filled
-		ino.learnAccounts(a)
+// size, of which the service hears later. Only a truncation makes it smaller.
+func (s *sizes) adopt(a *attr.Attr, alone bool) bool {
+	if a.Change < s.change {
+		return false
+	}
+	if !alone {
+		s.now = 0
+	}
+	s.now = max(s.now, a.Size, s.ownEnd())
+	s.change, s.reported, s.place, s.otherBytes = a.Change, a.Size, a.Place, a.Size-a.Holes
+	return true
+}
+
+// into puts this client's size and times into a.
+func (s *sizes) into(a *attr.Attr) {
+	a.Size, a.Holes = s.now, max(s.now-s.otherBytes-(s.written-s.reportedBytes), 0)
+	if s.edited() {
+		a.Mtime, a.Ctime = max(a.Mtime, s.mtime), max(a.Ctime, s.mtime)
 	}
 }

@@ -5,14 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
-	"time"
 
-	"rfs"
 	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
 )
+
+// syncs is the state of a file's syncs.
+type syncs struct {
+	turn    chan struct{} // capacity 1, full during a sync
+	foreign bool          // other clients may have written bytes that no SYNC of this one has covered; guarded by the inode's mu
+}
 
 // sync makes all that was written to the file durable: it writes what is dirty,
 // has each target that took bytes since the last SYNC make them durable, and
@@ -38,14 +41,14 @@ func (ino *inode) sync(ctx context.Context, whole bool) error {
 // syncTouched has the targets make durable what they have taken of the file, which includes so many hidden writes.
 func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) error {
 	select { // a second sync must not return before the first, which took the touched slots over, is done
-	case ino.syncing <- struct{}{}:
-		defer func() { <-ino.syncing }()
+	case ino.syncs.turn <- struct{}{}:
+		defer func() { <-ino.syncs.turn }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 	ino.mu.Lock()
-	touched, foreign := ino.stripes.TakeTouched(), ino.foreign || ino.cache == attr.CacheNone
-	ino.foreign = ino.cache == attr.CacheNone || foreign && !whole
+	touched, foreign := ino.stripes.TakeTouched(), ino.syncs.foreign || ino.cache == attr.CacheNone
+	ino.syncs.foreign = ino.cache == attr.CacheNone || foreign && !whole
 	ino.mu.Unlock()
 	ino.fs.targets.PushCommits(ctx)
 	var err error
@@ -59,7 +62,7 @@ func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	defer ino.mu.Unlock()
 	if err != nil {
 		ino.stripes.Touch(touched)
-		ino.foreign = ino.foreign || foreign
+		ino.syncs.foreign = ino.syncs.foreign || foreign
 		return fmt.Errorf("sync %v: %w", ino.id, err)
 	}
 	ino.hidden.synced = max(ino.hidden.synced, hidden)
@@ -104,24 +107,6 @@ func (ino *inode) tellAttr(ctx context.Context) error {
 		return err
 	}
 	return ino.fs.meta.Settle(ctx, ino.id)
-}
-
-// unsynced are the changes of a file whose last handle was closed without a sync. A sync through the next handle covers them.
-type unsynced struct {
-	layout  rfs.Layout
-	touched stripeio.Changes
-	lost    error // cache.Losses.Unsynced: why bytes were lost
-	since   time.Time
-}
-
-// unsyncedFor is how long the client remembers them. Targets sync by themselves every few seconds.
-const unsyncedFor = time.Minute
-
-// dropSynced forgets changes that the targets have synced by themselves.
-func (fs *FS) dropSynced() {
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	maps.DeleteFunc(fs.unsynced, func(_ rfs.InodeID, u unsynced) bool { return time.Since(u.since) > unsyncedFor })
 }
 
 // syncSlots makes changes durable. If the targets have lost some, each handle reports that once.

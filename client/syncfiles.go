@@ -19,7 +19,7 @@ func (fs *FS) DelayNames() (end func()) { return fs.meta.DelayNames() }
 func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	fs.packHeld(ctx)
+	fs.packs.Write(ctx)
 	pools := map[rfs.PoolID]unsynced{} // each stands for the files of a pool
 	closed := map[rfs.InodeID]unsynced{}
 	var open []rfs.InodeID
@@ -83,4 +83,22 @@ func (fs *FS) syncFile(ctx context.Context, id rfs.InodeID) error {
 		return err
 	}
 	return errors.Join(f.Sync(ctx), f.Close(ctx))
+}
+
+// unsynced are the changes of a file whose last handle was closed without a sync. A sync through the next handle covers them.
+type unsynced struct {
+	layout  rfs.Layout
+	touched stripeio.Changes
+	lost    error // cache.Losses.Unsynced: why bytes were lost
+	since   time.Time
+}
+
+// unsyncedFor is how long the client remembers them. Targets sync by themselves every few seconds.
+const unsyncedFor = time.Minute
+
+// dropSynced forgets changes that the targets have synced by themselves.
+func (fs *FS) dropSynced() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	maps.DeleteFunc(fs.unsynced, func(_ rfs.InodeID, u unsynced) bool { return time.Since(u.since) > unsyncedFor })
 }

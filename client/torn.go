@@ -25,7 +25,7 @@ type torn struct {
 func (ino *inode) tornNow() (f attr.Filled, known torn, is bool) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.filled.Filled, ino.filled.torn, ino.filled.Doubt && ino.edits == ino.reportedEdits
+	return ino.filled.Filled, ino.filled.torn, ino.filled.Doubt && !ino.size.edited()
 }
 
 // untorn returns how far a file of that size can be read.

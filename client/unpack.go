@@ -3,11 +3,7 @@ package client
 import (
 	"context"
 	"errors"
-	"time"
 
-	"rfs"
-	"rfs/client/internal/stripebuf"
-	"rfs/internal/hlc"
 	"rfs/raftmeta/attr"
 )
 
@@ -24,7 +20,7 @@ func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.P
 // stillIn reports whether the file's bytes are in a pack at a moment after the call. A pack that all files have left loses its bytes.
 func (ino *inode) stillIn(ctx context.Context, at attr.Place) (bool, error) {
 	ino.mu.Lock()
-	cached, same := ino.cache != attr.CacheNone, ino.place == at
+	cached, same := ino.cache != attr.CacheNone, ino.size.place == at
 	ino.mu.Unlock()
 	if !same || cached && ino.fs.leaseHolds() {
 		return same, nil
@@ -41,28 +37,28 @@ func (ino *inode) stillIn(ctx context.Context, at attr.Place) (bool, error) {
 func (ino *inode) learnPlace(a *attr.Attr) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if a.Change >= ino.newestChange {
-		ino.place = a.Place
+	if a.Change >= ino.size.change {
+		ino.size.place = a.Place
 	}
 }
 
 func (ino *inode) placeNow() attr.Place {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.place
+	return ino.size.place
 }
 
 // errUnpacked says that another client has given the file shards of its own.
 var errUnpacked = errors.New("another client has taken the file out of its pack")
 
 // unpack copies the bytes of a packed file to where its layout says, and has the metadata service forget the pack. Each client does so before its first
-// change of the file. They all write the copy with the same tag, which is lower than those of the changes.
+// change of the file.
 func (ino *inode) unpack(ctx context.Context) error {
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	for {
 		ino.mu.Lock()
-		at, size := ino.place, ino.size
+		at, size := ino.size.place, ino.size.now
 		ino.mu.Unlock()
 		if at.Pack == 0 {
 			return nil
@@ -70,7 +66,7 @@ func (ino *inode) unpack(ctx context.Context) error {
 		p := make([]byte, size)
 		there, err := ino.readPacked(ctx, p, 0, at)
 		if err == nil && there {
-			err = ino.writeCopy(ctx, p, at)
+			err = ino.fs.readPacks.CopyOut(ctx, ino.stripes, ino.made, p, func() error { return ino.checkPlace(ctx, at) })
 		}
 		if err != nil && !errors.Is(err, errUnpacked) {
 			return err
@@ -95,36 +91,12 @@ func (ino *inode) unpack(ctx context.Context) error {
 	}
 }
 
-// copyTag returns the tag with which all clients copy a file out of its pack. Its session and Seq name the write, as no session's do.
-func copyTag(ino rfs.InodeID, made int64) rfs.Tag {
-	return rfs.Tag{HLC: hlc.FromTime(time.Unix(0, made)), Session: rfs.SessionID(1<<31 | uint64(ino)>>32), Seq: uint32(ino)}
-}
-
-// writeCopy writes the first bytes of a file that was in a pack.
-func (ino *inode) writeCopy(ctx context.Context, p []byte, at attr.Place) error {
-	tag := copyTag(ino.id, ino.made)
-	if err := ino.fs.targets.Clock.Observe(tag.HLC); err != nil {
-		return err
+// checkPlace returns errUnpacked if the metadata service has another place for the file.
+func (ino *inode) checkPlace(ctx context.Context, at attr.Place) error {
+	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
+	if err == nil && a.Place != at {
+		ino.learnPlace(&a)
+		err = errUnpacked
 	}
-	buf, ok := ino.fs.cache.TryMemory(len(p))
-	if !ok {
-		var err error
-		if buf, err = ino.fs.cache.Memory(ctx, ino.stripes, 0, len(p)); err != nil {
-			return err
-		}
-	}
-	b := stripebuf.New(ino.layout, 0)
-	defer b.Release()
-	b.Shards[0].Fill(buf, uint32(len(p)))
-	copy(buf.Bytes(), p)
-	err := ino.stripes.WriteAs(ctx, b, tag, func() error {
-		a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
-		if err == nil && a.Place != at {
-			ino.learnPlace(&a)
-			err = errUnpacked
-		}
-		return err
-	})
-	ino.fs.targets.PushCommits(ctx)
 	return err
 }

@@ -156,13 +156,13 @@ func (ino *inode) await(ctx context.Context, w *writeThrough, off int64, n int, 
 	}
 	if end := off + int64(n); n > 0 {
 		// Clients of the first release truncate a file without asking the others for the clocks of such writes.
-		if w.shared && !w.sync && end <= ino.reportedSize && ino.filled.Unsure == 0 && ino.fs.Map().Has(placement.Version2) {
+		if w.shared && !w.sync && end <= ino.size.reported && ino.filled.Unsure == 0 && ino.fs.Map().Has(placement.Version2) {
 			ino.edit()
 			w.inside = end
 		} else {
 			ino.noteRun(off, end, w.lastBefore(end))
 		}
-		ino.writtenBytes += int64(n) // once more: the service may have heard of these bytes before it heard of the size
+		ino.size.written += int64(n) // once more: the service may have heard of these bytes before it heard of the size
 	}
 	return n, err
 }
@@ -190,9 +190,9 @@ func (ino *inode) publish(ctx context.Context, w *writeThrough) error {
 func (ino *inode) fill(ctx context.Context, w *writeThrough, stripe uint32, in int64, p []byte, stream bool) error {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	defer func() { ino.writtenBytes += int64(len(p)) }() // under the same lock as the size, and also if some bytes did not fit
+	defer func() { ino.size.written += int64(len(p)) }() // under the same lock as the size, and also if some bytes did not fit
 	start := int64(stripe) * ino.layout.StripeSize()
-	if ino.noteHidden(start+in, start+in+int64(len(p)), max(ino.size, w.filled)) {
+	if ino.noteHidden(start+in, start+in+int64(len(p)), max(ino.size.now, w.filled)) {
 		defer func() { ino.hidden.writes++ }() // a sync that runs while room waits for memory does not cover the write
 	}
 	w.filled = start + in + int64(len(p))

@@ -25,6 +25,12 @@ func (ino *inode) Alone() bool { return ino.cache == attr.CacheReadWrite }
 // IsOpen reports whether the file has a handle. mu is held.
 func (ino *inode) IsOpen() bool { return ino.opens > 0 }
 
+// blank says where a file's targets have no bytes. That is true only while no other client can write, so it counts with CacheReadWrite only.
+type blank struct {
+	zerosFrom int64 // from here on all bytes read as zeros
+	emptyFrom int64 // from here on no version was ever stored
+}
+
 // plan is what kind of version carries a stripe's dirty bytes.
 type plan struct {
 	stripeio.Plan
@@ -38,22 +44,18 @@ type plan struct {
 // surely zeros and a Full version moves no more bytes than a Partial one. mu is held.
 func (ino *inode) plan(b *cache.Buffer) plan {
 	start := b.Start()
-	exclusive := ino.cache == attr.CacheReadWrite
 	p := plan{Plan: stripeio.Plan{Kind: wire.Partial, Together: b.Passed && ino.Keeps(b), Masks: !b.Passed}}
 	switch {
 	case b.Full():
 		p.Plan = stripeio.Plan{Kind: wire.Full, All: true}
 		ino.hidden.whole = start + ino.layout.StripeSize()
-	case exclusive && start >= ino.zerosFrom && stripeio.CheaperFull(&b.Buffer):
-		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < ino.emptyFrom}
+	case ino.Alone() && start >= ino.blank.zerosFrom && stripeio.CheaperFull(&b.Buffer):
+		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < ino.blank.emptyFrom}
 	}
-	p.changes = ino.reportedSize > 0 && !ino.stripes.Owed.Load() // reports wait for owed bytes
+	p.changes = ino.size.reported > 0 && !ino.stripes.Owed.Load() // reports wait for owed bytes
 	p.gaps = ino.hidden.gaps && !ino.filled.Gaps && !ino.stripes.Owed.Load()
 	end := start + b.End()
-	ino.zerosFrom = max(ino.zerosFrom, end)
-	if ino.emptyFrom < end {
-		ino.emptyFrom = end
-	}
+	ino.blank = blank{max(ino.blank.zerosFrom, end), max(ino.blank.emptyFrom, end)}
 	return p
 }
 

@@ -4,10 +4,13 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"rfs"
 	"rfs/client/internal/cache"
+	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/hlc"
 	"rfs/raftmeta/attr"
 )
 
@@ -80,3 +83,28 @@ func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 
 // capacity returns the most bytes that a pack has: one row of cells.
 func capacity(l rfs.Layout) int64 { return int64(l.K) * int64(l.Cell) }
+
+// copyTag returns the tag with which all clients copy a file out of its pack. Its session and Seq name the write, as no session's do.
+func copyTag(ino rfs.InodeID, made int64) rfs.Tag {
+	return rfs.Tag{HLC: hlc.FromTime(time.Unix(0, made)), Session: rfs.SessionID(1<<31 | uint64(ino)>>32), Seq: uint32(ino)}
+}
+
+// CopyOut writes p, the bytes of a packed file that was made at a time, to the file's own first stripe. All clients write the copy with the same tag,
+// which is lower than those of their changes. above is as in stripeio.Object.WriteAs.
+func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64, p []byte, above func() error) (err error) {
+	tag := copyTag(file.ID, made)
+	if err := r.Targets.Clock.Observe(tag.HLC); err != nil {
+		return err
+	}
+	buf, ok := r.Cache.TryMemory(len(p))
+	if !ok {
+		if buf, err = r.Cache.Memory(ctx, file, 0, len(p)); err != nil {
+			return err
+		}
+	}
+	b := stripebuf.New(file.Layout, 0)
+	defer b.Release()
+	b.Shards[0].Fill(buf, uint32(copy(buf.Bytes(), p)))
+	defer r.Targets.PushCommits(ctx)
+	return file.WriteAs(ctx, b, tag, above)
+}

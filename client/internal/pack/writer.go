@@ -1,0 +1,248 @@
+package pack
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+
+	"rfs"
+	"rfs/client/internal/cache"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
+	"rfs/raftmeta/attr"
+	"rfs/transport/wire"
+)
+
+const (
+	// writeTime is how long a report of names waits for the targets at a time.
+	writeTime = 5 * time.Second
+	// slowTime is how long Add refuses files after the targets were slower than that.
+	slowTime = 15 * time.Second
+	// maxWaiting bounds the bytes of the files that wait, and so the space that a client takes from the targets' reserves.
+	maxWaiting = 32 << 20
+)
+
+// Names keeps names from the metadata service. *session.Client implements and documents it.
+type Names interface {
+	HoldName(ino rfs.InodeID) bool
+	BeginPack(last rfs.InodeID) bool
+}
+
+// A File is a handle of a new small file. The Writer calls it without a lock.
+type File interface {
+	Stripes() *stripeio.Object
+	// Content calls do with the file's content, which does not change meanwhile.
+	Content(do func(Content))
+	// WriteAlone writes the file like any other, releases its name, and closes the handle if the program has. After an error the file waits on.
+	WriteAlone(ctx context.Context, closed bool) error
+}
+
+// Content is a file's bytes at one moment. It is zero if the file cannot go into a pack.
+type Content struct {
+	Buffer *cache.Buffer // has the bytes in its first shard
+	Size   int64
+	Edits  uint64 // differs after each change
+}
+
+// A Member is a file in a pack that is being written.
+type Member struct {
+	File    File
+	Content Content // that went into the pack
+	Place   attr.Place
+	Ended   bool // set by Writer.End: the name has its place, and the handle is closed
+}
+
+// A Pack is a stripe with the bytes of several files.
+type Pack struct {
+	Stripes *stripeio.Object
+	Members []Member
+	size    int64
+}
+
+// A Writer has the files that wait for a pack. Its methods may be called from any goroutine.
+type Writer struct {
+	Names   Names
+	Targets *stripeio.Targets
+	Cache   *cache.Cache
+	Work    *work.Group
+	// End closes the members of a pack that is on its targets, but for those that were changed or opened meanwhile.
+	End func(*Pack)
+	// Turn has a weight of 1. It is held during a write, which waits for targets.
+	Turn *semaphore.Weighted
+
+	mu      sync.Mutex // may be taken inside a file's lock
+	waiting map[*stripeio.Object]waiter
+	bytes   int64
+	slow    time.Time // Add refuses files until then
+}
+
+type waiter struct {
+	file   File
+	closed bool // by its program; else it was only flushed
+}
+
+// Add has a file of a size wait until the next Write, and keeps its name back. It returns false if the file is to be written like others.
+func (w *Writer) Add(f File, size int64, closed bool) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.bytes > maxWaiting || time.Now().Before(w.slow) || !w.Targets.HasPlenty() || !w.Names.HoldName(f.Stripes().ID) {
+		return false
+	}
+	if _, again := w.waiting[f.Stripes()]; !again {
+		w.bytes += size
+	}
+	w.put(waiter{f, closed})
+	return true
+}
+
+// put is called with mu held.
+func (w *Writer) put(x waiter) {
+	if w.waiting == nil {
+		w.waiting = map[*stripeio.Object]waiter{}
+	}
+	if o := x.file.Stripes(); !w.waiting[o].closed {
+		w.waiting[o] = x
+	}
+}
+
+// TryWrite is Write, unless one is under way: the next report of names then has its files.
+func (w *Writer) TryWrite() {
+	if w.Turn.TryAcquire(1) {
+		defer w.Turn.Release(1)
+		w.write()
+	}
+}
+
+// Write writes the files that wait. It reports whether some wait on, and ctx allows another try.
+func (w *Writer) Write(ctx context.Context) bool {
+	if work.Acquire(ctx, w.Turn, 1) != nil {
+		return false
+	}
+	defer w.Turn.Release(1)
+	return w.write()
+}
+
+func (w *Writer) write() bool {
+	w.mu.Lock()
+	files := w.waiting
+	w.waiting, w.bytes = nil, 0
+	w.mu.Unlock()
+	if len(files) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(w.Work.Ctx, writeTime)
+	defer cancel()
+	order := slices.SortedFunc(maps.Values(files), func(a, b waiter) int { return cmp.Compare(a.file.Stripes().ID, b.file.Stripes().ID) })
+	packs := w.divide(order)
+	var g errgroup.Group
+	g.SetLimit(16)
+	for _, p := range packs {
+		g.Go(func() error {
+			if w.send(ctx, p) {
+				w.End(p)
+			}
+			return nil
+		})
+	}
+	_ = g.Wait()
+	for _, p := range packs {
+		for _, m := range p.Members {
+			if m.Ended {
+				delete(files, m.File.Stripes())
+			}
+		}
+	}
+	for _, x := range order {
+		if _, left := files[x.file.Stripes()]; left {
+			g.Go(func() error { return w.writeAlone(ctx, x) })
+		}
+	}
+	err := g.Wait()
+	if ctx.Err() != nil {
+		w.mu.Lock()
+		w.slow = time.Now().Add(slowTime)
+		w.mu.Unlock()
+	}
+	if err != nil {
+		_ = work.Pause(ctx, 100*time.Millisecond, nil)
+	}
+	return err != nil
+}
+
+func (w *Writer) writeAlone(ctx context.Context, x waiter) error {
+	err := x.file.WriteAlone(ctx, x.closed)
+	if err != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.put(x)
+	}
+	return err
+}
+
+// divide puts the closed files into packs.
+func (w *Writer) divide(files []waiter) (packs []*Pack) {
+	open := map[rfs.PoolID]*Pack{}
+	for _, x := range files {
+		o, m := x.file.Stripes(), Member{File: x.file}
+		if x.closed {
+			x.file.Content(func(c Content) { m.Content = c })
+		}
+		if m.Content.Buffer == nil || !w.Names.HoldName(o.ID) { // without its name the file was removed
+			continue
+		}
+		p := open[o.Layout.Pool]
+		if p == nil || p.size+m.Content.Size > capacity(o.Layout) || o.Layout.Unit != p.Members[0].File.Stripes().Layout.Unit {
+			p = new(Pack)
+			open[o.Layout.Pool], packs = p, append(packs, p)
+		}
+		m.Place.Off = p.size
+		p.Members, p.size = append(p.Members, m), p.size+m.Content.Size
+	}
+	return packs
+}
+
+// send writes a pack to its targets, and reports whether they have it. The pack takes its id and its slot from its last file.
+func (w *Writer) send(ctx context.Context, p *Pack) bool {
+	last := p.Members[len(p.Members)-1].File.Stripes()
+	p.Stripes = w.Targets.Object(attr.PackOf(last.ID), last.Layout)
+	p.Stripes.Owed.Store(true)
+	b := stripebuf.New(last.Layout, 0)
+	defer b.Release()
+	for i := range b.Layout.K {
+		if n := b.Layout.ShardLen(i, p.size); n > 0 {
+			buf, ok := w.Cache.TryMemory(int(n))
+			if !ok {
+				return false
+			}
+			b.Shards[i].Fill(buf, n)
+		}
+	}
+	files := make([]rfs.InodeID, len(p.Members))
+	for i := range p.Members {
+		m := &p.Members[i]
+		if !m.copyTo(b) {
+			return false
+		}
+		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().ID
+	}
+	return w.Names.BeginPack(last.ID) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
+}
+
+// copyTo copies the file's bytes into the pack's buffer, and reports whether they were unchanged.
+func (m *Member) copyTo(b *stripebuf.Buffer) (same bool) {
+	m.File.Content(func(c Content) {
+		if same = c == m.Content; same {
+			stripebuf.EachPiece(b.Layout, m.Place.Off, int(c.Size), func(shard uint8, off uint32, at, n int) {
+				c.Buffer.Shards[0].Read(b.Shards[shard].Bytes(off, off+uint32(n)), uint32(at))
+			})
+		}
+	})
+	return same
+}

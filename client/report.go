@@ -1,0 +1,131 @@
+package client
+
+import (
+	"context"
+	"fmt"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/raftmeta/attr"
+)
+
+// sizeWanted is called for the metadata service: another client asks for the file's attributes, perhaps to finish a truncation. A write
+// under way must hear of that, and later ones must ask for room in quotas.
+func (fs *FS) sizeWanted(id rfs.InodeID) {
+	ino := fs.lookupOpen(id)
+	if ino == nil {
+		return
+	}
+	err := ino.commitAttr(fs.ctx)
+	if err == nil && (ino.writing() || ino.accounts() != (attr.Accounts{})) {
+		var a attr.Attr
+		if a, err = fs.meta.GetattrLazy(fs.ctx, id); err == nil {
+			ino.merge(&a)
+			if len(a.Trims) > 0 {
+				ino.awaitChanges()
+			}
+		}
+	}
+	if err != nil {
+		fs.log.Error("could not report file size", "inode", id, "err", err)
+	}
+}
+
+// commitAttr reports size and mtime to the metadata service, if they changed.
+func (ino *inode) commitAttr(ctx context.Context) error {
+	if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
+		return err
+	}
+	defer ino.reporting.Release(1)
+	spec, told := ino.unreported()
+	if spec == nil {
+		return nil
+	}
+	a, err := ino.fs.meta.Commit(ctx, ino.id, *spec)
+	if err != nil {
+		return fmt.Errorf("commit the size of %v: %w", ino.id, err)
+	}
+	told(a)
+	if a.Regain {
+		ino.regain()
+	}
+	return nil
+}
+
+// unreported returns the changes that the metadata service does not know, or nil, and a function to call with its answer.
+// reporting is held until then.
+func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	clock := ino.stripes.UnreportedClock()
+	if !ino.size.edited() && clock == 0 || ino.buffers.Err() != nil {
+		return nil, func(attr.Attr) {}
+	}
+	spec = &attr.CommitSpec{Clock: clock, Stripes: new(ino.stripes.Stripes()), Unsent: ino.buffers.FirstUnsent(ino.filled.Sure())}
+	if ino.size.edited() {
+		spec.Run, ino.filled.run = ino.filled.run, attr.Run{}
+	}
+	r := ino.size.beginReport(spec)
+	return spec, func(a attr.Attr) {
+		ino.mu.Lock()
+		defer ino.mu.Unlock()
+		ino.size.endReport(r)
+		if spec.Unsent == 0 { // else a later report says that the targets have all
+			ino.stripes.Reported(clock)
+		}
+		ino.adopt(&a)
+	}
+}
+
+// grow notes a change that made the file reach to end. mu is held.
+func (ino *inode) grow(end int64) {
+	ino.size.grow(end)
+	ino.edit()
+}
+
+// edit notes a change that left the file as long as the metadata service knows it. mu is held.
+func (ino *inode) edit() {
+	ino.size.edit()
+	ino.access.changed()
+}
+
+// reaches asks the metadata service whether the file still reaches to end. If another client has truncated it meanwhile, the
+// answer also names the truncation, and the next report has the end.
+func (ino *inode) reaches(ctx context.Context, end int64) (bool, error) {
+	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
+	if err != nil {
+		return false, err
+	}
+	if a.Regain {
+		ino.regain()
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	ino.adopt(&a)
+	if a.Size < end {
+		ino.grow(end)
+	}
+	return a.Size >= end, nil
+}
+
+// merge takes over newer attributes from a, and puts this client's newer size and mtime into a.
+func (ino *inode) merge(a *attr.Attr) {
+	if a.Regain {
+		ino.regain()
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	ino.adopt(a)
+	ino.size.into(a)
+}
+
+// adopt takes over attributes from the metadata service, unless the client has newer ones. mu is held.
+func (ino *inode) adopt(a *attr.Attr) {
+	if ino.cuts.hear(a) {
+		ino.filled.run = attr.Run{}
+	}
+	if ino.size.adopt(a, ino.IsOpen() && ino.Alone()) {
+		ino.filled.Filled = a.Filled
+		ino.quota.learn(a)
+	}
+}
