@@ -42,17 +42,17 @@ type inode struct {
 	opens, writers int
 	owedSince      time.Time // when stripes.Owed was set
 
-	lease               // what the client may cache
-	ranges  ranges      // the same for ranges of a shared file
+	lease               // of the whole file
+	ranges  ranges      // leases of ranges
 	buffers *cache.File // dirty and refused bytes
-	blank   blank       // where a write may fill a stripe with zeros
+	blank   blank       // the part in which a write may fill a stripe with zeros
 	size    sizes       // size, mtime and place
 	access  accessTime  // atime
 	quota   quota       // the accounts that count the file
 	cuts    cuts        // unfinished truncations
 	appends appends     // the turns of appends
 	syncs   syncs       // fsync
-	filled  filled      // which bytes the targets must have
+	filled  filled      // the bytes that the targets must have
 	hidden  hidden      // writes that close has to sync
 }
 
