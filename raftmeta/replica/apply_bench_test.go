@@ -30,7 +30,8 @@ func (a *appliedCPU) begin() (end func()) {
 	return func() {
 		took := threadTime() - began
 		runtime.UnlockOSThread()
-		if raise(&a.longest, took); took > longApply {
+		a.longest.Store(max(a.longest.Load(), int64(took)))
+		if took > longApply {
 			a.long.Add(1)
 		}
 	}
@@ -61,7 +62,7 @@ func BenchmarkLongApplies(b *testing.B) {
 	files := make([]rfs.InodeID, 1e5)
 	longest := func(what string, f func(b *testing.B)) {
 		b.Run(what, func(b *testing.B) {
-			r.stats.applyMax.Store(0)
+			r.applies.longest.Store(0)
 			cpu.longest.Store(0)
 			cpu.long.Store(0)
 			before := r.Stats()

@@ -1,10 +1,9 @@
 package replica
 
-import "rfs/raftmeta/metapb"
+import "context"
 
 // problems returns what the replica's status says is wrong.
-func (r *Replica) problems() []string {
-	out := new(metapb.ReplicaStatus)
-	r.addProblems(out)
-	return out.Wrong
-}
+func (r *Replica) problems() []string { return r.status(context.Background()).Wrong }
+
+// removed reports whether the replica knows that the cluster has removed it.
+func (r *Replica) removed() bool { return r.status(context.Background()).Role == "removed" }

@@ -74,7 +74,7 @@ func (r *Replica) newLead(term uint64) *lead {
 		sessions: map[rfs.SessionID]*lease{}, fences: map[rfs.TargetID]uint32{}, targets: map[rfs.TargetID]*pulse{}, recovering: map[rfs.InodeID]time.Time{},
 	}
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
-	l.ctx, l.stop = context.WithCancel(r.ctx)
+	l.ctx, l.stop = context.WithCancel(r.group.Context())
 	now := time.Now()
 	for id := range r.st.SessionNames() {
 		l.sessions[id] = &lease{until: now.Add(r.opts.SessionLease)}
@@ -83,9 +83,9 @@ func (r *Replica) newLead(term uint64) *lead {
 	for _, t := range r.st.Map().Targets {
 		l.targets[t.ID] = &pulse{seen: now}
 	}
-	r.wg.Go(l.watchLeases)
-	r.wg.Go(l.clean)
-	r.wg.Go(l.rebuildLost)
+	r.group.Go(l.watchLeases)
+	r.group.Go(l.clean)
+	r.group.Go(l.rebuildLost)
 	return l
 }
 

@@ -35,7 +35,7 @@ func testALeaseEndsBeforeTheNextLeader(t *testing.T) {
 	cl := c.session(attr.Events{})
 	old := c.Replicas[c.Leader()]
 	metatest.Must[attr.Attr](t)(cl.Getattr(c.Ctx(), rfs.RootInode))
-	if !old.R.lease.holds() {
+	if !old.R.group.HasLease() {
 		t.Error("a confirmed query left no lease")
 	}
 	cut.Store(old.Addr.Address)
@@ -48,12 +48,12 @@ func testALeaseEndsBeforeTheNextLeader(t *testing.T) {
 		return nil
 	}
 	c.Eventually("next leader", func() bool { return next() != nil })
-	if old.R.lease.holds() {
+	if old.R.group.HasLease() {
 		t.Error("another leads, and the lease still holds")
 	}
 	ctx, cancel := context.WithCancel(c.Ctx())
 	cancel()
-	if st := old.R.confirmRead(ctx); st == wire.StatusOK {
+	if old.R.group.ConfirmRead(ctx) == nil {
 		t.Error("a leader that was replaced confirms a read")
 	}
 	cut.Store("")

@@ -31,7 +31,7 @@ func (c *cluster) progress(cl *session.Client, id uint64) attr.Progress {
 
 // away waits until the leader does not count on a replica that was stopped.
 func (c *cluster) away(id uint64) {
-	c.Eventually("leader that waits for it no more", func() bool { return !c.Replicas[c.Leader()].R.links.answers(id) })
+	c.Eventually("leader that waits for it no more", func() bool { return !c.Replicas[c.Leader()].R.group.Peer(id).Answers })
 }
 
 // A replica that was away comes back by a snapshot, although more entries than the log usually keeps are added while the
@@ -83,8 +83,8 @@ func testTheLogWaitsForASnapshot(t *testing.T) {
 	if n == 0 {
 		t.Error("it got no snapshot")
 	}
-	if first, last := c.Replicas[c.Leader()].R.rlog.span(); last-first > 80 {
-		t.Errorf("the log has entries %d to %d, though nobody needs them", first, last)
+	if s := c.Replicas[c.Leader()].R.Stats(); s.LogLast-s.LogFirst > 80 {
+		t.Errorf("the log has entries %d to %d, though nobody needs them", s.LogFirst, s.LogLast)
 	}
 }
 
@@ -109,7 +109,7 @@ func testALostStore(t *testing.T) {
 		}
 		c.Eventually("leader that knows it", func() bool {
 			l := c.Leader()
-			return l >= 0 && strings.Contains(c.Replicas[l].R.links.refusal(id), "has lost its store")
+			return l >= 0 && strings.Contains(c.Replicas[l].R.group.Peer(id).Refusal, "has lost its store")
 		})
 	}
 	if _, err := cl.AddMember(c.Ctx(), s.Addr); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), "has lost its store") {

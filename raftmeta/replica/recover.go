@@ -2,19 +2,19 @@ package replica
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"rfs"
 	"rfs/internal/hlc"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport"
@@ -26,12 +26,10 @@ import (
 // The survivor may lack the newest acknowledged commands, and may have some that were never acknowledged. It keeps all
 // that it has. Machine.Leap skips the numbers and epochs that the cluster may have handed out since.
 type Survivor struct {
-	dir  string
-	db   *pebble.DB
-	st   *state.Machine
-	rlog *raftLog
-	self identity
-	lost uint64 // how many later inode numbers to delete from the targets
+	dir   string
+	store *group.Stopped
+	st    *state.Machine
+	lost  uint64 // how many later inode numbers to delete from the targets
 }
 
 // Recovery describes the state with which a cluster goes on.
@@ -49,52 +47,40 @@ type Recovery struct {
 
 // OpenSurvivor opens the store in dir, which no daemon may be using. A nil fs is the operating system's.
 func OpenSurvivor(dir string, fs vfs.FS, log *slog.Logger) (*Survivor, error) {
+	return newSurvivor(dir, fs, log, lostNumbers, group.OpenStopped)
+}
+
+// Restore makes a store in dir, which must be empty, from a backup. The replica gets an id that no replica had. Recover
+// then makes it the only member.
+func Restore(dir string, fs vfs.FS, backup io.Reader, log *slog.Logger) (*Survivor, error) {
+	return newSurvivor(dir, fs, log, lostSince, func(cfg group.Config) (*group.Stopped, error) { return group.Restore(cfg, backup, state.MemberLeap) })
+}
+
+func newSurvivor(dir string, fs vfs.FS, log *slog.Logger, lost uint64, open func(group.Config) (*group.Stopped, error)) (_ *Survivor, err error) {
 	if fs == nil {
 		fs = vfs.Default
 	}
-	o := storeOptions(&Options{FS: fs, Logger: cmp.Or(log, slog.New(slog.DiscardHandler))})
-	o.ErrorIfNotExists = true
-	db, err := openPebble(dir, o, newStoreFailure())
-	if errors.Is(err, pebble.ErrDBDoesNotExist) {
-		return nil, fmt.Errorf("%s has no metadata store: %w", dir, rfs.ErrNotFound)
-	}
+	s := &Survivor{dir: dir, lost: lost}
+	s.store, err = open(group.Config{Dir: dir, FS: fs, Log: cmp.Or(log, slog.New(slog.DiscardHandler)), Machine: func(db *pebble.DB) group.Machine {
+		s.st = state.New(db)
+		return &machine{st: s.st, newest: placement.Newest}
+	}})
 	if err != nil {
-		return nil, openError(dir, err)
-	}
-	s := &Survivor{dir: dir, db: db, st: state.New(db), lost: lostNumbers}
-	if err := s.load(); err != nil {
-		return nil, errors.Join(err, db.Close())
+		return nil, err
 	}
 	return s, nil
 }
 
-func (s *Survivor) load() (err error) {
-	self, half, err := readIdentity(s.db, s.dir)
-	if err != nil {
-		return err
-	}
-	if self == nil {
-		return fmt.Errorf("the metadata store in %s belongs to no cluster: %w", s.dir, rfs.ErrNotFound)
-	}
-	s.self = *self
-	if err := s.st.OpenHalf(half); err != nil {
-		return fmt.Errorf("metadata state in %s: %w", s.dir, err)
-	}
-	s.rlog, err = openLog(s.db, s.dir)
-	return err
-}
-
 // Close closes the store.
-func (s *Survivor) Close() error { return s.db.Close() }
+func (s *Survivor) Close() error { return s.store.Close() }
 
 // Report describes the state with which the cluster would go on.
 func (s *Survivor) Report() (Recovery, error) {
 	now := s.st.Summary()
-	rec := Recovery{
-		Cluster: s.self.cluster, Replica: s.self.id, Members: now.Members.Members, Index: max(s.rlog.last, now.Index), Term: s.rlog.hard.GetTerm(),
-		Inodes: now.Counters.Inodes, Sessions: now.Sessions,
-	}
-	for i := s.rlog.last; i > s.rlog.base && rec.Time == nil; i-- {
+	first, last, term := s.store.Log()
+	rec := Recovery{Members: now.Members.Members, Index: max(last, now.Index), Term: term, Inodes: now.Counters.Inodes, Sessions: now.Sessions}
+	rec.Cluster, rec.Replica = s.store.Identity()
+	for i := last; i >= first && rec.Time == nil; i-- {
 		cmd, err := s.command(i)
 		if err != nil {
 			return rec, err
@@ -108,14 +94,8 @@ func (s *Survivor) Report() (Recovery, error) {
 
 // command returns the command of a log entry; nil if the entry has none.
 func (s *Survivor) command(index uint64) (*metapb.Command, error) {
-	e, err := s.rlog.entry(index)
-	if err != nil || e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
-		return nil, err
-	}
-	cmd, err := decodeEntry(e.GetData(), placement.Newest)
-	if err != nil && !errors.Is(err, attr.ErrTooOld) {
-		return nil, s.rlog.corrupt("entry %d is not a command: %v", index, err)
-	}
+	c, err := s.store.Command(index)
+	cmd, _ := c.(*metapb.Command)
 	return cmd, err
 }
 
@@ -130,9 +110,11 @@ const (
 // store leads at once, and others can be added to it.
 func (s *Survivor) Recover(addr transport.Addr) error {
 	now := s.st.Summary()
-	last, term := max(s.rlog.last, now.Index), max(s.rlog.hard.GetTerm(), now.Term)+1
-	_, err := s.st.Update(last, term-1, func(t *state.Tx) error {
-		for i := now.Index + 1; i <= s.rlog.last; i++ {
+	_, id := s.store.Identity()
+	_, last, term := s.store.Log()
+	last, term = max(last, now.Index), max(term, now.Term)
+	_, err := s.st.Update(last, term, func(t *state.Tx) error {
+		for i := now.Index + 1; i <= last; i++ {
 			cmd, err := s.command(i)
 			if err != nil {
 				return err
@@ -142,12 +124,11 @@ func (s *Survivor) Recover(addr transport.Addr) error {
 			}
 		}
 		s.st.Leap(t, last, s.lost, hlc.FromTime(time.Now()))
-		s.st.BecomeOnlyMember(t, attr.Member{ID: s.self.id, Addr: addr})
-		hard, err := sealed(&raftpb.HardState{Term: new(term), Commit: new(last)})
-		return errors.Join(err, t.Batch.Set([]byte{lHard}, hard, nil), s.rlog.restart(t.Batch, last, term-1), putIdentity(t.Batch, s.self, now.Half))
+		s.st.BecomeOnlyMember(t, attr.Member{ID: id, Addr: addr})
+		return s.store.RestartLog(t.Batch, last, term)
 	})
 	if err != nil {
 		return fmt.Errorf("recover the metadata store in %s: %w", s.dir, err)
 	}
-	return s.db.LogData(nil, pebble.Sync)
+	return s.store.Sync()
 }

@@ -56,14 +56,14 @@ func testRecoverFromOneReplica(t *testing.T) {
 		t.Errorf("the map has epoch %d, after %d, and %+v", m.Epoch, epoch, m.Targets[0])
 	}
 	metatest.OK(t, cl.RegisterTarget(c.Ctx(), m.Targets[0], true))
-	if rep := s.R.admit(c.Ctx(), rec.Cluster[:], 4, s.R.ID(), nil); rep.GetStatus() != uint32(wire.StatusGone) {
+	if rep := s.R.group.ServeRaft(c.Ctx(), &metapb.RaftBatch{Cluster: rec.Cluster[:], From: 4, To: s.R.ID()}); rep.GetStatus() != uint32(wire.StatusGone) {
 		t.Errorf("one that was added after what this replica knew is told %v", rep)
 	}
 	// The others' stores are of no use: a replica that starts on one is told so. With empty ones they come back.
 	other := (left + 1) % 3
 	c.Start(other, false)
 	c.Start((left+2)%3, false)
-	c.Eventually("others that know", func() bool { return c.Replicas[other].R.gone.Load() && c.Replicas[(left+2)%3].R.gone.Load() })
+	c.Eventually("others that know", func() bool { return c.Replicas[other].R.removed() && c.Replicas[(left+2)%3].R.removed() })
 	c.Stop(other)
 	c.Replicas[other].FS = vfs.NewMem()
 	c.Start(other, false)
@@ -96,7 +96,7 @@ func testBackup(t *testing.T) {
 	if chunks < 3 || int(size) != file.Len() || keys < 200 {
 		t.Errorf("%d keys and %d bytes in %d chunks", keys, size, chunks)
 	}
-	if rep := c.Replicas[0].R.serveBackup(&metapb.Backup{}); rep.GetStatus() != uint32(wire.StatusBadRequest) {
+	if rep := c.Replicas[0].R.group.Backup(&metapb.Backup{}); rep.GetStatus() != uint32(wire.StatusBadRequest) {
 		t.Errorf("a request without an id: %v", rep)
 	}
 	if again, _, err := cl.Backup(c.Ctx(), new(bytes.Buffer), nil); err != nil || again <= keys {

@@ -64,8 +64,8 @@ func (r *Replica) checkOwner(ctx context.Context, p transport.Peer, id uint32, n
 	}
 	owner, begun := r.st.SessionOwner(rfs.SessionID(id))
 	if !begun { // a newer leader may have opened it
-		if st := r.confirmRead(ctx); st != wire.StatusOK {
-			return r.readFailed(st)
+		if no := r.group.ConfirmRead(ctx); no != nil {
+			return no
 		}
 		owner, begun = r.st.SessionOwner(rfs.SessionID(id))
 	}

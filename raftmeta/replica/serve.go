@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -12,6 +11,7 @@ import (
 	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport"
@@ -22,13 +22,12 @@ import (
 func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(r.ctx, cancel)()
-	r.serving.RLock()
-	defer r.serving.RUnlock()
-	if r.closed {
+	defer context.AfterFunc(r.group.Context(), cancel)()
+	if !r.group.Enter() {
 		_ = req.Reply(wire.StatusUnavailable, nil, nil, 0) // the client asks another replica
 		return
 	}
+	defer r.group.Leave()
 	var rep *metapb.Response
 	switch req.Op() {
 	case wire.OpMeta:
@@ -38,7 +37,7 @@ func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 	case wire.OpRaft:
 		rep = r.serveRaft(ctx, req)
 	case wire.OpSnapshot:
-		rep = r.serveSnapshot(ctx, req)
+		rep = r.group.ServeSnapshot(ctx, req)
 	case wire.OpAdmin:
 		rep = r.serveAdmin(ctx, req)
 	default:
@@ -49,35 +48,27 @@ func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 	}
 }
 
-func malformed(err error) *metapb.Response {
-	if errors.Is(err, rfs.ErrPermission) {
-		return metapb.Refuse(wire.StatusPermission, "%v", err)
+func (r *Replica) serveRaft(ctx context.Context, req transport.Request) *metapb.Response {
+	b := new(metapb.RaftBatch)
+	if err := receive(ctx, req, r.opts.Arena, b); err != nil {
+		return group.Malformed(err)
 	}
-	return metapb.Refuse(wire.StatusBadRequest, "the request does not decode: %v", err)
-}
-
-// otherCluster refuses a message of another cluster.
-func (r *Replica) otherCluster(cluster []byte) *metapb.Response {
-	self := r.self.Load()
-	if len(cluster) == 0 || self == nil || attr.UUIDFrom(cluster) == self.cluster {
-		return nil
-	}
-	return metapb.Refuse(wire.StatusPermission, "this replica is of cluster %v, the request for %v", self.cluster, attr.UUIDFrom(cluster))
+	return r.group.ServeRaft(ctx, b)
 }
 
 func (r *Replica) serveMeta(ctx context.Context, req transport.Request) *metapb.Response {
 	m := new(metapb.Request)
 	if err := receive(ctx, req, r.opts.Arena, m); err != nil {
-		return malformed(err)
+		return group.Malformed(err)
 	}
-	if rep := r.otherCluster(m.GetCluster()); rep != nil {
+	if rep := r.group.OtherCluster(m.GetCluster()); rep != nil {
 		return rep
 	}
 	if r.hasMap(m) {
 		return r.st.MapChunkOf(m.GetQuery().GetGetMap())
 	}
 	l := r.lead.Load()
-	if l == nil || r.space.full.Load() {
+	if l == nil || r.group.Disk().Full() {
 		return r.notLeader()
 	}
 	if rep := r.checkSessions(ctx, req.Peer(), m); rep != nil {
@@ -123,7 +114,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		r.st.AssignSlots(p)
 	}
 	execute := func() *metapb.Response {
-		if no := r.space.crowd.Load(); no != nil && r.grows(cmd) {
+		if no := r.group.Disk().Crowded(); no != nil && r.grows(cmd) {
 			return proto.CloneOf(no)
 		}
 		return r.execute(ctx, cmd)
@@ -169,6 +160,18 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	return rep
 }
 
+// grows reports whether a command makes names, or lets a client make some. A Batch does not count: its changes have been made.
+func (r *Replica) grows(cmd *metapb.Command) bool {
+	switch op := cmd.GetOp().(type) {
+	case *metapb.Command_Create: // may also open an existing file
+		rep, err := r.st.Read(0, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: op.Create.GetParent(), Name: op.Create.GetName()}}})
+		return err == nil && rep.GetStatus() == uint32(wire.StatusNotFound)
+	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate:
+		return true
+	}
+	return false
+}
+
 // opened answers an open: at once, if no session must lower its cache because of it. Else it waits for these sessions,
 // and returns the newer attributes.
 func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
@@ -198,8 +201,8 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 		l.grants.step(func(core *grant.Leader) { core.Answer(id, op.EventDone.GetNumber(), op.EventDone.GetPages()) })
 		return &metapb.Response{}
 	}
-	if st := r.confirmRead(ctx); st != wire.StatusOK {
-		return r.readFailed(st)
+	if no := r.group.ConfirmRead(ctx); no != nil {
+		return no
 	}
 	if op := q.GetGetattr(); op.GetFresh() && !l.recallSize(ctx, id, rfs.InodeID(op.GetInode())) {
 		return &metapb.Response{Pending: true}
@@ -232,14 +235,6 @@ func (r *Replica) read(id rfs.SessionID, q *metapb.Query) *metapb.Response {
 		return metapb.Refuse(wire.StatusIO, "%v", err)
 	}
 	return rep
-}
-
-// readFailed is the answer when a read could not be confirmed.
-func (r *Replica) readFailed(st wire.Status) *metapb.Response {
-	if st == wire.StatusNotLeader {
-		return r.notLeader()
-	}
-	return metapb.Refused(st)
 }
 
 // hasMap reports whether m asks for a map of some epoch or later, which this replica has. It need not lead to answer that.
@@ -284,8 +279,8 @@ func (l *lead) reported(ctx context.Context, op *metapb.ReportTarget, by rfs.Ses
 
 // serveWait answers when a queued lock is granted, or will never be.
 func (r *Replica) serveWait(ctx context.Context, l *lead, op *metapb.LockWait) *metapb.Response {
-	if st := r.confirmRead(ctx); st != wire.StatusOK {
-		return r.readFailed(st)
+	if no := r.group.ConfirmRead(ctx); no != nil {
+		return no
 	}
 	k := state.RequestID{Nonce: op.GetNonce(), Seq: op.GetWaitSeq()}
 	var rep *metapb.Response
@@ -304,17 +299,17 @@ func (r *Replica) serveWait(ctx context.Context, l *lead, op *metapb.LockWait) *
 func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metapb.Response {
 	m := new(metapb.EventsRequest)
 	if err := receive(ctx, req, r.opts.Arena, m); err != nil {
-		return malformed(err)
+		return group.Malformed(err)
 	}
-	if rep := r.otherCluster(m.GetCluster()); rep != nil {
+	if rep := r.group.OtherCluster(m.GetCluster()); rep != nil {
 		return rep
 	}
 	l := r.lead.Load()
-	if l == nil || r.space.full.Load() {
+	if l == nil || r.group.Disk().Full() {
 		return r.notLeader()
 	}
-	if st := r.confirmRead(ctx); st != wire.StatusOK {
-		return r.readFailed(st)
+	if no := r.group.ConfirmRead(ctx); no != nil {
+		return no
 	}
 	if rep := r.checkAsker(ctx, req.Peer(), m.GetSession(), m.GetNonce()); rep != nil {
 		return rep
@@ -342,63 +337,4 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metap
 		return r.evictions.refuse(m.GetSession())
 	}
 	return &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease), OwnersLimited: r.st.OwnersLimited()}
-}
-
-func (r *Replica) serveAdmin(ctx context.Context, req transport.Request) *metapb.Response {
-	m := new(metapb.AdminRequest)
-	if err := receive(ctx, req, r.opts.Arena, m); err != nil {
-		return malformed(err)
-	}
-	switch k := m.GetKind().(type) {
-	case *metapb.AdminRequest_Status:
-		if k.Status.GetLeader() && r.lead.Load() == nil {
-			return r.notLeader()
-		}
-		rep := &metapb.Response{Replica: r.status(ctx)}
-		if l := r.lead.Load(); l != nil {
-			rep.Replica.Failed, rep.Replica.Rebuild = l.failures(), attr.RebuildToPB(l.losses.progress(r.st.Map()))
-			rep.Replica.Balance = attr.BalanceToPB(l.shares.progress())
-			if k.Status.GetLeader() {
-				v, _ := l.census()
-				rep.Versions = attr.VersionsToPB(&v)
-			}
-		}
-		return rep
-	case *metapb.AdminRequest_Init:
-		var err error
-		if !r.call(ctx, func() { err = r.init(k.Init) }) {
-			return metapb.Refused(wire.StatusUnavailable)
-		}
-		if err != nil {
-			return metapb.Refuse(metapb.StatusOf(err), "%v", err)
-		}
-		return &metapb.Response{}
-	}
-	if rep := r.otherCluster(m.GetCluster()); rep != nil {
-		return rep
-	}
-	l := r.lead.Load()
-	if l == nil {
-		return r.notLeader()
-	}
-	if op := m.GetBackup(); op != nil {
-		return r.serveBackup(op)
-	}
-	ctx, cancel := context.WithTimeout(ctx, pendingAfter)
-	defer cancel()
-	select {
-	case r.adminOnce <- struct{}{}:
-		defer func() { <-r.adminOnce }()
-	case <-ctx.Done():
-		return &metapb.Response{Pending: true}
-	}
-	switch k := m.GetKind().(type) {
-	case *metapb.AdminRequest_AddMember:
-		return r.addMember(ctx, attr.AddrFromPB(k.AddMember.GetAddr()))
-	case *metapb.AdminRequest_RemoveMember:
-		return r.removeMember(ctx, k.RemoveMember.GetId())
-	case *metapb.AdminRequest_Upgrade:
-		return l.upgrade(ctx, k.Upgrade.GetForce())
-	}
-	return metapb.Refuse(wire.StatusUnknownOp, "an administration request that this version does not know")
 }

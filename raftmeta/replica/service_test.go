@@ -100,7 +100,7 @@ func testSnapshotForOneThatWasAway(t *testing.T) {
 	for i := range 120 {
 		c.mkdir(cl, fmt.Sprint("d", i))
 	}
-	if first, _ := c.Replicas[c.Leader()].R.rlog.span(); first < 50 {
+	if first := c.Replicas[c.Leader()].R.Stats().LogFirst; first < 50 {
 		t.Fatalf("the log still begins at %d", first)
 	}
 	c.Start(away, false)
@@ -165,7 +165,7 @@ func testAReplicaJoinsAndOneLeaves(t *testing.T) {
 	}
 	// Started again, it learns from the others that it was removed.
 	c.Start(gone, false)
-	c.Eventually("the removed one to learn of it", func() bool { return c.Replicas[gone].R.gone.Load() })
+	c.Eventually("the removed one to learn of it", func() bool { return c.Replicas[gone].R.removed() })
 	if err := cl.RemoveMember(c.Ctx(), 99); !errors.Is(err, rfs.ErrNotFound) {
 		t.Errorf("removing nobody: %v", err)
 	}
@@ -239,11 +239,13 @@ func testADamagedLog(t *testing.T) {
 	cl := c.session(attr.Events{})
 	c.mkdir(cl, "d")
 	r := c.Replicas[0].R
-	_, last := r.rlog.span()
+	last := r.Stats().LogLast
 	damaged := binary.LittleEndian.AppendUint32(nil, 7)
-	metatest.OK(t, r.db.Set(entryKey(last-1), append(damaged, "not an entry"...), pebble.Sync))
 	c.Stop(0)
 	o := r.opts
+	db := metatest.Must[*pebble.DB](t)(pebble.Open(o.Dir, &pebble.Options{FS: o.FS}))
+	metatest.OK(t, db.Set(binary.BigEndian.AppendUint64([]byte{'l'}, last-1), append(damaged, "not an entry"...), pebble.Sync))
+	metatest.OK(t, db.Close())
 	_, err := Open(o)
 	if !errors.Is(err, rfs.ErrCorrupt) || !strings.Contains(err.Error(), o.Dir) || !strings.Contains(err.Error(), "rfs meta remove") {
 		t.Fatalf("a damaged log: %v", err)

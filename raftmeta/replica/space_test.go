@@ -99,11 +99,12 @@ func testOneShortDiskRefusesNoNames(t *testing.T) {
 	d := ds[s.Addr.Address]
 	metatest.Must[int](t)(metatest.Must[vfs.File](t)(d.Create("junk")).WriteAt(bytes.Repeat([]byte{1}, 16<<20), 0))
 	d.SetCapacity(used(t, d) + 12<<20)
+	const spaceEvery = time.Second // as in package group
 	time.Sleep(time.Until(time.Now().Truncate(spaceEvery).Add(spaceEvery - 20*time.Millisecond))) // until just before it looks at its disk
 	for n := 0; s.R.lead.Load() != nil; n++ {
 		c.mkdir(cl, fmt.Sprint("d", n))
 	}
-	c.Eventually("replica that refuses nothing", func() bool { return s.R.space.crowd.Load() == nil })
+	c.Eventually("replica that refuses nothing", func() bool { return s.R.group.Disk().Crowded() == nil })
 }
 
 // A disk without any space stops its replica alone, until there is some: without a panic, a restart or a loss.
@@ -120,7 +121,7 @@ func testAFullDiskWaits(t *testing.T) {
 	for i := range 50 {
 		metatest.Must[attr.Attr](t)(cl.Mknod(c.Ctx(), rfs.RootInode, fmt.Sprint("d", i), attr.MknodSpec{Mode: attr.TypeLink, Target: strings.Repeat("x", 4000)}))
 	}
-	c.Eventually("replica that waits", func() bool { return c.Replicas[full].R.space.full.Load() })
+	c.Eventually("replica that waits", func() bool { return c.Replicas[full].R.group.Disk().Full() })
 	if c.Leader() == full {
 		c.Eventually("another leader", func() bool {
 			return c.Replicas[(full+1)%3].R.lead.Load() != nil || c.Replicas[(full+2)%3].R.lead.Load() != nil

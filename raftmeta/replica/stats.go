@@ -4,9 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/raft/v3"
-
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 )
 
 // Stats are the counters of a replica since it was opened, and its present state.
@@ -36,69 +35,58 @@ type Stats struct {
 // Lag is how many committed entries are not applied yet.
 func (s *Stats) Lag() uint64 { return s.Commit - min(s.Commit, s.Applied) }
 
-type counts struct {
-	proposals, applied, batches, elections atomic.Uint64
-	fsyncs                                 atomic.Uint64
-	fsyncTime, fsyncMax                    atomic.Int64
-	applyMax                               atomic.Int64
-	applyLong                              atomic.Uint64
+// applyCounts are written by the group's loop alone.
+type applyCounts struct {
+	entries, batches, long atomic.Uint64
+	longest                atomic.Int64
 }
 
 // longApply is how long commands may keep others waiting before it counts.
 const longApply = 20 * time.Millisecond
 
-func (c *counts) appliedIn(d time.Duration) {
-	if d > longApply {
-		c.applyLong.Add(1)
+// note counts a batch.
+func (c *applyCounts) note(entries int, took time.Duration) {
+	c.entries.Add(uint64(entries))
+	c.batches.Add(1)
+	c.longest.Store(max(c.longest.Load(), int64(took)))
+	if took > longApply {
+		c.long.Add(1)
 	}
-	raise(&c.applyMax, d)
-}
-
-// raise makes the highest value known d, if that is more.
-func raise(highest *atomic.Int64, d time.Duration) {
-	for {
-		old := highest.Load()
-		if int64(d) <= old || highest.CompareAndSwap(old, int64(d)) {
-			return
-		}
-	}
-}
-
-func (c *counts) synced(d time.Duration) {
-	c.fsyncs.Add(1)
-	c.fsyncTime.Add(int64(d))
-	raise(&c.fsyncMax, d)
 }
 
 // Stats returns the replica's statistics.
 func (r *Replica) Stats() Stats {
-	soft := r.soft.Load()
+	g, c := r.group.Stats(), &r.applies
 	s := Stats{
-		Leads: soft.role == raft.StateLeader, Term: soft.term, Commit: soft.commit,
-		Proposals: r.stats.proposals.Load(), Entries: r.stats.applied.Load(), Batches: r.stats.batches.Load(),
-		Elections: r.stats.elections.Load(), Fsyncs: r.stats.fsyncs.Load(),
-		FsyncTime: time.Duration(r.stats.fsyncTime.Load()), FsyncMax: time.Duration(r.stats.fsyncMax.Load()),
-		ApplyMax: time.Duration(r.stats.applyMax.Load()), ApplyLong: r.stats.applyLong.Load(),
+		Leads: g.Leads, Term: g.Term, Commit: g.Commit, Proposals: g.Proposals, Elections: g.Elections,
+		Fsyncs: g.Fsyncs, FsyncTime: g.FsyncTime, FsyncMax: g.FsyncMax, LogFirst: g.LogFirst, LogLast: g.LogLast, DiskBytes: g.DiskBytes,
+		Entries: c.entries.Load(), Batches: c.batches.Load(), ApplyMax: time.Duration(c.longest.Load()), ApplyLong: c.long.Load(),
 	}
-	r.serving.RLock()
-	defer r.serving.RUnlock()
-	if r.self.Load() == nil || r.closed {
-		return s
+	if g.LogFirst != 0 {
+		now := r.st.Summary()
+		s.Applied, s.Sessions, s.Inodes, s.Purges, s.Sparse = now.Index, now.Sessions, now.Counters.Inodes, now.Purges, now.Sparse
 	}
-	s.LogFirst, s.LogLast = r.rlog.span()
-	s.DiskBytes = r.db.Metrics().DiskSpaceUsage()
-	now := r.st.Summary()
-	s.Applied, s.Sessions, s.Inodes, s.Purges, s.Sparse = now.Index, now.Sessions, now.Counters.Inodes, now.Purges, now.Sparse
 	return s
 }
 
 // Space returns the free bytes of the disk with the store, and how many the replica wants to be free. It reads no disk.
-func (r *Replica) Space() (free, reserve uint64) { return r.space.free.Load(), r.space.reserve.Load() }
+func (r *Replica) Space() (free, reserve uint64) { return r.group.Disk().Space() }
 
 // Map returns the cluster map as this replica has it, which may be old, or nil if it belongs to no cluster.
 func (r *Replica) Map() *placement.Map {
-	if r.self.Load() == nil {
+	if r.ID() == 0 {
 		return nil
 	}
 	return r.st.Map()
+}
+
+// maxMeteredQuotas bounds the quotas that have a metric.
+const maxMeteredQuotas = 100
+
+// FullestQuotas returns the quotas of which most is used, if this replica leads.
+func (r *Replica) FullestQuotas() []attr.Account {
+	if r.lead.Load() == nil {
+		return nil
+	}
+	return r.st.FullQuotas(0, maxMeteredQuotas)
 }

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -38,12 +37,8 @@ func (l *lead) census() (attr.Versions, *metapb.RaiseVersion) {
 		if m.ID == r.ID() {
 			continue
 		}
-		h := r.versions.get(m.ID)
-		p := attr.Participant{Kind: "replica", Name: fmt.Sprintf("%d (%s)", m.ID, m.Addr.Address), Version: h.version}
-		if time.Since(h.at) > 2*electionTicks*r.opts.Tick {
-			p.Version, p.Down = 0, true
-		}
-		add(p)
+		said := r.group.Peer(m.ID).Version
+		add(attr.Participant{Kind: "replica", Name: fmt.Sprintf("%d (%s)", m.ID, m.Addr.Address), Version: said, Down: said == 0})
 	}
 	for i := range s.Map.Targets {
 		t := &s.Map.Targets[i]
@@ -51,10 +46,10 @@ func (l *lead) census() (attr.Versions, *metapb.RaiseVersion) {
 		if n := s.Map.Node(t.Node); n != nil {
 			name = n.Name + "/" + t.Name
 		}
-		add(attr.Participant{Kind: "target", Name: name, Version: l.targetVersions.get(t.ID).version, Down: !s.Map.IsUp(t.ID)})
+		add(attr.Participant{Kind: "target", Name: name, Version: l.targetVersions.get(t.ID), Down: !s.Map.IsUp(t.ID)})
 	}
 	for _, id := range slices.Sorted(maps.Keys(sessions)) {
-		add(attr.Participant{Kind: "client", Name: fmt.Sprintf("%s (session %d)", sessions[id], id), Version: l.clientVersions.get(id).version})
+		add(attr.Participant{Kind: "client", Name: fmt.Sprintf("%s (session %d)", sessions[id], id), Version: l.clientVersions.get(id)})
 	}
 	l.targetVersions.retain(func(id rfs.TargetID) bool { return s.Map.Target(id) != nil })
 	l.clientVersions.retain(func(id rfs.SessionID) bool { _, there := sessions[id]; return there })

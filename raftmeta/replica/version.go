@@ -3,7 +3,6 @@ package replica
 import (
 	"fmt"
 	"sync"
-	"time"
 
 	"rfs"
 	"rfs/placement"
@@ -22,27 +21,22 @@ import (
 // leader looked at, and has no effect on another, so that nobody joins unseen. Members that do not understand the
 // cluster's version are refused.
 
-// heardVersions has the versions that others understand, and when they said so.
+// heardVersions has the versions that others understand; 0: not heard yet.
 type heardVersions[K comparable] struct {
 	mu sync.Mutex
-	of map[K]heardVersion
-}
-
-type heardVersion struct {
-	version placement.Version // 0: not heard yet
-	at      time.Time
+	of map[K]placement.Version
 }
 
 func (h *heardVersions[K]) note(k K, version uint32) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.of == nil {
-		h.of = map[K]heardVersion{}
+		h.of = map[K]placement.Version{}
 	}
-	h.of[k] = heardVersion{attr.VersionFrom(version), time.Now()}
+	h.of[k] = attr.VersionFrom(version)
 }
 
-func (h *heardVersions[K]) get(k K) heardVersion {
+func (h *heardVersions[K]) get(k K) placement.Version {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.of[k]
@@ -89,36 +83,23 @@ func (r *Replica) lacks(needs placement.Version) *metapb.Response {
 	return metapb.Refuse(wire.StatusUnsupported, "this needs version %d of the cluster, which has version %d: `rfs status` lists what is to be upgraded, then `rfs cluster upgrade`", needs, version)
 }
 
-// refuseOld returns a refusal if a member does not understand the cluster's version, else nil.
-func (r *Replica) refuseOld(said uint32, what, program string) *metapb.Response {
-	if attr.VersionFrom(said) >= r.opts.newest {
-		return nil // the cluster's version is not higher
-	}
-	version := r.st.Version()
-	if attr.VersionFrom(said) >= version {
-		return nil
-	}
-	return metapb.Refuse(wire.StatusPermission, "%s has a release of rfs that understands version %d of the cluster, which has version %d: upgrade %s on its host",
-		what, attr.VersionFrom(said), version, program)
-}
-
 // checkVersion notes the version that a client or storage daemon understands, and refuses it when it joins with a
 // release that is too old.
 func (l *lead) checkVersion(m *metapb.Request) *metapb.Response {
 	cmd, beat := m.GetCommand(), m.GetQuery().GetHeartbeat()
 	switch {
 	case cmd.GetOpenSession() != nil:
-		return l.r.refuseOld(m.GetVersion(), "the client "+cmd.GetOpenSession().GetName(), "rfs")
+		return l.r.group.RefuseOld(m.GetVersion(), "the client "+cmd.GetOpenSession().GetName(), "rfs")
 	case cmd.GetRegisterNode() != nil:
-		return l.r.refuseOld(m.GetVersion(), "the node "+cmd.GetRegisterNode().GetName(), "rfsd")
+		return l.r.group.RefuseOld(m.GetVersion(), "the node "+cmd.GetRegisterNode().GetName(), "rfsd")
 	case cmd.GetRegisterTarget() != nil:
 		l.targetVersions.note(attr.UUIDFrom(cmd.GetRegisterTarget().GetId()), m.GetVersion())
-		return l.r.refuseOld(m.GetVersion(), "the daemon of target "+cmd.GetRegisterTarget().GetName(), "rfsd")
+		return l.r.group.RefuseOld(m.GetVersion(), "the daemon of target "+cmd.GetRegisterTarget().GetName(), "rfsd")
 	case beat != nil:
 		for _, t := range beat.GetTargets() {
 			l.targetVersions.note(attr.UUIDFrom(t.GetTarget()), m.GetVersion())
 		}
-		return l.r.refuseOld(m.GetVersion(), "the node "+attr.UUIDFrom(beat.GetNode()).String(), "rfsd")
+		return l.r.group.RefuseOld(m.GetVersion(), "the node "+attr.UUIDFrom(beat.GetNode()).String(), "rfsd")
 	}
 	return nil
 }
@@ -129,12 +110,5 @@ func (l *lead) checkClientVersion(m *metapb.EventsRequest) *metapb.Response {
 	if l.r.st.Version() < l.r.opts.newest { // else no upgrade is possible, and nobody asks
 		l.clientVersions.note(rfs.SessionID(m.GetSession()), m.GetVersion())
 	}
-	return l.r.refuseOld(m.GetVersion(), fmt.Sprint("the client of session ", m.GetSession()), "rfs")
-}
-
-// checkReplicaVersion notes the version that another replica understands, and refuses its messages if its release is too
-// old.
-func (r *Replica) checkReplicaVersion(m *metapb.RaftBatch) *metapb.Response {
-	r.versions.note(m.GetFrom(), m.GetVersion())
-	return r.refuseOld(m.GetVersion(), fmt.Sprint("the metadata replica ", m.GetFrom()), "rfsd")
+	return l.r.group.RefuseOld(m.GetVersion(), fmt.Sprint("the client of session ", m.GetSession()), "rfs")
 }

@@ -1,8 +1,9 @@
-package replica
+package group
 
 import (
 	"encoding/binary"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -15,22 +16,20 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs/internal/vfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/state"
-	"rfs/transport"
-	"rfs/transport/arena"
-	"rfs/transport/tcp"
 )
 
 // A life is that of a replica's store, by a script: what Raft would have the loop do, step by step.
 type life struct {
 	t    *testing.T
-	opts Options
+	cfg  Config
 	disk *vfs.Disk
-	r    *Replica
+	g    *Group
 
 	mu     sync.Mutex // Pebble works in the background
 	images []string   // of the store, after each step
@@ -49,25 +48,67 @@ type crashPoint struct {
 	before      string
 }
 
-func newLife(t *testing.T, o Options) *life {
-	l := &life{t: t, opts: o, disk: vfs.NewDisk(0), images: []string{""}, states: map[uint64]string{}, last: attr.InitIndex, term: attr.InitTerm}
-	l.opts.FS = l.disk.Pebble()
+// birth makes a cluster of one replica.
+var birth = &metapb.Init{Cluster: metatest.ClusterID[:], Id: 1, Members: attr.MembersToPB([]attr.Member{{ID: 1}}), Time: 1000}
+
+// files is as much of a Machine as a life needs, with the file system's state in it.
+type files struct {
+	Machine
+	st *state.Machine
+}
+
+func (files) Init(b *pebble.Batch, half byte, m *metapb.Init) error {
+	return state.InitialState(b, half, metatest.ClusterID, placement.Version1, attr.MembersFromPB(m.GetMembers()), m.GetTime())
+}
+
+func (f files) Open(half byte) error         { return f.st.OpenHalf(half) }
+func (f files) View() View                   { return f.st.View() }
+func (f files) ConfState() *raftpb.ConfState { return &raftpb.ConfState{Voters: []uint64{1}} }
+
+func (f files) Applied() Applied {
+	s := f.st.Summary()
+	return Applied{Half: s.Half, Index: s.Index, Term: s.Term, Members: s.Members.Members}
+}
+
+func (files) Decode(data []byte) (any, int, error) {
+	cmd := new(metapb.Command)
+	return cmd, 1, proto.Unmarshal(data, cmd)
+}
+
+func (f files) Apply(entries []Entry) ([]Answer, error) {
+	last := entries[len(entries)-1]
+	_, err := f.st.Update(last.Index, last.Term, func(t *state.Tx) error {
+		for _, e := range entries {
+			f.st.Apply(t, e.Index, e.Command.(*metapb.Command))
+		}
+		return t.Err
+	})
+	return nil, err
+}
+
+func newLife(t *testing.T) *life {
+	o := Config{
+		Dir: "store", Log: slog.New(slog.DiscardHandler), LogEntries: 8, LogBytes: 256 << 20, Version: placement.Newest,
+		Machine: func(db *pebble.DB) Machine { return files{st: state.New(db)} },
+	}
+	l := &life{t: t, cfg: o, disk: vfs.NewDisk(0), images: []string{""}, states: map[uint64]string{}, last: attr.InitIndex, term: attr.InitTerm}
+	l.cfg.FS = l.disk.Pebble()
 	l.open()
 	return l
 }
 
-func (l *life) open() { l.r = metatest.Must[*Replica](l.t)(newReplica(l.opts)) }
+func (l *life) open() { l.g = metatest.Must[*Group](l.t)(Open(l.cfg)) }
 
 func (l *life) close() {
-	l.r.stop()
-	metatest.OK(l.t, l.r.closeStore())
+	l.g.stop()
+	metatest.OK(l.t, l.g.closeStore())
 }
 
 // step does something that may be lost; with durable set, what must not be once it has returned.
 func (l *life) step(durable bool, f func() error) {
 	l.t.Helper()
 	metatest.OK(l.t, f())
-	image := l.image(l.r)
+	image := l.image(l.g)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.images = append(l.images, image)
@@ -77,11 +118,11 @@ func (l *life) step(durable bool, f func() error) {
 }
 
 // image returns all of the store that counts: not what is still being received.
-func (l *life) image(r *Replica) string {
+func (l *life) image(g *Group) string {
 	l.t.Helper()
 	var b strings.Builder
-	half := r.st.Summary().Half
-	it := metatest.Must[*pebble.Iterator](l.t)(r.db.NewIter(nil))
+	half := g.machine.Applied().Half
+	it := metatest.Must[*pebble.Iterator](l.t)(g.db.NewIter(nil))
 	for more := it.First(); more; more = it.Next() {
 		switch k := it.Key(); k[0] {
 		case lHalf, state.OtherHalf(half):
@@ -100,7 +141,7 @@ func (l *life) entries(n int) (ents []*raftpb.Entry) {
 	for range n {
 		l.last++
 		l.seq++
-		cmd := &metapb.Command{Nonce: testNonce, Seq: l.seq, Ack: l.seq, Time: int64(l.last), Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{
+		cmd := &metapb.Command{Nonce: 77, Seq: l.seq, Ack: l.seq, Time: int64(l.last), Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{
 			Parent: 1, Name: fmt.Appendf(nil, "d%d-%d", l.term, l.last), Mode: attr.TypeDir | 0o755,
 		}}}
 		ents = append(ents, &raftpb.Entry{Index: new(l.last), Term: new(l.term), Data: metatest.Must[[]byte](l.t)(proto.Marshal(cmd))})
@@ -116,82 +157,86 @@ func (l *life) hard(commit uint64) *raftpb.HardState {
 func (l *life) write(commit uint64, ents []*raftpb.Entry) {
 	l.t.Helper()
 	l.step(true, func() error {
-		return l.r.persist(&raft.Ready{Entries: ents, HardState: l.hard(commit), MustSync: true})
+		return l.g.persist(&raft.Ready{Entries: ents, HardState: l.hard(commit), MustSync: true})
 	})
 }
 
 // commit has the entries up to the index applied.
 func (l *life) commit(index uint64) {
 	l.t.Helper()
-	l.step(false, func() error { return l.r.persist(&raft.Ready{HardState: l.hard(index)}) })
-	l.step(false, func() error { return apply(l.r, index) })
-	l.states[index] = l.image(l.r)
-	l.step(false, l.r.compact)
+	l.step(false, func() error { return l.g.persist(&raft.Ready{HardState: l.hard(index)}) })
+	l.step(false, func() error { return apply(l.g, index) })
+	l.states[index] = l.image(l.g)
+	l.step(false, l.g.compact)
 }
 
 // apply applies what the log has up to the index.
-func apply(r *Replica, index uint64) error {
-	if index <= r.applied.Index {
+func apply(g *Group, index uint64) error {
+	if index <= g.applied.Index {
 		return nil
 	}
-	ents, err := r.rlog.Entries(r.applied.Index+1, index+1, 1<<30)
+	ents, err := g.rlog.Entries(g.applied.Index+1, index+1, 1<<30)
 	if err != nil {
 		return err
 	}
-	return r.apply(ents)
+	return g.apply(ents)
 }
 
 // receive installs the state of another replica, which is ahead.
 func (l *life) receive(from *life) {
 	l.t.Helper()
 	var chunks [][]byte
-	v := from.r.st.View()
+	v := from.g.machine.View()
 	defer v.Close()
-	metatest.OK(l.t, scanAll(v, func(k, v []byte) error {
+	all, _, next, err := v.Chunk(v.First(), nil)
+	if next != nil || err != nil {
+		l.t.Fatalf("the state is not one chunk: %v", err)
+	}
+	metatest.OK(l.t, codec.Pairs(all, func(k, v []byte) error {
 		b := binary.LittleEndian.AppendUint16(nil, uint16(len(k)))
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(v)))
 		chunks = append(chunks, append(append(b, k...), v...))
 		return nil
 	}))
-	snap := metatest.Must[*raftpb.Snapshot](l.t)(from.r.takeSnapshot())
-	from.r.closeSnapshots()
+	snap := metatest.Must[*raftpb.Snapshot](l.t)(from.g.takeSnapshot())
+	from.g.closeSnapshots()
 	message := metatest.Must[[]byte](l.t)(proto.Marshal(&raftpb.Message{Type: raftpb.MsgSnap.Enum(), Snapshot: snap}))
 	for i, body := range chunks {
 		c := &metapb.SnapshotChunk{Id: 9, Seq: uint64(i), Crc: codec.Checksum(body), Keys: uint64(i + 1)}
 		if i == len(chunks)-1 {
 			c.Message = message
 		}
-		l.step(false, func() error { _, err := l.r.receive(c, body); return err })
+		l.step(false, func() error { _, err := l.g.receive(c, body); return err })
 	}
 	l.last, l.term, l.seq = from.last, from.term, from.seq
 	l.step(true, func() error {
-		return l.r.persist(&raft.Ready{Snapshot: snap, HardState: l.hard(l.last), MustSync: true})
+		return l.g.persist(&raft.Ready{Snapshot: snap, HardState: l.hard(l.last), MustSync: true})
 	})
-	l.r.incoming.abandon()
-	l.states[l.last] = l.image(l.r)
+	l.g.incoming.abandon()
+	l.states[l.last] = l.image(l.g)
 }
 
 // verify opens the store that a crash left: it is as it was after one of the steps that may be the
 // last, and what is committed can be applied from there.
 func (l *life) verify(p crashPoint) error {
-	o := l.opts
+	o := l.cfg
 	o.FS = p.disk.Pebble()
-	r, err := newReplica(o)
+	g, err := Open(o)
 	if err != nil {
 		return err
 	}
-	defer func() { r.stop(); metatest.OK(l.t, r.closeStore()) }()
-	if !slices.Contains(l.images[p.synced:min(p.now+2, len(l.images))], l.image(r)) {
+	defer func() { g.stop(); metatest.OK(l.t, g.closeStore()) }()
+	if !slices.Contains(l.images[p.synced:min(p.now+2, len(l.images))], l.image(g)) {
 		return fmt.Errorf("the store is as after none of the steps %d to %d", p.synced, p.now+1)
 	}
-	if r.rlog == nil {
+	if g.rlog == nil {
 		return nil
 	}
-	commit := r.rlog.hard.GetCommit()
-	if err := apply(r, commit); err != nil {
+	commit := g.rlog.hard.GetCommit()
+	if err := apply(g, commit); err != nil {
 		return err
 	}
-	want, now := stateOf(l.states[commit]), stateOf(l.image(r))
+	want, now := stateOf(l.states[commit]), stateOf(l.image(g))
 	if want != "" && want != now {
 		return fmt.Errorf("what is applied again up to %d gives another state", commit)
 	}
@@ -208,18 +253,11 @@ func stateOf(image string) string {
 // replaced, a log that is cut, a snapshot that takes the place of everything, a restart.
 func TestCrashEverywhere(t *testing.T) {
 	t.Parallel()
-	a := metatest.Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 8 << 20}))
-	defer a.Close()
-	o := Options{
-		Dir: "store", Addr: transport.Addr{Network: "unix", Address: "none"}, Arena: a, LogEntries: 8,
-		Transport: metatest.Must[*tcp.Transport](t)(tcp.New(tcp.Config{Key: make([]byte, 32), Cluster: metatest.ClusterID})),
-	}
-	birth := &metapb.Init{Cluster: metatest.ClusterID[:], Id: 1, Members: attr.MembersToPB([]attr.Member{{ID: 1}}), Time: 1000}
-	ahead := newLife(t, o)
+	ahead := newLife(t)
 	defer ahead.close()
-	ahead.step(true, func() error { return ahead.r.init(birth) })
+	ahead.step(true, func() error { return ahead.g.init(birth) })
 
-	l := newLife(t, o)
+	l := newLife(t)
 	rng := rand.New(rand.NewPCG(7, 7))
 	l.disk.OnOp(func(op vfs.Op, name string) {
 		l.mu.Lock()
@@ -228,12 +266,12 @@ func TestCrashEverywhere(t *testing.T) {
 		c := vfs.Crash{Keep: []int{0, 50, 100}[n%3], Tear: n % 2 * 30}
 		l.points = append(l.points, crashPoint{l.disk.CrashClone(c, rng), l.synced, len(l.images) - 1, fmt.Sprintf("operation %d, %v %s", n, op, name)})
 	})
-	l.step(true, func() error { return l.r.init(birth) })
+	l.step(true, func() error { return l.g.init(birth) })
 	for i := range 40 {
-		l.write(l.r.applied.Index, l.entries(1+i%4))
+		l.write(l.g.applied.Index, l.entries(1+i%4))
 		l.commit(l.last - uint64(i%2)) // every other time one entry stays behind
 		if i%8 == 7 {
-			l.step(false, l.r.db.Flush) // tables, as a full memtable makes them
+			l.step(false, l.g.db.Flush) // tables, as a full memtable makes them
 		}
 	}
 	l.commit(l.last)
@@ -253,7 +291,7 @@ func TestCrashEverywhere(t *testing.T) {
 		l.write(l.last, l.entries(2))
 		l.commit(l.last)
 	}
-	l.step(false, l.r.db.Flush)
+	l.step(false, l.g.db.Flush)
 	l.disk.OnOp(nil)
 	l.close()
 	for _, p := range l.points {

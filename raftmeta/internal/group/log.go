@@ -1,4 +1,4 @@
-package replica
+package group
 
 import (
 	"encoding/binary"
@@ -14,7 +14,6 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/codec"
-	"rfs/raftmeta/state"
 )
 
 // Keys of the log, drawn in the package doc.
@@ -60,7 +59,7 @@ type raftLog struct {
 	last     uint64
 	hard     *raftpb.HardState
 	conf     func() *raftpb.ConfState
-	// snapshot makes a Raft snapshot of the applied state: Replica.takeSnapshot.
+	// snapshot makes a Raft snapshot of the applied state: Group.takeSnapshot.
 	snapshot func() (*raftpb.Snapshot, error)
 
 	cache []*raftpb.Entry // the newest, up to last
@@ -70,14 +69,13 @@ type raftLog struct {
 
 // corrupt is an error that names the store and the remedy.
 func (l *raftLog) corrupt(format string, args ...any) error {
-	return fmt.Errorf("raft log in %s: %s: %w; remove this replica from the cluster (rfs meta remove), empty the directory, and add it again (rfs meta add)",
-		l.dir, fmt.Sprintf(format, args...), rfs.ErrCorrupt)
+	return fmt.Errorf("raft log in %s: %s: %w; %s", l.dir, fmt.Sprintf(format, args...), rfs.ErrCorrupt, replaceStore)
 }
 
 // openLog reads what is stored and checks every entry.
 func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 	l := &raftLog{db: db, dir: dir, hard: &raftpb.HardState{}}
-	base, err := state.Get(db, []byte{lBase})
+	base, err := get(db, []byte{lBase})
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +83,7 @@ func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 		return nil, l.corrupt("its beginning is not recorded")
 	}
 	l.base, l.baseTerm = binary.BigEndian.Uint64(base), binary.BigEndian.Uint64(base[8:])
-	hard, err := state.Get(db, []byte{lHard})
+	hard, err := get(db, []byte{lHard})
 	if err != nil {
 		return nil, err
 	}
@@ -179,6 +177,10 @@ func (l *raftLog) forget(first uint64) {
 
 func (l *raftLog) putHard(b *pebble.Batch, h *raftpb.HardState) error {
 	l.hard = h
+	return putHard(b, h)
+}
+
+func putHard(b *pebble.Batch, h *raftpb.HardState) error {
 	v, err := sealed(h)
 	if err != nil {
 		return err
@@ -215,41 +217,41 @@ func (l *raftLog) compact(index uint64) error {
 	return nil
 }
 
-// heldLogs bounds the entries that the log keeps for slow replicas, in LogBytes.
-const heldLogs = 8
+// keptLogs bounds the entries that the log keeps for slow replicas, in LogBytes.
+const keptLogs = 8
 
 // compact drops the oldest half of the log when it is long enough. While a replica that answers still needs some of that
 // half, compact waits, within a bound: a snapshot is of use only with the entries that follow it, and may travel for a
 // long time.
-func (r *Replica) compact() error {
+func (g *Group) compact() error {
 	var to uint64
-	n := r.applied.Index - r.rlog.base
+	n := g.applied.Index - g.rlog.base
 	switch {
-	case n >= 2*r.opts.LogEntries:
-		to = r.applied.Index - r.opts.LogEntries
-	case r.rlog.grown >= r.opts.LogBytes:
-		to = r.applied.Index - n/2
+	case n >= 2*g.cfg.LogEntries:
+		to = g.applied.Index - g.cfg.LogEntries
+	case g.rlog.grown >= g.cfg.LogBytes:
+		to = g.applied.Index - n/2
 	default:
 		return nil
 	}
-	if r.needed() < to && r.rlog.grown < heldLogs*r.opts.LogBytes && !r.space.short() {
+	if g.needed() < to && g.rlog.grown < keptLogs*g.cfg.LogBytes && !g.disk.Short() {
 		return nil
 	}
-	return r.rlog.compact(to)
+	return g.rlog.compact(to)
 }
 
 // needed returns the last entry that all replicas which answer already have, or will have with the snapshot under way.
-func (r *Replica) needed() uint64 {
-	least := r.applied.Index
-	if !r.leading {
+func (g *Group) needed() uint64 {
+	least := g.applied.Index
+	if !g.leading {
 		return least
 	}
-	r.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		has := p.Match
 		if p.State != tracker.StateReplicate { // a snapshot is under way or installed, and Next follows it
 			has = p.Next - 1
 		}
-		if has >= r.rlog.base && r.links.answers(id) {
+		if has >= g.rlog.base && g.Peer(id).Answers {
 			least = min(least, has)
 		}
 	})
@@ -259,12 +261,12 @@ func (r *Replica) needed() uint64 {
 // lacksEntries reports whether the leader counts on entries that this replica has acknowledged and does not have. Its
 // store is then an older copy that was put back. The replica stops, because to go on would break its promises (see
 // join).
-func (r *Replica) lacksEntries(m *raftpb.Message) bool {
-	if m.GetType() != raftpb.MsgHeartbeat || m.GetCommit() <= r.rlog.last {
+func (g *Group) lacksEntries(m *raftpb.Message) bool {
+	if m.GetType() != raftpb.MsgHeartbeat || m.GetCommit() <= g.rlog.last {
 		return false
 	}
-	r.err = fmt.Errorf("metadata replica %d has an old store in %s: it acknowledged entry %d, and has %d; type `rfs meta remove %d`, stop rfsd, empty the directory, start it, and type `rfs meta add %s`",
-		r.ID(), r.opts.Dir, m.GetCommit(), r.rlog.last, r.ID(), r.opts.Addr.Address)
+	g.err = fmt.Errorf("metadata replica %d has an old store in %s: it acknowledged entry %d, and has %d; type `rfs meta remove %d`, stop rfsd, empty the directory, start it, and type `rfs meta add %s`",
+		g.ID(), g.cfg.Dir, m.GetCommit(), g.rlog.last, g.ID(), g.cfg.Addr.Address)
 	return true
 }
 
@@ -316,7 +318,7 @@ func (l *raftLog) entry(i uint64) (*raftpb.Entry, error) {
 	if n := len(l.cache); n > 0 && i >= l.cache[0].GetIndex() {
 		return l.cache[i-l.cache[0].GetIndex()], nil
 	}
-	v, err := state.Get(l.db, entryKey(i))
+	v, err := get(l.db, entryKey(i))
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package replica
+package group
 
 import (
 	"syscall"
@@ -8,25 +8,14 @@ import (
 
 	"rfs/internal/vfs"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
-	"rfs/transport"
-	"rfs/transport/arena"
-	"rfs/transport/tcp"
 )
 
 // When the log cannot be synced the replica stops. What the next process then reads of it, in the page cache alone,
 // is durable once its store is open: Pebble writes what it replays to new files.
 func TestLogAfterFailedSync(t *testing.T) {
-	a := metatest.Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 16 << 20}))
-	defer func() { metatest.OK(t, a.Close()) }()
-	l := newLife(t, Options{
-		Dir: "store", Addr: transport.Addr{Network: "unix", Address: "none"}, Arena: a,
-		Transport: metatest.Must[*tcp.Transport](t)(tcp.New(tcp.Config{Key: make([]byte, 32), Cluster: metatest.ClusterID})),
-	})
-	l.step(true, func() error {
-		return l.r.init(&metapb.Init{Cluster: metatest.ClusterID[:], Id: 1, Members: attr.MembersToPB([]attr.Member{{ID: 1}}), Time: 1000})
-	})
+	l := newLife(t)
+	l.step(true, func() error { return l.g.init(birth) })
 	l.write(attr.InitIndex, l.entries(3))
 	durable := l.last
 	l.disk.Inject(vfs.Rule{Op: vfs.OpSync, Path: "*.log", Err: syscall.EIO})
@@ -34,26 +23,26 @@ func TestLogAfterFailedSync(t *testing.T) {
 	ended := make(chan struct{})
 	go func() { // the replica's loop ends there
 		defer close(ended)
-		_ = l.r.persist(rd)
+		_ = l.g.persist(rd)
 		t.Error("the replica goes on without its log")
 	}()
 	<-ended
-	dead := l.r
+	dead := l.g
 	l.disk = l.disk.Fork() // as its process leaves it
 	dead.stop()
 	if err := dead.closeStore(); err == nil {
 		t.Error("a log that could not be synced is closed without an error")
 	}
-	l.opts.FS = l.disk.Pebble()
+	l.cfg.FS = l.disk.Pebble()
 	l.open()
 	defer l.close()
-	if last := metatest.Must[uint64](t)(l.r.rlog.LastIndex()); last < durable {
+	if last := metatest.Must[uint64](t)(l.g.rlog.LastIndex()); last < durable {
 		t.Errorf("the log ends at %d, and %d was durable", last, durable)
 	}
-	o := l.opts
+	o := l.cfg
 	o.FS = l.disk.CrashClone(vfs.Crash{}, nil).Pebble()
-	after := metatest.Must[*Replica](t)(newReplica(o))
-	if l.image(after) != l.image(l.r) {
+	after := metatest.Must[*Group](t)(Open(o))
+	if l.image(after) != l.image(l.g) {
 		t.Error("a power failure after the restart took some of what the replica had")
 	}
 	after.stop()

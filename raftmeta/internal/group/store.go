@@ -1,4 +1,4 @@
-package replica
+package group
 
 import (
 	"encoding/binary"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -13,37 +14,37 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"rfs"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/state"
 )
 
 // storeFormat is the format of Pebble's files. Older releases of rfs cannot open a store with a higher format. So only a
 // later version of the cluster may raise it (DB.RatchetFormatMajorVersion).
 const storeFormat = pebble.FormatValueSeparation
 
-func storeOptions(o *Options) *pebble.Options {
-	p := &pebble.Options{
-		FS: o.FS, Logger: filteredLog{o.Logger}, FormatMajorVersion: storeFormat,
-		MemTableSize: 16 << 20, CacheSize: 64 << 20,
-	}
+func storeOptions(fs vfs.FS) *pebble.Options {
+	p := &pebble.Options{FS: fs, FormatMajorVersion: storeFormat, MemTableSize: 16 << 20, CacheSize: 64 << 20}
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = blockSize
-		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // names lie by their hashes, so that tables of all levels span each one
+		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // most keys are hashes, so that a table of each level spans each key
 	}
 	return p
 }
 
-// blockSize bounds how many blocks Pebble's cache holds. When a compaction has replaced a table, some reader drops its blocks one by one, for 2 us or more each.
-// Look-ups in the cache need as much time as with Pebble's default of 4 KiB, and others 2 us more.
+// blockSize is four times Pebble's default, so that its cache has fewer blocks: when a compaction has replaced a table, some reader drops the table's
+// blocks one by one, at 2 us or more each. A look-up that hits the cache is as fast as with the default, and one that misses takes 2 us longer.
 const blockSize = 16 << 10
+
+// replaceStore is the remedy for a damaged store.
+const replaceStore = "remove this replica from the cluster (rfs meta remove), empty the directory, and add it again (rfs meta add)"
 
 // openError adds the remedy to an error of opening a store.
 func openError(dir string, err error) error {
 	switch {
 	case pebble.IsCorruptionError(err):
-		return fmt.Errorf("metadata store in %s is damaged: %w: %w; remove this replica from the cluster (rfs meta remove), empty the directory, and add it again (rfs meta add)", dir, rfs.ErrCorrupt, err)
+		return fmt.Errorf("metadata store in %s is damaged: %w: %w; %s", dir, rfs.ErrCorrupt, err, replaceStore)
 	case strings.Contains(err.Error(), "unknown format major version"):
 		return fmt.Errorf("%w: metadata store in %s: %w: upgrade rfsd on this host", attr.ErrTooOld, dir, err)
 	default:
@@ -67,12 +68,37 @@ func (q filteredLog) Fatal(v ...any)               { panic("raft: " + fmt.Sprint
 func (q filteredLog) Panic(v ...any)               { panic("raft: " + fmt.Sprint(v...)) }
 func (q filteredLog) Panicf(f string, args ...any) { panic("raft: " + fmt.Sprintf(f, args...)) }
 
-// raftLogger is filteredLog with the Infof and Errorf of Raft's interface.
-type raftLogger struct{ filteredLog }
+// The state is in one half of the keys, and a snapshot is received into the other. The first byte of a key is its half.
+const firstHalf, secondHalf = 'A', 'B'
+
+func otherHalf(h byte) byte { return firstHalf + secondHalf - h }
+
+// get returns the value of a key, nil if there is none.
+func get(db pebble.Reader, key []byte) ([]byte, error) {
+	v, closer, err := db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("metadata state: %w", err)
+	}
+	defer closer.Close()
+	return append([]byte{}, v...), nil
+}
+
+// writeDurably commits and syncs the batch that fill makes.
+func writeDurably(db *pebble.DB, fill func(*pebble.Batch) error) error {
+	b := db.NewBatch()
+	defer b.Close()
+	if err := fill(b); err != nil {
+		return err
+	}
+	return b.Commit(pebble.Sync)
+}
 
 // dropHalf empties the half that is not the state. It may have a part of a snapshot.
-func (r *Replica) dropHalf(half byte) error {
-	return r.db.DeleteRange([]byte{half}, []byte{half + 1}, pebble.NoSync)
+func (g *Group) dropHalf(half byte) error {
+	return g.db.DeleteRange([]byte{half}, []byte{half + 1}, pebble.NoSync)
 }
 
 // storeLog is Pebble's logger. It notes fatal errors in failure.
@@ -87,8 +113,8 @@ func (s storeLog) Fatalf(format string, args ...any) {
 }
 
 // openPebble opens a store. Errors that Pebble calls fatal are returned.
-func openPebble(dir string, o *pebble.Options, f *storeFailure) (db *pebble.DB, err error) {
-	o.Logger = storeLog{o.Logger.(filteredLog), f}
+func openPebble(dir string, o *pebble.Options, log *slog.Logger, f *storeFailure) (db *pebble.DB, err error) {
+	o.Logger = storeLog{filteredLog{log}, f}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -103,29 +129,27 @@ func openPebble(dir string, o *pebble.Options, f *storeFailure) (db *pebble.DB, 
 }
 
 // openStore opens the replica's store. Writes to it wait when the disk is full.
-func (r *Replica) openStore() error {
-	r.failure = newStoreFailure()
-	r.space = &diskSpace{fs: r.opts.FS, dir: r.opts.Dir, log: r.log, ctx: r.ctx}
-	r.space.opening.Store(true)
-	defer r.space.opening.Store(false)
-	o := storeOptions(&r.opts)
-	o.FS = vfs.OnDiskFull(r.opts.FS, r.space.await)
-	db, err := openPebble(r.opts.Dir, o, r.failure)
-	r.space.look()
+func (g *Group) openStore() error {
+	g.failure = newStoreFailure()
+	g.disk = &Disk{fs: g.cfg.FS, dir: g.cfg.Dir, log: g.log, ctx: g.ctx}
+	g.disk.opening.Store(true)
+	defer g.disk.opening.Store(false)
+	db, err := openPebble(g.cfg.Dir, storeOptions(vfs.OnDiskFull(g.cfg.FS, g.disk.await)), g.log, g.failure)
+	g.disk.look()
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
-		return fmt.Errorf("metadata store in %s: %w: %v", r.opts.Dir, err, r.space)
+		return fmt.Errorf("metadata store in %s: %w: %v", g.cfg.Dir, err, g.disk)
 	case err != nil:
-		return openError(r.opts.Dir, err)
+		return openError(g.cfg.Dir, err)
 	}
-	r.db, r.st = db, state.New(db)
+	g.db = db
 	return nil
 }
 
 // readIdentity returns the replica's identity, nil if it belongs to no cluster, and which half of the store is the
 // state.
 func readIdentity(db *pebble.DB, dir string) (*identity, byte, error) {
-	b, err := state.Get(db, []byte{lIdentity})
+	b, err := get(db, []byte{lIdentity})
 	switch {
 	case err != nil:
 		return nil, 0, openError(dir, err)
@@ -134,7 +158,7 @@ func readIdentity(db *pebble.DB, dir string) (*identity, byte, error) {
 	case len(b) != 24:
 		return nil, 0, fmt.Errorf("metadata store in %s: its identity does not decode: %w", dir, rfs.ErrCorrupt)
 	}
-	half, err := state.Get(db, []byte{lHalf})
+	half, err := get(db, []byte{lHalf})
 	if err != nil || len(half) != 1 {
 		return nil, 0, fmt.Errorf("metadata store in %s: it does not say which half is the state: %w", dir, errors.Join(rfs.ErrCorrupt, err))
 	}
@@ -147,7 +171,7 @@ const storeVersion = 1
 
 // checkFormat refuses a store of a later release. A store of the first release has no version.
 func checkFormat(db pebble.Reader, dir string) error {
-	b, err := state.Get(db, []byte{lVersion})
+	b, err := get(db, []byte{lVersion})
 	if b == nil || err != nil {
 		return err
 	}
@@ -158,7 +182,12 @@ func checkFormat(db pebble.Reader, dir string) error {
 	return nil
 }
 
-func putIdentity(b *pebble.Batch, self identity, half byte) error {
-	v := binary.BigEndian.AppendUint64(append([]byte(nil), self.cluster[:]...), self.id)
-	return errors.Join(b.Set([]byte{lIdentity}, v, nil), b.Set([]byte{lHalf}, []byte{half}, nil))
+// beginLog writes the identity of a new store, and an empty log that follows an entry. The state is in the first half.
+func beginLog(b *pebble.Batch, self identity, index, term uint64) error {
+	id := binary.BigEndian.AppendUint64(slices.Clone(self.cluster[:]), self.id)
+	err := errors.Join(b.Set([]byte{lIdentity}, id, nil), b.Set([]byte{lHalf}, []byte{firstHalf}, nil), putBase(b, index, term))
+	if index == 0 { // a replica that joins has no term yet
+		return err
+	}
+	return errors.Join(err, putHard(b, &raftpb.HardState{Term: new(term), Commit: new(index)}))
 }

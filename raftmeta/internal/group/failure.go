@@ -1,4 +1,4 @@
-package replica
+package group
 
 import (
 	"errors"
@@ -6,9 +6,6 @@ import (
 	"runtime"
 	"sync"
 	"time"
-
-	"rfs/raftmeta/attr"
-	"rfs/raftmeta/metapb"
 )
 
 // storeFailure is the reason why a store can be written no more. Pebble then wants the process to end, but the process
@@ -55,10 +52,10 @@ func (f *storeFailure) recoverPanic() {
 }
 
 // stopped sets the replica's error when the store has ended the loop.
-func (r *Replica) stopped() {
-	if err := r.failure.load(); err != nil && r.err == nil {
-		r.err = fmt.Errorf("metadata replica %d stopped: its store in %s cannot be written: %w; see to the disk, then restart rfsd", r.ID(), r.opts.Dir, err)
-		r.log.Error("metadata replica stopped", "replica", r.ID(), "err", r.err)
+func (g *Group) stopped() {
+	if err := g.failure.load(); err != nil && g.err == nil {
+		g.err = fmt.Errorf("metadata replica %d stopped: its store in %s cannot be written: %w; see to the disk, then restart rfsd", g.ID(), g.cfg.Dir, err)
+		g.log.Error("metadata replica stopped", "replica", g.ID(), "err", g.err)
 	}
 }
 
@@ -67,41 +64,16 @@ const abandonTime = 5 * time.Second
 
 // abandon closes as much as possible of a store that failed. Pebble may wait for ever for something that the failure has
 // stopped.
-func (r *Replica) abandon() error {
+func (g *Group) abandon() error {
 	closed := make(chan error, 1)
 	go func() {
-		defer r.failure.recoverPanic()
-		closed <- r.close()
+		defer g.failure.recoverPanic()
+		closed <- g.close()
 	}()
 	select {
 	case err := <-closed:
 		return err
 	case <-time.After(abandonTime):
-		return r.Err()
-	}
-}
-
-// addProblems adds what is wrong with the replica to its status, each with its remedy.
-func (r *Replica) addProblems(out *metapb.ReplicaStatus) {
-	add := func(f attr.Fault, text string) {
-		out.Faults, out.Wrong = append(out.Faults, string(f)), append(out.Wrong, text)
-	}
-	if self := r.lost.Load(); self != nil {
-		add(attr.FaultLost, lostStore(self.id, r.opts.Addr))
-	}
-	if r.gone.Load() {
-		add(attr.FaultRemoved, fmt.Sprintf("metadata replica %d was removed from the cluster: stop rfsd, and empty %s; it can then be added again", r.ID(), r.opts.Dir))
-	}
-	if err := r.Err(); err != nil {
-		add(attr.FaultStopped, err.Error())
-		return
-	}
-	if r.lead.Load() != nil {
-		if late := r.clockAhead(); late != "" {
-			add(attr.FaultClock, late)
-		}
-	}
-	if r.space.short() {
-		add(attr.FaultSpace, "space for metadata: "+r.space.String())
+		return g.Err()
 	}
 }

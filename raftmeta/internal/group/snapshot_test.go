@@ -1,4 +1,4 @@
-package replica
+package group
 
 import (
 	"testing"
@@ -14,19 +14,24 @@ import (
 
 // FuzzSnapshot: what comes as a part of a snapshot is written to the half that is not the state, or refused.
 func FuzzSnapshot(f *testing.F) {
-	r := &Replica{db: metatest.Must[*pebble.DB](f)(pebble.Open("", &pebble.Options{FS: vfs.NewMem()}))}
-	f.Cleanup(func() { metatest.OK(f, r.db.Close()) })
-	b := r.db.NewBatch()
+	db := metatest.Must[*pebble.DB](f)(pebble.Open("", &pebble.Options{FS: vfs.NewMem()}))
+	f.Cleanup(func() { metatest.OK(f, db.Close()) })
+	b := db.NewBatch()
 	metatest.OK(f, state.InitialState(b, state.HalfA, metatest.ClusterID, placement.Newest, []attr.Member{{ID: 1}}, 1000))
 	metatest.OK(f, b.Commit(pebble.NoSync))
-	r.st = state.New(r.db)
 	counters := []byte{state.HalfA, 'C'}
-	before := string(metatest.Must[[]byte](f)(state.Get(r.db, counters)))
+	before := string(metatest.Must[[]byte](f)(state.Get(db, counters)))
 	f.Add([]byte{1, 0, 2, 0, 0, 0, 'C', 7, 7, 0, 0, 0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_, _ = r.writeChunk(b)
-		if v, err := state.Get(r.db, counters); err != nil || string(v) != before {
+		_, _ = writeChunk(db, otherHalf(state.HalfA), b)
+		if v, err := state.Get(db, counters); err != nil || string(v) != before {
 			t.Errorf("the state is %x, %v", v, err)
 		}
 	})
+}
+
+func TestTheHalvesAreThoseOfTheState(t *testing.T) {
+	if firstHalf != state.HalfA || otherHalf(firstHalf) != state.OtherHalf(firstHalf) {
+		t.Errorf("the halves are %c and %c", firstHalf, otherHalf(firstHalf))
+	}
 }

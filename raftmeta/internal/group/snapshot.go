@@ -1,4 +1,4 @@
-package replica
+package group
 
 import (
 	"context"
@@ -17,7 +17,6 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
-	"rfs/raftmeta/state"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -33,59 +32,55 @@ import (
 // starts.
 
 // takeSnapshot implements raft.Storage.Snapshot: it fixes the applied state for the message that Raft is about to make.
-func (r *Replica) takeSnapshot() (*raftpb.Snapshot, error) {
-	now := &r.applied
-	if r.snapshots[now.Index] == nil {
-		r.snapshots[now.Index] = r.db.NewSnapshot()
+func (g *Group) takeSnapshot() (*raftpb.Snapshot, error) {
+	now := &g.applied
+	if g.snapshots[now.Index] == nil {
+		g.snapshots[now.Index] = g.machine.View()
 	}
 	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{
-		ConfState: now.Members.ConfState(), Index: new(now.Index), Term: new(now.Term),
+		ConfState: g.machine.ConfState(), Index: new(now.Index), Term: new(now.Term),
 	}}, nil
 }
 
-// closeSnapshots closes the store snapshots that no message of this turn used.
-func (r *Replica) closeSnapshots() {
-	for i, s := range r.snapshots {
+// closeSnapshots closes the views that no message of this turn used.
+func (g *Group) closeSnapshots() {
+	for i, s := range g.snapshots {
 		s.Close()
-		delete(r.snapshots, i)
+		delete(g.snapshots, i)
 	}
 }
 
 // sendSnapshot sends the state for message m in the background, and reports the result to Raft.
-func (r *Replica) sendSnapshot(l *link, m *raftpb.Message) {
+func (g *Group) sendSnapshot(p *peer, m *raftpb.Message) {
 	index := m.GetSnapshot().GetMetadata().GetIndex()
-	snap := r.snapshots[index]
-	delete(r.snapshots, index)
-	if snap == nil { // another message of this turn has used it
-		if index != r.applied.Index {
-			r.postSoon(func() { r.raft.ReportSnapshot(l.id, raft.SnapshotFailure) })
+	v := g.snapshots[index]
+	delete(g.snapshots, index)
+	if v == nil { // another message of this turn has used it
+		if index != g.applied.Index {
+			g.wg.Go(func() { g.post(func() { g.raft.ReportSnapshot(p.id, raft.SnapshotFailure) }) })
 			return
 		}
-		snap = r.db.NewSnapshot()
+		v = g.machine.View()
 	}
-	v := state.ViewOf(snap, r.applied.Half)
-	r.wg.Go(func() {
+	g.wg.Go(func() {
 		defer v.Close()
 		began := time.Now()
-		err := r.stream(l, v, m)
+		err := g.stream(p, v, m)
 		st := raft.SnapshotFinish
 		if err != nil {
 			st = raft.SnapshotFailure
-			r.log.Warn("snapshot not sent", "to", l.id, "err", err)
-			pause.For(r.ctx, linkPause)
+			g.log.Warn("snapshot not sent", "to", p.id, "err", err)
+			pause.For(g.ctx, peerPause)
 		} else {
-			r.log.Info("snapshot sent", "to", l.id, "index", index, "took", time.Since(began))
+			g.log.Info("snapshot sent", "to", p.id, "index", index, "took", time.Since(began))
 		}
-		r.post(func() { r.raft.ReportSnapshot(l.id, st) })
+		g.post(func() { g.raft.ReportSnapshot(p.id, st) })
 	})
 }
 
-// postSoon is post from within the loop.
-func (r *Replica) postSoon(f func()) { r.wg.Go(func() { r.post(f) }) }
-
 // stream sends all keys of the state, then m.
-func (r *Replica) stream(l *link, v state.View, m *raftpb.Message) error {
-	conn, err := l.line.Conn(r.ctx, r.opts.Transport, l.addr)
+func (g *Group) stream(p *peer, v View, m *raftpb.Message) error {
+	conn, err := p.line.Conn(g.ctx, g.cfg.Transport, p.addr)
 	if err != nil {
 		return err
 	}
@@ -93,8 +88,8 @@ func (r *Replica) stream(l *link, v state.View, m *raftpb.Message) error {
 	if err != nil {
 		return err
 	}
-	self := r.self.Load()
-	c := &metapb.SnapshotChunk{Cluster: self.cluster[:], From: self.id, To: l.id, Id: random.Uint64() | 1, FromAddr: attr.AddrToPB(r.opts.Addr)}
+	self := g.self.Load()
+	c := &metapb.SnapshotChunk{Cluster: self.cluster[:], From: self.id, To: p.id, Id: random.Uint64() | 1, FromAddr: attr.AddrToPB(g.cfg.Addr)}
 	body := make([]byte, 0, codec.ChunkSize)
 	for at := v.First(); at != nil; c.Seq++ {
 		var n uint64
@@ -104,7 +99,7 @@ func (r *Replica) stream(l *link, v state.View, m *raftpb.Message) error {
 		if c.Keys += n; at == nil {
 			c.Message = msg
 		}
-		if err := r.sendChunk(conn, c, body); err != nil {
+		if err := g.sendChunk(conn, c, body); err != nil {
 			return err
 		}
 	}
@@ -114,15 +109,15 @@ func (r *Replica) stream(l *link, v state.View, m *raftpb.Message) error {
 // chunkTime is how long a receiver may take for a chunk.
 const chunkTime = 30 * time.Second
 
-func (r *Replica) sendChunk(conn transport.Conn, c *metapb.SnapshotChunk, body []byte) error {
-	ctx, cancel := context.WithTimeout(r.ctx, chunkTime)
+func (g *Group) sendChunk(conn transport.Conn, c *metapb.SnapshotChunk, body []byte) error {
+	ctx, cancel := context.WithTimeout(g.ctx, chunkTime)
 	defer cancel()
 	c.Crc = codec.Checksum(body)
 	hdr, err := proto.Marshal(c)
 	if err != nil {
 		return err
 	}
-	buf, err := r.opts.Arena.Get(ctx, max(len(body), 1))
+	buf, err := g.cfg.Arena.Get(ctx, max(len(body), 1))
 	if err != nil {
 		return err
 	}
@@ -139,7 +134,7 @@ func (r *Replica) sendChunk(conn transport.Conn, c *metapb.SnapshotChunk, body [
 	return metapb.Error(wire.OpSnapshot, rep.Status, said)
 }
 
-// snapshotWriter has the snapshot that is being received. A complete snapshot is held until Raft has accepted or refused
+// snapshotWriter has the snapshot that is being received. A complete snapshot is kept until Raft has accepted or refused
 // it; another may not begin before.
 type snapshotWriter struct {
 	mu       sync.Mutex
@@ -153,15 +148,16 @@ type snapshotWriter struct {
 var errBusy = errors.New("another snapshot is being installed")
 
 // receive writes one chunk, whose payload is body. With the last chunk it returns Raft's message: see stepSnapshot.
-func (r *Replica) receive(c *metapb.SnapshotChunk, body []byte) (*raftpb.Message, error) {
-	in := &r.incoming
+func (g *Group) receive(c *metapb.SnapshotChunk, body []byte) (*raftpb.Message, error) {
+	in := &g.incoming
 	in.mu.Lock()
 	defer in.mu.Unlock()
+	spare := otherHalf(g.machine.Applied().Half)
 	switch {
 	case in.complete:
 		return nil, errBusy
 	case c.GetSeq() == 0:
-		if err := r.dropHalf(state.OtherHalf(r.st.Summary().Half)); err != nil {
+		if err := g.dropHalf(spare); err != nil {
 			return nil, err
 		}
 		in.id, in.next, in.keys = c.GetId(), 0, 0
@@ -171,7 +167,7 @@ func (r *Replica) receive(c *metapb.SnapshotChunk, body []byte) (*raftpb.Message
 	if codec.Checksum(body) != c.GetCrc() {
 		return nil, fmt.Errorf("chunk %d of snapshot %x does not check", c.GetSeq(), c.GetId())
 	}
-	n, err := r.writeChunk(body)
+	n, err := writeChunk(g.db, spare, body)
 	if err != nil {
 		return nil, err
 	}
@@ -191,11 +187,10 @@ func (r *Replica) receive(c *metapb.SnapshotChunk, body []byte) (*raftpb.Message
 	return m, nil
 }
 
-// writeChunk writes the pairs of a chunk into the half that is not the state.
-func (r *Replica) writeChunk(body []byte) (n uint64, err error) {
-	b := r.db.NewBatch()
+// writeChunk writes the pairs of a chunk into a half, and returns their number.
+func writeChunk(db *pebble.DB, half byte, body []byte) (n uint64, err error) {
+	b := db.NewBatch()
 	defer b.Close()
-	half := state.OtherHalf(r.st.Summary().Half)
 	err = codec.Pairs(body, func(k, v []byte) error {
 		n++
 		return b.Set(append([]byte{half}, k...), v, nil)
@@ -207,11 +202,11 @@ func (r *Replica) writeChunk(body []byte) (n uint64, err error) {
 }
 
 // stepSnapshot hands Raft the message of a complete snapshot, in the loop. Afterwards another snapshot may begin.
-func (r *Replica) stepSnapshot(m *raftpb.Message) error {
-	defer r.incoming.abandon()
-	r.step(m)
-	r.turn()
-	return r.err
+func (g *Group) stepSnapshot(m *raftpb.Message) error {
+	defer g.incoming.abandon()
+	g.step(m)
+	g.turn()
+	return g.err
 }
 
 func (in *snapshotWriter) abandon() {
@@ -221,29 +216,29 @@ func (in *snapshotWriter) abandon() {
 }
 
 // install makes the received half the state, as a part of the batch.
-func (r *Replica) install(b *pebble.Batch, s *raftpb.Snapshot) error {
-	in := &r.incoming
+func (g *Group) install(b *pebble.Batch, s *raftpb.Snapshot) error {
+	in := &g.incoming
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	index := s.GetMetadata().GetIndex()
 	if !in.complete || in.index != index {
 		return fmt.Errorf("raft took a snapshot of index %d that was not received", index)
 	}
-	old := r.applied.Half
+	old := g.applied.Half
 	return errors.Join(
-		b.Set([]byte{lHalf}, []byte{state.OtherHalf(old)}, nil),
+		b.Set([]byte{lHalf}, []byte{otherHalf(old)}, nil),
 		b.DeleteRange([]byte{old}, []byte{old + 1}, nil),
-		r.rlog.restart(b, index, s.GetMetadata().GetTerm()),
+		g.rlog.restart(b, index, s.GetMetadata().GetTerm()),
 	)
 }
 
 // installed loads the state from the half that was received.
-func (r *Replica) installed() error {
-	if err := r.st.OpenHalf(state.OtherHalf(r.applied.Half)); err != nil {
+func (g *Group) installed() error {
+	if err := g.machine.Open(otherHalf(g.applied.Half)); err != nil {
 		return err
 	}
-	r.applied = r.st.Summary()
-	r.log.Info("snapshot installed", "replica", r.ID(), "index", r.applied.Index)
-	r.links.update(r.applied.Members.Members)
+	g.applied = g.machine.Applied()
+	g.log.Info("snapshot installed", "replica", g.ID(), "index", g.applied.Index)
+	g.updatePeers()
 	return nil
 }

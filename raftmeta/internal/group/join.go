@@ -1,4 +1,4 @@
-package replica
+package group
 
 import (
 	"context"
@@ -25,14 +25,12 @@ const joinTime = time.Second
 
 // join gives this replica, whose store is empty, the identity that the sender of a message calls it by, if that is a new
 // one.
-func (r *Replica) join(ctx context.Context, self identity, from uint64, addr transport.Addr) *metapb.Response {
-	select {
-	case r.joining <- struct{}{}:
-		defer func() { <-r.joining }()
-	default:
+func (g *Group) join(ctx context.Context, self identity, from uint64, addr transport.Addr) *metapb.Response {
+	if !g.joining.TryLock() {
 		return metapb.Refuse(wire.StatusUnavailable, "this replica is asking the leader what it is")
 	}
-	s, err := r.askStatus(ctx, addr)
+	defer g.joining.Unlock()
+	s, err := g.askStatus(ctx, addr)
 	if err != nil {
 		return metapb.Refuse(wire.StatusUnavailable, "this replica belongs to no cluster, and %v does not say which part it has: %v", addr, err)
 	}
@@ -47,12 +45,12 @@ func (r *Replica) join(ctx context.Context, self identity, from uint64, addr tra
 		fresh = fresh && (p.GetId() != self.id || p.GetMatch() == 0)
 	}
 	if !fresh {
-		if r.lost.Swap(&self) == nil {
-			r.log.Error("metadata replica has lost its store", "dir", r.opts.Dir, "remedy", lostStore(self.id, r.opts.Addr))
+		if g.lost.Swap(&self) == nil {
+			g.log.Error("metadata replica has lost its store", "dir", g.cfg.Dir, "remedy", lostStore(self.id, g.cfg.Addr))
 		}
-		return metapb.Refuse(wire.StatusUnavailable, "%s", lostStore(self.id, r.opts.Addr))
+		return metapb.Refuse(wire.StatusUnavailable, "%s", lostStore(self.id, g.cfg.Addr))
 	}
-	if !r.call(ctx, func() { err = r.adopt(self) }) {
+	if !g.call(ctx, func() { err = g.adopt(self) }) {
 		return metapb.Refused(wire.StatusUnavailable)
 	}
 	if err != nil {
@@ -68,16 +66,16 @@ func lostStore(id uint64, a transport.Addr) string {
 }
 
 // askStatus asks the replica at an address for its status.
-func (r *Replica) askStatus(ctx context.Context, addr transport.Addr) (*metapb.ReplicaStatus, error) {
+func (g *Group) askStatus(ctx context.Context, addr transport.Addr) (*metapb.ReplicaStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTime)
 	defer cancel()
-	conn, err := r.opts.Transport.Dial(ctx, addr)
+	conn, err := g.cfg.Transport.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
 	rep := new(metapb.Response)
-	st, err := metapb.Exchange(ctx, conn, r.opts.Arena, wire.OpAdmin, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}}, rep, 0)
+	st, err := metapb.Exchange(ctx, conn, g.cfg.Arena, wire.OpAdmin, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}}, rep, 0)
 	if err == nil {
 		err = metapb.Error(wire.OpAdmin, st, rep)
 	}
@@ -86,8 +84,8 @@ func (r *Replica) askStatus(ctx context.Context, addr transport.Addr) (*metapb.R
 
 // unfit returns why the replica at an address cannot become a member, or nil. It must run, have an empty store, and
 // understand the cluster's version.
-func (r *Replica) unfit(ctx context.Context, addr transport.Addr) *metapb.Response {
-	s, err := r.askStatus(ctx, addr)
+func (g *Group) unfit(ctx context.Context, addr transport.Addr) *metapb.Response {
+	s, err := g.askStatus(ctx, addr)
 	switch {
 	case err != nil:
 		return metapb.Refuse(wire.StatusInvalid, "no metadata replica answers at %s (%v): start rfsd there, with the role \"meta\" and an empty meta.dir, and add it again", addr.Address, err)
@@ -95,13 +93,13 @@ func (r *Replica) unfit(ctx context.Context, addr transport.Addr) *metapb.Respon
 		return metapb.Refuse(wire.StatusInvalid, "%s has the store of replica %d of cluster %v: stop rfsd there, empty its meta.dir, start it, and add it again",
 			addr.Address, s.GetId(), attr.UUIDFrom(s.GetCluster()))
 	}
-	return r.refuseOld(s.GetVersion(), "the metadata replica at "+addr.Address, "rfsd")
+	return g.RefuseOld(s.GetVersion(), "the metadata replica at "+addr.Address, "rfsd")
 }
 
 // emptied returns a refusal if a member that votes has lost its store. It returns nil if the store is there, or the
 // member does not answer.
-func (r *Replica) emptied(ctx context.Context, m attr.Member) *metapb.Response {
-	if s, err := r.askStatus(ctx, m.Addr); err == nil && s.GetId() == 0 && m.ID != r.ID() {
+func (g *Group) emptied(ctx context.Context, m attr.Member) *metapb.Response {
+	if s, err := g.askStatus(ctx, m.Addr); err == nil && s.GetId() == 0 && m.ID != g.ID() {
 		return metapb.Refuse(wire.StatusInvalid, "%s", lostStore(m.ID, m.Addr))
 	}
 	return nil
@@ -109,9 +107,9 @@ func (r *Replica) emptied(ctx context.Context, m attr.Member) *metapb.Response {
 
 // stranded returns why a member cannot be removed, or nil. A majority of the other members must answer, or no leader can
 // ever be elected again.
-func (r *Replica) stranded(ctx context.Context, id uint64) *metapb.Response {
+func (g *Group) stranded(ctx context.Context, id uint64) *metapb.Response {
 	var left []attr.Member
-	for _, m := range r.st.Summary().Members.Members {
+	for _, m := range g.machine.Applied().Members {
 		if m.ID != id && !m.Learner {
 			left = append(left, m)
 		}
@@ -122,7 +120,7 @@ func (r *Replica) stranded(ctx context.Context, id uint64) *metapb.Response {
 	defer cancel() // once enough members have answered, there is no time to wait for the others
 	said := make(chan string, len(left))
 	for _, m := range left {
-		wg.Go(func() { said <- r.silence(ctx, m) })
+		wg.Go(func() { said <- g.silence(ctx, m) })
 	}
 	var silent []string
 	for n := range left {
@@ -138,11 +136,11 @@ func (r *Replica) stranded(ctx context.Context, id uint64) *metapb.Response {
 }
 
 // silence returns why a member cannot vote, or "".
-func (r *Replica) silence(ctx context.Context, m attr.Member) string {
-	if m.ID == r.ID() {
+func (g *Group) silence(ctx context.Context, m attr.Member) string {
+	if m.ID == g.ID() {
 		return ""
 	}
-	s, err := r.askStatus(ctx, m.Addr)
+	s, err := g.askStatus(ctx, m.Addr)
 	switch {
 	case err != nil:
 		return fmt.Sprintf("replica %d at %s does not answer", m.ID, m.Addr.Address)

@@ -1,0 +1,72 @@
+package group
+
+import (
+	"sync"
+	"time"
+
+	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// backupReader has the backup that a client is reading. There is one at a time.
+type backupReader struct {
+	mu   sync.Mutex
+	id   uint64 // 0: there is none
+	view View
+	seq  uint64 // of the next chunk
+	at   []byte // where it begins; nil: there is none
+	last []byte // the chunk before, in case its answer was lost
+	idle *time.Timer
+}
+
+// Backup returns a chunk of the state.
+func (g *Group) Backup(op *metapb.Backup) *metapb.Response {
+	if op.GetId() == 0 {
+		return metapb.Refuse(wire.StatusBadRequest, "a backup without an id")
+	}
+	o := &g.outgoing
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if op.GetSeq() == 0 && o.id != op.GetId() && o.at == nil { // the backup before has been read to its end
+		o.drop()
+		o.id, o.seq, o.view = op.GetId(), 0, g.machine.View()
+		o.at = o.view.First()
+		o.idle = time.AfterFunc(codec.BackupIdle, func() { o.end(op.GetId()) })
+	}
+	switch {
+	case o.id != op.GetId() && op.GetSeq() == 0:
+		return metapb.Refuse(wire.StatusInvalid, "another backup is being read, or was broken off: try again in %v", codec.BackupIdle)
+	case o.id != op.GetId():
+		return metapb.Refuse(wire.StatusStale, "another replica leads now, or the backup was silent for %v: start again", codec.BackupIdle)
+	case op.GetSeq()+1 == o.seq:
+	case op.GetSeq() != o.seq || o.at == nil:
+		return metapb.Refuse(wire.StatusBadRequest, "chunk %d of the backup: want %d", op.GetSeq(), o.seq)
+	default:
+		body, _, next, err := o.view.Chunk(o.at, nil)
+		if err != nil {
+			return metapb.Refuse(wire.StatusIO, "%v", err)
+		}
+		o.last, o.at = body, next
+		o.seq++
+	}
+	o.idle.Reset(codec.BackupIdle)
+	return &metapb.Response{Value: o.last, Eof: o.at == nil}
+}
+
+// end closes the backup with the id; 0: any.
+func (o *backupReader) end(id uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if id == 0 || id == o.id {
+		o.drop()
+	}
+}
+
+func (o *backupReader) drop() {
+	if o.id != 0 {
+		o.idle.Stop()
+		o.view.Close()
+	}
+	o.id, o.at, o.last = 0, nil, nil
+}

@@ -1,0 +1,147 @@
+package group
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"rfs/internal/pause"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// Disk watches the disk that has the store.
+//
+//	free >= reserve     the replica serves everything
+//	free <  reserve     the replica is short: it passes leadership to one that is not. If there is none, the leader refuses
+//	                    commands that make the state grow. The others go on in the reserve
+//	free =  0           writes to the store wait for space. The others elect a leader; when there is space,
+//	                    the replica follows it, and nothing was lost
+//
+// The replicas have the same state, and so fill their disks alike, except for the files of other programs.
+type Disk struct {
+	fs      vfs.FS
+	dir     string
+	log     *slog.Logger
+	ctx     context.Context
+	opening atomic.Bool // the store is being opened: a full disk is an error, and nothing waits
+	free    atomic.Uint64
+	reserve atomic.Uint64
+	full    atomic.Bool
+	crowd   atomic.Pointer[metapb.Response]
+}
+
+const (
+	// The reserve is a twentieth of the disk, within these bounds. It has space for compactions of the store, for a log
+	// of the usual size, and for names that clients have already made and will still report.
+	minReserve = 64 << 20
+	maxReserve = 2 << 30
+	// spaceEvery is the time between two looks at the disk.
+	spaceEvery = time.Second
+)
+
+// look reads the free space of the disk. A file system that does not tell counts as one with space.
+func (d *Disk) look() {
+	u, err := d.fs.GetDiskUsage(d.dir)
+	if err != nil {
+		u = vfs.DiskUsage{AvailBytes: maxReserve, TotalBytes: maxReserve}
+	}
+	d.free.Store(u.AvailBytes)
+	d.reserve.Store(min(max(u.TotalBytes/20, minReserve), maxReserve, u.TotalBytes/2))
+}
+
+// Space returns the free bytes, and how many the replica wants to be free. It reads no disk.
+func (d *Disk) Space() (free, reserve uint64) { return d.free.Load(), d.reserve.Load() }
+
+// Short reports whether less than the reserve is free.
+func (d *Disk) Short() bool { return d.Full() || d.free.Load() < d.reserve.Load() }
+
+// Full reports whether a write waits for space.
+func (d *Disk) Full() bool { return d.full.Load() }
+
+// Crowded returns the leader's refusal of commands that make the state grow, or nil if they are allowed. Nobody may change it.
+func (d *Disk) Crowded() *metapb.Response { return d.crowd.Load() }
+
+// String returns how full the disk is, and the remedy.
+func (d *Disk) String() string {
+	return fmt.Sprintf("the disk of meta.dir %s has %d MiB free, want %d: remove what other programs keep there, or enlarge it", d.dir, d.free.Load()>>20, d.reserve.Load()>>20)
+}
+
+// await is called when a write to the store finds no space. All writes wait until it returns, and are then tried again.
+func (d *Disk) await() {
+	if d.opening.Load() {
+		return
+	}
+	d.full.Store(true)
+	defer d.full.Store(false)
+	d.log.Error("metadata replica waits for space", "remedy", d.String())
+	for d.ctx.Err() == nil {
+		if d.look(); d.free.Load() >= d.reserve.Load()/4 {
+			d.log.Info("metadata replica goes on: there is space again", "dir", d.dir)
+			return
+		}
+		pause.For(d.ctx, spaceEvery/4)
+	}
+}
+
+// watchDisk watches the disk until the replica ends.
+func (g *Group) watchDisk() {
+	for was := false; g.ctx.Err() == nil; pause.For(g.ctx, spaceEvery) {
+		g.disk.look()
+		short := g.disk.Short()
+		if short != was {
+			g.log.Warn("space for metadata", "short", short, "free", g.disk.free.Load(), "reserve", g.disk.reserve.Load(), "dir", g.cfg.Dir)
+		}
+		was = short
+		if short && g.serves.Load() {
+			g.handOver(func(id uint64) bool { return g.Peer(id).space == spaceEnough })
+		}
+		if g.serves.Load() {
+			g.disk.crowd.Store(g.crowded())
+		} else {
+			g.disk.crowd.Store(nil)
+		}
+	}
+}
+
+// Followers report the space on their disks with these numbers. Replicas of the first release report none.
+const (
+	spaceUnknown = iota
+	spaceEnough
+	spaceShort
+)
+
+func (d *Disk) report() uint32 {
+	if d.Short() {
+		return spaceShort
+	}
+	return spaceEnough
+}
+
+// crowded returns what Disk.Crowded is to return. The leader refuses growth when so many replicas are short
+// of space that the others are no majority, or when none is known to have enough. A leader that alone is short refuses
+// nothing: it is about to hand over, and its reserve lasts until then.
+func (g *Group) crowded() *metapb.Response {
+	voters := g.machine.Applied().Voters
+	short, enough := 0, 0
+	for _, id := range voters {
+		space := g.Peer(id).space
+		if id == g.ID() {
+			space = g.disk.report()
+		}
+		switch space {
+		case spaceShort:
+			short++
+		case spaceEnough:
+			enough++
+		}
+	}
+	if enough > 0 && len(voters)-short > len(voters)/2 {
+		return nil
+	}
+	return metapb.Refuse(wire.StatusNoSpace, "no space for metadata on %d of %d replicas: remove files, or see `rfs status`; here %v", short, len(voters), g.disk)
+}

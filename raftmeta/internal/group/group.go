@@ -1,0 +1,320 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.etcd.io/raft/v3"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// Config is what a Group needs. It has no defaults: replica.Options documents the fields of the same names.
+type Config struct {
+	Dir        string
+	FS         vfs.FS
+	Addr       transport.Addr
+	Transport  transport.Transport
+	Arena      metapb.Arena
+	Log        *slog.Logger
+	Join       bool
+	Tick       time.Duration
+	LogEntries uint64
+	LogBytes   int64
+	OnFsync    func(time.Duration) // may be nil
+	// Version is the newest cluster version that this replica understands.
+	Version placement.Version
+	// Machine returns the machine whose state is in the store.
+	Machine func(*pebble.DB) Machine
+	// The loop calls Lead when this replica has been elected and has applied the first entry of its term, and Resign when that
+	// leadership ends. Neither may wait for the group.
+	Lead   func(term uint64)
+	Resign func()
+}
+
+const electionTicks = 10
+
+// identity is a replica's cluster and number. A replica has none until Init, or until the leader of a cluster has taken it in.
+type identity struct {
+	cluster rfs.UUID
+	id      uint64
+}
+
+// Group is one replica of a Raft group. Any goroutine may call its methods. Those that take a request need the store: see Enter.
+type Group struct {
+	cfg     Config
+	log     *slog.Logger
+	db      *pebble.DB
+	disk    *Disk
+	failure *storeFailure
+	machine Machine
+
+	self    atomic.Pointer[identity]
+	lost    atomic.Pointer[identity] // the replica's identity before it lost its store
+	gone    atomic.Bool              // the cluster has removed the replica
+	joining sync.Mutex               // one question to the leader at a time
+	soft    atomic.Pointer[softState]
+	serves  atomic.Bool // between Config.Lead and Config.Resign
+	lease   readLease
+	counts  counts
+
+	peers    peers
+	incoming snapshotWriter
+	outgoing backupReader
+
+	inbox     chan *delivery
+	proposals chan *proposal
+	reads     chan *read
+	calls     chan func()
+	loopState
+
+	// Each request shares inUse, so that the store stays open until all requests have ended.
+	inUse  sync.RWMutex
+	closed bool
+
+	ctx  context.Context
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+	done chan struct{} // closed when the loop has ended
+	err  error         // the reason, once done is closed
+}
+
+// Open opens the store in cfg.Dir, and loads the log and the state if it has any. Start then starts the replica.
+func Open(cfg Config) (*Group, error) {
+	g := &Group{
+		cfg: cfg, log: cfg.Log, done: make(chan struct{}),
+		inbox: make(chan *delivery, 256), proposals: make(chan *proposal, 1024), reads: make(chan *read, 1024), calls: make(chan func(), 64),
+		peers: peers{to: map[uint64]*peer{}, hint: map[uint64]transport.Addr{}},
+		loopState: loopState{
+			waiting: map[RequestID][]*proposal{}, changes: map[uint64]chan error{}, alive: map[uint64]bool{}, snapshots: map[uint64]View{},
+			unread: readQueue{asked: map[uint64]*confirmation{}},
+		},
+	}
+	g.soft.Store(&softState{})
+	g.ctx, g.stop = context.WithCancel(context.Background())
+	if err := g.openStore(); err != nil {
+		g.stop()
+		return nil, err
+	}
+	g.machine = cfg.Machine(g.db)
+	self, half, err := readIdentity(g.db, cfg.Dir)
+	if self != nil { // without an identity the replica waits for Init or a leader
+		err = g.startRaft(*self, half)
+	}
+	if err != nil {
+		g.stop()
+		return nil, errors.Join(err, g.closeStore())
+	}
+	return g, nil
+}
+
+// Start starts the loop.
+func (g *Group) Start() {
+	g.wg.Go(g.loop)
+	g.wg.Go(g.watchDisk)
+}
+
+// startRaft begins Raft with the log and the state in the store. half is the half that is the state.
+func (g *Group) startRaft(self identity, half byte) error {
+	if err := checkFormat(g.db, g.cfg.Dir); err != nil {
+		return err
+	}
+	if err := g.dropHalf(otherHalf(half)); err != nil {
+		return err
+	}
+	rlog, err := openLog(g.db, g.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	if err := g.machine.Open(half); errors.Is(err, attr.ErrTooOld) {
+		return fmt.Errorf("metadata state in %s: %w", g.cfg.Dir, err)
+	} else if err != nil {
+		return fmt.Errorf("metadata state in %s: %w; %s", g.cfg.Dir, err, replaceStore)
+	}
+	g.applied = g.machine.Applied()
+	rlog.conf, rlog.snapshot = g.machine.ConfState, g.takeSnapshot
+	if first, last := rlog.span(); g.applied.Index+1 < first || g.applied.Index > last {
+		return rlog.corrupt("it has entries %d to %d, the state is at %d", first, last, g.applied.Index)
+	}
+	g.rlog, g.began = rlog, time.Now()
+	g.raft, err = raft.NewRawNode(&raft.Config{
+		ID: self.id, Storage: rlog, Applied: g.applied.Index, ElectionTick: electionTicks, HeartbeatTick: 1,
+		PreVote: true, CheckQuorum: true, ReadOnlyOption: raft.ReadOnlySafe, DisableProposalForwarding: true, StepDownOnRemoval: true,
+		MaxSizePerMsg: 512 << 10, MaxInflightMsgs: 256, MaxCommittedSizePerReady: 4 << 20, MaxUncommittedEntriesSize: 64 << 20,
+		Logger: filteredLog{g.log},
+	})
+	if err != nil {
+		return err
+	}
+	g.self.Store(&self)
+	if g.applied.Index > 0 && g.applied.member(self.id) == nil {
+		g.removed()
+	}
+	g.updatePeers()
+	return nil
+}
+
+// ID returns the replica's id, 0 while it belongs to no cluster.
+func (g *Group) ID() uint64 {
+	if s := g.self.Load(); s != nil {
+		return s.id
+	}
+	return 0
+}
+
+// Disk returns the disk that has the store.
+func (g *Group) Disk() *Disk { return g.disk }
+
+// Context returns a context that ends when the replica begins to stop.
+func (g *Group) Context() context.Context { return g.ctx }
+
+// Go runs f in a goroutine that may use the store. f must return when Context ends: Close waits for it.
+func (g *Group) Go(f func()) { g.wg.Go(f) }
+
+// Enter keeps the store open until Leave. It reports false if the store is closed; the caller then does not call Leave.
+func (g *Group) Enter() bool {
+	g.inUse.RLock()
+	if g.closed {
+		g.inUse.RUnlock()
+		return false
+	}
+	return true
+}
+
+// Leave ends what Enter began.
+func (g *Group) Leave() { g.inUse.RUnlock() }
+
+// Done is closed when the replica has stopped, by Close or because its disk failed: see Err.
+func (g *Group) Done() <-chan struct{} { return g.done }
+
+// Err returns why the replica stopped by itself, or nil.
+func (g *Group) Err() error {
+	select {
+	case <-g.done:
+		return g.err
+	default:
+		return nil
+	}
+}
+
+// Close hands leadership over, if the replica has it, stops it and closes its store.
+func (g *Group) Close() error {
+	g.handOver(func(uint64) bool { return true })
+	g.stop()
+	if err := g.failure.load(); err != nil {
+		return errors.Join(err, g.abandon())
+	}
+	return g.close()
+}
+
+func (g *Group) close() error {
+	g.wg.Wait()
+	g.inUse.Lock()
+	defer g.inUse.Unlock()
+	if g.closed {
+		return g.err
+	}
+	g.closed = true
+	g.outgoing.end(0)
+	return errors.Join(g.err, g.closeStore())
+}
+
+// closeStore closes the store when nothing of it is in use any more: see pinTables.
+func (g *Group) closeStore() error {
+	g.wg.Wait()
+	return g.db.Close()
+}
+
+// handOver transfers the leadership to the most advanced follower that may allows. It waits until that has happened, but
+// at most for an election's time.
+func (g *Group) handOver(may func(id uint64) bool) {
+	ctx, cancel := context.WithTimeout(g.ctx, electionTicks*g.cfg.Tick)
+	defer cancel()
+	var resigned chan struct{}
+	if !g.call(ctx, func() {
+		if !g.serves.Load() {
+			return
+		}
+		best, match := uint64(0), uint64(0)
+		for id, p := range g.raft.Status().Progress {
+			if id != g.ID() && !p.IsLearner && p.RecentActive && p.Match > match && may(id) {
+				best, match = id, p.Match
+			}
+		}
+		if best != 0 {
+			resigned, g.lease.over = g.resigned, true
+			g.lease.end()
+			g.raft.TransferLeader(best)
+		}
+	}) || resigned == nil {
+		return
+	}
+	select {
+	case <-resigned:
+	case <-ctx.Done():
+	}
+}
+
+// Propose has a command applied and returns its answer. The command may take several entries, which then follow each other in the log.
+func (g *Group) Propose(ctx context.Context, id RequestID, entries ...[]byte) *metapb.Response {
+	p := &proposal{id: id, data: entries, done: make(chan *metapb.Response, 1)}
+	return cmp.Or(request(ctx, g, g.proposals, p, p.done))
+}
+
+// request hands x to the loop and waits for the answer. It returns a refusal if ctx or the replica ends before.
+func request[T, A any](ctx context.Context, g *Group, queue chan<- T, x T, answer <-chan A) (a A, no *metapb.Response) {
+	select {
+	case queue <- x:
+	case <-ctx.Done():
+		return a, metapb.Refused(wire.StatusCancelled)
+	case <-g.done:
+		return a, g.NotLeader()
+	}
+	select {
+	case a = <-answer:
+		return a, nil
+	case <-ctx.Done():
+		return a, metapb.Refused(wire.StatusCancelled)
+	case <-g.done:
+		return a, g.NotLeader()
+	}
+}
+
+// call runs f in the loop and waits for it. It reports false if ctx or the replica ended before.
+func (g *Group) call(ctx context.Context, f func()) bool {
+	ran := make(chan struct{})
+	select {
+	case g.calls <- func() { f(); close(ran) }:
+	case <-ctx.Done():
+		return false
+	case <-g.done:
+		return false
+	}
+	select {
+	case <-ran:
+		return true
+	case <-g.done:
+		return false
+	}
+}
+
+// post has the loop run f later, or never if the replica ends.
+func (g *Group) post(f func()) {
+	select {
+	case g.calls <- f:
+	case <-g.ctx.Done():
+	}
+}

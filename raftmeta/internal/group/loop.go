@@ -1,0 +1,351 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"rfs/raftmeta/metapb"
+)
+
+// loopState belongs to the loop.
+type loopState struct {
+	raft     *raft.RawNode // nil while the replica belongs to no cluster
+	rlog     *raftLog
+	began    time.Time // when raft was made
+	applied  Applied
+	leading  bool
+	resigned chan struct{}             // closed when the leadership for which Config.Lead was called ends
+	unled    int                       // ticks since this replica last led or heard of its leader
+	waiting  map[RequestID][]*proposal // proposed, not applied
+	changes  map[uint64]chan error     // changes of the members that are proposed, by their tokens
+	unread   readQueue
+
+	// These last for one turn.
+	unanswered []*delivery
+	alive      map[uint64]bool // replicas that answered a heartbeat
+	snapshots  map[uint64]View // that Raft asked for, by index
+}
+
+// proposal is a command on its way through the log.
+type proposal struct {
+	id   RequestID
+	data [][]byte              // of its log entries
+	done chan *metapb.Response // capacity 1
+}
+
+// delivery has the messages of one request from another replica. The answer takes this turn's messages for that replica back.
+type delivery struct {
+	from uint64
+	msgs []*raftpb.Message
+	back chan [][]byte // capacity 1; nil: the messages came with an answer
+}
+
+// loop owns Raft and the log until the replica is closed or the disk fails. Each turn takes in the messages, proposals and reads that have
+// arrived, and then carries out what Raft makes of them.
+func (g *Group) loop() {
+	ticker := time.NewTicker(g.cfg.Tick)
+	defer ticker.Stop()
+	defer g.ended()
+	defer g.stopped()
+	defer g.failure.recoverPanic()
+	for {
+		select {
+		case <-g.ctx.Done():
+			return
+		case <-ticker.C:
+			if g.raft != nil && !g.gone.Load() {
+				g.raft.Tick()
+				if g.unled++; g.leading {
+					g.unled = 0
+				}
+			}
+		case d := <-g.inbox:
+			g.stepDelivery(d)
+		case p := <-g.proposals:
+			g.propose(p)
+		case q := <-g.reads:
+			g.unread.next = append(g.unread.next, q)
+		case f := <-g.calls:
+			f()
+		case <-g.failure.happened:
+			return
+		}
+		if g.raft != nil {
+			g.drainInbox()
+			g.askReads()
+			g.turn()
+		}
+		g.answerDeliveries()
+		if g.err != nil {
+			g.log.Error("metadata replica stopped", "replica", g.ID(), "dir", g.cfg.Dir, "err", g.err)
+			return
+		}
+	}
+}
+
+// turn carries out everything that Raft has made ready.
+func (g *Group) turn() {
+	for g.err == nil && g.raft.HasReady() {
+		if err := g.ready(); err != nil {
+			g.err = fmt.Errorf("metadata replica %d in %s stopped: %w", g.ID(), g.cfg.Dir, err)
+		}
+	}
+	clear(g.alive)
+}
+
+// drainInbox takes in the messages and reads that have arrived meanwhile, so that one turn serves them all.
+func (g *Group) drainInbox() {
+	for range 256 {
+		select {
+		case d := <-g.inbox:
+			g.stepDelivery(d)
+		case q := <-g.reads:
+			g.unread.next = append(g.unread.next, q)
+		default:
+			return
+		}
+	}
+}
+
+func (g *Group) stepDelivery(d *delivery) {
+	if d.back != nil {
+		g.unanswered = append(g.unanswered, d)
+	}
+	for _, m := range d.msgs {
+		g.step(m)
+	}
+}
+
+// willAnswer reports whether another replica's request gets its answer at the end of this turn.
+func (g *Group) willAnswer(id uint64) bool {
+	return slices.ContainsFunc(g.unanswered, func(d *delivery) bool { return d.from == id })
+}
+
+// answerDeliveries answers the deliveries of the turn.
+func (g *Group) answerDeliveries() {
+	for _, d := range g.unanswered {
+		var msgs [][]byte
+		if p := g.peers.get(d.from); p != nil {
+			msgs = p.dequeue(answerBytes, 0)
+			p.rouse()
+		}
+		d.back <- msgs
+	}
+	clear(g.unanswered)
+	g.unanswered = g.unanswered[:0]
+}
+
+func (g *Group) step(m *raftpb.Message) {
+	if g.raft == nil || g.tooEarly(m) || g.lacksEntries(m) {
+		return
+	}
+	if m.GetType() == raftpb.MsgHeartbeatResp {
+		g.alive[m.GetFrom()] = true
+	}
+	if err := g.raft.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
+		g.log.Debug("raft message not taken", "type", m.GetType(), "from", m.GetFrom(), "err", err)
+	}
+	if m.GetFrom() == g.soft.Load().leader {
+		g.unled = 0
+	}
+}
+
+// proposeBytes bounds the bytes of one proposal to Raft.
+const proposeBytes = 1 << 20
+
+// propose proposes p together with the other proposals that wait. A command that was sent twice is proposed once, and
+// both requests get its answer.
+func (g *Group) propose(p *proposal) {
+	m := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(g.ID())}
+	var batch []*proposal
+	for size := 0; p != nil; {
+		if _, under := g.waiting[p.id]; under {
+			g.waiting[p.id] = append(g.waiting[p.id], p)
+		} else {
+			g.waiting[p.id] = []*proposal{p}
+			for _, data := range p.data {
+				m.Entries = append(m.Entries, &raftpb.Entry{Data: data})
+				size += len(data)
+			}
+			batch = append(batch, p)
+		}
+		p = nil
+		if size < proposeBytes && len(batch) < cap(g.proposals) {
+			select {
+			case p = <-g.proposals:
+			default:
+			}
+		}
+	}
+	g.counts.proposals.Add(uint64(len(batch)))
+	if len(batch) == 0 {
+		return
+	}
+	err := raft.ErrProposalDropped
+	if g.raft != nil && g.leading {
+		err = g.raft.Step(m)
+	}
+	if err == nil {
+		return
+	}
+	for _, p := range batch {
+		g.answer(p.id, g.NotLeader())
+	}
+}
+
+// answer answers all requests that wait for a command.
+func (g *Group) answer(id RequestID, rep *metapb.Response) {
+	for _, p := range g.waiting[id] {
+		p.done <- rep
+	}
+	delete(g.waiting, id)
+}
+
+// beforeSync reports whether a message may leave before the disk has the entries and the hard state.
+func beforeSync(m *raftpb.Message) bool {
+	switch m.GetType() {
+	case raftpb.MsgAppResp, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
+		return false
+	}
+	return true
+}
+
+// canWait reports whether a message only tells a follower what is committed. The next append or heartbeat tells the
+// same, which saves a message for each follower and commit. There are two exceptions. When members change, the members
+// that leave must hear of it before they are cut off. And an empty append after a heartbeat's answer asks how far the
+// follower's log is: if the answer to the last entries was lost, nothing else asks, and they would never be committed.
+func (g *Group) canWait(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgApp && len(m.Entries) == 0 && len(g.changes) == 0 && !g.alive[m.GetTo()]
+}
+
+// ready carries out one Ready:
+//
+//  1. send appends and heartbeats (a leader may do so before its own disk has the entries: Raft thesis, 10.2.1)
+//  2. write entries and hard state, and sync them, all in one Pebble batch
+//  3. send the messages that promise durability: append and vote responses
+//  4. apply committed entries, and answer their proposals. The state is not synced: after a crash the log is applied again
+//  5. answer the reads that the applied index covers
+func (g *Group) ready() error {
+	rd := g.raft.Ready()
+	g.follow(rd.SoftState)
+	for _, m := range rd.Messages {
+		if beforeSync(m) && !g.canWait(m) {
+			g.send(m)
+		}
+	}
+	if err := g.persist(&rd); err != nil {
+		return err
+	}
+	for _, m := range rd.Messages {
+		if !beforeSync(m) {
+			g.send(m)
+		}
+	}
+	g.closeSnapshots()
+	if err := g.apply(rd.CommittedEntries); err != nil {
+		return err
+	}
+	g.releaseReads(rd.ReadStates)
+	g.raft.Advance(rd)
+	g.publish()
+	return g.compact()
+}
+
+// publish updates the softState.
+func (g *Group) publish() {
+	b := g.raft.BasicStatus()
+	g.soft.Store(&softState{role: b.RaftState, leader: b.Lead, term: b.HardState.GetTerm(), commit: b.HardState.GetCommit()})
+}
+
+// follow notes changes of leadership. A leader begins to serve when it has
+// applied the first entry of its term: see applyBatch.
+func (g *Group) follow(s *raft.SoftState) {
+	if s == nil {
+		return
+	}
+	leads := s.RaftState == raft.StateLeader
+	if leads != g.leading {
+		g.leading = leads
+		g.counts.elections.Add(1)
+		if !leads {
+			g.resign()
+		}
+	}
+	b := g.raft.BasicStatus()
+	g.log.Info("metadata leader", "replica", g.ID(), "leader", s.Lead, "term", b.HardState.GetTerm(),
+		"unled", time.Duration(g.unled)*g.cfg.Tick)
+}
+
+// resign ends the leadership, and answers all requests that wait for it.
+func (g *Group) resign() {
+	if g.serves.Swap(false) {
+		g.cfg.Resign()
+		close(g.resigned)
+	}
+	g.lease.end()
+	g.lease.over = false
+	for id := range g.waiting {
+		g.answer(id, g.NotLeader())
+	}
+	g.unread.refuse()
+	for k, c := range g.changes {
+		c <- errNotLeader
+		delete(g.changes, k)
+	}
+}
+
+var errNotLeader = errors.New("this replica does not lead any more")
+
+// ended is the loop's last act.
+func (g *Group) ended() {
+	g.leading = false
+	g.resign()
+	g.soft.Store(&softState{})
+	g.closeSnapshots()
+	g.stop()
+	close(g.done)
+}
+
+// persist writes entries and hard state, or installs a snapshot, durably.
+func (g *Group) persist(rd *raft.Ready) error {
+	if len(rd.Entries) == 0 && rd.HardState == nil && raft.IsEmptySnap(rd.Snapshot) {
+		return nil
+	}
+	b := g.db.NewBatch()
+	defer b.Close()
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		if err := g.install(b, rd.Snapshot); err != nil {
+			return err
+		}
+	}
+	if err := g.rlog.append(b, rd.Entries); err != nil {
+		return err
+	}
+	if rd.HardState != nil {
+		if err := g.rlog.putHard(b, rd.HardState); err != nil {
+			return err
+		}
+	}
+	if !rd.MustSync && raft.IsEmptySnap(rd.Snapshot) {
+		return b.Commit(pebble.NoSync)
+	}
+	began := time.Now()
+	if err := b.Commit(pebble.Sync); err != nil {
+		return err
+	}
+	took := time.Since(began)
+	g.counts.synced(took)
+	if g.cfg.OnFsync != nil {
+		g.cfg.OnFsync(took)
+	}
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		return g.installed()
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package group
+
+import (
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// A Machine is the state that a group replicates, with the list of the group's members. Its keys in the store begin with the byte of a
+// half. Any goroutine may call Applied and View; only the loop calls the others.
+type Machine interface {
+	// Init writes the first state of a new cluster, as of attr.InitIndex. All members write the same bytes.
+	Init(b *pebble.Batch, half byte, m *metapb.Init) error
+	// InitEmpty writes the state of a replica that joins, as of index 0. A snapshot will replace it.
+	InitEmpty(b *pebble.Batch, half byte, cluster rfs.UUID) error
+	// Open loads the state from a half.
+	Open(half byte) error
+	// Decode returns the command in the data of an entry, and about how many changes it makes. The error attr.ErrTooOld means that a
+	// later release can go on from here; any other means that the log is damaged.
+	Decode(data []byte) (command any, changes int, err error)
+	// Apply applies entries in one batch of the store, which has the index and term of the last one and is not synced. It returns the
+	// answers to the commands. An error stops the replica.
+	Apply(entries []Entry) ([]Answer, error)
+	// Applied returns how far the state is.
+	Applied() Applied
+	// ConfState returns the Conf of the last Change, or the first members.
+	ConfState() *raftpb.ConfState
+	// View fixes the present state for a snapshot or a backup. The caller closes it.
+	View() View
+}
+
+// Applied is what the group needs to know of a state. Its slices never change.
+type Applied struct {
+	Half        byte
+	Index, Term uint64 // of the last entry
+	Cluster     rfs.UUID
+	Version     placement.Version // each member must understand it
+	Members     []attr.Member
+	Voters      []uint64
+	NextMember  uint64 // above all ids that members ever had
+}
+
+func (a *Applied) member(id uint64) *attr.Member {
+	if i := slices.IndexFunc(a.Members, func(m attr.Member) bool { return m.ID == id }); i >= 0 {
+		return &a.Members[i]
+	}
+	return nil
+}
+
+// An Entry is a committed entry of the log. It has a command or a change of the members; the first entry of a leader has neither.
+type Entry struct {
+	Index, Term uint64
+	Command     any // from Machine.Decode
+	Change      *Change
+}
+
+// A Change changes the members.
+type Change struct {
+	Added   []attr.Member
+	Removed []uint64
+	Conf    *raftpb.ConfState // afterwards
+	token   uint64            // by which the proposer waits
+}
+
+// RequestID names a command. A command that is sent again has the same one.
+type RequestID struct{ Nonce, Seq uint64 }
+
+// An Answer is the result of a command.
+type Answer struct {
+	To       RequestID
+	Response *metapb.Response
+}
+
+// A View is the state as of one index.
+type View interface {
+	// First returns the key at which the first chunk begins.
+	First() []byte
+	// Chunk appends n pairs to body, from the key at on, as codec.Pairs reads them. next is nil after the last chunk.
+	Chunk(at, body []byte) (_ []byte, n uint64, next []byte, err error)
+	Close()
+}

@@ -1,0 +1,300 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"rfs/internal/pause"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// peers are the connections to the other replicas. Each has a queue, and a goroutine that sends the queued messages, one
+// request at a time. The answer to a request comes at the end of the turn that handled it, and brings the messages for
+// its sender, so that followers seldom need requests of their own.
+//
+// Raft makes up for lost messages: it hears of messages that did not leave, and an append after the answer to each
+// heartbeat asks which entries have arrived.
+type peers struct {
+	mu   sync.Mutex
+	to   map[uint64]*peer
+	hint map[uint64]transport.Addr // of replicas that sent messages before they were members here
+}
+
+const (
+	// peerQueue bounds the messages that wait for one replica. More are dropped.
+	peerQueue = 4096
+	// peerBatch bounds the bytes of one request.
+	peerBatch = 2 << 20
+	// answerBytes bounds the messages in an answer, which must fit a header.
+	answerBytes = transport.MaxHeader / 2
+	peerPause   = 100 * time.Millisecond
+)
+
+type peer struct {
+	id   uint64
+	addr transport.Addr
+	stop context.CancelFunc
+	kick chan struct{} // capacity 1
+
+	line transport.Line
+
+	mu        sync.Mutex
+	msgs      []*raftpb.Message
+	said      Peer      // Answers is not kept here
+	answered  time.Time // when it last answered
+	versioned time.Time // when it last told its version
+}
+
+// addr returns where a replica is.
+func (ps *peers) addr(id uint64) (transport.Addr, bool) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if p := ps.to[id]; p != nil {
+		return p.addr, true
+	}
+	a, ok := ps.hint[id]
+	return a, ok
+}
+
+// Peer is what this replica has heard from another. Lately means within two election timeouts.
+type Peer struct {
+	Answers bool              // it has answered lately
+	Refusal string            // why its last answer was a refusal, or ""
+	Version placement.Version // the newest cluster version that it understands; 0 if it has not said so lately
+	space   uint32            // on its disk, as of its last answer
+}
+
+// Peer returns what this replica has heard from another.
+func (g *Group) Peer(id uint64) Peer {
+	p := g.peers.get(id)
+	if p == nil {
+		return Peer{}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	said, lately := p.said, 2*electionTicks*g.cfg.Tick
+	said.Answers = time.Since(p.answered) < lately
+	if time.Since(p.versioned) > lately {
+		said.Version = 0
+	}
+	return said
+}
+
+func (p *peer) heardVersion(v uint32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.said.Version, p.versioned = attr.VersionFrom(v), time.Now()
+}
+
+func (p *peer) heardAnswer(st wire.Status, rep *metapb.Response) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.answered, p.said.space, p.said.Refusal = time.Now(), rep.GetRoom(), ""
+	if st != wire.StatusOK {
+		p.said.Refusal = cmp.Or(rep.GetDetail(), st.String())
+	}
+}
+
+// updatePeers opens and closes connections so that there is one to each other member.
+func (g *Group) updatePeers() {
+	ps := &g.peers
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	now := map[uint64]transport.Addr{}
+	for _, m := range g.applied.Members {
+		if m.ID != g.ID() {
+			now[m.ID] = m.Addr
+		}
+	}
+	for id, p := range ps.to {
+		if a, ok := now[id]; !ok || a != p.addr {
+			p.stop()
+			delete(ps.to, id)
+		}
+	}
+	for id, a := range now {
+		if ps.to[id] == nil {
+			g.openPeer(id, a)
+		}
+	}
+}
+
+// hintPeer opens a connection to a replica that is no member here yet: to the leader of a cluster that takes this replica in.
+func (g *Group) hintPeer(id uint64, a transport.Addr) {
+	if a.Address == "" {
+		return
+	}
+	ps := &g.peers
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.to[id] == nil {
+		ps.hint[id] = a
+		g.openPeer(id, a)
+	}
+}
+
+// openPeer adds a peer. peers.mu is held.
+func (g *Group) openPeer(id uint64, a transport.Addr) {
+	ctx, cancel := context.WithCancel(g.ctx)
+	p := &peer{id: id, addr: a, stop: cancel, kick: make(chan struct{}, 1)}
+	g.peers.to[id] = p
+	g.wg.Go(func() { g.runPeer(ctx, p) })
+}
+
+func (ps *peers) get(id uint64) *peer {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.to[id]
+}
+
+// send queues a message, or starts to send a snapshot.
+func (g *Group) send(m *raftpb.Message) {
+	p := g.peers.get(m.GetTo())
+	switch {
+	case p == nil:
+		g.dropped(m)
+		return
+	case m.GetType() == raftpb.MsgSnap:
+		g.sendSnapshot(p, m)
+		return
+	case !p.put(m):
+		g.dropped(m)
+	}
+	if !g.willAnswer(p.id) {
+		p.rouse()
+	}
+}
+
+// dropped tells Raft, from within the loop, that a message did not leave. Without that, Raft takes an append or a
+// snapshot for sent, and does not send its entries again.
+func (g *Group) dropped(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgSnap {
+		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
+		return
+	}
+	g.raft.ReportUnreachable(m.GetTo())
+}
+
+// put queues a message. It reports false if the queue is full.
+func (p *peer) put(m *raftpb.Message) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.msgs) >= peerQueue {
+		return false
+	}
+	p.msgs = append(p.msgs, m)
+	return true
+}
+
+// rouse has the peer send its queued messages.
+func (p *peer) rouse() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.msgs) > 0 {
+		select {
+		case p.kick <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// dequeue returns queued messages, marshalled: up to that many bytes, but at least so many messages.
+func (p *peer) dequeue(bytes, atLeast int) (out [][]byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	size, n := 0, 0
+	for _, m := range p.msgs {
+		if size += proto.Size(m); size > bytes && n >= atLeast {
+			break
+		}
+		n++
+		b, err := proto.Marshal(m)
+		if err != nil {
+			continue // messages made here can always be marshalled
+		}
+		out = append(out, b)
+	}
+	p.msgs = p.msgs[n:]
+	if len(p.msgs) == 0 {
+		p.msgs = nil
+	}
+	return out
+}
+
+// runPeer sends the messages for a peer until ctx ends.
+func (g *Group) runPeer(ctx context.Context, p *peer) {
+	defer p.line.Close()
+	for {
+		select {
+		case <-p.kick:
+		case <-ctx.Done():
+			return
+		}
+		for msgs := p.dequeue(peerBatch, 1); len(msgs) > 0 && ctx.Err() == nil; msgs = p.dequeue(peerBatch, 1) {
+			if err := g.deliver(ctx, p, msgs); err != nil {
+				g.post(func() { g.raft.ReportUnreachable(p.id) })
+				pause.For(ctx, peerPause)
+			}
+		}
+	}
+}
+
+// deliver sends messages in one request.
+func (g *Group) deliver(ctx context.Context, p *peer, msgs [][]byte) error {
+	self := g.self.Load()
+	ctx, cancel := context.WithTimeout(ctx, 2*electionTicks*g.cfg.Tick)
+	defer cancel()
+	conn, err := p.line.Conn(ctx, g.cfg.Transport, p.addr)
+	if err != nil {
+		return err
+	}
+	rep := new(metapb.Response)
+	st, err := metapb.Exchange(ctx, conn, g.cfg.Arena, wire.OpRaft, &metapb.RaftBatch{
+		Cluster: self.cluster[:], From: self.id, To: p.id, FromAddr: attr.AddrToPB(g.cfg.Addr), Messages: msgs, Version: uint32(g.cfg.Version),
+	}, rep, 0)
+	if err != nil {
+		return err
+	}
+	if st == wire.StatusOK {
+		p.heardVersion(rep.GetVersion())
+	}
+	if st == wire.StatusGone {
+		g.removed()
+	}
+	p.heardAnswer(st, rep)
+	if st != wire.StatusOK || len(rep.GetMessages()) == 0 {
+		return metapb.Error(wire.OpRaft, st, rep)
+	}
+	return g.arrived(ctx, &delivery{from: p.id}, self.id, rep.GetMessages())
+}
+
+// arrived hands messages of another replica to the loop.
+func (g *Group) arrived(ctx context.Context, d *delivery, to uint64, msgs [][]byte) error {
+	for _, body := range msgs {
+		m := new(raftpb.Message)
+		if err := proto.Unmarshal(body, m); err != nil {
+			return err
+		}
+		if m.GetFrom() != d.from || m.GetTo() != to || m.GetType() == raftpb.MsgSnap {
+			return fmt.Errorf("a %v from %d to %d came from %d to %d", m.GetType(), m.GetFrom(), m.GetTo(), d.from, to)
+		}
+		d.msgs = append(d.msgs, m)
+	}
+	select {
+	case g.inbox <- d:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

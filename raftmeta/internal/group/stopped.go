@@ -1,0 +1,119 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/cockroachdb/pebble/v2"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"rfs"
+	"rfs/raftmeta/codec"
+)
+
+// Stopped is the store of a replica that does not run, opened for the recovery of a cluster. Its machine has loaded the state.
+type Stopped struct {
+	db      *pebble.DB
+	machine Machine
+	rlog    *raftLog
+	self    identity
+}
+
+// OpenStopped opens the store in cfg.Dir, which no daemon may be using. It needs Dir, FS, Log and Machine of cfg.
+func OpenStopped(cfg Config) (*Stopped, error) {
+	o := storeOptions(cfg.FS)
+	o.ErrorIfNotExists = true
+	db, err := openPebble(cfg.Dir, o, cfg.Log, newStoreFailure())
+	if errors.Is(err, pebble.ErrDBDoesNotExist) {
+		return nil, fmt.Errorf("%s has no metadata store: %w", cfg.Dir, rfs.ErrNotFound)
+	}
+	if err != nil {
+		return nil, openError(cfg.Dir, err)
+	}
+	s := &Stopped{db: db, machine: cfg.Machine(db)}
+	if err := s.load(cfg.Dir); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return s, nil
+}
+
+func (s *Stopped) load(dir string) error {
+	self, half, err := readIdentity(s.db, dir)
+	if err != nil {
+		return err
+	}
+	if self == nil {
+		return fmt.Errorf("the metadata store in %s belongs to no cluster: %w", dir, rfs.ErrNotFound)
+	}
+	s.self = *self
+	if err := s.machine.Open(half); err != nil {
+		return fmt.Errorf("metadata state in %s: %w", dir, err)
+	}
+	s.rlog, err = openLog(s.db, dir)
+	return err
+}
+
+// Restore is OpenStopped for a new store, which it makes of a backup. cfg.Dir must be empty. The replica's id skips the leap ids that the
+// cluster may have handed out after the backup.
+func Restore(cfg Config, backup io.Reader, leap uint64) (*Stopped, error) {
+	if names, err := cfg.FS.List(cfg.Dir); err == nil && len(names) > 0 {
+		return nil, fmt.Errorf("%s is not empty: move its files away: %w", cfg.Dir, rfs.ErrNotEmpty)
+	}
+	db, err := openPebble(cfg.Dir, storeOptions(cfg.FS), cfg.Log, newStoreFailure())
+	if err != nil {
+		return nil, openError(cfg.Dir, err)
+	}
+	s := &Stopped{db: db, machine: cfg.Machine(db)}
+	if err := s.fill(cfg.Dir, backup, leap); err != nil {
+		return nil, errors.Join(fmt.Errorf("restore metadata to %s: %w (empty the directory before another try)", cfg.Dir, err), db.Close())
+	}
+	return s, nil
+}
+
+func (s *Stopped) fill(dir string, backup io.Reader, leap uint64) (err error) {
+	if err := codec.ReadBackup(backup, func(chunk []byte) (uint64, error) { return writeChunk(s.db, firstHalf, chunk) }); err != nil {
+		return err
+	}
+	if err := s.machine.Open(firstHalf); err != nil {
+		return err
+	}
+	now := s.machine.Applied()
+	s.self = identity{now.Cluster, now.NextMember + leap}
+	if err := writeDurably(s.db, func(b *pebble.Batch) error { return beginLog(b, s.self, now.Index, now.Term) }); err != nil {
+		return err
+	}
+	s.rlog, err = openLog(s.db, dir)
+	return err
+}
+
+// Identity returns the replica's cluster and id.
+func (s *Stopped) Identity() (cluster rfs.UUID, id uint64) { return s.self.cluster, s.self.id }
+
+// Log returns the first and last index of the log, and the replica's term.
+func (s *Stopped) Log() (first, last, term uint64) {
+	first, last = s.rlog.span()
+	return first, last, s.rlog.hard.GetTerm()
+}
+
+// Command returns the command of a log entry; nil if the entry has none.
+func (s *Stopped) Command(index uint64) (any, error) {
+	raw, err := s.rlog.entry(index)
+	if err != nil {
+		return nil, err
+	}
+	e, _, err := decode(s.machine, s.rlog, raw)
+	return e.Command, err
+}
+
+// RestartLog has the log begin after an entry, in the term that follows that entry's. b is the machine's batch that brings the state to
+// that entry.
+func (s *Stopped) RestartLog(b *pebble.Batch, index, term uint64) error {
+	return errors.Join(s.rlog.putHard(b, &raftpb.HardState{Term: new(term + 1), Commit: new(index)}), s.rlog.restart(b, index, term))
+}
+
+// Sync makes all writes to the store durable.
+func (s *Stopped) Sync() error { return s.db.LogData(nil, pebble.Sync) }
+
+// Close closes the store.
+func (s *Stopped) Close() error { return s.db.Close() }

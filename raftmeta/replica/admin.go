@@ -1,0 +1,88 @@
+package replica
+
+import (
+	"context"
+	"time"
+
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/group"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+func (r *Replica) serveAdmin(ctx context.Context, req transport.Request) *metapb.Response {
+	m := new(metapb.AdminRequest)
+	if err := receive(ctx, req, r.opts.Arena, m); err != nil {
+		return group.Malformed(err)
+	}
+	l := r.lead.Load()
+	switch k := m.GetKind().(type) {
+	case *metapb.AdminRequest_Status:
+		if !k.Status.GetLeader() {
+			return &metapb.Response{Replica: r.status(ctx)}
+		}
+		if l == nil {
+			return r.notLeader()
+		}
+		v, _ := l.census()
+		return &metapb.Response{Replica: r.status(ctx), Versions: attr.VersionsToPB(&v)}
+	case *metapb.AdminRequest_Init:
+		return r.group.Init(ctx, k.Init)
+	}
+	if rep := r.group.OtherCluster(m.GetCluster()); rep != nil {
+		return rep
+	}
+	if l == nil {
+		return r.notLeader()
+	}
+	if op := m.GetBackup(); op != nil {
+		return r.group.Backup(op)
+	}
+	ctx, cancel := context.WithTimeout(ctx, pendingAfter)
+	defer cancel()
+	select {
+	case r.adminOnce <- struct{}{}:
+		defer func() { <-r.adminOnce }()
+	case <-ctx.Done():
+		return &metapb.Response{Pending: true}
+	}
+	switch k := m.GetKind().(type) {
+	case *metapb.AdminRequest_AddMember:
+		return r.group.AddMember(ctx, attr.AddrFromPB(k.AddMember.GetAddr()))
+	case *metapb.AdminRequest_RemoveMember:
+		return r.group.RemoveMember(ctx, k.RemoveMember.GetId())
+	case *metapb.AdminRequest_Upgrade:
+		return l.upgrade(ctx, k.Upgrade.GetForce())
+	}
+	return metapb.Refuse(wire.StatusUnknownOp, "an administration request that this version does not know")
+}
+
+// maxFullQuotas bounds the nearly full quotas that the leader names as problems.
+const maxFullQuotas = 10
+
+// status returns the replica's status.
+func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
+	out := r.group.Status(ctx)
+	if out.Id != 0 {
+		now := r.st.Summary()
+		out.MapEpoch, out.Sessions = uint32(now.Map.Epoch), uint64(now.Sessions)
+		out.Inodes, out.PurgeQueue, out.Made = now.Counters.Inodes, now.Purges, now.Counters.Made
+	}
+	if l := r.lead.Load(); l != nil {
+		out.HoldUps = l.holdUps(r.st.SessionNames())
+		out.EndingJobs = r.st.EndingJobs(time.Now().UnixNano())
+		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
+			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))
+		}
+		out.Failed, out.Rebuild = l.failures(), attr.RebuildToPB(l.losses.progress(r.st.Map()))
+		out.Balance = attr.BalanceToPB(l.shares.progress())
+		if late := r.clockAhead(); late != "" {
+			group.AddFault(out, attr.FaultClock, late)
+		}
+	}
+	if disk := r.group.Disk(); disk.Short() && r.Err() == nil {
+		group.AddFault(out, attr.FaultSpace, "space for metadata: "+disk.String())
+	}
+	return out
+}
