@@ -75,8 +75,8 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
 			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))
 		}
-		out.Failed, out.Rebuild = l.failures(), attr.RebuildToPB(l.losses.progress(r.st.Map()))
-		out.Balance = attr.BalanceToPB(l.shares.progress())
+		rebuild, balance := l.keeper.Moves.Progress()
+		out.Failed, out.Rebuild, out.Balance = l.keeper.Failures(), attr.RebuildToPB(rebuild), attr.BalanceToPB(balance)
 		if late := r.clockAhead(); late != "" {
 			group.AddFault(out, attr.FaultClock, late)
 		}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
@@ -92,41 +91,12 @@ func (c *contact) forgive(gap time.Duration) {
 	}
 }
 
-// noteFences notes up to which session end each target refuses ended sessions. The targets of one daemon may hear of an
-// end one after the other.
-func (l *lead) noteFences(h *metapb.Heartbeat) {
-	news := false
-	l.mu.Lock()
-	for _, t := range h.GetTargets() {
-		if id := attr.UUIDFrom(t.GetTarget()); !t.GetFailed() && l.fences[id] != h.GetEndedSince() {
-			l.fences[id], news = h.GetEndedSince(), true
-		}
-	}
-	l.mu.Unlock()
-	if news {
-		l.fence.wake(struct{}{})
-		l.queue.wake(struct{}{})
-	}
-}
-
-// fenced reports whether all targets that are up refuse the sessions whose ends have numbers below ended.
-func (l *lead) fenced(m *placement.Map, ended uint32) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for i := range m.Targets {
-		if t := &m.Targets[i]; t.State == placement.Up && l.fences[t.ID] < ended {
-			return false
-		}
-	}
-	return true
-}
-
 // listSessions returns all sessions. If the request asks for that, it first waits until all targets refuse the sessions
 // that have ended.
 func (r *Replica) listSessions(ctx context.Context, l *lead, op *metapb.ListSessions) *metapb.Response {
 	if !l.await(ctx, func() <-chan struct{} {
 		news := l.fence.on(struct{}{})
-		if now := r.st.Summary(); op.GetFenced() && !l.fenced(now.Map, now.FenceBelow) {
+		if op.GetFenced() && !l.keeper.Targets.Fenced() {
 			return news
 		}
 		return nil

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"math"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -11,7 +10,6 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 )
 
@@ -117,63 +115,4 @@ func TestAFirewallEndsNoSessions(t *testing.T) {
 	l.sessions[2].hangup = nil // it is back
 	over(metatest.Patience/2, 2)
 	over(metatest.Patience+1, 4)
-}
-
-// The targets of a daemon hear one after the other of a session that ended. A target that failed does not count.
-func TestEachTargetIsFenced(t *testing.T) {
-	node, one, two, bad := rfs.UUID{1}, rfs.UUID{2}, rfs.UUID{3}, rfs.UUID{4}
-	m := &placement.Map{Targets: []placement.Target{{ID: one, Node: node, State: placement.Up}, {ID: two, Node: node, State: placement.Up}, {ID: bad, Node: node}}}
-	l := &lead{fences: map[rfs.TargetID]uint32{}}
-	hear := func(id rfs.TargetID, failed bool, cursor uint32, want bool) {
-		t.Helper()
-		l.noteFences(&metapb.Heartbeat{Node: node[:], EndedSince: cursor, Targets: []*metapb.TargetReport{{Target: id[:], Failed: failed}}})
-		if got := l.fenced(m, 5); got != want {
-			t.Errorf("after %v said %d, all refuse the fifth: %v, want %v", id, cursor, got, want)
-		}
-	}
-	hear(one, false, 5, false)
-	hear(bad, true, math.MaxUint32, false)
-	hear(two, false, 4, false)
-	hear(two, false, 5, true)
-}
-
-// A file whose writer dies again is waited for again.
-func TestEachRecoveryIsWaitedFor(t *testing.T) { synctest.Test(t, testEachRecoveryIsWaitedFor) }
-
-func testEachRecoveryIsWaitedFor(t *testing.T) {
-	c := began(t, 1, nil)
-	l := c.Replicas[0].R.lead.Load()
-	if !l.mayRecover(9) {
-		t.Error("nobody waits")
-	}
-	c.Eventually("end of what is not being recovered", func() bool {
-		l.queue.wake(struct{}{})
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return len(l.recovering) == 0
-	})
-}
-
-// An open does not go on with the old size while a target may still take the dead writer's bytes, however long its lease is.
-func TestARecoveryWaitsForSilentTargets(t *testing.T) {
-	synctest.Test(t, testARecoveryWaitsForSilentTargets)
-}
-
-func testARecoveryWaitsForSilentTargets(t *testing.T) {
-	c := began(t, 1, nil)
-	r, dead, b := c.Replicas[0].R, c.session(attr.Events{}), c.session(attr.Events{})
-	r.executeOwn(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(dead.Session())}, Expired: true}}})
-	l := r.lead.Load()
-	waits := func() bool {
-		l.mu.Lock()
-		l.recovering[9] = time.Now().Add(-recoverTime)
-		l.mu.Unlock()
-		return l.mayRecover(9)
-	}
-	if !waits() {
-		t.Error("the open goes on")
-	}
-	m := metatest.Must[*placement.Map](t)(b.Map(c.Ctx(), 1))
-	c.fence(b, m)
-	c.Eventually("an open that has waited long enough goes on", func() bool { return !waits() })
 }

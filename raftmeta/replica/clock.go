@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs/internal/hlc"
+	"rfs/raftmeta/internal/keeper"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -13,20 +14,6 @@ import (
 // far ahead would move that clock ahead, too. Other clients refuse tags more than hlc.MaxAhead ahead of their own
 // clocks, so that no file could be truncated until time has caught up. So the leader refuses such readings before it
 // proposes them.
-
-// clockSlack is how far a reading may be ahead of the leader's clock. It is half of the limit of the clients, so that
-// the clocks of two clients may differ by the other half.
-const clockSlack = hlc.MaxAhead / 2
-
-// noteClocks notes the clocks in a heartbeat. A dead writer has not reported its own, and a later truncation needs a tag above its writes.
-func (l *lead) noteClocks(h *metapb.Heartbeat) {
-	limit := hlc.FromTime(time.Now().Add(clockSlack))
-	for _, t := range h.GetTargets() {
-		if t.GetClock() <= limit {
-			l.stored.Raise(t.GetClock())
-		}
-	}
-}
 
 // readings calls f with each reading of the client's clock in a command.
 func readings(cmd *metapb.Command, f func(at *uint64)) {
@@ -72,16 +59,16 @@ func (r *Replica) checkClock(cmd *metapb.Command) (no *metapb.Response) {
 			op.Until = now.Add(time.Duration(op.GetLength())).UnixNano()
 		}
 	}
-	if cmd.GetOpenSession() != nil && time.Unix(0, cmd.GetTime()).Sub(now) > clockSlack {
+	if cmd.GetOpenSession() != nil && time.Unix(0, cmd.GetTime()).Sub(now) > keeper.ClockSlack {
 		return clockRefused(time.Unix(0, cmd.GetTime()), now)
 	}
 	limit := uint64(0)
 	readings(cmd, func(at *uint64) {
-		if *at <= hlc.FromTime(now.Add(clockSlack)) {
+		if *at <= hlc.FromTime(now.Add(keeper.ClockSlack)) {
 			return
 		}
 		if limit == 0 {
-			limit = max(hlc.FromTime(now.Add(clockSlack)), r.st.Summary().Counters.Clock+hlc.FromTime(time.Unix(1, 0)))
+			limit = max(hlc.FromTime(now.Add(keeper.ClockSlack)), r.st.Summary().Counters.Clock+hlc.FromTime(time.Unix(1, 0)))
 		}
 		switch {
 		case *at <= limit:
@@ -107,4 +94,22 @@ func (r *Replica) clockAhead() string {
 		return ""
 	}
 	return fmt.Sprintf("the clock of truncations is %v ahead, as a client with a wrong clock left it, and files cannot be made shorter: see `rfs meta reset-clock --help`", by.Round(time.Second))
+}
+
+// setJobEnds gives a command on a job's space the time at which the space ends, by the leader's clock.
+func setJobEnds(cmd *metapb.Command, now time.Time) {
+	after := func(length int64) int64 {
+		if length <= 0 {
+			return 0
+		}
+		return now.Add(time.Duration(length)).UnixNano()
+	}
+	switch op := cmd.GetOp().(type) {
+	case *metapb.Command_CreateJob:
+		op.CreateJob.Until = after(op.CreateJob.GetTtl())
+	case *metapb.Command_ExtendJob:
+		op.ExtendJob.Until = after(op.ExtendJob.GetTtl())
+	case *metapb.Command_EndJob:
+		op.EndJob.Until = after(op.EndJob.GetKeep())
+	}
 }

@@ -145,7 +145,7 @@ func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) (waited, settl
 	settled = l.await(ctx, func() <-chan struct{} {
 		change := l.opens.on(ino)
 		held, at, recovering := l.r.st.PendingRecalls(ino)
-		if len(held) == 0 && !(recovering && l.mayRecover(ino)) {
+		if len(held) == 0 && !(recovering && l.keeper.Sizes.Await(ino)) {
 			return nil
 		}
 		waited = true

@@ -8,9 +8,8 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/internal/hlc"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/keeper"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -26,31 +25,25 @@ type lead struct {
 	ctx  context.Context
 	stop context.CancelFunc
 
+	keeper *keeper.Keeper
+
 	opens watch[rfs.InodeID]     // openers of an inode, or their caches, have changed
 	waits watch[state.RequestID] // a lock was granted, or its wait ended
 	maps  watch[struct{}]        // the map changed
-	queue watch[struct{}]        // there is something for the cleaner
 	fence watch[struct{}]        // a storage daemon has heard of sessions that ended, or the map changed
-
-	stored hlc.Highest // of the tags that targets have stored (clock.go)
 
 	reports watch[struct{}] // clients are to report what they did
 
 	clientVersions heardVersions[rfs.SessionID] // versions that clients understand
 	targetVersions heardVersions[rfs.TargetID]  // versions that the targets' daemons understand
 
-	losses losses
-	shares balance
-	synced gatherer
+	synced syncedReports
 	news   mapNews
 	loads  loads
 	grants grants
 
-	mu         sync.Mutex
-	sessions   map[rfs.SessionID]*lease
-	targets    map[rfs.TargetID]*pulse
-	fences     map[rfs.TargetID]uint32   // the target knows of all session ends with lower numbers
-	recovering map[rfs.InodeID]time.Time // files whose size is being recovered, with the time at which recoverTime began
+	mu       sync.Mutex
+	sessions map[rfs.SessionID]*lease
 }
 
 // lease is the lease of a session.
@@ -61,17 +54,11 @@ type lease struct {
 	expired bool   // the session's end is under way, and no renewal stops it
 }
 
-// pulse is the last heartbeat of a target.
-type pulse struct {
-	seen           time.Time
-	capacity, used int64
-}
-
 // newLead begins the leadership, in the loop, when the state has the leader's own first entry.
 func (r *Replica) newLead(term uint64) *lead {
 	l := &lead{
 		r: r, term: term, done: make(chan struct{}),
-		sessions: map[rfs.SessionID]*lease{}, fences: map[rfs.TargetID]uint32{}, targets: map[rfs.TargetID]*pulse{}, recovering: map[rfs.InodeID]time.Time{},
+		sessions: map[rfs.SessionID]*lease{},
 	}
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
 	l.ctx, l.stop = context.WithCancel(r.group.Context())
@@ -80,13 +67,24 @@ func (r *Replica) newLead(term uint64) *lead {
 		l.sessions[id] = &lease{until: now.Add(r.opts.SessionLease)}
 	}
 	l.grants.core = grant.NewLeader(r.st, term, maps.Keys(l.sessions))
-	for _, t := range r.st.Map().Targets {
-		l.targets[t.ID] = &pulse{seen: now}
-	}
+	o := &r.opts
+	l.keeper = keeper.New(l.ctx, keeper.Config{
+		State: r.st, Leader: l, Transport: o.Transport, Log: r.log,
+		TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
+	})
 	r.group.Go(l.watchLeases)
-	r.group.Go(l.clean)
-	r.group.Go(l.rebuildLost)
+	r.group.Go(l.keeper.Run)
 	return l
+}
+
+// Execute implements keeper.Leader.
+func (l *lead) Execute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	return l.r.executeOwn(ctx, cmd)
+}
+
+// RecallAndExecute implements keeper.Leader.
+func (l *lead) RecallAndExecute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	return l.r.withNames(ctx, l, 0, func() *metapb.Response { return l.r.executeOwn(ctx, cmd) })
 }
 
 // end ends the leadership, and wakes all requests that wait for it.
@@ -110,7 +108,7 @@ func (l *lead) changed(e *state.Effects) {
 		l.mapChanged()
 	}
 	if e.Queued {
-		l.queue.wake(struct{}{})
+		l.keeper.Wake()
 	}
 	for _, id := range e.Ended {
 		l.endSession(id)
@@ -146,7 +144,7 @@ func (l *lead) watchLeases() {
 	every := max(min(l.r.opts.SessionLease, l.r.opts.TargetLease)/20, time.Millisecond)
 	t := time.NewTicker(every)
 	defer t.Stop()
-	last, spaced := time.Now(), time.Now()
+	last := time.Now()
 	for {
 		select {
 		case <-t.C:
@@ -158,11 +156,7 @@ func (l *lead) watchLeases() {
 			l.forgive(gap)
 		}
 		l.endExpired(now)
-		l.downLate(now)
-		if now.Sub(spaced) >= l.r.opts.TargetLease {
-			spaced = now
-			l.recordSpace()
-		}
+		l.keeper.Targets.Watch(now)
 		last = time.Now() // the time of the commands is no pause of the process
 	}
 }
@@ -170,15 +164,12 @@ func (l *lead) watchLeases() {
 // forgive extends every lease by the time for which this process was stopped.
 func (l *lead) forgive(gap time.Duration) {
 	l.r.log.Warn("the metadata leader was stopped for a while: all leases are extended", "gap", gap)
-	l.losses.forgive(gap)
+	l.keeper.Forgive(gap)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, x := range l.sessions {
 		x.until = x.until.Add(gap)
 		x.forgive(gap)
-	}
-	for _, p := range l.targets {
-		p.seen = p.seen.Add(gap)
 	}
 }
 
@@ -190,87 +181,4 @@ func (l *lead) endExpired(now time.Time) {
 	l.r.log.Warn("sessions expired", "sessions", ids)
 	op := &metapb.EndSession{Sessions: ids, Expired: true, Silent: l.r.st.Map().Has(placement.Version3)}
 	l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})
-}
-
-// downLate declares targets down that were silent for a lease.
-func (l *lead) downLate(now time.Time) {
-	m := l.r.st.Map()
-	var late []rfs.TargetID
-	l.mu.Lock()
-	for i := range m.Targets {
-		t := &m.Targets[i]
-		p := l.targets[t.ID]
-		if p == nil {
-			p = &pulse{seen: now}
-			l.targets[t.ID] = p
-		}
-		if m.IsUp(t.ID) && now.Sub(p.seen) > l.r.opts.TargetLease {
-			late = append(late, t.ID)
-		}
-	}
-	l.mu.Unlock()
-	l.down(l.ctx, late, "silent for a lease")
-}
-
-func (l *lead) down(ctx context.Context, ids []rfs.TargetID, why string) {
-	if len(ids) == 0 {
-		return
-	}
-	l.r.log.Warn("targets down", "targets", ids, "why", why)
-	op := &metapb.TargetState{}
-	for _, id := range ids {
-		op.Targets = append(op.Targets, id[:])
-	}
-	l.r.executeOwn(ctx, &metapb.Command{Op: &metapb.Command_TargetState{TargetState: op}})
-}
-
-// recordSpace stores the space of targets in the map, where it has changed by more than 0.5 %.
-func (l *lead) recordSpace() {
-	m := l.r.st.Map()
-	op := &metapb.TargetSpace{}
-	l.mu.Lock()
-	for i := range m.Targets {
-		t, p := &m.Targets[i], l.targets[m.Targets[i].ID]
-		if p == nil || p.capacity == 0 {
-			continue
-		}
-		if d := p.used - t.Used; p.capacity != t.Capacity || max(d, -d) > p.capacity/200 {
-			op.Spaces = append(op.Spaces, &metapb.Space{Target: t.ID[:], Capacity: p.capacity, Used: p.used})
-		}
-	}
-	l.mu.Unlock()
-	if len(op.Spaces) > 0 {
-		l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_TargetSpace{TargetSpace: op}})
-	}
-}
-
-// heartbeat handles the heartbeat of a storage daemon.
-func (l *lead) heartbeat(ctx context.Context, h *metapb.Heartbeat) *metapb.Response {
-	r := l.r
-	l.noteClocks(h) // first: a fence lets the sizes of files be recovered
-	l.noteFences(h)
-	var failed []rfs.TargetID
-	for _, t := range h.GetTargets() {
-		if id := attr.UUIDFrom(t.GetTarget()); t.GetFailed() {
-			failed = append(failed, id)
-		} else {
-			l.heard(id, t.GetCapacity(), t.GetUsed())
-		}
-	}
-	m := r.st.Map()
-	var fell []rfs.TargetID
-	for _, id := range failed {
-		if m.IsUp(id) {
-			fell = append(fell, id)
-		}
-	}
-	l.down(ctx, fell, "its daemon says that it failed")
-	return &metapb.Response{Heartbeat: r.st.HeartbeatReply(h, r.opts.TargetLease)}
-}
-
-// heard notes that a target is alive.
-func (l *lead) heard(id rfs.TargetID, capacity, used int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.targets[id] = &pulse{seen: time.Now(), capacity: capacity, used: used}
 }

@@ -124,7 +124,6 @@ type Replica struct {
 	applies applyCounts
 
 	lead      atomic.Pointer[lead] // nil while the replica does not lead
-	reach     reach                // the leader's knowledge of targets that clients do not reach
 	evictions evictions
 	nonce     uint64 // of the leader's own commands
 	seqs      metapb.Sequence

@@ -98,7 +98,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		return no
 	}
 	if t := cmd.GetRegisterTarget(); t != nil {
-		if why := l.barredWhy(ctx, attr.UUIDFrom(t.GetId())); why != "" {
+		if why := l.keeper.Reach.Barred(ctx, attr.UUIDFrom(t.GetId())); why != "" {
 			return metapb.Refuse(wire.StatusUnsupported, "%s", why)
 		}
 	}
@@ -134,7 +134,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		rep = proto.CloneOf(rep)
 		rep.Lease, rep.OwnersLimited = int64(r.opts.SessionLease), r.st.OwnersLimited()
 	case *metapb.Command_RegisterTarget:
-		l.heard(attr.UUIDFrom(op.RegisterTarget.GetId()), op.RegisterTarget.GetCapacity(), op.RegisterTarget.GetUsed())
+		l.keeper.Targets.Heard(attr.UUIDFrom(op.RegisterTarget.GetId()), op.RegisterTarget.GetCapacity(), op.RegisterTarget.GetUsed())
 	case *metapb.Command_RecallDone:
 		l.grants.applied(rfs.SessionID(cmd.GetSession()), op.RecallDone)
 	case *metapb.Command_Batch:
@@ -211,12 +211,15 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	case *metapb.Query_GetMap:
 		return r.serveMap(ctx, l, op.GetMap)
 	case *metapb.Query_Heartbeat:
-		l.heardFailed(op.Heartbeat)
-		return l.heartbeat(ctx, op.Heartbeat)
+		if l.keeper.Heartbeat(ctx, op.Heartbeat) {
+			l.fence.wake(struct{}{})
+		}
+		return &metapb.Response{Heartbeat: r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)}
 	case *metapb.Query_Statfs:
-		return r.st.StatfsWith(l.spaces())
+		return r.st.StatfsWith(l.keeper.Targets.Spaces())
 	case *metapb.Query_ReportTarget:
-		return l.reported(ctx, op.ReportTarget, id)
+		l.keeper.Reach.Reported(ctx, op.ReportTarget, id)
+		return &metapb.Response{MapEpoch: uint32(r.st.Map().Epoch)}
 	case *metapb.Query_ListSessions:
 		return r.listSessions(ctx, l, op.ListSessions)
 	case *metapb.Query_TopJobs:
@@ -258,23 +261,6 @@ func (r *Replica) serveMap(ctx context.Context, l *lead, op *metapb.GetMap) *met
 		return l.pendingOrCancelled(ctx)
 	}
 	return r.st.MapChunkOf(op)
-}
-
-// reported handles a client's report that a target does not answer. The leader declares the target down if its
-// heartbeats, too, have been missing for half a lease, or if it is out of reach (reach.go).
-func (l *lead) reported(ctx context.Context, op *metapb.ReportTarget, by rfs.SessionID) *metapb.Response {
-	id := attr.UUIDFrom(op.GetTarget())
-	up := l.r.st.Map().IsUp(id)
-	l.mu.Lock()
-	p := l.targets[id]
-	late := p == nil || time.Since(p.seen) > l.r.opts.TargetLease/2
-	l.mu.Unlock()
-	if up && late {
-		l.down(ctx, []rfs.TargetID{id}, "reported and silent: "+op.GetDetail())
-	} else if up {
-		l.tryTarget(l.ctx, id, by) // the try takes longer than the client waits
-	}
-	return &metapb.Response{MapEpoch: uint32(l.r.st.Map().Epoch)}
 }
 
 // serveWait answers when a queued lock is granted, or will never be.

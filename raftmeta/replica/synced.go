@@ -12,24 +12,24 @@ import (
 )
 
 // A target that was away, or that takes positions over, reports its slots in sync as it is done with them, and each report
-// changes the map for all clients and targets. So the leader gathers the reports of all targets for a moment, and proposes them as one command.
+// changes the map for all clients and targets. So the leader collects the reports of all targets for a moment, and proposes them as one command.
 
 const (
-	// The leader gathers reports for gatherTime for each slot of the cluster, and at most for maxGatherTime.
-	gatherTime    = 100 * time.Microsecond
-	maxGatherTime = 500 * time.Millisecond
-	// maxGathered is how many slots are enough for one command.
-	maxGathered = 2000
+	// The leader collects reports for syncedPause for each slot of the cluster, and at most for maxSyncedPause.
+	syncedPause    = 100 * time.Microsecond
+	maxSyncedPause = 500 * time.Millisecond
+	// maxSynced is how many slots are enough for one command.
+	maxSynced = 2000
 )
 
-// gatherer gathers the reports for the next command.
-type gatherer struct {
+// syncedReports has the reports for the next command.
+type syncedReports struct {
 	mu   sync.Mutex
-	next *gathering // nil: no report waits
-	free time.Time  // when the next command may follow the last one
+	next *syncedBatch // nil: no report waits
+	free time.Time    // when the next command may follow the last one
 }
 
-type gathering struct {
+type syncedBatch struct {
 	at      time.Time // when the command is to go
 	reports []*metapb.SlotSynced
 	slots   int
@@ -41,47 +41,46 @@ type gathering struct {
 // slotSynced has a target's report applied, maybe with those of others. Nobody waits for it: members and incoming members
 // serve their positions as before until they have the new map.
 func (l *lead) slotSynced(ctx context.Context, op *metapb.SlotSynced) *metapb.Response {
-	g, first := l.gather(op)
+	b, first := l.synced.add(op)
 	if first {
-		l.proposeSynced(l.r.st.Map(), g)
+		l.proposeSynced(l.r.st.Map(), b)
 	}
 	if !l.await(ctx, func() <-chan struct{} {
-		if isClosed(g.done) {
+		if isClosed(b.done) {
 			return nil
 		}
-		return g.done
+		return b.done
 	}) {
 		return l.pendingOrCancelled(ctx)
 	}
-	return proto.CloneOf(g.answer)
+	return proto.CloneOf(b.answer)
 }
 
-// gather adds a report to the next command. The caller with the first report proposes the command.
-func (l *lead) gather(op *metapb.SlotSynced) (g *gathering, first bool) {
-	s := &l.synced
+// add adds a report to the next command. The caller with the first report proposes the command.
+func (s *syncedReports) add(op *metapb.SlotSynced) (b *syncedBatch, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if first = s.next == nil; first {
-		s.next = &gathering{full: make(chan struct{}, 1), done: make(chan struct{}), at: s.free}
+		s.next = &syncedBatch{full: make(chan struct{}, 1), done: make(chan struct{}), at: s.free}
 	}
-	g = s.next
-	g.reports = append(g.reports, op)
-	if g.slots += len(op.GetSlots()); g.slots >= maxGathered {
+	b = s.next
+	b.reports = append(b.reports, op)
+	if b.slots += len(op.GetSlots()); b.slots >= maxSynced {
 		select {
-		case g.full <- struct{}{}:
+		case b.full <- struct{}{}:
 		default:
 		}
 	}
-	return g, first
+	return b, first
 }
 
 // proposeSynced proposes the command when its time has come, or when it is full.
-func (l *lead) proposeSynced(m *placement.Map, g *gathering) {
-	timer := time.NewTimer(time.Until(g.at))
+func (l *lead) proposeSynced(m *placement.Map, b *syncedBatch) {
+	timer := time.NewTimer(time.Until(b.at))
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-	case <-g.full:
+	case <-b.full:
 	case <-l.done:
 	}
 	slots := 0
@@ -90,9 +89,9 @@ func (l *lead) proposeSynced(m *placement.Map, g *gathering) {
 	}
 	s := &l.synced
 	s.mu.Lock()
-	s.next, s.free = nil, time.Now().Add(min(gatherTime*time.Duration(slots), maxGatherTime))
+	s.next, s.free = nil, time.Now().Add(min(syncedPause*time.Duration(slots), maxSyncedPause))
 	s.mu.Unlock()
-	op := &metapb.TargetsSynced{Reports: g.reports}
-	g.answer = l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_TargetsSynced{TargetsSynced: op}})
-	close(g.done)
+	op := &metapb.TargetsSynced{Reports: b.reports}
+	b.answer = l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_TargetsSynced{TargetsSynced: op}})
+	close(b.done)
 }

@@ -40,7 +40,7 @@ func testReportsOfSyncedSlotsMakeOneEpoch(t *testing.T) {
 	}
 }
 
-// reportTogether has targets report slots while the leader gathers. It returns the epoch that all reports made.
+// reportTogether has targets report slots while the leader collects them. It returns the epoch that all reports made.
 func reportTogether(t *testing.T, c *cluster, l *lead, slots map[rfs.TargetID][]placement.SlotEpoch) (made rfs.Epoch) {
 	t.Helper()
 	l.synced.mu.Lock()

@@ -1,10 +1,10 @@
-package replica
+package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,7 +16,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// reach finds targets that clients cannot reach although their heartbeats arrive: a daemon may advertise a wrong
+// Reach finds targets that clients cannot reach although their heartbeats arrive: a daemon may advertise a wrong
 // address, or a firewall may block it. Each write to the target's slots would wait for ever. Clients report targets that
 // do not answer. The leader declares such a target down if its slots can be written without it, and if
 //
@@ -27,9 +27,11 @@ import (
 //
 // The target may register again when the leader reaches it or, if the leader reached it all the time, after a while. A
 // new leader begins without reports.
-type reach struct {
+type Reach struct {
+	*term
+	targets *Targets
+
 	mu      sync.Mutex
-	of      *lead // the leadership to which all below belongs
 	reports map[rfs.TargetID]map[rfs.SessionID]unheard
 	trying  map[rfs.TargetID]bool
 	barred  map[rfs.TargetID]bar
@@ -55,17 +57,27 @@ const (
 	probeEvery  = time.Second
 )
 
-// lock locks the reports, and clears them if l is a new leadership.
-func (r *reach) lock(l *lead) {
-	r.mu.Lock()
-	if r.of != l {
-		r.of, r.reports, r.trying = l, map[rfs.TargetID]map[rfs.SessionID]unheard{}, map[rfs.TargetID]bool{}
-		r.barred, r.failed = map[rfs.TargetID]bar{}, map[rfs.TargetID]string{}
+func newReach(t *term, targets *Targets) *Reach {
+	return &Reach{
+		term: t, targets: targets, reports: map[rfs.TargetID]map[rfs.SessionID]unheard{},
+		trying: map[rfs.TargetID]bool{}, barred: map[rfs.TargetID]bar{}, failed: map[rfs.TargetID]string{},
+	}
+}
+
+// Reported handles a client's report that a target does not answer. The target is declared down at once if its heartbeats, too, have
+// been missing for half a lease.
+func (r *Reach) Reported(ctx context.Context, op *metapb.ReportTarget, by rfs.SessionID) {
+	switch id := attr.UUIDFrom(op.GetTarget()); {
+	case !r.State.Map().IsUp(id):
+	case time.Since(r.targets.lastSeen(id)) > r.TargetLease/2:
+		r.targets.Down(ctx, "reported and silent: "+op.GetDetail(), id)
+	default:
+		r.tryTarget(r.ctx, id, by) // the try takes longer than the client waits
 	}
 }
 
 // report notes that a session got no answer from a target, and reports whether enough sessions did. The lock is held.
-func (r *reach) report(m *placement.Map, id rfs.TargetID, by rfs.SessionID, sessions int, now time.Time) (enough bool) {
+func (r *Reach) report(m *placement.Map, id rfs.TargetID, by rfs.SessionID, sessions int, now time.Time) (enough bool) {
 	if r.reports[id] == nil {
 		r.reports[id] = map[rfs.SessionID]unheard{}
 	}
@@ -106,21 +118,20 @@ func storageNodes(m *placement.Map) int {
 }
 
 // tryTarget handles a client's report of a target whose heartbeats arrive.
-func (l *lead) tryTarget(ctx context.Context, id rfs.TargetID, by rfs.SessionID) {
-	r := l.r
-	now := r.st.Summary()
+func (r *Reach) tryTarget(ctx context.Context, id rfs.TargetID, by rfs.SessionID) {
+	now := r.State.Summary()
 	m := now.Map
-	r.reach.lock(l)
-	enough := by != 0 && r.reach.report(m, id, by, now.Sessions, time.Now())
-	busy := r.reach.trying[id]
-	r.reach.trying[id] = true
-	r.reach.mu.Unlock()
+	r.mu.Lock()
+	enough := by != 0 && r.report(m, id, by, now.Sessions, time.Now())
+	busy := r.trying[id]
+	r.trying[id] = true
+	r.mu.Unlock()
 	if busy {
 		return
 	}
-	err := l.probe(ctx, m, id)
-	if err != nil && l.awaitHeartbeat(ctx, id) {
-		err = l.probe(ctx, m, id)
+	err := r.probe(ctx, m, id)
+	if err != nil && r.awaitHeartbeat(ctx, id) {
+		err = r.probe(ctx, m, id)
 	} else {
 		err = nil // without heartbeats, the target's lease decides
 	}
@@ -131,16 +142,16 @@ func (l *lead) tryTarget(ctx context.Context, id rfs.TargetID, by rfs.SessionID)
 	case enough:
 		x.why, x.until = "clients get no answer from it, though the metadata service does: look for a firewall or a broken link", x.tried.Add(barLasts)
 	}
-	m = r.st.Map() // others may have gone down meanwhile
-	r.reach.lock(l)
-	delete(r.reach.trying, id)
+	m = r.State.Map() // others may have gone down meanwhile
+	r.mu.Lock()
+	delete(r.trying, id)
 	spared := x.why != "" && writableWithout(m, id)
 	if spared {
-		r.reach.barred[id] = x
+		r.barred[id] = x
 	}
-	r.reach.mu.Unlock()
+	r.mu.Unlock()
 	if spared {
-		l.down(ctx, []rfs.TargetID{id}, x.why)
+		r.targets.Down(ctx, x.why, id)
 	}
 }
 
@@ -163,20 +174,17 @@ func writableWithout(m *placement.Map, id rfs.TargetID) bool {
 }
 
 // awaitHeartbeat waits for the target's next heartbeat, and reports whether there is one.
-func (l *lead) awaitHeartbeat(ctx context.Context, id rfs.TargetID) bool {
+func (r *Reach) awaitHeartbeat(ctx context.Context, id rfs.TargetID) bool {
 	begin := time.Now()
-	t := time.NewTicker(max(l.r.opts.TargetLease/20, time.Millisecond))
+	t := time.NewTicker(max(r.TargetLease/20, time.Millisecond))
 	defer t.Stop()
-	for time.Since(begin) < l.r.opts.TargetLease {
+	for time.Since(begin) < r.TargetLease {
 		select {
 		case <-t.C:
 		case <-ctx.Done():
 			return false
 		}
-		l.mu.Lock()
-		p := l.targets[id]
-		l.mu.Unlock()
-		if p != nil && p.seen.After(begin) {
+		if r.targets.lastSeen(id).After(begin) {
 			return true
 		}
 	}
@@ -184,14 +192,14 @@ func (l *lead) awaitHeartbeat(ctx context.Context, id rfs.TargetID) bool {
 }
 
 // probe asks a target for its state, at the address that clients on other hosts use.
-func (l *lead) probe(ctx context.Context, m *placement.Map, id rfs.TargetID) error {
+func (r *Reach) probe(ctx context.Context, m *placement.Map, id rfs.TargetID) error {
 	n := m.NodeOf(id)
 	if n == nil {
 		return rfs.ErrNotFound
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	conn, err := l.r.opts.Transport.Dial(ctx, transport.Addr{Network: n.Addr.Network, Address: n.Addr.Address})
+	conn, err := r.Transport.Dial(ctx, transport.Addr{Network: n.Addr.Network, Address: n.Addr.Address})
 	if err != nil {
 		return err
 	}
@@ -208,10 +216,9 @@ func (l *lead) probe(ctx context.Context, m *placement.Map, id rfs.TargetID) err
 
 var errOther = errors.New("another daemon answers there")
 
-// barredWhy returns why a target must not register yet, or "".
-func (l *lead) barredWhy(ctx context.Context, id rfs.TargetID) string {
-	r := &l.r.reach
-	r.lock(l)
+// Barred returns why a target must not register yet, or "".
+func (r *Reach) Barred(ctx context.Context, id rfs.TargetID) string {
+	r.mu.Lock()
 	x, ok := r.barred[id]
 	now := time.Now()
 	wait := now.Before(x.until) || now.Sub(x.tried) < probeEvery
@@ -225,22 +232,19 @@ func (l *lead) barredWhy(ctx context.Context, id rfs.TargetID) string {
 	if !ok {
 		return ""
 	}
-	if !wait {
-		if l.probe(ctx, l.r.st.Map(), id) == nil {
-			r.lock(l)
-			delete(r.barred, id)
-			delete(r.reports, id)
-			r.mu.Unlock()
-			return ""
-		}
+	if wait || r.probe(ctx, r.State.Map(), id) != nil {
+		return x.why
 	}
-	return x.why
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.barred, id)
+	delete(r.reports, id)
+	return ""
 }
 
-// heardFailed notes why targets failed, as their daemon says, and forgets the reasons of targets that work again.
-func (l *lead) heardFailed(h *metapb.Heartbeat) {
-	r := &l.r.reach
-	r.lock(l)
+// noteFailures notes why targets failed, as their daemon says, and forgets the reasons of targets that work again.
+func (r *Reach) noteFailures(h *metapb.Heartbeat) {
+	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, t := range h.GetTargets() {
 		if id := attr.UUIDFrom(t.GetTarget()); t.GetFailed() {
@@ -252,27 +256,9 @@ func (l *lead) heardFailed(h *metapb.Heartbeat) {
 	}
 }
 
-// failures returns why targets are down, as far as the leader knows.
-func (l *lead) failures() (out []*metapb.TargetReport) {
-	m := l.r.st.Map()
-	r := &l.r.reach
-	r.lock(l)
+// whyDown returns why a target is down, or "" if the leader does not know.
+func (r *Reach) whyDown(id rfs.TargetID) string {
+	r.mu.Lock()
 	defer r.mu.Unlock()
-	for i := range m.Targets {
-		id := m.Targets[i].ID
-		why := r.failed[id]
-		if x, ok := r.barred[id]; ok {
-			why = x.why
-		}
-		if m.Targets[i].State == placement.Up {
-			continue
-		}
-		if next := l.outlook(m, &m.Targets[i], time.Now()); next != "" {
-			why = strings.TrimPrefix(why+"; "+next, "; ")
-		}
-		if why != "" {
-			out = append(out, &metapb.TargetReport{Target: id[:], Failed: true, Detail: why})
-		}
-	}
-	return out
+	return cmp.Or(r.barred[id].why, r.failed[id])
 }

@@ -1,4 +1,4 @@
-package replica
+package keeper
 
 import (
 	"fmt"
@@ -13,7 +13,7 @@ import (
 )
 
 // The leader has the data of lost targets rebuilt on others. A target is lost when it has been down for
-// Options.RebuildAfter, or for a minute where one more loss would lose data, and its node is not in maintenance. The map
+// Config.RebuildAfter, or for a minute where one more loss would lose data, and its node is not in maintenance. The map
 // says since when a target is down, so that a new leader does not begin to count again. The leader only begins moves, a
 // few at a time (placement.PlanRebuild). The targets copy the data by themselves, and a new leader goes on from the map.
 
@@ -30,79 +30,86 @@ type losses struct {
 	since map[rfs.TargetID]time.Time // when this leader first saw that the target is down
 	plan  placement.Rebuild          // as of the last plan
 	of    *placement.Map             // the map of the plan, with the targets' free space
-	lost  []bool                     // as the plan had it: see lead.lost
+	lost  []bool                     // as the plan had it: see Moves.lost
 	pace  pace
 }
 
-// rebuildLost begins the moves off lost targets, and those that balance the others, until the leadership ends.
-func (l *lead) rebuildLost() {
-	t := time.NewTicker(min(lookEvery, l.r.opts.RebuildAfter))
-	defer t.Stop()
-	for {
-		select {
-		case now := <-t.C:
-			l.rebuild(now)
-		case <-l.ctx.Done():
-			return
-		}
-	}
+// Moves is the chore that begins the moves of slots: off lost targets, and to balance the others.
+type Moves struct {
+	*term
+	begun  bool // pass has run
+	losses losses
+	shares balance
 }
 
-func (l *lead) rebuild(now time.Time) {
-	m := l.r.st.Map()
-	l.losses.look(m, now)
+func (mv *Moves) pass() rest {
+	if mv.begun { // a new leader first hears from the targets
+		mv.rebuild(time.Now())
+	}
+	mv.begun = true
+	return rest{least: min(lookEvery, mv.RebuildAfter)}
+}
+
+// Progress returns how far the rebuild of lost targets is, and how far the others are from their shares.
+func (mv *Moves) Progress() (attr.Rebuild, attr.Balance) {
+	return mv.losses.progress(mv.State.Map()), mv.shares.progress()
+}
+
+func (mv *Moves) rebuild(now time.Time) {
+	m := mv.State.Map()
+	mv.losses.look(m, now)
 	if !m.Has(placement.Version2) {
 		return // the older replicas do not know the command
 	}
-	plan := l.planRebuild(m, now)
+	plan := mv.planRebuild(m, now)
 	if len(plan.Moves) > 0 {
-		l.r.log.Info("the data of lost targets is being rebuilt", "begin", len(plan.Moves), "left", plan.Left, "moving", plan.Moving)
-		l.move(plan.Moves)
-		m = l.r.st.Map()
+		mv.Log.Info("the data of lost targets is being rebuilt", "begin", len(plan.Moves), "left", plan.Left, "moving", plan.Moving)
+		mv.move(plan.Moves)
+		m = mv.State.Map()
 	}
-	l.move(l.planBalance(m, plan.Left > countStuck(plan)+plan.Short, now).Moves)
+	mv.move(mv.planBalance(m, plan.Left > countStuck(plan)+plan.Short, now).Moves)
 }
 
 // move begins moves. They are refused if the map has changed in a way that matters. The next look makes a new plan.
-func (l *lead) move(moves []placement.Move) {
+func (mv *Moves) move(moves []placement.Move) {
 	if len(moves) > 0 {
-		l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_MoveSlots{MoveSlots: attr.MovesToPB(moves)}})
+		mv.Leader.Execute(mv.ctx, &metapb.Command{Op: &metapb.Command_MoveSlots{MoveSlots: attr.MovesToPB(moves)}})
 	}
 }
 
 // planRebuild returns the plan for the map. A plan takes long in a large cluster where no target is left to take positions
-// over. So one without moves holds until the map, the free space or the set of lost targets changes.
-func (l *lead) planRebuild(m *placement.Map, now time.Time) placement.Rebuild {
-	x, lost := &l.losses, l.lost(m, now)
+// over. So one without moves is kept until the map, the free space or the set of lost targets changes.
+func (mv *Moves) planRebuild(m *placement.Map, now time.Time) placement.Rebuild {
+	x, lost := &mv.losses, mv.lost(m, now)
 	if m == x.of && slices.Equal(lost, x.lost) && len(x.plan.Moves) == 0 {
 		return x.plan
 	}
-	plan := placement.PlanRebuild(m, func(t *placement.Target, atRisk bool) bool { return l.waitFor(m, t, atRisk, now) <= 0 })
+	plan := placement.PlanRebuild(m, func(t *placement.Target, atRisk bool) bool { return mv.waitFor(m, t, atRisk, now) <= 0 })
 	x.of, x.lost = m, lost
 	x.note(plan, now)
 	return plan
 }
 
 // lost says of each target that is down whether it is lost, first in slots at risk and then in others.
-func (l *lead) lost(m *placement.Map, now time.Time) (lost []bool) {
+func (mv *Moves) lost(m *placement.Map, now time.Time) (lost []bool) {
 	for i := range m.Targets {
 		if t := &m.Targets[i]; t.State != placement.Up {
-			lost = append(lost, l.waitFor(m, t, true, now) <= 0, l.waitFor(m, t, false, now) <= 0)
+			lost = append(lost, mv.waitFor(m, t, true, now) <= 0, mv.waitFor(m, t, false, now) <= 0)
 		}
 	}
 	return lost
 }
 
 // waitFor returns how long the cluster still waits for a target that is down. The result is 0 or less if the target is lost.
-func (l *lead) waitFor(m *placement.Map, t *placement.Target, atRisk bool, now time.Time) time.Duration {
+func (mv *Moves) waitFor(m *placement.Map, t *placement.Target, atRisk bool, now time.Time) time.Duration {
 	if t.Draining {
 		return 0 // nobody expects it back
 	}
-	after := l.r.opts.RebuildAfter
+	after := mv.RebuildAfter
 	if atRisk {
 		after = min(after, soon)
 	}
-	seen := l.losses.seen(t.ID, now)
+	seen := mv.losses.seen(t.ID, now)
 	down := seen
 	if t.DownSince != 0 {
 		down = max(seen, now.Sub(time.Unix(0, t.DownSince)))
@@ -181,11 +188,11 @@ func (x *losses) stuck(id rfs.TargetID) int {
 }
 
 // outlook says what becomes of the data of a target that is down.
-func (l *lead) outlook(m *placement.Map, t *placement.Target, now time.Time) string {
+func (mv *Moves) outlook(m *placement.Map, t *placement.Target, now time.Time) string {
 	if !m.Has(placement.Version2) {
 		return ""
 	}
-	wait := l.waitFor(m, t, false, now)
+	wait := mv.waitFor(m, t, false, now)
 	n := m.Node(t.Node)
 	switch {
 	case m.Positions(t.ID) == 0:
@@ -195,7 +202,7 @@ func (l *lead) outlook(m *placement.Map, t *placement.Target, now time.Time) str
 	case wait > 0:
 		return fmt.Sprintf("other targets rebuild its data if it is not back in %v", wait.Round(time.Second))
 	}
-	if stuck := l.losses.stuck(t.ID); stuck > 0 {
+	if stuck := mv.losses.stuck(t.ID); stuck > 0 {
 		return fmt.Sprintf("%d of its slots have no other target to go to: add targets, or make space on the others", stuck)
 	}
 	return "other targets rebuild its data"

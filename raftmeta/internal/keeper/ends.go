@@ -1,4 +1,4 @@
-package replica
+package keeper
 
 import (
 	"fmt"
@@ -28,12 +28,12 @@ const settleMost = 1 << 10
 
 // longer returns the ends of the files that are longer than their attributes say. They have one layout, but for its first slot. For files of which
 // a stripe could not be settled yet it returns the reason.
-func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (longer map[rfs.InodeID]int64, unsettled map[rfs.InodeID]error, err error) {
+func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (longer map[rfs.InodeID]int64, unsettled map[rfs.InodeID]error, err error) {
 	longer, unsettled = map[rfs.InodeID]int64{}, map[rfs.InodeID]error{}
 	settled := map[rfs.InodeID]uint32{} // the last stripes that were settled
-	ask, since := slices.Sorted(maps.Keys(files)), c.l.r.st.Map()
+	ask, since := slices.Sorted(maps.Keys(files)), s.State.Map()
 	for n := int64(1); len(ask) > 0; n = min(2*n, settleMost) {
-		ends, err := c.extents(layout, ask)
+		ends, err := s.extents(layout, ask)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -42,7 +42,7 @@ func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (l
 			mu.Lock()
 			end := ends[ino]
 			mu.Unlock()
-			more, err := c.missingEnd(since, files[ino], end)
+			more, err := s.missingEnd(since, files[ino], end)
 			mu.Lock()
 			defer mu.Unlock()
 			if ends[ino] = max(end, more); err != nil {
@@ -50,7 +50,7 @@ func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (l
 			}
 			return err
 		})
-		m := c.l.r.st.Map()
+		m := s.State.Map()
 		ask = slices.DeleteFunc(ask, func(ino rfs.InodeID) bool {
 			a, end := files[ino], ends[ino]
 			if end == 0 || unsettled[ino] != nil {
@@ -72,7 +72,7 @@ func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (l
 			return true
 		})
 		_ = parallel(ask, sizesParallel, func(ino rfs.InodeID) error {
-			last, err := c.settleTail(m, files[ino], ends[ino], n)
+			last, err := s.settleTail(m, files[ino], ends[ino], n)
 			mu.Lock()
 			defer mu.Unlock()
 			if settled[ino] = last; err != nil {
@@ -87,7 +87,7 @@ func (c *cleaner) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (l
 }
 
 // missingEnd returns the end of the bytes that no live target has, in the stripe in which the bytes of the others end. 0: there are none past the file's size.
-func (c *cleaner) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, error) {
+func (s *Sizes) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, error) {
 	l := a.Layout
 	last, _ := l.Stripe(max(end, 1) - 1)
 	if end == 0 || l.K == 1 || (int64(last)+1)*l.StripeSize() <= a.Size || !m.Has(placement.Version2) {
@@ -96,43 +96,31 @@ func (c *cleaner) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, 
 	p, sl, err := m.Slot(l, last)
 	for i := 0; err == nil && i < int(l.K); i++ {
 		if !m.Readable(sl, i) {
-			return c.askMissing(m, p, sl, a, last)
+			return s.askMissing(m, p, sl, a, last)
 		}
 	}
 	return 0, err
 }
 
-func (c *cleaner) askMissing(m *placement.Map, p *placement.Pool, sl *placement.Slot, a *attr.Attr, stripe uint32) (int64, error) {
+func (s *Sizes) askMissing(m *placement.Map, p *placement.Pool, sl *placement.Slot, a *attr.Attr, stripe uint32) (int64, error) {
 	to, err := toLeader(m, p, sl, a.Inode, stripe, wire.FlagMissing)
 	if err != nil {
 		return 0, err
 	}
 	l := a.Layout
-	b, err := c.call(m, to.Target, wire.OpExtent, wire.AppendExtent(nil, &wire.Extent{Common: to, K: l.K, M: l.M, Unit: l.Unit, Cell: l.Cell}))
+	b, err := s.call(m, to.Target, wire.OpExtent, wire.AppendExtent(nil, &wire.Extent{Common: to, K: l.K, M: l.M, Unit: l.Unit, Cell: l.Cell}))
 	if err != nil || len(b) == 0 {
 		return 0, err
 	}
 	return wire.DecodeExtentReply(b)
 }
 
-// toLeader returns the common part of a request about a stripe to the leader of its slot.
-func toLeader(m *placement.Map, p *placement.Pool, sl *placement.Slot, ino rfs.InodeID, stripe uint32, flags uint8) (wire.Common, error) {
-	lead := m.Leader(p, sl)
-	if lead < 0 {
-		return wire.Common{}, fmt.Errorf("slot %d of pool %d has no leader: %w", sl.ID, p.ID, rfs.ErrUnavailable)
-	}
-	return wire.Common{
-		Target: sl.Members[lead], Pool: p.ID, Slot: sl.ID, Epoch: sl.Epoch, Flags: flags,
-		Key: rfs.ShardKey{Inode: ino, Stripe: stripe, Shard: uint8(lead)},
-	}, nil
-}
-
 // settleTail settles up to n stripes of a file: those before end that reach past its size. It returns the last one.
-func (c *cleaner) settleTail(m *placement.Map, a *attr.Attr, end, n int64) (last uint32, err error) {
+func (s *Sizes) settleTail(m *placement.Map, a *attr.Attr, end, n int64) (last uint32, err error) {
 	first, _ := a.Layout.Stripe(a.Size)
 	last, _ = a.Layout.Stripe(end - 1)
 	for at := max(int64(first), int64(last)+1-n); at <= int64(last) && err == nil; at++ {
-		err = c.settle(m, a.Inode, a.Layout, uint32(at))
+		err = s.settle(m, a.Inode, a.Layout, uint32(at))
 	}
 	return last, err
 }
@@ -148,20 +136,20 @@ func agree(m *placement.Map, sl *placement.Slot) bool {
 }
 
 // settle has the leader of a stripe's slot settle the stripe on all live targets, unless these agree anyway.
-func (c *cleaner) settle(m *placement.Map, ino rfs.InodeID, l rfs.Layout, stripe uint32) error {
+func (s *Sizes) settle(m *placement.Map, ino rfs.InodeID, l rfs.Layout, stripe uint32) error {
 	p, sl, err := m.Slot(l, stripe)
 	if err != nil || agree(m, sl) {
 		return err
 	}
 	to, err := toLeader(m, p, sl, ino, stripe, wire.FlagSync)
 	if err == nil {
-		_, err = c.call(m, to.Target, wire.OpResolve, wire.AppendTagRequest(nil, &wire.TagRequest{Common: to}))
+		_, err = s.call(m, to.Target, wire.OpResolve, wire.AppendTagRequest(nil, &wire.TagRequest{Common: to}))
 	}
 	return err
 }
 
 // extents returns the ends of the bytes of files, which are in ascending order. It leaves out files without bytes.
-func (c *cleaner) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.InodeID]int64, error) {
+func (s *Sizes) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.InodeID]int64, error) {
 	ends := map[rfs.InodeID]int64{}
 	var mu sync.Mutex
 	note := func(ino rfs.InodeID, end int64) {
@@ -172,12 +160,12 @@ func (c *cleaner) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.Inod
 		}
 	}
 	req := wire.Extent{Common: wire.Common{Pool: layout.Pool}, K: layout.K, M: layout.M, Unit: layout.Unit, Cell: layout.Cell}
-	if !c.l.r.st.Map().Has(placement.Version2) {
+	if !s.State.Map().Has(placement.Version2) {
 		return ends, parallel(inodes, firstSizes, func(ino rfs.InodeID) error {
-			return c.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {
+			return s.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {
 				one := req
 				one.Target, one.Key.Inode = id, ino
-				b, err := c.call(m, id, wire.OpExtent, wire.AppendExtent(nil, &one))
+				b, err := s.call(m, id, wire.OpExtent, wire.AppendExtent(nil, &one))
 				if err != nil || len(b) == 0 {
 					return err
 				}
@@ -188,9 +176,9 @@ func (c *cleaner) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.Inod
 		})
 	}
 	lists := packInodes(inodes, transport.MaxHeader-wire.InodeRequestSize)
-	return ends, c.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {
+	return ends, s.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {
 		for _, l := range lists {
-			err := c.askInodes(m, id, wire.OpExtents, wire.InodeRequest{Extent: req, Inodes: l}, func(rep *wire.InodeReply) {
+			err := s.askInodes(m, id, wire.OpExtents, wire.InodeRequest{Extent: req, Inodes: l}, func(rep *wire.InodeReply) {
 				for _, e := range rep.Ends {
 					note(e.Inode, e.End)
 				}
@@ -201,13 +189,4 @@ func (c *cleaner) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.Inod
 		}
 		return nil
 	})
-}
-
-// packInodes encodes inodes in lists of up to room bytes.
-func packInodes(inodes []rfs.InodeID, room int) []wire.Inodes {
-	rs := make([]rfs.InodeRange, len(inodes))
-	for i, ino := range inodes {
-		rs[i] = rfs.InodeRange{First: ino, End: ino + 1}
-	}
-	return wire.PackInodes(rfs.JoinInodes(rs), room)
 }

@@ -1,4 +1,4 @@
-package replica
+package keeper
 
 import (
 	"cmp"
@@ -35,7 +35,7 @@ import (
 //
 // A target that was told of a file also refuses repairs of it.
 //
-// An entry leaves the queue when all targets of the map have passed it. A target that is down holds the entries until it
+// An entry leaves the queue when all targets of the map have passed it. A target that is down keeps the entries there until it
 // is back, or removed. A slow one delays those that share its relay by a second, once: afterwards it has a cursor of its own. A target that is
 // registered again may have forgotten what it was told: its cursor goes back to the first entry that some target has not passed.
 
@@ -53,9 +53,20 @@ const (
 	callBytes, ownParallel = 256, 8
 	// ownGrace is how long targets that have finished wait for others.
 	ownGrace = time.Second
-	// gatherTarget is how much longer the leader gathers removed files for each target that has to hear of them.
-	gatherTarget = time.Millisecond
+	// lingerTarget is how much longer the leader waits for more removed files, for each target that has to hear of them.
+	lingerTarget = time.Millisecond
 )
+
+// purger is the chore that deletes removed files.
+type purger struct {
+	*term
+	targets *Targets
+	first   firstCursors // only pass uses it
+
+	mu    sync.Mutex
+	busy  map[rfs.TargetID]bool // targets that delete, or whose progress is not stored yet
+	ended []purgeRun
+}
 
 // A purgeRun is a target's way through one batch. It ended at number to, or failed if that is 0.
 type purgeRun struct {
@@ -74,108 +85,108 @@ type removedFiles struct {
 	last  uint64
 }
 
-// purge has each live target that is idle delete the next batch. It returns false when there is no more to do.
-func (c *cleaner) purge() (more bool) {
-	c.recordPurged()
-	now := c.l.r.st.Summary()
+// pass has each live target that is not busy delete the next batch.
+func (p *purger) pass() rest {
+	p.recordPurged()
+	now := p.State.Summary()
 	if now.Purges == 0 {
-		return false
+		return idle
 	}
 	m, last := now.Map, now.Counters.NextPurge-1
-	cursors, calls := c.l.r.st.PurgeCursors(), purgeRelays
+	cursors, calls := p.State.PurgeCursors(), purgeRelays
 	if !m.Has(placement.Version2) {
-		cursors, calls = c.first.now(m, cursors), len(cursors) // each hears for itself
+		cursors, calls = p.first.now(m, cursors), len(cursors) // each hears for itself
 	}
-	idle := map[uint64][]purgeRun{} // by cursor
+	more, ready := false, map[uint64][]purgeRun{} // by cursor
 	for id, cursor := range cursors {
 		if !m.IsUp(id) || cursor.At >= last {
 			continue
 		}
 		more = true
-		if at := cursor.At; (len(idle[at]) > 0 || len(idle) < purgeStarts) && c.begin(id) {
-			idle[at] = append(idle[at], purgeRun{target: id, returns: cursor.Returns, since: m.Target(id).Since})
+		if at := cursor.At; (len(ready[at]) > 0 || len(ready) < purgeStarts) && p.begin(id) {
+			ready[at] = append(ready[at], purgeRun{target: id, returns: cursor.Returns, since: m.Target(id).Since})
 		}
 	}
-	for at, runs := range idle {
-		b, err := c.removedAfter(m, at, runs)
+	for at, runs := range ready {
+		b, err := p.removedAfter(m, at, runs)
 		if err != nil {
-			c.l.r.log.Error("removed files not read", "err", err)
+			p.Log.Error("removed files not read", "err", err)
 		}
 		if err != nil || b == nil {
-			c.end(runs)
+			p.end(runs)
 			continue
 		}
 		for some := range slices.Chunk(runs, min((len(runs)+calls-1)/calls, wire.MaxRelay)) {
-			c.runs.Go(func() { c.purgeOn(m, some, b) })
+			p.runs.Go(func() { p.purgeOn(m, some, b) })
 		}
 	}
 	if more {
-		pause.For(c.l.ctx, cleanGather+time.Duration(m.UpTargets())*gatherTarget)
+		return rest{least: linger + time.Duration(m.UpTargets())*lingerTarget}
 	}
-	return more
+	return idle
 }
 
 // begin reports whether a target is idle, and makes it busy.
-func (c *cleaner) begin(id rfs.TargetID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.busy[id] {
+func (p *purger) begin(id rfs.TargetID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.busy[id] {
 		return false
 	}
-	c.busy[id] = true
+	p.busy[id] = true
 	return true
 }
 
-func (c *cleaner) end(runs []purgeRun) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.ended = append(c.ended, runs...)
+func (p *purger) end(runs []purgeRun) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ended = append(p.ended, runs...)
 }
 
 // recordPurged stores the cursors of the targets that have come to the end of a batch, and has the queue shrink.
-func (c *cleaner) recordPurged() {
-	c.mu.Lock()
-	ended := c.ended
-	c.ended = nil
-	c.mu.Unlock()
+func (p *purger) recordPurged() {
+	p.mu.Lock()
+	ended := p.ended
+	p.ended = nil
+	p.mu.Unlock()
 	op := &metapb.Purged{}
 	for _, run := range ended {
 		if run.to > 0 {
 			op.Cursors = append(op.Cursors, &metapb.Cursor{Target: run.target[:], Seq: run.to, Returns: run.returns})
-			c.first[run.target] = firstCursor{run.to, run.since}
+			p.first[run.target] = firstCursor{run.to, run.since}
 		}
 	}
-	if m := c.l.r.st.Map(); !m.Has(placement.Version2) {
-		op.Cursors = c.first.toStore(m, c.l.r.st.PurgeCursors())
+	if m := p.State.Map(); !m.Has(placement.Version2) {
+		op.Cursors = p.first.toStore(m, p.State.PurgeCursors())
 	}
-	for len(op.Cursors) > 0 || c.l.r.st.HasPurged() {
-		if c.execute(&metapb.Command{Op: &metapb.Command_Purged{Purged: op}}) != nil {
+	for len(op.Cursors) > 0 || p.State.HasPurged() {
+		if p.execute(&metapb.Command{Op: &metapb.Command_Purged{Purged: op}}) != nil {
 			break // the leadership is about to end
 		}
 		op = &metapb.Purged{}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, run := range ended {
-		delete(c.busy, run.target)
+		delete(p.busy, run.target)
 	}
 }
 
 // removedAfter reads the batch after the cursor of some targets. It returns nil while bytes of files that a dead client never reported may still arrive.
-func (c *cleaner) removedAfter(m *placement.Map, at uint64, runs []purgeRun) (b *removedFiles, err error) {
+func (p *purger) removedAfter(m *placement.Map, at uint64, runs []purgeRun) (b *removedFiles, err error) {
 	b = new(removedFiles)
 	if !m.Has(placement.Version2) {
 		b.pools = poolTargets(m)
-		b.files, b.last, err = c.l.r.st.Queued(at, firstBatch)
+		b.files, b.last, err = p.State.Queued(at, firstBatch)
 		return b, err
 	}
-	files, last, err := c.l.r.st.Queued(at, purgeBatch)
+	files, last, err := p.State.Queued(at, purgeBatch)
 	unreported := slices.ContainsFunc(files, func(f state.Purge) bool { return f.Layout.K == 0 })
-	if now := c.l.r.st.Summary(); unreported && !c.l.fenced(now.Map, now.FenceBelow) {
+	if unreported && !p.targets.Fenced() {
 		return nil, err
 	}
 	b.last = last
-	b.divide(c.l.r.st.Map(), files, runs) // a map that is older than the files could lack a target which their slots had got by then
+	b.divide(p.State.Map(), files, runs) // a map that is older than the files could lack a target which their slots had got by then
 	return b, err
 }
 
@@ -226,7 +237,7 @@ func costOf(lists []wire.Inodes) (sum int) {
 }
 
 // purgeOn has some targets durably delete all files of a batch. Those that do not will be asked again.
-func (c *cleaner) purgeOn(m *placement.Map, runs []purgeRun, b *removedFiles) {
+func (p *purger) purgeOn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 	byTarget := map[rfs.TargetID]purgeRun{}
 	var ids []rfs.TargetID
 	for _, run := range runs {
@@ -235,8 +246,8 @@ func (c *cleaner) purgeOn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 	}
 	var err error
 	if m.Has(placement.Version2) {
-		ids, err = c.relay(m, ids, b)
-	} else if err = errors.Join(c.deleteSingly(m, ids[0], b), c.sync(m, ids[0])); err != nil {
+		ids, err = p.relay(m, ids, b)
+	} else if err = errors.Join(p.deleteSingly(m, ids[0], b), p.sync(m, ids[0])); err != nil {
 		ids = nil
 	}
 	var heard []purgeRun
@@ -244,38 +255,38 @@ func (c *cleaner) purgeOn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 		heard = append(heard, byTarget[id])
 		delete(byTarget, id)
 	}
-	c.retryLater(slices.Collect(maps.Values(byTarget)), err)
-	c.purgeOwn(m, heard, b)
+	p.retryLater(slices.Collect(maps.Values(byTarget)), err)
+	p.purgeOwn(m, heard, b)
 }
 
 // retryLater ends runs that have failed after a pause.
-func (c *cleaner) retryLater(failed []purgeRun, err error) {
+func (p *purger) retryLater(failed []purgeRun, err error) {
 	if len(failed) == 0 {
 		return
 	}
-	c.l.r.log.Debug("shards not deleted yet", "targets", len(failed), "first", failed[0].target, "err", err)
-	c.runs.Go(func() {
-		pause.For(c.l.ctx, cleanPause)
-		c.end(failed)
+	p.Log.Debug("shards not deleted yet", "targets", len(failed), "first", failed[0].target, "err", err)
+	p.runs.Go(func() {
+		pause.For(p.ctx, retryAfter)
+		p.end(failed)
 	})
 }
 
 // purgeOwn has some targets durably delete the files of which only single targets hear. Those that finish within ownGrace stay at one place of the
 // queue.
-func (c *cleaner) purgeOwn(m *placement.Map, runs []purgeRun, b *removedFiles) {
+func (p *purger) purgeOwn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 	var mu sync.Mutex
 	var done []purgeRun
 	end := func() {
 		mu.Lock()
 		defer mu.Unlock()
-		c.end(done)
+		p.end(done)
 		done = nil
 	}
 	began := time.Now()
 	grace := time.AfterFunc(ownGrace, end)
 	_ = parallel(runs, ownParallel, func(run purgeRun) error {
-		if err := c.tell(m, run.target, b.own[run.target]); err != nil {
-			c.retryLater([]purgeRun{run}, err)
+		if err := p.tell(m, run.target, b.own[run.target]); err != nil {
+			p.retryLater([]purgeRun{run}, err)
 			return nil
 		}
 		run.to = b.last
@@ -292,29 +303,29 @@ func (c *cleaner) purgeOwn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 }
 
 // tell has a target durably delete the files of some lists.
-func (c *cleaner) tell(m *placement.Map, id rfs.TargetID, lists []wire.Inodes) error {
+func (p *purger) tell(m *placement.Map, id rfs.TargetID, lists []wire.Inodes) error {
 	found := uint32(0)
 	for i, l := range lists {
 		r := wire.InodeRequest{Inodes: l}
 		if i == len(lists)-1 {
 			r.Flags = wire.FlagDurable
 		}
-		if err := c.askInodes(m, id, wire.OpPurge, r, func(rep *wire.InodeReply) { found += rep.Count }); err != nil {
+		if err := p.askInodes(m, id, wire.OpPurge, r, func(rep *wire.InodeReply) { found += rep.Count }); err != nil {
 			return err
 		}
 	}
-	c.pace(int(found), c.l.r.opts.CleanRate)
+	p.pace(int(found), p.CleanRate)
 	return nil
 }
 
 // relay has the first target tell the others what all hear of a batch, and returns those that have durably deleted these files.
-func (c *cleaner) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) ([]rfs.TargetID, error) {
+func (p *purger) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) ([]rfs.TargetID, error) {
 	for i, l := range b.lists {
 		r := wire.Relay{Common: wire.Common{Target: ids[0]}, Targets: ids, Inodes: l}
 		if i == len(b.lists)-1 {
 			r.Flags = wire.FlagDurable
 		}
-		rep, err := c.call(m, ids[0], wire.OpRelay, wire.AppendRelay(nil, &r))
+		rep, err := p.call(m, ids[0], wire.OpRelay, wire.AppendRelay(nil, &r))
 		if err != nil {
 			return nil, err
 		}
@@ -330,7 +341,7 @@ func (c *cleaner) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) (
 				most = max(most, n)
 			}
 		}
-		c.pace(int(most), c.l.r.opts.CleanRate)
+		p.pace(int(most), p.CleanRate)
 		if ids = finished; len(ids) == 0 {
 			return nil, nil
 		}
@@ -339,40 +350,20 @@ func (c *cleaner) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) (
 }
 
 // pace waits for as long as n files take at a rate. Without rate it does not wait.
-func (c *cleaner) pace(n, rate int) {
+func (p *purger) pace(n, rate int) {
 	if rate > 0 {
-		pause.For(c.l.ctx, time.Duration(n)*time.Second/time.Duration(rate))
-	}
-}
-
-// askInodes sends a request about many inodes, again until the target has come to the end of the list. It passes all replies on.
-func (c *cleaner) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.InodeRequest, heard func(*wire.InodeReply)) error {
-	r.Target = id
-	for {
-		b, err := c.call(m, id, op, wire.AppendInodeRequest(nil, &r))
-		if err != nil {
-			return err
-		}
-		rep, err := wire.DecodeInodeReply(b)
-		if err != nil {
-			return err
-		}
-		heard(&rep)
-		if rep.Next == 0 {
-			return nil
-		}
-		r.Key.Inode = rep.Next
+		pause.For(p.ctx, time.Duration(n)*time.Second/time.Duration(rate))
 	}
 }
 
 // deleteSingly has a target of the first release delete the files of its pools, one by one.
-func (c *cleaner) deleteSingly(m *placement.Map, id rfs.TargetID, b *removedFiles) error {
+func (p *purger) deleteSingly(m *placement.Map, id rfs.TargetID, b *removedFiles) error {
 	began := time.Now()
-	mine := slices.DeleteFunc(slices.Clone(b.files), func(p state.Purge) bool { return !b.pools[p.Layout.Pool][id] })
-	err := parallel(mine, firstParallel, func(p state.Purge) error {
-		_, err := c.call(m, id, wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: p.Inode}, Pool: p.Layout.Pool}))
+	mine := slices.DeleteFunc(slices.Clone(b.files), func(f state.Purge) bool { return !b.pools[f.Layout.Pool][id] })
+	err := parallel(mine, firstParallel, func(f state.Purge) error {
+		_, err := p.call(m, id, wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: f.Inode}, Pool: f.Layout.Pool}))
 		return err
 	})
-	pause.For(c.l.ctx, time.Duration(len(mine))*time.Second/time.Duration(cmp.Or(c.l.r.opts.CleanRate, firstRate))-time.Since(began))
+	pause.For(p.ctx, time.Duration(len(mine))*time.Second/time.Duration(cmp.Or(p.CleanRate, firstRate))-time.Since(began))
 	return err
 }

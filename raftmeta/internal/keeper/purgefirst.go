@@ -1,4 +1,4 @@
-package replica
+package keeper
 
 import (
 	"rfs"
@@ -12,7 +12,7 @@ import (
 // deleted them yet. So the leader keeps the cursors itself, and the state gets only the lowest, as that of all targets.
 type firstCursors map[rfs.TargetID]firstCursor
 
-// A firstCursor holds while its target stays up since that epoch.
+// A firstCursor is valid while its target stays up since that epoch.
 type firstCursor struct {
 	at    uint64
 	since rfs.Epoch
@@ -52,4 +52,13 @@ func lowest(cs map[rfs.TargetID]state.PurgeCursor) uint64 {
 		}
 	}
 	return low
+}
+
+// poolTargets returns the targets of each pool's slots.
+func poolTargets(m *placement.Map) map[rfs.PoolID]map[rfs.TargetID]bool {
+	out := map[rfs.PoolID]map[rfs.TargetID]bool{}
+	for i := range m.Pools {
+		out[m.Pools[i].ID] = placement.MembersOf(m.Pools[i].Slots)
+	}
+	return out
 }

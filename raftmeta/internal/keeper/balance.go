@@ -1,4 +1,4 @@
-package replica
+package keeper
 
 import (
 	"sync"
@@ -29,15 +29,15 @@ type balance struct {
 // target that gave the position deletes its data and tells it with a heartbeat.
 const reportLeases = 3
 
-// planBalance returns the plan for the map. yield says that there is something to rebuild. A plan without moves holds until
+// planBalance returns the plan for the map. yield says that there is something to rebuild. A plan without moves is kept until
 // what it depends on changes.
-func (l *lead) planBalance(m *placement.Map, yield bool, now time.Time) placement.Balance {
-	x := &l.shares
+func (mv *Moves) planBalance(m *placement.Map, yield bool, now time.Time) placement.Balance {
+	x := &mv.shares
 	if x.moved.IsZero() || m.Moves() {
 		x.moved = now
 	}
-	measure := now.Sub(x.moved) >= reportLeases*l.r.opts.TargetLease
-	level := !l.r.opts.NoBalance && !yield && (measure || x.excess != nil)
+	measure := now.Sub(x.moved) >= reportLeases*mv.TargetLease
+	level := !mv.NoBalance && !yield && (measure || x.excess != nil)
 	if m == x.of && level == x.level && measure == x.fresh && len(x.plan.Moves) == 0 {
 		return x.plan
 	}
@@ -47,7 +47,7 @@ func (l *lead) planBalance(m *placement.Map, yield bool, now time.Time) placemen
 	plan := placement.PlanBalance(m, x.excess, level)
 	x.of, x.level, x.fresh = m, level, measure
 	if plan.Left > 0 && x.plan.Left == 0 {
-		l.r.log.Info("slots begin to move between targets", "left", plan.Left)
+		mv.Log.Info("slots begin to move between targets", "left", plan.Left)
 	}
 	x.note(plan, now)
 	return plan

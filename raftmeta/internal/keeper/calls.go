@@ -1,0 +1,127 @@
+package keeper
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// Requests to targets.
+
+const (
+	// callTime is how long a target may take for one request.
+	callTime = 5 * time.Second
+	// eachParallel is how many targets each calls at a time.
+	eachParallel = 64
+)
+
+// call sends a data request to a target.
+func (t *term) call(m *placement.Map, id rfs.TargetID, op wire.Op, hdr []byte) ([]byte, error) {
+	limit := callTime
+	switch op {
+	case wire.OpSync, wire.OpRelay, wire.OpPurge, wire.OpResolve:
+		limit *= 4 // a flush may have much to write, and a stripe to rebuild
+	case wire.OpRepack:
+		limit = repackTime
+	}
+	ctx, cancel := context.WithTimeout(t.ctx, limit)
+	defer cancel()
+	n := m.NodeOf(id)
+	if n == nil {
+		return nil, fmt.Errorf("target %v is on no node", id)
+	}
+	conn, err := t.lines.Conn(ctx, n.Addr)
+	if err != nil {
+		return nil, err
+	}
+	rep, err := conn.Call(ctx, op, hdr, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	if rep.Status != wire.StatusOK { // NOT-FOUND, too: a daemon that has just started may not have opened the target yet
+		return nil, &transport.StatusError{Op: op, Status: rep.Status}
+	}
+	return rep.Header, nil
+}
+
+// sync makes all that a target has answered durable.
+func (t *term) sync(m *placement.Map, id rfs.TargetID) error {
+	_, err := t.call(m, id, wire.OpSync, wire.AppendCommon(nil, &wire.Common{Target: id}))
+	return err
+}
+
+// askInodes sends a request about many inodes, again until the target has come to the end of the list. It passes all replies on.
+func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.InodeRequest, heard func(*wire.InodeReply)) error {
+	r.Target = id
+	for {
+		b, err := t.call(m, id, op, wire.AppendInodeRequest(nil, &r))
+		if err != nil {
+			return err
+		}
+		rep, err := wire.DecodeInodeReply(b)
+		if err != nil {
+			return err
+		}
+		heard(&rep)
+		if rep.Next == 0 {
+			return nil
+		}
+		r.Key.Inode = rep.Next
+	}
+}
+
+// allSlots chooses all slots of a pool for each.
+func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
+
+// each calls f for every live target of some slots of the pool, a few at a time, and also for targets that come up meanwhile:
+// these may have synced with peers that had not been called yet.
+func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(*placement.Map, rfs.TargetID) error) error {
+	done := map[rfs.TargetID]bool{}
+	for {
+		m := t.State.Map()
+		p := m.Pool(pool)
+		some := slots(p)
+		var todo []rfs.TargetID
+		for id := range placement.MembersOf(some) {
+			if !done[id] && m.IsUp(id) {
+				todo = append(todo, id)
+				done[id] = true
+			}
+		}
+		if err := parallel(todo, eachParallel, func(id rfs.TargetID) error { return f(m, id) }); err != nil {
+			return err
+		}
+		switch {
+		case !m.ReachesSlots(p, some):
+			return fmt.Errorf("pool %d has slots with too few live targets: %w", pool, rfs.ErrUnavailable)
+		case len(todo) == 0:
+			return nil
+		}
+	}
+}
+
+// toLeader returns the common part of a request about a stripe to the leader of its slot.
+func toLeader(m *placement.Map, p *placement.Pool, sl *placement.Slot, ino rfs.InodeID, stripe uint32, flags uint8) (wire.Common, error) {
+	lead := m.Leader(p, sl)
+	if lead < 0 {
+		return wire.Common{}, fmt.Errorf("slot %d of pool %d has no leader: %w", sl.ID, p.ID, rfs.ErrUnavailable)
+	}
+	return wire.Common{
+		Target: sl.Members[lead], Pool: p.ID, Slot: sl.ID, Epoch: sl.Epoch, Flags: flags,
+		Key: rfs.ShardKey{Inode: ino, Stripe: stripe, Shard: uint8(lead)},
+	}, nil
+}
+
+// packInodes encodes inodes in lists of up to room bytes.
+func packInodes(inodes []rfs.InodeID, room int) []wire.Inodes {
+	rs := make([]rfs.InodeRange, len(inodes))
+	for i, ino := range inodes {
+		rs[i] = rfs.InodeRange{First: ino, End: ino + 1}
+	}
+	return wire.PackInodes(rfs.JoinInodes(rs), room)
+}

@@ -1,0 +1,94 @@
+package keeper
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"rfs"
+	"rfs/internal/pause"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+	"rfs/transport/wire"
+)
+
+// The chores that finish what ended sessions left, and the count of files for a new quota.
+
+const (
+	// trimBatch is how many truncations a pass reads from the state, and trimParallel how many of them it finishes at a time.
+	trimBatch, trimParallel = 256, 16
+	// releaseFiles is how many files of ended sessions a command releases, and releaseParallel how many such commands share a sync.
+	releaseFiles, releaseParallel = 32, 8
+	// countDirsAtOnce is how many directories a command may count.
+	countDirsAtOnce = 128
+)
+
+// releaseLeftovers releases some files that ended sessions had open or locked. It does not linger, because other clients may wait for these.
+func (t *term) releaseLeftovers() rest {
+	files := t.State.Leftovers(releaseParallel * releaseFiles)
+	if len(files) == 0 {
+		return rest{idle: retryAfter}
+	}
+	began := time.Now()
+	if parallel(slices.Collect(slices.Chunk(files, releaseFiles)), releaseParallel, t.release) != nil {
+		pause.For(t.ctx, linger) // the leadership is about to end
+	}
+	return rest{least: halfTime(began)}
+}
+
+func (t *term) release(files []rfs.InodeID) error {
+	op := &metapb.Close{}
+	for _, ino := range files {
+		op.Files = append(op.Files, &metapb.CloseOne{Inode: uint64(ino)})
+	}
+	return errorOf(t.Leader.Execute(t.ctx, &metapb.Command{Op: &metapb.Command_Close{Close: op}}))
+}
+
+// countDirs counts some of the inodes that are older than a quota.
+func (t *term) countDirs() rest {
+	step := t.State.Uncounted(countDirsAtOnce)
+	if step == nil {
+		return idle
+	}
+	began := time.Now()
+	rep := t.Leader.RecallAndExecute(t.ctx, &metapb.Command{Op: &metapb.Command_CountStep{CountStep: step}})
+	return goOnIf(rep.GetStatus() == 0).after(began)
+}
+
+// sweepTrims sends the TRIMs of truncations whose sessions ended. The next client that makes the file longer punches the
+// rest of the stripe: see Attr.Trims.
+func (t *term) sweepTrims() rest {
+	trims, err := t.State.OrphanTrims(trimBatch)
+	if err != nil {
+		t.Log.Error("truncations not read", "err", err)
+	}
+	err = parallel(trims, trimParallel, t.sweep)
+	if err != nil {
+		t.Log.Debug("truncations not swept yet", "err", err)
+	}
+	return goOnIf(len(trims) == trimBatch && err == nil)
+}
+
+func (t *term) sweep(o state.OrphanTrim) error {
+	from, in := o.Layout.Stripe(o.Size)
+	if in > 0 {
+		from++
+	}
+	cut := attr.Trim{Size: o.Size, End: o.End}
+	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(o.Layout, from, cut.Reach()) }
+	err := t.each(o.Layout.Pool, slots, func(m *placement.Map, id rfs.TargetID) error {
+		hdr := wire.AppendTagRequest(nil, &wire.TagRequest{
+			Common: wire.Common{Target: id, Key: rfs.ShardKey{Inode: o.Inode, Stripe: from}, Pool: o.Layout.Pool}, Tag: o.Tag,
+		})
+		if _, err := t.call(m, id, wire.OpTrim, hdr); err != nil {
+			return err
+		}
+		return t.sync(m, id)
+	})
+	if err != nil {
+		return fmt.Errorf("inode %v: %w", o.Inode, err)
+	}
+	return t.execute(&metapb.Command{Op: &metapb.Command_TrimSwept{TrimSwept: &metapb.TrimSwept{Inode: uint64(o.Inode), Tag: attr.TagToPB(o.Tag)}}})
+}

@@ -1,0 +1,20 @@
+// Package keeper owns the chores of the metadata leader: all that it does to the state and to the targets without a client's request.
+//
+//	                  reads                      commands
+//	state.Machine <---------- Keeper's chores -------------> Leader --> the log
+//	                            |     ^
+//	   PURGE, TRIM, EXTENTS,    v     | heartbeats; reports of clients
+//	   REPACK, ...              targets
+//
+//	Targets   declares silent targets down, and knows their space and which ended sessions they refuse
+//	Reach     declares targets down that clients cannot reach
+//	Moves     rebuilds the data of lost targets, and balances the others
+//	Sizes     recovers the sizes of files whose writers died
+//	purger    has the targets delete the bytes of removed files
+//
+// The other chores need no memory: they release the files of ended sessions, finish their truncations, count files for a new quota,
+// remove the spaces of ended jobs, and rewrite sparse packs.
+//
+// A Keeper lasts for one leadership. What is left to do is part of the replicated state, so that the next leader goes on. Each chore
+// has a goroutine of its own, and none waits for another.
+package keeper

@@ -1,0 +1,137 @@
+package keeper
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// Leader is the replica for which a Keeper works. Its methods have a command applied, and return the answer. Any goroutine may call them.
+type Leader interface {
+	Execute(context.Context, *metapb.Command) *metapb.Response
+	// RecallAndExecute first recalls the delegations that are in the command's way. The answer is "pending" if their clients are slow.
+	RecallAndExecute(context.Context, *metapb.Command) *metapb.Response
+}
+
+// Config is what a Keeper needs. It has no defaults: replica.Options documents the fields of the same names.
+type Config struct {
+	State     *state.Machine // the keeper only reads it
+	Leader    Leader
+	Transport transport.Transport
+	Log       *slog.Logger
+
+	TargetLease, RebuildAfter, PackRest time.Duration
+	NoBalance                           bool
+	CleanRate                           int
+}
+
+// Keeper has the chores of one leadership. Any goroutine may call its methods and those of its parts.
+type Keeper struct {
+	Targets *Targets
+	Reach   *Reach
+	Moves   *Moves
+	Sizes   *Sizes
+
+	term   *term
+	chores []chore
+}
+
+// term is what the chores of one leadership share.
+type term struct {
+	Config
+	ctx   context.Context // ends with the leadership
+	lines transport.Lines // to the targets
+	runs  sync.WaitGroup
+}
+
+// New returns the keeper of a leadership that lasts until ctx ends. Each target begins with a full lease.
+func New(ctx context.Context, cfg Config) *Keeper {
+	t := &term{Config: cfg, ctx: ctx, lines: transport.Lines{T: cfg.Transport}}
+	k := &Keeper{term: t, Targets: newTargets(t), Moves: &Moves{term: t}}
+	k.Reach = newReach(t, k.Targets)
+	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
+	purge := &purger{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
+	for _, pass := range []func() rest{t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, purge.pass, k.Sizes.pass, k.Moves.pass} {
+		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
+	}
+	return k
+}
+
+// Run does the chores until the leadership ends.
+func (k *Keeper) Run() {
+	defer k.term.lines.Close()
+	for _, c := range k.chores {
+		k.term.runs.Go(func() { c.run(k.term.ctx) })
+	}
+	k.term.runs.Wait()
+}
+
+// Wake tells the chores that the state may have new work for them. It does not wait.
+func (k *Keeper) Wake() {
+	for _, c := range k.chores {
+		select {
+		case c.work <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Heartbeat takes in the heartbeat of a storage daemon. It reports whether Targets.Fenced may have changed.
+func (k *Keeper) Heartbeat(ctx context.Context, h *metapb.Heartbeat) (fenced bool) {
+	k.Reach.noteFailures(h)
+	k.Sizes.noteClocks(h) // before the fences, which let sizes be recovered
+	if fenced = k.Targets.noteFences(h); fenced {
+		k.Wake()
+	}
+	k.Targets.heartbeat(ctx, h)
+	return fenced
+}
+
+// Forgive does not count against any target the time for which this process was stopped.
+func (k *Keeper) Forgive(gap time.Duration) {
+	k.Moves.losses.forgive(gap)
+	k.Targets.forgive(gap)
+}
+
+// Failures returns why targets are down, as far as the leader knows, and what becomes of their data.
+func (k *Keeper) Failures() (out []*metapb.TargetReport) {
+	m := k.term.State.Map()
+	for i := range m.Targets {
+		t := &m.Targets[i]
+		if t.State == placement.Up {
+			continue
+		}
+		why := k.Reach.whyDown(t.ID)
+		if next := k.Moves.outlook(m, t, time.Now()); next != "" {
+			why = strings.TrimPrefix(why+"; "+next, "; ")
+		}
+		if why != "" {
+			out = append(out, &metapb.TargetReport{Target: t.ID[:], Failed: true, Detail: why})
+		}
+	}
+	return out
+}
+
+// execute is Leader.RecallAndExecute with an error. It fails if clients do not give their delegations back, or when the leadership is
+// about to end.
+func (t *term) execute(cmd *metapb.Command) error {
+	rep := t.Leader.RecallAndExecute(t.ctx, cmd)
+	if rep.GetPending() {
+		return fmt.Errorf("a client has not given its delegation back yet: %w", rfs.ErrUnavailable)
+	}
+	return errorOf(rep)
+}
+
+func errorOf(rep *metapb.Response) error {
+	return metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
+}

@@ -1,0 +1,105 @@
+package keeper
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/metapb"
+)
+
+// Reports count by clients, not by their number. Clients that miss most nodes do not count.
+func TestReportsOfUnreachableTargets(t *testing.T) {
+	m := &placement.Map{}
+	for i := range byte(6) {
+		m.Nodes = append(m.Nodes, placement.Node{ID: rfs.NodeID{i + 1}})
+		for j := range byte(2) {
+			m.Targets = append(m.Targets, placement.Target{ID: rfs.TargetID{i + 1, j + 1}, Node: rfs.NodeID{i + 1}, State: placement.Up})
+		}
+	}
+	m.Index()
+	now := time.Now()
+	target := func(node byte) rfs.TargetID { return rfs.TargetID{node, 1} }
+	for _, x := range []struct {
+		name     string
+		sessions int
+		by       []rfs.SessionID // one report each of the first node's target
+		deaf     rfs.SessionID   // reports four other nodes before
+		want     bool
+	}{
+		{"the only client", 1, []rfs.SessionID{1}, 0, true},
+		{"one of two", 2, []rfs.SessionID{1, 1, 1, 1}, 0, false},
+		{"both", 2, []rfs.SessionID{1, 2}, 0, true},
+		{"two of hundreds", 500, []rfs.SessionID{1, 2}, 0, false},
+		{"three of hundreds", 500, []rfs.SessionID{1, 2, 3}, 0, true},
+		{"the only client has no network", 1, []rfs.SessionID{1}, 1, false},
+		{"one of three has no network", 500, []rfs.SessionID{1, 2, 3}, 2, false},
+	} {
+		t.Run(x.name, func(t *testing.T) {
+			r := newReach(nil, nil)
+			if x.deaf != 0 {
+				for n := range byte(4) {
+					r.report(m, target(n+2), x.deaf, x.sessions, now)
+				}
+			}
+			enough := false
+			for _, s := range x.by {
+				if r.report(m, target(1), s, x.sessions, now) {
+					t.Error("a moment is enough")
+				}
+			}
+			for _, s := range x.by {
+				enough = r.report(m, target(1), s, x.sessions, now.Add(reportAfter))
+			}
+			if enough != x.want {
+				t.Errorf("enough: %v", enough)
+			}
+			if r.report(m, target(1), 99, 500, now.Add(reportAfter+reportLasts+time.Second)) {
+				t.Error("old reports count")
+			}
+		})
+	}
+}
+
+// Clients report a target each time that it restarts. That does not add up to a target that they cannot reach.
+func TestReportsEndWithARestart(t *testing.T) {
+	r := newReach(nil, nil)
+	x := placement.Target{ID: rfs.TargetID{1}, Node: node}
+	m := &placement.Map{Nodes: []placement.Node{{ID: node}}, Targets: []placement.Target{x, {ID: rfs.TargetID{99}, Node: rfs.NodeID{99}}}} // on two nodes
+	m.Index()
+	now := time.Now()
+	r.report(m, x.ID, 1, 1, now)
+	if why := r.Barred(t.Context(), x.ID); why != "" {
+		t.Fatalf("it may not register again: %s", why)
+	}
+	if r.report(m, x.ID, 1, 1, now.Add(reportAfter)) {
+		t.Error("a report from before the restart counts")
+	}
+	if !r.report(m, x.ID, 1, 1, now.Add(2*reportAfter)) {
+		t.Error("reports after the restart do not count")
+	}
+}
+
+// A target that the leader does not reach goes down, unless its slots need it by the time that the leader has tried it.
+func TestATargetThatIsNeededByThen(t *testing.T) {
+	for _, needed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			id := r.target(1)
+			var tried sync.WaitGroup
+			tried.Go(func() { r.Reach.Reported(t.Context(), &metapb.ReportTarget{Target: id[:]}, 1) })
+			time.Sleep(time.Millisecond) // the leader has tried once, and waits for a heartbeat
+			if needed {
+				r.Targets.Down(t.Context(), "test", r.target(0))
+			}
+			r.beat(1, 0)
+			tried.Wait()
+			if up := r.st.Map().IsUp(id); up != needed {
+				t.Errorf("its slots need it: %v; it is up: %v", needed, up)
+			}
+		})
+	}
+}

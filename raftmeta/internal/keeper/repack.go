@@ -1,0 +1,86 @@
+package keeper
+
+import (
+	"fmt"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+	"rfs/transport/wire"
+)
+
+// Packs of small files (attr.Place) that are under half full are rewritten, so that the files that remain do not keep the space of
+// those that were removed. state/pack.go draws the steps. An attempt that fails, or whose leader is gone, is begun again after Config.PackRest.
+
+const (
+	// repackBatch is how many packs a pass reads from the state, and repackParallel how many of them it rewrites at a time.
+	repackBatch, repackParallel = 64, 4
+	// repackTime is how long the targets may take for a pack. They leave their clients time.
+	repackTime = time.Minute
+)
+
+// repackSparse rewrites some packs.
+func (t *term) repackSparse() rest {
+	if now := t.State.Summary(); now.Sparse == 0 || !now.Map.Has(placement.Version2) {
+		return idle
+	}
+	began := time.Now()
+	packs, err := t.State.SparsePacks(began.Add(-t.PackRest).UnixNano(), repackBatch)
+	if err != nil {
+		t.Log.Error("packs not read", "err", err)
+	}
+	failed := parallel(packs, repackParallel, func(p state.SparsePack) error {
+		err := t.repack(&p)
+		if err != nil {
+			t.Log.Debug("pack not rewritten yet", "pack", p.Pack, "err", err)
+		}
+		return err
+	})
+	return goOnIf(len(packs) == repackBatch && failed == nil).after(began)
+}
+
+func (t *term) repack(p *state.SparsePack) error {
+	op := &metapb.Repack{Pack: uint64(p.Pack)}
+	var q wire.Repack
+	size := int64(0)
+	for _, f := range p.Files {
+		op.Files = append(op.Files, &metapb.Moved{Inode: uint64(f.Inode), From: f.Off, To: size})
+		size += f.Size
+		if n := len(q.Parts); n > 0 && int64(q.Parts[n-1].Off)+int64(q.Parts[n-1].Len) == f.Off {
+			q.Parts[n-1].Len += uint32(f.Size)
+			continue
+		}
+		q.Parts = append(q.Parts, wire.PackPart{Off: uint32(f.Off), Len: uint32(f.Size)})
+	}
+	rep := t.Leader.Execute(t.ctx, &metapb.Command{Op: &metapb.Command_Repack{Repack: op}})
+	if err := errorOf(rep); err != nil {
+		return err
+	}
+	op.Next = uint64(rep.GetOffset())
+	q.Next = rfs.InodeID(op.Next)
+	if err := t.copyPack(p, &q); err != nil {
+		return err
+	}
+	for {
+		rep := t.Leader.RecallAndExecute(t.ctx, &metapb.Command{Op: &metapb.Command_Repack{Repack: op}})
+		if !rep.GetPending() || t.ctx.Err() != nil {
+			t.Log.Debug("pack rewritten", "pack", p.Pack, "next", q.Next, "files", len(p.Files), "bytes", size, "status", rep.GetStatus())
+			return errorOf(rep)
+		}
+	}
+}
+
+// copyPack has the leader of the pack's slot copy what is left of it.
+func (t *term) copyPack(p *state.SparsePack, q *wire.Repack) (err error) {
+	m := t.State.Map()
+	pool := m.Pool(p.Layout.Pool)
+	if pool == nil {
+		return fmt.Errorf("no file of the pack is in a pool: %w", rfs.ErrStale)
+	}
+	if q.Common, err = toLeader(m, pool, &pool.Slots[pool.SlotOf(p.Layout, 0)], p.Pack, 0, 0); err == nil {
+		_, err = t.call(m, q.Target, wire.OpRepack, wire.AppendRepack(nil, q))
+	}
+	return err
+}

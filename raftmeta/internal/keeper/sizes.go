@@ -1,0 +1,146 @@
+package keeper
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/internal/hlc"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// The sizes of files whose writers died. Only the targets know how far the bytes reach. Each is asked for thousands of files
+// together, and answers for those of which it has something.
+
+const (
+	// recoverTime is how long an open of a file waits for its size to be recovered. The time begins when each target refuses the dead writer or is down: one
+	// that died with the writer takes a lease for that.
+	recoverTime = 10 * time.Second
+	// sizesBatch is how many files the targets are asked for together. Their sizes are known when all targets have answered.
+	sizesBatch = 8192
+	// sizesParallel is how many sizes are stored at a time, and how many files the targets of the first release, which take one
+	// file at a time, are asked for.
+	sizesParallel, firstSizes = 256, 8
+)
+
+// Sizes is the chore that recovers the sizes.
+type Sizes struct {
+	*term
+	targets *Targets
+	stored  hlc.Highest // of the tags that targets have stored
+
+	mu      sync.Mutex
+	awaited map[rfs.InodeID]time.Time // files that opens wait for, with the time at which recoverTime began
+}
+
+// ClockSlack is how far another host's clock may be ahead of the leader's. It is half of the limit of the clients, so that the clocks
+// of two clients may differ by the other half.
+const ClockSlack = hlc.MaxAhead / 2
+
+// noteClocks notes the clocks in a heartbeat. A dead writer has not reported its own, and a later truncation needs a tag above its writes.
+func (s *Sizes) noteClocks(h *metapb.Heartbeat) {
+	limit := hlc.FromTime(time.Now().Add(ClockSlack))
+	for _, t := range h.GetTargets() {
+		if t.GetClock() <= limit {
+			s.stored.Raise(t.GetClock())
+		}
+	}
+}
+
+// pass asks the targets for the sizes of some files. Files that clients wait for are among the first.
+func (s *Sizes) pass() rest {
+	files := s.State.Unrecovered()
+	batch := map[rfs.InodeID]rfs.Layout{}
+	s.mu.Lock()
+	for ino := range s.awaited {
+		if layout, ok := files[ino]; ok {
+			batch[ino] = layout
+		} else {
+			delete(s.awaited, ino)
+		}
+	}
+	s.mu.Unlock()
+	if len(files) == 0 || !s.targets.Fenced() { // asked after the files were read, so that it covers all their writers
+		return idle // bytes of dead clients may still arrive; opens of the file wait
+	}
+	for ino, layout := range files {
+		if len(batch) >= sizesBatch {
+			break
+		}
+		batch[ino] = layout
+	}
+	more := len(batch) < len(files)
+	alike := map[rfs.Layout][]rfs.InodeID{}
+	for ino, layout := range batch {
+		layout.Start = 0 // it does not matter here
+		alike[layout] = append(alike[layout], ino)
+	}
+	for layout, inodes := range alike {
+		slices.Sort(inodes)
+		if err := s.recoverAlike(layout, inodes); err != nil {
+			s.Log.Debug("sizes not recovered yet", "files", len(inodes), "err", err)
+			more = false // for now
+		}
+	}
+	return goOnIf(more)
+}
+
+// recoverAlike recovers the sizes of files of one layout, in ascending order. While a truncation is not finished, the targets
+// may have bytes beyond the size that do not count. Such a file keeps its size, as does one that became shorter meanwhile.
+func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
+	before := map[rfs.InodeID]*attr.Attr{}
+	for _, ino := range inodes {
+		a, err := s.certainAttr(ino)
+		if err != nil {
+			return err
+		}
+		if a != nil {
+			before[ino] = a
+		}
+	}
+	ends, unsettled, err := s.longer(layout, before)
+	if err != nil {
+		return err
+	}
+	return parallel(inodes, sizesParallel, func(ino rfs.InodeID) error {
+		if err := unsettled[ino]; err != nil {
+			return err
+		}
+		end := ends[ino]
+		if end > 0 {
+			if a, err := s.certainAttr(ino); err != nil || a == nil || a.Size < before[ino].Size {
+				end = 0
+			}
+		}
+		op := &metapb.Recovered{Inode: uint64(ino), Size: end}
+		if s.State.Map().Has(placement.Version3) {
+			op.Clock = s.stored.Get()
+		}
+		return s.execute(&metapb.Command{Op: &metapb.Command_Recovered{Recovered: op}})
+	})
+}
+
+// certainAttr returns the attributes of a file as the state has them, or nil if the file is gone or a truncation of it is not finished.
+func (s *Sizes) certainAttr(ino rfs.InodeID) (*attr.Attr, error) {
+	a, err := s.State.Attr(ino)
+	if err != nil || a == nil || len(a.Trims) > 0 {
+		return nil, err
+	}
+	return a, nil
+}
+
+// Await reports whether an open should wait for the file's size to be recovered. The file is then among the next ones.
+func (s *Sizes) Await(ino rfs.InodeID) bool {
+	fenced := s.targets.Fenced()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	began, ok := s.awaited[ino]
+	if !ok || !fenced {
+		began = time.Now()
+		s.awaited[ino] = began
+	}
+	return time.Since(began) < recoverTime
+}

@@ -1,0 +1,171 @@
+package keeper
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+)
+
+// Targets is what the heartbeats of storage daemons have told this leader.
+type Targets struct {
+	*term
+	spaced time.Time // when Watch last stored the space of targets
+
+	mu     sync.Mutex
+	pulses map[rfs.TargetID]pulse
+	fences map[rfs.TargetID]uint32 // the target knows of all session ends with lower numbers
+}
+
+// pulse is the last heartbeat of a target.
+type pulse struct {
+	seen time.Time
+	state.Space
+}
+
+func newTargets(t *term) *Targets {
+	ts := &Targets{term: t, spaced: time.Now(), pulses: map[rfs.TargetID]pulse{}, fences: map[rfs.TargetID]uint32{}}
+	for _, x := range t.State.Map().Targets {
+		ts.pulses[x.ID] = pulse{seen: ts.spaced}
+	}
+	return ts
+}
+
+// Heard notes that a target is alive.
+func (ts *Targets) Heard(id rfs.TargetID, capacity, used int64) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.pulses[id] = pulse{time.Now(), state.Space{Capacity: capacity, Used: used}}
+}
+
+// lastSeen returns the time of a target's last heartbeat, zero if it is not known.
+func (ts *Targets) lastSeen(id rfs.TargetID) time.Time {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return ts.pulses[id].seen
+}
+
+// heartbeat renews the leases of a daemon's targets, and declares those down that have failed.
+func (ts *Targets) heartbeat(ctx context.Context, h *metapb.Heartbeat) {
+	var fell []rfs.TargetID
+	for _, t := range h.GetTargets() {
+		if id := attr.UUIDFrom(t.GetTarget()); !t.GetFailed() {
+			ts.Heard(id, t.GetCapacity(), t.GetUsed())
+		} else if ts.State.Map().IsUp(id) {
+			fell = append(fell, id)
+		}
+	}
+	ts.Down(ctx, "its daemon says that it failed", fell...)
+}
+
+// Down declares targets down.
+func (ts *Targets) Down(ctx context.Context, why string, ids ...rfs.TargetID) {
+	if len(ids) == 0 {
+		return
+	}
+	ts.Log.Warn("targets down", "targets", ids, "why", why)
+	op := &metapb.TargetState{}
+	for _, id := range ids {
+		op.Targets = append(op.Targets, id[:])
+	}
+	ts.Leader.Execute(ctx, &metapb.Command{Op: &metapb.Command_TargetState{TargetState: op}})
+}
+
+// Watch declares silent targets down, and stores the space of targets once in a lease. One goroutine calls it many times in a lease.
+func (ts *Targets) Watch(now time.Time) {
+	ts.downLate(now)
+	if now.Sub(ts.spaced) >= ts.TargetLease {
+		ts.spaced = now
+		ts.recordSpace()
+	}
+}
+
+// downLate declares targets down that were silent for a lease.
+func (ts *Targets) downLate(now time.Time) {
+	m := ts.State.Map()
+	var late []rfs.TargetID
+	ts.mu.Lock()
+	for i := range m.Targets {
+		id := m.Targets[i].ID
+		if p, known := ts.pulses[id]; !known {
+			ts.pulses[id] = pulse{seen: now}
+		} else if m.IsUp(id) && now.Sub(p.seen) > ts.TargetLease {
+			late = append(late, id)
+		}
+	}
+	ts.mu.Unlock()
+	ts.Down(ts.ctx, "silent for a lease", late...)
+}
+
+func (ts *Targets) forgive(gap time.Duration) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	for id, p := range ts.pulses {
+		ts.pulses[id] = pulse{p.seen.Add(gap), p.Space}
+	}
+}
+
+// Spaces returns what the targets have told of their disks with their last heartbeats.
+func (ts *Targets) Spaces() map[rfs.TargetID]state.Space {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	told := make(map[rfs.TargetID]state.Space, len(ts.pulses))
+	for id, p := range ts.pulses {
+		if p.Capacity > 0 {
+			told[id] = p.Space
+		}
+	}
+	return told
+}
+
+// recordSpace stores the space of targets in the map, where it has changed by more than 0.5 %.
+func (ts *Targets) recordSpace() {
+	m, told := ts.State.Map(), ts.Spaces()
+	op := &metapb.TargetSpace{}
+	for i := range m.Targets {
+		t := &m.Targets[i]
+		s, ok := told[t.ID]
+		if d := s.Used - t.Used; ok && (s.Capacity != t.Capacity || max(d, -d) > s.Capacity/200) {
+			op.Spaces = append(op.Spaces, &metapb.Space{Target: t.ID[:], Capacity: s.Capacity, Used: s.Used})
+		}
+	}
+	if len(op.Spaces) > 0 {
+		ts.Leader.Execute(ts.ctx, &metapb.Command{Op: &metapb.Command_TargetSpace{TargetSpace: op}})
+	}
+}
+
+// noteFences notes up to which session end each target refuses ended sessions, and reports whether that is news. The targets of one
+// daemon may hear of an end one after the other.
+func (ts *Targets) noteFences(h *metapb.Heartbeat) (news bool) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	for _, t := range h.GetTargets() {
+		if id := attr.UUIDFrom(t.GetTarget()); !t.GetFailed() && ts.fences[id] != h.GetEndedSince() {
+			ts.fences[id], news = h.GetEndedSince(), true
+		}
+	}
+	return news
+}
+
+// Fenced reports whether all targets that are up refuse all sessions that have ended.
+func (ts *Targets) Fenced() bool {
+	now := ts.State.Summary()
+	return ts.fencedBelow(now.Map, now.FenceBelow)
+}
+
+// fencedBelow reports whether all targets that are up refuse the sessions whose ends have numbers below ended.
+func (ts *Targets) fencedBelow(m *placement.Map, ended uint32) bool {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	for i := range m.Targets {
+		if t := &m.Targets[i]; t.State == placement.Up && ts.fences[t.ID] < ended {
+			return false
+		}
+	}
+	return true
+}
