@@ -1,7 +1,7 @@
 // Package raftmeta is the door to the metadata service, which owns names, attributes, layouts, locks, sessions and the
 // cluster map. The work is done in rooms; this package names what programs outside of rfs use of them.
 //
-//	session    the client ------------ messages (metapb) ------------> replica    Raft, the log, leases, events
+//	session    the client ------------ messages (metapb) ------------> replica    requests, leases, events; Raft and the chores in internal
 //	   |                                                                  |
 //	   |                                                                state     the state machine: commands and queries
 //	   |                                                                  |

@@ -55,7 +55,8 @@ var layers = [][]string{
 // rooms are the packages of raftmeta, lowest first: each may import those before it.
 var rooms = []string{
 	"rfs/raftmeta/metapb", "rfs/raftmeta/attr", "rfs/raftmeta/codec", "rfs/raftmeta/locks", "rfs/raftmeta/metatest",
-	"rfs/raftmeta/state", "rfs/raftmeta/replica", "rfs/raftmeta/session", "rfs/raftmeta",
+	"rfs/raftmeta/internal/group", "rfs/raftmeta/state", "rfs/raftmeta/internal/keeper", "rfs/raftmeta/replica",
+	"rfs/raftmeta/session", "rfs/raftmeta",
 }
 
 // mayImport allows what stands lower, and in one layer the packages of one

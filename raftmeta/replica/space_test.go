@@ -99,7 +99,7 @@ func testOneShortDiskRefusesNoNames(t *testing.T) {
 	d := ds[s.Addr.Address]
 	metatest.Must[int](t)(metatest.Must[vfs.File](t)(d.Create("junk")).WriteAt(bytes.Repeat([]byte{1}, 16<<20), 0))
 	d.SetCapacity(used(t, d) + 12<<20)
-	const spaceEvery = time.Second // as in package group
+	const spaceEvery = time.Second                                                                // as in package group
 	time.Sleep(time.Until(time.Now().Truncate(spaceEvery).Add(spaceEvery - 20*time.Millisecond))) // until just before it looks at its disk
 	for n := 0; s.R.lead.Load() != nil; n++ {
 		c.mkdir(cl, fmt.Sprint("d", n))
