@@ -15,6 +15,7 @@ import (
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -24,7 +25,7 @@ import (
 
 // RegisterNode adds a node to the map, or changes its name, domain or address.
 func (c *Client) RegisterNode(ctx context.Context, n placement.Node) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_RegisterNode{RegisterNode: attr.NodeToPB(n)}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RegisterNode{RegisterNode: attr.NodeToPB(n)}})
 	if err != nil {
 		return fmt.Errorf("register node %s: %w", n.Name, err)
 	}
@@ -34,7 +35,7 @@ func (c *Client) RegisterNode(ctx context.Context, n placement.Node) error {
 // RegisterTarget adds a target to the map, or brings one back that was down. clean says that the target still has all
 // that it ever acknowledged (same boot, clean index). Without it, the target must first sync its slots.
 func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean bool) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_RegisterTarget{RegisterTarget: &metapb.RegisterTarget{
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RegisterTarget{RegisterTarget: &metapb.RegisterTarget{
 		Id: t.ID[:], Node: t.Node[:], Name: t.Name, Capacity: t.Capacity, Used: t.Used, Weight: t.Weight, Clean: clean,
 	}}})
 	if err != nil {
@@ -46,7 +47,7 @@ func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean b
 // SessionOwners returns the nonces of the clients that opened the session first and some of the next ones, or 0 for a session that has
 // ended. The list is empty if first has not begun. It takes a member's key, and version 3 of the cluster.
 func (c *Client) SessionOwners(ctx context.Context, first rfs.SessionID) ([]uint64, error) {
-	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_ListOwners{ListOwners: &metapb.ListOwners{First: uint32(first)}}}, 0)
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListOwners{ListOwners: &metapb.ListOwners{First: uint32(first)}}}, 0)
 	if err != nil {
 		return nil, fmt.Errorf("ask for the owner of session %d: %w", first, err)
 	}
@@ -62,7 +63,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail, Clock: t.Clock,
 		})
 	}
-	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_Heartbeat{Heartbeat: h}}, 0)
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Heartbeat{Heartbeat: h}}, 0)
 	if err != nil {
 		return attr.HeartbeatReply{}, fmt.Errorf("heartbeat of node %v: %w", node, err)
 	}
@@ -84,7 +85,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 // ReportTarget reports that a target does not answer. The leader declares it down if its heartbeats are late, too, or if
 // the leader cannot reach it either.
 func (c *Client) ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error {
-	_, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_ReportTarget{ReportTarget: &metapb.ReportTarget{Target: t[:], Detail: detail}}}, 0)
+	_, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ReportTarget{ReportTarget: &metapb.ReportTarget{Target: t[:], Detail: detail}}}, 0)
 	if err != nil {
 		return fmt.Errorf("report target %v: %w", t, err)
 	}
@@ -98,7 +99,7 @@ func (c *Client) SlotsSynced(ctx context.Context, t rfs.TargetID, slots []placem
 	for _, s := range slots {
 		op.Slots = append(op.Slots, &metapb.SlotEpoch{Pool: uint32(s.Pool), Slot: uint32(s.Slot), Epoch: uint32(s.Epoch), LostFirst: uint32(s.Lost.First), LostEnd: uint32(s.Lost.End)})
 	}
-	rep, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_SlotSynced{SlotSynced: op}})
+	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_SlotSynced{SlotSynced: op}})
 	if err != nil {
 		return 0, fmt.Errorf("%d slots synced on target %v: %w", len(slots), t, err)
 	}
@@ -111,7 +112,7 @@ func (c *Client) SlotsSynced(ctx context.Context, t rfs.TargetID, slots []placem
 
 // CreatePool makes a pool over the targets that are up.
 func (c *Client) CreatePool(ctx context.Context, s attr.PoolSpec) (rfs.PoolID, error) {
-	rep, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_CreatePool{CreatePool: &metapb.CreatePool{
+	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_CreatePool{CreatePool: &metapb.CreatePool{
 		Name: s.Name, Scheme: s.Scheme.String(), Slots: uint32(s.Slots), Unit: s.Unit, Cell: s.Cell,
 	}}})
 	if err != nil {
@@ -123,7 +124,7 @@ func (c *Client) CreatePool(ctx context.Context, s attr.PoolSpec) (rfs.PoolID, e
 // Drain begins to empty a target, or stops that with undo: each of its slots gets another target in its place. The
 // target is empty when no slot names it.
 func (c *Client) Drain(ctx context.Context, t rfs.TargetID, undo bool) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_DrainTarget{DrainTarget: &metapb.DrainTarget{Target: t[:], Undo: undo}}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_DrainTarget{DrainTarget: &metapb.DrainTarget{Target: t[:], Undo: undo}}})
 	if err != nil {
 		return fmt.Errorf("drain target %v: %w", t, err)
 	}
@@ -133,7 +134,7 @@ func (c *Client) Drain(ctx context.Context, t rfs.TargetID, undo bool) error {
 // Maintain says that the targets of a node will be back within the given time, so that nobody rebuilds their data. 0 ends
 // the maintenance.
 func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duration) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_Maintenance{Maintenance: &metapb.Maintenance{Node: n[:], Length: int64(length)}}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Maintenance{Maintenance: &metapb.Maintenance{Node: n[:], Length: int64(length)}}})
 	if err != nil {
 		return fmt.Errorf("maintenance of node %v: %w", n, err)
 	}
@@ -142,7 +143,7 @@ func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duratio
 
 // RemoveTarget takes a target off the map that no slot names any more.
 func (c *Client) RemoveTarget(ctx context.Context, t rfs.TargetID) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_RemoveTarget{RemoveTarget: &metapb.RemoveTarget{Target: t[:]}}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RemoveTarget{RemoveTarget: &metapb.RemoveTarget{Target: t[:]}}})
 	if err != nil {
 		return fmt.Errorf("remove target %v: %w", t, err)
 	}
@@ -151,7 +152,7 @@ func (c *Client) RemoveTarget(ctx context.Context, t rfs.TargetID) error {
 
 // RemoveNode takes a node off the map that has no targets any more.
 func (c *Client) RemoveNode(ctx context.Context, n rfs.NodeID) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_RemoveNode{RemoveNode: &metapb.RemoveNode{Node: n[:]}}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RemoveNode{RemoveNode: &metapb.RemoveNode{Node: n[:]}}})
 	if err != nil {
 		return fmt.Errorf("remove node %v: %w", n, err)
 	}
@@ -161,7 +162,7 @@ func (c *Client) RemoveNode(ctx context.Context, n rfs.NodeID) error {
 func (c *Client) admin(ctx context.Context, req *metapb.AdminRequest) (*metapb.Response, error) {
 	req.Cluster = c.clusterBytes()
 	rep := new(metapb.Response)
-	return rep, c.do(ctx, wire.OpAdmin, req, rep, 0)
+	return rep, c.service.Do(ctx, wire.OpAdmin, req, rep, 0)
 }
 
 // Members returns the replicas of the metadata service as the leader has them.
@@ -201,27 +202,22 @@ func (c *Client) RemoveMember(ctx context.Context, id uint64) error {
 // ClusterStatus asks every replica that the client knows of, or the leader
 // names, for its status. One that does not answer within 2 s has Err set.
 func (c *Client) ClusterStatus(ctx context.Context) []attr.ReplicaStatus {
-	c.mu.Lock()
-	peers := append([]*peer(nil), c.peers...)
-	c.mu.Unlock()
-	out := make([]attr.ReplicaStatus, len(peers))
-	for i, p := range peers {
-		s, err := c.replicaStatus(ctx, p)
-		s.Addr, s.Err = p.addr, err
-		if err != nil {
-			s.Error = err.Error()
-		}
-		out[i] = s
+	var out []attr.ReplicaStatus
+	for _, p := range c.service.Peers() {
+		out = append(out, c.replicaStatus(ctx, p))
 	}
 	return out
 }
 
-func (c *Client) replicaStatus(ctx context.Context, p *peer) (attr.ReplicaStatus, error) {
+func (c *Client) replicaStatus(ctx context.Context, p *remote.Peer) attr.ReplicaStatus {
 	asked := time.Now()
 	s, err := c.askStatus(ctx, p)
 	out := attr.ReplicaFromPB(s)
 	out.Skew = skew(s.GetClock(), asked, time.Now())
-	return out, err
+	if out.Addr, out.Err = p.Addr, err; err != nil {
+		out.Error = err.Error()
+	}
+	return out
 }
 
 // skew returns how far a clock that was read between two times is ahead at least. It is negative for a clock that is behind.
@@ -237,14 +233,10 @@ func skew(clock int64, from, to time.Time) time.Duration {
 	return 0
 }
 
-func (c *Client) askStatus(ctx context.Context, p *peer) (*metapb.ReplicaStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, firstAttempt)
+func (c *Client) askStatus(ctx context.Context, p *remote.Peer) (*metapb.ReplicaStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, remote.FirstAttempt)
 	defer cancel()
-	rep := new(metapb.Response)
-	st, err := c.ask(ctx, p, wire.OpAdmin, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}}, rep, 0)
-	if err == nil {
-		err = metapb.Error(wire.OpAdmin, st, rep)
-	}
+	rep, err := c.service.AdminAt(ctx, p, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}})
 	return rep.GetReplica(), err
 }
 
@@ -263,17 +255,11 @@ func (c *Client) ClusterInitAt(ctx context.Context, version placement.Version) (
 		return rfs.UUID{}, fmt.Errorf("cluster init: %w", err)
 	}
 	id := attr.UUIDFrom(birth.GetCluster())
-	for i, p := range c.peers {
+	for i, p := range c.service.Peers() {
 		one := proto.CloneOf(birth)
 		one.Id = members[i].ID
-		req := &metapb.AdminRequest{Kind: &metapb.AdminRequest_Init{Init: one}}
-		rep := new(metapb.Response)
-		st, err := c.ask(ctx, p, wire.OpAdmin, req, rep, 0)
-		if err == nil {
-			err = metapb.Error(wire.OpAdmin, st, rep)
-		}
-		if err != nil {
-			return rfs.UUID{}, fmt.Errorf("cluster init: replica %v: %w (mend it and run the same init again)", p.addr, err)
+		if _, err := c.service.AdminAt(ctx, p, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Init{Init: one}}); err != nil {
+			return rfs.UUID{}, fmt.Errorf("cluster init: replica %v: %w (mend it and run the same init again)", p.Addr, err)
 		}
 	}
 	return id, nil
@@ -287,19 +273,19 @@ func (c *Client) initialMembers(ctx context.Context, version placement.Version) 
 	var made placement.Version // that an earlier init gave the cluster
 	least := placement.Newest  // that a replica understands
 	var errs []error
-	for i, p := range c.peers {
-		members = append(members, attr.Member{ID: uint64(i + 1), Addr: p.addr})
+	for i, p := range c.service.Peers() {
+		members = append(members, attr.Member{ID: uint64(i + 1), Addr: p.Addr})
 		s, err := c.askStatus(ctx, p)
 		of := attr.UUIDFrom(s.GetCluster())
 		switch {
 		case err != nil:
-			errs = append(errs, fmt.Errorf("replica %v does not answer: %w", p.addr, err))
+			errs = append(errs, fmt.Errorf("replica %v does not answer: %w", p.Addr, err))
 			continue
 		case s.GetRole() == "uninitialized":
 		case s.GetApplied() > attr.InitIndex || of.IsZero():
-			errs = append(errs, fmt.Errorf("replica %v belongs to cluster %v, which is made (see `rfs status`); for another one choose an empty directory: %w", p.addr, of, rfs.ErrExist))
+			errs = append(errs, fmt.Errorf("replica %v belongs to cluster %v, which is made (see `rfs status`); for another one choose an empty directory: %w", p.Addr, of, rfs.ErrExist))
 		case !id.IsZero() && id != of:
-			errs = append(errs, fmt.Errorf("replica %v belongs to cluster %v, another to %v: %w", p.addr, of, id, rfs.ErrExist))
+			errs = append(errs, fmt.Errorf("replica %v belongs to cluster %v, another to %v: %w", p.Addr, of, id, rfs.ErrExist))
 		default:
 			id, now, made = of, s.GetMade(), attr.VersionFrom(s.GetClusterVersion())
 		}
@@ -329,7 +315,7 @@ func (c *Client) Sessions(ctx context.Context) ([]attr.SessionInfo, error) {
 }
 
 func (c *Client) listSessions(ctx context.Context, fenced bool) (out []attr.SessionInfo, err error) {
-	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_ListSessions{ListSessions: &metapb.ListSessions{Fenced: fenced}}}, 64<<10)
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListSessions{ListSessions: &metapb.ListSessions{Fenced: fenced}}}, 64<<10)
 	if err != nil {
 		return nil, fmt.Errorf("list the sessions: %w", err)
 	}
@@ -351,7 +337,7 @@ func (c *Client) Evict(ctx context.Context, ids ...rfs.SessionID) error {
 	for _, id := range ids {
 		op.Sessions = append(op.Sessions, uint32(id))
 	}
-	if _, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}}); err != nil {
+	if _, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}}); err != nil {
 		return fmt.Errorf("end sessions %v: %w", ids, err)
 	}
 	if _, err := c.listSessions(ctx, true); err != nil {
@@ -363,7 +349,7 @@ func (c *Client) Evict(ctx context.Context, ids ...rfs.SessionID) error {
 // ResetClock sets the clock of truncations to the leader's time, when it has run ahead. Bytes from the client with the
 // wrong clock stay newer than all truncations until that time comes.
 func (c *Client) ResetClock(ctx context.Context) error {
-	if _, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}}); err != nil {
+	if _, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}}); err != nil {
 		return fmt.Errorf("reset the clock of truncations: %w", err)
 	}
 	return nil
@@ -375,13 +361,9 @@ func (c *Client) StatusOf(ctx context.Context, ms []attr.Member) []attr.ReplicaS
 	var wg sync.WaitGroup
 	for i, m := range ms {
 		wg.Go(func() {
-			p := &peer{addr: m.Addr}
-			defer p.line.Close()
-			s, err := c.replicaStatus(ctx, p)
-			if s.Addr, s.Err = m.Addr, err; err != nil {
-				s.Error = err.Error()
-			}
-			out[i] = s
+			p := &remote.Peer{Addr: m.Addr}
+			defer p.Close()
+			out[i] = c.replicaStatus(ctx, p)
 		})
 	}
 	wg.Wait()
@@ -423,7 +405,7 @@ func (c *Client) UpgradeCluster(ctx context.Context, force bool) (attr.Versions,
 		case err == nil:
 			return v, nil
 		case errors.Is(err, rfs.ErrWouldBlock) && ctx.Err() == nil:
-			pause.For(ctx, lastPause)
+			pause.For(ctx, remote.LastPause)
 			if ctx.Err() == nil {
 				continue
 			}

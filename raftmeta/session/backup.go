@@ -25,7 +25,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(bytes in
 		rep := new(metapb.Response)
 		req := &metapb.AdminRequest{Cluster: c.clusterBytes(), Kind: &metapb.AdminRequest_Backup{Backup: op}}
 		patient, cancel := context.WithTimeout(ctx, codec.BackupIdle)
-		err := c.do(patient, wire.OpAdmin, req, rep, codec.ChunkSize+4096)
+		err := c.service.Do(patient, wire.OpAdmin, req, rep, codec.ChunkSize+4096)
 		cancel()
 		if err != nil {
 			return keys, bytes, fmt.Errorf("backup of the metadata: %w", err)

@@ -23,7 +23,7 @@ func WithChecked(ctx context.Context, c Checked) context.Context {
 
 // checked returns the inodes of WithChecked, if all replicas compare them.
 func (c *Client) checked(ctx context.Context) (is Checked) {
-	if m := c.maps.get(); m != nil && m.Has(placement.Version2) {
+	if c.service.Has(placement.Version2) {
 		is, _ = ctx.Value(checkedKey{}).(Checked)
 	}
 	return is

@@ -2,13 +2,13 @@ package session
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
@@ -20,7 +20,6 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // cluster is a metadata service with its clients.
 type cluster struct {
 	*metatest.Cluster[*replica.Replica]
-	sync bool // clients have SyncNames
 }
 
 func newCluster(t testing.TB, n int, options func(*replica.Options)) *cluster {
@@ -49,22 +48,14 @@ func began(t testing.TB, n int, options func(*replica.Options)) *cluster {
 	return c
 }
 
-// A founder makes clusters of a version.
-type founder struct {
-	*Client
-	version placement.Version
-}
-
-func (f founder) ClusterInit(ctx context.Context) (rfs.UUID, error) {
-	return f.ClusterInitAt(ctx, f.version)
-}
-
 // client returns a client without session, closed when the test ends.
-func (c *cluster) client() *Client {
+func (c *cluster) client(options ...func(*Config)) *Client {
 	c.T.Helper()
-	cl := metatest.Must[*Client](c.T)(NewClient(Config{
-		Replicas: c.Addrs(), Cluster: metatest.ClusterID, Transport: c.Transport("client"), Arena: c.Arena, SyncNames: c.sync,
-	}))
+	cfg := Config{Replicas: c.Addrs(), Cluster: metatest.ClusterID, Transport: c.Transport("client"), Arena: c.Arena}
+	for _, set := range options {
+		set(&cfg)
+	}
+	cl := metatest.Must[*Client](c.T)(NewClient(cfg))
 	c.T.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -80,4 +71,25 @@ func (c *cluster) session(ev attr.Events) *Client {
 	_, err := cl.OpenSession(c.Ctx(), "test", ev)
 	metatest.OK(c.T, err)
 	return cl
+}
+
+func (c *cluster) proposals() (n uint64) {
+	for _, s := range c.Replicas {
+		n += s.R.Stats().Proposals
+	}
+	return n
+}
+
+// delegated returns a client that has the names of a new directory.
+func (c *cluster) delegated() (*Client, rfs.InodeID) {
+	c.T.Helper()
+	cl := c.session(attr.Events{})
+	dir := metatest.Must[attr.Attr](c.T)(cl.Mkdir(c.Ctx(), rfs.RootInode, fmt.Sprint("of ", cl.Session()), 0o755, 0, 0)).Inode
+	metatest.Must[attr.Attr](c.T)(cl.Mknod(c.Ctx(), dir, "first0", attr.MknodSpec{Mode: attr.TypeFile}))
+	closed := cl.KeepNew(new(metatest.Must[attr.Attr](c.T)(cl.Mknod(c.Ctx(), dir, "first1", attr.MknodSpec{Mode: attr.TypeFile}))))
+	if closed == nil { // the client has not made the file by itself
+		c.T.Fatal("the directory is not delegated")
+	}
+	closed()
+	return cl, dir
 }

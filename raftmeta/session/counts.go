@@ -76,7 +76,7 @@ func (n *counted) answered(number uint64) {
 
 // addCounts adds the next report to a poll. Leaders of the first version do not count.
 func (c *Client) addCounts(req *metapb.EventsRequest) {
-	if m := c.CachedMap(); m != nil && m.Has(placement.Version2) {
+	if c.service.Has(placement.Version2) {
 		req.Counts, req.Report = c.counted.next()
 	}
 }
@@ -89,7 +89,7 @@ func (c *Client) lastCounts(ctx context.Context, id rfs.SessionID) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if c.do(ctx, wire.OpEvents, req, new(metapb.Response), 0) == nil {
+	if c.service.Do(ctx, wire.OpEvents, req, new(metapb.Response), 0) == nil {
 		c.counted.answered(req.GetReport())
 	}
 }

@@ -7,28 +7,14 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
 	"rfs/raftmeta/metapb"
 )
-
-func openResult(rep *metapb.Response) attr.OpenResult {
-	o := rep.GetOpen()
-	return attr.OpenResult{Attr: attr.FromPB(rep.GetAttr()), Cache: attr.CacheMode(o.GetCache()), Grant: o.GetGrant(), Created: o.GetCreated()}
-}
 
 // Open records that the session has the file open, and says what it may cache.
 // It returns when the sessions that must cache less have flushed.
 func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error) {
-	cmd := &metapb.Command{Op: &metapb.Command_Open{Open: &metapb.Open{Inode: uint64(ino), Mode: uint32(mode)}}}
-	if res, ok := c.openHere(cmd); ok {
-		return res, nil
-	}
-	c.names.beginOpen(ino)
-	rep, err := c.sessionCommand(ctx, cmd)
-	c.names.endOpen(ino, rep, err)
-	res := openResult(rep)
-	if mode == attr.OpenRead {
-		c.sawLinked(ctx, &res.Attr)
-	}
+	res, err := c.names.Open(ctx, ino, mode)
 	return res, inode("open", ino, err)
 }
 
@@ -36,15 +22,15 @@ func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) 
 // afterwards other sessions may cache the file, or it may be deleted. The close shares a command with others, and waits
 // a moment for them. Of the attributes, CloseFile returns Size and Change.
 func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error) {
-	s := c.session()
+	s := c.sess.Load()
 	if c.Session() == 0 {
 		return attr.Attr{}, inode("close", ino, rfs.ErrSessionLost)
 	}
-	done := make(chan closeAnswer, 1)
-	c.closeLater(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, done)
+	done := make(chan dircache.Closed, 1)
+	c.names.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, done)
 	select {
 	case r := <-done:
-		return r.attr, inode("close", ino, r.err)
+		return r.Attr, inode("close", ino, r.Err)
 	case <-s.backlogDone:
 		return attr.Attr{}, inode("close", ino, rfs.ErrSessionLost)
 	case <-ctx.Done():
@@ -55,23 +41,14 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 // Release is CloseFile without a commit. It does not wait for the service.
 func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
 	if c.Session() != 0 {
-		c.closeLater(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode)}, nil)
+		c.names.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode)}, nil)
 	}
 }
 
 // Commit reports a writer's size and times, and returns the attributes. If no other session can know the file yet, the
 // service hears of the size together with the name; Settle waits for that.
 func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSpec) (attr.Attr, error) {
-	if spec.Place != nil && spec.Place.Pack == 0 {
-		unpackedFiles.Inc()
-	}
-	op := c.commitOf(ino, &spec)
-	if a, ok := c.commitHere(op); ok {
-		return a, nil
-	}
-	rep, err := c.sessionCommand(ctx, &metapb.Command{Op: &metapb.Command_Commit{Commit: op}})
-	a := attr.FromPB(rep.GetAttr())
-	a.Regain = rep.GetOpen() != nil
+	a, err := c.names.Commit(ctx, c.commitOf(ino, &spec))
 	return a, inode("commit", ino, err)
 }
 
@@ -84,11 +61,7 @@ func (c *Client) UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUs
 	for _, x := range use.More {
 		op.More = append(op.More, rangeToPB(x))
 	}
-	q := c.names.beginQuestion(spot{inode: ino})
-	rep, err := c.queryInode(ctx, ino, &metapb.Query{Op: &metapb.Query_UseRange{UseRange: op}})
-	a := attr.FromPB(rep.GetAttr())
-	c.recordAnswer(q, &a, err)
-	a.Regain = rep.GetOpen() != nil
+	a, rep, err := c.names.UseRange(ctx, op)
 	lease := attr.RangeLease{Number: rep.GetRanges().GetNumber(), Through: time.Duration(rep.GetRanges().GetThrough())}
 	for _, x := range rep.GetRanges().GetHeld() {
 		lease.Held = append(lease.Held, attr.Range{From: x.GetFrom(), To: x.GetTo()})
@@ -100,19 +73,19 @@ func rangeToPB(x attr.Range) *metapb.Range { return &metapb.Range{From: x.From, 
 
 // ReserveAppend makes the file n bytes longer and returns where they begin.
 func (c *Client) ReserveAppend(ctx context.Context, ino rfs.InodeID, n int64) (int64, error) {
-	rep, err := c.sessionCommand(ctx, &metapb.Command{Op: &metapb.Command_ReserveAppend{ReserveAppend: &metapb.ReserveAppend{Inode: uint64(ino), N: n}}})
+	rep, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_ReserveAppend{ReserveAppend: &metapb.ReserveAppend{Inode: uint64(ino), N: n}}})
 	return rep.GetOffset(), inode("append to", ino, err)
 }
 
 // TrimDone says that the truncation recorded with the tag was carried out on the targets.
 func (c *Client) TrimDone(ctx context.Context, ino rfs.InodeID, tag rfs.Tag) error {
-	_, err := c.sessionCommand(ctx, &metapb.Command{Op: &metapb.Command_TrimDone{TrimDone: &metapb.TrimDone{Inode: uint64(ino), Tag: attr.TagToPB(tag)}}})
+	_, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_TrimDone{TrimDone: &metapb.TrimDone{Inode: uint64(ino), Tag: attr.TagToPB(tag)}}})
 	return inode("trim of", ino, err)
 }
 
 // Openers returns the sessions that have a file open.
 func (c *Client) Openers(ctx context.Context, ino rfs.InodeID) ([]attr.Opener, error) {
-	rep, err := c.queryInode(ctx, ino, &metapb.Query{Op: &metapb.Query_Openers{Openers: &metapb.Openers{Inode: uint64(ino)}}})
+	rep, err := c.names.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_Openers{Openers: &metapb.Openers{Inode: uint64(ino)}}})
 	var out []attr.Opener
 	for _, o := range rep.GetOpeners() {
 		out = append(out, attr.Opener{
@@ -126,16 +99,23 @@ func (c *Client) Openers(ctx context.Context, ino rfs.InodeID) ([]attr.Opener, e
 // commitOf returns a Commit without the fields that the cluster's version does not have.
 func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit {
 	p := attr.CommitToPB(ino, spec)
-	if p != nil && !c.countsHoles() {
+	if p != nil && !c.service.Has(placement.Version2) {
 		p.Written, p.Stripes = nil, nil
 	}
-	if m := c.CachedMap(); p != nil && (m == nil || !m.Has(placement.Version3)) {
+	if p != nil && !c.service.Has(placement.Version3) {
 		p.Run, p.Gaps, p.Unsent = nil, false, 0
 	}
 	return p
 }
 
-func (c *Client) countsHoles() bool {
-	m := c.CachedMap()
-	return m != nil && m.Has(placement.Version2)
+// Untouched returns the uses that no other client has made of a file since an earlier session of this client expired, which wrote
+// or locked it. There are none if the service does not know: the session was evicted, the leader has restarted since, or
+// the cluster is below version 3.
+func (c *Client) Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
+	m, err := c.Map(ctx, 0)
+	if err != nil || !m.Has(placement.Version3) {
+		return 0, err
+	}
+	rep, err := c.names.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_Untouched{Untouched: &metapb.Untouched{Inode: uint64(ino), Session: uint32(since)}}})
+	return attr.Uses(rep.GetUntouched()), inode("ask for the uses of", ino, err)
 }

@@ -10,6 +10,7 @@ import (
 	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/locks"
 	"rfs/raftmeta/metapb"
 )
@@ -197,7 +198,7 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 			return f, false, nil
 		case !f.home:
 			return f, c.askFor(f, &l), nil
-		case l.Type != attr.Unlock && !c.leaseHolds():
+		case l.Type != attr.Unlock && !c.service.LeaseHolds():
 			if err := c.confirm(ctx, ino); err != nil {
 				return nil, false, err
 			}
@@ -220,7 +221,7 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 		}
 		h.mu.Lock()
 		switch {
-		case w.granted && c.leaseHolds():
+		case w.granted && c.service.LeaseHolds():
 			return nil, false, nil
 		case w.granted:
 			if err := c.confirm(ctx, ino); errors.Is(err, rfs.ErrSessionLost) {
@@ -243,8 +244,8 @@ func (h *homeLocks) mustWaitAtService(l *locks.Lock, wait bool) bool {
 func (c *Client) confirm(ctx context.Context, ino rfs.InodeID) error {
 	c.home.mu.Unlock()
 	defer c.home.mu.Lock()
-	_, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(ino)}}}, 0)
-	if isAnswer(err) && !errors.Is(err, rfs.ErrSessionLost) {
+	_, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(ino)}}}, 0)
+	if remote.IsAnswer(err) && !errors.Is(err, rfs.ErrSessionLost) {
 		return nil
 	}
 	return err
@@ -258,7 +259,7 @@ func (c *Client) testHome(ctx context.Context, ino rfs.InodeID, l locks.Lock) (f
 	if f, err = h.file(ctx, ino); err != nil {
 		return nil, nil, err
 	}
-	if !f.home || !c.leaseHolds() && c.confirm(ctx, ino) != nil || !f.home {
+	if !f.home || !c.service.LeaseHolds() && c.confirm(ctx, ino) != nil || !f.home {
 		f.asking++
 		return f, nil, nil
 	}
@@ -277,7 +278,7 @@ func (c *Client) testHome(ctx context.Context, ino rfs.InodeID, l locks.Lock) (f
 func (c *Client) askFor(f *lockedFile, l *locks.Lock) bool {
 	f.asking++
 	worth := f.tries.Use()
-	if m := c.CachedMap(); !worth || f.asking > 1 || l.Type == attr.Unlock || m == nil || !m.Has(placement.Version2) {
+	if !worth || f.asking > 1 || l.Type == attr.Unlock || !c.service.Has(placement.Version2) {
 		return false
 	}
 	f.move.Begin()
@@ -328,12 +329,11 @@ func (c *Client) sendSomeBack(but *lockedFile) {
 func (c *Client) sendBack(ino rfs.InodeID, f *lockedFile) {
 	done := answerTo(grant.Recall{Object: ino, Kind: grant.Locks})
 	done.Home = c.home.leave(f)
-	c.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, on: [...]rfs.InodeID{0, 0, ino}, told: func() {
+	c.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, func() {
 		c.home.mu.Lock()
 		defer c.home.mu.Unlock()
 		f.move.End()
-	}})
-	signal(c.backlog.hurry)
+	})
 }
 
 // leave begins to move the locks of a file to the service, and returns them. mu is held.

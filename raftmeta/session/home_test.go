@@ -95,7 +95,7 @@ func testLocksAtHomeAreBounded(t *testing.T) {
 			metatest.OK(t, a.Lock(c.Ctx(), ino, attr.LockSpec{Owner: 1, Type: typ, End: 9}, false))
 		}
 	}
-	metatest.OK(t, a.backlog.flush(c.Ctx()))
+	metatest.OK(t, a.backlog.Flush(c.Ctx()))
 	list := metatest.Must[[]attr.SessionInfo](t)(a.Sessions(c.Ctx()))
 	if i := slices.IndexFunc(list, func(s attr.SessionInfo) bool { return s.ID == a.Session() }); i < 0 || list[i].Locks > maxHomes {
 		t.Errorf("the service knows of %+v", list)

@@ -30,7 +30,7 @@ func (c *Client) EndJob(ctx context.Context, name string, keep time.Duration) (a
 }
 
 func (c *Client) jobCommand(ctx context.Context, what, name string, cmd *metapb.Command) (attr.JobSpace, error) {
-	rep, err := c.command(ctx, cmd)
+	rep, err := c.service.Command(ctx, cmd)
 	if err == nil && len(rep.GetJobs()) == 0 {
 		err = fmt.Errorf("the answer has no space")
 	}
@@ -42,7 +42,7 @@ func (c *Client) jobCommand(ctx context.Context, what, name string, cmd *metapb.
 
 // Jobs returns the spaces of a job, also those that are kept or being removed. Without a name it returns those of all jobs.
 func (c *Client) Jobs(ctx context.Context, name string) ([]attr.JobSpace, error) {
-	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_ListJobs{ListJobs: &metapb.ListJobs{Name: name}}}, 64<<10)
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListJobs{ListJobs: &metapb.ListJobs{Name: name}}}, 64<<10)
 	if err != nil {
 		return nil, fmt.Errorf("list the spaces of jobs: %w", err)
 	}
@@ -55,7 +55,7 @@ func (c *Client) Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
 
 // TopJobs returns what the clients of the heaviest jobs do, by user and operation. The heaviest job comes first. most bounds the number of jobs; 0: all.
 func (c *Client) TopJobs(ctx context.Context, most int) ([]attr.JobLoad, error) {
-	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_TopJobs{TopJobs: &metapb.TopJobs{Most: uint32(most)}}}, 64<<10)
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_TopJobs{TopJobs: &metapb.TopJobs{Most: uint32(most)}}}, 64<<10)
 	if err != nil {
 		return nil, fmt.Errorf("load of the jobs: %w", err)
 	}

@@ -4,10 +4,9 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/locks"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -45,15 +44,16 @@ func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, 
 // returns home, and the caller tries again.
 func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, spec attr.LockSpec, wait, ask bool) (home bool, err error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Lock{Lock: &metapb.Lock{Inode: uint64(ino), Spec: attr.LockToPB(spec), Wait: wait, Home: ask}}}
-	if err := c.bindToSession(ctx, cmd); err != nil {
+	if err := c.names.Bind(ctx, cmd); err != nil {
 		c.answeredLock(ino, f, cmd, nil)
 		return false, err
 	}
-	id, seq := rfs.SessionID(cmd.GetSession()), c.seqs.Begin()
-	rep, err := c.commandAs(ctx, seq, cmd)
-	answered := err == nil || isAnswer(err)
+	id := rfs.SessionID(cmd.GetSession())
+	seq, endSeq := c.service.Sequence()
+	rep, err := c.service.CommandAs(ctx, seq, cmd)
+	answered := err == nil || remote.IsAnswer(err)
 	if answered {
-		c.seqs.End(seq) // the service keeps all answers from the lowest open sequence on, and the wait may be long
+		endSeq() // the service keeps all answers from the lowest open sequence on, and the wait may be long
 	}
 	if answered && !rep.GetWaiting() {
 		c.answeredLock(ino, f, cmd, rep)
@@ -71,17 +71,17 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 	}
 	told := make(chan struct{})
 	var serr error
-	c.wg.Go(func() {
+	c.service.Go(func() {
 		defer close(told)
 		if !answered && ask { // the answer may have the locks of the file, which exist nowhere else
-			rep, _ = c.again(c.ctx, seq, cmd)
+			rep, _ = c.service.RetryAs(c.service.Context(), seq, cmd)
 		}
 		if rep.GetHome() == nil {
 			undo := &metapb.Settle{WaitSeq: seq, Cancel: err != nil}
-			_, serr = c.retry(c.ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_Settle{Settle: undo}})
+			_, serr = c.service.Retry(c.service.Context(), &metapb.Command{Session: uint32(id), Op: &metapb.Command_Settle{Settle: undo}})
 		}
 		if !answered {
-			c.seqs.End(seq)
+			endSeq()
 		}
 		c.answeredLock(ino, f, cmd, rep)
 	})
@@ -113,24 +113,8 @@ func (c *Client) answeredLock(ino rfs.InodeID, f *lockedFile, cmd *metapb.Comman
 // awaitLock returns nil when the lock was granted.
 func (c *Client) awaitLock(ctx context.Context, id rfs.SessionID, seq uint64) error {
 	rep := new(metapb.Response)
-	req := &metapb.LockWait{Session: uint32(id), Nonce: c.nonce, WaitSeq: seq}
-	return c.do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Wait{Wait: req}}, rep, 0)
-}
-
-// maxLockWaits bounds the waits for locks that are at the service, each for a second at a time. A replica takes 256 requests of
-// a client at once, and heartbeats, unlocks and all other calls need some of these.
-const maxLockWaits = 192
-
-// takeTurn holds a wait for a lock back while too many others are at the service, or until ctx ends. Other requests pass.
-func (c *Client) takeTurn(ctx context.Context, req proto.Message) (end func()) {
-	if r, _ := req.(*metapb.Request); r.GetWait() != nil {
-		select {
-		case c.lockWaits <- struct{}{}:
-			return func() { <-c.lockWaits }
-		case <-ctx.Done():
-		}
-	}
-	return func() {}
+	req := &metapb.LockWait{Session: uint32(id), Nonce: c.service.Nonce(), WaitSeq: seq}
+	return c.service.Do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Wait{Wait: req}}, rep, 0)
 }
 
 // TestLock returns a lock of another owner that keeps spec from being granted, or nil.
@@ -144,7 +128,7 @@ func (c *Client) TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSp
 		return found, inode("test a lock of", ino, err)
 	}
 	defer c.answeredLock(ino, f, nil, nil)
-	rep, err := c.queryInode(ctx, ino, &metapb.Query{Op: &metapb.Query_TestLock{TestLock: &metapb.TestLock{Inode: uint64(ino), Spec: attr.LockToPB(spec)}}})
+	rep, err := c.names.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_TestLock{TestLock: &metapb.TestLock{Inode: uint64(ino), Spec: attr.LockToPB(spec)}}})
 	if err != nil || rep.GetLock() == nil {
 		return nil, inode("test a lock of", ino, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
@@ -23,19 +24,20 @@ func TestManyWaitForALock(t *testing.T) { synctest.Test(t, testManyWaitForALock)
 func testManyWaitForALock(t *testing.T) {
 	const waiters = 300
 	c := began(t, 1, nil)
-	holder, cl := c.session(attr.Events{}), c.client()
+	holder := c.session(attr.Events{})
 	var at, sent atomic.Int64
-	cl.cfg.Transport = metatest.Tap(cl.cfg.Transport, func(_ transport.Addr, call metatest.Call) metatest.Call {
+	tap := func(_ transport.Addr, call metatest.Call) metatest.Call {
 		return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 			if req := new(metapb.Request); op == wire.OpMeta && proto.Unmarshal(hdr, req) == nil && req.GetWait() != nil {
 				defer at.Add(-1)
-				if sent.Add(1); at.Add(1) == maxLockWaits+1 {
+				if sent.Add(1); at.Add(1) == remote.MaxLockWaits+1 {
 					t.Error("too many waits are at the service")
 				}
 			}
 			return call(ctx, op, hdr, src, dst)
 		}
-	})
+	}
+	cl := c.client(func(cfg *Config) { cfg.Transport = metatest.Tap(cfg.Transport, tap) })
 	ctx := c.Ctx()
 	metatest.Must[rfs.SessionID](t)(cl.OpenSession(ctx, "waiters", attr.Events{}))
 	ino := metatest.Must[attr.OpenResult](t)(holder.Create(ctx, rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr.Inode

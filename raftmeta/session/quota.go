@@ -23,7 +23,7 @@ func (c *Client) RemoveQuota(ctx context.Context, dir rfs.InodeID) error {
 
 // setQuota sends the command outside the session, so that the leader also recalls the directory from this session.
 func (c *Client) setQuota(ctx context.Context, op *metapb.SetQuota) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_SetQuota{SetQuota: op}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_SetQuota{SetQuota: op}})
 	return account("set the quota of", rfs.InodeID(op.GetInode()), err)
 }
 
@@ -58,10 +58,10 @@ func (c *Client) Accounts(ctx context.Context) ([]attr.Account, error) {
 }
 
 func (c *Client) accounts(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error) {
-	if err := c.backlog.flush(ctx); err != nil { // the files that this session has just made count
+	if err := c.backlog.Flush(ctx); err != nil { // the files that this session has just made count
 		return nil, err
 	}
-	rep, err := c.query(ctx, &metapb.Query{Op: &metapb.Query_ListQuotas{ListQuotas: &metapb.ListQuotas{Account: uint64(dir)}}}, 64<<10)
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListQuotas{ListQuotas: &metapb.ListQuotas{Account: uint64(dir)}}}, 64<<10)
 	if err != nil {
 		return nil, err
 	}
@@ -83,4 +83,16 @@ func (c *Client) AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account,
 		return nil, inode("quota of", ino, err)
 	}
 	return &as[0], nil
+}
+
+// Limited returns those of some accounts that may have limits, as far as the session knows, and 0 for the others.
+func (c *Client) Limited(of attr.Accounts) attr.Accounts { return c.names.Limited(of) }
+
+// LearnLimits asks whether some accounts have limits. Without them, files can get these owners before the service hears of it.
+func (c *Client) LearnLimits(ctx context.Context, of attr.Accounts) { c.names.LearnLimits(ctx, of) }
+
+// Grow lets the session add bytes to the files of an account before it reports that. unreported returns how many the session has
+// not reported yet, with these. It fails with rfs.ErrQuota if they do not fit the account's limit.
+func (c *Client) Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error {
+	return c.names.Grow(ctx, account, bytes, unreported)
 }

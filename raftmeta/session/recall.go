@@ -44,20 +44,20 @@ func answerTo(r grant.Recall) *metapb.RecallDone {
 func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Recall) (err error) {
 	if !r.Kind.Replicated() {
 		done := &metapb.EventDone{Number: r.Number}
-		_ = c.backlog.flush(ctx, r.Object)
+		_ = c.backlog.Flush(ctx, r.Object)
 		switch {
 		case r.Kind == grant.Size && ev.SizeWanted != nil:
 			ev.SizeWanted(r.Object)
 		case r.Kind == grant.Range && ev.RangesWanted != nil:
 			done.Pages = ev.RangesWanted(r.Object, r.Number)
 		}
-		_, err = c.query(ctx, &metapb.Query{Session: uint32(r.Holder), Op: &metapb.Query_EventDone{EventDone: done}}, 0)
+		_, err = c.service.Query(ctx, &metapb.Query{Session: uint32(r.Holder), Op: &metapb.Query_EventDone{EventDone: done}}, 0)
 		return err
 	}
 	done := answerTo(r)
 	switch r.Kind {
 	case grant.Names:
-		if c.recalled(ctx, done) {
+		if c.names.Recalled(ctx, done) {
 			return nil
 		}
 	case grant.File:
@@ -68,6 +68,6 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 	case grant.Locks:
 		defer c.recallLocks(ctx, done, true)()
 	}
-	_, err = c.retry(ctx, &metapb.Command{Session: uint32(r.Holder), Op: &metapb.Command_RecallDone{RecallDone: done}})
+	_, err = c.service.Retry(ctx, &metapb.Command{Session: uint32(r.Holder), Op: &metapb.Command_RecallDone{RecallDone: done}})
 	return err
 }

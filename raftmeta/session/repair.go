@@ -11,13 +11,13 @@ import (
 
 // GrowFile makes a file that no client writes as long as its bytes on the targets. It never makes a file shorter.
 func (c *Client) GrowFile(ctx context.Context, ino rfs.InodeID, size int64) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: uint64(ino), Size: size}}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: uint64(ino), Size: size}}})
 	return inode("correct the size of", ino, err)
 }
 
 // Repair corrects what a check of the whole metadata found wrong.
 func (c *Client) Repair(ctx context.Context, r *metapb.Repair) error {
-	_, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_Repair{Repair: r}})
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Repair{Repair: r}})
 	return inode("repair", rfs.InodeID(r.GetInode()), err)
 }
 
@@ -25,7 +25,7 @@ func (c *Client) Repair(ctx context.Context, r *metapb.Repair) error {
 func (c *Client) LostAndFound(ctx context.Context) (rfs.InodeID, error) {
 	const name = "lost+found"
 	op := &metapb.Mknod{Parent: uint64(rfs.RootInode), Name: []byte(name), Mode: attr.TypeDir | 0o700}
-	rep, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_Mknod{Mknod: op}})
+	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Mknod{Mknod: op}})
 	if err == nil {
 		return rfs.InodeID(rep.GetAttr().GetInode()), nil
 	}

@@ -12,23 +12,20 @@ import (
 	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
 
-// session is a client's lease. One goroutine polls for events, which renews
+// session is one session of a client. One goroutine polls for events, which renews
 // the lease; each event runs on a goroutine of its own.
 type session struct {
 	id          rfs.SessionID
 	events      attr.Events
 	stop        context.CancelFunc
 	pollsDone   chan struct{} // closed when poll has ended
-	backlogDone chan struct{} // closed when sendBacklog has ended
-
-	mu    sync.Mutex
-	lease time.Duration
-	until time.Time // monotonic: the client trusts its caches until then
-	lost  error
+	backlogDone chan struct{} // closed when Backlog.Report has ended
+	lease       time.Duration // as the leader told it last; belongs to poll
 }
 
 // OpenSession begins a session, named for people, and starts to tell ev of its
@@ -55,78 +52,44 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	if c.Session() != 0 {
 		return 0, nil, fmt.Errorf("metadata: session %d is open: %w", c.Session(), rfs.ErrExist)
 	}
-	if lost := c.session(); lost != nil {
+	if lost := c.sess.Load(); lost != nil {
 		<-lost.backlogDone
 	}
 	if ev.Opening != nil {
-		ev.Opening(c.nonce)
+		ev.Opening(c.service.Nonce())
 	}
 	sent := time.Now()
-	rep, err := c.command(ctx, &metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: op}})
+	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: op}})
 	if err != nil {
 		return 0, nil, fmt.Errorf("open a session: %w", err)
 	}
 	s := &session{id: rfs.SessionID(rep.GetSession()), events: ev, pollsDone: make(chan struct{}), backlogDone: make(chan struct{})}
-	s.renew(sent, time.Duration(rep.GetLease()))
-	ctx, s.stop = context.WithCancel(c.ctx)
-	c.mu.Lock()
-	c.sess = s
-	c.mu.Unlock()
-	c.names.allowances.owners.Store(rep.GetOwnersLimited())
-	c.names.begin(s.id, c.cfg.Names)
+	ctx, s.stop = context.WithCancel(c.service.Context())
+	c.sess.Store(s)
+	c.service.BeginLease(s.id, s.renewed(sent, rep))
+	c.names.SetOwnersLimited(rep.GetOwnersLimited())
+	c.names.Begin(s.id)
 	c.home.begin()
-	c.backlog.begin()
-	c.wg.Go(func() { defer close(s.pollsDone); c.poll(ctx, s) })
-	c.wg.Go(func() { defer close(s.backlogDone); c.sendBacklog(ctx, s.id) })
+	c.service.Go(func() { defer close(s.pollsDone); c.poll(ctx, s) })
+	c.service.Go(func() { defer close(s.backlogDone); c.backlog.Report(ctx, s.id, c.log, c.service.Retry, ev.Reporting) })
 	return s.id, rep, nil
 }
 
-func (c *Client) session() *session {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.sess
-}
-
 // Session returns the id of the open session, or 0.
-func (c *Client) Session() rfs.SessionID {
-	s := c.session()
-	if s == nil {
-		return 0
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.lost != nil {
-		return 0
-	}
-	return s.id
-}
+func (c *Client) Session() rfs.SessionID { return c.service.Session() }
 
 // LeaseUntil returns until when the session is known to be alive; zero without a session. After that time the client
 // must not use cached data until a renewal has moved it on, because the session may have ended.
-func (c *Client) LeaseUntil() time.Time {
-	s := c.session()
-	if s == nil {
-		return time.Time{}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.lost != nil {
-		return time.Time{}
-	}
-	return s.until
-}
-
-// leaseHolds reports whether the session is known to be alive. All its grants are valid only then.
-func (c *Client) leaseHolds() bool { return time.Now().Before(c.LeaseUntil()) }
+func (c *Client) LeaseUntil() time.Time { return c.service.LeaseUntil() }
 
 // CloseSession ends the session: its opens and locks go. It does nothing without one.
 func (c *Client) CloseSession(ctx context.Context) error {
 	id := c.Session()
-	s := c.session()
+	s := c.sess.Load()
 	if s == nil {
 		return nil
 	}
-	err := c.tellReads(ctx) // and all other changes
+	err := c.names.TellReads(ctx) // and all other changes
 	s.stop()
 	<-s.backlogDone
 	select {
@@ -136,31 +99,23 @@ func (c *Client) CloseSession(ctx context.Context) error {
 		}
 	case <-ctx.Done(): // an event is still being handled; Close ends it
 	}
-	c.mu.Lock()
-	c.sess = nil
-	c.mu.Unlock()
+	c.service.EndLease(s.id)
+	c.sess.Store(nil)
 	if id == 0 {
 		return nil
 	}
 	cmd := &metapb.EndSession{Sessions: []uint32{uint32(id)}}
-	if _, end := c.command(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: cmd}}); end != nil || err != nil {
+	if _, end := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: cmd}}); end != nil || err != nil {
 		return fmt.Errorf("close session %d: %w", id, errors.Join(err, end))
 	}
 	return nil
 }
 
-// renew extends the lease, which runs from the time at which the renewal was sent. The client trusts its caches for a
+// renewed returns the end of the lease in an answer, which runs from the time at which the request was sent. The client trusts its caches for a
 // part of it only, so that the service can end the session of a dead process early.
-func (s *session) renew(sent time.Time, lease time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.lease, s.until = lease, sent.Add(attr.TrustTime(lease))
-}
-
-func (s *session) end(err error) {
-	s.mu.Lock()
-	s.lost = err
-	s.mu.Unlock()
+func (s *session) renewed(sent time.Time, rep *metapb.Response) time.Time {
+	s.lease = time.Duration(rep.GetLease())
+	return sent.Add(attr.TrustTime(s.lease))
 }
 
 // pollTime is how long the leader waits for events before it answers a poll. A renewal lasts three times as long, so
@@ -175,18 +130,16 @@ func (c *Client) poll(ctx context.Context, s *session) {
 	seen, told := uint64(0), uint32(0)
 	for ctx.Err() == nil {
 		sent := time.Now()
-		s.mu.Lock()
 		req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(s.id), Seen: seen, MapEpoch: told, Wait: int64(pollTime(s.lease)), Trust: int64(attr.TrustTime(s.lease)), Ranges: s.events.RangesWanted != nil, Version: uint32(placement.Newest)}
-		s.mu.Unlock()
 		c.addCounts(req)
 		rep := new(metapb.Response)
-		err := c.do(ctx, wire.OpEvents, req, rep, 0)
+		err := c.service.Do(ctx, wire.OpEvents, req, rep, 0)
 		switch {
 		case errors.Is(err, rfs.ErrSessionLost):
 			if rep.GetEvicted() {
 				err = fmt.Errorf("%w: %w", err, attr.ErrEvicted)
 			}
-			s.end(err)
+			c.service.EndLease(s.id)
 			s.stop()
 			c.home.begin()
 			if s.events.Lost != nil {
@@ -194,12 +147,12 @@ func (c *Client) poll(ctx context.Context, s *session) {
 			}
 			return
 		case err != nil:
-			pause.For(ctx, lastPause)
+			pause.For(ctx, remote.LastPause)
 			continue
 		}
 		c.counted.answered(req.GetReport())
-		c.names.allowances.owners.Store(rep.GetOwnersLimited())
-		s.renew(sent, time.Duration(rep.GetLease()))
+		c.names.SetOwnersLimited(rep.GetOwnersLimited())
+		c.service.RenewLease(s.id, s.renewed(sent, rep))
 		if rep.GetMapEpoch() > told {
 			told = rep.GetMapEpoch()
 			running.Go(func() { c.mapChanged(ctx, s, rfs.Epoch(rep.GetMapEpoch())) })
@@ -209,13 +162,6 @@ func (c *Client) poll(ctx context.Context, s *session) {
 			running.Go(func() { c.event(ctx, s, e) })
 		}
 	}
-}
-
-func (c *Client) clusterBytes() []byte {
-	if c.cfg.Cluster.IsZero() {
-		return nil
-	}
-	return c.cfg.Cluster[:]
 }
 
 // newsPause bounds the pause after which a client fetches a new map, for each target of the cluster. All clients hear of the
@@ -230,7 +176,7 @@ func (c *Client) mapChanged(ctx context.Context, s *session, e rfs.Epoch) {
 	for ctx.Err() == nil {
 		m, err := c.Map(ctx, e)
 		if err != nil {
-			pause.For(ctx, lastPause)
+			pause.For(ctx, remote.LastPause)
 			continue
 		}
 		if s.events.MapChanged != nil {

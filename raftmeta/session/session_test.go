@@ -3,12 +3,15 @@ package session
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
+	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 )
 
@@ -26,7 +29,7 @@ func testASilentSessionEnds(t *testing.T) {
 		t.Errorf("lease until %v", until)
 	}
 	// It lives as long as it polls, and not when it does not.
-	s := a.session()
+	s := a.sess.Load()
 	s.stop()
 	<-s.pollsDone
 	b := c.session(attr.Events{})
@@ -48,4 +51,44 @@ func testASilentSessionEnds(t *testing.T) {
 	}
 	metatest.OK(t, a.CloseSession(c.Ctx()))
 	metatest.Must[rfs.SessionID](t)(a.OpenSession(c.Ctx(), "again", attr.Events{}))
+}
+
+// A close that comes after the session's end does not make CloseSession wait.
+func TestLaterThanTheSession(t *testing.T) { synctest.Test(t, testLaterThanTheSession) }
+
+func testLaterThanTheSession(t *testing.T) {
+	c := began(t, 1, nil)
+	lost := make(chan error, 1)
+	a := c.session(attr.Events{Lost: func(err error) { lost <- err }})
+	f := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr.Inode
+	metatest.Must[*metapb.Response](t)(c.client().service.Command(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(a.Session())}}}}))
+	<-lost
+	<-a.sess.Load().backlogDone
+	a.names.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, nil) // like a caller that found a session just before
+	ctx, cancel := context.WithTimeout(c.Ctx(), metatest.Patience/6)
+	defer cancel()
+	metatest.OK(t, a.CloseSession(ctx))
+	metatest.OK(t, ctx.Err())
+}
+
+// A caller that waits for the answer to a close gets the right error when the session is lost meanwhile.
+func TestSessionLostWhileAFileIsClosed(t *testing.T) {
+	synctest.Test(t, testSessionLostWhileAFileIsClosed)
+}
+
+func testSessionLostWhileAFileIsClosed(t *testing.T) {
+	c := began(t, 1, nil)
+	var sent atomic.Bool
+	a := c.session(attr.Events{Reporting: func() { sent.Store(true) }})
+	f := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr.Inode
+	c.Stop(0)
+	done := make(chan dircache.Closed, 1)
+	a.names.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, done)
+	c.Eventually("the close is on its way", sent.Load)
+	s := a.sess.Load()
+	a.service.EndLease(s.id)
+	s.stop()
+	if r := <-done; !errors.Is(r.Err, rfs.ErrSessionLost) {
+		t.Error(r.Err)
+	}
 }

@@ -1,0 +1,178 @@
+package dircache
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/metatest"
+)
+
+// A directory is not given back while the answer to a request for its delegation is on its way.
+func TestRecallWhileAsking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := New(nil, Config{Log: slog.New(slog.DiscardHandler)})
+		c.reset(1)
+		const dir = 5
+		c.try(dir).Begin()
+		go c.Recalled(t.Context(), &metapb.RecallDone{Inode: dir})
+		synctest.Wait()
+		for _, again := range []bool{true, false} {
+			c.mu.Lock()
+			if c.backlog.added != 0 {
+				t.Error("given back")
+			}
+			if c.try(dir).End(); again {
+				c.try(dir).Begin()
+			}
+			c.mu.Unlock()
+			synctest.Wait()
+		}
+		if c.backlog.added != 1 {
+			t.Error("not given back")
+		}
+	})
+}
+
+// script is a service that notes what it is asked, and delegates empty directories. A cache that needs more of it panics.
+type script struct {
+	Service
+	asked   []string
+	expired bool
+}
+
+func (*script) Session() rfs.SessionID                                 { return 1 }
+func (*script) Has(placement.Version) bool                             { return true }
+func (*script) Map(context.Context, rfs.Epoch) (*placement.Map, error) { return nil, nil }
+func (s *script) LeaseHolds() bool                                     { return !s.expired }
+
+func (s *script) Query(context.Context, *metapb.Query, int) (*metapb.Response, error) {
+	s.asked = append(s.asked, "query")
+	return nil, rfs.ErrNotFound
+}
+
+func (s *script) CommandOrCancel(_ context.Context, cmd *metapb.Command, settled func(bool)) (*metapb.Response, error) {
+	defer settled(true)
+	op := cmd.GetDelegate()
+	if op == nil {
+		s.asked = append(s.asked, "command")
+		return &metapb.Response{}, nil
+	}
+	s.asked = append(s.asked, "delegate")
+	return &metapb.Response{Attr: &metapb.Attr{Inode: op.GetInode(), Mode: attr.TypeDir}, Offset: 100}, nil
+}
+
+// The second change in a directory asks for its delegation. Later calls need no service, while the lease lasts.
+func TestACacheWorksAlone(t *testing.T) {
+	s := new(script)
+	c, q := New(s, Config{Log: slog.New(slog.DiscardHandler)})
+	c.Begin(1)
+	for _, name := range []string{"first", "a", "b"} {
+		op := &metapb.Mknod{Parent: 5, Name: []byte(name), Mode: attr.TypeFIFO}
+		metatest.Must[attr.OpenResult](t)(c.Make(t.Context(), &metapb.Command{Op: &metapb.Command_Mknod{Mknod: op}}, op))
+	}
+	metatest.Must[*metapb.Response](t)(c.Rename(t.Context(), &metapb.Rename{Parent: 5, Name: []byte("b"), NewParent: 5, NewName: []byte("c")}))
+	if a, err := c.Lookup(t.Context(), 5, "c"); a.Inode != 101 || err != nil {
+		t.Errorf("c is %v, %v, want the second reserved number", a.Inode, err)
+	}
+	if _, err := c.Lookup(t.Context(), 5, "b"); !errors.Is(err, rfs.ErrNotFound) {
+		t.Errorf("b: %v", err)
+	}
+	ops := q.next()
+	if q.answered(ops, nil, nil); len(ops) != 3 || !slices.Equal(s.asked, []string{"command", "delegate"}) {
+		t.Fatalf("%d changes to report after the requests %q", len(ops), s.asked)
+	}
+	s.expired = true
+	if _, err := c.Lookup(t.Context(), 5, "c"); err == nil || len(s.asked) != 3 {
+		t.Errorf("without a lease: %v after the requests %q", err, s.asked)
+	}
+}
+
+func TestKernelTimes(t *testing.T) {
+	now := time.Unix(1000, 0)
+	never, later := time.Time{}, now.Add(time.Hour)
+	for _, x := range []struct {
+		what           string
+		answers        int
+		shared, subdir bool
+		waited, lease  time.Time
+		want           time.Duration
+	}{
+		{"the first answer", 1, true, false, never, later, attr.KernelTime},
+		{"a busy directory", 100, true, false, never, later, 100 * kernelStep},
+		{"a very busy directory", 1000, true, false, never, later, maxKernelTime},
+		{"a subdirectory", 1000, true, true, never, later, attr.KernelTime},
+		{"a directory that the session changes", quietAnswers - 1, false, false, never, later, 0},
+		{"a slow recall", 1000, true, false, now.Add(-waitShare * 50 * time.Millisecond), later, 50 * time.Millisecond},
+		{"a lease that ends", 1000, true, false, never, now.Add(kernelLag + time.Millisecond), time.Millisecond},
+		{"a lease that is over", 1, true, false, never, now, 0},
+	} {
+		var k keptDir
+		var got time.Duration
+		for range x.answers {
+			got = k.answer(now, x.shared, x.subdir, x.waited, x.lease)
+		}
+		if got != x.want || got > 0 && k.until.Before(now.Add(got+kernelLag)) {
+			t.Errorf("%s: kept for %v, want %v; a recall waits for %v", x.what, got, x.want, k.until.Sub(now))
+		}
+	}
+}
+
+func TestNumbers(t *testing.T) {
+	var ns numbers
+	answer := func(asker rfs.SessionID, first int64) {
+		t.Helper()
+		n := ns.want()
+		if n == 0 || ns.want() != 0 {
+			t.Fatal("the session does not ask once")
+		}
+		ns.got(2, &metapb.Command{Session: uint32(asker), Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Numbers: n}}}, &metapb.Response{Offset: first})
+	}
+	if answer(1, 100); ns.next() != 0 {
+		t.Fatal("the session uses the numbers of an earlier one")
+	}
+	answer(2, 10000)
+	for i := range uint64(attr.MaxNumbers) {
+		if i == attr.MaxNumbers-fewNumbers+1 {
+			answer(2, 20000)
+		}
+		if ns.next() != 10000+i {
+			t.Fatalf("number %d is %d", i, ns.next())
+		}
+		ns.use()
+	}
+	if ns.next() != 20000 {
+		t.Errorf("the next range begins with %d", ns.next())
+	}
+}
+
+// A new file takes from all of its accounts or from none.
+func TestAllowances(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var as allowances
+		as.reset()
+		as.owners.Store(1)
+		dir, user := rfs.InodeID(5), attr.UserAccount(7)
+		give := func(account rfs.InodeID, files int64) {
+			as.set(as.get(allowanceKey{account, true}), allowance{left: files, until: time.Now().Add(allowedFor), owners: 1})
+		}
+		give(dir, 2)
+		give(user, 1)
+		both := attr.Accounts{dir, user}
+		if !as.takeFile(both) || as.takeFile(both) || !as.takeFile(attr.Accounts{dir}) {
+			t.Error("want one file of the user, and one more in the directory")
+		}
+		give(dir, 2)
+		if time.Sleep(allowedFor); as.takeFile(attr.Accounts{dir}) {
+			t.Error("an allowance lasts for ever")
+		}
+	})
+}

@@ -1,0 +1,363 @@
+package dircache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A Backlog has changes that the session has made and not reported yet: changes of names in delegated directories, and
+// closes. They reach the metadata service in their order, many in one command. If each were a command, each would take
+// one more sync of the log.
+type Backlog struct {
+	kick  chan struct{} // capacity 1: there are changes to report
+	hurry chan struct{} // capacity 1: a caller waits for the report
+
+	mu    sync.Mutex // guards all below
+	open  bool       // there is a session
+	ops   []deferred
+	added uint64                   // changes so far
+	told  uint64                   // of these, those that are answered
+	last  map[rfs.InodeID]uint64   // by inode, the number of its last change
+	lost  map[rfs.InodeID]struct{} // inodes with a change that was refused, or not reported before the session ended
+	news  chan struct{}            // closed when told rises
+
+	made    map[rfs.InodeID]*madeFile       // new files of whose names the service has not heard
+	vacated map[spot]uint64                 // by name, the number of the last change that took it from a file
+	touched map[rfs.InodeID]*metapb.Command // by directory, the last change if that is one of touch
+
+	delays  int       // how many callers of DelayNames want fewer reports
+	waiting time.Time // since when the report waits for them
+	// packed is the number of the last change that names a file in a pack.
+	packed uint64
+	// changed is the number of the last change that other clients can see, and named that of the last change of a name.
+	changed, named uint64
+}
+
+type deferred struct {
+	cmd  *metapb.Command
+	on   [3]rfs.InodeID // inodes that the command changes; 0: none
+	done chan<- Closed  // capacity 1; nil: nobody waits for the answer
+	told func()         // called after the answer; nil: nothing
+
+	merges bool // the change may merge into the command that makes its file
+}
+
+// Closed is the answer to a close that had something to commit.
+type Closed struct {
+	Attr attr.Attr
+	Err  error
+}
+
+const (
+	// maxBatch bounds the changes in one report.
+	maxBatch = 256
+	// maxBacklog bounds the changes that wait. Above it, the session makes changes through the service only.
+	maxBacklog = 4096
+	// backlogDelay is how long a report waits for more changes, unless a caller waits for it.
+	backlogDelay = 10 * time.Millisecond
+	// longDelay is how much longer it waits for callers of DelayNames.
+	longDelay = time.Second
+)
+
+func newBacklog() *Backlog {
+	return &Backlog{
+		kick: make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
+		last: map[rfs.InodeID]uint64{}, lost: map[rfs.InodeID]struct{}{}, made: map[rfs.InodeID]*madeFile{},
+		vacated: map[spot]uint64{}, touched: map[rfs.InodeID]*metapb.Command{},
+	}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// begin is called with each new session.
+func (q *Backlog) begin() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.open, q.ops, q.told = true, nil, q.added
+	clear(q.last)
+	clear(q.lost)
+	clear(q.made)
+	clear(q.vacated)
+	clear(q.touched)
+	q.packed = 0
+}
+
+func (q *Backlog) add(d deferred) {
+	q.mu.Lock()
+	if !q.merge(&d) {
+		q.append(d)
+		q.seal(&d)
+	}
+	q.noteMade(&d)
+	full := q.delays > 0 && len(q.ops) > maxBacklog/2
+	q.mu.Unlock()
+	signal(q.kick)
+	if full {
+		signal(q.hurry)
+	}
+}
+
+// Send reports a command about an inode at once, after all earlier changes. told is called after the answer.
+func (q *Backlog) Send(cmd *metapb.Command, ino rfs.InodeID, told func()) {
+	q.add(deferred{cmd: cmd, on: [...]rfs.InodeID{0, 0, ino}, told: told})
+	signal(q.hurry)
+}
+
+// append adds a change with a command of its own. mu is held.
+func (q *Backlog) append(d deferred) {
+	q.ops = append(q.ops, d)
+	q.added++
+	if isVisible(d.cmd) {
+		q.changed = q.added
+	}
+	if len(attr.Subjects(d.cmd)[0].Name) > 0 {
+		q.named = q.added
+	}
+	for _, ino := range d.on {
+		if ino != 0 {
+			q.last[ino] = q.added
+		}
+		if attr.IsGroup(ino) {
+			q.last[anyGroup] = q.added
+		}
+	}
+}
+
+// hasRoom reports whether the session may make more changes without the service.
+func (q *Backlog) hasRoom() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.open && len(q.ops) < maxBacklog
+}
+
+// Flush waits until the service knows all earlier changes of the inodes, or of all inodes if none is named. It fails if
+// a change of a named inode was refused, or not reported before the session ended.
+func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	upTo := uint64(0)
+	if len(inodes) == 0 {
+		upTo = q.added
+	}
+	for _, ino := range inodes {
+		upTo = max(upTo, q.last[ino])
+	}
+	if upTo > 0 { // a file may leave its pack once this returns
+		upTo = max(upTo, q.packed)
+	}
+	for q.told < upTo {
+		if !q.open {
+			return rfs.ErrSessionLost
+		}
+		news := q.news
+		q.mu.Unlock()
+		signal(q.hurry)
+		select {
+		case <-news:
+		case <-ctx.Done():
+		}
+		q.mu.Lock()
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+	}
+	for _, ino := range inodes {
+		if _, lost := q.lost[ino]; lost {
+			why := rfs.ErrStale
+			if !q.open {
+				why = rfs.ErrSessionLost
+			}
+			return fmt.Errorf("changes of %v did not reach the metadata service: %w", ino, why)
+		}
+	}
+	return nil
+}
+
+// Precede is Flush of all changes that other clients can see, unless the service has not heard of the file: its name follows these changes.
+func (q *Backlog) Precede(ctx context.Context, ino rfs.InodeID) error {
+	q.mu.Lock()
+	wait := q.made[ino] == nil && q.told < q.changed
+	q.mu.Unlock()
+	if !wait {
+		return nil
+	}
+	return q.Flush(ctx)
+}
+
+// Lost returns the inodes with a change that was refused, or not reported before the session ended.
+func (q *Backlog) Lost() []rfs.InodeID {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Keys(q.lost)), func(ino rfs.InodeID) bool { return ino == 0 })
+}
+
+// pause waits until a caller hurries. It returns true if none does for the time.
+func (q *Backlog) pause(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-q.hurry:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// next returns the changes of the next report: up to the first withheld name.
+func (q *Backlog) next() []deferred {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n := q.untilWithheld(min(len(q.ops), maxBatch))
+	ops := q.ops[:n:n]
+	if q.ops = q.ops[n:]; len(q.ops) > 0 {
+		signal(q.kick)
+	}
+	for i := range ops {
+		if dir := ops[i].on[0]; q.touched[dir] == ops[i].cmd {
+			delete(q.touched, dir)
+		}
+	}
+	return ops
+}
+
+// DelayNames has reports wait longer, until the caller calls end: for somebody who needs them, a second, or half of a backlog.
+func (q *Backlog) DelayNames() (end func()) {
+	add := func(n int) {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.delays += n
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+// isDelayed reports whether the next report is to wait longer.
+func (q *Backlog) isDelayed() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.waiting.IsZero() {
+		q.waiting = time.Now()
+	}
+	if q.delays > 0 && len(q.ops) < maxBacklog/2 && time.Since(q.waiting) < longDelay {
+		return true
+	}
+	q.waiting = time.Time{}
+	return false
+}
+
+// answered notes the results of a report: those in rep or, for all changes, err.
+func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (refused []error) {
+	defer func() { // after mu is released
+		for _, op := range ops {
+			if op.told != nil {
+				op.told()
+			}
+		}
+	}()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.open = q.open && !errors.Is(err, rfs.ErrSessionLost)
+	for i, op := range ops {
+		r := Closed{Err: err}
+		if answers := rep.GetBatch(); err == nil && i < len(answers) {
+			r.Err = metapb.Error(wire.OpMeta, wire.Status(answers[i].GetStatus()), answers[i])
+			if a := answers[i].GetCommitted(); len(a) > 0 {
+				r.Attr = attr.FromPB(a[0])
+			}
+			for _, a := range answers[i].GetBatch() { // to merged changes
+				r.Err = cmp.Or(r.Err, metapb.Error(wire.OpMeta, wire.Status(a.GetStatus()), a))
+			}
+		}
+		if r.Err != nil && op.cmd.GetClose() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() { // these two change nothing that a program sees
+			refused = append(refused, fmt.Errorf("%v: %w", op.cmd, r.Err))
+			for _, ino := range op.on {
+				q.lost[ino] = struct{}{} // nobody asks for inode 0
+			}
+		}
+		if op.done != nil {
+			op.done <- r
+		}
+	}
+	q.told += uint64(len(ops))
+	for _, op := range ops {
+		for _, ino := range op.on {
+			if q.last[ino] <= q.told {
+				delete(q.last, ino)
+			}
+		}
+	}
+	if q.last[anyGroup] <= q.told {
+		delete(q.last, anyGroup)
+	}
+	close(q.news)
+	q.news = make(chan struct{})
+	return refused
+}
+
+// Report reports the changes of a session, one batch at a time, until ctx or the session ends. send returns only with an answer or with
+// ctx. pack, unless it is nil, is called before each report, and packs the files whose names are withheld.
+func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger, send func(context.Context, *metapb.Command) (*metapb.Response, error), pack func()) {
+	defer func() {
+		q.mu.Lock()
+		rest := q.ops
+		q.ops, q.open = nil, false
+		q.mu.Unlock()
+		if refused := q.answered(rest, nil, rfs.ErrSessionLost); len(refused) > 0 {
+			log.Error("the session ended before it had reported all changes of names: they are lost", "session", id, "changes", len(refused), "first", refused[0])
+		}
+	}()
+	for {
+		select {
+		case <-q.kick:
+		case <-ctx.Done():
+			return
+		}
+		calm := q.pause(ctx, backlogDelay)
+		if calm && q.isWithholding() {
+			calm = q.pause(ctx, packDelay)
+		}
+		if pack != nil {
+			pack()
+		}
+		if calm && q.isDelayed() {
+			signal(q.kick)
+			continue
+		}
+		ops := q.next()
+		if len(ops) == 0 {
+			continue
+		}
+		batch := &metapb.Batch{Commands: make([]*metapb.Command, len(ops))}
+		for i, op := range ops {
+			batch.Commands[i] = op.cmd
+		}
+		rep, err := send(ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_Batch{Batch: batch}})
+		if err != nil && ctx.Err() != nil {
+			err = rfs.ErrSessionLost // callers wait for an answer, and have not given up
+		}
+		for _, err := range q.answered(ops, rep, err) {
+			log.Error("the metadata service refused a change of names that the session had already made", "session", id, "err", err)
+		}
+		if errors.Is(err, rfs.ErrSessionLost) {
+			return
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package dircache
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"rfs/internal/metrics"
+)
+
+// events counts how often the mechanisms came into play that save requests to the service.
+var events = func() *prometheus.CounterVec {
+	v := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "rfs_session_events_total",
+		Help: "What a client did to save metadata requests: delegations and their recalls, changes told later, packed files, answers that the kernel keeps.",
+	}, []string{"event"})
+	metrics.Registry.MustRegister(v)
+	return v
+}()
+
+var (
+	delegatedForChanges = events.WithLabelValues("delegation_for_changes")
+	delegatedForReading = events.WithLabelValues("delegation_for_reading")
+	delegatedGroups     = events.WithLabelValues("delegation_of_link_group")
+	delegationsRecalled = events.WithLabelValues("delegation_recalled")
+	toldLater           = events.WithLabelValues("told_later")
+	packedFiles         = events.WithLabelValues("packed")
+	unpackedFiles       = events.WithLabelValues("unpacked")
+	keptByKernel        = events.WithLabelValues("kept_by_kernel")
+)
+
+func countDelegation(d *localDir) {
+	switch {
+	case d.isGroup():
+		delegatedGroups.Inc()
+	case d.shared:
+		delegatedForReading.Inc()
+	default:
+		delegatedForChanges.Inc()
+	}
+}

@@ -1,0 +1,161 @@
+package dircache
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// The tests of package dircache_test run real sessions against replicas, and look into their caches by these names.
+
+const (
+	MaxListed, MaxBacklog, MaxLocalNames = maxListed, maxBacklog, maxLocalNames
+	MaxKernelTime, KernelStep, WaitShare = maxKernelTime, kernelStep, waitShare
+)
+
+func Spot(ino rfs.InodeID, name string) spot { return spot{ino, name} }
+
+func (c *Cache) Backlog() *Backlog                                { return c.backlog }
+func (c *Cache) BeginQuestion(at spot) question                   { return c.beginQuestion(at) }
+func (c *Cache) RecordAnswer(q question, a *attr.Attr, err error) { c.recordAnswer(q, a, err) }
+func (c *Cache) GetattrHere(ino rfs.InodeID) (attr.Attr, bool)    { return c.getattrHere(ino) }
+func (c *Cache) Change(cmd *metapb.Command) (end func())          { return c.change(cmd) }
+func (c *Cache) LentName(ino rfs.InodeID) (spot, bool)            { return c.lentName(ino) }
+
+func (c *Cache) RemoveHere(cmd *metapb.Command) (attr.Attr, bool) { return c.removeHere(cmd) }
+func (c *Cache) PrepareLinked(ctx context.Context, ino rfs.InodeID) bool {
+	return c.prepareLinked(ctx, ino)
+}
+
+func (c *Cache) LookupHere(dir rfs.InodeID, name string) (*attr.Attr, bool, rfs.InodeID) {
+	return c.lookupHere(dir, name)
+}
+
+func (c *Cache) ReaddirThere(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
+	return c.readdir(ctx, dir, cookie, limit, plus)
+}
+
+func (q *Backlog) Merge(cmd *metapb.Command, ino rfs.InodeID) {
+	q.add(deferred{cmd: cmd, on: [...]rfs.InodeID{0, 0, ino}, merges: true})
+}
+
+func (q *Backlog) Waits(ino rfs.InodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.last[ino] > 0
+}
+
+func (c *Cache) Has(dir rfs.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.dirs[dir] != nil
+}
+
+func (c *Cache) Knows(dir rfs.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.dirs[dir] != nil && c.dirs[dir].list != nil
+}
+
+func (c *Cache) IsUnknown(ino rfs.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.opens.unknown[ino].count > 0
+}
+
+// Forgive ends the pauses after recalls.
+func (c *Cache) Forgive() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, t := range c.tries {
+		t.reading = grant.NewPause(grant.ForReading)
+	}
+}
+
+// Count returns how much was done without the service.
+func (q *Backlog) Count() uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.added
+}
+
+// BorrowNow gets a directory for reading, also right after a recall.
+func (c *Cache) BorrowNow(ctx context.Context, dir rfs.InodeID) error {
+	c.mu.Lock()
+	t := c.try(dir)
+	cmd := c.askFor(t, dir, grant.Read)
+	c.mu.Unlock()
+	c.borrow(ctx, t, cmd, -1)
+	if _, known := c.getattrHere(dir); !known {
+		return fmt.Errorf("%v is not delegated", dir)
+	}
+	return nil
+}
+
+func (c *Cache) Size() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.size
+}
+
+func (c *Cache) NamesIn(dir rfs.InodeID) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.dirs[dir].names)
+}
+
+func (c *Cache) Changing() map[spot]int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.changing)
+}
+
+func (c *Cache) KnowsFreeNames(dir rfs.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := c.dirs[dir]
+	return d != nil && (d.complete || d.others != nil)
+}
+
+func (c *Cache) GiveBack(dir rfs.InodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.giveBack(dir)
+}
+
+func (c *Cache) MakeIncomplete(dir rfs.InodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dirs[dir].complete = false
+}
+
+func (c *Cache) StayAway(dir rfs.InodeID, until time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.try(dir).reading.Begin(until)
+}
+
+func (c *Cache) KeepUntil(dir rfs.InodeID, until time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dirs[dir].kept.extend(until)
+}
+
+// BorrowAcrossGiveBack gives a directory back while the answer to its Delegate is on the way. It reports whether the cache then has it.
+func (c *Cache) BorrowAcrossGiveBack(ctx context.Context, dir rfs.InodeID) (bool, error) {
+	c.mu.Lock()
+	try := c.try(dir)
+	cmd := c.askFor(try, dir, grant.Read)
+	c.mu.Unlock()
+	rep, err := c.Command(ctx, cmd)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.giveBack(dir)
+	return c.recordDelegation(try, cmd, rep, nil) != nil, err
+}

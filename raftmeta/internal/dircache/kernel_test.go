@@ -1,0 +1,141 @@
+package dircache_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/internal/simnet"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
+	"rfs/raftmeta/metatest"
+)
+
+// busy has a kernel ask for a name until it may keep it for the longest time, and returns when that ends.
+func (c *cluster) busy(cl *Client, dir rfs.InodeID, name string) (until time.Time) {
+	c.T.Helper()
+	c.Eventually("the kernel keeps the name for long", func() bool {
+		var life time.Duration
+		for range dircache.MaxKernelTime / dircache.KernelStep {
+			now := time.Now()
+			_, life = cl.LookupKept(dir, name)
+			until = now.Add(life)
+		}
+		return life == dircache.MaxKernelTime
+	})
+	return until
+}
+
+// A change by another client returns after the kernel has forgotten the name, wherever its own client has moved that.
+func TestAChangeOutlastsTheKernel(t *testing.T) {
+	for _, how := range []string{"stays", "is moved", "is exchanged", "is moved to a directory that was just recalled"} {
+		simnet.Run(t, "the name "+how, func(t *testing.T) {
+			c := began(t, 1, nil)
+			dir := c.tree()
+			a, b := c.lent(dir)
+			metatest.Must[attr.Attr](t)(b.Symlink(c.Ctx(), rfs.RootInode, "f1", "x", 0, 0))
+			until, in := c.busy(a, dir, "f1"), rfs.RootInode
+			switch how {
+			case "stays":
+				in = dir
+			case "is exchanged":
+				metatest.OK(t, a.Rename(c.Ctx(), in, "f1", dir, "f1", attr.RenameExchange))
+			default:
+				if how != "is moved" {
+					a.names.StayAway(in, time.Now().Add(time.Hour))
+				}
+				metatest.OK(t, a.Rename(c.Ctx(), dir, "f1", in, "f1", 0))
+			}
+			metatest.Must[attr.Attr](t)(b.Unlink(c.Ctx(), in, "f1"))
+			if time.Now().Before(until) {
+				t.Error("the name was removed while a kernel kept it")
+			}
+		})
+	}
+}
+
+func TestWhatTheKernelMayKeep(t *testing.T) { synctest.Test(t, testWhatTheKernelMayKeep) }
+
+func testWhatTheKernelMayKeep(t *testing.T) {
+	c := began(t, 1, nil)
+	dir := c.tree()
+	c.sync = true // the client has the directory for reading only, whatever it changes
+	a, _ := c.lent(dir)
+	look := func(name string) *attr.Attr { return new(metatest.Must[attr.Attr](t)(a.Lookup(c.Ctx(), dir, name))) }
+	old := look("f1")
+	metatest.Must[attr.Attr](t)(a.Setattr(c.Ctx(), old.Inode, attr.SetAttr{Mode: new(uint32(0o600))}))
+	metatest.Must[attr.Attr](t)(a.Setattr(c.Ctx(), look("f2").Inode, attr.SetAttr{Mode: new(uint32(0o4755))}))
+	metatest.Must[attr.OpenResult](t)(a.Open(c.Ctx(), look("f3").Inode, attr.OpenWrite))
+	for _, tt := range []struct {
+		what      string
+		got, want time.Duration
+	}{
+		{"the first name", a.KeepName(dir, "f1", look("f1")), attr.KernelTime},
+		{"a name that does not exist", a.KeepName(dir, "none", nil), attr.KernelTime},
+		{"attributes", a.KeepAttr(look("f0")), attr.KernelTime},
+		{"old attributes", a.KeepAttr(old), 0},
+		{"a name that has another inode by now", a.KeepName(dir, "f0", look("f1")), 0},
+		{"a name that exists by now", a.KeepName(dir, "f0", nil), 0},
+		{"a file with a set-ID bit", a.KeepAttr(look("f2")), 0},
+		{"a file that is open for writing", a.KeepAttr(look("f3")), 0},
+		{"a name outside of delegations", a.KeepName(rfs.RootInode, "none", nil), 0},
+	} {
+		if tt.got != tt.want {
+			t.Errorf("%s is kept for %v, want %v", tt.what, tt.got, tt.want)
+		}
+	}
+}
+
+// A writer that goes through a tree which others read waits long for one directory, not for each.
+func TestKernelTimesAreShortAfterARecall(t *testing.T) {
+	synctest.Test(t, testKernelTimesAreShortAfterARecall)
+}
+
+func testKernelTimesAreShortAfterARecall(t *testing.T) {
+	c := began(t, 1, nil)
+	dir := c.tree()
+	a, b := c.lent(dir)
+	metatest.OK(t, a.names.BorrowNow(c.Ctx(), rfs.RootInode))
+	_, _ = a.Lookup(c.Ctx(), rfs.RootInode, "none")
+	began := time.Now()
+	a.names.KeepUntil(dir, began.Add(3*time.Second)) // longer than any recall takes to come
+	metatest.Must[attr.Attr](t)(b.Unlink(c.Ctx(), dir, "f1"))
+	for range 1000 {
+		if life := a.KeepName(rfs.RootInode, "none", nil); life > time.Since(began)/dircache.WaitShare {
+			t.Fatalf("a name is kept for %v", life)
+		}
+	}
+}
+
+// First readers send no command for a file. The service gets the access times later, and keeps times that were set meanwhile.
+func TestAccessTimesComeLate(t *testing.T) { synctest.Test(t, testAccessTimesComeLate) }
+
+func testAccessTimesComeLate(t *testing.T) {
+	c := began(t, 1, nil)
+	dir := c.tree()
+	a, b := c.lent(dir)
+	look := func(cl *Client, name string) attr.Attr {
+		return metatest.Must[attr.Attr](t)(cl.Lookup(c.Ctx(), dir, name))
+	}
+	metatest.OK(t, a.backlog.Flush(c.Ctx()))
+	metatest.OK(t, b.backlog.Flush(c.Ctx()))
+	before, made := c.proposals(), look(a, "f1").Atime
+	for _, name := range []string{"f1", "f2"} {
+		ino := look(a, name).Inode
+		metatest.Must[attr.OpenResult](t)(a.Open(c.Ctx(), ino, attr.OpenRead))
+		a.Release(ino, attr.OpenRead|attr.Unwritten|attr.Accessed)
+	}
+	metatest.OK(t, a.backlog.Flush(c.Ctx()))
+	read := look(a, "f1").Atime
+	if n := c.proposals() - before; n > 0 || read <= made {
+		t.Errorf("%d commands; the reader sees the access time %d after %d", n, read, made)
+	}
+	time.Sleep(time.Microsecond) // a bubble's clock stands still between two calls
+	metatest.Must[attr.Attr](t)(b.Setattr(c.Ctx(), look(b, "f2").Inode, attr.SetAttr{Atime: new(int64(7))}))
+	metatest.OK(t, a.CloseSession(c.Ctx()))
+	later := c.session(attr.Events{})
+	if one, two := look(later, "f1").Atime, look(later, "f2").Atime; one != read || two != 7 {
+		t.Errorf("access times %d and %d, want %d and 7", one, two, read)
+	}
+}

@@ -1,0 +1,69 @@
+package dircache
+
+import (
+	"maps"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// The command that makes a file waits in the backlog for a moment. Changes of the new file merge into it meanwhile: tar(1) sets the times of what it has written,
+// and others write under another name first. So the service has one command for such a file.
+
+// maxMerged bounds the changes that merge into a command.
+const maxMerged = 16
+
+// merge adds a change to the command that makes its file. It returns false if the change needs a command of its own. mu is held.
+func (q *Backlog) merge(d *deferred) bool {
+	m := q.made[d.on[2]]
+	if m == nil || m.sealed || !d.merges || len(m.create.Then) == maxMerged {
+		return false
+	}
+	switch op := d.cmd.GetOp().(type) {
+	case *metapb.Command_Setattr:
+		if op.Setattr.Size != nil || op.Setattr.GetTag() != nil {
+			return false
+		}
+	case *metapb.Command_Setxattr:
+	case *metapb.Command_Rename:
+		dir := rfs.InodeID(op.Rename.GetNewParent())
+		if op.Rename.GetParent() != uint64(dir) || m.create.GetParent() != uint64(dir) || q.named > m.number {
+			return false // the new name must not get before a later change of names
+		}
+		q.touch(dir, d.cmd.GetTime())
+	default:
+		return false
+	}
+	m.create.Then = append(m.create.Then, d.cmd)
+	return true
+}
+
+// seal notes a change that has a command of its own: others must not get before it. mu is held.
+func (q *Backlog) seal(d *deferred) {
+	if m := q.made[d.on[2]]; m != nil {
+		m.sealed = true
+	}
+	for _, ino := range d.on {
+		delete(q.touched, ino)
+	}
+	if d.cmd.GetUnlink() == nil && d.cmd.GetRename() == nil {
+		return
+	}
+	from := attr.Subjects(d.cmd)[0]
+	q.vacated[spot{rfs.InodeID(from.Inode), string(from.Name)}] = q.added
+	if len(q.vacated) > maxBacklog {
+		maps.DeleteFunc(q.vacated, func(_ spot, number uint64) bool { return number <= q.told })
+	}
+}
+
+// touch has the service hear when a rename that merged into an earlier command changed the directory. mu is held.
+func (q *Backlog) touch(dir rfs.InodeID, at int64) {
+	if cmd := q.touched[dir]; cmd != nil {
+		cmd.Time, *cmd.GetSetattr().Mtime = at, at
+		return
+	}
+	cmd := &metapb.Command{Time: at, Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Inode: uint64(dir), Mtime: new(at)}}}
+	q.append(deferred{cmd: cmd, on: [3]rfs.InodeID{dir}})
+	q.touched[dir] = cmd
+}

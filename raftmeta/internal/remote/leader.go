@@ -1,0 +1,243 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/internal/pause"
+	"rfs/internal/random"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+const (
+	// The client gives an attempt up after FirstAttempt, and sends the request again, maybe to another replica. Each
+	// next attempt may take twice as long, up to lastAttempt. A leader that must wait for something says so
+	// (Response.Pending) within half of FirstAttempt.
+	FirstAttempt = 2 * time.Second
+	lastAttempt  = 16 * time.Second
+	leastAttempt = 200 * time.Millisecond // for callers with little time
+	// Pauses between attempts when all replicas failed.
+	firstPause = 10 * time.Millisecond
+	LastPause  = 500 * time.Millisecond
+)
+
+// MaxLockWaits bounds the waits for locks that are at the service, each for a second at a time. A replica takes 256 requests of
+// a client at once, and heartbeats, unlocks and all other calls need some of these.
+const MaxLockWaits = 192
+
+// A Peer is a replica as a client sees it.
+type Peer struct {
+	Addr transport.Addr
+	line transport.Line
+}
+
+// Close closes the connection to the replica.
+func (p *Peer) Close() { p.line.Close() }
+
+// Do sends req to the leader until it is answered.
+//
+// Each round asks one replica. A replica that does not lead may name the leader, which is asked next. A replica that
+// does not answer, or knows no leader, gives way to the next one. After each time round all replicas there is a pause.
+func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *metapb.Response, room int) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(s.ctx, func() { cancel(transport.ErrClosed) })()
+	answered := func() {}
+	if s.cfg.Timeout > 0 {
+		soft := time.AfterFunc(s.cfg.Timeout, func() { cancel(context.DeadlineExceeded) })
+		defer soft.Stop()
+		answered = func() { soft.Reset(s.cfg.Timeout) }
+	}
+
+	said := map[*Peer]error{}
+	wait, most := FirstAttempt, lastAttempt
+	if m, ok := req.(*metapb.EventsRequest); ok { // it is answered when there are any
+		wait += time.Duration(m.GetWait())
+		m.Nonce = s.nonce
+	}
+	if end, ok := ctx.Deadline(); ok { // a heartbeat has one: the client asks each replica in that time, also when some are dead
+		most = min(most, max(time.Until(end)/time.Duration(s.peerCount()), leastAttempt))
+		wait = min(wait, most)
+	}
+	gap, fails := firstPause, 0
+	for ctx.Err() == nil {
+		endTurn := s.takeTurn(ctx, req)
+		p := s.leader()
+		attempt, done := context.WithTimeout(ctx, wait)
+		st, err := wire.Status(0), errHungUp
+		if !s.hungUp(p) {
+			st, err = s.ask(attempt, p, op, req, rep, room)
+		}
+		late := attempt.Err() != nil
+		done()
+		endTurn()
+		switch {
+		case err == nil && rep.GetPending():
+			answered()
+			fails = 0
+			continue
+		case err == nil && st == wire.StatusNotLeader:
+			said[p] = errors.New(cmp.Or(rep.GetDetail(), "does not lead"))
+			if s.follow(p, rep.GetLeaderAddr()) && fails < 2*s.peerCount() {
+				fails++
+				continue
+			}
+		case err == nil && (st == wire.StatusUnavailable || st == wire.StatusCancelled): // it is stopping, or starting
+			said[p] = errors.New(cmp.Or(rep.GetDetail(), "unavailable"))
+			s.tryNext(p)
+		case err == nil:
+			return metapb.Error(op, st, rep)
+		default:
+			if ctx.Err() != nil {
+				if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+					s.tryNext(p) // else callers with little time would ask a dead replica for ever
+				}
+				break
+			}
+			if late {
+				wait = min(2*wait, most)
+			}
+			said[p] = err
+			s.tryNext(p)
+		}
+		if fails++; fails%s.peerCount() == 0 {
+			if err := s.refused(op, said); err != nil {
+				return err
+			}
+			pause.For(ctx, gap/2+random.Duration(gap))
+			gap = min(2*gap, LastPause)
+		}
+	}
+	return s.unavailable(ctx, op, said)
+}
+
+// takeTurn delays a wait for a lock while too many others are at the service, or until ctx ends. Other requests pass.
+func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) {
+	if r, _ := req.(*metapb.Request); r.GetWait() != nil {
+		select {
+		case s.lockWaits <- struct{}{}:
+			return func() { <-s.lockWaits }
+		case <-ctx.Done():
+		}
+	}
+	return func() {}
+}
+
+// refused is the error when every replica refuses to speak with this client at
+// all: the key or the version is wrong, and waiting does not help.
+func (s *Service) refused(op wire.Op, said map[*Peer]error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var last error
+	for _, p := range s.peers {
+		if last = said[p]; !errors.Is(last, transport.ErrRefused) {
+			return nil
+		}
+	}
+	return fmt.Errorf("metadata %v: %w", op, last)
+}
+
+// unavailable is the error of a call that ended without an answer.
+func (s *Service) unavailable(ctx context.Context, op wire.Op, said map[*Peer]error) error {
+	var b strings.Builder
+	s.mu.Lock()
+	for _, p := range s.peers {
+		what := "did not answer in time"
+		if err := said[p]; err != nil {
+			what = err.Error()
+		}
+		fmt.Fprintf(&b, "; replica %v: %s", p.Addr, what)
+	}
+	s.mu.Unlock()
+	cause := context.Cause(ctx)
+	if errors.Is(cause, context.Canceled) && len(said) == 0 {
+		return fmt.Errorf("metadata %v: %w", op, cause) // the caller gave up: nothing is known to be wrong
+	}
+	return fmt.Errorf("metadata %v: %w: no leader answered%s (%w)", op, rfs.ErrUnavailable, b.String(), cause)
+}
+
+// ask sends req to one replica, once.
+func (s *Service) ask(ctx context.Context, p *Peer, op wire.Op, req proto.Message, rep *metapb.Response, room int) (wire.Status, error) {
+	conn, err := p.line.Conn(ctx, s.cfg.Transport, p.Addr)
+	if err != nil {
+		return 0, err
+	}
+	return metapb.Exchange(ctx, conn, s.cfg.Arena, op, req, rep, room)
+}
+
+func (s *Service) peerCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.peers)
+}
+
+func (s *Service) leader() *Peer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.peers[s.lead]
+}
+
+var errHungUp = errors.New("has hung up")
+
+// hungUp reports whether the connection to p is broken, and another replica may lead. If all connections are broken, the cause is here, and a
+// request waits until one is mended.
+func (s *Service) hungUp(p *Peer) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return p.line.Broken() && slices.ContainsFunc(s.peers, func(q *Peer) bool { return !q.line.Broken() })
+}
+
+// tryNext moves on from p, unless another call has already.
+func (s *Service) tryNext(p *Peer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.peers[s.lead] == p {
+		s.lead = (s.lead + 1) % len(s.peers)
+	}
+}
+
+// follow goes to the leader that p named. It reports false if it named none, or itself.
+func (s *Service) follow(p *Peer, hint *metapb.Addr) bool {
+	a := attr.AddrFromPB(hint)
+	if a.Address == "" || attr.SameAddr(a, p.Addr) {
+		s.tryNext(p)
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.IndexFunc(s.peers, func(q *Peer) bool { return attr.SameAddr(q.Addr, a) })
+	if i < 0 { // a replica that joined later
+		i = len(s.peers)
+		s.peers = append(s.peers, &Peer{Addr: a})
+	}
+	s.lead = i
+	return true
+}
+
+// Peers returns the replicas that the client knows of, or that a leader has named.
+func (s *Service) Peers() []*Peer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.peers)
+}
+
+// AdminAt sends a request to one replica, once, whether it leads or not.
+func (s *Service) AdminAt(ctx context.Context, p *Peer, req *metapb.AdminRequest) (*metapb.Response, error) {
+	rep := new(metapb.Response)
+	st, err := s.ask(ctx, p, wire.OpAdmin, req, rep, 0)
+	if err == nil {
+		err = metapb.Error(wire.OpAdmin, st, rep)
+	}
+	return rep, err
+}

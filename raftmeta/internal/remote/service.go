@@ -1,0 +1,215 @@
+// Package remote owns a client's connection to the metadata service: the replicas and which of them leads, the numbers of commands, the
+// lease of the session, and the newest cluster map. It knows no names and no files.
+//
+//	Command, Query --> Do --> the replica that led last --"does not lead"--> the one that it names
+//	                              | no answer
+//	                              v
+//	                          the next replica; a pause after each round
+//
+// A command is sent again under its first (nonce, sequence) until it is answered, and so takes effect once.
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/internal/pause"
+	"rfs/internal/random"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// Config is what a Service needs. session.Config documents the fields.
+type Config struct {
+	Replicas  []transport.Addr
+	Transport transport.Transport
+	Arena     metapb.Arena
+	Log       *slog.Logger
+	Timeout   time.Duration
+}
+
+// A Service is the metadata service as one client sees it. Its methods may be called from any goroutine.
+type Service struct {
+	cfg   Config
+	nonce uint64
+
+	ctx  context.Context // ends with Close
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+
+	seqs      metapb.Sequence
+	maps      mapCache
+	lease     atomic.Pointer[lease] // nil: no session is open
+	lockWaits chan struct{}         // has an element for each wait for a lock that is at the service
+
+	mu    sync.Mutex
+	peers []*Peer
+	lead  int // the peer to ask first
+}
+
+// lease says until when a session is known to be alive, by the monotonic clock. It never changes.
+type lease struct {
+	session rfs.SessionID
+	until   time.Time
+}
+
+// ErrNoSession refuses a call that needs a session.
+var ErrNoSession = fmt.Errorf("metadata: no session is open: %w", rfs.ErrSessionLost)
+
+// New returns a Service. It dials a replica when a call needs it.
+func New(cfg Config) *Service {
+	s := &Service{cfg: cfg, nonce: random.Uint64() | 1, lockWaits: make(chan struct{}, MaxLockWaits)}
+	s.ctx, s.stop = context.WithCancel(context.Background())
+	for _, a := range cfg.Replicas {
+		s.peers = append(s.peers, &Peer{Addr: a})
+	}
+	s.seqs.Init()
+	s.maps.one, s.maps.near = make(chan struct{}, 1), random.Uint64()
+	return s
+}
+
+// Close ends the calls under way, waits for the functions of Go, and closes the connections.
+func (s *Service) Close() {
+	s.stop()
+	s.wg.Wait()
+	for _, p := range s.Peers() {
+		p.Close()
+	}
+}
+
+// Context returns a context that ends with Close.
+func (s *Service) Context() context.Context { return s.ctx }
+
+// Go runs f in the background. Close waits for it.
+func (s *Service) Go(f func()) { s.wg.Go(f) }
+
+// Nonce returns the number by which the service knows this client.
+func (s *Service) Nonce() uint64 { return s.nonce }
+
+// BeginLease makes id the open session.
+func (s *Service) BeginLease(id rfs.SessionID, until time.Time) { s.lease.Store(&lease{id, until}) }
+
+// RenewLease moves the end of a session's lease, unless the session has ended. One goroutine renews a session.
+func (s *Service) RenewLease(id rfs.SessionID, until time.Time) {
+	if l := s.lease.Load(); l != nil && l.session == id {
+		s.lease.CompareAndSwap(l, &lease{id, until})
+	}
+}
+
+// EndLease notes that a session has ended. A later session stays open.
+func (s *Service) EndLease(id rfs.SessionID) {
+	for l := s.lease.Load(); l != nil && l.session == id; l = s.lease.Load() {
+		s.lease.CompareAndSwap(l, nil)
+	}
+}
+
+// Session returns the open session, or 0.
+func (s *Service) Session() rfs.SessionID {
+	if l := s.lease.Load(); l != nil {
+		return l.session
+	}
+	return 0
+}
+
+// LeaseUntil returns until when the session is known to be alive; zero without a session.
+func (s *Service) LeaseUntil() time.Time {
+	if l := s.lease.Load(); l != nil {
+		return l.until
+	}
+	return time.Time{}
+}
+
+// LeaseHolds reports whether the session is known to be alive. All its grants are valid only then.
+func (s *Service) LeaseHolds() bool { return time.Now().Before(s.LeaseUntil()) }
+
+// Sequence returns the next sequence number. The service keeps the answers to this and all later commands until the caller calls end.
+func (s *Service) Sequence() (seq uint64, end func()) {
+	seq = s.seqs.Begin()
+	return seq, func() { s.seqs.End(seq) }
+}
+
+// Command has cmd applied once and returns its answer.
+func (s *Service) Command(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
+	seq := s.seqs.Begin()
+	defer s.seqs.End(seq)
+	return s.CommandAs(ctx, seq, cmd)
+}
+
+// CommandAs is Command under a sequence number that the caller ends.
+func (s *Service) CommandAs(ctx context.Context, seq uint64, cmd *metapb.Command) (*metapb.Response, error) {
+	cmd.Nonce, cmd.Seq, cmd.Ack = s.nonce, seq, s.seqs.Ack()
+	if cmd.Time == 0 {
+		cmd.Time = time.Now().UnixNano()
+	}
+	rep := new(metapb.Response)
+	req := &metapb.Request{Kind: &metapb.Request_Command{Command: cmd}, Version: uint32(placement.Newest)}
+	return rep, s.Do(ctx, wire.OpMeta, req, rep, 0)
+}
+
+// Retry is Command that ends only with an answer or with ctx.
+func (s *Service) Retry(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
+	seq := s.seqs.Begin()
+	defer s.seqs.End(seq)
+	return s.RetryAs(ctx, seq, cmd)
+}
+
+// RetryAs is Retry under a sequence number that the caller ends.
+func (s *Service) RetryAs(ctx context.Context, seq uint64, cmd *metapb.Command) (*metapb.Response, error) {
+	for {
+		rep, err := s.CommandAs(ctx, seq, cmd)
+		if err == nil || IsAnswer(err) || ctx.Err() != nil {
+			return rep, err
+		}
+		pause.For(ctx, LastPause)
+	}
+}
+
+// IsAnswer reports whether err is a replica's answer: the command was refused, and did nothing.
+func IsAnswer(err error) bool {
+	var answer *transport.StatusError
+	return errors.As(err, &answer)
+}
+
+// CommandOrCancel is Command in a session. If the caller gives up before the answer, the client cancels the command in the background: it has taken
+// effect by then, or never will. A file that the command opened is closed again. settled is called when one of the two is known.
+func (s *Service) CommandOrCancel(ctx context.Context, cmd *metapb.Command, settled func(answered bool)) (*metapb.Response, error) {
+	seq := s.seqs.Begin()
+	rep, err := s.CommandAs(ctx, seq, cmd)
+	if err == nil || IsAnswer(err) {
+		s.seqs.End(seq)
+		settled(true)
+		return rep, err
+	}
+	undo := &metapb.Settle{WaitSeq: seq, Cancel: true, Open: cmd.GetOpen().GetMode() | cmd.GetCreate().GetOpen()}
+	if attr.RenameFlags(cmd.GetRename().GetFlags())&attr.RenameHold != 0 {
+		undo.Open = uint32(attr.OpenRead)
+	}
+	s.wg.Go(func() {
+		_, _ = s.Retry(s.ctx, &metapb.Command{Session: cmd.GetSession(), Op: &metapb.Command_Settle{Settle: undo}})
+		s.seqs.End(seq)
+		settled(false)
+	})
+	return rep, err
+}
+
+// Query sends a query. An answer of up to room bytes needs no second request.
+func (s *Service) Query(ctx context.Context, q *metapb.Query, room int) (*metapb.Response, error) {
+	if q.Session == 0 {
+		q.Session = uint32(s.Session())
+	}
+	if q.Session == 0 && (q.GetUseRange() != nil || q.GetEventDone() != nil) { // else a client's key would be refused for it
+		return nil, ErrNoSession
+	}
+	q.Nonce = s.nonce
+	rep := new(metapb.Response)
+	return rep, s.Do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, room)
+}

@@ -1,0 +1,66 @@
+package session
+
+import (
+	"context"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
+)
+
+// What a mount and the client of files have to do with cached names and unreported changes. Package dircache has the reasons.
+
+// Settle returns when the metadata service has durably stored all changes that this client made to an inode and, for a
+// directory, to its names. Other clients see the changes earlier, as soon as they look.
+func (c *Client) Settle(ctx context.Context, ino rfs.InodeID) error { return c.backlog.Flush(ctx, ino) }
+
+// Precede returns when the service knows the client's earlier changes, so that bytes of a file may follow them to the targets. A file of which
+// the service has not heard need not wait: its name follows these changes.
+func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
+	return c.backlog.Precede(ctx, ino)
+}
+
+// Unreported returns the directories and files with changes that the last session had made, and the service may lack. The list is
+// whole between CloseSession and the next OpenSession.
+func (c *Client) Unreported() []rfs.InodeID { return c.backlog.Lost() }
+
+// DelayNames has reports wait longer, until the caller calls end: for somebody who needs them, a second, or half of a backlog.
+func (c *Client) DelayNames() (end func()) { return c.backlog.DelayNames() }
+
+// HoldName keeps the name of a file from the service that this session made and has open for writing once, until PackFiles or ReleaseName. It
+// returns false if the service may have heard of the name.
+func (c *Client) HoldName(ino rfs.InodeID) bool { return c.backlog.HoldName(ino) }
+
+// ReleaseName undoes HoldName.
+func (c *Client) ReleaseName(ino rfs.InodeID) { c.backlog.ReleaseName(ino) }
+
+// BeginPack notes that the client is about to write the pack that ends with a file after HoldName. The service deletes a pack without files.
+func (c *Client) BeginPack(last rfs.InodeID) bool { return c.backlog.BeginPack(last) }
+
+// A PackedFile is one file in a pack, for PackFiles: its Inode, a Spec that has the Place, and Settled, which says that the file was not
+// written since its attributes were last changed.
+type PackedFile = dircache.PackedFile
+
+// PackFiles closes files after HoldName, once their bytes are in packs. It returns which ones: the others have changed.
+func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
+	return c.names.PackFiles(files, c.commitOf)
+}
+
+// KeepName returns how long the kernel may keep the answer to a Lookup: the name and its attributes or, if a is nil, that the name does not
+// exist. Other sessions cannot change them meanwhile. All changes of this session must pass through that kernel.
+func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Duration {
+	return c.names.KeepName(dir, name, a)
+}
+
+// KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always short.
+func (c *Client) KeepAttr(a *attr.Attr) time.Duration { return c.names.KeepAttr(a) }
+
+// LookupKept is Lookup and KeepName for a listing. It asks nobody: the time is 0 if the client does not know the name.
+func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Duration) {
+	return c.names.LookupKept(dir, name)
+}
+
+// KeepNew lets the kernel keep the attributes of a file that it has just made and opened for attr.KernelTime, but not its name. The caller
+// calls closed when the kernel has closed the file, which it then reaches only by a Lookup. If closed is nil, the kernel may keep nothing.
+func (c *Client) KeepNew(a *attr.Attr) (closed func()) { return c.names.KeepNew(a) }
