@@ -83,7 +83,7 @@ func (c *Cache) recordAnswer(q question, a *attr.Attr, err error) {
 		}
 		c.record(q.d, &attr.DirEntry{Name: q.at.name, Attr: a})
 		c.shrink()
-	case !(q.d.known && q.d.exact) && c.unchanged(q.at):
+	case err == nil && !(q.d.known && q.d.exact) && c.unchanged(q.at): // a look-up of the empty name comes here, too
 		q.d.attr, q.d.known, q.d.exact = *a, true, q.d.done == q.done
 		c.doubt(q.d)
 	}

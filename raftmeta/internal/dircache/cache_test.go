@@ -241,3 +241,21 @@ func testGivenUpCommands(t *testing.T) {
 	c.Start(0, false)
 	c.Eventually("settled command", func() bool { return !busy() })
 }
+
+// That the empty name does not exist says nothing about the directory itself.
+func TestAnEmptyNameLeavesTheDirectoryAlone(t *testing.T) {
+	synctest.Test(t, testAnEmptyNameLeavesTheDirectoryAlone)
+}
+
+func testAnEmptyNameLeavesTheDirectoryAlone(t *testing.T) {
+	c := began(t, 1, nil)
+	a, dir := c.delegated()
+	a.names.MakeIncomplete(dir)
+	metatest.OK(t, a.Rename(c.Ctx(), dir, "first0", dir, "first1", 0)) // by the service, so that the directory's size is not known
+	if _, err := a.Lookup(c.Ctx(), dir, ""); !errors.Is(err, rfs.ErrNotFound) {
+		t.Errorf("look-up of the empty name: %v", err)
+	}
+	if at := metatest.Must[attr.Attr](t)(a.Getattr(c.Ctx(), dir)); at.Inode != dir || !at.IsDir() || at.Size != 1 {
+		t.Errorf("the directory has the attributes %+v", at)
+	}
+}
