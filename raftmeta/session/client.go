@@ -87,6 +87,7 @@ func NewClient(cfg Config) (*Client, error) {
 	c := &Client{cfg: cfg, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))}
 	c.service = remote.New(remote.Config{Replicas: cfg.Replicas, Transport: cfg.Transport, Arena: cfg.Arena, Log: c.log, Timeout: cfg.Timeout})
 	c.names, c.backlog = dircache.New(c.service, dircache.Config{Log: c.log, SyncNames: cfg.SyncNames, Names: cfg.Names})
+	c.home.service, c.home.backlog = c.service, c.backlog
 	c.home.begin()
 	return c, nil
 }

@@ -10,6 +10,7 @@ import (
 	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
 	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/locks"
 	"rfs/raftmeta/metapb"
@@ -28,10 +29,13 @@ import (
 // Owners that wait for each other in a circle are found because all waits of fcntl(2) are in one place: while one is at
 // the service, a file with another one is not at home.
 type homeLocks struct {
-	mu     sync.Mutex
-	files  map[rfs.InodeID]*lockedFile
-	homes  int // files at home
-	remote int // waits of fcntl(2) at the service
+	service *remote.Service
+	backlog *dircache.Backlog
+
+	mu    sync.Mutex
+	files map[rfs.InodeID]*lockedFile
+	homes int // files at home
+	away  int // waits of fcntl(2) at the service
 	// sendBackAt and forgetAt are how many homes and files there are when some go. Those that have locks stay, however many
 	// they are: the next pass over all of them comes after twice as many.
 	sendBackAt, forgetAt int
@@ -182,10 +186,9 @@ func (h *homeLocks) deadlock(f *lockedFile, want *locks.Lock) bool {
 	return locks.Circle(locks.Wait{Want: want, At: f.blockers}, of)
 }
 
-// lockHome carries a request out if the locks of the file are at home, and returns nil and the result. Else it returns the
+// tryLock carries a request out if the locks of the file are at home, and returns nil and the result. Else it returns the
 // file, and the caller asks the service. The request is counted in f.asking then and, with ask, is to ask for the locks, too.
-func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wait bool) (f *lockedFile, ask bool, err error) {
-	h := &c.home
+func (h *homeLocks) tryLock(ctx context.Context, ino rfs.InodeID, l locks.Lock, wait bool) (f *lockedFile, ask bool, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for {
@@ -197,9 +200,9 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 			f.asking++
 			return f, false, nil
 		case !f.home:
-			return f, c.askFor(f, &l), nil
-		case l.Type != attr.Unlock && !c.service.LeaseHolds():
-			if err := c.confirm(ctx, ino); err != nil {
+			return f, h.askFor(f, &l), nil
+		case l.Type != attr.Unlock && !h.service.LeaseHolds():
+			if err := h.confirm(ctx, ino); err != nil {
 				return nil, false, err
 			}
 			if !f.home { // the locks left meanwhile
@@ -207,7 +210,7 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 			}
 		}
 		if h.mustWaitAtService(&l, wait) && f.blocked(&l) {
-			c.sendBack(ino, f)
+			h.sendBack(ino, f)
 			continue
 		}
 		w, err := h.lock(f, l, wait)
@@ -221,10 +224,10 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 		}
 		h.mu.Lock()
 		switch {
-		case w.granted && c.service.LeaseHolds():
+		case w.granted && h.service.LeaseHolds():
 			return nil, false, nil
 		case w.granted:
-			if err := c.confirm(ctx, ino); errors.Is(err, rfs.ErrSessionLost) {
+			if err := h.confirm(ctx, ino); errors.Is(err, rfs.ErrSessionLost) {
 				return nil, false, err
 			}
 			return nil, false, nil // the owner has the lock, even if ctx has ended
@@ -237,29 +240,28 @@ func (c *Client) lockHome(ctx context.Context, ino rfs.InodeID, l locks.Lock, wa
 
 // mustWaitAtService reports whether a request must not wait at home, because it may close a circle with a wait at the service. mu is held.
 func (h *homeLocks) mustWaitAtService(l *locks.Lock, wait bool) bool {
-	return wait && !l.Flock && h.remote > 0
+	return wait && !l.Flock && h.away > 0
 }
 
-// confirm returns nil if the session is alive, although its lease is due. homeLocks.mu is held, but not while it asks.
-func (c *Client) confirm(ctx context.Context, ino rfs.InodeID) error {
-	c.home.mu.Unlock()
-	defer c.home.mu.Lock()
-	_, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(ino)}}}, 0)
+// confirm returns nil if the session is alive, although its lease is due. mu is held, but not while it asks.
+func (h *homeLocks) confirm(ctx context.Context, ino rfs.InodeID) error {
+	h.mu.Unlock()
+	defer h.mu.Lock()
+	_, err := h.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(ino)}}}, 0)
 	if remote.IsAnswer(err) && !errors.Is(err, rfs.ErrSessionLost) {
 		return nil
 	}
 	return err
 }
 
-// testHome is lockHome for TestLock.
-func (c *Client) testHome(ctx context.Context, ino rfs.InodeID, l locks.Lock) (f *lockedFile, found *attr.LockSpec, err error) {
-	h := &c.home
+// tryTest is tryLock for TestLock.
+func (h *homeLocks) tryTest(ctx context.Context, ino rfs.InodeID, l locks.Lock) (f *lockedFile, found *attr.LockSpec, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if f, err = h.file(ctx, ino); err != nil {
 		return nil, nil, err
 	}
-	if !f.home || !c.service.LeaseHolds() && c.confirm(ctx, ino) != nil || !f.home {
+	if !f.home || !h.service.LeaseHolds() && h.confirm(ctx, ino) != nil || !f.home {
 		f.asking++
 		return f, nil, nil
 	}
@@ -274,11 +276,11 @@ func (c *Client) testHome(ctx context.Context, ino rfs.InodeID, l locks.Lock) (f
 }
 
 // askFor counts a request to the service, and reports whether it should ask for the file's locks. Their move has then
-// begun. homeLocks.mu is held.
-func (c *Client) askFor(f *lockedFile, l *locks.Lock) bool {
+// begun. mu is held.
+func (h *homeLocks) askFor(f *lockedFile, l *locks.Lock) bool {
 	f.asking++
 	worth := f.tries.Use()
-	if !worth || f.asking > 1 || l.Type == attr.Unlock || !c.service.Has(placement.Version2) {
+	if !worth || f.asking > 1 || l.Type == attr.Unlock || !h.service.Has(placement.Version2) {
 		return false
 	}
 	f.move.Begin()
@@ -286,8 +288,7 @@ func (c *Client) askFor(f *lockedFile, l *locks.Lock) bool {
 }
 
 // gotHome ends a request that asked the service for the locks of a file. home has them; nil: the service keeps them.
-func (c *Client) gotHome(ino rfs.InodeID, f *lockedFile, id rfs.SessionID, home *metapb.HeldLocks) {
-	h := &c.home
+func (h *homeLocks) gotHome(ino rfs.InodeID, f *lockedFile, id rfs.SessionID, home *metapb.HeldLocks) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f.move.End()
@@ -307,31 +308,30 @@ func (c *Client) gotHome(ino rfs.InodeID, f *lockedFile, id rfs.SessionID, home 
 		}
 	}
 	if h.homes++; h.homes > h.sendBackAt {
-		c.sendSomeBack(f)
+		h.sendSomeBack(f)
 	}
 }
 
-// sendSomeBack gives files without locks back to the service, until half as many are at home. homeLocks.mu is held.
-func (c *Client) sendSomeBack(but *lockedFile) {
-	h := &c.home
+// sendSomeBack gives files without locks back to the service, until half as many are at home. mu is held.
+func (h *homeLocks) sendSomeBack(but *lockedFile) {
 	for ino, f := range h.files {
 		if h.homes <= maxHomes/2 {
 			break
 		}
 		if f != but && f.home && !f.move.UnderWay() && len(f.held)+len(f.waits) == 0 {
-			c.sendBack(ino, f)
+			h.sendBack(ino, f)
 		}
 	}
 	h.sendBackAt = max(maxHomes, 2*h.homes)
 }
 
-// sendBack gives the locks of a file back to the service, in the background. homeLocks.mu is held.
-func (c *Client) sendBack(ino rfs.InodeID, f *lockedFile) {
+// sendBack gives the locks of a file back to the service, in the background. mu is held.
+func (h *homeLocks) sendBack(ino rfs.InodeID, f *lockedFile) {
 	done := answerTo(grant.Recall{Object: ino, Kind: grant.Locks})
-	done.Home = c.home.leave(f)
-	c.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, func() {
-		c.home.mu.Lock()
-		defer c.home.mu.Unlock()
+	done.Home = h.leave(f)
+	h.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
 		f.move.End()
 	})
 }
@@ -352,15 +352,14 @@ func (h *homeLocks) leave(f *lockedFile) *metapb.HeldLocks {
 
 // waitAtService notes that a request of fcntl(2) waits at the service, until the caller calls end. Files with other such
 // waits do not stay at home.
-func (c *Client) waitAtService() (end func()) {
-	h := &c.home
+func (h *homeLocks) waitAtService() (end func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.remote++
+	h.away++
 	for ino, f := range h.files {
 		for _, w := range f.waits {
 			if !w.want.Flock {
-				c.sendBack(ino, f)
+				h.sendBack(ino, f)
 				break
 			}
 		}
@@ -368,14 +367,14 @@ func (c *Client) waitAtService() (end func()) {
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.remote--
+		h.away--
 	}
 }
 
-// recallLocks adds the locks of a file that are at home to done, which the caller sends before it calls end. With must, the
+// recall adds the locks of a file that are at home to done, which the caller sends before it calls end. With must, the
 // service waits for them; else they go along with the cache.
-func (c *Client) recallLocks(ctx context.Context, done *metapb.RecallDone, must bool) (end func()) {
-	h, ino := &c.home, rfs.InodeID(done.GetInode())
+func (h *homeLocks) recall(ctx context.Context, done *metapb.RecallDone, must bool) (end func()) {
+	ino := rfs.InodeID(done.GetInode())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.files[ino]
@@ -392,4 +391,14 @@ func (c *Client) recallLocks(ctx context.Context, done *metapb.RecallDone, must 
 		defer h.mu.Unlock()
 		f.move.End()
 	}
+}
+
+// answered ends a request to the service.
+func (h *homeLocks) answered(ino rfs.InodeID, f *lockedFile, cmd *metapb.Command, rep *metapb.Response) {
+	if cmd.GetLock().GetHome() {
+		h.gotHome(ino, f, rfs.SessionID(cmd.GetSession()), rep.GetHome())
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f.asking--
 }

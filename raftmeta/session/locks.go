@@ -30,7 +30,7 @@ func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, 
 		if !ok {
 			return inode("lock", ino, rfs.ErrInvalid)
 		}
-		f, ask, err := c.lockHome(ctx, ino, l, wait)
+		f, ask, err := c.home.tryLock(ctx, ino, l, wait)
 		if f == nil {
 			return inode("lock", ino, err)
 		}
@@ -45,7 +45,7 @@ func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, 
 func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, spec attr.LockSpec, wait, ask bool) (home bool, err error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Lock{Lock: &metapb.Lock{Inode: uint64(ino), Spec: attr.LockToPB(spec), Wait: wait, Home: ask}}}
 	if err := c.names.Bind(ctx, cmd); err != nil {
-		c.answeredLock(ino, f, cmd, nil)
+		c.home.answered(ino, f, cmd, nil)
 		return false, err
 	}
 	id := rfs.SessionID(cmd.GetSession())
@@ -56,16 +56,16 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 		endSeq() // the service keeps all answers from the lowest open sequence on, and the wait may be long
 	}
 	if answered && !rep.GetWaiting() {
-		c.answeredLock(ino, f, cmd, rep)
+		c.home.answered(ino, f, cmd, rep)
 		return rep.GetHome() != nil, err
 	}
 	if answered {
 		if ask {
-			c.gotHome(ino, f, id, nil)
+			c.home.gotHome(ino, f, id, nil)
 			cmd.GetLock().Home = false
 		}
 		if !spec.Flock {
-			defer c.waitAtService()()
+			defer c.home.waitAtService()()
 		}
 		err = c.awaitLock(ctx, id, seq)
 	}
@@ -83,7 +83,7 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 		if !answered {
 			endSeq()
 		}
-		c.answeredLock(ino, f, cmd, rep)
+		c.home.answered(ino, f, cmd, rep)
 	})
 	if err == nil { // the lock is granted, and the service keeps it as a claim until this confirms it
 		select {
@@ -100,16 +100,6 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 	return false, err
 }
 
-// answeredLock ends a request to the service.
-func (c *Client) answeredLock(ino rfs.InodeID, f *lockedFile, cmd *metapb.Command, rep *metapb.Response) {
-	if cmd.GetLock().GetHome() {
-		c.gotHome(ino, f, rfs.SessionID(cmd.GetSession()), rep.GetHome())
-	}
-	c.home.mu.Lock()
-	defer c.home.mu.Unlock()
-	f.asking--
-}
-
 // awaitLock returns nil when the lock was granted.
 func (c *Client) awaitLock(ctx context.Context, id rfs.SessionID, seq uint64) error {
 	rep := new(metapb.Response)
@@ -123,11 +113,11 @@ func (c *Client) TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSp
 	if !ok {
 		return nil, inode("test a lock of", ino, rfs.ErrInvalid)
 	}
-	f, found, err := c.testHome(ctx, ino, l)
+	f, found, err := c.home.tryTest(ctx, ino, l)
 	if f == nil {
 		return found, inode("test a lock of", ino, err)
 	}
-	defer c.answeredLock(ino, f, nil, nil)
+	defer c.home.answered(ino, f, nil, nil)
 	rep, err := c.names.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_TestLock{TestLock: &metapb.TestLock{Inode: uint64(ino), Spec: attr.LockToPB(spec)}}})
 	if err != nil || rep.GetLock() == nil {
 		return nil, inode("test a lock of", ino, err)

@@ -64,9 +64,9 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 		if ev.Recall != nil {
 			ev.Recall(attr.Recall{Inode: r.Object, Mode: attr.CacheMode(r.Keep), At: r.At})
 		}
-		defer c.recallLocks(ctx, done, false)()
+		defer c.home.recall(ctx, done, false)()
 	case grant.Locks:
-		defer c.recallLocks(ctx, done, true)()
+		defer c.home.recall(ctx, done, true)()
 	}
 	_, err = c.service.Retry(ctx, &metapb.Command{Session: uint32(r.Holder), Op: &metapb.Command_RecallDone{RecallDone: done}})
 	return err
