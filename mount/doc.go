@@ -22,7 +22,7 @@
 // the metadata service gets one request and not two (recent.go).
 //
 // In delegated directories the kernel keeps names, also those that do not exist, and attributes for 10 ms to 0.8 s, and a client that changes something there
-// waits until they are gone (raftmeta/session/kernel.go). Everywhere it keeps the attributes of directories for 10 ms: it checks each step of a path against them.
+// waits until they are gone (raftmeta/internal/dircache/kernel.go). Everywhere it keeps the attributes of directories for 10 ms: it checks each step of a path against them.
 //
 // # Bytes
 //

@@ -56,7 +56,7 @@ var layers = [][]string{
 var rooms = []string{
 	"rfs/raftmeta/metapb", "rfs/raftmeta/attr", "rfs/raftmeta/codec", "rfs/raftmeta/locks", "rfs/raftmeta/metatest",
 	"rfs/raftmeta/internal/group", "rfs/raftmeta/state", "rfs/raftmeta/internal/keeper", "rfs/raftmeta/replica",
-	"rfs/raftmeta/session", "rfs/raftmeta",
+	"rfs/raftmeta/internal/remote", "rfs/raftmeta/internal/dircache", "rfs/raftmeta/session", "rfs/raftmeta",
 }
 
 // mayImport allows what stands lower, and in one layer the packages of one

@@ -9,7 +9,7 @@ import (
 	"rfs/raftmeta/internal/dircache"
 )
 
-// What a mount and the client of files have to do with cached names and unreported changes. Package dircache has the reasons.
+// These methods give a mount and the client of files their part in cached names and unreported changes. Package dircache has the reasons.
 
 // Settle returns when the metadata service has durably stored all changes that this client made to an inode and, for a
 // directory, to its names. Other clients see the changes earlier, as soon as they look.
