@@ -48,7 +48,7 @@ const (
 	Write      // the session also makes changes in its memory, and reports them later
 )
 
-// kinds is the table of conflicts.
+// kinds is the table of conflicts. The state machine goes by it, so that a change of a replicated row needs a new cluster version.
 var kinds = [...]struct {
 	// endedBy has, for each mode of a grant, the weakest use by another session that conflicts with it. None: no use does.
 	endedBy [Write + 1]Mode

@@ -2,6 +2,7 @@ package state
 
 import (
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -53,7 +54,7 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 // asks may keep the group if its command says which inode has the name. Else it cannot know which attributes to forget.
 func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs.InodeID {
 	id := rfs.SessionID(cmd.GetSession())
-	held := s.grants.isDelegated
+	use := grant.Write
 	var moves, byName bool // the command may move or remove a directory; it changes or opens a file that it finds by a name
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_CreateJob, *metapb.Command_EndJob, *metapb.Command_RemoveFiles:
@@ -68,7 +69,7 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 		return 0
 	case *metapb.Command_Repack:
 		for _, f := range op.Repack.GetFiles() {
-			if n := t.readNode(rfs.InodeID(f.GetInode())); op.Repack.GetNext() != 0 && n != nil && held(id, n.CoveredBy()) {
+			if n := t.readNode(rfs.InodeID(f.GetInode())); op.Repack.GetNext() != 0 && n != nil && s.grants.conflicts(id, n.CoveredBy(), use) {
 				return n.CoveredBy()
 			}
 		}
@@ -76,18 +77,18 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 	case *metapb.Command_Commit, *metapb.Command_ReserveAppend, *metapb.Command_TrimDone:
 		return 0 // nobody caches the attributes of a file that others have open for writing
 	case *metapb.Command_Delegate:
-		if dir := rfs.InodeID(op.Delegate.GetInode()); op.Delegate.GetShared() && s.grants.isHidden(id, dir) {
+		if dir := rfs.InodeID(op.Delegate.GetInode()); op.Delegate.GetShared() && s.grants.conflicts(id, dir, grant.Read) {
 			return dir
 		}
 		return 0
 	case *metapb.Command_Lock:
-		if home, _ := s.fileLocks.lockHome(id, rfs.InodeID(op.Lock.GetInode())); home != 0 {
+		if home, _ := s.fileLocks.lockHome(id, rfs.InodeID(op.Lock.GetInode()), use); home != 0 {
 			return rfs.InodeID(op.Lock.GetInode())
 		}
 		return 0
 	case *metapb.Command_Open:
 		if s.grants.reads(id, op.Open) {
-			held = s.grants.isHidden
+			use = grant.Read
 		}
 	case *metapb.Command_Unlink:
 		moves, byName = op.Unlink.GetDir(), true
@@ -108,14 +109,14 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 				dir = n.CoveredBy()
 			}
 		}
-		if held(id, dir) {
+		if s.grants.conflicts(id, dir, use) {
 			return dir
 		}
 		if !moves && !byName {
 			continue
 		}
 		named, spared := t.findEntry(dir, at.Name).ent.inode, rfs.SessionID(0)
-		if moves && held(id, named) {
+		if moves && s.grants.conflicts(id, named, use) {
 			return named
 		}
 		if named == attr.Expected(cmd)[i] {

@@ -2,6 +2,7 @@ package state
 
 import (
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -42,29 +43,20 @@ func (g *grants) revokeNames(t *Tx, dir rfs.InodeID) {
 	}
 }
 
-// holder returns the grant of a session other than id to which a directory is delegated, or nil.
-func (g *grants) holder(id rfs.SessionID, dir rfs.InodeID) *open {
+// conflicts reports whether a session other than id has a delegation of a directory or link group that a use of it conflicts with.
+func (g *grants) conflicts(id rfs.SessionID, dir rfs.InodeID, use grant.Mode) bool {
 	for other, o := range g.opens[dir] {
-		if other != id && o.cache == attr.CacheNames {
-			return o
+		if other != id && o.cache == attr.CacheNames { // all holders have the same mode, and they may be thousands
+			return grant.Names.Conflicts(modeOf(o.writers > 0), use)
 		}
 	}
-	return nil
+	return false
 }
-
-// isHidden reports whether only another session than id knows the names of a directory.
-func (g *grants) isHidden(id rfs.SessionID, dir rfs.InodeID) bool {
-	o := g.holder(id, dir)
-	return o != nil && o.writers > 0
-}
-
-// isDelegated reports whether a directory or a link group is delegated to a session other than id.
-func (g *grants) isDelegated(id rfs.SessionID, dir rfs.InodeID) bool { return g.holder(id, dir) != nil }
 
 // heldGroup returns the link group of an inode if a session other than id has it, or 0.
 func (g *grants) heldGroup(t *Tx, id rfs.SessionID, ino rfs.InodeID) rfs.InodeID {
 	group := attr.GroupOf(ino)
-	if g.isDelegated(id, group) {
+	if g.conflicts(id, group, grant.Write) {
 		if n := t.readNode(ino); n != nil && n.IsLinked() {
 			return group
 		}
@@ -76,7 +68,7 @@ func (g *grants) heldGroup(t *Tx, id rfs.SessionID, ino rfs.InodeID) rfs.InodeID
 func (g *grants) hiddenIn(id rfs.SessionID, rep *metapb.Response) rfs.InodeID {
 	hidden := func(p *metapb.Attr) rfs.InodeID {
 		a := attr.Attr{Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), Parent: rfs.InodeID(p.GetParent())}
-		if !a.IsDir() && g.isHidden(id, a.CoveredBy()) {
+		if !a.IsDir() && g.conflicts(id, a.CoveredBy(), grant.Read) {
 			return a.CoveredBy()
 		}
 		return 0
@@ -106,7 +98,7 @@ func (g *grants) delegatedQuery(id rfs.SessionID, q *metapb.Query) rfs.InodeID {
 	case *metapb.Query_Readdir:
 		dir = rfs.InodeID(op.Readdir.GetInode())
 	}
-	if g.isHidden(id, dir) {
+	if g.conflicts(id, dir, grant.Read) {
 		return dir
 	}
 	return 0
@@ -125,7 +117,7 @@ func (g *grants) delegate(t *Tx, id rfs.SessionID, op *metapb.Delegate) *metapb.
 		if st != wire.StatusOK {
 			return metapb.Refused(st)
 		}
-		if o := g.holder(id, d.Inode); o != nil && (o.writers > 0 || !op.GetShared()) {
+		if g.conflicts(id, d.Inode, modeOf(!op.GetShared())) {
 			return metapb.Refused(wire.StatusWouldBlock)
 		}
 		g.grantNames(t, id, d.Inode, op.GetShared())

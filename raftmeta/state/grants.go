@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
@@ -180,15 +181,21 @@ func (g *grants) hasWriters(ino rfs.InodeID) bool {
 	return false
 }
 
-// mayCache returns the highest cache mode of a session for a file with these users.
-func mayCache(id, only rfs.SessionID, writers bool) attr.CacheMode {
-	switch {
-	case !writers:
-		return attr.CacheRead
-	case id == only:
-		return attr.CacheReadWrite
+func modeOf(writes bool) grant.Mode {
+	if writes {
+		return grant.Write
 	}
-	return attr.CacheNone
+	return grant.Read
+}
+
+// mayCache returns the highest cache mode of a session for a file with these users: the mode of the strongest one, or none if that
+// conflicts with another session.
+func mayCache(id, only rfs.SessionID, writers bool) attr.CacheMode {
+	mode := modeOf(writers)
+	if id != only && grant.File.Conflicts(mode, grant.Read) {
+		return attr.CacheNone
+	}
+	return attr.CacheMode(mode)
 }
 
 // allowed returns the highest cache mode of a session that uses the file.
@@ -255,7 +262,7 @@ func (g *grants) writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID
 		if o.cache == attr.CacheNames && o.writers == 0 { // so are all the others, which may be thousands
 			return nil
 		}
-		if other != id && o.writers > 0 && !o.idle {
+		if other != id && !o.idle && grant.Size.Conflicts(modeOf(o.writers > 0), grant.Read) {
 			ids = append(ids, other)
 		}
 	}

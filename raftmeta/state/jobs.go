@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -122,7 +123,7 @@ func (js *jobs) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 		}
 	}
 	for _, dir := range dirs {
-		if js.grants.isDelegated(0, dir) {
+		if js.grants.conflicts(0, dir, grant.Write) {
 			return dir
 		}
 	}
@@ -323,7 +324,7 @@ func (js *jobs) removeFiles(t *Tx, op *metapb.RemoveFiles) *metapb.Response {
 			js.dropJob(t, x)
 			return &metapb.Response{Eof: true}
 		}
-		if js.grants.isDelegated(0, dir) {
+		if js.grants.conflicts(0, dir, grant.Write) {
 			break // the next command has it given back first
 		}
 		found, more, group := js.removable(t, dir, cookie, room)
@@ -449,7 +450,7 @@ func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
 	defer snap.Close()
 	parent, err := r.find(rfs.RootInode, []byte(JobsDir))
 	js.mu.RLock()
-	hidden := js.grants.isHidden(0, parent.ent.inode)
+	hidden := js.grants.conflicts(0, parent.ent.inode, grant.Read)
 	js.mu.RUnlock()
 	if hidden {
 		return &metapb.Response{Delegated: uint64(parent.ent.inode)}

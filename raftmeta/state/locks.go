@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/locks"
@@ -149,9 +150,9 @@ func (fl *fileLocks) fromHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, op *meta
 	t.effects.Opens = append(t.effects.Opens, ino)
 }
 
-// lockHome returns the session other than id that answers for the locks of a file, and since when; 0: there is none.
-func (fl *fileLocks) lockHome(id rfs.SessionID, ino rfs.InodeID) (home rfs.SessionID, since uint64) {
-	if lt := fl.tables[ino]; lt != nil && lt.home != id && fl.sessions.live[lt.home] != nil {
+// lockHome returns the session other than id that answers for the locks of a file and must give them back before a use, and since when. 0: there is none.
+func (fl *fileLocks) lockHome(id rfs.SessionID, ino rfs.InodeID, use grant.Mode) (home rfs.SessionID, since uint64) {
+	if lt := fl.tables[ino]; lt != nil && lt.home != id && fl.sessions.live[lt.home] != nil && grant.Locks.Conflicts(grant.Write, use) {
 		return lt.home, lt.since
 	}
 	return 0, 0
@@ -312,7 +313,7 @@ func (fl *fileLocks) testLock(id rfs.SessionID, op *metapb.TestLock) *metapb.Res
 	}
 	fl.mu.RLock()
 	defer fl.mu.RUnlock()
-	if home, _ := fl.lockHome(id, rfs.InodeID(op.GetInode())); home != 0 {
+	if home, _ := fl.lockHome(id, rfs.InodeID(op.GetInode()), grant.Read); home != 0 {
 		return &metapb.Response{Delegated: op.GetInode()}
 	}
 	rep := &metapb.Response{}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -255,7 +256,7 @@ func (ac *accounts) adopt(t *Tx, n, dir *Inode) {
 // knows the old account. The caller stores n.
 func (ac *accounts) assign(t *Tx, n *Inode, account rfs.InodeID) {
 	n.Account = account
-	if n.IsDir() && (n.Size > 0 || ac.grants.isDelegated(0, n.Inode)) {
+	if n.IsDir() && (n.Size > 0 || ac.grants.conflicts(0, n.Inode, grant.Write)) {
 		ac.putUncounted(t, n.Inode, uncounted{account, 0})
 		t.effects.Queued = true
 	}
@@ -332,7 +333,7 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 		if !ok || room == 0 {
 			continue
 		}
-		if ac.grants.isDelegated(0, dir) { // it counts by the account that it knew
+		if ac.grants.conflicts(0, dir, grant.Write) { // it counts by the account that it knew
 			if room < countStep {
 				break
 			}

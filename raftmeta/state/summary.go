@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -51,7 +52,7 @@ func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, in
 			gs = append(gs, Grant{Session: other, Index: o.grant})
 		}
 	}
-	if home, since := s.fileLocks.lockHome(id, ino); home != 0 {
+	if home, since := s.fileLocks.lockHome(id, ino, grant.Write); home != 0 {
 		gs = append(gs, Grant{Session: home, Index: since, Locks: true})
 	}
 	return gs, s.index
