@@ -122,12 +122,15 @@ func (l *lead) endSession(id rfs.SessionID) {
 	l.grants.step(func(core *grant.Leader) { core.Ended(id) })
 }
 
-// renew extends the lease of a session that is in the state. It returns nil if the session's end is already under way.
+// renew extends the lease of a session. It returns nil if the session has ended, or its end is under way.
 func (l *lead) renew(id rfs.SessionID) *lease {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	x := l.sessions[id]
 	if x == nil {
+		if !l.r.st.HasSession(id) { // endSession may have run already, and nothing would remove the lease again
+			return nil
+		}
 		x = &lease{}
 		l.sessions[id] = x
 		l.grants.step(func(core *grant.Leader) { core.Opened(id) })
