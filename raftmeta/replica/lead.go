@@ -14,7 +14,7 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// lead is the volatile knowledge of a leader: leases, events that wait for delivery, and requests that wait for changes.
+// lead is the volatile knowledge of a leader: the leases of sessions, recalls and range leases (grants.go), and requests that wait for changes.
 // A new leader begins with nothing. Every lease then lasts for its full length, and pending recalls follow from the
 // state. Leases run on the monotonic clock. A leader that was itself stopped for a while extends all leases by that
 // time.
@@ -95,9 +95,13 @@ func (l *lead) end() {
 
 // changed wakes the requests that wait for the effects of a batch.
 func (l *lead) changed(e *state.Effects) {
-	for _, ino := range e.Opens {
-		l.opens.wake(ino)
-		l.grants.step(func(core *grant.Leader) { core.UsersChanged(ino) })
+	if len(e.Opens) > 0 {
+		l.grants.step(func(core *grant.Leader) {
+			for _, ino := range e.Opens {
+				core.UsersChanged(ino)
+				l.opens.wake(ino)
+			}
+		})
 	}
 	for _, k := range e.Waits {
 		l.waits.wake(k)
