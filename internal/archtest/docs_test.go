@@ -24,6 +24,7 @@ func TestWalksExist(t *testing.T) {
 	if len(walks) != 3 {
 		t.Errorf("docs/design.md, %q has %d lists, want 3", walksHeading, len(walks))
 	}
+	walks = append(walks, "Grants\n"+section(t, "## Grants"))
 	for _, walk := range walks {
 		title, steps, _ := strings.Cut(walk, "\n")
 		count := 0

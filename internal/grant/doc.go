@@ -14,6 +14,7 @@
 // what the death of a holder costs. Nothing here reads a clock, sends a message or starts a goroutine, so the tests are
 // transcripts (testdata). Replica and session translate a Recall to and from the messages of package metapb.
 //
-// A new kind needs a constant with its row in kinds, a Rule for its back-off, and a case in each of the two translations. If the state
-// keeps it, as it would a grant of a subtree, state.Machine lists its holders, and Leader recalls them like those of Names.
+// A new kind needs a constant with its row in kinds, a Rule for its back-off, and a case in each of the two translations. A grant of
+// a subtree would be a replicated kind whose object is the top directory. The state machine then looks for it above the subjects of a
+// request (grants.conflicts) and lists its holders (Delegations). Leader recalls and awaits them like those of Names.
 package grant
