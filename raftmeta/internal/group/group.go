@@ -293,7 +293,7 @@ func request[T, A any](ctx context.Context, g *Group, queue chan<- T, x T, answe
 	}
 }
 
-// call runs f in the loop and waits for it. It reports false if ctx or the replica ended before.
+// call runs f in the loop and waits for it. It reports false if the replica ended before, or if ctx ended before the loop had room for f.
 func (g *Group) call(ctx context.Context, f func()) bool {
 	ran := make(chan struct{})
 	select {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -124,17 +125,25 @@ func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 // remember adds e to the cache.
 func (l *raftLog) remember(e *raftpb.Entry) {
 	l.cache = append(l.cache, e)
-	l.size += len(e.GetData()) + 64
+	l.size += cachedSize(e)
 	l.last = e.GetIndex()
-	if l.size <= cacheBytes {
-		return
+	if l.size > cacheBytes {
+		l.forget(func(old *raftpb.Entry) bool { return l.size > cacheBytes/2 && old != e })
 	}
-	n := 0
-	for ; l.size > cacheBytes/2 && n < len(l.cache)-1; n++ {
-		l.size -= len(l.cache[n].GetData()) + 64
-	}
-	l.cache = append([]*raftpb.Entry(nil), l.cache[n:]...)
 }
+
+// forget drops entries from the cache. It calls drop once for each, oldest first. The entries that stay must follow each other.
+func (l *raftLog) forget(drop func(*raftpb.Entry) bool) {
+	l.cache = slices.DeleteFunc(l.cache, func(e *raftpb.Entry) bool {
+		if !drop(e) {
+			return false
+		}
+		l.size -= cachedSize(e)
+		return true
+	})
+}
+
+func cachedSize(e *raftpb.Entry) int { return len(e.GetData()) + 64 }
 
 // append puts entries into the batch. They replace entries with the same or higher indexes.
 func (l *raftLog) append(b *pebble.Batch, ents []*raftpb.Entry) error {
@@ -148,7 +157,7 @@ func (l *raftLog) append(b *pebble.Batch, ents []*raftpb.Entry) error {
 		if err := b.DeleteRange(entryKey(first), entryKey(l.last+1), nil); err != nil {
 			return err
 		}
-		l.forget(first)
+		l.forget(func(e *raftpb.Entry) bool { return e.GetIndex() >= first })
 	}
 	for _, e := range ents {
 		v, err := sealed(e)
@@ -162,22 +171,6 @@ func (l *raftLog) append(b *pebble.Batch, ents []*raftpb.Entry) error {
 		l.grown += int64(len(v))
 	}
 	return nil
-}
-
-// forget drops the entries from first on from the cache.
-func (l *raftLog) forget(first uint64) {
-	l.last = first - 1
-	n := len(l.cache)
-	for n > 0 && l.cache[n-1].GetIndex() >= first {
-		n--
-		l.size -= len(l.cache[n].GetData()) + 64
-	}
-	l.cache = append([]*raftpb.Entry(nil), l.cache[:n]...)
-}
-
-func (l *raftLog) putHard(b *pebble.Batch, h *raftpb.HardState) error {
-	l.hard = h
-	return putHard(b, h)
 }
 
 func putHard(b *pebble.Batch, h *raftpb.HardState) error {
@@ -208,12 +201,7 @@ func (l *raftLog) compact(index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.base, l.baseTerm, l.grown = index, term, 0
-	n := 0
-	for n < len(l.cache) && l.cache[n].GetIndex() <= index {
-		l.size -= len(l.cache[n].GetData()) + 64
-		n++
-	}
-	l.cache = append([]*raftpb.Entry(nil), l.cache[n:]...)
+	l.forget(func(e *raftpb.Entry) bool { return e.GetIndex() <= index })
 	return nil
 }
 
@@ -315,7 +303,7 @@ func (l *raftLog) Term(i uint64) (uint64, error) {
 }
 
 func (l *raftLog) entry(i uint64) (*raftpb.Entry, error) {
-	if n := len(l.cache); n > 0 && i >= l.cache[0].GetIndex() {
+	if len(l.cache) > 0 && i >= l.cache[0].GetIndex() {
 		return l.cache[i-l.cache[0].GetIndex()], nil
 	}
 	v, err := get(l.db, entryKey(i))

@@ -52,7 +52,6 @@ func (g *Group) loop() {
 	ticker := time.NewTicker(g.cfg.Tick)
 	defer ticker.Stop()
 	defer g.ended()
-	defer g.stopped()
 	defer g.failure.recoverPanic()
 	for {
 		select {
@@ -73,7 +72,7 @@ func (g *Group) loop() {
 			g.unread.next = append(g.unread.next, q)
 		case f := <-g.calls:
 			f()
-		case <-g.failure.happened:
+		case <-g.failure.ctx.Done():
 			return
 		}
 		if g.raft != nil {
@@ -188,7 +187,7 @@ func (g *Group) propose(p *proposal) {
 		return
 	}
 	err := raft.ErrProposalDropped
-	if g.raft != nil && g.leading {
+	if g.leading {
 		err = g.raft.Step(m)
 	}
 	if err == nil {
@@ -304,6 +303,10 @@ var errNotLeader = errors.New("this replica does not lead any more")
 
 // ended is the loop's last act.
 func (g *Group) ended() {
+	if err := g.failure.load(); err != nil && g.err == nil {
+		g.err = fmt.Errorf("metadata replica %d stopped: its store in %s cannot be written: %w; see to the disk, then restart rfsd", g.ID(), g.cfg.Dir, err)
+		g.log.Error("metadata replica stopped", "replica", g.ID(), "err", g.err)
+	}
 	g.leading = false
 	g.resign()
 	g.soft.Store(&softState{})
@@ -328,7 +331,8 @@ func (g *Group) persist(rd *raft.Ready) error {
 		return err
 	}
 	if rd.HardState != nil {
-		if err := g.rlog.putHard(b, rd.HardState); err != nil {
+		g.rlog.hard = rd.HardState
+		if err := putHard(b, rd.HardState); err != nil {
 			return err
 		}
 	}

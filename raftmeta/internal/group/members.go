@@ -175,8 +175,7 @@ func (g *Group) AddMember(ctx context.Context, addr transport.Addr) *metapb.Resp
 		return metapb.Refuse(wire.StatusInvalid, "no address of the replica to add")
 	}
 	now := g.machine.Applied()
-	m := attr.Member{ID: now.NextMember, Addr: addr}
-	known := false
+	m, known := attr.Member{ID: now.NextMember, Addr: addr}, false
 	for _, x := range now.Members {
 		if attr.SameAddr(x.Addr, addr) {
 			m, known = x, true

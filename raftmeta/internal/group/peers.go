@@ -46,7 +46,6 @@ type peer struct {
 	addr transport.Addr
 	stop context.CancelFunc
 	kick chan struct{} // capacity 1
-
 	line transport.Line
 
 	mu        sync.Mutex

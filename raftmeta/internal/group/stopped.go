@@ -109,7 +109,7 @@ func (s *Stopped) Command(index uint64) (any, error) {
 // RestartLog has the log begin after an entry, in the term that follows that entry's. b is the machine's batch that brings the state to
 // that entry.
 func (s *Stopped) RestartLog(b *pebble.Batch, index, term uint64) error {
-	return errors.Join(s.rlog.putHard(b, &raftpb.HardState{Term: new(term + 1), Commit: new(index)}), s.rlog.restart(b, index, term))
+	return errors.Join(putHard(b, &raftpb.HardState{Term: new(term + 1), Commit: new(index)}), s.rlog.restart(b, index, term))
 }
 
 // Sync makes all writes to the store durable.

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -190,4 +192,54 @@ func beginLog(b *pebble.Batch, self identity, index, term uint64) error {
 		return err
 	}
 	return errors.Join(err, putHard(b, &raftpb.HardState{Term: new(term), Commit: new(index)}))
+}
+
+// storeFailure is the reason why a store can be written no more. Pebble then wants the process to end, but the process
+// may also run storage targets. So only the goroutine that met the error ends, and with it the replica's loop and its
+// leadership. Nothing writes the store any more: the log has all that was promised.
+type storeFailure struct {
+	ctx context.Context // ends with the first error
+	set context.CancelCauseFunc
+}
+
+func newStoreFailure() *storeFailure {
+	ctx, set := context.WithCancelCause(context.Background())
+	return &storeFailure{ctx, set}
+}
+
+// load returns the error, or nil while there is none.
+func (f *storeFailure) load() error { return context.Cause(f.ctx) }
+
+// recoverPanic is deferred around writes to the store, where Pebble panics with errors of the disk. Any other panic is a
+// bug.
+func (f *storeFailure) recoverPanic() {
+	x := recover()
+	err, ok := x.(error)
+	var bug runtime.Error
+	switch {
+	case x == nil:
+	case !ok || errors.As(err, &bug):
+		panic(x)
+	default:
+		f.set(err)
+	}
+}
+
+// abandonTime is how long a store that failed may take to close.
+const abandonTime = 5 * time.Second
+
+// abandon closes as much as possible of a store that failed. Pebble may wait for ever for something that the failure has
+// stopped.
+func (g *Group) abandon() error {
+	closed := make(chan error, 1)
+	go func() {
+		defer g.failure.recoverPanic()
+		closed <- g.close()
+	}()
+	select {
+	case err := <-closed:
+		return err
+	case <-time.After(abandonTime):
+		return g.Err()
+	}
 }

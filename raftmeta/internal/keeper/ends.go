@@ -26,8 +26,8 @@ import (
 // settleMost is how many stripes of a file are settled before the targets are asked for its end again.
 const settleMost = 1 << 10
 
-// longer returns the ends of the files that are longer than their attributes say. They have one layout, but for its first slot. For files of which
-// a stripe could not be settled yet it returns the reason.
+// longer returns the ends of the files that are longer than their attributes say. The files' layouts differ only in the first slot. unsettled has
+// the error of each file with a stripe that could not be settled yet.
 func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (longer map[rfs.InodeID]int64, unsettled map[rfs.InodeID]error, err error) {
 	longer, unsettled = map[rfs.InodeID]int64{}, map[rfs.InodeID]error{}
 	settled := map[rfs.InodeID]uint32{} // the last stripes that were settled
@@ -86,7 +86,8 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 	return longer, unsettled, nil
 }
 
-// missingEnd returns the end of the bytes that no live target has, in the stripe in which the bytes of the others end. 0: there are none past the file's size.
+// missingEnd looks at the stripe in which the bytes of the live targets end. It returns the end of that stripe's bytes on targets that are down,
+// or 0 if they have none past the file's size.
 func (s *Sizes) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, error) {
 	l := a.Layout
 	last, _ := l.Stripe(max(end, 1) - 1)

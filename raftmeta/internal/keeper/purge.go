@@ -49,7 +49,7 @@ const (
 	purgeStarts = 8
 	// firstParallel is how many DELETEs are under way to a target, and firstRate how many it gets per second.
 	firstParallel, firstRate = 8, 1000
-	// callBytes is what a call costs, in bytes of lists, and ownParallel how many targets of a relay the leader tells of their own files at a time.
+	// callBytes is the overhead of a call, in bytes of lists, and ownParallel how many targets of a relay get their own lists at a time.
 	callBytes, ownParallel = 256, 8
 	// ownGrace is how long targets that have finished wait for others.
 	ownGrace = time.Second
@@ -81,7 +81,7 @@ type removedFiles struct {
 	files []state.Purge // for targets of the first release, which get those of their pools
 	pools map[rfs.PoolID]map[rfs.TargetID]bool
 	lists []wire.Inodes                  // for all others
-	own   map[rfs.TargetID][]wire.Inodes // lists of single targets beside
+	own   map[rfs.TargetID][]wire.Inodes // for single targets, in addition
 	last  uint64
 }
 
@@ -190,7 +190,7 @@ func (p *purger) removedAfter(m *placement.Map, at uint64, runs []purgeRun) (b *
 	return b, err
 }
 
-// divide decides what all targets hear of the files, and what single ones hear.
+// divide divides the files into lists for all targets and lists for single ones.
 func (b *removedFiles) divide(m *placement.Map, files []state.Purge, runs []purgeRun) {
 	near := make(map[rfs.TargetID][]rfs.InodeID, len(runs))
 	for _, run := range runs {
@@ -271,8 +271,8 @@ func (p *purger) retryLater(failed []purgeRun, err error) {
 	})
 }
 
-// purgeOwn has some targets durably delete the files of which only single targets hear. Those that finish within ownGrace stay at one place of the
-// queue.
+// purgeOwn has each of some targets durably delete the files of its own list. The targets that finish within ownGrace move their cursors
+// together, so that they share the next batch.
 func (p *purger) purgeOwn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 	var mu sync.Mutex
 	var done []purgeRun
@@ -318,7 +318,7 @@ func (p *purger) tell(m *placement.Map, id rfs.TargetID, lists []wire.Inodes) er
 	return nil
 }
 
-// relay has the first target tell the others what all hear of a batch, and returns those that have durably deleted these files.
+// relay has the first target pass the shared lists of a batch on to the others. It returns the targets that have durably deleted these files.
 func (p *purger) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) ([]rfs.TargetID, error) {
 	for i, l := range b.lists {
 		r := wire.Relay{Common: wire.Common{Target: ids[0]}, Targets: ids, Inodes: l}
