@@ -1,6 +1,7 @@
 package group
 
 import (
+	"log/slog"
 	"math"
 	"testing"
 
@@ -14,7 +15,7 @@ import (
 // The log returns the same entries from its cache and from the store, after the cache has overflowed, a new leader has replaced
 // entries, and old ones were dropped.
 func TestTheCacheOfTheLog(t *testing.T) {
-	db := metatest.Must[*pebble.DB](t)(pebble.Open("", storeOptions(vfs.NewMem())))
+	db := metatest.Must[*pebble.DB](t)(openPebble("", storeOptions(vfs.NewMem()), slog.New(slog.DiscardHandler), newStoreFailure()))
 	defer db.Close()
 	metatest.OK(t, writeDurably(db, func(b *pebble.Batch) error { return beginLog(b, identity{}, 0, 0) }))
 	l := metatest.Must[*raftLog](t)(openLog(db, "store"))
