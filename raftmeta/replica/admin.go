@@ -7,15 +7,10 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
-	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-func (r *Replica) serveAdmin(ctx context.Context, req transport.Request) *metapb.Response {
-	m := new(metapb.AdminRequest)
-	if err := receive(ctx, req, r.opts.Arena, m); err != nil {
-		return group.Malformed(err)
-	}
+func (r *Replica) serveAdmin(ctx context.Context, m *metapb.AdminRequest) *metapb.Response {
 	l := r.lead.Load()
 	switch k := m.GetKind().(type) {
 	case *metapb.AdminRequest_Status:
@@ -23,7 +18,7 @@ func (r *Replica) serveAdmin(ctx context.Context, req transport.Request) *metapb
 			return &metapb.Response{Replica: r.status(ctx)}
 		}
 		if l == nil {
-			return r.notLeader()
+			return r.group.NotLeader()
 		}
 		v, _ := l.census()
 		return &metapb.Response{Replica: r.status(ctx), Versions: attr.VersionsToPB(&v)}
@@ -34,7 +29,7 @@ func (r *Replica) serveAdmin(ctx context.Context, req transport.Request) *metapb
 		return rep
 	}
 	if l == nil {
-		return r.notLeader()
+		return r.group.NotLeader()
 	}
 	if op := m.GetBackup(); op != nil {
 		return r.group.Backup(op)

@@ -15,7 +15,7 @@ import (
 
 // grants drives the core of package grant: it adds the lock and the clock, and wakes the requests that wait.
 type grants struct {
-	mu      sync.Mutex // taken after lead.mu, and before the state's
+	mu      sync.Mutex // taken after leases.mu, and before the state's
 	core    *grant.Leader
 	polls   watch[rfs.SessionID]
 	answers watch[uint64] // by the number of the recall
@@ -104,7 +104,7 @@ func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest) (events []*met
 
 // withNames calls f again until its answer needs no directory that is delegated to another session, and no locks for which
 // another one answers.
-func (r *Replica) withNames(ctx context.Context, l *lead, id rfs.SessionID, f func() *metapb.Response) *metapb.Response {
+func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb.Response) *metapb.Response {
 	for {
 		rep := f()
 		if rep.GetDelegated() == 0 {

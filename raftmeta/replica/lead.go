@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"maps"
-	"sync"
 	"time"
 
 	"rfs"
@@ -20,7 +19,6 @@ import (
 // time.
 type lead struct {
 	r    *Replica
-	term uint64
 	done chan struct{} // closed when the leadership ends
 	ctx  context.Context
 	stop context.CancelFunc
@@ -41,32 +39,17 @@ type lead struct {
 	news   mapNews
 	loads  loads
 	grants grants
-
-	mu       sync.Mutex
-	sessions map[rfs.SessionID]*lease
-}
-
-// lease is the lease of a session.
-type lease struct {
-	contact
-	until   time.Time
-	report  uint64 // number of its last counts that were added up
-	expired bool   // the session's end is under way, and no renewal stops it
+	leases leases
 }
 
 // newLead begins the leadership, in the loop, when the state has the leader's own first entry.
 func (r *Replica) newLead(term uint64) *lead {
-	l := &lead{
-		r: r, term: term, done: make(chan struct{}),
-		sessions: map[rfs.SessionID]*lease{},
-	}
+	l := &lead{r: r, done: make(chan struct{})}
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
 	l.ctx, l.stop = context.WithCancel(r.group.Context())
-	now := time.Now()
-	for id := range r.st.SessionNames() {
-		l.sessions[id] = &lease{until: now.Add(r.opts.SessionLease)}
-	}
-	l.grants.core = grant.NewLeader(r.st, term, maps.Keys(l.sessions))
+	sessions := maps.Keys(r.st.SessionNames())
+	l.leases.init(r.opts.SessionLease, sessions, &l.grants)
+	l.grants.core = grant.NewLeader(r.st, term, sessions)
 	o := &r.opts
 	l.keeper = keeper.New(l.ctx, keeper.Config{
 		State: r.st, Leader: l, Transport: o.Transport, Log: r.log,
@@ -84,7 +67,7 @@ func (l *lead) Execute(ctx context.Context, cmd *metapb.Command) *metapb.Respons
 
 // RecallAndExecute implements keeper.Leader.
 func (l *lead) RecallAndExecute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
-	return l.r.withNames(ctx, l, 0, func() *metapb.Response { return l.r.executeOwn(ctx, cmd) })
+	return l.withNames(ctx, 0, func() *metapb.Response { return l.r.executeOwn(ctx, cmd) })
 }
 
 // end ends the leadership, and wakes all requests that wait for it.
@@ -115,35 +98,8 @@ func (l *lead) changed(e *state.Effects) {
 		l.keeper.Wake()
 	}
 	for _, id := range e.Ended {
-		l.endSession(id)
+		l.leases.end(id)
 	}
-}
-
-func (l *lead) endSession(id rfs.SessionID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.sessions, id)
-	l.grants.step(func(core *grant.Leader) { core.Ended(id) })
-}
-
-// renew extends the lease of a session. It returns nil if the session has ended, or its end is under way.
-func (l *lead) renew(id rfs.SessionID) *lease {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	x := l.sessions[id]
-	if x == nil {
-		if !l.r.st.HasSession(id) { // endSession may have run already, and nothing would remove the lease again
-			return nil
-		}
-		x = &lease{}
-		l.sessions[id] = x
-		l.grants.step(func(core *grant.Leader) { core.Opened(id) })
-	}
-	if x.expired {
-		return nil
-	}
-	x.until = time.Now().Add(l.r.opts.SessionLease)
-	return x
 }
 
 // watchLeases ends sessions and declares targets down whose leases have ended.
@@ -160,7 +116,9 @@ func (l *lead) watchLeases() {
 		}
 		now := time.Now()
 		if gap := now.Sub(last); gap > 4*every {
-			l.forgive(gap)
+			l.r.log.Warn("the metadata leader was stopped for a while: all leases are extended", "gap", gap)
+			l.keeper.Forgive(gap)
+			l.leases.forgive(gap)
 		}
 		l.endExpired(now)
 		l.keeper.Targets.Watch(now)
@@ -168,20 +126,8 @@ func (l *lead) watchLeases() {
 	}
 }
 
-// forgive extends every lease by the time for which this process was stopped.
-func (l *lead) forgive(gap time.Duration) {
-	l.r.log.Warn("the metadata leader was stopped for a while: all leases are extended", "gap", gap)
-	l.keeper.Forgive(gap)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, x := range l.sessions {
-		x.until = x.until.Add(gap)
-		x.forgive(gap)
-	}
-}
-
 func (l *lead) endExpired(now time.Time) {
-	ids := l.expired(now, l.r.opts.SessionLease)
+	ids := l.leases.expired(now)
 	if len(ids) == 0 {
 		return
 	}

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"rfs"
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -154,38 +153,15 @@ func (r *Replica) JobLoads() []attr.JobLoad {
 	return all[:min(len(all), maxJobSeries)]
 }
 
-// heardCounts adds up what a session has reported since its last poll, unless the report came before.
-func (l *lead) heardCounts(x *lease, m *metapb.EventsRequest, last time.Time) {
-	if len(m.GetCounts()) == 0 {
-		return
-	}
+// mayAsk reports whether the clients may be asked for reports again, and if so notes that they are.
+func (l *loads) mayAsk(sessions int, now time.Time) bool {
 	l.mu.Lock()
-	again := m.GetReport() <= x.report
-	x.report = max(x.report, m.GetReport())
-	l.mu.Unlock()
-	if again {
-		return
+	defer l.mu.Unlock()
+	if now.Sub(l.asked) < askTime+askPause*time.Duration(sessions) {
+		return false
 	}
-	now, over := time.Now(), time.Duration(0)
-	if !last.IsZero() {
-		over = now.Sub(last)
-	}
-	l.loads.add(l.r.st.JobOf(rfs.SessionID(m.GetSession())), m.GetCounts(), over, now)
-}
-
-// askCounts has all clients report what they did until now.
-func (l *lead) askCounts(ctx context.Context) {
-	l.loads.mu.Lock()
-	now := time.Now()
-	soon := now.Sub(l.loads.asked) < askTime+askPause*time.Duration(l.r.st.Summary().Sessions)
-	if !soon {
-		l.loads.asked = now
-	}
-	l.loads.mu.Unlock()
-	if !soon {
-		l.reports.wake(struct{}{})
-	}
-	pause.For(ctx, askTime)
+	l.asked = now
+	return true
 }
 
 // topJobs answers what the clients of the heaviest jobs do.
@@ -193,7 +169,10 @@ func (l *lead) topJobs(ctx context.Context, op *metapb.TopJobs) *metapb.Response
 	if no := l.r.lacks(placement.Version2); no != nil {
 		return no
 	}
-	l.askCounts(ctx)
+	if l.loads.mayAsk(l.r.st.Summary().Sessions, time.Now()) {
+		l.reports.wake(struct{}{})
+	}
+	pause.For(ctx, askTime)
 	clients, rep := l.r.st.JobClients(), &metapb.Response{}
 	for _, x := range l.loads.top(int(op.GetMost()), time.Now()) {
 		rep.Loads = append(rep.Loads, &metapb.JobLoad{

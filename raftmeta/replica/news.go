@@ -8,8 +8,8 @@ import (
 	"rfs"
 )
 
-// mapNews is what clients hear of the cluster map. To tell 10^4 clients takes the leader a good part of a second, and while
-// slots move there are many maps. So it tells several of them at once. A client that needs a new map earlier hears of it from
+// mapNews is what clients hear of the cluster map. The leader needs a large part of a second to tell 10^4 clients, and while
+// slots move there are many maps. So one message may announce several maps. A client that needs a new map earlier hears of it from
 // the targets, which refuse its requests.
 type mapNews struct {
 	epoch atomic.Uint32 // of the newest map of which the clients may hear
@@ -47,9 +47,7 @@ func (l *lead) tellMap() {
 	n := &l.news
 	n.epoch.Store(uint32(l.r.st.Map().Epoch))
 	l.grants.polls.wakeAll()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	n.queued, n.next = false, time.Now().Add(newsTime*time.Duration(len(l.sessions)))
+	n.queued, n.next = false, time.Now().Add(newsTime*time.Duration(l.leases.count()))
 }
 
 // told returns the epoch of the newest map of which clients may hear.

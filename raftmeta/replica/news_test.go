@@ -11,9 +11,9 @@ import (
 )
 
 // Clients hear of several maps at once, if these follow each other closely.
-func TestNewsOfMapsAreJoined(t *testing.T) { synctest.Test(t, testNewsOfMapsAreJoined) }
+func TestSeveralMapsAreOneMessage(t *testing.T) { synctest.Test(t, testSeveralMapsAreOneMessage) }
 
-func testNewsOfMapsAreJoined(t *testing.T) {
+func testSeveralMapsAreOneMessage(t *testing.T) {
 	c := began(t, 1, nil)
 	heard := make(chan *placement.Map, 100)
 	cl := c.session(attr.Events{MapChanged: func(m *placement.Map) { heard <- m }})

@@ -51,7 +51,7 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 		return &metapb.Response{Pending: true}
 	}
 	for {
-		rep := r.withNames(ctx, l, id, func() *metapb.Response {
+		rep := l.withNames(ctx, id, func() *metapb.Response {
 			return r.read(id, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: op.GetInode()}}})
 		})
 		if rep.GetStatus() != 0 || rep.GetPending() {

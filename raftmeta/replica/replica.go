@@ -177,9 +177,6 @@ func (r *Replica) Err() error { return r.group.Err() }
 // Close hands leadership over, if the replica has it, stops it and closes its store.
 func (r *Replica) Close() error { return r.group.Close() }
 
-// notLeader is the answer of a replica that does not lead.
-func (r *Replica) notLeader() *metapb.Response { return r.group.NotLeader() }
-
 // execute has a command applied and returns its answer.
 func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	var entries [][]byte

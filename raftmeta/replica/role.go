@@ -14,12 +14,12 @@ import (
 	"rfs/transport/wire"
 )
 
-// receive decodes the message of r, and checks that the peer may send it.
-func receive(ctx context.Context, r transport.Request, arena metapb.Arena, req proto.Message) error {
-	if err := metapb.Receive(ctx, r, arena, req); err != nil {
+// receive decodes the message of a request, and checks that the peer may send it.
+func (r *Replica) receive(ctx context.Context, req transport.Request, m proto.Message) error {
+	if err := metapb.Receive(ctx, req, r.opts.Arena, m); err != nil {
 		return err
 	}
-	return permitted(r.Peer(), req)
+	return permitted(req.Peer(), m)
 }
 
 // permitted refuses requests that the peer's key does not allow.

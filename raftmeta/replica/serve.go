@@ -28,39 +28,45 @@ func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 		return
 	}
 	defer r.group.Leave()
-	var rep *metapb.Response
-	switch req.Op() {
-	case wire.OpMeta:
-		rep = r.serveMeta(ctx, req)
-	case wire.OpEvents:
-		rep = r.serveEvents(ctx, req)
-	case wire.OpRaft:
-		rep = r.serveRaft(ctx, req)
-	case wire.OpSnapshot:
-		rep = r.group.ServeSnapshot(ctx, req)
-	case wire.OpAdmin:
-		rep = r.serveAdmin(ctx, req)
-	default:
-		rep = metapb.Refuse(wire.StatusUnknownOp, "a metadata replica does not serve %v", req.Op())
-	}
+	rep := r.serve(ctx, req)
 	if err := metapb.Reply(ctx, req, r.opts.Arena, wire.Status(rep.GetStatus()), rep); err != nil {
 		r.log.Debug("answer not sent", "op", req.Op(), "peer", req.Peer().Addr, "err", err)
 	}
 }
 
-func (r *Replica) serveRaft(ctx context.Context, req transport.Request) *metapb.Response {
-	b := new(metapb.RaftBatch)
-	if err := receive(ctx, req, r.opts.Arena, b); err != nil {
-		return group.Malformed(err)
+// serve decodes a request, and has it served.
+func (r *Replica) serve(ctx context.Context, req transport.Request) *metapb.Response {
+	var err error
+	switch req.Op() {
+	case wire.OpMeta:
+		m := new(metapb.Request)
+		if err = r.receive(ctx, req, m); err == nil {
+			return r.serveMeta(ctx, req, m)
+		}
+	case wire.OpEvents:
+		m := new(metapb.EventsRequest)
+		if err = r.receive(ctx, req, m); err == nil {
+			return r.serveEvents(ctx, req, m)
+		}
+	case wire.OpAdmin:
+		m := new(metapb.AdminRequest)
+		if err = r.receive(ctx, req, m); err == nil {
+			return r.serveAdmin(ctx, m)
+		}
+	case wire.OpRaft:
+		m := new(metapb.RaftBatch)
+		if err = r.receive(ctx, req, m); err == nil {
+			return r.group.ServeRaft(ctx, m)
+		}
+	case wire.OpSnapshot:
+		return r.group.ServeSnapshot(ctx, req)
+	default:
+		return metapb.Refuse(wire.StatusUnknownOp, "a metadata replica does not serve %v", req.Op())
 	}
-	return r.group.ServeRaft(ctx, b)
+	return group.Malformed(err)
 }
 
-func (r *Replica) serveMeta(ctx context.Context, req transport.Request) *metapb.Response {
-	m := new(metapb.Request)
-	if err := receive(ctx, req, r.opts.Arena, m); err != nil {
-		return group.Malformed(err)
-	}
+func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metapb.Request) *metapb.Response {
 	if rep := r.group.OtherCluster(m.GetCluster()); rep != nil {
 		return rep
 	}
@@ -69,7 +75,7 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request) *metapb.
 	}
 	l := r.lead.Load()
 	if l == nil || r.group.Disk().Full() {
-		return r.notLeader()
+		return r.group.NotLeader()
 	}
 	if rep := r.checkSessions(ctx, req.Peer(), m); rep != nil {
 		return rep
@@ -119,7 +125,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		}
 		return r.execute(ctx, cmd)
 	}
-	rep := r.withNames(ctx, l, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
+	rep := l.withNames(ctx, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
 		if ino := resized(cmd); ino != 0 && r.st.Map().Has(placement.Version2) {
 			return l.resize(ctx, ino, cmd, execute)
 		}
@@ -130,7 +136,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	}
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_OpenSession:
-		l.renew(rfs.SessionID(rep.GetSession()))
+		l.leases.renew(rfs.SessionID(rep.GetSession()))
 		rep = proto.CloneOf(rep)
 		rep.Lease, rep.OwnersLimited = int64(r.opts.SessionLease), r.st.OwnersLimited()
 	case *metapb.Command_RegisterTarget:
@@ -227,7 +233,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	case *metapb.Query_UseRange:
 		return l.useRange(ctx, id, op.UseRange)
 	}
-	return r.withNames(ctx, l, id, func() *metapb.Response { return r.read(id, q) })
+	return l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })
 }
 
 // read answers a query from the state.
@@ -263,6 +269,21 @@ func (r *Replica) serveMap(ctx context.Context, l *lead, op *metapb.GetMap) *met
 	return r.st.MapChunkOf(op)
 }
 
+// listSessions returns all sessions. If the request asks for that, it first waits until all targets refuse the sessions
+// that have ended.
+func (r *Replica) listSessions(ctx context.Context, l *lead, op *metapb.ListSessions) *metapb.Response {
+	if !l.await(ctx, func() <-chan struct{} {
+		news := l.fence.on(struct{}{})
+		if op.GetFenced() && !l.keeper.Targets.Fenced() {
+			return news
+		}
+		return nil
+	}) {
+		return l.pending()
+	}
+	return &metapb.Response{Sessions: l.leases.contacts(r.st.SessionInfos())}
+}
+
 // serveWait answers when a queued lock is granted, or will never be.
 func (r *Replica) serveWait(ctx context.Context, l *lead, op *metapb.LockWait) *metapb.Response {
 	if no := r.group.ConfirmRead(ctx); no != nil {
@@ -282,17 +303,13 @@ func (r *Replica) serveWait(ctx context.Context, l *lead, op *metapb.LockWait) *
 	return rep
 }
 
-func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metapb.Response {
-	m := new(metapb.EventsRequest)
-	if err := receive(ctx, req, r.opts.Arena, m); err != nil {
-		return group.Malformed(err)
-	}
+func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *metapb.EventsRequest) *metapb.Response {
 	if rep := r.group.OtherCluster(m.GetCluster()); rep != nil {
 		return rep
 	}
 	l := r.lead.Load()
 	if l == nil || r.group.Disk().Full() {
-		return r.notLeader()
+		return r.group.NotLeader()
 	}
 	if no := r.group.ConfirmRead(ctx); no != nil {
 		return no
@@ -307,18 +324,19 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request) *metap
 	if !r.st.HasSession(id) {
 		return r.evictions.refuse(m.GetSession())
 	}
-	x := l.renew(id)
+	x := l.leases.renew(id)
 	if x == nil {
 		return r.evictions.refuse(m.GetSession())
 	}
-	last := l.heardFrom(x, req, m)
-	l.heardCounts(x, m, last)
+	if since, newCounts := l.leases.polled(x, req, m); newCounts {
+		l.loads.add(r.st.JobOf(id), m.GetCounts(), since, time.Now())
+	}
 	wait, cancel := context.WithTimeout(ctx, min(max(time.Duration(m.GetWait()), 0), r.opts.SessionLease/3))
 	defer cancel()
 	events, epoch, alive := l.poll(wait, m)
 	switch {
 	case l.ended():
-		return r.notLeader()
+		return r.group.NotLeader()
 	case !alive:
 		return r.evictions.refuse(m.GetSession())
 	}

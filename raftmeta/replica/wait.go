@@ -43,7 +43,7 @@ func (l *lead) sleep(ctx context.Context, until <-chan struct{}) bool {
 // pending is the answer to a request that has waited in vain.
 func (l *lead) pending() *metapb.Response {
 	if l.ended() {
-		return l.r.notLeader()
+		return l.r.group.NotLeader()
 	}
 	return &metapb.Response{Pending: true}
 }

@@ -22,11 +22,11 @@ func testAKilledClientEndsSoon(t *testing.T) {
 	a := c.session(attr.Events{})
 	id := a.Session()
 	r := c.Replicas[c.Leader()].R
-	l := r.lead.Load()
+	l := &r.lead.Load().leases
 	contactOf := func() contact {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return l.sessions[id].contact
+		return l.of[id].contact
 	}
 	c.Eventually("contact", func() bool { return !contactOf().at.IsZero() })
 	x := contactOf()
@@ -94,25 +94,25 @@ func testEvict(t *testing.T) {
 func TestAFirewallEndsNoSessions(t *testing.T) {
 	began, closed := time.Now(), make(chan struct{})
 	close(closed)
-	l := &lead{sessions: map[rfs.SessionID]*lease{}}
+	l := &leases{length: metatest.Patience, of: map[rfs.SessionID]*lease{}}
 	for id := range rfs.SessionID(4) {
-		l.sessions[id] = &lease{until: began.Add(metatest.Patience)}
+		l.of[id] = &lease{until: began.Add(metatest.Patience)}
 	}
 	hangUp := func(ids ...rfs.SessionID) {
 		for _, id := range ids {
-			l.sessions[id].hangup = closed
+			l.of[id].hangup = closed
 		}
 	}
 	over := func(after time.Duration, want int) {
 		t.Helper()
-		if ids := l.expired(began.Add(after), metatest.Patience); len(ids) != want {
+		if ids := l.expired(began.Add(after)); len(ids) != want {
 			t.Errorf("after %v the sessions %v end, want %d", after, ids, want)
 		}
 	}
 	hangUp(0, 1, 2)
 	over(0, 0)
 	over(metatest.Patience/2, 0)
-	l.sessions[2].hangup = nil // it is back
+	l.of[2].hangup = nil // it is back
 	over(metatest.Patience/2, 2)
 	over(metatest.Patience+1, 4)
 }

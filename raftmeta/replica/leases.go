@@ -1,0 +1,171 @@
+package replica
+
+import (
+	"iter"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+)
+
+// leases are the leases of all sessions.
+//
+// A session lasts for its lease after the leader heard from its client, because a client whose network is cut may come
+// back. The leader notices the end of a process earlier: the process's kernel closes its connections. If the client does
+// not come back within attr.TrustTime, during which it may still use its caches, the session ends. The storage daemons
+// then refuse (fence) the session's writes, and only after that may others open a file that it wrote.
+type leases struct {
+	length time.Duration
+	grants *grants // hears when a lease begins and ends
+
+	mu sync.Mutex
+	of map[rfs.SessionID]*lease
+}
+
+// lease is the lease of a session.
+type lease struct {
+	contact
+	until   time.Time
+	report  uint64 // number of its last counts that were added up
+	expired bool   // the session's end is under way, and no renewal stops it
+}
+
+// contact is the last contact with a session's client.
+type contact struct {
+	at      time.Time
+	addr    string
+	trusted time.Time       // until when the client may use its caches
+	hangup  <-chan struct{} // closed when the client's connection closes; nil: the transport does not tell
+	hungUp  time.Time       // when the leader saw that
+}
+
+// init gives each session that a new leader finds a full lease.
+func (ls *leases) init(length time.Duration, sessions iter.Seq[rfs.SessionID], g *grants) {
+	ls.length, ls.grants, ls.of = length, g, map[rfs.SessionID]*lease{}
+	until := time.Now().Add(length)
+	for id := range sessions {
+		ls.of[id] = &lease{until: until}
+	}
+}
+
+// renew extends the lease of a session that is in the state. It returns nil if the session's end is already under way.
+func (ls *leases) renew(id rfs.SessionID) *lease {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	x := ls.of[id]
+	if x == nil {
+		x = &lease{}
+		ls.of[id] = x
+		ls.grants.step(func(core *grant.Leader) { core.Opened(id) })
+	}
+	if x.expired {
+		return nil
+	}
+	x.until = time.Now().Add(ls.length)
+	return x
+}
+
+// end drops the lease of a session that has ended.
+func (ls *leases) end(id rfs.SessionID) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	delete(ls.of, id)
+	ls.grants.step(func(core *grant.Leader) { core.Ended(id) })
+}
+
+func (ls *leases) count() int {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return len(ls.of)
+}
+
+// polled notes that a session asked for events. It returns the time since its last poll (0 if there was none), and whether the poll
+// has counts that no earlier one had.
+func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsRequest) (since time.Duration, newCounts bool) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	now := time.Now()
+	if !x.at.IsZero() {
+		since = now.Sub(x.at)
+	}
+	x.contact = contact{at: now, addr: req.Peer().Addr, trusted: x.until}
+	if trust := time.Duration(m.GetTrust()); trust > 0 {
+		x.trusted = now.Add(trust)
+	}
+	if h, ok := req.(transport.Hangup); ok {
+		x.hangup = h.HungUp()
+	}
+	if newCounts = len(m.GetCounts()) > 0 && m.GetReport() > x.report; newCounts {
+		x.report = m.GetReport()
+	}
+	return since, newCounts
+}
+
+// maxExpired bounds the sessions that one command ends, which takes some milliseconds. The others follow soon.
+const maxExpired = 1000
+
+// expired returns sessions whose leases have ended, or whose processes have. If more than half of all clients hang
+// up at once, the cause is a network or a firewall that closes connections, and only the leases count.
+func (ls *leases) expired(now time.Time) (ids []uint32) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	gone := 0
+	for _, x := range ls.of {
+		if x.isGone(now) {
+			gone++
+		}
+	}
+	for id, x := range ls.of {
+		if now.After(x.until) || 2*gone <= len(ls.of) && x.isDead(now, ls.length) {
+			x.expired = true
+			if ids = append(ids, uint32(id)); len(ids) == maxExpired {
+				break
+			}
+		}
+	}
+	return ids
+}
+
+// isGone reports whether the session's process has hung up, and has not come back.
+func (c *contact) isGone(now time.Time) bool {
+	if !isClosed(c.hangup) {
+		return false
+	}
+	if c.hungUp.IsZero() {
+		c.hungUp = now
+	}
+	return true
+}
+
+// isDead reports whether the process is gone and has had the time to come back.
+func (c *contact) isDead(now time.Time, lease time.Duration) bool {
+	return c.isGone(now) && now.After(c.trusted) && now.Sub(c.hungUp) > attr.TrustTime(lease)
+}
+
+// forgive extends all leases by the time for which the leader was stopped.
+func (ls *leases) forgive(gap time.Duration) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, x := range ls.of {
+		x.until, x.trusted = x.until.Add(gap), x.trusted.Add(gap)
+		if !x.hungUp.IsZero() {
+			x.hungUp = x.hungUp.Add(gap)
+		}
+	}
+}
+
+// contacts adds the last contact to each session.
+func (ls *leases) contacts(all []*metapb.SessionInfo) []*metapb.SessionInfo {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, s := range all {
+		if x := ls.of[rfs.SessionID(s.Id)]; x != nil && !x.at.IsZero() {
+			s.Addr, s.Silent = x.addr, int64(time.Since(x.at))
+		}
+	}
+	return all
+}
