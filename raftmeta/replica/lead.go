@@ -48,7 +48,8 @@ func (r *Replica) newLead(term uint64) *lead {
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
 	l.ctx, l.stop = context.WithCancel(r.group.Context())
 	sessions := maps.Keys(r.st.SessionNames())
-	l.leases.init(r.opts.SessionLease, sessions, &l.grants)
+	l.leases = leases{length: r.opts.SessionLease, exists: r.st.HasSession, grants: &l.grants}
+	l.leases.init(sessions)
 	l.grants.core = grant.NewLeader(r.st, term, sessions)
 	o := &r.opts
 	l.keeper = keeper.New(l.ctx, keeper.Config{

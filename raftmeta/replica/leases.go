@@ -20,7 +20,8 @@ import (
 // then refuse (fence) the session's writes, and only after that may others open a file that it wrote.
 type leases struct {
 	length time.Duration
-	grants *grants // hears when a lease begins and ends
+	exists func(rfs.SessionID) bool // in the state
+	grants *grants                  // hears when a lease begins and ends
 
 	mu sync.Mutex
 	of map[rfs.SessionID]*lease
@@ -44,20 +45,23 @@ type contact struct {
 }
 
 // init gives each session that a new leader finds a full lease.
-func (ls *leases) init(length time.Duration, sessions iter.Seq[rfs.SessionID], g *grants) {
-	ls.length, ls.grants, ls.of = length, g, map[rfs.SessionID]*lease{}
-	until := time.Now().Add(length)
+func (ls *leases) init(sessions iter.Seq[rfs.SessionID]) {
+	ls.of = map[rfs.SessionID]*lease{}
+	until := time.Now().Add(ls.length)
 	for id := range sessions {
 		ls.of[id] = &lease{until: until}
 	}
 }
 
-// renew extends the lease of a session that is in the state. It returns nil if the session's end is already under way.
+// renew extends the lease of a session. It returns nil if the session has ended, or its end is under way.
 func (ls *leases) renew(id rfs.SessionID) *lease {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	x := ls.of[id]
 	if x == nil {
+		if !ls.exists(id) { // end may have run already, and nothing would remove the lease again
+			return nil
+		}
 		x = &lease{}
 		ls.of[id] = x
 		ls.grants.step(func(core *grant.Leader) { core.Opened(id) })
