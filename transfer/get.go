@@ -3,12 +3,8 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"hash"
-	"io"
 	"os"
 	"path"
 	"path/filepath"
@@ -67,15 +63,16 @@ func (c *Copier) Get(ctx context.Context, from []string, to string, recursive bo
 	for i, f := range p.files {
 		jobs[i] = job{1, f.attr.Size, func(ctx context.Context) (Result, error) { return c.getFile(ctx, f) }}
 	}
-	if r, err = c.runJobs(ctx, jobs); err != nil {
+	c.planned(jobs)
+	if r, err = c.runJobs(ctx, jobs, bySize); err != nil {
 		return r, err
 	}
 	return r, c.finishGet(ctx, &p)
 }
 
-// getPlan lists the files and links that a Get copies, and the directories that it made. Links are made after all files.
+// getPlan lists the files and symbolic links that a Get copies, and the directories that it made. Symbolic links are made after all files.
 // Directories get their attributes last, because these may forbid writing into them.
-type getPlan struct{ files, links, madeDirs []getJob }
+type getPlan struct{ files, symlinks, madeDirs []getJob }
 
 // getJob is a file, link or directory to copy, and its destination.
 type getJob struct {
@@ -96,7 +93,7 @@ func (c *Copier) planGet(ctx context.Context, p *getPlan, dir getJob) error {
 		}
 	}
 	return ForEachEntry(ctx, c.FS, dir.attr.Inode, func(e attr.DirEntry) error {
-		to, err := joinInside(dir.to, e.Name)
+		to, err := inside(dir.to, e.Name)
 		if err != nil {
 			return err
 		}
@@ -107,7 +104,7 @@ func (c *Copier) planGet(ctx context.Context, p *getPlan, dir getJob) error {
 		case attr.TypeFile:
 			p.files = append(p.files, at)
 		case attr.TypeLink:
-			p.links = append(p.links, at)
+			p.symlinks = append(p.symlinks, at)
 		default:
 			c.skipped(at.from, "not a regular file")
 		}
@@ -117,7 +114,7 @@ func (c *Copier) planGet(ctx context.Context, p *getPlan, dir getJob) error {
 
 // finishGet makes the links, and gives the directories that were made their attributes, the deepest first.
 func (c *Copier) finishGet(ctx context.Context, p *getPlan) error {
-	for _, l := range p.links {
+	for _, l := range p.symlinks {
 		target, err := c.FS.Readlink(ctx, l.attr.Inode)
 		if err == nil {
 			err = l.tree.link(target, l.to)
@@ -161,7 +158,7 @@ func (c *Copier) getFile(ctx context.Context, j getJob) (r Result, err error) {
 	if err != nil {
 		return r, fmt.Errorf("get %s: %w", j.from, err)
 	}
-	g := get{c: c, attr: a, h: sha256.New()}
+	g := get{c: c, attr: a}
 	to, name, err := j.tree.enter(j.to)
 	if err == nil {
 		err = g.run(ctx, to, name)
@@ -178,9 +175,9 @@ func (c *Copier) getFile(ctx context.Context, j getJob) (r Result, err error) {
 type get struct {
 	c       *Copier
 	attr    attr.Attr
-	h       hash.Hash // of the copied bytes
-	resumed int64     // bytes that an earlier try copied
-	same    int       // 1 if the local file is unchanged since an earlier copy
+	sum     string // SHA-256 of the copied bytes, in hex
+	resumed int64  // bytes that an earlier try copied
+	same    int    // 1 if the local file is unchanged since an earlier copy
 }
 
 func (g *get) run(ctx context.Context, t *folder, to string) error {
@@ -204,7 +201,7 @@ func (g *get) run(ctx context.Context, t *folder, to string) error {
 	}
 	err = g.fill(ctx, out)
 	if err == nil {
-		err = g.verify(ctx, out)
+		err = g.verify(ctx)
 		if errors.Is(err, ErrMismatch) {
 			_ = t.Remove(part) // the next try must not resume it
 		}
@@ -232,76 +229,33 @@ func (g *get) fill(ctx context.Context, out *os.File) error {
 	if off > g.attr.Size {
 		off = 0
 	}
-	if off > 0 {
-		if _, err := io.Copy(g.h, io.NewSectionReader(out, 0, off)); err != nil {
-			return err
-		}
+	s := newStream(g.c, out, nil, g.attr.Size)
+	defer s.free()
+	if err := s.resume(ctx, out, off); err != nil {
+		return err
 	}
 	if off != info.Size() {
 		if err := out.Truncate(off); err != nil {
 			return err
 		}
 	}
-	g.resumed = off
-	g.c.moved(0, off)
-	n, err := g.c.read(ctx, g.attr.Inode, off, g.attr.Size, func(b []byte) error {
-		g.h.Write(b)
-		_, err := out.WriteAt(b, off)
-		off += int64(len(b))
-		g.c.moved(0, int64(len(b)))
-		return err
-	})
-	if err == nil && n+g.resumed != g.attr.Size {
-		err = fmt.Errorf("the file had %d bytes and now has %d: copy it again when nobody writes to it", g.attr.Size, n+g.resumed)
+	err = g.c.read(ctx, g.attr.Inode, s)
+	g.resumed, g.sum = off, s.hex()
+	if err == nil && s.off != g.attr.Size {
+		err = fmt.Errorf("the file had %d bytes and now has %d: copy it again when nobody writes to it", g.attr.Size, s.off)
 	}
 	return err
 }
 
 // verify compares the copy with the sum that put recorded, if the file was not changed since. Without
 // a recorded sum it reads the source again, if the Copier is to verify.
-func (g *get) verify(ctx context.Context, out *os.File) error {
-	have, want := hex.EncodeToString(g.h.Sum(nil)), g.c.recordedSum(ctx, g.attr)
+func (g *get) verify(ctx context.Context) (err error) {
+	want := g.c.recordedSum(ctx, g.attr)
 	if want == "" && g.c.Verify {
-		h := sha256.New()
-		if _, err := g.c.read(ctx, g.attr.Inode, 0, g.attr.Size, func(b []byte) error { h.Write(b); return nil }); err != nil {
-			return err
-		}
-		want = hex.EncodeToString(h.Sum(nil))
+		_, want, err = g.c.readSum(ctx, g.attr.Inode, g.attr.Size)
 	}
-	if want != "" && want != have {
-		return fmt.Errorf("SHA-256 is %s, want %s: %w", have[:16], want[:16], ErrMismatch)
+	if err != nil || want == "" {
+		return err
 	}
-	return nil
-}
-
-// read reads a file of rfs from off to its end, which may be at size.
-func (c *Copier) read(ctx context.Context, ino rfs.InodeID, off, size int64, do func([]byte) error) (n int64, err error) {
-	f, err := c.FS.Open(ctx, ino, client.OpenRead)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, f.Close(context.WithoutCancel(ctx))) }()
-	buf, free := buffer(max(size-off, 0) + 1) // one more byte shows the end
-	defer free()
-	for {
-		if err := ctx.Err(); err != nil {
-			return n, err
-		}
-		began := time.Now()
-		k, err := f.ReadAt(ctx, buf, off)
-		c.did("read", k, began)
-		if k > 0 {
-			if err := do(buf[:k]); err != nil {
-				return n, err
-			}
-			off += int64(k)
-			n += int64(k)
-		}
-		if errors.Is(err, io.EOF) || err == nil && k == 0 {
-			return n, nil
-		}
-		if err != nil {
-			return n, err
-		}
-	}
+	return compareSums(g.sum, want)
 }

@@ -180,19 +180,30 @@ func (t *tree) mkdir(path string) (made bool, err error) {
 
 // link makes a symbolic link. It replaces another symbolic link of this name.
 func (t *tree) link(target, path string) error {
-	switch info, err := t.Lstat(path); {
-	case err != nil:
-		return t.Symlink(target, path)
-	case info.Mode()&fs.ModeSymlink == 0:
+	if info, err := t.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink == 0 {
 		return fmt.Errorf("%s exists where the copy has a symbolic link: %w", filepath.Join(t.Name(), path), rfs.ErrExist)
 	}
+	return t.symlink(target, path)
+}
+
+// symlink is link, but replaces anything that is no directory.
+func (t *tree) symlink(target, path string) error {
 	if have, err := t.Readlink(path); err == nil && have == target {
 		return nil
 	}
-	part := filepath.Join(filepath.Dir(path), fmt.Sprintf(".rfs-link-%x", random.Uint64()))
-	if err := t.Symlink(target, part); err != nil {
+	return t.replace(path, func(path string) error { return t.Symlink(target, path) })
+}
+
+// replace has create make a name. If the name exists and is no directory, the new one takes its place in one step.
+func (t *tree) replace(path string, create func(path string) error) error {
+	if err := create(path); !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+	part := filepath.Join(filepath.Dir(path), fmt.Sprintf(".rfs-link-%x", random.Uint64()))
+	if err := create(part); err != nil {
+		return err
+	}
+	defer func() { _ = t.Remove(part) }() // rename also leaves it if both are names of one file
 	return t.Rename(part, path)
 }
 

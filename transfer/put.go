@@ -3,11 +3,8 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -44,7 +41,8 @@ func (c *Copier) Put(ctx context.Context, from []string, to string, recursive bo
 	}
 	p.batch()
 	end := c.FS.DelayNames()
-	r, err = c.runJobs(ctx, p.jobs)
+	c.planned(p.jobs)
+	r, err = c.runJobs(ctx, p.jobs, bySize)
 	if end(); err != nil {
 		return r, err
 	}
@@ -250,7 +248,7 @@ func (c *Copier) putFiles(ctx context.Context, from []source) (r Result, err err
 	var copies []*put
 	var parts []rfs.InodeID
 	for _, s := range from {
-		p := &put{c: c, source: s, h: sha256.New()}
+		p := &put{c: c, source: s}
 		if err = p.copy(ctx); err != nil {
 			err = p.failed(err)
 			break
@@ -287,10 +285,9 @@ func (c *Copier) putFiles(ctx context.Context, from []source) (r Result, err err
 type put struct {
 	c *Copier
 	source
-	in    *os.File
 	mtime int64
 	owner ownership
-	h     hash.Hash
+	sum   string // SHA-256 of the source, in hex
 
 	part    string
 	out     *client.File
@@ -315,7 +312,7 @@ func (p *put) copy(ctx context.Context) error {
 		return err
 	}
 	defer in.Close()
-	p.in, p.size, p.mtime, p.owner = in, info.Size(), info.ModTime().UnixNano(), ownershipOf(info)
+	p.size, p.mtime, p.owner = info.Size(), info.ModTime().UnixNano(), ownershipOf(info)
 	if p.name == "" {
 		return fmt.Errorf("%w: it is the root directory: name a file in it", rfs.ErrIsDir)
 	}
@@ -337,12 +334,19 @@ func (p *put) copy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.fill(ctx, off); err != nil {
+	s := newStream(p.c, remote{ctx, p.c, p.out}, in, p.size)
+	defer s.free()
+	if err := s.resume(ctx, in, off); err != nil {
+		return errors.Join(err, p.out.Close(context.WithoutCancel(ctx)))
+	}
+	if err := p.fill(ctx, s); err != nil {
 		return err
 	}
+	p.resumed, p.sum = off, s.hex()
 	return p.out.Close(ctx)
 }
 
+// openPart opens or makes the part file, and returns how many of its bytes are durable.
 func (p *put) openPart(ctx context.Context) (off int64, err error) {
 	// A link or a hard-linked file of this name would lead the bytes into another file, so it is removed.
 	if old, err := p.c.FS.Lookup(ctx, p.dir, p.part); err == nil && (!old.IsRegular() || old.Nlink > 1) {
@@ -364,24 +368,12 @@ func (p *put) openPart(ctx context.Context) (off int64, err error) {
 	if off <= 0 || off > p.size || off > attr.Size {
 		return 0, nil
 	}
-	// The sum covers the whole file, so the source's first off bytes are read again.
-	n, err := io.Copy(p.h, io.NewSectionReader(p.in, 0, off))
-	if err == nil && n < off {
-		err = io.ErrUnexpectedEOF
-	}
-	if err != nil {
-		return 0, errors.Join(err, p.out.Close(context.WithoutCancel(ctx)))
-	}
-	p.resumed = off
-	p.c.moved(0, off)
 	return off, nil
 }
 
-// fill copies the file from off to its end. After each saveEvery bytes it makes the part durable and records its length.
-func (p *put) fill(ctx context.Context, off int64) (err error) {
-	buf, free := buffer(max(p.size, 1))
-	defer free()
-	saved := off
+// fill copies the file from where s stands to its end. After each saveEvery bytes it makes the part durable and records its length.
+func (p *put) fill(ctx context.Context, s *stream) (err error) {
+	saved := s.off
 	defer func() {
 		if err == nil {
 			return
@@ -389,38 +381,24 @@ func (p *put) fill(ctx context.Context, off int64) (err error) {
 		// The next try resumes the part, so its bytes are saved even if ctx has ended. The limit is for a cluster that does not answer.
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
-		if off > saved {
-			_ = p.save(end, off)
+		if s.off > saved {
+			_ = p.save(end, s.off)
 		}
 		err = errors.Join(err, p.out.Close(end))
 	}()
-	for off < p.size {
-		if err := ctx.Err(); err != nil {
+	for {
+		end := min(saved+saveEvery, p.size)
+		if err := s.copy(ctx, end); err != nil || s.off == p.size {
 			return err
 		}
-		n, err := p.in.ReadAt(buf[:min(int64(len(buf)), p.size-off)], off)
-		if n == 0 && errors.Is(err, io.EOF) {
-			return fmt.Errorf("the file became shorter while it was copied, from %d to %d bytes: copy it again when nobody writes to it", p.size, off)
+		if s.off < end {
+			return fmt.Errorf("the file became shorter while it was copied, from %d to %d bytes: copy it again when nobody writes to it", p.size, s.off)
 		}
-		if err != nil && !errors.Is(err, io.EOF) {
+		if err := p.save(ctx, end); err != nil {
 			return err
 		}
-		p.h.Write(buf[:n])
-		began := time.Now()
-		_, err = p.out.WriteAt(ctx, buf[:n], off)
-		if p.c.did("write", n, began); err != nil {
-			return err
-		}
-		off += int64(n)
-		p.c.moved(0, int64(n))
-		if off-saved >= saveEvery && off < p.size {
-			if err := p.save(ctx, off); err != nil {
-				return err
-			}
-			saved = off
-		}
+		saved = end
 	}
-	return nil
 }
 
 // save makes the first off bytes of the part durable and records their number in it.
@@ -443,7 +421,7 @@ func (p *put) finish(ctx context.Context) error {
 	if _, err := p.c.FS.Setattr(ctx, ino, p.owner.setAttr(p.mtime)); err != nil {
 		return err
 	}
-	if err := p.c.FS.Setxattr(ctx, ino, sumAttr, sumText(p.h, p.size, p.mtime), 0); err != nil {
+	if err := p.c.FS.Setxattr(ctx, ino, sumAttr, fmt.Appendf(nil, "%s %d %d", p.sum, p.size, p.mtime), 0); err != nil {
 		return err
 	}
 	if p.c.Verify {
@@ -456,13 +434,9 @@ func (p *put) finish(ctx context.Context) error {
 }
 
 func (p *put) verify(ctx context.Context, ino rfs.InodeID) error {
-	h := sha256.New()
-	n, err := p.c.read(ctx, ino, 0, p.size, func(b []byte) error { h.Write(b); return nil })
-	if err != nil {
-		return err
+	n, have, err := p.c.readSum(ctx, ino, p.size)
+	if err == nil && (n != p.size || have != p.sum) {
+		err = fmt.Errorf("read back %d bytes with SHA-256 %.16s, wrote %d with %.16s: %w", n, have, p.size, p.sum, ErrMismatch)
 	}
-	if want, have := p.h.Sum(nil), h.Sum(nil); n != p.size || string(want) != string(have) {
-		return fmt.Errorf("read back %d bytes with SHA-256 %x, wrote %d with %x: %w", n, have[:8], p.size, want[:8], ErrMismatch)
-	}
-	return nil
+	return err
 }

@@ -329,7 +329,7 @@ func (c *stageCopy) downloadLink(in *original, e *Entry) error {
 	if _, err := in.ReadAt(target, 0); err != nil {
 		return err
 	}
-	c.bytes(in.info.Size())
+	c.copier.moved(0, in.info.Size())
 	e.Target, e.RawTarget = string(target), raw(string(target))
 	return c.symlink(e.Target, staged{path: e.name(), info: in.info})
 }

@@ -130,6 +130,19 @@ func (u *upload) part(ctx context.Context, off, n int64) (body io.Reader, sum st
 	return io.NewSectionReader(u.in, off, n), base64.StdEncoding.EncodeToString(h.Sum(nil)), nil
 }
 
+// A reader ends with its context.
+type reader struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+func (r *reader) Read(p []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return r.r.Read(p)
+}
+
 // inParts makes a multipart upload, and has the server drop the parts if it fails. The library's own would ask for that with the
 // context that has just ended, and the parts would stay and be paid for.
 func (u *upload) inParts(ctx context.Context) (err error) {

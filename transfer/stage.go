@@ -13,8 +13,6 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
 	"rfs"
 )
 
@@ -81,6 +79,7 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 		return r, fmt.Errorf("share %d of %d: %w", s.Share, s.Shares, rfs.ErrInvalid)
 	}
 	c := &stageCopy{Staging: s, linked: map[fileID]string{}, failed: map[string]bool{}, group: -1}
+	c.copier = Copier{Jobs: s.Jobs, Planned: s.Planned, Moved: s.Moved, Skipped: s.Skipped}
 	defer c.close()
 	if err := c.open(ctx); err != nil {
 		return r, fmt.Errorf("stage: %w", err)
@@ -95,8 +94,8 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 		}
 		return r, fmt.Errorf("stage %s: %w", s.From, err)
 	}
-	mine := c.share()
-	c.planned(mine)
+	mine := c.jobs(c.share())
+	c.copier.planned(mine)
 	err = c.files(ctx, mine)
 	if err == nil {
 		err = c.journal.end(s.Attempt)
@@ -123,6 +122,7 @@ func failure(failed []string) error {
 // stageCopy is a Staging under way.
 type stageCopy struct {
 	*Staging
+	copier       Copier            // without FS
 	key          string            // stands for the ID in the names of journals and part files
 	dir, only    string            // the local source: a directory, and its only name that is copied, if any
 	from, to     *tree             // one of them is nil if
@@ -236,34 +236,22 @@ func (c *stageCopy) close() {
 	}
 }
 
-func (c *stageCopy) planned(names []staged) {
-	if c.Planned == nil {
-		return
-	}
-	files, bytes := 0, int64(0)
-	for _, n := range names {
+// jobs returns a job for each name. Only regular files count.
+func (c *stageCopy) jobs(names []staged) []job {
+	jobs := make([]job, len(names))
+	for i, n := range names {
+		jobs[i].run = func(ctx context.Context) (Result, error) { return Result{}, c.note(ctx, n) }
 		if n.info.Mode().IsRegular() {
-			files, bytes = files+1, bytes+n.info.Size()
+			jobs[i].files, jobs[i].size = 1, n.info.Size()
 		}
 	}
-	c.Planned(files, bytes)
+	return jobs
 }
 
-// files copies the given files, several at once.
-func (c *stageCopy) files(ctx context.Context, files []staged) error {
-	jobs := c.Jobs
-	if jobs == 0 {
-		jobs = 4
-	}
-	g, inner := errgroup.WithContext(ctx)
-	g.SetLimit(jobs)
-	for _, f := range files {
-		if inner.Err() != nil {
-			break
-		}
-		g.Go(func() error { return c.note(inner, f) })
-	}
-	return errors.Join(g.Wait(), ctx.Err())
+// files runs the jobs. Each takes a whole place, however small its file is.
+func (c *stageCopy) files(ctx context.Context, jobs []job) error {
+	_, err := c.copier.runJobs(ctx, jobs, func(job) int64 { return smallJobs })
+	return err
 }
 
 // note copies a file and notes it in the journal, or among the failures. It returns an error if the staging cannot go on.
@@ -277,7 +265,7 @@ func (c *stageCopy) note(ctx context.Context, f staged) error {
 	skip := known && had.isOf(f.info) && had.Changed.Equal(changeTime(f.info)) && c.has(ctx, &had)
 	if skip {
 		e, r = had, Result{Same: 1}
-		c.bytes(had.Size)
+		c.copier.moved(0, had.Size)
 	} else {
 		err = c.inWritable(f.path, func() (err error) {
 			e, r, err = c.file(ctx, f)
@@ -298,9 +286,7 @@ func (c *stageCopy) note(ctx context.Context, f staged) error {
 		c.result.Same += r.Same
 		c.result.Bytes += e.Size
 		c.result.Resumed += r.Resumed
-		if c.Moved != nil {
-			c.Moved(1, 0)
-		}
+		c.copier.moved(1, 0)
 	}
 	if skip {
 		return nil

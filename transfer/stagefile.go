@@ -3,10 +3,8 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"io/fs"
 	"os"
@@ -65,7 +63,7 @@ func (c *stageCopy) file(ctx context.Context, f staged) (e Entry, r Result, err 
 	}
 	switch {
 	case c.up != nil:
-		r, err = c.up.upload(ctx, in, &e, c.bytes)
+		r, err = c.up.upload(ctx, in, &e, func(n int64) { c.copier.moved(0, n) })
 	case e.Type == "link":
 		err = c.downloadLink(in, &e)
 	default:
@@ -116,7 +114,7 @@ func (c *stageCopy) store(ctx context.Context, in *original, e *Entry) (r Result
 		defer old.Close()
 		if c.copyAttrs(e.name(), in.content, in.info, old) == nil && old.Sync() == nil { // else it may belong to another user
 			e.SHA256 = sum
-			c.bytes(e.Size)
+			c.copier.moved(0, e.Size)
 			return Result{Same: 1}, nil
 		}
 	}
@@ -128,7 +126,7 @@ func (c *stageCopy) store(ctx context.Context, in *original, e *Entry) (r Result
 	defer func() { err = errors.Join(err, out.Close()) }()
 	e.SHA256, r.Resumed, err = c.copyTo(ctx, in, out)
 	if errors.Is(err, ErrMismatch) && r.Resumed > 0 && out.Truncate(0) == nil { // the begun part may have lost bytes in a crash
-		c.bytes(-e.Size)
+		c.copier.moved(0, -e.Size)
 		e.SHA256, r.Resumed, err = c.copyTo(ctx, in, out)
 	}
 	if errors.Is(err, ErrMismatch) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // smaller files may still fit
@@ -162,25 +160,12 @@ func (c *stageCopy) oldCopy(ctx context.Context, in *original, to *folder, name 
 	return old, sum
 }
 
-// sumOf returns the SHA-256 of a file, in hex.
-func sumOf(ctx context.Context, f io.ReaderAt, size int64) (string, error) {
-	h := sha256.New()
-	err := hashStart(ctx, h, f, size)
-	return fmt.Sprintf("%x", h.Sum(nil)), err
-}
-
-// hashStart adds the first n bytes of a file to a sum.
-func hashStart(ctx context.Context, h hash.Hash, f io.ReaderAt, n int64) error {
-	buf, free := buffer(max(n, 1))
-	defer free()
-	_, err := io.CopyBuffer(h, &reader{ctx, io.NewSectionReader(f, 0, n)}, buf)
-	return err
-}
-
 // copyTo copies a file into the part file, makes that durable, and reads it again.
 func (c *stageCopy) copyTo(ctx context.Context, in *original, out *os.File) (sum string, resumed int64, err error) {
-	size, h := in.info.Size(), sha256.New()
-	if resumed, err = c.fill(ctx, in, out, size, h); err != nil {
+	size := in.info.Size()
+	s := newStream(&c.copier, out, complete{in}, size)
+	defer s.free()
+	if resumed, err = fill(ctx, s, in, out); err != nil {
 		return "", resumed, err
 	}
 	// The last bytes may be a hole, and an old part may be longer.
@@ -188,57 +173,47 @@ func (c *stageCopy) copyTo(ctx context.Context, in *original, out *os.File) (sum
 		return "", resumed, err
 	}
 	_ = unix.Fadvise(int(out.Fd()), 0, 0, unix.FADV_DONTNEED) // the bytes come from the disk, if the system allows
-	if sum, err = sumOf(ctx, out, size); err != nil {
-		return "", resumed, err
+	if sum, err = sumOf(ctx, out, size); err == nil {
+		err = cmp.Or(compareSums(sum, s.hex()), compareSums(sum, cmp.Or(in.sum, sum)))
 	}
-	for _, want := range []string{fmt.Sprintf("%x", h.Sum(nil)), cmp.Or(in.sum, sum)} {
-		if sum != want {
-			return "", resumed, fmt.Errorf("SHA-256 is %.16s, want %.16s: %w", sum, want, ErrMismatch)
-		}
+	if err != nil {
+		return "", resumed, err
 	}
 	return sum, resumed, nil
 }
 
 // fill copies what the part file lacks, and leaves holes out. An earlier try wrote the part from its start on, so all below
 // its end is there but the last chunk, perhaps.
-func (c *stageCopy) fill(ctx context.Context, in *original, out *os.File, size int64, h hash.Hash) (resumed int64, err error) {
+func fill(ctx context.Context, s *stream, in *original, out *os.File) (resumed int64, err error) {
+	size := in.info.Size()
 	info, err := out.Stat()
 	if err != nil {
 		return 0, err
 	}
 	resumed = min(info.Size(), size) / chunk * chunk
-	var begun io.ReaderAt = in
+	begun := s.in
 	if in.sum != "" { // the recorded sum checks these bytes, so they need no second download
 		begun = out
 	}
-	if err := hashStart(ctx, h, begun, resumed); err != nil {
+	if err := s.resume(ctx, begun, resumed); err != nil {
 		return 0, err
 	}
-	c.bytes(resumed)
-	buf := make([]byte, min(chunk, max(size, 1)))
-	for off := resumed; off < size; {
-		data := seek(in.content, off, unix.SEEK_DATA, off, size)
-		if err := c.zeros(ctx, h, data-off); err != nil {
-			return resumed, err
-		}
-		end := seek(in.content, data, unix.SEEK_HOLE, size, size)
-		for off = data; off < end; {
-			if err := ctx.Err(); err != nil {
-				return resumed, err
-			}
-			b := buf[:min(int64(len(buf)), end-off)]
-			if n, err := in.ReadAt(b, off); n < len(b) {
-				return resumed, fmt.Errorf("it ends at byte %d: %w", off+int64(n), err)
-			}
-			h.Write(b)
-			if _, err := out.WriteAt(b, off); err != nil {
-				return resumed, err
-			}
-			off += int64(len(b))
-			c.bytes(int64(len(b)))
+	for err == nil && s.off < size {
+		if err = s.hole(ctx, seek(in.content, s.off, unix.SEEK_DATA, s.off, size)); err == nil {
+			err = s.copy(ctx, seek(in.content, s.off, unix.SEEK_HOLE, size, size))
 		}
 	}
-	return resumed, nil
+	return resumed, err
+}
+
+// complete is a source that must have all bytes that are read.
+type complete struct{ io.ReaderAt }
+
+func (c complete) ReadAt(p []byte, off int64) (int, error) {
+	if n, err := c.ReaderAt.ReadAt(p, off); n < len(p) {
+		return 0, fmt.Errorf("it ends at byte %d: %w", off+int64(n), err)
+	}
+	return len(p), nil
 }
 
 // seek returns where data or a hole begins, from off on. It is unknown if the file system or S3 does not tell.
@@ -255,35 +230,4 @@ func seek(in content, off int64, whence int, unknown, size int64) int64 {
 		return unknown
 	}
 	return min(at, size)
-}
-
-var zeroChunk = make([]byte, 64<<10)
-
-// zeros adds the bytes of a hole to the sum.
-func (c *stageCopy) zeros(ctx context.Context, h hash.Hash, n int64) error {
-	for ; n > 0 && ctx.Err() == nil; n -= int64(len(zeroChunk)) {
-		k := min(n, int64(len(zeroChunk)))
-		h.Write(zeroChunk[:k])
-		c.bytes(k)
-	}
-	return ctx.Err()
-}
-
-func (c *stageCopy) bytes(n int64) {
-	if c.Moved != nil && n != 0 {
-		c.Moved(0, n)
-	}
-}
-
-// A reader ends with its context.
-type reader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (r *reader) Read(p []byte) (int, error) {
-	if err := r.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return r.r.Read(p)
 }

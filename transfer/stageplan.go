@@ -180,7 +180,7 @@ func (c *stageCopy) add(path string, info fs.FileInfo) error {
 	if kind := uncopyable(info.Mode()); kind != "" && path == c.only {
 		return fmt.Errorf("it is %s: name a file or a directory: %w", kind, rfs.ErrInvalid)
 	} else if kind != "" && c.up != nil {
-		c.skipped(path, kind)
+		c.copier.skipped(path, kind)
 		return nil
 	}
 	if len(path) > maxPath {
@@ -205,12 +205,6 @@ func (c *stageCopy) add(path string, info fs.FileInfo) error {
 	}
 	c.names = append(c.names, n)
 	return nil
-}
-
-func (c *stageCopy) skipped(path, why string) {
-	if c.Skipped != nil {
-		c.Skipped(path, why)
-	}
 }
 
 // mkdir makes a directory unless it exists. It replaces a symbolic link of this name.

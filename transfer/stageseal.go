@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -14,8 +13,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"rfs/internal/random"
 )
 
 // seal ends the staging once all shares have tried their files: it adds the names that are no files of their own, and gives
@@ -156,7 +153,7 @@ func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry) erro
 	if len(missing) == 0 {
 		return nil
 	}
-	err := c.files(ctx, missing)
+	err := c.files(ctx, c.jobs(missing))
 	for _, n := range missing {
 		done[n.path] = c.journal.done[n.path]
 	}
@@ -175,7 +172,7 @@ func (c *stageCopy) name(n staged, done map[string]Entry) (e Entry, err error) {
 		return e, fmt.Errorf("it is another name of %s", n.same)
 	case n.same != "":
 		if e = done[n.same]; e.Path == "" {
-			c.skipped(n.path, uncopyable(n.info.Mode()))
+			c.copier.skipped(n.path, uncopyable(n.info.Mode()))
 			return e, nil
 		}
 		e.Path, e.Raw, e.Same, e.RawSame = n.path, raw(n.path), n.same, raw(n.same)
@@ -187,7 +184,7 @@ func (c *stageCopy) name(n staged, done map[string]Entry) (e Entry, err error) {
 	default:
 		// Only root makes devices, and some file systems have no special files. These hold no results.
 		if err = c.special(n); errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
-			c.skipped(n.path, uncopyable(n.info.Mode()))
+			c.copier.skipped(n.path, uncopyable(n.info.Mode()))
 			e, err = Entry{}, nil
 		}
 	}
@@ -207,10 +204,8 @@ func (c *stageCopy) hardLink(n staged) error {
 }
 
 func (c *stageCopy) symlink(target string, n staged) error {
-	if have, err := c.to.Readlink(n.path); err != nil || have != target {
-		if err := c.to.replace(n.path, func(path string) error { return c.to.Symlink(target, path) }); err != nil {
-			return err
-		}
+	if err := c.to.symlink(target, n.path); err != nil {
+		return err
 	}
 	return c.copyNameAttrs(n)
 }
@@ -232,19 +227,6 @@ func (c *stageCopy) special(n staged) error {
 		}
 	}
 	return c.copyNameAttrs(n)
-}
-
-// replace has create make a name. If the name exists and is no directory, the new one takes its place in one step.
-func (t *tree) replace(path string, create func(path string) error) error {
-	if err := create(path); !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	part := filepath.Join(filepath.Dir(path), fmt.Sprintf(".rfs-link-%x", random.Uint64()))
-	if err := create(part); err != nil {
-		return err
-	}
-	defer func() { _ = t.Remove(part) }() // rename also leaves it if both are names of one file
-	return t.Rename(part, path)
 }
 
 // sealDirs gives the directories below the top their attributes, and makes all new names durable.

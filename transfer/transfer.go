@@ -13,6 +13,9 @@
 // with the file's size and mtime. Get compares its copy with this sum if the file
 // still has that size and mtime.
 //
+// A Staging copies between mounted file systems and S3 in the same way: with a Copier for its
+// files and its progress, and a stream for the bytes of each.
+//
 // Copies that root makes belong to their sources' owners. Symbolic links inside a
 // tree are copied, and never followed on either side.
 package transfer
@@ -24,7 +27,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"hash"
 	"os"
 	"path"
 	"path/filepath"
@@ -103,11 +105,11 @@ func (t *total) add(r Result) {
 // smallJobs is how many of the smallest files are copied in the place of a large one: they wait for answers, not for bytes.
 const smallJobs = 16
 
-// weight is the part of a place that a file takes.
-func (j *job) weight() int64 { return 1 + (smallJobs-1)*min(j.size, chunk)/chunk }
+// bySize is the part of a place that a job takes, in units of the smallest file.
+func bySize(j job) int64 { return 1 + (smallJobs-1)*min(j.size, chunk)/chunk }
 
-// runJobs runs the jobs, several at once. The first error ends the others.
-func (c *Copier) runJobs(ctx context.Context, jobs []job) (Result, error) {
+// planned tells Planned the size of the jobs.
+func (c *Copier) planned(jobs []job) {
 	files, bytes := 0, int64(0)
 	for _, j := range jobs {
 		files += j.files
@@ -116,15 +118,19 @@ func (c *Copier) runJobs(ctx context.Context, jobs []job) (Result, error) {
 	if c.Planned != nil {
 		c.Planned(files, bytes)
 	}
+}
+
+// runJobs runs the jobs, several at once, each with its weight. The first error ends the others.
+func (c *Copier) runJobs(ctx context.Context, jobs []job, weight func(job) int64) (Result, error) {
 	g, inner := errgroup.WithContext(ctx)
 	places := semaphore.NewWeighted(int64(cmp.Or(c.Jobs, 4)) * smallJobs)
 	var t total
 	for _, j := range jobs {
-		if places.Acquire(inner, j.weight()) != nil {
+		if places.Acquire(inner, weight(j)) != nil {
 			break
 		}
 		g.Go(func() error {
-			defer places.Release(j.weight())
+			defer places.Release(weight(j))
 			r, err := j.run(inner)
 			if err != nil {
 				return err
@@ -137,20 +143,8 @@ func (c *Copier) runJobs(ctx context.Context, jobs []job) (Result, error) {
 	return t.r, errors.Join(err, ctx.Err())
 }
 
-// smallBuffers has buffers for smallFile bytes and one more.
-var smallBuffers = sync.Pool{New: func() any { return new([smallFile + 1]byte) }}
-
-// buffer returns a buffer for n bytes, or a chunk if that is less, until the caller calls free.
-func buffer(n int64) (buf []byte, free func()) {
-	if n > smallFile+1 {
-		return make([]byte, min(n, chunk)), func() {}
-	}
-	b := smallBuffers.Get().(*[smallFile + 1]byte)
-	return b[:n], func() { smallBuffers.Put(b) }
-}
-
 func (c *Copier) moved(files int, bytes int64) {
-	if c.Moved != nil {
+	if c.Moved != nil && (files != 0 || bytes != 0) {
 		c.Moved(files, bytes)
 	}
 }
@@ -172,11 +166,6 @@ func (c *Copier) skipped(path, why string) {
 func partName(name string, size, mtime int64) string {
 	h := sha256.Sum256(fmt.Appendf(nil, "%s\x00%d\x00%d", name, size, mtime))
 	return ".rfs-part-" + hex.EncodeToString(h[:8])
-}
-
-// sumText is the value of sumAttr.
-func sumText(h hash.Hash, size, mtime int64) []byte {
-	return fmt.Appendf(nil, "%x %d %d", h.Sum(nil), size, mtime)
 }
 
 // split returns the directory and the name of a path in rfs.
@@ -215,9 +204,9 @@ func isLocalDir(p string) bool {
 	return err == nil && info.IsDir()
 }
 
-// joinInside joins a path in a tree to the tree's destination, and refuses names
+// inside adds a path in a tree to the tree's destination, and refuses names
 // that would lead out of it.
-func joinInside(root, rel string) (string, error) {
+func inside(root, rel string) (string, error) {
 	if !filepath.IsLocal(rel) && rel != "." {
 		return "", fmt.Errorf("name %q leads out of the tree: %w", rel, rfs.ErrInvalid)
 	}
