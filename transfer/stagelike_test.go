@@ -28,7 +28,7 @@ func asUser(t *testing.T) bool {
 		return true
 	}
 	c := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", fmt.Sprint("-seed=", testseed.Of(t)))
-	c.Dir, c.Env = "/", []string{"PATH=" + os.Getenv("PATH")}
+	c.Dir, c.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0"}
 	c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: testUser, Gid: testGroup, Groups: []uint32{otherGroup}}}
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Errorf("as a user: %v\n%s", err, out)

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"rfs/internal/cli"
 	"rfs/internal/mountd"
@@ -70,11 +69,7 @@ func (s *story) jobs(dir string) {
 	}
 	s.fails(cli.ExitError, "empty", "job", "sweep", "--jobs", os.DevNull, "--yes")
 	s.must(append([]string{"job", "end", "4711~1"}, alive...)...)
-	for end := time.Now().Add(time.Minute); len(s.jobsOf("job", "ls")) > 0; {
-		if time.Now().After(end) {
-			t.Fatalf("spaces are left: %s", s.must("job", "ls"))
-		}
-	}
+	s.until("no space is left", func() bool { return len(s.jobsOf("job", "ls")) == 0 })
 	if out := s.must("ls", "/jobs"); out != "" {
 		t.Errorf("/jobs has %q", out)
 	}
@@ -83,18 +78,14 @@ func (s *story) jobs(dir string) {
 
 // mountOfADeadProlog starts the process that serves a mount in the background. It ends, since nobody reads that the mount is ready.
 func (s *story) mountOfADeadProlog(point string) {
-	exe, err := os.Executable()
-	if err != nil {
-		s.t.Fatal(err)
-	}
 	r, w, err := os.Pipe()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	defer w.Close()
 	_ = r.Close()
-	c := exec.CommandContext(s.t.Context(), exe, "mount", "--config", s.config, "--job", "4711", point)
-	c.Env, c.ExtraFiles = append(os.Environ(), mountd.ReadyFD+"=3", "RFS_TEST_IS_RFS=1"), []*os.File{w}
+	c := exec.CommandContext(s.t.Context(), testBinary, "mount", "--config", s.config, "--job", "4711", point)
+	c.Env, c.ExtraFiles = append(os.Environ(), mountd.ReadyFD+"=3"), []*os.File{w}
 	if err := c.Run(); c.ProcessState.ExitCode() != cli.ExitError {
 		s.t.Errorf("the mount ended with %v", err)
 	}
@@ -122,12 +113,8 @@ cat result; cd /`
 	if err := os.Mkdir(point, 0o700); err != nil {
 		s.t.Fatal(err)
 	}
-	exe, err := os.Executable()
-	if err != nil {
-		s.t.Fatal(err)
-	}
 	c := exec.CommandContext(s.t.Context(), "bash", "-c", script)
-	c.Env = append(os.Environ(), "EXE="+exe, "CONFIG="+s.config, "POINT="+point, "RFS_TEST_IS_RFS=1")
+	c.Env = append(os.Environ(), "EXE="+testBinary, "CONFIG="+s.config, "POINT="+point)
 	if out, err := c.CombinedOutput(); err != nil || string(out) != "1\n" {
 		s.t.Errorf("%v: %s", err, out)
 	}
@@ -143,18 +130,13 @@ func (s *story) countedJob() {
 	wrote := func(job string, n uint64) func(attr.JobLoad) bool {
 		return func(x attr.JobLoad) bool { return x.Job == job && x.Op == "write" && x.Bytes >= n && x.Calls > 0 }
 	}
-	for end := time.Now().Add(time.Minute); ; {
+	s.until("the writes of the job and of the put are counted", func() bool {
 		var all []attr.JobLoad
 		if err := json.Unmarshal([]byte(s.must("job", "top", "--json")), &all); err != nil {
 			s.t.Fatal(err)
 		}
-		if slices.ContainsFunc(all, wrote("4711", 2)) && slices.ContainsFunc(all, wrote("", 5)) {
-			break
-		}
-		if time.Now().After(end) {
-			s.t.Fatalf("what the job and the put wrote is not counted: %+v", all)
-		}
-	}
+		return slices.ContainsFunc(all, wrote("4711", 2)) && slices.ContainsFunc(all, wrote("", 5))
+	})
 	for _, args := range [][]string{{"job", "top"}, {"job", "top", "--users", "-n", "2"}} {
 		if out := s.must(args...); !strings.Contains(out, "\n4711 ") {
 			s.t.Errorf("%v printed %q", args, out)

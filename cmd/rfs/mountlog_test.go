@@ -13,17 +13,13 @@ import (
 
 // A mount in the background that dies leaves the last words of the Go runtime in its log.
 func TestCrashOfAMountIsLogged(t *testing.T) {
-	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := t.TempDir()
 	log, pipe := filepath.Join(dir, "crash.log"), filepath.Join(dir, "client.toml")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), exe, "mount", "--config", pipe, "-o", "log="+log, "--", dir)
-	cmd.Env = append(os.Environ(), mountd.ReadyFD+"=4", "RFS_TEST_IS_RFS=1")
+	cmd := exec.CommandContext(t.Context(), testBinary, "mount", "--config", pipe, "-o", "log="+log, "--", dir)
+	cmd.Env = append(os.Environ(), mountd.ReadyFD+"=4")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

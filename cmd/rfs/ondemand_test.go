@@ -16,9 +16,7 @@ import (
 
 // Four nodes on this machine make a cluster for a job. One dies.
 func TestOndemand(t *testing.T) {
-	t.Setenv("RFS_TEST_IS_RFS", "1") // for the processes that the commands start
-	t.Setenv("TMPDIR", t.TempDir())
-	t.Setenv("SLURM_JOB_ID", "4711")
+	t.Parallel()
 	dir := t.TempDir()
 	at := func(elem ...string) string { return filepath.Join(append([]string{dir}, elem...)...) }
 	for _, d := range []string{"disk", "m"} {
@@ -26,7 +24,7 @@ func TestOndemand(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s := &story{t: t}
+	s := &story{t: t, env: []string{"TMPDIR=" + t.TempDir(), "SLURM_JOB_ID=4711"}}
 	start := []string{"ondemand", "start", "--nodes", "n[1-4]", "--dir", at("disk"), "--mount", at("m", "{node}"), "--launch", "env NODE={node}", "--capacity", "256MiB"}
 	s.must(start...)
 	defer s.must("ondemand", "stop")
@@ -61,11 +59,12 @@ func TestOndemand(t *testing.T) {
 		t.Errorf("another node reads %d bytes, %v", len(b), err)
 	}
 	var state admin.OndemandState
-	for state.Nodes["n4"] != "down" {
+	s.until("n4 is down", func() bool {
 		if err := json.Unmarshal([]byte(s.must("ondemand", "status", "--json")), &state); err != nil {
 			t.Fatal(err)
 		}
-	}
+		return state.Nodes["n4"] == "down"
+	})
 
 	s.fails(2, "PATH=DESTINATION", "ondemand", "stop", "--stage-out", "results")
 	if err := errors.Join(os.Mkdir(at("m", "n1", "logs"), 0o755), os.WriteFile(at("m", "n1", "logs", "f"), []byte("log"), 0o600)); err != nil {
@@ -77,8 +76,7 @@ func TestOndemand(t *testing.T) {
 	s.fails(2, "would both be copied to", append(stop, "logs="+at("out"))...)
 	s.fails(2, "one --manifest for each", append(stop, "logs="+at("logs"), "--manifest", at("manifest"))...)
 	s.fails(4, "no such file", append(stop, "nothing="+at("logs"))...)
-	t.Setenv("SLURM_STEP_NUM_TASKS", "2") // the command copies everything, also in a step of srun
-	t.Setenv("SLURM_PROCID", "1")
+	s.env = append(s.env, "SLURM_STEP_NUM_TASKS=2", "SLURM_PROCID=1") // the command copies everything, also in a step of srun
 	s.must(append(stop, "logs="+at("logs"))...)
 	if b, err := os.ReadFile(at("logs", "f")); err != nil || string(b) != "log" {
 		t.Errorf("the second result has %q, %v", b, err)

@@ -9,25 +9,13 @@ import (
 	"testing"
 
 	"rfs/internal/admin"
-	"rfs/internal/config"
-	"rfs/node"
 	"rfs/raftmeta/attr"
 )
 
 func TestQuotaCommands(t *testing.T) {
-	d, err := node.Dev(t.Context(), node.DevOptions{Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Capacity: 256 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := d.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	dir, s := t.TempDir(), &story{t: t}
-	if s.config, err = config.WriteClient(dir, d.ClientConfig()); err != nil {
-		t.Fatal(err)
-	}
+	t.Parallel()
+	s, _ := newStory(t, smallCluster)
+	dir := t.TempDir()
 	randomFile(t, filepath.Join(dir, "small"), 1000)
 	randomFile(t, filepath.Join(dir, "big"), 2<<20)
 	s.must("mkdir", "-p", "/q/inner")
@@ -64,12 +52,13 @@ func TestQuotaCommands(t *testing.T) {
 
 	uid := strconv.Itoa(os.Getuid())
 	s.must("quota", "set", "--user", uid, "--group", "4711", "--files", "6")
-	for counting := true; counting; counting = lines[0].Counting { // the leader counts by itself
+	s.until("the leader has counted the files", func() bool {
 		lines = nil
 		if err := json.Unmarshal([]byte(s.must("quota", "ls", "--json", "--user", uid)), &lines); err != nil {
 			t.Fatal(err)
 		}
-	}
+		return !lines[0].Counting
+	})
 	if len(lines) != 1 || lines[0].UID == nil || int(*lines[0].UID) != os.Getuid() || lines[0].Used.Bytes < 2000 {
 		t.Errorf("quota ls --user: %+v", lines)
 	}

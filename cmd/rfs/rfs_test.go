@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"flag"
 	"net"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -28,21 +30,30 @@ import (
 type story struct {
 	t      *testing.T
 	config string
+	env    []string // if not nil, each command is a process with these variables added, so that the test can run beside others
 }
 
 // rfs runs the command and returns its exit code and what it printed.
 func (s *story) rfs(args ...string) (code int, stdout, stderr string) {
 	s.t.Helper()
 	var out, errs bytes.Buffer
-	root := newRoot()
-	root.SetOut(&out)
-	root.SetErr(&errs)
 	if !slices.Contains(args, "--config") {
 		args = append([]string{"--config", s.config}, args...)
 	}
-	root.SetArgs(args)
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()
+	if s.env != nil {
+		c := exec.CommandContext(ctx, testBinary, args...)
+		c.Env, c.Stdout, c.Stderr = append(os.Environ(), s.env...), &out, &errs
+		if err := c.Run(); c.ProcessState == nil {
+			s.t.Fatal(err)
+		}
+		return c.ProcessState.ExitCode(), out.String(), errs.String()
+	}
+	root := newRoot()
+	root.SetOut(&out)
+	root.SetErr(&errs)
+	root.SetArgs(args)
 	code = cli.Execute(ctx, root)
 	return code, out.String(), errs.String()
 }
@@ -72,65 +83,107 @@ func (s *story) fails(want int, says string, args ...string) {
 
 var waitNotice = regexp.MustCompile(`(?m)^rfs: the metadata service does not answer.*\n(  .*\n)+`)
 
+// until asks again and again until a condition is met. The commands have no way to wait for these events.
+func (s *story) until(what string, met func() bool) {
+	s.t.Helper()
+	pace := time.NewTicker(50 * time.Millisecond)
+	defer pace.Stop()
+	for end := time.Now().Add(time.Minute); !met(); <-pace.C {
+		if time.Now().After(end) {
+			s.t.Fatalf("waited a minute until %s", what)
+		}
+	}
+}
+
+// testBinary is the path of this program, which is rfs in the processes that tests start.
+var testBinary string
+
 // TestMain lets the test binary be rfs, so that mount(8) can call it.
 func TestMain(m *testing.M) {
 	if os.Getenv("RFS_TEST_IS_RFS") == "1" {
 		main()
 	}
+	var err error
+	testBinary, err = os.Executable()
+	err = errors.Join(err, os.Setenv("RFS_TEST_IS_RFS", "1"),
+		os.Setenv("GORACE", "atexit_sleep_ms=0 "+os.Getenv("GORACE")), // else each process waits for a second at its end
+		flag.Set("test.parallel", "8"))                                // the tests mostly wait for leases and timeouts
+	if err != nil {
+		panic(err)
+	}
 	os.Exit(m.Run())
 }
 
-// TestStory is a session at the command line, on an embedded cluster.
-func TestStory(t *testing.T) {
-	dir := t.TempDir()
-	d, err := node.Dev(t.Context(), node.DevOptions{Slots: 8, Capacity: 512 << 20, TargetLease: 2 * time.Second})
+// newStory starts an embedded cluster, until the test ends.
+func newStory(t *testing.T, o node.DevOptions) (*story, *node.DevCluster) {
+	d, err := node.Dev(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() {
+	t.Cleanup(func() {
 		if err := d.Close(); err != nil {
 			t.Error(err)
 		}
-	}()
+	})
 	s := &story{t: t}
-	if s.config, err = config.WriteClient(dir, d.ClientConfig()); err != nil {
+	if s.config, err = config.WriteClient(t.TempDir(), d.ClientConfig()); err != nil {
 		t.Fatal(err)
 	}
+	return s, d
+}
 
-	t.Run("listings", s.listings)
-	t.Run("completion", s.completion)
-	t.Run("clients", func(t *testing.T) { (&story{t, s.config}).clients() })
-	t.Run("files", func(t *testing.T) { (&story{t, s.config}).files(dir) })
-	t.Run("many files", func(t *testing.T) { (&story{t, s.config}).manyFiles(dir) })
-	t.Run("jobs", func(t *testing.T) { (&story{t, s.config}).jobs(dir) })
-	t.Run("scrub", func(t *testing.T) { (&story{t, s.config}).scrub(d.Dir(), dir) })
-	t.Run("fsck", func(t *testing.T) { (&story{t, s.config}).fsck() })
-	t.Run("owners", func(t *testing.T) { (&story{t, s.config}).owners(dir) })
-	t.Run("interrupted", func(t *testing.T) { (&story{t, s.config}).interrupted(dir) })
-	t.Run("mount(8)", func(t *testing.T) { (&story{t, s.config}).mount8(dir) })
-	t.Run("mistakes", func(t *testing.T) { (&story{t, s.config}).mistakes(dir) })
-	t.Run("no quorum", func(t *testing.T) {
-		s := &story{t, s.config}
-		src := filepath.Join(dir, "half")
-		randomFile(t, src, 24<<20)
-		err := s.cut(12<<20, func() {
-			for i := range 2 {
-				if err := d.StopMeta(i); err != nil {
-					t.Error(err)
-				}
+// smallCluster is enough for tests that are not about replicas or targets.
+var smallCluster = node.DevOptions{Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Capacity: 256 << 20}
+
+// TestStory is a session at the command line, on an embedded cluster.
+func TestStory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s, d := newStory(t, node.DevOptions{Slots: 8, Capacity: 512 << 20})
+	in := func(t *testing.T) *story { return &story{t: t, config: s.config} }
+	t.Run("listings", func(t *testing.T) { in(t).listings(t) })
+	t.Run("completion", func(t *testing.T) { in(t).completion() })
+	t.Run("clients", func(t *testing.T) { in(t).clients() })
+	t.Run("files", func(t *testing.T) { in(t).files(dir) })
+	t.Run("many files", func(t *testing.T) { in(t).manyFiles(dir) })
+	t.Run("jobs", func(t *testing.T) { in(t).jobs(dir) })
+	t.Run("scrub", func(t *testing.T) { in(t).scrub(d.Dir(), dir) })
+	t.Run("fsck", func(t *testing.T) { in(t).fsck() })
+	t.Run("owners", func(t *testing.T) { in(t).owners(dir) })
+	t.Run("interrupted", func(t *testing.T) { in(t).interrupted(dir) })
+	t.Run("mount(8)", func(t *testing.T) { in(t).mount8(dir) })
+	t.Run("mistakes", func(t *testing.T) { in(t).mistakes(dir) })
+}
+
+// Two of three replicas stop during a put. Commands say so, and work again when the replicas are back.
+func TestNoQuorum(t *testing.T) {
+	t.Parallel()
+	o := smallCluster
+	o.Replicas, o.SessionLease = 3, 10*time.Second // the last command waits until the session of the put has ended
+	s, d := newStory(t, o)
+	src := filepath.Join(t.TempDir(), "half")
+	randomFile(t, src, 12<<20)
+	var others sync.WaitGroup
+	err := s.cut(4<<20, func() {
+		for i := range 2 {
+			if err := d.StopMeta(i); err != nil {
+				t.Error(err)
 			}
-		}, func(ctx context.Context, c *transfer.Copier) error {
-			_, err := c.Put(ctx, []string{src}, "/half", false)
-			return err
-		})
-		if err == nil {
-			t.Error("a client that could not end its session does not say so")
 		}
-		// A change needs the quorum at once; a leader may answer questions until its lease ends.
-		s.fails(cli.ExitUnavailable, "service unavailable", "pool", "create", "late", "replica:3", "--timeout", "5s")
-		s.fails(cli.ExitUnavailable, "service unavailable", "status", "--timeout", "5s")
-		s.fails(cli.ExitUnavailable, "service unavailable", "ls", "/", "--timeout", "2s")
+		others.Go(func() {
+			// A change needs the quorum at once; a leader may answer questions until its lease ends.
+			s.fails(cli.ExitUnavailable, "service unavailable", "pool", "create", "late", "replica:3", "--timeout", "5s")
+			others.Go(func() { s.fails(cli.ExitUnavailable, "service unavailable", "status", "--timeout", "5s") })
+			s.fails(cli.ExitUnavailable, "service unavailable", "ls", "/", "--timeout", "2s")
+		})
+	}, func(ctx context.Context, c *transfer.Copier) error {
+		_, err := c.Put(ctx, []string{src}, "/half", false)
+		return err
 	})
+	if err == nil {
+		t.Error("a client that could not end its session does not say so")
+	}
+	others.Wait()
 	for i := range 2 {
 		if err := d.StartMeta(t.Context(), i); err != nil {
 			t.Fatal(err)
@@ -326,10 +379,6 @@ func (s *story) interrupted(dir string) {
 
 // mount8 mounts as an administrator does, with mount(8) and fstab. It works in a mount namespace of its own, where /sbin has only the helper.
 func (s *story) mount8(dir string) {
-	exe, err := os.Executable()
-	if err != nil {
-		s.t.Fatal(err)
-	}
 	l, err := net.Listen("tcp", "127.0.0.1:0") // a free port
 	if err != nil {
 		s.t.Fatal(err)
@@ -356,7 +405,7 @@ touch m/new; rm m/new
 pkill -TERM -f -- "-- $PWD/m\$"; ended
 ! grep " $PWD/m " /proc/mounts`
 	c := exec.CommandContext(s.t.Context(), "unshare", "--mount", "bash", "-c", script)
-	c.Dir, c.Env = dir, append(os.Environ(), "EXE="+exe, "CONFIG="+s.config, "HTTP="+l.Addr().String(), "RFS_TEST_IS_RFS=1")
+	c.Dir, c.Env = dir, append(os.Environ(), "EXE="+testBinary, "CONFIG="+s.config, "HTTP="+l.Addr().String())
 	if out, err := c.CombinedOutput(); err != nil || !bytes.HasSuffix(out, []byte("\nmounted\n")) {
 		s.t.Errorf("%v: %s", err, out)
 	}
@@ -364,7 +413,7 @@ pkill -TERM -f -- "-- $PWD/m\$"; ended
 }
 
 // completion asks for names as a shell does.
-func (s *story) completion(*testing.T) {
+func (s *story) completion() {
 	for line, want := range map[string]string{
 		"target drain":          "node1/t0",
 		"target scrub node1/t0": "node7/t0",

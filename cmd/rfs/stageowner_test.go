@@ -10,12 +10,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"rfs/internal/cli"
-	"rfs/internal/config"
 	"rfs/internal/staging"
-	"rfs/node"
 )
 
 const oldManifest = `{"path":".","type":"dir","mode":"0755"}`
@@ -43,34 +40,28 @@ func TestStagingByRoot(t *testing.T) {
 	if os.Geteuid() != 0 || !fileExists("/dev/fuse") {
 		t.Skip("needs root and FUSE")
 	}
-	d, err := node.Dev(t.Context(), node.DevOptions{Slots: 8, Capacity: 256 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.Close()
-	s := &story{t: t}
 	dir := t.TempDir()
-	if s.config, err = config.WriteClient(dir, d.ClientConfig()); err != nil {
-		t.Fatal(err)
-	}
-	s.must("job", "create", "1", "--owner", "1234:1234")
-	s.must("job", "create", "roots", "--owner", "0:0")
 	exe, holes := filepath.Join(dir, "rfs"), filepath.Join(dir, "holes") // the owner can reach neither the test's program nor its directory
 	program, err := os.ReadFile("/proc/self/exe")
 	if err := errors.Join(err, os.WriteFile(exe, program, 0o755), os.Chmod(dir, 0o755), os.Chmod(filepath.Dir(dir), 0o755),
 		os.WriteFile(holes, nil, 0o644), os.Truncate(holes, 4<<40)); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("RFS_TEST_IS_RFS", "1")
-	t.Setenv("RFS_CONFIG", s.config)
-	t.Setenv("SUDO_COMMAND", exe+" job")
-	t.Setenv("SUDO_UID", "64030")
+	t.Parallel() // only now: a process that another test starts could inherit exe while it is open for writing
+	s, _ := newStory(t, smallCluster)
+	s.must("job", "create", "1", "--owner", "1234:1234")
+	s.must("job", "create", "roots", "--owner", "0:0")
+	sudo := func(name string, args ...string) *exec.Cmd {
+		c := exec.CommandContext(t.Context(), name, args...)
+		c.Env = append(os.Environ(), "RFS_CONFIG="+s.config, "SUDO_COMMAND="+exe+" job", "SUDO_UID=64030")
+		return c
+	}
 
-	out, err := exec.Command(exe, "job", "stage-in", "--", "roots", s.config, ".").CombinedOutput()
+	out, err := sudo(exe, "job", "stage-in", "--", "roots", s.config, ".").CombinedOutput()
 	if err == nil || !bytes.Contains(out, []byte("never copies as root")) {
 		t.Errorf("a space of root, under sudo: %v: %s", err, out)
 	}
-	out, err = exec.Command(exe, "job", "stage-out", "--", "1", "--help", "--json").CombinedOutput()
+	out, err = sudo(exe, "job", "stage-out", "--", "1", "--help", "--json").CombinedOutput()
 	if err == nil || !bytes.Contains(out, []byte("/jobs/1/--help: no such file")) {
 		t.Errorf("paths that look like flags: %v: %s", err, out)
 	}
@@ -80,8 +71,8 @@ func TestStagingByRoot(t *testing.T) {
 		text, sudoUID string
 		stays         bool
 	}{{oldManifest, "0", false}, {oldManifest, "64030", true}, {"root:x:0:0", "0", true}} {
-		cmd := exec.Command(exe, "job", "stage-out", "none", ".", dir, "--manifest", manifest)
-		cmd.Env = append(os.Environ(), "SUDO_UID="+c.sudoUID)
+		cmd := sudo(exe, "job", "stage-out", "none", ".", dir, "--manifest", manifest)
+		cmd.Env = append(cmd.Env, "SUDO_UID="+c.sudoUID)
 		if err := os.WriteFile(manifest, []byte(c.text), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -93,26 +84,18 @@ func TestStagingByRoot(t *testing.T) {
 	}
 
 	for victim, script := range map[string]string{"rfs": `exec "$@"`, "sudo": `"$@"; exit`} {
-		c := exec.Command("sh", "-c", script, "sh", exe, "job", "stage-in", "1", holes, victim)
+		c := sudo("sh", "-c", script, "sh", exe, "job", "stage-in", "1", holes, victim)
 		output, err := c.StdoutPipe()
 		if err := errors.Join(err, c.Start()); err != nil {
 			t.Fatal(err)
 		}
-		until := func(what string, done func() bool) {
-			for end := time.Now().Add(time.Minute); !done(); {
-				if time.Now().After(end) {
-					_ = c.Process.Kill()
-					t.Fatalf("%s: %s", victim, what)
-				}
-			}
-		}
-		until("the copy does not begin", func() bool {
+		s.until(victim+" begins to copy", func() bool {
 			_, names, _ := s.rfs("ls", "/jobs/1/"+victim)
 			return strings.Contains(names, ".rfs-part-")
 		})
 		_ = c.Process.Signal(syscall.SIGKILL)
 		_, _ = io.Copy(io.Discard, output) // until the copying process has ended, too
 		_ = c.Wait()
-		until("the space stays mounted", func() bool { return strings.Contains(s.must("job", "show", "1"), "mounted by 0 clients") })
+		s.until("the space is unmounted after the end of "+victim, func() bool { return strings.Contains(s.must("job", "show", "1"), "mounted by 0 clients") })
 	}
 }

@@ -3,10 +3,11 @@ package main
 import (
 	"bytes"
 	"context"
-	"net"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"rfs/internal/cli"
@@ -27,23 +28,30 @@ func (w *firstLine) Write(b []byte) (int, error) {
 
 // A command that waits prints the address that it tries and the reason why that fails.
 func TestWaitingIsExplained(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	key := filepath.Join(dir, "cluster.key")
 	if err := config.NewIdentity().Write(key); err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	// A port that is bound and does not listen refuses connections, and no other test can get it.
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	closed := l.Addr().String()
-	_ = l.Close()
-	t.Setenv("RFS_CONFIG", filepath.Join(dir, "client.toml"))
+	defer syscall.Close(fd)
+	err = syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
+	bound, nerr := syscall.Getsockname(fd)
+	if err != nil || nerr != nil {
+		t.Fatal(err, nerr)
+	}
+	closed := fmt.Sprint("127.0.0.1:", bound.(*syscall.SockaddrInet4).Port)
+	path := filepath.Join(dir, "client.toml")
 	for _, tt := range []struct{ meta, says string }{
 		{closed, closed + ": connect: connection refused (is rfsd running there?)"},
 		{"unix:" + dir + "/nothing", "no rfsd on this host serves that socket"},
 	} {
-		if err := os.WriteFile(os.Getenv("RFS_CONFIG"), []byte("meta = ['"+tt.meta+"']\nkey_file = '"+key+"'\n"), 0o600); err != nil {
+		if err := os.WriteFile(path, []byte("meta = ['"+tt.meta+"']\nkey_file = '"+key+"'\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		for _, command := range []string{"ls /", "mount " + dir, "pool ls"} {
@@ -51,7 +59,7 @@ func TestWaitingIsExplained(t *testing.T) {
 			w := &firstLine{stop: stop}
 			root := newRoot()
 			root.SetErr(w)
-			root.SetArgs(strings.Fields(command))
+			root.SetArgs(append(strings.Fields(command), "--config", path))
 			if code := cli.Execute(ctx, root); code == 0 {
 				t.Errorf("rfs %s: done without a server", command)
 			}
