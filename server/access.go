@@ -14,7 +14,7 @@ func (q *request) permitted() bool {
 	role := q.Peer().Role
 	err := attr.PermitData(role, q.op, &q.c)
 	if err == nil && !role.IsMember() && q.op == wire.OpPrepare && q.c.Flags&wire.FlagRepair != 0 {
-		err = q.repairsHeld()
+		err = q.repairsStored()
 	}
 	if err != nil {
 		q.fail(wire.StatusPermission, err)
@@ -22,9 +22,9 @@ func (q *request) permitted() bool {
 	return err == nil
 }
 
-// repairsHeld refuses a repair that would add a version, for which neither floors nor tags count. Of a version that the target holds, prepare
+// repairsStored refuses a repair that would add a version, for which neither floors nor tags count. Of a version that the target stores, prepare
 // takes the repair only if it finds its own bytes corrupt.
-func (q *request) repairsHeld() error {
+func (q *request) repairsStored() error {
 	p, _, _, err := wire.DecodePrepare(q.Header())
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ func (s *Server) commit(ctx context.Context, q *request) {
 	q.answerCommit(missing, err)
 }
 
-// commit returns the numbers of the entries whose versions the target does not hold.
+// commit returns the numbers of the entries whose versions the target does not have.
 func (t *target) commit(entries wire.Entries) (missing []uint16, err error) {
 	for i := range entries.Len() {
 		e := entries.At(i)
@@ -112,11 +112,11 @@ func (t *target) retagLocked(r *wire.Retag) (stripe.Verdict, rfs.Tag, error) {
 	defer scratches.Put(w)
 	key := peer.StripeOf(r.Key)
 	defer t.lock(key).Unlock()
-	if err := t.heldFrom(w, r.Key, slices.MinFunc([]rfs.Tag{r.Old, r.New}, rfs.Tag.Compare)); err != nil {
+	if err := t.loadFrom(w, r.Key, slices.MinFunc([]rfs.Tag{r.Old, r.New}, rfs.Tag.Compare)); err != nil {
 		return 0, rfs.Tag{}, err
 	}
 	floor, turn := t.limits(key)
-	verdict, highest := stripe.AdmitRetag(stripe.ID{Tag: r.Old, Kind: r.Kind()}, r.New, r.Session, w.held, floor, turn, time.Now())
+	verdict, highest := stripe.AdmitRetag(stripe.ID{Tag: r.Old, Kind: r.Kind()}, r.New, r.Session, w.versions, floor, turn, time.Now())
 	if verdict != stripe.Held && t.store.WasComplete(r.Old) {
 		verdict = stripe.Done
 	}

@@ -24,7 +24,7 @@ func OpenInventory(ctx context.Context, ask Ask, m *placement.Map, pool *placeme
 	return peer.OpenInventory(ctx, ask, peer.Slot{Map: m, Pool: pool, Slot: sl}, from)
 }
 
-// A Holding is what the live members of a slot hold of one stripe.
+// A Holding is what the live members of a slot store of one stripe.
 type Holding struct {
 	View    stripe.View
 	Targets []rfs.TargetID // of View.Members

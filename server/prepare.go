@@ -81,27 +81,27 @@ func (s *Server) receive(ctx context.Context, q *request, w *scratch, p *wire.Pr
 	s.store(q, w, p, segs, payload, w.crcs)
 }
 
-// admitTag decides about p by the versions that the target holds, the stripe's floor and its turn.
+// admitTag decides about p by the versions that the target stores, the stripe's floor and its turn.
 func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag, error) {
-	if err := t.heldFrom(w, p.Key, p.Tag); err != nil {
+	if err := t.loadFrom(w, p.Key, p.Tag); err != nil {
 		return 0, rfs.Tag{}, err
 	}
 	floor, turn := t.limits(peer.StripeOf(p.Key))
 	ask := stripe.Ask{ID: stripe.ID{Tag: p.Tag, Kind: p.Kind()}, Session: p.Session, Repair: p.Flags&(wire.FlagRepair|wire.FlagFold) != 0}
-	verdict, highest := stripe.Admit(ask, w.held, floor, turn, time.Now())
+	verdict, highest := stripe.Admit(ask, w.versions, floor, turn, time.Now())
 	if verdict != stripe.Held && !ask.Repair && t.store.WasComplete(p.Tag) {
 		verdict = stripe.Done
 	}
 	return verdict, highest, nil
 }
 
-// mayReplace reports whether p repairs a complete version: then it may replace the one that the target holds.
+// mayReplace reports whether p repairs a complete version: then it may replace the one that the target stores.
 func mayReplace(p *wire.Prepare) bool {
 	return p.Flags&wire.FlagRepair != 0 && p.Flags&wire.FlagComplete != 0
 }
 
-// admitRepair decides about the repair of a version that the target holds. It accepts it only if
-// the bytes held are bad or cannot be read, or if the leader has found that they do not fit the other shards.
+// admitRepair decides about the repair of a version that the target stores. It accepts it only if
+// the stored bytes are bad or cannot be read, or if the leader has found that they do not fit the other shards.
 func (t *target) admitRepair(ctx context.Context, s *Server, p *wire.Prepare) (stripe.Verdict, error) {
 	if p.Flags&wire.FlagReplace != 0 {
 		return stripe.Accept, nil

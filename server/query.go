@@ -9,7 +9,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// query returns to a leader the versions that this member holds of a stripe, and promises the floor that it asks for.
+// query returns to a leader the versions that this member stores of a stripe, and promises the floor that it asks for.
 func (s *Server) query(ctx context.Context, q *request) {
 	r, err := wire.DecodeTagRequest(q.Header())
 	sl, ok := s.admit(ctx, q, err, inSlot)
@@ -18,7 +18,7 @@ func (s *Server) query(ctx context.Context, q *request) {
 	}
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
-	floor, err := q.t.promiseHeld(w, r.Key, r.Tag)
+	floor, err := q.t.promiseAndLoad(w, r.Key, r.Tag)
 	if err != nil {
 		q.failStore(err)
 		return
@@ -29,8 +29,8 @@ func (s *Server) query(ctx context.Context, q *request) {
 		return
 	}
 	defer out.buf.Release()
-	for i := range w.held {
-		v := &w.held[i]
+	for i := range w.versions {
+		v := &w.versions[i]
 		rep.Highest = peer.MaxTag(rep.Highest, v.Tag)
 		out.version(&w.stored[i])
 	}
@@ -38,14 +38,14 @@ func (s *Server) query(ctx context.Context, q *request) {
 		q.tooLong(len(out.b))
 		return
 	}
-	rep.Count, rep.Bytes = uint32(len(w.held)), uint32(len(out.b))
+	rep.Count, rep.Bytes = uint32(len(w.versions)), uint32(len(out.b))
 	q.push(wire.StatusOK, wire.AppendQueryReply(q.head[:0], &rep), out.buf, len(out.b))
 }
 
-// promiseHeld promises the floor and reads the versions held, both under the stripe's lock.
-func (t *target) promiseHeld(w *scratch, key rfs.ShardKey, floor rfs.Tag) (rfs.Tag, error) {
+// promiseAndLoad promises the floor and reads the stored versions, both under the stripe's lock.
+func (t *target) promiseAndLoad(w *scratch, key rfs.ShardKey, floor rfs.Tag) (rfs.Tag, error) {
 	defer t.lock(peer.StripeOf(key)).Unlock()
-	return t.promise(peer.StripeOf(key), floor), t.held(w, key)
+	return t.promise(peer.StripeOf(key), floor), t.load(w, key)
 }
 
 // A page is a list for a peer, built in arena memory as large as the peer's buffer.
@@ -82,7 +82,7 @@ func (p *page) version(v *chunkstore.Version) {
 	p.b = wire.AppendVersion(p.b, &x, v.Segments)
 }
 
-// list returns the shards that this target holds of a slot, in the order of stripes. A client gets those of one file.
+// list returns the shards that this target stores of a slot, in the order of stripes. A client gets those of one file.
 func (s *Server) list(ctx context.Context, q *request) {
 	l, err := wire.DecodeList(q.Header())
 	sl, ok := s.admit(ctx, q, err, inSlot)

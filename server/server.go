@@ -6,7 +6,7 @@
 //	Server.ServeRPC        finds the target, and refuses the request if the target is fenced
 //	Server.prepare         does the following:
 //	  Server.admit         check the slot's epoch and the client's session
-//	  target.admitTag      check the tag against the versions held, the stripe's floor and its turn
+//	  target.admitTag      check the tag against the stored versions, the stripe's floor and its turn
 //	  Server.receive       pull the payload into arena memory, and check its CRCs
 //	  Server.store         check epoch and tag again under the locks, and put the version into the store
 //

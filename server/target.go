@@ -134,26 +134,26 @@ func (t *target) endTurn(s stripe.Stripe, id rfs.SessionID) {
 
 // A scratch is the memory of one request, used again by later ones.
 type scratch struct {
-	stored []chunkstore.Version
-	held   []stripe.Version
-	segs   []chunkstore.Segment
-	crcs   []uint32
-	head   []byte
+	stored   []chunkstore.Version
+	versions []stripe.Version
+	segs     []chunkstore.Segment
+	crcs     []uint32
+	head     []byte
 }
 
 var scratches = sync.Pool{New: func() any { return &scratch{head: make([]byte, 0, 8<<10)} }}
 
-// held reads the versions that the target holds of a shard into w.
-func (t *target) held(w *scratch, key rfs.ShardKey) error { return t.heldFrom(w, key, rfs.Tag{}) }
+// load reads the versions that the target stores of a shard into w.
+func (t *target) load(w *scratch, key rfs.ShardKey) error { return t.loadFrom(w, key, rfs.Tag{}) }
 
-// heldFrom is held for the versions whose tag is from or above. Lower ones have no say in the admission of that tag.
-func (t *target) heldFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error) {
-	w.held = w.held[:0]
+// loadFrom is load for the versions whose tag is from or above. Lower ones have no say in the admission of that tag.
+func (t *target) loadFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error) {
+	w.versions = w.versions[:0]
 	if w.stored, err = t.store.AppendVersionsFrom(w.stored[:0], key, from); err != nil {
 		return err
 	}
 	for i := range w.stored {
-		w.held = append(w.held, peer.VersionOf(&w.stored[i]))
+		w.versions = append(w.versions, peer.VersionOf(&w.stored[i]))
 	}
 	return nil
 }

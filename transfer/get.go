@@ -112,7 +112,7 @@ func (c *Copier) planGet(ctx context.Context, p *getPlan, dir getJob) error {
 	})
 }
 
-// finishGet makes the links, and gives the directories that were made their attributes, the deepest first.
+// finishGet makes the symbolic links, and gives the directories that were made their attributes, the deepest first.
 func (c *Copier) finishGet(ctx context.Context, p *getPlan) error {
 	for _, l := range p.symlinks {
 		target, err := c.FS.Readlink(ctx, l.attr.Inode)

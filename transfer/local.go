@@ -88,7 +88,7 @@ func (t *tree) leave(f *folder) {
 	}
 }
 
-// trees holds the open trees of a copy by their paths, so that thousands of files in one directory share one.
+// trees has the open trees of a copy by their paths, so that thousands of files in one directory share one.
 type trees map[string]*tree
 
 func (ts trees) open(dir string) (*tree, error) {
@@ -249,7 +249,7 @@ func FileMode(mode uint32) fs.FileMode {
 		attr.TypeSocket: fs.ModeSocket, attr.TypeBlock: fs.ModeDevice, attr.TypeChar: fs.ModeDevice | fs.ModeCharDevice}[mode&attr.TypeMask]
 }
 
-// ownership holds the owner and the permissions that a copy of a local file gets in rfs.
+// ownership is the owner and the permissions that a copy of a local file gets in rfs.
 type ownership struct{ mode, uid, gid uint32 }
 
 // ownershipOf returns the ownership for a copy of the local file.

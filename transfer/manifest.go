@@ -70,7 +70,7 @@ func newEntry(path string, info fs.FileInfo) Entry {
 	return e
 }
 
-// raw returns the bytes of a name that JSON cannot hold, or nil.
+// raw returns the bytes of a name that JSON cannot express, or nil.
 func raw(name string) []byte {
 	if utf8.ValidString(name) {
 		return nil

@@ -83,7 +83,7 @@ type putDir struct {
 	info fs.FileInfo
 }
 
-// planPath adds the files at and below a local path to the plan. It makes directories and links at once.
+// planPath adds the files at and below a local path to the plan. It makes directories and symbolic links at once.
 func (p *putPlan) planPath(ctx context.Context, from, to string, into, recursive bool) error {
 	info, err := os.Stat(from)
 	if err != nil {

@@ -185,7 +185,7 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 		if err := mkdirs(path.Dir(key), o.LastModified); err != nil {
 			return err
 		}
-		info := newObject(key, o.Size, o.LastModified, syscall.S_IFREG|0o644) // a list has no metadata: open finds out about links
+		info := newObject(key, o.Size, o.LastModified, syscall.S_IFREG|0o644) // a list has no metadata: open finds out about symbolic links
 		if strings.HasSuffix(o.Key, "/") {
 			dirs[key] = true
 			if i, err := b.client.StatObject(ctx, b.name, o.Key, minio.StatObjectOptions{}); err == nil {

@@ -21,7 +21,7 @@ import (
 //
 //	plan      remove the old manifest; walk the source and make the directories
 //	copy      file --read, SHA-256--> .rfs-part-XXXX --read again, SHA-256--> rename; a line in the journal
-//	seal      links, pipes and the attributes of directories; the manifest comes last
+//	seal      symbolic and hard links, pipes and the attributes of directories; then the manifest
 //
 // The copy is what cp -a makes, with two exceptions: a set-group-ID destination gives its group, and a link that is named as
 // the source is followed. A file that cannot be copied does not keep the others from it. The same staging, started again,

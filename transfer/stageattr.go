@@ -46,7 +46,7 @@ func (c *stageCopy) copyAttrs(path string, source content, want fs.FileInfo, out
 	return errors.Join(lost, err)
 }
 
-// copyNameAttrs is copyAttrs for links and special files, which cannot be opened for reading.
+// copyNameAttrs is copyAttrs for symbolic links and special files, which cannot be opened for reading.
 func (c *stageCopy) copyNameAttrs(n staged) error {
 	have, err := c.to.Lstat(n.path)
 	if err != nil {

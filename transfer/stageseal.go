@@ -182,7 +182,7 @@ func (c *stageCopy) name(n staged, done map[string]Entry) (e Entry, err error) {
 			e.RawTarget, err = raw(e.Target), c.symlink(e.Target, n)
 		}
 	default:
-		// Only root makes devices, and some file systems have no special files. These hold no results.
+		// Only root makes devices, and some file systems have no special files. These have no results.
 		if err = c.special(n); errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
 			c.copier.skipped(n.path, uncopyable(n.info.Mode()))
 			e, err = Entry{}, nil

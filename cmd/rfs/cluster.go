@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"time"
 
@@ -9,6 +10,8 @@ import (
 
 	"rfs/internal/admin"
 	"rfs/internal/cli"
+	"rfs/node"
+	"rfs/placement"
 	"rfs/raftmeta/session"
 )
 
@@ -57,4 +60,136 @@ func upgradeCluster(ctx context.Context, o *options, w io.Writer, meta *session.
 		return perr
 	}
 	return err
+}
+
+func newNode(o *options) *cobra.Command {
+	c := &cobra.Command{Use: "node", Short: "Announce the maintenance of a storage node", Example: "  rfs node maintenance node3 --for 1h"}
+	c.AddCommand(newNodeMaintenance(o))
+	return c
+}
+
+func newNodeMaintenance(o *options) *cobra.Command {
+	var length time.Duration
+	var end bool
+	c := &cobra.Command{
+		Use:   "maintenance NODE",
+		Short: "Keep the data of a node's targets from being rebuilt while the node is down",
+		Long: `Announce that the targets of a node will be down, and will return. Without this command, other targets
+begin to rebuild the data of a target that is down for ten minutes (rebuild.after), or for one minute
+where one more loss would lose data. Files stay in use during the maintenance, with less protection.
+
+The command can be repeated, and counts the time anew. "rfs status" shows how long the maintenance lasts.`,
+		Example: "  rfs node maintenance node3 --for 1h\n  rfs node maintenance node3 --end",
+		Args:    cli.Args(cobra.ExactArgs(1)), ValidArgsFunction: o.complete(inMap(nodeNames)),
+		PreRunE: func(*cobra.Command, []string) error {
+			switch {
+			case end == (length != 0) || length < 0:
+				return cli.Usage("node maintenance: say how long it lasts, like --for 1h, or --end")
+			case length > longestMaintenance:
+				return cli.Usage("node maintenance: --for %v: want at most %v: drain the targets of a node that is away for longer", length, longestMaintenance)
+			}
+			return nil
+		},
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
+			m, err := cl.Meta.RefreshMap(ctx)
+			if err != nil {
+				return err
+			}
+			n, err := admin.FindNode(m, args[0])
+			if err != nil {
+				return err
+			}
+			if err := cl.Meta.Maintain(ctx, n.ID, length); err != nil {
+				return err
+			}
+			if end {
+				fmt.Fprintf(c.OutOrStdout(), "the maintenance of node %s has ended\n", n.Name)
+				return nil
+			}
+			fmt.Fprintf(c.OutOrStdout(), "the data of node %s is not rebuilt before %s\n", n.Name, time.Now().Add(length).Format(time.DateTime))
+			return nil
+		}),
+	}
+	c.Flags().DurationVar(&length, "for", 0, "the maintenance lasts `TIME` at most, like 90m")
+	c.Flags().BoolVar(&end, "end", false, "end the maintenance now")
+	return c
+}
+
+const longestMaintenance = 30 * 24 * time.Hour
+
+func newPool(o *options) *cobra.Command {
+	c := &cobra.Command{Use: "pool", Short: "List and create pools", Example: "  rfs pool ls\n  rfs pool create default ec:4+2"}
+	c.AddCommand(newPoolCreate(o), &cobra.Command{
+		Use: "ls", Short: "List the pools", Example: "  rfs pool ls --json", Args: cli.Args(cobra.NoArgs),
+		RunE: o.withMap(func(c *cobra.Command, m *placement.Map) error {
+			ps := admin.PoolsOf(m)
+			return o.print(c.OutOrStdout(), ps, func(w io.Writer) { admin.ShowPools(w, ps) })
+		}),
+	})
+	return c
+}
+
+func newPoolCreate(o *options) *cobra.Command {
+	var unit, cell string
+	var slots int
+	c := &cobra.Command{
+		Use:   "create NAME SCHEME",
+		Short: "Create a pool with the scheme ec:K+M or replica:N",
+		Long: `Create a pool over all targets that are up. The scheme protects its files:
+
+    ec:K+M      K data shards and M parity shards for each stripe; any M targets may be lost
+    replica:N   N copies; all targets but one may be lost
+
+The pool needs a target for each shard or copy. To survive the loss of a whole failure domain,
+such as a host, it needs as many domains, too. The scheme, --unit, --cell and --slots can never
+be changed.`,
+		Example: "  rfs pool create default ec:4+2\n  rfs pool create small replica:3 --slots 64",
+		Args:    cli.Args(cobra.ExactArgs(2)),
+		RunE: func(c *cobra.Command, args []string) error {
+			spec, err := admin.PoolSpec(args[0], args[1], slots, unit, cell)
+			if err != nil {
+				return err
+			}
+			cluster, ctx, done, err := o.connect(c.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			id, err := cluster.Meta.CreatePool(ctx, spec)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(c.OutOrStdout(), "pool %s (%d) is %v\n", spec.Name, id, spec.Scheme)
+			return nil
+		},
+	}
+	c.Flags().IntVar(&slots, "slots", 0, "number of slots; a cluster that will grow needs more (default 16 for each target, at least 64)")
+	c.Flags().StringVar(&unit, "unit", "1MiB", "`SIZE` of a shard")
+	c.Flags().StringVar(&cell, "cell", "128KiB", "`SIZE` of a cell: the bytes that go to one shard before the next shard is used")
+	return c
+}
+
+func newStatus(o *options) *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show nodes, targets, metadata replicas, pools and transports",
+		Long: `Show the whole cluster: the metadata replicas, the nodes and the transport from this host to
+each, the targets, the pools, and at the end all problems with their remedies.
+
+If no metadata replica leads, the command shows the answer of each replica and exits with 3.`,
+		Example: "  rfs status\n  rfs status --json | jq '.targets[] | select(.state != \"up\")'",
+		Args:    cli.Args(cobra.NoArgs),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cluster, ctx, done, err := o.connect(c.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			s, err := admin.AskStatus(ctx, cluster)
+			if perr := o.print(c.OutOrStdout(), s, s.Show); perr != nil {
+				return perr
+			}
+			return err
+		},
+	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -190,5 +192,102 @@ If the job has no space any more, the command succeeds.`,
 		}),
 	}
 	c.Flags().Var(&keep, "keep", "keep the files readable for this time, like 1d")
+	return c
+}
+
+func newJobSweep(o *options) *cobra.Command {
+	var from string
+	var yes, force bool
+	c := &cobra.Command{
+		Use: "sweep", Short: "End the spaces of jobs that the batch system no longer knows",
+		Long: `List the spaces of jobs that the batch system no longer knows; with --yes, end them. Such spaces are left when
+the end of a job was missed.
+
+The living jobs are what "` + strings.Join(admin.Squeue, " ") + `" prints or, with --jobs, the words in a
+file or on standard input, as PBS has them, too: 4711.server keeps the space 4711, 4712[7].server keeps 4712_7, and
+4712[].server keeps those of the whole array. Only spaces are swept whose names begin with a digit. Those that clients have
+mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and SLURM_CLUSTERS are ignored.`,
+		Example: "  rfs job sweep\n  rfs job sweep --yes\n  qselect | rfs job sweep --jobs - --yes",
+		Args:    cli.Args(cobra.NoArgs),
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
+			gone, err := admin.Sweepable(ctx, cl, from, c.InOrStdin(), force)
+			if err != nil {
+				return err
+			}
+			for i := range gone {
+				if !yes {
+					break
+				}
+				if gone[i], err = cl.Meta.EndJob(ctx, gone[i].Name, 0); err != nil {
+					return err
+				}
+			}
+			return o.print(c.OutOrStdout(), gone, func(w io.Writer) {
+				admin.ShowJobs(w, gone)
+				if len(gone) > 0 && !yes {
+					fmt.Fprintln(w, "--yes ends them")
+				}
+			})
+		}),
+	}
+	c.Flags().StringVar(&from, "jobs", "", "read the living jobs from `FILE` (-: standard input)")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "end the spaces")
+	c.Flags().BoolVar(&force, "force", false, "also end spaces that are mounted, and accept an empty list of living jobs")
+	return c
+}
+
+// topEvery is how often `rfs job top` refreshes a terminal.
+const topEvery = 2 * time.Second
+
+func newJobTop(o *options) *cobra.Command {
+	var most int
+	var every ttlFlag
+	var users bool
+	c := &cobra.Command{
+		Use: "top", Short: "Show the jobs that use the file system most",
+		Long: `Show what programs do in the mounts of the heaviest jobs, averaged over the last five seconds or so. The load of a job
+is the number of its requests that are under way. Mounts for no job, put and get count as the job "-". Requests
+that the kernel answers from its cache are not counted.
+
+In a terminal the command shows them again every 2 s, until Ctrl-C. With --json it prints the rates, and the sums
+since the metadata leader began, by job, user and operation.`,
+		Example: "  rfs job top\n  rfs job top --users -n 20\n  rfs job top --json | jq '.[] | select(.op == \"write\") | [.job, .bytes_per_second]'",
+		Args:    cli.Args(cobra.NoArgs),
+		RunE: func(c *cobra.Command, args []string) error {
+			if most < 0 {
+				return cli.Usage("job top: -n %d: want a number of jobs, or 0 for all", most)
+			}
+			out := c.OutOrStdout()
+			tty := cli.Terminal(out)
+			if tty != nil && !o.json && !c.Flags().Changed("every") {
+				every.Duration.Duration = topEvery
+			}
+			show := o.withCluster(func(ctx context.Context, _ *cobra.Command, cl *node.Cluster, _ []string) error {
+				all, err := cl.Meta.TopJobs(ctx, most)
+				if err != nil {
+					return err
+				}
+				return o.print(out, all, func(w io.Writer) {
+					if tty != nil && every.Duration.Duration > 0 {
+						fmt.Fprint(tty, "\x1b[H\x1b[J")
+					}
+					admin.ShowTop(w, all, users)
+				})
+			})
+			err := show(c, args)
+			for err == nil && every.Duration.Duration > 0 {
+				select {
+				case <-time.After(every.Duration.Duration):
+					err = show(c, args)
+				case <-c.Context().Done(): // Ctrl-C is how it ends
+					return nil
+				}
+			}
+			return err
+		},
+	}
+	c.Flags().IntVarP(&most, "number", "n", 10, "show `N` jobs (0: all)")
+	c.Flags().Var(&every, "every", "show them again after each TIME, like 5s, until Ctrl-C; 0s: once")
+	c.Flags().BoolVar(&users, "users", false, "show each user of a job by itself")
 	return c
 }

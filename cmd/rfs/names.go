@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 
 	"github.com/spf13/cobra"
 
@@ -51,4 +52,82 @@ func newRm(o *options) *cobra.Command {
 	c.Flags().BoolVarP(&recursive, "recursive", "r", false, "remove directories and everything below them")
 	c.Flags().BoolVarP(&force, "force", "f", false, "ignore files that do not exist")
 	return c
+}
+
+func newLs(o *options) *cobra.Command {
+	var long bool
+	c := &cobra.Command{
+		Use:     "ls [PATH...]",
+		Short:   "List directories and files",
+		Example: "  rfs ls -l /jobs\n  rfs ls --json / | jq '.[].name'",
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				args = []string{"/"}
+			}
+			all := []admin.Entry{}
+			if err := o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
+				es, err := admin.List(ctx, fs, p)
+				all = append(all, es...)
+				return err
+			}); err != nil {
+				return err
+			}
+			return o.print(c.OutOrStdout(), all, func(w io.Writer) { admin.ShowEntries(w, all, long) })
+		},
+	}
+	c.Flags().BoolVarP(&long, "long", "l", false, "show modes, owners, sizes and times")
+	return c
+}
+
+func newStat(o *options) *cobra.Command {
+	var stripes int
+	c := &cobra.Command{
+		Use:   "stat PATH...",
+		Short: "Show a file's attributes, its layout and the target of each shard",
+		Example: `  rfs stat /jobs/4711/result.h5
+  rfs stat --stripes 100 --json /jobs/4711/result.h5`,
+		Args: cli.Args(cobra.MinimumNArgs(1)),
+		RunE: func(c *cobra.Command, args []string) error {
+			all := []admin.FileStatus{}
+			if err := o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
+				s, err := admin.StatFile(ctx, fs, p, stripes)
+				all = append(all, s)
+				return err
+			}); err != nil {
+				return err
+			}
+			return o.print(c.OutOrStdout(), all, func(w io.Writer) {
+				for _, s := range all {
+					s.Show(w)
+				}
+			})
+		},
+	}
+	c.Flags().IntVar(&stripes, "stripes", 4, "show the targets of the first `N` stripes (-1: all)")
+	return c
+}
+
+func newDu(o *options) *cobra.Command {
+	return &cobra.Command{
+		Use: "du [PATH...]", Short: "Sum up the files below directories",
+		Long: `Print the sum of the sizes of all files below each PATH, and how many files and directories there are.
+
+The answer for a directory with a quota comes at once, from the counters of its quota. Other directories are read. To have a
+directory counted without a limit, give it a quota of 0 ("rfs quota set DIR").`,
+		Example: "  rfs du /jobs/4711\n  rfs du --json /home/ada | jq '.[0].bytes'",
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				args = []string{"/"}
+			}
+			sums := []admin.TreeSize{}
+			if err := o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
+				sum, err := admin.SizeOfTree(ctx, fs, p)
+				sums = append(sums, sum)
+				return err
+			}); err != nil {
+				return err
+			}
+			return o.print(c.OutOrStdout(), sums, func(w io.Writer) { admin.ShowTreeSizes(w, sums) })
+		},
+	}
 }

@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 
+	"rfs"
+	"rfs/chunkstore"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/node"
@@ -60,5 +63,90 @@ for the target; "rfs target rm" can then remove it.`,
 		}),
 	}
 	c.Flags().BoolVar(&undo, "undo", false, "stop the drain and keep the target")
+	return c
+}
+
+func newTargetScrub(o *options) *cobra.Command {
+	var all, wait, report bool
+	c := &cobra.Command{
+		Use:   "scrub [TARGET]...",
+		Short: "Read and check all data of targets now",
+		Long: `Have targets read all that they store now, and compare it with its checksums. Bad data is rebuilt
+from the other targets. The targets stay in use: the scrub pauses while they have requests. Without
+this command, each target does the same by itself, spread over 30 days.
+
+The scrub runs in the background. With --wait the command shows its progress and ends with it. After
+an interrupt, run the command again: it continues with the scrub that is under way.
+
+With --report no scrub begins. The command shows how far the targets are, and the files in which their last scrubs found damage.
+
+The exit code is 5 if data was bad and could not be repaired.`,
+		Example: "  rfs target scrub --wait node3/nvme1\n  rfs target scrub --all\n  rfs target scrub --report", ValidArgsFunction: o.complete(inMap(targetNames)),
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
+			if report && wait {
+				return cli.Usage("target scrub: --report begins no scrub that --wait could wait for")
+			}
+			if all && len(args) > 0 || !all && !report && len(args) == 0 {
+				return cli.Usage("target scrub: name the targets, or give --all")
+			}
+			list, m, err := admin.Scrub(ctx, cl, args, report)
+			if err == nil && wait {
+				p := admin.NewProgress(c.ErrOrStderr(), "targets", o.json)
+				err = admin.WaitForScrubs(c.Context(), cl, m, list, p)
+				p.End(err)
+			}
+			if err != nil {
+				return err
+			}
+			admin.NameFiles(c.Context(), cl, list)
+			if err := o.print(c.OutOrStdout(), list, func(w io.Writer) { admin.ShowScrubs(w, list) }); err != nil {
+				return err
+			}
+			return admin.ScrubError(list, wait)
+		}),
+	}
+	c.Flags().BoolVar(&all, "all", false, "scrub all targets of the cluster")
+	c.Flags().BoolVar(&report, "report", false, "show what the last scrubs found, and begin none")
+	c.Flags().BoolVar(&wait, "wait", false, "show the progress, and return when the scrub has ended")
+	return c
+}
+
+func newTargetCheck(o *options) *cobra.Command {
+	var opts chunkstore.CheckOptions
+	var rebuild, quick bool
+	c := &cobra.Command{
+		Use:   "check DIR",
+		Short: "Check the directory of a stopped target",
+		Long: `Check the store in DIR. No rfsd may have it open. The check compares the index with the headers
+on the disk, and all data with its checksums. It does not change bad data: the cluster rebuilds
+that from the other shards when it is read.
+
+If the index itself cannot be read, --rebuild makes a new one from the headers on the disk. The
+daemon then compares the target with its peers before it serves it again.
+
+The exit code is 5 if the check finds damage. Leftovers of a crash are no damage.`,
+		Example: "  rfs target check /srv/rfs/nvme1\n  rfs target check --rebuild /srv/rfs/nvme1",
+		Args:    cli.Args(cobra.ExactArgs(1)),
+		RunE: func(c *cobra.Command, args []string) error {
+			opts.Data = !quick
+			p := admin.NewProgress(c.ErrOrStderr(), "targets", o.json)
+			r, err := admin.CheckTarget(c.Context(), args[0], opts, rebuild, p)
+			p.End(err)
+			if err != nil {
+				return err
+			}
+			if err := o.print(c.OutOrStdout(), r, func(w io.Writer) { admin.ShowCheck(w, r) }); err != nil {
+				return err
+			}
+			if !r.OK() {
+				return fmt.Errorf("target %s: %d bad index entries, %d bad headers, %d bad blocks: %w", args[0],
+					r.BadIndex+r.BadSlots+r.Overlaps, r.BadHeaders, r.BadBlocks, rfs.ErrCorrupt)
+			}
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&quick, "quick", false, "check only the index and the headers, not the data")
+	c.Flags().BoolVar(&opts.Repair, "repair", false, "rewrite bad headers from the index")
+	c.Flags().BoolVar(&rebuild, "rebuild", false, "make a new index from the headers on the disk")
 	return c
 }

@@ -142,7 +142,7 @@ func (r *Resync) mayBegin(spare int) bool {
 	return n < SyncSlots
 }
 
-// do runs work on a goroutine of its own, and then the function that it returns on the Run's.
+// do runs work on a goroutine of its own, and then the function that it returns on that of Run.
 func (r *Resync) do(work func() (then func())) {
 	r.work.Go(func() {
 		then := work()

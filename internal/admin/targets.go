@@ -3,13 +3,19 @@ package admin
 import (
 	"context"
 	"fmt"
+	"io"
+	"log/slog"
+	"math"
 	"slices"
 	"strings"
 
 	"rfs"
+	"rfs/chunkstore"
 	"rfs/internal/cli"
+	"rfs/internal/config"
 	"rfs/node"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 )
 
 // FindTarget finds a target by NODE/TARGET, by its id, or by at least 4 first digits of the id. A disk that replaces
@@ -82,4 +88,60 @@ func targetLabel(m *placement.Map, id rfs.TargetID) string {
 		return TargetName(m, t)
 	}
 	return id.String()[:8]
+}
+
+// CheckTarget checks the store of a stopped target, or makes a new index for it.
+func CheckTarget(ctx context.Context, dir string, opts chunkstore.CheckOptions, rebuild bool, p *Progress) (*chunkstore.Report, error) {
+	o := chunkstore.Options{Dir: dir, Log: slog.New(slog.DiscardHandler)}
+	opts.Progress = p.setDone
+	if rebuild {
+		return chunkstore.Rebuild(ctx, o, opts.Progress)
+	}
+	return chunkstore.Check(ctx, o, opts)
+}
+
+// ShowCheck prints the result of CheckTarget.
+func ShowCheck(w io.Writer, r *chunkstore.Report) {
+	fmt.Fprintf(w, "target %v of cluster %v in %s\n", r.Target, r.Cluster, r.Dir)
+	fmt.Fprintf(w, "  %d shards, %d versions (%d not known complete), %s of data in %s, %d segments\n",
+		r.Shards, r.Versions, r.Prepared, cli.Bytes(r.Bytes), cli.Bytes(r.Extents), r.Segments)
+	if r.Unsynced+r.Stale+r.Superseded > 0 {
+		fmt.Fprintf(w, "  harmless leftovers of a crash: %d unsynced versions, %d stale headers, %d superseded versions\n", r.Unsynced, r.Stale, r.Superseded)
+	}
+	if r.Repaired+r.Dropped > 0 {
+		fmt.Fprintf(w, "  repaired %d headers, dropped %d versions\n", r.Repaired, r.Dropped)
+	}
+	for _, p := range r.Problems {
+		fmt.Fprintln(w, "  "+p)
+	}
+	if r.OK() {
+		fmt.Fprintln(w, "ok")
+	}
+}
+
+// PoolSpec checks the arguments of `rfs pool create`.
+func PoolSpec(name, scheme string, slots int, unit, cell string) (attr.PoolSpec, error) {
+	spec := attr.PoolSpec{Name: name, Slots: slots}
+	var err error
+	if spec.Scheme, err = placement.ParseScheme(scheme); err != nil {
+		return spec, cli.Usage("pool create %s: %w", name, err)
+	}
+	for _, s := range []struct {
+		flag, text string
+		into       *uint32
+	}{{"unit", unit, &spec.Unit}, {"cell", cell, &spec.Cell}} {
+		n, err := config.ParseSize(s.text)
+		if err != nil || n.Bytes > math.MaxUint32 {
+			return spec, cli.Usage("pool create %s: --%s %s: want a size below 4GiB, like 1MiB", name, s.flag, s.text)
+		}
+		*s.into = uint32(n.Bytes)
+	}
+	l := rfs.Layout{K: spec.Scheme.K, M: spec.Scheme.M, Unit: spec.Unit, Cell: spec.Cell}
+	if err := l.Validate(); err != nil {
+		return spec, cli.Usage("pool create %s: %w", name, err)
+	}
+	if slots < 0 || slots > placement.MaxSlots {
+		return spec, cli.Usage("pool create %s: --slots %d: want 1 to %d, or 0 for the default", name, slots, placement.MaxSlots)
+	}
+	return spec, nil
 }
