@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -514,14 +513,15 @@ func testFoldAfterDelete(t *testing.T) {
 	c.full(one, [][]byte{random(rng, 3000), random(rng, 3000)}).send().commit()
 	c.partial(one, seg(0, 10, 100), random(rng, 100)).send().commit()
 	d := c.member(c.leader())
-	var deleted sync.Once
+	var first atomic.Bool
+	deleted := make(chan struct{}) // no sync.Once: time stands still in a bubble while somebody waits for a mutex
 	var refused atomic.Int32
 	host := *d.s.host
 	host.Send = func(ctx context.Context, m *placement.Map, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 		if op != wire.OpPrepare {
 			return d.s.send(ctx, m, id, op, hdr, src, dst)
 		}
-		deleted.Do(func() { // the leader has read the stripe
+		if !first.Swap(true) { // the leader has read the stripe
 			for i := range c.n() {
 				r := c.common(one, i)
 				r.Session = 0
@@ -529,7 +529,9 @@ func testFoldAfterDelete(t *testing.T) {
 					t.Error(err)
 				}
 			}
-		})
+			close(deleted)
+		}
+		<-deleted
 		rep, err := d.s.send(ctx, m, id, op, hdr, src, dst)
 		if err == nil && rep.Status == wire.StatusStale {
 			refused.Add(1)
