@@ -162,7 +162,7 @@ func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error)
 	}
 	for _, t := range s.targets {
 		if !t.down.Load() {
-			t.serveUntil.Store(int64(sent.Add(rep.Lease / 2).Sub(started)))
+			t.serveUntil.Store(int64(sent.Add(rep.Lease / 2).Sub(t.started)))
 		}
 	}
 	return rep.Lease, nil

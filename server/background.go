@@ -25,14 +25,16 @@ const (
 
 // traffic is what a target knows of the requests that it serves.
 type traffic struct {
-	begun atomic.Int64  // requests of clients so far
-	room  chan struct{} // a piece has ended: another one may begin
+	started time.Time     // origin of the throttle's times
+	begun   atomic.Int64  // requests of clients so far
+	room    chan struct{} // a piece has ended: another one may begin
 
 	mu       sync.Mutex // guards throttle
 	throttle throttle
 }
 
-func (x *traffic) init() {
+func (x *traffic) init(started time.Time) {
+	x.started = started
 	x.room = make(chan struct{}, 1)
 	x.throttle = newThrottle()
 }
@@ -51,14 +53,14 @@ func (x *traffic) observe(q *request, start time.Time) {
 	now := time.Now()
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.throttle.observe(class, now.Sub(start), now.Sub(started))
+	x.throttle.observe(class, now.Sub(start), now.Sub(x.started))
 }
 
 // beginPiece waits until the target may do a piece of background work. The caller calls end after the work.
 func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration) (end func(), err error) {
 	x := &t.traffic
-	for asked := time.Since(started); ; {
-		now := time.Since(started)
+	for asked := time.Since(x.started); ; {
+		now := time.Since(x.started)
 		x.mu.Lock()
 		pause := x.throttle.begin(now, asked, period)
 		x.mu.Unlock()
@@ -76,7 +78,7 @@ func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration
 }
 
 func (x *traffic) endPiece(began time.Duration, busy bool) {
-	now := time.Since(started)
+	now := time.Since(x.started)
 	x.mu.Lock()
 	x.throttle.end(now-began, now, busy)
 	x.mu.Unlock()

@@ -32,10 +32,7 @@ import (
 	"rfs/transport/wire"
 )
 
-func TestMain(m *testing.M) {
-	started = started.Add(time.Until(time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC))) // before the time of a bubble, too
-	goleak.VerifyTestMain(m)
-}
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
 	unit = 64 << 10

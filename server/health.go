@@ -21,8 +21,8 @@ func (s *Server) Conditions() map[rfs.TargetID]Condition {
 	now := time.Now()
 	for id, t := range s.targets {
 		c := Condition{Scrub: t.scrub.Condition()}
-		if until := t.serveUntil.Load(); until != 0 && started.Add(time.Duration(until)).Before(now) {
-			c.Refuses = started.Add(time.Duration(until))
+		if until := t.serveUntil.Load(); until != 0 && t.started.Add(time.Duration(until)).Before(now) {
+			c.Refuses = t.started.Add(time.Duration(until))
 		}
 		out[id] = c
 	}

@@ -55,7 +55,7 @@ func testFencing(t *testing.T) {
 	c.meta.mu.Lock()
 	c.meta.silent = true
 	c.meta.mu.Unlock()
-	until := started.Add(time.Duration(tg.serveUntil.Load()))
+	until := tg.started.Add(time.Duration(tg.serveUntil.Load()))
 	if tg.outOfService(until.Add(-1)) != "" || tg.outOfService(until) == "" {
 		t.Fatal("fenced at another time than half a lease after the last acknowledged heartbeat")
 	}

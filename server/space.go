@@ -37,7 +37,7 @@ func (s *Server) Usage() (sum chunkstore.Usage) {
 	return sum
 }
 
-// space is the state of a target's disk space. Times are in nanoseconds since started.
+// space is the state of a target's disk space. Times are in nanoseconds since the target started.
 type space struct {
 	usage        atomic.Pointer[chunkstore.Usage] // as of the last heartbeat
 	crowdedSince atomic.Int64                     // other files fill the file system since then; 0: they do not
@@ -45,7 +45,7 @@ type space struct {
 	neededUntil  atomic.Int64                     // the other targets cannot spare this one until then
 }
 
-func sinceStart() int64 { return int64(time.Since(started)) }
+func (t *target) age() int64 { return int64(time.Since(t.started)) }
 
 // measureSpace returns the target's capacity and used space for the cluster map. Space
 // that other files take counts as used.
@@ -58,7 +58,7 @@ func (t *target) measureSpace() (capacity, used int64, err error) {
 	if !crowded(u) {
 		t.space.crowdedSince.Store(0)
 	} else if t.space.crowdedSince.Load() == 0 {
-		t.space.crowdedSince.Store(sinceStart())
+		t.space.crowdedSince.Store(t.age())
 	}
 	if u.Free == 0 {
 		return u.Capacity, u.Capacity, nil
@@ -79,7 +79,7 @@ func (s *Server) noSpace(t *target) wire.Status {
 		s.fail(t, err)
 		return wire.StatusUnavailable
 	}
-	if !crowded(u) || sinceStart() < t.space.neededUntil.Load() {
+	if !crowded(u) || t.age() < t.space.neededUntil.Load() {
 		return wire.StatusNoSpace
 	}
 	t.space.refusedWrite.Store(true)
@@ -90,7 +90,7 @@ func (s *Server) noSpace(t *target) wire.Status {
 // have some. Targets that are crowded at the same time must not all leave. So each waits for
 // longer than the map takes to show that it is full, and then looks at the newest map.
 func (s *Server) leaveIfCrowded(ctx context.Context, t *target, lease time.Duration) {
-	since, now := t.space.crowdedSince.Load(), sinceStart()
+	since, now := t.space.crowdedSince.Load(), t.age()
 	if since == 0 || !t.space.refusedWrite.Load() || now < t.space.neededUntil.Load() || now-since < int64(lease)*3/2 {
 		return
 	}

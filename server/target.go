@@ -29,6 +29,8 @@ type target struct {
 	label  string // of metrics
 	weight float64
 	store  *chunkstore.Store
+	// started is the origin of the target's monotonic times.
+	started time.Time
 
 	chores  chore.Target // the target as these three see it
 	janitor *leader.Janitor
@@ -55,9 +57,6 @@ type target struct {
 	deleted deletions
 }
 
-// started is the origin of the monotonic times in this package.
-var started = time.Now()
-
 // newTarget raises the floor of all stripes to the clock. Promises are in memory only, and
 // all those that the target made before its restart were below the clock.
 func newTarget(o TargetOptions, clock *hlc.Clock) *target {
@@ -68,7 +67,8 @@ func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t.label = t.id.String()[:8]
 	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // an alert sees only an increase, not a counter that begins at 1
 	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
-	t.traffic.init()
+	t.started = time.Now()
+	t.traffic.init(t.started)
 	t.chores = chore.Target{ID: t.id, Name: t.name, Store: t.store, Serves: func() bool { return t.outOfService(time.Now()) == "" }}
 	return t
 }
@@ -78,7 +78,7 @@ func (t *target) outOfService(now time.Time) string {
 	if why := t.failed.Load(); why != nil {
 		return *why
 	}
-	if until := t.serveUntil.Load(); until == 0 || int64(now.Sub(started)) >= until { // simulated time may be before started
+	if until := t.serveUntil.Load(); until == 0 || int64(now.Sub(t.started)) >= until {
 		return "fenced: the metadata service has not acknowledged this target for half a lease"
 	}
 	return ""
