@@ -88,6 +88,7 @@ type buf struct {
 	budget *Budget
 	mem    []byte // of the whole class
 	idx    uint16
+	unused bool // its memory was never handed out, and has no poison yet
 	n      int
 	refs   atomic.Int32
 }
@@ -291,7 +292,7 @@ func (blk *block) cut(a *Arena, class int) {
 	}
 	size := MinClass << class
 	n := blockSize / size
-	fresh := blk.cuts[class] == nil
+	fresh, unused := blk.cuts[class] == nil, blk.class < 0
 	if fresh {
 		blk.cuts[class] = make([]buf, n)
 	}
@@ -303,7 +304,7 @@ func (blk *block) cut(a *Arena, class int) {
 			x.mem = blk.mem[i*size : (i+1)*size : (i+1)*size]
 		}
 		blk.free = append(blk.free, uint16(i))
-		if invariants.Enabled {
+		if x.unused = unused; invariants.Enabled && !unused {
 			fill(x.mem, poison)
 		}
 	}
@@ -342,8 +343,13 @@ func fill(b []byte, v byte) {
 	}
 }
 
-// checkPoison panics if a buffer was written after it was released.
+// checkPoison panics if a buffer was written after it was released. A buffer gets its first poison here.
 func (x *buf) checkPoison() {
+	if x.unused {
+		x.unused = false
+		fill(x.mem, poison)
+		return
+	}
 	for off := 0; off < len(x.mem); off += MinClass {
 		if !bytes.Equal(x.mem[off:off+MinClass], poisoned) {
 			panic(fmt.Sprintf("arena: a free buffer of %d bytes was written after its release, near byte %d", len(x.mem), off))
