@@ -13,10 +13,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/config"
+	"rfs/internal/simnet"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
@@ -24,46 +27,24 @@ import (
 	"rfs/transport/wire"
 )
 
-// These run on the real thing: metadata replicas, storage daemons, and the
-// transport over Unix sockets, all in this process.
+// These tests run the real metadata replicas, storage daemons and transport in this process. Each has a cluster of its
+// own in a bubble, on a simulated network, with the leases of production.
 
 const (
 	unit = 64 << 10
 	cell = 16 << 10
 )
 
-// shared is a cluster whose targets no test stops.
-var shared struct {
-	sync.Once
-	d   *node.DevCluster
-	err error
-}
-
-func TestMain(m *testing.M) {
-	code := m.Run()
-	if shared.d != nil {
-		if err := shared.d.Close(); err != nil {
-			fmt.Fprintln(os.Stderr, "close the cluster:", err)
-			code = 1
-		}
-	}
-	os.Exit(code)
-}
-
-func sharedCluster(t testing.TB) *node.DevCluster {
-	t.Helper()
-	shared.Do(func() {
-		shared.d, shared.err = node.Dev(context.Background(), node.DevOptions{
-			Replicas: 1, Unit: unit, Cell: cell, Slots: 16, SessionLease: 5 * time.Second,
-		})
-	})
-	if shared.err != nil {
-		t.Fatal(shared.err)
-	}
-	return shared.d
-}
+// newCluster starts a cluster of one replica and seven targets in the test's bubble.
+func newCluster(t testing.TB) *node.DevCluster { return startCluster(t, node.DevOptions{}) }
 
 func startCluster(t testing.TB, o node.DevOptions) *node.DevCluster {
+	t.Helper()
+	return startOn(t, simnet.Steady(), o)
+}
+
+// startOn starts a cluster on these sockets; nil are those of the operating system.
+func startOn(t testing.TB, s config.Sockets, o node.DevOptions) *node.DevCluster {
 	t.Helper()
 	if o.Replicas == 0 {
 		o.Replicas = 1
@@ -74,10 +55,7 @@ func startCluster(t testing.TB, o node.DevOptions) *node.DevCluster {
 	if o.Slots == 0 {
 		o.Slots = 16
 	}
-	if o.TargetLease == 0 {
-		o.TargetLease = 2 * time.Second
-	}
-	d, err := node.Dev(t.Context(), o)
+	d, err := node.Dev(config.WithSockets(t.Context(), s), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +106,7 @@ func newClientWith(t testing.TB, d *node.DevCluster, cfg client.Config) *client.
 	return fs
 }
 
-// createFile makes a file, and removes it when the test ends: the next run of the test makes it anew.
+// createFile makes a file, which is closed when the test ends.
 func createFile(t testing.TB, fs *client.FS, path string) *client.File {
 	t.Helper()
 	f, err := fs.CreatePath(t.Context(), path, attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
@@ -139,9 +117,6 @@ func createFile(t testing.TB, fs *client.FS, path string) *client.File {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		_ = f.Close(ctx)
-		if dir, err := fs.Walk(ctx, filepath.Dir(path)); err == nil {
-			_, _ = fs.Unlink(ctx, dir.Inode, filepath.Base(path))
-		}
 	})
 	return f
 }
@@ -186,8 +161,13 @@ func compare(t testing.TB, f *client.File, want []byte, n int) {
 	}
 }
 
+// The bytes are the same on a simulated network and on Unix sockets, where the targets copy them from the client's memory.
 func TestWriteReadOnACluster(t *testing.T) {
-	d := sharedCluster(t)
+	simnet.Run(t, "simulated", func(t *testing.T) { writeAndRead(t, newCluster(t)) })
+	t.Run("sockets", func(t *testing.T) { writeAndRead(t, startOn(t, nil, node.DevOptions{})) })
+}
+
+func writeAndRead(t *testing.T, d *node.DevCluster) {
 	fs := newClient(t, d)
 	f := createFile(t, fs, "/a")
 	want := pattern(1, 3<<20+4321)
@@ -211,8 +191,10 @@ func TestWriteReadOnACluster(t *testing.T) {
 }
 
 // A random history on one file, while targets go and come back, equals a file in memory.
-func TestHistoryWithTargetsLost(t *testing.T) {
-	d := startCluster(t, node.DevOptions{})
+func TestHistoryWithTargetsLost(t *testing.T) { synctest.Test(t, testHistoryWithTargetsLost) }
+
+func testHistoryWithTargetsLost(t *testing.T) {
+	d := newCluster(t)
 	fs := newClient(t, d)
 	f := createFile(t, fs, "/a")
 	r := rand.New(rand.NewPCG(11, 1))
@@ -366,8 +348,10 @@ func mortal(t *testing.T, d *node.DevCluster) (*client.FS, *gate) {
 
 // A writer dies when some of a stripe's targets have its PREPARE. The next open of
 // the file finds the old stripe or, if k targets have the new one, that.
-func TestWriterDies(t *testing.T) {
-	d := sharedCluster(t)
+func TestWriterDies(t *testing.T) { synctest.Test(t, testWriterDies) }
+
+func testWriterDies(t *testing.T) {
+	d := newCluster(t)
 	fs := newClient(t, d)
 	cases := []int64{1, 3, 4, 5}
 	for _, n := range cases {
@@ -404,8 +388,10 @@ func TestWriterDies(t *testing.T) {
 
 // Two clients write records of their own, which lie side by side in the same
 // stripes, at the same time: no byte of either is lost.
-func TestClientsContend(t *testing.T) {
-	d := sharedCluster(t)
+func TestClientsContend(t *testing.T) { synctest.Test(t, testClientsContend) }
+
+func testClientsContend(t *testing.T) {
+	d := newCluster(t)
 	const record, records = 5000, 60
 	want := pattern(7, record*records)
 	files := [2]*client.File{createFile(t, newClient(t, d), "/shared"), nil}
@@ -434,8 +420,10 @@ func TestClientsContend(t *testing.T) {
 
 // One client writes and truncates while another reads: each byte is the one that
 // belongs there, or zero where it was cut off; never one of before the cut.
-func TestTruncateRaces(t *testing.T) {
-	d := sharedCluster(t)
+func TestTruncateRaces(t *testing.T) { synctest.Test(t, testTruncateRaces) }
+
+func testTruncateRaces(t *testing.T) {
+	d := newCluster(t)
 	const limit = 600_000
 	want := pattern(9, limit)
 	f := createFile(t, newClient(t, d), "/cut")
@@ -496,7 +484,9 @@ func TestTruncateRaces(t *testing.T) {
 }
 
 // A stream in stripes of full size, read back whole, and with m targets gone.
-func TestBigStream(t *testing.T) {
+func TestBigStream(t *testing.T) { synctest.Test(t, testBigStream) }
+
+func testBigStream(t *testing.T) {
 	d := startCluster(t, node.DevOptions{Unit: rfs.DefaultUnit, Cell: rfs.DefaultCell})
 	f := createFile(t, newClient(t, d), "/big")
 	want := pattern(5, 12<<20+777)
@@ -528,8 +518,10 @@ func TestBigStream(t *testing.T) {
 }
 
 // Bytes that rot on a disk are never returned: they are rebuilt, and written again.
-func TestRotIsMended(t *testing.T) {
-	d := sharedCluster(t)
+func TestRotIsMended(t *testing.T) { synctest.Test(t, testRotIsMended) }
+
+func testRotIsMended(t *testing.T) {
+	d := startCluster(t, node.DevOptions{Dir: t.TempDir()})
 	fs := newClientWith(t, d, client.Config{ReadAhead: -1, SlowRead: time.Minute})
 	f := createFile(t, fs, "/rot")
 	want := pattern(6, 4*unit)
@@ -592,7 +584,9 @@ func rotFile(f *os.File, bytesThere []byte) (bool, error) {
 }
 
 // Copies instead of parity: the same protocol with k = 1.
-func TestReplicas(t *testing.T) {
+func TestReplicas(t *testing.T) { synctest.Test(t, testReplicas) }
+
+func testReplicas(t *testing.T) {
 	d := startCluster(t, node.DevOptions{Scheme: "replica:3", Targets: 4})
 	fs := newClient(t, d)
 	f := createFile(t, fs, "/a")
@@ -610,9 +604,11 @@ func TestReplicas(t *testing.T) {
 }
 
 // Names by path, symbolic links, rename, and a file that lives on without a name.
-func TestPaths(t *testing.T) {
+func TestPaths(t *testing.T) { synctest.Test(t, testPaths) }
+
+func testPaths(t *testing.T) {
 	ctx := t.Context()
-	d := sharedCluster(t)
+	d := newCluster(t)
 	fs := newClient(t, d)
 	dir, err := fs.Mkdir(ctx, rfs.RootInode, "dir", 0o755, 0, 0)
 	if err != nil {

@@ -4,19 +4,19 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/client"
-	"rfs/node"
 	"rfs/raftmeta/attr"
 )
 
 // A node dies with a client and two targets, after close(2) has returned and before the service has the sizes. Each file is whole, wherever its last bytes lie,
 // already for a stat that begins before the service knows of the death.
-func TestWriterDiesWithTargets(t *testing.T) {
-	t.Parallel()
-	d := startCluster(t, node.DevOptions{SessionLease: 5 * time.Second})
+func TestWriterDiesWithTargets(t *testing.T) { synctest.Test(t, testWriterDiesWithTargets) }
+
+func testWriterDiesWithTargets(t *testing.T) {
+	d := newCluster(t)
 	ctx, fs := t.Context(), newClient(t, d)
 	victim, g := mortal(t, d)
 	want := map[rfs.InodeID][]byte{}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/client"
@@ -13,8 +14,10 @@ import (
 )
 
 // Clients make files in directories of their own, where they need not ask, and in one that they share. One stops early and keeps what it has reserved.
-func TestALimitOfFilesIsExact(t *testing.T) {
-	d := sharedCluster(t)
+func TestALimitOfFilesIsExact(t *testing.T) { synctest.Test(t, testALimitOfFilesIsExact) }
+
+func testALimitOfFilesIsExact(t *testing.T) {
+	d := newCluster(t)
 	const limit = 200
 	top, _, used := limited(t, d, newClient(t, d), "exact", attr.Quota{Files: limit})
 	var made atomic.Int64
@@ -62,7 +65,11 @@ func TestALimitOfFilesIsExact(t *testing.T) {
 }
 
 func TestAReplacedFileCountsOnlyWhileItIsOpen(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testAReplacedFileCountsOnlyWhileItIsOpen)
+}
+
+func testAReplacedFileCountsOnlyWhileItIsOpen(t *testing.T) {
+	d := newCluster(t)
 	fs := newClient(t, d)
 	dir, _, used := limited(t, d, fs, "rotate", attr.Quota{Bytes: 250})
 	for range 5 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -89,7 +90,7 @@ func awaitFold(ctx context.Context, d *node.DevCluster, l rfs.Layout, x stripe.S
 			return nil
 		}
 		select {
-		case <-time.After(5 * time.Millisecond):
+		case <-time.After(time.Second):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -99,7 +100,11 @@ func awaitFold(ctx context.Context, d *node.DevCluster, l rfs.Layout, x stripe.S
 // The leader of a slot folds old bytes and another client's write above a truncation together before any target has heard of the
 // truncation. The old bytes do not come back, whichever client carries the truncation out.
 func TestATruncationThatAFoldOvertook(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testATruncationThatAFoldOvertook)
+}
+
+func testATruncationThatAFoldOvertook(t *testing.T) {
+	d := newCluster(t)
 	const size = 4 * unit
 	l := &lateTrims{goOn: make(chan struct{})}
 	recorded, over := make(chan struct{}), make(chan error, 1)

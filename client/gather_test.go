@@ -3,15 +3,19 @@ package client_test
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"rfs/client"
+	"rfs/internal/testseed"
 )
 
 // The slots' leaders write the stripes of which three clients have the records by turns.
-func TestStripesAreGathered(t *testing.T) {
-	t.Parallel()
-	d := sharedCluster(t)
-	const record, records = 47_008, 800
+func TestStripesAreGathered(t *testing.T) { synctest.Test(t, testStripesAreGathered) }
+
+func testStripesAreGathered(t *testing.T) {
+	d := newCluster(t)
+	const record = 47_008
+	records := testseed.Steps(200, 800)
 	var fs [3]*client.FS
 	var files [3]*client.File
 	for i := range fs {

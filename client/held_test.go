@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"rfs/client"
 	"rfs/raftmeta/attr"
@@ -66,7 +68,11 @@ func (c *fullConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 
 // The targets fill up after close(2) has returned. The client keeps the bytes, and nobody sees the file without them.
 func TestClosedFilesOutlastAFullCluster(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testClosedFilesOutlastAFullCluster)
+}
+
+func testClosedFilesOutlastAFullCluster(t *testing.T) {
+	d := newCluster(t)
 	tr := &fullTargets{full: make(chan struct{})}
 	a, b := newClientWith(t, d, client.Config{Transport: tr}), newClient(t, d)
 	makeSmall(t, a, "before", 20) // by then the client knows that there is room
@@ -83,7 +89,7 @@ func TestClosedFilesOutlastAFullCluster(t *testing.T) {
 	tr.filling.Store(true)
 	want := pattern(7, 3000)
 	var names []string
-	for owed := tr.owed.Load(); tr.owed.Load() == owed; { // a file whose name is known when it is closed owes nothing
+	for owed := tr.owed.Load(); tr.owed.Load() == owed; time.Sleep(time.Millisecond) { // a file whose name is known when it is closed owes nothing
 		names = append(names, fmt.Sprint("/before/x", len(names)))
 		f, err := a.CreatePath(t.Context(), names[len(names)-1], attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
 		if err != nil {
@@ -102,6 +108,7 @@ func TestClosedFilesOutlastAFullCluster(t *testing.T) {
 		if _, err := a.Statfs(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+		time.Sleep(100 * time.Millisecond)
 	}
 	looked := make(chan error)
 	go func() {
@@ -129,8 +136,10 @@ func TestClosedFilesOutlastAFullCluster(t *testing.T) {
 }
 
 // Whatever happens to the names and attributes of a packed file, its bytes stay. A change of the bytes takes them out of the pack, an open does not.
-func TestPackedFilesAreFiles(t *testing.T) {
-	d := sharedCluster(t)
+func TestPackedFilesAreFiles(t *testing.T) { synctest.Test(t, testPackedFilesAreFiles) }
+
+func testPackedFilesAreFiles(t *testing.T) {
+	d := newCluster(t)
 	a, b := newClient(t, d), newClient(t, d)
 	want := makeSmall(t, a, "packed", 60)
 	ctx := t.Context()

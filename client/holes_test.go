@@ -2,13 +2,16 @@ package client_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"rfs/client"
 )
 
 // The space that stat says a file takes is never less than what was written, and for a sparse file much less than its size.
-func TestHolesOfASparseFile(t *testing.T) {
-	d := sharedCluster(t)
+func TestHolesOfASparseFile(t *testing.T) { synctest.Test(t, testHolesOfASparseFile) }
+
+func testHolesOfASparseFile(t *testing.T) {
+	d := newCluster(t)
 	a, b := newClient(t, d), newClient(t, d)
 	f := createFile(t, a, "/sparse")
 	const size = 100 << 20

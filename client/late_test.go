@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"rfs/client"
+	"rfs/internal/simnet"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -60,7 +61,6 @@ func (c *lateConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 // A read meets a write of its own client that is under way, and has the leader decide. Whether that completes the write or
 // takes it back, no byte of it is lost.
 func TestReadDecidesAWriteUnderWay(t *testing.T) {
-	d := sharedCluster(t)
 	for _, x := range []struct {
 		name  string
 		late  func(shard uint8) bool
@@ -70,7 +70,8 @@ func TestReadDecidesAWriteUnderWay(t *testing.T) {
 		{"completed", func(shard uint8) bool { return shard == 1 }, 3, false},
 		{"taken back", func(shard uint8) bool { return shard > 0 }, 1, true},
 	} {
-		t.Run(x.name, func(t *testing.T) {
+		simnet.Run(t, x.name, func(t *testing.T) {
+			d := newCluster(t)
 			l := &lateLegs{late: x.late, taken: make(chan struct{}, 100), resolved: make(chan struct{})}
 			fs := newClientWith(t, d, client.Config{Transport: l})
 			f := createFile(t, fs, "/late "+x.name)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -15,7 +16,7 @@ import (
 // cached writes to f until its session may cache it, and returns what it wrote last.
 func cached(t *testing.T, meta *session.Client, fs *client.FS, f *client.File) (last string) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		last = fmt.Sprintf("%020d", time.Now().UnixNano())
 		writeAt(t, f, []byte(last), 0)
 		if modeOf(t, meta, fs, f.Inode()) == attr.CacheReadWrite {
@@ -42,9 +43,10 @@ func modeOf(t *testing.T, meta *session.Client, fs *client.FS, ino rfs.InodeID) 
 }
 
 // A writer caches again after another client has closed the file, or does not use it any more. The next client that uses it sees all.
-func TestTheLeaseComesBack(t *testing.T) {
-	t.Parallel()
-	d := sharedCluster(t)
+func TestTheLeaseComesBack(t *testing.T) { synctest.Test(t, testTheLeaseComesBack) }
+
+func testTheLeaseComesBack(t *testing.T) {
+	d := newCluster(t)
 	c, err := d.Connect()
 	if err != nil {
 		t.Fatal(err)

@@ -5,15 +5,17 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"rfs/client"
-	"rfs/node"
 )
 
 // Two clients were given the same bytes, and each writes back what it changed of them: both changes stay, over the border of
 // a stripe too, and the file does not get longer by what nobody changed.
-func TestWriteChanged(t *testing.T) {
-	d := sharedCluster(t)
+func TestWriteChanged(t *testing.T) { synctest.Test(t, testWriteChanged) }
+
+func testWriteChanged(t *testing.T) {
+	d := newCluster(t)
 	a := createFile(t, newClient(t, d), "/changed")
 	if a.Shared() {
 		t.Error("a file that one client has open is shared")
@@ -47,8 +49,10 @@ func TestWriteChanged(t *testing.T) {
 
 // Scattered changes make one version for each stripe, and leave the bytes between them to another client. They can be read
 // without a data target before they are folded.
-func TestScatteredChanges(t *testing.T) {
-	d := startCluster(t, node.DevOptions{})
+func TestScatteredChanges(t *testing.T) { synctest.Test(t, testScatteredChanges) }
+
+func testScatteredChanges(t *testing.T) {
+	d := newCluster(t)
 	clients := []*client.FS{newClient(t, d), newClient(t, d)}
 	a := createFile(t, clients[0], "/scattered")
 	was := pattern(1, 2*int(a.Layout().StripeSize()))

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/client"
@@ -44,8 +45,10 @@ func (c *countedConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst
 }
 
 // Most files of a pack come with a few requests if a program reads one after the other. A program that reads one here and there asks for no more than that.
-func TestNeighboursComeAlong(t *testing.T) {
-	d := sharedCluster(t)
+func TestNeighboursComeAlong(t *testing.T) { synctest.Test(t, testNeighboursComeAlong) }
+
+func testNeighboursComeAlong(t *testing.T) {
+	d := newCluster(t)
 	a, b := newClient(t, d), newClient(t, d)
 	var names []string // of the files in one pack, which has what was closed within a moment
 	for i := 0; len(names) < 12; i++ {

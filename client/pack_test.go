@@ -3,6 +3,7 @@ package client_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/client"
@@ -47,8 +48,10 @@ func openPath(t *testing.T, fs *client.FS, name string, flags client.OpenFlags) 
 	return f
 }
 
-func TestSmallFilesSharePacks(t *testing.T) {
-	d := sharedCluster(t)
+func TestSmallFilesSharePacks(t *testing.T) { synctest.Test(t, testSmallFilesSharePacks) }
+
+func testSmallFilesSharePacks(t *testing.T) {
+	d := newCluster(t)
 	a, b := newClient(t, d), newClient(t, d)
 	want := makeSmall(t, a, "packs", 60)
 	packs := map[rfs.InodeID]int{}
@@ -79,8 +82,10 @@ func TestSmallFilesSharePacks(t *testing.T) {
 }
 
 // Times that a program gives a new small file stay, whether it sets them before it closes the file, as tar(1) does, or afterwards.
-func TestTimesOfPackedFiles(t *testing.T) {
-	d := sharedCluster(t)
+func TestTimesOfPackedFiles(t *testing.T) { synctest.Test(t, testTimesOfPackedFiles) }
+
+func testTimesOfPackedFiles(t *testing.T) {
+	d := newCluster(t)
 	a, b := newClient(t, d), newClient(t, d)
 	makeSmall(t, a, "times", 5) // the directory is delegated from here on
 	const then = 1e18

@@ -7,6 +7,7 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"rfs/client"
 )
@@ -32,12 +33,11 @@ func bytesAt(t *testing.T, f *client.File, off int64) (p [4]byte) {
 }
 
 // A call that changes bytes in the page cache of another client's kernel returns only when that kernel has dropped them.
-func TestWritesWaitForPages(t *testing.T) {
-	d := sharedCluster(t)
+func TestWritesWaitForPages(t *testing.T) { synctest.Test(t, testWritesWaitForPages) }
+
+func testWritesWaitForPages(t *testing.T) {
+	d := newCluster(t)
 	a := createFile(t, newClient(t, d), "/pages")
-	if err := a.Truncate(t.Context(), 0); err != nil { // an earlier run left it
-		t.Fatal(err)
-	}
 	if _, pages := readPages(t, a, 0, 4096); pages != nil {
 		t.Error("pages of a file that no other client has open are to be dropped")
 	}
@@ -62,38 +62,39 @@ func TestWritesWaitForPages(t *testing.T) {
 			return errors.Join(b.WriteChanged(ctx, now, was, 0), b.Sync(ctx))
 		}},
 	} {
-		t.Run(x.name, func(t *testing.T) {
-			old := bytesAt(t, a, x.at)
-			_, pages := readPages(t, a, x.off, 4096)
-			if pages == nil {
-				t.Fatal("the kernel may keep pages of a file that others write")
+		t.Log(x.name)
+		old := bytesAt(t, a, x.at)
+		_, pages := readPages(t, a, x.off, 4096)
+		if pages == nil {
+			t.Fatal("the kernel may keep pages of a file that others write")
+		}
+		var dropped atomic.Bool
+		done := make(chan error)
+		go func() {
+			err := x.change(t.Context())
+			if !dropped.Load() {
+				err = errors.Join(err, errors.New("it returned while the kernel of another client had an old page"))
 			}
-			var dropped atomic.Bool
-			done := make(chan error)
-			go func() {
-				err := x.change(t.Context())
-				if !dropped.Load() {
-					err = errors.Join(err, errors.New("it returned while the kernel of another client had an old page"))
-				}
-				done <- err
-			}()
-			for bytesAt(t, a, x.at) == old {
-			}
-			for range 20 { // the change is on the targets, and could have returned
-				bytesAt(t, a, x.at)
-			}
-			dropped.Store(true)
-			pages.Dropped()
-			if err := <-done; err != nil {
-				t.Error(err)
-			}
-		})
+			done <- err
+		}()
+		for bytesAt(t, a, x.at) == old {
+		}
+		for range 20 { // the change is on the targets, and could have returned
+			bytesAt(t, a, x.at)
+		}
+		dropped.Store(true)
+		pages.Dropped()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
 	}
 }
 
 // Writes to other bytes, and writes of the client that has the pages, do not wait for them.
-func TestPagesInNobodysWay(t *testing.T) {
-	d := sharedCluster(t)
+func TestPagesInNobodysWay(t *testing.T) { synctest.Test(t, testPagesInNobodysWay) }
+
+func testPagesInNobodysWay(t *testing.T) {
+	d := newCluster(t)
 	a := createFile(t, newClient(t, d), "/pages-apart")
 	b := openFile(t, newClient(t, d), a.Inode())
 	writeAt(t, b, pattern(1, 32<<10), 0)
@@ -113,8 +114,10 @@ func TestPagesInNobodysWay(t *testing.T) {
 }
 
 // A client that is gone has no pages.
-func TestPagesEndWithTheSession(t *testing.T) {
-	d := sharedCluster(t)
+func TestPagesEndWithTheSession(t *testing.T) { synctest.Test(t, testPagesEndWithTheSession) }
+
+func testPagesEndWithTheSession(t *testing.T) {
+	d := newCluster(t)
 	b := createFile(t, newClient(t, d), "/pages-left")
 	dies := newClient(t, d)
 	a := openFile(t, dies, b.Inode())

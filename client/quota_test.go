@@ -3,9 +3,10 @@ package client_test
 import (
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/client"
@@ -46,8 +47,10 @@ func limited(t *testing.T, d *node.DevCluster, fs *client.FS, name string, limit
 	}
 }
 
-func TestWritesEndAtTheQuota(t *testing.T) {
-	d := sharedCluster(t)
+func TestWritesEndAtTheQuota(t *testing.T) { synctest.Test(t, testWritesEndAtTheQuota) }
+
+func testWritesEndAtTheQuota(t *testing.T) {
+	d := newCluster(t)
 	fs := newClient(t, d)
 	const mib = 1 << 20
 	dir, set, used := limited(t, d, fs, "quota", attr.Quota{Bytes: 10 * mib, Files: 100})
@@ -92,7 +95,11 @@ func TestWritesEndAtTheQuota(t *testing.T) {
 
 // Two clients write until both are refused. What they wrote is all there, and the limit is passed by little.
 func TestTwoClientsRaceForTheLastBytes(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testTwoClientsRaceForTheLastBytes)
+}
+
+func testTwoClientsRaceForTheLastBytes(t *testing.T) {
+	d := startCluster(t, node.DevOptions{Dir: t.TempDir(), Unit: rfs.DefaultUnit, Cell: rfs.DefaultCell}) // for 100 MB
 	a, b := newClient(t, d), newClient(t, d)
 	const limit = 96 << 20
 	_, _, used := limited(t, d, a, "race", attr.Quota{Bytes: limit})
@@ -123,8 +130,10 @@ func TestTwoClientsRaceForTheLastBytes(t *testing.T) {
 	}
 }
 
-func TestFilesEndAtTheQuota(t *testing.T) {
-	d := sharedCluster(t)
+func TestFilesEndAtTheQuota(t *testing.T) { synctest.Test(t, testFilesEndAtTheQuota) }
+
+func testFilesEndAtTheQuota(t *testing.T) {
+	d := newCluster(t)
 	fs := newClient(t, d)
 	dir, _, used := limited(t, d, fs, "files", attr.Quota{Files: 50})
 	made := 0
@@ -145,7 +154,11 @@ func TestFilesEndAtTheQuota(t *testing.T) {
 
 // The bytes that a client had not reported when it died count when they are found.
 func TestUnreportedBytesOfTheDeadCount(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testUnreportedBytesOfTheDeadCount)
+}
+
+func testUnreportedBytesOfTheDeadCount(t *testing.T) {
+	d := newCluster(t)
 	fs := newClient(t, d)
 	_, _, used := limited(t, d, fs, "dead", attr.Quota{Bytes: 100 << 20})
 	victim, g := mortal(t, d)
@@ -175,8 +188,10 @@ func TestUnreportedBytesOfTheDeadCount(t *testing.T) {
 }
 
 // The quotas of a user and of a group hold wherever the files are. A file that gets another owner counts for that.
-func TestQuotasOfUsersAndGroups(t *testing.T) {
-	d := startCluster(t, node.DevOptions{})
+func TestQuotasOfUsersAndGroups(t *testing.T) { synctest.Test(t, testQuotasOfUsersAndGroups) }
+
+func testQuotasOfUsersAndGroups(t *testing.T) {
+	d := newCluster(t)
 	c, err := d.Connect()
 	if err != nil {
 		t.Fatal(err)
@@ -197,7 +212,7 @@ func TestQuotasOfUsersAndGroups(t *testing.T) {
 		return a
 	}
 	for usage(attr.UserAccount(uid)).Counting { // until the leader has counted the root
-		runtime.Gosched()
+		time.Sleep(10 * time.Millisecond)
 	}
 	fs := newClient(t, d)
 	create := func(name string, gid uint32) *client.File {
@@ -244,7 +259,11 @@ func TestQuotasOfUsersAndGroups(t *testing.T) {
 
 // Room that clients have reserved and do not use is little beside the limit.
 func TestIdleWritersLeaveTheQuotaToOthers(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testIdleWritersLeaveTheQuotaToOthers)
+}
+
+func testIdleWritersLeaveTheQuotaToOthers(t *testing.T) {
+	d := newCluster(t)
 	fs := newClient(t, d)
 	const limit = 100 << 30
 	limited(t, d, fs, "idle", attr.Quota{Bytes: limit})
@@ -263,8 +282,10 @@ func TestIdleWritersLeaveTheQuotaToOthers(t *testing.T) {
 }
 
 // One client truncates a file that another writes. What it cut off is free once, not also for the writer that knew the old size.
-func TestWritersHearOfCutOffRoom(t *testing.T) {
-	d := sharedCluster(t)
+func TestWritersHearOfCutOffRoom(t *testing.T) { synctest.Test(t, testWritersHearOfCutOffRoom) }
+
+func testWritersHearOfCutOffRoom(t *testing.T) {
+	d := newCluster(t)
 	a, b := newClient(t, d), newClient(t, d)
 	const limit = 10 << 30
 	_, _, used := limited(t, d, a, "cut", attr.Quota{Bytes: limit})

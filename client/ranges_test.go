@@ -7,16 +7,19 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"rfs/client"
+	"rfs/internal/testseed"
 	"rfs/node"
 	"rfs/raftmeta/metatest"
 )
 
 // Clients that write one file, in records by turns or each in its own part, keep what they write, and see what the others wrote.
-func TestRangesOfASharedFile(t *testing.T) {
-	t.Parallel()
-	d := sharedCluster(t)
+func TestRangesOfASharedFile(t *testing.T) { synctest.Test(t, testRangesOfASharedFile) }
+
+func testRangesOfASharedFile(t *testing.T) {
+	d := newCluster(t)
 	const record, records = 5000, 200
 	for name, at := range map[string]func(client, n int) int64{
 		"segments": func(client, n int) int64 { return int64(client*records+n) * record },
@@ -54,11 +57,12 @@ func TestRangesOfASharedFile(t *testing.T) {
 }
 
 // Each call sees all that other clients did before, whatever they keep of the file.
-func TestClientsTakeTurns(t *testing.T) {
-	t.Parallel()
-	d := startCluster(t, node.DevOptions{})
+func TestClientsTakeTurns(t *testing.T) { synctest.Test(t, testClientsTakeTurns) }
+
+func testClientsTakeTurns(t *testing.T) {
+	d := newCluster(t)
 	leases, r := int64(0), metatest.Seeded(t)
-	for round := range 6 {
+	for round := 0; round < testseed.Steps(1, 6) || leases == 0 && round < 6; round++ {
 		leases += takeTurns(t, d, r, round)
 	}
 	if leases == 0 {
@@ -182,9 +186,10 @@ func (x *turns) pages(f *client.File, off int64) {
 }
 
 // The service changes its leader while clients have leases: the next one takes them back before others read.
-func TestRangesOutliveTheirLeader(t *testing.T) {
-	t.Parallel()
-	d := startCluster(t, node.DevOptions{})
+func TestRangesOutliveTheirLeader(t *testing.T) { synctest.Test(t, testRangesOutliveTheirLeader) }
+
+func testRangesOutliveTheirLeader(t *testing.T) {
+	d := newCluster(t)
 	a, b := newClient(t, d), newClient(t, d)
 	f := createFile(t, a, "/leader")
 	g := openFile(t, b, f.Inode())

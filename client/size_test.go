@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
 )
 
@@ -120,8 +122,12 @@ func appended(t *testing.T, f *client.File, off int64) {
 }
 
 func TestTheLastHandleIsClosedWhileTheNextIsOpened(t *testing.T) {
+	synctest.Test(t, testTheLastHandleIsClosedWhileTheNextIsOpened)
+}
+
+func testTheLastHandleIsClosedWhileTheNextIsOpened(t *testing.T) {
 	m := &slowOpens{}
-	fs := newClientWith(t, sharedCluster(t), client.Config{Meta: m})
+	fs := newClientWith(t, newCluster(t), client.Config{Meta: m})
 	f := createFile(t, fs, "/closed")
 	writeAt(t, f, pattern(1, 1000), 0)
 	m.meanwhile = func() { closeFile(t, f) }
@@ -134,9 +140,9 @@ func TestTheLastHandleIsClosedWhileTheNextIsOpened(t *testing.T) {
 // together with the owner, and the answer to the open lacks it.
 func TestTheSizeIsNotedWhileAnotherHandleIsOpened(t *testing.T) {
 	for name, closes := range map[string]bool{"kept open": false, "closed": true} {
-		t.Run(name, func(t *testing.T) {
+		simnet.Run(t, name, func(t *testing.T) {
 			m := &slowOpens{}
-			fs := newClientWith(t, sharedCluster(t), client.Config{Meta: m})
+			fs := newClientWith(t, newCluster(t), client.Config{Meta: m})
 			if _, err := fs.Mkdir(t.Context(), rfs.RootInode, "noted "+name, 0o755, 0, 0); err != nil && !errors.Is(err, rfs.ErrExist) {
 				t.Fatal(err)
 			}
@@ -164,8 +170,12 @@ func TestTheSizeIsNotedWhileAnotherHandleIsOpened(t *testing.T) {
 }
 
 func TestAFileIsClosedWhileItIsListed(t *testing.T) {
+	synctest.Test(t, testAFileIsClosedWhileItIsListed)
+}
+
+func testAFileIsClosedWhileItIsListed(t *testing.T) {
 	m := &slowOpens{}
-	fs := newClientWith(t, sharedCluster(t), client.Config{Meta: m})
+	fs := newClientWith(t, newCluster(t), client.Config{Meta: m})
 	f := createFile(t, fs, "/listed")
 	writeAt(t, f, pattern(1, 1000), 0)
 	m.listed = func() { closeFile(t, f) }
@@ -183,8 +193,7 @@ func TestAFileIsClosedWhileItIsListed(t *testing.T) {
 // An answer that the close of a file has overtaken does not have the file's size. A kernel that believed it would end programs that
 // have mapped the file.
 func TestAFileIsClosedWhileItsAttributesAreAsked(t *testing.T) {
-	m := &slowOpens{}
-	fs := newClientWith(t, sharedCluster(t), client.Config{Meta: m})
+	var fs *client.FS // of the subtest
 	for name, ask := range map[string]func(t *testing.T, id rfs.InodeID, name string) (attr.Attr, error){
 		"lookup": func(t *testing.T, _ rfs.InodeID, name string) (attr.Attr, error) {
 			return fs.Lookup(t.Context(), rfs.RootInode, name)
@@ -204,7 +213,9 @@ func TestAFileIsClosedWhileItsAttributesAreAsked(t *testing.T) {
 			return a, err
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		simnet.Run(t, name, func(t *testing.T) {
+			m := &slowOpens{}
+			fs = newClientWith(t, newCluster(t), client.Config{Meta: m})
 			f := createFile(t, fs, "/asked by "+name)
 			writeAt(t, f, pattern(1, 1000), 0)
 			m.answered = func() { closeFile(t, f) }
@@ -221,7 +232,11 @@ func TestAFileIsClosedWhileItsAttributesAreAsked(t *testing.T) {
 }
 
 func TestASizeIsCommittedWhileTheLeaseComesBack(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testASizeIsCommittedWhileTheLeaseComesBack)
+}
+
+func testASizeIsCommittedWhileTheLeaseComesBack(t *testing.T) {
+	d := newCluster(t)
 	m := &slowOpens{}
 	fs := newClientWith(t, d, client.Config{Meta: m})
 	f := createFile(t, fs, "/back")
@@ -239,7 +254,11 @@ func TestASizeIsCommittedWhileTheLeaseComesBack(t *testing.T) {
 
 // A size that was known before another client truncated does not come back with the next write.
 func TestAWriteAfterAnothersTruncation(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testAWriteAfterAnothersTruncation)
+}
+
+func testAWriteAfterAnothersTruncation(t *testing.T) {
+	d := newCluster(t)
 	f := createFile(t, newClient(t, d), "/rotated")
 	writeAt(t, f, pattern(4, 10_000), 0)
 	g := openFile(t, newClient(t, d), f.Inode())
@@ -256,7 +275,11 @@ func TestAWriteAfterAnothersTruncation(t *testing.T) {
 // An open helps with a truncation under way. If it does so late, bytes that were written since
 // stay intact.
 func TestATruncationIsCarriedOutTwice(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testATruncationIsCarriedOutTwice)
+}
+
+func testATruncationIsCarriedOutTwice(t *testing.T) {
+	d := newCluster(t)
 	recorded, over := make(chan struct{}), make(chan error)
 	l := &lateLegs{late: func(uint8) bool { return true }, taken: make(chan struct{}, 100), resolved: make(chan struct{})}
 	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: l}), "/twice")
@@ -278,9 +301,10 @@ func TestATruncationIsCarriedOutTwice(t *testing.T) {
 
 // A size that was set is seen from then on, whether the directory is delegated yet or not.
 // Writes within the size of a shared file cost no command each. The other client still sees their time, and the size that it sets stays.
-func TestWritesWithinASharedFile(t *testing.T) {
-	t.Parallel()
-	d := sharedCluster(t)
+func TestWritesWithinASharedFile(t *testing.T) { synctest.Test(t, testWritesWithinASharedFile) }
+
+func testWritesWithinASharedFile(t *testing.T) {
+	d := newCluster(t)
 	var commits atomic.Int32
 	fs := newClientWith(t, d, client.Config{Meta: &slowOpens{committed: func() { commits.Add(1) }}})
 	f := createFile(t, fs, "/within")
@@ -314,8 +338,10 @@ func TestWritesWithinASharedFile(t *testing.T) {
 	}
 }
 
-func TestSizeAfterTruncate(t *testing.T) {
-	fs := newClient(t, sharedCluster(t))
+func TestSizeAfterTruncate(t *testing.T) { synctest.Test(t, testSizeAfterTruncate) }
+
+func testSizeAfterTruncate(t *testing.T) {
+	fs := newClient(t, newCluster(t))
 	for i := range 60 {
 		f := createFile(t, fs, fmt.Sprint("/trunc", i))
 		size := int64(1000 + i)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"rfs/client"
 	"rfs/transport"
@@ -44,7 +45,11 @@ func (c *lateRead) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 // A client has bytes that the targets do not have yet, and reads them with others around them. Before the READ arrives, another client
 // takes the file over and writes over them: the reader must not lay its own over that.
 func TestReadWhileAnotherTakesTheFileOver(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testReadWhileAnotherTakesTheFileOver)
+}
+
+func testReadWhileAnotherTakesTheFileOver(t *testing.T) {
+	d := newCluster(t)
 	l := &lateReads{taken: make(chan struct{}), hold: make(chan struct{})}
 	f := createFile(t, newClientWith(t, d, client.Config{Transport: l}), "/taken over")
 	writeAt(t, f, bytes.Repeat([]byte("a"), 4096), 0)

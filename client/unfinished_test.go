@@ -9,9 +9,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs/client"
+	"rfs/internal/simnet"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -32,7 +34,6 @@ func giveUp(t *testing.T, m *slowOpens, f *client.File, size int64) {
 }
 
 func TestWritesPastATruncationThatWasGivenUp(t *testing.T) {
-	d := sharedCluster(t)
 	const stripe = 4 * unit
 	for name, write := range map[string]func(t *testing.T, f *client.File, want []byte) []byte{
 		"write": func(t *testing.T, f *client.File, want []byte) []byte {
@@ -83,7 +84,8 @@ func TestWritesPastATruncationThatWasGivenUp(t *testing.T) {
 			return append(append(append(want, make([]byte, 1000)...), pattern(2, 1000)...), make([]byte, 6000)...)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		simnet.Run(t, name, func(t *testing.T) {
+			d := newCluster(t)
 			m := &slowOpens{}
 			f := createFile(t, newClientWith(t, d, client.Config{Meta: m}), "/given up, then "+name)
 			writeAt(t, f, pattern(1, 2*stripe), 0)
@@ -104,7 +106,11 @@ func TestWritesPastATruncationThatWasGivenUp(t *testing.T) {
 
 // A write is given up, too, when the file has got longer and the truncation is still unfinished: what was cut off stays away.
 func TestReadPastATruncationThatWasGivenUp(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testReadPastATruncationThatWasGivenUp)
+}
+
+func testReadPastATruncationThatWasGivenUp(t *testing.T) {
+	d := newCluster(t)
 	m, n := &slowOpens{}, &slowOpens{}
 	f := createFile(t, newClientWith(t, d, client.Config{Meta: m}), "/given up twice")
 	writeAt(t, f, pattern(1, 10_000), 0)
@@ -169,7 +175,7 @@ func (c *lateAnswer) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst 
 // writeUnderWay returns a file of 10 000 bytes, of which another client is writing 3000 from 5000 on. The targets have them, and that client does not
 // hear of it before the call of end, which returns the error of its write.
 func writeUnderWay(t *testing.T, path string) (f *client.File, end func() error) {
-	d := sharedCluster(t)
+	d := newCluster(t)
 	f = createFile(t, newClient(t, d), path)
 	writeAt(t, f, pattern(1, 10_000), 0)
 	l := &lateAnswers{hold: make(chan struct{}), taken: make(chan struct{}, 100)}
@@ -189,7 +195,9 @@ func writeUnderWay(t *testing.T, path string) (f *client.File, end func() error)
 }
 
 // The targets have a write when a truncation cuts it off, and its client hears of neither before that is finished.
-func TestAWriteUnderWayIsCutOff(t *testing.T) {
+func TestAWriteUnderWayIsCutOff(t *testing.T) { synctest.Test(t, testAWriteUnderWayIsCutOff) }
+
+func testAWriteUnderWayIsCutOff(t *testing.T) {
 	f, end := writeUnderWay(t, "/under way")
 	if err := errors.Join(f.Truncate(t.Context(), 1000), end()); err != nil {
 		t.Fatal(err)
@@ -200,6 +208,10 @@ func TestAWriteUnderWayIsCutOff(t *testing.T) {
 
 // A truncation cuts off the end of a write under way, and its client then writes over the begin. The first client writes only the end again.
 func TestAWriteUnderWayIsCutOffAndOverwritten(t *testing.T) {
+	synctest.Test(t, testAWriteUnderWayIsCutOffAndOverwritten)
+}
+
+func testAWriteUnderWayIsCutOffAndOverwritten(t *testing.T) {
 	f, end := writeUnderWay(t, "/overwritten")
 	err := f.Truncate(t.Context(), 6000)
 	writeAt(t, f, pattern(3, 100), 5000)
@@ -213,7 +225,11 @@ func TestAWriteUnderWayIsCutOffAndOverwritten(t *testing.T) {
 // A client that is slow to carry out its truncation finds that another one has cut off more, and was finished: what was
 // written since stays.
 func TestATruncationThatAnotherTookOver(t *testing.T) {
-	d := sharedCluster(t)
+	synctest.Test(t, testATruncationThatAnotherTookOver)
+}
+
+func testATruncationThatAnotherTookOver(t *testing.T) {
+	d := newCluster(t)
 	recorded, over := make(chan struct{}), make(chan error)
 	l := &lateLegs{late: func(uint8) bool { return true }, taken: make(chan struct{}, 100), resolved: make(chan struct{})}
 	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: l}), "/taken over")
@@ -275,8 +291,10 @@ func (c *trimFirstConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, d
 
 // The zeros in the stripe with the new end cannot be written for a while. The later stripes are cut off nevertheless, before their
 // slot's leader may fold what they had with what another client writes there.
-func TestLaterStripesAreCutOffAtOnce(t *testing.T) {
-	d := sharedCluster(t)
+func TestLaterStripesAreCutOffAtOnce(t *testing.T) { synctest.Test(t, testLaterStripesAreCutOffAtOnce) }
+
+func testLaterStripesAreCutOffAtOnce(t *testing.T) {
+	d := newCluster(t)
 	l := &trimFirst{trimmed: make(chan struct{})}
 	f := createFile(t, newClientWith(t, d, client.Config{Transport: l}), "/later stripes")
 	writeAt(t, f, pattern(1, 8*unit+1000), 0)

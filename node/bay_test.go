@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -25,8 +26,8 @@ import (
 // waitFor polls until ok, for events in the daemons.
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
+	for began := time.Now(); !ok(); time.Sleep(time.Millisecond + time.Since(began)/16) {
+		if time.Since(began) > time.Minute {
 			t.Fatal("not within a minute: ", what)
 		}
 	}
@@ -35,8 +36,10 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 // A node has four disks: one with another program's files, one that is not mounted, one that is missing, and a good one.
 // Its meta.dir cannot be opened. The node serves the good disk, and reports a reason for each other one. It serves each
 // of them as soon as its fault is repaired.
-func TestOneBadDiskOfFour(t *testing.T) {
-	d := startDev(t, small)
+func TestOneBadDiskOfFour(t *testing.T) { synctest.Test(t, testOneBadDiskOfFour) }
+
+func testOneBadDiskOfFour(t *testing.T) {
+	d := startDev(t, onFiles(t))
 	c := d.daemon("node", len(d.targets))
 	c.Node.Roles = []string{config.RoleMeta, config.RoleStorage}
 	c.Transport.Arena, c.Transport.Window = config.Size{Bytes: 64 << 20}, config.Size{Bytes: 16 << 20}
@@ -120,7 +123,7 @@ func TestOneBadDiskOfFour(t *testing.T) {
 	buf.Release()
 }
 
-// simulated puts the first node's target on a simulated disk.
+// simulated puts the first node's target on a simulated disk of its own.
 func simulated(o DevOptions, timeout time.Duration) (DevOptions, *vfs.Disk) {
 	disk := vfs.NewDisk(0)
 	o.change = new(devChange(func(i int, d *Daemon) {
@@ -135,6 +138,7 @@ func simulated(o DevOptions, timeout time.Duration) (DevOptions, *vfs.Disk) {
 // A disk hangs without an error. Its target is soon down, files are written and read without
 // it, and it comes back when the disk answers.
 func TestDiskHangs(t *testing.T) {
+	t.Parallel() // in real time: requests wait for mutexes, and a bubble's time would stand still
 	o, disk := simulated(small, 500*time.Millisecond)
 	d := startDev(t, o)
 	fs := connectFS(t, d)
@@ -159,6 +163,7 @@ func TestDiskHangs(t *testing.T) {
 
 // A request panics in a store and leaves its locks held. The store ends, and is opened again.
 func TestPanicInAStore(t *testing.T) {
+	// This runs in real time: requests wait for mutexes, and a bubble's time would stand still
 	o, disk := simulated(small, time.Minute)
 	d := startDev(t, o)
 	fs := connectFS(t, d)
@@ -220,7 +225,9 @@ func waitSynced(t *testing.T, d *DevCluster) {
 const scarce = 100 << 20
 
 // Other files fill one target's disk. No write fails, and the target comes back when the files are gone.
-func TestOtherFilesFillADisk(t *testing.T) {
+func TestOtherFilesFillADisk(t *testing.T) { synctest.Test(t, testOtherFilesFillADisk) }
+
+func testOtherFilesFillADisk(t *testing.T) {
 	o, disk := simulated(small, time.Minute)
 	d := startDev(t, o)
 	fs := connectFS(t, d)
@@ -239,7 +246,9 @@ func TestOtherFilesFillADisk(t *testing.T) {
 }
 
 // With all disks full, writes fail and do not hang. They succeed again when there is space.
-func TestAllDisksAreFull(t *testing.T) {
+func TestAllDisksAreFull(t *testing.T) { synctest.Test(t, testAllDisksAreFull) }
+
+func testAllDisksAreFull(t *testing.T) {
 	o := small
 	var disks []*vfs.Disk
 	o.change = new(devChange(func(_ int, d *Daemon) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"rfs"
 	"rfs/chunkstore"
@@ -76,6 +79,8 @@ func (o *DevOptions) defaults() {
 type DevCluster struct {
 	opts     DevOptions
 	id       config.Identity
+	sockets  config.Sockets // nil: those of the operating system
+	metaDisk pebblevfs.FS   // of the replicas; nil: the operating system's
 	temp     bool
 	replicas []*Daemon // nil while stopped
 	targets  []*Daemon
@@ -94,7 +99,10 @@ func Dev(ctx context.Context, o DevOptions) (d *DevCluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	d = &DevCluster{opts: o, replicas: make([]*Daemon, o.Replicas), targets: make([]*Daemon, o.Targets), ids: make([]rfs.TargetID, o.Targets)}
+	d = &DevCluster{opts: o, sockets: config.SocketsOf(ctx), replicas: make([]*Daemon, o.Replicas), targets: make([]*Daemon, o.Targets), ids: make([]rfs.TargetID, o.Targets)}
+	if d.sockets != nil && o.Dir == "" { // a simulated cluster has its disks in memory, unless a test wants the files
+		d.metaDisk, d.opts.Disk = pebblevfs.NewMem(), cmp.Or[vfs.FS](o.Disk, vfs.NewDisk(0))
+	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, d.Close())
@@ -252,7 +260,7 @@ func (d *DevCluster) metaAddresses() (out []string) {
 // ClientConfig returns the configuration for a client of the cluster.
 func (d *DevCluster) ClientConfig() config.Client {
 	c := config.DefaultClient()
-	c.Meta, c.KeyFile = d.metaAddresses(), d.keyFile()
+	c.Meta, c.KeyFile, c.Transport.Sockets = d.metaAddresses(), d.keyFile(), d.sockets
 	return c
 }
 
@@ -264,7 +272,7 @@ func (d *DevCluster) daemon(kind string, i int) config.Daemon {
 	c.Node.FailureDomain = fmt.Sprintf("%s%d", kind, i+1)
 	c.Node.Socket, c.Node.Advertise = d.socket(kind, i), "unix:"+d.socket(kind, i)
 	c.Node.StateDir = filepath.Join(dir, "state")
-	c.HTTP.Listen = ""
+	c.HTTP.Listen, c.Transport.Sockets = "", d.sockets
 	c.Transport.Mode = config.ModeTCP // the daemons use Unix sockets, so a device's buffers would be wasted memory
 	c.Meta = config.Meta{Dir: filepath.Join(dir, "raft"),
 		TargetLease: config.Duration{Duration: d.opts.TargetLease}, SessionLease: config.Duration{Duration: d.opts.SessionLease}}
@@ -279,7 +287,7 @@ func (d *DevCluster) StartMeta(ctx context.Context, i int) (err error) {
 	c := d.daemon("meta", i)
 	c.Node.Roles = []string{config.RoleMeta}
 	c.Transport.Arena, c.Transport.Window = config.Size{Bytes: 64 << 20}, config.Size{Bytes: 16 << 20}
-	d.replicas[i], err = startNamed(ctx, c, d.id, d.opts.Log)
+	d.replicas[i], err = startNamed(ctx, c, d.id, d.opts.Log, func(dm *Daemon) { dm.metaDisk = d.metaDisk })
 	return err
 }
 

@@ -9,9 +9,12 @@ import (
 	"log/slog"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs/client"
+	"rfs/internal/config"
+	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
 )
 
@@ -23,12 +26,13 @@ func testLog(t *testing.T) *slog.Logger {
 	return slog.New(slog.DiscardHandler)
 }
 
+// startDev starts a cluster on a simulated network. Without o.Dir its disks are in memory.
 func startDev(t *testing.T, o DevOptions) *DevCluster {
 	t.Helper()
 	o.Log = testLog(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	d, err := Dev(ctx, o)
+	d, err := Dev(config.WithSockets(ctx, simnet.Steady()), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,12 +62,21 @@ func connectFS(t *testing.T, d *DevCluster) *client.FS {
 	return fs
 }
 
-// small are the options of a cluster that starts in a second.
-var small = DevOptions{Slots: 8, Unit: 64 << 10, Cell: 16 << 10, Capacity: 256 << 20, TargetLease: 2 * time.Second}
+// small are the options of a cluster with little data.
+var small = DevOptions{Slots: 8, Unit: 64 << 10, Cell: 16 << 10, Capacity: 256 << 20}
+
+// onFiles returns small with its data in real files.
+func onFiles(t *testing.T) DevOptions {
+	o := small
+	o.Dir = t.TempDir()
+	return o
+}
 
 // Two of seven targets are lost at once, and all files can be read. The targets come
 // back and get in sync.
-func TestDevLosesTwoTargets(t *testing.T) {
+func TestDevLosesTwoTargets(t *testing.T) { synctest.Test(t, testDevLosesTwoTargets) }
+
+func testDevLosesTwoTargets(t *testing.T) {
 	d := startDev(t, small)
 	fs := connectFS(t, d)
 	one := writeRandom(t, fs, "/one", 3<<20+4711)
@@ -75,7 +88,9 @@ func TestDevLosesTwoTargets(t *testing.T) {
 
 // One target is lost and drained; then another is lost. With the five targets that are
 // left, all files can be read and written. The second target comes back and gets in sync.
-func TestDevReplacesATarget(t *testing.T) {
+func TestDevReplacesATarget(t *testing.T) { synctest.Test(t, testDevReplacesATarget) }
+
+func testDevReplacesATarget(t *testing.T) {
 	d := startDev(t, small)
 	fs := connectFS(t, d)
 	one := writeRandom(t, fs, "/one", 3<<20+4711)

@@ -4,16 +4,21 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"rfs/internal/config"
+	"rfs/internal/simnet"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
 
 // The session of a process that has died ends long before its lease does.
-func TestADeadClientsSessionEndsSoon(t *testing.T) {
-	const lease = 20 * time.Second
-	d, err := node.Dev(t.Context(), node.DevOptions{Replicas: 1, SessionLease: lease})
+func TestADeadClientsSessionEndsSoon(t *testing.T) { synctest.Test(t, testADeadClientsSessionEndsSoon) }
+
+func testADeadClientsSessionEndsSoon(t *testing.T) {
+	const lease = 30 * time.Second // the default
+	d, err := node.Dev(config.WithSockets(t.Context(), simnet.Steady()), node.DevOptions{Replicas: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +52,7 @@ func TestADeadClientsSessionEndsSoon(t *testing.T) {
 		if last > lease*3/4 {
 			t.Fatalf("the session is there %v after its process ended", last)
 		}
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond)
 	}
 }
 

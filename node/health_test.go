@@ -47,6 +47,7 @@ func leading(t *testing.T, d *DevCluster) (leader *Daemon) {
 // A disk hangs, and later the majority of the metadata replicas is gone. The daemon of the disk, the other daemons, and
 // the metrics say so at once, in the words of an admin.
 func TestDaemonsSayWhatIsWrong(t *testing.T) {
+	t.Parallel() // in real time: requests wait for mutexes, and a bubble's time would stand still
 	o, disk := simulated(small, 500*time.Millisecond)
 	d := startDev(t, o)
 	waitSynced(t, d)

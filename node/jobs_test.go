@@ -2,13 +2,16 @@ package node
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs/raftmeta/attr"
 )
 
 // The metrics of the metadata leader have the counts of a mount once.
-func TestMetricsHaveJobs(t *testing.T) {
+func TestMetricsHaveJobs(t *testing.T) { synctest.Test(t, testMetricsHaveJobs) }
+
+func testMetricsHaveJobs(t *testing.T) {
 	d := startDev(t, small)
 	c, err := d.Connect()
 	if err != nil {

@@ -62,6 +62,9 @@ func openNetwork(cfg config.Transport, id config.Identity, name string, log *slo
 		TotalBytes: max(cfg.Arena.Bytes/2, cfg.Window.Bytes), Log: log, OwnCRC: ownCRC, TLSOptional: cfg.TLSOptional,
 		Session: frames.Session, MapEpoch: frames.MapEpoch,
 	}
+	if cfg.Sockets != nil {
+		tc.Dial, tc.Streams = cfg.Sockets.Dial, 1 // more are no faster there
+	}
 	var err error
 	if tc.TLS, err = cfg.LoadTLS(); err != nil {
 		return nil, err

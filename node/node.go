@@ -33,6 +33,8 @@ import (
 	"syscall"
 	"time"
 
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
 	"rfs/chunkstore"
 	"rfs/internal/config"
 	"rfs/internal/hostid"
@@ -60,6 +62,7 @@ type Daemon struct {
 	replica    atomic.Pointer[replica.Replica] // nil without the role "meta", and while meta.dir cannot be opened
 	metaErr    atomic.Pointer[error]           // reason why meta.dir cannot be opened
 	ownReplica *session.Client                 // a client that asks only replica; nil without the role "meta"
+	metaDisk   pebblevfs.FS                    // has meta.dir; nil: the operating system's
 	web        *http.Server
 	webAddr    net.Addr
 
@@ -164,6 +167,10 @@ func (d *Daemon) identify() (placement.Node, error) {
 
 // listen opens the TCP listener and the Unix socket.
 func (d *Daemon) listen() (ls []net.Listener, err error) {
+	if s := d.cfg.Transport.Sockets; s != nil {
+		l, err := s.Listen("unix", d.cfg.Node.Socket)
+		return []net.Listener{l}, err
+	}
 	if network, _ := config.SplitAddress(d.cfg.Node.Advertise); network == "tcp" {
 		l, err := net.Listen("tcp", d.cfg.Node.Listen)
 		if err != nil {
@@ -283,7 +290,7 @@ func (d *Daemon) watchMeta(r *replica.Replica) {
 
 func (d *Daemon) openMeta() error {
 	replica, err := replica.Open(replica.Options{
-		Dir: d.cfg.Meta.Dir, Join: d.cfg.Meta.Join, Addr: d.node.Addr, Transport: observed(d.network.Transport), Arena: d.metaMem,
+		Dir: d.cfg.Meta.Dir, FS: d.metaDisk, Join: d.cfg.Meta.Join, Addr: d.node.Addr, Transport: observed(d.network.Transport), Arena: d.metaMem,
 		TargetLease: d.cfg.Meta.TargetLease.Duration, SessionLease: d.cfg.Meta.SessionLease.Duration,
 		RebuildAfter: d.cfg.Rebuild.After.Duration, NoBalance: !d.cfg.Balance.Enabled, Logger: d.log,
 	})

@@ -4,11 +4,13 @@ import (
 	"context"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
 	"rfs/client"
 	"rfs/internal/config"
+	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
@@ -16,11 +18,15 @@ import (
 )
 
 func TestAClientsKeyIsForItsOwnSession(t *testing.T) {
+	synctest.Test(t, testAClientsKeyIsForItsOwnSession)
+}
+
+func testAClientsKeyIsForItsOwnSession(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	id, _, err := config.NewIdentity().Add(rfs.KeyClient, time.Now())
 	metatest.OK(t, err)
 	metatest.OK(t, id.Write(filepath.Join(dir, "cluster.key")))
-	d := metatest.Must[*DevCluster](t)(Dev(ctx, DevOptions{Dir: dir, Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4}))
+	d := metatest.Must[*DevCluster](t)(Dev(config.WithSockets(ctx, simnet.Steady()), DevOptions{Dir: dir, Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4}))
 	defer func() { metatest.OK(t, d.Close()) }()
 	c := metatest.Must[*Cluster](t)(connect(d.ClientConfig(), id.WithRole(rfs.KeyClient), d.opts.Log))
 	defer func() { metatest.OK(t, c.Close()) }()

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/chunkstore"
@@ -29,12 +31,15 @@ func restartWith(t *testing.T, d *DevCluster, change func(dir string) error) {
 
 // A target loses its index, and some of the headers that the new one is made from. It serves again without help, has all of its
 // shards, and its scrub names those that were missing.
-func TestLostIndex(t *testing.T) {
-	d := startDev(t, small)
+func TestLostIndex(t *testing.T) { synctest.Test(t, testLostIndex) }
+
+func testLostIndex(t *testing.T) {
+	d := startDev(t, onFiles(t))
 	fs := connectFS(t, d)
 	one := writeRandom(t, fs, "/one", 3<<20+4711)
 	waitSynced(t, d)
 	used := func() int64 { return d.Target(0).bays[0].current.Load().server.Usage().Used }
+	time.Sleep(d.opts.TargetLease) // a heartbeat measures the usage
 	had := used()
 	var cut int64
 	restartWith(t, d, func(dir string) error {
@@ -81,8 +86,10 @@ func TestLostIndex(t *testing.T) {
 }
 
 // The index of a target that is served turns out to be damaged.
-func TestIndexFailsWhileServed(t *testing.T) {
-	d := startDev(t, small)
+func TestIndexFailsWhileServed(t *testing.T) { synctest.Test(t, testIndexFailsWhileServed) }
+
+func testIndexFailsWhileServed(t *testing.T) {
+	d := startDev(t, onFiles(t))
 	fs := connectFS(t, d)
 	one := writeRandom(t, fs, "/one", 3<<20+4711)
 	b := d.Target(0).bays[0]
@@ -94,8 +101,10 @@ func TestIndexFailsWhileServed(t *testing.T) {
 
 // An old copy of a target's directory is put back while the target is stopped. It does not serve what is old: it gets the files that were
 // written since, and drops those that were removed.
-func TestOldCopyOfATarget(t *testing.T) {
-	d := startDev(t, small)
+func TestOldCopyOfATarget(t *testing.T) { synctest.Test(t, testOldCopyOfATarget) }
+
+func testOldCopyOfATarget(t *testing.T) {
+	d := startDev(t, onFiles(t))
 	fs := connectFS(t, d)
 	writeRandom(t, fs, "/removed", 2<<20)
 	changed := writeRandom(t, fs, "/changed", 2<<20)

@@ -27,7 +27,10 @@ const (
 	lookEvery = 20 * time.Millisecond
 )
 
-// isProcessorsBusy reports whether goroutines had to wait lately. See server.Options.ProcessorsBusy.
+// processorsBusy is server.Options.ProcessorsBusy. A simulated cluster must not depend on the load of the machine.
+func (d *Daemon) processorsBusy() bool { return d.cfg.Transport.Sockets == nil && d.runQueue.isLong() }
+
+// isLong reports whether goroutines had to wait lately.
 func (q *runQueue) isLong() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -4,12 +4,17 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/raftmeta/attr"
 )
 
 func TestAnOldFileStaysWhenTheNewOneInAnotherDirectoryIsLost(t *testing.T) {
+	synctest.Test(t, testAnOldFileStaysWhenTheNewOneInAnotherDirectoryIsLost)
+}
+
+func testAnOldFileStaysWhenTheNewOneInAnotherDirectoryIsLost(t *testing.T) {
 	s := newScene(t)
 	file := attr.MknodSpec{Mode: attr.TypeFile | 0o600}
 	_, err := s.here.Mknod(s.ctx, rfs.RootInode, "old", file)

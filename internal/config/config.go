@@ -133,6 +133,8 @@ type Transport struct {
 	TLSOptional bool `toml:"tls_optional"`
 	// DPDK is the table of that name in the same file, or nil if it has no devices.
 	DPDK *DPDK `toml:"-"`
+	// Sockets replace those of the operating system in tests. No file sets them.
+	Sockets Sockets `toml:"-"`
 }
 
 // DPDK holds the network ports that the process drives itself, without the kernel. Address, Gateway and Cores go with Devices.
