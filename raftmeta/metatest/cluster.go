@@ -72,7 +72,9 @@ func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Tra
 
 // Transport returns a transport of the cluster's key.
 func (c *Cluster[R]) Transport(name string) transport.Transport {
-	cfg := tcp.Config{Key: bytes.Repeat([]byte{7}, 32), Cluster: ClusterID, Name: name, Streams: 1, Log: slog.New(slog.DiscardHandler)}
+	cfg := tcp.Config{Key: bytes.Repeat([]byte{7}, 32), Cluster: ClusterID, Name: name, Streams: 1, Log: slog.New(slog.DiscardHandler),
+		BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond, // so that the first call reaches a replica that has started again
+	}
 	if c.Net != nil {
 		cfg.Dial = c.Net.Dial
 	}

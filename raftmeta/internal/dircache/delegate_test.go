@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/testseed"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"
@@ -152,7 +153,7 @@ func testWhatIsDoneHereIsDoneThere(t *testing.T) {
 	a, top := c.delegated()
 	dirs, files := []rfs.InodeID{top}, []rfs.InodeID{}
 	b := c.session(attr.Events{})
-	for round := range 20 {
+	for round := range testseed.Steps(8, 20) {
 		for range 150 {
 			someChange(c.Ctx(), a, rnd, &dirs, &files)
 		}
