@@ -26,10 +26,7 @@ import (
 // RegisterNode adds a node to the map, or changes its name, domain or address.
 func (c *Client) RegisterNode(ctx context.Context, n placement.Node) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RegisterNode{RegisterNode: attr.NodeToPB(n)}})
-	if err != nil {
-		return fmt.Errorf("register node %s: %w", n.Name, err)
-	}
-	return nil
+	return failed(err, "register node %s", n.Name)
 }
 
 // RegisterTarget adds a target to the map, or brings one back that was down. clean says that the target still has all
@@ -38,10 +35,7 @@ func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean b
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RegisterTarget{RegisterTarget: &metapb.RegisterTarget{
 		Id: t.ID[:], Node: t.Node[:], Name: t.Name, Capacity: t.Capacity, Used: t.Used, Weight: t.Weight, Clean: clean,
 	}}})
-	if err != nil {
-		return fmt.Errorf("register target %v (%s): %w", t.ID, t.Name, err)
-	}
-	return nil
+	return failed(err, "register target %v (%s)", t.ID, t.Name)
 }
 
 // SessionOwners returns the nonces of the clients that opened the session first and some of the next ones, or 0 for a session that has
@@ -86,10 +80,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 // the leader cannot reach it either.
 func (c *Client) ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error {
 	_, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ReportTarget{ReportTarget: &metapb.ReportTarget{Target: t[:], Detail: detail}}}, 0)
-	if err != nil {
-		return fmt.Errorf("report target %v: %w", t, err)
-	}
-	return nil
+	return failed(err, "report target %v", t)
 }
 
 // SlotsSynced says that the target, a member or incoming member of the slots, holds all that its peers have, as of the
@@ -125,44 +116,36 @@ func (c *Client) CreatePool(ctx context.Context, s attr.PoolSpec) (rfs.PoolID, e
 // target is empty when no slot names it.
 func (c *Client) Drain(ctx context.Context, t rfs.TargetID, undo bool) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_DrainTarget{DrainTarget: &metapb.DrainTarget{Target: t[:], Undo: undo}}})
-	if err != nil {
-		return fmt.Errorf("drain target %v: %w", t, err)
-	}
-	return nil
+	return failed(err, "drain target %v", t)
 }
 
 // Maintain says that the targets of a node will be back within the given time, so that nobody rebuilds their data. 0 ends
 // the maintenance.
 func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duration) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Maintenance{Maintenance: &metapb.Maintenance{Node: n[:], Length: int64(length)}}})
-	if err != nil {
-		return fmt.Errorf("maintenance of node %v: %w", n, err)
-	}
-	return nil
+	return failed(err, "maintenance of node %v", n)
 }
 
 // RemoveTarget takes a target off the map that no slot names any more.
 func (c *Client) RemoveTarget(ctx context.Context, t rfs.TargetID) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RemoveTarget{RemoveTarget: &metapb.RemoveTarget{Target: t[:]}}})
-	if err != nil {
-		return fmt.Errorf("remove target %v: %w", t, err)
-	}
-	return nil
+	return failed(err, "remove target %v", t)
 }
 
 // RemoveNode takes a node off the map that has no targets any more.
 func (c *Client) RemoveNode(ctx context.Context, n rfs.NodeID) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RemoveNode{RemoveNode: &metapb.RemoveNode{Node: n[:]}}})
-	if err != nil {
-		return fmt.Errorf("remove node %v: %w", n, err)
-	}
-	return nil
+	return failed(err, "remove node %v", n)
 }
 
 func (c *Client) admin(ctx context.Context, req *metapb.AdminRequest) (*metapb.Response, error) {
 	req.Cluster = c.clusterBytes()
 	rep := new(metapb.Response)
 	return rep, c.service.Do(ctx, wire.OpAdmin, req, rep, 0)
+}
+
+func (c *Client) leaderStatus(ctx context.Context) (*metapb.Response, error) {
+	return c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{Leader: true}}})
 }
 
 // Members returns the replicas of the metadata service as the leader has them.
@@ -173,7 +156,7 @@ func (c *Client) Members(ctx context.Context) ([]attr.Member, error) {
 
 // LeaderStatus returns the leader's status.
 func (c *Client) LeaderStatus(ctx context.Context) (attr.ReplicaStatus, error) {
-	rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{Leader: true}}})
+	rep, err := c.leaderStatus(ctx)
 	if err != nil {
 		return attr.ReplicaStatus{}, fmt.Errorf("status of the metadata service: %w", err)
 	}
@@ -193,10 +176,7 @@ func (c *Client) AddMember(ctx context.Context, addr transport.Addr) (uint64, er
 // RemoveMember removes a replica from the cluster. The replica's directory is of no use afterwards.
 func (c *Client) RemoveMember(ctx context.Context, id uint64) error {
 	_, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_RemoveMember{RemoveMember: &metapb.RemoveMember{Id: id}}})
-	if err != nil {
-		return fmt.Errorf("remove metadata replica %d: %w", id, err)
-	}
-	return nil
+	return failed(err, "remove metadata replica %d", id)
 }
 
 // ClusterStatus asks every replica that the client knows of, or the leader
@@ -340,19 +320,15 @@ func (c *Client) Evict(ctx context.Context, ids ...rfs.SessionID) error {
 	if _, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}}); err != nil {
 		return fmt.Errorf("end sessions %v: %w", ids, err)
 	}
-	if _, err := c.listSessions(ctx, true); err != nil {
-		return fmt.Errorf("sessions %v have ended, but it is not known yet that all storage targets refuse their writes: %w", ids, err)
-	}
-	return nil
+	_, err := c.listSessions(ctx, true)
+	return failed(err, "sessions %v have ended, but it is not known yet that all storage targets refuse their writes", ids)
 }
 
 // ResetClock sets the clock of truncations to the leader's time, when it has run ahead. Bytes from the client with the
 // wrong clock stay newer than all truncations until that time comes.
 func (c *Client) ResetClock(ctx context.Context) error {
-	if _, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}}); err != nil {
-		return fmt.Errorf("reset the clock of truncations: %w", err)
-	}
-	return nil
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}})
+	return failed(err, "reset the clock of truncations")
 }
 
 // StatusOf asks the members for their status, all at once. One that does not answer within 2 s has Err set.
@@ -372,7 +348,7 @@ func (c *Client) StatusOf(ctx context.Context, ms []attr.Member) []attr.ReplicaS
 
 // Troubles returns why targets are down, as far as the leader has heard since its election.
 func (c *Client) Troubles(ctx context.Context) (map[rfs.TargetID]string, error) {
-	rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{Leader: true}}})
+	rep, err := c.leaderStatus(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("why targets are down: %w", err)
 	}
@@ -385,7 +361,7 @@ func (c *Client) Troubles(ctx context.Context) (map[rfs.TargetID]string, error) 
 
 // Versions returns the cluster's version, the newest possible one, and the members that keep the cluster from it.
 func (c *Client) Versions(ctx context.Context) (attr.Versions, error) {
-	rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{Leader: true}}})
+	rep, err := c.leaderStatus(ctx)
 	if err != nil {
 		return attr.Versions{}, fmt.Errorf("versions of the cluster: %w", err)
 	}

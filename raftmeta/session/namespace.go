@@ -25,18 +25,27 @@ func name(op, n string) error {
 	return nil
 }
 
+// failed wraps an error with the operation and its object. It returns nil for nil.
+func failed(err error, format string, args ...any) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), err)
+}
+
+// entry and inode are failed for calls that may be answered from memory: they allocate nothing without an error.
 func entry(op string, dir rfs.InodeID, n string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%s %q in %v: %w", op, n, dir, err)
+	return failed(err, "%s %q in %v", op, n, dir)
 }
 
 func inode(op string, ino rfs.InodeID, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%s %v: %w", op, ino, err)
+	return failed(err, "%s %v", op, ino)
 }
 
 // Lookup returns the attributes of what name stands for in dir. "." and ".." are allowed.
@@ -246,4 +255,26 @@ func (c *Client) Statfs(ctx context.Context) (attr.Statfs, error) {
 		f.Avail = f.Free
 	}
 	return f, nil
+}
+
+// Checked has the inodes that the caller of Unlink, Rmdir or Rename has checked. If another client has put a different
+// inode in the place of one, the call fails with rfs.ErrStale. 0 allows any inode.
+type Checked struct {
+	Inode rfs.InodeID // of the name; for Rename, of the old name
+	New   rfs.InodeID // of the new name of Rename. RenameNoReplace says that the new name does not exist
+}
+
+type checkedKey struct{}
+
+// WithChecked returns a context for one such call. While the cluster has version 1, the names are not compared.
+func WithChecked(ctx context.Context, c Checked) context.Context {
+	return context.WithValue(ctx, checkedKey{}, c)
+}
+
+// checked returns the inodes of WithChecked, if all replicas compare them.
+func (c *Client) checked(ctx context.Context) (is Checked) {
+	if c.service.Has(placement.Version2) {
+		is, _ = ctx.Value(checkedKey{}).(Checked)
+	}
+	return is
 }

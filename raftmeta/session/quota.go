@@ -42,10 +42,10 @@ func (c *Client) Usage(ctx context.Context, dir rfs.InodeID) (attr.Account, erro
 
 // account is inode for the number of an account.
 func account(what string, id rfs.InodeID, err error) error {
-	if err == nil || !attr.IsOwner(id) {
+	if !attr.IsOwner(id) {
 		return inode(what, id, err)
 	}
-	return fmt.Errorf("%s %s: %w", what, attr.NameAccount(id), err)
+	return failed(err, "%s %s", what, attr.NameAccount(id))
 }
 
 // Accounts returns all directories with quotas, by their inodes. Once a user or group has had a quota, all users and groups follow.

@@ -7,9 +7,9 @@ import (
 	"rfs"
 )
 
-// cache holds the inodes, entries and packs that were used last, and notes which of them do not exist, so that commands and
+// cache has the inodes, entries and packs that were used last, and notes which of them do not exist, so that commands and
 // queries on them need not search the store. Its values include the changes of the batch that is being applied. Its
-// users hold store.mu. A nil cache holds nothing.
+// users hold store.mu. A nil cache keeps nothing.
 //
 // There are two generations. What is used moves to the young one. When that is full, it becomes the old one, and the old
 // one is dropped.
@@ -21,10 +21,8 @@ type cache struct {
 	free freePlaces
 }
 
-const (
-	// cacheBytes bounds a generation.
-	cacheBytes = 8 << 20
-)
+// cacheBytes bounds a generation.
+const cacheBytes = 8 << 20
 
 func (h *cache) get(k key) (v []byte, ok bool) {
 	if h == nil {
@@ -82,7 +80,7 @@ func (h *cache) add(k key, v []byte) {
 	h.size += len(k) + len(v) + 64
 }
 
-// merge adds the values that another cache holds.
+// merge adds the values that another cache has.
 func (h *cache) merge(found *cache) {
 	for k, v := range found.young {
 		h.put(key(k), v)

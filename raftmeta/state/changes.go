@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// changes holds what a Tx writes, in front of its batch. The batch gets only the last value of each key, and the keys in their order, in
+// changes has what a Tx writes, in front of its batch. The batch gets only the last value of each key, and the keys in their order, in
 // which the store finds their places fastest. Commands that make many files change the directory and the pack with each.
 type changes struct {
 	*pebble.Batch

@@ -8,7 +8,7 @@ import (
 )
 
 // repair corrects what a check of the whole state found wrong. A right count follows from all entries, which no command
-// can read. It holds as long as the inode has not changed since the check, because each change of its names changes it.
+// can read. It is valid as long as the inode has not changed since the check, because each change of its names changes it.
 func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	ns.cluster.counters.Inodes += uint64(op.GetInodes()) // may be negative
 	if op.GetInode() == 0 {

@@ -10,7 +10,7 @@ import (
 )
 
 // Machine is the state machine. Apply is a pure step: its changes and its answer follow from the state and the command
-// alone. It has no clock, no randomness and no goroutine, so that replicas which applied the same commands hold the same
+// alone. It has no clock, no randomness and no goroutine, so that replicas which applied the same commands store the same
 // bytes.
 //
 // Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and calls only parts on lines
@@ -62,7 +62,7 @@ func New(db *pebble.DB) *Machine {
 	return s
 }
 
-// OpenHalf reads the state that a half of the store holds.
+// OpenHalf reads the state that a half of the store has.
 func (s *Machine) OpenHalf(half byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
