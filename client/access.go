@@ -40,34 +40,30 @@ func (t *accessTime) learn(a *attr.Attr) {
 // changed notes that the file has changed: the next read needs a report.
 func (t *accessTime) changed() { t.due.Store(0) }
 
-// accessed notes that f has read the file.
-func (ino *inode) accessed(f *File) {
-	fs, t, now := ino.fs, &ino.access, time.Now().UnixNano()
+// NoteRead notes that a program may have read the file without this client, from pages that the kernel kept.
+func (f *File) NoteRead() {
+	fs, t, now := f.ino.fs, &f.ino.access, time.Now().UnixNano()
 	if now < t.due.Load() && f.flags&OpenStrictAtime == 0 || f.flags&OpenNoAtime != 0 || fs.keepAtimes.Load() {
 		return
 	}
 	if !t.unreported.CompareAndSwap(0, now) && now-t.unreported.Load() > int64(accessWait) {
-		ino.reportAccess()
+		f.reportAccess()
 	}
 }
 
 // reportAccess reports a read, if there is one to report. It does not wait for the service.
-func (ino *inode) reportAccess() {
-	if mode := ino.tellAccess(); mode != 0 {
-		ino.fs.meta.Release(ino.id, mode)
+func (f *File) reportAccess() {
+	if mode := f.ino.access.take(f.ino.fs.Map()); mode != 0 {
+		f.ino.fs.meta.Release(f.ino.id, mode)
 	}
 }
-
-// NoteRead notes that a program may have read the file without this client, from pages that the kernel kept.
-func (f *File) NoteRead() { f.ino.accessed(f) }
 
 // ReadUnreported reports whether a read is still to change the file's access time.
 func (f *File) ReadUnreported() bool { return f.ino.access.unreported.Load() != 0 }
 
-// tellAccess returns the mode that makes a release of the file report a read, or 0 if there is none to report.
-func (ino *inode) tellAccess() attr.OpenMode {
-	t := &ino.access
-	if t.unreported.Load() == 0 || t.unreported.Swap(0) == 0 || !ino.fs.Map().Has(placement.Version2) {
+// take returns the mode that makes a release of the file report a read, or 0 if there is none to report.
+func (t *accessTime) take(m *placement.Map) attr.OpenMode {
+	if t.unreported.Load() == 0 || t.unreported.Swap(0) == 0 || !m.Has(placement.Version2) {
 		return 0
 	}
 	t.due.Store(time.Now().UnixNano() + int64(accessEvery))

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"rfs/client/internal/work"
-	"rfs/raftmeta/attr"
 )
 
 // allocate makes the file reach to off+n, and counts the n bytes as written. No space is set aside for them, but programs check the
@@ -19,20 +18,11 @@ func (ino *inode) allocate(ctx context.Context, off, n int64) error {
 	}
 	ino.mu.Lock()
 	ino.size.written += n // first, so that they are reported with the size
+	size := off + n
+	within := size <= ino.size.now && ino.Alone()
 	ino.mu.Unlock()
-	return ino.extend(ctx, off+n)
-}
-
-// extend makes the file at least size bytes long.
-func (ino *inode) extend(ctx context.Context, size int64) error {
-	ino.mu.Lock()
-	if size <= ino.size.now && ino.cache == attr.CacheReadWrite {
-		ino.mu.Unlock()
+	if within {
 		return nil
-	}
-	ino.mu.Unlock()
-	if err := ino.fits(size, 0); err != nil {
-		return err
 	}
 	_, err := ino.betweenTruncations(ctx, func(int64) (int, int64, error) {
 		done, err := ino.mayGrow(ctx, size)
@@ -68,7 +58,7 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 		return err
 	}
 	ino.mu.Lock()
-	size, shared := ino.size.now, ino.cache != attr.CacheReadWrite
+	size, shared := ino.size.now, !ino.Alone()
 	ino.mu.Unlock()
 	if shared {
 		if err := ino.writeThrough(ctx); err != nil {

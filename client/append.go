@@ -7,7 +7,10 @@ import (
 	"math"
 	"slices"
 
+	"golang.org/x/sync/semaphore"
+
 	"rfs"
+	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -23,57 +26,45 @@ import (
 
 // appends is the state of a file's appends in this client.
 type appends struct {
-	turn chan struct{} // capacity 1, full during an append
+	turn *semaphore.Weighted // held during an append
 
 	// The inode's mu guards these.
 	placing bool          // an append relies on the file's lease
 	placed  chan struct{} // closed when placing ends; nil if no recall waits for that
 }
 
-// takeTurn waits until no other append of this client is under way.
-func (a *appends) takeTurn(ctx context.Context) error {
-	select {
-	case a.turn <- struct{}{}:
-		return nil
-	default: // ctx.Done costs a mount a timer
-	}
-	select {
-	case a.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
 // append writes p at the end of the file.
-func (ino *inode) append(ctx context.Context, f *File, p []byte) (off int64, n int, err error) {
+func (f *File) append(ctx context.Context, p []byte) (off int64, n int, err error) {
+	ino := f.ino
 	if err := ino.checkEnd(ctx, true); err != nil {
 		return 0, 0, err
 	}
-	if err := ino.appends.takeTurn(ctx); err != nil {
+	if err := work.Acquire(ctx, ino.appends.turn, 1); err != nil {
 		return 0, 0, err
 	}
-	off, n, err = ino.appendAt(ctx, f, p, ino.ownEnd)
+	off, n, err = f.appendAt(ctx, p, ino.ownEnd)
 	switch {
 	case !errors.Is(err, errShared):
 		ino.endPlacing()
 	case ino.fs.Map().Has(placement.Version3):
-		if off, n, err = ino.appendShared(ctx, f, p); errors.Is(err, errTorn) { // it has waited for a writer that died
-			return ino.append(ctx, f, p)
+		if off, n, err = f.appendShared(ctx, p); errors.Is(err, errTorn) { // it has waited for a writer that died
+			return f.append(ctx, p)
 		}
 		return off, n, err
 	default:
-		off, n, err = ino.appendAt(ctx, f, p, func(ctx context.Context) (int64, error) { return ino.reserveEnd(ctx, int64(len(p))) })
+		off, n, err = f.appendAt(ctx, p, func(ctx context.Context) (int64, error) { return ino.reserveEnd(ctx, int64(len(p))) })
 	}
-	<-ino.appends.turn
+	ino.appends.turn.Release(1)
 	return off, n, err
 }
 
 // appendAt writes p at the offset that end returns.
-func (ino *inode) appendAt(ctx context.Context, f *File, p []byte, end func(context.Context) (int64, error)) (off int64, n int, err error) {
+func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context) (int64, error)) (off int64, n int, err error) {
+	ino := f.ino
 	placed := false
 	n, err = ino.betweenTruncations(ctx, func(from int64) (n int, _ int64, err error) {
-		if err = ino.admit(ctx); err != nil {
+		w := f.writer()
+		if err = w.admit(ctx); err != nil {
 			return 0, off, err
 		}
 		grown, err := ino.mayAdd(ctx, func() int64 {
@@ -86,20 +77,17 @@ func (ino *inode) appendAt(ctx context.Context, f *File, p []byte, end func(cont
 			return 0, off, err
 		}
 		defer grown()
+		defer ino.endPlacing()
 		if placed {
 			_, err = ino.useRange(ctx, nil, off, off+int64(len(p)))
 		} else {
 			off, err = end(ctx)
 		}
 		if err != nil {
-			ino.endPlacing()
 			return 0, off, err
 		}
-		placed = true
-		had := written(off, len(p), from)
-		n, err = ino.writeAdmitted(ctx, f, noLease, p[had:], off+int64(had))
-		ino.endPlacing()
-		return had + n, off + int64(had+n), err
+		placed, w.drops = true, noLease
+		return w.writeFrom(ctx, p, off, from)
 	})
 	return off, n, err
 }
@@ -113,7 +101,7 @@ var errShared = errors.New("other clients use the file")
 func (ino *inode) ownEnd(context.Context) (int64, error) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.cache != attr.CacheReadWrite {
+	if !ino.Alone() {
 		return 0, errShared
 	}
 	ino.appends.placing = true
@@ -150,7 +138,8 @@ func (ino *inode) awaitPlaced(ctx context.Context) error {
 
 // appendShared appends under the file's lock for appends, and ends the turn. Bytes that are on their way would land on those of the next append. So the
 // append goes on when its caller gives up, with a copy of p.
-func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, int, error) {
+func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
+	ino := f.ino
 	fs := ino.fs
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -164,10 +153,10 @@ func (ino *inode) appendShared(ctx context.Context, f *File, p []byte) (int64, i
 	ino.users++
 	ino.mu.Unlock()
 	go func() {
-		defer func() { <-ino.appends.turn }()
+		defer ino.appends.turn.Release(1)
 		defer ino.endUse()
 		if err = locked; err == nil {
-			off, n, err = ino.appendAt(fs.ctx, f, p, ino.sharedEnd)
+			off, n, err = f.appendAt(fs.ctx, p, ino.sharedEnd)
 		}
 		close(appended)
 		if err != nil {

@@ -110,17 +110,16 @@ type FS struct {
 	renewal   renewal
 	patience  patience
 
-	mu           sync.Mutex // guards the next four; taken before an inode's mu, never inside it
+	mu           sync.Mutex // guards the next five; taken before an inode's mu, never inside it
 	inodes       map[rfs.InodeID]*inode
 	opening      map[rfs.InodeID]int // opens on their way; creates count for inode 0
 	questions    questions
 	earlyRecalls map[rfs.InodeID]attr.Recall // recalls that may have overtaken the answer to an open
+	unsynced     map[rfs.InodeID]unsynced    // of closed files
 
 	shared     sharedFiles
 	keepAtimes atomic.Bool
 	onRecall   atomic.Pointer[func(rfs.InodeID)]
-
-	unsynced map[rfs.InodeID]unsynced // of closed files; guarded by mu
 }
 
 // New opens a session with the metadata service and returns a client of its
@@ -190,21 +189,14 @@ func (fs *FS) Close(ctx context.Context) error {
 	for fs.packs.Write(fs.ctx) {
 	}
 	for _, ino := range fs.openInodes() {
-		if err := ino.flushAll(ctx); err != nil {
-			errs = append(errs, err)
-		}
-		if err := ino.commitAttr(ctx); err != nil {
-			errs = append(errs, err)
-		}
+		errs = append(errs, ino.flushAll(ctx), ino.commitAttr(ctx))
 	}
 	fs.targets.PushCommits(ctx)
 	fs.dropAll(ErrClosed)
 	fs.work.Stop(ErrClosed)
 	fs.work.Wait()
 	fs.cache.Close()
-	if err := fs.meta.CloseSession(ctx); err != nil {
-		errs = append(errs, err)
-	}
+	errs = append(errs, fs.meta.CloseSession(ctx))
 	fs.targets.Close()
 	return errors.Join(errs...)
 }

@@ -1,16 +1,12 @@
-// Package client is the library through which a file system call becomes
-// stripes on storage targets: it owns the open files of one process, their
-// unwritten bytes, and the client's side of the write and read protocol.
+// Package client is the library through which a file system call becomes stripes on storage targets. It owns the open files of one process:
+// their handles, sizes and leases. Its rooms under internal/ know none of these:
 //
-//	File.WriteAt      bytes -> the stripe's buffer, cell by cell (the one copy). It
-//	                  returns here, if no other client uses the file
-//	  writeStripe     begins when the stripe is full, or when memory, fsync or close ask
-//	    encode        parity and a CRC32C per 4 KiB block, at most 64 KiB at a time
-//	    placement     slot of the stripe -> k+m targets and an epoch
-//	    Conn.Call     a tagged PREPARE to each of the write set; data shards first
-//	  committed       when all live members have it; COMMIT follows as a hint
-//	File.Sync         SYNC to each target touched since the last; then size and
-//	                  mtime to the metadata service
+//	File.WriteAt, ReadAt     the lease, quotas, unfinished truncations; size and mtime go to the metadata service
+//	  pack                   small files that were closed within a moment share a stripe
+//	  cache                  bytes -> the stripe's buffer, cell by cell (the one copy). A write returns here if no other client uses the file.
+//	                         The buffer is launched when it is full or old, or when memory, fsync or close ask
+//	  stripeio               parity, checksums and a tagged PREPARE to each target of the write set; committed when all live members have it
+//	File.Sync                SYNC to each target touched since the last
 //
 // # Cache and consistency
 //

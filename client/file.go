@@ -79,7 +79,7 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (n int, err erro
 		return 0, err
 	}
 	defer f.ino.endUse()
-	return f.ino.read(ctx, f, p, off)
+	return f.read(ctx, p, off)
 }
 
 // WriteAt writes p at off, or at the end with OpenAppend. Unless the file is
@@ -99,7 +99,10 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 	defer f.ino.endUse()
 	p = invariants.Borrow(p)
 	defer invariants.Spoil(p)
-	n, err = f.ino.write(ctx, f, p, off)
+	if err := f.ino.checkEnd(ctx, true); err != nil {
+		return 0, err
+	}
+	n, err = f.write(ctx, p, off, false)
 	return f.ino.awaitVisible(ctx, n, err)
 }
 
@@ -112,7 +115,7 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 	defer f.ino.endUse()
 	p = invariants.Borrow(p)
 	defer invariants.Spoil(p)
-	off, n, err = f.ino.append(ctx, f, p)
+	off, n, err = f.append(ctx, p)
 	n, err = f.ino.awaitVisible(ctx, n, err)
 	return off, n, err
 }
@@ -125,7 +128,7 @@ func (f *File) Flush(ctx context.Context) error {
 		return err
 	}
 	if f.flags&OpenWrite == 0 { // this handle wrote none of the bytes
-		f.ino.reportAccess()
+		f.reportAccess()
 		return nil
 	}
 	if f.waitForPack(false) {
@@ -201,7 +204,7 @@ func (f *File) Allocate(ctx context.Context, mode AllocateMode, off, n int64) er
 	return fmt.Errorf("allocate mode %d: %w", mode, rfs.ErrUnsupported)
 }
 
-// SeekData returns the first offset from off on that may hold data, and io.EOF if there is none.
+// SeekData returns the first offset from off on that may have data, and io.EOF if there is none.
 func (f *File) SeekData(ctx context.Context, off int64) (int64, error) {
 	if err := f.begin(ctx, 0); err != nil {
 		return 0, err
@@ -210,7 +213,7 @@ func (f *File) SeekData(ctx context.Context, off int64) (int64, error) {
 	return f.ino.seek(ctx, off, true)
 }
 
-// SeekHole returns the first offset from off on that surely holds no data: the
+// SeekHole returns the first offset from off on that surely has no data: the
 // file's size at the latest. It returns io.EOF if off is not below the size.
 func (f *File) SeekHole(ctx context.Context, off int64) (int64, error) {
 	if err := f.begin(ctx, 0); err != nil {

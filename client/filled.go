@@ -49,7 +49,7 @@ var zeroBlock [1024]byte
 
 // noteRun notes a write that makes the file reach to end. mu is held.
 func (ino *inode) noteRun(off, end, last int64) {
-	if f := &ino.filled; f.run == (attr.Run{}) && end < f.Last && ino.cache == attr.CacheReadWrite && !ino.size.edited() {
+	if f := &ino.filled; f.run == (attr.Run{}) && end < f.Last && ino.Alone() && !ino.size.edited() {
 		f.run = attr.Run{To: f.End, Last: f.Last} // the service drops a Last that a report does not repeat
 	}
 	ino.grow(end)
@@ -116,11 +116,9 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 	defer done()
 	var end int64
 	err := ino.fs.untilPresent(ctx, func() (err error) {
-		a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
-		if err != nil {
+		if _, err := ino.refresh(ctx); err != nil {
 			return err
 		}
-		ino.merge(&a)
 		if last, _ = ino.doubtfulEnd(); last > 0 {
 			if end, err = ino.storedEnd(ctx, last); err == nil && end < last {
 				err = stripeio.ErrAbsent
@@ -205,7 +203,7 @@ func (ino *inode) cutBack(ctx context.Context, end int64, needed func() bool) er
 	if err != nil {
 		return err
 	}
-	if err := ino.appends.takeTurn(ctx); err != nil {
+	if err := work.Acquire(ctx, ino.appends.turn, 1); err != nil {
 		return errors.Join(err, f.Close(fs.ctx))
 	}
 	if err = ino.lockAppends(ctx); err == nil {
@@ -216,7 +214,7 @@ func (ino *inode) cutBack(ctx context.Context, end int64, needed func() bool) er
 		_, err = f.Setattr(ctx, attr.SetAttr{Size: &end})
 	}
 	ino.unlockAppends()
-	<-ino.appends.turn
+	ino.appends.turn.Release(1)
 	return errors.Join(err, f.Close(ctx))
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -37,7 +38,7 @@ type inode struct {
 	awaited       atomic.Bool // another client waits for pages that a kernel here has
 	rememberedFor uint64      // after its last close the inode is remembered for the questions before this one; guarded by fs.mu
 
-	mu sync.Mutex // guards all below, but for atomics and channels; never held during a call to targets or the service
+	mu sync.Mutex // guards all below, but for atomics and semaphores; never held during a call to targets or the service
 
 	opens, writers int
 	owedSince      time.Time // when stripes.Owed was set
@@ -64,8 +65,8 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},
 		size:    sizes{now: a.Size, reported: a.Size, place: a.Place, change: a.Change},
 		quota:   quota{changes: new(sync.WaitGroup)},
-		appends: appends{turn: make(chan struct{}, 1)},
-		syncs:   syncs{turn: make(chan struct{}, 1)},
+		appends: appends{turn: semaphore.NewWeighted(1)},
+		syncs:   syncs{turn: semaphore.NewWeighted(1)},
 		filled:  filled{Filled: a.Filled},
 	}
 	ino.buffers = fs.cache.NewFile(ino.stripes, ino, &ino.mu)
@@ -102,4 +103,16 @@ func (fs *FS) dropAll(err error) {
 		ino.buffers.Discard()
 		ino.mu.Unlock()
 	}
+}
+
+// fits returns an error if n bytes at off reach past the largest size of a file.
+func (ino *inode) fits(off int64, n int) error {
+	limit := int64(attr.MaxFileSize)
+	if size := ino.layout.StripeSize(); size < limit>>32 {
+		limit = size << 32
+	}
+	if off > limit-int64(n) {
+		return fmt.Errorf("write %d bytes at %d of %v, whose limit is %d: %w", n, off, ino.id, limit, rfs.ErrFileTooBig)
+	}
+	return nil
 }

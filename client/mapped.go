@@ -53,21 +53,7 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 			return 0, err
 		}
 	}
-	return ino.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
-		drops, err := ino.useRange(ctx, nil, off, off+int64(len(p)))
-		if err != nil {
-			return 0, off, err
-		}
-		if grown, err := ino.mayGrow(ctx, off+int64(len(p))); err == nil { // else a truncation took the pages' room meanwhile
-			defer grown()
-		}
-		w := writeThrough{mapped: true, drops: drops}
-		had := written(off, len(p), from)
-		at := off + int64(had)
-		n, err = ino.fillAll(ctx, &w, p[had:], at)
-		n, err = ino.finishWrite(ctx, &w, at, n, err)
-		return had + n, at + int64(n), err
-	})
+	return f.write(ctx, p, off, true)
 }
 
 // WriteChanged writes those bytes of p at off that differ from was, which is as long as p. Other clients may have changed the
@@ -89,28 +75,23 @@ func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error
 
 // writeChanged is WriteChanged with io held. It returns the number of bytes from the first to the last changed one that are written, and their end.
 func (f *File) writeChanged(ctx context.Context, p, was []byte, off int64) (n int, end int64, err error) {
-	ino := f.ino
-	if err := errors.Join(ino.admit(ctx), ino.fits(off, len(p))); err != nil {
-		return 0, off, err
+	w := f.writer()
+	if err := f.ino.fits(off, len(p)); err != nil {
+		return 0, off, errors.Join(w.admit(ctx), err)
 	}
-	drops, err := ino.useRange(ctx, nil, off, off+int64(len(p)))
-	if err != nil {
-		return 0, off, err
-	}
-	grown, err := ino.mayGrow(ctx, off+int64(len(p)))
+	grown, err := w.begin(ctx, nil, off, off+int64(len(p)))
 	if err != nil {
 		return 0, off, err
 	}
 	defer grown()
-	w := writeThrough{sync: f.flags&OpenSync != 0, drops: drops}
 	first, to := differing(p, was, 0)
 	last := first
 	for at := first; at < to && err == nil; at, to = differing(p, was, to) {
 		var n int
-		n, err = ino.fillAll(ctx, &w, p[at:to], off+int64(at))
+		n, err = w.fillAll(ctx, p[at:to], off+int64(at))
 		last = at + n
 	}
-	n, err = ino.finishWrite(ctx, &w, off+int64(first), last-first, err)
+	n, err = w.finish(ctx, off+int64(first), last-first, err)
 	return n, off + int64(last), err
 }
 

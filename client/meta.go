@@ -91,7 +91,7 @@ func serviceOf(m Meta) (s service, complete bool) {
 	return onlyMeta{m}, false
 }
 
-// onlyMeta is the service of a Meta without further methods. It holds no name back, knows no limit, and grants nothing.
+// onlyMeta is the service of a Meta without further methods. It keeps no name back, knows no limit, and grants nothing.
 type onlyMeta struct{ Meta }
 
 func (onlyMeta) HoldName(rfs.InodeID) bool                                    { return false }

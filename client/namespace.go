@@ -241,8 +241,8 @@ func (fs *FS) TestLock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec) 
 	return fs.meta.TestLock(ctx, id, spec)
 }
 
-// maxLinks is how many symbolic links Walk follows.
-const maxLinks = 40
+// maxSymlinks is how many symbolic links Walk follows.
+const maxSymlinks = 40
 
 // Walk returns the attributes of what a path, from the root of the file system,
 // stands for. Symbolic links are followed, within the file system.
@@ -260,7 +260,7 @@ func (fs *FS) walk(ctx context.Context, path string, follow bool) (attr.Attr, er
 		return attr.Attr{}, fmt.Errorf("walk %q: %w", path, err)
 	}
 	at, err := fs.Getattr(ctx, rfs.RootInode)
-	rest, links := strings.Split(path, "/"), 0
+	rest, followed := strings.Split(path, "/"), 0
 	for err == nil && len(rest) > 0 {
 		name := rest[0]
 		rest = rest[1:]
@@ -275,8 +275,8 @@ func (fs *FS) walk(ctx context.Context, path string, follow bool) (attr.Attr, er
 			at = next
 			continue
 		}
-		if links++; links > maxLinks {
-			return fail(fmt.Errorf("more than %d symbolic links: %w", maxLinks, rfs.ErrInvalid))
+		if followed++; followed > maxSymlinks {
+			return fail(fmt.Errorf("more than %d symbolic links: %w", maxSymlinks, rfs.ErrInvalid))
 		}
 		var target string
 		if target, err = fs.Readlink(ctx, next.Inode); err != nil {

@@ -212,7 +212,7 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 	if !written {
 		mode |= attr.Unwritten
 	}
-	mode |= ino.tellAccess()
+	mode |= ino.access.take(fs.Map())
 	switch {
 	case gone != nil:
 	case spec == nil:

@@ -50,7 +50,7 @@ func (ino *inode) packContent() pack.Content {
 	tight, refused := ino.stripes.Refusal()
 	switch {
 	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes.Sent():
-	case ino.opens != 1 || ino.writers != 1 || ino.buffers.Err() != nil || ino.cache != attr.CacheReadWrite || ino.blank.emptyFrom > 0 || ino.cuts.unfinished():
+	case ino.opens != 1 || ino.writers != 1 || ino.buffers.Err() != nil || !ino.Alone() || ino.blank.emptyFrom > 0 || ino.cuts.unfinished():
 	case ino.size.now > int64(ino.layout.Cell) || !b.Shards[0].Dirty.Covers(0, uint32(ino.size.now)) || refused != nil || tight || !ino.fs.Map().Has(placement.Version2):
 	default:
 		return pack.Content{Buffer: b, Size: ino.size.now, Edits: ino.size.edits}

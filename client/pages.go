@@ -36,14 +36,14 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 		}
 	}
 	if !f.Shared() {
-		n, err = f.ino.read(ctx, f, p, off)
+		n, err = f.read(ctx, p, off)
 		if !f.Shared() { // else a recall may have come before the kernel had the bytes
 			f.ino.endUse()
 			return n, nil, err
 		}
 	}
 	pages = &Pages{ino: f.ino, notes: f.ino.stripes.NewPages()}
-	if n, err = f.ino.readPages(ctx, f, p, off, pages.notes); err != nil && !errors.Is(err, io.EOF) {
+	if n, err = f.readPages(ctx, p, off, pages.notes); err != nil && !errors.Is(err, io.EOF) {
 		go pages.Dropped() // the target may be out of reach
 		pages = nil
 	}
@@ -52,7 +52,8 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 
 // readPages is read of a file that others write. The kernel keeps whole pages, also past the file's end, where a write
 // under way may have put bytes.
-func (ino *inode) readPages(ctx context.Context, f *File, p []byte, off int64, pages *stripeio.Pages) (n int, err error) {
+func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) (n int, err error) {
+	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if err := ino.keepPages(ctx); err != nil {
@@ -63,7 +64,7 @@ func (ino *inode) readPages(ctx context.Context, f *File, p []byte, off int64, p
 	}
 	var size int64
 	err = ino.fs.untilPresent(ctx, func() (err error) {
-		failed := ino.readStripes(ctx, f, p, off, pages)
+		failed := f.readStripes(ctx, p, off, pages)
 		if failed == nil || errors.Is(failed, stripeio.ErrAbsent) {
 			size, err = ino.sizeNow(ctx, off, off+int64(len(p)))
 		}
@@ -78,7 +79,7 @@ func (ino *inode) readPages(ctx context.Context, f *File, p []byte, off int64, p
 	n = int(min(max(size-off, 0), int64(len(p))))
 	n += len(bytes.TrimRight(p[n:], "\x00"))
 	ino.fs.counts.Read.Add(int64(n))
-	ino.accessed(f)
+	f.NoteRead()
 	if n < len(p) {
 		return n, io.EOF
 	}

@@ -54,7 +54,7 @@ func (ino *inode) keeps(off, end int64) bool {
 
 // Keeps is keeps for all bytes in b. mu is held.
 func (ino *inode) Keeps(b *cache.Buffer) bool {
-	if ino.cache == attr.CacheReadWrite {
+	if ino.Alone() {
 		return true
 	}
 	for off, end := range b.Ranges {
@@ -136,11 +136,8 @@ func (ino *inode) askAlone() {
 		r.heard = time.Now()
 	}
 	ino.mu.Unlock()
-	if !ask {
-		return
-	}
-	if a, err := ino.fs.meta.GetattrLazy(ino.fs.ctx, ino.id); err == nil {
-		ino.merge(&a)
+	if ask {
+		_, _ = ino.refresh(ino.fs.ctx) // after an error it asks again
 	}
 }
 

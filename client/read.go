@@ -18,7 +18,8 @@ import (
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	fetchInto     from the targets (package stripeio)
 
-func (ino *inode) read(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
+func (f *File) read(ctx context.Context, p []byte, off int64) (n int, err error) {
+	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	for range 2 { // a read that waited for its targets may have learned only then that they lost their power
@@ -26,7 +27,7 @@ func (ino *inode) read(ctx context.Context, f *File, p []byte, off int64) (n int
 			return 0, err
 		}
 		err = ino.fs.untilPresent(ctx, func() (err error) {
-			n, err = ino.tryRead(ctx, f, p, off)
+			n, err = f.tryRead(ctx, p, off)
 			return err
 		})
 		if last, _ := ino.doubtfulEnd(); last == 0 || n == 0 {
@@ -36,7 +37,8 @@ func (ino *inode) read(ctx context.Context, f *File, p []byte, off int64) (n int
 	return n, err
 }
 
-func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n int, err error) {
+func (f *File) tryRead(ctx context.Context, p []byte, off int64) (n int, err error) {
+	ino := f.ino
 	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
 	if err == nil && size > ino.cuts.from.Load() { // the file grew past a truncation whose client, and the writer's, are gone
 		err = ino.finishTruncations(ctx)
@@ -57,44 +59,23 @@ func (ino *inode) tryRead(ctx context.Context, f *File, p []byte, off int64) (n 
 	ino.mu.Lock()
 	f.ahead.Advance(off, len(p), size, ino.cache != attr.CacheNone && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0)
 	ino.mu.Unlock()
-	if err := ino.readStripes(ctx, f, p, off, nil); err != nil {
+	if err := f.readStripes(ctx, p, off, nil); err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
 	}
 	if err := f.Confirm(ctx); err != nil {
 		return 0, err
 	}
 	ino.fs.counts.Read.Add(int64(len(p)))
-	ino.accessed(f)
+	f.NoteRead()
 	if eof {
 		return len(p), io.EOF
 	}
 	return len(p), nil
 }
 
-// sizeNow returns the file's size as a read from off to end must see it. No other client keeps bytes there then.
-func (ino *inode) sizeNow(ctx context.Context, off, end int64) (int64, error) {
-	ino.mu.Lock()
-	size, shares := ino.size.now, ino.sharesRanges()
-	cached := ino.cache != attr.CacheNone || end <= size && ino.ranges.held.Covers(off, end)
-	ino.mu.Unlock()
-	if cached && ino.fs.leaseHolds() {
-		return size, nil
-	}
-	if shares {
-		a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{From: off, To: end}})
-		return a.Size, err
-	}
-	// The others write through: the metadata service knows the size of every write that returned.
-	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
-	if err != nil {
-		return 0, err
-	}
-	ino.merge(&a)
-	return a.Size, nil
-}
-
 // readStripes reads p, all its stripes at once, for a kernel's page cache if there are pages.
-func (ino *inode) readStripes(ctx context.Context, f *File, p []byte, off int64, pages *stripeio.Pages) error {
+func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) error {
+	ino := f.ino
 	for at := ino.placeNow(); at.Pack != 0; at = ino.placeNow() {
 		if pages != nil { // other clients' writes have to find them
 			if err := ino.unpack(ctx); err != nil {
@@ -108,14 +89,14 @@ func (ino *inode) readStripes(ctx context.Context, f *File, p []byte, off int64,
 	}
 	stripe, in := ino.layout.Stripe(off)
 	if int64(len(p)) <= ino.layout.StripeSize()-in {
-		return ino.readStripe(ctx, f, stripe, in, p, pages)
+		return f.readStripe(ctx, stripe, in, p, pages)
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(4)
 	for len(p) > 0 {
 		n := min(int64(len(p)), ino.layout.StripeSize()-in)
 		s, o, piece := stripe, in, p[:n]
-		g.Go(func() error { return ino.readStripe(ctx, f, s, o, piece, pages) })
+		g.Go(func() error { return f.readStripe(ctx, s, o, piece, pages) })
 		p, stripe, in = p[n:], stripe+1, 0
 	}
 	return g.Wait()
@@ -129,19 +110,20 @@ func (ino *inode) readStripes(ctx context.Context, f *File, p []byte, off int64,
 //
 // If another client took the file over meanwhile, it may have written after a pinned buffer had landed. That buffer is then older
 // than the bytes from the targets, so readStripe begins again.
-func (ino *inode) readStripe(ctx context.Context, f *File, stripe uint32, in int64, p []byte, pages *stripeio.Pages) error {
+func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte, pages *stripeio.Pages) error {
 	if pages != nil { // only the targets know what others have written since
-		return ino.fetchInto(ctx, stripe, in, p, pages)
+		return f.ino.fetchInto(ctx, stripe, in, p, pages)
 	}
 	for {
-		if done, err := ino.tryStripe(ctx, f, stripe, in, p); done || err != nil {
+		if done, err := f.tryStripe(ctx, stripe, in, p); done || err != nil {
 			return err
 		}
 	}
 }
 
 // tryStripe is one try of readStripe. It reports whether p has the bytes.
-func (ino *inode) tryStripe(ctx context.Context, f *File, stripe uint32, in int64, p []byte) (done bool, err error) {
+func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte) (done bool, err error) {
+	ino := f.ino
 	ino.mu.Lock()
 	grant := ino.grant
 	pins, done := ino.buffers.Pin(stripe, in, p)

@@ -90,7 +90,7 @@ func (f *File) Rewrite(ctx context.Context, p Piece) error {
 	}
 	defer f.ino.endUse()
 	f.ino.vouch()
-	_, err := f.ino.writeChecked(ctx, f, p.Bytes, p.Off) // the pieces fill the gaps at which checkEnd would cut the file
+	_, err := f.write(ctx, p.Bytes, p.Off, false) // the pieces fill the gaps at which checkEnd would cut the file
 	return err
 }
 

@@ -19,11 +19,8 @@ func (fs *FS) sizeWanted(id rfs.InodeID) {
 	err := ino.commitAttr(fs.ctx)
 	if err == nil && (ino.writing() || ino.accounts() != (attr.Accounts{})) {
 		var a attr.Attr
-		if a, err = fs.meta.GetattrLazy(fs.ctx, id); err == nil {
-			ino.merge(&a)
-			if len(a.Trims) > 0 {
-				ino.awaitChanges()
-			}
+		if a, err = ino.refresh(fs.ctx); err == nil && len(a.Trims) > 0 {
+			ino.awaitChanges()
 		}
 	}
 	if err != nil {
@@ -108,6 +105,15 @@ func (ino *inode) reaches(ctx context.Context, end int64) (bool, error) {
 	return a.Size >= end, nil
 }
 
+// refresh asks the metadata service for the attributes, without a question to other writers, and merges them.
+func (ino *inode) refresh(ctx context.Context) (attr.Attr, error) {
+	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
+	if err == nil {
+		ino.merge(&a)
+	}
+	return a, err
+}
+
 // merge takes over newer attributes from a, and puts this client's newer size and mtime into a.
 func (ino *inode) merge(a *attr.Attr) {
 	if a.Regain {
@@ -128,4 +134,22 @@ func (ino *inode) adopt(a *attr.Attr) {
 		ino.filled.Filled = a.Filled
 		ino.quota.learn(a)
 	}
+}
+
+// sizeNow returns the file's size as a read from off to end must see it. No other client keeps bytes there then.
+func (ino *inode) sizeNow(ctx context.Context, off, end int64) (int64, error) {
+	ino.mu.Lock()
+	size, shares := ino.size.now, ino.sharesRanges()
+	cached := ino.cache != attr.CacheNone || end <= size && ino.ranges.held.Covers(off, end)
+	ino.mu.Unlock()
+	if cached && ino.fs.leaseHolds() {
+		return size, nil
+	}
+	if shares {
+		a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{From: off, To: end}})
+		return a.Size, err
+	}
+	// The others write through: the metadata service knows the size of every write that returned.
+	a, err := ino.refresh(ctx)
+	return a.Size, err
 }

@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// seek returns the first offset from off on that may hold data, or that surely holds none.
+// seek returns the first offset from off on that may have data, or that surely has none.
 //
 // Dirty bytes of this client are written first; those of other clients are on the
 // targets when their write returns.

@@ -7,14 +7,17 @@ import (
 	"fmt"
 	"math"
 
+	"golang.org/x/sync/semaphore"
+
 	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
 )
 
 // syncs is the state of a file's syncs.
 type syncs struct {
-	turn    chan struct{} // capacity 1, full during a sync
-	foreign bool          // other clients may have written bytes that no SYNC of this one has covered; guarded by the inode's mu
+	turn    *semaphore.Weighted // held during a sync
+	foreign bool                // other clients may have written bytes that no SYNC of this one has covered; guarded by the inode's mu
 }
 
 // sync makes all that was written to the file durable: it writes what is dirty,
@@ -40,12 +43,10 @@ func (ino *inode) sync(ctx context.Context, whole bool) error {
 
 // syncTouched has the targets make durable what they have taken of the file, which includes so many hidden writes.
 func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) error {
-	select { // a second sync must not return before the first, which took the touched slots over, is done
-	case ino.syncs.turn <- struct{}{}:
-		defer func() { <-ino.syncs.turn }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if err := work.Acquire(ctx, ino.syncs.turn, 1); err != nil { // a second sync must not return before the first, which took the touched slots over, is done
+		return err
 	}
+	defer ino.syncs.turn.Release(1)
 	ino.mu.Lock()
 	touched, foreign := ino.stripes.TakeTouched(), ino.syncs.foreign || ino.cache == attr.CacheNone
 	ino.syncs.foreign = ino.cache == attr.CacheNone || foreign && !whole

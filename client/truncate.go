@@ -44,7 +44,7 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 	for {
 		ino.mu.Lock()
 		open := ino.writers > 0
-		clean := ino.cache == attr.CacheReadWrite && size >= max(ino.size.now, ino.blank.zerosFrom) && !ino.cuts.unfinished() && ino.fs.leaseHolds()
+		clean := ino.Alone() && size >= max(ino.size.now, ino.blank.zerosFrom) && !ino.cuts.unfinished() && ino.fs.leaseHolds()
 		ino.mu.Unlock()
 		if !open {
 			return a, ErrClosed
@@ -129,7 +129,7 @@ func (ino *inode) cut(off, end int64) {
 // while no other client can write the file, and if no writer died whose bytes the service still looks for.
 func (ino *inode) writtenEnd(ctx context.Context) (end int64, certain func() bool, err error) {
 	ino.mu.Lock()
-	end, grant, shared := max(ino.size.now, ino.blank.zerosFrom), ino.grant, ino.cache != attr.CacheReadWrite
+	end, grant, shared := max(ino.size.now, ino.blank.zerosFrom), ino.grant, !ino.Alone()
 	ino.mu.Unlock()
 	ask := ino.fs.meta.GetattrLazy
 	if shared { // programs may have read bytes of writes under way: the service asks the writers for their highest tags
@@ -169,7 +169,7 @@ func (ino *inode) resize(ctx context.Context, set attr.SetAttr) (attr.Attr, erro
 func (ino *inode) adoptCut(a *attr.Attr) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.cache == attr.CacheReadWrite { // no other client sets the size, and an answer from a delegated directory may have an old Change
+	if ino.Alone() { // no other client sets the size, and an answer from a delegated directory may have an old Change
 		a.Change, ino.size.now = max(a.Change, ino.size.change), a.Size
 	}
 	ino.adopt(a)

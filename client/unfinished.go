@@ -134,7 +134,7 @@ func (ino *inode) writing() bool {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.cache != attr.CacheReadWrite
+	return !ino.Alone()
 }
 
 // finishTruncations carries out the truncations that the service has recorded.
@@ -190,7 +190,7 @@ func (ino *inode) forget(ctx context.Context, trims []attr.Trim) error {
 		return nil
 	}
 	ino.mu.Lock()
-	shared := ino.cache != attr.CacheReadWrite
+	shared := !ino.Alone()
 	ino.mu.Unlock()
 	if shared {
 		if _, err := ino.fs.meta.Getattr(ctx, ino.id); err != nil {

@@ -25,12 +25,8 @@ func (ino *inode) stillIn(ctx context.Context, at attr.Place) (bool, error) {
 	if !same || cached && ino.fs.leaseHolds() {
 		return same, nil
 	}
-	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
-	if err != nil {
-		return false, err
-	}
-	ino.merge(&a)
-	return ino.placeNow() == at, nil
+	_, err := ino.refresh(ctx)
+	return err == nil && ino.placeNow() == at, err
 }
 
 // learnPlace takes over the place from newer attributes. In a file that this client alone may write, only a truncation changes it without unpack.

@@ -119,26 +119,27 @@ func (at cursor) hasMore(b *stripebuf.Buffer) bool {
 // whether there were any. It sends a single segment in place, and copies several into one buffer.
 func (w *version) nextPartial(ctx context.Context, b *stripebuf.Buffer, at *cursor, masks bool) (more bool, err error) {
 	w.reset()
-	if masks && scattered(b) && w.ts.Map().Has(placement.Version3) {
-		return w.nextScattered(ctx, b, at)
+	masks = masks && scattered(b) && w.ts.Map().Has(placement.Version3)
+	most := segmentsMax
+	if masks { // the last segment may need one, too
+		most--
 	}
 	total := uint32(0)
-	for ; at.shard < len(b.Shards); *at = (cursor{shard: at.shard + 1}) {
-		for _, x := range b.Shards[at.shard].Dirty {
-			x.Off = max(x.Off, at.off)
-			if x.Off >= x.End {
-				continue
-			}
-			if len(w.segs) == segmentsMax || total == partialMax {
-				return true, w.carry(ctx, b, total)
-			}
-			x.End = min(x.End, x.Off+partialMax-total)
-			w.segs = append(w.segs, wire.Segment{Shard: uint8(at.shard), Off: x.Off, Len: x.Len()})
-			total += x.Len()
-			at.off = x.End
-			if total == partialMax {
-				return true, w.carry(ctx, b, total)
-			}
+	for at.shard < len(b.Shards) && len(w.segs) < most {
+		x, masked := nextRuns(b.Shards[at.shard].Dirty, at.off, masks)
+		if x.Len() == 0 {
+			*at = cursor{shard: at.shard + 1}
+			continue
+		}
+		g := wire.Segment{Shard: uint8(at.shard), Off: x.Off, Len: x.Len()}
+		mask := rfs.MaskOf(g)
+		if total == partialMax || masked && total+g.Len+mask.Len > partialMax {
+			break
+		}
+		g.Len = min(g.Len, partialMax-total)
+		w.segs, total, at.off = append(w.segs, g), total+g.Len, g.End()
+		if masked {
+			w.segs, total = append(w.segs, mask), total+mask.Len
 		}
 	}
 	if total == 0 {
@@ -156,11 +157,6 @@ func (w *version) carry(ctx context.Context, b *stripebuf.Buffer, total uint32) 
 			return nil
 		}
 	}
-	return w.carryCopy(ctx, b, total)
-}
-
-// carryCopy is carry that copies the bytes into one buffer.
-func (w *version) carryCopy(ctx context.Context, b *stripebuf.Buffer, total uint32) error {
 	buf, err := w.ts.cfg.Memory.Send.Get(ctx, int(total))
 	if err != nil {
 		return fmt.Errorf("memory for %d segments: %w", len(w.segs), err)

@@ -346,14 +346,23 @@ func (r *Fetch) check(pc *piece, t rfs.TargetID, rep transport.Reply) error {
 	}
 	pc.reply, pc.empty = reply, reply.Tag.IsZero()
 	p := pc.buf.Bytes()
-	if bad, found := crc.Of(r.obj.ID, r.stripe, pc.shard).Mismatch(pc.off, p[:rep.Pushed], crcs.Len(), crcs.At); found {
-		r.ts.counts.CRCFailures.Inc()
+	if err := r.verify(pc.shard, pc.off, p[:rep.Pushed], crcs); err != nil {
 		metrics.CRCFailures.WithLabelValues("wire", t.String()).Inc()
 		pc.corrupt = true
-		return fmt.Errorf("target %v: block %d of shard %v/%d/%d: %w", t, bad, r.obj.ID, r.stripe, pc.shard, rfs.ErrCorrupt)
+		return targetError(t, err)
 	}
 	clear(p[rep.Pushed:])
 	return nil
+}
+
+// verify compares bytes from an offset of a shard with their checksums.
+func (r *Fetch) verify(shard uint8, off uint32, p []byte, crcs wire.CRCs) error {
+	bad, found := crc.Of(r.obj.ID, r.stripe, shard).Mismatch(off, p, crcs.Len(), crcs.At)
+	if !found {
+		return nil
+	}
+	r.ts.counts.CRCFailures.Inc()
+	return fmt.Errorf("block %d of shard %v/%d/%d: %w", bad, r.obj.ID, r.stripe, shard, rfs.ErrCorrupt)
 }
 
 // mend gets the pieces that the round did not bring, and says whether another round is needed.

@@ -2,6 +2,7 @@ package stripeio
 
 import (
 	"context"
+	"iter"
 	"sync"
 	"time"
 
@@ -69,3 +70,16 @@ func (ts *Targets) awaitMap(ctx context.Context, d time.Duration, news <-chan st
 
 // retryPause is the pause between the tries of a call to targets. Each caller has a copy.
 var retryPause = pause.Growing{First: 5 * time.Millisecond, Last: 500 * time.Millisecond}
+
+// liveMembers yields the targets that a write to the slot goes to, with their positions: the members that are up, and those that are to replace them.
+func liveMembers(m *placement.Map, slot *placement.Slot) iter.Seq2[uint8, rfs.TargetID] {
+	return func(yield func(uint8, rfs.TargetID) bool) {
+		for i := range slot.Members {
+			for _, t := range [2]rfs.TargetID{slot.Members[i], slot.IncomingAt(i)} {
+				if !t.IsZero() && m.IsUp(t) && !yield(uint8(i), t) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -11,7 +11,6 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/erasure"
-	"rfs/internal/crc"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -224,10 +223,8 @@ func (r *Fetch) checkSegments(pc *piece, o *overlaid, crcs wire.CRCs, pushed int
 		if g.Zero {
 			continue
 		}
-		shard := crc.Of(r.obj.ID, r.stripe, pc.shard)
-		if bad, found := shard.Mismatch(g.Off, o.buf.Bytes()[at:at+int(g.Len)], crcs.Len(), crcs.At); found {
-			r.ts.counts.CRCFailures.Inc()
-			return fmt.Errorf("overlay of block %d of shard %v/%d/%d: %w", bad, r.obj.ID, r.stripe, pc.shard, rfs.ErrCorrupt)
+		if err := r.verify(pc.shard, g.Off, o.buf.Bytes()[at:at+int(g.Len)], crcs); err != nil {
+			return fmt.Errorf("overlay of %w", err)
 		}
 		at += int(g.Len)
 		crcs = crcs[4*wire.Blocks(g.Off, g.Len):]
@@ -408,9 +405,8 @@ func (r *Fetch) readSource(ctx context.Context, pc *piece, b base, s *source) (e
 		return err
 	}
 	s.n = rep.Pushed
-	if bad, found := crc.Of(r.obj.ID, r.stripe, s.shard).Mismatch(pc.off, s.buf.Bytes()[:s.n], crcs.Len(), crcs.At); found {
-		r.ts.counts.CRCFailures.Inc()
-		return fmt.Errorf("target %v: block %d of shard %v/%d/%d: %w", t, bad, r.obj.ID, r.stripe, s.shard, rfs.ErrCorrupt)
+	if err := r.verify(s.shard, pc.off, s.buf.Bytes()[:s.n], crcs); err != nil {
+		return targetError(t, err)
 	}
 	return nil
 }

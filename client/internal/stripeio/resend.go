@@ -241,7 +241,7 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 	w := o.newVersion(c.stripe, c.kind)
 	defer w.free()
 	w.above = func() error {
-		if w.core.held.Session != 0 { // a write, and not the clock of a target that has restarted
+		if w.core.newer.Session != 0 { // a write, and not the clock of a target that has restarted
 			return errSuperseded
 		}
 		return nil

@@ -1,9 +1,6 @@
 package stripeio
 
 import (
-	"context"
-
-	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/transport/wire"
 )
@@ -34,40 +31,14 @@ func scattered(b *stripebuf.Buffer) bool {
 	return false
 }
 
-// nextScattered is nextPartial with masks.
-func (w *version) nextScattered(ctx context.Context, b *stripebuf.Buffer, at *cursor) (more bool, err error) {
-	total := uint32(0)
-	for at.shard < len(b.Shards) && len(w.segs)+2 <= segmentsMax {
-		x, masked := nextRuns(b.Shards[at.shard].Dirty, at.off)
-		if x.Len() == 0 {
-			*at = cursor{shard: at.shard + 1}
-			continue
-		}
-		g := wire.Segment{Shard: uint8(at.shard), Off: x.Off, Len: x.Len()}
-		mask := rfs.MaskOf(g)
-		if total == partialMax || masked && total+g.Len+mask.Len > partialMax {
-			break
-		}
-		g.Len = min(g.Len, partialMax-total)
-		w.segs, total, at.off = append(w.segs, g), total+g.Len, g.End()
-		if masked {
-			w.segs, total = append(w.segs, mask), total+mask.Len
-		}
-	}
-	if total == 0 {
-		return false, nil
-	}
-	return true, w.carryCopy(ctx, b, total)
-}
-
-// nextRuns returns the range of the next segment from off on, and whether it has several runs. It is empty if nothing is left.
-func nextRuns(dirty stripebuf.Extents[uint32], off uint32) (x stripebuf.Extent[uint32], several bool) {
+// nextRuns returns the range of the next segment from off on, and whether it has several runs, which needs masks. It is empty if nothing is left.
+func nextRuns(dirty stripebuf.Extents[uint32], off uint32, masks bool) (x stripebuf.Extent[uint32], several bool) {
 	runs := dirty[dirty.Find(off+1):]
 	if len(runs) == 0 {
 		return x, false
 	}
 	x.Off, x.End = max(off, runs[0].Off), runs[0].End
-	if x.Len() > shortRun {
+	if !masks || x.Len() > shortRun {
 		return x, false
 	}
 	for _, r := range runs[1:] {

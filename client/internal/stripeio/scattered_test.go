@@ -8,6 +8,7 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/internal/testseed"
+	"rfs/placement"
 	"rfs/transport/wire"
 )
 
@@ -15,7 +16,12 @@ import (
 func TestScatteredSegments(t *testing.T) {
 	seed := testseed.Of(t)
 	r := rand.New(rand.NewPCG(seed, 0))
-	_, o := start(t)
+	c, o := start(t)
+	c.Change(func(m *placement.Map) (*placement.Map, error) {
+		next := *m
+		next.Version = placement.Version3
+		return &next, nil
+	})
 	unit := o.Layout.Unit
 	for _, longest := range []uint32{1, 9, shortRun, 2 * shortRun} {
 		buf, err := o.ts.cfg.Memory.Send.Get(t.Context(), int(unit))
@@ -33,7 +39,7 @@ func TestScatteredSegments(t *testing.T) {
 		}
 		w := o.newVersion(0, wire.Partial)
 		for at := (cursor{}); at.hasMore(b); w.reset() {
-			if _, err := w.nextScattered(t.Context(), b, &at); err != nil {
+			if _, err := w.nextPartial(t.Context(), b, &at, true); err != nil {
 				t.Fatal(err)
 			}
 			if longest <= shortRun && len(w.segs) != 2 {

@@ -132,14 +132,11 @@ func (touched Changes) targets(l rfs.Layout, m *placement.Map, pool *placement.P
 	want, enough = map[rfs.TargetID]bool{}, true
 	for c := range touched {
 		s := &pool.Slots[c.slot]
+		for _, t := range liveMembers(m, s) {
+			want[t] = true
+		}
 		whole := 0
 		for i := range s.Members {
-			if m.IsUp(s.Members[i]) {
-				want[s.Members[i]] = true
-			}
-			if in := s.IncomingAt(i); m.IsUp(in) {
-				want[in] = true
-			}
 			if m.Whole(s, i) {
 				whole++
 			}

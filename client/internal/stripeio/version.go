@@ -72,7 +72,7 @@ type answer struct {
 	leg    int
 	act    legAction
 	status wire.Status
-	held   rfs.Tag
+	newer  rfs.Tag
 	err    error // there is none
 }
 
@@ -173,10 +173,9 @@ func (w *version) members(ctx context.Context) error {
 		if err == nil && m.CanWrite(pool, slot) {
 			w.slot = slot
 			w.legs = w.legs[:0]
-			for i := range slot.Members {
-				if w.w.Has(uint8(i)) {
-					w.addLeg(m, uint8(i), slot.Members[i])
-					w.addLeg(m, uint8(i), slot.IncomingAt(i))
+			for i, t := range liveMembers(m, slot) {
+				if w.w.Has(i) {
+					w.legs = append(w.legs, leg{shard: i, target: t})
 				}
 			}
 			w.settle(w.legs)
@@ -188,12 +187,6 @@ func (w *version) members(ctx context.Context) error {
 		if err := w.ts.Refresh(ctx); err != nil {
 			return err
 		}
-	}
-}
-
-func (w *version) addLeg(m *placement.Map, shard uint8, t rfs.TargetID) {
-	if !t.IsZero() && m.IsUp(t) {
-		w.legs = append(w.legs, leg{shard: shard, target: t})
 	}
 }
 
@@ -269,7 +262,7 @@ func (w *version) receive(a answer) {
 		w.core.lost(a.leg)
 		return
 	}
-	w.core.answered(a.leg, a.act, a.status, a.held)
+	w.core.answered(a.leg, a.act, a.status, a.newer)
 	w.settle(w.legs)
 }
 
@@ -290,7 +283,7 @@ func (w *version) call(ctx context.Context, i int, act legAction, l leg) {
 	switch {
 	case err != nil:
 	case rep.Status == wire.StatusStaleTag:
-		if a.held, err = wire.DecodeTagReply(rep.Header); err != nil {
+		if a.newer, err = wire.DecodeTagReply(rep.Header); err != nil {
 			a.err = err
 		}
 	case rep.Status == wire.StatusOK || rep.Status == wire.StatusExist:
@@ -322,11 +315,11 @@ func (w *version) retag() error {
 			return err
 		}
 	}
-	err := w.ts.Clock.Observe(w.core.held.HLC)
+	err := w.ts.Clock.Observe(w.core.newer.HLC)
 	tag := w.core.tag // Session and Seq name the write
 	tag.HLC = w.ts.Clock.Now()
 	if w.above != nil { // a write that is allowed later gets a higher tag, whatever the clocks say
-		tag.HLC = w.core.held.HLC + 1
+		tag.HLC = w.core.newer.HLC + 1
 	}
 	if err == nil {
 		w.obj.tagged(w.stripe, tag)
@@ -337,13 +330,13 @@ func (w *version) retag() error {
 
 // order asks the slot's leader for a turn. Without an answer the writers contend as before.
 func (w *version) order(ctx context.Context) error {
-	rep, err := w.obj.askLeader(ctx, wire.OpOrder, w.stripe, w.core.held)
+	rep, err := w.obj.askLeader(ctx, wire.OpOrder, w.stripe, w.core.newer)
 	if err != nil || rep.Status != wire.StatusOK {
 		return work.Pause(ctx, 10*time.Millisecond, nil)
 	}
 	o, err := wire.DecodeOrderReply(rep.Header)
-	if err == nil && w.core.held.Less(o.Highest) {
-		w.core.held = o.Highest
+	if err == nil && w.core.newer.Less(o.Highest) {
+		w.core.newer = o.Highest
 	}
 	return err
 }

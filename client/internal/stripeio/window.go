@@ -198,7 +198,7 @@ func (ts *Targets) WindowFull() bool {
 
 // Beside returns a function that reports whether some target is behind, but no member of the stripe. The function takes no lock.
 func (o *Object) Beside(stripe uint32) func() bool {
-	s, members := &o.ts.window, o.liveMembers(stripe)
+	s, members := &o.ts.window, o.members(stripe)
 	return func() bool { return len(*s.behind.Load()) > 0 && !s.isBehind(members) }
 }
 
@@ -211,27 +211,22 @@ func (o *Object) Delayed(stripe uint32, memo *uint64) bool {
 	s.mu.Lock()
 	now := s.caught + 1
 	s.mu.Unlock()
-	if *memo != now && s.isBehind(o.liveMembers(stripe)) {
+	if *memo != now && s.isBehind(o.members(stripe)) {
 		*memo = now
 	}
 	return *memo == now
 }
 
-// liveMembers returns the targets that a write of the whole stripe goes to, by the newest map.
-func (o *Object) liveMembers(stripe uint32) []rfs.TargetID {
+// members returns the targets that a write of the whole stripe goes to, by the newest map.
+func (o *Object) members(stripe uint32) []rfs.TargetID {
 	m := o.ts.Map()
 	_, slot, err := m.Slot(o.Layout, stripe)
 	if err != nil {
 		return nil
 	}
 	live := make([]rfs.TargetID, 0, len(slot.Members)+1)
-	for i, t := range slot.Members {
-		if m.IsUp(t) {
-			live = append(live, t)
-		}
-		if in := slot.IncomingAt(i); !in.IsZero() && m.IsUp(in) {
-			live = append(live, in)
-		}
+	for _, t := range liveMembers(m, slot) {
+		live = append(live, t)
 	}
 	return live
 }

@@ -15,7 +15,7 @@ import (
 //
 //	begin(legs, tag) -> PREPARE to each leg
 //	  every leg Prepared at the tag      -> stepDone
-//	  some refused: they hold a newer    -> stepRetag: begin a round with a tag above held;
+//	  some refused: they have a newer    -> stepRetag: begin a round with a tag above newer;
 //	                                        legs that took the old tag get RETAG, the others PREPARE
 //	  refused in three rounds            -> stepOrder: ask the slot's leader for a turn first
 //	  an old epoch, or a member is lost  -> stepRemap: report the lost, take a newer map,
@@ -31,7 +31,7 @@ import (
 type writeCore struct {
 	legs  []leg
 	tag   rfs.Tag // of this round
-	held  rfs.Tag // the highest tag for which a member refused this write
+	newer rfs.Tag // the highest tag for which a member refused this write
 	open  int     // actions whose answer is outstanding
 	turns int     // refused rounds
 	bad   int     // payloads that arrived damaged
@@ -53,8 +53,8 @@ type legState uint8
 const (
 	legIdle    legState = iota // to be sent a PREPARE
 	legSent                    // PREPARE or RETAG is outstanding
-	legTaken                   // holds the version at leg.tag
-	legRefused                 // holds a newer tag
+	legTaken                   // has the version at leg.tag
+	legRefused                 // has a newer tag
 	legWaiting                 // could not answer now: fenced, starting, another writer's turn
 	legLost                    // gave no answer
 )
@@ -73,7 +73,7 @@ const (
 	stepBusy  writeStep = iota // answers are outstanding
 	stepSend                   // call next for each leg
 	stepDone                   // committed
-	stepRetag                  // retag(a tag above held)
+	stepRetag                  // retag(a tag above newer)
 	stepOrder                  // ORDER at the leader, then retag
 	stepRemap                  // take a newer map, then begin
 	stepWait                   // back off, then resume
@@ -90,7 +90,7 @@ func (c *writeCore) begin(legs []leg, tag rfs.Tag) {
 	c.legs, c.tag, c.open, c.remap = legs, tag, 0, false
 }
 
-// retag starts a round with a tag above all that the members hold.
+// retag starts a round with a tag above all that the members have.
 func (c *writeCore) retag(tag rfs.Tag) {
 	c.tag = tag
 	for i := range c.legs {
@@ -125,8 +125,8 @@ func (c *writeCore) next(i int) legAction {
 	return actNone
 }
 
-// answered records the status with which leg i answered act; held is the tag of a StaleTag.
-func (c *writeCore) answered(i int, act legAction, st wire.Status, held rfs.Tag) {
+// answered records the status with which leg i answered act; newer is the tag of a StaleTag.
+func (c *writeCore) answered(i int, act legAction, st wire.Status, newer rfs.Tag) {
 	c.open--
 	l := &c.legs[i]
 	switch st {
@@ -136,8 +136,8 @@ func (c *writeCore) answered(i int, act legAction, st wire.Status, held rfs.Tag)
 		l.state, l.tag, c.done = legTaken, c.tag, true
 	case wire.StatusStaleTag:
 		l.state = legRefused
-		if c.held.Less(held) {
-			c.held = held
+		if c.newer.Less(newer) {
+			c.newer = newer
 		}
 	case wire.StatusGone:
 		// A RETAG of what a leader has rolled back meanwhile: the bytes go again.

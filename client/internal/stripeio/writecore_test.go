@@ -14,8 +14,8 @@ func tagAt(n uint64) rfs.Tag { return rfs.Tag{HLC: n, Session: 1} }
 func run(c *writeCore, say func(i int, act legAction) (wire.Status, rfs.Tag)) writeStep {
 	for i := range c.legs {
 		if act := c.next(i); act != actNone {
-			st, held := say(i, act)
-			c.answered(i, act, st, held)
+			st, newer := say(i, act)
+			c.answered(i, act, st, newer)
 		}
 	}
 	return c.step()
@@ -45,8 +45,8 @@ func TestWriteCoreRetags(t *testing.T) {
 		}
 		return wire.StatusOK, rfs.Tag{}
 	})
-	if got != stepRetag || c.held != tagAt(7) {
-		t.Fatalf("step %d, held %v", got, c.held)
+	if got != stepRetag || c.newer != tagAt(7) {
+		t.Fatalf("step %d, held %v", got, c.newer)
 	}
 	c.retag(tagAt(8))
 	var acts [3]legAction
@@ -102,9 +102,9 @@ func TestWriteCoreAsksForATurn(t *testing.T) {
 		if step != stepRetag || round > 10 {
 			t.Fatalf("round %d: step %d", round, step)
 		}
-		c.retag(tagAt(c.held.HLC + 1))
+		c.retag(tagAt(c.newer.HLC + 1))
 	}
-	c.retag(tagAt(c.held.HLC + 1))
+	c.retag(tagAt(c.newer.HLC + 1))
 	if got := run(&c, ok); got != stepDone {
 		t.Errorf("step %d, want done", got)
 	}
