@@ -70,7 +70,7 @@ func (ino *inode) mustHave(stripe uint32) stripeio.Expected {
 	return stripeio.Expected{Unsure: f.Sure() - start, End: f.End - start}
 }
 
-// patience lets readers wait for absent bytes once, and not once for each of thousands of files.
+// patience makes all readers share one wait of absentTime. Else a program would wait that long for each of thousands of lost files.
 type patience struct {
 	mu          sync.Mutex
 	first, last time.Time // when absent bytes were met

@@ -31,7 +31,7 @@ type blank struct {
 	emptyFrom int64 // from here on no version was ever stored
 }
 
-// plan is what kind of version carries a stripe's dirty bytes.
+// A plan says how a buffer is written, and what the metadata service must hear first.
 type plan struct {
 	stripeio.Plan
 	// changes says that other clients may know the file with other bytes.

@@ -16,7 +16,7 @@ type Buffer struct {
 
 	file   *File
 	serial uint64 // the file's buffers are numbered
-	pins   int    // one until its write has landed, and one of each reader that lays it over what it reads
+	pins   int    // one until its write has landed, and one for each read under way (Pins)
 	listed bool   // it has had dirty bytes
 
 	// The file's lock guards these always.

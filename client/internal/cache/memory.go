@@ -58,7 +58,7 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 	defer c.waiters.Add(-1)
 	for {
 		wait, end := c.stall.watch(ctx)
-		if c.makeRoom() == 0 && c.trying.Load() == 0 {
+		if !c.makeRoom() && c.trying.Load() == 0 {
 			if buf, ok := c.mem.Dirty.TryGet(n); ok {
 				end()
 				return buf, nil
@@ -86,18 +86,13 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 	}
 }
 
-// makeRoom launches the buffer that has been dirty longest, because a writer waits for memory. It returns 0 if that brings none. While
-// stripes wait for their turn to be sent, another one would only leave earlier than it must, with fewer bytes.
-func (c *Cache) makeRoom() int {
+// makeRoom reports whether memory is about to become free for a writer that waits. It launches the oldest dirty buffer that need not wait for a slow target.
+// While the send window is full it launches none: that buffer would only leave earlier than it must, with fewer bytes.
+func (c *Cache) makeRoom() bool {
 	if c.trying.Load() > 0 && c.targets.WindowFull() {
-		return 1
+		return true
 	}
-	return c.launchOldest()
-}
-
-// launchOldest launches the buffer that has been dirty longest, of those that need not wait for a slow target. It returns 0 if there is none.
-func (c *Cache) launchOldest() int {
-	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.file.stripes.Delayed(b.Stripe, &b.delayed) })
+	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.file.stripes.Delayed(b.Stripe, &b.delayed) }) > 0
 }
 
 // A stall wakes the writers that wait for memory when no try is under way that could free some.

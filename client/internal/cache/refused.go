@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,13 +45,7 @@ func (f *File) Admit(ctx context.Context) error {
 	tries := b.tries
 	f.retry(b)
 	err := f.wait(ctx, func() bool { return b.tries > tries || f.err != nil })
-	switch {
-	case err != nil:
-		return err
-	case f.err != nil:
-		return f.err
-	}
-	return b.err
+	return cmp.Or(err, f.err, b.err)
 }
 
 // refused returns the first stripe that was refused and has not been written since, or nil.

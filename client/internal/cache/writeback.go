@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -65,7 +66,7 @@ func (f *File) Land(b *Buffer, err error) {
 		c.retryOldest()
 	}
 	left := c.trying.Add(-1)
-	if c.waiters.Load() > 0 && c.makeRoom() == 0 && left == 0 {
+	if c.waiters.Load() > 0 && !c.makeRoom() && left == 0 {
 		c.stall.wake()
 	}
 }
@@ -105,10 +106,7 @@ func (f *File) Flush(ctx context.Context) error {
 		return false
 	}
 	err := f.wait(ctx, func() bool { return f.err != nil || !old(f.dirty) && !old(f.inFlight) })
-	if err == nil {
-		err = f.err
-	}
-	return err
+	return cmp.Or(err, f.err)
 }
 
 // ErrClosed ends the wait of a write whose bytes were discarded.

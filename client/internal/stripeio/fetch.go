@@ -148,7 +148,7 @@ func (r *Fetch) copyTo(p []byte, in int64) {
 func (r *Fetch) run(ctx context.Context) error {
 	back := retryPause
 	for rounds := 1; ; rounds++ {
-		news := r.ts.NextMap()
+		news := r.ts.nextMap()
 		if err := r.remap(ctx); err != nil {
 			return err
 		}
@@ -190,7 +190,7 @@ func (r *Fetch) any(s pieceState) bool {
 // remap takes the slot from the newest map, and finds its slow members.
 func (r *Fetch) remap(ctx context.Context) (err error) {
 	if r.any(pieceStale) {
-		if err := r.ts.Refresh(ctx); err != nil {
+		if err := r.ts.refresh(ctx); err != nil {
 			return err
 		}
 	}
@@ -271,7 +271,7 @@ func (r *Fetch) await(cancel context.CancelFunc, news <-chan struct{}, open int)
 		case <-slow.C:
 			late = true
 		case <-news:
-			news = r.ts.NextMap()
+			news = r.ts.nextMap()
 			if r.obj.outdated(r.stripe, r.slot) {
 				cancel()
 			}
@@ -427,5 +427,5 @@ func (r *Fetch) resolve(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return r.ts.awaitMap(ctx, 20*time.Millisecond, r.ts.NextMap())
+	return r.ts.awaitMap(ctx, 20*time.Millisecond, r.ts.nextMap())
 }

@@ -17,7 +17,7 @@ import (
 //	                 its bytes go to the leader
 //	                 it waits until all members have the stripe
 //
-// The client keeps the bytes until then. Without an answer it writes them itself, and for a while does not wait for others.
+// The client keeps the bytes until then. Without an answer it writes them itself, and does not wait for others for 1 to 60 s.
 
 const (
 	// maxGathered is the most separate parts of a stripe in one GATHER: its header must fit a message.
@@ -26,7 +26,7 @@ const (
 	firstApart, lastApart = time.Second, time.Minute
 )
 
-// apart is whether other clients write the rest of the client's stripes.
+// apart is the pause after other clients have failed to send the rest of a stripe.
 type apart struct {
 	until time.Time // no GATHER before
 	pause time.Duration
@@ -39,7 +39,7 @@ func (o *Object) Apart() bool {
 	return time.Now().Before(o.apart.until)
 }
 
-// note takes note of a stripe that was gathered, or not.
+// note notes whether a stripe was gathered.
 func (a *apart) note(gathered bool) {
 	if gathered {
 		*a = apart{}

@@ -33,21 +33,21 @@ func (ts *Targets) MapChanged(m *placement.Map) {
 	}
 }
 
-// NextMap returns a channel that is closed when the map changes after the call.
-func (ts *Targets) NextMap() <-chan struct{} {
+// nextMap returns a channel that is closed when the map changes after the call.
+func (ts *Targets) nextMap() <-chan struct{} {
 	ts.news.mu.Lock()
 	defer ts.news.mu.Unlock()
 	return ts.news.changed
 }
 
-// Refresh asks for the newest map. Without an answer the client goes on with the one that it has. The error is that of ctx.
-func (ts *Targets) Refresh(ctx context.Context) error {
-	_, err := ts.TryRefresh(ctx)
+// refresh asks for the newest map. Without an answer the client goes on with the one that it has. The error is that of ctx.
+func (ts *Targets) refresh(ctx context.Context) error {
+	_, err := ts.tryRefresh(ctx)
 	return err
 }
 
-// TryRefresh is refresh that reports whether the service answered.
-func (ts *Targets) TryRefresh(ctx context.Context) (bool, error) {
+// tryRefresh is refresh that reports whether the service answered.
+func (ts *Targets) tryRefresh(ctx context.Context) (bool, error) {
 	attempt, cancel := context.WithTimeout(ctx, ts.cfg.CallTimeout)
 	defer cancel()
 	m, err := ts.cfg.Maps.RefreshMap(attempt)
@@ -65,7 +65,7 @@ func (ts *Targets) awaitMap(ctx context.Context, d time.Duration, news <-chan st
 	if err := work.Pause(ctx, d, news); err != nil {
 		return err
 	}
-	return ts.Refresh(ctx)
+	return ts.refresh(ctx)
 }
 
 // retryPause is the pause between the tries of a call to targets. Each caller has a copy.

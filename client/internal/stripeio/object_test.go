@@ -222,7 +222,7 @@ func TestRebuiltShardIsNoBase(t *testing.T) {
 	if err := r.remap(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r.round(t.Context(), o.ts.NextMap())
+	r.round(t.Context(), o.ts.nextMap())
 	read()
 	write(t, o, wire.Partial, 0, 100, []byte("overlay"))
 	copy(want[100:], "overlay")

@@ -76,7 +76,7 @@ func (pg *Pages) Dropped() {
 // drops batches the entries of DROPPED messages. While one message is on its way to a target, the next entries queue for the following one.
 type drops struct {
 	mu sync.Mutex
-	by map[rfs.TargetID]*[]wire.CommitEntry // by target, while a sender is at work
+	by map[rfs.TargetID]*[]wire.CommitEntry // by target, while a goroutine sends there
 }
 
 // add tells the target, or leaves the entry to the sender that is at work there.

@@ -159,13 +159,13 @@ type Resender struct {
 
 // ResendLost sends the versions again that targets have lost, until the client is closed.
 func (ts *Targets) ResendLost(with Resender) {
-	news := ts.NextMap()
+	news := ts.nextMap()
 	for work.Pause(ts.work.Ctx, copyTime/3, news) == nil {
-		news = ts.NextMap()
+		news = ts.nextMap()
 		flushed := time.Now().Add(-copyTime)
 		if !ts.copies.hasBefore(flushed) {
 			flushed = time.Time{}
-		} else if known, _ := ts.TryRefresh(ts.work.Ctx); !known { // the whole cluster may be without power
+		} else if known, _ := ts.tryRefresh(ts.work.Ctx); !known { // the whole cluster may be without power
 			continue
 		}
 		bySlot := map[rfs.SlotID][]*Copy{}

@@ -144,7 +144,7 @@ func (x *seeker) skip(stripe uint32) int64 {
 func (x *seeker) list(ctx context.Context, stripe uint32) (*listing, error) {
 	back := retryPause
 	for {
-		news := x.obj.ts.NextMap()
+		news := x.obj.ts.nextMap()
 		m := x.obj.ts.Map()
 		_, slot, err := m.Slot(x.obj.Layout, stripe)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // refusals is the pools whose write-back failed lately. Until one succeeds, writes to the pool wait for the targets, and report
-// their refusal. For some time after that a write waits for each stripe that it fills, so that few bytes are in memory when the next
+// their refusal. For 30 s after that a write waits for each stripe that it fills, so that few bytes are in memory when the next
 // one is refused.
 type refusals struct {
 	any atomic.Bool
@@ -25,7 +25,7 @@ type refusal struct {
 	at  time.Time
 }
 
-// careful is how long a pool counts as tight after it refused bytes.
+// careful is how long a pool counts as tight (nearly full) after it refused bytes.
 const careful = 30 * time.Second
 
 // A target with less than 1/nearlyFull of its space free is about to refuse bytes. That is a little more than it reserves.
@@ -81,12 +81,12 @@ type space struct {
 	mu     sync.Mutex
 	since  time.Time // when the client last heard of it
 	asking bool
-	of     *placement.Map // of which plenty speaks
+	of     *placement.Map // from which plenty was computed
 	plenty bool
 }
 
-// HasPlenty reports whether each target has more space than the owed bytes of all clients take (Object.Owed). That is true for some GiB beyond the reserve, and for
-// small targets at a quarter of their size.
+// HasPlenty reports whether each target has more space than the owed bytes of all clients take (Object.Owed).
+// A target needs 2% of its capacity and 32 GiB free, or 25% if that is less.
 func (ts *Targets) HasPlenty() bool {
 	s := &ts.space
 	s.mu.Lock()
@@ -109,7 +109,7 @@ func (ts *Targets) HasPlenty() bool {
 
 // askSpace asks for the targets' space.
 func (ts *Targets) askSpace() {
-	known, _ := ts.TryRefresh(ts.work.Ctx)
+	known, _ := ts.tryRefresh(ts.work.Ctx)
 	ts.space.mu.Lock()
 	defer ts.space.mu.Unlock()
 	if ts.space.asking = false; known {

@@ -27,7 +27,7 @@ func changeIn(slot rfs.SlotID, e rfs.Epoch) change {
 // Changes are writes that no SYNC has covered.
 type Changes map[change]bool
 
-// Add adds whatever the slots have now.
+// Add adds all writes to the slots in their current epochs.
 func (touched Changes) Add(slots ...placement.Slot) {
 	for _, s := range slots {
 		touched[changeIn(s.ID, s.Epoch)] = true
@@ -84,7 +84,7 @@ func (ts *Targets) Sync(ctx context.Context, l rfs.Layout, touched Changes) erro
 	synced := map[rfs.TargetID]bool{}
 	newest := rfs.Epoch(0) // of the maps by which the targets answered
 	for {
-		news := ts.NextMap()
+		news := ts.nextMap()
 		m := ts.Map()
 		pool := m.Pool(l.Pool)
 		if pool == nil {
@@ -107,7 +107,7 @@ func (ts *Targets) Sync(ctx context.Context, l rfs.Layout, touched Changes) erro
 				return err
 			}
 		}
-		if err := ts.Refresh(ctx); err != nil {
+		if err := ts.refresh(ctx); err != nil {
 			return err
 		}
 	}
@@ -190,7 +190,7 @@ type flush struct {
 func (ts *Targets) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
 	f := ts.nextFlush(t)
 	for {
-		news := ts.NextMap()
+		news := ts.nextMap()
 		if !ts.Map().IsUp(t) {
 			return transport.Reply{}, targetError(t, rfs.ErrUnavailable)
 		}

@@ -214,7 +214,7 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
 		defer cancel()
 		if ts.cfg.Maps.ReportTarget(ctx, id, err.Error()) == nil { // a hint, after which there may be a newer map
-			_ = ts.Refresh(ctx)
+			_ = ts.refresh(ctx)
 		}
 	})
 }

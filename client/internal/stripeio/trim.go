@@ -85,8 +85,8 @@ func (o trimmer) trim(ctx context.Context, trims []attr.Trim, reach int64) error
 	return g.Wait()
 }
 
-// zeroEnd writes zeros from the new end of the file to the end of that stripe. They take effect once: the targets remember that they
-// were complete. Where no target does, or a later truncation has replaced this one, the metadata service has no record of it any more.
+// zeroEnd writes zeros from the new end of the file to the end of that stripe. The zeros take effect only once, because the targets remember
+// completed writes. If they have forgotten, or a later truncation has replaced this one, the metadata service has dropped its record, and that stops the write.
 func (o trimmer) zeroEnd(ctx context.Context, t attr.Trim) error {
 	stripe, in := o.Layout.Stripe(t.Size)
 	if in == 0 {
@@ -166,7 +166,7 @@ func (o trimmer) sendTrim(ctx context.Context, id rfs.TargetID, from uint32, tag
 // any TRIM arrived. The client of that write hears of the truncation before the write returns, and repeats it.
 func (o trimmer) eraseFold(ctx context.Context, stripe uint32, truncation rfs.Tag) error {
 	tag := o.ts.Tag()
-	tag.HLC = truncation.HLC // The targets refuse it. So the zeros get a tag above the fold, and only while the truncation is recorded.
+	tag.HLC = truncation.HLC // The targets refuse this low tag. The retag then checks that the truncation is still recorded, and goes above the fold.
 	return o.zeroRest(ctx, stripe, 0, tag, truncation)
 }
 
@@ -182,7 +182,7 @@ func (ts *Targets) eachTarget(ctx context.Context, pool rfs.PoolID, slots func(*
 	done := map[rfs.TargetID]bool{}
 	back := retryPause
 	for sure := false; ; {
-		news := ts.NextMap()
+		news := ts.nextMap()
 		m := ts.Map()
 		p := m.Pool(pool)
 		if p == nil {
@@ -199,7 +199,7 @@ func (ts *Targets) eachTarget(ctx context.Context, pool rfs.PoolID, slots func(*
 				return err
 			}
 		}
-		if sure, err = ts.TryRefresh(ctx); err != nil {
+		if sure, err = ts.tryRefresh(ctx); err != nil {
 			return err
 		}
 	}

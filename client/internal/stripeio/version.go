@@ -44,7 +44,7 @@ type version struct {
 	answers chan answer
 }
 
-// A part is what one position of W is sent. Its slices are views of the version's.
+// A part is the request to one position of W. Its slices are views of the version's.
 type part struct {
 	length uint32 // of the shard (Full) or of the payload (Partial)
 	segs   []wire.Segment
@@ -73,7 +73,7 @@ type answer struct {
 	act    legAction
 	status wire.Status
 	newer  rfs.Tag
-	err    error // there is none
+	err    error // why no answer came
 }
 
 func (o *Object) newVersion(stripe uint32, kind wire.Kind) *version {
@@ -109,8 +109,7 @@ func (w *version) free() {
 	w.ts.versions.Put(w)
 }
 
-// commit brings the version to all live members of W, and returns nil when they have it. If it
-// fails, it has the slot's leader drop the version from the members that took it.
+// commit brings the version to all live members of W, and returns nil when they have it. If it fails, it aborts the version.
 func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 	w.core = writeCore{}
 	w.obj.tagged(w.stripe, tag)
@@ -144,7 +143,7 @@ func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 			err = next(w.remap(ctx, &back))
 		case stepWait:
 			w.ts.counts.Retries.Inc()
-			news := w.ts.NextMap()
+			news := w.ts.nextMap()
 			if err = work.Pause(ctx, back.Next(), news); err == nil {
 				w.core.resume()
 			}
@@ -152,7 +151,7 @@ func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 			err = w.core.err
 		case stepDone:
 			in := placement.Epochs{First: w.slot.Epoch, End: w.slot.Epoch + 1}
-			if w.core.done { // in any since the first try, maybe
+			if w.core.done { // the slot's leader may have completed it in any epoch since the first try
 				in.First = first.Epoch
 			}
 			w.committed(in)
@@ -167,7 +166,7 @@ func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 func (w *version) members(ctx context.Context) error {
 	back := retryPause
 	for {
-		news := w.ts.NextMap()
+		news := w.ts.nextMap()
 		m := w.ts.Map()
 		pool, slot, err := m.Slot(w.obj.Layout, w.stripe)
 		if err == nil && m.CanWrite(pool, slot) {
@@ -184,7 +183,7 @@ func (w *version) members(ctx context.Context) error {
 		if err := work.Pause(ctx, back.Next(), news); err != nil {
 			return fmt.Errorf("slot of stripe %d has too few live targets: %w", w.stripe, err)
 		}
-		if err := w.ts.Refresh(ctx); err != nil {
+		if err := w.ts.refresh(ctx); err != nil {
 			return err
 		}
 	}
@@ -201,7 +200,7 @@ func (w *version) send(ctx context.Context) error {
 	for len(w.hdrs) < len(w.legs) {
 		w.hdrs = append(w.hdrs, nil)
 	}
-	news := w.ts.NextMap()
+	news := w.ts.nextMap()
 	if w.obj.outdated(w.stripe, w.slot) {
 		cancel()
 	}
@@ -216,7 +215,7 @@ func (w *version) send(ctx context.Context) error {
 		case a := <-w.answers:
 			w.receive(a)
 		case <-news:
-			news = w.ts.NextMap()
+			news = w.ts.nextMap()
 			if w.obj.outdated(w.stripe, w.slot) {
 				cancel()
 			}
@@ -236,8 +235,8 @@ const maxPatience = 6
 
 var errSilent = errors.New("it is silent")
 
-// patience returns how much longer to wait for the answers to requests that were sent at began. A target that answers other requests has a long
-// queue: a request that was given up would begin at its end again. 0 means that a target is silent, which patience reports.
+// patience returns how much longer to wait for the requests that were sent at began. If a target is silent, it reports that target and returns 0.
+// A target that answers other requests only has a long queue, and a repeated request would go to the end of that queue.
 func (w *version) patience(began time.Time) time.Duration {
 	least := w.ts.cfg.CallTimeout
 	for _, l := range w.core.legs {
@@ -343,8 +342,8 @@ func (w *version) order(ctx context.Context) error {
 
 // remap waits a little for a map in which the slot has changed.
 func (w *version) remap(ctx context.Context, b *pause.Growing) error {
-	news := w.ts.NextMap()
-	if err := w.ts.Refresh(ctx); err != nil {
+	news := w.ts.nextMap()
+	if err := w.ts.refresh(ctx); err != nil {
 		return err
 	}
 	if _, slot, err := w.ts.Map().Slot(w.obj.Layout, w.stripe); err == nil && slot.Epoch != w.slot.Epoch {

@@ -23,7 +23,7 @@ func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() erro
 	l := w.obj.Layout
 	w.cost = max(int64(l.M)*int64(l.Unit), partialMax)
 	for begun := false; !begun; {
-		news := w.ts.NextMap()
+		news := w.ts.nextMap()
 		w.w = set
 		err := w.members(ctx)
 		if err == nil {
