@@ -53,8 +53,8 @@ func (ino *inode) punch(ctx context.Context, off, n int64) error {
 	if err := ino.unpack(ctx); err != nil {
 		return err
 	}
-	defer ino.resumeRetries()
-	if err := ino.suspendRetries(ctx); err != nil {
+	defer ino.buffers.Resume()
+	if err := ino.buffers.Suspend(ctx); err != nil {
 		return err
 	}
 	ino.mu.Lock()

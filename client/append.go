@@ -63,8 +63,7 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 	ino := f.ino
 	placed := false
 	n, err = ino.betweenTruncations(ctx, func(from int64) (n int, _ int64, err error) {
-		w := f.writer()
-		if err = w.admit(ctx); err != nil {
+		if err = ino.buffers.Admit(ctx); err != nil {
 			return 0, off, err
 		}
 		grown, err := ino.mayAdd(ctx, func() int64 {
@@ -86,6 +85,7 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 		if err != nil {
 			return 0, off, err
 		}
+		w := f.writer()
 		placed, w.drops = true, noLease
 		return w.writeFrom(ctx, p, off, from)
 	})
@@ -160,7 +160,7 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 		}
 		close(appended)
 		if err != nil {
-			_ = ino.flush(fs.ctx) // the handle reports what is refused
+			_ = ino.buffers.Flush(fs.ctx) // the handle reports what is refused
 		}
 		ino.unlockAppends()
 	}()

@@ -258,7 +258,7 @@ func TestSyncAfterOutage(t *testing.T) {
 		}
 		defer g.Close(context.Background())
 		write(t, f, randomBytes(5, 2<<20), 0)
-		if err := f.ino.flush(t.Context()); err != nil {
+		if err := f.ino.buffers.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		away := c.Map.Targets[:3]

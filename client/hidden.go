@@ -51,7 +51,7 @@ func (ino *inode) hiddenWrites() uint64 {
 // flushToClose is flush, and makes hidden writes durable.
 func (ino *inode) flushToClose(ctx context.Context) error {
 	hidden := ino.hiddenWrites()
-	if err := ino.flush(ctx); err != nil || hidden == 0 {
+	if err := ino.buffers.Flush(ctx); err != nil || hidden == 0 {
 		return err
 	}
 	ctx, done := ino.fs.work.Call(ctx)

@@ -103,16 +103,10 @@ func (fs *FS) recall(r attr.Recall) {
 // tellAll writes and reports all that only this client knows of the file, since another one is about to use it.
 func (ino *inode) tellAll() {
 	fs := ino.fs
-	if err := errors.Join(ino.awaitPlaced(fs.ctx), ino.precede(fs.ctx), ino.giveAway(fs.ctx), ino.commitAttr(fs.ctx)); err != nil {
+	if err := errors.Join(ino.awaitPlaced(fs.ctx), ino.precede(fs.ctx), ino.buffers.GiveAway(fs.ctx), ino.commitAttr(fs.ctx)); err != nil {
 		fs.log.Error("could not write dirty bytes for a recall", "inode", ino.id, "err", err)
 	}
 	fs.targets.PushCommits(fs.ctx)
-}
-
-func (ino *inode) giveAway(ctx context.Context) error {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.buffers.GiveAway(ctx)
 }
 
 // beginUse starts an operation on the file's bytes, which endUse ends. It first claims a file that the client had given up.

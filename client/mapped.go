@@ -77,7 +77,7 @@ func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error
 func (f *File) writeChanged(ctx context.Context, p, was []byte, off int64) (n int, end int64, err error) {
 	w := f.writer()
 	if err := f.ino.fits(off, len(p)); err != nil {
-		return 0, off, errors.Join(w.admit(ctx), err)
+		return 0, off, errors.Join(f.ino.buffers.Admit(ctx), err)
 	}
 	grown, err := w.begin(ctx, nil, off, off+int64(len(p)))
 	if err != nil {

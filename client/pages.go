@@ -59,7 +59,7 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 	if err := ino.keepPages(ctx); err != nil {
 		return 0, err
 	}
-	if err := ino.flush(ctx); err != nil {
+	if err := ino.buffers.Flush(ctx); err != nil {
 		return 0, err
 	}
 	var size int64

@@ -89,7 +89,7 @@ func (ino *inode) useRange(ctx context.Context, p *pattern, off, end int64) (dro
 	}
 	ino.mu.Unlock()
 	if use.Returned > 0 {
-		if err := ino.flush(ctx); err != nil {
+		if err := ino.buffers.Flush(ctx); err != nil {
 			return 0, err
 		}
 	}

@@ -21,7 +21,7 @@ func (ino *inode) seek(ctx context.Context, off int64, data bool) (int64, error)
 		return 0, io.EOF
 	}
 	if ino.placeNow().Pack == 0 { // a packed file has no holes
-		if err := ino.flush(ctx); err != nil {
+		if err := ino.buffers.Flush(ctx); err != nil {
 			return 0, err
 		}
 		if ino.refusal() == nil { // else the targets do not know of all bytes

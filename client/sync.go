@@ -32,7 +32,7 @@ func (ino *inode) sync(ctx context.Context, whole bool) error {
 		return err
 	}
 	hidden := ino.hiddenWrites()
-	if err := ino.flush(ctx); err != nil {
+	if err := ino.buffers.Flush(ctx); err != nil {
 		return err
 	}
 	told := make(chan error, 1)

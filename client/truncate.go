@@ -67,8 +67,8 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 
 // cutTo truncates a file of which bytes may be past the new size. io is held alone.
 func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a attr.Attr, err error) {
-	defer ino.resumeRetries()
-	if err := ino.suspendRetries(ctx); err != nil {
+	defer ino.buffers.Resume()
+	if err := ino.buffers.Suspend(ctx); err != nil {
 		return a, err
 	}
 	end, certain, err := ino.writtenEnd(ctx)
@@ -99,19 +99,6 @@ func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a at
 	}
 	a.Trims = nil
 	return a, nil
-}
-
-// suspendRetries writes all dirty bytes. Refused ones are not tried again until resumeRetries. io is held alone.
-func (ino *inode) suspendRetries(ctx context.Context) error {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.buffers.Suspend(ctx)
-}
-
-func (ino *inode) resumeRetries() {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.buffers.Resume()
 }
 
 // cut drops what this client has of the bytes from off to end, which are about to be zeros. io is held alone.

@@ -57,8 +57,10 @@ func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n i
 
 // begin asks for all that a write from off to end needs. io is held. The caller calls grown after the write.
 func (w *writer) begin(ctx context.Context, p *pattern, off, end int64) (grown func(), err error) {
-	if err := w.admit(ctx); err != nil {
-		return nil, err
+	if !w.mapped { // the bytes of a mapping are always taken
+		if err := w.ino.buffers.Admit(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if w.drops, err = w.ino.useRange(ctx, p, off, end); err != nil {
 		return nil, err
@@ -67,16 +69,6 @@ func (w *writer) begin(ctx context.Context, p *pattern, off, end int64) (grown f
 		err = nil
 	}
 	return grown, err
-}
-
-// admit returns nil if the file may take more bytes. It always takes those of a mapping.
-func (w *writer) admit(ctx context.Context) error {
-	if w.mapped {
-		return nil
-	}
-	w.ino.mu.Lock()
-	defer w.ino.mu.Unlock()
-	return w.ino.buffers.Admit(ctx)
 }
 
 // writeFrom writes the part of p, which begins at off, that lies behind from. It returns how many bytes of p are written, also after an error, and their end.

@@ -102,16 +102,9 @@ func (ino *inode) hasAllHeld(b *cache.Buffer) bool {
 	return true
 }
 
-// flush writes all bytes that are dirty now, and waits for the targets. The cache keeps bytes that they refuse: File.report tells of these.
-func (ino *inode) flush(ctx context.Context) error {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.buffers.Flush(ctx)
-}
-
-// flushAll is flush that also fails while bytes are refused.
+// flushAll writes all bytes that are dirty now, and fails while the targets refuse some.
 func (ino *inode) flushAll(ctx context.Context) error {
-	return errors.Join(ino.flush(ctx), ino.refusal())
+	return errors.Join(ino.buffers.Flush(ctx), ino.refusal())
 }
 
 // refusal returns why the targets do not have bytes that the file took, or nil.

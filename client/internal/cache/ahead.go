@@ -87,20 +87,20 @@ func (s *Stream) Fetch(size int64) bool {
 func (s *Stream) begin(stripe uint32, size int64) bool {
 	c, l := s.file.cache, s.file.stripes.Layout
 	n := min(l.StripeSize(), size-int64(stripe)*l.StripeSize())
-	if s.find(stripe) != nil || n <= 0 || c.work.Ctx.Err() != nil {
+	if s.find(stripe) != nil || n <= 0 || c.cfg.Work.Ctx.Err() != nil {
 		return false
 	}
 	a := &ahead{of: s, stripe: stripe, ready: make(chan struct{}), users: 2}
 	s.stripe = append(s.stripe, a)
-	c.work.Go(func() { s.fetch(a, int(n)) })
+	c.cfg.Work.Go(func() { s.fetch(a, int(n)) })
 	return true
 }
 
 func (s *Stream) fetch(a *ahead, n int) {
 	c := s.file.cache
-	ctx, done := c.work.Call(c.work.Ctx)
+	ctx, done := c.cfg.Work.Call(c.cfg.Work.Ctx)
 	defer done()
-	r := s.file.stripes.ReadAhead(ctx, a.stripe, n, c.mem.AheadShare, c.evictAhead)
+	r := s.file.stripes.ReadAhead(ctx, a.stripe, n, c.cfg.Memory.AheadShare, c.evictAhead)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a.r = r

@@ -26,10 +26,7 @@ type Config struct {
 
 // A Cache has what all files of a client share. Its methods may be called from any goroutine that holds no file's lock.
 type Cache struct {
-	cfg     Config
-	mem     Memory
-	targets *stripeio.Targets
-	work    *work.Group
+	cfg Config
 
 	dirty   list // buffers with dirty bytes that are not in flight
 	refused list // buffers that the targets refused, and that no try is writing
@@ -42,7 +39,7 @@ type Cache struct {
 
 // New returns an empty cache.
 func New(cfg Config) *Cache {
-	c := &Cache{cfg: cfg, mem: cfg.Memory, targets: cfg.Targets, work: cfg.Work}
+	c := &Cache{cfg: cfg}
 	c.stall.ctx, c.stall.end = context.WithCancel(context.Background())
 	return c
 }
@@ -54,7 +51,7 @@ func (c *Cache) Close() {
 }
 
 // Used returns the bytes of Memory.Dirty that are in use, and the number of tries under way.
-func (c *Cache) Used() (bytes, tries int64) { return c.mem.Dirty.Used(), c.trying.Load() }
+func (c *Cache) Used() (bytes, tries int64) { return c.cfg.Memory.Dirty.Used(), c.trying.Load() }
 
 // WriteBehind launches the buffers that have been dirty for Config.WriteBehind, and tries the oldest refused one again.
 func (c *Cache) WriteBehind() {

@@ -22,7 +22,8 @@ type Owner interface {
 	IsOpen() bool
 }
 
-// A File is the cached bytes of one file. The caller of each method but Land holds the lock. Methods that take a context release it while they wait.
+// A File is the cached bytes of one file. Land, Flush, Admit, GiveAway, Suspend and Resume take the lock themselves.
+// The callers of all other methods hold it. Put and Await release it while they wait.
 type File struct {
 	cache   *Cache
 	stripes *stripeio.Object

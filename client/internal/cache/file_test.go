@@ -60,7 +60,7 @@ func (o *owner) IsOpen() bool       { return true }
 
 func open(t *testing.T, c *Cache, l rfs.Layout) *owner {
 	o := &owner{t: t}
-	o.File = c.NewFile(c.targets.Object(100, l), o, &o.mu)
+	o.File = c.NewFile(c.cfg.Targets.Object(100, l), o, &o.mu)
 	t.Cleanup(func() {
 		o.do(func() { o.Fail(ErrClosed); o.Discard() })
 		for len(o.sent) > 0 {
@@ -76,10 +76,10 @@ func (o *owner) do(f func()) {
 	f()
 }
 
-// run calls f with the lock, in the background, and returns when it has ended or waits.
+// run calls f in the background, and returns when it has ended or waits.
 func (o *owner) run(f func(context.Context) error) <-chan error {
 	result := make(chan error, 1)
-	go o.do(func() { result <- f(o.t.Context()) })
+	go func() { result <- f(o.t.Context()) }()
 	synctest.Wait()
 	return result
 }
@@ -87,6 +87,8 @@ func (o *owner) run(f func(context.Context) error) <-chan error {
 // put is a write that returns before the targets have its bytes.
 func (o *owner) put(stripe uint32, in int64, p string) <-chan error {
 	return o.run(func(ctx context.Context) error {
+		o.mu.Lock()
+		defer o.mu.Unlock()
 		for i := range uint8(4) {
 			if b, err := o.Put(ctx, stripe, i, []byte(p), in, false); err != nil {
 				return err
@@ -267,7 +269,7 @@ func TestStream(t *testing.T) {
 		if o.Invalidate(); hits(2) {
 			t.Error("a hit of void bytes")
 		}
-		if s.Drop(); !c.mem.AheadShare.TryAcquire(2 << 20) {
+		if s.Drop(); !c.cfg.Memory.AheadShare.TryAcquire(2 << 20) {
 			t.Error("the stream has not given all memory back")
 		}
 	})

@@ -41,16 +41,16 @@ func Divide(a *arena.Arena, total int64) Memory {
 func Least(l rfs.Layout) int64 { return 8 * int64(max(l.K+1, l.M)) * stripebuf.ClassSize(l.Unit) }
 
 // TryMemory returns n bytes for a stripe buffer, if that needs no wait.
-func (c *Cache) TryMemory(n int) (transport.Buf, bool) { return c.mem.Dirty.TryGet(n) }
+func (c *Cache) TryMemory(n int) (transport.Buf, bool) { return c.cfg.Memory.Dirty.TryGet(n) }
 
 // Memory waits for memory for stripe buffers, and writes the oldest ones to get some. When refused stripes have all of it,
 // writes to a pool that refuses bytes fail, and writes to other pools get the memory of the stripe that was refused first.
 func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n int) (transport.Buf, error) {
-	ctx, done := c.work.Call(ctx)
+	ctx, done := c.cfg.Work.Call(ctx)
 	defer done()
 	spare := o.Beside(stripe)
 	if spare() {
-		if buf, ok := c.mem.Spare.TryGet(n); ok {
+		if buf, ok := c.cfg.Memory.Spare.TryGet(n); ok {
 			return buf, nil
 		}
 	}
@@ -59,7 +59,7 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 	for {
 		wait, end := c.stall.watch(ctx)
 		if !c.makeRoom() && c.trying.Load() == 0 {
-			if buf, ok := c.mem.Dirty.TryGet(n); ok {
+			if buf, ok := c.cfg.Memory.Dirty.TryGet(n); ok {
 				end()
 				return buf, nil
 			}
@@ -72,7 +72,7 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 				continue
 			}
 		}
-		buf, err := c.mem.Dirty.GetOr(wait, n, spare)
+		buf, err := c.cfg.Memory.Dirty.GetOr(wait, n, spare)
 		stalled := wait.Err() != nil
 		end()
 		switch {
@@ -89,7 +89,7 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 // makeRoom reports whether memory is about to become free for a writer that waits. It launches the oldest dirty buffer that need not wait for a slow target.
 // While the send window is full it launches none: that buffer would only leave earlier than it must, with fewer bytes.
 func (c *Cache) makeRoom() bool {
-	if c.trying.Load() > 0 && c.targets.WindowFull() {
+	if c.trying.Load() > 0 && c.cfg.Targets.WindowFull() {
 		return true
 	}
 	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.file.stripes.Delayed(b.Stripe, &b.delayed) }) > 0

@@ -34,11 +34,13 @@ func (l *Losses) Note(err error) { l.Count, l.Last = l.Count+1, err }
 
 // Admit returns nil if the file may take more bytes. If some of its bytes were refused, it tries one stripe of them again.
 func (f *File) Admit(ctx context.Context) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	b := f.refused()
 	if b == nil {
 		return nil
 	}
-	ctx, done := f.cache.work.Call(ctx)
+	ctx, done := f.cache.cfg.Work.Call(ctx)
 	defer done()
 	b.waiters++
 	defer b.leave()
@@ -119,15 +121,16 @@ func (f *File) Recalled(anew bool) {
 // keepUntil. Then they are lost. When GiveAway returns, no try to write them is under way any more, nor one of bytes that had
 // waited behind them.
 func (f *File) GiveAway(ctx context.Context) error {
-	defer func() { f.recallsWaiting-- }()
+	defer func() {
+		f.mu.Lock()
+		f.recallsWaiting--
+		f.mu.Unlock()
+	}()
 	for {
 		if err := f.Flush(ctx); err != nil || !f.mustWait() {
 			return err
 		}
-		f.mu.Unlock()
-		err := work.Pause(ctx, 100*time.Millisecond, nil)
-		f.mu.Lock()
-		if err != nil {
+		if err := work.Pause(ctx, 100*time.Millisecond, nil); err != nil {
 			return err
 		}
 	}
@@ -135,6 +138,8 @@ func (f *File) GiveAway(ctx context.Context) error {
 
 // mustWait reports whether a recall has to wait for refused bytes. It drops them when their time is over.
 func (f *File) mustWait() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	over := !time.Now().Before(f.keepUntil) && !f.stripes.Owed.Load()
 	if f.refused() == nil || over && f.owner.Alone() {
 		return false
@@ -152,10 +157,14 @@ func (f *File) mustWait() bool {
 // Suspend writes all dirty bytes, and returns when no try is under way. Refused bytes are not tried again until Resume, which follows also after an error.
 // No write may be under way.
 func (f *File) Suspend(ctx context.Context) error {
-	if err := f.Flush(ctx); err != nil || f.refusedCount == 0 {
+	if err := f.Flush(ctx); err != nil {
 		return err
 	}
-	f.suspended = true
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.suspended = f.refusedCount > 0; !f.suspended {
+		return nil
+	}
 	return f.wait(ctx, func() bool {
 		for _, b := range f.inFlight {
 			if !b.resting {
@@ -168,6 +177,8 @@ func (f *File) Suspend(ctx context.Context) error {
 
 // Resume ends Suspend.
 func (f *File) Resume() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if f.suspended {
 		f.suspended = false
 		for _, b := range f.inFlight {

@@ -44,7 +44,7 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 			return b, nil
 		}
 		base, size := s.Room(off, end, f.stripes.Layout.Unit, stream)
-		buf, ok := f.cache.mem.Dirty.TryGet(int(size))
+		buf, ok := f.cache.cfg.Memory.Dirty.TryGet(int(size))
 		if ok {
 			s.AddWindow(buf, base)
 			return b, nil

@@ -40,7 +40,7 @@ func (f *File) fly(b *Buffer) {
 	f.owner.Send(b)
 }
 
-// Land ends a try to write b. It takes the lock itself.
+// Land ends a try to write b.
 func (f *File) Land(b *Buffer, err error) {
 	c := f.cache
 	f.stripes.NoteWriteBack(err)
@@ -85,8 +85,10 @@ func (f *File) endFlight(b *Buffer) {
 
 // Flush writes all bytes that are dirty now, and waits for the targets. It keeps bytes that they refuse: Refusal tells of these.
 func (f *File) Flush(ctx context.Context) error {
-	ctx, done := f.cache.work.Call(ctx)
+	ctx, done := f.cache.cfg.Work.Call(ctx)
 	defer done()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	upTo, began := f.lastSerial, f.tries
 	for _, b := range f.inFlight {
 		f.retry(b)

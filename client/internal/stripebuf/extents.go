@@ -113,3 +113,17 @@ func (e Extents[T]) Gaps(end T, f func(off, end T)) {
 		f(at, end)
 	}
 }
+
+// Next returns the first offset from off on that is in the set, or that is not. It returns none if the set has no more bytes.
+func (e Extents[T]) Next(off T, in bool, none T) T {
+	i := e.Find(off + 1)
+	switch inside := i < len(e) && e[i].Off <= off; {
+	case inside == in:
+		return off
+	case inside:
+		return e[i].End
+	case i < len(e):
+		return e[i].Off
+	}
+	return none
+}

@@ -54,6 +54,15 @@ func checkExtents(t *testing.T, seed uint64, e Extents[uint32], m []bool, r *ran
 		t.Fatalf("seed %d: size %d, want %d", seed, e.Size(), size)
 	}
 	a, b := uint32(r.IntN(65)), uint32(r.IntN(65))
+	for _, in := range []bool{false, true} {
+		next := a
+		for next < 64 && m[next] != in {
+			next++
+		}
+		if e.Next(a, in, 64) != next {
+			t.Fatalf("seed %d: Next(%d, %v) is not %d in %v", seed, a, in, next, e)
+		}
+	}
 	want := true
 	for i := a; i < b; i++ {
 		want = want && m[i]

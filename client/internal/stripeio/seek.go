@@ -57,31 +57,12 @@ func seekIn(l rfs.Layout, written []extents, in int64, data bool) int64 {
 	}
 	for in < l.StripeSize() {
 		shard, off, n := l.Locate(in)
-		if to := next(written[shard], off, data); to < off+n {
+		if to := written[shard].Next(off, data, math.MaxUint32); to < off+n {
 			return in + int64(to-off)
 		}
 		in += int64(n)
 	}
 	return l.StripeSize()
-}
-
-// next returns the first offset from off on that is in the set e, or is not.
-func next(e extents, off uint32, in bool) uint32 {
-	for _, x := range e {
-		switch {
-		case x.End <= off:
-		case in:
-			return max(off, x.Off)
-		case off < x.Off:
-			return off
-		default:
-			off = x.End
-		}
-	}
-	if in {
-		return math.MaxUint32
-	}
-	return off
 }
 
 // A seeker goes through the stripes of a file in order, and learns from the targets which bytes were ever written. One
