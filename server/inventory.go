@@ -2,11 +2,10 @@ package server
 
 import (
 	"context"
-	"errors"
-	"sync"
 
 	"rfs"
 	"rfs/placement"
+	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
@@ -38,27 +37,21 @@ func AskStripe(ctx context.Context, ask Ask, m *placement.Map, pool *placement.P
 	slot := peer.Slot{Map: m, Pool: pool, Slot: sl}
 	h.View, h.Targets = slot.View()
 	h.Held = make([][]stripe.Version, len(h.Targets))
-	trimmed, errs := make([]rfs.Tag, len(h.Targets)), make([]error, len(h.Targets))
-	var wg sync.WaitGroup
-	for i, id := range h.Targets {
-		wg.Go(func() {
-			q := wire.TagRequest{Common: slot.Common(id, x, h.View.Members[i].Pos)}
-			head, page, err := ask(ctx, id, wire.OpQuery, wire.AppendTagRequest(nil, &q), nil)
-			var rep wire.QueryReply
-			if err == nil {
-				rep, err = wire.DecodeQueryReply(head)
-			}
-			if err == nil {
-				h.Held[i], _, err = peer.DecodeVersions(page, int(rep.Count))
-			}
-			trimmed[i], errs[i] = rep.Trimmed, err
-		})
-	}
-	wg.Wait()
+	trimmed := make([]rfs.Tag, len(h.Targets))
+	err := chore.Each(len(h.Targets), func(i int) error {
+		q := wire.TagRequest{Common: slot.Common(h.Targets[i], x, h.View.Members[i].Pos)}
+		head, page, err := ask(ctx, q.Target, wire.OpQuery, wire.AppendTagRequest(nil, &q), nil)
+		if err != nil {
+			return err
+		}
+		rep, vs, err := peer.DecodeQuery(head, page)
+		h.Held[i], trimmed[i] = vs, rep.Trimmed
+		return err
+	})
 	for _, t := range trimmed {
 		h.Trimmed = peer.MaxTag(h.Trimmed, t)
 	}
-	return h, errors.Join(errs...)
+	return h, err
 }
 
 // Decide plans how the stripe would be settled, with all its versions.

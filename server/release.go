@@ -1,7 +1,8 @@
 package server
 
 import (
-	"sync"
+	"maps"
+	"slices"
 	"time"
 
 	"rfs"
@@ -38,22 +39,15 @@ func (s *Server) releaser(t *target) {
 // syncPeers makes all live targets that share a slot with t flush, and reports whether all of them did.
 func (s *Server) syncPeers(t *target, flags uint8) bool {
 	m := s.cmap.Load()
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	all := true
-	for id := range peersOf(m, t.id) {
-		wg.Go(func() {
-			hdr := wire.AppendCommon(nil, &wire.Common{Target: id, Flags: flags})
-			if _, err := s.host.CallFor(s.ctx, 4*chore.CallTimeout, m, id, wire.OpSync, hdr, nil, nil); err != nil {
-				s.log.Debug("peer has not flushed", "target", t.name, "peer", id, "err", err)
-				mu.Lock()
-				defer mu.Unlock()
-				all = false
-			}
-		})
-	}
-	wg.Wait()
-	return all
+	peers := slices.Collect(maps.Keys(peersOf(m, t.id)))
+	return chore.Each(len(peers), func(i int) error {
+		hdr := wire.AppendCommon(nil, &wire.Common{Target: peers[i], Flags: flags})
+		_, err := s.host.CallFor(s.ctx, 4*chore.CallTimeout, m, peers[i], wire.OpSync, hdr, nil, nil)
+		if err != nil {
+			s.log.Debug("peer has not flushed", "target", t.name, "peer", peers[i], "err", err)
+		}
+		return err
+	}) == nil
 }
 
 // peersOf returns the live targets of t's slots, without t.

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -58,9 +59,8 @@ func describe(t *testing.T, dir string) (lines []string) {
 		line := fmt.Sprintf("%q %o %d:%d", rel, st.Mode, st.Uid, st.Gid)
 		switch {
 		case info.Mode().IsRegular():
-			b, err := os.ReadFile(p)
-			ok(t, err)
-			line += fmt.Sprintf(" %d names, %d bytes, %x at %v", st.Nlink, len(b), sha256.Sum256(b), info.ModTime())
+			size, sum := sizeAndSum(t, p)
+			line += fmt.Sprintf(" %d names, %d bytes, %s at %v", st.Nlink, size, sum, info.ModTime())
 		case info.IsDir() && rel != ".":
 			line += " at " + info.ModTime().String()
 		case !info.IsDir():
@@ -72,6 +72,17 @@ func describe(t *testing.T, dir string) (lines []string) {
 		return nil
 	}))
 	return lines
+}
+
+// sizeAndSum reads a file through a small buffer, since large ones are slow under the race detector.
+func sizeAndSum(t *testing.T, path string) (int64, string) {
+	f, err := os.Open(path)
+	ok(t, err)
+	defer f.Close()
+	h := sha256.New()
+	n, err := io.Copy(h, f)
+	ok(t, err)
+	return n, fmt.Sprintf("%x", h.Sum(nil))
 }
 
 func compareTrees(t *testing.T, have, want string) {
@@ -88,6 +99,7 @@ func compareTrees(t *testing.T, have, want string) {
 }
 
 func TestStagingKeepsAll(t *testing.T) {
+	t.Parallel()
 	from, to := sourceTree(t), filepath.Join(t.TempDir(), "new", "place")
 	manifest := filepath.Join(t.TempDir(), "manifest")
 	r, err := (&Staging{From: from, To: to, Manifest: manifest}).Run(t.Context())
@@ -114,9 +126,8 @@ func TestStagingKeepsAll(t *testing.T) {
 		if e.Type != "file" {
 			continue
 		}
-		b := read(t, filepath.Join(to, e.name()))
-		if sum := fmt.Sprintf("%x", sha256.Sum256(b)); sum != e.SHA256 || int64(len(b)) != e.Size {
-			t.Errorf("the manifest has %d bytes with SHA-256 %s, the copy of %q %d with %s", e.Size, e.SHA256, e.name(), len(b), sum)
+		if size, sum := sizeAndSum(t, filepath.Join(to, e.name())); sum != e.SHA256 || size != e.Size {
+			t.Errorf("the manifest has %d bytes with SHA-256 %s, the copy of %q %d with %s", e.Size, e.SHA256, e.name(), size, sum)
 		}
 	}
 
@@ -135,6 +146,7 @@ func read(t *testing.T, path string) []byte {
 
 // A staging that is interrupted goes on where it was. A begun file that lost bytes in a crash is copied anew.
 func TestStagingResumes(t *testing.T) {
+	t.Parallel()
 	from, to := sourceTree(t), t.TempDir()
 	manifest := filepath.Join(t.TempDir(), "manifest")
 	var copied atomic.Int64
@@ -170,6 +182,7 @@ func TestStagingResumes(t *testing.T) {
 
 // Three processes share a staging. The last one seals, also if a file appeared meanwhile, or was changed.
 func TestStagingIsShared(t *testing.T) {
+	t.Parallel()
 	from, to := sourceTree(t), t.TempDir()
 	manifest := filepath.Join(t.TempDir(), "manifest")
 	files := 0
@@ -196,6 +209,7 @@ func TestStagingIsShared(t *testing.T) {
 
 // A file that cannot be copied is named, and the others are copied.
 func TestStagingNamesFailures(t *testing.T) {
+	t.Parallel()
 	from, to := sourceTree(t), t.TempDir()
 	ok(t, os.MkdirAll(filepath.Join(to, "a", "f05", "in the way"), 0o755))
 	s := Staging{From: from, To: to, Manifest: filepath.Join(t.TempDir(), "manifest")}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -12,7 +13,6 @@ import (
 	"rfs/internal/cli"
 	"rfs/node"
 	"rfs/placement"
-	"rfs/raftmeta/session"
 )
 
 func newCluster(o *options) *cobra.Command {
@@ -35,31 +35,17 @@ metadata leader. If they keep the cluster at its version, it exits with 1. It wa
 clients that have gone, until their sessions end. If the cluster has the newest version already, nothing changes.`,
 		Example: "  rfs status              # lists the machines that are still to be upgraded\n  rfs cluster upgrade",
 		Args:    cli.Args(cobra.NoArgs),
-		RunE: func(c *cobra.Command, _ []string) error {
-			if o.timeout == 0 {
-				o.timeout = time.Minute // longer than a session's lease
-			}
-			cluster, ctx, done, err := o.connect(c.Context())
-			if err != nil {
+		PreRun:  func(*cobra.Command, []string) { o.timeout = cmp.Or(o.timeout, time.Minute) }, // longer than a session's lease
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
+			v, err := cl.Meta.UpgradeCluster(ctx, force)
+			if v.Cluster == 0 { // no replica answered
 				return err
 			}
-			defer done()
-			return upgradeCluster(ctx, o, c.OutOrStdout(), cluster.Meta, force)
-		},
+			return cmp.Or(o.print(c.OutOrStdout(), v, func(w io.Writer) { admin.ShowVersions(w, v) }), err)
+		}),
 	}
 	c.Flags().BoolVar(&force, "force", false, "ignore targets that are down: they return only with an upgraded daemon")
 	return c
-}
-
-func upgradeCluster(ctx context.Context, o *options, w io.Writer, meta *session.Client, force bool) error {
-	v, err := meta.UpgradeCluster(ctx, force)
-	if v.Cluster == 0 { // no replica answered
-		return err
-	}
-	if perr := o.print(w, v, func(w io.Writer) { admin.ShowVersions(w, v) }); perr != nil {
-		return perr
-	}
-	return err
 }
 
 func newNode(o *options) *cobra.Command {
@@ -179,17 +165,9 @@ each, the targets, the pools, and at the end all problems with their remedies.
 If no metadata replica leads, the command shows the answer of each replica and exits with 3.`,
 		Example: "  rfs status\n  rfs status --json | jq '.targets[] | select(.state != \"up\")'",
 		Args:    cli.Args(cobra.NoArgs),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cluster, ctx, done, err := o.connect(c.Context())
-			if err != nil {
-				return err
-			}
-			defer done()
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cluster *node.Cluster, _ []string) error {
 			s, err := admin.AskStatus(ctx, cluster)
-			if perr := o.print(c.OutOrStdout(), s, s.Show); perr != nil {
-				return perr
-			}
-			return err
-		},
+			return cmp.Or(o.print(c.OutOrStdout(), s, s.Show), err)
+		}),
 	}
 }

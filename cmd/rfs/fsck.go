@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -8,6 +9,7 @@ import (
 	"rfs/fsck"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
+	"rfs/node"
 )
 
 func newFsck(o *options) *cobra.Command {
@@ -38,12 +40,7 @@ Exit codes are those of fsck(8), added up: 0 no errors; 1 errors were repaired; 
 8 the check failed, or could not check everything. As always, 2 is wrong usage and 130 an interrupt.`,
 		Example: "  rfs fsck\n  rfs fsck --repair\n  rfs fsck --state /var/tmp/rfs-fsck   # again after an interrupt: it goes on\n  rfs fsck --json | jq -r '.findings[] | select(.kind == \"lost\").path'",
 		Args:    cli.Args(cobra.NoArgs),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cluster, ctx, done, err := o.connect(c.Context())
-			if err != nil {
-				return err
-			}
-			defer done()
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cluster *node.Cluster, _ []string) error {
 			r, err := admin.Fsck(c.Context(), ctx, cluster, cfg, c.ErrOrStderr(), o.json)
 			if err != nil {
 				return err
@@ -52,7 +49,7 @@ Exit codes are those of fsck(8), added up: 0 no errors; 1 errors were repaired; 
 				return err
 			}
 			return r.Err()
-		},
+		}),
 	}
 	c.Flags().BoolVar(&cfg.Repair, "repair", false, "repair what is wrong")
 	c.Flags().StringVar(&cfg.TempDir, "tmp-dir", "", "`DIR` for temporary files (default $TMPDIR, else /tmp)")

@@ -110,12 +110,7 @@ its owner can read it.
 If a majority of the metadata replicas is ever lost, "rfsd cluster recover --from FILE" makes a replica from the backup.`,
 		Example: "  rfs meta backup /backup/rfs-meta-$(date +%a)",
 		Args:    cli.Args(cobra.ExactArgs(1)),
-		RunE: func(c *cobra.Command, args []string) error {
-			cluster, ctx, done, err := o.connect(c.Context())
-			if err != nil {
-				return err
-			}
-			defer done()
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cluster *node.Cluster, args []string) error {
 			leader, err := cluster.Meta.LeaderStatus(ctx)
 			if err != nil {
 				return err
@@ -127,6 +122,6 @@ If a majority of the metadata replicas is ever lost, "rfsd cluster recover --fro
 			return o.print(c.OutOrStdout(), res, func(w io.Writer) {
 				fmt.Fprintf(w, "the metadata is in %s: %d keys, %s\n", res.File, res.Keys, cli.Bytes(res.Bytes))
 			})
-		},
+		}),
 	}
 }

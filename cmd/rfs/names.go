@@ -61,18 +61,7 @@ func newLs(o *options) *cobra.Command {
 		Short:   "List directories and files",
 		Example: "  rfs ls -l /jobs\n  rfs ls --json / | jq '.[].name'",
 		RunE: func(c *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				args = []string{"/"}
-			}
-			all := []admin.Entry{}
-			if err := o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
-				es, err := admin.List(ctx, fs, p)
-				all = append(all, es...)
-				return err
-			}); err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), all, func(w io.Writer) { admin.ShowEntries(w, all, long) })
+			return listPaths(o, c, args, func(w io.Writer, all []admin.Entry) { admin.ShowEntries(w, all, long) }, admin.List)
 		},
 	}
 	c.Flags().BoolVarP(&long, "long", "l", false, "show modes, owners, sizes and times")
@@ -88,18 +77,9 @@ func newStat(o *options) *cobra.Command {
   rfs stat --stripes 100 --json /jobs/4711/result.h5`,
 		Args: cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
-			all := []admin.FileStatus{}
-			if err := o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
+			return listPaths(o, c, args, admin.ShowFiles, func(ctx context.Context, fs *admin.Files, p string) ([]admin.FileStatus, error) {
 				s, err := admin.StatFile(ctx, fs, p, stripes)
-				all = append(all, s)
-				return err
-			}); err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), all, func(w io.Writer) {
-				for _, s := range all {
-					s.Show(w)
-				}
+				return []admin.FileStatus{s}, err
 			})
 		},
 	}
@@ -116,18 +96,7 @@ The answer for a directory with a quota comes at once, from the counters of its 
 directory counted without a limit, give it a quota of 0 ("rfs quota set DIR").`,
 		Example: "  rfs du /jobs/4711\n  rfs du --json /home/ada | jq '.[0].bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				args = []string{"/"}
-			}
-			sums := []admin.TreeSize{}
-			if err := o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
-				sum, err := admin.SizeOfTree(ctx, fs, p)
-				sums = append(sums, sum)
-				return err
-			}); err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), sums, func(w io.Writer) { admin.ShowTreeSizes(w, sums) })
+			return listPaths(o, c, args, admin.ShowTreeSizes, admin.SizeOfTree)
 		},
 	}
 }

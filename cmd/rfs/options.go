@@ -181,6 +181,22 @@ func (o *options) withTarget(do targetFunc) func(*cobra.Command, []string) error
 	})
 }
 
+// listPaths prints what ask finds for each path, or for "/" if there is none.
+func listPaths[T any](o *options, c *cobra.Command, paths []string, show func(io.Writer, []T), ask func(context.Context, *admin.Files, string) ([]T, error)) error {
+	if len(paths) == 0 {
+		paths = []string{"/"}
+	}
+	all := []T{}
+	if err := o.withFiles(c, paths, func(ctx context.Context, fs *admin.Files, p string) error {
+		found, err := ask(ctx, fs, p)
+		all = append(all, found...)
+		return err
+	}); err != nil {
+		return err
+	}
+	return o.print(c.OutOrStdout(), all, func(w io.Writer) { show(w, all) })
+}
+
 // withFiles runs do for each path. It gives up after --timeout or admin.AskTimeout.
 func (o *options) withFiles(c *cobra.Command, paths []string, do func(ctx context.Context, fs *admin.Files, path string) error) (err error) {
 	if o.timeout == 0 {

@@ -3,8 +3,10 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"rfs/internal/admin"
@@ -43,6 +45,22 @@ func (s *story) scrub(cluster, dir string) {
 	s.fails(cli.ExitNotFound, "rfs target ls", "target", "scrub", "node9/none")
 }
 
+// indexInFile is bytes.Index in a file of some 100 MB. The race detector does not watch mapped memory.
+func indexInFile(t *testing.T, name string, b []byte) int {
+	f, err := os.Open(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	size, err := f.Seek(0, io.SeekEnd)
+	all, merr := syscall.Mmap(int(f.Fd()), 0, int(size), syscall.PROT_READ, syscall.MAP_SHARED)
+	if err != nil || merr != nil {
+		t.Fatal(err, merr)
+	}
+	defer syscall.Munmap(all)
+	return bytes.Index(all, b)
+}
+
 // damage flips a bit of some bytes, which are on one disk of an embedded cluster.
 func damage(t *testing.T, cluster string, b []byte) {
 	t.Helper()
@@ -51,17 +69,13 @@ func damage(t *testing.T, cluster string, b []byte) {
 		t.Fatal(err)
 	}
 	for _, name := range files {
-		all, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		i := bytes.Index(all, b)
+		i := indexInFile(t, name, b)
 		if i < 0 {
 			continue
 		}
 		f, err := os.OpenFile(name, os.O_WRONLY, 0)
 		if err == nil {
-			_, err = f.WriteAt([]byte{all[i] ^ 1}, int64(i))
+			_, err = f.WriteAt([]byte{b[0] ^ 1}, int64(i))
 		}
 		if err != nil || f.Close() != nil {
 			t.Fatal(err)

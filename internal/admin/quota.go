@@ -141,15 +141,15 @@ type TreeSize struct {
 	attr.Quota
 }
 
-// SizeOfTree sums up the files below a path. It takes the counters of quotas where there are some.
-func SizeOfTree(ctx context.Context, fs *Files, p string) (TreeSize, error) {
+// SizeOfTree sums up the files below a path. It takes the counters of quotas where there are some. The list has one sum.
+func SizeOfTree(ctx context.Context, fs *Files, p string) ([]TreeSize, error) {
 	a, err := fs.WalkNoFollow(ctx, p)
 	if err != nil {
-		return TreeSize{}, err
+		return nil, err
 	}
 	as, err := fs.Cluster.Meta.Accounts(ctx)
 	if err != nil {
-		return TreeSize{}, err
+		return nil, err
 	}
 	s := summer{fs: fs, accounts: map[rfs.InodeID]*attr.Account{}, below: map[rfs.InodeID][]rfs.InodeID{}, linked: map[rfs.InodeID]bool{}}
 	for i := range as {
@@ -157,7 +157,7 @@ func SizeOfTree(ctx context.Context, fs *Files, p string) (TreeSize, error) {
 		s.below[as[i].Around] = append(s.below[as[i].Around], as[i].Dir)
 	}
 	err = s.add(ctx, a)
-	return TreeSize{p, s.sum}, err
+	return []TreeSize{{p, s.sum}}, err
 }
 
 // ShowTreeSizes prints a table of sums.

@@ -97,8 +97,14 @@ func place(m *placement.Map, stripe uint32, slot *placement.Slot, k int) stripeP
 	return out
 }
 
-// Show prints the description.
-func (s FileStatus) Show(w io.Writer) {
+// ShowFiles prints the descriptions of files.
+func ShowFiles(w io.Writer, all []FileStatus) {
+	for _, s := range all {
+		s.show(w)
+	}
+}
+
+func (s FileStatus) show(w io.Writer) {
 	fmt.Fprintf(w, "%s: %s, %s, inode %v, %d links, %s:%s\n", cli.Name(s.Path), s.Type, s.Mode, s.Inode, s.Links, UserName(s.UID), groupName(s.GID))
 	if s.Link != "" {
 		fmt.Fprintf(w, "  points to %s\n", cli.Name(s.Link))

@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"rfs"
@@ -118,6 +119,17 @@ func Wait(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 		return false
 	}
 	return true
+}
+
+// Each calls do for the numbers below n, all at once, and returns their errors together.
+func Each(n int, do func(i int) error) error {
+	errs := make([]error, n)
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() { errs[i] = do(i) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 // Signal wakes the goroutine that waits for c, now or when it waits next. c has room for one.

@@ -17,7 +17,6 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"rfs"
@@ -149,39 +148,23 @@ func (j *Job) transfer(ctx context.Context, member int, op wire.Op, hdr []byte, 
 	return j.host.CallFor(ctx, chore.BackgroundTimeout, j.Slot.Map, j.Targets[member], op, hdr, src, dst)
 }
 
-// Query returns the versions that a member stores, and the tag below which a TRIM made versions dead. The member promises to refuse new tags up to floor.
-func (j *Job) Query(ctx context.Context, member int, floor rfs.Tag) (vs []stripe.Version, trimmed rfs.Tag, err error) {
+// Query returns the versions that a member stores. The member promises to refuse new tags up to floor.
+func (j *Job) Query(ctx context.Context, member int, floor rfs.Tag) (rep wire.QueryReply, vs []stripe.Version, err error) {
 	hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Common: j.Common(member), Tag: floor})
-	err = j.host.CallForList(ctx, j.Slot.Map, j.Targets[member], wire.OpQuery, hdr, queryRoom, func(header, list []byte) error {
-		qr, err := wire.DecodeQueryReply(header)
-		if err != nil {
-			return err
-		}
-		trimmed = qr.Trimmed
-		vs, _, err = peer.DecodeVersions(list, int(qr.Count))
+	err = j.host.CallForList(ctx, j.Slot.Map, j.Targets[member], wire.OpQuery, hdr, queryRoom, func(header, list []byte) (err error) {
+		rep, vs, err = peer.DecodeQuery(header, list)
 		return err
 	})
-	return vs, trimmed, err
+	return rep, vs, err
 }
 
 // Highest returns the highest tag that the members store or promised, of those that answer.
-func (j *Job) Highest(ctx context.Context) (t rfs.Tag) {
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	for i := range j.Targets {
-		wg.Go(func() {
-			hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Common: j.Common(i)})
-			_ = j.host.CallForList(ctx, j.Slot.Map, j.Targets[i], wire.OpQuery, hdr, queryRoom, func(header, _ []byte) error {
-				qr, err := wire.DecodeQueryReply(header)
-				if err == nil {
-					mu.Lock()
-					t = peer.MaxTag(t, peer.MaxTag(qr.Highest, qr.Floor))
-					mu.Unlock()
-				}
-				return err
-			})
-		})
-	}
-	wg.Wait()
-	return t
+func (j *Job) Highest(ctx context.Context) rfs.Tag {
+	tags := make([]rfs.Tag, len(j.Targets))
+	_ = chore.Each(len(tags), func(i int) error {
+		rep, _, err := j.Query(ctx, i, rfs.Tag{})
+		tags[i] = peer.MaxTag(rep.Highest, rep.Floor)
+		return err
+	})
+	return slices.MaxFunc(tags, rfs.Tag.Compare)
 }

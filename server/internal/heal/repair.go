@@ -49,7 +49,7 @@ func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except
 	stored := make([][]stripe.Version, len(j.Targets))
 	for i := range j.Targets {
 		var err error
-		if stored[i], _, err = j.Query(ctx, i, rfs.Tag{}); err != nil {
+		if _, stored[i], err = j.Query(ctx, i, rfs.Tag{}); err != nil {
 			continue // others may be enough
 		}
 		for _, v := range stored[i] {
@@ -290,17 +290,21 @@ func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want ui
 	if o.buf, err = j.host.Memory.Get(ctx, max(rfs.BlockSize, int(lengthOn(stored[member], id)))); err != nil {
 		return o, err
 	}
+	defer func() {
+		if err != nil {
+			o.free()
+			o = overlay{}
+		}
+	}()
 	r := wire.Read{Common: j.Common(member), Tag: id.Tag, Want: want}
 	r.Flags = wire.FlagVersion | j.background
 	rep, err := j.transfer(ctx, member, wire.OpRead, wire.AppendRead(nil, &r), nil, o.buf)
 	if err != nil {
-		o.free()
-		return overlay{}, err
+		return o, err
 	}
 	_, segs, crcs, err := wire.DecodeReadReply(rep.Header)
 	if err != nil {
-		o.free()
-		return overlay{}, err
+		return o, err
 	}
 	o.n, o.crcs = rep.Pushed, crcs.Append(nil)
 	for i := range segs.Len() {
@@ -313,11 +317,7 @@ func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want ui
 	} else {
 		err = peer.CheckPayload(&p, segs, o.crcs, o.buf.Bytes()[:o.n])
 	}
-	if err != nil {
-		o.free()
-		return overlay{}, err
-	}
-	return o, nil
+	return o, err
 }
 
 // repairOverlay copies a Partial version. It takes it from a member of the same position or

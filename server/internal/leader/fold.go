@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"rfs"
 	"rfs/erasure"
@@ -219,22 +218,14 @@ func (f *folding) drop(ctx context.Context) error {
 }
 
 // eachMember calls do for all members at once.
-func (f *folding) eachMember(do func(member int) error) error {
-	errs := make([]error, len(f.Targets))
-	var wg sync.WaitGroup
-	for i := range f.Targets {
-		wg.Go(func() { errs[i] = do(i) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
-}
+func (f *folding) eachMember(do func(member int) error) error { return chore.Each(len(f.Targets), do) }
 
 // checkTrims returns ErrCannotFold if a TRIM has reached the member since the stripe was settled. It may have dropped versions
 // after the leader read them, and before a data target merged its own. A later TRIM cannot split what the fold has merged.
 func (f *folding) checkTrims(ctx context.Context, member int) error {
-	_, trimmed, err := f.Query(ctx, member, rfs.Tag{})
-	if err == nil && f.trimmed.Less(trimmed) {
-		err = fmt.Errorf("%w: position %d was trimmed below %v meanwhile", ErrCannotFold, f.View.Members[member].Pos, trimmed)
+	rep, _, err := f.Query(ctx, member, rfs.Tag{})
+	if err == nil && f.trimmed.Less(rep.Trimmed) {
+		err = fmt.Errorf("%w: position %d was trimmed below %v meanwhile", ErrCannotFold, f.View.Members[member].Pos, rep.Trimmed)
 	}
 	return err
 }

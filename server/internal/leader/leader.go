@@ -129,7 +129,9 @@ func (l *work) do(ctx context.Context, r *stripe.Resolver, a stripe.Action) stri
 	var err error
 	switch a.Do {
 	case stripe.Query:
-		e.Held, e.Trimmed, err = l.Query(ctx, a.Member, a.Floor)
+		var rep wire.QueryReply
+		rep, e.Held, err = l.Query(ctx, a.Member, a.Floor)
+		e.Trimmed = rep.Trimmed
 	case stripe.Drop:
 		_, err = l.sendCommitOrAbort(ctx, a.Member, wire.OpAbort, a.ID)
 	case stripe.Commit:

@@ -2,8 +2,6 @@ package peer
 
 import (
 	"context"
-	"errors"
-	"sync"
 
 	"rfs"
 	"rfs/placement"
@@ -42,15 +40,10 @@ type Inventory struct {
 func OpenInventory(ctx context.Context, ask Ask, sl Slot, from rfs.ShardKey) (*Inventory, error) {
 	v, ids := sl.View()
 	lists := make([]*lister, len(ids))
-	errs := make([]error, len(ids))
-	var wg sync.WaitGroup
-	for i, id := range ids {
-		l := &lister{ask: ask, more: true, req: wire.List{Max: 1 << 20, Common: sl.Common(id, StripeOf(from), v.Members[i].Pos)}}
-		lists[i] = l
-		wg.Go(func() { errs[i] = l.next(ctx) })
-	}
-	wg.Wait()
-	return &Inventory{v, ids, lists}, errors.Join(errs...)
+	return &Inventory{v, ids, lists}, chore.Each(len(ids), func(i int) error {
+		lists[i] = &lister{ask: ask, more: true, req: wire.List{Max: 1 << 20, Common: sl.Common(ids[i], StripeOf(from), v.Members[i].Pos)}}
+		return lists[i].next(ctx)
+	})
 }
 
 // Next returns the lowest stripe left on the lists, with the versions of each member, and moves
@@ -105,7 +98,7 @@ func (l *lister) next(ctx context.Context) (err error) {
 	if l.key, n, l.page, err = wire.DecodeListed(l.page); err != nil {
 		return err
 	}
-	l.stored, l.page, err = DecodeVersions(l.page, n)
+	l.stored, l.page, err = decodeVersions(l.page, n)
 	return err
 }
 

@@ -59,8 +59,16 @@ func StoreKind(k wire.Kind) chunkstore.Kind {
 	return chunkstore.Full
 }
 
-// DecodeVersions decodes n versions, which share no memory with b, and returns the rest of b.
-func DecodeVersions(b []byte, n int) (vs []stripe.Version, rest []byte, err error) {
+// DecodeQuery decodes the reply to a QUERY, and the versions in its payload.
+func DecodeQuery(header, list []byte) (rep wire.QueryReply, vs []stripe.Version, err error) {
+	if rep, err = wire.DecodeQueryReply(header); err == nil {
+		vs, _, err = decodeVersions(list, int(rep.Count))
+	}
+	return rep, vs, err
+}
+
+// decodeVersions decodes n versions, which share no memory with b, and returns the rest of b.
+func decodeVersions(b []byte, n int) (vs []stripe.Version, rest []byte, err error) {
 	for range n {
 		var v wire.Version
 		if v, b, err = wire.DecodeVersion(b); err != nil {

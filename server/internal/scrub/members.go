@@ -129,7 +129,7 @@ func (s *Scrubber) settleUnequal(ctx context.Context, x *unequalStripe) (lacked 
 	}
 	stored := make([][]stripe.Version, len(j.Targets))
 	for i := range j.Targets {
-		if stored[i], _, err = j.Query(ctx, i, rfs.Tag{}); err != nil {
+		if _, stored[i], err = j.Query(ctx, i, rfs.Tag{}); err != nil {
 			return nil, err
 		}
 	}
