@@ -39,14 +39,10 @@ func (m *machine) View() group.View { return m.st.View() }
 
 func (m *machine) Applied() group.Applied {
 	s := m.st.Summary()
-	a := group.Applied{
-		Half: s.Half, Index: s.Index, Term: s.Term,
+	return group.Applied{
+		Half: s.Half, Index: s.Index, Term: s.Term, Version: max(s.Map.Version, placement.Version1),
 		Cluster: s.Members.Cluster, Members: s.Members.Members, Voters: s.Members.Voters, NextMember: s.Counters.NextMember,
 	}
-	if s.Map != nil {
-		a.Version = max(s.Map.Version, placement.Version1)
-	}
-	return a
 }
 
 func (m *machine) ConfState() *raftpb.ConfState {

@@ -57,11 +57,8 @@ func Restore(dir string, fs vfs.FS, backup io.Reader, log *slog.Logger) (*Surviv
 }
 
 func newSurvivor(dir string, fs vfs.FS, log *slog.Logger, lost uint64, open func(group.Config) (*group.Stopped, error)) (_ *Survivor, err error) {
-	if fs == nil {
-		fs = vfs.Default
-	}
 	s := &Survivor{dir: dir, lost: lost}
-	s.store, err = open(group.Config{Dir: dir, FS: fs, Log: cmp.Or(log, slog.New(slog.DiscardHandler)), Machine: func(db *pebble.DB) group.Machine {
+	s.store, err = open(group.Config{Dir: dir, FS: cmp.Or(fs, vfs.Default), Log: cmp.Or(log, slog.New(slog.DiscardHandler)), Machine: func(db *pebble.DB) group.Machine {
 		s.st = state.New(db)
 		return &machine{st: s.st, newest: placement.Newest}
 	}})

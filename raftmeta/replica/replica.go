@@ -96,18 +96,8 @@ func (o *Options) setDefaults() error {
 			errs = append(errs, fmt.Errorf("%s of %v: want at least %v", d.name, *d.v, d.min))
 		}
 	}
-	if o.LogEntries == 0 {
-		o.LogEntries = 50_000
-	}
-	if o.LogBytes == 0 {
-		o.LogBytes = 256 << 20
-	}
-	if o.FS == nil {
-		o.FS = vfs.Default
-	}
-	if o.newest == 0 {
-		o.newest = placement.Newest
-	}
+	o.LogEntries, o.LogBytes = cmp.Or(o.LogEntries, 50_000), cmp.Or(o.LogBytes, 256<<20)
+	o.FS, o.newest = cmp.Or(o.FS, vfs.Default), cmp.Or(o.newest, placement.Newest)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if len(errs) > 0 {
 		return fmt.Errorf("metadata replica: %w", errors.Join(errs...))

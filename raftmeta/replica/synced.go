@@ -76,10 +76,8 @@ func (s *syncedReports) add(op *metapb.SlotSynced) (b *syncedBatch, first bool) 
 
 // proposeSynced proposes the command when its time has come, or when it is full.
 func (l *lead) proposeSynced(m *placement.Map, b *syncedBatch) {
-	timer := time.NewTimer(time.Until(b.at))
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(time.Until(b.at)):
 	case <-b.full:
 	case <-l.done:
 	}

@@ -49,15 +49,11 @@ func (mv *Moves) planBalance(m *placement.Map, yield bool, now time.Time) placem
 	if plan.Left > 0 && x.plan.Left == 0 {
 		mv.Log.Info("slots begin to move between targets", "left", plan.Left)
 	}
-	x.note(plan, now)
-	return plan
-}
-
-func (x *balance) note(plan placement.Balance, now time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.plan = plan
 	x.pace.note(plan.Left, now)
+	return plan
 }
 
 // progress returns how far the targets are from their shares.

@@ -37,19 +37,10 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 		if err != nil {
 			return nil, nil, err
 		}
-		var mu sync.Mutex
-		_ = parallel(ask, sizesParallel, func(ino rfs.InodeID) error {
-			mu.Lock()
-			end := ends[ino]
-			mu.Unlock()
-			more, err := s.missingEnd(since, files[ino], end)
-			mu.Lock()
-			defer mu.Unlock()
-			if ends[ino] = max(end, more); err != nil {
-				unsettled[ino] = fmt.Errorf("end of inode %v: %w", ino, err)
-			}
-			return err
-		})
+		maps.Copy(ends, eachFile(ask, unsettled, func(ino rfs.InodeID) (int64, error) {
+			more, err := s.missingEnd(since, files[ino], ends[ino])
+			return max(ends[ino], more), err
+		}))
 		m := s.State.Map()
 		ask = slices.DeleteFunc(ask, func(ino rfs.InodeID) bool {
 			a, end := files[ino], ends[ino]
@@ -71,19 +62,27 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 			longer[ino] = end
 			return true
 		})
-		_ = parallel(ask, sizesParallel, func(ino rfs.InodeID) error {
-			last, err := s.settleTail(m, files[ino], ends[ino], n)
-			mu.Lock()
-			defer mu.Unlock()
-			if settled[ino] = last; err != nil {
-				unsettled[ino] = fmt.Errorf("end of inode %v: %w", ino, err)
-			}
-			return err
-		})
+		maps.Copy(settled, eachFile(ask, unsettled, func(ino rfs.InodeID) (uint32, error) { return s.settleTail(m, files[ino], ends[ino], n) }))
 		ask = slices.DeleteFunc(ask, func(ino rfs.InodeID) bool { return unsettled[ino] != nil })
 		since = m
 	}
 	return longer, unsettled, nil
+}
+
+// eachFile calls f for some files at a time, and returns the results. It puts the errors into failed.
+func eachFile[T any](inodes []rfs.InodeID, failed map[rfs.InodeID]error, f func(rfs.InodeID) (T, error)) map[rfs.InodeID]T {
+	var mu sync.Mutex
+	out := map[rfs.InodeID]T{}
+	_ = parallel(inodes, sizesParallel, func(ino rfs.InodeID) error {
+		x, err := f(ino)
+		mu.Lock()
+		defer mu.Unlock()
+		if out[ino] = x; err != nil {
+			failed[ino] = fmt.Errorf("end of inode %v: %w", ino, err)
+		}
+		return err
+	})
+	return out
 }
 
 // missingEnd looks at the stripe in which the bytes of the live targets end. It returns the end of that stripe's bytes on targets that are down,

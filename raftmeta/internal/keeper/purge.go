@@ -78,8 +78,7 @@ type purgeRun struct {
 
 // removedFiles are a batch: the inodes of the queue between two cursors.
 type removedFiles struct {
-	files []state.Purge // for targets of the first release, which get those of their pools
-	pools map[rfs.PoolID]map[rfs.TargetID]bool
+	files []state.Purge                  // for targets of the first release, which get those of their pools
 	lists []wire.Inodes                  // for all others
 	own   map[rfs.TargetID][]wire.Inodes // for single targets, in addition
 	last  uint64
@@ -176,7 +175,6 @@ func (p *purger) recordPurged() {
 func (p *purger) removedAfter(m *placement.Map, at uint64, runs []purgeRun) (b *removedFiles, err error) {
 	b = new(removedFiles)
 	if !m.Has(placement.Version2) {
-		b.pools = poolTargets(m)
 		b.files, b.last, err = p.State.Queued(at, firstBatch)
 		return b, err
 	}
@@ -359,7 +357,11 @@ func (p *purger) pace(n, rate int) {
 // deleteSingly has a target of the first release delete the files of its pools, one by one.
 func (p *purger) deleteSingly(m *placement.Map, id rfs.TargetID, b *removedFiles) error {
 	began := time.Now()
-	mine := slices.DeleteFunc(slices.Clone(b.files), func(f state.Purge) bool { return !b.pools[f.Layout.Pool][id] })
+	pools := map[rfs.PoolID]bool{}
+	for i := range m.Pools {
+		pools[m.Pools[i].ID] = slices.ContainsFunc(m.Pools[i].Slots, func(s placement.Slot) bool { return s.Names(id) })
+	}
+	mine := slices.DeleteFunc(slices.Clone(b.files), func(f state.Purge) bool { return !pools[f.Layout.Pool] })
 	err := parallel(mine, firstParallel, func(f state.Purge) error {
 		_, err := p.call(m, id, wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: f.Inode}, Pool: f.Layout.Pool}))
 		return err

@@ -53,12 +53,3 @@ func lowest(cs map[rfs.TargetID]state.PurgeCursor) uint64 {
 	}
 	return low
 }
-
-// poolTargets returns the targets of each pool's slots.
-func poolTargets(m *placement.Map) map[rfs.PoolID]map[rfs.TargetID]bool {
-	out := map[rfs.PoolID]map[rfs.TargetID]bool{}
-	for i := range m.Pools {
-		out[m.Pools[i].ID] = placement.MembersOf(m.Pools[i].Slots)
-	}
-	return out
-}

@@ -3,12 +3,12 @@ package keeper
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -92,10 +92,9 @@ func (r *Reach) report(m *placement.Map, id rfs.TargetID, by rfs.SessionID, sess
 		for s, at := range says {
 			if n := m.NodeOf(t); n == nil || now.Sub(at.last) > reportLasts {
 				delete(says, s)
+			} else if missed[s] == nil {
+				missed[s] = map[rfs.NodeID]bool{n.ID: true}
 			} else {
-				if missed[s] == nil {
-					missed[s] = map[rfs.NodeID]bool{}
-				}
 				missed[s][n.ID] = true
 			}
 		}
@@ -175,15 +174,8 @@ func writableWithout(m *placement.Map, id rfs.TargetID) bool {
 
 // awaitHeartbeat waits for the target's next heartbeat, and reports whether there is one.
 func (r *Reach) awaitHeartbeat(ctx context.Context, id rfs.TargetID) bool {
-	begin := time.Now()
-	t := time.NewTicker(max(r.TargetLease/20, time.Millisecond))
-	defer t.Stop()
-	for time.Since(begin) < r.TargetLease {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return false
-		}
+	for begin := time.Now(); time.Since(begin) < r.TargetLease && ctx.Err() == nil; {
+		pause.For(ctx, max(r.TargetLease/20, time.Millisecond))
 		if r.targets.lastSeen(id).After(begin) {
 			return true
 		}
@@ -209,12 +201,10 @@ func (r *Reach) probe(ctx context.Context, m *placement.Map, id rfs.TargetID) er
 		return fmt.Errorf("%s: %w", n.Addr.Address, err)
 	}
 	if rep.Status == wire.StatusNotFound || rep.Status == wire.StatusUnknownOp {
-		return fmt.Errorf("%s: %w", n.Addr.Address, errOther)
+		return fmt.Errorf("%s: another daemon answers there", n.Addr.Address)
 	}
 	return nil
 }
-
-var errOther = errors.New("another daemon answers there")
 
 // Barred returns why a target must not register yet, or "".
 func (r *Reach) Barred(ctx context.Context, id rfs.TargetID) string {

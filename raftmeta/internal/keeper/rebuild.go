@@ -85,8 +85,10 @@ func (mv *Moves) planRebuild(m *placement.Map, now time.Time) placement.Rebuild 
 		return x.plan
 	}
 	plan := placement.PlanRebuild(m, func(t *placement.Target, atRisk bool) bool { return mv.waitFor(m, t, atRisk, now) <= 0 })
-	x.of, x.lost = m, lost
-	x.note(plan, now)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.of, x.lost, x.plan = m, lost, plan
+	x.pace.note(plan.Left, now)
 	return plan
 }
 
@@ -153,14 +155,6 @@ func (x *losses) seen(id rfs.TargetID, now time.Time) time.Duration {
 		return now.Sub(since)
 	}
 	return 0
-}
-
-// note keeps the plan for those who ask how far the rebuild is.
-func (x *losses) note(plan placement.Rebuild, now time.Time) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.plan = plan
-	x.pace.note(plan.Left, now)
 }
 
 // progress returns how far the rebuild of lost targets is.
