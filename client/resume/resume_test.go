@@ -11,11 +11,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/config"
+	"rfs/internal/simnet"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
@@ -87,12 +90,11 @@ type scene struct {
 }
 
 func newScene(t *testing.T) *scene {
-	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	t.Cleanup(cancel)
 	s := &scene{T: t, ctx: ctx, expiries: make(expiries, 100)}
 	var err error
-	s.dev, err = node.Dev(ctx, node.DevOptions{Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10, SessionLease: 4 * time.Second,
+	s.dev, err = node.Dev(config.WithSockets(ctx, simnet.Steady()), node.DevOptions{Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10,
 		Log: slog.New(s.expiries)})
 	s.ok(err)
 	t.Cleanup(func() { s.ok(s.dev.Close()) })
@@ -211,7 +213,9 @@ func flock(owner uint64, t attr.LockType) attr.LockSpec {
 	return attr.LockSpec{Owner: owner, Flock: true, Type: t}
 }
 
-func TestFilesThatNobodyUsedComeBack(t *testing.T) {
+func TestFilesThatNobodyUsedComeBack(t *testing.T) { synctest.Test(t, testFilesThatNobodyUsedComeBack) }
+
+func testFilesThatNobodyUsedComeBack(t *testing.T) {
 	s := newScene(t)
 	log, big := s.create("log", "one\n"), s.create("big", "")
 	s.ok(log.Lock(s.ctx, attr.LockSpec{Owner: 1, Type: attr.WriteLock, Start: 2, End: 5}, false))
@@ -219,8 +223,11 @@ func TestFilesThatNobodyUsedComeBack(t *testing.T) {
 	want := make([]byte, 300<<10)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(want)
 	clear(want[1000:20000])
-	text := "one\n"
+	text, written := "one\n", ""
 	for range 2 {
+		// The last bytes of the lost session may have reached the targets. The first use of such a file asks them for gaps.
+		s.has(log, text)
+		s.has(big, written)
 		h := s.cable.cut(all)
 		_, _, err := log.Append(s.ctx, []byte("more\n"))
 		s.ok(err)
@@ -233,6 +240,7 @@ func TestFilesThatNobodyUsedComeBack(t *testing.T) {
 		s.expire()
 		close(h.over)
 		s.ok(errors.Join(<-waits, <-waits, log.Sync(s.ctx), big.Sync(s.ctx)))
+		written = string(want)
 		want[0]++
 	}
 	want[0]--
@@ -246,6 +254,10 @@ func TestFilesThatNobodyUsedComeBack(t *testing.T) {
 }
 
 func TestOnlyHandlesThatLostSomethingFail(t *testing.T) {
+	synctest.Test(t, testOnlyHandlesThatLostSomethingFail)
+}
+
+func testOnlyHandlesThatLostSomethingFail(t *testing.T) {
 	s := newScene(t)
 	dirty, clean, read, removed := s.create("dirty", "old"), s.create("clean", "old"), s.create("read", "old"), s.create("removed", "old")
 	reader := s.open(s.here, dirty, client.OpenRead)
@@ -290,7 +302,9 @@ func TestOnlyHandlesThatLostSomethingFail(t *testing.T) {
 	}
 }
 
-func TestAnEvictedClientStaysOut(t *testing.T) {
+func TestAnEvictedClientStaysOut(t *testing.T) { synctest.Test(t, testAnEvictedClientStaysOut) }
+
+func testAnEvictedClientStaysOut(t *testing.T) {
 	s := newScene(t)
 	f := s.create("f", "old")
 	h := s.cable.cut(all)
@@ -304,6 +318,10 @@ func TestAnEvictedClientStaysOut(t *testing.T) {
 }
 
 func TestTheClientOfAJobComesBackOnlyToItsOwnSpace(t *testing.T) {
+	synctest.Test(t, testTheClientOfAJobComesBackOnlyToItsOwnSpace)
+}
+
+func testTheClientOfAJobComesBackOnlyToItsOwnSpace(t *testing.T) {
 	s := newScene(t)
 	admin := s.dev.Admin().Meta
 	for _, again := range []bool{false, true} {
@@ -342,6 +360,10 @@ func TestTheClientOfAJobComesBackOnlyToItsOwnSpace(t *testing.T) {
 
 // A program must not remove its old checkpoint in the belief that the new one is there.
 func TestLostNamesFailTheNextChangeOfTheirDirectory(t *testing.T) {
+	synctest.Test(t, testLostNamesFailTheNextChangeOfTheirDirectory)
+}
+
+func testLostNamesFailTheNextChangeOfTheirDirectory(t *testing.T) {
 	s := newScene(t)
 	dir, err := s.here.Mknod(s.ctx, rfs.RootInode, "d", attr.MknodSpec{Mode: attr.TypeDir | 0o700})
 	s.ok(err)
@@ -371,7 +393,9 @@ func TestLostNamesFailTheNextChangeOfTheirDirectory(t *testing.T) {
 
 // The read begins within the lease, and the targets answer it after the session's end, of which the client has not heard.
 // They may have deleted the file by then.
-func TestAReadOfAnEndedSessionFails(t *testing.T) {
+func TestAReadOfAnEndedSessionFails(t *testing.T) { synctest.Test(t, testAReadOfAnEndedSessionFails) }
+
+func testAReadOfAnEndedSessionFails(t *testing.T) {
 	s := newScene(t)
 	f := s.create("f", strings.Repeat("x", 40<<10))
 	s.here.Stop()
