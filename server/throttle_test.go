@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
@@ -151,11 +152,11 @@ func TestThrottle(t *testing.T) {
 		most   float64 // MiB/s that the disk gives
 		loads  []simClients
 	}{
-		{"rotating", rotating, 20 * time.Minute, 1000 / (7 + 5.2), []simClients{
+		{"rotating", rotating, testseed.Steps(8*time.Minute, 20*time.Minute), 1000 / (7 + 5.2), []simClients{
 			{rate: 10, bytes: 4 << 10}, {rate: 40, bytes: 4 << 10}, {rate: 80, bytes: 4 << 10},
 			{threads: 1, bytes: 4 << 10}, {threads: 4, bytes: 4 << 10}, {threads: 2, bytes: 1 << 20},
 		}},
-		{"flash", flash, 10 * time.Second, 8 * 1000 / (8 * (0.095 + 0.262)), []simClients{
+		{"flash", flash, testseed.Steps(3*time.Second, 10*time.Second), 8 * 1000 / (8 * (0.095 + 0.262)), []simClients{
 			{rate: 1000, bytes: 4 << 10}, {rate: 10000, bytes: 4 << 10}, {threads: 4, bytes: 4 << 10}, {threads: 2, bytes: 1 << 20},
 		}},
 	} {
