@@ -37,27 +37,28 @@ type Server[R Replica] struct {
 	Stop func() error
 }
 
-// A Cluster is a metadata service that ends with its test. A test has it in a bubble, on a simulated network. A benchmark
-// has it on Unix sockets.
+// A Cluster is a metadata service that ends with its test. In a bubble of testing/synctest it has a simulated network, and
+// elsewhere Unix sockets in Dir.
 type Cluster[R Replica] struct {
 	T        testing.TB
-	Net      *simnet.Network // nil in a benchmark
+	Dir      string
 	Arena    *arena.Arena
 	Replicas []*Server[R]
 
-	dir   string // of the sockets
-	open  func(s *Server[R], t transport.Transport, join bool) (R, error)
-	leads func(R) bool
+	network  *simnet.Network // nil outside a bubble
+	patience time.Duration
+	open     func(s *Server[R], t transport.Transport, join bool) (R, error)
+	leads    func(R) bool
 }
 
 // NewCluster returns a cluster without replicas. open opens one, which serves by the transport; leads says whether one leads.
 func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Transport, join bool) (R, error), leads func(R) bool) *Cluster[R] {
 	t.Helper()
 	c := &Cluster[R]{T: t, Arena: Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 64 << 20})), open: open, leads: leads}
-	if _, timed := t.(*testing.B); timed {
-		c.dir = t.TempDir()
+	if time.Now().UTC().Year() == 2000 { // the time of a bubble
+		c.network, c.patience = simnet.Steady(), 3*Patience
 	} else {
-		c.Net = simnet.Steady()
+		c.Dir, c.patience = t.TempDir(), Patience
 	}
 	t.Cleanup(func() {
 		for i := range c.Replicas {
@@ -75,23 +76,23 @@ func (c *Cluster[R]) Transport(name string) transport.Transport {
 	cfg := tcp.Config{Key: bytes.Repeat([]byte{7}, 32), Cluster: ClusterID, Name: name, Streams: 1, Log: slog.New(slog.DiscardHandler),
 		BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond, // so that the first call reaches a replica that has started again
 	}
-	if c.Net != nil {
-		cfg.Dial = c.Net.Dial
+	if c.network != nil {
+		cfg.Dial = c.network.Dial
 	}
 	return Must[*tcp.Transport](c.T)(tcp.New(cfg))
 }
 
 // Addr returns the address of a process with this name.
 func (c *Cluster[R]) Addr(name string) transport.Addr {
-	return transport.Addr{Network: "unix", Address: filepath.Join(c.dir, name)}
+	return transport.Addr{Network: "unix", Address: filepath.Join(c.Dir, name)}
 }
 
 // Listen returns a listener at the address.
 func (c *Cluster[R]) Listen(a transport.Addr) net.Listener {
 	c.T.Helper()
 	listen := net.Listen
-	if c.Net != nil {
-		listen = c.Net.Listen
+	if c.network != nil {
+		listen = c.network.Listen
 	}
 	return Must[net.Listener](c.T)(listen(a.Network, a.Address))
 }
@@ -137,7 +138,7 @@ func (c *Cluster[R]) Addrs() (out []transport.Addr) {
 }
 
 // Ctx returns a context that lasts for Patience.
-func (c *Cluster[R]) Ctx() context.Context { return c.CtxFor(Patience) }
+func (c *Cluster[R]) Ctx() context.Context { return c.CtxFor(c.patience) }
 
 // CtxFor returns a context that lasts for d.
 func (c *Cluster[R]) CtxFor(d time.Duration) context.Context {
@@ -166,8 +167,8 @@ func (c *Cluster[R]) Leader() int {
 func (c *Cluster[R]) Eventually(what string, f func() bool) {
 	c.T.Helper()
 	for began := time.Now(); !f(); time.Sleep(time.Millisecond + time.Since(began)/16) {
-		if time.Since(began) > Patience {
-			c.T.Fatalf("no %s within %v", what, Patience)
+		if time.Since(began) > c.patience {
+			c.T.Fatalf("no %s within %v", what, c.patience)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"rfs/internal/testseed"
 )
 
-// Patience bounds every wait of the tests.
-const Patience = 3 * time.Minute
+// Patience bounds every wait of the tests. A cluster in a bubble waits three times as long, because its leases are 30 s.
+const Patience = 60 * time.Second
 
 // ClusterID is the id of the clusters that tests make.
 var ClusterID = rfs.UUID{0xc1}
