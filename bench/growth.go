@@ -119,7 +119,7 @@ func (g *growthCluster) create(ctx context.Context) error {
 	if err := errors.Join(g.start(), g.connect()); err != nil {
 		return err
 	}
-	// The daemons need a moment until they answer, and another until they have registered.
+	// The daemons answer only after their start, and register later still.
 	err := retry(ctx, func() error { _, err := g.conn.Meta.ClusterInit(ctx); return err })
 	if err != nil {
 		return err

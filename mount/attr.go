@@ -34,7 +34,7 @@ func fillAttr(out *fuse.Attr, a *attr.Attr) {
 	}
 }
 
-// seconds cuts nanoseconds since 1970 in two; before 1970 the seconds are negative and the rest still counts upwards.
+// seconds splits nanoseconds since 1970 into seconds and the rest. Before 1970 the seconds are negative and the rest still counts upwards.
 func seconds(ns int64) (uint64, uint32) {
 	s, rest := ns/1e9, ns%1e9
 	if rest < 0 {
@@ -93,7 +93,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 		lookup = fs.lookupAndKeep
 	}
 	a, err := lookup(c, node(h.NodeId), name)
-	if isGone(err) { // also if the directory is: mkdir(2) and link(2) would return an ESTALE to the program
+	if isGone(err) { // the directory may be gone, too: mkdir(2) and link(2) would return an ESTALE to the program
 		err = rfs.ErrNotFound
 	}
 	if err == nil || errors.Is(err, rfs.ErrNotFound) {

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A fate says how the thread that waits for an answer goes on.
+// A fate says whether the thread that waits for an answer lives on, exits or is being killed.
 type fate uint8
 
 const (
@@ -48,7 +48,7 @@ type callers struct {
 	abandoned sync.Map // processes of which a call was given up, by their lock owner number
 }
 
-// callerTime is how long callers remembers a process: the kernel uses both numbers again.
+// callerTime is how long callers remembers a process, since the kernel reuses thread ids and lock owner numbers.
 const callerTime = 10 * time.Minute
 
 func (cs *callers) closingSince(tid uint32) time.Time {

@@ -11,7 +11,7 @@ import (
 
 // closingFiles are the open files with locks of which a descriptor was just closed. If it was the last one, their locks have to be gone when
 // close(2) returns. But the FLUSH does not say so, and the kernel does not wait for the RELEASE. So a request that meets a
-// lock waits a moment for these files, and then asks again.
+// lock waits up to 250 ms for these files, and then asks again.
 type closingFiles struct {
 	mu    sync.Mutex
 	files map[rfs.InodeID][]*closingFile // guarded by mu

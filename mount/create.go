@@ -53,7 +53,7 @@ func (fs *fileSystem) createNew(c *call, in *fuse.CreateIn, name string) (*resum
 	return fs.c.Create(c, node(in.NodeId), name, spec, fs.openFlags(in.Flags&^unix.O_TRUNC)) // there is nothing to truncate
 }
 
-// createOrOpen is for an open that came too late twice, because others make and remove the file all the time. The kernel looks a name
+// createOrOpen is for an open that lost two races against clients that keep making and removing the file. The kernel looks a name
 // up again only once in a system call, so the mount itself has to open the file that is there.
 func (fs *fileSystem) createOrOpen(c *call, in *fuse.CreateIn, name string) (*resume.File, attr.Attr, error) {
 	for {

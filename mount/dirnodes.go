@@ -49,7 +49,7 @@ type dirNode struct {
 	lookups uint64 // that the kernel has not forgotten
 	parent  uint64 // node id, as the kernel was told last; 0: not known
 	sure    bool   // the dentry is there and stays there, if the kernel has one
-	// When the kernel was last told of the node, and when under another parent.
+	// The times of the last answer with this node, and of the last one with another parent.
 	told, left time.Time
 }
 

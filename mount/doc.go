@@ -29,9 +29,9 @@
 // Files are opened with FOPEN_DIRECT_IO: reads and writes of up to 1 MiB come
 // straight from the program, several at once for one file, and the kernel keeps no pages that
 // could be stale or that could write back bytes nobody wrote. What is mapped, or sent by sendfile(2), goes
-// through the page cache. A file's pages are written and dropped when another client opens it and one of them writes, and
-// from then on a moment after they were read, for which the others' writes wait; of a page that was changed only the changed
-// bytes are written (pages.go). A WRITE's bytes are copied once, from FUSE's buffer into the stripe's; a READ's are
+// through the page cache. The kernel writes and drops a file's pages when another client opens it and one of them writes.
+// From then on it drops each page 0.2 ms after reading it, and the writes of other clients wait for that. The mount writes only the changed
+// bytes of a dirty page (pages.go). A WRITE's bytes are copied once, from FUSE's buffer into the stripe's; a READ's are
 // put by the client into the reply.
 //
 // # Privileges

@@ -312,7 +312,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	fs.kept.close(f.Inode(), version)
 }
 
-// Ioctl knows no command.
+// Ioctl refuses all commands.
 func (fs *fileSystem) Ioctl(<-chan struct{}, *fuse.IoctlIn, []byte, *fuse.IoctlOut, []byte) fuse.Status {
 	return status(syscall.ENOTTY)
 }

@@ -6,7 +6,7 @@ import (
 	"rfs"
 )
 
-// keptPages knows of which files the kernel may keep its pages when a program opens them again: mapped programs and libraries,
+// keptPages tracks the files whose cached pages are still valid when a program opens them again: mapped programs and libraries,
 // and with cache=page all that was read. Unless the answer to an OPEN says so, the kernel drops them.
 //
 //	the file is open here     pages that others may change are dropped in time, or by a recall

@@ -31,7 +31,7 @@ type dir struct {
 
 const (
 	dotdot = 2 // the offset after ".."
-	// byInode is the last byte of an offset that names an inode. That of a cookie counts names with the same 55 bits of SHA-256.
+	// byInode is the last byte of an offset that names an inode. The last byte of a cookie numbers the names that share 55 bits of SHA-256.
 	byInode = 255
 	// maxSorted is the largest directory that is listed by inode number.
 	maxSorted = 1 << 15

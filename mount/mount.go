@@ -181,7 +181,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 // detach takes the mount out of the tree.
 func (s *Server) detach() error {
 	err := unmount(s.point)
-	// Files that were just closed are still being released; give them a moment.
+	// Files that were just closed are still being released. They get 75 ms.
 	for try := 1; errors.Is(err, unix.EBUSY) && try < 6 && !isClosed(s.ended); try++ {
 		time.Sleep(time.Duration(try) * 5 * time.Millisecond)
 		err = unmount(s.point)

@@ -15,7 +15,7 @@ import (
 // uses its page cache for mappings, sendfile(2) and splice(2): it reads a page once, and then keeps it. A write of
 // another client waits until the pages that it made old are dropped (client/pages.go).
 //
-//	READ of a page      the mount remembers the bytes. A moment later it makes the kernel drop the page, and then
+//	READ of a page      the mount remembers the bytes. After 0.2 ms it makes the kernel drop the page, and then
 //	                    tells the targets
 //	the page is dirty   the kernel writes it, whole, before it drops it. The mount writes only the bytes that differ
 //	                    from the remembered ones, so that bytes stay that others wrote beside them

@@ -83,7 +83,7 @@ func (x *retry) resume(took time.Duration) {
 	x.expiry.Reset(time.Duration(x.until.Load()) - time.Since(started))
 }
 
-// lookupAndKeep is Lookup for a thread that tries again. It opens the file that it finds for a moment, so that the thread
+// lookupAndKeep is Lookup for a thread that tries again. It keeps the file that it finds open for 1 s, so that the thread
 // can open it even if another client removes the name.
 func (fs *fileSystem) lookupAndKeep(c context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	for {
@@ -118,7 +118,7 @@ type foundInode struct {
 	target string // of a symbolic link
 }
 
-// keepFound remembers such an inode for a moment. Others may replace it before the thread asks about it.
+// keepFound remembers such an inode for 1 s. Others may replace it before the thread asks about it.
 func (fs *fileSystem) keepFound(c context.Context, a *attr.Attr) (err error) {
 	f := &foundInode{attr: *a}
 	if a.Type() == attr.TypeLink {
