@@ -27,6 +27,12 @@ func newRoot() *cobra.Command {
 		Example: "  rfs-bench mount\n  rfs-bench mount --json > today.json",
 	}
 	root.PersistentFlags().Bool("json", false, "print the results as JSON")
+	markdown := root.PersistentFlags().Bool("markdown", false, "print the table of results in Markdown")
+	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
+		if *markdown {
+			c.SetOut(cli.Markdown{Writer: c.OutOrStdout()})
+		}
+	}
 	root.AddCommand(newMount(), newTransport(), newGrowth(), newHeal(), newNamesWorker(), cli.ManCommand("1"))
 	return root
 }

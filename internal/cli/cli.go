@@ -160,8 +160,18 @@ func Table(w io.Writer, header ...any) table.Writer {
 	style.Format.Header = text.FormatDefault
 	t.SetStyle(style)
 	t.AppendHeader(table.Row(header))
+	if _, ok := w.(Markdown); ok {
+		return markdownTable{t}
+	}
 	return t
 }
+
+// Markdown is a writer to which Table writes in Markdown.
+type Markdown struct{ io.Writer }
+
+type markdownTable struct{ table.Writer }
+
+func (t markdownTable) Render() string { return t.RenderMarkdown() }
 
 // JSON writes v, indented.
 func JSON(w io.Writer, v any) error {
