@@ -21,7 +21,7 @@ import (
 //	rand             draws from a state of the bubble, which begins the same each time
 //	select, timers   order events of one instant by rand
 //	maps             hash with the same key in each process
-//	goroutines       run until they wait, not for 10 ms
+//	goroutines       run until they wait, not for 10 ms, and keep the processor in a system call
 //	mutexes          never enter starvation mode, which begins after 1 ms of real time
 //	contexts         end their children in the order in which these were made, not in that of their addresses
 //
@@ -38,7 +38,7 @@ var libraryEdits = []struct{ file, old, new string }{
 	{"runtime/rand.go", "	globalRand.state.Init(*seed)\n", "	clear(seed[:])\n	globalRand.state.Init(*seed)\n"},
 	{"runtime/select.go", "cheaprandn(", "randn("},
 	{"runtime/time.go", "cheaprand()", "uint32(rand())"},
-	{"runtime/proc.go", "const forcePreemptNS = 10 * 1000 * 1000 ", "const forcePreemptNS = 60 * 1000 * 1000 * 1000 "},
+	{"runtime/proc.go", "if retake(now) != 0 {", "if false {"},
 	{"internal/sync/mutex.go", "starvationThresholdNs = 1e6", "starvationThresholdNs = 1e18"},
 	{"context/context.go", "children map[canceler]struct{}", "children []canceler"},
 	{"context/context.go", "make(map[canceler]struct{})", "[]canceler{}"},
@@ -174,21 +174,16 @@ func TestFinish(t *testing.T) {
 	}
 }
 
-// testReplay runs a seed twice, with and without a log. All messages must be the same. On a busy machine Go may take the processor
-// from a goroutine in a system call, and then another one runs first. So up to five pairs are tried.
+// testReplay runs a seed twice, with and without a log. All messages must be the same.
 func testReplay(t *testing.T, bin string, flags ...string) {
 	var said [2]string
-	for range 5 {
-		for i := range said {
-			out, _ := command(t, bin, 1, append(flags, fmt.Sprintf("-log=%v", i == 1))...).CombinedOutput()
-			said[i] = regexp.MustCompile(`network: .*`).FindString(string(out))
-		}
-		if said[0] != "" && said[0] == said[1] {
-			return
-		}
-		t.Logf("seed 1 %v: the first run's %q, the second's %q", flags, said[0], said[1])
+	for i := range said {
+		out, _ := command(t, bin, 1, append(flags, fmt.Sprintf("-log=%v", i == 1))...).CombinedOutput()
+		said[i] = regexp.MustCompile(`network: .*`).FindString(string(out))
 	}
-	t.Error("no two runs of a pair were the same")
+	if said[0] == "" || said[0] != said[1] {
+		t.Errorf("seed 1 %v: the first run's %q, the second's %q", flags, said[0], said[1])
+	}
 }
 
 // A direct writer writes to stderr past Go's scheduler, which would let another goroutine run first.
