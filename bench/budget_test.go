@@ -75,13 +75,15 @@ func TestBudget(t *testing.T) {
 			return nil
 		}
 	}
+	if err := synced(); err != nil { // connects to the targets
+		t.Fatal(err)
+	}
 	for _, c := range []struct {
 		what   string
 		n      int
 		do     func() error
 		budget Usage // of one
 	}{
-		{"warm up", mib, synced, Usage{Syscalls: 1 << 20, Copied: 1 << 40, Allocs: 1 << 20}},
 		{"MiB written and synced", mib, synced, Usage{Syscalls: 40, Copied: 2 << 20, Allocs: 200}},
 		{"MiB read", mib, each(mib, func(i int) error { _, err := f.ReadAt(ctx, buf, int64(i)<<20); return err }), Usage{Syscalls: 25, Copied: 3 << 19, Allocs: 150}},
 		{"4 KiB read at random", small, each(small, func(i int) error { _, err := f.ReadAt(ctx, buf[:4096], int64(i*29%mib)<<20); return err }), Usage{Syscalls: 12, Copied: 14 << 10, Allocs: 50}},
@@ -103,7 +105,7 @@ func TestBudget(t *testing.T) {
 		}
 		after, _ := OwnUsage()
 		u, n := after.minus(before), int64(c.n)
-		t.Logf("%-26s %5.1f system calls, %8d bytes copied, %5d allocations", c.what, float64(u.Syscalls)/float64(n), u.Copied/n, u.Allocs/n)
+		t.Logf("| %s | %.1f | %d | %d |", c.what, float64(u.Syscalls)/float64(n), u.Copied/n, u.Allocs/n)
 		if u.Syscalls > n*c.budget.Syscalls || u.Copied > n*c.budget.Copied || u.Allocs > n*c.budget.Allocs {
 			t.Errorf("a %s may cost %d system calls, %d bytes copied and %d allocations", c.what, c.budget.Syscalls, c.budget.Copied, c.budget.Allocs)
 		}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"slices"
@@ -63,6 +64,10 @@ type result struct {
 	mean, p99 time.Duration // of a read
 	reads     []int         // READs by target
 	n, around int64
+}
+
+func (r result) String() string {
+	return fmt.Sprintf("%.2f, %.2f ms", r.mean.Seconds()*1e3, r.p99.Seconds()*1e3)
 }
 
 // run has the jobs read for a time.
@@ -129,6 +134,7 @@ func TestReadsGoAroundASlowTarget(t *testing.T) {
 				one.Take(wire.OpRead, fast)
 				j.run(t, time.Second)
 				again := j.run(t, 100*time.Millisecond)
+				t.Logf("| %s | %v | %v | %.1f, %.1f |", x.name, even, slow, float64(sum(even.reads))/float64(even.n), float64(sum(slow.reads))/float64(slow.n))
 				if even.around > even.n/50 || again.around > again.n/50 {
 					t.Errorf("%d of %d reads go around even targets, then %d of %d", even.around, even.n, again.around, again.n)
 				}

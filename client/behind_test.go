@@ -83,6 +83,7 @@ func TestWritersBesideASlowTarget(t *testing.T) {
 				even, _ := b.run(t, 100*time.Millisecond)
 				first.Take(wire.OpPrepare, x.takes)
 				slow, longest := b.run(t, 250*time.Millisecond)
+				t.Logf("| %v | %.0f, %.0f | %.0f, %.0f | %v |", x.takes, even[0], slow[0], even[1], slow[1], longest.Round(time.Millisecond))
 				if slow[1] < even[1]*3/4 || longest > 10*lame {
 					t.Errorf("%.0f MiB/s beside the target, %.0f before it was slow; the longest write took %v", slow[1], even[1], longest)
 				}

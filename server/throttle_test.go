@@ -2,6 +2,7 @@ package server
 
 import (
 	"container/heap"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -68,6 +69,13 @@ type simClients struct {
 	rate    float64 // reads a second
 	threads int
 	bytes   int
+}
+
+func (c simClients) String() string {
+	if c.threads > 0 {
+		return fmt.Sprintf("threads that always read %d KiB: %d", c.bytes>>10, c.threads)
+	}
+	return fmt.Sprintf("%.0f reads of %d KiB a second", c.rate, c.bytes>>10)
 }
 
 // simulate runs a disk with clients and with some callers that always have a piece of background work of 1 MiB. It returns
@@ -169,7 +177,7 @@ func TestThrottle(t *testing.T) {
 			without, _ := simulate(disk.make(), load, 0, piecePeriod, disk.length)
 			with, rate := simulate(disk.make(), load, 8, piecePeriod, disk.length)
 			worst, urgent := simulate(disk.make(), load, 8, noPeriod, disk.length)
-			t.Logf("%s, %+v: p99 %v, with background work %v; %.1f MiB/s of it; if urgent %v, %.1f MiB/s", disk.name, load, without, with, rate, worst, urgent)
+			t.Logf("| %s, %v | %.3g | %.3g | %.1f | %.3g | %.0f |", disk.name, load, without.Seconds()*1e3, with.Seconds()*1e3, rate, worst.Seconds()*1e3, urgent)
 			if float64(with) > 1.2*float64(without) {
 				t.Errorf("%s, %+v: background work raises the 99th percentile from %v to %v", disk.name, load, without, with)
 			}

@@ -23,7 +23,7 @@ func python(t *testing.T, dir string) {
 	took := func(what string, f func()) {
 		begin := time.Now()
 		f()
-		t.Logf("%v: %s", time.Since(begin).Round(time.Millisecond), what)
+		t.Logf("| %s | %.1f s |", what, time.Since(begin).Seconds())
 	}
 	// start returns the results of the program, and the directories of its packages.
 	start := func(env string) (results string, packages []string) {
@@ -38,8 +38,8 @@ func python(t *testing.T, dir string) {
 	if want != "3*x**2 6 0.5 [1 3 2]" {
 		t.Fatalf("from the local disk: %s", want)
 	}
-	took("copied", func() { quiet(t, dir, "cp", append([]string{"-a", "-t", mkdir(t, dir, "pkgs")}, packages...)...) })
-	took("linked", func() { quiet(t, dir, "cp", "-al", "pkgs", "env") })
+	took("`cp -a` of the packages", func() { quiet(t, dir, "cp", append([]string{"-a", "-t", mkdir(t, dir, "pkgs")}, packages...)...) })
+	took("`cp -al` into the environment", func() { quiet(t, dir, "cp", "-al", "pkgs", "env") })
 
 	rfs := filepath.Join(os.Getenv("RFS_BIN"), "rfs")
 	var envs []string
@@ -62,14 +62,14 @@ func python(t *testing.T, dir string) {
 			starts.Wait()
 		})
 	}
-	startAll("started four times at once from the local disk", make([]string, len(envs)))
-	startAll("started by four clients at once", envs)
-	startAll("started again", envs)
+	startAll("four starts at once from the local disk", make([]string, len(envs)))
+	startAll("first start on four clients at once", envs)
+	startAll("second start", envs)
 
 	// The readers see a change through the file's other name at once.
 	quiet(t, dir, "sh", "-c", "echo 'print(end=\"changed \")' >>pkgs/sympy/__init__.py")
 	if got, _ := start(envs[0]); got != "changed "+want {
 		t.Errorf("after a change the program prints %s", got)
 	}
-	took("removed", func() { quiet(t, dir, "rm", "-r", "env", "pkgs") })
+	took("`rm -r` of both", func() { quiet(t, dir, "rm", "-r", "env", "pkgs") })
 }
