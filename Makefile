@@ -15,8 +15,8 @@ SHELL := /bin/bash
 .SHELLFLAGS := -o pipefail -c
 
 # The version comes from git here, once, so that a build does not depend on what git
-# thinks of the owner of the tree.
-export GOFLAGS := $(GOFLAGS) -buildvcs=false
+# thinks of the owner of the tree. With -trimpath all builds, and all checkouts, share the compiled packages.
+export GOFLAGS := $(GOFLAGS) -buildvcs=false -trimpath
 LDFLAGS := -s -w -X rfs/internal/version.version=$(VERSION) -X rfs/internal/version.commit=$(COMMIT)
 
 # How long `go test` may take a package, and how many inputs each fuzz target gets.
@@ -24,9 +24,10 @@ TIMEOUT  ?= 15m
 FUZZ     ?= 3000x
 SEEDS    ?= 200
 SEED     ?= $(shell date +%s)
-# Packages tested at once: each starts a whole cluster or a crash test of its own.
-PARALLEL ?= 2
-PKG      ?= ./...
+# Packages tested at once: one more than a small machine has cores, since those with real daemons and mounts often wait. They start first.
+PARALLEL ?= 3
+RACE     ?= -race
+PKG      ?= ./internal/cluster ./internal/twin ./mount $(filter-out rfs/placement,$(shell go list ./...))
 
 LINT_VERSION := v2.15.0
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rfs
@@ -41,7 +42,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/: with RDMA and DPDK where their headers are (RDMA= for without both), else static; it says what it left out
-	CGO_ENABLED=$(if $(RDMA),1,0) go build -trimpath -tags '$(strip $(RDMA) $(DPDK) $(TAGS))' -ldflags '$(strip $(LDFLAGS) $(LINK))' -o bin/ ./cmd/...
+	CGO_ENABLED=$(if $(RDMA),1,0) go build -tags '$(strip $(RDMA) $(DPDK) $(TAGS))' -ldflags '$(strip $(LDFLAGS) $(LINK))' -o bin/ ./cmd/...
 	@[ -n '$(RDMA)' ] || echo 'build: RDMA is left out. It takes gcc and libibverbs-dev (RHEL: rdma-core-devel): scripts/deps.sh packages'
 	@[ -n '$(DPDK)' ] || echo 'build: DPDK is left out. It takes RDMA, pkg-config and libdpdk-dev (RHEL: dpdk-devel): scripts/deps.sh packages'
 
@@ -74,6 +75,7 @@ test: ## the gate for each change: lint, the exported API, all Go tests with the
 	@$(MAKE) --no-print-directory vet lint api
 	CGO_ENABLED=0 go build ./...
 	@$(MAKE) --no-print-directory unit
+	@$(MAKE) --no-print-directory unit PKG=./placement RACE= # it has no goroutine, and the race detector makes it ten times slower
 	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
 	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
 
@@ -99,7 +101,7 @@ twin: ## SEEDS (200) random scripts on real mounts and on a local file system, w
 
 unit: ## the tests only, with the race detector; PKG=./client narrows them
 	@scripts/deps.sh test
-	go test -race -p $(PARALLEL) -timeout $(TIMEOUT) -json $(PKG) | go run ./scripts/testsum
+	go test $(RACE) -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json $(PKG) | go run ./scripts/testsum
 
 fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s)
 	scripts/fuzz.sh $(FUZZ)
