@@ -10,7 +10,7 @@ import (
 // Condition is what a target knows of its own state.
 type Condition struct {
 	// Refuses is when the target began to refuse requests, because the metadata service did not acknowledge its daemon for
-	// half a lease. It is zero if the target serves, or is not registered yet.
+	// half a lease. It is zero if the target serves, has failed, or is not registered yet.
 	Refuses time.Time
 	Scrub   wire.ScrubReply // without Stored
 }
@@ -21,7 +21,7 @@ func (s *Server) Conditions() map[rfs.TargetID]Condition {
 	now := time.Now()
 	for id, t := range s.targets {
 		c := Condition{Scrub: t.scrub.Condition()}
-		if until := t.serveUntil.Load(); until != 0 && t.started.Add(time.Duration(until)).Before(now) {
+		if until := t.serveUntil.Load(); until != 0 && t.failed.Load() == nil && t.started.Add(time.Duration(until)).Before(now) {
 			c.Refuses = t.started.Add(time.Duration(until))
 		}
 		out[id] = c

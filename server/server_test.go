@@ -274,3 +274,18 @@ func testRefusals(t *testing.T) {
 		t.Errorf("options without anything: %v", err)
 	}
 }
+
+// The heartbeats of a target end when its disk hangs. The target that fails of that does not blame the metadata service.
+func TestAFailedTargetMissesNoLease(t *testing.T) { synctest.Test(t, testAFailedTargetMissesNoLease) }
+
+func testAFailedTargetMissesNoLease(t *testing.T) {
+	d := newTestCluster(t, "ec:2+2", 4).member(0)
+	d.s.targets[d.id].serveUntil.Store(1)
+	if d.s.Conditions()[d.id].Refuses.IsZero() {
+		t.Error("a target without a lease does not say so")
+	}
+	d.s.targets[d.id].failed.Store(new("its disk hangs"))
+	if since := d.s.Conditions()[d.id].Refuses; !since.IsZero() {
+		t.Errorf("a failed target misses its lease since %v", since)
+	}
+}
