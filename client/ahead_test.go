@@ -7,13 +7,14 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
 // A program reads long pieces of more files than there is memory to read ahead. No read waits for memory that the other files hold.
 func TestReadAheadWithLittleMemory(t *testing.T) {
 	const size, piece = 4 << 20, 1 << 20
-	for seed := range uint64(20) {
+	for seed := range testseed.Steps[uint64](2, 20) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newModel(t, 4, 2, 64<<10, 16<<10, 12)
 			for _, s := range c.Stores {
