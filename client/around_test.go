@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
@@ -43,7 +44,8 @@ type jobs struct {
 	fs   *FS
 	f    []*File // one for each job
 	data []byte
-	size int // of a read; 4096: at random places, else in sequence
+	rest time.Duration // after each read, to pass time with few reads
+	size int           // of a read; 4096: at random places, else in sequence
 }
 
 func startJobs(t *testing.T, c *model, n, size int) *jobs {
@@ -96,7 +98,7 @@ func (j *jobs) run(t *testing.T, d time.Duration) result {
 				took = append(took, time.Since(begin))
 				mu.Unlock()
 				off = (off + j.size) % len(j.data)
-				time.Sleep(10 * time.Microsecond) // a job computes, too
+				time.Sleep(10*time.Microsecond + j.rest) // a job computes, too
 			}
 		})
 	}
@@ -132,7 +134,9 @@ func TestReadsGoAroundASlowTarget(t *testing.T) {
 				j.run(t, 400*time.Millisecond)
 				slow := j.run(t, 400*time.Millisecond)
 				one.Take(wire.OpRead, fast)
+				j.rest = testseed.Steps(2*time.Millisecond, 0)
 				j.run(t, time.Second)
+				j.rest = 0
 				again := j.run(t, 100*time.Millisecond)
 				t.Logf("| %s | %v | %v | %.1f, %.1f |", x.name, even, slow, float64(sum(even.reads))/float64(even.n), float64(sum(slow.reads))/float64(slow.n))
 				if even.around > even.n/50 || again.around > again.n/50 {
