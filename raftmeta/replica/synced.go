@@ -12,7 +12,7 @@ import (
 )
 
 // A target that was away, or that takes positions over, reports its slots in sync as it is done with them, and each report
-// changes the map for all clients and targets. So the leader collects the reports of all targets for a moment, and proposes them as one command.
+// changes the map for all clients and targets. So the leader collects the reports of all targets for up to 0.5 s, and proposes them as one command.
 
 const (
 	// The leader collects reports for syncedPause for each slot of the cluster, and at most for maxSyncedPause.

@@ -20,7 +20,7 @@ func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) 
 
 // CloseFile commits spec, which only writers have, and undoes one Open or Create with the same mode. The caller writes its cached bytes before:
 // afterwards other sessions may cache the file, or it may be deleted. The close shares a command with others, and waits
-// a moment for them. Of the attributes, CloseFile returns Size and Change.
+// for them. Of the attributes, CloseFile returns Size and Change.
 func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error) {
 	s := c.sess.Load()
 	if c.Session() == 0 {

@@ -1,4 +1,4 @@
-// Package pack owns packs: stripes with the bytes of many small files that programs closed within a moment (attr.Place). The way of such a file:
+// Package pack owns packs: stripes with the bytes of many small files that programs closed within 50 ms (attr.Place). The way of such a file:
 //
 //	Writer.Add       close(2) leaves the bytes in their buffer, and the client keeps the file's name from the metadata service
 //	Writer.Write     before the client reports names, it copies the bytes of all these files into packs. Each is a Full version

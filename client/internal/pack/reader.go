@@ -14,7 +14,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Small files that a program reads one after the other often lie in one pack. Once it has read some of them within a moment, the client fetches the rest
+// Small files that a program reads one after the other often lie in one pack. Once it has read three of them, the client fetches the rest
 // of the pack with the next one, and further reads copy from that. Reads at random rarely meet a pack again while it is remembered.
 
 const (

@@ -8,7 +8,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// The command that makes a file waits in the backlog for a moment. Changes of the new file merge into it meanwhile: tar(1) sets the times of what it has written,
+// The command that makes a file waits in the backlog for 10 ms or more. Changes of the new file merge into it meanwhile: tar(1) sets the times of what it has written,
 // and others write under another name first. So the service has one command for such a file.
 
 // maxMerged bounds the changes that merge into a command.

@@ -131,7 +131,7 @@ func (s *server) handshake(nc net.Conn) (hello wire.Hello, secured net.Conn, key
 }
 
 // hangUp closes a connection whose set-up failed. It first sends a refused peer the reason,
-// and reads on for a moment: closing a socket with unread bytes resets the connection, and
+// and reads on for up to 1 s: closing a socket with unread bytes resets the connection, and
 // the peer would lose the reason.
 func (s *server) hangUp(nc, secured net.Conn, err error) {
 	defer nc.Close()
