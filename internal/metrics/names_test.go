@@ -3,7 +3,6 @@ package metrics
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,22 +11,12 @@ import (
 // The alerts and the manual name only metrics that exist.
 func TestAlertsNameMetrics(t *testing.T) {
 	name, known := regexp.MustCompile(`\brfs_[a-z_]+`), map[string]bool{}
-	sources := []string{"metrics.go"}
-	for _, dir := range []string{"client", "mount", "server"} { // they register some of their own
-		more, err := filepath.Glob("../../" + dir + "/*.go")
-		if err != nil {
-			t.Fatal(err)
-		}
-		sources = append(sources, more...)
+	reference, err := os.ReadFile("../../docs/reference/metrics.md") // generated from the sources
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, file := range sources {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, n := range name.FindAllString(string(text), -1) {
-			known[n] = true
-		}
+	for _, n := range name.FindAllString(string(reference), -1) {
+		known[n] = true
 	}
 	for _, file := range []string{"../../examples/prometheus/rfs.rules.yml", "../../docs/operations.md"} {
 		text, err := os.ReadFile(file)
