@@ -26,8 +26,9 @@ SEEDS    ?= 200
 SEED     ?= $(shell date +%s)
 # Packages tested at once: one more than a small machine has cores, since those with real daemons and mounts often wait. They start first.
 PARALLEL ?= 3
-RACE     ?= -race
-PKG      ?= ./internal/cluster ./internal/twin ./mount $(filter-out rfs/placement,$(shell go list ./...))
+PKG      ?= ./internal/cluster ./internal/twin ./client ./mount $(filter-out $(SERIAL),$(shell go list ./...))
+# Packages without goroutines. The race detector has nothing to find there, and makes their tests ten times slower.
+SERIAL   := rfs/placement rfs/raftmeta/state rfs/raftmeta/codec rfs/client/internal/stripebuf rfs/internal/archtest
 
 LINT_VERSION := v2.15.0
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rfs
@@ -35,7 +36,7 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
+.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
@@ -61,6 +62,11 @@ bench-mount: ## a mount beside tmpfs, a null FUSE and GlusterFS: GB/s, IOPS, cre
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench mount
 
+performance: ## measure the tables of docs/performance.md again; takes root, an idle machine and 20 minutes; ONLY=WORD for the commands with that word
+	@scripts/deps.sh bench && scripts/deps.sh test && scripts/rig/deps.sh
+	@$(MAKE) --no-print-directory build
+	PATH=$(CURDIR)/bin:$$PATH go run ./scripts/figures $(ONLY)
+
 bench-growth: ## rates, memory and restart of a cluster of 10^4 and 10^5 files; SIZES=10000,100000,1000000 for more
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench growth $(if $(SIZES),--sizes $(SIZES) --limit 1h)
@@ -70,12 +76,12 @@ bench-heal: ## a lost target: the time until its data is rebuilt, and what that 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench heal
 
-test: ## the gate for each change: lint, the exported API, all Go tests with the race detector, fixed seeds of the simulator, RDMA in software
+test: ## the gate for each change: lint, the exported API, all Go tests, with the race detector where there are goroutines, fixed seeds of the simulator, RDMA in software
 	@scripts/deps.sh test
 	@$(MAKE) --no-print-directory vet lint api
 	CGO_ENABLED=0 go build ./...
 	@$(MAKE) --no-print-directory unit
-	@$(MAKE) --no-print-directory unit PKG=./placement RACE= # it has no goroutine, and the race detector makes it ten times slower
+	CGO_ENABLED=0 go test -tags invariants -vet=off -p 1 -json ./bench $(SERIAL) | go run ./scripts/testsum
 	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
 	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
 
@@ -101,7 +107,7 @@ twin: ## SEEDS (200) random scripts on real mounts and on a local file system, w
 
 unit: ## the tests only, with the race detector; PKG=./client narrows them
 	@scripts/deps.sh test
-	go test $(RACE) -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json $(PKG) | go run ./scripts/testsum
+	GORACE=atexit_sleep_ms=0 go test -race -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json $(PKG) | go run ./scripts/testsum
 
 fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s)
 	scripts/fuzz.sh $(FUZZ)

@@ -1,26 +1,35 @@
+//go:build !race
+
 package bench
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"testing"
 
 	"rfs"
 	"rfs/client"
+	"rfs/mount/mounttest"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
 
 // TestBudget bounds the cost of operations on bytes and names: in system calls, copied bytes and allocations,
 // not in time. The counts are those of the whole embedded cluster and its client, without FUSE;
-// docs/performance.md explains them. Background work of the daemons counts too: on a busy machine it doubles
-// the allocations of a read. A change that needs more says why in docs/performance.md, and raises the budget here.
+// docs/performance.md explains them. The heartbeats of the daemons count too, so each step has to be short: the stores are in memory,
+// and the race detector is off. A change that needs more says why in docs/performance.md, and raises the budget here.
 func TestBudget(t *testing.T) {
 	if _, err := OwnUsage(); err != nil {
 		t.Skip("this kernel does not count I/O:", err)
 	}
-	d, err := node.Dev(t.Context(), node.DevOptions{Dir: t.TempDir(), Targets: 6, Slots: 16, Capacity: 512 << 20})
+	dir, err := os.MkdirTemp(mounttest.FastDir(), "rfs-budget")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	d, err := node.Dev(t.Context(), node.DevOptions{Dir: dir, Targets: 6, Slots: 16, Capacity: 512 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

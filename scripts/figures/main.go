@@ -1,0 +1,147 @@
+// Figures measures the tables of docs/performance.md again (make performance). The page names its own commands: a line that begins with
+//
+//	Measured by `COMMAND`
+//
+// stands before each table. The table is made from the command's output: from its rows in Markdown, also those that a test logs, or from the
+// results of Go benchmarks. Rows without a header keep the header that the page has.
+//
+// With words as arguments, only commands that contain one of them run. All figures must come from one machine, so that works only on the
+// machine that the page names.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const path = "docs/performance.md"
+
+var (
+	machineLine = regexp.MustCompile(`(?m)^Machine: .*$`)
+	figure      = regexp.MustCompile("(?m)^Measured by `([^`]+)`.*\n\n((?:\\|.*\n)+)")
+	row         = regexp.MustCompile(`(?m)^(?:\s+\S+\.go:\d+: )?(\|.*\|)\r?$`)
+	benchmark   = regexp.MustCompile(`(?m)^Benchmark(\S+?)(?:-\d+)?\s+\d+\s+(.* ns/op.*)$`)
+)
+
+func main() {
+	if err := update(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "figures:", err)
+		os.Exit(1)
+	}
+}
+
+func update(words []string) error {
+	old, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	page, here := string(old), machine()
+	if len(words) > 0 && machineLine.FindString(page) != here {
+		return fmt.Errorf("the figures of %s are from another machine: measure all of them", path)
+	}
+	page, err = measure(machineLine.ReplaceAllLiteralString(page, here), words, run)
+	return errors.Join(err, os.WriteFile(path, []byte(page), 0o644))
+}
+
+// machine returns the line that names this machine.
+func machine() string {
+	var name unix.Utsname
+	_ = unix.Uname(&name)
+	info, _ := os.ReadFile("/proc/cpuinfo")
+	model := runtime.GOARCH
+	if m := regexp.MustCompile(`model name\s*: (.*)`).FindSubmatch(info); m != nil {
+		model = string(m[1])
+	}
+	kernel := regexp.MustCompile(`^\d+\.\d+`).Find(name.Release[:])
+	return fmt.Sprintf("Machine: %s, %d cores, Linux %s.", model, runtime.NumCPU(), kernel)
+}
+
+func run(command string) (string, error) {
+	fmt.Fprintln(os.Stderr, "==", command)
+	cmd := exec.Command("bash", "-o", "pipefail", "-c", command)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	_, _ = os.Stderr.Write(out)
+	return string(out), err
+}
+
+// measure returns the page with new tables. A command that fails leaves an empty table, so that no figure of another machine stays.
+func measure(page string, words []string, run func(string) (string, error)) (_ string, failed error) {
+	for _, m := range figure.FindAllStringSubmatch(page, -1) {
+		whole, command, old := m[0], m[1], m[2]
+		if len(words) > 0 && !slices.ContainsFunc(words, func(w string) bool { return strings.Contains(command, w) }) {
+			continue
+		}
+		out, err := run(command)
+		rows := tableOf(out, strings.Split(old, "\n")[0])
+		if err == nil && len(rows) < 3 {
+			err = errors.New("its output has no table")
+		}
+		if err != nil {
+			rows, failed = rows[:2], errors.Join(failed, fmt.Errorf("%s: %w", command, err))
+		}
+		page = strings.Replace(page, whole, strings.TrimSuffix(whole, old)+strings.Join(rows, "\n")+"\n", 1)
+	}
+	return page, failed
+}
+
+// tableOf returns the lines of the table in a command's output. A header that stands twice is left out, so that two runs make one table.
+func tableOf(out, header string) []string {
+	var rows []string
+	for _, m := range row.FindAllStringSubmatch(out+"\n"+benchmarkRows(out), -1) {
+		if line := strings.Join(strings.Fields(m[1]), " "); strings.Trim(line, "|-: ") == "" && len(rows) > 0 && strings.Contains(line, "---") {
+			header, rows = rows[len(rows)-1], rows[:len(rows)-1]
+		} else {
+			rows = append(rows, line)
+		}
+	}
+	return append([]string{header, strings.Repeat("| --- ", strings.Count(header, "|")-1) + "|"}, rows...)
+}
+
+// benchmarkRows returns the results of Go benchmarks as a table, with a column for each unit.
+func benchmarkRows(out string) string {
+	var units []string
+	results := benchmark.FindAllStringSubmatch(out, -1)
+	values := make([]map[string]string, len(results))
+	for i, m := range results {
+		values[i] = map[string]string{}
+		for pair := range slices.Chunk(strings.Fields(m[2]), 2) {
+			value, unit := readable(pair[0], pair[len(pair)-1])
+			if values[i][unit] = value; !slices.Contains(units, unit) {
+				units = append(units, unit)
+			}
+		}
+	}
+	if len(results) == 0 {
+		return ""
+	}
+	rows := "| case | " + strings.Join(units, " | ") + " |\n| --- |\n"
+	for i, m := range results {
+		rows += "| " + strings.NewReplacer("/", ", ", "_", " ").Replace(m[1])
+		for _, unit := range units {
+			rows += " | " + values[i][unit]
+		}
+		rows += " |\n"
+	}
+	return rows
+}
+
+// readable rounds a value to three digits, and turns nanoseconds into a time.
+func readable(value, unit string) (string, string) {
+	v, _ := strconv.ParseFloat(value, 64)
+	v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'e', 2, 64), 64)
+	if unit == "ns/op" {
+		return time.Duration(v).String(), "time"
+	}
+	return strconv.FormatFloat(v, 'f', -1, 64), unit
+}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestTablesComeFromTheOutput(t *testing.T) {
+	const head, old, tail = "# Page\n\nMeasured by `job`, twice.\n\n", "| a | b |\n| --- | --- |\n| 0 | 0 |\n", "\nLimits.\n"
+	for name, c := range map[string]struct{ out, want string }{
+		"two runs in Markdown": {"| x |   y |\n| --- | ---:|\n| 1 |  2  s |\nnote\n| x | y |\n| --- | ---:|\n| 3 |  |\n", "| x | y |\n| --- | --- |\n| 1 | 2 s |\n| 3 | |\n"},
+		"a test's log":         {"=== RUN TestX\n    x_test.go:7: begins\n    x_test.go:9: | 1 | 2 |\r\nPASS\n", "| a | b |\n| --- | --- |\n| 1 | 2 |\n"},
+		"benchmarks": {"BenchmarkX/n=1/a_b-2 \t 1\t 1234567 ns/op\t 12.340 calls\nBenchmarkY \t 1\t 50 ns/op\t 123456 B\n",
+			"| case | time | calls | B |\n| --- | --- | --- | --- |\n| X, n=1, a b | 1.23ms | 12.3 | |\n| Y | 50ns | | 123000 |\n"},
+	} {
+		got, err := measure(head+old+tail, nil, func(string) (string, error) { return c.out, nil })
+		if want := head + c.want + tail; got != want || err != nil {
+			t.Errorf("%s: %v\n%s\nwant\n%s", name, err, got, want)
+		}
+	}
+	if got, err := measure(head+old, nil, func(string) (string, error) { return "PASS\n", nil }); err == nil || got != head+"| a | b |\n| --- | --- |\n" {
+		t.Errorf("a command without figures: %v\n%s", err, got)
+	}
+	if got, err := measure(head+old, []string{"other"}, nil); got != head+old || err != nil {
+		t.Errorf("a table that was not chosen: %v\n%s", err, got)
+	}
+}
+
+func TestEachTableOfThePageHasItsCommand(t *testing.T) {
+	page, err := os.ReadFile("../../" + path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range figure.FindAllStringSubmatch(string(page), -1) {
+		if strings.Count(m[2], "\n") < 3 {
+			t.Errorf("%s has no figures of %s", path, m[1])
+		}
+	}
+	if rest := figure.ReplaceAllString(string(page), ""); strings.Contains(rest, "\n|") || !machineLine.MatchString(rest) {
+		t.Errorf("%s lacks its machine, or has a table that no command measures", path)
+	}
+}
