@@ -18,7 +18,7 @@ import (
 // A session tells all names of a pack before any of these files can leave it (session.PackFiles), so that a pack to which a name
 // will still point is never empty.
 //
-// A pack that is under half full is rewritten by the leader (replica/repack.go):
+// A pack that is under half full is rewritten by the leader (raftmeta/internal/keeper/repack.go):
 //
 //	Repack          gives the new pack a number. That of an earlier attempt is deleted: each attempt has a number of its own
 //	REPACK          the slot's leader copies what is left, on the same targets, and makes it durable
