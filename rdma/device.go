@@ -1,9 +1,12 @@
 package rdma
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -27,8 +30,8 @@ type device struct {
 	qps     map[*qpair]struct{}
 	retired bool
 
-	regions atomic.Pointer[[]region]
-	mu      sync.Mutex // held while a region is registered
+	regions atomic.Pointer[[]region] // by address
+	mu      sync.Mutex               // held while a region is registered
 }
 
 // region is a chunk of an arena that is registered with the device.
@@ -58,11 +61,10 @@ func (d *device) region(b []byte) (region, error) {
 }
 
 func (d *device) find(b []byte) (region, bool) {
-	at := addrOf(b)
-	for _, r := range *d.regions.Load() {
-		if at >= r.base && at+uint64(len(b)) <= r.end {
-			return r, true
-		}
+	at, regions := addrOf(b), *d.regions.Load()
+	i := sort.Search(len(regions), func(i int) bool { return regions[i].end > at })
+	if i < len(regions) && regions[i].base <= at && at+uint64(len(b)) <= regions[i].end {
+		return regions[i], true
 	}
 	return region{}, false
 }
@@ -70,8 +72,7 @@ func (d *device) find(b []byte) (region, bool) {
 func (d *device) register() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	regions := *d.regions.Load()
-	regions = regions[:len(regions):len(regions)]
+	regions := slices.Clone(*d.regions.Load())
 	var err error
 	add := func(mem []byte) {
 		if _, known := d.find(mem); known || err != nil {
@@ -85,6 +86,7 @@ func (d *device) register() error {
 	}
 	d.f.cfg.Memory.Chunks(add)
 	d.f.messages.Chunks(add)
+	slices.SortFunc(regions, func(a, b region) int { return cmp.Compare(a.base, b.base) })
 	d.regions.Store(&regions)
 	return err
 }
