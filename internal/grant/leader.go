@@ -11,6 +11,10 @@ import (
 type State interface {
 	// Users returns the sessions that have a file open and have not given it up.
 	Users(rfs.InodeID) []rfs.SessionID
+	UserCount(rfs.InodeID) int
+	Uses(rfs.SessionID, rfs.InodeID) bool
+	// UsedByAny reports whether one of the sessions is among the users, or one that has ended.
+	UsedByAny(map[rfs.SessionID]struct{}, rfs.InodeID) bool
 	HasSession(rfs.SessionID) bool
 }
 
@@ -22,6 +26,7 @@ type Leader struct {
 	now      time.Time
 	number   uint64 // of the last recall or range lease
 	sessions map[rfs.SessionID]*session
+	silent   map[rfs.SessionID]struct{} // have not said that they ask before they use a shared file. Programs with a metadata client of their own may not
 	files    map[rfs.InodeID]*file
 	ready    Ready
 }
@@ -41,7 +46,6 @@ type session struct {
 
 	old    bool // it is older than the leadership
 	polled bool
-	asks   bool // it asks before it uses a shared file. Programs with a metadata client of their own may not
 }
 
 // unanswered is a recall, with the time at which its object was first recalled from the session.
@@ -52,7 +56,7 @@ type unanswered struct {
 
 // NewLeader begins a leadership. Old are the sessions that exist already.
 func NewLeader(state State, term uint64, old iter.Seq[rfs.SessionID]) *Leader {
-	l := &Leader{state: state, number: term << 32, sessions: map[rfs.SessionID]*session{}, files: map[rfs.InodeID]*file{}}
+	l := &Leader{state: state, number: term << 32, sessions: map[rfs.SessionID]*session{}, silent: map[rfs.SessionID]struct{}{}, files: map[rfs.InodeID]*file{}}
 	for id := range old {
 		l.Opened(id)
 		l.sessions[id].old = true
@@ -71,6 +75,7 @@ func (l *Leader) Ready() Ready { return l.ready }
 // Opened notes a new session.
 func (l *Leader) Opened(id rfs.SessionID) {
 	l.sessions[id] = &session{recalled: map[rfs.InodeID]unanswered{}, asked: map[uint64]rfs.InodeID{}}
+	l.silent[id] = struct{}{}
 }
 
 // Ended notes the end of a session, which answers all its recalls.
@@ -81,6 +86,7 @@ func (l *Leader) Ended(id rfs.SessionID) {
 		}
 		l.ready.Polls = append(l.ready.Polls, id)
 		delete(l.sessions, id)
+		delete(l.silent, id)
 	}
 }
 
@@ -131,7 +137,11 @@ func (l *Leader) Poll(id rfs.SessionID, seen uint64, asks bool, limit int) ([]Re
 	if s == nil {
 		return nil, false
 	}
-	s.polled, s.asks = true, asks
+	if s.polled = true; asks {
+		delete(l.silent, id)
+	} else {
+		l.silent[id] = struct{}{}
+	}
 	for len(s.queue) > 0 && s.queue[0].Number <= seen {
 		s.queue = s.queue[1:]
 	}

@@ -2,6 +2,7 @@ package grant
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"sort"
 	"time"
@@ -135,7 +136,7 @@ func (l *Leader) inTheWay(f *file, id rfs.SessionID, ino rfs.InodeID, x Span, us
 	out := map[rfs.SessionID]uint64{}
 	if !f.cleared {
 		for _, user := range l.state.Users(ino) {
-			if s := l.sessions[user]; s != nil && s.old && (s.asks || !s.polled) {
+			if s := l.sessions[user]; s != nil && s.old && (l.Asks(user) || !s.polled) {
 				out[user] = 0
 			}
 		}
@@ -151,7 +152,7 @@ func (l *Leader) inTheWay(f *file, id rfs.SessionID, ino rfs.InodeID, x Span, us
 
 // lease grants the ranges that a use asks for, unless all sessions have to write through.
 func (l *Leader) lease(f *file, u *Use, truncating bool) Lease {
-	if f.resizes > 0 || f.voids != u.voids || truncating || len(f.pages) > 0 || !l.Asks(l.state.Users(u.Object)...) {
+	if f.resizes > 0 || f.voids != u.voids || truncating || len(f.pages) > 0 || l.state.UsedByAny(l.silent, u.Object) {
 		f.writeThrough(l.now, resizeTime)
 	}
 	switch left := f.through.Sub(l.now); {
@@ -172,9 +173,10 @@ func (l *Leader) lease(f *file, u *Use, truncating bool) Lease {
 	return out
 }
 
-// Asks reports whether all of the sessions ask before they use a shared file.
-func (l *Leader) Asks(ids ...rfs.SessionID) bool {
-	return !slices.ContainsFunc(ids, func(id rfs.SessionID) bool { return l.sessions[id] == nil || !l.sessions[id].asks })
+// Asks reports whether a session asks before it uses a shared file.
+func (l *Leader) Asks(id rfs.SessionID) bool {
+	_, silent := l.silent[id]
+	return l.sessions[id] != nil && !silent
 }
 
 // BeginResize precedes a command that changes the size of a file, and EndResize follows it. If other sessions may have leases, BeginResize
@@ -195,30 +197,27 @@ func (l *Leader) EndResize(ino rfs.InodeID) {
 	f := l.file(ino)
 	f.resizes--
 	f.writeThrough(l.now, resizeTime)
-	l.UsersChanged(ino)
+	l.forgetUnused(ino, f)
 }
 
-// UsersChanged forgets the leases of sessions that do not use a file any more. A holder that has ended may have died. The next use of
+// Left forgets the leases of a session that has ceased to use a file, unless it uses it again by now. A holder that has ended may have died. The next use of
 // the file then begins as under a new leader, and waits until the size is recovered.
-func (l *Leader) UsersChanged(ino rfs.InodeID) {
+func (l *Leader) Left(id rfs.SessionID, ino rfs.InodeID) {
 	f := l.files[ino]
-	if f == nil {
+	if f == nil || l.state.Uses(id, ino) {
 		return
 	}
-	users := l.state.Users(ino)
-	if len(users) == 0 && f.resizes == 0 {
+	had := len(f.held)
+	f.drop(id, math.MaxUint64)
+	f.cleared = f.cleared && (len(f.held) == had || l.state.HasSession(id))
+	delete(f.pages, id)
+	l.forgetUnused(ino, f)
+}
+
+func (l *Leader) forgetUnused(ino rfs.InodeID, f *file) {
+	if f.resizes == 0 && l.state.UserCount(ino) == 0 {
 		delete(l.files, ino)
-		return
 	}
-	gone := func(id rfs.SessionID) bool { return !slices.Contains(users, id) }
-	f.held = slices.DeleteFunc(f.held, func(g Grant) bool {
-		if !gone(g.Holder) {
-			return false
-		}
-		f.cleared = f.cleared && l.state.HasSession(g.Holder)
-		return true
-	})
-	maps.DeleteFunc(f.pages, func(id rfs.SessionID, _ bool) bool { return gone(id) })
 }
 
 func (f *file) keepPages(id rfs.SessionID) {

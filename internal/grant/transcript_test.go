@@ -62,6 +62,16 @@ type world struct {
 
 func (w *world) Users(ino rfs.InodeID) []rfs.SessionID { return w.users[ino] }
 
+func (w *world) UserCount(ino rfs.InodeID) int { return len(w.users[ino]) }
+
+func (w *world) Uses(id rfs.SessionID, ino rfs.InodeID) bool {
+	return slices.Contains(w.users[ino], id)
+}
+
+func (w *world) UsedByAny(these map[rfs.SessionID]struct{}, ino rfs.InodeID) bool {
+	return slices.ContainsFunc(w.users[ino], func(id rfs.SessionID) bool { _, ok := these[id]; return ok || !w.HasSession(id) })
+}
+
 func (w *world) HasSession(id rfs.SessionID) bool {
 	_, ok := w.sessions[id]
 	return ok
@@ -103,7 +113,6 @@ func (w *world) handle(event string, a args) {
 			l.Poll(a.session(), 0, !a.has("never-asks"), 0)
 		}
 		w.users[ino] = append(w.users[ino], a.session())
-		l.UsersChanged(ino)
 	case "close":
 		w.close(a.session(), ino)
 	case "die":
@@ -155,7 +164,7 @@ func (w *world) handle(event string, a args) {
 
 func (w *world) close(id rfs.SessionID, ino rfs.InodeID) {
 	w.users[ino] = slices.DeleteFunc(w.users[ino], func(x rfs.SessionID) bool { return x == id })
-	w.leader.UsersChanged(ino)
+	w.leader.Left(id, ino)
 }
 
 // poll fetches a session's recalls. With "lost" the answer does not arrive.

@@ -125,6 +125,13 @@ const (
 	answerTime = 10 * time.Microsecond
 )
 
+// letAnswer pauses after a recall from many holders, because each answer is a change, and each pass is over all that are left.
+func letAnswer(ctx context.Context, held []state.Grant) {
+	if len(held) > manyHolders {
+		pause.For(ctx, time.Duration(len(held))*answerTime)
+	}
+}
+
 // recallNames recalls the delegations of a directory, or the locks of a file, from all sessions but id. It reports whether
 // the sessions have given them back.
 func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
@@ -135,9 +142,7 @@ func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeI
 			return nil
 		}
 		l.grants.recall(grant.Names, ino, held, at)
-		if len(held) > manyHolders { // each answer is a change, and each pass is over all that are left
-			pause.For(ctx, time.Duration(len(held))*answerTime)
-		}
+		letAnswer(ctx, held)
 		return change
 	})
 }
@@ -153,6 +158,7 @@ func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) (waited, settl
 		}
 		waited = true
 		l.grants.recall(grant.File, ino, held, at)
+		letAnswer(ctx, held)
 		return change
 	})
 	return waited, settled
@@ -182,8 +188,7 @@ func (l *lead) recallSize(ctx context.Context, id rfs.SessionID, ino rfs.InodeID
 	if !l.awaitAnswers(ctx, recalls) {
 		return false
 	}
-	_, recovering = st.Writers(id, ino) // also if a writer has died instead of answering
-	return !recovering || l.awaitSize(ctx, ino)
+	return !st.Recovers(ino) || l.awaitSize(ctx, ino) // also if a writer has died instead of answering
 }
 
 // awaitAnswers waits for the answers to recalls that are not replicated. It reports false if ctx or the leadership ends before.

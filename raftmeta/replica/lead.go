@@ -81,8 +81,10 @@ func (l *lead) end() {
 func (l *lead) changed(e *state.Effects) {
 	if len(e.Opens) > 0 {
 		l.grants.step(func(core *grant.Leader) {
+			for _, x := range e.Left {
+				core.Left(x.Session, x.Inode)
+			}
 			for _, ino := range e.Opens {
-				core.UsersChanged(ino)
 				l.opens.wake(ino)
 			}
 		})

@@ -47,7 +47,7 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 	defer cancel()
 	l.grants.step(func(core *grant.Leader) { core.Begin(u) })
 	defer l.grants.step(func(core *grant.Leader) { core.End(u) })
-	if _, recovering := r.st.Writers(id, u.Object); recovering && u.Through && !l.awaitSize(ctx, u.Object) { // an append begins at the end of a dead writer's bytes
+	if u.Through && r.st.Recovers(u.Object) && !l.awaitSize(ctx, u.Object) { // an append begins at the end of a dead writer's bytes
 		return &metapb.Response{Pending: true}
 	}
 	for {

@@ -153,9 +153,8 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		return r.opened(ctx, l, rfs.SessionID(cmd.GetSession()), rep)
 	case *metapb.Command_Setattr: // a client sets the mtime again after the writers have reported theirs
 		if op.Setattr.Mtime != nil && rep.GetAttr() != nil {
-			writers, recovering := r.st.Writers(rfs.SessionID(cmd.GetSession()), rfs.InodeID(op.Setattr.GetInode()))
 			rep = proto.CloneOf(rep)
-			rep.Attr.Writers = len(writers) > 0 || recovering
+			rep.Attr.Writers = r.st.Stale(rfs.SessionID(cmd.GetSession()), rfs.InodeID(op.Setattr.GetInode()))
 		}
 	case *metapb.Command_Commit: // sessions that write without a cache send one after each write
 		if r.st.MayRegain(rfs.InodeID(op.Commit.GetInode()), rfs.SessionID(cmd.GetSession())) {
@@ -183,7 +182,7 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	ino := rfs.InodeID(rep.GetAttr().GetInode())
 	waited, settled := l.recallCaches(ctx, ino)
-	if settled && r.st.Map().Has(placement.Version2) && len(r.st.Users(ino)) > 1 && !l.grants.asks(id) {
+	if settled && r.st.Map().Has(placement.Version2) && r.st.UserCount(ino) > 1 && !l.grants.asks(id) {
 		settled = !l.useRange(ctx, id, &metapb.UseRange{Inode: uint64(ino), Range: &metapb.Range{}, Through: true}).GetPending()
 	}
 	switch {

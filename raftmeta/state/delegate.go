@@ -45,6 +45,9 @@ func (g *grants) revokeNames(t *Tx, dir rfs.InodeID) {
 
 // conflicts reports whether a session other than id has a delegation of a directory or link group that a use of it conflicts with.
 func (g *grants) conflicts(id rfs.SessionID, dir rfs.InodeID, use grant.Mode) bool {
+	if g.tallies[dir].caches[attr.CacheNames] == 0 { // it may be a file with thousands of openers
+		return false
+	}
 	for other, o := range g.opens[dir] {
 		if other != id && o.cache == attr.CacheNames { // all holders have the same mode, and they may be thousands
 			return grant.Names.Conflicts(modeOf(o.writers > 0), use)

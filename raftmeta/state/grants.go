@@ -35,18 +35,22 @@ type grants struct {
 	lapses   *lapses
 
 	opens            map[rfs.InodeID]map[rfs.SessionID]*open
+	tallies          map[rfs.InodeID]tally      // of opens
 	recover          map[rfs.InodeID]rfs.Layout // files whose sizes are still to be recovered
 	endedDelegations uint64                     // how many delegations have ended since the start
 }
 
 func (g *grants) load(r reader) error {
 	g.opens, g.recover = map[rfs.InodeID]map[rfs.SessionID]*open{}, map[rfs.InodeID]rfs.Layout{}
+	g.tallies = map[rfs.InodeID]tally{}
 	return r.loadAll(loader{kOpen, g.loadOpen}, loader{kRecover, g.loadRecover})
 }
 
 func (g *grants) loadOpen(k, v []byte) error {
 	o, err := decodeOpen(v)
-	g.addOpen(inoAt(k), sessionAt(k[8:]), o)
+	if err == nil {
+		g.addOpen(inoAt(k), sessionAt(k[8:]), o)
+	}
 	return err
 }
 
@@ -60,7 +64,11 @@ func (g *grants) addOpen(ino rfs.InodeID, id rfs.SessionID, o *open) {
 	if g.opens[ino] == nil {
 		g.opens[ino] = map[rfs.SessionID]*open{}
 	}
+	if old := g.opens[ino][id]; old != nil { // a directory is delegated again
+		o.counted = old.counted
+	}
 	g.opens[ino][id] = o
+	g.count(id, ino, o)
 	if l := g.sessions.orLeftover(id); l != nil {
 		l.opens[ino] = struct{}{}
 	}
@@ -70,10 +78,18 @@ func openKey(half byte, ino rfs.InodeID, id rfs.SessionID) key {
 	return keyOf(half, kOpen).ino(ino).u32(uint32(id))
 }
 
-// put stores a session's openings of a file. Requests that wait for the file look at it again.
+// put stores a session's openings of a file.
 func (g *grants) put(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 	t.set(openKey(t.half, ino, id), o.encode())
+	g.changed(t, id, ino, o)
+}
+
+// changed follows each change of a session's openings, and their removal. Requests that wait for the file look at it again.
+func (g *grants) changed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 	t.effects.Opens = append(t.effects.Opens, ino)
+	if g.count(id, ino, o) {
+		t.effects.Left = append(t.effects.Left, Opener{id, ino})
+	}
 }
 
 // addOpener records one more opening of the file.
@@ -93,6 +109,7 @@ func (g *grants) addOpener(t *Tx, id rfs.SessionID, ino rfs.InodeID, mode attr.O
 		g.lapses.noteUse(id, ino, attr.UseWrite)
 	}
 	o.idle = false
+	g.count(id, ino, o)
 	may := g.allowed(ino, id)
 	if may >= o.cache { // else it is recalled: only the session can say that it has come down
 		o.cache, o.grant = may, t.index
@@ -110,9 +127,9 @@ func (g *grants) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) (last
 		g.put(t, id, ino, o)
 		return false
 	}
-	t.effects.Opens = append(t.effects.Opens, ino)
 	t.del(openKey(t.half, ino, id))
 	delete(g.opens[ino], id)
+	g.changed(t, id, ino, o)
 	if o.cache == attr.CacheNames {
 		g.endedDelegations++
 	}
@@ -139,47 +156,15 @@ func (g *grants) lower(t *Tx, id rfs.SessionID, op *metapb.RecallDone) {
 // users returns the one session that uses a file (0 if there are none or more), and whether any session may write to it.
 // Idle openers do not count.
 func (g *grants) users(ino rfs.InodeID) (only rfs.SessionID, writers bool) {
-	n := 0
-	for id, o := range g.opens[ino] {
-		if o.idle {
-			continue
-		}
-		n++
-		only, writers = id, writers || o.writers > 0
-		if n > 1 && writers {
-			break
-		}
+	t := g.tallies[ino]
+	if t.users == 1 {
+		only = t.xor
 	}
-	if n != 1 {
-		only = 0
-	}
-	return only, writers
-}
-
-// Users returns the sessions that use a file.
-func (g *grants) Users(ino rfs.InodeID) (ids []rfs.SessionID) {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	for id, o := range g.opens[ino] {
-		if !o.idle {
-			ids = append(ids, id)
-		}
-	}
-	return ids
+	return only, t.writers > 0
 }
 
 // hasWriters reports whether several sessions may write to a file. Idle openers do not count.
-func (g *grants) hasWriters(ino rfs.InodeID) bool {
-	n := 0
-	for _, o := range g.opens[ino] {
-		if o.writers > 0 && !o.idle {
-			if n++; n > 1 {
-				return true
-			}
-		}
-	}
-	return false
-}
+func (g *grants) hasWriters(ino rfs.InodeID) bool { return g.tallies[ino].writers > 1 }
 
 func modeOf(writes bool) grant.Mode {
 	if writes {
@@ -190,9 +175,9 @@ func modeOf(writes bool) grant.Mode {
 
 // mayCache returns the highest cache mode of a session for a file with these users: the mode of the strongest one, or none if that
 // conflicts with another session.
-func mayCache(id, only rfs.SessionID, writers bool) attr.CacheMode {
+func mayCache(alone, writers bool) attr.CacheMode {
 	mode := modeOf(writers)
-	if id != only && grant.File.Conflicts(mode, grant.Read) {
+	if !alone && grant.File.Conflicts(mode, grant.Read) {
 		return attr.CacheNone
 	}
 	return attr.CacheMode(mode)
@@ -201,7 +186,7 @@ func mayCache(id, only rfs.SessionID, writers bool) attr.CacheMode {
 // allowed returns the highest cache mode of a session that uses the file.
 func (g *grants) allowed(ino rfs.InodeID, id rfs.SessionID) attr.CacheMode {
 	only, writers := g.users(ino)
-	return mayCache(id, only, writers)
+	return mayCache(id == only, writers)
 }
 
 // A Grant is the cache mode of an inode that a session must lower.
@@ -218,8 +203,11 @@ func (g *grants) PendingRecalls(ino rfs.InodeID) (gs []Grant, index uint64, reco
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	only, writers := g.users(ino)
+	if t := g.tallies[ino]; only == 0 && !t.cachesMore(mayCache(false, writers)) {
+		return nil, g.index, g.recovers(ino)
+	}
 	for id, o := range g.opens[ino] {
-		if may := mayCache(id, only, writers); o.cache > may {
+		if may := mayCache(id == only, writers); o.cache > may {
 			gs = append(gs, Grant{Session: id, Mode: may, Index: o.grant})
 		}
 	}
@@ -241,12 +229,8 @@ func (g *grants) mayRegain(ino rfs.InodeID, id rfs.SessionID) bool {
 
 // isCached reports whether a session relies on the attributes of a file that it has open. Others ask for the place after each read.
 func (g *grants) isCached(ino rfs.InodeID) bool {
-	for _, o := range g.opens[ino] {
-		if o.cache != attr.CacheNone {
-			return true
-		}
-	}
-	return false
+	t := g.tallies[ino]
+	return t.cachesMore(attr.CacheNone)
 }
 
 // Writers returns the sessions other than id that may know a newer size of a file, and whether the size is still to be
@@ -258,10 +242,10 @@ func (g *grants) Writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID
 }
 
 func (g *grants) writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID) {
+	if !g.othersWrite(id, ino) {
+		return nil
+	}
 	for other, o := range g.opens[ino] {
-		if o.cache == attr.CacheNames && o.writers == 0 { // so are all the others, which may be thousands
-			return nil
-		}
 		if other != id && !o.idle && grant.Size.Conflicts(modeOf(o.writers > 0), grant.Read) {
 			ids = append(ids, other)
 		}
@@ -269,10 +253,26 @@ func (g *grants) writers(id rfs.SessionID, ino rfs.InodeID) (ids []rfs.SessionID
 	return ids
 }
 
+// othersWrite reports whether a session other than id uses an inode, and has it open for writing.
+func (g *grants) othersWrite(id rfs.SessionID, ino rfs.InodeID) bool {
+	n := g.tallies[ino].writers
+	if o := g.opens[ino][id]; o != nil && o.counted.writes {
+		n--
+	}
+	return n > 0
+}
+
+// Stale reports whether a session other than id may know a newer size of a file, or the size is still to be recovered.
+func (g *grants) Stale(id rfs.SessionID, ino rfs.InodeID) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return g.othersWrite(id, ino) || g.recovers(ino)
+}
+
 // noteWriters marks the files in an answer whose size other sessions may know better. mu is held.
 func (g *grants) noteWriters(rep *metapb.Response, id rfs.SessionID) {
 	note := func(a *metapb.Attr) {
-		if ino := rfs.InodeID(a.GetInode()); len(g.writers(id, ino)) > 0 || g.recovers(ino) {
+		if ino := rfs.InodeID(a.GetInode()); g.othersWrite(id, ino) || g.recovers(ino) {
 			a.Writers = true
 		}
 	}
@@ -288,10 +288,12 @@ func (g *grants) writtenEnd(id rfs.SessionID, n *Inode) int64 {
 	if !g.cluster.has(placement.Version2) || g.recovers(n.Inode) {
 		return attr.MaxFileSize
 	}
-	for other, o := range g.opens[n.Inode] {
-		if other != id && o.cache == attr.CacheReadWrite { // it still has to answer a recall
-			return attr.MaxFileSize
-		}
+	keepers := g.tallies[n.Inode].caches[attr.CacheReadWrite]
+	if o := g.opens[n.Inode][id]; o != nil && o.cache == attr.CacheReadWrite {
+		keepers--
+	}
+	if keepers > 0 { // another session still has to answer a recall
+		return attr.MaxFileSize
 	}
 	return max(n.Size, 1) // 0 stands for an end that is not known
 }
@@ -332,13 +334,20 @@ func (g *grants) dropRecover(t *Tx, ino rfs.InodeID) {
 	}
 }
 
+// Recovers reports whether the size of a file is still to be recovered.
+func (g *grants) Recovers(ino rfs.InodeID) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return g.recovers(ino)
+}
+
 // recovers reports whether the size of a file is still to be recovered, because a session died that wrote it.
 func (g *grants) recovers(ino rfs.InodeID) bool {
 	if _, ok := g.recover[ino]; ok || len(g.sessions.leftovers) == 0 {
 		return ok
 	}
-	for id, o := range g.opens[ino] {
-		if l := g.sessions.leftovers[id]; l != nil && l.died && o.writers > 0 && !o.idle {
+	for o, l := range usersAmong(g.opens[ino], g.sessions.leftovers) {
+		if l.died && o.writers > 0 {
 			return true
 		}
 	}
@@ -356,11 +365,8 @@ func (g *grants) Unrecovered() map[rfs.InodeID]rfs.Layout {
 func (g *grants) noteLapses(t *Tx, id rfs.SessionID, l *session) {
 	add := func(ino rfs.InodeID, locked bool) {
 		x := &lapse{file: ino, session: id, nonce: l.nonce, at: t.now, locked: locked, spared: attr.AllUses}
-		for other, o := range g.opens[ino] {
-			if other != id && o.writers > 0 && !o.idle {
-				x.spared &^= attr.UseWrite
-				break
-			}
+		if g.othersWrite(id, ino) {
+			x.spared &^= attr.UseWrite
 		}
 		g.lapses.add(x)
 	}

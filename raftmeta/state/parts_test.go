@@ -35,7 +35,7 @@ func TestPartsKnowOnlyThoseBelow(t *testing.T) {
 // Grants need neither inodes nor a disk.
 func TestGrantsAlone(t *testing.T) {
 	const file, reader, writer = rfs.InodeID(5), rfs.SessionID(1), rfs.SessionID(2)
-	g := &grants{store: new(store), sessions: new(sessions), lapses: new(lapses), opens: map[rfs.InodeID]map[rfs.SessionID]*open{}}
+	g := &grants{store: new(store), sessions: new(sessions), lapses: new(lapses), opens: map[rfs.InodeID]map[rfs.SessionID]*open{}, tallies: map[rfs.InodeID]tally{}}
 	tx := newTx(nil, HalfA, nil)
 	recalled := func(want ...Grant) {
 		t.Helper()
@@ -53,10 +53,15 @@ func TestGrantsAlone(t *testing.T) {
 	recalled(Grant{Session: reader, Mode: attr.CacheNone, Index: 7})
 	g.lower(tx, reader, &metapb.RecallDone{Inode: uint64(file), At: 8})
 	recalled()
-	if g.closed(tx, reader, file, &open{}) || !g.MayRegain(file, writer) {
+	closeAll := func(id rfs.SessionID) (last bool) {
+		o := g.opens[file][id]
+		o.readers, o.writers = 0, 0
+		return g.closed(tx, id, file, o)
+	}
+	if closeAll(reader) || !g.MayRegain(file, writer) {
 		t.Fatal("the writer does not get its cache back when the reader has closed the file")
 	}
-	if !g.closed(tx, writer, file, &open{}) {
+	if !closeAll(writer) {
 		t.Fatal("the last close is not reported")
 	}
 }

@@ -134,7 +134,7 @@ func (m *machine) check() {
 		a, b any
 	}{
 		{"index", m.s.index, again.index}, {"counters", m.s.cluster.counters, again.cluster.counters}, {"sessions", m.s.sessions.live, again.sessions.live},
-		{"leftovers", m.s.sessions.leftovers, again.sessions.leftovers},
+		{"leftovers", m.s.sessions.leftovers, again.sessions.leftovers}, {"tallies", m.s.grants.tallies, again.grants.tallies},
 		{"opens", m.s.grants.opens, again.grants.opens}, {"locks", encoded(m.s.fileLocks.tables), encoded(again.fileLocks.tables)}, {"waits", m.s.fileLocks.waits, again.fileLocks.waits},
 		{"askers", m.s.answers.askers, again.answers.askers}, {"ended", m.s.sessions.ended, again.sessions.ended}, {"cursors", m.s.queue.cursors, again.queue.cursors},
 		{"accounts", m.s.accounts.byID, again.accounts.byID}, {"uncounted", m.s.accounts.uncounted, again.accounts.uncounted}, {"users and groups", m.s.accounts.owners, again.accounts.owners},

@@ -203,6 +203,7 @@ type Tx struct {
 // Effects are the changes for which requests may wait on the leader.
 type Effects struct {
 	Opens  []rfs.InodeID // opens or caches changed
+	Left   []Opener      // do not use their files any more
 	Waits  []RequestID   // lock waits granted or gone
 	Ended  []rfs.SessionID
 	Mapped bool // the cluster map changed

@@ -177,6 +177,7 @@ type open struct {
 	cache            attr.CacheMode
 	grant            uint64 // Raft index at which cache was granted
 	idle             bool   // the session asks before it uses the file: others need not mind it
+	counted          stance // in the inode's tally
 }
 
 func (o *open) encode() []byte {
@@ -193,6 +194,9 @@ func decodeOpen(b []byte) (*open, error) {
 	f := d.U8()
 	o := &open{cache: attr.CacheMode(f &^ 0x80), idle: f&0x80 != 0}
 	o.readers, o.writers, o.grant = d.U32(), d.U32(), d.U64()
+	if o.cache > attr.CacheNames {
+		return o, codec.ErrValue
+	}
 	return o, d.End("open file")
 }
 

@@ -70,13 +70,13 @@ var values = map[string]struct {
 		decode: func(b []byte) (any, error) { return decodeDirent(b) },
 	},
 	"open": {
-		hex: "010201000000020000000900000000000000", value: &open{1, 2, attr.CacheReadWrite, 9, false},
-		encode: (&open{1, 2, attr.CacheReadWrite, 9, false}).encode,
+		hex: "010201000000020000000900000000000000", value: &open{readers: 1, writers: 2, cache: attr.CacheReadWrite, grant: 9, idle: false},
+		encode: (&open{readers: 1, writers: 2, cache: attr.CacheReadWrite, grant: 9, idle: false}).encode,
 		decode: func(b []byte) (any, error) { return decodeOpen(b) },
 	},
 	"idle open": {
-		hex: "018001000000020000000900000000000000", value: &open{1, 2, attr.CacheNone, 9, true},
-		encode: (&open{1, 2, attr.CacheNone, 9, true}).encode,
+		hex: "018001000000020000000900000000000000", value: &open{readers: 1, writers: 2, cache: attr.CacheNone, grant: 9, idle: true},
+		encode: (&open{readers: 1, writers: 2, cache: attr.CacheNone, grant: 9, idle: true}).encode,
 		decode: func(b []byte) (any, error) { return decodeOpen(b) },
 	},
 	"session": {

@@ -1,0 +1,124 @@
+package state
+
+import (
+	"iter"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// A tally counts the openers of an inode, so that an open costs the same whether a file has one of them or 10 000.
+type tally struct {
+	users   int32         // openers that are not idle
+	writers int32         // of these, those that have it open for writing
+	xor     rfs.SessionID // of the users: the user, if there is only one
+	caches  [attr.CacheNames + 1]int32
+}
+
+// A stance is what a tally knows of one opener.
+type stance struct {
+	open, uses, writes bool
+	cache              attr.CacheMode
+}
+
+func (t *tally) add(id rfs.SessionID, s stance, n int32) {
+	if s.open {
+		t.caches[s.cache] += n
+	}
+	if s.uses {
+		t.users, t.xor = t.users+n, t.xor^id
+	}
+	if s.writes {
+		t.writers += n
+	}
+}
+
+// cachesMore reports whether some opener has a higher cache mode than that.
+func (t *tally) cachesMore(than attr.CacheMode) bool {
+	for _, n := range t.caches[than+1:] {
+		if n > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// An Opener is a session that has, or had, a file open.
+type Opener struct {
+	Session rfs.SessionID
+	Inode   rfs.InodeID
+}
+
+// count brings the tally up to date after a change of o, or its removal. It reports whether the session has ceased to use the inode.
+func (g *grants) count(id rfs.SessionID, ino rfs.InodeID, o *open) (left bool) {
+	was, t := o.counted, g.tallies[ino]
+	o.counted = stance{}
+	if g.opens[ino][id] == o {
+		o.counted = stance{true, !o.idle, !o.idle && o.writers > 0, o.cache}
+	}
+	t.add(id, was, -1)
+	t.add(id, o.counted, 1)
+	if g.tallies[ino] = t; t == (tally{}) {
+		delete(g.tallies, ino)
+	}
+	return was.uses && !o.counted.uses
+}
+
+// Users returns the sessions that use a file. Idle openers do not count, here and below.
+func (g *grants) Users(ino rfs.InodeID) (ids []rfs.SessionID) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for id, o := range g.opens[ino] {
+		if !o.idle {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// UserCount returns how many sessions use a file.
+func (g *grants) UserCount(ino rfs.InodeID) int {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return int(g.tallies[ino].users)
+}
+
+// Uses reports whether a session uses a file.
+func (g *grants) Uses(id rfs.SessionID, ino rfs.InodeID) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	o := g.opens[ino][id]
+	return o != nil && !o.idle
+}
+
+// UsedByAny reports whether one of these sessions uses a file, or one that has ended still does.
+func (g *grants) UsedByAny(these map[rfs.SessionID]struct{}, ino rfs.InodeID) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for range usersAmong(g.opens[ino], these) {
+		return true
+	}
+	for range usersAmong(g.opens[ino], g.sessions.leftovers) {
+		return true
+	}
+	return false
+}
+
+// usersAmong yields the openings of the users that are in a set, each with its entry there. It goes through the smaller map.
+func usersAmong[T any](opens map[rfs.SessionID]*open, set map[rfs.SessionID]T) iter.Seq2[*open, T] {
+	return func(yield func(*open, T) bool) {
+		if len(set) < len(opens) {
+			for id, x := range set {
+				if o := opens[id]; o != nil && !o.idle && !yield(o, x) {
+					return
+				}
+			}
+			return
+		}
+		for id, o := range opens {
+			if x, ok := set[id]; ok && !o.idle && !yield(o, x) {
+				return
+			}
+		}
+	}
+}
