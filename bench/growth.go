@@ -219,6 +219,7 @@ func (g *growthCluster) stop() error {
 func (g *growthCluster) client(memory int64) (*node.Cluster, error) {
 	cfg := config.DefaultClient()
 	cfg.Meta, cfg.KeyFile, cfg.Transport.Arena = g.addrs[:1], g.path("key"), config.Size{Bytes: memory}
+	cfg.Transport.ArenaGrows = false
 	return node.Connect(cfg, slog.New(slog.DiscardHandler))
 }
 

@@ -86,7 +86,7 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 			return 0, off, err
 		}
 		w := f.writer()
-		placed, w.drops = true, noLease
+		placed, w.drops, w.of = true, noLease, &appending
 		return w.writeFrom(ctx, p, off, from)
 	})
 	return off, n, err

@@ -34,6 +34,8 @@ type Config struct {
 	// bytes not yet written, a quarter for read-ahead, an eighth each for parity
 	// on its way and for reads. Default: 128 MiB; at least 8 stripes' data.
 	Memory int64
+	// StreamMemory is how many more bytes of the arena the client may take while many handles write or read in order, for the stripe that each is in.
+	StreamMemory int64
 	// Soft, if not 0, is how long a request may wait for targets or metadata
 	// before it fails with rfs.ErrUnavailable. 0 (hard) waits as long as it takes.
 	Soft time.Duration
@@ -137,7 +139,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	}
 	fs.ctx = fs.work.Ctx
 	fs.meta, fs.complete = serviceOf(cfg.Meta)
-	mem := cache.Divide(cfg.Arena, cfg.Memory)
+	mem := cache.Divide(cfg.Arena, cfg.Memory, max(cfg.StreamMemory, 0))
 	fs.targets = stripeio.New(stripeio.Config{
 		Maps: cfg.Meta, Transport: cfg.Transport, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger,
 		CallTimeout: cfg.CallTimeout, SlowRead: cfg.SlowRead, Clock: cfg.Clock, Awaited: fs.noteAwaited,

@@ -196,7 +196,11 @@ type pattern struct {
 	off, end int64
 	step     int64
 	run      int
+	follows  bool // the write is the first, or begins where the one before ended
 }
+
+// appending stands for the pattern of all handles that append. It never changes.
+var appending = pattern{follows: true}
 
 // note takes note of a write, and returns the pattern as it was before. p may be nil.
 func (p *pattern) note(off, end int64) (last pattern) {
@@ -204,6 +208,7 @@ func (p *pattern) note(off, end int64) (last pattern) {
 		return last
 	}
 	last = *p
+	p.follows = last.end == off || last.end == 0
 	p.off, p.end, p.step, p.run = off, end, off-last.off, 0
 	if p.step == last.step && end-off == last.end-last.off {
 		p.run = last.run + 1

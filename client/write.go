@@ -18,8 +18,8 @@ import (
 //	writeStripe  none, a goroutine         encode and send it; the buffer does not change any more (writeback.go)
 //	Land         mu                        give the memory back, or keep the refused bytes
 
-// A write of streamMin bytes or more allocates the whole buffers of its stripes at once.
-const streamMin = 512 << 10
+// A write of longWrite bytes or more allocates the whole buffers of its stripes at once.
+const longWrite = 512 << 10
 
 // A writer is one write under way. It may have to wait until the targets have its bytes: the file is shared with other clients, or was
 // opened with OpenSync, or its pool refuses bytes.
@@ -34,6 +34,7 @@ type writer struct {
 	last   int64  // as in attr.Run
 	filled int64  // where the write's bytes in buffers end
 	on     cache.Waits
+	of     *pattern // of the handle; nil for a mapping
 }
 
 // writer returns the state of a new write through the handle.
@@ -62,6 +63,7 @@ func (w *writer) begin(ctx context.Context, p *pattern, off, end int64) (grown f
 			return nil, err
 		}
 	}
+	w.of = p
 	if w.drops, err = w.ino.useRange(ctx, p, off, end); err != nil {
 		return nil, err
 	}
@@ -92,7 +94,7 @@ func (w *writer) fillAll(ctx context.Context, p []byte, off int64) (n int, err e
 	for n < len(p) && err == nil {
 		stripe, in := l.Stripe(off + int64(n))
 		m := int(min(int64(len(p)-n), l.StripeSize()-in))
-		if err = w.fill(ctx, stripe, in, p[n:n+m], len(p) >= streamMin); err == nil {
+		if err = w.fill(ctx, stripe, in, p[n:n+m], len(p) >= longWrite); err == nil {
 			n += m
 		}
 	}
@@ -100,7 +102,7 @@ func (w *writer) fillAll(ctx context.Context, p []byte, off int64) (n int, err e
 }
 
 // fill copies p to offset in of a stripe's buffer, one shard after the other. If the write must wait for the buffer, it is added to w.
-func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, stream bool) error {
+func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, long bool) error {
 	ino := w.ino
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
@@ -111,8 +113,9 @@ func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, st
 		defer func() { ino.hidden.writes++ }() // a sync that runs while Put waits for memory does not cover the write
 	}
 	w.filled = end
+	how := cache.Manner{Long: long, InOrder: w.of != nil && w.of.follows}
 	for i := range ino.layout.K {
-		b, err := ino.buffers.Put(ctx, stripe, i, p, in, stream)
+		b, err := ino.buffers.Put(ctx, stripe, i, p, in, how)
 		if err != nil {
 			return err
 		}

@@ -31,7 +31,7 @@ type Cluster struct {
 
 	frames frameInfo
 	log    *slog.Logger
-	stop   context.CancelFunc // ends watchKeys; nil if it does not run
+	stop   context.CancelFunc // ends watchKeys and trim; nil if they do not run
 	wg     sync.WaitGroup
 }
 
@@ -65,6 +65,7 @@ func Connect(cfg config.Client, log *slog.Logger) (*Cluster, error) {
 		ctx, stop := context.WithCancel(context.Background())
 		c.stop = stop
 		c.wg.Go(func() { c.watchKeys(ctx, log) })
+		c.wg.Go(func() { c.trim(ctx) })
 	}
 	return c, err
 }
@@ -125,7 +126,7 @@ func (m *jobMeta) OpenSession(ctx context.Context, name string, ev attr.Events) 
 func (c *Cluster) files(ctx context.Context, meta client.Meta) (*client.FS, error) {
 	cfg := client.Config{
 		Meta: meta, Transport: c.observed(), Arena: c.Arena,
-		Memory: c.Config.Transport.Arena.Bytes * 3 / 4, Logger: c.log,
+		Memory: c.Config.Transport.Arena.Bytes * 3 / 4, StreamMemory: c.streams, Logger: c.log,
 	}
 	if c.Config.Soft {
 		cfg.Soft = c.Config.Timeout.Duration

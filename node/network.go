@@ -27,6 +27,7 @@ import (
 type Network struct {
 	Arena     *arena.Arena
 	Transport *tcp.Transport
+	streams   int64 // bytes of the arena beyond transport.arena
 	cluster   rfs.UUID
 	reloading sync.Mutex // held while the secrets are read again
 	secrets   atomic.Pointer[secrets]
@@ -69,11 +70,12 @@ func openNetwork(cfg config.Transport, id config.Identity, name string, log *slo
 	if tc.TLS, err = cfg.LoadTLS(); err != nil {
 		return nil, err
 	}
-	a, err := arena.New(arena.Config{Bytes: cfg.Arena.Bytes})
+	more := streamMemory(&cfg)
+	a, err := arena.New(arena.Config{Bytes: cfg.Arena.Bytes + more})
 	if err != nil {
 		return nil, fmt.Errorf("transport.arena of %v: %w", cfg.Arena, err)
 	}
-	n := &Network{Arena: a, cluster: id.ID}
+	n := &Network{Arena: a, streams: more, cluster: id.ID}
 	if err = n.openFabric(cfg, name, log); err == nil {
 		if n.fabric != nil { // a nil *Fabric in the interface would not be nil
 			tc.Fabric, tc.FabricOnly = n.fabric, cfg.Mode == config.ModeRDMA

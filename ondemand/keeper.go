@@ -138,7 +138,7 @@ func (k *keeper) start(ctx context.Context) error {
 		return err
 	}
 	cfg := config.DefaultClient()
-	cfg.KeyFile = keyFile
+	cfg.KeyFile, cfg.Transport.ArenaGrows = keyFile, false
 	for _, n := range k.Nodes[:k.replicas(int(scheme.M))] {
 		cfg.Meta = append(cfg.Meta, k.address[n])
 	}

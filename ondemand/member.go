@@ -193,7 +193,7 @@ func (n *member) serve(ctx context.Context, meta []string) error {
 		return err
 	}
 	user := config.DefaultClient()
-	user.Meta, user.KeyFile = meta, n.keyFile()
+	user.Meta, user.KeyFile, user.Transport.ArenaGrows = meta, n.keyFile(), false // the job has counted its memory
 	if _, err := config.WriteClient(n.dir, user); err != nil {
 		return err
 	}

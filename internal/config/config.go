@@ -121,8 +121,10 @@ type Transport struct {
 	Device []Device `toml:"device"`
 	// Streams is the number of links to each peer. Default 0: 4, or 2 for each of Devices if that is more.
 	Streams int `toml:"streams"`
-	// Arena is the memory for payload, reserved at start. Default "256MiB".
+	// Arena is the most memory for payload. Default "256MiB"; a client then takes more while many ranks stream, up to 1/16 of its memory and 4 GiB.
 	Arena Size `toml:"arena"`
+	// ArenaGrows says that a client's file does not set Arena.
+	ArenaGrows bool `toml:"-"`
 	// Window is the most payload bytes that a client may have under way to this daemon. Default "64MiB".
 	Window Size `toml:"window"`
 	// TLSCert, TLSKey and TLSCA (PEM files) turn on mutual TLS for TCP, in addition to the cluster key. Default: off.
@@ -283,8 +285,9 @@ func DefaultDaemon() Daemon {
 
 // DefaultClient returns the default configuration of a client.
 func DefaultClient() Client {
-	return Client{KeyFile: "/etc/rfs/cluster.key",
-		Transport: defaultTransport(), DPDK: defaultDPDK(), Timeout: Seconds(60)}
+	c := Client{KeyFile: "/etc/rfs/cluster.key", Transport: defaultTransport(), DPDK: defaultDPDK(), Timeout: Seconds(60)}
+	c.Transport.ArenaGrows = true
+	return c
 }
 
 func defaultTransport() Transport {

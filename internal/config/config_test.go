@@ -144,6 +144,7 @@ func TestPrintedDefaults(t *testing.T) {
 		text := strings.NewReplacer(`"/etc/rfs/tls/host.pem"`, `""`,
 			`"/etc/rfs/tls/host.key"`, `""`, `"/etc/rfs/tls/ca.pem"`, `""`).Replace(uncomment(ClientTOML))
 		want := DefaultClient()
+		want.Transport.ArenaGrows = false
 		want.Meta = []string{"meta1:7440", "meta2:7440", "meta3:7440"}
 		want.Transport.Devices = []string{"mlx5_0", "mlx5_1"}
 		want.Transport.Device = []Device{{Name: "mlx5_1", TrafficClass: new(104), ServiceLevel: new(3), GIDIndex: new(3)}}

@@ -77,6 +77,10 @@ func TestWrittenClientHasOnlyWhatWasSet(t *testing.T) {
 	if text := write(c); text != "key_file = '/k'\nmeta = ['a:1']\n" {
 		t.Errorf("written as\n%s", text)
 	}
+	c.Transport.ArenaGrows = false
+	if text := write(c); !strings.Contains(text, "arena = '256MiB'") {
+		t.Errorf("an arena that keeps its size is written as\n%s", text)
+	}
 	class := 104
 	c.Transport.GIDIndex, c.Transport.Arena, c.Transport.Device = 0, Size{1 << 30}, []Device{{Name: "mlx5_0", TrafficClass: &class}}
 	if text := write(c); strings.Count(text, " = ") != 6 {

@@ -39,7 +39,11 @@ func LoadDaemon(path string) (Daemon, error) {
 // LoadClient reads and validates the file.
 func LoadClient(path string) (Client, error) {
 	c := DefaultClient()
+	c.Transport.Arena.Bytes = -1 // no file can say so
 	unknown := load(path, &c)
+	if c.Transport.ArenaGrows = c.Transport.Arena.Bytes < 0; c.Transport.ArenaGrows {
+		c.Transport.Arena = defaultTransport().Arena
+	}
 	if errors.Is(unknown, ErrUnread) {
 		return c, unknown
 	}

@@ -13,7 +13,11 @@ import (
 // older clients refuse keys that they do not know.
 func WriteClient(dir string, c Client) (string, error) {
 	set, err := asTable(c)
-	defaults, derr := asTable(DefaultClient())
+	plain := DefaultClient()
+	if !c.Transport.ArenaGrows { // only a key that is set keeps the arena at its size
+		plain.Transport.Arena = Size{}
+	}
+	defaults, derr := asTable(plain)
 	if err = errors.Join(err, derr); err != nil {
 		return "", err
 	}

@@ -2,7 +2,7 @@
 // where the system has them, and never on the Go heap. A process has one arena, so
 // that an RDMA device registers each chunk of it once.
 //
-//	arena  = chunks, mapped one at a time up to Config.Bytes
+//	arena  = chunks, mapped one at a time up to Config.Bytes; Trim unmaps idle ones
 //	chunk  = 16 MiB: blocks of 4 MiB
 //	block  = free, or cut into buffers of one size class (4 KiB, 8 KiB ... 4 MiB);
 //	         it is free again when its last buffer is
@@ -56,7 +56,7 @@ type Arena struct {
 	mu           sync.Mutex // guards all below, and the fields of blocks and budgets
 	limit        int64
 	mapped       int64
-	chunks       []chunk
+	chunks       []*chunk
 	empty        []*block                 // blocks without a buffer in use
 	partial      [classes]map[*block]bool // blocks with a free buffer
 	hot          [classes]*block          // the one of partial to allocate from next, if any
@@ -70,10 +70,14 @@ type Arena struct {
 type chunk struct {
 	mem  []byte
 	huge bool
+	used bool // it had a buffer in use since the last Trim
+	// pinned says that Chunks has given the memory away. A device that has registered it would not notice that it is gone.
+	pinned bool
 }
 
 // block is 4 MiB of a chunk.
 type block struct {
+	chunk *chunk
 	mem   []byte
 	class int
 	bufs  []buf // one for each buffer of the class; kept while the block is empty
@@ -153,10 +157,13 @@ func (a *Arena) Stats() Stats {
 	return s
 }
 
-// Chunks calls f with each mapped chunk, for a device to register.
+// Chunks calls f with each mapped chunk, for a device to register. These stay mapped until Close.
 func (a *Arena) Chunks(f func(mem []byte)) {
 	a.mu.Lock()
-	chunks := a.chunks[:len(a.chunks):len(a.chunks)]
+	chunks := slices.Clone(a.chunks)
+	for _, c := range chunks {
+		c.pinned = true
+	}
 	a.mu.Unlock()
 	for _, c := range chunks {
 		f(c.mem)
@@ -232,16 +239,19 @@ func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
 	return x, nil
 }
 
-// takeEmpty returns an empty block: one that is still cut into buffers of the class, if there is any, because it takes time to cut it. a.mu is held.
+// takeEmpty returns the block that became empty last, so that others stay idle. It prefers one that is still cut into buffers of the class, because it takes time to cut it.
+// a.mu is held.
 func (a *Arena) takeEmpty(class int) *block {
-	last := len(a.empty) - 1
-	at := slices.IndexFunc(a.empty, func(b *block) bool { return b.class == class })
-	if at < 0 {
-		at = last
+	at := len(a.empty) - 1
+	for i, b := range slices.Backward(a.empty) {
+		if b.class == class {
+			at = i
+			break
+		}
 	}
 	blk := a.empty[at]
-	a.empty[at] = a.empty[last]
-	a.empty = a.empty[:last]
+	a.empty = slices.Delete(a.empty, at, at+1)
+	blk.chunk.used = true
 	return blk
 }
 
@@ -274,13 +284,14 @@ func (a *Arena) grow() error {
 	if err != nil {
 		return fmt.Errorf("arena: map %d bytes beyond %d: %w: lower the arena's limit (%d) or give the process more memory", n, a.mapped, err, a.limit)
 	}
-	a.chunks = append(a.chunks, chunk{mem, huge})
+	c := &chunk{mem: mem, huge: huge}
+	a.chunks = append(a.chunks, c)
 	a.mapped += n
 	if huge {
 		a.stats.HugeBytes += n
 	}
 	for off := n - blockSize; off >= 0; off -= blockSize {
-		a.empty = append(a.empty, &block{mem: mem[off : off+blockSize : off+blockSize], class: -1})
+		a.empty = append(a.empty, &block{chunk: c, mem: mem[off : off+blockSize : off+blockSize], class: -1})
 	}
 	return nil
 }

@@ -5,6 +5,10 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"rfs/client/internal/stripeio"
 )
@@ -13,14 +17,21 @@ import (
 //
 // For a handle that reads in sequence, the client fetches the current stripe and the next few whole, and the reads copy from those.
 // File.Invalidate makes the fetched bytes void: a write of this client has ended, or the lease that allows to keep them was recalled.
+//
+// Streams never take stripes from each other that these are about to read. One that finds no memory reads less ahead, or fetches only what each read asks for.
 type Stream struct {
-	file *File
+	file   *File
+	at     atomic.Uint32 // the stripe that the stream is in; math.MaxUint32 at the end of the file
+	usedAt atomic.Int64  // the time of the last read, as Cache.now gives it
 
 	mu     sync.Mutex // guards all below, and each ahead
 	next   int64      // offset of the next read in sequence
 	run    int        // bytes read in sequence
+	long   bool       // one of these reads was long. The kernel cuts a short rest off such reads
 	gen    uint64     // of the file, when the stripes were fetched
 	stripe []*ahead   // in order
+
+	entered, took time.Duration // when the stream came to its stripe, and how long it was in the one before
 }
 
 // ahead is one stripe, fetched or being fetched.
@@ -30,7 +41,18 @@ type ahead struct {
 	ready  chan struct{}   // closed when the fetch has ended
 	r      *stripeio.Fetch // nil if it failed
 	users  int             // the stream, the fetch itself, and readers that copy from it; the last one frees it
+	apart  bool            // r has memory of Memory.Streams
+	urge   urge
 }
+
+// An urge says how much a stream gains by a stripe.
+type urge uint8
+
+const (
+	early  urge = iota // the stream is not there yet
+	useful             // it is there, with reads so long that they cost little more by themselves
+	needed             // it is there, with short reads
+)
 
 const (
 	// streamRun is how many bytes in sequence make a stream.
@@ -38,6 +60,12 @@ const (
 	// jump is how far from the expected offset a read of a stream may be: several
 	// requests of one read(2) arrive in any order.
 	jump = 2 << 20
+	// longRead is the size from which a read is not worth memory of Memory.Streams.
+	longRead = 512 << 10
+	// leastIdle is how long a stream must have stood still before others take its stripes. A slow stream waits as long as it took for its own last stripe.
+	leastIdle = 100 * time.Millisecond
+	// abandoned is how long a stream that stands still keeps memory of Memory.Streams.
+	abandoned = 30 * time.Second
 )
 
 // Init makes s a stream of the file.
@@ -54,9 +82,10 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 	}
 	if d := off - s.next; d < -jump || d > jump {
 		s.dropBelow(math.MaxUint32)
-		s.run, s.next = 0, off
+		s.run, s.next, s.long = 0, off, false
 	}
 	s.run += n
+	s.long = s.long || n >= longRead
 	s.next = max(off+int64(n), s.next)
 	depth := f.cache.cfg.ReadAhead
 	if depth < 0 || !allowed || s.run < streamRun {
@@ -69,38 +98,93 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 	last, _ := l.Stripe(size - 1)
 	back, _ := l.Stripe(max(s.next-jump, 0))
 	s.dropBelow(back)
-	for stripe := first; stripe <= min(last, first+uint32(depth)); stripe++ {
+	s.enter(first, off+int64(n) >= size)
+	u := needed
+	if s.long {
+		u = useful
+	}
+	for stripe := first; stripe <= min(last, first+uint32(depth)); stripe, u = stripe+1, early {
 		if !f.Has(stripe) { // else its write would make the fetched bytes void
-			s.begin(stripe, size)
+			s.begin(stripe, size, u)
 		}
 	}
 }
+
+// enter notes a read in a stripe. mu is held.
+func (s *Stream) enter(stripe uint32, atEnd bool) {
+	now := s.file.cache.now()
+	if s.usedAt.Swap(int64(now)) == 0 {
+		s.entered = now
+	}
+	if atEnd {
+		stripe = math.MaxUint32
+	}
+	if s.at.Swap(stripe) != stripe {
+		s.entered, s.took = now, now-s.entered
+	}
+}
+
+// idle returns the time since the last read.
+func (s *Stream) idle() time.Duration { return s.file.cache.now() - time.Duration(s.usedAt.Load()) }
+
+// now returns a time that is above 0, and never goes back.
+func (c *Cache) now() time.Duration { return time.Since(c.began) + 1 }
 
 // Fetch begins to fetch the first stripe up to a size, and reports whether that was needed and allowed.
 func (s *Stream) Fetch(size int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.file.cache.cfg.ReadAhead >= 0 && s.begin(0, size)
+	s.enter(0, false)
+	return s.file.cache.cfg.ReadAhead >= 0 && s.begin(0, size, needed)
 }
 
-// begin fetches a stripe up to the file's size, unless the stream has it. mu is held.
-func (s *Stream) begin(stripe uint32, size int64) bool {
+// begin fetches a stripe up to the file's size, unless the stream has it. A fetch that got nothing is tried again only with a higher urge. mu is held.
+func (s *Stream) begin(stripe uint32, size int64, u urge) bool {
 	c, l := s.file.cache, s.file.stripes.Layout
 	n := min(l.StripeSize(), size-int64(stripe)*l.StripeSize())
+	if a := s.find(stripe); a != nil && a.urge < u && a.failed() {
+		s.remove(a)
+	}
 	if s.find(stripe) != nil || n <= 0 || c.cfg.Work.Ctx.Err() != nil {
 		return false
 	}
-	a := &ahead{of: s, stripe: stripe, ready: make(chan struct{}), users: 2}
+	a := &ahead{of: s, stripe: stripe, ready: make(chan struct{}), users: 2, urge: u}
 	s.stripe = append(s.stripe, a)
-	c.cfg.Work.Go(func() { s.fetch(a, int(n)) })
+	idle := max(leastIdle, s.took)
+	c.cfg.Work.Go(func() { s.fetch(a, int(n), idle) })
 	return true
 }
 
-func (s *Stream) fetch(a *ahead, n int) {
+// failed reports whether the fetch has ended without bytes. The stream's mu is held.
+func (a *ahead) failed() bool {
+	select {
+	case <-a.ready:
+		return a.r == nil
+	default:
+		return false
+	}
+}
+
+// fetch gets the bytes of a. For their memory it evicts stripes that their streams have passed, and those of streams that are idle for so long.
+func (s *Stream) fetch(a *ahead, n int, idle time.Duration) {
 	c := s.file.cache
 	ctx, done := c.cfg.Work.Call(c.cfg.Work.Ctx)
 	defer done()
-	r := s.file.stripes.ReadAhead(ctx, a.stripe, n, c.cfg.Memory.AheadShare, c.evictAhead)
+	unwanted := func(x *ahead) bool { return x.stripe < x.of.at.Load() || x.of.idle() > idle }
+	r := s.file.stripes.ReadAhead(ctx, a.stripe, n, func(need int64) *semaphore.Weighted {
+		for mem := &c.cfg.Memory; ; {
+			switch {
+			case mem.AheadShare.TryAcquire(need):
+				return mem.AheadShare
+			case c.evictAhead(unwanted):
+			case a.urge == needed && mem.Streams.TryAcquire(need):
+				a.apart = true
+				return mem.Streams
+			default:
+				return nil
+			}
+		}
+	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a.r = r
@@ -168,9 +252,9 @@ func (a *ahead) leave() {
 	}
 }
 
-// evictAhead frees the stripe that was read ahead first, and reports whether there was one.
-func (c *Cache) evictAhead() bool {
-	a := c.ahead.removeOldest()
+// evictAhead frees the stripe that was read ahead first of those that pick returns true for, and reports whether there was one.
+func (c *Cache) evictAhead(pick func(*ahead) bool) bool {
+	a := c.ahead.removeOldest(pick)
 	if a != nil {
 		a.of.mu.Lock()
 		defer a.of.mu.Unlock()
@@ -200,13 +284,13 @@ func (l *aheadList) add(a *ahead) {
 	l.list = append(l.list, a)
 }
 
-// removeOldest removes the oldest stripe and returns it, or nil.
-func (l *aheadList) removeOldest() (a *ahead) {
+// removeOldest removes the oldest stripe that pick returns true for and returns it, or nil.
+func (l *aheadList) removeOldest(pick func(*ahead) bool) (a *ahead) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.list) > 0 {
-		a = l.list[0]
-		l.list = slices.Delete(l.list, 0, 1)
+	if i := slices.IndexFunc(l.list, pick); i >= 0 {
+		a = l.list[i]
+		l.list = slices.Delete(l.list, i, i+1)
 	}
 	return a
 }

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs/client/internal/stripebuf"
@@ -27,6 +28,10 @@ type Buffer struct {
 	lastTry     uint64 // number of the last try, among all tries of the file
 	lastRefused uint64 // number of the last refused try; 0: none. The buffer is kept since then
 	resting     bool   // the buffer is kept, and no try is under way
+	inOrder     bool   // a stream began it at its first byte
+	raised      int64  // its bytes of Memory.Streams
+
+	apart atomic.Bool // raised covers all its memory: no other writer gains anything when it ends
 
 	// Guarded by the dirty list's mu.
 	dirtySince   time.Time // when the first byte became dirty

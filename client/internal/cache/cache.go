@@ -26,7 +26,8 @@ type Config struct {
 
 // A Cache has what all files of a client share. Its methods may be called from any goroutine that holds no file's lock.
 type Cache struct {
-	cfg Config
+	cfg   Config
+	began time.Time
 
 	dirty   list // buffers with dirty bytes that are not in flight
 	refused list // buffers that the targets refused, and that no try is writing
@@ -35,18 +36,19 @@ type Cache struct {
 	trying  atomic.Int64 // tries under way, of all buffers
 	waiters atomic.Int32 // writers that wait for memory
 	stall   stall
+	raising sync.Mutex // held while the limit of Memory.Dirty changes
 }
 
 // New returns an empty cache.
 func New(cfg Config) *Cache {
-	c := &Cache{cfg: cfg}
+	c := &Cache{cfg: cfg, began: time.Now()}
 	c.stall.ctx, c.stall.end = context.WithCancel(context.Background())
 	return c
 }
 
 // Close frees the read-ahead, after the work has ended.
 func (c *Cache) Close() {
-	for c.evictAhead() {
+	for c.evictAhead(func(*ahead) bool { return true }) {
 	}
 }
 
@@ -54,9 +56,12 @@ func (c *Cache) Close() {
 func (c *Cache) Used() (bytes, tries int64) { return c.cfg.Memory.Dirty.Used(), c.trying.Load() }
 
 // WriteBehind launches the buffers that have been dirty for Config.WriteBehind, and tries the oldest refused one again.
+// It also takes Memory.Streams back from readers that have stopped.
 func (c *Cache) WriteBehind() {
 	c.launchOlder(time.Now().Add(-c.cfg.WriteBehind), 1<<20, func(*Buffer) bool { return false })
 	c.retryOldest()
+	for c.evictAhead(func(a *ahead) bool { return a.apart && a.of.idle() > abandoned }) {
+	}
 }
 
 // launchOlder launches at most n buffers that became dirty before t, but for those that pass returns true for. It returns how many.
@@ -81,9 +86,9 @@ func (c *Cache) retryOldest() {
 	c.withOldest(func(*Buffer) bool { return true }, (*File).retry)
 }
 
-// dropOldestRefused drops the stripe that was refused first of those that no program relies on, and reports whether there was one.
+// dropOldestRefused drops the stripe that was refused first of those that no program relies on and that are not apart, and reports whether there was one.
 func (c *Cache) dropOldestRefused() bool {
-	return c.withOldest(func(b *Buffer) bool { return !b.file.stripes.Owed.Load() }, func(f *File, b *Buffer) {
+	return c.withOldest(func(b *Buffer) bool { return !b.file.stripes.Owed.Load() && !b.apart.Load() }, func(f *File, b *Buffer) {
 		if b.resting {
 			f.dropRefused(b)
 		}

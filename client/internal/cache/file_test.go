@@ -20,14 +20,14 @@ import (
 
 const stripeSize = 4 * 64 << 10
 
-// start returns a cache with memory for 12 dirty stripes, and 8 that are read ahead.
+// start returns a cache with memory for 12 dirty stripes, 8 that are read ahead, and 16 of streams.
 func start(t *testing.T) (*Cache, *targettest.Cluster) {
 	c := targettest.New(t, 4, 2, 64<<10, 16<<10, 7)
 	a, err := arena.New(arena.Config{Bytes: 64 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, n, log, mem := work.New(0), counts.New(), slog.New(slog.DiscardHandler), Divide(a, 8<<20)
+	g, n, log, mem := work.New(0), counts.New(), slog.New(slog.DiscardHandler), Divide(a, 8<<20, 16*stripeSize)
 	ts := stripeio.New(stripeio.Config{Maps: c, Transport: c, Work: g, Counts: n, Logger: log, CallTimeout: time.Minute, SlowRead: time.Minute, Memory: mem.Memory})
 	ts.SetSession(1)
 	ts.Start()
@@ -51,6 +51,7 @@ type owner struct {
 	mu     sync.Mutex
 	sent   []*Buffer
 	shared bool
+	how    Manner
 }
 
 func (o *owner) Send(b *Buffer)     { o.sent = append(o.sent, b) }
@@ -90,7 +91,7 @@ func (o *owner) put(stripe uint32, in int64, p string) <-chan error {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		for i := range uint8(4) {
-			if b, err := o.Put(ctx, stripe, i, []byte(p), in, false); err != nil {
+			if b, err := o.Put(ctx, stripe, i, []byte(p), in, o.how); err != nil {
 				return err
 			} else if b != nil {
 				b.Keep()

@@ -21,19 +21,22 @@ import (
 //	1/8   Send         parity on its way, and rebuilds
 //	1/8   ReadShare    reads       } both take their buffers
 //	1/4   AheadShare   read-ahead  } from Read
+//
+// Streams comes on top of these (streams.go).
 type Memory struct {
 	stripeio.Memory
 	Dirty      *arena.Budget
 	AheadShare *semaphore.Weighted
+	Streams    *semaphore.Weighted
 }
 
-// Divide divides so many bytes of an arena. The copies of recent writes take up to half as many again, on the heap.
-func Divide(a *arena.Arena, total int64) Memory {
+// Divide divides total bytes of an arena, and allows streams to take so many more. The copies of recent writes take up to half of total again, on the heap.
+func Divide(a *arena.Arena, total, streams int64) Memory {
 	eighth := total / 8
 	dirty := a.Budget(3 * eighth)
-	return Memory{Dirty: dirty, AheadShare: semaphore.NewWeighted(total / 4), Memory: stripeio.Memory{
+	return Memory{Dirty: dirty, AheadShare: semaphore.NewWeighted(total / 4), Streams: semaphore.NewWeighted(streams), Memory: stripeio.Memory{
 		Spare: dirty.Spare(0), SpareMax: eighth, Send: a.Budget(eighth),
-		Read: a.Budget(3 * eighth), ReadShare: semaphore.NewWeighted(eighth), Copies: total / 2,
+		Read: a.Budget(3*eighth + streams), ReadShare: semaphore.NewWeighted(eighth), Copies: total / 2,
 	}}
 }
 
@@ -86,13 +89,13 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 	}
 }
 
-// makeRoom reports whether memory is about to become free for a writer that waits. It launches the oldest dirty buffer that need not wait for a slow target.
+// makeRoom reports whether memory is about to become free for a writer that waits. It launches the oldest dirty buffer that is not apart, and need not wait for a slow target.
 // While the send window is full it launches none: that buffer would only leave earlier than it must, with fewer bytes.
 func (c *Cache) makeRoom() bool {
 	if c.trying.Load() > 0 && c.cfg.Targets.WindowFull() {
 		return true
 	}
-	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.file.stripes.Delayed(b.Stripe, &b.delayed) }) > 0
+	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.apart.Load() || b.file.stripes.Delayed(b.Stripe, &b.delayed) }) > 0
 }
 
 // A stall wakes the writers that wait for memory when no try is under way that could free some.

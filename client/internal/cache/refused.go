@@ -78,6 +78,7 @@ func (f *File) keepRefused(b *Buffer) {
 		f.cache.cfg.Logger.Warn("bytes of a file were refused: they are kept, and tried again", "inode", f.stripes.ID, "stripe", b.Stripe, "err", b.err)
 	}
 	b.lastRefused, b.resting = b.lastTry, true
+	f.cache.setApart(b, b.Memory()) // else the stripes of all streams would have to fit the fixed budget, or be dropped
 	f.cache.refused.push(b)
 }
 

@@ -7,14 +7,21 @@ import (
 	"rfs/client/internal/stripebuf"
 )
 
+// A Manner says how a program writes.
+type Manner struct {
+	Long    bool // the write gets memory for whole shards at once
+	InOrder bool // it begins where the last write of its handle ended
+}
+
 // Put copies the part of p that belongs to shard i into the stripe's buffer, and returns that, or nil if p has no such part. p begins at offset in of the
-// stripe. A stream gets memory for the whole shard at once. The caller then calls Keep of the buffer, or adds it to its Waits.
-func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int64, stream bool) (*Buffer, error) {
+// stripe. The caller then calls Keep of the buffer, or adds it to its Waits.
+func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int64, how Manner) (*Buffer, error) {
 	off, end := stripebuf.ShardRange(f.stripes.Layout, in, len(p), i)
 	if off == end {
 		return nil, nil
 	}
-	b, err := f.room(ctx, stripe, i, off, end, stream)
+	how.InOrder = how.InOrder && in == 0
+	b, err := f.room(ctx, stripe, i, off, end, how)
 	if err != nil {
 		return nil, err
 	}
@@ -29,7 +36,7 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 
 // room returns the stripe's buffer with memory for [off, end) of shard i. While it waits for memory it
 // releases the lock, so that dirty buffers can be written.
-func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32, stream bool) (*Buffer, error) {
+func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32, how Manner) (*Buffer, error) {
 	for {
 		if f.err != nil {
 			return nil, f.err
@@ -37,32 +44,38 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 		b := f.dirty[stripe]
 		if b == nil {
 			b = f.newBuffer(stripe)
-			f.dirty[stripe] = b
+			f.dirty[stripe], b.inOrder = b, how.InOrder
 		}
 		s := &b.Shards[i]
 		if s.Has(off, end) {
 			return b, nil
 		}
-		base, size := s.Room(off, end, f.stripes.Layout.Unit, stream)
-		buf, ok := f.cache.cfg.Memory.Dirty.TryGet(int(size))
+		base, size := s.Room(off, end, f.stripes.Layout.Unit, how.Long)
+		f.cache.setApart(b, b.Memory()+int64(size))
+		buf, ok := f.cache.TryMemory(int(size))
+		var err error
+		if !ok {
+			f.mu.Unlock()
+			buf, err = f.cache.Memory(ctx, f.stripes, stripe, int(size))
+			f.mu.Lock()
+			// Another goroutine may have launched the buffer meanwhile, or given it memory.
+			if ok = err == nil && f.dirty[stripe] == b && f.err == nil; ok {
+				s = &b.Shards[i]
+				base2, size2 := s.Room(off, end, f.stripes.Layout.Unit, how.Long)
+				ok = base2 == base && size2 == size
+			}
+		}
 		if ok {
 			s.AddWindow(buf, base)
-			return b, nil
+		} else if err == nil {
+			buf.Release()
 		}
-		f.mu.Unlock()
-		buf, err := f.cache.Memory(ctx, f.stripes, stripe, int(size))
-		f.mu.Lock()
+		if f.dirty[stripe] == b {
+			f.cache.setApart(b, b.Memory())
+		}
 		if err != nil {
 			return nil, err
 		}
-		// Another goroutine may have launched the buffer meanwhile, or given it memory.
-		if f.dirty[stripe] == b && f.err == nil {
-			if base2, size2 := s.Room(off, end, f.stripes.Layout.Unit, stream); base2 == base && size2 == size {
-				s.AddWindow(buf, base)
-				return b, nil
-			}
-		}
-		buf.Release()
 	}
 }
 

@@ -40,7 +40,7 @@ func start(t *testing.T) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, n, log, mem := work.New(0), counts.New(), slog.New(slog.DiscardHandler), cache.Divide(a, 8<<20)
+	g, n, log, mem := work.New(0), counts.New(), slog.New(slog.DiscardHandler), cache.Divide(a, 8<<20, 0)
 	ts := stripeio.New(stripeio.Config{Maps: c, Transport: c, Work: g, Counts: n, Logger: log, CallTimeout: time.Minute, SlowRead: time.Minute, Memory: mem.Memory})
 	ts.SetSession(1)
 	ts.Start()
@@ -96,7 +96,7 @@ func (r *rig) add(n int, closed bool) *file {
 	var mu sync.Mutex
 	buffers := r.writer.Cache.NewFile(f.stripes, nil, &mu)
 	r.t.Cleanup(buffers.Discard)
-	b, err := buffers.Put(r.t.Context(), 0, 0, f.bytes, 0, false)
+	b, err := buffers.Put(r.t.Context(), 0, 0, f.bytes, 0, cache.Manner{})
 	if err != nil || !r.writer.Add(f, int64(n), closed) {
 		r.t.Fatal("the file was not accepted:", err)
 	}

@@ -40,6 +40,16 @@ func (b *Buffer) Release() {
 	}
 }
 
+// Memory returns the bytes of memory that the buffer has.
+func (b *Buffer) Memory() (n int64) {
+	for i := range b.Shards {
+		for _, w := range b.Shards[i].windows {
+			n += int64(len(w.buf.Bytes()))
+		}
+	}
+	return n
+}
+
 // Start returns the file offset of the stripe's first byte.
 func (b *Buffer) Start() int64 { return int64(b.Stripe) * b.Layout.StripeSize() }
 

@@ -75,13 +75,13 @@ func (s *Shard) Read(p []byte, off uint32) {
 }
 
 // Room returns the window that the shard needs for [off, end). That is the one that has the range already, if any;
-// the whole unit for a stream, or when the windows cover half of it; else a new window.
+// the whole unit for a long write, or when the windows cover half of it; else a new window.
 // A window that takes over others, which it touches, is four times as long as they are, so that growth copies little.
-func (s *Shard) Room(off, end, unit uint32, stream bool) (base, size uint32) {
+func (s *Shard) Room(off, end, unit uint32, long bool) (base, size uint32) {
 	if w := s.windowOf(off, end); w != nil {
 		return w.base, w.end() - w.base
 	}
-	if stream {
+	if long {
 		return 0, unit
 	}
 	base, end = off/rfs.BlockSize*rfs.BlockSize, (end+rfs.BlockSize-1)/rfs.BlockSize*rfs.BlockSize

@@ -182,17 +182,24 @@ func TestTrim(t *testing.T) {
 	}
 }
 
-// Read-ahead evicts until its share has room, and gives up instead of waiting.
+// Read-ahead gives up if it gets no memory, and returns what it got to its share.
 func TestReadAheadDoesNotWait(t *testing.T) {
 	_, o := start(t)
 	want, got := randomBytes(1, stripeSize), make([]byte, 1000)
 	write(t, o, wire.Full, 0, 0, want)
 	share := semaphore.NewWeighted(stripeSize)
-	first := o.ReadAhead(t.Context(), 0, stripeSize, share, nil)
-	if o.ReadAhead(t.Context(), 0, 4096, share, func() bool { return false }) != nil {
+	take := func(n int64) *semaphore.Weighted {
+		if share.TryAcquire(n) {
+			return share
+		}
+		return nil
+	}
+	first := o.ReadAhead(t.Context(), 0, stripeSize, take)
+	if o.ReadAhead(t.Context(), 0, 4096, take) != nil {
 		t.Fatal("a fetch got more memory than the share has")
 	}
-	r := o.ReadAhead(t.Context(), 0, 4096, share, func() bool { first.Free(); return true })
+	first.Free()
+	r := o.ReadAhead(t.Context(), 0, 4096, take)
 	defer r.Free()
 	if !r.Read(100, got, Expected{}) || !bytes.Equal(got, want[100:1100]) || r.Read(4000, got, Expected{}) {
 		t.Error("the fetch has other bytes than its first 4096")

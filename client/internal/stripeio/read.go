@@ -44,14 +44,12 @@ func (o *Object) Read(ctx context.Context, stripe uint32, in int64, p []byte, mu
 	return nil
 }
 
-// ReadAhead fetches the first n bytes of a stripe, or returns nil. It takes their memory from share, and calls evict while that has too
-// little, until evict returns false. It never waits for memory: the readers that could free some may be waiting for this fetch.
-func (o *Object) ReadAhead(ctx context.Context, stripe uint32, n int, share *semaphore.Weighted, evict func() bool) *Fetch {
+// ReadAhead fetches the first n bytes of a stripe, or returns nil. take acquires their memory and returns the share that gave it, or nil.
+// ReadAhead never waits for memory: the readers that could free some may be waiting for this fetch.
+func (o *Object) ReadAhead(ctx context.Context, stripe uint32, n int, take func(bytes int64) *semaphore.Weighted) *Fetch {
 	r, need := o.newFetch(stripe, 0, n)
-	ok := true
-	for ok && !share.TryAcquire(need) {
-		ok = evict()
-	}
+	share := take(need)
+	ok := share != nil
 	if ok {
 		r.budget, r.reserved = share, need
 	}

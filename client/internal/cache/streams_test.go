@@ -1,0 +1,157 @@
+package cache
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/stripeio"
+)
+
+var half = strings.Repeat("x", stripeSize/2)
+
+// wantFree checks how many stripes of Memory.Streams are free.
+func wantFree(t *testing.T, c *Cache, stripes int64) {
+	t.Helper()
+	pool, n := c.cfg.Memory.Streams, int64(0)
+	for pool.TryAcquire(stripeSize) {
+		n++
+	}
+	if pool.Release(n * stripeSize); n != stripes {
+		t.Fatalf("streams have left %d stripes, want %d", n, stripes)
+	}
+}
+
+// More streams than the fixed budget has stripes for keep their half-filled stripes. Their memory goes back when these are launched.
+func TestStreamsFillTheirStripes(t *testing.T) {
+	story(t, func(t *testing.T, c *Cache, o *owner) {
+		o.how = Manner{Long: true, InOrder: true}
+		for _, in := range []int64{0, stripeSize / 2} {
+			for stripe := range uint32(16) {
+				if len(o.put(stripe, in, half)) == 0 {
+					t.Fatalf("stream %d waits", stripe)
+				}
+			}
+		}
+		o.wantTries(0)
+		wantFree(t, c, 0)
+		o.do(o.LaunchAll)
+		wantFree(t, c, 16)
+
+		wrote := o.put(16, 0, half)
+		for range 4 {
+			if len(wrote) > 0 {
+				t.Fatalf("a stream has begun a stripe while %d are in flight", len(o.sent))
+			}
+			o.land(nil)
+		}
+		if len(wrote) == 0 {
+			t.Fatal("a stream waits, though the stripes in flight fit the fixed budget")
+		}
+	})
+}
+
+// Writes at random stay within the fixed budget, and evict each other, not the older stripe of a stream.
+func TestRandomWritesLeaveStreamsAlone(t *testing.T) {
+	story(t, func(t *testing.T, c *Cache, o *owner) {
+		o.how = Manner{Long: true, InOrder: true}
+		o.put(100, 0, half)
+		o.how.InOrder = false
+		for stripe := range uint32(13) {
+			o.put(stripe, 0, half)
+		}
+		wantFree(t, c, 15)
+		if o.wantTries(1); o.sent[0].Stripe != 0 {
+			t.Fatalf("stripe %d was launched", o.sent[0].Stripe)
+		}
+		o.land(nil)
+	})
+}
+
+// The refused stripes of streams leave the fixed budget to other files, which thus need not drop them.
+func TestRefusedStreamsStayApart(t *testing.T) {
+	story(t, func(t *testing.T, c *Cache, o *owner) {
+		o.how = Manner{Long: true, InOrder: true}
+		for stripe := range uint32(16) {
+			o.put(stripe, 0, half)
+		}
+		o.do(o.LaunchAll)
+		for range 16 {
+			o.land(rfs.ErrNoSpace)
+		}
+		other := open(t, c, o.stripes.Layout)
+		if wrote := other.put(0, 0, half); len(wrote) == 0 || <-wrote != nil || o.Lost.Count > 0 {
+			t.Fatalf("another file got no memory, or %d stripes were dropped for it", o.Lost.Count)
+		}
+		o.do(o.Discard)
+		wantFree(t, c, 16)
+	})
+}
+
+// A reader is a stream that reads a quarter of a stripe at a time.
+type reader struct {
+	Stream
+	t   *testing.T
+	off int64
+}
+
+func newReaders(t *testing.T, o *owner, n int) (all []*reader) {
+	for range n {
+		r := &reader{t: t}
+		r.Init(o.File)
+		r.run = streamRun
+		t.Cleanup(r.Drop)
+		all = append(all, r)
+	}
+	return all
+}
+
+// read reports whether the next bytes were read ahead.
+func (r *reader) read() bool {
+	r.Advance(r.off, stripeSize/4, 100*stripeSize, true)
+	synctest.Wait()
+	stripe, in := r.file.stripes.Layout.Stripe(r.off)
+	r.off += stripeSize / 4
+	hit, _ := r.Read(r.t.Context(), stripe, in, make([]byte, stripeSize/4), func() (stripeio.Expected, bool) { return stripeio.Expected{}, true })
+	return hit
+}
+
+// Readers in step never lose a stripe that they are in, however slowly they go. With memory for a stripe each, all reads are hits.
+func TestReadersKeepTheirStripes(t *testing.T) {
+	for _, n := range []int{16, 40} {
+		story(t, func(t *testing.T, c *Cache, o *owner) {
+			readers, had := newReaders(t, o, n), make([]bool, n)
+			for round := range 16 {
+				for i, r := range readers {
+					hit := r.read()
+					if !hit && (n == 16 || had[i] && round%4 > 0) {
+						t.Fatalf("reader %d of %d has missed in round %d", i, n, round)
+					}
+					had[i] = hit
+				}
+				time.Sleep(2 * time.Second)
+			}
+		})
+	}
+}
+
+// Readers that have stopped leave their memory to a new one, and give that of streams back.
+func TestIdleReadersGiveWay(t *testing.T) {
+	story(t, func(t *testing.T, c *Cache, o *owner) {
+		readers := newReaders(t, o, 32)
+		for _, r := range readers[:30] {
+			r.read()
+		}
+		if readers[30].read() {
+			t.Fatal("a reader has taken the stripe of a busy one")
+		}
+		if time.Sleep(2 * leastIdle); !readers[31].read() {
+			t.Fatal("idle readers keep their stripes from a new one")
+		}
+		time.Sleep(abandoned)
+		c.WriteBehind()
+		wantFree(t, c, 16)
+	})
+}

@@ -1,0 +1,45 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"rfs/internal/config"
+	"rfs/internal/hostmem"
+)
+
+const (
+	// maxStreamMemory has room for 512 streams with stripes of 8 MiB.
+	maxStreamMemory = 4 << 30
+	// trimEvery is the least time for which memory of streams is idle before it goes back to the system.
+	trimEvery = 10 * time.Second
+	// lockedBeside is what a device locks beside the arena: messages and queues.
+	lockedBeside = 256 << 20
+)
+
+// streamMemory returns how far a client's arena may grow beyond its size: by 1/16 of the memory that the process may use.
+func streamMemory(cfg *config.Transport) int64 {
+	if !cfg.ArenaGrows || cfg.DPDK != nil { // DPDK accepts about 100 chunks
+		return 0
+	}
+	n := min(hostmem.Total()/16, maxStreamMemory)
+	if (cfg.Mode == config.ModeAuto || cfg.Mode == config.ModeRDMA) && anyDevice() == nil {
+		rails := int64(max(1, len(cfg.Devices))) // each locks all chunks
+		n = min(n, hostmem.Lockable()/rails-cfg.Arena.Bytes-lockedBeside)
+	}
+	return max(n, 0)
+}
+
+// trim gives the memory back that the arena has beyond its size and does not use, until ctx ends.
+func (c *Cluster) trim(ctx context.Context) {
+	for tick := time.Tick(trimEvery); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		}
+		if err := c.Arena.Trim(c.Config.Transport.Arena.Bytes); err != nil {
+			c.log.Warn("could not unmap idle memory", "err", err)
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package arena
+
+import (
+	"errors"
+	"slices"
+)
+
+// Trim unmaps chunks that had no buffer in use since the last call, as long as keep bytes stay mapped. Chunks that a device may have registered stay.
+func (a *Arena) Trim(keep int64) error {
+	var errs []error
+	for _, c := range a.removeIdle(keep) {
+		errs = append(errs, unmap(c.mem))
+	}
+	return errors.Join(errs...)
+}
+
+// removeIdle takes the chunks out of the arena that Trim unmaps, the newest first.
+func (a *Arena) removeIdle(keep int64) (idle []*chunk) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	empty := map[*chunk]int{}
+	for _, b := range a.empty {
+		empty[b.chunk] += blockSize
+	}
+	for i, c := range slices.Backward(a.chunks) {
+		n, busy := int64(len(c.mem)), empty[c] < len(c.mem)
+		if !busy && !c.used && !c.pinned && a.mapped-n >= keep {
+			a.chunks = slices.Delete(a.chunks, i, i+1)
+			a.empty = slices.DeleteFunc(a.empty, func(b *block) bool { return b.chunk == c })
+			a.mapped -= n
+			if c.huge {
+				a.stats.HugeBytes -= n
+			}
+			idle = append(idle, c)
+		}
+		c.used = busy
+	}
+	return idle
+}
