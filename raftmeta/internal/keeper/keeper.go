@@ -61,7 +61,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	k.Reach = newReach(t, k.Targets)
 	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
 	purge := &purger{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
-	for _, pass := range []func() rest{t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, purge.pass, k.Sizes.pass, k.Moves.pass} {
+	for _, pass := range []func() rest{t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, purge.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead} {
 		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
 	}
 	return k

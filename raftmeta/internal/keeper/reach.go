@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -157,14 +158,15 @@ func (r *Reach) tryTarget(ctx context.Context, id rfs.TargetID, by rfs.SessionID
 // writableWithout reports whether the target's slots can be written without it, by members or spares.
 func writableWithout(m *placement.Map, id rfs.TargetID) bool {
 	next, err := placement.SetTargetState(m, placement.Down, id)
-	if err != nil {
-		return false
-	}
-	next = placement.Relieve(next)
-	for i := range next.Pools {
-		p := &next.Pools[i]
+	return err == nil && writable(placement.Relieve(next), id)
+}
+
+// writable reports whether all slots of the targets can be written.
+func writable(m *placement.Map, ids ...rfs.TargetID) bool {
+	for i := range m.Pools {
+		p := &m.Pools[i]
 		for j := range p.Slots {
-			if p.Slots[j].Names(id) && !next.CanWrite(p, &p.Slots[j]) {
+			if slices.ContainsFunc(ids, p.Slots[j].Names) && !m.CanWrite(p, &p.Slots[j]) {
 				return false
 			}
 		}

@@ -1,0 +1,77 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"syscall"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/transport"
+)
+
+// A daemon that was killed need not cost its writers a whole lease. When its heartbeat is overdue, the leader dials it. A host that
+// refuses the connection has no process that could still serve, so the leader declares the daemon's targets down at once. A host
+// that does not answer, or answers anything else, keeps its lease.
+//
+// Targets without which some slot could not be written keep their lease, too: the daemons of a whole cluster may be starting.
+
+// downDead is a pass that dials the daemons whose heartbeats are overdue.
+func (ts *Targets) downDead() rest {
+	m := ts.State.Map()
+	ctx, cancel := context.WithTimeout(ts.ctx, ts.TargetLease/8)
+	defer cancel()
+	var dials sync.WaitGroup
+	var deciding sync.Mutex
+	for node, ids := range ts.overdue(m) {
+		dials.Go(func() {
+			if !ts.refuses(ctx, m.NodeOf(ids[0]).Addr) {
+				return
+			}
+			deciding.Lock()
+			defer deciding.Unlock()
+			now := ts.State.Map()
+			if ids := ts.overdue(now)[node]; len(ids) > 0 && membersSuffice(now, ids) {
+				ts.Down(ts.ctx, "silent, and nothing listens at its address", ids...)
+			}
+		})
+	}
+	dials.Wait()
+	return rest{least: ts.TargetLease / 24}
+}
+
+// overdue returns the targets that are up, and have missed a heartbeat, by node. Daemons send six in a lease, and the first to a new leader sooner.
+func (ts *Targets) overdue(m *placement.Map) map[rfs.NodeID][]rfs.TargetID {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	late, now := map[rfs.NodeID][]rfs.TargetID{}, time.Now()
+	for i := range m.Targets {
+		t := &m.Targets[i]
+		p, known := ts.pulses[t.ID]
+		after := ts.TargetLease / 4
+		if p.Capacity == 0 {
+			after /= 2
+		}
+		if known && now.Sub(p.seen) >= after && m.IsUp(t.ID) && m.NodeOf(t.ID) != nil {
+			late[t.Node] = append(late[t.Node], t.ID)
+		}
+	}
+	return late
+}
+
+// refuses reports whether the host at an address says that nothing listens there.
+func (ts *Targets) refuses(ctx context.Context, at placement.Addr) bool {
+	conn, err := ts.Transport.Dial(ctx, transport.Addr{Network: at.Network, Address: at.Address})
+	if err == nil {
+		_ = conn.Close()
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// membersSuffice reports whether the other members of the targets' slots can write these.
+func membersSuffice(m *placement.Map, ids []rfs.TargetID) bool {
+	next, err := placement.SetTargetState(m, placement.Down, ids...)
+	return err == nil && writable(next, ids...)
+}
