@@ -9,7 +9,12 @@ import (
 // A recordCache has the records of the shards that were read last: index lookups are much of a small read's cost.
 // It has one place for each hash of a key. Changes of a shard call beginChange and endChange, so that
 // no reader finds here what another has already seen replaced.
-type recordCache [1 << 12]cachedShard
+type recordCache []cachedShard
+
+// newRecordCache returns a cache that takes about so many bytes when it is full.
+func newRecordCache(bytes int64) recordCache {
+	return make(recordCache, max(bytes/(maxCachedRecords/2), 1<<12))
+}
 
 // maxCachedRecords is the most bytes of records that one place has: a shard of 1 MiB without overlays needs 1112.
 const maxCachedRecords = 4 << 10
@@ -24,7 +29,7 @@ type cachedShard struct {
 	changes  uint64 // changes that began or ended
 }
 
-func (c *recordCache) of(key rfs.ShardKey) *cachedShard { return &c[hashShard(key)%uint64(len(c))] }
+func (c recordCache) of(key rfs.ShardKey) *cachedShard { return &c[hashShard(key)%uint64(len(c))] }
 
 // get copies the shard's records to w, if they are here. After a miss, put takes the changes that get returned.
 func (x *cachedShard) get(w *scratch, key rfs.ShardKey) (changes uint64, ok bool) {

@@ -63,7 +63,9 @@ type Options struct {
 	Hold bool
 	// IndexCache is the block cache of the index; nil is one of 64 MiB for all stores of the process.
 	IndexCache *pebble.Cache
-	Log        *slog.Logger // nil: slog.Default()
+	// RecordCache is the memory for the records of the shards that were read last, in bytes. 0, and at least: 8 MiB, for 4096 shards.
+	RecordCache int64
+	Log         *slog.Logger // nil: slog.Default()
 }
 
 func (o Options) withDefaults() Options {
@@ -189,7 +191,7 @@ type Store struct {
 	heldBytes int64
 	crowded   chan struct{} // receives when held versions take much space
 
-	records *recordCache
+	records recordCache
 	bases   *baseHints
 
 	floorMu sync.RWMutex
@@ -272,7 +274,7 @@ func Open(o Options) (_ *Store, err error) {
 
 func newStore(o Options) *Store {
 	s := &Store{
-		o: o, log: o.Log.With("target", o.Dir), records: new(recordCache), bases: new(baseHints),
+		o: o, log: o.Log.With("target", o.Dir), records: newRecordCache(o.RecordCache), bases: new(baseHints),
 		condemned: map[[versionKeyLen]byte]struct{}{}, held: map[[versionKeyLen]byte]heldVersion{}, crowded: make(chan struct{}, 1), floors: map[rfs.InodeID][]floor{},
 		flushSoon: make(chan struct{}, 1), stop: make(chan struct{}),
 	}

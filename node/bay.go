@@ -167,7 +167,7 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	if err := b.checkSpace(disk); err != nil {
 		return nil, err
 	}
-	store, err := openTarget(b.cfg, disk, d.cfg.Node.StateDir, d.identity.ID, d.log)
+	store, err := openTarget(b.cfg, disk, d.cfg.Node.StateDir, d.identity.ID, d.caches, d.log)
 	if err != nil {
 		return nil, err
 	}

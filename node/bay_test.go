@@ -196,7 +196,9 @@ func TestATargetThatCannotBeRemembered(t *testing.T) {
 	if err := errors.Join(os.Mkdir(target.Dir, 0o700), os.Symlink("missing", known)); err != nil {
 		t.Fatal(err)
 	}
-	open := func() (*chunkstore.Store, error) { return openTarget(target, vfs.OS, dir, cluster, testLog(t)) }
+	open := func() (*chunkstore.Store, error) {
+		return openTarget(target, vfs.OS, dir, cluster, storeCaches{}, testLog(t))
+	}
 	if s, err := open(); err == nil {
 		t.Fatal("opened ", s.Identity())
 	}

@@ -297,7 +297,7 @@ func (d *DevCluster) StartTarget(ctx context.Context, i int) (err error) {
 		return nil
 	}
 	c := d.daemon("node", i)
-	c.Node.Roles = []string{config.RoleStorage}
+	c.Node.Roles, c.Node.Cache = []string{config.RoleStorage}, config.Size{Bytes: 16 << 20}
 	c.Transport.Arena, c.Transport.Window = config.Size{Bytes: 96 << 20}, config.Size{Bytes: 32 << 20}
 	c.Storage.Targets = []config.Target{{Dir: filepath.Join(filepath.Dir(c.Node.Socket), "t0"), Capacity: config.Size{Bytes: d.capacity()}}}
 	if err := os.MkdirAll(c.Storage.Targets[0].Dir, 0o755); err != nil {

@@ -71,6 +71,7 @@ type Daemon struct {
 	bays         []*bay
 	peers        transport.Lines // from all targets to other nodes
 	repairMem    *arena.Budget
+	caches       storeCaches
 	heavy        chan struct{} // server.Options.Heavy
 	runQueue     runQueue
 	disk         vfs.FS                // of the targets
@@ -292,7 +293,7 @@ func (d *Daemon) openMeta() error {
 	replica, err := replica.Open(replica.Options{
 		Dir: d.cfg.Meta.Dir, FS: d.metaDisk, Join: d.cfg.Meta.Join, Addr: d.node.Addr, Transport: observed(d.network.Transport), Arena: d.metaMem,
 		TargetLease: d.cfg.Meta.TargetLease.Duration, SessionLease: d.cfg.Meta.SessionLease.Duration,
-		RebuildAfter: d.cfg.Rebuild.After.Duration, NoBalance: !d.cfg.Balance.Enabled, Logger: d.log,
+		RebuildAfter: d.cfg.Rebuild.After.Duration, NoBalance: !d.cfg.Balance.Enabled, CacheBytes: cacheOfRole(&d.cfg), Logger: d.log,
 	})
 	if err == nil {
 		d.replica.Store(replica)
@@ -313,6 +314,7 @@ func (d *Daemon) startStorage() (err error) {
 	}
 	d.frames.meta.Store(d.meta)
 	d.peers.T = observed(d.network.Transport)
+	d.caches = newStoreCaches(&d.cfg)
 	// Data requests get half of the memory, repair and metadata a quarter each, so that data cannot block them.
 	mem := d.cfg.Transport.Arena.Bytes
 	d.repairMem, d.heavy = d.network.Arena.Budget(mem/4), make(chan struct{}, 2)
@@ -365,6 +367,7 @@ func (d *Daemon) Stop(ctx context.Context) error {
 	for _, b := range d.bays {
 		errs = append(errs, b.closeErr)
 	}
+	d.caches.close()
 	d.peers.Close()
 	if d.ownReplica != nil {
 		errs = append(errs, d.ownReplica.Close(ctx))

@@ -73,7 +73,7 @@ func checkFormat(stateDir string) error {
 }
 
 // openTarget opens the store of a target. It formats a directory that is empty and new.
-func openTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID, log *slog.Logger) (*chunkstore.Store, error) {
+func openTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID, caches storeCaches, log *slog.Logger) (*chunkstore.Store, error) {
 	id, err := chunkstore.ReadIdentity(disk, t.Dir)
 	if errors.Is(err, chunkstore.ErrNotTarget) {
 		id.Target, err = formatTarget(t, disk, stateDir, cluster)
@@ -82,6 +82,7 @@ func openTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID,
 		return nil, err
 	}
 	o := chunkstore.Options{Dir: t.Dir, FS: disk, ClusterID: cluster, TargetID: id.Target, Capacity: t.Capacity.Bytes, Hold: true, Log: log}
+	caches.set(&o)
 	if was, err := recallTarget(stateDir, t.Dir); err == nil && was.Target == id.Target {
 		o.Opens = was.Opens
 	}

@@ -180,6 +180,7 @@ func (n *member) serve(ctx context.Context, meta []string) error {
 		c.Node.Roles = append(c.Node.Roles, config.RoleMeta)
 	}
 	c.Meta.Dir, c.HTTP.Listen = filepath.Join(n.dir, "meta"), ""
+	c.Node.Cache = config.Size{Bytes: 16 << 20} // the node's memory is the job's
 	target := config.Target{Dir: filepath.Join(n.dir, "target"), Capacity: config.Size{Bytes: n.spec.Capacity}, Timeout: config.Seconds(20)}
 	if target.Capacity.Bytes == 0 {
 		u, err := vfs.OS.Usage(n.dir)

@@ -77,6 +77,9 @@ type Node struct {
 	Socket string `toml:"socket"`
 	// StateDir is the directory for the node's id and the ids of its targets. Default "/var/lib/rfs".
 	StateDir string `toml:"state_dir"`
+	// Cache is the memory for the caches of metadata and of the targets' indexes; the roles share it equally. Each role has at least 64 MiB.
+	// Default "0": 1/32 of the node's memory or of the cgroup's limit, and 16 GiB at most.
+	Cache Size `toml:"cache"`
 }
 
 // Modes of a Transport.

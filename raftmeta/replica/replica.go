@@ -55,6 +55,8 @@ type Options struct {
 	LogEntries uint64
 	// LogBytes is the size at which half of the log is dropped, if LogEntries does not do so earlier. Default 256 MiB.
 	LogBytes int64
+	// CacheBytes is the size of the store's block cache. Default, and at least, 64 MiB.
+	CacheBytes int64
 	// CleanRate is the most removed files per second of which a target deletes the shards. Default: no limit, as a target
 	// leaves its clients half of the time; 1000 for targets of the first release.
 	CleanRate int
@@ -130,7 +132,7 @@ func Open(opts Options) (_ *Replica, err error) {
 	r.seqs.Init()
 	r.group, err = group.Open(group.Config{
 		Dir: opts.Dir, FS: opts.FS, Addr: opts.Addr, Transport: opts.Transport, Arena: opts.Arena, Log: opts.Logger, Join: opts.Join,
-		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, OnFsync: opts.OnFsync, Version: opts.newest,
+		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, OnFsync: opts.OnFsync, Version: opts.newest,
 		Machine: func(db *pebble.DB) group.Machine {
 			r.st = state.New(db)
 			return &machine{st: r.st, newest: opts.newest, counts: &r.applies, applying: opts.applying, changed: r.changed}

@@ -34,6 +34,7 @@ type Config struct {
 	Tick       time.Duration
 	LogEntries uint64
 	LogBytes   int64
+	CacheBytes int64
 	OnFsync    func(time.Duration) // may be nil
 	// Version is the newest cluster version that this replica understands.
 	Version placement.Version
