@@ -81,7 +81,6 @@ test: ## the gate for each change: lint, the exported API, all Go tests, with th
 	@$(MAKE) --no-print-directory vet lint api
 	CGO_ENABLED=0 go build ./...
 	@$(MAKE) --no-print-directory unit
-	CGO_ENABLED=0 go test -tags invariants -vet=off -p 1 -json ./bench $(SERIAL) | go run ./scripts/testsum
 	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
 	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
 
@@ -105,9 +104,14 @@ twin: ## SEEDS (200) random scripts on real mounts and on a local file system, w
 	@scripts/deps.sh test
 	go test -count 1 -v -timeout $$((15 + $(SEEDS)))m ./internal/twin -run TestTwin -seeds $(SEEDS)
 
-unit: ## the tests only, with the race detector; PKG=./client narrows them
+unit: ## the Go tests only, with the race detector where there are goroutines; PKG=./client narrows them
 	@scripts/deps.sh test
 	GORACE=atexit_sleep_ms=0 go test -race -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json $(PKG) | go run ./scripts/testsum
+ifeq ($(origin PKG),file)
+	CGO_ENABLED=0 go test -tags invariants -vet=off -json $(SERIAL) | go run ./scripts/testsum
+	@# The race detector allocates, and would spoil these counts.
+	CGO_ENABLED=0 go test -vet=off -p 1 -run 'TestBudget|AllocateNothing|NothingAllocates' -json ./bench ./erasure ./transport/internal/link | go run ./scripts/testsum
+endif
 
 fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s)
 	scripts/fuzz.sh $(FUZZ)
