@@ -1,0 +1,28 @@
+// Package parallel owns the loop that runs its steps side by side, waits for all of them, and keeps each error.
+package parallel
+
+import (
+	"errors"
+	"sync"
+)
+
+// For calls f for the numbers below n, up to most at a time, and returns all errors together. An error does not end the other calls.
+func For(n, most int, f func(i int) error) error {
+	errs := make([]error, n)
+	free := make(chan struct{}, most)
+	var wg sync.WaitGroup
+	for i := range n {
+		free <- struct{}{}
+		wg.Go(func() {
+			errs[i] = f(i)
+			<-free
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// Each is For over the elements of a slice.
+func Each[T any](xs []T, most int, f func(T) error) error {
+	return For(len(xs), most, func(i int) error { return f(xs[i]) })
+}

@@ -1,0 +1,27 @@
+package pause
+
+import (
+	"context"
+	"time"
+)
+
+// Until waits for d, or until wake receives. It returns false if ctx ends first.
+func Until(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-wake:
+	case <-ctx.Done():
+		return false
+	}
+	return true
+}
+
+// Signal wakes the goroutine that waits for c, now or when it waits next. c has room for one.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
