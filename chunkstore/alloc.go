@@ -190,7 +190,6 @@ func (a *allocator) allocIn(order uint8, set func(w int) uint64) (extent, bool) 
 	return extent{}, false
 }
 
-// free makes an allocated extent free.
 func (a *allocator) free(e extent) error {
 	if int(e.seg) >= len(a.segs) {
 		return fmt.Errorf("segment %d of %d", e.seg, len(a.segs))

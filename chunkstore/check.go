@@ -73,33 +73,36 @@ func (r *Report) problem(count *int, format string, args ...any) {
 	}
 }
 
+// count adds a shard with these records to the totals.
+func (r *Report) count(recs []record) {
+	r.Shards++
+	for _, x := range recs {
+		r.Versions++
+		r.Bytes += int64(x.payload())
+		r.Extents += x.extent().size()
+		if !x.complete() {
+			r.Prepared++
+		}
+	}
+}
+
 // Check compares the index of a target with the extents' headers, both ways. No process
 // may have the target open. The Report has the problems of the store; the error is one
 // that kept Check from its work.
 func Check(ctx context.Context, o Options, c CheckOptions) (_ *Report, err error) {
 	s := newStore(o.withDefaults())
 	defer func() { err = errors.Join(err, s.closeOffline()) }()
-	if err := s.openDir(); err != nil {
+	if err := s.openFiles(); err != nil {
 		return nil, err
-	}
-	if err := s.openSegments(false); err != nil {
-		return nil, err
-	}
-	s.db, err = openIndex(s.o.FS, s.path(indexDir), s.o.IndexCache, indexLog{s.log, s.fail}, false)
-	if err != nil {
-		return nil, badIndex(s.o.Dir, err)
 	}
 	k := &checker{s: s, o: c, rep: s.newReport(), ctx: ctx}
 	if k.synced, err = s.readSynced(); err != nil {
 		return nil, badIndex(s.o.Dir, err)
 	}
-	if err := k.run(); err != nil {
-		return k.rep, err
-	}
-	return k.rep, nil
+	return k.rep, k.run()
 }
 
-// closeOffline closes a store that Check or Rebuild opened, without changing its marks.
+// closeOffline closes as much of a store as is open, without changing its marks.
 func (s *Store) closeOffline() error {
 	err := s.closeFiles()
 	if s.lock != nil {
@@ -171,41 +174,17 @@ func (k *checker) progress(n int64) error {
 }
 
 // index checks the versions in the index, shard by shard.
-func (k *checker) index() error {
-	it, err := k.s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{keyVersion}, UpperBound: []byte{keyVersion + 1}})
-	if err != nil {
-		return badIndex(k.s.o.Dir, err)
-	}
-	defer it.Close()
-	var at rfs.ShardKey
-	for ok := it.First(); ok; ok = it.Next() {
-		key, r, err := parseEntry(it.Key(), it.Value())
-		if err != nil {
-			k.rep.problem(&k.rep.BadIndex, "%v", err)
-			continue
+func (k *checker) index() (failed error) {
+	for key, recs := range k.s.shards(func(err error) { k.rep.problem(&k.rep.BadIndex, "%v", err) }, &failed) {
+		if err := k.shard(key, recs); err != nil {
+			return err
 		}
-		if key != at {
-			if err := k.shard(at); err != nil {
-				return err
-			}
-			at = key
-			k.w.all = k.w.all[:0]
-		}
-		k.w.all = append(k.w.all, append(record(nil), r...))
 	}
-	if err := it.Error(); err != nil {
-		return badIndex(k.s.o.Dir, err)
-	}
-	return k.shard(at)
+	return badIndex(k.s.o.Dir, failed)
 }
 
-// shard checks one shard, all of whose records are in w.all.
-func (k *checker) shard(key rfs.ShardKey) error {
-	recs := k.w.all
-	if len(recs) == 0 {
-		return nil
-	}
-	k.rep.Shards++
+func (k *checker) shard(key rfs.ShardKey, recs []record) error {
+	k.rep.count(recs)
 	slot := appendSlotKey(nil, recs[0].pool(), recs[0].slot(), key)
 	if _, c, err := k.s.db.Get(slot); err == nil {
 		c.Close()
@@ -216,12 +195,6 @@ func (k *checker) shard(key rfs.ShardKey) error {
 	}
 	k.rep.Superseded += moveSupersededFirst(recs)
 	for _, r := range recs {
-		k.rep.Versions++
-		k.rep.Bytes += int64(r.payload())
-		k.rep.Extents += r.extent().size()
-		if !r.complete() {
-			k.rep.Prepared++
-		}
 		if err := k.version(key, r); err != nil {
 			return err
 		}
@@ -303,14 +276,9 @@ func (k *checker) rewrite(g *segment, head []byte, off int64) error {
 }
 
 // slots finds slot entries of shards without versions.
-func (k *checker) slots() error {
-	it, err := k.s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{keySlot}, UpperBound: []byte{keySlot + 1}})
-	if err != nil {
-		return badIndex(k.s.o.Dir, err)
-	}
-	defer it.Close()
-	for ok := it.First(); ok; ok = it.Next() {
-		key, err := parseSlotKey(it.Key())
+func (k *checker) slots() (failed error) {
+	for entry := range k.s.entries(ofKind(keySlot), &failed) {
+		key, err := parseSlotKey(entry)
 		if err == nil {
 			err = k.s.load(&k.w, key)
 		}
@@ -321,10 +289,7 @@ func (k *checker) slots() error {
 			k.rep.problem(&k.rep.BadSlots, "%v", err)
 		}
 	}
-	if err := it.Error(); err != nil {
-		return badIndex(k.s.o.Dir, err)
-	}
-	return nil
+	return badIndex(k.s.o.Dir, failed)
 }
 
 // segment finds headers of extents that the index does not have.

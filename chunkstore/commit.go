@@ -1,8 +1,6 @@
 package chunkstore
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -81,14 +79,7 @@ func (s *Store) Retag(key rfs.ShardKey, old, tag rfs.Tag) error {
 	if tag.IsZero() {
 		return fmt.Errorf("chunkstore: retag %v %v: to the zero tag: %w", key, old, rfs.ErrInvalid)
 	}
-	err := s.retag(key, old, tag)
-	if errors.Is(err, errPending) {
-		if err := s.Sync(context.Background()); err != nil {
-			return err
-		}
-		err = s.retag(key, old, tag)
-	}
-	return err
+	return s.againAfterSync(func() error { return s.retag(key, old, tag) })
 }
 
 func (s *Store) retag(key rfs.ShardKey, old, tag rfs.Tag) error {

@@ -42,12 +42,12 @@ func (s *Store) WasComplete(tag rfs.Tag) bool {
 	return c.Session == tag.Session && c.Seq == tag.Seq && hlc.Time(tag.HLC).Sub(hlc.Time(c.HLC)) < time.Hour
 }
 
-func (s *Store) loadCompleted() error {
-	return s.eachEntry(keyCompleted, func(k, v []byte) error {
+func (s *Store) loadCompleted() (failed error) {
+	for k, v := range s.entries(ofKind(keyCompleted), &failed) {
 		if len(k) != 3 || len(v) != rfs.TagSize {
 			return fmt.Errorf("index key %x with %d bytes is no complete write", k, len(v))
 		}
 		s.completed.tags[be.Uint16(k[1:])] = rfs.GetTag(v)
-		return nil
-	})
+	}
+	return failed
 }

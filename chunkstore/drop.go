@@ -10,7 +10,7 @@ import (
 // Complete version it returns rfs.ErrInvalid.
 func (s *Store) Abort(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	complete := false
-	err := s.dropWhere(key, func(r record) bool {
+	err := s.dropWhere(key, func(r, _ record) bool {
 		if r.tag() != tag || r.kind() != kind {
 			return false
 		}
@@ -23,14 +23,9 @@ func (s *Store) Abort(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	return err
 }
 
-// dropWhere drops the versions of a shard that match. Unlike superseded versions
+// dropWhere drops the versions of a shard that match. match also gets the shard's base, or nil. Unlike superseded versions
 // they leave the index at once; their extents are free after the next Sync.
-func (s *Store) dropWhere(key rfs.ShardKey, match func(record) bool) error {
-	return s.dropRecords(key, func(_ *scratch, r record) bool { return match(r) })
-}
-
-// dropRecords is dropWhere with a match that can look at the shard's other records too.
-func (s *Store) dropRecords(key rfs.ShardKey, match func(*scratch, record) bool) error {
+func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) error {
 	if err := s.usable(); err != nil {
 		return err
 	}
@@ -47,7 +42,7 @@ func (s *Store) dropRecords(key rfs.ShardKey, match func(*scratch, record) bool)
 	n := 0
 	w.freed, w.kept = w.freed[:0], w.kept[:0]
 	for i, r := range w.all {
-		if !match(w, r) {
+		if !match(r, base(w.live)) {
 			w.kept = append(w.kept, r)
 			continue
 		}
@@ -84,11 +79,10 @@ func (s *Store) dropRecords(key rfs.ShardKey, match func(*scratch, record) bool)
 // dropped it. If the version was a base, the held versions that it superseded are visible
 // again, and the condemned ones go with it. A version that is not there is no error.
 func (s *Store) Drop(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
-	return s.dropRecords(key, func(w *scratch, r record) bool {
+	return s.dropWhere(key, func(r, b record) bool {
 		if r.tag() == tag && r.kind() == kind {
 			return true
 		}
-		b := base(w.live)
 		below := b != nil && (r.tag().Less(b.tag()) || r.tag() == b.tag() && r.kind() == Partial)
 		return below && kind == Full && b.tag() == tag && !s.isHeld(key, r)
 	})
@@ -96,5 +90,5 @@ func (s *Store) Drop(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 
 // DropShard drops all versions of a shard.
 func (s *Store) DropShard(key rfs.ShardKey) error {
-	return s.dropWhere(key, func(record) bool { return true })
+	return s.dropWhere(key, func(_, _ record) bool { return true })
 }

@@ -37,10 +37,7 @@ func (s *Store) FoldLocal(key rfs.ShardKey, v Version) error {
 		if err := s.fetchAll(w, key, recs, 0, dst, nil); err != nil {
 			return err
 		}
-		w.crcs = w.crcs[:0]
-		if v.Length > 0 {
-			w.crcs = w.checksums(w.crcs, key, key.Shard, recs, 0, dst)
-		}
+		w.crcs = w.checksums(w.crcs[:0], key, key.Shard, recs, 0, dst)
 		return nil
 	})
 	if err != nil {

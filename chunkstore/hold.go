@@ -1,6 +1,9 @@
 package chunkstore
 
-import "rfs"
+import (
+	"rfs"
+	"rfs/internal/pause"
+)
 
 // With Options.Hold a superseded version is not condemned at once. A power failure may
 // take its successor from the targets that had not flushed it. If the other targets had
@@ -33,14 +36,7 @@ func (s *Store) holdVersion(d drop) {
 	s.held[d.key] = heldVersion{d.ext, s.holds}
 	s.heldBytes += d.ext.size()
 	if len(s.held) > maxHeld || s.heldBytes > s.capacity/maxHeldPart {
-		s.signalCrowded()
-	}
-}
-
-func (s *Store) signalCrowded() {
-	select {
-	case s.crowded <- struct{}{}:
-	default:
+		pause.Signal(s.crowded)
 	}
 }
 

@@ -1,6 +1,7 @@
 package chunkstore
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -49,10 +50,7 @@ var (
 // ReadIdentity reads the identity of a target directory. It takes no lock.
 func ReadIdentity(fsys vfs.FS, dir string) (Identity, error) {
 	var id Identity
-	if fsys == nil {
-		fsys = vfs.OS
-	}
-	b, err := vfs.ReadFile(fsys, dir+"/"+identityName)
+	b, err := vfs.ReadFile(cmp.Or(fsys, vfs.OS), dir+"/"+identityName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return id, fmt.Errorf("target %s: no file %s: %w: format it first, or correct the path", dir, identityName, ErrNotTarget)
 	} else if err != nil {

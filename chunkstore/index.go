@@ -4,7 +4,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 
@@ -93,6 +95,59 @@ func appendFloorKey(b []byte, inode rfs.InodeID, stripe uint32) []byte {
 	b = append(b, keyFloor)
 	b = be.AppendUint64(b, uint64(inode))
 	return be.AppendUint32(b, stripe)
+}
+
+// ofKind returns the bounds of the index keys of one kind.
+func ofKind(kind byte) *pebble.IterOptions {
+	return &pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}}
+}
+
+// entries yields the keys and values of the index within bounds. They are valid until the next step. If the index
+// cannot be read, entries ends and sets *failed.
+func (s *Store) entries(bounds *pebble.IterOptions, failed *error) iter.Seq2[[]byte, []byte] {
+	return func(yield func(k, v []byte) bool) {
+		it, err := s.db.NewIter(bounds)
+		if err != nil {
+			*failed = err
+			return
+		}
+		defer it.Close()
+		for ok := it.First(); ok; ok = it.Next() {
+			if !yield(it.Key(), it.Value()) {
+				return
+			}
+		}
+		*failed = it.Error()
+	}
+}
+
+// shards is entries for the versions: it yields each shard with all its records. An entry that does not parse goes to
+// skipped. If skipped is nil, such an entry is a failure.
+func (s *Store) shards(skipped func(error), failed *error) iter.Seq2[rfs.ShardKey, []record] {
+	return func(yield func(rfs.ShardKey, []record) bool) {
+		var at rfs.ShardKey
+		var recs []record
+		for k, v := range s.entries(ofKind(keyVersion), failed) {
+			key, r, err := parseEntry(k, v)
+			switch {
+			case err != nil && skipped == nil:
+				*failed = err
+				return
+			case err != nil:
+				skipped(err)
+				continue
+			case key != at && len(recs) > 0:
+				if !yield(at, recs) {
+					return
+				}
+				recs = recs[:0]
+			}
+			at, recs = key, append(recs, slices.Clone(r))
+		}
+		if *failed == nil && len(recs) > 0 {
+			yield(at, recs)
+		}
+	}
 }
 
 // comparer is Pebble's default with prefixes, so that one entry of a Bloom filter

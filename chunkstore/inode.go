@@ -50,7 +50,7 @@ func (s *Store) Trim(inode rfs.InodeID, from uint32, tag rfs.Tag) error {
 		return err
 	}
 	return s.eachShard(inode, from, func(key rfs.ShardKey) error {
-		return s.dropWhere(key, func(r record) bool { return r.tag().Less(tag) })
+		return s.dropWhere(key, func(r, _ record) bool { return r.tag().Less(tag) })
 	})
 }
 
@@ -176,10 +176,7 @@ func (s *Store) eachShard(inode rfs.InodeID, from uint32, f func(rfs.ShardKey) e
 			return err
 		}
 	}
-	if err := it.Error(); err != nil {
-		return badIndex(s.o.Dir, err)
-	}
-	return nil
+	return badIndex(s.o.Dir, it.Error())
 }
 
 // Extent returns the file offset behind the inode's last byte, according to the
@@ -277,14 +274,9 @@ func (s *Store) scan(pool rfs.PoolID, slot rfs.SlotID, from rfs.ShardKey, last r
 			return
 		}
 		end := append(appendSlotKey(nil, pool, slot, rfs.ShardKey{Inode: last, Stripe: ^uint32(0), Shard: 255}), 0)
-		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: appendSlotKey(nil, pool, slot, from), UpperBound: end})
-		if err != nil {
-			yield(Shard{}, badIndex(s.o.Dir, err))
-			return
-		}
-		defer it.Close()
-		for ok := it.First(); ok; ok = it.Next() {
-			key, err := parseSlotKey(it.Key())
+		var failed error
+		for entry := range s.entries(&pebble.IterOptions{LowerBound: appendSlotKey(nil, pool, slot, from), UpperBound: end}, &failed) {
+			key, err := parseSlotKey(entry)
 			if err != nil {
 				yield(Shard{}, badIndex(s.o.Dir, err))
 				return
@@ -298,8 +290,8 @@ func (s *Store) scan(pool rfs.PoolID, slot rfs.SlotID, from rfs.ShardKey, last r
 				return
 			}
 		}
-		if err := it.Error(); err != nil {
-			yield(Shard{}, badIndex(s.o.Dir, err))
+		if failed != nil {
+			yield(Shard{}, badIndex(s.o.Dir, failed))
 		}
 	}
 }

@@ -18,7 +18,7 @@ func (s *Store) InodesIn(ranges iter.Seq[rfs.InodeRange]) iter.Seq2[rfs.InodeID,
 		}
 		var cursors [2]inodeCursor
 		for i, kind := range [...]byte{keyVersion, keyFloor} {
-			it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
+			it, err := s.db.NewIter(ofKind(kind))
 			if err != nil {
 				yield(0, badIndex(s.o.Dir, err))
 				return

@@ -35,17 +35,22 @@ func (s *Store) Put(key rfs.ShardKey, v Version, payload []byte, crcs []uint32) 
 	if err := v.check(key, len(payload), len(crcs)); err != nil {
 		return err
 	}
-	err := s.put(key, v, payload, crcs)
+	err := s.againAfterSync(func() error { return s.put(key, v, payload, crcs) })
 	if errors.Is(err, errPending) {
-		// A Sync frees the space or the key that Put needs.
-		if err := s.Sync(context.Background()); err != nil {
-			return err
-		}
-		if err = s.put(key, v, payload, crcs); errors.Is(err, errPending) {
-			err = fmt.Errorf("chunkstore: put %v %v: %w", key, v.Tag, rfs.ErrNoSpace)
-		}
+		return fmt.Errorf("chunkstore: put %v %v: %w", key, v.Tag, rfs.ErrNoSpace)
 	}
 	return err
+}
+
+// againAfterSync makes a change. If that returns errPending, it syncs and tries once more.
+func (s *Store) againAfterSync(change func() error) error {
+	if err := change(); !errors.Is(err, errPending) {
+		return err
+	}
+	if err := s.Sync(context.Background()); err != nil {
+		return err
+	}
+	return change()
 }
 
 // errPending means that a change needs an extent or a key that the next Sync frees.
@@ -188,7 +193,6 @@ func (s *Store) writeFailed(op string, err error) error {
 	return err
 }
 
-// writeHeader writes the header of r's extent.
 func (s *Store) writeHeader(w *scratch, key rfs.ShardKey, r record) error {
 	e := r.extent()
 	g := s.segment(e.seg)

@@ -188,16 +188,21 @@ func (s *Store) ReadVersion(key rfs.ShardKey, tag rfs.Tag, kind Kind, dst []byte
 
 // readPayload fills dst with the payload of r, and checks it.
 func (s *Store) readPayload(key rfs.ShardKey, r record, dst []byte) error {
-	first, last := -1, -1
-	if r.kind() == Partial {
-		first, last = 0, r.segments()-1
+	return eachSource(key, r, dst, s.readPieces)
+}
+
+// eachSource calls f for each source of r that has bytes, with its first and last block and its part of the payload.
+func eachSource(key rfs.ShardKey, r record, payload []byte, f func(key rfs.ShardKey, r record, src source, first, last uint32, p []byte) error) error {
+	first := 0
+	if r.kind() == Full {
+		first = -1
 	}
-	for i := first; i <= last; i++ {
+	for i := first; i < r.segments(); i++ {
 		src := r.source(key, i)
 		if src.CRCs() == 0 {
 			continue
 		}
-		if err := s.readPieces(key, r, src, src.Off/blockSize, (src.End()-1)/blockSize, dst[src.pos:src.pos+int(src.Len)]); err != nil {
+		if err := f(key, r, src, src.Off/blockSize, (src.End()-1)/blockSize, payload[src.pos:][:src.Len]); err != nil {
 			return err
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
+	"rfs/internal/vfs"
 )
 
 const (
@@ -39,7 +39,7 @@ func Rebuild(ctx context.Context, o Options, progress func(done, total int64)) (
 		return nil, err
 	}
 	if err := s.unmarkClean(); err != nil {
-		return nil, err
+		return nil, diskError("rebuild", err)
 	}
 	if err := s.removeIndex(newIndexDir); err != nil {
 		return nil, diskError("rebuild", err)
@@ -65,15 +65,15 @@ func Rebuild(ctx context.Context, o Options, progress func(done, total int64)) (
 	return b.rep, diskError("rebuild", err)
 }
 
+// unmarkClean durably removes the mark of a clean close, if there is one.
 func (s *Store) unmarkClean() error {
 	if !s.recovery.Clean {
 		return nil
 	}
-	err := s.o.FS.Remove(s.path(cleanName))
-	if err == nil {
-		err = s.o.FS.SyncDir(s.o.Dir)
+	if err := s.o.FS.Remove(s.path(cleanName)); err != nil {
+		return err
 	}
-	return diskError("rebuild", err)
+	return s.o.FS.SyncDir(s.o.Dir)
 }
 
 func (s *Store) removeIndex(dir string) error {
@@ -126,11 +126,15 @@ func (b *rebuilder) run() error {
 			}
 		}
 	}
-	if err := b.count(); err != nil {
-		return err
+	var failed error
+	for _, recs := range b.s.shards(nil, &failed) {
+		b.rep.count(recs)
+	}
+	if failed != nil {
+		return diskError("rebuild", failed)
 	}
 	for _, g := range *b.s.segs.Load() { // a killed process may have left bytes in the page cache
-		if err := syncFiles([]interface{ Sync() error }{g.data, g.head}); err != nil {
+		if err := syncFiles([]vfs.File{g.data, g.head}); err != nil {
 			return diskError("rebuild", err)
 		}
 	}
@@ -216,31 +220,4 @@ func (b *rebuilder) add(key rfs.ShardKey, r record) error {
 	_ = batch.Set(k, r, nil)
 	_ = batch.Set(appendSlotKey(nil, r.pool(), r.slot(), key), nil, nil)
 	return diskError("rebuild", s.db.Apply(batch, pebble.NoSync))
-}
-
-// count sets the totals of the report from the new index.
-func (b *rebuilder) count() error {
-	it, err := b.s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{keyVersion}, UpperBound: []byte{keyVersion + 1}})
-	if err != nil {
-		return diskError("rebuild", err)
-	}
-	defer it.Close()
-	var at rfs.ShardKey
-	for ok := it.First(); ok; ok = it.Next() {
-		key, r, err := parseEntry(it.Key(), it.Value())
-		if err != nil {
-			return fmt.Errorf("rebuild: %w", err)
-		}
-		if key != at || b.rep.Shards == 0 {
-			at = key
-			b.rep.Shards++
-		}
-		b.rep.Versions++
-		b.rep.Bytes += int64(r.payload())
-		b.rep.Extents += r.extent().size()
-		if !r.complete() {
-			b.rep.Prepared++
-		}
-	}
-	return diskError("rebuild", it.Error())
 }

@@ -62,7 +62,6 @@ const (
 	flagFold = 1
 )
 
-// appendRecord appends v, with CRCs crcs, to b.
 func appendRecord(b []byte, v *Version, crcs []uint32) []byte {
 	i := len(b)
 	b = append(b, make([]byte, recFixed)...) // does not allocate

@@ -65,39 +65,20 @@ type indexRecovery struct {
 	w        scratch
 }
 
-func (rc *indexRecovery) versions() error {
-	var at rfs.ShardKey
-	w := &rc.w
-	err := rc.s.eachEntry(keyVersion, func(k, v []byte) error {
-		key, r, err := parseEntry(k, v)
-		if err != nil {
+func (rc *indexRecovery) versions() (failed error) {
+	for key, recs := range rc.s.shards(nil, &failed) {
+		if err := rc.shard(key, recs); err != nil {
 			return err
 		}
-		if key != at {
-			if err := rc.shard(at); err != nil {
-				return err
-			}
-			at = key
-			w.all, w.buf = w.all[:0], w.buf[:0]
-		}
-		w.all = append(w.all, append(record(nil), r...))
-		return nil
-	})
-	if err != nil {
-		return err
 	}
-	return rc.shard(at)
+	return failed
 }
 
-// shard recovers one shard, all of whose records are in w.all.
-func (rc *indexRecovery) shard(key rfs.ShardKey) error {
-	s, w := rc.s, &rc.w
-	if len(w.all) == 0 {
-		return nil
-	}
-	slot := appendSlotKey(nil, w.all[0].pool(), w.all[0].slot(), key)
-	keep := w.all[:0]
-	for _, r := range w.all {
+// shard recovers one shard from all its records.
+func (rc *indexRecovery) shard(key rfs.ShardKey, recs []record) error {
+	s, slot := rc.s, appendSlotKey(nil, recs[0].pool(), recs[0].slot(), key)
+	keep := recs[:0]
+	for _, r := range recs {
 		rc.last = max(rc.last, r.seq())
 		ok, err := rc.survives(key, r)
 		if err != nil {
@@ -119,10 +100,8 @@ func (rc *indexRecovery) shard(key rfs.ShardKey) error {
 		return nil
 	}
 	n := moveSupersededFirst(keep)
-	if n < len(keep) {
-		if b := base(keep[n:]); b != nil {
-			s.supersede(key, keep[:n], b.tag())
-		}
+	if b := base(keep[n:]); b != nil {
+		s.supersede(key, keep[:n], b.tag())
 	}
 	return nil
 }
@@ -142,28 +121,13 @@ func (rc *indexRecovery) survives(key rfs.ShardKey, r record) (bool, error) {
 	return true, rc.s.writeHeader(&rc.w, key, r)
 }
 
-func (s *Store) loadFloors() error {
-	return s.eachEntry(keyFloor, func(k, v []byte) error {
+func (s *Store) loadFloors() (failed error) {
+	for k, v := range s.entries(ofKind(keyFloor), &failed) {
 		if len(k) != 13 || len(v) != rfs.TagSize {
 			return fmt.Errorf("index key %x with %d bytes is no floor", k, len(v))
 		}
 		inode := rfs.InodeID(be.Uint64(k[1:]))
 		s.floors[inode] = append(s.floors[inode], floor{stripe: be.Uint32(k[9:]), tag: rfs.GetTag(v)})
-		return nil
-	})
-}
-
-// eachEntry calls f for the index entries of a kind, and ends with the first error.
-func (s *Store) eachEntry(kind byte, f func(k, v []byte) error) error {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
-	if err != nil {
-		return err
 	}
-	defer it.Close()
-	for ok := it.First(); ok; ok = it.Next() {
-		if err := f(it.Key(), it.Value()); err != nil {
-			return err
-		}
-	}
-	return it.Error()
+	return failed
 }

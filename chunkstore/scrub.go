@@ -67,17 +67,13 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 	if from.After {
 		begin = append(begin, 0)
 	}
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: begin, UpperBound: []byte{keySlot + 1}})
-	if err != nil {
-		return res, badIndex(s.o.Dir, err)
-	}
-	defer it.Close()
 	res.Next = from
-	for ok := it.First(); ok; ok = it.Next() {
+	var failed error
+	for entry := range s.entries(&pebble.IterOptions{LowerBound: begin, UpperBound: []byte{keySlot + 1}}, &failed) {
 		if n <= 0 {
 			return res, nil
 		}
-		place, err := parseScrubPlace(it.Key())
+		place, err := parseScrubPlace(entry)
 		if err == nil {
 			err = s.load(w, place.Key)
 		}
@@ -108,11 +104,8 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 		}
 		res.Next = place
 	}
-	if err := it.Error(); err != nil {
-		return res, badIndex(s.o.Dir, err)
-	}
-	res.End = true
-	return res, nil
+	res.End = failed == nil
+	return res, badIndex(s.o.Dir, failed)
 }
 
 func parseScrubPlace(b []byte) (p ScrubPlace, err error) {

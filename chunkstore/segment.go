@@ -1,6 +1,7 @@
 package chunkstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -47,36 +48,29 @@ func (g *segment) close() (err error) {
 // page cache, and the rest of the last block goes through it. The two never touch the
 // same block, because a block belongs to one extent.
 func (g *segment) write(off int64, p []byte) error {
-	if n := g.directLen(off, p); n > 0 {
-		_, err := g.direct.WriteAt(p[:n], off)
-		if errors.Is(err, syscall.EINVAL) {
-			g.noDirect.Store(true)
-		} else if err != nil {
-			return err
-		} else if p, off = p[n:], off+int64(n); len(p) == 0 {
-			return nil
-		}
-	}
-	_, err := g.data.WriteAt(p, off)
-	return err
+	return g.move(off, p, func(f vfs.File, p []byte, off int64) error {
+		_, err := f.WriteAt(p, off)
+		return err
+	})
 }
 
 // read fills p from off of the data file. Bytes beyond the file's end, which a
 // lost preallocation leaves, are zeros.
-func (g *segment) read(off int64, p []byte) error {
+func (g *segment) read(off int64, p []byte) error { return g.move(off, p, readFull) }
+
+// move reads or writes p: as much as it can with O_DIRECT, and the rest through the page cache.
+func (g *segment) move(off int64, p []byte, transfer func(f vfs.File, p []byte, off int64) error) error {
 	if n := g.directLen(off, p); n > 0 {
-		switch err := readFull(g.direct, p[:n], off); {
+		switch err := transfer(g.direct, p[:n], off); {
 		case errors.Is(err, syscall.EINVAL):
 			g.noDirect.Store(true)
-		case err != nil:
+		case err != nil || n == len(p):
 			return err
 		default:
-			if p, off = p[n:], off+int64(n); len(p) == 0 {
-				return nil
-			}
+			p, off = p[n:], off+int64(n)
 		}
 	}
-	return readFull(g.data, p, off)
+	return transfer(g.data, p, off)
 }
 
 func readFull(f vfs.File, p []byte, off int64) error {
@@ -110,12 +104,8 @@ func (s *Store) openSegments(refill bool) error {
 	if s.o.Capacity > 0 {
 		s.capacity = s.o.Capacity - s.o.Capacity%s.id.SegmentSize
 	}
-	if s.reserve = s.o.Reserve; s.reserve == 0 {
-		s.reserve = min(max(s.capacity/50, 64<<20), s.capacity/8)
-	}
-	if s.o.MinAvail == 0 {
-		s.o.MinAvail = MinAvail(u)
-	}
+	s.reserve = cmp.Or(s.o.Reserve, min(max(s.capacity/50, 64<<20), s.capacity/8))
+	s.o.MinAvail = cmp.Or(s.o.MinAvail, MinAvail(u))
 	s.alloc.blocks = uint32(s.id.SegmentSize / blockSize)
 	names, err := s.o.FS.List(s.path(segmentsDir))
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/internal/vfs"
 )
 
@@ -27,8 +28,6 @@ func (s *Store) allocate(order uint8, privileged bool) (extent, error) {
 	if !ok && int64(len(s.alloc.segs)+1)*s.id.SegmentSize <= s.capacity {
 		err = s.addSegment()
 		s.noNewSegment = err != nil
-	}
-	if !ok {
 		e, ok = s.alloc.alloc(order, !s.noNewSegment)
 	}
 	if !ok {
@@ -51,7 +50,7 @@ func (s *Store) spaceError() error {
 	case s.pending > 0:
 		return errPending
 	case s.heldBytes > 0:
-		s.signalCrowded()
+		pause.Signal(s.crowded)
 		return fmt.Errorf("target %s: overwritten versions take the space until the other targets have synced: %w", s.o.Dir, rfs.ErrUnavailable)
 	}
 	return fmt.Errorf("target %s: %d of %d bytes used, %d reserved: %w", s.o.Dir, s.alloc.used, s.capacity, s.reserve, rfs.ErrNoSpace)

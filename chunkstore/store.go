@@ -1,6 +1,7 @@
 package chunkstore
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -69,15 +70,9 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.FS == nil {
-		o.FS = vfs.OS
-	}
-	if o.FlushInterval == 0 {
-		o.FlushInterval = 5 * time.Second
-	}
-	if o.Log == nil {
-		o.Log = slog.Default()
-	}
+	o.FS = cmp.Or(o.FS, vfs.OS)
+	o.FlushInterval = cmp.Or(o.FlushInterval, 5*time.Second)
+	o.Log = cmp.Or(o.Log, slog.Default())
 	return o
 }
 
@@ -102,10 +97,7 @@ func Format(o Options) error {
 	if err != nil {
 		return diskError("format "+o.Dir, err)
 	}
-	id := Identity{Format: FormatVersion, Cluster: o.ClusterID, Target: o.TargetID, Capacity: o.Capacity, SegmentSize: o.SegmentSize}
-	if id.Capacity == 0 {
-		id.Capacity = usage.Avail / 20 * 19
-	}
+	id := Identity{Format: FormatVersion, Cluster: o.ClusterID, Target: o.TargetID, Capacity: cmp.Or(o.Capacity, usage.Avail/20*19), SegmentSize: o.SegmentSize}
 	if id.SegmentSize == 0 {
 		for id.SegmentSize = maxSegment; id.SegmentSize > minSegment && id.SegmentSize*8 > id.Capacity; id.SegmentSize /= 2 {
 		}
@@ -237,21 +229,11 @@ func Open(o Options) (_ *Store, err error) {
 	s := newStore(o)
 	defer func() {
 		if err != nil {
-			_ = s.closeFiles() // err matters more
-			if s.lock != nil {
-				_ = s.lock.Close()
-			}
+			_ = s.closeOffline() // err matters more
 		}
 	}()
-	if err = s.openDir(); err != nil {
+	if err = s.openFiles(); err != nil {
 		return nil, err
-	}
-	if err = s.openSegments(false); err != nil {
-		return nil, err
-	}
-	s.db, err = openIndex(o.FS, s.path(indexDir), o.IndexCache, indexLog{s.log, s.fail}, false)
-	if err != nil {
-		return nil, badIndex(o.Dir, err)
 	}
 	if err = s.recover(); err != nil {
 		return nil, err
@@ -282,6 +264,18 @@ func newStore(o Options) *Store {
 	return s
 }
 
+// openFiles opens the directory, the segments and the index.
+func (s *Store) openFiles() (err error) {
+	if err = s.openDir(); err != nil {
+		return err
+	}
+	if err = s.openSegments(false); err != nil {
+		return err
+	}
+	s.db, err = openIndex(s.o.FS, s.path(indexDir), s.o.IndexCache, indexLog{s.log, s.fail}, false)
+	return badIndex(s.o.Dir, err)
+}
+
 // openDir checks the identity of the directory, locks it, and reads the marks of its last user.
 func (s *Store) openDir() (err error) {
 	if s.id, err = ReadIdentity(s.o.FS, s.o.Dir); err != nil {
@@ -290,23 +284,19 @@ func (s *Store) openDir() (err error) {
 	if err = s.id.check(s.o.Dir, s.o.ClusterID, s.o.TargetID); err != nil {
 		return err
 	}
-	if s.lock, err = lockDir(s.o); err != nil {
-		return err
+	lock, err := s.o.FS.Lock(s.path(lockName))
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		return fmt.Errorf("target %s: %w: stop the other rfsd or rfs first", s.o.Dir, ErrLocked)
+	} else if err != nil {
+		return diskError("lock target "+s.o.Dir, err)
 	}
+	s.lock = lock
 	return s.readMarks()
 }
 
-func lockDir(o Options) (io.Closer, error) {
-	l, err := o.FS.Lock(o.Dir + "/" + lockName)
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, fmt.Errorf("target %s: %w: stop the other rfsd or rfs first", o.Dir, ErrLocked)
-	}
-	return l, diskError("lock target "+o.Dir, err)
-}
-
-// badIndex wraps an error of the index with the remedy.
+// badIndex wraps an error of the index with the remedy. It returns nil for nil.
 func badIndex(dir string, err error) error {
-	if errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC) {
+	if err == nil || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC) {
 		return diskError("open index of target "+dir, err)
 	}
 	return fmt.Errorf("target %s: %w: %w: rfsd makes a new one when it opens the target; without rfsd: rfs target check --rebuild %s", dir, ErrBadIndex, err, dir)
@@ -345,10 +335,8 @@ func (s *Store) readMarks() error {
 // comes after recovery, so that a recovery that a crash cut short is done again.
 func (s *Store) markOpen() error {
 	err := vfs.WriteFile(s.o.FS, s.o.Dir, bootName, []byte(s.o.FS.BootID()))
-	if err == nil && s.recovery.Clean {
-		if err = s.o.FS.Remove(s.path(cleanName)); err == nil {
-			err = s.o.FS.SyncDir(s.o.Dir)
-		}
+	if err == nil {
+		err = s.unmarkClean()
 	}
 	return diskError("open target "+s.o.Dir, err)
 }
@@ -383,7 +371,7 @@ func (s *Store) Close() error {
 	close(s.stop)
 	s.stopped.Wait()
 	err := s.Sync(context.Background())
-	s.group.wait()
+	s.group.idle.Wait()
 	synced, serr := s.readSynced()
 	err = errors.Join(err, serr)
 	s.failed.CompareAndSwap(nil, &errClosed)

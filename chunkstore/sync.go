@@ -2,7 +2,6 @@ package chunkstore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -10,12 +9,15 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
+	"rfs/internal/parallel"
+	"rfs/internal/pause"
+	"rfs/internal/vfs"
 )
 
 // A syncGroup lets the callers of Sync that arrive during a flush share the next one.
 type syncGroup struct {
 	mu      sync.Mutex
-	next    *syncRound // not begun; nil: nobody has joined it
+	next    *syncRound // not begun; nil: nobody waits for it
 	running bool
 	idle    sync.WaitGroup
 }
@@ -25,8 +27,8 @@ type syncRound struct {
 	err  error
 }
 
-// join returns the next round, and whether the caller must run the rounds. A lazy caller never must.
-func (g *syncGroup) join(lazy bool) (r *syncRound, lead bool) {
+// enter returns the next round, and whether the caller must run the rounds. A lazy caller never must.
+func (g *syncGroup) enter(lazy bool) (r *syncRound, lead bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.next == nil {
@@ -40,7 +42,7 @@ func (g *syncGroup) join(lazy bool) (r *syncRound, lead bool) {
 	return g.next, lead
 }
 
-// begin returns the round that callers have joined so far, or nil if there is none: then rounds end.
+// begin returns the round that callers have entered so far, or nil if there is none: then rounds end.
 func (g *syncGroup) begin() *syncRound {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -53,19 +55,17 @@ func (g *syncGroup) begin() *syncRound {
 	return r
 }
 
-func (g *syncGroup) wait() { g.idle.Wait() }
-
 // Sync returns when every Put, Commit, Abort, Drop and Retag that ended before the call
 // is durable. Concurrent callers share one flush. If ctx ends first, the flush goes on
 // without the caller.
-func (s *Store) Sync(ctx context.Context) error { return s.joinSync(ctx, false) }
+func (s *Store) Sync(ctx context.Context) error { return s.awaitFlush(ctx, false) }
 
 // SyncLater is Sync, but waits for a flush that others begin: the store begins one each FlushInterval.
-func (s *Store) SyncLater(ctx context.Context) error { return s.joinSync(ctx, true) }
+func (s *Store) SyncLater(ctx context.Context) error { return s.awaitFlush(ctx, true) }
 
-func (s *Store) joinSync(ctx context.Context, lazy bool) error {
+func (s *Store) awaitFlush(ctx context.Context, lazy bool) error {
 	s.stats.syncs.Add(1)
-	r, lead := s.group.join(lazy)
+	r, lead := s.group.enter(lazy)
 	if lead {
 		go func() {
 			for r := s.group.begin(); r != nil; r = s.group.begin() {
@@ -121,7 +121,7 @@ func (s *Store) flush() error {
 }
 
 // collectDirty returns the files written since the last round, and clears their marks.
-func (s *Store) collectDirty() (dirty []interface{ Sync() error }) {
+func (s *Store) collectDirty() (dirty []vfs.File) {
 	for _, g := range *s.segs.Load() {
 		if g.dataDirty.Swap(false) {
 			dirty = append(dirty, g.data)
@@ -133,23 +133,11 @@ func (s *Store) collectDirty() (dirty []interface{ Sync() error }) {
 	return dirty
 }
 
-// syncFiles flushes files, a few at a time.
-func syncFiles(files []interface{ Sync() error }) error {
+func syncFiles(files []vfs.File) error {
 	if len(files) == 1 {
 		return files[0].Sync()
 	}
-	var wg sync.WaitGroup
-	errs := make([]error, len(files))
-	room := make(chan struct{}, 8)
-	for i, f := range files {
-		room <- struct{}{}
-		wg.Go(func() {
-			errs[i] = f.Sync()
-			<-room
-		})
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return parallel.Each(files, 8, vfs.File.Sync)
 }
 
 // syncIndex makes all changes of the index so far durable, and records that the data
@@ -188,9 +176,7 @@ func (s *Store) freeDrops(drops []drop) error {
 	}
 	s.dropMu.Lock()
 	for _, d := range drops {
-		if d.key[0] != 0 {
-			delete(s.condemned, d.key)
-		}
+		delete(s.condemned, d.key)
 	}
 	s.dropMu.Unlock()
 	s.allocMu.Lock()
@@ -223,10 +209,7 @@ func (s *Store) queueDrops(ds ...drop) {
 	much := s.pending > s.id.SegmentSize/4 || len(s.drops) > 8192
 	s.dropMu.Unlock()
 	if much {
-		select {
-		case s.flushSoon <- struct{}{}:
-		default:
-		}
+		pause.Signal(s.flushSoon)
 	}
 }
 

@@ -34,7 +34,7 @@ func (v *diskVerifier) read(e extent, p []byte) error {
 	g := v.s.segment(e.seg)
 	f, synced := v.direct[e.seg]
 	if !synced {
-		if err := syncFiles([]interface{ Sync() error }{g.data, g.head}); err != nil { // the versions that it lost have bad checksums
+		if err := syncFiles([]vfs.File{g.data, g.head}); err != nil { // the versions that it lost have bad checksums
 			v.s.log.Error("disk has lost writes from before the crash", "segment", e.seg, "err", err)
 		}
 		f, _ = v.s.o.FS.Open(v.s.path(dataName(e.seg)), vfs.Direct)
@@ -58,18 +58,5 @@ func (v *diskVerifier) close() {
 
 // checkPayload compares a payload with the checksums of r.
 func (s *Store) checkPayload(key rfs.ShardKey, r record, payload []byte) error {
-	first, last := -1, -1
-	if r.kind() == Partial {
-		first, last = 0, r.segments()-1
-	}
-	for i := first; i <= last; i++ {
-		src := r.source(key, i)
-		if src.CRCs() == 0 {
-			continue
-		}
-		if err := s.checkPieces(key, r, src, src.Off/blockSize, (src.End()-1)/blockSize, payload[src.pos:][:src.Len]); err != nil {
-			return err
-		}
-	}
-	return nil
+	return eachSource(key, r, payload, s.checkPieces)
 }

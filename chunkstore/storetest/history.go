@@ -2,7 +2,6 @@ package storetest
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -81,19 +80,15 @@ func testRandomHistory(t *testing.T, o chunkstore.Options) {
 				t.Fatalf("seed %d step %d: %v", seed, i, err)
 			}
 			if rng.IntN(10) == 0 {
-				mustSync(t, s)
+				must(t, s.Sync(t.Context()))
 			}
 		}
 		mustCompare(t, s, m, keys...)
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Close())
 		mustCheck(t, o)
 		s = Reopen(t, o)
 		mustCompare(t, s, m, keys...)
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Close())
 		if _, err := chunkstore.Rebuild(t.Context(), o, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -103,18 +98,14 @@ func testRandomHistory(t *testing.T, o chunkstore.Options) {
 			t.Error("clean after a rebuild")
 		}
 		mustCompare(t, s, m, keys...)
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Close())
 	}
 }
 
 func mustCheck(t testing.TB, o chunkstore.Options) {
 	t.Helper()
 	rep, err := chunkstore.Check(t.Context(), o, chunkstore.CheckOptions{Data: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if !rep.OK() {
 		t.Fatalf("check: %+v", rep)
 	}
@@ -126,12 +117,11 @@ func testConcurrent(t *testing.T, o chunkstore.Options) {
 	s := Open(t, o)
 	const shards, writers, rounds = 3, 4, 30
 	var wg sync.WaitGroup
-	errs := make(chan error, 64)
 	for w := range writers {
 		wg.Go(func() {
 			for i := range rounds {
 				if err := overwrite(s, rfs.ShardKey{Inode: 1, Stripe: uint32(i % shards)}, i*writers+w+1); err != nil {
-					errs <- fmt.Errorf("writer %d: %w", w, err)
+					t.Errorf("writer %d: %v", w, err)
 					return
 				}
 			}
@@ -145,7 +135,7 @@ func testConcurrent(t *testing.T, o chunkstore.Options) {
 					err = errors.New("bytes of two writes")
 				}
 				if err != nil {
-					errs <- fmt.Errorf("reader: %w", err)
+					t.Errorf("reader: %v", err)
 					return
 				}
 			}
@@ -153,28 +143,14 @@ func testConcurrent(t *testing.T, o chunkstore.Options) {
 	}
 	wg.Go(func() {
 		for range rounds {
-			if err := s.Sync(context.Background()); err != nil {
-				errs <- err
-			}
-			if err := s.Delete(2); err != nil {
-				errs <- err
+			if err := errors.Join(s.Sync(t.Context()), s.Delete(2)); err != nil {
+				t.Error(err)
 			}
 		}
 	})
 	wg.Wait()
-	close(errs)
-	for err := range errs {
-		t.Error(err)
-	}
-	for _, inode := range []rfs.InodeID{1, 2} {
-		if err := s.Delete(inode); err != nil {
-			t.Error(err)
-		}
-	}
-	mustSync(t, s)
-	if u, err := s.Stat(); err != nil || u.Used != 0 {
-		t.Error("space is lost:", u, err)
-	}
+	must(t, errors.Join(s.Delete(1), s.Delete(2)))
+	wantUsed(t, s, "space is lost", 0)
 }
 
 // overwrite puts and commits a full version of a shard, and a shard of another inode.

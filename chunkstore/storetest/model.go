@@ -6,6 +6,7 @@ package storetest
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -100,13 +101,8 @@ func (m *Model) DropWhere(key rfs.ShardKey, gone func(Stored) bool) {
 
 // Keys are the shards of an inode, from a stripe on, in order.
 func (m *Model) Keys(inode rfs.InodeID, from uint32) []rfs.ShardKey {
-	return slices.SortedFunc(func(yield func(rfs.ShardKey) bool) {
-		for k := range m.Now() {
-			if k.Inode == inode && k.Stripe >= from && !yield(k) {
-				return
-			}
-		}
-	}, rfs.ShardKey.Compare)
+	all := slices.SortedFunc(maps.Keys(m.Now()), rfs.ShardKey.Compare)
+	return slices.DeleteFunc(all, func(k rfs.ShardKey) bool { return k.Inode != inode || k.Stripe < from })
 }
 
 // Visible returns the versions that no complete Full one supersedes.
@@ -185,11 +181,10 @@ func RangeCRCs(key rfs.ShardKey, shard uint8, off uint32, p []byte) []uint32 {
 // Bytes returns n bytes that look random and differ from all others.
 func Bytes(rng *rand.Rand, n int) []byte {
 	b := make([]byte, n)
-	for i := 0; i < n; i += 8 {
-		x := rng.Uint64()
-		for j := i; j < min(i+8, n); j++ {
-			b[j] = byte(x >> (8 * (j - i)))
-		}
+	for part := range slices.Chunk(b, 8) {
+		var word [8]byte
+		binary.LittleEndian.PutUint64(word[:], rng.Uint64())
+		copy(part, word[:])
 	}
 	return b
 }

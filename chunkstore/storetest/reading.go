@@ -21,8 +21,7 @@ func testFull(t *testing.T, o chunkstore.Options) {
 		key := rfs.ShardKey{Inode: 9, Stripe: uint32(i)}
 		p := Aligned(n)
 		copy(p, Bytes(rng, n))
-		put(t, s, nil, key, full(n, Tag(1)), p)
-		commit(t, s, nil, key, Tag(1), chunkstore.Full)
+		putComplete(t, s, nil, key, full(n, Tag(1)), p)
 		for range 10 {
 			off := rng.IntN(n + 1)
 			mustRead(t, s, key, p, off, rng.IntN(n-off+5000))
@@ -37,9 +36,7 @@ func mustRead(t testing.TB, s *chunkstore.Store, key rfs.ShardKey, want []byte, 
 	t.Helper()
 	dst := Aligned(n)
 	res, err := s.Read(key, chunkstore.ReadAt{Off: uint32(off), N: uint32(n)}, dst)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	want = want[min(off, len(want)):min(off+n, len(want))]
 	if res.N != len(want) || !bytes.Equal(dst[:res.N], want) {
 		t.Fatalf("read %v %d+%d: %d bytes, want %d, or other bytes", key, off, n, res.N, len(want))
@@ -52,12 +49,10 @@ func mustRead(t testing.TB, s *chunkstore.Store, key rfs.ShardKey, want []byte, 
 // Aligned returns n bytes of a page-aligned buffer, as the arena's are.
 func Aligned(n int) []byte {
 	b := make([]byte, n+vfs.DirectAlign)
-	for skip := range vfs.DirectAlign {
-		if vfs.Aligned(b[skip:][:0], 0) {
-			return b[skip:][:n:n]
-		}
+	for !vfs.Aligned(b[:0], 0) {
+		b = b[1:]
 	}
-	panic("unreachable")
+	return b[:n:n]
 }
 
 // Random overlays lie over each other, over a base and beyond it, and punch holes. A read returns
@@ -70,8 +65,7 @@ func testReadMerged(t *testing.T, o chunkstore.Options) {
 		m := NewModel()
 		for i := range 12 {
 			v, p := RandomVersion(rng, key, Tag(i+1), 40000, 4)
-			put(t, s, m, key, v, p)
-			commit(t, s, m, key, v.Tag, v.Kind)
+			putComplete(t, s, m, key, v, p)
 			data, _ := Merged(m.Now()[key], key.Shard, key.Shard)
 			for range 4 {
 				off := rng.IntN(40000)
@@ -115,9 +109,7 @@ func testUnresolved(t *testing.T, o chunkstore.Options) {
 	}
 
 	fold := full(20000, Tag(3))
-	if err := s.FoldLocal(testKey, fold); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.FoldLocal(testKey, fold))
 	unresolved(0, 200, rfs.Tag{}) // a fold has no new content
 	if res, err := s.Read(testKey, chunkstore.ReadAt{Exact: Tag(3), N: 10}, make([]byte, 10)); err != nil || res.Base != Tag(3) {
 		t.Error("exact read of a prepared fold:", res, err)
@@ -137,8 +129,7 @@ func testOverlays(t *testing.T, o chunkstore.Options) {
 		m := NewModel()
 		for i := range 10 {
 			v, p := RandomVersion(rng, key, Tag(i+1), size, k)
-			put(t, s, m, key, v, p)
-			commit(t, s, m, key, v.Tag, v.Kind)
+			putComplete(t, s, m, key, v, p)
 			shard := uint8(rng.IntN(k))
 			off := rng.IntN(size)
 			checkOverlays(t, s, m, key, shard, off, rng.IntN(size-off+1))
@@ -150,9 +141,7 @@ func checkOverlays(t *testing.T, s *chunkstore.Store, m *Model, key rfs.ShardKey
 	t.Helper()
 	dst := make([]byte, n)
 	res, err := s.Overlays(key, shard, uint32(off), uint32(n), dst)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	vs := Visible(m.Now()[key])
 	if tag := vs[len(vs)-1].Tag; res.Tag != tag || !res.Unresolved.IsZero() {
 		t.Fatalf("overlays at %v, want %v; unresolved %v", res.Tag, tag, res.Unresolved)
@@ -193,18 +182,14 @@ func testFold(t *testing.T, o chunkstore.Options) {
 	m := NewModel()
 	for i := range 8 {
 		v, p := RandomVersion(rng, testKey, Tag(i+1), 60000, 4)
-		put(t, s, m, testKey, v, p)
-		commit(t, s, m, testKey, v.Tag, v.Kind)
+		putComplete(t, s, m, testKey, v, p)
 	}
 	seg := chunkstore.Segment{Shard: testKey.Shard, Off: 17, Len: 5000}
-	put(t, s, m, testKey, partial(Tag(9), seg), Bytes(rng, 5000))
-	commit(t, s, m, testKey, Tag(9), chunkstore.Partial)
+	putComplete(t, s, m, testKey, partial(Tag(9), seg), Bytes(rng, 5000))
 	data, _ := Merged(m.Now()[testKey], testKey.Shard, testKey.Shard)
 	put(t, s, m, testKey, partial(Tag(10), seg), Bytes(rng, 5000)) // above the fold
 	fold := full(len(data), Tag(9))
-	if err := s.FoldLocal(testKey, fold); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.FoldLocal(testKey, fold))
 	commit(t, s, nil, testKey, Tag(9), chunkstore.Full)
 	vs, err := s.Versions(testKey)
 	if err != nil || len(vs) != 2 || !vs[0].Fold || vs[0].Kind != chunkstore.Full || vs[1].Tag != Tag(10) {
@@ -227,9 +212,7 @@ func testFold(t *testing.T, o chunkstore.Options) {
 	if _, n, err := s.ReadVersion(testKey, Tag(9), chunkstore.Full, buf); err != nil || !bytes.Equal(buf[:n], data) {
 		t.Error("bytes of the fold differ", err)
 	}
-	if err := s.FoldLocal(testKey, full(len(data), Tag(10))); !errors.Is(err, rfs.ErrUnavailable) {
-		t.Error("fold over a version that is not complete:", err)
-	}
+	wantErr(t, "fold over a version that is not complete", s.FoldLocal(testKey, full(len(data), Tag(10))), rfs.ErrUnavailable)
 }
 
 // Read names a rotten block and returns the others. A repair mends it.
@@ -237,9 +220,8 @@ func testCorrupt(t *testing.T, o chunkstore.Options) {
 	s := Open(t, o)
 	m := NewModel()
 	p := Bytes(rand.New(rand.NewPCG(6, 6)), 5*4096)
-	put(t, s, m, testKey, full(len(p), Tag(1)), p)
-	commit(t, s, m, testKey, Tag(1), chunkstore.Full)
-	mustSync(t, s)
+	putComplete(t, s, m, testKey, full(len(p), Tag(1)), p)
+	must(t, s.Sync(t.Context()))
 	rot(t, o, p[2*4096:3*4096])
 
 	_, err := s.Read(testKey, chunkstore.ReadAt{N: uint32(len(p))}, make([]byte, len(p)))
@@ -260,10 +242,7 @@ func testCorrupt(t *testing.T, o chunkstore.Options) {
 	v.Repair = true
 	put(t, s, m, testKey, v, p)
 	mustCompare(t, s, m, testKey)
-	mustSync(t, s)
-	if u, err := s.Stat(); err != nil || u.Used != 32<<10 {
-		t.Error("the bad copy still takes space:", u, err)
-	}
+	wantUsed(t, s, "the bad copy still takes space", 32<<10)
 }
 
 // rot changes a bit of p where the first segment has it.
@@ -271,17 +250,13 @@ func rot(t testing.TB, o chunkstore.Options, p []byte) {
 	t.Helper()
 	name := o.Dir + "/segments/00000000.data"
 	all, err := vfs.ReadFile(o.FS, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	at := bytes.Index(all, p)
 	if at < 0 {
 		t.Fatal("bytes are not in the segment")
 	}
 	f, err := o.FS.Open(name, vfs.ReadWrite)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer f.Close()
 	if _, err := f.WriteAt([]byte{p[100] ^ 4}, int64(at)+100); err != nil {
 		t.Fatal(err)

@@ -3,6 +3,7 @@ package storetest
 import (
 	"context"
 	"errors"
+	"iter"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -25,9 +26,7 @@ func Options(fsys vfs.FS, dir string) chunkstore.Options {
 // Open formats and opens a store, and closes it when the test ends.
 func Open(t testing.TB, o chunkstore.Options) *chunkstore.Store {
 	t.Helper()
-	if err := chunkstore.Format(o); err != nil {
-		t.Fatal(err)
-	}
+	must(t, chunkstore.Format(o))
 	return Reopen(t, o)
 }
 
@@ -35,9 +34,7 @@ func Open(t testing.TB, o chunkstore.Options) *chunkstore.Store {
 func Reopen(t testing.TB, o chunkstore.Options) *chunkstore.Store {
 	t.Helper()
 	s, err := chunkstore.Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = s.Close() })
 	return s
 }
@@ -77,9 +74,7 @@ func Run(t *testing.T, options func(t *testing.T) chunkstore.Options) {
 // put puts a version, in the store and, unless nil, in the model.
 func put(t testing.TB, s *chunkstore.Store, m *Model, key rfs.ShardKey, v chunkstore.Version, payload []byte) {
 	t.Helper()
-	if err := s.Put(key, v, payload, CRCs(key, v, payload)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Put(key, v, payload, CRCs(key, v, payload)))
 	if m != nil {
 		m.Put(key, v, payload)
 	}
@@ -87,11 +82,24 @@ func put(t testing.TB, s *chunkstore.Store, m *Model, key rfs.ShardKey, v chunks
 
 func commit(t testing.TB, s *chunkstore.Store, m *Model, key rfs.ShardKey, tag rfs.Tag, kind chunkstore.Kind) {
 	t.Helper()
-	if err := s.Commit(key, tag, kind); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Commit(key, tag, kind))
 	if m != nil {
 		m.Commit(key, tag, kind)
+	}
+}
+
+func putComplete(t testing.TB, s *chunkstore.Store, m *Model, key rfs.ShardKey, v chunkstore.Version, payload []byte) {
+	t.Helper()
+	put(t, s, m, key, v, payload)
+	commit(t, s, m, key, v.Tag, v.Kind)
+}
+
+// wantUsed syncs the store, and reports an error unless its extents take so many bytes.
+func wantUsed(t testing.TB, s *chunkstore.Store, what string, used int64) {
+	t.Helper()
+	must(t, s.Sync(t.Context()))
+	if u, err := s.Stat(); err != nil || u.Used != used || u.Pending != 0 {
+		t.Errorf("%s: %+v, %v; want %d bytes used", what, u, err, used)
 	}
 }
 
@@ -105,15 +113,21 @@ func partial(tag rfs.Tag, segs ...chunkstore.Segment) chunkstore.Version {
 
 func mustCompare(t testing.TB, s *chunkstore.Store, m *Model, keys ...rfs.ShardKey) {
 	t.Helper()
-	if err := Compare(s, m.Now(), keys); err != nil {
+	must(t, Compare(s, m.Now(), keys))
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func mustSync(t testing.TB, s *chunkstore.Store) {
+// wantErr reports an error unless err wraps want.
+func wantErr(t testing.TB, what string, err, want error) {
 	t.Helper()
-	if err := s.Sync(t.Context()); err != nil {
-		t.Fatal(err)
+	if !errors.Is(err, want) {
+		t.Errorf("%s: %v, want %v", what, err, want)
 	}
 }
 
@@ -129,16 +143,12 @@ func testStale(t *testing.T, o chunkstore.Options) {
 	commit(t, s, m, testKey, Tag(5), chunkstore.Full)
 	commit(t, s, m, testKey, Tag(5), chunkstore.Full)
 	for _, kind := range []chunkstore.Version{full(0, Tag(4)), partial(Tag(4), chunkstore.Segment{Shard: 1, Len: 5, Zero: true})} {
-		if err := s.Put(testKey, kind, nil, nil); !errors.Is(err, rfs.ErrStaleTag) {
-			t.Error("put below the base:", err)
-		}
+		wantErr(t, "put below the base", s.Put(testKey, kind, nil, nil), rfs.ErrStaleTag)
 	}
 	if err := s.Commit(testKey, Tag(3), chunkstore.Full); err != nil {
 		t.Error("commit of what is superseded:", err)
 	}
-	if err := s.Commit(testKey, Tag(6), chunkstore.Full); !errors.Is(err, rfs.ErrNotFound) {
-		t.Error("commit of what is not there:", err)
-	}
+	wantErr(t, "commit of what is not there", s.Commit(testKey, Tag(6), chunkstore.Full), rfs.ErrNotFound)
 	put(t, s, nil, testKey, full(5000, Tag(8)), make([]byte, 5000))
 	put(t, s, nil, testKey, full(5000, Tag(7)), make([]byte, 5000))
 	commit(t, s, nil, testKey, Tag(8), chunkstore.Full)
@@ -146,19 +156,14 @@ func testStale(t *testing.T, o chunkstore.Options) {
 	if err != nil || len(vs) != 1 || vs[0].Tag != Tag(8) || vs[0].State != chunkstore.Complete {
 		t.Error("after commit:", vs, err)
 	}
-	mustSync(t, s)
-	if u, err := s.Stat(); err != nil || u.Used != 8192 || u.Pending != 0 {
-		t.Error("superseded versions still take space:", u, err)
-	}
+	wantUsed(t, s, "superseded versions still take space", 8192)
 }
 
 func testAbort(t *testing.T, o chunkstore.Options) {
 	s := Open(t, o)
 	put(t, s, nil, testKey, full(10, Tag(1)), make([]byte, 10))
 	for range 2 {
-		if err := s.Abort(testKey, Tag(1), chunkstore.Full); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Abort(testKey, Tag(1), chunkstore.Full))
 	}
 	if vs, err := s.Versions(testKey); err != nil || len(vs) != 0 {
 		t.Error(vs, err)
@@ -166,15 +171,9 @@ func testAbort(t *testing.T, o chunkstore.Options) {
 	for range s.Scan(0, 0, rfs.ShardKey{}) {
 		t.Error("slot still has the shard")
 	}
-	put(t, s, nil, testKey, full(10, Tag(2)), make([]byte, 10))
-	commit(t, s, nil, testKey, Tag(2), chunkstore.Full)
-	if err := s.Abort(testKey, Tag(2), chunkstore.Full); !errors.Is(err, rfs.ErrInvalid) {
-		t.Error("abort of a complete version:", err)
-	}
-	mustSync(t, s)
-	if u, err := s.Stat(); err != nil || u.Used != 4096 {
-		t.Error(u, err)
-	}
+	putComplete(t, s, nil, testKey, full(10, Tag(2)), make([]byte, 10))
+	wantErr(t, "abort of a complete version", s.Abort(testKey, Tag(2), chunkstore.Full), rfs.ErrInvalid)
+	wantUsed(t, s, "after abort", 4096)
 }
 
 func testRetag(t *testing.T, o chunkstore.Options) {
@@ -183,23 +182,14 @@ func testRetag(t *testing.T, o chunkstore.Options) {
 	p := Bytes(rand.New(rand.NewPCG(3, 3)), 300)
 	put(t, s, m, testKey, partial(Tag(1), chunkstore.Segment{Shard: 1, Off: 4000, Len: 300}), p)
 	for range 2 {
-		if err := s.Retag(testKey, Tag(1), Tag(9)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Retag(testKey, Tag(1), Tag(9)))
 	}
 	m.Retag(testKey, Tag(1), Tag(9))
 	mustCompare(t, s, m, testKey)
-	if err := s.Retag(testKey, Tag(4), Tag(10)); !errors.Is(err, rfs.ErrNotFound) {
-		t.Error("retag of what is not there:", err)
-	}
-	put(t, s, m, testKey, full(10, Tag(12)), make([]byte, 10))
-	commit(t, s, m, testKey, Tag(12), chunkstore.Full)
-	if err := s.Retag(testKey, Tag(9), Tag(11)); !errors.Is(err, rfs.ErrStaleTag) {
-		t.Error("retag to below the base:", err)
-	}
-	if err := s.Retag(testKey, Tag(9), Tag(13)); !errors.Is(err, rfs.ErrNotFound) {
-		t.Error("retag of what is superseded:", err)
-	}
+	wantErr(t, "retag of what is not there", s.Retag(testKey, Tag(4), Tag(10)), rfs.ErrNotFound)
+	putComplete(t, s, m, testKey, full(10, Tag(12)), make([]byte, 10))
+	wantErr(t, "retag to below the base", s.Retag(testKey, Tag(9), Tag(11)), rfs.ErrStaleTag)
+	wantErr(t, "retag of what is superseded", s.Retag(testKey, Tag(9), Tag(13)), rfs.ErrNotFound)
 	mustCompare(t, s, m, testKey)
 }
 
@@ -212,13 +202,10 @@ func testTrimAndDelete(t *testing.T, o chunkstore.Options) {
 		keys = append(keys, key)
 		for tag := range 3 {
 			v := partial(Tag(10*(tag+1)), chunkstore.Segment{Off: 0, Len: 100})
-			put(t, s, m, key, v, make([]byte, 100))
-			commit(t, s, m, key, v.Tag, v.Kind)
+			putComplete(t, s, m, key, v, make([]byte, 100))
 		}
 	}
-	if err := s.Trim(1, 7, Tag(20)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Trim(1, 7, Tag(20)))
 	for _, k := range m.Keys(1, 7) {
 		m.DropWhere(k, func(v Stored) bool { return v.Tag.Less(Tag(20)) })
 	}
@@ -231,37 +218,24 @@ func testTrimAndDelete(t *testing.T, o chunkstore.Options) {
 		if f := s.Floor(1, 100); f != Tag(20) {
 			t.Error("floor above the trim:", f)
 		}
-		if err := s.Put(rfs.ShardKey{Inode: 1, Stripe: 100}, full(0, Tag(19)), nil, nil); !errors.Is(err, rfs.ErrStaleTag) {
-			t.Error("put below the floor:", err)
-		}
+		wantErr(t, "put below the floor", s.Put(rfs.ShardKey{Inode: 1, Stripe: 100}, full(0, Tag(19)), nil, nil), rfs.ErrStaleTag)
 	}
 	check()
-	if err := s.Trim(1, 9, Tag(15)); err != nil { // says nothing new
-		t.Fatal(err)
-	}
+	must(t, s.Trim(1, 9, Tag(15))) // says nothing new
 	check()
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Close())
 	s = Reopen(t, o)
 	check()
 	mustCompare(t, s, m, keys...)
-	if err := s.Trim(1, 3, Tag(25)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Trim(1, 3, Tag(25)))
 	if a, b := s.Floor(1, 3), s.Floor(1, 9); a != Tag(25) || b != Tag(25) {
 		t.Error("floors after a deeper trim:", a, b)
 	}
 	for _, inode := range []rfs.InodeID{1, 2, 3} {
-		if err := s.Delete(inode); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Delete(inode))
 	}
 	mustCompare(t, s, NewModel(), keys...)
-	mustSync(t, s)
-	if u, err := s.Stat(); err != nil || u.Used != 0 {
-		t.Error("after delete:", u, err)
-	}
+	wantUsed(t, s, "after delete", 0)
 	if f := s.Floor(1, 9); !f.IsZero() {
 		t.Error("floor after delete:", f)
 	}
@@ -304,27 +278,22 @@ func testScan(t *testing.T, o chunkstore.Options) {
 		put(t, s, nil, key, v, make([]byte, 10))
 		want[v.Slot] = append(want[v.Slot], key)
 	}
+	keysOf := func(shards iter.Seq2[chunkstore.Shard, error]) (keys []rfs.ShardKey) {
+		for sh, err := range shards {
+			if err != nil || len(sh.Versions) != 1 {
+				t.Fatal(sh, err)
+			}
+			keys = append(keys, sh.Key)
+		}
+		return keys
+	}
 	for slot, keys := range want {
 		for from := range keys {
-			var got []rfs.ShardKey
-			for sh, err := range s.Scan(2, slot, keys[from]) {
-				if err != nil || len(sh.Versions) != 1 {
-					t.Fatal(sh, err)
-				}
-				got = append(got, sh.Key)
-			}
-			if !slices.Equal(got, keys[from:]) {
+			if got := keysOf(s.Scan(2, slot, keys[from])); !slices.Equal(got, keys[from:]) {
 				t.Fatalf("slot %d from %v: %v, want %v", slot, keys[from], got, keys[from:])
 			}
-			got = got[:0]
-			for sh, err := range s.ScanInode(2, slot, keys[from]) {
-				if err != nil {
-					t.Fatal(err)
-				}
-				got = append(got, sh.Key)
-			}
 			of := slices.DeleteFunc(slices.Clone(keys[from:]), func(k rfs.ShardKey) bool { return k.Inode != keys[from].Inode })
-			if !slices.Equal(got, of) {
+			if got := keysOf(s.ScanInode(2, slot, keys[from])); !slices.Equal(got, of) {
 				t.Fatalf("slot %d from %v, of one inode: %v, want %v", slot, keys[from], got, of)
 			}
 		}
@@ -359,20 +328,14 @@ func testNoSpace(t *testing.T, o chunkstore.Options) {
 		t.Error(u, err)
 	}
 	zeros := partial(Tag(2), chunkstore.Segment{Len: 1 << 19, Zero: true})
-	if err := s.Put(rfs.ShardKey{Inode: 1}, zeros, nil, nil); err != nil { // a truncation, to make room
-		t.Fatal(err)
-	}
-	if err := s.Abort(rfs.ShardKey{Inode: 1}, Tag(2), chunkstore.Partial); err != nil {
-		t.Fatal(err)
-	}
-	mustSync(t, s)
+	must(t, s.Put(rfs.ShardKey{Inode: 1}, zeros, nil, nil)) // a truncation, to make room
+	must(t, s.Abort(rfs.ShardKey{Inode: 1}, Tag(2), chunkstore.Partial))
+	must(t, s.Sync(t.Context()))
 	repair := full(len(p), Tag(1))
 	repair.Repair = true
 	owed := full(len(p), Tag(1))
 	owed.Owed = true
-	if err := write(owed); err != nil {
-		t.Fatal(err)
-	}
+	must(t, write(owed))
 	for err = nil; err == nil; {
 		err = write(repair)
 	}
@@ -380,24 +343,16 @@ func testNoSpace(t *testing.T, o chunkstore.Options) {
 		t.Fatal(n, "shards with the reserve, then", err)
 	}
 	for i := range 10 {
-		if err := s.Abort(rfs.ShardKey{Inode: 1, Stripe: uint32(i)}, Tag(1), chunkstore.Full); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Abort(rfs.ShardKey{Inode: 1, Stripe: uint32(i)}, Tag(1), chunkstore.Full))
 	}
 	// The space has not returned yet. Put syncs to get it.
-	if err := write(full(len(p), Tag(1))); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Delete(1); err != nil {
-		t.Fatal(err)
-	}
-	mustSync(t, s)
+	must(t, write(full(len(p), Tag(1))))
+	must(t, s.Delete(1))
+	must(t, s.Sync(t.Context()))
 	big := full(chunkstore.MaxPayload, Tag(1))
 	p = make([]byte, chunkstore.MaxPayload)
 	for range 6 { // all buddies have joined again
-		if err := write(big); err != nil {
-			t.Fatal(err)
-		}
+		must(t, write(big))
 	}
 }
 
@@ -419,9 +374,7 @@ func testBadArguments(t *testing.T, o chunkstore.Options) {
 		"too large":           {full(chunkstore.MaxPayload+1, Tag(1)), make([]byte, chunkstore.MaxPayload+1), make([]uint32, 1025)},
 		"full with a segment": {chunkstore.Version{Tag: Tag(1), Kind: chunkstore.Full, Segments: make([]chunkstore.Segment, 1)}, nil, nil},
 	} {
-		if err := s.Put(testKey, c.v, c.p, c.crcs); !errors.Is(err, rfs.ErrInvalid) {
-			t.Errorf("%s: %v", what, err)
-		}
+		wantErr(t, what, s.Put(testKey, c.v, c.p, c.crcs), rfs.ErrInvalid)
 	}
 	if _, err := s.Read(testKey, chunkstore.ReadAt{N: 10}, make([]byte, 9)); !errors.Is(err, rfs.ErrInvalid) {
 		t.Error("read into too little:", err)
@@ -437,7 +390,7 @@ func testWasComplete(t *testing.T, o chunkstore.Options) {
 	}
 	commit(t, s, nil, testKey, Tag(1), chunkstore.Full)
 	commit(t, s, nil, testKey, Tag(3), chunkstore.Full)
-	mustSync(t, s)
+	must(t, s.Sync(t.Context()))
 	retagged := Tag(1)
 	retagged.HLC += 100
 	for range 2 {
@@ -447,9 +400,7 @@ func testWasComplete(t *testing.T, o chunkstore.Options) {
 		if s.WasComplete(Tag(2)) {
 			t.Error("a write that was overtaken before it was complete was complete")
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Close())
 		s = Reopen(t, o)
 	}
 }
@@ -461,9 +412,7 @@ func testReopen(t *testing.T, o chunkstore.Options) {
 	p := Bytes(rand.New(rand.NewPCG(7, 7)), 9000)
 	put(t, s, m, testKey, full(len(p), Tag(1)), p)
 	for range 2 {
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Close())
 		s = Reopen(t, o)
 		if !s.Clean() {
 			t.Error("not clean:", s.Recovery())
