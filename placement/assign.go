@@ -2,6 +2,7 @@ package placement
 
 import (
 	"fmt"
+	"slices"
 
 	"rfs"
 )
@@ -60,12 +61,7 @@ func Assign(m *Map, pool rfs.PoolID, s Scheme, nslots int) ([]Slot, error) {
 	if nslots < 1 || nslots > MaxSlots {
 		return nil, fmt.Errorf("a pool of %d slots: want 1 to %d", nslots, MaxSlots)
 	}
-	slots := make([]Slot, nslots)
-	members := make([]rfs.TargetID, nslots*s.Width())
-	for i := range slots {
-		at := i * s.Width()
-		slots[i] = Slot{ID: rfs.SlotID(i), Epoch: 1, Members: members[at : at+s.Width() : at+s.Width()]}
-	}
+	slots := newSlots(make([]rfs.TargetID, nslots*s.Width()), s.Width())
 	pl := newPlacer(m, &Pool{ID: pool, Scheme: s, Slots: slots})
 	if n := pl.countOpen(); n < s.Width() {
 		return nil, fmt.Errorf("scheme %v needs %d targets that are up and not draining, there are %d: add targets or choose a narrower scheme",
@@ -156,4 +152,27 @@ func (m *Map) room(p *Pool, id rfs.SlotID) float64 {
 		}
 	}
 	return room
+}
+
+// assigned returns slots with these members, or nil if a member is twice in a slot, down, draining or gone.
+func assigned(m *Map, s Scheme, nslots int, members []rfs.TargetID) []Slot {
+	w := s.Width()
+	if nslots < 1 || nslots > MaxSlots || len(members) != nslots*w {
+		return nil
+	}
+	for i, t := range members {
+		if x := m.Target(t); x == nil || x.State != Up || x.Draining || slices.Contains(members[i-i%w:i], t) {
+			return nil
+		}
+	}
+	return newSlots(members, w)
+}
+
+// newSlots divides members into slots of a width, which are in their first epoch.
+func newSlots(members []rfs.TargetID, width int) []Slot {
+	slots := make([]Slot, 0, len(members)/width)
+	for of := range slices.Chunk(members, width) {
+		slots = append(slots, Slot{ID: rfs.SlotID(len(slots)), Epoch: 1, Members: of})
+	}
+	return slots
 }

@@ -44,13 +44,10 @@ func PlanBalance(m *Map, excess Excess, level bool) (b Balance) {
 }
 
 // Moves reports whether any position of a slot is moving.
-func (m *Map) Moves() bool {
-	for i := range m.Pools {
-		if slices.ContainsFunc(m.Pools[i].Slots, func(s Slot) bool { return s.Incoming != nil }) {
-			return true
-		}
-	}
-	return false
+func (m *Map) Moves() bool { return slices.ContainsFunc(m.Pools, Pool.moves) }
+
+func (p Pool) moves() bool {
+	return slices.ContainsFunc(p.Slots, func(s Slot) bool { return s.Incoming != nil })
 }
 
 // A queue has the moves that are planned, and chooses those that begin now.
@@ -71,16 +68,13 @@ type planned struct {
 
 func newQueue(m *Map) *queue {
 	q := &queue{m: m, size: m.positionSize(), coming: map[rfs.TargetID]int{}, leaving: map[rfs.TargetID]int{}}
-	for i := range m.Pools {
-		for j := range m.Pools[i].Slots {
-			s := &m.Pools[i].Slots[j]
-			for pos, in := range s.Incoming {
-				if !in.IsZero() {
-					q.coming[in]++
-					q.leaving[s.Members[pos]]++
-					if m.IsUp(s.Members[pos]) {
-						q.moving++
-					}
+	for _, s := range m.slots {
+		for pos, in := range s.Incoming {
+			if !in.IsZero() {
+				q.coming[in]++
+				q.leaving[s.Members[pos]]++
+				if m.IsUp(s.Members[pos]) {
+					q.moving++
 				}
 			}
 		}
@@ -96,14 +90,13 @@ func (q *queue) hasRoom(id rfs.TargetID) bool {
 
 // withoutFull returns the view in which targets without space take no positions.
 func (q *queue) withoutFull(view *Map) *Map {
-	open := *view
-	open.Targets = slices.Clone(view.Targets)
+	open := view.ownTargets()
 	for i := range open.Targets {
 		if t := &open.Targets[i]; !q.hasRoom(t.ID) {
 			t.State = Down
 		}
 	}
-	return open.indexed()
+	return open
 }
 
 // goesOn reports whether the position is moving to a target that can still take it. Whether a target that is Down is
@@ -171,13 +164,13 @@ func (pl *placer) fits(s *Slot, mv Move) bool {
 	from, to := &pl.targets[pl.number[mv.From]], &pl.targets[pl.number[mv.To]]
 	host, rack := 0, 0
 	for i, o := range s.Members {
-		if i != mv.Index {
-			if c := &pl.targets[pl.number[o]]; c.host == to.host {
-				host++
-				rack++
-			} else if c.rack == to.rack {
-				rack++
-			}
+		switch c := &pl.targets[pl.number[o]]; {
+		case i == mv.Index:
+		case c.host == to.host:
+			host++
+			rack++
+		case c.rack == to.rack:
+			rack++
 		}
 	}
 	return (to.host == from.host || host < pl.hosts[to.host].limit) && (to.rack == from.rack || rack < pl.racks[to.rack].limit)

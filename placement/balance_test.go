@@ -49,9 +49,7 @@ func (s *site) join(rack, size int) {
 }
 
 func (s *site) drain(id rfs.TargetID) {
-	t := *s.m.Target(id)
-	t.Draining = true
-	s.m = s.m.withTarget(t)
+	s.m = s.m.withTarget(id, func(t *Target) { t.Draining = true })
 }
 
 // measure reports the used space of all targets.

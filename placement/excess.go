@@ -58,11 +58,9 @@ func (t *Target) takesPart() bool { return t.State == Up && !t.Draining && t.Cap
 // loads returns the number of positions that each target is the member of.
 func (m *Map) loads() map[rfs.TargetID]int {
 	n := make(map[rfs.TargetID]int, len(m.Targets))
-	for i := range m.Pools {
-		for j := range m.Pools[i].Slots {
-			for _, t := range m.Pools[i].Slots[j].Members {
-				n[t]++
-			}
+	for _, s := range m.slots {
+		for _, t := range s.Members {
+			n[t]++
 		}
 	}
 	return n
@@ -86,11 +84,10 @@ func (m *Map) positionSize() float64 {
 
 // shares returns the map with capacities that give the targets their shares.
 func (e Excess) shares(m *Map) *Map {
-	view := *m
-	view.Targets = slices.Clone(m.Targets)
+	view := m.ownTargets()
 	for i := range view.Targets {
 		t := &view.Targets[i]
 		t.Capacity = int64(float64(t.Capacity) * (1 - e[t.ID]))
 	}
-	return view.indexed()
+	return view
 }

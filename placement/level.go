@@ -140,7 +140,6 @@ func (k keyedSlot) before(o keyedSlot) bool {
 // A slotHeap has no slot that comes before the one at half its index.
 type slotHeap []keyedSlot
 
-// sink moves the slot at i down to where it belongs.
 func (h slotHeap) sink(i int) {
 	for {
 		next := 2*i + 1

@@ -172,13 +172,7 @@ func (m *Map) Index() {
 }
 
 // Target returns the target with the id, or nil.
-func (m *Map) Target(id rfs.TargetID) *Target {
-	i := m.number(id)
-	if i < 0 {
-		return nil
-	}
-	return &m.Targets[i]
-}
+func (m *Map) Target(id rfs.TargetID) *Target { return elementAt(m.Targets, m.number(id)) }
 
 // number returns the position of a target in Targets, or -1.
 func (m *Map) number(id rfs.TargetID) int {
@@ -191,16 +185,28 @@ func (m *Map) number(id rfs.TargetID) int {
 // Node returns the node with the id, or nil.
 func (m *Map) Node(id rfs.NodeID) *Node {
 	if m.nodes == nil {
-		if i := slices.IndexFunc(m.Nodes, func(n Node) bool { return n.ID == id }); i >= 0 {
-			return &m.Nodes[i]
-		}
-		return nil
+		return elementAt(m.Nodes, slices.IndexFunc(m.Nodes, func(n Node) bool { return n.ID == id }))
 	}
-	i := m.nodes.Of(id)
+	return elementAt(m.Nodes, m.nodes.Of(id))
+}
+
+// elementAt returns the element of a list with the index that a search has returned, or nil for -1.
+func elementAt[T any](list []T, i int) *T {
 	if i < 0 {
 		return nil
 	}
-	return &m.Nodes[i]
+	return &list[i]
+}
+
+// slots yields the slots of all pools in their order, each with its pool.
+func (m *Map) slots(yield func(*Pool, *Slot) bool) {
+	for i := range m.Pools {
+		for j := range m.Pools[i].Slots {
+			if !yield(&m.Pools[i], &m.Pools[i].Slots[j]) {
+				return
+			}
+		}
+	}
 }
 
 // NodeOf returns the node that the target is on, or nil.
@@ -223,12 +229,7 @@ func (m *Map) Pool(id rfs.PoolID) *Pool {
 
 // PoolByName returns the pool with the name, or nil.
 func (m *Map) PoolByName(name string) *Pool {
-	for i := range m.Pools {
-		if m.Pools[i].Name == name {
-			return &m.Pools[i]
-		}
-	}
-	return nil
+	return elementAt(m.Pools, slices.IndexFunc(m.Pools, func(p Pool) bool { return p.Name == name }))
 }
 
 // Slot returns the pool and the slot of the given stripe of a file with the layout.
@@ -381,11 +382,8 @@ func (m *Map) ReachesSlots(p *Pool, slots []Slot) bool {
 func MembersOf(slots []Slot) map[rfs.TargetID]bool {
 	all := map[rfs.TargetID]bool{}
 	for i := range slots {
-		for _, t := range slots[i].Members {
-			all[t] = true
-		}
-		for _, t := range slots[i].Incoming {
-			all[t] = true
+		for j, t := range slots[i].Members {
+			all[t], all[slots[i].IncomingAt(j)] = true, true
 		}
 	}
 	delete(all, rfs.TargetID{})

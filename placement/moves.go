@@ -40,6 +40,15 @@ func StartMoves(m *Map, moves []Move) (*Map, error) {
 	return next, nil
 }
 
+// startOwn is StartMoves for moves that were planned on this very map, so that an error is a bug of the planner.
+func (m *Map) startOwn(planner string, moves []Move) *Map {
+	next, err := StartMoves(m, moves)
+	if err != nil {
+		panic("placement: " + planner + ": " + err.Error())
+	}
+	return next
+}
+
 func (m *Map) startMove(p *Pool, mv Move) (*Slot, error) {
 	if int(mv.Slot) >= len(p.Slots) || mv.Index < 0 || mv.Index >= p.Scheme.Width() {
 		return nil, fmt.Errorf("pool %s slot %d position %d: %w", p.Name, mv.Slot, mv.Index, rfs.ErrNotFound)

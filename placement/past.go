@@ -91,7 +91,6 @@ func (m *Map) canComplete(p *Pool, s *Slot) bool {
 	return m.CanWrite(p, s) || m.Live(s) >= int(p.Scheme.K) && slices.ContainsFunc(s.Members, m.IsUp)
 }
 
-// changePast applies f to all Spans of the past.
 func (s *Slot) changePast(f func(*Span)) {
 	past := s.clonePast()
 	for i := range past {

@@ -80,10 +80,8 @@ func (pl *placer) addTargets(m *Map) {
 
 // countOpen returns how many targets may get positions.
 func (pl *placer) countOpen() (n int) {
-	for i := range pl.targets {
-		if pl.targets[i].open {
-			n++
-		}
+	for _, h := range pl.hosts {
+		n += h.open
 	}
 	return n
 }

@@ -123,8 +123,7 @@ func (m *Map) SpareMembers(p *Pool, s *Slot) int {
 
 // without returns the map by which evacuate moves everything off the lost targets, and nothing to full ones.
 func (m *Map) without(lost map[rfs.TargetID]bool) *Map {
-	view := *m
-	view.Targets = slices.Clone(m.Targets)
+	view := m.ownTargets()
 	for i := range view.Targets {
 		if t := &view.Targets[i]; lost[t.ID] {
 			t.Draining = true
@@ -132,7 +131,7 @@ func (m *Map) without(lost map[rfs.TargetID]bool) *Map {
 			t.State = Down
 		}
 	}
-	return view.indexed()
+	return view
 }
 
 // hasFree reports whether a share of the target's capacity is free, as far as the target has reported its capacity.
@@ -140,12 +139,9 @@ func (t *Target) hasFree(share float64) bool { return t.Capacity <= 0 || t.Free(
 
 // Degraded returns the number of slots with a member that is not Readable.
 func (m *Map) Degraded() (n int) {
-	for i := range m.Pools {
-		p := &m.Pools[i]
-		for j := range p.Slots {
-			if s := &p.Slots[j]; m.SpareMembers(p, s) < int(p.Scheme.M) {
-				n++
-			}
+	for p, s := range m.slots {
+		if m.SpareMembers(p, s) < int(p.Scheme.M) {
+			n++
 		}
 	}
 	return n
@@ -153,9 +149,7 @@ func (m *Map) Degraded() (n int) {
 
 // SetDownSince notes when targets that are Down went down. The time is in ns since 1970.
 func SetDownSince(m *Map, at int64, ids ...rfs.TargetID) *Map {
-	next := m.next()
-	next.Targets = slices.Clone(m.Targets)
-	next.Index()
+	next := m.next().ownTargets()
 	for _, id := range ids {
 		if t := next.Target(id); t != nil && t.State == Down {
 			t.DownSince = at

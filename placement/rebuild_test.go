@@ -105,7 +105,7 @@ func TestRebuildOfATargetThatReturns(t *testing.T) {
 	if got := m.Positions(lost); got != had-1 {
 		t.Errorf("the target had %d positions when it came back, and has %d", had, got)
 	}
-	if !m.stable(&m.Pools[0]) {
+	if !m.InSync(&m.Pools[0]) || m.Pools[0].moves() {
 		t.Error("positions still move")
 	}
 }

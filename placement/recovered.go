@@ -1,10 +1,6 @@
 package placement
 
-import (
-	"slices"
-
-	"rfs"
-)
+import "rfs"
 
 // EpochLeap is the number by which Recovered raises epochs. No map changes that often while an old copy of it is in use.
 const EpochLeap rfs.Epoch = 1 << 16
@@ -13,26 +9,19 @@ const EpochLeap rfs.Epoch = 1 << 16
 // map's content is unknown. Therefore the epochs leap over all that it may have used, each target is Down until it
 // registers, and no target counts as having all writes before it has been compared with the others.
 func Recovered(m *Map) *Map {
-	next := m.next()
+	next := m.next().ownTargets()
 	next.Epoch += EpochLeap
-	next.Targets = slices.Clone(m.Targets)
 	for i := range next.Targets {
 		next.Targets[i].State = Down
 	}
-	next.Pools = slices.Clone(m.Pools)
-	next.Index()
-	for i := range next.Pools {
-		p := &next.Pools[i]
-		p.Slots = slices.Clone(p.Slots)
-		for j := range p.Slots {
-			s := &p.Slots[j]
-			s.Epoch += EpochLeap
-			for pos := range s.Members {
-				s.Syncing.Add(uint8(pos))
-			}
-			s.changePast(func(x *Span) { x.Behind, x.Incoming = s.Syncing, rfs.ShardSet{} })
-			next.beginEpoch(p, s)
+	next.ownSlots()
+	for p, s := range next.slots {
+		s.Epoch += EpochLeap
+		for pos := range s.Members {
+			s.Syncing.Add(uint8(pos))
 		}
+		s.changePast(func(x *Span) { x.Behind, x.Incoming = s.Syncing, rfs.ShardSet{} })
+		next.beginEpoch(p, s)
 	}
 	return next
 }

@@ -17,22 +17,15 @@ import (
 func Relieve(m *Map) *Map {
 	var moves []Move
 	var f *spares
-	for i := range m.Pools {
-		p := &m.Pools[i]
-		for j := range p.Slots {
-			if s := &p.Slots[j]; !m.CanWrite(p, s) && m.Live(s) >= int(p.Scheme.K) {
-				if f == nil {
-					f = newSpares(m)
-				}
-				moves = append(moves, f.relieve(p, s)...)
+	for p, s := range m.slots {
+		if !m.CanWrite(p, s) && m.Live(s) >= int(p.Scheme.K) {
+			if f == nil {
+				f = newSpares(m)
 			}
+			moves = append(moves, f.relieve(p, s)...)
 		}
 	}
-	next, err := StartMoves(m, moves)
-	if err != nil {
-		panic("placement: relieve: " + err.Error()) // the moves are of this very map
-	}
-	return next
+	return m.startOwn("relieve", moves)
 }
 
 // spares finds targets that could replace members of slots. A rack that goes down leaves thousands of slots that need some, in one command.

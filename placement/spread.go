@@ -1,9 +1,5 @@
 package placement
 
-import (
-	"slices"
-)
-
 // spreadAtOnce is how many positions of a pool move at a time to give targets their shares.
 const spreadAtOnce = 32
 
@@ -18,19 +14,10 @@ func Spread(m *Map) *Map {
 	}
 	var moves []Move
 	for i := range m.Pools {
-		if p := &m.Pools[i]; m.stable(p) {
+		if p := &m.Pools[i]; m.InSync(p) && !p.moves() {
 			mvs := Rebalance(m, p.ID)
 			moves = append(moves, mvs[:min(len(mvs), spreadAtOnce)]...)
 		}
 	}
-	next, err := StartMoves(m, moves)
-	if err != nil {
-		panic("placement: spread: " + err.Error()) // the moves are of this very map
-	}
-	return next
-}
-
-// stable reports whether every position of the pool has a readable member and no incoming target.
-func (m *Map) stable(p *Pool) bool {
-	return m.InSync(p) && !slices.ContainsFunc(p.Slots, func(s Slot) bool { return s.Incoming != nil })
+	return m.startOwn("spread", moves)
 }

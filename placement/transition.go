@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -75,7 +76,7 @@ func AddTarget(m *Map, t Target) (*Map, error) {
 	if *old == t {
 		return m, nil
 	}
-	return m.withTarget(t), nil
+	return m.withTarget(t.ID, func(known *Target) { *known = t }), nil
 }
 
 // UpdateTargetSpace records how full a target is. It does not raise the map's epoch.
@@ -87,9 +88,7 @@ func UpdateTargetSpace(m *Map, id rfs.TargetID, capacity, used int64) (*Map, err
 	if t.Capacity == capacity && t.Used == used {
 		return m, nil
 	}
-	u := *t
-	u.Capacity, u.Used = capacity, used
-	next := m.withTarget(u)
+	next := m.withTarget(id, func(t *Target) { t.Capacity, t.Used = capacity, used })
 	next.Epoch = m.Epoch
 	return next, nil
 }
@@ -105,9 +104,7 @@ func SetTargetWeight(m *Map, id rfs.TargetID, weight float64) (*Map, error) {
 	case t.Weight == weight:
 		return m, nil
 	}
-	u := *t
-	u.Weight = weight
-	return m.withTarget(u), nil
+	return m.withTarget(id, func(t *Target) { t.Weight = weight }), nil
 }
 
 // SetTargetState raises the epoch of every slot that names one of the targets,
@@ -129,9 +126,7 @@ func ReviveTarget(m *Map, id rfs.TargetID) (*Map, error) {
 }
 
 func (m *Map) setStates(state TargetState, lossy bool, ids []rfs.TargetID) (*Map, error) {
-	next := m.next()
-	next.Targets = slices.Clone(m.Targets)
-	next.Index()
+	next := m.next().ownTargets()
 	changed, some := make([]bool, len(next.Targets)), false // by the targets' numbers
 	for _, id := range ids {
 		t := next.Target(id)
@@ -148,25 +143,19 @@ func (m *Map) setStates(state TargetState, lossy bool, ids []rfs.TargetID) (*Map
 	if !some {
 		return m, nil
 	}
-	next.Pools = slices.Clone(m.Pools)
-	touched := false
-	for i := range next.Pools {
-		touched = next.setMemberStates(&next.Pools[i], state, lossy, changed) || touched
-	}
-	if !touched && slices.Equal(next.Targets, m.Targets) {
+	next.ownSlots()
+	if !next.setMemberStates(state, lossy, changed) && slices.Equal(next.Targets, m.Targets) {
 		return m, nil
 	}
 	return next, nil
 }
 
-func (m *Map) setMemberStates(p *Pool, state TargetState, lossy bool, changed []bool) (touched bool) {
+func (m *Map) setMemberStates(state TargetState, lossy bool, changed []bool) (touched bool) {
 	has := func(id rfs.TargetID) bool {
 		n := m.number(id)
 		return n >= 0 && changed[n]
 	}
-	p.Slots = slices.Clone(p.Slots)
-	for i := range p.Slots {
-		s := &p.Slots[i]
+	for p, s := range m.slots {
 		hit := false
 		for j, t := range s.Members {
 			pos, member, incoming := uint8(j), has(t), s.Incoming != nil && has(s.Incoming[j])
@@ -222,10 +211,7 @@ func SetTargetsSynced(m *Map, reports ...Synced) *Map {
 		return m
 	}
 	next := m.next()
-	next.Pools = slices.Clone(m.Pools)
-	for i := range next.Pools {
-		next.Pools[i].Slots = slices.Clone(next.Pools[i].Slots)
-	}
+	next.ownSlots()
 	changed := false
 	for _, r := range reports {
 		for _, x := range r.Slots {
@@ -268,7 +254,9 @@ func AddPool(m *Map, name string, s Scheme, unit, cell uint32, nslots int) (*Map
 	return AddPoolOn(m, name, s, unit, cell, nslots, nil)
 }
 
-func addPool(m *Map, name string, s Scheme, unit, cell uint32, nslots int, assign func(id rfs.PoolID, nslots int) ([]Slot, error)) (*Map, error) {
+// AddPoolOn is AddPool with the members of all slots, one slot after the other, as an earlier AddPool chose them: that
+// takes a hundredth of the time. If the map does not allow them any more, they are chosen again.
+func AddPoolOn(m *Map, name string, s Scheme, unit, cell uint32, nslots int, members []rfs.TargetID) (*Map, error) {
 	odd := func(r rune) bool { return r == '/' || unicode.IsSpace(r) || !unicode.IsPrint(r) }
 	if name == "" || len(name) > rfs.MaxName || strings.ContainsFunc(name, odd) {
 		return nil, fmt.Errorf("pool name %q: want 1 to %d bytes, without space or '/': %w", name, rfs.MaxName, rfs.ErrInvalid)
@@ -276,16 +264,8 @@ func addPool(m *Map, name string, s Scheme, unit, cell uint32, nslots int, assig
 	if m.PoolByName(name) != nil {
 		return nil, fmt.Errorf("pool %s: %w", name, rfs.ErrExist)
 	}
-	if unit == 0 {
-		unit = rfs.DefaultUnit
-	}
-	if cell == 0 {
-		cell = min(rfs.DefaultCell, unit)
-	}
-	if nslots == 0 {
-		nslots = DefaultSlots(len(m.Targets))
-	}
-	p := Pool{Name: name, Scheme: s, Unit: unit, Cell: cell}
+	unit, nslots = cmp.Or(unit, rfs.DefaultUnit), cmp.Or(nslots, DefaultSlots(len(m.Targets)))
+	p := Pool{Name: name, Scheme: s, Unit: unit, Cell: cmp.Or(cell, min(rfs.DefaultCell, unit))}
 	for i := range m.Pools {
 		p.ID = max(p.ID, m.Pools[i].ID+1)
 	}
@@ -294,7 +274,9 @@ func addPool(m *Map, name string, s Scheme, unit, cell uint32, nslots int, assig
 		err = p.Layout(0).Validate()
 	}
 	if err == nil {
-		p.Slots, err = assign(p.ID, nslots)
+		if p.Slots = assigned(m, s, nslots, members); p.Slots == nil {
+			p.Slots, err = Assign(m, p.ID, s, nslots)
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("pool %s: %w", name, err)
@@ -316,9 +298,7 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	}
 	next := m
 	if !t.Draining {
-		u := *t
-		u.Draining = true
-		next = m.withTarget(u)
+		next = m.withTarget(id, func(t *Target) { t.Draining = true })
 	}
 	var moves []Move
 	for i := range next.Pools {
@@ -337,12 +317,11 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	if next.Has(Version2) {
 		return next, nil
 	}
-	if next, err := StartMoves(next, moves); err != nil || next.Epoch <= m.Epoch+1 {
-		return next, err
-	} else { // two changes, one transition
+	next, err := StartMoves(next, moves)
+	if err == nil && next.Epoch > m.Epoch+1 { // two changes, one transition
 		next.Epoch = m.Epoch + 1
-		return next, nil
 	}
+	return next, err
 }
 
 // stuck returns how many positions would stay on the target after the moves.
@@ -369,19 +348,13 @@ func CancelDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	if !t.Draining {
 		return m, nil
 	}
-	u := *t
-	u.Draining = false
-	next := m.withTarget(u)
 	var stay []Move
-	for i := range m.Pools {
-		p := &m.Pools[i]
-		for j := range p.Slots {
-			if at := p.Slots[j].Index(id); at >= 0 && !p.Slots[j].IncomingAt(at).IsZero() {
-				stay = append(stay, Move{Pool: p.ID, Slot: p.Slots[j].ID, Index: at, From: id, To: id})
-			}
+	for p, s := range m.slots {
+		if at := s.Index(id); at >= 0 && !s.IncomingAt(at).IsZero() {
+			stay = append(stay, Move{Pool: p.ID, Slot: s.ID, Index: at, From: id, To: id})
 		}
 	}
-	next, err := StartMoves(next, stay)
+	next, err := StartMoves(m.withTarget(id, func(t *Target) { t.Draining = false }), stay)
 	if err == nil {
 		next.Epoch = m.Epoch + 1
 	}
@@ -404,17 +377,14 @@ func RemoveTarget(m *Map, id rfs.TargetID) (*Map, error) {
 
 // Positions returns how many slots of all pools name the target.
 func (m *Map) Positions(id rfs.TargetID) (n int) {
-	for i := range m.Pools {
-		for j := range m.Pools[i].Slots {
-			if m.Pools[i].Slots[j].Names(id) {
-				n++
-			}
+	for _, s := range m.slots {
+		if s.Names(id) {
+			n++
 		}
 	}
 	return n
 }
 
-// next returns a copy of m with the next epoch.
 func (m *Map) next() *Map {
 	n := *m
 	n.Epoch++
@@ -426,11 +396,24 @@ func (m *Map) indexed() *Map {
 	return m
 }
 
-// withTarget returns the next map, in which t replaces the target of its id.
-func (m *Map) withTarget(t Target) *Map {
-	next := m.next()
-	next.Targets = slices.Clone(m.Targets)
-	next.Index()
-	*next.Target(t.ID) = t
+// withTarget returns the next map, with a change of one target.
+func (m *Map) withTarget(id rfs.TargetID, change func(*Target)) *Map {
+	next := m.next().ownTargets()
+	change(next.Target(id))
 	return next
+}
+
+// ownTargets returns a copy of m whose targets may be changed, but for their ids.
+func (m *Map) ownTargets() *Map {
+	own := *m
+	own.Targets = slices.Clone(m.Targets)
+	return own.indexed()
+}
+
+// ownSlots gives m copies of its pools and their slots, which may then be changed.
+func (m *Map) ownSlots() {
+	m.Pools = slices.Clone(m.Pools)
+	for i := range m.Pools {
+		m.Pools[i].Slots = slices.Clone(m.Pools[i].Slots)
+	}
 }
