@@ -11,7 +11,6 @@ import (
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
-	"rfs/server/internal/chore"
 )
 
 // firstRetry and lastRetry bound the pause after a failed call to the metadata service.
@@ -32,40 +31,26 @@ type agent struct {
 	lease  atomic.Int64
 }
 
-func (a *agent) init() { a.beat = make(chan struct{}, 1) }
-
 // Start registers the node and its targets, and returns when they serve. The node's
 // listener must be served before, because peers call as soon as the node is registered.
 // While the metadata service does not answer, Start tries again until ctx ends.
 func (s *Server) Start(ctx context.Context) error {
-	err := s.retry(ctx, "register node", func(ctx context.Context) error {
-		return s.opts.Meta.RegisterNode(ctx, s.opts.Node)
-	})
+	err := s.retry(ctx, "register node", func() error { return s.opts.Meta.RegisterNode(ctx, s.opts.Node) })
 	for _, t := range s.targets {
 		if err == nil {
-			err = s.retry(ctx, "register target", func(ctx context.Context) error { return s.register(ctx, t, t.store.Clean()) })
+			err = s.retry(ctx, "register target", func() error { return s.register(ctx, t, t.store.Clean()) })
 		}
 	}
-	lease := time.Duration(0)
 	if err == nil {
-		err = s.retry(ctx, "heartbeat", func(ctx context.Context) (err error) {
-			lease, err = s.heartbeat(ctx)
-			return err
-		})
+		err = s.retry(ctx, "heartbeat", func() error { return s.heartbeat(ctx) })
 	}
 	if err == nil && s.cmap.Load().Epoch == 0 {
-		err = s.retry(ctx, "fetch the map", func(ctx context.Context) error {
-			m, err := s.opts.Meta.Map(ctx, 1)
-			if err == nil {
-				s.setMap(m)
-			}
-			return err
-		})
+		err = s.retry(ctx, "fetch the map", func() error { return s.fetchMap(ctx, 1) })
 	}
 	if err != nil {
 		return err
 	}
-	s.wg.Go(func() { s.heartbeats(lease) })
+	s.wg.Go(s.heartbeats)
 	for _, t := range s.targets {
 		s.wg.Go(t.janitor.Run)
 		s.wg.Go(t.resync.Run)
@@ -81,14 +66,14 @@ func (s *Server) Start(ctx context.Context) error {
 }
 
 // retry calls f until it succeeds, ctx ends, or the metadata service refuses for good.
-func (s *Server) retry(ctx context.Context, what string, f func(context.Context) error) error {
+func (s *Server) retry(ctx context.Context, what string, f func() error) error {
 	for again := (pause.Growing{First: firstRetry, Last: lastRetry}); ; {
-		err := f(ctx)
+		err := f()
 		if err == nil || ctx.Err() != nil || errors.Is(err, rfs.ErrInvalid) || errors.Is(err, rfs.ErrExist) || errors.Is(err, rfs.ErrPermission) {
 			return err
 		}
 		s.log.Warn(what+" failed: trying again", "err", err)
-		if !chore.Wait(ctx, again.Next(), nil) {
+		if !pause.Until(ctx, again.Next(), nil) {
 			return errors.Join(ctx.Err(), err)
 		}
 	}
@@ -106,24 +91,21 @@ func (s *Server) register(ctx context.Context, t *target, clean bool) error {
 }
 
 // heartbeats keeps the lease until the server is closed.
-func (s *Server) heartbeats(lease time.Duration) {
-	for chore.Wait(s.ctx, lease/6, s.agent.beat) {
-		ctx, cancel := context.WithTimeout(s.ctx, lease/2)
-		l, err := s.heartbeat(ctx)
-		cancel()
-		if err != nil && s.ctx.Err() != nil {
-			return
-		}
-		if err != nil {
+func (s *Server) heartbeats() {
+	for pause.Until(s.ctx, s.lease()/6, s.agent.beat) && s.ctx.Err() == nil {
+		ctx, cancel := context.WithTimeout(s.ctx, s.lease()/2)
+		if err := s.heartbeat(ctx); err != nil && s.ctx.Err() == nil {
 			s.log.Warn("heartbeat not acknowledged", "err", err)
-			continue
 		}
-		lease = l
+		cancel()
 	}
 }
 
+// lease returns the lease of the last heartbeat that was acknowledged.
+func (s *Server) lease() time.Duration { return time.Duration(s.agent.lease.Load()) }
+
 // heartbeat reports the state of all targets, and acts on the reply.
-func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error) {
+func (s *Server) heartbeat(ctx context.Context) error {
 	var reports []attr.TargetReport
 	for _, t := range s.targets {
 		reports = append(reports, s.reportOf(t))
@@ -131,14 +113,14 @@ func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error)
 	sent := time.Now()
 	rep, err := s.opts.Meta.Heartbeat(ctx, s.opts.Node.ID, reports, s.agent.cursor)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	s.agent.cursor = rep.Cursor
 	if rep.EndedBelow != 0 {
-		s.endAllBut(rep.EndedBelow, rep.Open)
+		s.ended.reset(rep.EndedBelow, rep.Open)
 	}
-	s.endSessions(rep.Ended)
 	if rep.EndedBelow != 0 || len(rep.Ended) > 0 {
+		s.endSessions(rep.Ended)
 		s.cached.end(s.ended.has)
 		s.owners.forget(s.ended.has)
 	}
@@ -158,14 +140,14 @@ func (s *Server) heartbeat(ctx context.Context) (lease time.Duration, err error)
 	}
 	// A serving target's map is at most half a lease old: the takeover of a slot relies on that.
 	if s.cmap.Load().Epoch < rep.MapEpoch {
-		return rep.Lease, nil
+		return nil
 	}
 	for _, t := range s.targets {
 		if !t.down.Load() {
 			t.serveUntil.Store(int64(sent.Add(rep.Lease / 2).Sub(t.started)))
 		}
 	}
-	return rep.Lease, nil
+	return nil
 }
 
 // reportOf returns the state of a target for the heartbeat. A target whose store returns an error fails.

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs/server/internal/chore"
+	"rfs/internal/pause"
 	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
@@ -33,12 +33,6 @@ type traffic struct {
 	throttle throttle
 }
 
-func (x *traffic) init(started time.Time) {
-	x.started = started
-	x.room = make(chan struct{}, 1)
-	x.throttle = newThrottle()
-}
-
 // isBackground reports whether a request has to wait for clients.
 func isBackground(q *request) bool {
 	return q.c.Session == 0 && q.c.Flags&wire.FlagBackground != 0 && (q.op == wire.OpRead || q.op == wire.OpPrepare)
@@ -62,13 +56,13 @@ func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration
 	for asked := time.Since(x.started); ; {
 		now := time.Since(x.started)
 		x.mu.Lock()
-		pause := x.throttle.begin(now, asked, period)
+		wait := x.throttle.begin(now, asked, period)
 		x.mu.Unlock()
-		if pause == 0 {
-			chore.Signal(x.room) // there may be room for one more
+		if wait == 0 {
+			pause.Signal(x.room) // there may be room for one more
 			return func() { x.endPiece(now, s.opts.ProcessorsBusy()) }, nil
 		}
-		if !chore.Wait(ctx, min(pause, time.Second), x.room) {
+		if !pause.Until(ctx, min(wait, time.Second), x.room) {
 			return nil, ctx.Err()
 		}
 		if why := t.failed.Load(); why != nil {
@@ -82,7 +76,7 @@ func (x *traffic) endPiece(began time.Duration, busy bool) {
 	x.mu.Lock()
 	x.throttle.end(now-began, now, busy)
 	x.mu.Unlock()
-	chore.Signal(x.room)
+	pause.Signal(x.room)
 }
 
 // periodOf returns the period for work on the slot of a request.

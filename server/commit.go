@@ -15,19 +15,24 @@ import (
 // commit marks versions complete. A client commits a version that all of W have, which
 // stays true under any map. The COMMIT of a leader (session 0) is valid in its epoch only.
 func (s *Server) commit(ctx context.Context, q *request) {
-	c, entries, err := wire.DecodeCommit(q.Header())
-	if c.Session != 0 {
-		if _, ok := s.admit(ctx, q, err, 0); ok {
-			q.answerCommit(q.t.commit(entries))
-		}
-		return
-	}
-	if _, ok := s.admit(ctx, q, err, inSlot); !ok || !s.beginChange(q, inSlot) {
+	entries, ok := s.admitEntries(ctx, q)
+	if !ok {
 		return
 	}
 	missing, err := q.t.commit(entries)
 	q.endChange()
-	q.answerCommit(missing, err)
+	q.answer(wire.AppendCommitReply(q.head[:0], missing), err)
+}
+
+// admitEntries admits a COMMIT or an ABORT. For that of a leader it also begins a change, which the caller ends.
+func (s *Server) admitEntries(ctx context.Context, q *request) (entries wire.Entries, ok bool) {
+	c, entries, err := wire.DecodeCommit(q.Header())
+	if c.Session != 0 {
+		_, ok = s.admit(ctx, q, err, 0)
+		return entries, ok
+	}
+	_, ok = s.admit(ctx, q, err, inSlot)
+	return entries, ok && s.beginChange(q, inSlot)
 }
 
 // commit returns the numbers of the entries whose versions the target does not have.
@@ -47,37 +52,26 @@ func (t *target) commit(entries wire.Entries) (missing []uint16, err error) {
 	return missing, nil
 }
 
-// answerCommit answers a COMMIT or an ABORT.
-func (q *request) answerCommit(missing []uint16, err error) {
-	if err != nil {
-		q.failStore(err)
-		return
-	}
-	q.reply(wire.StatusOK, wire.AppendCommitReply(q.head[:0], missing))
-}
-
 // abort drops versions for a leader. A client's ABORT drops nothing, because a leader may have
 // completed the version since the PREPARE: it makes the janitor ask the leader soon.
 func (s *Server) abort(ctx context.Context, q *request) {
-	c, entries, err := wire.DecodeCommit(q.Header())
-	if c.Session != 0 {
-		if _, ok := s.admit(ctx, q, err, 0); ok {
-			for i := range entries.Len() {
-				q.t.janitor.LookSoon(peer.StripeOf(entries.At(i).Key))
-			}
-			q.t.janitor.Wake()
-			q.answerCommit(nil, nil)
+	entries, ok := s.admitEntries(ctx, q)
+	if !ok {
+		return
+	}
+	var err error
+	if q.c.Session != 0 {
+		for i := range entries.Len() {
+			q.t.janitor.LookSoon(peer.StripeOf(entries.At(i).Key))
 		}
-		return
+		q.t.janitor.Wake()
+	} else {
+		for i := 0; i < entries.Len() && err == nil; i++ {
+			err = q.t.drop(entries.At(i))
+		}
+		q.endChange()
 	}
-	if _, ok := s.admit(ctx, q, err, inSlot); !ok || !s.beginChange(q, inSlot) {
-		return
-	}
-	for i := 0; i < entries.Len() && err == nil; i++ {
-		err = q.t.drop(entries.At(i))
-	}
-	q.endChange()
-	q.answerCommit(nil, err)
+	q.answer(wire.AppendCommitReply(q.head[:0], nil), err)
 }
 
 // drop promises to refuse the version from now on, and drops it.
@@ -139,10 +133,6 @@ func (s *Server) trim(ctx context.Context, q *request) {
 		return
 	}
 	folds, err := q.t.store.Folds(r.Key.Inode, r.Key.Stripe, r.Tag, wire.MaxFolds)
-	if err != nil {
-		q.failStore(err)
-		return
-	}
 	page := s.cached.outdated(&q.c, func(p *cachedPage) bool { return p.stripe >= r.Key.Stripe })
-	q.reply(wire.StatusOK, wire.AppendTrimReply(q.head[:0], page, folds))
+	q.answer(wire.AppendTrimReply(q.head[:0], page, folds), err)
 }

@@ -3,13 +3,14 @@ package server
 import (
 	"context"
 	"iter"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/placement"
-	"rfs/server/internal/chore"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -21,16 +22,14 @@ const (
 	inodesStep = 5 * time.Millisecond
 )
 
-// delete drops all shards of an inode.
+// delete drops all shards of an inode, and remembers it.
 func (s *Server) delete(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, nil, liveSession); !ok {
 		return
 	}
-	if err := q.t.delete(q.c.Key.Inode); err != nil {
-		q.failStore(err)
-		return
-	}
-	q.reply(wire.StatusOK, nil)
+	inode := q.c.Key.Inode
+	q.t.remember(slices.Values([]rfs.InodeRange{{First: inode, End: inode + 1}}))
+	q.answer(nil, q.t.dropShards(inode))
 }
 
 // purge drops all shards of many inodes. It remembers all of them, because repairs of those that it does not have may be
@@ -142,7 +141,7 @@ func (s *Server) eachInode(ctx context.Context, q *request, r *wire.InodeRequest
 			}
 			if now.Sub(step) > inodesStep {
 				if begun := q.t.traffic.begun.Load(); begun != seen {
-					chore.Wait(ctx, now.Sub(step), nil)
+					pause.For(ctx, now.Sub(step))
 					seen = begun
 				}
 				step = time.Now()
@@ -203,12 +202,6 @@ func (t *target) wasDeleted(inode rfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.deleted.has(inode)
-}
-
-// delete drops all shards of an inode, and remembers it.
-func (t *target) delete(inode rfs.InodeID) error {
-	t.remember(func(yield func(rfs.InodeRange) bool) { yield(rfs.InodeRange{First: inode, End: inode + 1}) })
-	return t.dropShards(inode)
 }
 
 // dropShards deletes the shards of an inode. It counts that before and afterwards: a durable PURGE must flush as soon as it finds nothing

@@ -12,30 +12,13 @@ import (
 func (s *Server) extent(ctx context.Context, q *request) {
 	e, err := wire.DecodeExtent(q.Header())
 	layout := rfs.Layout{Pool: e.Pool, K: e.K, M: e.M, Unit: e.Unit, Cell: e.Cell}
-	if e.Flags&wire.FlagMissing != 0 && err == nil {
-		s.missingExtent(ctx, q, e.Key, layout)
-		return
+	if e.Flags&wire.FlagMissing == 0 {
+		if _, ok := s.admit(ctx, q, err, 0); ok {
+			end, err := q.t.store.Extent(e.Key.Inode, layout)
+			q.answer(wire.AppendExtentReply(q.head[:0], end), err)
+		}
+	} else if sl, ok := s.admit(ctx, q, err, toLeader); ok {
+		end, err := s.leader.MissingEnd(ctx, &q.t.chores, s.healer.Job(sl.Slot, peer.StripeOf(e.Key)), layout)
+		q.answerLed(wire.AppendExtentReply(q.head[:0], end), err)
 	}
-	if _, ok := s.admit(ctx, q, err, 0); !ok {
-		return
-	}
-	end, err := q.t.store.Extent(e.Key.Inode, layout)
-	if err != nil {
-		q.failStore(err)
-		return
-	}
-	q.reply(wire.StatusOK, wire.AppendExtentReply(q.head[:0], end))
-}
-
-func (s *Server) missingExtent(ctx context.Context, q *request, key rfs.ShardKey, layout rfs.Layout) {
-	sl, ok := s.admit(ctx, q, nil, toLeader)
-	if !ok {
-		return
-	}
-	end, err := s.leader.MissingEnd(ctx, &q.t.chores, s.healer.Job(sl.Slot, peer.StripeOf(key)), layout)
-	if err != nil {
-		q.fail(wire.StatusUnavailable, err)
-		return
-	}
-	q.reply(wire.StatusOK, wire.AppendExtentReply(q.head[:0], end))
 }

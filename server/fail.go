@@ -1,9 +1,10 @@
 package server
 
 import (
+	"context"
 	"fmt"
 
-	"rfs/server/internal/chore"
+	"rfs/internal/pause"
 )
 
 // A failed target refuses all requests, and the metadata service hears of it at once, so
@@ -11,17 +12,10 @@ import (
 // directory if it can, and serves it with a new one.
 
 // Failed is closed when a target has failed.
-func (s *Server) Failed() <-chan struct{} { return s.failed }
+func (s *Server) Failed() <-chan struct{} { return s.failed.Done() }
 
 // Err returns the reason why the first target failed. It is nil before Failed is closed.
-func (s *Server) Err() error {
-	select {
-	case <-s.failed:
-		return s.failure
-	default:
-		return nil
-	}
-}
+func (s *Server) Err() error { return context.Cause(s.failed) }
 
 // Barred returns the reason why the metadata service does not take back a target that is down
 // and has not failed. It is nil if there is no such target.
@@ -46,10 +40,7 @@ func (s *Server) fail(t *target, err error) {
 	if !t.failed.CompareAndSwap(nil, &why) {
 		return
 	}
-	s.failOnce.Do(func() {
-		s.failure = err
-		close(s.failed)
-	})
+	s.setFailed(err)
 	s.log.Debug("target out of service", "target", t.name, "err", err) // the owner logs Err
-	chore.Signal(s.agent.beat)
+	pause.Signal(s.agent.beat)
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"time"
 
 	"rfs"
@@ -30,7 +31,7 @@ func (s *Server) Conditions() map[rfs.TargetID]Condition {
 }
 
 // scrub answers how far the target's scrub is. With FlagScrub it begins a pass.
-func (s *Server) scrub(q *request) {
+func (s *Server) scrub(_ context.Context, q *request) {
 	u, err := q.t.store.Stat()
 	if err != nil {
 		q.failStore(err)

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
-	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
@@ -38,7 +38,7 @@ func AskStripe(ctx context.Context, ask Ask, m *placement.Map, pool *placement.P
 	h.View, h.Targets = slot.View()
 	h.Held = make([][]stripe.Version, len(h.Targets))
 	trimmed := make([]rfs.Tag, len(h.Targets))
-	err := chore.Each(len(h.Targets), func(i int) error {
+	err := parallel.For(len(h.Targets), len(h.Targets), func(i int) error {
 		q := wire.TagRequest{Common: slot.Common(h.Targets[i], x, h.View.Members[i].Pos)}
 		head, page, err := ask(ctx, q.Target, wire.OpQuery, wire.AppendTagRequest(nil, &q), nil)
 		if err != nil {

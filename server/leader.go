@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs/internal/hlc"
-	"rfs/server/internal/chore"
+	"rfs/internal/pause"
 	"rfs/server/internal/leader"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
@@ -34,15 +34,11 @@ func (s *Server) resolve(ctx context.Context, q *request) {
 	// The write that a reader met may still be under way. Resolving makes members promise to
 	// refuse its tag, so that the client must send the rest again. So a young write gets some time.
 	if young := minResolveAge - time.Since(hlc.Time(r.Tag.HLC)); r.Session != 0 && young > 0 {
-		chore.Wait(ctx, min(young, minResolveAge), nil)
+		pause.For(ctx, min(young, minResolveAge))
 	}
 	res, err := s.leader.Resolve(ctx, j, r.Tag)
-	if err != nil {
-		q.fail(wire.StatusUnavailable, err)
-		return
-	}
 	rep := wire.ResolveReply{Newest: res.Newest, Forward: uint16(res.Forward), Back: uint16(res.Back)}
-	q.reply(wire.StatusOK, wire.AppendResolveReply(q.head[:0], &rep))
+	q.answerLed(wire.AppendResolveReply(q.head[:0], &rep), err)
 }
 
 // order gives a session a turn to write the stripe, and returns the tag that its next one must be above.
@@ -62,7 +58,6 @@ func (s *Server) order(ctx context.Context, q *request) {
 	q.reply(wire.StatusOK, wire.AppendOrderReply(q.head[:0], &rep))
 }
 
-// gather answers a GATHER.
 func (s *Server) gather(ctx context.Context, q *request) {
 	r, segs, err := wire.DecodeGather(q.Header())
 	sl, ok := s.admit(ctx, q, err, toLeader|liveSession|takesWrites)
@@ -84,14 +79,11 @@ func (s *Server) gather(ctx context.Context, q *request) {
 	default:
 		err = s.leader.Announce(ctx, q.t.janitor, s.healer.Job(sl.Slot, peer.StripeOf(r.Key)), r.Tag, segs)
 	}
-	switch {
-	case errors.Is(err, leader.ErrOverlaid):
+	if errors.Is(err, leader.ErrOverlaid) {
 		q.reply(wire.StatusWouldBlock, nil)
-	case err != nil:
-		q.fail(wire.StatusUnavailable, err)
-	default:
-		q.reply(wire.StatusOK, hdr)
+		return
 	}
+	q.answerLed(hdr, err)
 }
 
 // takePart pulls the next bytes of a part into the stripe's memory.
@@ -111,13 +103,7 @@ func (s *Server) takePart(ctx context.Context, q *request, part leader.Part) err
 // repack copies the live bytes of a pack into a new one, for the metadata leader.
 func (s *Server) repack(ctx context.Context, q *request) {
 	r, err := wire.DecodeRepack(q.Header())
-	sl, ok := s.admit(ctx, q, err, toLeader)
-	if !ok {
-		return
+	if sl, ok := s.admit(ctx, q, err, toLeader); ok {
+		q.answerLed(nil, s.leader.Repack(ctx, &q.t.chores, s.healer.Job(sl.Slot, peer.StripeOf(r.Key)), &r))
 	}
-	if err := s.leader.Repack(ctx, &q.t.chores, s.healer.Job(sl.Slot, peer.StripeOf(r.Key)), &r); err != nil {
-		q.fail(wire.StatusUnavailable, err)
-		return
-	}
-	q.reply(wire.StatusOK, nil)
 }

@@ -23,14 +23,17 @@ func (s *Server) refreshMap(ctx context.Context, min rfs.Epoch) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, chore.CallTimeout)
 	defer cancel()
-	m, err := s.opts.Meta.Map(ctx, min)
-	if err != nil {
-		if !errors.Is(err, context.Canceled) {
-			s.log.Warn("cluster map not fetched", "epoch", min, "err", err)
-		}
-		return
+	if err := s.fetchMap(ctx, min); err != nil && !errors.Is(err, context.Canceled) {
+		s.log.Warn("cluster map not fetched", "epoch", min, "err", err)
 	}
-	s.setMap(m)
+}
+
+func (s *Server) fetchMap(ctx context.Context, min rfs.Epoch) error {
+	m, err := s.opts.Meta.Map(ctx, min)
+	if err == nil {
+		s.setMap(m)
+	}
+	return err
 }
 
 // setMap replaces the map if m is newer. It waits for the changes under way under the old one.

@@ -94,7 +94,6 @@ func (o *owners) ask(ctx context.Context, id rfs.SessionID, expected uint64) (no
 	return nonces[0], true, nil
 }
 
-// forget removes the nonces of sessions that have ended.
 func (o *owners) forget(ended func(rfs.SessionID) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

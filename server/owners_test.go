@@ -93,7 +93,7 @@ func testATargetChecksWhoseSessionARequestNames(t *testing.T) {
 	c.meta.mu.Lock()
 	c.meta.ended = append(c.meta.ended, theirs)
 	c.meta.mu.Unlock()
-	if _, err := d.s.heartbeat(t.Context()); err != nil || d.s.owners.has(theirs, 201) || !d.s.owners.has(mine, 101) {
+	if err := d.s.heartbeat(t.Context()); err != nil || d.s.owners.has(theirs, 201) || !d.s.owners.has(mine, 101) {
 		t.Errorf("after the end of session %d the server has the nonces %v: %v", theirs, d.s.owners.nonces, err)
 	}
 }

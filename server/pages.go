@@ -122,7 +122,6 @@ func (ps *cachedPages) dropped(id rfs.InodeID, read pageRead) (awaited bool) {
 	return awaited
 }
 
-// end removes the pages of clients whose sessions ended.
 func (ps *cachedPages) end(ended func(rfs.SessionID) bool) {
 	if ps.count.Load() == 0 {
 		return
@@ -172,17 +171,14 @@ func (ps *cachedPages) wait(ctx context.Context, c *wire.Common, number uint64) 
 	ps.mu.Lock()
 	number = min(number, ps.last)
 	ps.mu.Unlock()
-	for {
-		fewer := ps.awaited(c, number)
-		if fewer == nil {
-			return true
-		}
+	for fewer := ps.awaited(c, number); fewer != nil; fewer = ps.awaited(c, number) {
 		select {
 		case <-fewer:
 		case <-ctx.Done():
 			return false
 		}
 	}
+	return true
 }
 
 // awaited returns a channel that is closed when pages of the file go, or nil if no page delays the writer.
@@ -243,10 +239,9 @@ func (s *Server) await(ctx context.Context, q *request) {
 
 // stored answers a request that changed the segments of the key's stripe, or all of it if there are none.
 func (q *request) stored(st wire.Status, segs wire.Segments) {
-	number := q.s.cached.overwritten(&q.c, segs)
-	if number == 0 {
-		q.reply(st, nil)
-		return
+	var hdr []byte
+	if number := q.s.cached.overwritten(&q.c, segs); number != 0 {
+		hdr = wire.AppendPageNumber(q.head[:0], number)
 	}
-	q.reply(st, wire.AppendPageNumber(q.head[:0], number))
+	q.reply(st, hdr)
 }

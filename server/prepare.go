@@ -184,10 +184,7 @@ func (t *target) putLocked(w *scratch, p *wire.Prepare, segs wire.Segments, payl
 	if p.Flags&wire.FlagLocal != 0 {
 		err = t.store.FoldLocal(p.Key, v)
 	} else {
-		w.segs = w.segs[:0]
-		for i := range segs.Len() {
-			w.segs = append(w.segs, segs.At(i))
-		}
+		w.segs = peer.AppendSegments(w.segs[:0], segs)
 		v.Segments = w.segs
 		err = t.store.Put(p.Key, v, payload, crcs)
 	}

@@ -6,6 +6,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/server/internal/peer"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -45,16 +46,12 @@ func (s *Server) query(ctx context.Context, q *request) {
 // promiseAndLoad promises the floor and reads the stored versions, both under the stripe's lock.
 func (t *target) promiseAndLoad(w *scratch, key rfs.ShardKey, floor rfs.Tag) (rfs.Tag, error) {
 	defer t.lock(peer.StripeOf(key)).Unlock()
-	return t.promise(peer.StripeOf(key), floor), t.load(w, key)
+	return t.promise(peer.StripeOf(key), floor), t.loadFrom(w, key, rfs.Tag{})
 }
 
 // A page is a list for a peer, built in arena memory as large as the peer's buffer.
 type page struct {
-	buf interface {
-		Bytes() []byte
-		Retain()
-		Release()
-	}
+	buf transport.Buf
 	max int
 	b   []byte
 }
@@ -135,15 +132,14 @@ func (s *Server) sync(ctx context.Context, q *request) {
 	if q.c.Flags&wire.FlagLater != 0 {
 		do = q.t.store.SyncLater
 	}
-	if err := do(ctx); err != nil {
-		if ctx.Err() != nil {
-			q.fail(wire.StatusCancelled, err)
-			return
-		}
+	switch err := do(ctx); {
+	case err == nil:
+		s.targetStat(ctx, q)
+	case ctx.Err() != nil:
+		q.fail(wire.StatusCancelled, err)
+	default:
 		q.failStore(err)
-		return
 	}
-	s.targetStat(ctx, q)
 }
 
 // targetStat returns the space of the target, its state, and the epoch of its map.
@@ -152,16 +148,12 @@ func (s *Server) targetStat(ctx context.Context, q *request) {
 		s.refreshMap(ctx, q.c.Epoch)
 	}
 	u, err := q.t.store.Stat()
-	if err != nil {
-		q.failStore(err)
-		return
-	}
 	m := s.cmap.Load()
 	st := wire.TargetStat{Capacity: uint64(u.Capacity), Used: uint64(u.Used), MapEpoch: m.Epoch}
 	if x := m.Target(q.t.id); x != nil {
 		st.State = uint8(x.State)
 	}
-	q.reply(wire.StatusOK, wire.AppendTargetStat(q.head[:0], &st))
+	q.answer(wire.AppendTargetStat(q.head[:0], &st), err)
 }
 
 // tooLong answers that a list of n bytes does not fit the reply.

@@ -60,11 +60,10 @@ func (s *Server) read(ctx context.Context, q *request) {
 func (s *Server) readMerged(q *request, r *wire.Read, w *scratch, buf transport.Buf, dst []byte) {
 	at := chunkstore.ReadAt{Off: r.Off, N: r.N, CRCs: w.crcs[:0]}
 	if r.Flags&wire.FlagExact != 0 {
-		at.Exact = r.Tag
-	}
-	if r.Flags&wire.FlagExact != 0 && r.Tag.IsZero() { // the base of a shard that was never written
-		q.reply(wire.StatusOK, wire.AppendReadReply(w.head[:0], &wire.ReadReply{}, nil, nil))
-		return
+		if at.Exact = r.Tag; r.Tag.IsZero() { // the base of a shard that was never written
+			q.reply(wire.StatusOK, wire.AppendReadReply(w.head[:0], &wire.ReadReply{}, nil, nil))
+			return
+		}
 	}
 	res, err := q.t.store.Read(r.Key, at, dst)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
@@ -40,7 +41,7 @@ func (s *Server) releaser(t *target) {
 func (s *Server) syncPeers(t *target, flags uint8) bool {
 	m := s.cmap.Load()
 	peers := slices.Collect(maps.Keys(peersOf(m, t.id)))
-	return chore.Each(len(peers), func(i int) error {
+	return parallel.For(len(peers), len(peers), func(i int) error {
 		hdr := wire.AppendCommon(nil, &wire.Common{Target: peers[i], Flags: flags})
 		_, err := s.host.CallFor(s.ctx, 4*chore.CallTimeout, m, peers[i], wire.OpSync, hdr, nil, nil)
 		if err != nil {
@@ -52,18 +53,13 @@ func (s *Server) syncPeers(t *target, flags uint8) bool {
 
 // peersOf returns the live targets of t's slots, without t.
 func peersOf(m *placement.Map, t rfs.TargetID) map[rfs.TargetID]bool {
-	peers := map[rfs.TargetID]bool{}
+	var slots []placement.Slot
 	for sl := range peer.All(m) {
-		if !sl.Names(t) {
-			continue
-		}
-		for j := range sl.Members {
-			for _, id := range [2]rfs.TargetID{sl.Members[j], sl.IncomingAt(j)} {
-				if id != t && m.IsUp(id) {
-					peers[id] = true
-				}
-			}
+		if sl.Names(t) {
+			slots = append(slots, *sl.Slot)
 		}
 	}
+	peers := placement.MembersOf(slots)
+	maps.DeleteFunc(peers, func(id rfs.TargetID, _ bool) bool { return id == t || !m.IsUp(id) })
 	return peers
 }

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/placement"
-	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
@@ -221,7 +221,7 @@ func testFalselyDown(t *testing.T) {
 	}
 	back := c.member(1)
 	c.down(back)
-	chore.Signal(back.s.agent.beat) // it hears of it
+	pause.Signal(back.s.agent.beat) // it hears of it
 	c.until("the member that was alive all the time is read again", func() bool { return c.meta.get().Readable(c.slot(), 1) })
 	c.spread()
 	for x, model := range models {
@@ -254,7 +254,7 @@ func testOnlyTheAbsentHasIt(t *testing.T) {
 		s, waiting := c.slot(), c.member(3).s.targets[c.member(3).id]
 		return waiting.resync.AwaitsAbsent() || !s.Syncing.Has(2) && !s.Syncing.Has(3)
 	})
-	chore.Signal(away.s.agent.beat) // it hears of it
+	pause.Signal(away.s.agent.beat) // it hears of it
 	c.until("the third is back", func() bool { return c.meta.get().IsUp(away.id) })
 	c.spread()
 	c.synced()

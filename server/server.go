@@ -51,6 +51,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,25 +140,13 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.Background == nil {
-		o.Background = o.Arena
-	}
-	if o.Log == nil {
-		o.Log = slog.Default()
-	}
+	o.Background = cmp.Or(o.Background, o.Arena)
+	o.Log = cmp.Or(o.Log, slog.Default())
 	o.Fold = o.Fold.WithDefaults()
-	if o.ResolveAfter == 0 {
-		o.ResolveAfter = 5 * time.Second
-	}
-	if o.Tick == 0 {
-		o.Tick = time.Second
-	}
-	if o.SyncStripes == 0 {
-		o.SyncStripes = 4
-	}
-	if o.MaxErrors == 0 {
-		o.MaxErrors = 5
-	}
+	o.ResolveAfter = cmp.Or(o.ResolveAfter, 5*time.Second)
+	o.Tick = cmp.Or(o.Tick, time.Second)
+	o.SyncStripes = cmp.Or(o.SyncStripes, 4)
+	o.MaxErrors = cmp.Or(o.MaxErrors, 5)
 	if o.Heavy == nil {
 		o.Heavy = make(chan struct{}, 2)
 	}
@@ -213,9 +202,8 @@ type Server struct {
 	ended         endedSessions
 	owners        owners
 	cached        cachedPages
-	failed        chan struct{} // closed when a target has failed
-	failOnce      sync.Once
-	failure       error // set before failed is closed
+	failed        context.Context // ends when the first target fails, with its reason as the cause
+	setFailed     context.CancelCauseFunc
 	removeMetrics func()
 
 	ctx  context.Context // ends with Close
@@ -234,13 +222,11 @@ func New(o Options) (*Server, error) {
 	o = o.withDefaults()
 	s := &Server{
 		opts: o, log: o.Log.With("node", o.Node.Name), clock: hlc.New(o.Clock),
-		targets: make(map[rfs.TargetID]*target), fetch: make(chan struct{}, 1), failed: make(chan struct{}),
+		targets: make(map[rfs.TargetID]*target), fetch: make(chan struct{}, 1),
+		peers: cmp.Or(o.Peers, &transport.Lines{T: o.Transport}), agent: agent{beat: make(chan struct{}, 1)},
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
-	if s.peers = o.Peers; s.peers == nil {
-		s.peers = &transport.Lines{T: o.Transport}
-	}
-	s.agent.init()
+	s.failed, s.setFailed = context.WithCancelCause(context.Background())
 	s.owners.init(o.Meta)
 	s.cmap.Store(&placement.Map{})
 	for _, to := range o.Targets {
@@ -272,8 +258,7 @@ func (s *Server) openRooms() {
 			DiskError:  func(err error) { t.statusOf(s, err) },
 		})
 		t.resync = heal.NewResync(s.host, &t.chores, heal.ResyncOptions{
-			Meta: o.Meta, Scrub: t.scrub, MapLock: s.gate.RLocker(), Stripes: o.SyncStripes,
-			Lease: func() time.Duration { return time.Duration(s.agent.lease.Load()) },
+			Meta: o.Meta, Scrub: t.scrub, MapLock: s.gate.RLocker(), Stripes: o.SyncStripes, Lease: s.lease,
 		})
 	}
 }
@@ -350,59 +335,38 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 	if c.Session != 0 && q.op != wire.OpAwait { // AWAIT waits for clients
 		t.traffic.begun.Add(1)
 	}
-	s.dispatch(ctx, q)
+	defer q.endChange() // after a panic; a gate that stays locked would block the heartbeats
+	if int(q.op) >= len(handlers) || handlers[q.op] == nil {
+		q.reply(wire.StatusUnknownOp, nil)
+		return
+	}
+	handlers[q.op](s, ctx, q)
 }
 
-func (s *Server) dispatch(ctx context.Context, q *request) {
-	defer q.endChange() // after a panic; a gate that stays locked would block the heartbeats
-	switch q.op {
-	case wire.OpPrepare:
-		s.prepare(ctx, q)
-	case wire.OpCommit:
-		s.commit(ctx, q)
-	case wire.OpRetag:
-		s.retag(ctx, q)
-	case wire.OpAbort:
-		s.abort(ctx, q)
-	case wire.OpRead:
-		s.read(ctx, q)
-	case wire.OpResolve:
-		s.resolve(ctx, q)
-	case wire.OpQuery:
-		s.query(ctx, q)
-	case wire.OpOrder:
-		s.order(ctx, q)
-	case wire.OpSync:
-		s.sync(ctx, q)
-	case wire.OpTrim:
-		s.trim(ctx, q)
-	case wire.OpDelete:
-		s.delete(ctx, q)
-	case wire.OpPurge:
-		s.purge(ctx, q)
-	case wire.OpRelay:
-		s.relay(ctx, q)
-	case wire.OpRepack:
-		s.repack(ctx, q)
-	case wire.OpGather:
-		s.gather(ctx, q)
-	case wire.OpExtents:
-		s.extents(ctx, q)
-	case wire.OpList:
-		s.list(ctx, q)
-	case wire.OpExtent:
-		s.extent(ctx, q)
-	case wire.OpTargetStat:
-		s.targetStat(ctx, q)
-	case wire.OpDropped:
-		s.dropped(ctx, q)
-	case wire.OpAwait:
-		s.await(ctx, q)
-	case wire.OpScrub:
-		s.scrub(q)
-	default:
-		q.reply(wire.StatusUnknownOp, nil)
-	}
+// handlers has the method that answers each operation.
+var handlers = [...]func(*Server, context.Context, *request){
+	wire.OpPrepare:    (*Server).prepare,
+	wire.OpCommit:     (*Server).commit,
+	wire.OpRetag:      (*Server).retag,
+	wire.OpAbort:      (*Server).abort,
+	wire.OpRead:       (*Server).read,
+	wire.OpResolve:    (*Server).resolve,
+	wire.OpQuery:      (*Server).query,
+	wire.OpOrder:      (*Server).order,
+	wire.OpSync:       (*Server).sync,
+	wire.OpTrim:       (*Server).trim,
+	wire.OpDelete:     (*Server).delete,
+	wire.OpPurge:      (*Server).purge,
+	wire.OpRelay:      (*Server).relay,
+	wire.OpRepack:     (*Server).repack,
+	wire.OpGather:     (*Server).gather,
+	wire.OpExtents:    (*Server).extents,
+	wire.OpList:       (*Server).list,
+	wire.OpExtent:     (*Server).extent,
+	wire.OpTargetStat: (*Server).targetStat,
+	wire.OpDropped:    (*Server).dropped,
+	wire.OpAwait:      (*Server).await,
+	wire.OpScrub:      (*Server).scrub,
 }
 
 var requests = sync.Pool{New: func() any { return new(request) }}
@@ -445,3 +409,21 @@ func (q *request) fail(st wire.Status, err error) {
 
 // failStore answers with the status of an error of the store.
 func (q *request) failStore(err error) { q.fail(q.t.statusOf(q.s, err), err) }
+
+// answer answers with hdr, or with the status of an error of the store.
+func (q *request) answer(hdr []byte, err error) {
+	if err != nil {
+		q.failStore(err)
+		return
+	}
+	q.reply(wire.StatusOK, hdr)
+}
+
+// answerLed is answer for work that involves other members. The peer tries again after any error.
+func (q *request) answerLed(hdr []byte, err error) {
+	if err != nil {
+		q.fail(wire.StatusUnavailable, err)
+		return
+	}
+	q.reply(wire.StatusOK, hdr)
+}

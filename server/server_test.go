@@ -15,7 +15,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/server/internal/chore"
+	"rfs/internal/pause"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
@@ -43,7 +43,7 @@ func testFencing(t *testing.T) {
 	if rep := w.prepare(0); rep.Status == wire.StatusOK {
 		t.Fatal("a target that was declared down took a write")
 	}
-	chore.Signal(gone.s.agent.beat)
+	pause.Signal(gone.s.agent.beat)
 	c.until("it is registered again", func() bool { return c.meta.get().IsUp(gone.id) })
 	c.synced()
 	if rep := w.prepare(0); rep.Status != wire.StatusOK {
@@ -67,7 +67,7 @@ func testFencing(t *testing.T) {
 	c.meta.silent = false
 	c.meta.ended = append(c.meta.ended, c.session)
 	c.meta.mu.Unlock()
-	chore.Signal(d.s.agent.beat)
+	pause.Signal(d.s.agent.beat)
 	c.until("the target serves again", func() bool { return w.prepare(1).Status != wire.StatusUnavailable })
 	if rep := w.prepare(1); rep.Status != wire.StatusSessionLost {
 		t.Fatalf("a session that ended: %v", rep.Status)

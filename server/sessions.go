@@ -45,7 +45,6 @@ func (e *endedSessions) has(id rfs.SessionID) bool {
 	return !open
 }
 
-// hasAny reports whether one of the sessions has ended.
 func (e *endedSessions) hasAny(ids wire.Sessions) bool {
 	for i := range ids.Len() {
 		if e.has(ids.At(i)) {
@@ -58,17 +57,7 @@ func (e *endedSessions) hasAny(ids wire.Sessions) bool {
 // endSessions makes the targets refuse the writes of sessions, and returns when none of their writes is being stored any
 // more. The next heartbeat tells the metadata service, which then lets other clients read the files of these sessions.
 func (s *Server) endSessions(ids []rfs.SessionID) {
-	if len(ids) == 0 {
-		return
-	}
 	s.ended.add(ids)
 	s.gate.Lock() // waits for the changes under way, which began before
-	defer s.gate.Unlock()
-}
-
-// endAllBut is endSessions for all sessions with numbers under below, except those that are open.
-func (s *Server) endAllBut(below rfs.SessionID, open []rfs.SessionID) {
-	s.ended.reset(below, open)
-	s.gate.Lock()
 	defer s.gate.Unlock()
 }

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"rfs"
-	"rfs/server/internal/chore"
+	"rfs/internal/pause"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
@@ -50,7 +50,7 @@ func testNothingIsStoredOfAnEndedSession(t *testing.T) {
 	c.meta.mu.Lock()
 	c.meta.ended = append(c.meta.ended, c.session)
 	c.meta.mu.Unlock()
-	chore.Signal(d.s.agent.beat)
+	pause.Signal(d.s.agent.beat)
 	c.until("the target refuses the session", func() bool { return d.s.ended.has(c.session) })
 	close(r.arrives)
 	<-answered

@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/placement"
+	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
 
@@ -119,19 +120,13 @@ func Spared(m *placement.Map, id rfs.TargetID) bool {
 			out = append(out, t.ID)
 		}
 	}
-	if m.Target(id) == nil {
-		return false
-	}
 	without, err := placement.SetTargetState(m, placement.Down, out...)
-	if err != nil {
+	if err != nil { // the map does not have the target
 		return false
 	}
-	for i := range without.Pools {
-		p := &without.Pools[i]
-		for j := range p.Slots {
-			if p.Slots[j].Names(id) && !without.CanWrite(p, &p.Slots[j]) {
-				return false
-			}
+	for sl := range peer.All(without) {
+		if sl.Names(id) && !sl.CanWrite() {
+			return false
 		}
 	}
 	return true

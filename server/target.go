@@ -68,7 +68,7 @@ func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // an alert sees only an increase, not a counter that begins at 1
 	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
 	t.started = time.Now()
-	t.traffic.init(t.started)
+	t.traffic = traffic{started: t.started, room: make(chan struct{}, 1), throttle: newThrottle()}
 	t.chores = chore.Target{ID: t.id, Name: t.name, Store: t.store, Serves: func() bool { return t.outOfService(time.Now()) == "" }}
 	return t
 }
@@ -84,7 +84,6 @@ func (t *target) outOfService(now time.Time) string {
 	return ""
 }
 
-// lock locks the stripe.
 func (t *target) lock(s stripe.Stripe) *sync.Mutex {
 	h := (uint64(s.Inode)*0x9e3779b97f4a7c15 ^ uint64(s.Stripe)*0xff51afd7ed558ccd)
 	mu := &t.stripes[h>>54]
@@ -100,7 +99,6 @@ func (t *target) promise(s stripe.Stripe, tag rfs.Tag) rfs.Tag {
 	return t.floors.Of(s)
 }
 
-// limits returns the stripe's floor and turn.
 func (t *target) limits(s stripe.Stripe) (rfs.Tag, stripe.Turn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -143,10 +141,7 @@ type scratch struct {
 
 var scratches = sync.Pool{New: func() any { return &scratch{head: make([]byte, 0, 8<<10)} }}
 
-// load reads the versions that the target stores of a shard into w.
-func (t *target) load(w *scratch, key rfs.ShardKey) error { return t.loadFrom(w, key, rfs.Tag{}) }
-
-// loadFrom is load for the versions whose tag is from or above. Lower ones have no say in the admission of that tag.
+// loadFrom reads the versions of a shard into w whose tag is from or above. Lower ones have no say in the admission of that tag.
 func (t *target) loadFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error) {
 	w.versions = w.versions[:0]
 	if w.stored, err = t.store.AppendVersionsFrom(w.stored[:0], key, from); err != nil {

@@ -1,6 +1,7 @@
 package stripe
 
 import (
+	"cmp"
 	"time"
 
 	"rfs/transport/wire"
@@ -16,16 +17,7 @@ type FoldPolicy struct {
 
 // WithDefaults returns p with defaults for zero fields.
 func (p FoldPolicy) WithDefaults() FoldPolicy {
-	if p.Overlays == 0 {
-		p.Overlays = 100
-	}
-	if p.Bytes == 0 {
-		p.Bytes = 8 << 20
-	}
-	if p.Idle == 0 {
-		p.Idle = 5 * time.Second
-	}
-	return p
+	return FoldPolicy{Overlays: cmp.Or(p.Overlays, 100), Bytes: cmp.Or(p.Bytes, 8<<20), Idle: cmp.Or(p.Idle, 5*time.Second)}
 }
 
 // Weight returns as how many overlays one with so many segments counts: each segment costs readers and leaders memory and time.

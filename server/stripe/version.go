@@ -65,9 +65,7 @@ func superseded(vs []Version, id ID) bool {
 // Highest returns the highest tag of vs.
 func Highest(vs []Version) (t rfs.Tag) {
 	for i := range vs {
-		if t.Less(vs[i].Tag) {
-			t = vs[i].Tag
-		}
+		t = maxTag(t, vs[i].Tag)
 	}
 	return t
 }

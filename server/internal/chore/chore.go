@@ -16,7 +16,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"time"
 
 	"rfs"
@@ -108,34 +107,23 @@ func (h *Host) RefreshIfStale(err error, m *placement.Map) {
 	}
 }
 
-// Wait waits for d, or until wake receives. It returns false if ctx ends first.
-func Wait(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-wake:
-	case <-ctx.Done():
-		return false
+// Buffers takes n buffers of a size. After an error it has taken none.
+func (h *Host) Buffers(ctx context.Context, n, size int) (bufs []transport.Buf, err error) {
+	bufs = make([]transport.Buf, n)
+	for i := range bufs {
+		if bufs[i], err = h.Memory.Get(ctx, size); err != nil {
+			Release(bufs[:i])
+			return nil, err
+		}
 	}
-	return true
+	return bufs, nil
 }
 
-// Each calls do for the numbers below n, all at once, and returns their errors together.
-func Each(n int, do func(i int) error) error {
-	errs := make([]error, n)
-	var wg sync.WaitGroup
-	for i := range n {
-		wg.Go(func() { errs[i] = do(i) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
-}
-
-// Signal wakes the goroutine that waits for c, now or when it waits next. c has room for one.
-func Signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+// Release releases those of the buffers that are not nil.
+func Release(bufs []transport.Buf) {
+	for _, b := range bufs {
+		if b != nil {
+			b.Release()
+		}
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
@@ -161,7 +162,7 @@ func (j *Job) Query(ctx context.Context, member int, floor rfs.Tag) (rep wire.Qu
 // Highest returns the highest tag that the members store or promised, of those that answer.
 func (j *Job) Highest(ctx context.Context) rfs.Tag {
 	tags := make([]rfs.Tag, len(j.Targets))
-	_ = chore.Each(len(tags), func(i int) error {
+	_ = parallel.For(len(tags), len(tags), func(i int) error {
 		rep, _, err := j.Query(ctx, i, rfs.Tag{})
 		tags[i] = peer.MaxTag(rep.Highest, rep.Floor)
 		return err

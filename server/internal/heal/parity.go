@@ -10,7 +10,6 @@ import (
 	"rfs/erasure"
 	"rfs/server/internal/chore"
 	"rfs/server/stripe"
-	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -45,19 +44,11 @@ func (j *Job) findOdd(ctx context.Context, f *chunkstore.FullVersion) (odd rfs.S
 		return odd, err
 	}
 	window := min(rebuildWindow, max(int(f.Length), rfs.BlockSize))
-	bufs := make([]transport.Buf, j.View.K+2*j.View.M) // the last m are for the parity that is computed
-	defer func() {
-		for _, b := range bufs {
-			if b != nil {
-				b.Release()
-			}
-		}
-	}()
-	for i := range bufs {
-		if bufs[i], err = j.host.Memory.Get(ctx, window); err != nil {
-			return odd, err
-		}
+	bufs, err := j.host.Buffers(ctx, j.View.K+2*j.View.M, window) // the last m are for the parity that is computed
+	if err != nil {
+		return odd, err
 	}
+	defer chore.Release(bufs)
 	for off := 0; off < int(f.Length) && odd.IsEmpty(); off += window {
 		n := min(window, int(f.Length)-off)
 		shards := make([][]byte, j.View.K+j.View.M)
@@ -139,8 +130,6 @@ func fitWithout(code *erasure.Code, shards, spare [][]byte, without int) (bool, 
 
 // equalPadded reports whether a, with zeros at its end, is b.
 func equalPadded(a, b []byte) bool {
-	if len(a) > len(b) || !bytes.Equal(a, b[:len(a)]) {
-		return false
-	}
-	return !slices.ContainsFunc(b[len(a):], func(x byte) bool { return x != 0 })
+	rest, ok := bytes.CutPrefix(b, a)
+	return ok && len(bytes.TrimLeft(rest, "\x00")) == 0
 }

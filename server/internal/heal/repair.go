@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/erasure"
+	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"
@@ -144,8 +146,7 @@ func (j *Job) copyFull(ctx context.Context, a stripe.Action, from int, stored []
 	if err != nil {
 		return err
 	}
-	key := j.Common(a.Member).Key
-	return j.sendRepair(ctx, a, got, buf, nil, peer.BlockCRCs(key, buf.Bytes()[:got]))
+	return j.sendRepair(ctx, a, got, buf, nil, peer.BlockCRCs(j.Common(a.Member).Key, buf.Bytes()[:got]))
 }
 
 // rebuild computes a Full version's part from k others.
@@ -165,12 +166,9 @@ func (j *Job) rebuild(ctx context.Context, a stripe.Action, stored [][]stripe.Ve
 		return err
 	}
 	if int(pos) < j.View.K { // trailing zeros may be padding: the shard's length is unknown here
-		for len(b) > 0 && b[len(b)-1] == 0 {
-			b = b[:len(b)-1]
-		}
+		b = b[:len(bytes.TrimRight(b, "\x00"))]
 	}
-	key := j.Common(a.Member).Key
-	return j.sendRepair(ctx, a, len(b), out, nil, peer.BlockCRCs(key, b))
+	return j.sendRepair(ctx, a, len(b), out, nil, peer.BlockCRCs(j.Common(a.Member).Key, b))
 }
 
 // sources returns one member of each position that stores the version, and the length of the longest part.
@@ -194,21 +192,14 @@ func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src 
 	if err != nil {
 		return err
 	}
-	bufs := make([]transport.Buf, 0, j.View.K)
-	defer func() {
-		for _, b := range bufs {
-			b.Release()
-		}
-	}()
-	for range j.View.K {
-		b, err := j.host.Memory.Get(ctx, min(rebuildWindow, max(len(dst), rfs.BlockSize)))
-		if err != nil {
-			return err
-		}
-		bufs = append(bufs, b)
+	bufs, err := j.host.Buffers(ctx, j.View.K, min(rebuildWindow, max(len(dst), rfs.BlockSize)))
+	if err != nil {
+		return err
 	}
-	bad := rfs.ShardSet{}
-	for off := 0; off < len(dst); {
+	defer chore.Release(bufs)
+	var bad, want rfs.ShardSet
+	want.Add(pos)
+	for off := 0; off < len(dst); off += rebuildWindow {
 		n := min(rebuildWindow, len(dst)-off)
 		shards := make([][]byte, j.View.K+j.View.M)
 		shards[pos] = dst[off : off+n]
@@ -216,12 +207,9 @@ func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src 
 		if err != nil {
 			return err
 		}
-		var want rfs.ShardSet
-		want.Add(pos)
 		if err := code.Reconstruct(shards, have, want); err != nil {
 			return err
 		}
-		off += n
 	}
 	return nil
 }
@@ -279,21 +267,14 @@ type overlay struct {
 	crcs []uint32
 }
 
-func (o *overlay) free() {
-	if o.buf != nil {
-		o.buf.Release()
-	}
-}
-
-// readVersion reads the segments of shard want, or all, of a Partial version from a member.
+// readVersion reads the segments of shard want, or all, of a Partial version from a member. Unless it fails, the caller releases the buffer.
 func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want uint8, stored [][]stripe.Version) (o overlay, err error) {
 	if o.buf, err = j.host.Memory.Get(ctx, max(rfs.BlockSize, int(lengthOn(stored[member], id)))); err != nil {
 		return o, err
 	}
 	defer func() {
 		if err != nil {
-			o.free()
-			o = overlay{}
+			o.buf.Release()
 		}
 	}()
 	r := wire.Read{Common: j.Common(member), Tag: id.Tag, Want: want}
@@ -306,18 +287,13 @@ func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want ui
 	if err != nil {
 		return o, err
 	}
-	o.n, o.crcs = rep.Pushed, crcs.Append(nil)
-	for i := range segs.Len() {
-		o.segs = append(o.segs, segs.At(i))
-	}
+	o.n, o.segs, o.crcs = rep.Pushed, peer.AppendSegments(nil, segs), crcs.Append(nil)
 	p := wire.Prepare{Common: r.Common, Length: uint32(o.n)}
 	p.Flags = wire.FlagPartial
 	if n, _ := segs.Totals(); n != o.n {
-		err = fmt.Errorf("overlay %v of %d bytes: its segments have %d: %w", id.Tag, o.n, n, rfs.ErrCorrupt)
-	} else {
-		err = peer.CheckPayload(&p, segs, o.crcs, o.buf.Bytes()[:o.n])
+		return o, fmt.Errorf("overlay %v of %d bytes: its segments have %d: %w", id.Tag, o.n, n, rfs.ErrCorrupt)
 	}
-	return o, err
+	return o, peer.CheckPayload(&p, segs, o.crcs, o.buf.Bytes()[:o.n])
 }
 
 // repairOverlay copies a Partial version. It takes it from a member of the same position or
@@ -328,18 +304,16 @@ func (j *Job) repairOverlay(ctx context.Context, a stripe.Action, stored [][]str
 	if pos < k {
 		want = pos
 	}
-	err := error(nil)
+	var err error
 	for _, h := range a.From {
 		if from := j.View.Members[h].Pos; from != pos && from < k {
 			continue
 		}
-		o, e := j.readVersion(ctx, h, a.ID, want, stored)
-		if err = e; err != nil {
-			continue
+		var o overlay
+		if o, err = j.readVersion(ctx, h, a.ID, want, stored); err == nil {
+			defer o.buf.Release()
+			return j.sendRepair(ctx, a, o.n, o.buf, o.segs, o.crcs)
 		}
-		err = j.sendRepair(ctx, a, o.n, o.buf, o.segs, o.crcs)
-		o.free()
-		return err
 	}
 	if pos < k {
 		return cmp.Or(err, fmt.Errorf("no live target has the overlay %v of %v/%d: %w", a.ID.Tag, j.Inode, j.Stripe.Stripe, rfs.ErrUnavailable))
@@ -357,8 +331,8 @@ func (j *Job) assembleOverlay(ctx context.Context, a stripe.Action, stored [][]s
 	if err != nil {
 		return err
 	}
-	all := overlay{buf: buf}
-	defer all.free()
+	defer buf.Release()
+	var all overlay
 	var done rfs.ShardSet
 	for _, h := range a.From {
 		pos := j.View.Members[h].Pos
@@ -372,7 +346,7 @@ func (j *Job) assembleOverlay(ctx context.Context, a stripe.Action, stored [][]s
 		done.Add(pos)
 		all.n += copy(buf.Bytes()[all.n:], o.buf.Bytes()[:o.n])
 		all.segs, all.crcs = append(all.segs, o.segs...), append(all.crcs, o.crcs...)
-		o.free()
+		o.buf.Release()
 	}
 	for i := range j.View.K {
 		if pos := uint8(i); a.Version.W.Has(pos) && !done.Has(pos) {

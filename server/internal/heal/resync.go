@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
@@ -85,28 +86,25 @@ func NewResync(h *chore.Host, t *chore.Target, o ResyncOptions) *Resync {
 }
 
 // MapChanged makes Run look at the server's map again.
-func (r *Resync) MapChanged() { chore.Signal(r.changed) }
+func (r *Resync) MapChanged() { pause.Signal(r.changed) }
 
 // Run keeps the target in sync until the server is closed.
 func (r *Resync) Run() {
 	defer r.work.Wait()
 	for {
-		next := time.NewTimer(r.step(time.Now()))
 		select {
-		case <-next.C:
+		case <-time.After(r.step(time.Now())):
 		case <-r.changed:
 		case f := <-r.events:
 			f()
 		case <-r.host.Ctx.Done():
-			next.Stop()
 			return
 		}
-		next.Stop()
 	}
 }
 
 // step begins what can be done now, and returns the time until the next step if nothing happens before.
-func (r *Resync) step(now time.Time) (pause time.Duration) {
+func (r *Resync) step(now time.Time) (wait time.Duration) {
 	m := r.host.Map()
 	todo := ToSync(m, r.t.ID)
 	r.Syncing.Store(int64(len(todo)))
@@ -117,10 +115,10 @@ func (r *Resync) step(now time.Time) (pause time.Duration) {
 		return r.host.Tick
 	}
 	maps.DeleteFunc(r.rest, func(_ peer.SlotRef, until time.Time) bool { return !now.Before(until) })
-	pause = time.Hour
+	wait = time.Hour
 	for _, x := range todo {
 		if until, rests := r.rest[x.SlotRef]; rests {
-			pause = min(pause, until.Sub(now))
+			wait = min(wait, until.Sub(now))
 		} else if _, runs := r.running[x.SlotRef]; !runs && r.mayBegin(x.spare) {
 			r.compare(x)
 		}
@@ -128,7 +126,7 @@ func (r *Resync) step(now time.Time) (pause time.Duration) {
 	if !r.sweeping && r.looked != m {
 		r.sweep(m)
 	}
-	return pause
+	return wait
 }
 
 // mayBegin reports whether the target may begin with a slot that can lose so many members. Less endangered slots are not in its way.
@@ -324,8 +322,8 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 		return err
 	}
 	var wg sync.WaitGroup
-	var mu sync.Mutex
-	var failed error
+	failure, fail := context.WithCancelCause(context.Background()) // ends with the first RESOLVE that fails
+	defer fail(nil)
 	free := make(chan struct{}, r.opts.Stripes)
 	defer wg.Wait()
 	for {
@@ -335,7 +333,7 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 		}
 		if stored == nil {
 			wg.Wait()
-			return failed
+			return context.Cause(failure)
 		}
 		r.Compared.Add(1)
 		floor := peer.HighestTag(stored, inDoubt(&v, stored, me))
@@ -350,19 +348,13 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 		}
 		wg.Go(func() {
 			defer func() { <-free }()
-			err := sl.AskLeader(ctx, r.host, x, rfs.Tag{}, wire.FlagSync)
-			if err != nil {
-				mu.Lock()
-				failed = err
-				mu.Unlock()
+			if err := sl.AskLeader(ctx, r.host, x, rfs.Tag{}, wire.FlagSync); err != nil {
+				fail(err)
 				return
 			}
 			r.opts.Scrub.Restored(Lacked(&p, sl.Ref(), x, &v, me))
 		})
-		mu.Lock()
-		err = failed
-		mu.Unlock()
-		if err != nil {
+		if err := context.Cause(failure); err != nil {
 			return err
 		}
 	}

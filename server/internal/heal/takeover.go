@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/placement"
-	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
@@ -38,7 +38,7 @@ func (r *Resync) reportOnce(m *placement.Map, up []placement.SlotEpoch) (rfs.Epo
 			if err == nil && r.hasMap(old, epoch) {
 				return
 			}
-			chore.Wait(r.host.Ctx, time.Until(done.Add(r.opts.Lease()/2)), nil)
+			pause.For(r.host.Ctx, time.Until(done.Add(r.opts.Lease()/2)))
 		})
 	}
 	return epoch, err

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/erasure"
+	"rfs/internal/parallel"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -71,7 +73,6 @@ type folding struct {
 	shards   []transport.Buf
 }
 
-// newFolding begins a folding on the leader's own target.
 func (ld *Leader) newFolding(t *chore.Target, j heal.Job) *folding {
 	return &folding{work: work{Leader: ld, Job: j}, t: t, key: rfs.ShardKey{Inode: j.Inode, Stripe: j.Stripe.Stripe, Shard: uint8(j.Slot.Index(t.ID))}}
 }
@@ -81,16 +82,15 @@ func (f *folding) plan(ctx context.Context) error {
 	if !f.Slot.CanWrite() { // the overlays are on m+1 members, and a fold would be on too few
 		return ErrCannotFold
 	}
-	for _, m := range f.View.Members {
-		if !m.Readable {
-			return ErrCannotFold
-		}
+	if slices.ContainsFunc(f.View.Members, func(m stripe.Member) bool { return !m.Readable }) {
+		return ErrCannotFold
 	}
 	vs, err := peer.Stored(f.t.Store, f.key)
 	if err != nil {
 		return err
 	}
-	floor := foldFloor(vs)
+	// The fold ends with the last overlay known complete. Writes above it may be under way.
+	floor := peer.HighestOf(vs, func(v *stripe.Version) bool { return v.Kind == wire.Partial && v.State == wire.Complete })
 	if _, err := f.resolveLocked(ctx, floor); err != nil {
 		return err
 	}
@@ -132,17 +132,6 @@ func (f *folding) settleAll(ctx context.Context) ([]stripe.Version, error) {
 	return peer.Stored(f.t.Store, f.key)
 }
 
-// foldFloor returns the tag up to which to fold: that of the last overlay known complete.
-// Writes above it may be under way.
-func foldFloor(vs []stripe.Version) (t rfs.Tag) {
-	for i := range vs {
-		if vs[i].Kind == wire.Partial && vs[i].State == wire.Complete {
-			t = peer.MaxTag(t, vs[i].Tag)
-		}
-	}
-	return t
-}
-
 // setLengths checks that all members have the base, and computes the lengths of the new shards. Zeros at the end of a shard are no part of it: a
 // truncation wrote them, and the ends of shards tell the size of a file whose writer died.
 func (f *folding) setLengths() error {
@@ -153,10 +142,7 @@ func (f *folding) setLengths() error {
 		}
 	}
 	for i, m := range f.View.Members {
-		b := stripe.Base(f.stored[i])
-		if b == nil {
-			b = new(stripe.Version)
-		}
+		b := cmp.Or(stripe.Base(f.stored[i]), new(stripe.Version))
 		if b.Tag != f.base.Tag && (f.base.W.Has(m.Pos) || !b.Tag.IsZero()) {
 			return fmt.Errorf("%w: position %d has the base %v, the leader %v", ErrCannotFold, m.Pos, b.Tag, f.base.Tag)
 		}
@@ -183,11 +169,7 @@ func (f *folding) setLengths() error {
 }
 
 func (f *folding) free() {
-	for _, b := range f.shards {
-		if b != nil {
-			b.Release()
-		}
-	}
+	chore.Release(f.shards)
 	f.shards = nil
 }
 
@@ -195,8 +177,10 @@ func (f *folding) run(ctx context.Context) error {
 	if err := f.read(ctx); err != nil {
 		return err
 	}
-	if err := f.applyOverlays(ctx); err != nil {
-		return err
+	for _, o := range f.overlays {
+		if err := f.applyOverlay(ctx, o); err != nil {
+			return err
+		}
 	}
 	if err := f.encode(); err != nil {
 		return err
@@ -207,18 +191,20 @@ func (f *folding) run(ctx context.Context) error {
 		err = f.eachMember(func(i int) error { return f.checkTrims(ctx, i) })
 	}
 	if err != nil {
-		return errors.Join(err, f.drop(ctx))
+		return errors.Join(err, f.tellAll(ctx, wire.OpAbort))
 	}
-	return f.eachMember(func(i int) error { _, err := f.sendCommitOrAbort(ctx, i, wire.OpCommit, f.id); return err })
+	return f.tellAll(ctx, wire.OpCommit)
 }
 
-// drop has all members drop the new version. No member may have got a COMMIT.
-func (f *folding) drop(ctx context.Context) error {
-	return f.eachMember(func(i int) error { _, err := f.sendCommitOrAbort(ctx, i, wire.OpAbort, f.id); return err })
+// tellAll sends COMMIT or ABORT of the new version to all members. No member may have got a COMMIT before an ABORT.
+func (f *folding) tellAll(ctx context.Context, op wire.Op) error {
+	return f.eachMember(func(i int) error { _, err := f.sendCommitOrAbort(ctx, i, op, f.id); return err })
 }
 
 // eachMember calls do for all members at once.
-func (f *folding) eachMember(do func(member int) error) error { return chore.Each(len(f.Targets), do) }
+func (f *folding) eachMember(do func(member int) error) error {
+	return parallel.For(len(f.Targets), len(f.Targets), do)
+}
 
 // checkTrims returns ErrCannotFold if a TRIM has reached the member since the stripe was settled. It may have dropped versions
 // after the leader read them, and before a data target merged its own. A later TRIM cannot split what the fold has merged.
@@ -274,23 +260,13 @@ func (f *folding) readShard(ctx context.Context, pos uint8, src map[uint8]int) e
 	return f.Reconstruct(ctx, f.base.Tag, f.base.W, src, pos, b[:n])
 }
 
-// applyOverlays writes the overlays over the data shards.
-func (f *folding) applyOverlays(ctx context.Context) error {
-	for _, o := range f.overlays {
-		buf, err := f.host.Memory.Get(ctx, max(rfs.BlockSize, int(o.Length)))
-		if err != nil {
-			return err
-		}
-		err = f.applyOverlay(o, buf.Bytes())
-		buf.Release()
-		if err != nil {
-			return err
-		}
+func (f *folding) applyOverlay(ctx context.Context, o stripe.Version) error {
+	buf, err := f.host.Memory.Get(ctx, max(rfs.BlockSize, int(o.Length)))
+	if err != nil {
+		return err
 	}
-	return nil
-}
-
-func (f *folding) applyOverlay(o stripe.Version, p []byte) error {
+	defer buf.Release()
+	p := buf.Bytes()
 	if _, _, err := f.t.Store.ReadVersion(f.key, o.Tag, peer.StoreKind(o.Kind), p); err != nil {
 		return err
 	}
@@ -344,14 +320,11 @@ func (f *folding) prepare(ctx context.Context, member int) error {
 		p.W.Add(uint8(i))
 	}
 	p.Flags = wire.FlagFold
-	if int(pos) < f.View.K {
-		p.Flags |= wire.FlagLocal
-		_, err := f.Call(ctx, member, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, nil), nil, nil)
-		return err
-	}
 	var src transport.Buf
 	var crcs []uint32
-	if f.shards[pos] != nil {
+	if int(pos) < f.View.K {
+		p.Flags |= wire.FlagLocal
+	} else if f.shards[pos] != nil {
 		src = f.shards[pos]
 		crcs = peer.BlockCRCs(c.Key, src.Bytes())
 	}

@@ -93,10 +93,7 @@ func (ld *Leader) Part(tag rfs.Tag) (Part, bool) {
 // Announce adds a part to its stripe, and returns when the leader has memory for the whole stripe. jan is the janitor of the leading target.
 func (ld *Leader) Announce(ctx context.Context, jan *Janitor, j heal.Job, tag rfs.Tag, segs wire.Segments) error {
 	key := gatherKey{j.Stripe, jan.t.ID}
-	part := &gatherPart{tag: tag}
-	for i := range segs.Len() {
-		part.segs = append(part.segs, segs.At(i))
-	}
+	part := &gatherPart{tag, peer.AppendSegments(nil, segs)}
 	x := &ld.gatherings
 	x.mu.Lock()
 	if jan.newOverlays(key.Stripe) > 0 { // with mu held, so that none comes unseen
@@ -219,9 +216,10 @@ func (pt Part) Take(p []byte) error {
 func (f *folding) writeGathered(g *gathering) {
 	ctx, cancel := context.WithTimeout(f.host.Ctx, gatherTime)
 	defer cancel()
-	err := f.makeRoom(ctx)
+	f.length = slices.Repeat([]uint32{f.Slot.Pool.Unit}, f.View.K+f.View.M)
+	shards, err := f.host.Buffers(ctx, len(f.length), int(f.Slot.Pool.Unit))
 	g.mu.Lock()
-	g.shards, g.err = f.shards, err
+	f.shards, g.shards, g.err = shards, shards, err
 	g.mu.Unlock()
 	close(g.ready)
 	if err == nil {
@@ -268,20 +266,6 @@ func (x *gatherings) forget(g *gathering) {
 	}
 }
 
-// makeRoom allocates the memory for a whole stripe.
-func (f *folding) makeRoom(ctx context.Context) (err error) {
-	f.length = make([]uint32, f.View.K+f.View.M)
-	f.shards = make([]transport.Buf, len(f.length))
-	for i := range f.shards {
-		f.length[i] = f.Slot.Pool.Unit
-		if f.shards[i], err = f.host.Memory.Get(ctx, int(f.Slot.Pool.Unit)); err != nil {
-			f.free()
-			return err
-		}
-	}
-	return nil
-}
-
 // writeParts writes the stripe to all members, or has them drop it. Meanwhile nobody settles the stripe, so that no member gets a COMMIT.
 func (f *folding) writeParts(ctx context.Context, g *gathering) error {
 	unlock, err := f.locks.Lock(ctx, f.Stripe)
@@ -307,7 +291,7 @@ func (f *folding) writeParts(ctx context.Context, g *gathering) error {
 		return err
 	})
 	if err != nil {
-		return errors.Join(err, f.drop(f.host.Ctx))
+		return errors.Join(err, f.tellAll(f.host.Ctx, wire.OpAbort))
 	}
 	g.reply = wire.GatherReply{Tag: f.id.Tag, Pages: slices.Max(pages) > 0}
 	return nil

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -71,7 +72,7 @@ func (j *Janitor) add(p *wire.Prepare, segments int) int {
 }
 
 // Wake ends the janitor's pause.
-func (j *Janitor) Wake() { chore.Signal(j.wake) }
+func (j *Janitor) Wake() { pause.Signal(j.wake) }
 
 // Backlog returns the number of stripes that the janitor has to look at.
 func (j *Janitor) Backlog() int {
@@ -140,7 +141,7 @@ func (j *Janitor) finishItem(s stripe.Stripe, was item, done bool) {
 func (j *Janitor) Run() {
 	j.load()
 	quiet := min(j.resolveAfter, j.fold.Idle)
-	for chore.Wait(j.host.Ctx, j.host.Tick, j.wake) {
+	for pause.Until(j.host.Ctx, j.host.Tick, j.wake) {
 		if !j.t.Serves() {
 			continue
 		}
@@ -191,7 +192,7 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 	ctx, cancel := context.WithTimeout(j.host.Ctx, 4*chore.CallTimeout)
 	defer cancel()
 	since := time.Since(it.last)
-	if tag := highestPrepared(vs); !tag.IsZero() {
+	if tag := peer.HighestOf(vs, func(v *stripe.Version) bool { return v.State == wire.Prepared }); !tag.IsZero() {
 		aged := since >= j.resolveAfter || it.due
 		if !aged && it.overlays <= j.fold.Overlays {
 			return false
@@ -203,7 +204,7 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 			return false
 		}
 	}
-	if sl.LeaderID() != j.t.ID || !hasOverlays(vs) {
+	if sl.LeaderID() != j.t.ID || !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.Kind == wire.Partial }) {
 		return true
 	}
 	if !j.fold.Want(vs, since) {
@@ -214,17 +215,4 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 		return false
 	}
 	return true
-}
-
-func highestPrepared(vs []stripe.Version) (t rfs.Tag) {
-	for i := range vs {
-		if vs[i].State == wire.Prepared {
-			t = peer.MaxTag(t, vs[i].Tag)
-		}
-	}
-	return t
-}
-
-func hasOverlays(vs []stripe.Version) bool {
-	return slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.Kind == wire.Partial })
 }

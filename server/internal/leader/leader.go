@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/stripe"
@@ -74,7 +75,7 @@ func (ld *Leader) Resolve(ctx context.Context, j heal.Job, floor rfs.Tag) (strip
 		if err == nil || !wanted {
 			return res, err
 		}
-		chore.Wait(ctx, yieldTime, nil)
+		pause.For(ctx, yieldTime)
 	}
 }
 
@@ -86,21 +87,7 @@ func (l *work) resolveLocked(ctx context.Context, floor rfs.Tag) (stripe.Result,
 		for _, a := range todo {
 			if a.Do == stripe.Answer {
 				l.stored, l.trimmed = r.Held(), r.Trimmed()
-				l.Counts.Settled.Add(1)
-				l.Counts.Forward.Add(int64(a.Result.Forward))
-				l.Counts.Back.Add(int64(a.Result.Back))
-				l.Counts.Lost.Add(int64(a.Result.Lost))
-				if a.Result.Lost > 0 {
-					l.host.Log.Error("complete versions are lost, because too few targets still have them: the versions below them are visible again", "inode", l.Inode, "stripe", l.Stripe.Stripe, "versions", a.Result.Lost)
-				}
-				if !a.Result.Settled {
-					err := l.unresolvedError(a.Result.Stuck)
-					if a.Result.Stuck != (stripe.ID{}) && l.wasDeleted() {
-						err = errors.Join(err, l.delete(ctx))
-					}
-					return a.Result, err
-				}
-				return a.Result, nil
+				return a.Result, l.conclude(ctx, a.Result)
 			}
 			go func() { events <- l.do(ctx, r, a) }()
 		}
@@ -108,11 +95,28 @@ func (l *work) resolveLocked(ctx context.Context, floor rfs.Tag) (stripe.Result,
 	}
 }
 
-// unresolvedError returns the reason why a stripe could not be settled.
-func (l *work) unresolvedError(stuck stripe.ID) error {
-	if (stuck == stripe.ID{}) {
-		return fmt.Errorf("a target of the stripe does not answer, or too few are up again: %w", rfs.ErrUnavailable)
+// conclude counts the result of a Resolver. It returns the reason if the stripe is not settled.
+func (l *work) conclude(ctx context.Context, res stripe.Result) error {
+	l.Counts.Settled.Add(1)
+	l.Counts.Forward.Add(int64(res.Forward))
+	l.Counts.Back.Add(int64(res.Back))
+	l.Counts.Lost.Add(int64(res.Lost))
+	if res.Lost > 0 {
+		l.host.Log.Error("complete versions are lost, because too few targets still have them: the versions below them are visible again", "inode", l.Inode, "stripe", l.Stripe.Stripe, "versions", res.Lost)
 	}
+	switch {
+	case res.Settled:
+		return nil
+	case res.Stuck == stripe.ID{}:
+		return fmt.Errorf("a target of the stripe does not answer, or too few are up again: %w", rfs.ErrUnavailable)
+	case l.wasDeleted():
+		return errors.Join(l.stuckError(res.Stuck), l.delete(ctx))
+	}
+	return l.stuckError(res.Stuck)
+}
+
+// stuckError says which members have a version that cannot be settled.
+func (l *work) stuckError(stuck stripe.ID) error {
 	var has []string
 	for i, m := range l.View.Members {
 		for _, v := range l.stored[i] {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/stripe"
@@ -40,7 +41,7 @@ type Inventory struct {
 func OpenInventory(ctx context.Context, ask Ask, sl Slot, from rfs.ShardKey) (*Inventory, error) {
 	v, ids := sl.View()
 	lists := make([]*lister, len(ids))
-	return &Inventory{v, ids, lists}, chore.Each(len(ids), func(i int) error {
+	return &Inventory{v, ids, lists}, parallel.For(len(ids), len(ids), func(i int) error {
 		lists[i] = &lister{ask: ask, more: true, req: wire.List{Max: 1 << 20, Common: sl.Common(ids[i], StripeOf(from), v.Members[i].Pos)}}
 		return lists[i].next(ctx)
 	})
@@ -49,17 +50,16 @@ func OpenInventory(ctx context.Context, ask Ask, sl Slot, from rfs.ShardKey) (*I
 // Next returns the lowest stripe left on the lists, with the versions of each member, and moves
 // the lists past it. stored is nil at the end.
 func (in *Inventory) Next(ctx context.Context) (x stripe.Stripe, stored [][]stripe.Version, err error) {
-	low := rfs.ShardKey{}
+	var low *lister
 	for _, l := range in.lists {
-		if l.stored != nil && (stored == nil || (rfs.ShardKey{Inode: l.key.Inode, Stripe: l.key.Stripe}).Compare(low) < 0) {
-			low = rfs.ShardKey{Inode: l.key.Inode, Stripe: l.key.Stripe}
-			stored = make([][]stripe.Version, len(in.lists))
+		if l.stored != nil && (low == nil || l.key.Compare(low.key) < 0) {
+			low = l
 		}
 	}
-	if stored == nil {
+	if low == nil {
 		return x, nil, nil
 	}
-	x = StripeOf(low)
+	x, stored = StripeOf(low.key), make([][]stripe.Version, len(in.lists))
 	for i, l := range in.lists {
 		if l.stored != nil && StripeOf(l.key) == x {
 			stored[i] = l.stored

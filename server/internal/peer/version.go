@@ -75,22 +75,34 @@ func decodeVersions(b []byte, n int) (vs []stripe.Version, rest []byte, err erro
 			return nil, nil, err
 		}
 		x := stripe.Version{ID: stripe.ID{Tag: v.Tag, Kind: v.Kind}, State: v.State, W: v.W, Length: v.Length, Fold: v.Fold}
-		for i := range v.Segments.Len() {
-			x.Segments = append(x.Segments, v.Segments.At(i))
-		}
+		x.Segments = AppendSegments(nil, v.Segments)
 		vs = append(vs, x)
 	}
 	return vs, b, nil
 }
 
+// AppendSegments decodes segments, and appends them to a list.
+func AppendSegments(to []wire.Segment, segs wire.Segments) []wire.Segment {
+	for i := range segs.Len() {
+		to = append(to, segs.At(i))
+	}
+	return to
+}
+
+// HighestOf returns the highest tag of the versions that pick chooses.
+func HighestOf(vs []stripe.Version, pick func(*stripe.Version) bool) (t rfs.Tag) {
+	for i := range vs {
+		if pick(&vs[i]) {
+			t = MaxTag(t, vs[i].Tag)
+		}
+	}
+	return t
+}
+
 // HighestTag returns the highest tag of the complete versions in stored, or of all versions.
 func HighestTag(stored [][]stripe.Version, all bool) (t rfs.Tag) {
 	for _, vs := range stored {
-		for i := range vs {
-			if all || vs[i].State == wire.Complete {
-				t = MaxTag(t, vs[i].Tag)
-			}
-		}
+		t = MaxTag(t, HighestOf(vs, func(v *stripe.Version) bool { return all || v.State == wire.Complete }))
 	}
 	return t
 }

@@ -7,6 +7,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/hlc"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
@@ -59,7 +60,7 @@ func (s *Scrubber) compareSlots(from chunkstore.ScrubPlace, r *chunkstore.Scrubb
 	}
 	for len(s.unequal) > 0 {
 		u := s.unequal[0]
-		if left := time.Until(u.due); left > 0 && (!r.End || !chore.Wait(s.host.Ctx, left, nil)) {
+		if left := time.Until(u.due); left > 0 && (!r.End || !pause.Until(s.host.Ctx, left, nil)) {
 			break
 		}
 		s.unequal = s.unequal[1:]
@@ -98,7 +99,7 @@ func (s *Scrubber) compareMembers(ctx context.Context, sl peer.Slot) (unequal []
 		if err != nil || stored == nil {
 			return unequal, err
 		}
-		if p := s.decide(&lists.View, x, stored); p != nil {
+		if s.decide(&lists.View, x, stored) != nil {
 			unequal = append(unequal, x)
 		}
 	}

@@ -50,7 +50,6 @@ func (p *plan) add(r *chunkstore.Scrubbed, now time.Time) {
 	}
 }
 
-// found records bad versions.
 func (p *plan) found(bad []chunkstore.BadVersion, now time.Time) {
 	p.Pass.Bad += int64(len(bad))
 	for _, b := range bad {

@@ -87,19 +87,15 @@ func New(h *chore.Host, t *chore.Target, o Options) *Scrubber {
 
 // Run scrubs until the server is closed.
 func (s *Scrubber) Run() {
-	for {
-		pause, ok := s.awaitStep()
-		if !ok {
-			return
-		}
-		s.step(max(pause, urgentPeriod))
+	for planned, ok := s.awaitStep(); ok; planned, ok = s.awaitStep() {
+		s.step(max(planned, urgentPeriod))
 	}
 }
 
 // awaitStep waits until the target reads the next part. It returns the pause of the plan, or false if the server is closed before.
-func (s *Scrubber) awaitStep() (pause time.Duration, ok bool) {
-	pause = s.nextPause()
-	for due := time.Now().Add(pause); ; {
+func (s *Scrubber) awaitStep() (planned time.Duration, ok bool) {
+	planned = s.nextPause()
+	for due := time.Now().Add(planned); ; {
 		now := time.Now()
 		serves := s.t.Serves()
 		if serves {
@@ -108,15 +104,15 @@ func (s *Scrubber) awaitStep() (pause time.Duration, ok bool) {
 		left := due.Sub(now)
 		switch {
 		case left <= 0 && serves:
-			return pause, true
+			return planned, true
 		case left <= 0:
 			left = s.host.Tick
 		}
-		if !chore.Wait(s.host.Ctx, min(left, retryEvery), s.asked) {
+		if !pause.Until(s.host.Ctx, min(left, retryEvery), s.asked) {
 			return 0, false
 		}
 		if s.nextPause() == 0 {
-			pause, due = 0, now
+			planned, due = 0, now
 		}
 	}
 }
@@ -150,7 +146,7 @@ func (s *Scrubber) step(period time.Duration) {
 		if s.host.Ctx.Err() == nil {
 			s.opts.DiskError(err)
 			s.host.Log.Warn("scrub cannot read the target: it tries again", "target", s.t.Name, "err", err)
-			chore.Wait(s.host.Ctx, s.host.Tick, nil)
+			pause.For(s.host.Ctx, s.host.Tick)
 		}
 		return
 	}
@@ -190,7 +186,7 @@ func (s *Scrubber) repairSoon(bad *chunkstore.BadVersion) bool {
 		if s.repairFound(bad) {
 			return true
 		}
-		if !chore.Wait(s.host.Ctx, again.Next(), nil) {
+		if !pause.Until(s.host.Ctx, again.Next(), nil) {
 			break
 		}
 	}
@@ -275,7 +271,7 @@ func (s *Scrubber) Progress(begin bool) wire.ScrubReply {
 			p.Begin(time.Now(), true)
 			s.saved = time.Time{}
 		}
-		chore.Signal(s.asked)
+		pause.Signal(s.asked)
 	}
 	rep := s.reply(p.Found[max(len(p.Found)-maxFindings, 0):])
 	rep.Asked, rep.Last = p.Asked, wire.ScrubPass(p.Last)
