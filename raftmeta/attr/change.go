@@ -133,20 +133,16 @@ func (a *Attr) Set(op *metapb.Setattr, now int64) {
 	if op.Mode != nil {
 		a.Mode = a.Type() | op.GetMode()&^TypeMask
 	}
-	if op.Uid != nil {
-		a.UID = op.GetUid()
-	}
-	if op.Gid != nil {
-		a.GID = op.GetGid()
-	}
-	if op.Atime != nil {
-		a.Atime = op.GetAtime()
-	}
-	if op.Mtime != nil {
-		a.Mtime = op.GetMtime()
-	}
-	if op.Ctime != nil {
-		a.Ctime = op.GetCtime()
+	setIfGiven(&a.UID, op.Uid)
+	setIfGiven(&a.GID, op.Gid)
+	setIfGiven(&a.Atime, op.Atime)
+	setIfGiven(&a.Mtime, op.Mtime)
+	setIfGiven(&a.Ctime, op.Ctime)
+}
+
+func setIfGiven[T any](to, given *T) {
+	if given != nil {
+		*to = *given
 	}
 }
 

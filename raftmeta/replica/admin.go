@@ -7,10 +7,11 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-func (r *Replica) serveAdmin(ctx context.Context, m *metapb.AdminRequest) *metapb.Response {
+func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb.AdminRequest) *metapb.Response {
 	l := r.lead.Load()
 	switch k := m.GetKind().(type) {
 	case *metapb.AdminRequest_Status:
@@ -56,7 +57,6 @@ func (r *Replica) serveAdmin(ctx context.Context, m *metapb.AdminRequest) *metap
 // maxFullQuotas bounds the nearly full quotas that the leader names as problems.
 const maxFullQuotas = 10
 
-// status returns the replica's status.
 func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	out := r.group.Status(ctx)
 	if out.Id != 0 {

@@ -50,15 +50,7 @@ func readings(cmd *metapb.Command, f func(at *uint64)) {
 // refused: their readings are lowered to the limit of the other clients.
 func (r *Replica) checkClock(cmd *metapb.Command) (no *metapb.Response) {
 	now := time.Now()
-	if op := cmd.GetResetClock(); op != nil {
-		op.Clock = hlc.FromTime(now)
-	}
-	setJobEnds(cmd, now)
-	if op := cmd.GetMaintenance(); op != nil {
-		if op.Until = 0; op.GetLength() > 0 {
-			op.Until = now.Add(time.Duration(op.GetLength())).UnixNano()
-		}
-	}
+	setTimes(cmd, now)
 	if cmd.GetOpenSession() != nil && time.Unix(0, cmd.GetTime()).Sub(now) > keeper.ClockSlack {
 		return clockRefused(time.Unix(0, cmd.GetTime()), now)
 	}
@@ -96,8 +88,8 @@ func (r *Replica) clockAhead() string {
 	return fmt.Sprintf("the clock of truncations is %v ahead, as a client with a wrong clock left it, and files cannot be made shorter: see `rfs meta reset-clock --help`", by.Round(time.Second))
 }
 
-// setJobEnds gives a command on a job's space the time at which the space ends, by the leader's clock.
-func setJobEnds(cmd *metapb.Command, now time.Time) {
+// setTimes puts the times into a command that follow from the leader's clock: when a job's space or a maintenance ends, and the clock after a reset.
+func setTimes(cmd *metapb.Command, now time.Time) {
 	after := func(length int64) int64 {
 		if length <= 0 {
 			return 0
@@ -111,5 +103,9 @@ func setJobEnds(cmd *metapb.Command, now time.Time) {
 		op.ExtendJob.Until = after(op.ExtendJob.GetTtl())
 	case *metapb.Command_EndJob:
 		op.EndJob.Until = after(op.EndJob.GetKeep())
+	case *metapb.Command_Maintenance:
+		op.Maintenance.Until = after(op.Maintenance.GetLength())
+	case *metapb.Command_ResetClock:
+		op.ResetClock.Clock = hlc.FromTime(now)
 	}
 }

@@ -135,31 +135,26 @@ func letAnswer(ctx context.Context, held []state.Grant) {
 // recallNames recalls the delegations of a directory, or the locks of a file, from all sessions but id. It reports whether
 // the sessions have given them back.
 func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
-	return l.await(ctx, func() <-chan struct{} {
+	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
 		held, at := l.r.st.Delegations(id, ino)
-		if len(held) == 0 {
-			return nil
-		}
 		l.grants.recall(grant.Names, ino, held, at)
 		letAnswer(ctx, held)
-		return change
+		return change, len(held) == 0
 	})
 }
 
 // recallCaches recalls the leases of a file that its openers do not allow. It waits until their holders have answered or ended, and
 // until the file's size is known.
 func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) (waited, settled bool) {
-	settled = l.await(ctx, func() <-chan struct{} {
+	settled = l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
 		held, at, recovering := l.r.st.PendingRecalls(ino)
-		if len(held) == 0 && !(recovering && l.keeper.Sizes.Await(ino)) {
-			return nil
-		}
-		waited = true
+		over := len(held) == 0 && !(recovering && l.keeper.Sizes.Await(ino))
+		waited = waited || !over
 		l.grants.recall(grant.File, ino, held, at)
 		letAnswer(ctx, held)
-		return change
+		return change, over
 	})
 	return waited, settled
 }

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"iter"
-	"rfs/transport/wire"
 	"sync"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
+	"rfs/transport/wire"
 )
 
 // leases are the leases of all sessions.

@@ -112,14 +112,14 @@ func (l *loads) forget() {
 // top returns the sums of the jobs with the highest load, up to most jobs (0: all that were not idle for long).
 func (l *loads) top(most int, now time.Time) (out []attr.JobLoad) {
 	l.mu.Lock()
-	heavy, idle := map[string]float64{}, map[string]bool{}
+	heavy, active := map[string]float64{}, map[string]bool{}
 	for k, s := range l.sums {
 		heavy[k.job] += s.recentAt(now).time
-		was, known := idle[k.job]
-		idle[k.job] = (was || !known) && now.Sub(s.at) > idleTime
+		if now.Sub(s.at) <= idleTime {
+			active[k.job] = true
+		}
 	}
-	maps.DeleteFunc(heavy, func(job string, _ float64) bool { return idle[job] })
-	jobs := slices.SortedFunc(maps.Keys(heavy), func(a, b string) int { return cmp.Or(cmp.Compare(heavy[b], heavy[a]), cmp.Compare(a, b)) })
+	jobs := slices.SortedFunc(maps.Keys(active), func(a, b string) int { return cmp.Or(cmp.Compare(heavy[b], heavy[a]), cmp.Compare(a, b)) })
 	if most > 0 && most < len(jobs) {
 		jobs = jobs[:most]
 	}

@@ -28,7 +28,6 @@ func useOf(id rfs.SessionID, op *metapb.UseRange) *grant.Use {
 	return u
 }
 
-// leaseToPB returns leases as they travel.
 func leaseToPB(l grant.Lease) *metapb.RangeLease {
 	p := &metapb.RangeLease{Number: l.Number, Through: int64(l.Through)}
 	for _, x := range l.Held {

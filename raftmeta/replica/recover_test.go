@@ -56,7 +56,7 @@ func testRecoverFromOneReplica(t *testing.T) {
 		t.Errorf("the map has epoch %d, after %d, and %+v", m.Epoch, epoch, m.Targets[0])
 	}
 	metatest.OK(t, cl.RegisterTarget(c.Ctx(), m.Targets[0], true))
-	if rep := s.R.group.ServeRaft(c.Ctx(), &metapb.RaftBatch{Cluster: rec.Cluster[:], From: 4, To: s.R.ID()}); rep.GetStatus() != uint32(wire.StatusGone) {
+	if rep := s.R.group.ServeRaft(c.Ctx(), nil, &metapb.RaftBatch{Cluster: rec.Cluster[:], From: 4, To: s.R.ID()}); rep.GetStatus() != uint32(wire.StatusGone) {
 		t.Errorf("one that was added after what this replica knew is told %v", rep)
 	}
 	// The others' stores are of no use: a replica that starts on one is told so. With empty ones they come back.

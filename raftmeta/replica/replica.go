@@ -91,10 +91,7 @@ func (o *Options) setDefaults() error {
 		{"pack rest", &o.PackRest, time.Minute, time.Millisecond},
 		{"tick", &o.Tick, 100 * time.Millisecond, time.Millisecond},
 	} {
-		if *d.v == 0 {
-			*d.v = d.def
-		}
-		if *d.v < d.min {
+		if *d.v = cmp.Or(*d.v, d.def); *d.v < d.min {
 			errs = append(errs, fmt.Errorf("%s of %v: want at least %v", d.name, *d.v, d.min))
 		}
 	}

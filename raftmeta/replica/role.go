@@ -14,14 +14,6 @@ import (
 	"rfs/transport/wire"
 )
 
-// receive decodes the message of a request, and checks that the peer may send it.
-func (r *Replica) receive(ctx context.Context, req transport.Request, m proto.Message) error {
-	if err := metapb.Receive(ctx, req, r.opts.Arena, m); err != nil {
-		return err
-	}
-	return permitted(req.Peer(), m)
-}
-
 // permitted refuses requests that the peer's key does not allow.
 func permitted(p transport.Peer, m proto.Message) error {
 	if err := attr.PermitMessage(p.Role, m); err != nil {

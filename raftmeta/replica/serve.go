@@ -36,34 +36,31 @@ func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 
 // serve decodes a request, and has it served.
 func (r *Replica) serve(ctx context.Context, req transport.Request) *metapb.Response {
-	var err error
 	switch req.Op() {
 	case wire.OpMeta:
-		m := new(metapb.Request)
-		if err = r.receive(ctx, req, m); err == nil {
-			return r.serveMeta(ctx, req, m)
-		}
+		return serveAs(ctx, r, req, new(metapb.Request), r.serveMeta)
 	case wire.OpEvents:
-		m := new(metapb.EventsRequest)
-		if err = r.receive(ctx, req, m); err == nil {
-			return r.serveEvents(ctx, req, m)
-		}
+		return serveAs(ctx, r, req, new(metapb.EventsRequest), r.serveEvents)
 	case wire.OpAdmin:
-		m := new(metapb.AdminRequest)
-		if err = r.receive(ctx, req, m); err == nil {
-			return r.serveAdmin(ctx, m)
-		}
+		return serveAs(ctx, r, req, new(metapb.AdminRequest), r.serveAdmin)
 	case wire.OpRaft:
-		m := new(metapb.RaftBatch)
-		if err = r.receive(ctx, req, m); err == nil {
-			return r.group.ServeRaft(ctx, m)
-		}
+		return serveAs(ctx, r, req, new(metapb.RaftBatch), r.group.ServeRaft)
 	case wire.OpSnapshot:
 		return r.group.ServeSnapshot(ctx, req)
-	default:
-		return metapb.Refuse(wire.StatusUnknownOp, "a metadata replica does not serve %v", req.Op())
 	}
-	return group.Malformed(err)
+	return metapb.Refuse(wire.StatusUnknownOp, "a metadata replica does not serve %v", req.Op())
+}
+
+// serveAs decodes the message of a request into m, checks that the peer may send it, and has it served.
+func serveAs[M proto.Message](ctx context.Context, r *Replica, req transport.Request, m M, serve func(context.Context, transport.Request, M) *metapb.Response) *metapb.Response {
+	err := metapb.Receive(ctx, req, r.opts.Arena, m)
+	if err == nil {
+		err = permitted(req.Peer(), m)
+	}
+	if err != nil {
+		return group.Malformed(err)
+	}
+	return serve(ctx, req, m)
 }
 
 func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metapb.Request) *metapb.Response {
@@ -257,12 +254,7 @@ func (r *Replica) hasMap(m *metapb.Request) bool {
 }
 
 func (r *Replica) serveMap(ctx context.Context, l *lead, op *metapb.GetMap) *metapb.Response {
-	if !l.await(ctx, func() <-chan struct{} {
-		if change := l.maps.on(struct{}{}); uint32(r.st.Map().Epoch) < op.GetMin() {
-			return change
-		}
-		return nil
-	}) {
+	if !l.await(ctx, func() (<-chan struct{}, bool) { return l.maps.on(struct{}{}), uint32(r.st.Map().Epoch) >= op.GetMin() }) {
 		return l.pendingOrCancelled(ctx)
 	}
 	return r.st.MapChunkOf(op)
@@ -271,12 +263,8 @@ func (r *Replica) serveMap(ctx context.Context, l *lead, op *metapb.GetMap) *met
 // listSessions returns all sessions. If the request asks for that, it first waits until all targets refuse the sessions
 // that have ended.
 func (r *Replica) listSessions(ctx context.Context, l *lead, op *metapb.ListSessions) *metapb.Response {
-	if !l.await(ctx, func() <-chan struct{} {
-		news := l.fence.on(struct{}{})
-		if op.GetFenced() && !l.keeper.Targets.Fenced() {
-			return news
-		}
-		return nil
+	if !l.await(ctx, func() (<-chan struct{}, bool) {
+		return l.fence.on(struct{}{}), !op.GetFenced() || l.keeper.Targets.Fenced()
 	}) {
 		return l.pending()
 	}
@@ -290,12 +278,10 @@ func (r *Replica) serveWait(ctx context.Context, l *lead, op *metapb.LockWait) *
 	}
 	k := state.RequestID{Nonce: op.GetNonce(), Seq: op.GetWaitSeq()}
 	var rep *metapb.Response
-	if !l.await(ctx, func() <-chan struct{} {
+	if !l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.waits.on(k)
-		if rep = r.st.LockStatus(k, rfs.SessionID(op.GetSession())); rep == nil {
-			return change
-		}
-		return nil
+		rep = r.st.LockStatus(k, rfs.SessionID(op.GetSession()))
+		return change, rep != nil
 	}) {
 		return l.pendingOrCancelled(ctx)
 	}

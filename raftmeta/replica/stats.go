@@ -44,7 +44,6 @@ type applyCounts struct {
 // longApply is how long commands may keep others waiting before it counts.
 const longApply = 20 * time.Millisecond
 
-// note counts a batch.
 func (c *applyCounts) note(entries int, took time.Duration) {
 	c.entries.Add(uint64(entries))
 	c.batches.Add(1)

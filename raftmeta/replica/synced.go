@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 )
@@ -45,12 +46,7 @@ func (l *lead) slotSynced(ctx context.Context, op *metapb.SlotSynced) *metapb.Re
 	if first {
 		l.proposeSynced(l.r.st.Map(), b)
 	}
-	if !l.await(ctx, func() <-chan struct{} {
-		if isClosed(b.done) {
-			return nil
-		}
-		return b.done
-	}) {
+	if !l.await(ctx, func() (<-chan struct{}, bool) { return b.done, isClosed(b.done) }) {
 		return l.pendingOrCancelled(ctx)
 	}
 	return proto.CloneOf(b.answer)
@@ -66,10 +62,7 @@ func (s *syncedReports) add(op *metapb.SlotSynced) (b *syncedBatch, first bool) 
 	b = s.next
 	b.reports = append(b.reports, op)
 	if b.slots += len(op.GetSlots()); b.slots >= maxSynced {
-		select {
-		case b.full <- struct{}{}:
-		default:
-		}
+		pause.Signal(b.full)
 	}
 	return b, first
 }

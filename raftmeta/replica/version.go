@@ -3,11 +3,12 @@ package replica
 import (
 	"context"
 	"fmt"
-	"google.golang.org/protobuf/proto"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
+
+	"google.golang.org/protobuf/proto"
 
 	"rfs"
 	"rfs/placement"
@@ -47,7 +48,6 @@ func (h *heardVersions[K]) get(k K) placement.Version {
 	return h.of[k]
 }
 
-// retain drops the members for which there returns false.
 func (h *heardVersions[K]) retain(there func(K) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -202,7 +202,6 @@ func split(behind []attr.Participant, force bool) (old, silent []attr.Participan
 	return old, silent
 }
 
-// list returns the first few participants as text.
 func list(ps []attr.Participant) string {
 	const few = 5
 	var names []string

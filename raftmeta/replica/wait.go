@@ -12,21 +12,19 @@ import (
 // pendingAfter is how long a request waits here before its answer is "pending". The client then sends it again.
 const pendingAfter = time.Second
 
-// await calls look until it returns nil. Any other result is a channel that is closed when it is worth looking again. Await reports
-// false if pendingAfter has passed before, or if ctx or the leadership has ended.
-func (l *lead) await(ctx context.Context, look func() <-chan struct{}) bool {
-	change := look()
-	if change == nil {
+// await calls look until it reports that the wait is over. look also returns a channel that is closed when it is worth looking again, and
+// takes it before it looks at the state. await reports false if pendingAfter has passed before, or if ctx or the leadership has ended.
+func (l *lead) await(ctx context.Context, look func() (change <-chan struct{}, over bool)) bool {
+	change, over := look()
+	if over {
 		return true // most requests need no timer
 	}
 	ctx, cancel := context.WithTimeout(ctx, pendingAfter)
 	defer cancel()
-	for ; change != nil; change = look() {
-		if !l.sleep(ctx, change) {
-			return false
-		}
+	for !over && l.sleep(ctx, change) {
+		change, over = look()
 	}
-	return true
+	return over
 }
 
 // sleep waits until a channel is closed. It reports false if ctx or the leadership ends before.

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"slices"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -83,16 +85,13 @@ func (ns *names) trimDone(t *Tx, op *metapb.TrimDone) *metapb.Response {
 	if n == nil {
 		return metapb.Refused(wire.StatusStale)
 	}
-	for i, tr := range n.Trims {
-		if tr.Tag == tag {
-			n.Trims = append(n.Trims[:i], n.Trims[i+1:]...)
-			t.del(keyOf(t.half, kTrim).ino(n.Inode).tag(tag))
-			if len(n.Trims) == 0 {
-				ns.accounts.dropCut(t, n.Inode)
-			}
-			t.putNode(n)
-			break
+	if i := slices.IndexFunc(n.Trims, func(tr attr.Trim) bool { return tr.Tag == tag }); i >= 0 {
+		n.Trims = slices.Delete(n.Trims, i, i+1)
+		t.del(keyOf(t.half, kTrim).ino(n.Inode).tag(tag))
+		if len(n.Trims) == 0 {
+			ns.accounts.dropCut(t, n.Inode)
 		}
+		t.putNode(n)
 	}
 	return &metapb.Response{}
 }
@@ -196,15 +195,14 @@ func (ns *names) removexattr(t *Tx, op *metapb.Removexattr) *metapb.Response {
 		return metapb.Refused(wire.StatusStale)
 	}
 	k := keyOf(t.half, kXattr).ino(n.Inode).bytes(op.GetName())
-	if t.read(k) == nil && ns.isACL(op.GetName()) {
+	switch there, acl := t.read(k) != nil, ns.isACL(op.GetName()); {
+	case !there && acl:
 		return &metapb.Response{} // the mode alone counts already
-	}
-	if t.read(k) == nil {
+	case !there:
 		return metapb.Refused(wire.StatusNoAttr)
-	}
-	if ns.isACL(op.GetName()) {
+	case acl:
 		t.putACL(n, string(op.GetName()), nil)
-	} else {
+	default:
 		t.del(k)
 	}
 	n.Ctime = t.now

@@ -80,7 +80,6 @@ func (h *cache) add(k key, v []byte) {
 	h.size += len(k) + len(v) + 64
 }
 
-// merge adds the values that another cache has.
 func (h *cache) merge(found *cache) {
 	for k, v := range found.young {
 		h.put(key(k), v)

@@ -35,7 +35,6 @@ func (c *changes) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
 	return c.Batch.NewIter(o)
 }
 
-// flush moves the values into the batch.
 func (c *changes) flush() (err error) {
 	for _, k := range slices.Sorted(maps.Keys(c.values)) {
 		if v := c.values[k]; v != nil {

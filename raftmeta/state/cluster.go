@@ -102,12 +102,10 @@ func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb
 	case *metapb.Command_CreatePool:
 		next, rep.Pool, err = addPool(c.cmap, op.CreatePool)
 	case *metapb.Command_DrainTarget:
-		if op.DrainTarget.GetUndo() {
-			if next, err = placement.CancelDrain(c.cmap, attr.UUIDFrom(op.DrainTarget.GetTarget())); err == nil {
-				next = c.also(next, placement.Spread)
-			}
-		} else {
-			next, err = placement.StartDrain(c.cmap, attr.UUIDFrom(op.DrainTarget.GetTarget()))
+		if id := attr.UUIDFrom(op.DrainTarget.GetTarget()); !op.DrainTarget.GetUndo() {
+			next, err = placement.StartDrain(c.cmap, id)
+		} else if next, err = placement.CancelDrain(c.cmap, id); err == nil {
+			next = c.also(next, placement.Spread)
 		}
 	case *metapb.Command_RemoveTarget:
 		next, err = placement.RemoveTarget(c.cmap, attr.UUIDFrom(op.RemoveTarget.GetTarget()))
@@ -150,12 +148,11 @@ func (c *cluster) registerTarget(op *metapb.RegisterTarget) (*placement.Map, err
 	}
 	old := c.cmap.Target(t.ID)
 	next, err := placement.AddTarget(c.cmap, t)
-	if err == nil && old == nil {
-		return c.also(c.also(next, placement.Relieve), placement.Spread), nil
-	}
 	switch {
-	case err != nil || old == nil:
+	case err != nil:
 		return next, err
+	case old == nil:
+		return c.also(c.also(next, placement.Relieve), placement.Spread), nil
 	case !op.GetClean():
 		return placement.ReviveTarget(next, t.ID)
 	case old.State == placement.Up:

@@ -31,9 +31,7 @@ func (ac *accounts) noteCut(t *Tx, n *Inode) {
 		return
 	}
 	ac.cut[n.Inode] = n.Size
-	e := codec.NewEncoder(9)
-	e.I64(n.Size)
-	t.set(keyOf(t.half, kCut).ino(n.Inode), e)
+	t.set(keyOf(t.half, kCut).ino(n.Inode), encodeNumbers(n.Size))
 }
 
 func (ac *accounts) dropCut(t *Tx, ino rfs.InodeID) {

@@ -92,7 +92,7 @@ func (g *grants) changed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 	}
 }
 
-// addOpener records one more opening of the file.
+// addOpener records one more opening of the file, and puts the session's cache mode into res.
 func (g *grants) addOpener(t *Tx, id rfs.SessionID, ino rfs.InodeID, mode attr.OpenMode, res *metapb.OpenResult) {
 	o := g.opens[ino][id]
 	if o == nil {

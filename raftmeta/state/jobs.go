@@ -111,10 +111,9 @@ func (js *jobs) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 	var dirs []rfs.InodeID
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_CreateJob, *metapb.Command_EndJob:
+		dirs = []rfs.InodeID{rfs.RootInode} // where CreateJob makes it
 		if d := t.jobsDir(); d != nil {
-			dirs = append(dirs, d.Inode)
-		} else {
-			dirs = append(dirs, rfs.RootInode) // where CreateJob makes it
+			dirs[0] = d.Inode
 		}
 	case *metapb.Command_RemoveFiles:
 		if dir, cookie := js.removedDir(t, rfs.InodeID(op.RemoveFiles.GetSpace())); dir != 0 {

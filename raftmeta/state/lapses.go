@@ -54,7 +54,6 @@ func (ls *lapses) add(x *lapse) {
 	}
 }
 
-// noteUse notes that a session uses a file.
 func (ls *lapses) noteUse(id rfs.SessionID, ino rfs.InodeID, use attr.Uses) {
 	for _, x := range ls.of[ino] {
 		if l := ls.sessions.live[id]; l != nil && l.nonce != x.nonce {

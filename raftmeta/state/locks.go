@@ -195,11 +195,7 @@ func (fl *fileLocks) deadlock(lt *lockTable, want *locks.Lock) bool {
 
 // confirmClaim confirms a claim that was granted at once by a command, when the session has acknowledged the answer.
 func (fl *fileLocks) confirmClaim(t *Tx, k RequestID) {
-	ino, ok := fl.waits[k]
-	if !ok {
-		return
-	}
-	if w := fl.tables[ino].find(k); w.atOnce {
+	if ino, ok := fl.waits[k]; ok && fl.tables[ino].find(k).atOnce {
 		fl.endWait(t, ino, k, true)
 	}
 }

@@ -436,15 +436,10 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 
 // within reports whether dir is the directory ino or below it.
 func (t *Tx) within(dir *Inode, ino rfs.InodeID) bool {
-	for n := dir; n != nil; n = t.readNode(n.Parent) {
-		if n.Inode == ino {
-			return true
-		}
-		if n.Inode == rfs.RootInode {
-			return false
-		}
+	for dir != nil && dir.Inode != ino && dir.Inode != rfs.RootInode {
+		dir = t.readNode(dir.Parent)
 	}
-	return false
+	return dir != nil && dir.Inode == ino
 }
 
 func (ns *names) rename(t *Tx, id rfs.SessionID, op *metapb.Rename) *metapb.Response {

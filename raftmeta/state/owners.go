@@ -30,10 +30,7 @@ func (o *owners) isCounting() bool { return o.limited > 0 && o.counted < allInod
 
 func (ac *accounts) putOwners(t *Tx, o owners) {
 	ac.owners = o
-	e := codec.NewEncoder(17)
-	e.U64(o.limited)
-	e.U64(uint64(o.counted))
-	t.set(keyOf(t.half, kOwners), e)
+	t.set(keyOf(t.half, kOwners), encodeNumbers(o.limited, uint64(o.counted)))
 }
 
 func (ac *accounts) loadOwners(_, v []byte) error {

@@ -36,8 +36,7 @@ func (q *queue) Queued(at uint64, most int) (out []Purge, last uint64, err error
 	v := q.View()
 	defer v.Close()
 	last = at
-	prefix := keyOf(v.half, kPurge)
-	err = v.scan(prefix, keyOf(v.half, kPurge).u64(at+1), func(k, val []byte) (bool, error) {
+	err = v.scan(keyOf(v.half, kPurge), keyOf(v.half, kPurge).u64(at+1), func(k, val []byte) (bool, error) {
 		p, err := decodePurge(val)
 		if err != nil {
 			return false, err
@@ -59,8 +58,8 @@ func (q *queue) PurgeCursors() map[rfs.TargetID]PurgeCursor {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
 	at := make(map[rfs.TargetID]PurgeCursor, len(q.cluster.cmap.Targets))
-	for i := range q.cluster.cmap.Targets {
-		at[q.cluster.cmap.Targets[i].ID] = q.cursors[q.cluster.cmap.Targets[i].ID]
+	for _, x := range q.cluster.cmap.Targets {
+		at[x.ID] = q.cursors[x.ID]
 	}
 	return at
 }

@@ -58,11 +58,7 @@ type account struct {
 }
 
 func (a *account) encode() []byte {
-	e := codec.NewEncoder(33)
-	for _, v := range [...]int64{a.limit.Bytes, a.limit.Files, a.used.Bytes, a.used.Files} {
-		e.I64(v)
-	}
-	return e
+	return encodeNumbers(a.limit.Bytes, a.limit.Files, a.used.Bytes, a.used.Files)
 }
 
 func (ac *accounts) loadAccount(k, v []byte) error {
@@ -264,10 +260,7 @@ func (ac *accounts) assign(t *Tx, n *Inode, account rfs.InodeID) {
 
 func (ac *accounts) putUncounted(t *Tx, dir rfs.InodeID, u uncounted) {
 	ac.noteUncounted(dir, u)
-	e := codec.NewEncoder(17)
-	e.U64(uint64(u.account))
-	e.U64(u.cookie)
-	t.set(keyOf(t.half, kUncounted).ino(dir), e)
+	t.set(keyOf(t.half, kUncounted).ino(dir), encodeNumbers(uint64(u.account), u.cookie))
 }
 
 func (ac *accounts) dropUncounted(t *Tx, dir rfs.InodeID) {
@@ -304,9 +297,7 @@ func (ac *accounts) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 		ac.byID[d.Inode].limit = attr.Quota{}
 		ac.assign(t, d, around)
 	default:
-		if ac.byID[d.Inode] == nil {
-			ac.byID[d.Inode] = new(account)
-		}
+		ac.byID[d.Inode] = cmp.Or(ac.byID[d.Inode], new(account))
 		ac.byID[d.Inode].limit = limit
 		if d.Account != d.Inode {
 			ac.assign(t, d, d.Inode)

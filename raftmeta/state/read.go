@@ -133,10 +133,8 @@ func getattr(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 func (r reader) dir(ino rfs.InodeID) (*Inode, *metapb.Response, error) {
 	d, err := r.node(ino)
 	switch {
-	case err != nil:
-		return nil, nil, err
-	case d == nil:
-		return nil, metapb.Refused(wire.StatusStale), nil
+	case d == nil || err != nil:
+		return nil, metapb.Refused(wire.StatusStale), err
 	case !d.IsDir():
 		return nil, metapb.Refused(wire.StatusNotDir), nil
 	}
@@ -251,10 +249,8 @@ func (r reader) xattrs(ino rfs.InodeID) (*metapb.Xattrs, error) {
 func readlink(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 	n, err := r.node(ino)
 	switch {
-	case err != nil:
-		return nil, err
-	case n == nil:
-		return metapb.Refused(wire.StatusStale), nil
+	case n == nil || err != nil:
+		return metapb.Refused(wire.StatusStale), err
 	case n.Type() != attr.TypeLink:
 		return metapb.Refused(wire.StatusInvalid), nil
 	}

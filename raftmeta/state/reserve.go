@@ -64,24 +64,19 @@ func (ac *accounts) spend(t *Tx, id rfs.InodeID, q attr.Quota) {
 // putReserved stores the reservations that the batch changed.
 func (ac *accounts) putReserved(t *Tx) {
 	for r := range ac.changedReserved {
-		var q attr.Quota
-		ok := false
+		var reserved map[rfs.SessionID]attr.Quota
 		if a := ac.byID[r.account]; a != nil {
-			q, ok = a.reserved[r.session]
+			reserved = a.reserved
 		}
-		if !ok {
+		if q, ok := reserved[r.session]; ok {
+			t.set(r.key(t.half), encodeNumbers(q.Bytes, q.Files))
+		} else {
 			t.del(r.key(t.half))
-			continue
 		}
-		e := codec.NewEncoder(17)
-		e.I64(q.Bytes)
-		e.I64(q.Files)
-		t.set(r.key(t.half), e)
 	}
 	clear(ac.changedReserved)
 }
 
-// unreserve drops what a session has reserved.
 func (ac *accounts) unreserve(id rfs.InodeID, session rfs.SessionID) {
 	a := ac.byID[id]
 	if delete(a.reserved, session); len(a.reserved) == 0 {

@@ -116,7 +116,6 @@ func (ss *sessions) leave(t *Tx, id rfs.SessionID, l *session) {
 	t.effects.Queued = true
 }
 
-// orLeftover returns a session, or the leftover of one.
 func (ss *sessions) orLeftover(id rfs.SessionID) *session {
 	if l := ss.live[id]; l != nil {
 		return l

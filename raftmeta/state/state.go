@@ -82,8 +82,9 @@ func (s *Machine) OpenHalf(half byte) error {
 // InitialState writes the state of a new cluster. Replicas of all releases write the same bytes.
 func InitialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placement.Version, members []attr.Member, made int64) error {
 	ms := Membership{Cluster: cluster, Members: members}
+	c := counters{NextInode: uint64(rfs.RootInode) + 1, NextSession: 1, NextPurge: 1, nextEnded: 1, Inodes: 1, NextMember: 1, Made: made}
 	for _, m := range members {
-		ms.Voters = append(ms.Voters, m.ID)
+		ms.Voters, c.NextMember = append(ms.Voters, m.ID), max(c.NextMember, m.ID+1)
 	}
 	t := newTx(b, half, nil)
 	root := &Inode{Attr: attr.Attr{
@@ -91,10 +92,6 @@ func InitialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placemen
 		Atime: made, Mtime: made, Ctime: made, Btime: made, Change: attr.InitIndex,
 	}}
 	t.putNode(root)
-	c := counters{NextInode: uint64(rfs.RootInode) + 1, NextSession: 1, NextPurge: 1, nextEnded: 1, Inodes: 1, NextMember: 1, Made: made}
-	for _, m := range members {
-		c.NextMember = max(c.NextMember, m.ID+1)
-	}
 	t.set(keyOf(half, kCounter), c.encode())
 	t.set(keyOf(half, kMap), codec.EncodeMap(&placement.Map{ClusterID: cluster, Version: version, Epoch: 1}))
 	t.putMembers(&ms)

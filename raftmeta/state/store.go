@@ -98,7 +98,6 @@ type loader struct {
 	pair func(k, v []byte) error
 }
 
-// loadAll runs the loaders in their order.
 func (r reader) loadAll(loaders ...loader) error {
 	for _, l := range loaders {
 		if err := r.scan(keyOf(r.half, l.kind), nil, func(k, v []byte) (bool, error) { return true, l.pair(k, v) }); err != nil {

@@ -64,10 +64,7 @@ func (s *Machine) SessionInfos() (out []*metapb.SessionInfo) {
 	defer s.mu.RUnlock()
 	locks := map[rfs.SessionID]uint32{}
 	for _, t := range s.fileLocks.tables {
-		owners := map[rfs.SessionID]struct{}{}
-		if t.home != 0 {
-			owners[t.home] = struct{}{}
-		}
+		owners := map[rfs.SessionID]struct{}{t.home: {}} // 0 is no session, and is not listed
 		for l := range t.granted {
 			owners[l.Who.Session] = struct{}{}
 		}

@@ -9,6 +9,15 @@ import (
 	"rfs/raftmeta/codec"
 )
 
+// encodeNumbers returns a value that consists of 64-bit numbers.
+func encodeNumbers[T ~int64 | ~uint64](numbers ...T) []byte {
+	e := codec.NewEncoder(1 + 8*len(numbers))
+	for _, v := range numbers {
+		e.U64(uint64(v))
+	}
+	return e
+}
+
 // Inode is an inode as it is stored: its attributes, and facts that only the state machine needs.
 type Inode struct {
 	attr.Attr
@@ -104,10 +113,7 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 	n.Layout.Pool = rfs.PoolID(d.U16())
 	trims := int(d.U16())
 	n.Layout.Start, n.Layout.Unit, n.Layout.Cell = rfs.SlotID(d.U32()), d.U32(), d.U32()
-	for range trims {
-		if !d.OK() {
-			break
-		}
+	for i := 0; i < trims && d.OK(); i++ {
 		t := attr.Trim{Size: d.I64(), Tag: d.Tag()}
 		f := d.U64()
 		if t.Swept = f&1 != 0; f&2 != 0 {
@@ -311,8 +317,7 @@ func (p *Purge) encode() []byte {
 
 func decodePurge(b []byte) (Purge, error) {
 	d := codec.NewDecoder(b)
-	p := Purge{Inode: rfs.InodeID(d.U64())}
-	p.Layout = d.Layout()
+	p := Purge{Inode: rfs.InodeID(d.U64()), Layout: d.Layout()}
 	if d.More() {
 		p.Stripes, p.epochs = d.U8(), d.U64()
 		d.Check(p.Stripes > 0)
@@ -341,9 +346,7 @@ func (t *truncation) encode() []byte {
 
 func decodeTruncation(b []byte) (truncation, error) {
 	d := codec.NewDecoder(b)
-	t := truncation{session: rfs.SessionID(d.U32())}
-	t.size = d.I64()
-	t.layout = d.Layout()
+	t := truncation{session: rfs.SessionID(d.U32()), size: d.I64(), layout: d.Layout()}
 	if d.More() {
 		t.end = d.I64()
 		d.Check(t.end > 0)

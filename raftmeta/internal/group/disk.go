@@ -88,7 +88,6 @@ func (d *Disk) await() {
 	}
 }
 
-// watchDisk watches the disk until the replica ends.
 func (g *Group) watchDisk() {
 	for was := false; g.ctx.Err() == nil; pause.For(g.ctx, spaceEvery) {
 		g.disk.look()

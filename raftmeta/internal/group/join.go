@@ -37,14 +37,9 @@ func (g *Group) join(ctx context.Context, self identity, from uint64, addr trans
 	if s.GetRole() != roleLeader || s.GetId() != from || attr.UUIDFrom(s.GetCluster()) != self.cluster {
 		return metapb.Refuse(wire.StatusUnavailable, "this replica belongs to no cluster, and learns only from the leader what it is")
 	}
-	fresh := false
-	for _, m := range s.GetMembers() {
-		fresh = fresh || m.GetId() == self.id && m.GetLearner()
-	}
-	for _, p := range s.GetProgress() {
-		fresh = fresh && (p.GetId() != self.id || p.GetMatch() == 0)
-	}
-	if !fresh {
+	learner := slices.ContainsFunc(s.GetMembers(), func(m *metapb.Member) bool { return m.GetId() == self.id && m.GetLearner() })
+	answered := slices.ContainsFunc(s.GetProgress(), func(p *metapb.Progress) bool { return p.GetId() == self.id && p.GetMatch() > 0 })
+	if !learner || answered {
 		if g.lost.Swap(&self) == nil {
 			g.log.Error("metadata replica has lost its store", "dir", g.cfg.Dir, "remedy", lostStore(self.id, g.cfg.Addr))
 		}
@@ -65,7 +60,6 @@ func lostStore(id uint64, a transport.Addr) string {
 		id, id, a.Address)
 }
 
-// askStatus asks the replica at an address for its status.
 func (g *Group) askStatus(ctx context.Context, addr transport.Addr) (*metapb.ReplicaStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTime)
 	defer cancel()
@@ -108,12 +102,7 @@ func (g *Group) emptied(ctx context.Context, m attr.Member) *metapb.Response {
 // stranded returns why a member cannot be removed, or nil. A majority of the other members must answer, or no leader can
 // ever be elected again.
 func (g *Group) stranded(ctx context.Context, id uint64) *metapb.Response {
-	var left []attr.Member
-	for _, m := range g.machine.Applied().Members {
-		if m.ID != id && !m.Learner {
-			left = append(left, m)
-		}
-	}
+	left := slices.DeleteFunc(slices.Clone(g.machine.Applied().Members), func(m attr.Member) bool { return m.ID == id || m.Learner })
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)

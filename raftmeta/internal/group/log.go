@@ -29,13 +29,14 @@ const (
 
 func entryKey(i uint64) []byte { return binary.BigEndian.AppendUint64([]byte{lEntry}, i) }
 
-func sealed(m proto.Message) ([]byte, error) {
-	b, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 4, 4+proto.Size(m)), m)
+// putSealed puts a message into the batch, after its checksum. It returns the size of the value.
+func putSealed(b *pebble.Batch, key []byte, m proto.Message) (int, error) {
+	v, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 4, 4+proto.Size(m)), m)
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
-	binary.LittleEndian.PutUint32(b, codec.Checksum(b[4:]))
-	return b, nil
+	binary.LittleEndian.PutUint32(v, codec.Checksum(v[4:]))
+	return len(v), b.Set(key, v, nil)
 }
 
 func unseal(b []byte, m proto.Message) error {
@@ -88,10 +89,8 @@ func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	if hard != nil {
-		if err := unseal(hard, l.hard); err != nil {
-			return nil, l.corrupt("the hard state does not check")
-		}
+	if hard != nil && unseal(hard, l.hard) != nil {
+		return nil, l.corrupt("the hard state does not check")
 	}
 	l.last = l.base
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{lEntry}, UpperBound: []byte{lEntry + 1}})
@@ -160,25 +159,19 @@ func (l *raftLog) append(b *pebble.Batch, ents []*raftpb.Entry) error {
 		l.forget(func(e *raftpb.Entry) bool { return e.GetIndex() >= first })
 	}
 	for _, e := range ents {
-		v, err := sealed(e)
+		size, err := putSealed(b, entryKey(e.GetIndex()), e)
 		if err != nil {
 			return err
 		}
-		if err := b.Set(entryKey(e.GetIndex()), v, nil); err != nil {
-			return err
-		}
 		l.remember(e)
-		l.grown += int64(len(v))
+		l.grown += int64(size)
 	}
 	return nil
 }
 
 func putHard(b *pebble.Batch, h *raftpb.HardState) error {
-	v, err := sealed(h)
-	if err != nil {
-		return err
-	}
-	return b.Set([]byte{lHard}, v, nil)
+	_, err := putSealed(b, []byte{lHard}, h)
+	return err
 }
 
 func putBase(b *pebble.Batch, index, term uint64) error {

@@ -126,7 +126,6 @@ func (g *Group) willAnswer(id uint64) bool {
 	return slices.ContainsFunc(g.unanswered, func(d *delivery) bool { return d.from == id })
 }
 
-// answerDeliveries answers the deliveries of the turn.
 func (g *Group) answerDeliveries() {
 	for _, d := range g.unanswered {
 		var msgs [][]byte
@@ -164,10 +163,7 @@ func (g *Group) propose(p *proposal) {
 	m := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(g.ID())}
 	var batch []*proposal
 	for size := 0; p != nil; {
-		if _, under := g.waiting[p.id]; under {
-			g.waiting[p.id] = append(g.waiting[p.id], p)
-		} else {
-			g.waiting[p.id] = []*proposal{p}
+		if g.waiting[p.id] = append(g.waiting[p.id], p); len(g.waiting[p.id]) == 1 {
 			for _, data := range p.data {
 				m.Entries = append(m.Entries, &raftpb.Entry{Data: data})
 				size += len(data)
@@ -183,14 +179,7 @@ func (g *Group) propose(p *proposal) {
 		}
 	}
 	g.counts.proposals.Add(uint64(len(batch)))
-	if len(batch) == 0 {
-		return
-	}
-	err := raft.ErrProposalDropped
-	if g.leading {
-		err = g.raft.Step(m)
-	}
-	if err == nil {
+	if len(batch) == 0 || g.leading && g.raft.Step(m) == nil {
 		return
 	}
 	for _, p := range batch {
@@ -256,7 +245,6 @@ func (g *Group) ready() error {
 	return g.compact()
 }
 
-// publish updates the softState.
 func (g *Group) publish() {
 	b := g.raft.BasicStatus()
 	g.soft.Store(&softState{role: b.RaftState, leader: b.Lead, term: b.HardState.GetTerm(), commit: b.HardState.GetCommit()})

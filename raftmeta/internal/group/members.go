@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -182,10 +183,7 @@ func (g *Group) AddMember(ctx context.Context, addr transport.Addr) *metapb.Resp
 		}
 	}
 	if slices.Contains(now.Voters, m.ID) {
-		if rep := g.emptied(ctx, m); rep != nil {
-			return rep
-		}
-		return &metapb.Response{Member: m.ID}
+		return cmp.Or(g.emptied(ctx, m), &metapb.Response{Member: m.ID})
 	}
 	if !known {
 		if rep := g.unfit(ctx, addr); rep != nil {
@@ -216,15 +214,12 @@ func (g *Group) changeFailed(ctx context.Context, err error) *metapb.Response {
 
 // caughtUp waits until a learner has all entries that were committed when it looked, or until ctx ends.
 func (g *Group) caughtUp(ctx context.Context, id uint64) bool {
-	for ctx.Err() == nil {
-		var up bool
-		if !g.call(ctx, func() {
-			if st := g.raft.Status(); g.leading {
-				up = st.Progress[id].Match >= st.HardState.GetCommit()
-			}
-		}) {
-			return false
-		}
+	var up bool
+	look := func() {
+		st := g.raft.Status()
+		up = g.leading && st.Progress[id].Match >= st.HardState.GetCommit()
+	}
+	for ctx.Err() == nil && g.call(ctx, look) {
 		if up {
 			return true
 		}

@@ -201,10 +201,7 @@ func (p *peer) rouse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.msgs) > 0 {
-		select {
-		case p.kick <- struct{}{}:
-		default:
-		}
+		pause.Signal(p.kick)
 	}
 }
 
@@ -218,11 +215,9 @@ func (p *peer) dequeue(bytes, atLeast int) (out [][]byte) {
 			break
 		}
 		n++
-		b, err := proto.Marshal(m)
-		if err != nil {
-			continue // messages made here can always be marshalled
+		if b, err := proto.Marshal(m); err == nil { // messages made here can always be marshalled
+			out = append(out, b)
 		}
-		out = append(out, b)
 	}
 	p.msgs = p.msgs[n:]
 	if len(p.msgs) == 0 {
@@ -265,10 +260,10 @@ func (g *Group) deliver(ctx context.Context, p *peer, msgs [][]byte) error {
 	if err != nil {
 		return err
 	}
-	if st == wire.StatusOK {
+	switch st {
+	case wire.StatusOK:
 		p.heardVersion(rep.GetVersion())
-	}
-	if st == wire.StatusGone {
+	case wire.StatusGone:
 		g.removed()
 	}
 	p.heardAnswer(st, rep)

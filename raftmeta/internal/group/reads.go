@@ -97,7 +97,6 @@ func (g *Group) releaseReads(states []raft.ReadState) {
 	})
 }
 
-// refuse refuses all reads.
 func (q *readQueue) refuse() {
 	all := append(q.next, q.confirmed...)
 	for _, c := range q.asked {

@@ -17,7 +17,7 @@ import (
 // Requests of other replicas.
 
 // ServeRaft hands the messages of another replica to the loop. The answer has the messages for that replica.
-func (g *Group) ServeRaft(ctx context.Context, b *metapb.RaftBatch) *metapb.Response {
+func (g *Group) ServeRaft(ctx context.Context, _ transport.Request, b *metapb.RaftBatch) *metapb.Response {
 	if rep := g.admit(ctx, b.GetCluster(), b.GetFrom(), b.GetTo(), b.GetFromAddr()); rep != nil {
 		return rep
 	}

@@ -42,7 +42,6 @@ const blockSize = 16 << 10
 // replaceStore is the remedy for a damaged store.
 const replaceStore = "remove this replica from the cluster (rfs meta remove), empty the directory, and add it again (rfs meta add)"
 
-// openError adds the remedy to an error of opening a store.
 func openError(dir string, err error) error {
 	switch {
 	case pebble.IsCorruptionError(err):
@@ -88,7 +87,6 @@ func get(db pebble.Reader, key []byte) ([]byte, error) {
 	return append([]byte{}, v...), nil
 }
 
-// writeDurably commits and syncs the batch that fill makes.
 func writeDurably(db *pebble.DB, fill func(*pebble.Batch) error) error {
 	b := db.NewBatch()
 	defer b.Close()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -75,7 +76,6 @@ func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.I
 	}
 }
 
-// allSlots chooses all slots of a pool for each.
 func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 
 // each calls f for every live target of some slots of the pool, a few at a time, and also for targets that come up meanwhile:
@@ -93,7 +93,7 @@ func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slo
 				done[id] = true
 			}
 		}
-		if err := parallel(todo, eachParallel, func(id rfs.TargetID) error { return f(m, id) }); err != nil {
+		if err := parallel.Each(todo, eachParallel, func(id rfs.TargetID) error { return f(m, id) }); err != nil {
 			return err
 		}
 		switch {

@@ -2,8 +2,6 @@ package keeper
 
 import (
 	"context"
-	"errors"
-	"sync"
 	"time"
 
 	"rfs/internal/pause"
@@ -47,7 +45,6 @@ func halfTime(began time.Time) time.Duration { return max(time.Since(began), sho
 // after lengthens a rest to the halfTime of a pass.
 func (r rest) after(began time.Time) rest { return rest{max(r.least, halfTime(began)), r.idle} }
 
-// run makes passes until ctx ends.
 func (c chore) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
@@ -59,27 +56,7 @@ func (c chore) run(ctx context.Context) {
 			pause.For(ctx, r.least)
 		}
 		if r.idle > 0 {
-			select {
-			case <-c.work:
-			case <-time.After(r.idle):
-			case <-ctx.Done():
-			}
+			pause.Until(ctx, r.idle, c.work)
 		}
 	}
-}
-
-// parallel calls f for all xs, up to most at a time, and returns all errors.
-func parallel[T any](xs []T, most int, f func(T) error) error {
-	errs := make([]error, len(xs))
-	free := make(chan struct{}, most)
-	var wg sync.WaitGroup
-	for i, x := range xs {
-		free <- struct{}{}
-		wg.Go(func() {
-			errs[i] = f(x)
-			<-free
-		})
-	}
-	wg.Wait()
-	return errors.Join(errs...)
 }

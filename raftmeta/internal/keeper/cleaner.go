@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -32,7 +33,7 @@ func (t *term) releaseLeftovers() rest {
 		return rest{idle: retryAfter}
 	}
 	began := time.Now()
-	if parallel(slices.Collect(slices.Chunk(files, releaseFiles)), releaseParallel, t.release) != nil {
+	if parallel.Each(slices.Collect(slices.Chunk(files, releaseFiles)), releaseParallel, t.release) != nil {
 		pause.For(t.ctx, linger) // the leadership is about to end
 	}
 	return rest{least: halfTime(began)}
@@ -64,8 +65,7 @@ func (t *term) sweepTrims() rest {
 	if err != nil {
 		t.Log.Error("truncations not read", "err", err)
 	}
-	err = parallel(trims, trimParallel, t.sweep)
-	if err != nil {
+	if err = parallel.Each(trims, trimParallel, t.sweep); err != nil {
 		t.Log.Debug("truncations not swept yet", "err", err)
 	}
 	return goOnIf(len(trims) == trimBatch && err == nil)
@@ -107,7 +107,7 @@ func (t *term) cleanJobs() rest {
 			break // the others are in the same directory
 		}
 	}
-	if err := parallel(removed, jobsParallel, t.removeFiles); err != nil {
+	if err := parallel.Each(removed, jobsParallel, t.removeFiles); err != nil {
 		t.Log.Debug("files of ended jobs not removed yet", "err", err)
 	}
 	return idle

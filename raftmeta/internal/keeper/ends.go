@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
@@ -73,7 +74,7 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 func eachFile[T any](inodes []rfs.InodeID, failed map[rfs.InodeID]error, f func(rfs.InodeID) (T, error)) map[rfs.InodeID]T {
 	var mu sync.Mutex
 	out := map[rfs.InodeID]T{}
-	_ = parallel(inodes, sizesParallel, func(ino rfs.InodeID) error {
+	_ = parallel.Each(inodes, sizesParallel, func(ino rfs.InodeID) error {
 		x, err := f(ino)
 		mu.Lock()
 		defer mu.Unlock()
@@ -94,21 +95,27 @@ func (s *Sizes) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, er
 		return 0, nil
 	}
 	p, sl, err := m.Slot(l, last)
+	missing := false
 	for i := 0; err == nil && i < int(l.K); i++ {
-		if !m.Readable(sl, i) {
-			return s.askMissing(m, p, sl, a, last)
-		}
+		missing = missing || !m.Readable(sl, i)
 	}
-	return 0, err
-}
-
-func (s *Sizes) askMissing(m *placement.Map, p *placement.Pool, sl *placement.Slot, a *attr.Attr, stripe uint32) (int64, error) {
-	to, err := toLeader(m, p, sl, a.Inode, stripe, wire.FlagMissing)
+	if !missing {
+		return 0, err
+	}
+	to, err := toLeader(m, p, sl, a.Inode, last, wire.FlagMissing)
 	if err != nil {
 		return 0, err
 	}
-	l := a.Layout
-	b, err := s.call(m, to.Target, wire.OpExtent, wire.AppendExtent(nil, &wire.Extent{Common: to, K: l.K, M: l.M, Unit: l.Unit, Cell: l.Cell}))
+	return s.askExtent(m, extentRequest(to, l))
+}
+
+func extentRequest(c wire.Common, l rfs.Layout) wire.Extent {
+	return wire.Extent{Common: c, K: l.K, M: l.M, Unit: l.Unit, Cell: l.Cell}
+}
+
+// askExtent sends an EXTENT, and returns the end in the answer.
+func (s *Sizes) askExtent(m *placement.Map, e wire.Extent) (int64, error) {
+	b, err := s.call(m, e.Target, wire.OpExtent, wire.AppendExtent(nil, &e))
 	if err != nil || len(b) == 0 {
 		return 0, err
 	}
@@ -159,17 +166,13 @@ func (s *Sizes) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.InodeI
 			ends[ino] = end
 		}
 	}
-	req := wire.Extent{Common: wire.Common{Pool: layout.Pool}, K: layout.K, M: layout.M, Unit: layout.Unit, Cell: layout.Cell}
+	req := extentRequest(wire.Common{Pool: layout.Pool}, layout)
 	if !s.State.Map().Has(placement.Version2) {
-		return ends, parallel(inodes, firstSizes, func(ino rfs.InodeID) error {
+		return ends, parallel.Each(inodes, firstSizes, func(ino rfs.InodeID) error {
 			return s.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {
 				one := req
 				one.Target, one.Key.Inode = id, ino
-				b, err := s.call(m, id, wire.OpExtent, wire.AppendExtent(nil, &one))
-				if err != nil || len(b) == 0 {
-					return err
-				}
-				end, err := wire.DecodeExtentReply(b)
+				end, err := s.askExtent(m, one)
 				note(ino, end)
 				return err
 			})

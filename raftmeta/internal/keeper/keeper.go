@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -79,10 +80,7 @@ func (k *Keeper) Run() {
 // Wake tells the chores that the state may have new work for them. It does not wait.
 func (k *Keeper) Wake() {
 	for _, c := range k.chores {
-		select {
-		case c.work <- struct{}{}:
-		default:
-		}
+		pause.Signal(c.work)
 	}
 }
 

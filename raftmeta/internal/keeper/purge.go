@@ -3,12 +3,12 @@ package keeper
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
@@ -236,10 +236,8 @@ func costOf(lists []wire.Inodes) (sum int) {
 
 // purgeOn has some targets durably delete all files of a batch. Those that do not will be asked again.
 func (p *purger) purgeOn(m *placement.Map, runs []purgeRun, b *removedFiles) {
-	byTarget := map[rfs.TargetID]purgeRun{}
 	var ids []rfs.TargetID
 	for _, run := range runs {
-		byTarget[run.target] = run
 		ids = append(ids, run.target)
 	}
 	var err error
@@ -248,16 +246,11 @@ func (p *purger) purgeOn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 	} else if err = errors.Join(p.deleteSingly(m, ids[0], b), p.sync(m, ids[0])); err != nil {
 		ids = nil
 	}
-	var heard []purgeRun
-	for _, id := range ids {
-		heard = append(heard, byTarget[id])
-		delete(byTarget, id)
-	}
-	p.retryLater(slices.Collect(maps.Values(byTarget)), err)
-	p.purgeOwn(m, heard, b)
+	heard := func(run purgeRun) bool { return slices.Contains(ids, run.target) }
+	p.retryLater(slices.DeleteFunc(slices.Clone(runs), heard), err)
+	p.purgeOwn(m, slices.DeleteFunc(slices.Clone(runs), func(run purgeRun) bool { return !heard(run) }), b)
 }
 
-// retryLater ends runs that have failed after a pause.
 func (p *purger) retryLater(failed []purgeRun, err error) {
 	if len(failed) == 0 {
 		return
@@ -282,7 +275,7 @@ func (p *purger) purgeOwn(m *placement.Map, runs []purgeRun, b *removedFiles) {
 	}
 	began := time.Now()
 	grace := time.AfterFunc(ownGrace, end)
-	_ = parallel(runs, ownParallel, func(run purgeRun) error {
+	_ = parallel.Each(runs, ownParallel, func(run purgeRun) error {
 		if err := p.tell(m, run.target, b.own[run.target]); err != nil {
 			p.retryLater([]purgeRun{run}, err)
 			return nil
@@ -312,7 +305,7 @@ func (p *purger) tell(m *placement.Map, id rfs.TargetID, lists []wire.Inodes) er
 			return err
 		}
 	}
-	p.pace(int(found), p.CleanRate)
+	p.pace(found)
 	return nil
 }
 
@@ -339,7 +332,7 @@ func (p *purger) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) ([
 				most = max(most, n)
 			}
 		}
-		p.pace(int(most), p.CleanRate)
+		p.pace(most)
 		if ids = finished; len(ids) == 0 {
 			return nil, nil
 		}
@@ -347,10 +340,10 @@ func (p *purger) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) ([
 	return ids, nil
 }
 
-// pace waits for as long as n files take at a rate. Without rate it does not wait.
-func (p *purger) pace(n, rate int) {
-	if rate > 0 {
-		pause.For(p.ctx, time.Duration(n)*time.Second/time.Duration(rate))
+// pace waits for as long as n files take at CleanRate. Without a rate it does not wait.
+func (p *purger) pace(n uint32) {
+	if p.CleanRate > 0 {
+		pause.For(p.ctx, time.Duration(n)*time.Second/time.Duration(p.CleanRate))
 	}
 }
 
@@ -362,7 +355,7 @@ func (p *purger) deleteSingly(m *placement.Map, id rfs.TargetID, b *removedFiles
 		pools[m.Pools[i].ID] = slices.ContainsFunc(m.Pools[i].Slots, func(s placement.Slot) bool { return s.Names(id) })
 	}
 	mine := slices.DeleteFunc(slices.Clone(b.files), func(f state.Purge) bool { return !pools[f.Layout.Pool] })
-	err := parallel(mine, firstParallel, func(f state.Purge) error {
+	err := parallel.Each(mine, firstParallel, func(f state.Purge) error {
 		_, err := p.call(m, id, wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: f.Inode}, Pool: f.Layout.Pool}))
 		return err
 	})

@@ -214,17 +214,14 @@ func (r *Reach) Barred(ctx context.Context, id rfs.TargetID) string {
 	x, ok := r.barred[id]
 	now := time.Now()
 	wait := now.Before(x.until) || now.Sub(x.tried) < probeEvery
-	if x.tried = now; ok && !wait {
-		r.barred[id] = x
-	}
 	if !ok { // clients got no answer because the target was down
 		delete(r.reports, id)
+	} else if !wait {
+		x.tried = now
+		r.barred[id] = x
 	}
 	r.mu.Unlock()
-	if !ok {
-		return ""
-	}
-	if wait || r.probe(ctx, r.State.Map(), id) != nil {
+	if !ok || wait || r.probe(ctx, r.State.Map(), id) != nil {
 		return x.why
 	}
 	r.mu.Lock()

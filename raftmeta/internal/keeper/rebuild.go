@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -130,9 +131,7 @@ func (x *losses) look(m *placement.Map, now time.Time) {
 	since := map[rfs.TargetID]time.Time{}
 	for i := range m.Targets {
 		if id := m.Targets[i].ID; m.Targets[i].State != placement.Up {
-			if since[id] = x.since[id]; since[id].IsZero() {
-				since[id] = now
-			}
+			since[id] = cmp.Or(x.since[id], now)
 		}
 	}
 	x.since = since

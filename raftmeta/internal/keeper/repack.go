@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -21,7 +22,6 @@ const (
 	repackTime = time.Minute
 )
 
-// repackSparse rewrites some packs.
 func (t *term) repackSparse() rest {
 	if now := t.State.Summary(); now.Sparse == 0 || !now.Map.Has(placement.Version2) {
 		return idle
@@ -31,7 +31,7 @@ func (t *term) repackSparse() rest {
 	if err != nil {
 		t.Log.Error("packs not read", "err", err)
 	}
-	failed := parallel(packs, repackParallel, func(p state.SparsePack) error {
+	failed := parallel.Each(packs, repackParallel, func(p state.SparsePack) error {
 		err := t.repack(&p)
 		if err != nil {
 			t.Log.Debug("pack not rewritten yet", "pack", p.Pack, "err", err)

@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/internal/hlc"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -105,7 +106,7 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 	if err != nil {
 		return err
 	}
-	return parallel(inodes, sizesParallel, func(ino rfs.InodeID) error {
+	return parallel.Each(inodes, sizesParallel, func(ino rfs.InodeID) error {
 		if err := unsettled[ino]; err != nil {
 			return err
 		}

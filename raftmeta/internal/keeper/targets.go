@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -162,10 +163,5 @@ func (ts *Targets) Fenced() bool {
 func (ts *Targets) fencedBelow(m *placement.Map, ended uint32) bool {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	for i := range m.Targets {
-		if t := &m.Targets[i]; t.State == placement.Up && ts.fences[t.ID] < ended {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(m.Targets, func(t placement.Target) bool { return t.State == placement.Up && ts.fences[t.ID] < ended })
 }
