@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -67,7 +68,7 @@ func (d *Daemon) watchAdvertise(ctx context.Context) {
 		if err != nil && (was == nil || *was == nil || (*was).Error() != err.Error()) {
 			d.log.Error("other machines may not reach this daemon", "err", err)
 		}
-		sleep(ctx, advertiseEvery)
+		pause.For(ctx, advertiseEvery)
 	}
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/config"
+	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/raftmeta/attr"
 	"rfs/server"
@@ -73,9 +75,7 @@ const (
 const diskTimeout = 20 * time.Second
 
 func newBay(d *Daemon, cfg config.Target) *bay {
-	if cfg.Timeout.Duration == 0 {
-		cfg.Timeout.Duration = diskTimeout
-	}
+	cfg.Timeout.Duration = cmp.Or(cfg.Timeout.Duration, diskTimeout)
 	b := &bay{d: d, cfg: cfg, name: filepath.Base(cfg.Dir), attempted: make(chan struct{}), changed: make(chan struct{}, 1)}
 	if was, err := recallTarget(d.cfg.Node.StateDir, cfg.Dir); err == nil && !was.Target.IsZero() {
 		b.id.Store(&was.Target)
@@ -87,7 +87,7 @@ func newBay(d *Daemon, cfg config.Target) *bay {
 func (b *bay) run(ctx context.Context) {
 	first := sync.OnceFunc(func() { close(b.attempted) })
 	damaged := false
-	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, lastPause) {
+	for rest := firstPause; ctx.Err() == nil; rest = min(2*rest, lastPause) {
 		begin := time.Now()
 		err := b.openAndServe(ctx, damaged, first)
 		if damaged = chunkstore.Damaged(err); ctx.Err() == nil {
@@ -95,9 +95,9 @@ func (b *bay) run(ctx context.Context) {
 		}
 		first()
 		if time.Since(begin) > 4*lastPause {
-			pause = firstPause
+			rest = firstPause
 		}
-		sleep(ctx, pause)
+		pause.For(ctx, rest)
 	}
 }
 
@@ -152,16 +152,6 @@ func (b *bay) watchDisk(disk *vfs.Guard, over <-chan struct{}) {
 	}
 }
 
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-}
-
-// open opens the store, and makes a server for it.
 func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	d := b.d
 	if err := b.checkSpace(disk); err != nil {
@@ -254,10 +244,7 @@ func (x *served) serve(ctx context.Context, r transport.Request, log *slog.Logge
 		}
 		log.Error("panic in a target: please report this bug with the whole log entry", "op", r.Op(), "panic", p, "stack", string(debug.Stack()))
 		x.server.Fail(fmt.Errorf("a request hit a bug of rfs, see the log: %v", p))
-		select {
-		case x.broken <- struct{}{}:
-		default:
-		}
+		pause.Signal(x.broken)
 		_ = r.Reply(wire.StatusUnavailable, nil, nil, 0)
 	}()
 	x.server.ServeRPC(ctx, r)
@@ -280,10 +267,7 @@ func (b *bay) setFailure(why error) {
 	case why == nil && was != nil:
 		b.d.log.Info("target is served again", "target", b.name, "dir", b.cfg.Dir)
 	}
-	select {
-	case b.changed <- struct{}{}:
-	default:
-	}
+	pause.Signal(b.changed)
 }
 
 // remedy returns the remedy for errors that hold only the system's message.

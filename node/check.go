@@ -37,7 +37,7 @@ func CheckArena(ctx context.Context, cfg config.Client, daemon bool) error {
 
 // leastArena returns the smallest arena for the pool, rounded up to MiB.
 func leastArena(p *placement.Pool, daemon bool) int64 {
-	unit := int64(rfs.BlockSize) // the arena lends powers of two
+	unit := int64(rfs.BlockSize) // the arena hands out powers of two
 	for unit < int64(p.Unit) {
 		unit *= 2
 	}

@@ -17,6 +17,7 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/config"
 	"rfs/internal/vfs"
+	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -50,27 +51,13 @@ type DevOptions struct {
 type devChange func(i int, d *Daemon)
 
 func (o *DevOptions) defaults() {
-	if o.Replicas == 0 {
-		o.Replicas = 3
-	}
-	if o.Targets == 0 {
-		o.Targets = 7
-	}
-	if o.Scheme == "" {
-		o.Scheme = "ec:4+2"
-	}
-	if o.Slots == 0 {
-		o.Slots = 64
-	}
-	if o.TargetLease == 0 {
-		o.TargetLease = 6 * time.Second
-	}
-	if o.SessionLease == 0 {
-		o.SessionLease = 30 * time.Second
-	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
+	o.Replicas = cmp.Or(o.Replicas, 3)
+	o.Targets = cmp.Or(o.Targets, 7)
+	o.Scheme = cmp.Or(o.Scheme, "ec:4+2")
+	o.Slots = cmp.Or(o.Slots, 64)
+	o.TargetLease = cmp.Or(o.TargetLease, 6*time.Second)
+	o.SessionLease = cmp.Or(o.SessionLease, 30*time.Second)
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 }
 
 // A DevCluster is a whole cluster in this process. Its daemons are as separate as
@@ -120,7 +107,7 @@ func Dev(ctx context.Context, o DevOptions) (d *DevCluster, err error) {
 	if d.admin, err = connect(d.ClientConfig(), d.id, o.Log); err != nil {
 		return d, err
 	}
-	if err := d.init(ctx); err != nil {
+	if _, err := d.admin.Meta.ClusterInit(ctx); err != nil && !errors.Is(err, rfs.ErrExist) { // the replicas may belong to a cluster already
 		return d, err
 	}
 	for i := range d.targets {
@@ -168,15 +155,7 @@ func (d *DevCluster) prepare() (err error) {
 	return err
 }
 
-// init makes a cluster of the replicas, unless they belong to one already.
-func (d *DevCluster) init(ctx context.Context) error {
-	_, err := d.admin.Meta.ClusterInit(ctx)
-	if errors.Is(err, rfs.ErrExist) {
-		return nil
-	}
-	return err
-}
-
+// createPool makes the pool "default" if it is missing, and waits until all slots of all pools can be written.
 func (d *DevCluster) createPool(ctx context.Context, scheme placement.Scheme) error {
 	m, err := d.admin.Meta.RefreshMap(ctx)
 	if err != nil {
@@ -190,21 +169,8 @@ func (d *DevCluster) createPool(ctx context.Context, scheme placement.Scheme) er
 			return err
 		}
 	}
-	return d.waitWritable(ctx)
-}
-
-// waitWritable waits until all slots of all pools can be written.
-func (d *DevCluster) waitWritable(ctx context.Context) error {
-	_, err := d.WaitMap(ctx, func(m *placement.Map) bool {
-		for i := range m.Pools {
-			p := &m.Pools[i]
-			for j := range p.Slots {
-				if !m.CanWrite(p, &p.Slots[j]) {
-					return false
-				}
-			}
-		}
-		return len(m.Pools) > 0
+	_, err = d.WaitMap(ctx, func(m *placement.Map) bool {
+		return len(m.Pools) > 0 && !slices.ContainsFunc(m.Pools, func(p placement.Pool) bool { return health.CountSlots(m, &p).Blocked > 0 })
 	})
 	return err
 }
@@ -215,16 +181,7 @@ func (d *DevCluster) Replace(ctx context.Context, i int) error {
 	if err := d.admin.Meta.Drain(ctx, d.ids[i], false); err != nil {
 		return err
 	}
-	_, err := d.WaitMap(ctx, func(m *placement.Map) bool {
-		for _, p := range m.Pools {
-			for j := range p.Slots {
-				if p.Slots[j].Names(d.ids[i]) {
-					return false
-				}
-			}
-		}
-		return true
-	})
+	_, err := d.WaitMap(ctx, func(m *placement.Map) bool { return m.Positions(d.ids[i]) == 0 })
 	return err
 }
 
@@ -304,9 +261,7 @@ func (d *DevCluster) StartTarget(ctx context.Context, i int) (err error) {
 		return err
 	}
 	d.targets[i], err = startNamed(ctx, c, d.id, d.opts.Log, func(dm *Daemon) {
-		if d.opts.Disk != nil {
-			dm.disk = d.opts.Disk
-		}
+		dm.disk = cmp.Or(d.opts.Disk, dm.disk)
 		if d.opts.change != nil {
 			(*d.opts.change)(i, dm)
 		}
@@ -336,18 +291,18 @@ func startNamed(ctx context.Context, c config.Daemon, id config.Identity, log *s
 }
 
 // StopMeta stops metadata replica i.
-func (d *DevCluster) StopMeta(i int) error { return stopDaemon(&d.replicas[i], (*Daemon).Stop) }
+func (d *DevCluster) StopMeta(i int) error { return stopDaemon(&d.replicas[i]) }
 
 // StopTarget stops storage node i cleanly.
-func (d *DevCluster) StopTarget(i int) error { return stopDaemon(&d.targets[i], (*Daemon).Stop) }
+func (d *DevCluster) StopTarget(i int) error { return stopDaemon(&d.targets[i]) }
 
-func stopDaemon(dm **Daemon, how func(*Daemon, context.Context) error) error {
+func stopDaemon(dm **Daemon) error {
 	if *dm == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	err := how(*dm, ctx)
+	err := (*dm).Stop(ctx)
 	*dm = nil
 	return err
 }

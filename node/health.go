@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -15,17 +16,17 @@ import (
 )
 
 // Health returns the problems that keep this daemon from its work, or nil.
-func (d *Daemon) Health(ctx context.Context) (wrong []string) {
-	for _, p := range d.Problems(ctx) {
-		if d.stoppedBy(&p) {
+func (d *Daemon) Health(ctx context.Context) []string { return d.stoppedBy(d.Problems(ctx)) }
+
+// stoppedBy returns a line for each of the problems that keeps this daemon from its work.
+func (d *Daemon) stoppedBy(found []health.Problem) (wrong []string) {
+	for _, p := range found {
+		if p.Stops && p.Node == d.node.ID {
 			wrong = append(wrong, p.String())
 		}
 	}
 	return wrong
 }
-
-// stoppedBy reports whether a problem keeps this daemon from its work.
-func (d *Daemon) stoppedBy(p *health.Problem) bool { return p.Stops && p.Node == d.node.ID }
 
 // Problems returns the problems of the cluster, as far as this daemon knows them without asking others. It knows its own
 // targets and its metadata replica. If the replica leads, it knows those of the others, too.
@@ -37,8 +38,10 @@ const ownCall = time.Second
 func (d *Daemon) picture(ctx context.Context) *health.Picture {
 	ctx, cancel := context.WithTimeout(ctx, ownCall)
 	defer cancel()
-	p := &health.Picture{Now: time.Now(), Map: d.cachedMap(), Leads: true,
-		Own: &health.Daemon{Node: d.node, Storage: len(d.bays) > 0}}
+	p := &health.Picture{Now: time.Now(), Leads: true, Own: &health.Daemon{Node: d.node, Storage: len(d.bays) > 0}}
+	if d.meta != nil {
+		p.Map = d.meta.CachedMap()
+	}
 	if d.ownReplica != nil {
 		d.lookAtReplica(ctx, p)
 	}
@@ -138,9 +141,7 @@ func measureCluster(emit metrics.Emit, m *placement.Map) {
 	for i := range m.Pools {
 		p := &m.Pools[i]
 		c := health.CountSlots(m, p)
-		for state, n := range map[string]int{"all": len(p.Slots), "degraded": c.Degraded, "at_risk": c.AtRisk, "blocked": c.Blocked, "unreadable": c.Unreadable} {
-			emit("rfs_pool_slots", float64(n), p.Name, state)
-		}
+		emitEach(emit, "rfs_pool_slots", map[string]int{"all": len(p.Slots), "degraded": c.Degraded, "at_risk": c.AtRisk, "blocked": c.Blocked, "unreadable": c.Unreadable}, p.Name)
 	}
 }
 
@@ -158,13 +159,9 @@ func (d *Daemon) measureTransport(emit metrics.Emit) {
 	emit("rfs_transport_bytes_total", float64(st.BytesOut), n, "out")
 	emit("rfs_transport_frames_total", float64(st.FramesIn), n, "in")
 	emit("rfs_transport_frames_total", float64(st.FramesOut), n, "out")
-	for event, count := range map[string]int64{"resent": st.Resent, "duplicate": st.Duplicates, "cancelled": st.Cancels,
-		"credit_wait": st.CreditWaits, "link_error": st.LinkErrors, "bad_frame": st.BadFrames, "refused": st.Refused} {
-		emit("rfs_transport_events_total", float64(count), n, event)
-	}
-	for kind, bytes := range map[string]int64{"limit": a.Limit, "mapped": a.Mapped, "huge": a.HugeBytes, "used": a.Used} {
-		emit("rfs_arena_bytes", float64(bytes), n, kind)
-	}
+	emitEach(emit, "rfs_transport_events_total", map[string]int64{"resent": st.Resent, "duplicate": st.Duplicates, "cancelled": st.Cancels,
+		"credit_wait": st.CreditWaits, "link_error": st.LinkErrors, "bad_frame": st.BadFrames, "refused": st.Refused}, n)
+	emitEach(emit, "rfs_arena_bytes", map[string]int64{"limit": a.Limit, "mapped": a.Mapped, "huge": a.HugeBytes, "used": a.Used}, n)
 	emit("rfs_arena_waits_total", float64(a.Waits), n)
 	if d.network.fabric != nil {
 		measureRDMA(emit, n, d.network.fabric.Stats())
@@ -175,9 +172,7 @@ func measureRDMA(emit metrics.Emit, node string, st rdma.Stats) {
 	emit("rfs_rdma_qpairs", float64(st.QPairs), node)
 	emit("rfs_rdma_bytes_total", float64(st.Read), node, "read")
 	emit("rfs_rdma_bytes_total", float64(st.Placed), node, "written")
-	for event, count := range map[string]int64{"message": st.Messages, "no_credit": st.NoCredit, "qpair_error": st.QPErrors, "device_error": st.DeviceErr} {
-		emit("rfs_rdma_events_total", float64(count), node, event)
-	}
+	emitEach(emit, "rfs_rdma_events_total", map[string]int64{"message": st.Messages, "no_credit": st.NoCredit, "qpair_error": st.QPErrors, "device_error": st.DeviceErr}, node)
 }
 
 // measureReplica emits the state of the daemon's own replica, and returns whether it leads.
@@ -185,23 +180,16 @@ func (d *Daemon) measureReplica(emit metrics.Emit, st *attr.ReplicaStatus) bool 
 	if st.Err != nil || st.ID == 0 {
 		return false
 	}
-	r, leads := strconv.FormatUint(st.ID, 10), 0.0
-	if st.Role == "leader" {
-		leads = 1
-	}
-	emit("rfs_raft_leader", leads, r)
-	if leads > 0 {
+	r, leads := strconv.FormatUint(st.ID, 10), st.Role == "leader"
+	emit("rfs_raft_leader", oneIf(leads), r)
+	if leads {
 		x := st.Rebuild
 		emit("rfs_degraded_slots", float64(x.Degraded), r)
 		emit("rfs_rebuild_seconds_left", x.TimeLeft.Seconds(), r)
-		for state, n := range map[string]int{"left": x.Left, "moving": x.Moving, "stuck": x.Stuck, "short": x.Short} {
-			emit("rfs_rebuild_shards", float64(n), r, state)
-		}
+		emitEach(emit, "rfs_rebuild_shards", map[string]int{"left": x.Left, "moving": x.Moving, "stuck": x.Stuck, "short": x.Short}, r)
 		b := st.Balance
 		emit("rfs_balance_seconds_left", b.TimeLeft.Seconds(), r)
-		for state, n := range map[string]int{"left": b.Left, "moving": b.Moving, "stuck": b.Stuck} {
-			emit("rfs_balance_shards", float64(n), r, state)
-		}
+		emitEach(emit, "rfs_balance_shards", map[string]int{"left": b.Left, "moving": b.Moving, "stuck": b.Stuck}, r)
 	}
 	for name, v := range map[string]uint64{"rfs_raft_term": st.Term, "rfs_raft_commit_index": st.Commit, "rfs_raft_applied_index": st.Applied,
 		"rfs_raft_lag": st.Lag(), "rfs_meta_sessions": st.Sessions, "rfs_meta_inodes": st.Inodes, "rfs_meta_purge_queue": st.PurgeQueue} {
@@ -220,13 +208,24 @@ func (d *Daemon) measureReplica(emit metrics.Emit, st *attr.ReplicaStatus) bool 
 		}
 	}
 	for _, x := range st.Progress {
-		up := 0.0
-		if x.Active {
-			up = 1
-		}
-		emit("rfs_raft_replica_up", up, strconv.FormatUint(x.ID, 10))
+		emit("rfs_raft_replica_up", oneIf(x.Active), strconv.FormatUint(x.ID, 10))
 	}
-	return leads > 0
+	return leads
+}
+
+// oneIf returns a condition as the value of a metric.
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// emitEach emits a series of a metric for each of the counts. Its name in counts is the last label.
+func emitEach[N int | int64](emit metrics.Emit, metric string, counts map[string]N, labels ...string) {
+	for last, n := range counts {
+		emit(metric, float64(n), append(slices.Clip(labels), last)...)
+	}
 }
 
 // measureJobs emits what programs did by job. Only the metadata leader knows it.
@@ -245,33 +244,17 @@ func (b *bay) measure(emit metrics.Emit, m *placement.Map) {
 	if id == nil {
 		return
 	}
-	name, up := id.String()[:8], 0.0
-	x := b.current.Load()
-	if b.failure() == nil && x != nil && m != nil && m.IsUp(*id) {
-		up = 1
-	}
-	emit("rfs_target_up", up, name)
+	name, x := id.String()[:8], b.current.Load()
+	emit("rfs_target_up", oneIf(b.failure() == nil && x != nil && m != nil && m.IsUp(*id)), name)
 	emit("rfs_target_index_rebuilds_total", float64(b.rebuilds.Load()), name)
 	if x == nil {
 		return
 	}
 	u := x.server.Usage()
-	for kind, bytes := range map[string]int64{"capacity": u.Capacity, "used": u.Used, "free": u.Free} {
-		emit("rfs_target_bytes", float64(bytes), name, kind)
-	}
+	emitEach(emit, "rfs_target_bytes", map[string]int64{"capacity": u.Capacity, "used": u.Used, "free": u.Free}, name)
 	st := x.store.Stats()
-	for event, n := range map[string]int64{"put": st.Puts, "commit": st.Commits, "drop": st.Drops, "fold": st.Folds, "read": st.Reads,
-		"sync": st.Syncs, "flush": st.Flushes, "read_error": st.ReadErrors, "write_error": st.WriteErrors} {
-		emit("rfs_target_events_total", float64(n), name, event)
-	}
+	emitEach(emit, "rfs_target_events_total", map[string]int64{"put": st.Puts, "commit": st.Commits, "drop": st.Drops, "fold": st.Folds, "read": st.Reads,
+		"sync": st.Syncs, "flush": st.Flushes, "read_error": st.ReadErrors, "write_error": st.WriteErrors}, name)
 	emit("rfs_target_io_bytes_total", float64(st.PutBytes), name, "write")
 	emit("rfs_target_io_bytes_total", float64(st.ReadBytes), name, "read")
-}
-
-// cachedMap returns the newest map that the daemon has, or nil.
-func (d *Daemon) cachedMap() *placement.Map {
-	if d.meta == nil {
-		return nil
-	}
-	return d.meta.CachedMap()
 }

@@ -84,12 +84,7 @@ type healthReport struct {
 // has all problems that the daemon knows of. It comes from memory, except for a question to the daemon's own replica.
 func (d *Daemon) serveHealth(w http.ResponseWriter, r *http.Request) {
 	rep := healthReport{Node: d.node.Name, Problems: d.Problems(r.Context())}
-	var wrong []string
-	for i := range rep.Problems {
-		if p := &rep.Problems[i]; d.stoppedBy(p) {
-			wrong = append(wrong, p.String())
-		}
-	}
+	wrong := d.stoppedBy(rep.Problems)
 	rep.OK = len(wrong) == 0
 	body, kind := []byte("ok\n"), "text/plain; charset=utf-8"
 	if !rep.OK {

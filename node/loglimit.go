@@ -3,8 +3,11 @@ package node
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"sync"
 	"time"
+
+	"rfs/transport"
 )
 
 // An error can occur thousands of times a second. Therefore each place in the code
@@ -15,7 +18,7 @@ const (
 	logWindow = 10 * time.Second
 )
 
-// limited is a log handler with this limit. It does not limit debug lines.
+// limited is a log handler with this limit. It does not limit debug lines. It also adds the trace id of a record's context.
 type limited struct {
 	slog.Handler
 	places *places
@@ -37,6 +40,9 @@ func newLimited(h slog.Handler) slog.Handler {
 }
 
 func (l limited) Handle(ctx context.Context, r slog.Record) error {
+	if id := transport.TraceID(ctx); id != 0 {
+		r.AddAttrs(slog.String("trace", strconv.FormatUint(id, 16)))
+	}
 	if r.Level >= slog.LevelInfo {
 		line, before := l.places.count(r.PC, r.Time)
 		switch {

@@ -81,10 +81,9 @@ type Daemon struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	removeMetrics func()        // nil before the daemon serves
-	failed        chan struct{} // closed when a listener fails
-	once          sync.Once
-	err           error
+	removeMetrics func()          // nil before the daemon serves
+	failed        context.Context // ends when the daemon cannot serve any more, with the reason as the cause
+	fail          context.CancelCauseFunc
 }
 
 // Start starts the daemon and returns when it serves. It registers with the metadata
@@ -104,7 +103,8 @@ func Start(ctx context.Context, cfg config.Daemon, log *slog.Logger) (*Daemon, e
 
 // start is Start with the cluster's identity. Tests can change the daemon before it does anything.
 func start(ctx context.Context, cfg config.Daemon, id config.Identity, log *slog.Logger, change ...func(*Daemon)) (d *Daemon, err error) {
-	d = &Daemon{cfg: cfg, identity: id, log: log, failed: make(chan struct{}), disk: vfs.OS}
+	d = &Daemon{cfg: cfg, identity: id, log: log, disk: vfs.OS}
+	d.failed, d.fail = context.WithCancelCause(context.Background())
 	d.ctx, d.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	for _, f := range change {
 		f(d)
@@ -154,16 +154,13 @@ func (d *Daemon) identify() (placement.Node, error) {
 	if err != nil {
 		return placement.Node{}, err
 	}
-	network, address := config.SplitAddress(d.cfg.Node.Advertise)
-	name, _, err := net.SplitHostPort(address)
-	if network == "unix" || err != nil {
-		name = filepath.Base(filepath.Dir(address)) // a node of a DevCluster: DIR/node1/sock
-	}
-	n := placement.Node{ID: id, Name: name, Domain: d.cfg.Node.FailureDomain}
 	addr := ParseAddr(d.cfg.Node.Advertise)
 	addr.Local, addr.HostID = d.cfg.Node.Socket, hostid.Get()
-	n.Addr = addr
-	return n, nil
+	name, _, err := net.SplitHostPort(addr.Address)
+	if addr.Network == "unix" || err != nil {
+		name = filepath.Base(filepath.Dir(addr.Address)) // a node of a DevCluster: DIR/node1/sock
+	}
+	return placement.Node{ID: id, Name: name, Domain: d.cfg.Node.FailureDomain, Addr: addr}, nil
 }
 
 // listen opens the TCP listener and the Unix socket.
@@ -221,13 +218,6 @@ func (d *Daemon) serve(l net.Listener) {
 	})
 }
 
-func (d *Daemon) fail(err error) {
-	d.once.Do(func() {
-		d.err = err
-		close(d.failed)
-	})
-}
-
 // ServeRPC passes a request to the metadata replica or to its target.
 func (d *Daemon) ServeRPC(ctx context.Context, r transport.Request) {
 	isMeta := r.Op() >= wire.OpMeta && r.Op() < wire.OpTest
@@ -270,7 +260,7 @@ func (d *Daemon) retryMeta(why error) {
 		if was := d.metaErr.Swap(&err); was == nil || (*was).Error() != err.Error() {
 			d.log.Error("metadata replica is not served; rfsd keeps trying to open it", "dir", d.cfg.Meta.Dir, "err", err)
 		}
-		sleep(d.ctx, again.Next())
+		pause.For(d.ctx, again.Next())
 		if why = d.openMeta(); why == nil {
 			d.log.Info("metadata replica is served again", "dir", d.cfg.Meta.Dir)
 		}
@@ -332,10 +322,10 @@ func (d *Daemon) startStorage() (err error) {
 }
 
 // Failed returns a channel that is closed when the daemon can no longer serve; Err returns the reason.
-func (d *Daemon) Failed() <-chan struct{} { return d.failed }
+func (d *Daemon) Failed() <-chan struct{} { return d.failed.Done() }
 
 // Err returns the reason why the daemon failed.
-func (d *Daemon) Err() error { return d.err }
+func (d *Daemon) Err() error { return context.Cause(d.failed) }
 
 // Node returns the daemon's entry for the cluster map.
 func (d *Daemon) Node() placement.Node { return d.node }

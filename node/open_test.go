@@ -59,7 +59,7 @@ func TestTargetsOpenSideBySide(t *testing.T) {
 	defer d.admin.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	err = d.init(ctx)
+	_, err = d.admin.Meta.ClusterInit(ctx)
 	waitFor(t, "all targets are being opened", func() bool { return disks.waiting.Load() == targets })
 	answer()
 	if err != nil {

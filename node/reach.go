@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/parallel"
 	"rfs/raftmeta/session"
 )
 
@@ -28,22 +29,18 @@ func Reach(ctx context.Context, cfg config.Client) error {
 		return err
 	}
 	defer n.Close()
-	errs := make([]error, len(cfg.Meta))
-	var wg sync.WaitGroup
-	for i, at := range cfg.Meta {
-		wg.Go(func() {
-			if err := n.reach(ctx, at); err != nil {
-				errs[i] = fmt.Errorf("%s: %w", at, err)
-			}
-		})
-	}
-	wg.Wait()
-	for _, err := range errs {
-		if err == nil {
-			return nil
+	var led atomic.Bool
+	err = parallel.Each(cfg.Meta, len(cfg.Meta), func(at string) error {
+		if err := n.reach(ctx, at); err != nil {
+			return fmt.Errorf("%s: %w", at, err)
 		}
+		led.Store(true)
+		return nil
+	})
+	if led.Load() {
+		return nil
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 // reach asks one replica whether it knows a leader.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/pause"
 	"rfs/transport/tcp"
 )
 
@@ -34,14 +35,7 @@ func newSecrets(read func(string) (config.Identity, error), keyFile string, tls 
 // error, for example while a file is being copied, the old ones stay in use.
 func (n *Network) watchKeys(ctx context.Context, log *slog.Logger) {
 	logged := ""
-	tick := time.NewTicker(checkKeysEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for pause.Until(ctx, checkKeysEvery, nil) {
 		read, err := n.refresh()
 		if read {
 			logged = ""

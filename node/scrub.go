@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -27,27 +27,21 @@ func (c *Cluster) Scrubs(ctx context.Context, m *placement.Map, begin bool, ids 
 	out := make([]TargetScrub, len(ids))
 	lines := transport.Lines{T: c.Transport}
 	defer lines.Close()
-	free := make(chan struct{}, 32)
-	var wg sync.WaitGroup
-	for i, id := range ids {
-		free <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-free }()
-			ctx, cancel := context.WithTimeout(ctx, scrubCall)
-			defer cancel()
-			out[i].ScrubReply, out[i].Err = askScrub(ctx, &lines, m, id, begin)
-		})
-	}
-	wg.Wait()
+	_ = parallel.For(len(ids), 32, func(i int) error { // each answer has its own error
+		ctx, cancel := context.WithTimeout(ctx, scrubCall)
+		defer cancel()
+		out[i].ScrubReply, out[i].Err = askScrub(ctx, &lines, m, ids[i], begin)
+		return nil
+	})
 	return out
 }
 
 func askScrub(ctx context.Context, lines *transport.Lines, m *placement.Map, id rfs.TargetID, begin bool) (r wire.ScrubReply, err error) {
-	t := m.Target(id)
-	if t == nil || m.Node(t.Node) == nil {
+	n := m.NodeOf(id)
+	if n == nil {
 		return r, fmt.Errorf("target %v: %w", id, rfs.ErrNotFound)
 	}
-	conn, err := lines.Conn(ctx, m.Node(t.Node).Addr)
+	conn, err := lines.Conn(ctx, n.Addr)
 	if err != nil {
 		return r, err
 	}
@@ -60,7 +54,7 @@ func askScrub(ctx context.Context, lines *transport.Lines, m *placement.Map, id 
 	case err != nil:
 		return r, err
 	case rep.Status == wire.StatusUnknownOp:
-		return r, fmt.Errorf("node %s has an older release, which does not scrub: upgrade it: %w", m.Node(t.Node).Name, rfs.ErrUnsupported)
+		return r, fmt.Errorf("node %s has an older release, which does not scrub: upgrade it: %w", n.Name, rfs.ErrUnsupported)
 	case rep.Status == wire.StatusPermission:
 		return r, fmt.Errorf("this host has a client key: run the command on a server: %w", rfs.ErrPermission)
 	case rep.Status != wire.StatusOK:

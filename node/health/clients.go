@@ -19,10 +19,7 @@ func clients(p *Picture) (out []Problem) {
 }
 
 func (p *Picture) holdUp(h *attr.HoldUp) Problem {
-	what := p.Paths[h.Inode]
-	if what == "" {
-		what = fmt.Sprintf("inode %v", h.Inode)
-	}
+	what := p.path(h.Inode)
 	if h.Recalls > 1 {
 		what += fmt.Sprintf(" and %d more", h.Recalls-1)
 	}

@@ -105,9 +105,19 @@ type Failure struct {
 // checks are all conditions that count as problems.
 var checks = []func(*Picture) []Problem{
 	leaderless, replicas, clocks, ownDaemon,
-	failedTargets, downTargets, syncingTargets, fullTargets, cutNodes,
-	pools, rebuild, endingMaintenance, clients, endingJobs, fullQuotas,
-	scrubs, upgrade,
+	failedTargets, ofMap(downTargets), ofMap(syncingTargets), ofMap(fullTargets), ofMap(cutNodes),
+	ofMap(pools), rebuild, ofMap(endingMaintenance), clients, endingJobs, fullQuotas,
+	ofMap(scrubs), upgrade,
+}
+
+// ofMap wraps a check that needs the cluster map. Without a map it finds nothing.
+func ofMap(check func(*Picture) []Problem) func(*Picture) []Problem {
+	return func(p *Picture) []Problem {
+		if p.Map == nil {
+			return nil
+		}
+		return check(p)
+	}
 }
 
 // Find returns all problems, the worst first.
@@ -172,3 +182,14 @@ func plural(n int, thing string) string {
 	}
 	return fmt.Sprintf("%d %ss", n, thing)
 }
+
+// firstFew lists up to few names, and says how many more there are.
+func firstFew(names []string, few int) string {
+	if more := len(names) - few; more > 0 {
+		return fmt.Sprintf("%s, %d more", strings.Join(names[:few], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
+
+// path returns the path of a file, or its inode number if the path is not known.
+func (p *Picture) path(ino rfs.InodeID) string { return cmp.Or(p.Paths[ino], "inode "+ino.String()) }

@@ -1,10 +1,10 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"rfs"
@@ -12,7 +12,6 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// hostOf returns the host of a replica's address.
 func hostOf(r *attr.ReplicaStatus) string {
 	host, _, err := net.SplitHostPort(r.Addr.Address)
 	if err != nil {
@@ -46,9 +45,7 @@ func leaderless(p *Picture) []Problem {
 			x.Command = on(hostOf(r), "systemctl start rfsd")
 		}
 	}
-	if x.Command == "" {
-		x.Command = "rfs status"
-	}
+	x.Command = cmp.Or(x.Command, "rfs status")
 	if p.Own != nil {
 		x.Node, x.Stops = p.Own.Node.ID, true
 	}
@@ -193,15 +190,11 @@ func upgrade(p *Picture) []Problem {
 		x.Text = fmt.Sprintf("the cluster still behaves as version %d, though all machines understand version %d", v.Cluster, v.Possible)
 		x.Remedy, x.Command = "finish the upgrade", "rfs cluster upgrade"
 	case len(old) > 0:
-		const few = 3
 		var names []string
-		for _, b := range old[:min(len(old), few)] {
+		for _, b := range old {
 			names = append(names, b.Kind+" "+b.Name)
 		}
-		if more := len(old) - few; more > 0 {
-			names = append(names, fmt.Sprintf("%d more", more))
-		}
-		x.Severity, x.Text = Info, fmt.Sprintf("the upgrade of the cluster is not finished: %s are on an older release", strings.Join(names, ", "))
+		x.Severity, x.Text = Info, fmt.Sprintf("the upgrade of the cluster is not finished: %s are on an older release", firstFew(names, 3))
 		x.Remedy, x.Command = "upgrade them; this command lists all, and finishes the upgrade when there are none", "rfs cluster upgrade"
 	default:
 		return nil
@@ -209,7 +202,7 @@ func upgrade(p *Picture) []Problem {
 	return []Problem{x}
 }
 
-// domains returns the failure domains of nodes, to tell whether a pool can lose one.
+// domainOf returns the failure domain of a target's node, to tell whether a pool can lose one.
 func domainOf(m *placement.Map, id rfs.TargetID) string {
 	n := m.NodeOf(id)
 	if n == nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"rfs"
@@ -28,11 +27,8 @@ func CountSlots(m *placement.Map, p *placement.Pool) (c SlotCounts) {
 	c.down = map[rfs.TargetID]bool{}
 	for i := range p.Slots {
 		s := &p.Slots[i]
-		readable, domains, most := 0, map[string]int{}, 0
-		for j, t := range s.Members {
-			if m.Readable(s, j) {
-				readable++
-			}
+		readable, domains, most := int(p.Scheme.K)+m.SpareMembers(p, s), map[string]int{}, 0
+		for _, t := range s.Members {
 			if !m.IsUp(t) {
 				c.down[t] = true
 			}
@@ -59,9 +55,6 @@ func count(b bool) int {
 
 // pools are the problems of the slots of each pool.
 func pools(p *Picture) (out []Problem) {
-	if p.Map == nil {
-		return nil
-	}
 	for i := range p.Map.Pools {
 		pool := &p.Map.Pools[i]
 		c := CountSlots(p.Map, pool)
@@ -91,7 +84,6 @@ func pools(p *Picture) (out []Problem) {
 // missing names the first targets that are down, and returns the remedy, with a command that starts the daemon of one of them or shows
 // the state of all. Without such targets, the slots wait for others that are syncing.
 func (p *Picture) missing(down map[rfs.TargetID]bool) (text, remedy, command string) {
-	const few = 4
 	ids := slices.SortedFunc(maps.Keys(down), func(a, b rfs.TargetID) int { return cmp.Compare(p.names[a], p.names[b]) })
 	if len(ids) == 0 {
 		return "", "wait until the targets that are syncing have compared their data", "rfs target ls"
@@ -106,17 +98,11 @@ func (p *Picture) missing(down map[rfs.TargetID]bool) (text, remedy, command str
 	} else if n := p.Map.NodeOf(ids[first]); n != nil && !p.runs(n.ID) {
 		command = on(n.Name, "systemctl start rfsd")
 	}
-	if more := len(names) - few; more > 0 {
-		names = append(names[:few], fmt.Sprintf("%d more", more))
+	verb := "are"
+	if len(names) == 1 {
+		verb = "is"
 	}
-	return " while " + strings.Join(names, ", ") + verb(len(down)) + " down", remedy, command
-}
-
-func verb(n int) string {
-	if n == 1 {
-		return " is"
-	}
-	return " are"
+	return fmt.Sprintf(" while %s %s down", firstFew(names, 4), verb), remedy, command
 }
 
 // rebuild says that data of lost or draining targets has nowhere to go.
@@ -141,9 +127,6 @@ const soon = 15 * time.Minute
 
 // endingMaintenance are nodes that are still down when their maintenance is about to end.
 func endingMaintenance(p *Picture) (out []Problem) {
-	if p.Map == nil {
-		return nil
-	}
 	for i := range p.Map.Nodes {
 		n := &p.Map.Nodes[i]
 		left := time.Unix(0, n.Maintenance).Sub(p.Now)

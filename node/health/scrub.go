@@ -12,9 +12,6 @@ import (
 
 // scrubs are targets that are late with checking their data, and data that was bad and is not repaired yet.
 func scrubs(p *Picture) (out []Problem) {
-	if p.Map == nil {
-		return nil // nobody would know the target
-	}
 	byName := func(a, b rfs.TargetID) int { return cmp.Compare(p.names[a], p.names[b]) }
 	for _, id := range slices.SortedFunc(maps.Keys(p.Scrubs), byName) {
 		s, name, node := p.Scrubs[id], p.names[id], rfs.NodeID{}
@@ -31,12 +28,8 @@ func scrubs(p *Picture) (out []Problem) {
 			if f.Repaired {
 				continue
 			}
-			file := p.Paths[f.Key.Inode]
-			if file == "" {
-				file = "inode " + f.Key.Inode.String()
-			}
 			out = append(out, Problem{Severity: Critical, Name: "data_damaged", Subject: name, Node: node, Since: &f.At,
-				Text:   fmt.Sprintf("target %s: %s: stripe %d, shard %d was bad on %s: not repaired yet", name, file, f.Key.Stripe, f.Key.Shard, f.At.Format(time.DateTime)),
+				Text:   fmt.Sprintf("target %s: %s: stripe %d, shard %d was bad on %s: not repaired yet", name, p.path(f.Key.Inode), f.Key.Stripe, f.Key.Shard, f.At.Format(time.DateTime)),
 				Remedy: "start the targets that are down, or restore the file; then check the target again", Command: "rfs target scrub --wait " + Quote(name)})
 		}
 	}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -61,9 +62,6 @@ func failedTargets(p *Picture) (out []Problem) {
 
 // downTargets are the targets that the map has as down. If all targets of a node are, that is one problem.
 func downTargets(p *Picture) (out []Problem) {
-	if p.Map == nil {
-		return nil
-	}
 	of := map[rfs.NodeID][]*placement.Target{}
 	var nodes []rfs.NodeID
 	for i := range p.Map.Targets {
@@ -150,26 +148,17 @@ func (p *Picture) expected(x Problem) Problem {
 }
 
 // why returns the reason for which a target is down, as far as it is known.
-func (p *Picture) why(t *placement.Target) string {
-	if why := p.Down[t.ID]; why != "" {
-		return why
-	}
-	return p.Cut[t.Node]
-}
+func (p *Picture) why(t *placement.Target) string { return cmp.Or(p.Down[t.ID], p.Cut[t.Node]) }
 
 func downSince(t *placement.Target) *time.Time {
 	if t.DownSince == 0 {
 		return nil
 	}
-	at := time.Unix(0, t.DownSince)
-	return &at
+	return new(time.Unix(0, t.DownSince))
 }
 
 // syncingTargets are being compared with their peers after a restart.
 func syncingTargets(p *Picture) (out []Problem) {
-	if p.Map == nil {
-		return nil
-	}
 	for i := range p.Map.Targets {
 		t := &p.Map.Targets[i]
 		if n := p.syncing[t.ID]; n > 0 && t.State == placement.Up {
@@ -188,9 +177,6 @@ const (
 )
 
 func fullTargets(p *Picture) (out []Problem) {
-	if p.Map == nil {
-		return nil
-	}
 	for i := range p.Map.Targets {
 		t := &p.Map.Targets[i]
 		if t.Capacity <= 0 || t.Used*100 <= t.Capacity*nearlyFullPercent {
@@ -210,9 +196,6 @@ func fullTargets(p *Picture) (out []Problem) {
 
 // cutNodes cannot be reached from here, although their targets are up.
 func cutNodes(p *Picture) (out []Problem) {
-	if p.Map == nil {
-		return nil
-	}
 	for i := range p.Map.Nodes {
 		n := &p.Map.Nodes[i]
 		why, ok := p.Cut[n.ID]
