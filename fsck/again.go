@@ -40,16 +40,9 @@ const maxRepairs = 3
 func (c *checker) lookAgain(ctx context.Context, s *suspect) {
 	pause.For(ctx, time.Until(s.at.Add(c.cfg.Settle)))
 	for began := time.Now(); ctx.Err() == nil && !c.isGivenUp(s.ref); {
-		err := c.judge(ctx, s)
-		if err == nil {
+		if !c.tryAgain(ctx, s.ref, began, c.judge(ctx, s)) {
 			return
 		}
-		if time.Since(began) > silence {
-			c.giveUp(s.ref, err)
-			return
-		}
-		pause.For(ctx, 200*time.Millisecond)
-		_ = c.refresh(ctx) // the next round says if that failed, too
 	}
 }
 

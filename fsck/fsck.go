@@ -1,10 +1,12 @@
 package fsck
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -35,7 +37,7 @@ type Config struct {
 // maxInMemory inodes take some 2 GB.
 const maxInMemory = 1 << 25
 
-// Arena is the memory that is lent for answers.
+// Arena is the memory for answers.
 type Arena interface {
 	Get(ctx context.Context, n int) (transport.Buf, error)
 }
@@ -87,26 +89,22 @@ type checker struct {
 	report report
 	lines  transport.Lines
 
+	cmap    atomic.Pointer[placement.Map]
+	stripes atomic.Int64 // checked
+
 	mu        sync.Mutex // guards all below
-	cmap      *placement.Map
-	paces     map[rfs.TargetID]*pace
+	paces     map[rfs.TargetID]chan time.Time
 	unchecked map[rfs.TargetID]string
 	givenUp   map[slotRef]bool // their members do not answer
-	stripes   int64
 }
 
 // Run checks a cluster. An error means that it could not, or not to the end.
 func Run(ctx context.Context, cfg Config) (*Result, error) {
-	if cfg.Settle == 0 {
-		cfg.Settle = 5 * time.Second
-	}
-	if cfg.inMemory == 0 {
-		cfg.inMemory = maxInMemory
-	}
+	cfg.Settle, cfg.inMemory = cmp.Or(cfg.Settle, 5*time.Second), cmp.Or(cfg.inMemory, maxInMemory)
 	if cfg.Progress == nil {
 		cfg.Progress = func(Stage, int64, int64) {}
 	}
-	c := &checker{cfg: cfg, paces: map[rfs.TargetID]*pace{}, unchecked: map[rfs.TargetID]string{}, givenUp: map[slotRef]bool{}}
+	c := &checker{cfg: cfg, paces: map[rfs.TargetID]chan time.Time{}, unchecked: map[rfs.TargetID]string{}, givenUp: map[slotRef]bool{}}
 	c.lines.T = cfg.Transport
 	defer c.lines.Close()
 	if err := c.refresh(ctx); err != nil {
@@ -140,7 +138,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 }
 
 func (c *checker) result() *Result {
-	r := &Result{Inodes: len(c.names.inodes.all), Stripes: c.stripes, More: c.report.more, Findings: []Finding{}, Unchecked: []Unchecked{}}
+	r := &Result{Inodes: len(c.names.inodes.all), Stripes: c.stripes.Load(), More: c.report.more, Findings: []Finding{}, Unchecked: []Unchecked{}}
 	for _, f := range c.report.all {
 		r.Findings = append(r.Findings, *f)
 	}
@@ -151,28 +149,19 @@ func (c *checker) result() *Result {
 	return r
 }
 
-func (c *checker) newest() *placement.Map {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.cmap
-}
+func (c *checker) newest() *placement.Map { return c.cmap.Load() }
 
 func (c *checker) refresh(ctx context.Context) error {
 	m, err := c.cfg.Meta.RefreshMap(ctx)
-	if err != nil {
-		return err
+	if err == nil {
+		c.cmap.Store(m)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.cmap = m
-	return nil
+	return err
 }
 
 // skip notes that a target was not checked, or not whole.
 func (c *checker) skip(id rfs.TargetID, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.unchecked[id] == "" {
-		c.unchecked[id] = why
-	}
+	c.unchecked[id] = cmp.Or(c.unchecked[id], why)
 }

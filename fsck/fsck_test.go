@@ -127,7 +127,7 @@ func (c *cluster) check(repair bool) (left []string, res *Result) {
 // loseShards makes the first n targets of a stripe lose their shards, as a damaged index does.
 func (c *cluster) loseShards(ino rfs.InodeID, l rfs.Layout, stripeNo uint32, n int) {
 	c.t.Helper()
-	x := &checker{cfg: c.config(), paces: map[rfs.TargetID]*pace{}}
+	x := &checker{cfg: c.config(), paces: map[rfs.TargetID]chan time.Time{}}
 	x.lines.T = x.cfg.Transport
 	defer x.lines.Close()
 	if err := x.refresh(c.t.Context()); err != nil {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,7 +60,7 @@ type names struct {
 	next    rfs.InodeID         // no inode has had this number yet, or a higher one
 	counted uint64              // inodes, as the service counts them
 	// unnamed are the numbers without inodes that may have shards, in their order.
-	unnamed []attr.InodeRange
+	unnamed []rfs.InodeRange
 	// missing are the inodes that do not exist, and that have names.
 	missing map[rfs.InodeID]*remains
 	// packs have the bytes of several files (attr.Place).
@@ -73,7 +74,6 @@ type remains struct {
 	size   int64
 }
 
-// add adds a stripe.
 func (r *remains) add(pool *placement.Pool, slot rfs.SlotID, x stripe.Stripe, h *server.Holding) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,14 +141,9 @@ func (n *names) mayHaveShards(id rfs.InodeID) bool {
 	if last, ok := attr.LastOf(id); ok && n.mayHaveShards(last) { // its names are not reported yet
 		return true
 	}
-	i, _ := slices.BinarySearchFunc(n.unnamed, id, func(r attr.InodeRange, id rfs.InodeID) int {
-		if r.End <= uint64(id) {
-			return -1
-		}
-		return 1
-	})
+	i := sort.Search(len(n.unnamed), func(i int) bool { return n.unnamed[i].End > id })
 	_, pack := attr.LastOf(id)
-	return id >= n.next && !pack || i < len(n.unnamed) && n.unnamed[i].Next <= uint64(id)
+	return id >= n.next && !pack || i < len(n.unnamed) && n.unnamed[i].First <= id
 }
 
 // readNames reads the metadata. There can be one backup at a time, so that it waits for one that was broken off.
@@ -191,22 +186,8 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 	if err == nil {
 		err = errors.Join(n.sealInodes(), n.entries.seal())
 	}
-	n.joinUnnamed()
+	n.unnamed = rfs.JoinInodes(n.unnamed)
 	return err
-}
-
-// joinUnnamed sorts the ranges of unnamed, and joins those that overlap.
-func (n *names) joinUnnamed() {
-	slices.SortFunc(n.unnamed, func(a, b attr.InodeRange) int { return cmp.Compare(a.Next, b.Next) })
-	joined := n.unnamed[:0]
-	for _, r := range n.unnamed {
-		if i := len(joined) - 1; i >= 0 && r.Next <= joined[i].End {
-			joined[i].End = max(joined[i].End, r.End)
-			continue
-		}
-		joined = append(joined, r)
-	}
-	n.unnamed = joined
 }
 
 // pairs returns functions that add the pairs of a backup to n.
@@ -238,7 +219,10 @@ func (n *names) pairs() *state.Pairs {
 			}
 			return nil
 		},
-		Unnamed: func(r attr.InodeRange) error { n.unnamed = append(n.unnamed, r); return nil },
+		Unnamed: func(r attr.InodeRange) error {
+			n.unnamed = append(n.unnamed, rfs.InodeRange{First: rfs.InodeID(r.Next), End: rfs.InodeID(r.End)})
+			return nil
+		},
 	}
 }
 
@@ -303,14 +287,10 @@ func (x *inode) links() uint32 {
 
 // checkInode compares the numbers in an inode with the entries that were counted.
 func (c *checker) checkInode(x *inode) {
-	links, names := x.links(), uint32(1)
-	if x.id == rfs.RootInode {
-		names = 0
-	}
-	switch {
+	switch links := x.links(); {
 	case x.names == 0 && x.nlink == 0 && x.has(isOpen):
 		return // removed while it was open
-	case x.names == 0 && names > 0:
+	case x.names == 0 && x.id != rfs.RootInode:
 		c.report.add(&Finding{Kind: NoName, Inode: x.id, change: x.change, Have: int64(x.nlink)})
 		return
 	case x.nlink != links:

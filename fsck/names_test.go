@@ -78,8 +78,7 @@ func TestParts(t *testing.T) {
 
 // Numbers that were never given out, are reserved, or were removed lately may have shards.
 func TestMayHaveShards(t *testing.T) {
-	x := &names{next: 100, unnamed: []attr.InodeRange{{Next: 50, End: 60}, {Next: 10, End: 20}, {Next: 15, End: 17}, {Next: 20, End: 21}, {Next: 30, End: 31}}}
-	x.joinUnnamed()
+	x := &names{next: 100, unnamed: rfs.JoinInodes([]rfs.InodeRange{{First: 50, End: 60}, {First: 10, End: 20}, {First: 15, End: 17}, {First: 20, End: 21}, {First: 30, End: 31}})}
 	for id := range rfs.InodeID(110) {
 		want := id >= 10 && id < 21 || id == 30 || id >= 50 && id < 60 || id >= 100
 		if x.mayHaveShards(id) != want {

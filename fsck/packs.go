@@ -27,7 +27,6 @@ func (n *names) addPacked(x *inode) {
 	p.last = x.id
 }
 
-// filesOf returns the files of a pack.
 func (n *names) filesOf(id rfs.InodeID) iter.Seq[*inode] {
 	p := n.packs[id]
 	return func(yield func(*inode) bool) {

@@ -14,11 +14,7 @@ func (c *checker) findPaths(ctx context.Context) {
 		switch f.Kind {
 		case WrongCount, Orphan, NoName:
 		case NoInode:
-			if dir := c.pathOf(ctx, known, f.dir, 0); dir != "" {
-				if name := c.nameAt(ctx, f.dir, f.cookie, f.Inode); name != "" {
-					f.Path = path.Join(dir, name)
-				}
-			}
+			f.Path = c.pathAt(ctx, known, f.dir, f.cookie, f.Inode, 0)
 		default:
 			f.Path = c.pathOf(ctx, known, f.Inode, 0)
 		}
@@ -38,21 +34,19 @@ func (c *checker) pathOf(ctx context.Context, known map[rfs.InodeID]string, id r
 		return ""
 	}
 	e := c.names.entries.all[x.entry-1]
-	dir, p := c.pathOf(ctx, known, e.Dir, depth+1), ""
-	if dir != "" {
-		if name := c.nameAt(ctx, e.Dir, e.Cookie, id); name != "" {
-			p = path.Join(dir, name)
-		}
-	}
-	known[id] = p
-	return p
+	known[id] = c.pathAt(ctx, known, e.Dir, e.Cookie, id, depth+1)
+	return known[id]
 }
 
-// nameAt returns the name of an inode at a place in a directory, or "" if it is not there any more.
-func (c *checker) nameAt(ctx context.Context, dir rfs.InodeID, cookie uint64, id rfs.InodeID) string {
+// pathAt returns the path of an inode at a place in a directory, or "" if it is not there any more or the directory has no path.
+func (c *checker) pathAt(ctx context.Context, known map[rfs.InodeID]string, dir rfs.InodeID, cookie uint64, id rfs.InodeID, depth int) string {
+	above := c.pathOf(ctx, known, dir, depth)
+	if above == "" {
+		return ""
+	}
 	list, _, err := c.cfg.Meta.Readdir(ctx, dir, cookie-1, 1, false)
 	if err != nil || len(list) == 0 || list[0].Cookie != cookie || list[0].Inode != id {
 		return ""
 	}
-	return list[0].Name
+	return path.Join(above, list[0].Name)
 }

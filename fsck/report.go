@@ -117,7 +117,7 @@ func (r *report) add(f *Finding) {
 	defer r.mu.Unlock()
 	k := foundKey{f.Kind, f.Inode, f.dir, f.cookie}
 	if old := r.found[k]; old != nil {
-		old.join(f)
+		old.merge(f)
 		return
 	}
 	if len(r.all) == maxFindings {
@@ -130,8 +130,8 @@ func (r *report) add(f *Finding) {
 	r.found[k], r.all = f, append(r.all, f)
 }
 
-// join adds what another part of the check found about the same inode.
-func (f *Finding) join(g *Finding) {
+// merge adds what another part of the check found about the same inode.
+func (f *Finding) merge(g *Finding) {
 	f.Stripes += g.Stripes
 	f.Repaired = f.Repaired && g.Repaired
 	f.Offset, f.Want = min(f.Offset, g.Offset), max(f.Want, g.Want)

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"rfs"
 	"rfs/internal/textfile"
@@ -48,11 +49,7 @@ type savedRemains struct {
 
 // ofData reports whether damage of this kind is found in data, not in names.
 func (k Kind) ofData() bool {
-	switch k {
-	case WrongSize, Orphan, Degraded, Lost, NoData:
-		return true
-	}
-	return false
+	return slices.Contains([]Kind{WrongSize, Orphan, Degraded, Lost, NoData}, k)
 }
 
 // load reads the state file, if there is one. It also makes sure that the file can be written.
@@ -87,7 +84,8 @@ func (c *checker) load() error {
 // resume takes over what the earlier check found in data. Files that were removed since are left out.
 func (c *checker) resume() {
 	s := &c.before
-	c.stripes, c.report.more = s.Stripes, c.report.more+s.More
+	c.stripes.Store(s.Stripes)
+	c.report.more += s.More
 	for _, f := range s.Findings {
 		if f.Kind == Orphan || c.names.find(f.Inode) != nil {
 			c.report.add(f)
@@ -108,7 +106,7 @@ func (c *checker) save(next rfs.InodeID) error {
 	if c.cfg.State == "" {
 		return nil
 	}
-	s := saved{Version: savedVersion, Cluster: c.newest().ClusterID, Repair: c.cfg.Repair, Next: next, Stripes: c.stripes, More: c.report.more}
+	s := saved{Version: savedVersion, Cluster: c.newest().ClusterID, Repair: c.cfg.Repair, Next: next, Stripes: c.stripes.Load(), More: c.report.more}
 	for _, f := range c.report.all {
 		if f.Kind.ofData() {
 			s.Findings = append(s.Findings, f)
@@ -134,7 +132,6 @@ func (c *checker) save(next rfs.InodeID) error {
 	return nil
 }
 
-// finish removes the state file.
 func (c *checker) finish() error {
 	if c.cfg.State == "" {
 		return nil

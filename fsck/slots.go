@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -22,7 +23,7 @@ const (
 	maxWorkers = 32
 	// lookers is how many suspects are looked at again at the same time.
 	lookers = 8
-	// answerRoom is the memory lent for an answer, in bytes.
+	// answerRoom is the memory for an answer, in bytes.
 	answerRoom = 128 << 10
 	// answerTime bounds a request to a target. A repair may take longer.
 	answerTime, repairTime = 5 * time.Second, 20 * time.Second
@@ -76,7 +77,7 @@ func (c *checker) checkData(ctx context.Context) error {
 // checkPart compares the lists of all slots with the inodes of a part, and looks at suspects again.
 func (c *checker) checkPart(ctx context.Context, refs []slotRef, part rfs.InodeRange, workers int, progress func(slots int64)) {
 	suspects := make(chan *suspect, 1<<12)
-	var looking, listing sync.WaitGroup
+	var looking sync.WaitGroup
 	for range lookers {
 		looking.Go(func() {
 			for s := range suspects {
@@ -84,16 +85,14 @@ func (c *checker) checkPart(ctx context.Context, refs []slotRef, part rfs.InodeR
 			}
 		})
 	}
-	var next, done atomic.Int64
-	for range workers {
-		listing.Go(func() {
-			for i := next.Add(1) - 1; i < int64(len(refs)) && ctx.Err() == nil; i = next.Add(1) - 1 {
-				c.checkSlot(ctx, refs[i], part, suspects)
-				progress(done.Add(1))
-			}
-		})
-	}
-	listing.Wait()
+	var done atomic.Int64
+	_ = parallel.Each(refs, workers, func(ref slotRef) error { // checkSlot notes what it could not check
+		if ctx.Err() == nil {
+			c.checkSlot(ctx, ref, part, suspects)
+			progress(done.Add(1))
+		}
+		return nil
+	})
 	close(suspects)
 	looking.Wait()
 	if ctx.Err() == nil {
@@ -108,23 +107,26 @@ func (c *checker) checkSlot(ctx context.Context, ref slotRef, part rfs.InodeRang
 	for heard := time.Now(); ctx.Err() == nil; {
 		m, was := c.newest(), from
 		err := c.listSlot(ctx, m, ref, &from, part.End, suspects)
-		if err == nil {
-			return
-		}
 		if from != was {
 			heard = time.Now()
 		}
-		if time.Since(heard) > silence {
-			c.giveUp(ref, err)
+		if !c.tryAgain(ctx, ref, heard, err) {
 			return
 		}
-		pause.For(ctx, 200*time.Millisecond)
-		_ = c.refresh(ctx) // the next round says if that failed, too
 	}
 }
 
-// giveUp notes that the members of a slot do not answer.
-func (c *checker) giveUp(ref slotRef, err error) {
+// tryAgain reports whether work on a slot that ended with err is to be done again. If so, it first pauses and fetches the map.
+// It gives the slot up when its members have been silent for too long since they were last heard.
+func (c *checker) tryAgain(ctx context.Context, ref slotRef, heard time.Time, err error) bool {
+	if err == nil {
+		return false
+	}
+	if time.Since(heard) <= silence {
+		pause.For(ctx, 200*time.Millisecond)
+		_ = c.refresh(ctx) // the next round says if that failed, too
+		return true
+	}
 	_, sl := ref.find(c.newest())
 	for _, id := range sl.Members {
 		c.skip(id, fmt.Sprintf("slot %d of pool %d was not checked: %v", ref.slot, ref.pool, err))
@@ -132,6 +134,7 @@ func (c *checker) giveUp(ref slotRef, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.givenUp[ref] = true
+	return false
 }
 
 func (c *checker) isGivenUp(ref slotRef) bool {
@@ -156,12 +159,7 @@ func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, f
 	if err != nil {
 		return err
 	}
-	n, orphan := int64(0), rfs.InodeID(0)
-	defer func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.stripes += n
-	}()
+	orphan := rfs.InodeID(0)
 	for {
 		x, held, err := inv.Next(ctx)
 		if err != nil {
@@ -170,7 +168,7 @@ func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, f
 		if held == nil || x.Inode >= end {
 			return nil
 		}
-		n++
+		c.stripes.Add(1)
 		s := &suspect{ref: ref, Stripe: x, at: time.Now()}
 		h := &server.Holding{View: inv.View, Targets: inv.Targets, Held: held}
 		if node := c.names.find(x.Inode); node != nil {
@@ -269,35 +267,28 @@ func shardEnd(vs []stripe.Version, pos uint8) (end uint32) {
 	return end
 }
 
-// A pace lets a target rest after each list for as long as the list took.
-type pace struct {
-	mu   sync.Mutex // held while the target makes a list
-	rest time.Time  // until then
-}
-
-func (c *checker) paceOf(id rfs.TargetID) *pace {
+// paceOf returns the turn to make a list on a target. It is a channel with one value: the time until which the target rests,
+// which is as long as its last list took.
+func (c *checker) paceOf(id rfs.TargetID) chan time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.paces[id]
-	if p == nil {
-		p = new(pace)
-		c.paces[id] = p
+	if c.paces[id] == nil {
+		c.paces[id] = make(chan time.Time, 1)
+		c.paces[id] <- time.Time{}
 	}
-	return p
+	return c.paces[id]
 }
 
 // ask returns a server.Ask for the targets of a map.
 func (c *checker) ask(m *placement.Map, d time.Duration) server.Ask {
 	return func(ctx context.Context, id rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error) {
 		if op == wire.OpList {
-			p := c.paceOf(id)
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			if left := time.Until(p.rest); left > 0 {
+			turn := c.paceOf(id)
+			if left := time.Until(<-turn); left > 0 {
 				pause.For(ctx, left)
 			}
 			began := time.Now()
-			defer func() { p.rest = time.Now().Add(min(time.Since(began), time.Second)) }()
+			defer func() { turn <- time.Now().Add(min(time.Since(began), time.Second)) }()
 		}
 		n := m.NodeOf(id)
 		if n == nil {
