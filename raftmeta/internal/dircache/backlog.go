@@ -47,12 +47,15 @@ type Backlog struct {
 
 type deferred struct {
 	cmd  *metapb.Command
-	on   [3]rfs.InodeID // inodes that the command changes; 0: none
-	done chan<- Closed  // capacity 1; nil: nobody waits for the answer
-	told func()         // called after the answer; nil: nothing
+	on   concerns
+	done chan<- Closed // capacity 1; nil: nobody waits for the answer
+	told func()        // called after the answer; nil: nothing
 
 	merges bool // the change may merge into the command that makes its file
 }
+
+// concerns are the inodes that a command changes: two directories, a file, and the file that it replaces. 0 is none.
+type concerns [4]rfs.InodeID
 
 // Closed is the answer to a close that had something to commit.
 type Closed struct {
@@ -116,7 +119,7 @@ func (q *Backlog) add(d deferred) {
 
 // Send reports a command about an inode at once, after all earlier changes. told is called after the answer.
 func (q *Backlog) Send(cmd *metapb.Command, ino rfs.InodeID, told func()) {
-	q.add(deferred{cmd: cmd, on: [...]rfs.InodeID{0, 0, ino}, told: told})
+	q.add(deferred{cmd: cmd, on: concerns{0, 0, ino}, told: told})
 	signal(q.hurry)
 }
 

@@ -13,7 +13,7 @@ import (
 func TestSettleOfALostSession(t *testing.T) {
 	q := newBacklog()
 	q.begin()
-	q.add(deferred{on: [...]rfs.InodeID{1, 1, 2}})
+	q.add(deferred{on: concerns{1, 1, 2}})
 	q.answered(q.next(), nil, rfs.ErrSessionLost)
 	if err := q.Flush(t.Context(), 2); !errors.Is(err, rfs.ErrSessionLost) {
 		t.Error(err)
@@ -25,7 +25,7 @@ func TestLaterForgets(t *testing.T) {
 	q := newBacklog()
 	q.begin()
 	for ino := range rfs.InodeID(100) {
-		q.add(deferred{on: [...]rfs.InodeID{1, 0, 10 + ino}})
+		q.add(deferred{on: concerns{1, 0, 10 + ino}})
 	}
 	q.answered(q.ops[:99], nil, nil)
 	if len(q.last) != 2 || q.last[1] != 100 {
@@ -37,7 +37,7 @@ func TestLaterForgets(t *testing.T) {
 func TestChangesMerge(t *testing.T) {
 	const dir, a, b = 1, 100, 101
 	change := func(ino rfs.InodeID, cmd *metapb.Command) deferred {
-		return deferred{cmd: cmd, on: [...]rfs.InodeID{dir, dir, ino}, merges: true}
+		return deferred{cmd: cmd, on: concerns{dir, dir, ino}, merges: true}
 	}
 	create := func(ino rfs.InodeID, name string) deferred {
 		op := &metapb.Create{Parent: dir, Name: []byte(name), Made: &metapb.Made{Inode: uint64(ino)}}

@@ -441,33 +441,6 @@ func (c *Cache) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	return a, true
 }
 
-// moveHere carries out a Rename between delegated directories of one account. It does not move directories or linked files, and does not
-// replace files.
-func (c *Cache) moveHere(cmd *metapb.Command) bool {
-	op := cmd.GetRename()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	d, f, known := c.find(rfs.InodeID(op.GetParent()), string(op.GetName()))
-	nd, old, vacant := c.find(rfs.InodeID(op.GetNewParent()), string(op.GetNewName()))
-	if !c.mayWorkAlone() || !known || f == nil || !vacant || old != nil || !c.isCurrent(d) || !c.isCurrent(nd) || d.attr.Account != nd.attr.Account || attr.CheckName(op.GetNewName()) != wire.StatusOK ||
-		attr.RenameFlags(op.GetFlags())&attr.RenameExchange != 0 {
-		return false
-	}
-	at, _ := c.attr(f.attr.Inode)
-	if at == nil || at.IsLinked() || !attr.IsExpected(at.Inode, op.GetInode()) || op.GetNewInode() != 0 || at.IsDir() {
-		return false
-	}
-	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })
-	c.postpone(cmd, d, nd, at.Inode)
-	moved := *f
-	moved.dir, moved.name, moved.attr.Parent, moved.attr.Ctime = nd, string(op.GetNewName()), nd.attr.Inode, cmd.Time
-	d.attr.Touch(-1, cmd.Time)
-	nd.attr.Touch(1, cmd.Time)
-	c.put(d, f.name, nil)
-	c.put(nd, moved.name, &moved)
-	return true
-}
-
 // openHere opens a file for reading that no other session can have open for writing. Opens for writing reach the service first: if
 // the session dies, the service must recover the size of the file.
 func (c *Cache) openHere(cmd *metapb.Command) (res attr.OpenResult, ok bool) {
@@ -599,7 +572,7 @@ func (c *Cache) Close(f *metapb.CloseOne, done chan<- Closed) {
 			at.Atime = max(at.Atime, cmd.Time)
 		}
 	}
-	c.backlog.add(deferred{cmd: cmd, on: [...]rfs.InodeID{0, 0, ino}, done: done, told: told})
+	c.backlog.add(deferred{cmd: cmd, on: concerns{0, 0, ino}, done: done, told: told})
 }
 
 // isCurrent reports whether d is delegated for changes and its attributes are known, so that d can be changed here. mu is held.
@@ -613,7 +586,11 @@ func (c *Cache) mayWorkAlone() bool { return c.backlog.hasRoom() && c.service.Le
 // postpone puts a command that was carried out here into the backlog. It has changed the directories d and nd, which may
 // be the same, and an inode in them. The command gets the present time unless it has one. mu is held.
 func (c *Cache) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID) {
-	if f := c.files[ino]; f != nil {
+	c.postponeOn(cmd, d, nd, concerns{d.attr.Inode, nd.attr.Inode, ino})
+}
+
+func (c *Cache) postponeOn(cmd *metapb.Command, d, nd *localDir, on concerns) {
+	if f := c.files[on[2]]; f != nil {
 		f.changed = true
 	}
 	if cmd.Time == 0 {
@@ -626,5 +603,5 @@ func (c *Cache) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID) 
 		nd.done++
 		nd.edited()
 	}
-	c.backlog.add(deferred{cmd: cmd, on: [...]rfs.InodeID{d.attr.Inode, nd.attr.Inode, ino}, merges: c.isVersion2()})
+	c.backlog.add(deferred{cmd: cmd, on: on, merges: c.isVersion2()})
 }

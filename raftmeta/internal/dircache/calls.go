@@ -217,7 +217,7 @@ func (c *Cache) Unlink(ctx context.Context, op *metapb.Unlink) (attr.Attr, error
 	return attr.FromPB(rep.GetAttr()), err
 }
 
-// Rename moves a name. The answer is nil if the service was not asked.
+// Rename moves a name. The answer may be nil if the service was not asked.
 func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response, error) {
 	cmd, dir, newDir := &metapb.Command{Op: &metapb.Command_Rename{Rename: op}}, rfs.InodeID(op.GetParent()), rfs.InodeID(op.GetNewParent())
 	if dir != newDir {
@@ -229,11 +229,14 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 			return nil, err
 		}
 	}
-	if c.moveHere(cmd) {
-		return nil, nil
+	rep, ok := c.moveHere(cmd)
+	if !ok {
+		if from, to := c.prepareHere(ctx, dir, string(op.GetName())), c.prepareHere(ctx, newDir, string(op.GetNewName())); from || to {
+			rep, ok = c.moveHere(cmd)
+		}
 	}
-	if from, to := c.prepareHere(ctx, dir, string(op.GetName())), c.prepareHere(ctx, newDir, string(op.GetNewName())); (from || to) && c.moveHere(cmd) {
-		return nil, nil
+	if ok {
+		return rep, nil
 	}
 	rep, err := c.Command(ctx, cmd)
 	for _, e := range rep.GetEntries() {

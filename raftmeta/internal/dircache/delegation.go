@@ -47,7 +47,7 @@ func (c *Cache) giveBack(dir rfs.InodeID) (done int) {
 	c.tellOpens(func(_, in rfs.InodeID) bool { return in == dir })
 	f := &metapb.CloseOne{Inode: uint64(dir), Mode: uint32(attr.OpenRead | attr.OpenWrite | attr.Unwritten)}
 	cmd := &metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{f}}}}
-	c.backlog.add(deferred{cmd: cmd, on: [...]rfs.InodeID{0, 0, dir}})
+	c.backlog.add(deferred{cmd: cmd, on: concerns{0, 0, dir}})
 	return done
 }
 

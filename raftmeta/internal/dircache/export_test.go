@@ -42,7 +42,7 @@ func (c *Cache) ReaddirThere(ctx context.Context, dir rfs.InodeID, cookie uint64
 }
 
 func (q *Backlog) Merge(cmd *metapb.Command, ino rfs.InodeID) {
-	q.add(deferred{cmd: cmd, on: [...]rfs.InodeID{0, 0, ino}, merges: true})
+	q.add(deferred{cmd: cmd, on: concerns{0, 0, ino}, merges: true})
 }
 
 func (q *Backlog) Waits(ino rfs.InodeID) bool {

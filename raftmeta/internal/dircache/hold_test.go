@@ -51,6 +51,49 @@ func testRenameHold(t *testing.T) {
 	}
 }
 
+// In a delegated directory a rename replaces a file without a command. The old file can be opened until the hold ends, and has no name.
+func TestReplaceWithoutTheService(t *testing.T) { synctest.Test(t, testReplaceWithoutTheService) }
+
+func testReplaceWithoutTheService(t *testing.T) {
+	c := began(t, 1, nil)
+	a, dir := c.delegated()
+	b, ctx := c.session(attr.Events{}), c.Ctx()
+	file := func(name string) rfs.InodeID {
+		return metatest.Must[attr.OpenResult](t)(a.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o644})).Attr.Inode
+	}
+	old := file("f")
+	metatest.OK(t, a.names.Backlog().Flush(ctx))
+	entries := metatest.Must[attr.Attr](t)(a.Getattr(ctx, dir)).Size
+	next := file("tmp")
+	if err := a.Rename(ctx, dir, "tmp", dir, "f", attr.RenameNoReplace); !errors.Is(err, rfs.ErrExist) {
+		t.Errorf("NOREPLACE: %v", err)
+	}
+	for _, name := range []string{"tmp", "f"} {
+		metatest.Must[attr.Attr](t)(a.Lookup(ctx, dir, name))
+	}
+	metatest.Must[attr.Attr](t)(a.Getattr(ctx, dir))
+	before := c.proposals()
+	held := metatest.Must[rfs.InodeID](t)(a.RenameHold(ctx, dir, "tmp", dir, "f", 0))
+	if n := c.proposals() - before; held != old || n > 0 {
+		t.Fatalf("held %v, want %v; %d commands", held, old, n)
+	}
+	for _, cl := range []*Client{a, b} {
+		if at := metatest.Must[attr.Attr](t)(cl.Getattr(ctx, old)); at.Nlink != 0 {
+			t.Errorf("the old file has %d links", at.Nlink)
+		}
+		if at := metatest.Must[attr.Attr](t)(cl.Lookup(ctx, dir, "f")); at.Inode != next {
+			t.Errorf("f is %v, want %v", at.Inode, next)
+		}
+		if at := metatest.Must[attr.Attr](t)(cl.Getattr(ctx, dir)); at.Size != entries {
+			t.Errorf("the directory has %d entries, want %d", at.Size, entries)
+		}
+	}
+	metatest.Must[attr.Attr](t)(a.CloseFile(ctx, held, attr.OpenRead, attr.CommitSpec{}))
+	if _, err := b.Getattr(ctx, held); !errors.Is(err, rfs.ErrStale) {
+		t.Errorf("after the hold: %v", err)
+	}
+}
+
 // gap returns a transport that drops the first answer to a request with the name, and calls lost instead.
 func gap(t transport.Transport, name string, lost func()) transport.Transport {
 	var once sync.Once

@@ -17,7 +17,7 @@ const maxMerged = 16
 // merge adds a change to the command that makes its file. It returns false if the change needs a command of its own. mu is held.
 func (q *Backlog) merge(d *deferred) bool {
 	m := q.made[d.on[2]]
-	if m == nil || m.sealed || !d.merges || len(m.create.Then) == maxMerged {
+	if m == nil || m.sealed || !d.merges || d.on[3] != 0 || len(m.create.Then) == maxMerged {
 		return false
 	}
 	switch op := d.cmd.GetOp().(type) {
@@ -64,6 +64,6 @@ func (q *Backlog) touch(dir rfs.InodeID, at int64) {
 		return
 	}
 	cmd := &metapb.Command{Time: at, Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Inode: uint64(dir), Mtime: new(at)}}}
-	q.append(deferred{cmd: cmd, on: [3]rfs.InodeID{dir}})
+	q.append(deferred{cmd: cmd, on: concerns{dir}})
 	q.touched[dir] = cmd
 }

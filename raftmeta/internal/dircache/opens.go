@@ -68,12 +68,17 @@ func (c *Cache) tellOpens(also func(ino, dir rfs.InodeID) bool) {
 			continue
 		}
 		for range x.count {
-			cmd := &metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Open{Open: &metapb.Open{Inode: uint64(ino), Mode: uint32(attr.OpenRead)}}}
-			c.backlog.add(deferred{cmd: cmd, on: [...]rfs.InodeID{x.dir, 0, ino}})
+			c.tellOpen(ino, x.dir)
 		}
-		o.told[ino] += x.count
 		delete(o.unknown, ino)
 	}
+}
+
+// tellOpen puts an open for reading into the backlog. mu is held.
+func (c *Cache) tellOpen(ino, dir rfs.InodeID) {
+	cmd := &metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Open{Open: &metapb.Open{Inode: uint64(ino), Mode: uint32(attr.OpenRead)}}}
+	c.backlog.add(deferred{cmd: cmd, on: concerns{dir, 0, ino}})
+	c.opens.told[ino]++
 }
 
 // beginOpen notes that the service is about to hear of an open. The caller calls endOpen with the answer.
