@@ -6,12 +6,13 @@ import (
 	"time"
 )
 
-// For returns after d, or when ctx ends.
-func For(ctx context.Context, d time.Duration) {
+// For returns after d, or when ctx ends. It reports whether ctx is still alive.
+func For(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:
 	case <-ctx.Done():
 	}
+	return ctx.Err() == nil
 }
