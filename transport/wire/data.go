@@ -175,13 +175,21 @@ func DecodeCommon(b []byte) (c Common, err error) {
 		return c, short("request", len(b), CommonSize)
 	}
 	c.Target = rfs.TargetID(b[32:48])
-	c.Key = rfs.ShardKey{Inode: rfs.InodeID(le.Uint64(b[48:])), Stripe: le.Uint32(b[56:]), Shard: b[60]}
+	c.Key = keyAt(b[48:])
 	c.Flags = b[61]
 	c.Pool = rfs.PoolID(le.Uint16(b[62:]))
 	c.Slot = rfs.SlotID(le.Uint32(b[64:]))
 	c.Epoch = rfs.Epoch(le.Uint32(b[68:]))
 	c.Session = rfs.SessionID(le.Uint32(b[72:]))
 	return c, nil
+}
+
+// commonOf decodes the common part of a request that must have size bytes.
+func commonOf(what string, b []byte, size int) (Common, error) {
+	if len(b) < size {
+		return Common{}, short(what, len(b), size)
+	}
+	return DecodeCommon(b)
 }
 
 // A Segment is a range of a data shard that a Partial version overwrites.
@@ -244,25 +252,36 @@ func (c CRCs) Append(dst []uint32) []uint32 {
 
 func appendSegments(b []byte, segs []Segment) []byte {
 	for _, g := range segs {
-		z := uint8(0)
-		if g.Zero {
-			z = 1
-		}
-		if g.Mask {
-			z |= 2
-		}
-		b = append(b, g.Shard, z, 0, 0)
+		b = append(b, g.Shard, flagIf(g.Zero)|flagIf(g.Mask)<<1, 0, 0)
 		b = le.AppendUint32(b, g.Off)
 		b = le.AppendUint32(b, g.Len)
 	}
 	return b
 }
 
-func appendCRCs(b []byte, crcs []uint32) []byte {
-	for _, c := range crcs {
-		b = le.AppendUint32(b, c)
+func appendUint32s(b []byte, list []uint32) []byte {
+	for _, n := range list {
+		b = le.AppendUint32(b, n)
 	}
 	return b
+}
+
+// decodeList decodes the n elements, of size bytes each, with which b begins.
+func decodeList[T any](what string, b []byte, n, size int, at func([]byte) T) (list []T, err error) {
+	if len(b)/size < n {
+		return nil, short(what, len(b), n*size)
+	}
+	for i := range n {
+		list = append(list, at(b[i*size:]))
+	}
+	return list, nil
+}
+
+// appendLists appends the numbers of segments and of checksums, and then both lists.
+func appendLists(b []byte, segs []Segment, crcs []uint32) []byte {
+	b = le.AppendUint16(b, uint16(len(segs)))
+	b = le.AppendUint16(b, uint16(len(crcs)))
+	return appendUint32s(appendSegments(b, segs), crcs)
 }
 
 // lists cuts nseg segments and ncrc checksums off b.
@@ -279,6 +298,14 @@ func appendTag(b []byte, t rfs.Tag) []byte {
 	b = le.AppendUint64(b, t.HLC)
 	b = le.AppendUint32(b, uint32(t.Session))
 	return le.AppendUint32(b, t.Seq)
+}
+
+func appendKey(b []byte, k rfs.ShardKey) []byte {
+	return append(le.AppendUint32(le.AppendUint64(b, uint64(k.Inode)), k.Stripe), k.Shard)
+}
+
+func keyAt(b []byte) rfs.ShardKey {
+	return rfs.ShardKey{Inode: rfs.InodeID(le.Uint64(b)), Stripe: le.Uint32(b[8:]), Shard: b[12]}
 }
 
 func appendSet(b []byte, s *rfs.ShardSet) []byte {

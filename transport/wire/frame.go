@@ -64,7 +64,6 @@
 package wire
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -164,7 +163,6 @@ type FrameHeader struct {
 // Put writes h and its CRC into the first HeaderSize bytes of b.
 func (h *FrameHeader) Put(b []byte) {
 	_ = b[HeaderSize-1]
-	le := binary.LittleEndian
 	le.PutUint32(b, Magic)
 	b[4], b[5] = h.Version, byte(h.Type)
 	le.PutUint16(b[6:], h.Flags)
@@ -184,7 +182,6 @@ func (h *FrameHeader) Put(b []byte) {
 // that the caller can tell the peer both versions.
 func (h *FrameHeader) Parse(b []byte) error {
 	_ = b[HeaderSize-1]
-	le := binary.LittleEndian
 	if le.Uint32(b) != Magic {
 		return ErrMagic
 	}

@@ -32,10 +32,9 @@ func AppendGather(b []byte, g *Gather, segs []Segment) []byte {
 
 // DecodeGather decodes a GATHER.
 func DecodeGather(b []byte) (g Gather, s Segments, err error) {
-	if len(b) < gatherSize {
-		return g, nil, short("GATHER", len(b), gatherSize)
+	if g.Common, err = commonOf("GATHER", b, gatherSize); err != nil {
+		return g, nil, err
 	}
-	g.Common, _ = DecodeCommon(b)
 	g.Tag = rfs.GetTag(b[80:])
 	n := int(le.Uint32(b[96:]))
 	if b = b[gatherSize:]; len(b)/SegmentSize < n {
@@ -56,11 +55,7 @@ type GatherReply struct {
 
 // AppendGatherReply encodes r.
 func AppendGatherReply(b []byte, r *GatherReply) []byte {
-	pages := uint8(0)
-	if r.Pages {
-		pages = 1
-	}
-	return append(appendTag(b, r.Tag), pages, 0, 0, 0, 0, 0, 0, 0)
+	return append(appendTag(b, r.Tag), flagIf(r.Pages), 0, 0, 0, 0, 0, 0, 0)
 }
 
 // DecodeGatherReply decodes the answer to the last GATHER of a part.

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"rfs"
@@ -46,7 +45,6 @@ type Hello struct {
 
 // Append appends the encoded h to b.
 func (h *Hello) Append(b []byte) []byte {
-	le := binary.LittleEndian
 	b = le.AppendUint16(b, h.Major)
 	b = le.AppendUint16(b, h.Minor)
 	b = le.AppendUint64(b, h.Features)
@@ -65,16 +63,14 @@ func (h *Hello) Append(b []byte) []byte {
 }
 
 // Parse reads the body of a HELLO.
-func (h *Hello) Parse(b []byte) error {
+func (h *Hello) Parse(b []byte) (err error) {
 	if len(b) < helloFixed {
 		return fmt.Errorf("%w: HELLO of %d bytes", ErrFrame, len(b))
 	}
-	le := binary.LittleEndian
 	*h = Hello{Major: le.Uint16(b), Minor: le.Uint16(b[2:]), Features: le.Uint64(b[4:]), Stream: le.Uint16(b[76:])}
 	copy(h.Cluster[:], b[12:])
 	copy(h.Nonce[:], b[28:])
 	copy(h.Challenge[:], b[44:])
-	var err error
 	if h.Name, err = parseName(b[80:]); err != nil || h.Features&FeatureKeys == 0 {
 		return err
 	}
@@ -101,7 +97,6 @@ type Ack struct {
 
 // Append appends the encoded a to b.
 func (a *Ack) Append(b []byte) []byte {
-	le := binary.LittleEndian
 	b = le.AppendUint16(b, a.Major)
 	b = le.AppendUint16(b, a.Minor)
 	b = le.AppendUint64(b, a.Features)
@@ -113,29 +108,27 @@ func (a *Ack) Append(b []byte) []byte {
 }
 
 // Parse reads the body of an ACK.
-func (a *Ack) Parse(b []byte) error {
+func (a *Ack) Parse(b []byte) (err error) {
 	if len(b) < ackFixed {
 		return fmt.Errorf("%w: ACK of %d bytes", ErrFrame, len(b))
 	}
-	le := binary.LittleEndian
 	*a = Ack{Major: le.Uint16(b), Minor: le.Uint16(b[2:]), Features: le.Uint64(b[4:])}
 	copy(a.Cluster[:], b[12:])
 	copy(a.Nonce[:], b[28:])
 	copy(a.Challenge[:], b[44:])
 	copy(a.Proof[:], b[76:])
-	var err error
 	a.Name, err = parseName(b[108:])
 	return err
 }
 
 func appendName(b []byte, name string) []byte {
 	name = name[:min(len(name), MaxPeerName)]
-	b = binary.LittleEndian.AppendUint16(b, uint16(len(name)))
+	b = le.AppendUint16(b, uint16(len(name)))
 	return append(b, name...)
 }
 
 func parseName(b []byte) (string, error) {
-	n := int(binary.LittleEndian.Uint16(b))
+	n := int(le.Uint16(b))
 	// A higher minor version may have appended fields after the name.
 	if n > MaxPeerName || n > len(b)-2 {
 		return "", fmt.Errorf("%w: a name of %d bytes in %d", ErrFrame, n, len(b)-2)
@@ -170,7 +163,6 @@ type Goaway struct {
 // Append appends the encoded g to b.
 func (g *Goaway) Append(b []byte) []byte {
 	text := g.Text[:min(len(g.Text), maxReason)]
-	le := binary.LittleEndian
 	b = le.AppendUint16(b, g.Major)
 	b = le.AppendUint16(b, g.Minor)
 	b = le.AppendUint16(b, uint16(g.Reason))
@@ -183,7 +175,6 @@ func (g *Goaway) Parse(b []byte) error {
 	if len(b) < goawayFixed {
 		return fmt.Errorf("%w: GOAWAY of %d bytes", ErrFrame, len(b))
 	}
-	le := binary.LittleEndian
 	*g = Goaway{Major: le.Uint16(b), Minor: le.Uint16(b[2:]), Reason: Reason(le.Uint16(b[4:]))}
 	n := int(le.Uint16(b[6:]))
 	if n > maxReason || n > len(b)-goawayFixed {
@@ -202,8 +193,8 @@ type QPair struct {
 // Append appends the encoded q to b.
 func (q *QPair) Append(b []byte) []byte {
 	text := q.Text[:min(len(q.Text), maxReason/2)]
-	b = binary.LittleEndian.AppendUint16(b, uint16(len(q.Offer)))
-	b = binary.LittleEndian.AppendUint16(b, uint16(len(text)))
+	b = le.AppendUint16(b, uint16(len(q.Offer)))
+	b = le.AppendUint16(b, uint16(len(text)))
 	b = append(b, q.Offer...)
 	return append(b, text...)
 }
@@ -213,7 +204,7 @@ func (q *QPair) Parse(b []byte) error {
 	if len(b) < 4 {
 		return fmt.Errorf("%w: QPAIR of %d bytes", ErrFrame, len(b))
 	}
-	n, m := int(binary.LittleEndian.Uint16(b)), int(binary.LittleEndian.Uint16(b[2:]))
+	n, m := int(le.Uint16(b)), int(le.Uint16(b[2:]))
 	if len(b)-4 < n+m {
 		return fmt.Errorf("%w: QPAIR of %d bytes with an offer of %d, a text of %d", ErrFrame, len(b), n, m)
 	}

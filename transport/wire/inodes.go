@@ -135,13 +135,8 @@ func DecodeInodeReply(b []byte) (r InodeReply, err error) {
 		return r, short("reply about inodes", len(b), inodeReplySize)
 	}
 	r.Next, r.Count = rfs.InodeID(le.Uint64(b)), le.Uint32(b[8:])
-	n := int(le.Uint32(b[12:]))
-	if b = b[inodeReplySize:]; len(b)/inodeEndSize < n {
-		return r, short("list of ends", len(b), n*inodeEndSize)
-	}
-	for ; n > 0; n-- {
-		r.Ends = append(r.Ends, InodeEnd{rfs.InodeID(le.Uint64(b)), int64(le.Uint64(b[8:]))})
-		b = b[inodeEndSize:]
-	}
-	return r, nil
+	r.Ends, err = decodeList("list of ends", b[inodeReplySize:], int(le.Uint32(b[12:])), inodeEndSize, func(b []byte) InodeEnd {
+		return InodeEnd{rfs.InodeID(le.Uint64(b)), int64(le.Uint64(b[8:]))}
+	})
+	return r, err
 }

@@ -19,10 +19,9 @@ func AppendList(b []byte, l *List) []byte {
 
 // DecodeList decodes a LIST.
 func DecodeList(b []byte) (l List, err error) {
-	if len(b) < listSize {
-		return l, short("LIST", len(b), listSize)
+	if l.Common, err = commonOf("LIST", b, listSize); err != nil {
+		return l, err
 	}
-	l.Common, _ = DecodeCommon(b)
 	l.Max = le.Uint32(b[80:])
 	return l, nil
 }
@@ -39,11 +38,7 @@ type ListReply struct {
 // AppendListReply encodes r.
 func AppendListReply(b []byte, r *ListReply) []byte {
 	b = le.AppendUint32(le.AppendUint64(b, uint64(r.NextInode)), r.NextStripe)
-	more := uint8(0)
-	if r.More {
-		more = 1
-	}
-	b = append(b, more, 0, 0, 0)
+	b = append(b, flagIf(r.More), 0, 0, 0)
 	return le.AppendUint32(le.AppendUint32(b, r.Count), r.Bytes)
 }
 
@@ -59,8 +54,7 @@ func DecodeListReply(b []byte) (r ListReply, err error) {
 
 // AppendListed begins an entry of a LIST's payload. n versions follow.
 func AppendListed(b []byte, key rfs.ShardKey, n int) []byte {
-	b = le.AppendUint32(le.AppendUint64(b, uint64(key.Inode)), key.Stripe)
-	return le.AppendUint16(append(b, key.Shard, 0), uint16(n))
+	return le.AppendUint16(append(appendKey(b, key), 0), uint16(n))
 }
 
 // DecodeListed decodes the beginning of an entry. rest begins with its n versions.
@@ -68,8 +62,7 @@ func DecodeListed(b []byte) (key rfs.ShardKey, n int, rest []byte, err error) {
 	if len(b) < listedSize {
 		return key, 0, nil, short("LIST's entry", len(b), listedSize)
 	}
-	key = rfs.ShardKey{Inode: rfs.InodeID(le.Uint64(b)), Stripe: le.Uint32(b[8:]), Shard: b[12]}
-	return key, int(le.Uint16(b[14:])), b[listedSize:], nil
+	return keyAt(b), int(le.Uint16(b[14:])), b[listedSize:], nil
 }
 
 // FlagMissing of an EXTENT asks the leader of a stripe's slot for the end of the data shards that no live member has. It rebuilds them (since version 2).

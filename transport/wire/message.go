@@ -1,9 +1,6 @@
 package wire
 
-import (
-	"encoding/binary"
-	"fmt"
-)
+import "fmt"
 
 // Sizes of the sub-headers in bytes.
 const (
@@ -29,7 +26,6 @@ type ReqHeader struct {
 // Put writes h into the first ReqHeaderSize bytes of b.
 func (h *ReqHeader) Put(b []byte) {
 	_ = b[ReqHeaderSize-1]
-	le := binary.LittleEndian
 	le.PutUint16(b, uint16(h.Op))
 	le.PutUint16(b[2:], h.Attempt)
 	le.PutUint32(b[4:], h.HeaderLen)
@@ -45,7 +41,6 @@ func (h *ReqHeader) Parse(body []byte) error {
 	if len(body) < ReqHeaderSize {
 		return fmt.Errorf("%w: REQ of %d bytes", ErrFrame, len(body))
 	}
-	le := binary.LittleEndian
 	*h = ReqHeader{
 		Op:        Op(le.Uint16(body)),
 		Attempt:   le.Uint16(body[2:]),
@@ -87,19 +82,12 @@ type Lent struct {
 // Put writes l into the first LentSize bytes of b.
 func (l *Lent) Put(b []byte) {
 	_ = b[LentSize-1]
-	le := binary.LittleEndian
 	le.PutUint64(b, l.Src.Addr)
 	le.PutUint64(b[8:], l.Dst.Addr)
 	le.PutUint32(b[16:], l.Src.Key)
 	le.PutUint32(b[20:], l.Dst.Key)
 	le.PutUint32(b[24:], l.SrcCRC)
-	le.PutUint32(b[28:], 0)
-	if l.Checked {
-		b[28] |= 1
-	}
-	if l.Takes {
-		b[28] |= 2
-	}
+	le.PutUint32(b[28:], uint32(flagIf(l.Checked)|flagIf(l.Takes)<<1))
 }
 
 // Parse reads the first LentSize bytes of b.
@@ -107,7 +95,6 @@ func (l *Lent) Parse(b []byte) error {
 	if len(b) < LentSize {
 		return fmt.Errorf("%w: lent memory in %d bytes", ErrFrame, len(b))
 	}
-	le := binary.LittleEndian
 	*l = Lent{Src: Remote{le.Uint64(b), le.Uint32(b[16:])}, Dst: Remote{le.Uint64(b[8:]), le.Uint32(b[20:])}, SrcCRC: le.Uint32(b[24:]), Checked: b[28]&1 != 0, Takes: b[28]&2 != 0}
 	return nil
 }
@@ -123,7 +110,6 @@ type RespHeader struct {
 // Put writes h into the first RespHeaderSize bytes of b.
 func (h *RespHeader) Put(b []byte) {
 	_ = b[RespHeaderSize-1]
-	le := binary.LittleEndian
 	le.PutUint32(b, h.HeaderLen)
 	le.PutUint32(b[4:], h.PushedLen)
 	le.PutUint32(b[8:], h.PlacedLen)
@@ -135,7 +121,6 @@ func (h *RespHeader) Parse(b []byte, n int) error {
 	if n < RespHeaderSize || len(b) < RespHeaderSize {
 		return fmt.Errorf("%w: RESP of %d bytes", ErrFrame, n)
 	}
-	le := binary.LittleEndian
 	*h = RespHeader{HeaderLen: le.Uint32(b), PushedLen: le.Uint32(b[4:]), PlacedLen: le.Uint32(b[8:]), PlacedCRC: le.Uint32(b[12:])}
 	if h.HeaderLen > 8<<10 || h.PlacedLen > maxPayload || h.PlacedLen > 0 && h.PushedLen > 0 || uint64(h.HeaderLen)+uint64(h.PushedLen) != uint64(n-RespHeaderSize) {
 		return fmt.Errorf("%w: RESP of %d bytes with header %d, pushed %d, placed %d", ErrFrame, n, h.HeaderLen, h.PushedLen, h.PlacedLen)
@@ -152,7 +137,6 @@ type Range struct {
 // Put writes r into the first RangeSize bytes of b.
 func (r *Range) Put(b []byte) {
 	_ = b[RangeSize-1]
-	le := binary.LittleEndian
 	le.PutUint32(b, r.Off)
 	le.PutUint32(b[4:], r.Len)
 	le.PutUint32(b[8:], r.Pull)
@@ -164,7 +148,6 @@ func (r *Range) Parse(b []byte) error {
 	if len(b) < RangeSize {
 		return fmt.Errorf("%w: range of %d bytes", ErrFrame, len(b))
 	}
-	le := binary.LittleEndian
 	*r = Range{Off: le.Uint32(b), Len: le.Uint32(b[4:]), Pull: le.Uint32(b[8:])}
 	if uint64(r.Off)+uint64(r.Len) > maxPayload {
 		return fmt.Errorf("%w: range of %d bytes from %d", ErrFrame, r.Len, r.Off)
@@ -184,7 +167,6 @@ type Grant struct {
 // Put writes g into the first GrantSize bytes of b.
 func (g *Grant) Put(b []byte) {
 	_ = b[GrantSize-1]
-	le := binary.LittleEndian
 	le.PutUint32(b, g.Messages)
 	le.PutUint32(b[4:], g.Serial)
 	le.PutUint64(b[8:], g.Bytes)
@@ -196,7 +178,6 @@ func (g *Grant) Parse(b []byte) error {
 	if len(b) < GrantSize {
 		return fmt.Errorf("%w: CREDIT of %d bytes", ErrFrame, len(b))
 	}
-	le := binary.LittleEndian
 	*g = Grant{Messages: le.Uint32(b), Serial: le.Uint32(b[4:]), Bytes: le.Uint64(b[8:]), Cookie: le.Uint64(b[16:])}
 	if g.Messages == 0 || g.Bytes == 0 {
 		return fmt.Errorf("%w: CREDIT of %d messages, %d bytes", ErrFrame, g.Messages, g.Bytes)

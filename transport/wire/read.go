@@ -36,10 +36,9 @@ func AppendRead(b []byte, r *Read) []byte {
 
 // DecodeRead decodes a READ.
 func DecodeRead(b []byte) (r Read, err error) {
-	if len(b) < readSize {
-		return r, short("READ", len(b), readSize)
+	if r.Common, err = commonOf("READ", b, readSize); err != nil {
+		return r, err
 	}
-	r.Common, _ = DecodeCommon(b)
 	r.Tag, r.Off, r.N, r.Want = rfs.GetTag(b[80:]), le.Uint32(b[96:]), le.Uint32(b[100:]), b[104]
 	if r.N > MaxShardSize || r.Off > MaxShardSize-r.N {
 		return r, fmt.Errorf("%w: READ of %d bytes from %d", ErrHeader, r.N, r.Off)
@@ -75,9 +74,7 @@ func AppendReadReply(b []byte, r *ReadReply, segs []Segment, crcs []uint32) []by
 	b = appendTag(appendTag(appendTag(b, r.Tag), r.Base), r.Unresolved)
 	b = appendSet(b, &r.BaseW)
 	b = le.AppendUint32(b, r.Length)
-	b = le.AppendUint16(b, uint16(len(segs)))
-	b = le.AppendUint16(b, uint16(len(crcs)))
-	return appendCRCs(appendSegments(b, segs), crcs)
+	return appendLists(b, segs, crcs)
 }
 
 // DecodeReadReply decodes the reply of a READ.
@@ -99,10 +96,9 @@ func AppendAwait(b []byte, c *Common, page uint64) []byte { return AppendPageNum
 
 // DecodeAwait decodes an AWAIT.
 func DecodeAwait(b []byte) (c Common, page uint64, err error) {
-	if len(b) < CommonSize+pageNumberSize {
-		return c, 0, short("AWAIT", len(b), CommonSize+pageNumberSize)
+	if c, err = commonOf("AWAIT", b, CommonSize+pageNumberSize); err != nil {
+		return c, 0, err
 	}
-	c, _ = DecodeCommon(b)
 	return c, le.Uint64(b[CommonSize:]), nil
 }
 
@@ -129,11 +125,7 @@ func AppendTrimReply(b []byte, page uint64, folds []uint32) []byte {
 	if b = AppendPageNumber(b, page); len(folds) == 0 {
 		return b
 	}
-	b = le.AppendUint64(b, uint64(len(folds)))
-	for _, s := range folds {
-		b = le.AppendUint32(b, s)
-	}
-	return b
+	return appendUint32s(le.AppendUint64(b, uint64(len(folds))), folds)
 }
 
 // TrimFolds decodes the stripes in the reply of a TRIM. Its page number is that of PageNumber.
@@ -145,12 +137,5 @@ func TrimFolds(b []byte) (folds []uint32, err error) {
 	if len(b) < 8 {
 		return nil, short("TRIM's reply", len(b), 8)
 	}
-	n := int(le.Uint32(b))
-	if b = b[8:]; len(b)/4 < n {
-		return nil, short("TRIM's stripes", len(b), 4*n)
-	}
-	for i := range n {
-		folds = append(folds, le.Uint32(b[4*i:]))
-	}
-	return folds, nil
+	return decodeList("TRIM's stripes", b[8:], int(le.Uint32(b)), 4, le.Uint32)
 }

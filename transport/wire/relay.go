@@ -29,10 +29,9 @@ func AppendRelay(b []byte, r *Relay) []byte {
 
 // DecodeRelay decodes a RELAY. The list is a part of b.
 func DecodeRelay(b []byte) (r Relay, err error) {
-	if len(b) < relaySize {
-		return r, short("RELAY", len(b), relaySize)
+	if r.Common, err = commonOf("RELAY", b, relaySize); err != nil {
+		return r, err
 	}
-	r.Common, _ = DecodeCommon(b)
 	targets, list := uint64(le.Uint32(b[80:])), uint64(le.Uint32(b[84:]))
 	if b = b[relaySize:]; uint64(len(b)) < 16*targets+list {
 		return r, short("RELAY's lists", len(b), int(16*targets+list))
@@ -49,21 +48,9 @@ func DecodeRelay(b []byte) (r Relay, err error) {
 const NotRelayed = ^uint32(0)
 
 // AppendRelayReply encodes how many inodes each target had shards of.
-func AppendRelayReply(b []byte, found []uint32) []byte {
-	for _, n := range found {
-		b = le.AppendUint32(b, n)
-	}
-	return b
-}
+func AppendRelayReply(b []byte, found []uint32) []byte { return appendUint32s(b, found) }
 
 // DecodeRelayReply decodes the reply of a RELAY to n targets.
 func DecodeRelayReply(b []byte, n int) (found []uint32, err error) {
-	if len(b) < 4*n {
-		return nil, short("RELAY's reply", len(b), 4*n)
-	}
-	for ; n > 0; n-- {
-		found = append(found, le.Uint32(b))
-		b = b[4:]
-	}
-	return found, nil
+	return decodeList("RELAY's reply", b, n, 4, le.Uint32)
 }

@@ -29,18 +29,12 @@ func AppendRepack(b []byte, r *Repack) []byte {
 
 // DecodeRepack decodes a REPACK.
 func DecodeRepack(b []byte) (r Repack, err error) {
-	if len(b) < repackSize {
-		return r, short("REPACK", len(b), repackSize)
+	if r.Common, err = commonOf("REPACK", b, repackSize); err != nil {
+		return r, err
 	}
-	r.Common, _ = DecodeCommon(b)
 	r.Next = rfs.InodeID(le.Uint64(b[80:]))
-	n := int(le.Uint32(b[88:]))
-	if b = b[repackSize:]; len(b)/packPartSize < n {
-		return r, short("REPACK's parts", len(b), n*packPartSize)
-	}
-	for ; n > 0; n-- {
-		r.Parts = append(r.Parts, PackPart{Off: le.Uint32(b), Len: le.Uint32(b[4:])})
-		b = b[packPartSize:]
-	}
-	return r, nil
+	r.Parts, err = decodeList("REPACK's parts", b[repackSize:], int(le.Uint32(b[88:])), packPartSize, func(b []byte) PackPart {
+		return PackPart{Off: le.Uint32(b), Len: le.Uint32(b[4:])}
+	})
+	return r, err
 }

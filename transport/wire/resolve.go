@@ -18,10 +18,9 @@ func AppendTagRequest(b []byte, r *TagRequest) []byte { return appendTag(r.appen
 
 // DecodeTagRequest decodes a RESOLVE, an ORDER, a QUERY or a TRIM.
 func DecodeTagRequest(b []byte) (r TagRequest, err error) {
-	if len(b) < tagReqSize {
-		return r, short("request", len(b), tagReqSize)
+	if r.Common, err = commonOf("request", b, tagReqSize); err != nil {
+		return r, err
 	}
-	r.Common, _ = DecodeCommon(b)
 	r.Tag = rfs.GetTag(b[80:])
 	return r, nil
 }
@@ -82,11 +81,7 @@ type Version struct {
 func AppendVersion(b []byte, v *Version, segs []Segment) []byte {
 	b = appendSet(appendTag(b, v.Tag), &v.W)
 	b = le.AppendUint32(b, v.Length)
-	fold := uint8(0)
-	if v.Fold {
-		fold = 1
-	}
-	b = append(b, uint8(v.Kind), uint8(v.State), fold, 0)
+	b = append(b, uint8(v.Kind), uint8(v.State), flagIf(v.Fold), 0)
 	b = append(le.AppendUint16(b, uint16(len(segs))), 0, 0, 0, 0, 0, 0)
 	return appendSegments(b, segs)
 }

@@ -47,8 +47,7 @@ func AppendScrubReply(b []byte, r *ScrubReply) []byte {
 	b = le.AppendUint64(le.AppendUint64(b, uint64(r.Every)), uint64(r.Stored))
 	b = le.AppendUint32(append(b, flagIf(r.Asked)|flagIf(r.Late)<<1, 0, 0, 0), uint32(len(r.Found)))
 	for _, f := range r.Found {
-		b = le.AppendUint32(le.AppendUint64(b, uint64(f.Key.Inode)), f.Key.Stripe)
-		b = appendTime(append(b, f.Key.Shard, flagIf(f.Repaired), 0, 0), f.At)
+		b = appendTime(append(appendKey(b, f.Key), flagIf(f.Repaired), 0, 0), f.At)
 	}
 	return b
 }
@@ -62,17 +61,10 @@ func DecodeScrubReply(b []byte) (r ScrubReply, err error) {
 	b = b[2*scrubPassSize:]
 	r.Every, r.Stored = time.Duration(le.Uint64(b)), int64(le.Uint64(b[8:]))
 	r.Asked, r.Late = b[16]&1 != 0, b[16]&2 != 0
-	n := int(le.Uint32(b[20:]))
-	if b = b[24:]; len(b)/scrubFindingSize < n {
-		return r, short("SCRUB's list", len(b), n*scrubFindingSize)
-	}
-	for ; n > 0; n-- {
-		r.Found = append(r.Found, ScrubFinding{
-			Key: rfs.ShardKey{Inode: rfs.InodeID(le.Uint64(b)), Stripe: le.Uint32(b[8:]), Shard: b[12]}, Repaired: b[13]&1 != 0, At: timeAt(b[16:]),
-		})
-		b = b[scrubFindingSize:]
-	}
-	return r, nil
+	r.Found, err = decodeList("SCRUB's list", b[24:], int(le.Uint32(b[20:])), scrubFindingSize, func(b []byte) ScrubFinding {
+		return ScrubFinding{Key: keyAt(b), Repaired: b[13]&1 != 0, At: timeAt(b[16:])}
+	})
+	return r, err
 }
 
 func appendScrubPass(b []byte, p *ScrubPass) []byte {

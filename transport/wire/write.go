@@ -36,17 +36,14 @@ func AppendPrepare(b []byte, p *Prepare, segs []Segment, crcs []uint32) []byte {
 	b = appendTag(p.append(b), p.Tag)
 	b = appendSet(b, &p.W)
 	b = le.AppendUint32(b, p.Length)
-	b = le.AppendUint16(b, uint16(len(segs)))
-	b = le.AppendUint16(b, uint16(len(crcs)))
-	return appendCRCs(appendSegments(b, segs), crcs)
+	return appendLists(b, segs, crcs)
 }
 
 // DecodePrepare checks that segments, checksums and length agree.
 func DecodePrepare(b []byte) (p Prepare, s Segments, c CRCs, err error) {
-	if len(b) < prepareSize {
-		return p, nil, nil, short("PREPARE", len(b), prepareSize)
+	if p.Common, err = commonOf("PREPARE", b, prepareSize); err != nil {
+		return p, nil, nil, err
 	}
-	p.Common, _ = DecodeCommon(b)
 	p.Tag, p.W, p.Length = rfs.GetTag(b[80:]), getSet(b[96:]), le.Uint32(b[128:])
 	s, c, err = lists("PREPARE", b[prepareSize:], int(le.Uint16(b[132:])), int(le.Uint16(b[134:])))
 	if err != nil {
@@ -84,11 +81,7 @@ func (e Entries) Len() int { return len(e) / EntrySize }
 // At returns entry i.
 func (e Entries) At(i int) CommitEntry {
 	b := e[i*EntrySize:][:EntrySize]
-	return CommitEntry{
-		Key:  rfs.ShardKey{Inode: rfs.InodeID(le.Uint64(b)), Stripe: le.Uint32(b[8:]), Shard: b[12]},
-		Kind: Kind(b[13] & 1),
-		Tag:  rfs.GetTag(b[16:]),
-	}
+	return CommitEntry{Key: keyAt(b), Kind: Kind(b[13] & 1), Tag: rfs.GetTag(b[16:])}
 }
 
 // AppendCommit encodes a COMMIT or an ABORT of versions on one target. The target ignores the key,
@@ -98,9 +91,7 @@ func AppendCommit(b []byte, c *Common, entries []CommitEntry) []byte {
 	b = append(b, 0, 0, 0, 0, 0, 0)
 	for i := range entries {
 		e := &entries[i]
-		b = le.AppendUint64(b, uint64(e.Key.Inode))
-		b = le.AppendUint32(b, e.Key.Stripe)
-		b = append(b, e.Key.Shard, uint8(e.Kind), 0, 0)
+		b = append(appendKey(b, e.Key), uint8(e.Kind), 0, 0)
 		b = appendTag(b, e.Tag)
 	}
 	return b
@@ -108,10 +99,9 @@ func AppendCommit(b []byte, c *Common, entries []CommitEntry) []byte {
 
 // DecodeCommit decodes a COMMIT or an ABORT.
 func DecodeCommit(b []byte) (c Common, e Entries, err error) {
-	if len(b) < commitSize {
-		return c, nil, short("COMMIT", len(b), commitSize)
+	if c, err = commonOf("COMMIT", b, commitSize); err != nil {
+		return c, nil, err
 	}
-	c, _ = DecodeCommon(b)
 	n := int(le.Uint16(b[80:]))
 	if n > MaxEntries || len(b) < commitSize+n*EntrySize {
 		return c, nil, short("COMMIT's entries", len(b)-commitSize, n*EntrySize)
@@ -157,10 +147,9 @@ func AppendRetag(b []byte, r *Retag) []byte {
 
 // DecodeRetag decodes a RETAG.
 func DecodeRetag(b []byte) (r Retag, err error) {
-	if len(b) < retagSize {
-		return r, short("RETAG", len(b), retagSize)
+	if r.Common, err = commonOf("RETAG", b, retagSize); err != nil {
+		return r, err
 	}
-	r.Common, _ = DecodeCommon(b)
 	r.Old, r.New = rfs.GetTag(b[80:]), rfs.GetTag(b[96:])
 	if !r.Old.Less(r.New) {
 		return r, fmt.Errorf("%w: RETAG from %v down to %v", ErrHeader, r.Old, r.New)
