@@ -24,7 +24,7 @@ type call struct {
 	c  *Conn
 	ch uint16
 
-	wake chan struct{} // a token makes wait look at the state again
+	wake waker // of wait
 
 	mu       sync.Mutex
 	active   bool
@@ -54,18 +54,10 @@ type call struct {
 }
 
 func newCall(c *Conn, ch uint16) *call {
-	k := &call{c: c, ch: ch, wake: make(chan struct{}, 1)}
+	k := &call{c: c, ch: ch, wake: make(waker, 1)}
 	k.reqFrame.owner, k.cancelFrame.owner = k, k
 	k.cancelFrame.msg = k.cancelFrame.small[:wire.HeaderSize]
 	return k
-}
-
-// signal makes wait look at the state again.
-func (k *call) signal() {
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
 }
 
 // begin lays out the request. Only the caller uses the channel.
@@ -90,10 +82,8 @@ func (k *call) begin(ctx context.Context, op wire.Op, hdr, src, dst, into []byte
 	k.reading, k.replied, k.cancelling, k.acked, k.err = false, false, false, false, nil
 	k.reply = transport.Reply{Header: into[:0]}
 	k.active = true
-	select {
-	case <-k.c.closed:
+	if isDone(k.c.closed) {
 		k.err = k.c.err
-	default:
 	}
 }
 
@@ -105,34 +95,7 @@ func (k *call) waitsForLink() bool {
 
 // dispatch sends the call over a link, if it needs one and one is up.
 func (k *call) dispatch(mode sendMode) {
-	for {
-		k.mu.Lock()
-		l := (*link)(nil)
-		if k.waitsForLink() {
-			l = k.c.pickLink(k.ch, len(k.src)+len(k.dst))
-		}
-		if l == nil {
-			k.signal()
-			k.mu.Unlock()
-			return
-		}
-		if k.sent && l.cookie != k.cookie {
-			// The server has lost its memory of this request. If it had been
-			// applied, sending it again would apply it twice.
-			k.err = fmt.Errorf("%w: the peer was restarted; the request may have been applied", transport.ErrBroken)
-			k.signal()
-			k.mu.Unlock()
-			return
-		}
-		if k.err = k.bind(l); k.err != nil {
-			k.signal()
-			k.mu.Unlock()
-			return
-		}
-		k.mu.Unlock()
-		if l.send(&k.reqFrame, mode) {
-			return
-		}
+	for l := k.chooseLink(); l != nil && !l.send(&k.reqFrame, mode); l = k.chooseLink() {
 		k.mu.Lock()
 		k.pending--
 		if k.link == l {
@@ -140,6 +103,28 @@ func (k *call) dispatch(mode sendMode) {
 		}
 		k.mu.Unlock()
 	}
+}
+
+// chooseLink binds the call to a link and returns that. It returns nil if the call needs none, finds none, or has failed.
+func (k *call) chooseLink() (l *link) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.waitsForLink() {
+		l = k.c.pickLink(k.ch, len(k.src)+len(k.dst))
+	}
+	switch {
+	case l == nil:
+	case k.sent && l.cookie != k.cookie:
+		// The server has lost its memory of this request. If it had been
+		// applied, sending it again would apply it twice.
+		k.err = fmt.Errorf("%w: the peer was restarted; the request may have been applied", transport.ErrBroken)
+	default:
+		if k.err = k.bind(l); k.err == nil {
+			return l
+		}
+	}
+	k.wake.signal()
+	return nil
 }
 
 // bind makes l carry the call, and adds to the request how l's peer reaches the lent
@@ -170,8 +155,7 @@ func (k *call) bind(l *link) error {
 	k.attempt++
 	k.pending++
 	binary.LittleEndian.PutUint16(k.reqFrame.msg[wire.HeaderSize+2:], k.attempt)
-	k.reqFrame.hdr = k.c.t.header(wire.TypeReq)
-	k.reqFrame.hdr.ID = k.id
+	k.reqFrame.hdr = k.c.t.header(wire.TypeReq, k.id)
 	if !k.deadline.IsZero() {
 		k.reqFrame.hdr.Timeout = uint32(min(max(time.Until(k.deadline).Milliseconds(), 1), 1<<32-1))
 	}
@@ -186,7 +170,7 @@ func (k *call) detach(l *link) bool {
 		return false
 	}
 	k.link = nil
-	k.signal()
+	k.wake.signal()
 	return k.waitsForLink()
 }
 
@@ -197,7 +181,7 @@ func (k *call) fail(err error) {
 	if k.active && k.err == nil {
 		k.err = err
 	}
-	k.signal()
+	k.wake.signal()
 }
 
 // written implements frameOwner.
@@ -210,7 +194,7 @@ func (k *call) written(f *frame, err error) {
 		f.next, k.spareData = k.spareData, f
 	}
 	if k.pending == 0 && (k.replied || k.cancelling || k.err != nil) {
-		k.signal()
+		k.wake.signal()
 	}
 }
 
@@ -242,7 +226,7 @@ func (k *call) endReply(st wire.Status, pushed int, err error) {
 		k.replied = true
 		k.reply.Status, k.reply.Pushed = st, pushed
 	}
-	k.signal()
+	k.wake.signal()
 }
 
 // sendData queues the range of src that a PULL asks for.
@@ -263,8 +247,7 @@ func (k *call) sendData(id wire.RequestID, l *link, r wire.Range) error {
 		f = &frame{owner: k}
 		f.msg = f.small[:wire.HeaderSize+wire.RangeSize]
 	}
-	f.hdr = k.c.t.header(wire.TypeData)
-	f.hdr.ID = id
+	f.hdr = k.c.t.header(wire.TypeData, id)
 	if k.ownCRC {
 		f.hdr.Flags |= wire.FlagOwnCRC
 	}
@@ -284,7 +267,7 @@ func (k *call) cancelAcked(id wire.RequestID, l *link) {
 	defer k.mu.Unlock()
 	if k.carries(id, l) && k.cancelling {
 		k.acked = true
-		k.signal()
+		k.wake.signal()
 	}
 }
 
@@ -350,8 +333,7 @@ func (k *call) cancel() {
 		return
 	}
 	k.pending++
-	k.cancelFrame.hdr = k.c.t.header(wire.TypeCancel)
-	k.cancelFrame.hdr.ID = k.id
+	k.cancelFrame.hdr = k.c.t.header(wire.TypeCancel, k.id)
 	k.mu.Unlock()
 	if !l.send(&k.cancelFrame, tryWrite) {
 		k.written(&k.cancelFrame, errHangup)

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -134,37 +135,23 @@ func (c *Config) Validate() error {
 }
 
 func (c *Config) setDefaults() {
-	def := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-	def(&c.Keepalive, 3*time.Second)
-	def(&c.Dead, 10*time.Second)
-	def(&c.CancelWait, time.Second)
-	def(&c.Linger, 30*time.Second)
-	def(&c.Handshake, 5*time.Second)
-	def(&c.BackoffMin, 50*time.Millisecond)
-	def(&c.BackoffMax, 5*time.Second)
-	c.BackoffMax = max(c.BackoffMax, c.BackoffMin)
+	c.Keepalive = cmp.Or(c.Keepalive, 3*time.Second)
+	c.Dead = cmp.Or(c.Dead, 10*time.Second)
+	c.CancelWait = cmp.Or(c.CancelWait, time.Second)
+	c.Linger = cmp.Or(c.Linger, 30*time.Second)
+	c.Handshake = cmp.Or(c.Handshake, 5*time.Second)
+	c.BackoffMin = cmp.Or(c.BackoffMin, 50*time.Millisecond)
+	c.BackoffMax = max(cmp.Or(c.BackoffMax, 5*time.Second), c.BackoffMin)
 	if c.Streams == 0 {
 		c.Streams = 2
 		if c.Fabric != nil {
 			c.Streams = min(2*c.Fabric.Rails(), maxStreams)
 		}
 	}
-	if c.Messages == 0 {
-		c.Messages = 256
-	}
-	if c.Bytes == 0 {
-		c.Bytes = 64 << 20
-	}
-	if c.TotalBytes == 0 {
-		c.TotalBytes = 512 << 20
-	}
-	if c.MaxHandshakes == 0 {
-		c.MaxHandshakes = 256
-	}
+	c.Messages = cmp.Or(c.Messages, 256)
+	c.Bytes = cmp.Or(c.Bytes, 64<<20)
+	c.TotalBytes = cmp.Or(c.TotalBytes, 512<<20)
+	c.MaxHandshakes = cmp.Or(c.MaxHandshakes, 256)
 	if c.HostID == "" {
 		c.HostID = hostid.Get()
 	}
@@ -183,7 +170,5 @@ func (c *Config) setDefaults() {
 	if c.Dial == nil {
 		c.Dial = new(net.Dialer).DialContext
 	}
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
+	c.Log = cmp.Or(c.Log, slog.Default())
 }

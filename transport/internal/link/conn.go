@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -31,7 +32,6 @@ type Conn struct {
 
 	mu     sync.Mutex
 	err    error // why the Conn is closed
-	shut   bool
 	closed chan struct{}
 }
 
@@ -114,10 +114,7 @@ func (c *Conn) callOn(ch uint16) *call {
 func (c *Conn) closeReason(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.err != nil {
-		return c.err
-	}
-	return ctx.Err()
+	return cmp.Or(c.err, ctx.Err())
 }
 
 // longPayload is the payload in bytes from which a call counts as long.
@@ -170,8 +167,7 @@ func (c *Conn) linkGone(l *link) {
 func (c *Conn) allCalls() []*call {
 	var ks []*call
 	for i := range c.calls {
-		k := c.calls[i].Load()
-		if k != nil {
+		if k := c.calls[i].Load(); k != nil {
 			ks = append(ks, k)
 		}
 	}
@@ -207,11 +203,11 @@ func (c *Conn) Close() error {
 // close ends the Conn once, and all calls with err.
 func (c *Conn) close(err error) {
 	c.mu.Lock()
-	if c.shut {
+	if c.err != nil {
 		c.mu.Unlock()
 		return
 	}
-	c.shut, c.err = true, err
+	c.err = err
 	close(c.closed)
 	c.mu.Unlock()
 	c.cancel()
@@ -251,18 +247,15 @@ func (c *Conn) receive(l *link, h *wire.FrameHeader) error {
 		return nil
 	case wire.TypeCredit:
 		var g wire.Grant
-		b, err := l.body(h)
-		if err == nil {
-			err = g.Parse(b)
+		if err := l.parseBody(h, g.Parse); err != nil {
+			return err
 		}
-		if err == nil {
-			c.window.update(g)
-			if l.confirmed != nil && l.cookie == 0 { // the first
-				l.cookie, l.probing = g.Cookie, true
-				l.sendPadded(wire.TypePing, fullPacket)
-			}
+		c.window.update(g)
+		if l.confirmed != nil && l.cookie == 0 { // the first
+			l.cookie, l.probing = g.Cookie, true
+			l.sendPadded(wire.TypePing, fullPacket)
 		}
-		return err
+		return nil
 	}
 	return fmt.Errorf("%w: %v from a server", wire.ErrFrame, h.Type)
 }
@@ -320,11 +313,7 @@ func (c *Conn) onPull(l *link, h *wire.FrameHeader) error {
 		return fmt.Errorf("%w: PULL on a queue pair, where the server reads for itself", wire.ErrFrame)
 	}
 	var r wire.Range
-	b, err := l.body(h)
-	if err == nil {
-		err = r.Parse(b)
-	}
-	if err != nil {
+	if err := l.parseBody(h, r.Parse); err != nil {
 		return err
 	}
 	if k := c.find(h.ID); k != nil {

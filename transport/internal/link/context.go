@@ -55,20 +55,18 @@ func (c *handlerCtx) expire() {
 
 func (c *handlerCtx) cancel(err error) {
 	c.mu.Lock()
-	if c.ended || c.err != nil {
-		c.mu.Unlock()
-		return
+	defer c.mu.Unlock()
+	if !c.ended && c.err == nil {
+		c.finish(err)
 	}
+}
+
+// finish ends the context with err, and calls the functions that wait for that. mu is held.
+func (c *handlerCtx) finish(err error) {
 	c.err = err
 	if c.done != nil {
 		close(c.done)
 	}
-	c.runAfter()
-	c.mu.Unlock()
-}
-
-// runAfter calls the functions that wait for the context's end. mu is held.
-func (c *handlerCtx) runAfter() {
 	for f := range c.after {
 		c.running.Go(*f)
 	}
@@ -83,13 +81,9 @@ func (c *handlerCtx) end() {
 	if c.timer != nil {
 		c.timer.Stop()
 	}
-	if len(c.after) > 0 && c.err == nil {
-		c.err = context.Canceled
-		if c.done != nil {
-			close(c.done)
-		}
+	if len(c.after) > 0 { // a context that has ended has none
+		c.finish(context.Canceled)
 	}
-	c.runAfter()
 }
 
 func (c *handlerCtx) Deadline() (time.Time, bool) {

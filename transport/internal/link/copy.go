@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"unsafe"
@@ -99,10 +100,7 @@ func (r *request) offerCopy() {
 func (k *call) copyPayload(l *link, h *wire.FrameHeader, crc uint32, dst []byte) error {
 	var lent wire.Lent
 	b, err := l.rd.message(wire.LentSize)
-	if err == nil && wire.CRC(crc, b) != h.BodyCRC {
-		err = fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
-	}
-	if err == nil {
+	if err = cmp.Or(err, checkCRC(h, wire.CRC(crc, b))); err == nil {
 		err = lent.Parse(b)
 	}
 	n := int(lent.Src.Key)
@@ -149,5 +147,5 @@ func (r *request) stopCopy() {
 // endCopy notes that the client no longer copies the payload. r.mu is held.
 func (r *request) endCopy() {
 	r.copying = false
-	r.signal()
+	r.wake.signal()
 }

@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -21,7 +22,7 @@ func (c *Conn) maintain(stream int, l *link) {
 				continue
 			}
 			backoff.Reset()
-			if !sleep(c.ctx, pause.Jitter(backoff.Next())) {
+			if !pause.For(c.ctx, pause.Jitter(backoff.Next())) {
 				return
 			}
 		}
@@ -38,7 +39,7 @@ func (c *Conn) maintain(stream int, l *link) {
 		default:
 			after := pause.Jitter(backoff.Next())
 			c.t.cfg.Log.Debug("transport: dial failed, will try again", "peer", c.addr, "stream", stream, "after", after, "err", err)
-			if !sleep(c.ctx, after) {
+			if !pause.For(c.ctx, after) {
 				return
 			}
 		}
@@ -119,7 +120,7 @@ func (c *Conn) dial(ctx context.Context, network, address string, stream int, mo
 		return nil, dialError(err)
 	}
 	l, err := c.setUp(ctx, nc, stream, mode, false)
-	if peerIsPlain(err) && c.t.security.Load().optional {
+	if _, peerIsPlain := errors.AsType[tls.RecordHeaderError](err); peerIsPlain && c.t.security.Load().optional {
 		_ = nc.Close()
 		if nc, err = c.t.cfg.Dial(ctx, network, address); err != nil {
 			return nil, dialError(err)
@@ -221,16 +222,13 @@ func (c *Conn) setUp(ctx context.Context, plain net.Conn, stream int, mode qpMod
 	}
 	l = c.t.newLink(nc, qp, c)
 	l.unix, l.stream, l.added, l.key = isUnix(plain), stream, added, key
-	if uc, ok := nc.(*net.UnixConn); ok {
-		l.process.Store(peerProcess(uc))
-	}
 	if connected {
 		l.confirmed = make(chan struct{})
 		return l, nil
 	}
-	grant, err := c.t.awaitGrant(nc)
-	l.cookie = grant.Cookie
-	if err == nil {
+	var grant wire.Grant // its CREDIT ends the set-up
+	if err = c.t.expect(nc, wire.TypeCredit, grant.Parse); err == nil {
+		l.cookie = grant.Cookie
 		c.window.update(grant)
 	}
 	return l, err

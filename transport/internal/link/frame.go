@@ -65,8 +65,7 @@ func (l *link) newControl(typ wire.Type, id wire.RequestID, n int) *frame {
 	if f == nil {
 		f = &frame{}
 	}
-	f.hdr = l.t.header(typ)
-	f.hdr.ID = id
+	f.hdr = l.t.header(typ, id)
 	f.msg = f.small[:wire.HeaderSize+n]
 	return f
 }
@@ -82,7 +81,7 @@ func (l *link) sendPadded(typ wire.Type, n int) {
 		l.sendControl(typ, 0, queueOnly)
 		return
 	}
-	l.send(&frame{hdr: l.t.header(typ), msg: make([]byte, wire.HeaderSize+n)}, queueOnly)
+	l.send(&frame{hdr: l.t.header(typ, 0), msg: make([]byte, wire.HeaderSize+n)}, queueOnly)
 }
 
 func (l *link) sendRange(typ wire.Type, id wire.RequestID, r wire.Range, mode sendMode) {
@@ -104,5 +103,5 @@ func (l *link) sendGoaway(reason wire.Reason, text string) {
 		return
 	}
 	g := wire.Goaway{Major: wire.Major, Minor: wire.Minor, Reason: reason, Text: text}
-	l.send(&frame{hdr: l.t.header(wire.TypeGoaway), msg: g.Append(make([]byte, wire.HeaderSize))}, tryWrite)
+	l.send(&frame{hdr: l.t.header(wire.TypeGoaway, 0), msg: g.Append(make([]byte, wire.HeaderSize))}, tryWrite)
 }

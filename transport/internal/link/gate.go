@@ -3,6 +3,7 @@ package link
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -48,26 +49,17 @@ func (g *gate) displace(by string) bool {
 	if most <= have[by]+1 {
 		return false
 	}
-	for i, n := range g.in {
-		if have[n.source] == most {
-			_ = n.nc.SetDeadline(time.Unix(1, 0)) // its goroutine closes it
-			g.in = append(g.in[:i], g.in[i+1:]...)
-			return true
-		}
-	}
-	return false
+	i := slices.IndexFunc(g.in, func(n *newcomer) bool { return have[n.source] == most })
+	_ = g.in[i].nc.SetDeadline(time.Unix(1, 0)) // its goroutine closes it
+	g.in = slices.Delete(g.in, i, i+1)
+	return true
 }
 
 // leave removes a peer that is authenticated, or gone.
 func (g *gate) leave(n *newcomer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for i, x := range g.in {
-		if x == n {
-			g.in = append(g.in[:i], g.in[i+1:]...)
-			return
-		}
-	}
+	g.in = slices.DeleteFunc(g.in, func(x *newcomer) bool { return x == n })
 }
 
 // source returns the key by which the gate counts a peer.

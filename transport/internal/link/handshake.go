@@ -63,17 +63,12 @@ func (p *proofs) prove(end string, key ownKey) []byte {
 }
 
 func newProofs(nc net.Conn, hello []byte, ack wire.Ack) *proofs {
-	p := &proofs{hello: hello, ack: ackTranscript(ack)}
+	ack.Proof = [wire.ProofSize]byte{}
+	p := &proofs{hello: hello, ack: ack.Append(nil)}
 	if ack.Features&wire.FeatureBound != 0 {
 		p.bound = binding(nc)
 	}
 	return p
-}
-
-// ackTranscript returns the ACK without its proof, as both proofs cover it.
-func ackTranscript(a wire.Ack) []byte {
-	a.Proof = [wire.ProofSize]byte{}
-	return a.Append(nil)
 }
 
 // handshakeClient carries out the client's side of the set-up, up to READY. It returns
@@ -94,11 +89,7 @@ func (t *Transport) handshakeClient(nc net.Conn, nonce rfs.UUID, stream int, fea
 		return 0, wire.KeyID{}, err
 	}
 	var ack wire.Ack
-	body, err := t.readExpected(nc, wire.TypeAck)
-	if err == nil {
-		err = ack.Parse(body)
-	}
-	if err != nil {
+	if err := t.expect(nc, wire.TypeAck, ack.Parse); err != nil {
 		return 0, wire.KeyID{}, err
 	}
 	if ack.Cluster != t.cfg.Cluster {
@@ -114,15 +105,6 @@ func (t *Transport) handshakeClient(nc net.Conn, nonce rfs.UUID, stream int, fea
 		}
 	}
 	return 0, wire.KeyID{}, fmt.Errorf("%w: the server does not have this process's cluster key: copy the key file of the cluster to both", transport.ErrRefused)
-}
-
-// awaitGrant reads the CREDIT that ends the set-up.
-func (t *Transport) awaitGrant(nc net.Conn) (g wire.Grant, err error) {
-	body, err := t.readExpected(nc, wire.TypeCredit)
-	if err == nil {
-		err = g.Parse(body)
-	}
-	return g, err
 }
 
 // handshakeServer carries out the server's side of the set-up: it checks the client's
@@ -187,7 +169,7 @@ func versions(theirs uint8) string {
 }
 
 func (t *Transport) writeFrame(nc net.Conn, typ wire.Type, body []byte) error {
-	h := t.header(typ)
+	h := t.header(typ, 0)
 	h.Length, h.BodyCRC = uint32(len(body)), wire.CRC(0, body)
 	b := make([]byte, wire.HeaderSize, wire.HeaderSize+len(body))
 	h.Put(b)
@@ -212,45 +194,36 @@ func (t *Transport) readFrame(nc net.Conn) (h wire.FrameHeader, body []byte, err
 	if _, err := io.ReadFull(nc, body); err != nil {
 		return h, nil, err
 	}
-	if wire.CRC(0, body) != h.BodyCRC {
-		return h, nil, fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
-	}
-	return h, body, nil
+	return h, body, checkCRC(&h, wire.CRC(0, body))
 }
 
-// readExpected reads a frame of the type. If the peer sent GOAWAY instead, the error has
+// expect reads a frame of the type, and gives its body to parse. If the peer sent GOAWAY instead, the error has
 // the peer's reason.
-func (t *Transport) readExpected(nc net.Conn, typ wire.Type) ([]byte, error) {
+func (t *Transport) expect(nc net.Conn, typ wire.Type, parse func([]byte) error) error {
 	h, body, err := t.readFrame(nc)
 	switch {
 	case errors.Is(err, wire.ErrVersion):
 		if h.Type != wire.TypeGoaway {
-			return nil, fmt.Errorf("%w: %s", transport.ErrRefused, versions(h.Version))
+			return fmt.Errorf("%w: %s", transport.ErrRefused, versions(h.Version))
 		}
-		if body, err = readBody(nc, h); err != nil {
-			return nil, err
+		body = make([]byte, min(h.Length, wire.MaxHandshake)) // a GOAWAY is the same in all versions
+		if _, err := io.ReadFull(nc, body); err != nil {
+			return err
 		}
 	case errors.Is(err, wire.ErrMagic):
-		return nil, fmt.Errorf("the server there does not speak rfs: check the address (and TLS, if only one end has it): %w", err)
+		return fmt.Errorf("the server there does not speak rfs: check the address (and TLS, if only one end has it): %w", err)
 	case err != nil:
-		return nil, err
+		return err
 	case h.Type == typ:
-		return body, nil
+		return parse(body)
 	case h.Type != wire.TypeGoaway:
-		return nil, fmt.Errorf("%w: %v instead of %v", wire.ErrFrame, h.Type, typ)
+		return fmt.Errorf("%w: %v instead of %v", wire.ErrFrame, h.Type, typ)
 	}
 	var g wire.Goaway
 	if err := g.Parse(body); err != nil {
-		return nil, err
+		return err
 	}
-	return nil, goawayError(g)
-}
-
-// readBody reads the body of a GOAWAY of another major version.
-func readBody(nc net.Conn, h wire.FrameHeader) ([]byte, error) {
-	body := make([]byte, min(h.Length, wire.MaxHandshake))
-	_, err := io.ReadFull(nc, body)
-	return body, err
+	return goawayError(g)
 }
 
 func goawayError(g wire.Goaway) error {

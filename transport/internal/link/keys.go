@@ -3,6 +3,7 @@ package link
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"rfs"
 	"rfs/transport/wire"
@@ -41,13 +42,7 @@ func newKeyring(keys []Key) (keyring, error) {
 // offered returns the keys that a HELLO lists: those with the role of the first one.
 // So a server that dials another never accepts a proof made with a key that clients have.
 func (r keyring) offered() keyring {
-	var same keyring
-	for _, k := range r {
-		if k.Role == r[0].Role {
-			same = append(same, k)
-		}
-	}
-	return same
+	return slices.DeleteFunc(slices.Clone(r), func(k ownKey) bool { return k.Role != r[0].Role })
 }
 
 func (r keyring) find(id wire.KeyID) (ownKey, bool) {
@@ -61,12 +56,8 @@ func (r keyring) find(id wire.KeyID) (ownKey, bool) {
 
 // outdated reports whether there is a newer key of the same role.
 func (r keyring) outdated(k ownKey) bool {
-	for _, newer := range r {
-		if newer.Role == k.Role {
-			return newer.id != k.id
-		}
-	}
-	return false
+	i := slices.IndexFunc(r, func(newer ownKey) bool { return newer.Role == k.Role })
+	return i >= 0 && r[i].id != k.id
 }
 
 // common returns the first key of the client that the server has too. Clients of the first

@@ -113,22 +113,20 @@ func TestReleasedClient(t *testing.T) {
 	if err := srv.writeFrame(nc, wire.TypeHello, body); err != nil {
 		t.Fatal(err)
 	}
-	reply, err := srv.readExpected(nc, wire.TypeAck)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var ack wire.Ack
-	if err := ack.Parse(reply); err != nil {
+	if err := srv.expect(nc, wire.TypeAck, ack.Parse); err != nil {
 		t.Fatal(err)
 	}
-	said := ackTranscript(ack)
+	unproven := ack
+	unproven.Proof = [wire.ProofSize]byte{}
+	said := unproven.Append(nil)
 	if ack.Features != 0 || !hmac.Equal(ack.Proof[:], releasedProof("server", old, body, said)) {
 		t.Fatalf("features %x, or the proof is not by the old key", ack.Features)
 	}
 	if err := srv.writeFrame(nc, wire.TypeReady, releasedProof("client", old, body, said)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := srv.awaitGrant(nc); err != nil {
+	if err := srv.expect(nc, wire.TypeCredit, new(wire.Grant).Parse); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -154,12 +152,13 @@ func TestReleasedServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	ack := wire.Ack{Major: wire.Major, Cluster: testCluster, Nonce: rfs.NewUUID()}
-	copy(ack.Proof[:], releasedProof("server", old, hello, ackTranscript(ack)))
+	unproved := ack.Append(nil)
+	copy(ack.Proof[:], releasedProof("server", old, hello, unproved))
 	if err := tr.writeFrame(far, wire.TypeAck, ack.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
 	_, proof, err := tr.readFrame(far)
-	if err != nil || !hmac.Equal(proof, releasedProof("client", old, hello, ackTranscript(ack))) {
+	if err != nil || !hmac.Equal(proof, releasedProof("client", old, hello, unproved)) {
 		t.Errorf("the client's proof is not by the old key: %v", err)
 	}
 	if r := <-done; r.err != nil || r.key != (*tr.keys.Load())[1].id {

@@ -108,6 +108,7 @@ func (t *Transport) newLink(nc net.Conn, qp QPair, ep endpoint) *link {
 	l.rawFn = l.writev
 	if uc, ok := nc.(*net.UnixConn); ok {
 		_ = uc.SetWriteBuffer(unixBuffer) // the system may allow less
+		l.process.Store(peerProcess(uc))
 	}
 	if qp != nil {
 		l.rd.nc = endOfMessage{}
@@ -134,10 +135,10 @@ func (l *link) carrier() string {
 
 // gauge returns the count of links that are up on the same carrier.
 func (l *link) gauge() *atomic.Int64 {
-	switch l.carrier() {
-	case "rdma":
+	switch {
+	case l.qp != nil:
 		return &l.t.stats.linksRDMA
-	case "unix":
+	case l.unix:
 		return &l.t.stats.linksUnix
 	}
 	return &l.t.stats.linksTCP
@@ -262,12 +263,7 @@ func (l *link) markDead(err error) {
 func (l *link) closedByPeer() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, err := range []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE} {
-		if errors.Is(l.err, err) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(l.err, io.EOF) || errors.Is(l.err, io.ErrUnexpectedEOF) || errors.Is(l.err, syscall.ECONNRESET) || errors.Is(l.err, syscall.EPIPE)
 }
 
 // tick runs each Keepalive: it pings a silent peer, and fails the link of one that stays silent.

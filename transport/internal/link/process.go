@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"os"
@@ -46,10 +47,7 @@ func peerPIDFD(uc *net.UnixConn) (fd int, err error) {
 		return 0, err
 	}
 	cerr := raw.Control(func(s uintptr) { fd, err = unix.GetsockoptInt(int(s), unix.SOL_SOCKET, unix.SO_PEERPIDFD) })
-	if cerr != nil {
-		err = cerr
-	}
-	return fd, err
+	return fd, cmp.Or(cerr, err)
 }
 
 // read calls process_vm_readv(2).

@@ -18,7 +18,7 @@ type pull struct {
 	dst   []byte
 	state pullState
 	link  *link
-	wake  chan struct{} // a token makes Pull look at state again
+	wake  waker // of Pull
 
 	request *request
 	work    Work // on a queue pair: the READ
@@ -93,7 +93,7 @@ func (r *request) newPull(dst []byte, off int) *pull {
 	if p != nil {
 		r.sparePulls = p.next
 	} else {
-		p = &pull{request: r, wake: make(chan struct{}, 1)}
+		p = &pull{request: r, wake: make(waker, 1)}
 	}
 	r.pullID++
 	p.id, p.off, p.dst, p.state, p.link = r.pullID, uint32(off), dst, pullIdle, nil
@@ -168,14 +168,6 @@ func (r *request) giveUp(p *pull) bool {
 	}
 }
 
-// signal makes Pull look at the state again.
-func (p *pull) signal() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
-
 // beginData returns the pull that a DATA frame is for, or nil. Until endData the reader may
 // write to the pull's memory.
 func (r *request) beginData(id wire.RequestID, l *link, rg wire.Range) *pull {
@@ -205,5 +197,5 @@ func (r *request) endData(p *pull, err error) {
 			r.link = nil
 		}
 	}
-	p.signal()
+	p.wake.signal()
 }

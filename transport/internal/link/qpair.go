@@ -52,11 +52,7 @@ func (t *Transport) offerQPair(nc net.Conn, qp QPair) (why, err error) {
 		return nil, err
 	}
 	var q, ready wire.QPair
-	body, err := t.readExpected(nc, wire.TypeQPair)
-	if err == nil {
-		err = q.Parse(body)
-	}
-	if err != nil {
+	if err := t.expect(nc, wire.TypeQPair, q.Parse); err != nil {
 		return nil, err
 	}
 	if len(q.Offer) == 0 {
@@ -72,11 +68,7 @@ func (t *Transport) offerQPair(nc net.Conn, qp QPair) (why, err error) {
 // error, the stream carries all.
 func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 	var q, ready wire.QPair
-	body, err := t.readExpected(nc, wire.TypeQPair)
-	if err == nil {
-		err = q.Parse(body)
-	}
-	if err != nil {
+	if err := t.expect(nc, wire.TypeQPair, q.Parse); err != nil {
 		return nil, err
 	}
 	qp, why := t.cfg.Fabric.Open(nc.LocalAddr(), nc.RemoteAddr(), stream, false)
@@ -89,10 +81,9 @@ func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 		t.cfg.Log.Debug("transport: could not make a queue pair for a client", "from", nc.RemoteAddr(), "err", why)
 		return nil, t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Text: why.Error()}).Append(nil))
 	}
-	if err = t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Offer: qp.Offer()}).Append(nil)); err == nil {
-		if body, err = t.readExpected(nc, wire.TypeQPair); err == nil {
-			err = ready.Parse(body)
-		}
+	err := t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Offer: qp.Offer()}).Append(nil))
+	if err == nil {
+		err = t.expect(nc, wire.TypeQPair, ready.Parse)
 	}
 	if err == nil && ready.Text == "" {
 		return qp, nil

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"sync/atomic"
@@ -44,10 +45,7 @@ func (l *link) receiveFrame() error {
 		}
 	case wire.TypeGoaway:
 		var g wire.Goaway
-		if b, err = l.body(h); err == nil {
-			err = g.Parse(b)
-		}
-		if err == nil {
+		if err = l.parseBody(h, g.Parse); err == nil {
 			l.ep.goaway(l, g)
 		}
 	default:
@@ -62,10 +60,24 @@ func (l *link) body(h *wire.FrameHeader) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %v with a body of %d bytes", wire.ErrFrame, h.Type, h.Length)
 	}
 	b, err := l.rd.message(int(h.Length))
-	if err == nil && wire.CRC(0, b) != h.BodyCRC {
-		err = fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
+	return b, cmp.Or(err, checkCRC(h, wire.CRC(0, b)))
+}
+
+// parseBody gives the body of a frame without payload to parse.
+func (l *link) parseBody(h *wire.FrameHeader, parse func([]byte) error) error {
+	b, err := l.body(h)
+	if err != nil {
+		return err
 	}
-	return b, err
+	return parse(b)
+}
+
+// checkCRC returns an error unless crc is that of the frame's body.
+func checkCRC(h *wire.FrameHeader, crc uint32) error {
+	if crc != h.BodyCRC {
+		return fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
+	}
+	return nil
 }
 
 // payload reads the rest of a frame's body into dst and checks it. crc covers the part
@@ -76,10 +88,7 @@ func (l *link) payload(h *wire.FrameHeader, crc uint32, dst []byte) error {
 		return fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
 	}
 	crc, err := l.rd.readFull(dst, crc, !own)
-	if err == nil && !own && crc != h.BodyCRC {
-		err = fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
-	}
-	return err
+	return cmp.Or(err, checkCRC(h, crc))
 }
 
 // discard reads and checks n bytes of payload whose request has ended.
@@ -95,10 +104,7 @@ func (l *link) discard(h *wire.FrameHeader, crc uint32, n int) error {
 		}
 		n -= len(b)
 	}
-	if crc != h.BodyCRC {
-		return fmt.Errorf("%v: %w", h.Type, wire.ErrCRC)
-	}
-	return nil
+	return checkCRC(h, crc)
 }
 
 // reader reads messages into a small buffer, and payload straight to its destination.

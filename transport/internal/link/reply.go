@@ -35,8 +35,8 @@ func (r *request) reply(st wire.Status, hdr []byte, push transport.Buf, n int, m
 	r.respFrame.msg = append(r.respFrame.msg[:0], make([]byte, wire.HeaderSize+wire.RespHeaderSize)...)
 	r.respFrame.msg = append(r.respFrame.msg, hdr...)
 	r.push = b[:n]
-	r.respFrame.hdr = r.s.t.header(wire.TypeResp)
-	r.respFrame.hdr.ID, r.respFrame.hdr.Status = r.id, st
+	r.respFrame.hdr = r.s.t.header(wire.TypeResp, r.id)
+	r.respFrame.hdr.Status = st
 	r.replied, r.pushed, r.replying = true, n > 0, n > 0
 	r.mu.Unlock()
 	r.sendReply(mode)
@@ -71,7 +71,7 @@ func (r *request) sendReply(mode sendMode) {
 		r.mu.Lock()
 		l := r.link
 		if !r.replied || r.sending || r.isCancelled || l == nil || l == r.replyLink || r.pushed && !r.replying {
-			r.signal()
+			r.wake.signal()
 			r.mu.Unlock()
 			return
 		}

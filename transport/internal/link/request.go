@@ -27,7 +27,7 @@ type request struct {
 	refs atomic.Int32
 
 	ctx  handlerCtx
-	wake chan struct{} // a token makes Reply look at the state again
+	wake waker // of Reply
 
 	// These do not change between begin and the last unref.
 	server *server
@@ -68,7 +68,7 @@ type request struct {
 }
 
 func newRequest(s *session) *request {
-	r := &request{s: s, wake: make(chan struct{}, 1)}
+	r := &request{s: s, wake: make(waker, 1)}
 	r.respFrame.owner = r
 	return r
 }
@@ -86,14 +86,6 @@ func (r *request) begin(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, rest [
 	r.link, r.attempt, r.lent = l, rh.Attempt, lent
 	r.isCancelled, r.replied, r.replying, r.pushed, r.replyLink, r.sending, r.copying, r.arrived = false, false, false, false, nil, false, false, false
 	r.ctx.begin(h.Timeout, rh.Trace)
-}
-
-// signal makes Reply look at the state again.
-func (r *request) signal() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
 }
 
 func (r *request) unref() {
@@ -144,13 +136,6 @@ func (r *request) supersede() bool {
 	return r.refs.Add(-1) == 0
 }
 
-// cancelFor cancels the context of the request if srv runs it.
-func (r *request) cancelFor(srv *server) {
-	if r.server == srv {
-		r.ctx.cancel(context.Canceled)
-	}
-}
-
 // cancelled handles a CANCEL: no reply and no PULL is queued from now on. It reports whether
 // the server no longer touches the client's memory. If a device still does, the client gets
 // its CANCEL_ACK on l later.
@@ -180,7 +165,7 @@ func (r *request) detach(l *link) {
 	for p := r.pulls; p != nil; p = p.next {
 		if p.link == l && p.state == pullAsked {
 			p.state = pullIdle
-			p.signal()
+			p.wake.signal()
 		}
 	}
 }
@@ -190,12 +175,11 @@ func (r *request) detach(l *link) {
 // sendReply.
 func (r *request) resent(l *link, attempt uint16, lent wire.Lent) bool {
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	if int16(attempt-r.attempt) <= 0 {
-		r.mu.Unlock()
 		return false // a late copy, from a link that the client has given up
 	}
 	if r.replied && r.pushed && !r.replying {
-		r.mu.Unlock()
 		return true
 	}
 	r.attempt, r.link, r.lent = attempt, l, lent
@@ -203,9 +187,8 @@ func (r *request) resent(l *link, attempt uint16, lent wire.Lent) bool {
 		if p.state == pullAsked {
 			p.state = pullIdle
 		}
-		p.signal()
+		p.wake.signal()
 	}
-	r.mu.Unlock()
 	return false
 }
 

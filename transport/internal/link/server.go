@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -29,7 +30,7 @@ type server struct {
 	came    int           // links so far
 	running int           // handlers
 	drained chan struct{} // closed when closing is set and no handler runs
-	idle    []*worker     // wait for a request
+	idle    []worker      // wait for a request
 }
 
 // maxIdle is how many workers may wait for a request.
@@ -37,7 +38,7 @@ const maxIdle = 64
 
 // worker is a goroutine that runs one handler after the other. Starting a goroutine for
 // each request would cost more.
-type worker struct{ next chan *request }
+type worker chan *request
 
 // Serve accepts connections of l. See transport.Transport. It may be called for several
 // listeners at once. When ctx ends, Serve tells the clients, cancels the contexts of the
@@ -60,23 +61,19 @@ func (t *Transport) Serve(ctx context.Context, l net.Listener, h transport.Handl
 func (s *server) accept(l net.Listener) error {
 	for {
 		nc, err := l.Accept()
-		if err != nil {
-			if s.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
-				return err
-			}
-			// The listener still works: the process is out of descriptors, or the peer
-			// has closed the connection already.
-			var ne net.Error
-			if !errors.As(err, &ne) {
-				return err
-			}
-			s.t.cfg.Log.Warn("transport: could not accept a connection", "listener", l.Addr(), "err", err)
-			if !sleep(s.ctx, 50*time.Millisecond) {
-				return err
-			}
+		if err == nil {
+			s.conns.Go(func() { s.serveConn(nc) })
 			continue
 		}
-		s.conns.Go(func() { s.serveConn(nc) })
+		if _, ok := errors.AsType[net.Error](err); !ok || s.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+			return err
+		}
+		// The listener still works: the process is out of descriptors, or the peer
+		// has closed the connection already.
+		s.t.cfg.Log.Warn("transport: could not accept a connection", "listener", l.Addr(), "err", err)
+		if !pause.For(s.ctx, 50*time.Millisecond) {
+			return err
+		}
 	}
 }
 
@@ -90,9 +87,6 @@ func (s *server) serveConn(nc net.Conn) {
 	_ = nc.SetDeadline(time.Time{})
 	l := s.t.newLink(secured, qp, nil)
 	l.unix, l.server, l.stream, l.peer = isUnix(nc), s, int(hello.Stream), fmt.Sprintf("%s (%v)", hello.Name, nc.RemoteAddr())
-	if uc, ok := secured.(*net.UnixConn); ok {
-		l.process.Store(peerProcess(uc))
-	}
 	if !s.admitLink(l) {
 		l.closeUnused()
 		return
@@ -135,8 +129,8 @@ func (s *server) handshake(nc net.Conn) (hello wire.Hello, secured net.Conn, key
 // the peer would lose the reason.
 func (s *server) hangUp(nc, secured net.Conn, err error) {
 	defer nc.Close()
-	var r *refusal
-	if !errors.As(err, &r) || secured == nil {
+	r, refused := errors.AsType[*refusal](err)
+	if !refused || secured == nil {
 		s.t.cfg.Log.Debug("transport: connection failed during set-up", "from", nc.RemoteAddr(), "err", err)
 		return
 	}
@@ -180,7 +174,7 @@ func (s *server) start(r *request) bool {
 		return false
 	}
 	s.running++
-	var w *worker
+	var w worker
 	if n := len(s.idle); n > 0 {
 		w = s.idle[n-1]
 		s.idle = s.idle[:n-1]
@@ -188,15 +182,15 @@ func (s *server) start(r *request) bool {
 	s.mu.Unlock()
 	s.t.stats.served.Add(1)
 	if w == nil {
-		w = &worker{next: make(chan *request, 1)}
+		w = make(worker, 1)
 		s.conns.Go(func() { s.runWorker(w) })
 	}
-	w.next <- r
+	w <- r
 	return true
 }
 
-func (s *server) runWorker(w *worker) {
-	for r := range w.next {
+func (s *server) runWorker(w worker) {
+	for r := range w {
 		r.run(s.h)
 		if !s.park(w) {
 			return
@@ -205,7 +199,7 @@ func (s *server) runWorker(w *worker) {
 }
 
 // park counts a handler as ended, and reports whether w is to wait for another request.
-func (s *server) park(w *worker) bool {
+func (s *server) park(w worker) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
@@ -242,7 +236,7 @@ func (s *server) close() {
 	}
 	s.mu.Lock()
 	for _, w := range s.idle {
-		close(w.next)
+		close(w)
 	}
 	s.idle = nil
 	s.mu.Unlock()

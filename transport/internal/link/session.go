@@ -176,8 +176,8 @@ func (t *Transport) cancelRequests(srv *server) {
 	for _, s := range t.sessions {
 		s.mu.Lock()
 		for _, r := range s.requests {
-			if r != nil {
-				r.cancelFor(srv)
+			if r != nil && r.server == srv {
+				r.ctx.cancel(context.Canceled)
 			}
 		}
 		s.mu.Unlock()

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -50,13 +51,11 @@ func (t *Transport) secure(ctx context.Context, nc net.Conn, server bool, host s
 		tc = tls.Server(nc, conf)
 	} else {
 		cfg := conf.Clone()
-		if cfg.ServerName == "" {
-			cfg.ServerName = host
-		}
+		cfg.ServerName = cmp.Or(cfg.ServerName, host)
 		tc = tls.Client(nc, cfg)
 	}
 	if err := tc.HandshakeContext(ctx); err != nil {
-		if plain := (tls.RecordHeaderError{}); server && errors.As(err, &plain) && plain.Conn != nil {
+		if plain, ok := errors.AsType[tls.RecordHeaderError](err); server && ok && plain.Conn != nil {
 			return nc, refuse(wire.ReasonAuth, "this server requires TLS: set transport.tls_cert, tls_key and tls_ca")
 		}
 		return nil, tlsError(err)
@@ -124,10 +123,4 @@ func speaksTLS(nc net.Conn) (bool, error) {
 	}
 	const handshake = 22 // the type of a TLS record, RFC 8446, section 5.1
 	return first[0] == handshake, err
-}
-
-// peerIsPlain reports whether a TLS handshake failed because the peer does not have TLS.
-func peerIsPlain(err error) bool {
-	var plain tls.RecordHeaderError
-	return errors.As(err, &plain)
 }

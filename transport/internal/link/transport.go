@@ -1,10 +1,8 @@
 package link
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"rfs"
 	"rfs/transport"
@@ -57,17 +55,13 @@ func New(cfg Config) (*Transport, error) {
 }
 
 // header returns a frame header of the type, with the session and the map epoch that all frames carry.
-func (t *Transport) header(typ wire.Type) wire.FrameHeader {
-	return wire.FrameHeader{Version: wire.Major, Type: typ, Session: t.cfg.Session(), MapEpoch: t.cfg.MapEpoch()}
+func (t *Transport) header(typ wire.Type, id wire.RequestID) wire.FrameHeader {
+	return wire.FrameHeader{Version: wire.Major, Type: typ, ID: id, Session: t.cfg.Session(), MapEpoch: t.cfg.MapEpoch()}
 }
 
 // sawEpoch reports a peer's map epoch to OnMapEpoch if it is higher than any before.
 func (t *Transport) sawEpoch(e rfs.Epoch) {
-	for {
-		seen := t.epoch.Load()
-		if uint32(e) <= seen {
-			return
-		}
+	for seen := t.epoch.Load(); uint32(e) > seen; seen = t.epoch.Load() {
 		if t.epoch.CompareAndSwap(seen, uint32(e)) {
 			t.cfg.OnMapEpoch(e)
 			return
@@ -75,14 +69,12 @@ func (t *Transport) sawEpoch(e rfs.Epoch) {
 	}
 }
 
-// sleep waits for d or the end of ctx, and reports whether d passed.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
+// A waker makes a goroutine that waits on it look at its state again. It has room for one token.
+type waker chan struct{}
+
+func (w waker) signal() {
 	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
+	case w <- struct{}{}:
+	default:
 	}
 }

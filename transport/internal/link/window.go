@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"rfs/transport/wire"
@@ -10,19 +11,18 @@ import (
 // window counts a client's use of the credits that its server granted: requests and
 // payload bytes that may be under way. It also hands out the channels.
 type window struct {
-	mu         sync.Mutex
-	grant      wire.Grant
-	messages   uint32 // in use
-	bytes      uint64
-	channels   []uint16 // free ones; the one freed last is used first
-	next       uint16   // first channel that was never used
-	head, tail *waiter  // served in this order
-	spare      *waiter  // to use again
+	mu       sync.Mutex
+	grant    wire.Grant
+	messages uint32 // in use
+	bytes    uint64
+	channels []uint16  // free ones; the one freed last is used first
+	next     uint16    // first channel that was never used
+	waiting  []*waiter // served in this order
+	spare    []*waiter // to use again
 }
 
 // waiter is a caller that waits for credits.
 type waiter struct {
-	next    *waiter
 	bytes   uint64
 	channel uint16
 	ready   chan struct{}
@@ -32,10 +32,9 @@ type waiter struct {
 // whether it had to wait; ok is false when ctx or closed ended the wait.
 func (w *window) acquire(ctx context.Context, cost uint64, closed <-chan struct{}) (channel uint16, waited, ok bool) {
 	w.mu.Lock()
-	if w.head == nil && w.fits(cost) {
-		channel = w.reserve(cost)
-		w.mu.Unlock()
-		return channel, false, true
+	if len(w.waiting) == 0 && w.fits(cost) {
+		defer w.mu.Unlock()
+		return w.reserve(cost), false, true
 	}
 	x := w.enqueue(cost)
 	w.mu.Unlock()
@@ -52,9 +51,8 @@ func (w *window) acquire(ctx context.Context, cost uint64, closed <-chan struct{
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	channel = x.channel
-	x.next, w.spare = w.spare, x
-	return channel, true, true
+	w.spare = append(w.spare, x)
+	return x.channel, true, true
 }
 
 // fits reports whether the grant has room for one more request of cost bytes. A request
@@ -100,32 +98,24 @@ func (w *window) update(g wire.Grant) {
 
 // wakeWaiters serves waiters as far as the grant has room. w.mu is held.
 func (w *window) wakeWaiters() {
-	for w.head != nil && w.fits(w.head.bytes) {
-		x := w.head
-		w.head = x.next
-		if w.head == nil {
-			w.tail = nil
-		}
+	served := 0
+	for ; served < len(w.waiting) && w.fits(w.waiting[served].bytes); served++ {
+		x := w.waiting[served]
 		x.channel = w.reserve(x.bytes)
 		x.ready <- struct{}{}
 	}
+	w.waiting = slices.Delete(w.waiting, 0, served)
 }
 
 // enqueue adds a waiter. w.mu is held.
-func (w *window) enqueue(cost uint64) *waiter {
-	x := w.spare
-	if x != nil {
-		w.spare = x.next
+func (w *window) enqueue(cost uint64) (x *waiter) {
+	if n := len(w.spare); n > 0 {
+		x, w.spare = w.spare[n-1], w.spare[:n-1]
 	} else {
 		x = &waiter{ready: make(chan struct{}, 1)}
 	}
-	x.next, x.bytes = nil, cost
-	if w.tail == nil {
-		w.head = x
-	} else {
-		w.tail.next = x
-	}
-	w.tail = x
+	x.bytes = cost
+	w.waiting = append(w.waiting, x)
 	return x
 }
 
@@ -133,22 +123,12 @@ func (w *window) enqueue(cost uint64) *waiter {
 func (w *window) remove(x *waiter) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var prev *waiter
-	for at := w.head; at != nil; prev, at = at, at.next {
-		if at != x {
-			continue
-		}
-		if prev == nil {
-			w.head = x.next
-		} else {
-			prev.next = x.next
-		}
-		if w.tail == x {
-			w.tail = prev
-		}
-		w.wakeWaiters() // the waiter behind x may need less
-		return true
+	i := slices.Index(w.waiting, x)
+	if i < 0 {
+		<-x.ready
+		return false
 	}
-	<-x.ready
-	return false
+	w.waiting = slices.Delete(w.waiting, i, i+1)
+	w.wakeWaiters() // the waiter behind x may need less
+	return true
 }

@@ -26,10 +26,7 @@ func TestWindowServesInOrder(t *testing.T) {
 		})
 		for { // until it waits
 			w.mu.Lock()
-			n := 0
-			for x := w.head; x != nil; x = x.next {
-				n++
-			}
+			n := len(w.waiting)
 			w.mu.Unlock()
 			if n == i+1 {
 				break

@@ -38,15 +38,12 @@ func (l *link) send(f *frame, mode sendMode) bool {
 	mine := !l.writing
 	l.writing = true
 	l.mu.Unlock()
-	switch {
-	case overrun:
+	if overrun {
 		l.fail(errQueue)
-		fallthrough
-	case mine && (mode == queueOnly || l.raw == nil):
-		if mine {
-			l.wakeWriter <- struct{}{}
-		}
-	case mine:
+	}
+	if mine && (overrun || mode == queueOnly || l.raw == nil) {
+		l.wakeWriter <- struct{}{}
+	} else if mine {
 		l.flush(f, mode == blockWrite)
 	}
 	return true
