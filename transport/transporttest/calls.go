@@ -43,12 +43,7 @@ func testHeaders(e *env) {
 // The server takes src in pieces: out of order, twice, several at once.
 func testPullInPieces(e *env) {
 	const size, piece = 1 << 20, 64 << 10
-	c := e.pair(func(ctx context.Context, r transport.Request) {
-		whole, err := e.Mem.Get(ctx, size)
-		if err != nil {
-			return
-		}
-		defer whole.Release()
+	c := e.pair(e.withBuf(size, func(ctx context.Context, r transport.Request, whole transport.Buf) {
 		var wg sync.WaitGroup
 		var failed atomic.Bool
 		for _, i := range rand.Perm(size / piece) {
@@ -78,23 +73,17 @@ func testPullInPieces(e *env) {
 			return
 		}
 		_ = r.Reply(wire.StatusOK, r.Header(), whole, size)
-	})
+	}))
 	e.checkEcho(c, e.filled(size, 3), e.get(size))
 }
 
 // Bytes of dst that the server does not push to stay as they are.
 func testPushPart(e *env) {
-	c := e.pair(func(ctx context.Context, r transport.Request) {
-		b, err := e.Mem.Get(ctx, 8192)
-		if err != nil {
-			return
-		}
-		defer b.Release()
+	c := e.pair(e.withBuf(8192, func(ctx context.Context, r transport.Request, b transport.Buf) {
 		pattern(b.Bytes(), 9)
 		_ = r.Reply(wire.StatusOK, nil, b, 5000)
-	})
-	dst, want := e.get(8192), e.filled(8192, 9)
-	pattern(dst.Bytes(), 10)
+	}))
+	dst, want := e.filled(8192, 10), e.filled(8192, 9)
 	tail := bytes.Clone(dst.Bytes()[5000:])
 	r, err := c.Call(e.ctx, opEcho, nil, nil, dst)
 	if err != nil || r.Pushed != 5000 {
@@ -106,12 +95,7 @@ func testPushPart(e *env) {
 }
 
 func testBadArguments(e *env) {
-	c := e.pair(func(ctx context.Context, r transport.Request) {
-		b, err := e.Mem.Get(ctx, 8192)
-		if err != nil {
-			return
-		}
-		defer b.Release()
+	c := e.pair(e.withBuf(8192, func(ctx context.Context, r transport.Request, b transport.Buf) {
 		for _, p := range [][2]int{{-1, 1}, {0, 5001}, {5000, 1}, {0, -1}, {4999, 2}} {
 			if r.Pull(ctx, b, p[0], p[1]) == nil {
 				e.Errorf("pull of %d from %d of 5000 bytes was taken", p[1], p[0])
@@ -129,7 +113,7 @@ func testBadArguments(e *env) {
 			e.Errorf("lent %d and %d", r.PayloadLen(), r.CapLen())
 		}
 		_ = r.Reply(wire.StatusNotFound, []byte("why"), nil, 0)
-	})
+	}))
 	if _, err := c.Call(e.ctx, opEcho, make([]byte, transport.MaxHeader+1), nil, nil); !errors.Is(err, rfs.ErrInvalid) {
 		e.Errorf("a header that is too long: %v", err)
 	}
@@ -154,16 +138,14 @@ func testIdentity(e *env) {
 	})
 	c := e.dial(e.transport(func(o *Options) { o.Name = "client-7"; o.Session = 42 }), s.addr)
 	const trace = 0xfeedfacecafebeef
-	if _, err := c.Call(transport.WithTrace(e.ctx, trace), opOther, nil, nil, nil); err != nil {
-		e.Fatal(err)
-	}
+	_, err := c.Call(transport.WithTrace(e.ctx, trace), opOther, nil, nil, nil)
+	e.must(err)
 	v := <-got
 	if v.op != opOther || v.trace != trace || v.peer.Node != "client-7" || v.peer.Session != 42 || v.peer.Carrier == "" || v.peer.Addr == "" || !v.deadline {
 		e.Errorf("the server saw %+v", v)
 	}
-	if _, err := c.Call(context.Background(), opEcho, nil, nil, nil); err != nil {
-		e.Fatal(err)
-	}
+	_, err = c.Call(context.Background(), opEcho, nil, nil, nil)
+	e.must(err)
 	if v := <-got; v.deadline || v.trace != 0 {
 		e.Errorf("without deadline and trace the server saw %+v", v)
 	}
@@ -175,9 +157,7 @@ func testMapEpoch(e *env) {
 	s := e.serve(e.transport(func(o *Options) { o.MapEpoch = 7; o.OnMapEpoch = func(x rfs.Epoch) { server <- x } }), ok)
 	c := e.dial(e.transport(func(o *Options) { o.MapEpoch = 9; o.OnMapEpoch = func(x rfs.Epoch) { client <- x } }), s.addr)
 	for range 3 {
-		if _, err := c.Call(e.ctx, opEcho, nil, nil, nil); err != nil {
-			e.Fatal(err)
-		}
+		e.want("a call", wire.StatusOK, c, opEcho, nil)
 	}
 	if a, b := <-server, <-client; a != 9 || b != 7 {
 		e.Errorf("the server learnt %d, the client %d", a, b)
@@ -217,17 +197,9 @@ func testWriters64(e *env) {
 	c := e.pair(e.echo)
 	var wg sync.WaitGroup
 	for i := range 64 {
+		src, dst := e.filled(256<<10, uint64(i)), e.get(256<<10)
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(uint64(i), 0))
-			src, err1 := e.Mem.Get(e.ctx, 256<<10)
-			dst, err2 := e.Mem.Get(e.ctx, 256<<10)
-			if err1 != nil || err2 != nil {
-				e.Error(err1, err2)
-				return
-			}
-			defer src.Release()
-			defer dst.Release()
-			pattern(src.Bytes(), uint64(i))
 			for range 8 {
 				n := 1 + rng.IntN(256<<10)
 				hdr := []byte{byte(i), byte(n), byte(n >> 8)}
@@ -260,17 +232,12 @@ func testHandlerPanics(e *env) {
 		ok(ctx, r)
 	}, func(o *Options) { o.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	for range 3 {
-		r, err := c.Call(e.ctx, opOther, nil, nil, nil)
-		if err != nil || r.Status != wire.StatusInternal {
-			e.Fatalf("%+v, %v", r, err)
-		}
+		e.want("a handler that panics", wire.StatusInternal, c, opOther, nil)
 	}
 	if !strings.Contains(log.String(), "the handler's own fault") {
 		e.Errorf("the panic was not logged: %s", log.String())
 	}
-	if r, err := c.Call(e.ctx, opEcho, nil, nil, nil); err != nil || r.Status != wire.StatusOK {
-		e.Errorf("after it: %+v, %v", r, err)
-	}
+	e.want("after it", wire.StatusOK, c, opEcho, nil)
 }
 
 type syncBuffer struct {
@@ -293,10 +260,7 @@ func (s *syncBuffer) String() string {
 func testHandlerIsSilent(e *env) {
 	c := e.pair(func(context.Context, transport.Request) {})
 	for range 3 {
-		r, err := c.Call(e.ctx, opEcho, nil, e.filled(10000, 1), nil)
-		if err != nil || r.Status != wire.StatusInternal {
-			e.Fatalf("%+v, %v", r, err)
-		}
+		e.want("a silent handler", wire.StatusInternal, c, opEcho, e.filled(10000, 1))
 	}
 }
 
@@ -306,10 +270,7 @@ func testReplyTwice(e *env) {
 		_ = r.Reply(wire.StatusNoSpace, nil, nil, 0)
 		second <- r.Reply(wire.StatusOK, nil, nil, 0)
 	})
-	r, err := c.Call(e.ctx, opEcho, nil, nil, nil)
-	if err != nil || r.Status != wire.StatusNoSpace {
-		e.Errorf("%+v, %v", r, err)
-	}
+	e.want("the first reply", wire.StatusNoSpace, c, opEcho, nil)
 	if <-second == nil {
 		e.Error("a second Reply was taken")
 	}
@@ -330,20 +291,16 @@ func testCancel(e *env) {
 		ended <- ctx.Err()
 		_ = r.Reply(wire.StatusCancelled, nil, nil, 0)
 	})
-	ctx, cancel := context.WithCancel(e.ctx)
-	go func() { <-running; cancel() }()
-	if _, err := c.Call(ctx, opOther, nil, e.filled(100_000, 1), e.get(100_000)); !errors.Is(err, context.Canceled) {
-		e.Errorf("the call: %v", err)
-	}
+	e.cancelled(running, c, e.filled(100_000, 1), e.get(100_000))
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		e.Errorf("the handler: %v", err)
 	}
+	ctx, cancel := context.WithCancel(e.ctx)
+	cancel()
 	if _, err := c.Call(ctx, opEcho, nil, nil, nil); !errors.Is(err, context.Canceled) {
 		e.Errorf("a call with an ended context: %v", err)
 	}
-	if r, err := c.Call(e.ctx, opEcho, nil, nil, nil); err != nil || r.Status != wire.StatusOK {
-		e.Errorf("after it: %+v, %v", r, err)
-	}
+	e.want("after it", wire.StatusOK, c, opEcho, nil)
 }
 
 // A pull after the client has cancelled fails, and leaves the server's memory alone.
@@ -356,11 +313,7 @@ func testCancelledPull(e *env) {
 		pulled <- r.Pull(ctx, b, 0, 100_000)
 		_ = r.Reply(wire.StatusCancelled, nil, nil, 0)
 	})
-	ctx, cancel := context.WithCancel(e.ctx)
-	go func() { <-running; cancel() }()
-	if _, err := c.Call(ctx, opOther, nil, e.filled(100_000, 1), nil); !errors.Is(err, context.Canceled) {
-		e.Errorf("the call: %v", err)
-	}
+	e.cancelled(running, c, e.filled(100_000, 1), nil)
 	if <-pulled == nil {
 		e.Error("memory that was no longer lent was pulled")
 	}
@@ -403,31 +356,19 @@ func testLatePush(e *env) {
 			ok(ctx, r)
 			return
 		}
-		b, err := e.Mem.Get(e.ctx, 1<<20)
-		if err != nil {
-			return
-		}
-		defer b.Release()
-		pattern(b.Bytes(), 66)
+		b := e.filled(1<<20, 66)
 		close(running)
 		<-release // whatever ctx says
 		_ = r.Reply(wire.StatusOK, nil, b, 1<<20)
 		close(pushed)
 	}, oneLink)
 	dst := e.get(1 << 20)
-	ctx, cancel := context.WithCancel(e.ctx)
-	go func() { <-running; cancel() }()
-	_, err := c.Call(ctx, opOther, nil, nil, dst)
-	if !errors.Is(err, context.Canceled) {
-		e.Fatalf("the call: %v", err)
-	}
+	e.cancelled(running, c, nil, dst)
 	pattern(dst.Bytes(), 1) // a late push would change this: the memory belongs to the caller again
 	close(release)
 	e.await("the late Reply returns", pushed)
 	for range 2 { // bytes that the server sent earlier have arrived when these calls return
-		if _, err := c.Call(e.ctx, opEcho, nil, nil, nil); err != nil {
-			e.Fatal(err)
-		}
+		e.want("a call", wire.StatusOK, c, opEcho, nil)
 	}
 	if want := e.filled(1<<20, 1); !bytes.Equal(dst.Bytes(), want.Bytes()) {
 		e.Error("memory was written after its call had returned")
@@ -455,11 +396,7 @@ func testMessageCredits(e *env) {
 	}, func(o *Options) { o.Messages = credits })
 	var wg sync.WaitGroup
 	for range 64 {
-		wg.Go(func() {
-			if _, err := c.Call(e.ctx, opEcho, nil, nil, nil); err != nil {
-				e.Error(err)
-			}
-		})
+		wg.Go(func() { e.want("a call that waits for credits", wire.StatusOK, c, opEcho, nil) })
 	}
 	e.until("the credits are used up", func() bool { return now.Load() == credits })
 	// A call that ends while it waits for credits says so, and uses none.
@@ -504,9 +441,7 @@ func testByteCredits(e *env) {
 			if i%32 == 7 {
 				b = large
 			}
-			if r, err := c.Call(e.ctx, opEcho, nil, b, nil); err != nil || r.Status != wire.StatusOK {
-				e.Error(r.Status, err)
-			}
+			e.want("a write", wire.StatusOK, c, opEcho, b)
 		})
 	}
 	wg.Wait()

@@ -25,10 +25,7 @@ func testCloseConn(e *env) {
 		<-ctx.Done()
 		_ = r.Reply(wire.StatusCancelled, nil, nil, 0)
 	})
-	c, err := e.transport().Dial(e.ctx, s.addr)
-	if err != nil {
-		e.Fatal(err)
-	}
+	c := e.dial(e.transport(), s.addr)
 	var wg sync.WaitGroup
 	for range 8 {
 		src, dst := e.filled(100_000, 1), e.get(100_000)
@@ -93,12 +90,9 @@ func testServerRestarts(e *env) {
 	})
 	c := e.dial(e.transport(), addr)
 	lost := make(chan error, 1)
+	src := e.filled(100_000, 1)
 	go func() {
-		src, err := e.Mem.Get(e.ctx, 100_000)
-		if err == nil {
-			defer src.Release()
-			_, err = c.Call(e.ctx, opOther, nil, src, nil)
-		}
+		_, err := c.Call(e.ctx, opOther, nil, src, nil)
 		lost <- err
 	}()
 	<-running
@@ -111,9 +105,7 @@ func testServerRestarts(e *env) {
 		e.Errorf("the call under way: %v", err)
 	}
 	again, err := net.Listen(addr.Network, addr.Address)
-	if err != nil {
-		e.Fatal(err)
-	}
+	e.must(err)
 	e.serveOn(e.transport(), again, addr, ok)
 	ctx, cancel := context.WithTimeout(e.ctx, waitLimit)
 	defer cancel()
@@ -170,15 +162,15 @@ func testWrongCluster(e *env) {
 	e.refused(func(o *Options) { o.Cluster = other }, "cluster", other.String())
 }
 
-// raw opens a connection on which the test sends the bytes.
-func (e *env) raw(addr transport.Addr) net.Conn {
+// raw opens a connection without a transport, and sends b.
+func (e *env) raw(addr transport.Addr, b []byte) net.Conn {
 	e.Helper()
 	nc, err := net.Dial(addr.Network, addr.Address)
-	if err != nil {
-		e.Fatal(err)
-	}
+	e.must(err)
 	_ = nc.SetDeadline(time.Now().Add(waitLimit))
 	e.Cleanup(func() { _ = nc.Close() })
+	_, err = nc.Write(b)
+	e.must(err)
 	return nc
 }
 
@@ -200,9 +192,7 @@ func (e *env) goaway(nc net.Conn) (g wire.Goaway) {
 	if err := h.Parse(said); err != nil || h.Type != wire.TypeGoaway || int(h.Length) != len(said)-wire.HeaderSize {
 		e.Fatalf("the server said %+v (%v) in %d bytes, want one GOAWAY", h, err, len(said))
 	}
-	if err := g.Parse(said[wire.HeaderSize:]); err != nil {
-		e.Fatal(err)
-	}
+	e.must(g.Parse(said[wire.HeaderSize:]))
 	return g
 }
 
@@ -210,10 +200,7 @@ func testWrongVersion(e *env) {
 	s := e.serve(e.transport(), ok)
 	hello := wire.Hello{Major: 9, Minor: 3, Cluster: Cluster, Name: "from the future"}
 	for _, version := range []uint8{9, wire.Major} { // by the frame's header, by the HELLO
-		nc := e.raw(s.addr)
-		if _, err := nc.Write(frame(wire.FrameHeader{Version: version, Type: wire.TypeHello}, hello.Append(nil))); err != nil {
-			e.Fatal(err)
-		}
+		nc := e.raw(s.addr, frame(wire.FrameHeader{Version: version, Type: wire.TypeHello}, hello.Append(nil)))
 		g := e.goaway(nc)
 		if g.Reason != wire.ReasonVersion || !strings.Contains(g.Text, "version 1") || !strings.Contains(g.Text, "version 9") {
 			e.Errorf("%+v does not name both versions", g)
@@ -268,10 +255,7 @@ func testGarbage(e *env) {
 		"a request":        frame(wire.FrameHeader{Version: wire.Major, Type: wire.TypeReq}, reqBody),
 		"nothing":          nil,
 	} {
-		nc := e.raw(s.addr)
-		if _, err := nc.Write(bytes); err != nil {
-			e.Errorf("%s: %v", name, err)
-		}
+		nc := e.raw(s.addr, bytes)
 		if cw, ok := nc.(interface{ CloseWrite() error }); ok {
 			_ = cw.CloseWrite()
 		}
@@ -281,21 +265,16 @@ func testGarbage(e *env) {
 		}
 	}
 	// A good HELLO, then a READY that does not prove the key.
-	nc := e.raw(s.addr)
-	if _, err := nc.Write(whole); err != nil {
-		e.Fatal(err)
-	}
+	nc := e.raw(s.addr, whole)
 	head := make([]byte, wire.HeaderSize)
 	var h wire.FrameHeader
 	if _, err := io.ReadFull(nc, head); err != nil || h.Parse(head) != nil || h.Type != wire.TypeAck {
 		e.Fatalf("%+v, %v: want ACK", h, err)
 	}
-	if _, err := io.ReadFull(nc, make([]byte, h.Length)); err != nil {
-		e.Fatal(err)
-	}
-	if _, err := nc.Write(frame(wire.FrameHeader{Version: wire.Major, Type: wire.TypeReady}, make([]byte, wire.ProofSize))); err != nil {
-		e.Fatal(err)
-	}
+	_, err := io.ReadFull(nc, make([]byte, h.Length))
+	e.must(err)
+	_, err = nc.Write(frame(wire.FrameHeader{Version: wire.Major, Type: wire.TypeReady}, make([]byte, wire.ProofSize)))
+	e.must(err)
 	if g := e.goaway(nc); g.Reason != wire.ReasonAuth || !strings.Contains(g.Text, "key") {
 		e.Errorf("%+v", g)
 	}

@@ -18,9 +18,6 @@ import (
 // seed is fixed: a flag would collide with those of programs that use the suite.
 const seed = 1
 
-// once returns a function that closes ch at its first call.
-func once(ch chan struct{}) func() { return sync.OnceFunc(func() { close(ch) }) }
-
 // If a link is cut while the handler runs, the call gets its reply over the next link, and
 // the handler runs once.
 func testCutLink(e *env) {
@@ -63,22 +60,27 @@ func testCutPull(e *env) {
 		runs.Add(1)
 		e.echo(ctx, r)
 	}, oneLink)
-	var once atomic.Bool
-	var passed atomic.Int64
-	p.Set(func(toServer bool, piece []byte) bool {
-		if toServer && passed.Add(int64(len(piece))) > n/2 && once.CompareAndSwap(false, true) {
+	passed, cut := p.cutAfter(true, n/2)
+	e.checkEcho(c, e.filled(n, 5), e.get(n))
+	if passed.Load() < n/2 {
+		e.Skip("the payload did not go by the stream")
+	}
+	if !cut.Load() || runs.Load() != 1 {
+		e.Errorf("cut: %v; the handler ran %d times", cut.Load(), runs.Load())
+	}
+}
+
+// cutAfter cuts the streams once, when more than n bytes have passed in one direction. It returns the count of these bytes, and whether it has cut.
+func (p *Proxy) cutAfter(toServer bool, n int64) (passed *atomic.Int64, cut *atomic.Bool) {
+	passed, cut = new(atomic.Int64), new(atomic.Bool)
+	p.Set(func(direction bool, piece []byte) bool {
+		if direction == toServer && passed.Add(int64(len(piece))) > n && cut.CompareAndSwap(false, true) {
 			p.Cut()
 			return false
 		}
 		return true
 	})
-	e.checkEcho(c, e.filled(n, 5), e.get(n))
-	if passed.Load() < n/2 {
-		e.Skip("the payload did not go by the stream")
-	}
-	if !once.Load() || runs.Load() != 1 {
-		e.Errorf("cut: %v; the handler ran %d times", once.Load(), runs.Load())
-	}
+	return passed, cut
 }
 
 // If a reply is lost with its link, the server sends it again, and applies the request once.
@@ -92,7 +94,7 @@ func testLostReply(e *env) {
 		_ = r.Reply(wire.StatusNoSpace, []byte{byte(n)}, nil, 0)
 	}, oneLink)
 	swallowed := make(chan struct{})
-	swallow := once(swallowed)
+	swallow := sync.OnceFunc(func() { close(swallowed) })
 	go func() {
 		<-running
 		p.Set(func(toServer bool, _ []byte) bool {
@@ -118,26 +120,11 @@ func testLostReply(e *env) {
 // If pushed payload is lost with its link, the server runs the handler again.
 func testLostPush(e *env) {
 	const n = 300_000
-	var runs atomic.Int64
-	c, p := e.throughProxy(func(ctx context.Context, r transport.Request) {
-		runs.Add(1)
-		b, err := e.Mem.Get(ctx, n)
-		if err != nil {
-			return
-		}
-		defer b.Release()
+	c, p := e.throughProxy(e.withBuf(n, func(_ context.Context, r transport.Request, b transport.Buf) {
 		pattern(b.Bytes(), 4)
 		_ = r.Reply(wire.StatusOK, nil, b, n)
-	}, oneLink)
-	var lost atomic.Bool
-	var passed atomic.Int64
-	p.Set(func(toServer bool, piece []byte) bool {
-		if !toServer && passed.Add(int64(len(piece))) > n/2 && lost.CompareAndSwap(false, true) {
-			p.Cut()
-			return false
-		}
-		return true
-	})
+	}), oneLink)
+	passed, lost := p.cutAfter(false, n/2)
 	dst, want := e.get(n), e.filled(n, 4)
 	r, err := c.Call(e.ctx, opEcho, nil, nil, dst)
 	if err != nil || r.Pushed != n || !bytes.Equal(dst.Bytes(), want.Bytes()) {
@@ -236,24 +223,17 @@ func testStalledPeer(e *env) {
 		close(release)
 	}()
 	dst := e.get(100_000)
-	ctx, cancel := context.WithCancel(e.ctx)
-	go func() { <-release; cancel() }()
-	_, err := c.Call(ctx, opOther, nil, e.filled(100_000, 1), dst)
-	if !errors.Is(err, context.Canceled) {
-		e.Errorf("the call: %v", err)
-	}
+	e.cancelled(release, c, e.filled(100_000, 1), dst)
 	pattern(dst.Bytes(), 2)
 	// A call that begins while the peer is stalled ends with its context too.
-	ctx, cancel = context.WithTimeout(e.ctx, 20*time.Millisecond)
+	ctx, cancel := context.WithTimeout(e.ctx, 20*time.Millisecond)
 	defer cancel()
 	if _, err := c.Call(ctx, opEcho, nil, e.filled(1<<20, 1), nil); !errors.Is(err, context.DeadlineExceeded) {
 		e.Errorf("a call to a stalled peer: %v", err)
 	}
 	p.Set(nil)
 	close(goOn)
-	if r, err := c.Call(e.ctx, opEcho, nil, nil, nil); err != nil || r.Status != wire.StatusOK {
-		e.Errorf("when it goes on: %+v, %v", r, err)
-	}
+	e.want("when it goes on", wire.StatusOK, c, opEcho, nil)
 	if want := e.filled(100_000, 2); !bytes.Equal(dst.Bytes(), want.Bytes()) {
 		e.Error("memory was written after its call had returned")
 	}

@@ -98,7 +98,7 @@ func (p *Proxy) accept(addr transport.Addr) {
 			_ = in.Close()
 			continue
 		}
-		if !p.hold(in, out) {
+		if !p.track(in, out) {
 			return
 		}
 		p.wg.Go(func() { p.forward(out, in, true) })
@@ -106,7 +106,7 @@ func (p *Proxy) accept(addr transport.Addr) {
 	}
 }
 
-func (p *Proxy) hold(in, out net.Conn) bool {
+func (p *Proxy) track(in, out net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -144,10 +144,8 @@ func (p *Proxy) forward(to, from net.Conn, toServer bool) {
 			}
 		}
 		if err != nil {
-			if err == io.EOF {
-				if cw, ok := to.(interface{ CloseWrite() error }); ok {
-					_ = cw.CloseWrite()
-				}
+			if cw, ok := to.(interface{ CloseWrite() error }); ok && err == io.EOF {
+				_ = cw.CloseWrite()
 			}
 			return
 		}

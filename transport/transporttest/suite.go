@@ -13,6 +13,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -182,9 +183,7 @@ func (e *env) serveOn(tr transport.Transport, l net.Listener, addr transport.Add
 func (e *env) dial(tr transport.Transport, addr transport.Addr) transport.Conn {
 	e.Helper()
 	c, err := tr.Dial(e.ctx, addr)
-	if err != nil {
-		e.Fatal(err)
-	}
+	e.must(err)
 	e.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			e.Error(err)
@@ -217,13 +216,18 @@ func (e *env) await(what string, ch <-chan struct{}) {
 	}
 }
 
+func (e *env) must(err error) {
+	e.Helper()
+	if err != nil {
+		e.Fatal(err)
+	}
+}
+
 // get returns memory that is released when the test ends.
 func (e *env) get(n int) transport.Buf {
 	e.Helper()
 	b, err := e.Mem.Get(e.ctx, n)
-	if err != nil {
-		e.Fatal(err)
-	}
+	e.must(err)
 	e.Cleanup(b.Release)
 	return b
 }
@@ -234,6 +238,34 @@ func (e *env) filled(n int, seed uint64) transport.Buf {
 	b := e.get(n)
 	pattern(b.Bytes(), seed)
 	return b
+}
+
+// withBuf returns a handler that calls h with n bytes of memory. The client gets StatusInternal if there are none.
+func (e *env) withBuf(n int, h func(context.Context, transport.Request, transport.Buf)) transport.HandlerFunc {
+	return func(ctx context.Context, r transport.Request) {
+		if b, err := e.Mem.Get(ctx, n); err == nil {
+			defer b.Release()
+			h(ctx, r, b)
+		}
+	}
+}
+
+// want makes a call without a header, and fails the test unless the reply has the status.
+func (e *env) want(what string, st wire.Status, c transport.Conn, op wire.Op, src transport.Buf) {
+	e.Helper()
+	if r, err := c.Call(e.ctx, op, nil, src, nil); err != nil || r.Status != st {
+		e.Errorf("%s: %+v, %v; want %v", what, r, err, st)
+	}
+}
+
+// cancelled makes a call that it cancels once running is closed. It fails the test unless the call says so.
+func (e *env) cancelled(running <-chan struct{}, c transport.Conn, src, dst transport.Buf) {
+	e.Helper()
+	ctx, cancel := context.WithCancel(e.ctx)
+	go func() { <-running; cancel() }()
+	if _, err := c.Call(ctx, opOther, nil, src, dst); !errors.Is(err, context.Canceled) {
+		e.Errorf("the call: %v", err)
+	}
 }
 
 func pattern(b []byte, seed uint64) {
