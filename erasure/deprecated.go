@@ -40,22 +40,26 @@ func (c *Code) EncodeStripe(l rfs.Layout, stripe []byte, parity [][]byte, sums *
 	s := scratch.Get().(*buffers)
 	defer s.put(c.k + c.m)
 	cell, row := int(l.Cell), int(l.Cell)*c.k
+	shards := s.ins[:c.k+c.m] // their parts in one column
 	for r := 0; r*row < len(stripe); r++ {
 		in := stripe[r*row : min(len(stripe), (r+1)*row)]
-		for i := range c.k {
-			s.ins[i] = in[min(len(in), i*cell):min(len(in), (i+1)*cell)]
-		}
-		n := len(s.ins[0]) // no cell of the row is longer
-		for j, p := range parity {
-			s.outs[j] = p[r*cell : r*cell+n]
-		}
+		n := min(len(in), cell) // no cell of the row is longer
 		for at := 0; at < n; at += Piece {
 			end := min(n, at+Piece)
-			if err := c.column(s, at, end); err != nil {
+			for i := range c.k {
+				shards[i] = in[min(len(in), i*cell+at):min(len(in), i*cell+end)]
+			}
+			for j, p := range parity {
+				shards[c.k+j] = p[r*cell+at : r*cell+end]
+			}
+			if err := multiply(c.enc, c.k, shards[:c.k], shards[c.k:], end-at); err != nil {
 				return err
 			}
-			if sums != nil {
-				sums.column(s, c, uint32(r*cell), at, end)
+			first := uint32(r*cell+at) / rfs.BlockSize
+			for i, b := range shards {
+				if sums != nil && sums.CRCs[i] != nil && len(b) > 0 {
+					crc.Of(sums.Inode, sums.Stripe, uint8(i)).Blocks(sums.CRCs[i][first:], first, b)
+				}
 			}
 		}
 	}
@@ -90,45 +94,6 @@ func (c *Code) checkStripe(l rfs.Layout, stripe []byte, parity [][]byte, sums *S
 		}
 	}
 	return nil
-}
-
-// column encodes bytes at to end of the cells s.ins into s.outs, cut where cells end.
-func (c *Code) column(s *buffers, at, end int) error {
-	for at < end {
-		stop := end
-		for i := range c.k {
-			stop = cut(at, stop, len(s.ins[i]), stop)
-		}
-		for i := range c.k {
-			s.pieces[i] = span(s.ins[i], at, stop)
-		}
-		for j := range c.m {
-			s.pieces[c.k+j] = s.outs[j][at:stop]
-		}
-		if err := encode(c.enc, c.k, s.pieces[:c.k+c.m]); err != nil {
-			return err
-		}
-		at = stop
-	}
-	return nil
-}
-
-// column sets the checksums of bytes at to end of the cells and parities in s,
-// which begin at byte base of their shards.
-func (sums *Sums) column(s *buffers, c *Code, base uint32, at, end int) {
-	for i := range c.k + c.m {
-		if sums.CRCs[i] == nil {
-			continue
-		}
-		b := s.outs[max(i-c.k, 0)]
-		if i < c.k {
-			b = s.ins[i]
-		}
-		if b = b[min(at, len(b)):min(end, len(b))]; len(b) > 0 {
-			first := (base + uint32(at)) / rfs.BlockSize
-			crc.Of(sums.Inode, sums.Stripe, uint8(i)).Blocks(sums.CRCs[i][first:], first, b)
-		}
-	}
 }
 
 // Update changes parity for new bytes of one data shard: parity[j] += A[j][i] *

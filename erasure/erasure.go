@@ -2,7 +2,7 @@ package erasure
 
 import (
 	"fmt"
-	"math/bits"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/reedsolomon"
@@ -141,28 +141,15 @@ func multiply(enc reedsolomon.Encoder, k int, ins, outs [][]byte, n int) error {
 				s.pieces[k+j] = s.delta[:end-at] // this output has ended: the bytes are thrown away
 			}
 		}
-		if err := encode(enc, k, s.pieces[:k+len(outs)]); err != nil {
-			return err
+		pieces := s.pieces[:k+len(outs)]
+		if !slices.ContainsFunc(pieces[:k], func(in []byte) bool { return &in[0] != &zeros[0] }) {
+			for _, out := range pieces[k:] {
+				clear(out)
+			}
+		} else if err := enc.Encode(pieces); err != nil {
+			return fmt.Errorf("erasure: encode %d pieces: %w", len(pieces), err)
 		}
 		at = end
-	}
-	return nil
-}
-
-// encode computes the pieces from number k on out of the first k.
-func encode(enc reedsolomon.Encoder, k int, pieces [][]byte) error {
-	some := false
-	for _, in := range pieces[:k] {
-		some = some || &in[0] != &zeros[0]
-	}
-	if !some {
-		for _, out := range pieces[k:] {
-			clear(out)
-		}
-		return nil
-	}
-	if err := enc.Encode(pieces); err != nil {
-		return fmt.Errorf("erasure: encode %d pieces: %w", len(pieces), err)
 	}
 	return nil
 }
@@ -274,18 +261,11 @@ func (c *Code) rows(p pattern) ([][]byte, error) {
 	if err := c.enc.ReconstructSome(shards, want); err != nil {
 		return nil, fmt.Errorf("erasure code %d+%d: %w", c.k, c.m, err)
 	}
-	rows := make([][]byte, 0, count(p.want))
+	var rows [][]byte
 	for i, s := range shards {
 		if want[i] {
 			rows = append(rows, s)
 		}
 	}
 	return rows, nil
-}
-
-func count(s rfs.ShardSet) (n int) {
-	for _, w := range s {
-		n += bits.OnesCount64(w)
-	}
-	return n
 }
