@@ -9,12 +9,12 @@ import (
 // sleeps while there are any, so that a completion costs neither an interrupt nor a wakeup.
 type busyPoller struct {
 	d      *device
-	joined chan *qpair
+	added  chan *qpair
 	thread thread
 }
 
 func newBusyPoller(d *device) *busyPoller {
-	p := &busyPoller{d: d, joined: make(chan *qpair)}
+	p := &busyPoller{d: d, added: make(chan *qpair)}
 	var err error
 	if p.thread.near, err = nearCPUs("/sys", d.c.Name()); err != nil {
 		d.f.cfg.Log.Warn("rdma: the poller runs on any processor, because those near the device are not known", "device", d.c.Name(), "err", err)
@@ -29,7 +29,7 @@ const maxIdle = 500
 func (p *busyPoller) serve(q *qpair) {
 	q.left = make(chan struct{})
 	select {
-	case p.joined <- q:
+	case p.added <- q:
 		<-q.left
 	case <-q.ctx.Done():
 	}
@@ -44,14 +44,14 @@ func (p *busyPoller) run() {
 		if len(all) == 0 {
 			p.thread.release()
 			select {
-			case q := <-p.joined:
+			case q := <-p.added:
 				all = append(all, q)
 			case <-p.d.ctx.Done():
 				return
 			}
 		}
 		select {
-		case q := <-p.joined:
+		case q := <-p.added:
 			all = append(all, q)
 		default:
 		}

@@ -1,6 +1,7 @@
 package rdma
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,15 +93,11 @@ func Open(cfg Config) (*Fabric, error) {
 	if cfg.Memory == nil {
 		return nil, errors.New("rdma: no memory: give the arena whose buffers are lent")
 	}
-	if cfg.Timers == (verbs.Timers{}) {
-		cfg.Timers = verbs.DefaultTimers
-	}
+	cfg.Timers = cmp.Or(cfg.Timers, verbs.DefaultTimers)
 	if err := cfg.Timers.Validate(); err != nil {
 		return nil, fmt.Errorf("rdma: %w", err)
 	}
-	if cfg.Log == nil {
-		cfg.Log = slog.Default()
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	if cfg.Provider == nil {
 		p, err := verbs.Library()
 		if err != nil {
@@ -148,21 +145,19 @@ func (f *Fabric) watch() {
 			if e.Change == discover.RouteChanged {
 				routes[e.Netdev] = true
 			}
-			if quiet == nil {
-				quiet = time.After(changeDelay)
-			}
 		case <-f.cfg.Changed:
-			if quiet == nil {
-				quiet = time.After(changeDelay)
-			}
 		case <-quiet:
 			if f.rescan(routes) {
 				f.signalAdded()
 			}
 			quiet = nil
 			clear(routes)
+			continue
 		case <-f.ctx.Done():
 			return
+		}
+		if quiet == nil {
+			quiet = time.After(changeDelay)
 		}
 	}
 }

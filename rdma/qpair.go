@@ -40,7 +40,7 @@ const (
 	maxAckDelay = 20 // 4.3 s
 )
 
-// qpair is one end of a queue pair. The ids of its work requests are
+// qpair is one end of a queue pair, and implements tcp.QPair. The ids of its work requests are
 //
 //	epoch 32 | 0 | sequence number of the send request 31
 //	epoch 32 | 1 | slot of the receive 31
@@ -175,7 +175,6 @@ func (q *qpair) create() error {
 	return q.postReceives()
 }
 
-// Offer implements tcp.QPair.
 func (q *qpair) Offer() []byte {
 	a := q.d.c.Attr()
 	o := offer{global: q.path.Global, mtu: q.path.MTU, qpn: q.qp.Num(), psn: q.psn, lid: q.path.LID, receives: receives,
@@ -230,7 +229,6 @@ func (q *qpair) Lend(b []byte) (wire.Remote, error) {
 	return wire.Remote{Addr: addrOf(b), Key: r.rkey}, err
 }
 
-// Fail implements tcp.QPair.
 func (q *qpair) Fail() { q.fail(fmt.Errorf("rdma: %w", verbs.ErrClosed)) }
 
 // fail takes the queue pair to state ERR, once. The device then ends all requests under way,
@@ -255,7 +253,6 @@ func (q *qpair) fail(why error) {
 	q.cancel()
 }
 
-// Drain implements tcp.QPair.
 func (q *qpair) Drain(limit time.Duration) {
 	over := false
 	defer time.AfterFunc(limit, func() {
@@ -279,7 +276,6 @@ func (q *qpair) Drain(limit time.Duration) {
 	}
 }
 
-// Close implements tcp.QPair.
 func (q *qpair) Close() error {
 	q.Fail()
 	q.mu.Lock()

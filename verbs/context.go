@@ -159,7 +159,7 @@ func (c *Context) NextEvent(ctx context.Context) (Event, error) {
 		out.CQ = c.cqs[e.CQ]
 	}
 	if out.QP != nil && (e.Type == EventQPFatal || e.Type == EventQPReqError || e.Type == EventQPAccess) {
-		out.QP.noteError()
+		out.QP.failed.Store(true)
 	}
 	return out, nil
 }

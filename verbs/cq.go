@@ -103,10 +103,7 @@ func (q *CQ) checkCompletions(wc []WC, err error) error {
 // before the arming makes no event; and then sleeps in the netpoller.
 func (q *CQ) Next(ctx context.Context, wc []WC) (int, error) {
 	q.wc, q.n, q.err = wc, 0, nil
-	for {
-		if q.pollOrSpin() {
-			break
-		}
+	for !q.pollOrSpin() {
 		if err := q.cq.Wait(ctx, q.ready); err != nil {
 			return 0, err
 		}

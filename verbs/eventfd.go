@@ -1,6 +1,7 @@
 package verbs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,16 +76,11 @@ func (e *eventFD) wait(ctx context.Context, ready func() bool, take func() error
 	err := e.raw.Read(e.try)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		return err
+		return cmp.Or(ctx.Err(), err)
 	case errors.Is(err, os.ErrClosed):
 		return ErrClosed
-	case err != nil:
-		return err
 	}
-	return e.err
+	return cmp.Or(err, e.err)
 }
 
 // bind makes the end of ctx end the wait. A poller waits with the same context each time, and

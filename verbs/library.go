@@ -78,7 +78,7 @@ func (p *library) Open(name string) (DeviceProvider, error) {
 	if err != nil {
 		return nil, errors.Join(err, p.l.CloseDevice(c))
 	}
-	d := &device{l: p.l, c: c, async: async}
+	d := &device{l: p.l, c: c, async: async, cqs: map[*cqueue]bool{}}
 	d.next.Store(rand.Uint32()) // many processes of a host have few queues each
 	return d, nil
 }
@@ -207,9 +207,6 @@ func (d *device) CreateCQ(depth int) (CQProvider, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.cqs == nil {
-		d.cqs = map[*cqueue]bool{}
-	}
 	d.cqs[q] = true
 	return q, nil
 }

@@ -295,8 +295,6 @@ func (q *QP) modify(from QPState, a *QPAttr, mask uint32) error {
 	return nil
 }
 
-func (q *QP) noteError() { q.failed.Store(true) }
-
 // PostSend posts requests in order. The first request uses the first NumSGE elements of sge,
 // the next one those that follow, and so on. PostSend returns how many requests were posted.
 // On an error the next one was refused; it and all after it never complete.

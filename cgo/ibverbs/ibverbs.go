@@ -81,6 +81,14 @@ func orErrno(err error) error {
 	return err
 }
 
+// made returns the result of a verb that makes an object. errno means something only if there is no object.
+func made[T any](object *T, errno error) (*T, error) {
+	if object == nil {
+		return nil, orErrno(errno)
+	}
+	return object, nil
+}
+
 // DeviceList is the array that GetDeviceList returns.
 type DeviceList struct {
 	list **C.struct_ibv_device
@@ -133,10 +141,7 @@ func (l *Lib) GetDeviceName(d *Device) string {
 //	struct ibv_context *ibv_open_device(struct ibv_device *device);
 func (l *Lib) OpenDevice(d *Device) (*Context, error) {
 	c, err := C.rfs_open_device(l.c, (*C.struct_ibv_device)(d))
-	if c == nil {
-		return nil, orErrno(err)
-	}
-	return (*Context)(c), nil
+	return made((*Context)(c), err)
 }
 
 // CloseDevice closes a device.
@@ -168,14 +173,13 @@ func (l *Lib) QueryDevice(c *Context) (DeviceAttr, error) {
 		return DeviceAttr{}, errnoOf(rc)
 	}
 	d := DeviceAttr{
-		Firmware: C.GoString(&a.fw_ver[0]), VendorID: uint32(a.vendor_id), PartID: uint32(a.vendor_part_id),
+		Firmware: strings.TrimSpace(C.GoString(&a.fw_ver[0])), VendorID: uint32(a.vendor_id), PartID: uint32(a.vendor_part_id),
 		MaxMRSize: uint64(a.max_mr_size), MaxQP: int(a.max_qp), MaxQPWR: int(a.max_qp_wr), MaxSGE: int(a.max_sge),
 		MaxCQ: int(a.max_cq), MaxCQE: int(a.max_cqe), MaxMR: int(a.max_mr), MaxPD: int(a.max_pd),
 		MaxRdAtom: int(a.max_qp_rd_atom), MaxRdInit: int(a.max_qp_init_rd_atom), Ports: int(a.phys_port_cnt),
 		AckDelay: int(a.local_ca_ack_delay), PageSizes: uint64(a.page_size_cap), Capability: uint32(a.device_cap_flags),
 	}
 	*(*uint64)(unsafe.Pointer(&d.NodeGUID[0])) = uint64(a.node_guid)
-	d.Firmware = strings.TrimSpace(d.Firmware)
 	return d, nil
 }
 
@@ -236,10 +240,7 @@ func (l *Lib) QueryGIDTable(c *Context, table []GIDEntry) (int, error) {
 //	struct ibv_pd *ibv_alloc_pd(struct ibv_context *context);
 func (l *Lib) AllocPD(c *Context) (*PD, error) {
 	pd, err := C.rfs_alloc_pd(l.c, (*C.struct_ibv_context)(c))
-	if pd == nil {
-		return nil, orErrno(err)
-	}
-	return (*PD)(pd), nil
+	return made((*PD)(pd), err)
 }
 
 // DeallocPD frees a protection domain; EBUSY while it has regions or queue pairs.
@@ -258,10 +259,7 @@ func (l *Lib) DeallocPD(pd *PD) error {
 //	struct ibv_mr *ibv_reg_mr(struct ibv_pd *pd, void *addr, size_t length, int access);
 func (l *Lib) RegMR(pd *PD, addr unsafe.Pointer, length int, access uint32) (*MR, error) {
 	mr, err := C.rfs_reg_mr(l.c, (*C.struct_ibv_pd)(pd), addr, C.size_t(length), C.int(access))
-	if mr == nil {
-		return nil, orErrno(err)
-	}
-	return (*MR)(mr), nil
+	return made((*MR)(mr), err)
 }
 
 // RegMRIova2 registers length bytes at addr with optional access, which devices and kernels that do not know it ignore. ENOSYS:
@@ -272,10 +270,7 @@ func (l *Lib) RegMR(pd *PD, addr unsafe.Pointer, length int, access uint32) (*MR
 //	struct ibv_mr *ibv_reg_mr_iova2(struct ibv_pd *pd, void *addr, size_t length, uint64_t iova, unsigned int access);
 func (l *Lib) RegMRIova2(pd *PD, addr unsafe.Pointer, length int, access uint32) (*MR, error) {
 	mr, err := C.rfs_reg_mr_iova2(l.c, (*C.struct_ibv_pd)(pd), addr, C.size_t(length), C.uint(access))
-	if mr == nil {
-		return nil, orErrno(err)
-	}
-	return (*MR)(mr), nil
+	return made((*MR)(mr), err)
 }
 
 // LKey and RKey return the keys of a region.
@@ -296,10 +291,7 @@ func (l *Lib) DeregMR(mr *MR) error { return errnoOf(C.rfs_dereg_mr(l.c, (*C.str
 //	struct ibv_comp_channel *ibv_create_comp_channel(struct ibv_context *context);
 func (l *Lib) CreateCompChannel(c *Context) (*CompChannel, error) {
 	ch, err := C.rfs_create_comp_channel(l.c, (*C.struct_ibv_context)(c))
-	if ch == nil {
-		return nil, orErrno(err)
-	}
-	return (*CompChannel)(ch), nil
+	return made((*CompChannel)(ch), err)
 }
 
 // FD returns the channel's descriptor, which the channel owns.
@@ -322,10 +314,7 @@ func (l *Lib) DestroyCompChannel(ch *CompChannel) error {
 //	                             struct ibv_comp_channel *channel, int comp_vector);
 func (l *Lib) CreateCQ(c *Context, cqe int, ch *CompChannel, vector int) (*CQ, error) {
 	cq, err := C.rfs_create_cq(l.c, (*C.struct_ibv_context)(c), C.int(cqe), (*C.struct_ibv_comp_channel)(ch), C.int(vector))
-	if cq == nil {
-		return nil, orErrno(err)
-	}
-	return (*CQ)(cq), nil
+	return made((*CQ)(cq), err)
 }
 
 // CQE returns how many entries the queue has.

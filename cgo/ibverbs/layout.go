@@ -76,57 +76,43 @@ var (
 	_ [0]struct{} = [Batch - C.RFS_BATCH]struct{}{}
 )
 
-// field is one field of a shared struct: where Go and where C has it.
-type field struct {
-	name  string
-	goOff uintptr
-	cOff  uintptr
-}
-
-// fields returns all fields of the shared structs. It is for the tests, which cannot use cgo themselves.
-func fields() []field {
-	var (
-		w WC
-		s SGE
-		g GIDEntry
-		e AsyncEvent
-		x SendWR
-		r RecvWR
-	)
-	return []field{
-		{"wc.wr_id", unsafe.Offsetof(w.ID), C.off_ibv_wc_wr_id},
-		{"wc.status", unsafe.Offsetof(w.Status), C.off_ibv_wc_status},
-		{"wc.opcode", unsafe.Offsetof(w.Opcode), C.off_ibv_wc_opcode},
-		{"wc.vendor_err", unsafe.Offsetof(w.VendorErr), C.off_ibv_wc_vendor_err},
-		{"wc.byte_len", unsafe.Offsetof(w.ByteLen), C.off_ibv_wc_byte_len},
-		{"wc.imm_data", unsafe.Offsetof(w.ImmBE), C.off_ibv_wc_imm_data},
-		{"wc.qp_num", unsafe.Offsetof(w.QPNum), C.off_ibv_wc_qp_num},
-		{"wc.src_qp", unsafe.Offsetof(w.SrcQP), C.off_ibv_wc_src_qp},
-		{"wc.wc_flags", unsafe.Offsetof(w.Flags), C.off_ibv_wc_wc_flags},
-		{"wc.pkey_index", unsafe.Offsetof(w.PKeyIndex), C.off_ibv_wc_pkey_index},
-		{"wc.slid", unsafe.Offsetof(w.SLID), C.off_ibv_wc_slid},
-		{"wc.sl", unsafe.Offsetof(w.SL), C.off_ibv_wc_sl},
-		{"wc.dlid_path_bits", unsafe.Offsetof(w.PathBits), C.off_ibv_wc_dlid_path_bits},
-		{"sge.addr", unsafe.Offsetof(s.Addr), C.off_ibv_sge_addr},
-		{"sge.length", unsafe.Offsetof(s.Length), C.off_ibv_sge_length},
-		{"sge.lkey", unsafe.Offsetof(s.LKey), C.off_ibv_sge_lkey},
-		{"gid_entry.gid", unsafe.Offsetof(g.GID), C.off_ibv_gid_entry_gid},
-		{"gid_entry.gid_index", unsafe.Offsetof(g.Index), C.off_ibv_gid_entry_gid_index},
-		{"gid_entry.port_num", unsafe.Offsetof(g.Port), C.off_ibv_gid_entry_port_num},
-		{"gid_entry.gid_type", unsafe.Offsetof(g.Type), C.off_ibv_gid_entry_gid_type},
-		{"gid_entry.ndev_ifindex", unsafe.Offsetof(g.Ifindex), C.off_ibv_gid_entry_ndev_ifindex},
-		{"async_event.element", unsafe.Offsetof(e.Element), C.off_ibv_async_event_element},
-		{"async_event.event_type", unsafe.Offsetof(e.Type), C.off_ibv_async_event_event_type},
-		{"send_wr.id", unsafe.Offsetof(x.ID), C.off_rfs_send_wr_id},
-		{"send_wr.remote_addr", unsafe.Offsetof(x.RemoteAddr), C.off_rfs_send_wr_remote_addr},
-		{"send_wr.rkey", unsafe.Offsetof(x.RKey), C.off_rfs_send_wr_rkey},
-		{"send_wr.imm", unsafe.Offsetof(x.Imm), C.off_rfs_send_wr_imm},
-		{"send_wr.opcode", unsafe.Offsetof(x.Opcode), C.off_rfs_send_wr_opcode},
-		{"send_wr.flags", unsafe.Offsetof(x.Flags), C.off_rfs_send_wr_flags},
-		{"send_wr.num_sge", unsafe.Offsetof(x.NumSGE), C.off_rfs_send_wr_num_sge},
-		{"recv_wr.id", unsafe.Offsetof(r.ID), C.off_rfs_recv_wr_id},
-		{"recv_wr.num_sge", unsafe.Offsetof(r.NumSGE), C.off_rfs_recv_wr_num_sge},
-	}
+// fields says where Go and where C has each field of the shared structs. It is for the tests, which cannot use cgo themselves.
+var fields = []struct {
+	name        string
+	goOff, cOff uintptr
+}{
+	{"wc.wr_id", unsafe.Offsetof(WC{}.ID), C.off_ibv_wc_wr_id},
+	{"wc.status", unsafe.Offsetof(WC{}.Status), C.off_ibv_wc_status},
+	{"wc.opcode", unsafe.Offsetof(WC{}.Opcode), C.off_ibv_wc_opcode},
+	{"wc.vendor_err", unsafe.Offsetof(WC{}.VendorErr), C.off_ibv_wc_vendor_err},
+	{"wc.byte_len", unsafe.Offsetof(WC{}.ByteLen), C.off_ibv_wc_byte_len},
+	{"wc.imm_data", unsafe.Offsetof(WC{}.ImmBE), C.off_ibv_wc_imm_data},
+	{"wc.qp_num", unsafe.Offsetof(WC{}.QPNum), C.off_ibv_wc_qp_num},
+	{"wc.src_qp", unsafe.Offsetof(WC{}.SrcQP), C.off_ibv_wc_src_qp},
+	{"wc.wc_flags", unsafe.Offsetof(WC{}.Flags), C.off_ibv_wc_wc_flags},
+	{"wc.pkey_index", unsafe.Offsetof(WC{}.PKeyIndex), C.off_ibv_wc_pkey_index},
+	{"wc.slid", unsafe.Offsetof(WC{}.SLID), C.off_ibv_wc_slid},
+	{"wc.sl", unsafe.Offsetof(WC{}.SL), C.off_ibv_wc_sl},
+	{"wc.dlid_path_bits", unsafe.Offsetof(WC{}.PathBits), C.off_ibv_wc_dlid_path_bits},
+	{"sge.addr", unsafe.Offsetof(SGE{}.Addr), C.off_ibv_sge_addr},
+	{"sge.length", unsafe.Offsetof(SGE{}.Length), C.off_ibv_sge_length},
+	{"sge.lkey", unsafe.Offsetof(SGE{}.LKey), C.off_ibv_sge_lkey},
+	{"gid_entry.gid", unsafe.Offsetof(GIDEntry{}.GID), C.off_ibv_gid_entry_gid},
+	{"gid_entry.gid_index", unsafe.Offsetof(GIDEntry{}.Index), C.off_ibv_gid_entry_gid_index},
+	{"gid_entry.port_num", unsafe.Offsetof(GIDEntry{}.Port), C.off_ibv_gid_entry_port_num},
+	{"gid_entry.gid_type", unsafe.Offsetof(GIDEntry{}.Type), C.off_ibv_gid_entry_gid_type},
+	{"gid_entry.ndev_ifindex", unsafe.Offsetof(GIDEntry{}.Ifindex), C.off_ibv_gid_entry_ndev_ifindex},
+	{"async_event.element", unsafe.Offsetof(AsyncEvent{}.Element), C.off_ibv_async_event_element},
+	{"async_event.event_type", unsafe.Offsetof(AsyncEvent{}.Type), C.off_ibv_async_event_event_type},
+	{"send_wr.id", unsafe.Offsetof(SendWR{}.ID), C.off_rfs_send_wr_id},
+	{"send_wr.remote_addr", unsafe.Offsetof(SendWR{}.RemoteAddr), C.off_rfs_send_wr_remote_addr},
+	{"send_wr.rkey", unsafe.Offsetof(SendWR{}.RKey), C.off_rfs_send_wr_rkey},
+	{"send_wr.imm", unsafe.Offsetof(SendWR{}.Imm), C.off_rfs_send_wr_imm},
+	{"send_wr.opcode", unsafe.Offsetof(SendWR{}.Opcode), C.off_rfs_send_wr_opcode},
+	{"send_wr.flags", unsafe.Offsetof(SendWR{}.Flags), C.off_rfs_send_wr_flags},
+	{"send_wr.num_sge", unsafe.Offsetof(SendWR{}.NumSGE), C.off_rfs_send_wr_num_sge},
+	{"recv_wr.id", unsafe.Offsetof(RecvWR{}.ID), C.off_rfs_recv_wr_id},
+	{"recv_wr.num_sge", unsafe.Offsetof(RecvWR{}.NumSGE), C.off_rfs_recv_wr_num_sge},
 }
 
 // constants are what the header says of each number of types.go.

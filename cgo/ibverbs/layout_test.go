@@ -13,7 +13,7 @@ import (
 )
 
 func TestFieldsStandWhereCHasThem(t *testing.T) {
-	for _, f := range fields() {
+	for _, f := range fields {
 		if f.goOff != f.cOff {
 			t.Errorf("%s: at %d in Go, at %d in C", f.name, f.goOff, f.cOff)
 		}

@@ -3,6 +3,7 @@ package discover
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"rfs/verbs"
@@ -153,15 +154,9 @@ func unusable(p Port) string {
 
 // infiniband returns the rule that an InfiniBand port satisfies, or len(rules).
 func infiniband(r Route, p Port) int {
-	if p.Link == verbs.LinkInfiniBand {
-		if r.Netdev == "" && len(p.Netdevs) == 0 { // a device that was named, without IPoIB
-			return 3
-		}
-		for _, n := range p.Netdevs {
-			if n == r.Netdev {
-				return 3
-			}
-		}
+	named := r.Netdev == "" && len(p.Netdevs) == 0 // a device that was named, without IPoIB
+	if p.Link == verbs.LinkInfiniBand && (named || slices.Contains(p.Netdevs, r.Netdev)) {
+		return 3
 	}
 	return len(rules)
 }

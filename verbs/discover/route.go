@@ -1,6 +1,7 @@
 package discover
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -24,7 +25,7 @@ func RouteTo(peer netip.Addr) (Route, error) {
 	}
 	got, err := c.Route.Get(req)
 	if err != nil || len(got) == 0 {
-		return Route{}, fmt.Errorf("discover: no route to %v: %w", peer, errOr(err, os.ErrNotExist))
+		return Route{}, fmt.Errorf("discover: no route to %v: %w", peer, cmp.Or(err, os.ErrNotExist))
 	}
 	a := got[0].Attributes
 	r := Route{Peer: peer, Source: addr(a.Src), Gateway: addr(a.Gateway)}
@@ -34,13 +35,6 @@ func RouteTo(peer netip.Addr) (Route, error) {
 	}
 	r.Netdev = i.Name
 	return r, nil
-}
-
-func errOr(err, other error) error {
-	if err != nil {
-		return err
-	}
-	return other
 }
 
 func addr(b net.IP) netip.Addr {

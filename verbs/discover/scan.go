@@ -20,7 +20,7 @@ func Scan(p verbs.Provider) ([]Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	ifs := interfaces()
+	ifs, _ := net.Interfaces() // without them the GIDs must do
 	slices.Sort(names)
 	var out []Port
 	for _, name := range names {
@@ -106,14 +106,6 @@ func addNetdevs(device string, ports []Port, ifs []net.Interface) {
 			ports[0].Netdevs = append(ports[0].Netdevs, i.Name)
 		}
 	}
-}
-
-func interfaces() []net.Interface {
-	ifs, err := net.Interfaces()
-	if err != nil {
-		return nil // the GIDs must do
-	}
-	return ifs
 }
 
 // To finds the path to a peer from the kernel's route and the devices, with Choose.

@@ -188,7 +188,7 @@ func (d *device) fail() {
 	}
 }
 
-// handle is a device as one caller of Open has it.
+// handle is a device as one caller of Open has it. It implements verbs.DeviceProvider.
 type handle struct {
 	*device
 	events chan verbs.EventProvided
@@ -201,7 +201,6 @@ func (h *handle) event(e verbs.EventProvided) {
 	}
 }
 
-// QueryDevice implements verbs.DeviceProvider.
 func (h *handle) QueryDevice() (verbs.DeviceAttr, error) {
 	return verbs.DeviceAttr{Firmware: "rfs", MaxMRSize: 1 << 40, MaxQP: 1 << 20, MaxQPWR: 1 << 14, MaxSGE: 32, MaxCQ: 1 << 20, MaxCQE: 1 << 20,
 		MaxMR: 1 << 20, MaxPD: 1 << 20, MaxRdAtom: maxReads, MaxRdInit: maxReads, Ports: 1}, nil
@@ -210,7 +209,6 @@ func (h *handle) QueryDevice() (verbs.DeviceAttr, error) {
 // maxMessage is as long as that of soft-RoCE. It also bounds the data that one READ makes this end send.
 const maxMessage = 8 << 20
 
-// QueryPort implements verbs.DeviceProvider.
 func (h *handle) QueryPort(port int) (verbs.PortAttr, error) {
 	if port != 1 {
 		return verbs.PortAttr{}, syscall.EINVAL
@@ -233,17 +231,14 @@ func pathMTU(a netip.Addr, mtu int) verbs.MTU {
 	return best
 }
 
-// QueryGIDs implements verbs.DeviceProvider.
 func (h *handle) QueryGIDs() ([]verbs.GIDEntry, error) {
 	return []verbs.GIDEntry{{GID: verbs.GIDOf(h.carrier.Addr()), Port: 1, Type: uint32(verbs.GIDRoCEv2), Ifindex: uint32(h.carrier.Interface())}}, nil
 }
 
-// CreateCQ implements verbs.DeviceProvider.
 func (h *handle) CreateCQ(depth int) (verbs.CQProvider, error) {
 	return soft.NewCQ(depth, func(q *soft.CQ) { h.event(verbs.EventProvided{Type: verbs.EventCQError, CQ: q}) }), nil
 }
 
-// NextEvent implements verbs.DeviceProvider.
 func (h *handle) NextEvent(ctx context.Context) (verbs.EventProvided, error) {
 	select {
 	case e := <-h.events:
@@ -253,7 +248,6 @@ func (h *handle) NextEvent(ctx context.Context) (verbs.EventProvided, error) {
 	}
 }
 
-// Close implements verbs.DeviceProvider.
 func (h *handle) Close() error {
 	h.p.mu.Lock()
 	defer h.p.mu.Unlock()
@@ -268,16 +262,13 @@ func (h *handle) Close() error {
 	return err
 }
 
-// AllocPD implements verbs.DeviceProvider.
 func (h *handle) AllocPD() (verbs.PDProvider, error) { return &domain{h: h}, nil }
 
-// domain is a protection domain.
+// domain is a protection domain. It implements verbs.PDProvider.
 type domain struct{ h *handle }
 
-// Dealloc implements verbs.PDProvider.
 func (p *domain) Dealloc() error { return nil }
 
-// RegMR implements verbs.PDProvider.
 func (p *domain) RegMR(mem []byte, access verbs.Access) (verbs.MRProvider, error) {
 	r, err := p.h.mem.Register(p, mem, access)
 	if err != nil {
@@ -289,7 +280,6 @@ func (p *domain) RegMR(mem []byte, access verbs.Access) (verbs.MRProvider, error
 	return r, nil
 }
 
-// CreateQP implements verbs.PDProvider.
 func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QPProvider, error) {
 	if c.MaxInline > maxInline {
 		return nil, fmt.Errorf("%w: %d bytes inline, the most are %d", syscall.EINVAL, c.MaxInline, maxInline)

@@ -24,7 +24,7 @@ const (
 )
 
 // qpair is a reliable connected queue pair. Whoever holds its lock may add packets to the burst, which leaves when
-// the lock is released.
+// the lock is released. It implements verbs.QPProvider.
 type qpair struct {
 	pd         *domain
 	num        uint32
@@ -87,17 +87,14 @@ func (q *qpair) tick() {
 	}
 }
 
-// Num implements verbs.QPProvider.
 func (q *qpair) Num() uint32 { return q.num }
 
-// State implements verbs.QPProvider.
 func (q *qpair) State() (verbs.QPState, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.state, nil
 }
 
-// Modify implements verbs.QPProvider.
 func (q *qpair) Modify(a *verbs.QPAttr, mask uint32) error {
 	q.lock()
 	defer q.unlock()
@@ -172,7 +169,6 @@ func (q *qpair) complete(cq *soft.CQ, id uint64, st verbs.Status) {
 	cq.Add(verbs.WC{ID: id, Status: uint32(st), QPNum: q.num})
 }
 
-// PostSend implements verbs.QPProvider.
 func (q *qpair) PostSend(wr []verbs.SendWR, sge []verbs.SGE) (int, error) {
 	q.lock()
 	defer q.unlock()
@@ -199,7 +195,6 @@ func (q *qpair) PostSend(wr []verbs.SendWR, sge []verbs.SGE) (int, error) {
 	return n, err
 }
 
-// PostRecv implements verbs.QPProvider.
 func (q *qpair) PostRecv(wr []verbs.RecvWR, sge []verbs.SGE) (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -268,7 +263,7 @@ type burst struct {
 	packets [burstSize]Packet
 	n       int
 	ask     int    // the last SEND or WRITE, which asks for an acknowledgement, plus 1
-	joined  []byte // payloads that were in several pieces
+	copied  []byte // payloads that were in several pieces
 }
 
 var bursts = sync.Pool{New: func() any { return new(burst) }}
@@ -303,7 +298,7 @@ func (q *qpair) flushBurst() {
 	for i := range b.packets[:b.n] {
 		b.packets[i].Payload = nil
 	}
-	b.n, b.ask, b.joined = 0, 0, b.joined[:0]
+	b.n, b.ask, b.copied = 0, 0, b.copied[:0]
 	bursts.Put(b)
 	q.burst = nil
 }

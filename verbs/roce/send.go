@@ -162,12 +162,12 @@ func (q *qpair) sendNext(r *request) {
 	if ends && (r.Opcode == verbs.OpSendImm || r.Opcode == verbs.OpWriteImm) {
 		h.op++
 	}
-	q.add(&h, q.gather(r, off, n))
+	q.add(&h, q.contiguous(r, off, n))
 	q.out.nxt = (q.out.nxt + 1) & psnMask
 }
 
-// gather returns n bytes of a request in one piece.
-func (q *qpair) gather(r *request, off, n int) []byte {
+// contiguous returns n bytes of a request in one piece.
+func (q *qpair) contiguous(r *request, off, n int) []byte {
 	if r.Flags&verbs.Inline != 0 {
 		return r.inline[off : off+n]
 	}
@@ -181,14 +181,14 @@ func (q *qpair) gather(r *request, off, n int) []byte {
 		q.burst = bursts.Get().(*burst)
 	}
 	b := q.burst
-	from := len(b.joined)
+	from := len(b.copied)
 	for n > 0 {
 		p := q.piece(r.sge, off, 0)
 		p = p[:min(n, len(p))]
-		b.joined = append(b.joined, p...)
+		b.copied = append(b.copied, p...)
 		off, n = off+len(p), n-len(p)
 	}
-	return b.joined[from:]
+	return b.copied[from:]
 }
 
 // askSize is how much of a READ is asked for at once, and askLeast how much while the window is small. The first and the last packet of an answer

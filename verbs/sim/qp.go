@@ -45,7 +45,6 @@ func (q *qpair) Destroy() error {
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
 	q.reset()
-	q.dead = true
 	delete(d.qps, q.num)
 	q.p.qps--
 	return nil

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"sync"
@@ -64,24 +65,12 @@ type Fabric struct {
 func New(devices ...Config) *Fabric {
 	f := &Fabric{}
 	for i, c := range devices {
-		if c.Name == "" {
-			c.Name = fmt.Sprintf("sim%d", i)
-		}
-		if c.MaxMsg == 0 {
-			c.MaxMsg = 8 << 20
-		}
-		if c.MTU == 0 {
-			c.MTU = 5
-		}
-		if c.MaxInline == 0 {
-			c.MaxInline = 512
-		}
-		if c.MaxSGE == 0 {
-			c.MaxSGE = 32
-		}
-		if c.MaxCQE == 0 {
-			c.MaxCQE = 32767
-		}
+		c.Name = cmp.Or(c.Name, fmt.Sprintf("sim%d", i))
+		c.MaxMsg = cmp.Or(c.MaxMsg, 8<<20)
+		c.MTU = cmp.Or(c.MTU, 5)
+		c.MaxInline = cmp.Or(c.MaxInline, 512)
+		c.MaxSGE = cmp.Or(c.MaxSGE, 32)
+		c.MaxCQE = cmp.Or(c.MaxCQE, 32767)
 		d := &device{
 			f: f, cfg: c, up: true, mem: soft.NewMemory(uint32(i+1) << 20), qps: map[uint32]*qpair{},
 			events: make(chan verbs.EventProvided, 64),
@@ -154,12 +143,11 @@ func (f *Fabric) FailQP(name string, qpn uint32) {
 func (f *Fabric) Wait() { f.work.Wait() }
 
 func (f *Fabric) find(name string) *device {
-	for _, d := range f.devs {
-		if d.cfg.Name == name {
-			return d
-		}
+	d, err := f.Open(name)
+	if err != nil {
+		panic("sim: no device " + name)
 	}
-	panic("sim: no device " + name)
+	return d.(*device)
 }
 
 // Devices implements verbs.Provider.

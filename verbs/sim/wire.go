@@ -19,7 +19,6 @@ type qpair struct {
 	cap        verbs.QPCap
 	send, recv *soft.CQ
 	state      verbs.QPState
-	dead       bool
 	access     verbs.Access
 
 	// The path, set by the changes to RTR and RTS.

@@ -2,6 +2,7 @@ package verbstest
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,7 +12,6 @@ import (
 
 func testStates(t *testing.T, e Env) {
 	var o options
-	o.fill()
 	a, b := open(t, e, 0, o), open(t, e, 1, o)
 	send := func() error {
 		_, err := a.qp.PostSend([]verbs.SendWR{{Opcode: verbs.OpSend, NumSGE: 1}}, []verbs.SGE{a.mr.SGE(0, 1)})
@@ -63,7 +63,6 @@ func testStates(t *testing.T, e Env) {
 
 func testZeroTimers(t *testing.T, e Env) {
 	var o options
-	o.fill()
 	a, b := open(t, e, 0, o), open(t, e, 1, o)
 	must(t, a.qp.Init(1, fullAccs))
 	for _, x := range []struct {
@@ -228,7 +227,6 @@ func testFlush(t *testing.T, e Env) {
 
 func testShallowCQ(t *testing.T, e Env) {
 	var o options
-	o.fill()
 	a := open(t, e, 0, o) // its queue pair takes all entries that were asked for
 	_, err := a.pd.CreateQP(verbs.QPConfig{Send: a.cq, Recv: a.cq, SendWR: a.cq.Depth(), RecvWR: 1})
 	if err == nil || !strings.Contains(err.Error(), "signalled or not") {
@@ -261,10 +259,7 @@ func testPartialPost(t *testing.T, e Env) {
 		b.receive(uint64(i), i*64, 64)
 	}
 	bad := int(a.qp.Cap().MaxSendSGE) + 1
-	var sge []verbs.SGE
-	for range 4 + bad {
-		sge = append(sge, a.mr.SGE(0, 1))
-	}
+	sge := slices.Repeat([]verbs.SGE{a.mr.SGE(0, 1)}, 4+bad)
 	wr := []verbs.SendWR{
 		{ID: 1, Opcode: verbs.OpSend, Flags: verbs.Signaled, NumSGE: 1}, {ID: 2, Opcode: verbs.OpSend, Flags: verbs.Signaled, NumSGE: 1},
 		{ID: 3, Opcode: verbs.OpSend, Flags: verbs.Signaled, NumSGE: uint32(bad)}, {ID: 4, Opcode: verbs.OpSend, Flags: verbs.Signaled, NumSGE: 1},
@@ -284,9 +279,7 @@ func testPartialPost(t *testing.T, e Env) {
 	a.quiet()
 	b.quiet()
 	rbad := int(a.qp.Cap().MaxRecvSGE) + 1
-	for len(sge) < rbad+1 {
-		sge = append(sge, a.mr.SGE(0, 1))
-	}
+	sge = slices.Repeat(sge[:1], max(len(sge), rbad+1))
 	if n, err := a.qp.PostRecv([]verbs.RecvWR{{ID: 6, NumSGE: 1}, {ID: 7, NumSGE: uint32(rbad)}}, sge); n != 1 || err == nil {
 		t.Fatalf("posted %d receives, %v; want 1 and why not the second", n, err)
 	}
@@ -296,7 +289,6 @@ func testPartialPost(t *testing.T, e Env) {
 // the queue.
 func testLongLists(t *testing.T, e Env) {
 	a, b := pair(t, e, options{})
-	_ = b
 	const asked = 20000 // more than any device makes of a queue of 64
 	wr := make([]verbs.SendWR, asked)
 	sge := make([]verbs.SGE, asked)

@@ -3,12 +3,14 @@ package verbstest
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
 
+	"rfs/internal/invariants"
 	"rfs/verbs"
 )
 
@@ -16,11 +18,8 @@ import (
 // perhaps of the same number, then uses that queue. An epoch in the ids of the work requests
 // tells their completions apart.
 func testStale(t *testing.T, e Env) {
-	var o options
-	o.fill()
-	o.depth = 2 * (sendWRs + recvWRs)
-	a, b := open(t, e, 0, o), open(t, e, 1, o)
-	connect(t, a, b, o)
+	o := options{depth: 2 * (sendWRs + recvWRs)}
+	a, b := pair(t, e, o)
 	const first, second = uint64(1) << 32, uint64(2) << 32 // epochs
 	stale := map[uint64]bool{}
 	for i := range uint64(4) {
@@ -63,11 +62,7 @@ func testDestruction(t *testing.T, e Env) {
 		t.Errorf("domain closed before its region: %v", err)
 	}
 	for range 2 { // each object is closed twice
-		must(t, a.qp.Close())
-		must(t, a.cq.Close())
-		must(t, a.mr.Close())
-		must(t, a.pd.Close())
-		must(t, a.dev.Close())
+		a.closeAll()
 	}
 	for what, err := range map[string]error{
 		"post":     second(a.qp.PostSend([]verbs.SendWR{{}}, nil)),
@@ -90,6 +85,13 @@ func testDestruction(t *testing.T, e Env) {
 
 func second[T any](_ T, err error) error { return err }
 
+// closeAll closes the objects of an end, each before the one that it was made from.
+func (x *end) closeAll() {
+	for _, c := range []io.Closer{x.qp, x.cq, x.mr, x.pd, x.dev} {
+		must(x.t, c.Close())
+	}
+}
+
 func testRegionBusy(t *testing.T, e Env) {
 	a, b := pair(t, e, options{})
 	if err := b.mr.Close(); !errors.Is(err, verbs.ErrBusy) {
@@ -106,14 +108,8 @@ func testRegionBusy(t *testing.T, e Env) {
 // testClosedTwice checks that a second close does not close another file that has got the number
 // of the descriptor meanwhile.
 func testClosedTwice(t *testing.T, e Env) {
-	var o options
-	o.fill()
-	a := open(t, e, 0, o)
-	must(t, a.qp.Close())
-	must(t, a.cq.Close())
-	must(t, a.mr.Close())
-	must(t, a.pd.Close())
-	must(t, a.dev.Close())
+	a := open(t, e, 0, options{})
+	a.closeAll()
 	var files []*os.File
 	for range 16 { // they take the numbers that became free
 		f, err := os.Open("/dev/null")
@@ -132,9 +128,7 @@ func testClosedTwice(t *testing.T, e Env) {
 }
 
 func testWaitEnds(t *testing.T, e Env) {
-	var o options
-	o.fill()
-	a := open(t, e, 0, o)
+	a := open(t, e, 0, options{})
 	for range 3 {
 		ctx, cancel := context.WithCancel(context.Background())
 		got := make(chan error, 1)
@@ -242,7 +236,7 @@ func testLeaks(t *testing.T, e Env) {
 }
 
 func testAllocations(t *testing.T, e Env) {
-	if e.Allocates || raceEnabled {
+	if e.Allocates || invariants.Enabled { // the race detector allocates
 		t.Skip("allocates")
 	}
 	a, b := pair(t, e, options{})

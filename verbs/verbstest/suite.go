@@ -1,8 +1,10 @@
 package verbstest
 
 import (
+	"cmp"
 	"context"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -32,9 +34,7 @@ type Env struct {
 
 // Run runs the suite.
 func Run(t *testing.T, e Env) {
-	if e.Rounds == 0 {
-		e.Rounds = 2000
-	}
+	e.Rounds = cmp.Or(e.Rounds, 2000)
 	for _, x := range []struct {
 		name string
 		f    func(*testing.T, Env)
@@ -98,44 +98,21 @@ type end struct {
 	have []verbs.WC // taken from the queue, not yet returned by next
 }
 
-// options are the settings of a pair of ends. Zero fields stand for the defaults of fill.
+// options are the settings of a pair of ends. Zero fields stand for defaults.
 type options struct {
 	depth  int          // of the completion queues
 	access verbs.Access // of the regions
 	qpAcc  verbs.Access // of the queue pairs
 	timers verbs.Timers
-	recvs  int
 	sge    int
 }
 
 // pair returns two connected ends that are closed with the test.
 func pair(t *testing.T, e Env, o options) (a, b *end) {
 	t.Helper()
-	o.fill()
 	a, b = open(t, e, 0, o), open(t, e, 1, o)
 	connect(t, a, b, o)
 	return a, b
-}
-
-func (o *options) fill() {
-	if o.depth == 0 {
-		o.depth = sendWRs + recvWRs
-	}
-	if o.access == 0 {
-		o.access = fullAccs
-	}
-	if o.qpAcc == 0 {
-		o.qpAcc = fullAccs
-	}
-	if o.timers == (verbs.Timers{}) {
-		o.timers = verbs.Timers{Timeout: 19, RetryCount: 7, MinRNRTimer: 12, RNRRetry: 6}
-	}
-	if o.recvs == 0 {
-		o.recvs = recvWRs
-	}
-	if o.sge == 0 {
-		o.sge = 4
-	}
 }
 
 func open(t *testing.T, e Env, i int, o options) *end {
@@ -149,10 +126,10 @@ func open(t *testing.T, e Env, i int, o options) *end {
 	x.pd, err = x.dev.AllocPD()
 	must(t, err)
 	t.Cleanup(func() { must(t, x.pd.Close()) })
-	x.mr, err = x.pd.RegMR(x.mem, o.access)
+	x.mr, err = x.pd.RegMR(x.mem, cmp.Or(o.access, fullAccs))
 	must(t, err)
 	t.Cleanup(func() { must(t, x.mr.Close()) })
-	x.cq, err = x.dev.CreateCQ(o.depth)
+	x.cq, err = x.dev.CreateCQ(cmp.Or(o.depth, sendWRs+recvWRs))
 	must(t, err)
 	t.Cleanup(func() { must(t, x.cq.Close()) })
 	x.newQP(o)
@@ -161,7 +138,8 @@ func open(t *testing.T, e Env, i int, o options) *end {
 
 func (x *end) newQP(o options) {
 	x.t.Helper()
-	qp, err := x.pd.CreateQP(verbs.QPConfig{Send: x.cq, Recv: x.cq, SendWR: sendWRs, RecvWR: recvWRs, SendSGE: o.sge, RecvSGE: o.sge, Inline: 256})
+	sge := cmp.Or(o.sge, 4)
+	qp, err := x.pd.CreateQP(verbs.QPConfig{Send: x.cq, Recv: x.cq, SendWR: sendWRs, RecvWR: recvWRs, SendSGE: sge, RecvSGE: sge, Inline: 256})
 	must(x.t, err)
 	x.qp = qp
 	x.t.Cleanup(func() { must(x.t, qp.Close()) })
@@ -198,12 +176,12 @@ func connection(t *testing.T, x, y *end, o options) *verbs.Connection {
 	py, err := y.dev.Port(int(y.gid.Port))
 	must(t, err)
 	a, b := x.dev.Attr(), y.dev.Attr()
-	c := &verbs.Connection{
+	return &verbs.Connection{
 		Port: int(x.gid.Port), PathMTU: verbs.MTU(min(p.ActiveMTU, py.ActiveMTU)), LocalPSN: x.psn(), RemoteQPN: y.qp.Num(), RemotePSN: y.psn(),
-		Global: true, GIDIndex: int(x.gid.Index), RemoteGID: y.gid.GID, HopLimit: 64, RemoteLID: py.LID, Timers: o.timers,
+		Global: true, GIDIndex: int(x.gid.Index), RemoteGID: y.gid.GID, HopLimit: 64, RemoteLID: py.LID,
 		MaxReads: min(16, a.MaxRdInit, b.MaxRdAtom), MaxReadsServed: min(16, a.MaxRdAtom, b.MaxRdInit),
+		Timers: cmp.Or(o.timers, verbs.Timers{Timeout: 19, RetryCount: 7, MinRNRTimer: 12, RNRRetry: 6}),
 	}
-	return c
 }
 
 func (x *end) psn() uint32 { return (x.qp.Num()*7919 + 0xfffff0) & 0xffffff }
@@ -211,7 +189,7 @@ func (x *end) psn() uint32 { return (x.qp.Num()*7919 + 0xfffff0) & 0xffffff }
 func connect(t *testing.T, a, b *end, o options) {
 	t.Helper()
 	for _, x := range []*end{a, b} {
-		must(t, x.qp.Init(int(x.gid.Port), o.qpAcc))
+		must(t, x.qp.Init(int(x.gid.Port), cmp.Or(o.qpAcc, fullAccs)))
 	}
 	ca, cb := connection(t, a, b, o), connection(t, b, a, o)
 	must(t, a.qp.ReadyToReceive(ca))
@@ -269,16 +247,10 @@ func (x *end) failed(id uint64, want ...verbs.Status) *verbs.WCError {
 	x.t.Helper()
 	w := x.next()
 	err, _ := verbs.Err(&w).(*verbs.WCError)
-	if err == nil || w.ID != id {
-		x.t.Fatalf("completion %+v, want id %d with %v", w, id, want)
+	if err == nil || w.ID != id || !slices.Contains(want, err.Status) {
+		x.t.Fatalf("completion %+v (%v), want id %d with %v", w, err, id, want)
 	}
-	for _, s := range want {
-		if err.Status == s {
-			return err
-		}
-	}
-	x.t.Fatalf("completion %v, want %v", err, want)
-	return nil
+	return err
 }
 
 // quiet checks that no further completion is there.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"rfs/verbs"
@@ -13,12 +14,8 @@ import (
 func testDevices(t *testing.T, e Env) {
 	names, err := e.Provider.Devices()
 	must(t, err)
-	seen := map[string]bool{}
-	for _, n := range names {
-		seen[n] = true
-	}
 	for _, n := range e.Devices {
-		if !seen[n] {
+		if !slices.Contains(names, n) {
 			t.Fatalf("%q is not among %q", n, names)
 		}
 		c, err := verbs.Open(e.Provider, n)

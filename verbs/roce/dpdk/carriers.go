@@ -85,15 +85,9 @@ var environment struct {
 
 // Open opens ports. Their links may still be down.
 func Open(cfg Config) (_ *Carriers, err error) {
-	if cfg.MTU == 0 {
-		cfg.MTU = defaultMTU
-	}
-	if cfg.Memory == 0 {
-		cfg.Memory = defaultMemory
-	}
-	if cfg.Log == nil {
-		cfg.Log = slog.Default()
-	}
+	cfg.MTU = cmp.Or(cfg.MTU, defaultMTU)
+	cfg.Memory = cmp.Or(cfg.Memory, defaultMemory)
+	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	environment.once.Do(func() { environment.err = setUp(&cfg) })
 	if environment.err != nil {
 		return nil, environment.err

@@ -20,9 +20,7 @@ import (
 
 const (
 	burstSize = 64
-	// Packets of RoCE are no longer, whatever the MTU.
-	longestRoCE = 4096 + 128
-	maxWindow   = 1 << 20
+	maxWindow = 1 << 20
 
 	spin      = 20 * time.Microsecond // polls without a pause, after a packet
 	shortNap  = 10 * time.Microsecond // in the first millisecond after a packet
@@ -67,7 +65,7 @@ type port struct {
 }
 
 // counters count packets.
-type counters struct{ strange, unsent, lent, copied atomic.Int64 }
+type counters struct{ unsent, lent, copied atomic.Int64 }
 
 func (all *Carriers) openPort(cfg *Config, c Port) (_ *port, err error) {
 	p := &port{all: all, name: c.Name(), cfg: c, log: cfg.Log, neighbours: neighbours{}, mbufs: dpdk.NewBurst(3 * burstSize), changed: make(chan struct{})}
@@ -307,7 +305,6 @@ func (p *port) handle(in []*dpdk.Mbuf, burst []roce.Datagram, now time.Time) {
 			continue
 		}
 		if m.Next() != nil || !x.parse(&p.host, b) {
-			p.stats.strange.Add(1)
 			continue
 		}
 		if d, ok := x.datagram(&p.host); ok {
@@ -384,7 +381,6 @@ func (c *carrier) Loops() bool      { return false }
 func (c *carrier) MTU() int         { return c.mtu }
 func (c *carrier) Window() int      { return c.window }
 
-// Count implements roce.Counter.
 func (c *carrier) Count() roce.Counts {
 	return roce.Counts{Unsent: c.stats.unsent.Load(), Missed: c.dev.Missed(), Lent: c.stats.lent.Load(), Copied: c.stats.copied.Load()}
 }
@@ -402,7 +398,6 @@ func (c *carrier) Receive(f func([]roce.Datagram)) error {
 	return c.err
 }
 
-// Close implements roce.Carrier.
 func (c *carrier) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

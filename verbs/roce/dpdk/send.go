@@ -3,6 +3,7 @@ package dpdk
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 	"time"
 
 	"rfs/cgo/dpdk"
@@ -12,7 +13,6 @@ import (
 // sendWait is how long a full transmit queue may hold up its senders. Then packets are lost.
 const sendWait = time.Millisecond
 
-// Send implements roce.Carrier.
 func (p *port) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	p.sending.Lock()
 	defer p.sending.Unlock()
@@ -24,9 +24,7 @@ func (p *port) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	if len(packets) > 0 {
 		p.headers.follow(way{to, class, at, 0xc000 | binary.BigEndian.Uint16(packets[0].Head[6:])}, p.addr)
 	}
-	for len(packets) > 0 {
-		some := packets[:min(len(packets), burstSize)]
-		packets = packets[len(some):]
+	for some := range slices.Chunk(packets, burstSize) {
 		lent := 0
 		for i := range some {
 			if p.lends(some[i].Payload) {

@@ -3,6 +3,7 @@
 package rocetest
 
 import (
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"os"
@@ -28,13 +29,7 @@ func Pair() *Wire {
 }
 
 // Names implements roce.Carriers.
-func (w *Wire) Names() (names []string, err error) {
-	for n := range w.Ports {
-		names = append(names, n)
-	}
-	slices.Sort(names)
-	return names, nil
-}
+func (w *Wire) Names() ([]string, error) { return slices.Sorted(maps.Keys(w.Ports)), nil }
 
 // Open implements roce.Carriers.
 func (w *Wire) Open(name string) (roce.Carrier, error) {
@@ -53,7 +48,7 @@ func (w *Wire) Open(name string) (roce.Carrier, error) {
 	return p, nil
 }
 
-// port is a carrier: a queue of packets that have arrived.
+// port implements roce.Carrier with a queue of packets that have arrived.
 type port struct {
 	w    *Wire
 	addr netip.Addr
@@ -75,7 +70,6 @@ func (p *port) Window() int      { return 1 << 20 }
 // A port has room for as much as this; further packets are lost.
 const room = 4 << 20
 
-// Send implements roce.Carrier.
 func (p *port) Send(to netip.Addr, _ uint8, packets []roce.Packet) {
 	p.w.mu.Lock()
 	peer := p.w.open[to]
@@ -106,7 +100,6 @@ func (p *port) Send(to netip.Addr, _ uint8, packets []roce.Packet) {
 	peer.more.Signal()
 }
 
-// Receive implements roce.Carrier.
 func (p *port) Receive(f func([]roce.Datagram)) error {
 	for {
 		p.mu.Lock()
@@ -124,7 +117,6 @@ func (p *port) Receive(f func([]roce.Datagram)) error {
 	}
 }
 
-// Close implements roce.Carrier.
 func (p *port) Close() error {
 	p.w.mu.Lock()
 	if p.w.open[p.addr] == p {

@@ -49,17 +49,13 @@ const (
 
 // Open implements roce.Carriers.
 func (c Carriers) Open(name string) (roce.Carrier, error) {
-	addr, err := netip.ParseAddr(name)
+	s, err := newSocket(name)
 	if err != nil {
-		return nil, fmt.Errorf("%w %q: the name of a device is its address", verbs.ErrNoDevice, name)
-	}
-	s := &socket{addr: addr, mtu: 1500}
-	if err := s.findInterface(); err != nil {
 		return nil, err
 	}
 	err = s.listen()
 	if errors.Is(err, syscall.EADDRINUSE) {
-		err = fmt.Errorf("port %d of %v belongs to another process or to soft-RoCE, and only one can speak RoCE there: %w", roce.Port, addr, err)
+		err = fmt.Errorf("port %d of %v belongs to another process or to soft-RoCE, and only one can speak RoCE there: %w", roce.Port, s.addr, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("udp: %w", err)
@@ -67,7 +63,7 @@ func (c Carriers) Open(name string) (roce.Carrier, error) {
 	return s, nil
 }
 
-// socket is a carrier.
+// socket implements roce.Carrier.
 type socket struct {
 	addr       netip.Addr
 	index, mtu int // of its interface
@@ -75,7 +71,7 @@ type socket struct {
 	file       *os.File
 	raw        syscall.RawConn
 	closed     atomic.Bool
-	whole      noSegments
+	whole      atomic.Bool // the kernel cannot divide a message into packets
 }
 
 func (s *socket) Addr() netip.Addr { return s.addr }
@@ -84,7 +80,6 @@ func (s *socket) Loops() bool      { return true }
 func (s *socket) MTU() int         { return s.mtu }
 func (s *socket) Window() int      { return s.window }
 
-// Close implements roce.Carrier.
 func (s *socket) Close() error {
 	s.closed.Store(true)
 	// This wakes Receive, although it fails, because the socket is not connected.
@@ -110,10 +105,15 @@ func (s *socket) listen() error {
 	return nil
 }
 
-func (s *socket) findInterface() error {
+// newSocket returns the socket of a device, which is not open yet.
+func newSocket(name string) (*socket, error) {
+	addr, err := netip.ParseAddr(name)
+	if err != nil {
+		return nil, fmt.Errorf("%w %q: the name of a device is its address", verbs.ErrNoDevice, name)
+	}
 	ifs, err := net.Interfaces()
 	if err != nil {
-		return fmt.Errorf("udp: list the interfaces: %w", err)
+		return nil, fmt.Errorf("udp: list the interfaces: %w", err)
 	}
 	for _, i := range ifs {
 		addrs, err := i.Addrs()
@@ -123,13 +123,12 @@ func (s *socket) findInterface() error {
 		for _, a := range addrs {
 			p, err := netip.ParsePrefix(a.String())
 			// All of 127.0.0.0/8 belongs to the loopback interface.
-			if err == nil && (p.Addr().Unmap() == s.addr || s.addr.IsLoopback() && p.Contains(s.addr)) {
-				s.index, s.mtu = i.Index, i.MTU
-				return nil
+			if err == nil && (p.Addr().Unmap() == addr || addr.IsLoopback() && p.Contains(addr)) {
+				return &socket{addr: addr, index: i.Index, mtu: i.MTU}, nil
 			}
 		}
 	}
-	return fmt.Errorf("%w: no interface has the address %v", verbs.ErrNoDevice, s.addr)
+	return nil, fmt.Errorf("%w: no interface has the address %v", verbs.ErrNoDevice, addr)
 }
 
 // setOptions sets the options of the socket. Joining and marks are optional: older kernels do without.

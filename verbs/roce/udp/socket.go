@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"net/netip"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"unsafe"
 
@@ -14,9 +14,6 @@ import (
 	"rfs/verbs"
 	"rfs/verbs/roce"
 )
-
-// noSegments notes that the kernel cannot divide a message into packets.
-type noSegments struct{ atomic.Bool }
 
 // message is struct mmsghdr.
 type message struct {
@@ -81,14 +78,11 @@ var senders = sync.Pool{New: func() any {
 	return s
 }}
 
-// Send implements roce.Carrier.
 func (s *socket) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	b := senders.Get().(*sender)
 	defer senders.Put(b)
-	for len(packets) > 0 {
-		some := packets[:min(len(packets), maxPackets)]
+	for some := range slices.Chunk(packets, maxPackets) {
 		b.fill(netip.AddrPortFrom(s.addr, roce.Port), netip.AddrPortFrom(to, roce.Port), class, some, s.whole.Load())
-		packets = packets[len(some):]
 		// A packet that cannot be sent is one that is lost. But a kernel or a device that cannot divide messages never sends any.
 		if s.raw.Write(b.write) == nil && b.counts[min(b.from, maxPackets-1)] > 1 && (errors.Is(b.err, unix.EIO) || errors.Is(b.err, unix.EINVAL)) {
 			s.whole.Store(true)
@@ -184,7 +178,6 @@ type receiver struct {
 	burst    []roce.Datagram
 }
 
-// Receive implements roce.Carrier.
 func (s *socket) Receive(f func([]roce.Datagram)) error {
 	r := &receiver{s: s}
 	read := r.read
