@@ -51,10 +51,10 @@ func Keep(ctx context.Context, state string, ready func()) error {
 	if k.Cluster, err = Read(state); err != nil {
 		return err
 	}
-	if err := k.launch(context.Background()); err != nil {
-		return errors.Join(err, k.end())
+	if err = k.launch(context.Background()); err == nil {
+		err = k.start(ctx)
 	}
-	if err := k.start(ctx); err != nil {
+	if err != nil {
 		return errors.Join(err, k.end())
 	}
 	ready()

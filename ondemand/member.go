@@ -1,7 +1,6 @@
 package ondemand
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,7 +50,7 @@ func Serve(ctx context.Context, name string, in io.Reader, out io.Writer, log *s
 	orders := make(chan order)
 	go func() {
 		defer close(orders)
-		for lines := json.NewDecoder(bufio.NewReader(in)); ; {
+		for lines := json.NewDecoder(in); ; {
 			var o order
 			if lines.Decode(&o) != nil {
 				return

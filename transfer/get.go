@@ -93,11 +93,10 @@ func (c *Copier) planGet(ctx context.Context, p *getPlan, dir getJob) error {
 		}
 	}
 	return ForEachEntry(ctx, c.FS, dir.attr.Inode, func(e attr.DirEntry) error {
-		to, err := inside(dir.to, e.Name)
-		if err != nil {
-			return err
+		if !filepath.IsLocal(e.Name) {
+			return fmt.Errorf("name %q leads out of the tree: %w", e.Name, rfs.ErrInvalid)
 		}
-		at := getJob{tree: dir.tree, from: path.Join(dir.from, e.Name), to: to, attr: *e.Attr}
+		at := getJob{tree: dir.tree, from: path.Join(dir.from, e.Name), to: filepath.Join(dir.to, e.Name), attr: *e.Attr}
 		switch e.Attr.Type() {
 		case attr.TypeDir:
 			return c.planGet(ctx, p, at)

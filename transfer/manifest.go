@@ -53,22 +53,10 @@ func (e *Entry) isOf(info fs.FileInfo) bool {
 
 // newEntry returns the entry of a local file without its sum or target.
 func newEntry(path string, info fs.FileInfo) Entry {
-	e := Entry{Path: path, Raw: raw(path), Type: "file", Size: sizeOf(info), Mode: fmt.Sprintf("%04o", modeBits(info)), Mtime: info.ModTime().UTC()}
-	switch info.Mode().Type() {
-	case 0:
-	case fs.ModeDir:
-		e.Type = "dir"
-	case fs.ModeSymlink:
-		e.Type = "link"
-	case fs.ModeNamedPipe:
-		e.Type = "pipe"
-	case fs.ModeSocket:
-		e.Type = "socket"
-	default:
-		e.Type = "device"
-	}
-	return e
+	return Entry{Path: path, Raw: raw(path), Type: cmp.Or(entryTypes[info.Mode().Type()], "device"), Size: sizeOf(info), Mode: fmt.Sprintf("%04o", modeBits(info)), Mtime: info.ModTime().UTC()}
 }
+
+var entryTypes = map[fs.FileMode]string{0: "file", fs.ModeDir: "dir", fs.ModeSymlink: "link", fs.ModeNamedPipe: "pipe", fs.ModeSocket: "socket"}
 
 // raw returns the bytes of a name that JSON cannot express, or nil.
 func raw(name string) []byte {

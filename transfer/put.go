@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -25,10 +26,11 @@ import (
 func (c *Copier) Put(ctx context.Context, from []string, to string, recursive bool) (r Result, err error) {
 	ctx, done := c.FS.Bind(ctx)
 	defer done()
-	into, err := c.isDir(ctx, to)
-	if err != nil {
+	a, err := c.FS.Walk(ctx, to)
+	if err != nil && !errors.Is(err, rfs.ErrNotFound) {
 		return r, fmt.Errorf("put to %s: %w", to, err)
 	}
+	into := err == nil && a.IsDir()
 	if len(from) > 1 && !into {
 		return r, fmt.Errorf("put to %s: %w: several files need an existing directory: rfs mkdir %s", to, rfs.ErrNotDir, to)
 	}
@@ -98,7 +100,7 @@ func (p *putPlan) planPath(ctx context.Context, from, to string, into, recursive
 	if kind := uncopyable(info.Mode()); kind != "" {
 		return fmt.Errorf("it is %s: %w", kind, rfs.ErrInvalid)
 	}
-	dir, name := split(to)
+	dir, name := path.Split(path.Clean("/" + to))
 	if into {
 		dir, name = to, filepath.Base(filepath.Clean(from))
 	}
@@ -111,14 +113,10 @@ func (p *putPlan) planPath(ctx context.Context, from, to string, into, recursive
 		if err != nil {
 			return err
 		}
-		id := parent.Inode
-		if name != "/" && name != "." && name != ".." { // the content of "/", "." and ".." goes into the parent itself
-			id, err = p.mkdir(ctx, parent.Inode, name, info)
+		if name == "/" || name == "." || name == ".." { // their content goes into the parent itself
+			return p.planTree(ctx, t, ".", parent.Inode)
 		}
-		if err == nil {
-			err = p.planTree(ctx, t, ".", id)
-		}
-		return err
+		return p.planDir(ctx, t, ".", parent.Inode, name, info)
 	}
 	if from, err = filepath.EvalSymlinks(from); err != nil { // a link that the user named is followed
 		return err
@@ -149,10 +147,7 @@ func (p *putPlan) planTree(ctx context.Context, t *tree, from string, dir rfs.In
 		case kind != "":
 			p.c.skipped(filepath.Join(t.Name(), at), kind)
 		case info.IsDir():
-			var id rfs.InodeID
-			if id, err = p.mkdir(ctx, dir, e.Name(), info); err == nil {
-				err = p.planTree(ctx, t, at, id)
-			}
+			err = p.planDir(ctx, t, at, dir, e.Name(), info)
 		case info.Mode()&fs.ModeSymlink != 0:
 			var target string
 			if target, err = t.Readlink(at); err == nil {
@@ -190,26 +185,27 @@ func (p *putPlan) batch() {
 	}
 }
 
-// mkdir makes a directory in rfs unless it exists. It replaces a symbolic link of this name, because the link's owner
-// could lead the copy elsewhere.
-func (p *putPlan) mkdir(ctx context.Context, dir rfs.InodeID, name string, info fs.FileInfo) (rfs.InodeID, error) {
+// planDir makes the copy of a local directory unless it exists, and plans its content. It replaces a symbolic link of this name,
+// because the link's owner could lead the copy elsewhere.
+func (p *putPlan) planDir(ctx context.Context, t *tree, from string, dir rfs.InodeID, name string, info fs.FileInfo) error {
 	files := p.c.FS
 	if a, err := files.Lookup(ctx, dir, name); err == nil {
 		switch a.Type() {
 		case attr.TypeDir:
-			return a.Inode, nil
+			return p.planTree(ctx, t, from, a.Inode)
 		case attr.TypeLink:
 			if _, err := files.Unlink(ctx, dir, name); err != nil {
-				return 0, err
+				return err
 			}
 		}
 	}
 	o := ownershipOf(info)
 	a, err := files.Mkdir(ctx, dir, name, o.mode, o.uid, o.gid)
-	if err == nil {
-		p.madeDirs = append(p.madeDirs, putDir{a.Inode, info})
+	if err != nil {
+		return err
 	}
-	return a.Inode, err
+	p.madeDirs = append(p.madeDirs, putDir{a.Inode, info})
+	return p.planTree(ctx, t, from, a.Inode)
 }
 
 // link makes a symbolic link in rfs. It replaces another symbolic link of this name.
@@ -253,9 +249,7 @@ func (c *Copier) putFiles(ctx context.Context, from []source) (r Result, err err
 			err = p.failed(err)
 			break
 		}
-		r.Files++
-		r.Bytes += p.size
-		r.Resumed += p.resumed
+		r.add(Result{Files: 1, Bytes: p.size, Resumed: p.resumed})
 		if p.same {
 			r.Same++
 			c.moved(1, 0)

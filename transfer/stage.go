@@ -72,9 +72,7 @@ type staged struct {
 
 // Run copies the tree. If files could not be copied, the error names the first ones, and the result all of them.
 func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
-	if s.Shares == 0 {
-		s.Shares = 1
-	}
+	s.Shares = cmp.Or(s.Shares, 1)
 	if s.Share < 0 || s.Share >= s.Shares {
 		return r, fmt.Errorf("share %d of %d: %w", s.Share, s.Shares, rfs.ErrInvalid)
 	}
@@ -282,10 +280,7 @@ func (c *stageCopy) note(ctx context.Context, f staged) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f.info.Mode().IsRegular() {
-		c.result.Files++
-		c.result.Same += r.Same
-		c.result.Bytes += e.Size
-		c.result.Resumed += r.Resumed
+		c.result.add(Result{1, r.Same, e.Size, r.Resumed})
 		c.copier.moved(1, 0)
 	}
 	if skip {

@@ -176,10 +176,7 @@ func (c *stageCopy) copyTo(ctx context.Context, in *original, out *os.File) (sum
 	if sum, err = sumOf(ctx, out, size); err == nil {
 		err = cmp.Or(compareSums(sum, s.hex()), compareSums(sum, cmp.Or(in.sum, sum)))
 	}
-	if err != nil {
-		return "", resumed, err
-	}
-	return sum, resumed, nil
+	return sum, resumed, err
 }
 
 // fill copies what the part file lacks, and leaves holes out. An earlier try wrote the part from its start on, so all below

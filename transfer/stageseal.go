@@ -150,9 +150,6 @@ func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry) erro
 			missing = append(missing, n)
 		}
 	}
-	if len(missing) == 0 {
-		return nil
-	}
 	err := c.files(ctx, c.jobs(missing))
 	for _, n := range missing {
 		done[n.path] = c.journal.done[n.path]

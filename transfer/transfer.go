@@ -28,8 +28,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -80,26 +78,15 @@ type Result struct {
 	Resumed int64 `json:"resumed"` // bytes that an earlier try had copied
 }
 
+func (r *Result) add(more Result) {
+	*r = Result{r.Files + more.Files, r.Same + more.Same, r.Bytes + more.Bytes, r.Resumed + more.Resumed}
+}
+
 // job copies files of the given size together.
 type job struct {
 	files int
 	size  int64
 	run   func(context.Context) (Result, error)
-}
-
-// total adds up results of several goroutines.
-type total struct {
-	mu sync.Mutex
-	r  Result
-}
-
-func (t *total) add(r Result) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.r.Files += r.Files
-	t.r.Same += r.Same
-	t.r.Bytes += r.Bytes
-	t.r.Resumed += r.Resumed
 }
 
 // smallJobs is how many of the smallest files are copied in the place of a large one: they wait for answers, not for bytes.
@@ -124,7 +111,8 @@ func (c *Copier) planned(jobs []job) {
 func (c *Copier) runJobs(ctx context.Context, jobs []job, weight func(job) int64) (Result, error) {
 	g, inner := errgroup.WithContext(ctx)
 	places := semaphore.NewWeighted(int64(cmp.Or(c.Jobs, 4)) * smallJobs)
-	var t total
+	var mu sync.Mutex // guards total
+	var total Result
 	for _, j := range jobs {
 		if places.Acquire(inner, weight(j)) != nil {
 			break
@@ -132,15 +120,16 @@ func (c *Copier) runJobs(ctx context.Context, jobs []job, weight func(job) int64
 		g.Go(func() error {
 			defer places.Release(weight(j))
 			r, err := j.run(inner)
-			if err != nil {
-				return err
+			if err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				total.add(r)
 			}
-			t.add(r)
-			return nil
+			return err
 		})
 	}
 	err := g.Wait()
-	return t.r, errors.Join(err, ctx.Err())
+	return total, errors.Join(err, ctx.Err())
 }
 
 func (c *Copier) moved(files int, bytes int64) {
@@ -168,12 +157,6 @@ func partName(name string, size, mtime int64) string {
 	return ".rfs-part-" + hex.EncodeToString(h[:8])
 }
 
-// split returns the directory and the name of a path in rfs.
-func split(p string) (dir, name string) {
-	dir, name = path.Split(path.Clean("/" + p))
-	return dir, name
-}
-
 // uncopyable returns the kind of a file that cannot be copied, or "" if it can.
 func uncopyable(mode os.FileMode) string {
 	switch {
@@ -189,28 +172,10 @@ func uncopyable(mode os.FileMode) string {
 	return "not a regular file"
 }
 
-// isDir reports whether the path in rfs is a directory.
-func (c *Copier) isDir(ctx context.Context, p string) (bool, error) {
-	a, err := c.FS.Walk(ctx, p)
-	if errors.Is(err, rfs.ErrNotFound) {
-		return false, nil
-	}
-	return err == nil && a.IsDir(), err
-}
-
 // isLocalDir reports whether the local path p is a directory.
 func isLocalDir(p string) bool {
 	info, err := os.Stat(p)
 	return err == nil && info.IsDir()
-}
-
-// inside adds a path in a tree to the tree's destination, and refuses names
-// that would lead out of it.
-func inside(root, rel string) (string, error) {
-	if !filepath.IsLocal(rel) && rel != "." {
-		return "", fmt.Errorf("name %q leads out of the tree: %w", rel, rfs.ErrInvalid)
-	}
-	return filepath.Join(root, rel), nil
 }
 
 // recordedSum returns the SHA-256 that put recorded, or "" if there is none or the file was changed since.

@@ -66,10 +66,11 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 
 // prepare sets both sides of a staging, given the directory where the space is mounted.
 func (order Order) prepare(s *transfer.Staging, space string) error {
-	inside, err := inSpace(space, order.Inside)
-	if err != nil {
-		return err
+	rel := filepath.Clean(strings.TrimLeft(order.Inside, "/"))
+	if !filepath.IsLocal(rel) {
+		return cli.Usage("path %q leads out of the job's space", order.Inside)
 	}
+	inside := filepath.Join(space, rel)
 	if order.Outside == "" || order.Inside == "" && !order.In {
 		return cli.Usage("a path is empty: \".\" names all of the space")
 	}
@@ -83,15 +84,6 @@ func (order Order) prepare(s *transfer.Staging, space string) error {
 		return cli.Usage("a copy to S3 needs --manifest FILE, which shows that it is complete")
 	}
 	return nil
-}
-
-// inSpace returns the local path of a path in the space.
-func inSpace(space, path string) (string, error) {
-	rel := filepath.Clean(strings.TrimLeft(path, "/"))
-	if !filepath.IsLocal(rel) {
-		return "", cli.Usage("path %q leads out of the job's space", path)
-	}
-	return filepath.Join(space, rel), nil
 }
 
 // spaceOf returns the directory of a job's space, for a process in that job or in another one.
