@@ -168,11 +168,7 @@ func (c *peerClient) perftestOf(ctx context.Context, t Transfer, n int) (*Baseli
 	if err != nil {
 		return nil, err
 	}
-	lib, err := verbs.Library()
-	if err != nil {
-		return nil, err
-	}
-	route, path, err := discover.To(lib, host.Addr())
+	route, path, err := pathTo(host.Addr())
 	if err != nil {
 		return nil, err
 	}
@@ -242,16 +238,21 @@ func servePerftest(ctx context.Context, text string) error {
 	if err != nil {
 		return err
 	}
-	lib, err := verbs.Library()
-	if err != nil {
-		return err
-	}
-	_, path, err := discover.To(lib, peer)
+	_, path, err := pathTo(peer)
 	if err != nil {
 		return err
 	}
 	_, err = runPerftest(ctx, path, args[1:])
 	return err
+}
+
+// pathTo returns the route and the RDMA device that reach a peer.
+func pathTo(peer netip.Addr) (discover.Route, discover.Path, error) {
+	lib, err := verbs.Library()
+	if err != nil {
+		return discover.Route{}, discover.Path{}, err
+	}
+	return discover.To(lib, peer)
 }
 
 // runPerftest runs the program on the path's device.

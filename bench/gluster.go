@@ -53,16 +53,11 @@ func newGluster(ctx context.Context, dir string) (_ system, err error) {
 		}
 	}()
 	vol := filepath.Join(dir, "glusterd.vol")
-	errs := []error{os.WriteFile(vol, fmt.Appendf(nil, glusterdVol, dir), 0o644)}
-	for _, d := range []string{"w", "run"} {
-		errs = append(errs, os.Mkdir(filepath.Join(dir, d), 0o755))
-	}
 	host, err := os.Hostname()
-	if err := errors.Join(append(errs, err)...); err != nil {
+	if err := errors.Join(err, os.WriteFile(vol, fmt.Appendf(nil, glusterdVol, dir), 0o644), os.Mkdir(dir+"/w", 0o755), os.Mkdir(dir+"/run", 0o755)); err != nil {
 		return nil, err
 	}
-	g.daemon = exec.Command("glusterd", "-N", "-f", vol, "-l", dir+"/glusterd.log", "-p", dir+"/run/glusterd.pid")
-	g.daemon.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not reach it: close ends it
+	g.daemon = command(context.Background(), "glusterd", "-N", "-f", vol, "-l", dir+"/glusterd.log", "-p", dir+"/run/glusterd.pid")
 	if err := g.daemon.Start(); err != nil {
 		g.daemon = nil
 		return nil, err
@@ -87,10 +82,15 @@ func (g *gluster) command(ctx context.Context, args ...string) error {
 	return run(ctx, "gluster", append([]string{"--glusterd-sock=" + g.dir + "/run/glusterd.sock", "--log-file=" + g.dir + "/cli.log", "--mode=script"}, args...)...)
 }
 
-func run(ctx context.Context, name string, args ...string) error {
+// command returns a command that the terminal's Ctrl-C does not reach. This process ends it, in order or through ctx.
+func command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	c := exec.CommandContext(ctx, name, args...)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	out, err := c.CombinedOutput()
+	return c
+}
+
+func run(ctx context.Context, name string, args ...string) error {
+	out, err := command(ctx, name, args...).CombinedOutput()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -130,8 +130,7 @@ func (g *gluster) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	_ = g.command(ctx, "volume", "stop", "v", "force") // the loop below ends processes that it leaves behind
-	_ = g.daemon.Process.Signal(syscall.SIGTERM)
-	_ = g.daemon.Wait()
+	endAll([]*exec.Cmd{g.daemon}, syscall.SIGTERM)
 	for _, pid := range g.processes() {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}

@@ -66,10 +66,9 @@ type growthCluster struct {
 	o     GrowthOptions
 	addrs []string
 	procs []*exec.Cmd
-	conn  *node.Cluster
-	fs    *client.FS
 	names int
 	files int
+	mounted
 }
 
 // Measure grows one cluster to each size in turn.
@@ -79,7 +78,7 @@ func (o GrowthOptions) Measure(ctx context.Context) (out []Growth, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
-	g := &growthCluster{o: o, procs: make([]*exec.Cmd, 1+growthTargets)}
+	g := &growthCluster{o: o}
 	defer func() { err = errors.Join(err, g.disconnect(), g.stop()) }()
 	if err := g.create(ctx); err != nil {
 		return nil, err
@@ -105,7 +104,7 @@ func (g *growthCluster) create(ctx context.Context) error {
 	if err := config.NewIdentity().Write(g.path("key")); err != nil {
 		return err
 	}
-	for i := range g.procs {
+	for i := range 1 + growthTargets {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return err
@@ -184,36 +183,30 @@ level = "error"
 }
 
 func (g *growthCluster) start() error {
-	for i := range g.procs {
+	for i := range g.addrs {
 		c := exec.Command(g.o.Daemon, "run", "--config", g.path(fmt.Sprintf("d%d.toml", i)))
 		c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 		c.Stderr = new(bytes.Buffer)
 		if err := c.Start(); err != nil {
 			return err
 		}
-		g.procs[i] = c
+		g.procs = append(g.procs, c)
 	}
 	return nil
 }
 
 // stop ends the daemons cleanly.
-func (g *growthCluster) stop() error {
-	var errs []error
+func (g *growthCluster) stop() (failed error) {
 	for _, c := range g.procs {
-		if c != nil {
-			errs = append(errs, c.Process.Signal(syscall.SIGTERM))
-		}
+		failed = errors.Join(failed, c.Process.Signal(syscall.SIGTERM))
 	}
-	for i, c := range g.procs {
-		if c == nil {
-			continue
-		}
+	for _, c := range g.procs {
 		if err := c.Wait(); err != nil {
-			errs = append(errs, fmt.Errorf("rfsd: %w: %s", err, c.Stderr))
+			failed = errors.Join(failed, fmt.Errorf("rfsd: %w: %s", err, c.Stderr))
 		}
-		g.procs[i] = nil
 	}
-	return errors.Join(errs...)
+	g.procs = nil
+	return failed
 }
 
 func (g *growthCluster) client(memory int64) (*node.Cluster, error) {
@@ -231,15 +224,7 @@ func (g *growthCluster) connect() (err error) {
 func (g *growthCluster) disconnect() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	var errs []error
-	if g.fs != nil {
-		errs = append(errs, g.fs.Close(ctx))
-	}
-	if g.conn != nil {
-		errs = append(errs, g.conn.Close())
-	}
-	g.fs, g.conn = nil, nil
-	return errors.Join(errs...)
+	return g.mounted.disconnect(ctx)
 }
 
 // memory returns the resident bytes of the metadata daemon, and of all storage daemons.
@@ -287,12 +272,7 @@ func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 		if *s.work, err = g.runWorkers(ctx, s.n, s.do); err != nil {
 			return r, fmt.Errorf("%s: %w", s.what, err)
 		}
-		switch s.what {
-		case "create":
-			g.names += int(s.work.Ops)
-		case "put":
-			g.files += int(s.work.Ops)
-		}
+		g.names, g.files = firstName+int(r.Create.Ops), firstFile+int(r.Put.Ops)
 		fmt.Fprintf(g.o.Progress, "%-7s %8d in %6.1f s\n", s.what, s.work.Ops, s.work.Time.Seconds())
 	}
 	r.Names, r.Files, r.Shards = int64(g.names), int64(g.files), int64(g.files*growthCopies)
@@ -308,8 +288,7 @@ func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 
 // runWorkers has growthWorkers goroutines call do for 0 to n-1, in order, until the time limit.
 func (g *growthCluster) runWorkers(ctx context.Context, n int, do func(i int) error) (Work, error) {
-	var next atomic.Int64
-	var done atomic.Int64
+	var next, done atomic.Int64
 	began := time.Now()
 	e, ctx := errgroup.WithContext(ctx)
 	for range growthWorkers {
@@ -353,28 +332,18 @@ func (g *growthCluster) get(ctx context.Context, i int) error {
 }
 
 // measureConnections connects more clients to all daemons and measures the memory that they cost.
-func (g *growthCluster) measureConnections(ctx context.Context, r *Growth) (err error) {
-	var conns []*node.Cluster
-	var all []*client.FS
-	defer func() {
-		for i := range all {
-			err = errors.Join(err, all[i].Close(ctx))
-		}
-		for _, c := range conns {
-			err = errors.Join(err, c.Close())
-		}
-	}()
+func (g *growthCluster) measureConnections(ctx context.Context, r *Growth) (failed error) {
 	for range g.o.Clients {
 		c, err := g.client(32 << 20)
 		if err != nil {
 			return err
 		}
-		conns = append(conns, c)
+		defer func() { failed = errors.Join(failed, c.Close()) }()
 		fs, err := c.Files(ctx)
 		if err != nil {
 			return err
 		}
-		all = append(all, fs)
+		defer func() { failed = errors.Join(failed, fs.Close(ctx)) }()
 		m := fs.Map()
 		for i := range m.Nodes {
 			if carrier, why := c.Probe(ctx, m.Nodes[i].Addr); carrier == "" {

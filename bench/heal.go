@@ -1,23 +1,23 @@
 package bench
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/placement"
@@ -87,8 +87,12 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 			if !hasWord(s.name, o.Only) {
 				continue
 			}
-			list, err := o.measure(ctx, tmp, s, mib)
-			if out = append(out, list...); err != nil {
+			err := s.use(ctx, tmp, func(sys system, dir string) error {
+				list, err := o.measure(ctx, s.name, sys.(healer), dir, mib)
+				out = append(out, list...)
+				return err
+			})
+			if err != nil {
 				return out, fmt.Errorf("%s: %w", s.name, err)
 			}
 		}
@@ -96,24 +100,13 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 	return out, nil
 }
 
-func (o HealOptions) measure(ctx context.Context, tmp string, st starter, mib int) (out []Heal, err error) {
-	dir, err := os.MkdirTemp(tmp, "")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	sys, err := st.start(ctx, dir)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, sys.close()) }()
-	s := sys.(healer)
+func (o HealOptions) measure(ctx context.Context, name string, s healer, dir string, mib int) (out []Heal, err error) {
 	dirs, err := s.mount(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
 	each := max(1, int(float64(mib)/s.share()/4))
-	fmt.Fprintf(o.Progress, "%s: writing %d MiB\n", st.name, 4*each)
+	fmt.Fprintf(o.Progress, "%s: writing %d MiB\n", name, 4*each)
 	data := fio{"--bs=1M", fmt.Sprintf("--size=%dM", each), "--numjobs=4", "--filename_format=data.$jobnum"}
 	if o.Simulate {
 		err = writeWords(ctx, dirs[0], each)
@@ -140,7 +133,7 @@ func (o HealOptions) measure(ctx context.Context, tmp string, st starter, mib in
 		if _, err := waitIdle(ctx, s, 6*time.Second); err != nil {
 			return out, err
 		}
-		h := Heal{System: st.name, Busy: busy, Disks: disks}
+		h := Heal{System: name, Busy: busy, Disks: disks}
 		if h.Lost, err = s.lose(ctx); err != nil {
 			return out, err
 		}
@@ -153,24 +146,19 @@ func (o HealOptions) measure(ctx context.Context, tmp string, st starter, mib in
 			}
 		}
 		whole, over := context.WithCancel(ctx)
-		ended := make(chan error, 1)
-		go func() {
-			if !busy {
-				ended <- nil
-				return
-			}
-			var err error
-			h.During, err = reads.latency(whole, dirs[0])
-			ended <- err
-		}()
+		var readers errgroup.Group
 		if busy {
+			readers.Go(func() (err error) {
+				h.During, err = reads.latency(whole, dirs[0])
+				return err
+			})
 			time.Sleep(warmUp)
 		}
 		began := time.Now()
 		err := s.heal(ctx)
 		h.Time = time.Since(began)
 		over()
-		if err := errors.Join(err, <-ended); err != nil {
+		if err := errors.Join(err, readers.Wait()); err != nil {
 			return out, err
 		}
 		if o.Simulate {
@@ -178,7 +166,7 @@ func (o HealOptions) measure(ctx context.Context, tmp string, st starter, mib in
 				return out, err
 			}
 		}
-		fmt.Fprintf(o.Progress, "%s: %d MiB lost, whole again after %v\n", st.name, h.Lost>>20, h.Time.Round(time.Millisecond))
+		fmt.Fprintf(o.Progress, "%s: %d MiB lost, whole again after %v\n", name, h.Lost>>20, h.Time.Round(time.Millisecond))
 		out = append(out, h)
 	}
 	return out, nil
@@ -190,40 +178,6 @@ func (o HealOptions) rebuildRate(ctx context.Context, dir string) (int64, error)
 	k := int(o.Scheme.K)
 	w, err := fio{"--bs=1M", "--rw=randrw", fmt.Sprint("--rwmixread=", 100*k/(k+1)), "--direct=1", "--size=64M", fmt.Sprint("--numjobs=", o.Targets), "--unlink=1", "--time_based", "--runtime=5"}.bytes(ctx, dir)
 	return int64(float64(w.Bytes) / float64(k+1) / w.Time.Seconds()), err
-}
-
-// warmUp is how long fio reads before it measures.
-const warmUp = 2 * time.Second
-
-// latency runs the job until ctx ends, and returns how long its reads took after the first ones.
-func (f fio) latency(ctx context.Context, dir string) (l Latency, err error) {
-	c := exec.Command("fio", append([]string{"--name=rfs-bench", "--directory=" + dir, "--output-format=json",
-		"--group_reporting", "--fallocate=none", "--thread", "--time_based", "--runtime=1d", fmt.Sprintf("--ramp_time=%d", warmUp/time.Second)}, f...)...)
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	var out bytes.Buffer
-	c.Stdout, c.Stderr = &out, &out
-	if err := c.Start(); err != nil {
-		return l, err
-	}
-	stop := context.AfterFunc(ctx, func() { _ = c.Process.Signal(os.Interrupt) }) // it then prints its results
-	defer stop()
-	err = c.Wait()
-	var r struct {
-		Jobs []struct {
-			Read struct {
-				Ops  int64 `json:"total_ios"`
-				Clat struct {
-					Percentile map[string]int64
-				} `json:"clat_ns"`
-			}
-		}
-	}
-	text := out.Bytes()[max(0, bytes.IndexByte(out.Bytes(), '{')):]
-	if jerr := json.NewDecoder(bytes.NewReader(text)).Decode(&r); jerr != nil || len(r.Jobs) != 1 {
-		return l, fmt.Errorf("fio %q printed %q: %w", f, out.Bytes(), errors.Join(err, jerr))
-	}
-	x := r.Jobs[0].Read
-	return Latency{time.Duration(x.Clat.Percentile["50.000000"]), time.Duration(x.Clat.Percentile["99.000000"]), x.Ops}, nil
 }
 
 // A healCluster loses its targets from the last to the first.
@@ -337,9 +291,7 @@ func (g *healGluster) heal(ctx context.Context) error {
 		if n >= g.size/100*99 {
 			return nil
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !pause.For(ctx, 100*time.Millisecond) {
 			return context.Cause(ctx)
 		}
 	}

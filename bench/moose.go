@@ -39,7 +39,7 @@ func newMoose(ctx context.Context, dir string) (_ system, err error) {
 		"cfg": "EXPORTS_FILENAME = $DIR/exports\n", "exports": "* / rw,alldirs,admin,maproot=0:0\n", "metadata.mfs": "MFSM NEW",
 	})
 	if err == nil {
-		err = m.await(ctx, "mfsmaster daemon initialized properly", 1)
+		err = awaitFile(ctx, dir+"/log", "mfsmaster daemon initialized properly", 1)
 	}
 	for i := 0; i < 3 && err == nil; i++ {
 		err = m.startServer("mfschunkserver", map[string]string{
@@ -47,7 +47,7 @@ func newMoose(ctx context.Context, dir string) (_ system, err error) {
 		})
 	}
 	if err == nil {
-		err = m.await(ctx, "chunkserver register end", 3)
+		err = awaitFile(ctx, dir+"/log", "chunkserver register end", 3)
 	}
 	if err == nil {
 		_, err = m.mount(ctx, 1)
@@ -93,19 +93,15 @@ func (m *moose) start(list *[]*exec.Cmd, args ...string) error {
 	}
 	defer log.Close()
 	args = m.inside(args)
-	c := exec.Command(args[0], args[1:]...)
-	c.Stdout, c.Stderr, c.SysProcAttr = log, log, &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not reach it: close ends it
+	c := command(context.Background(), args[0], args[1:]...)
+	c.Stdout, c.Stderr = log, log
 	if err = c.Start(); err == nil {
 		*list = append(*list, c)
 	}
 	return err
 }
 
-// await waits until the log has a text n times.
-func (m *moose) await(ctx context.Context, text string, n int) error {
-	return awaitFile(ctx, m.dir+"/log", text, n)
-}
-
+// awaitFile waits until a file has a text n times.
 func awaitFile(ctx context.Context, path, text string, n int) error {
 	return retry(ctx, func() error {
 		if b, _ := os.ReadFile(path); strings.Count(string(b), text) < n {

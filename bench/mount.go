@@ -16,6 +16,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/pause"
 )
 
 // MountOptions say how much Mount measures.
@@ -178,11 +179,12 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	for round := range o.Rounds {
 		for _, s := range systems {
-			err := o.runJobs(ctx, tmp, s, func(m Measurement) {
-				m.Round = round + 1
+			report := func(m Measurement) {
+				m.Round, m.System = round+1, s.name
 				fmt.Fprintf(o.Progress, "%-14s %-34s %s%s\n", m.System, m.Job, m.text(), m.counts())
 				out = append(out, m)
-			})
+			}
+			err := s.use(ctx, tmp, func(sys system, _ string) error { return o.runJobs(ctx, sys, report) })
 			if err != nil {
 				return out, fmt.Errorf("%s: %w", s.name, err)
 			}
@@ -191,8 +193,8 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 	return out, nil
 }
 
-// runJobs starts one file system, runs all jobs on it, and ends it.
-func (o MountOptions) runJobs(ctx context.Context, tmp string, st starter, report func(Measurement)) (err error) {
+// use starts the file system in a new directory below tmp, calls do, and removes all of it again.
+func (st starter) use(ctx context.Context, tmp string, do func(s system, dir string) error) (err error) {
 	dir, err := os.MkdirTemp(tmp, "")
 	if err != nil {
 		return err
@@ -203,6 +205,11 @@ func (o MountOptions) runJobs(ctx context.Context, tmp string, st starter, repor
 		return err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
+	return do(s, dir)
+}
+
+// runJobs runs all jobs on one file system.
+func (o MountOptions) runJobs(ctx context.Context, s system, report func(Measurement)) (err error) {
 	var dirs []string
 	jobs := o.jobs()
 	for i, j := range jobs {
@@ -234,7 +241,7 @@ func (o MountOptions) runJobs(ctx context.Context, tmp string, st starter, repor
 		if err != nil {
 			return err
 		}
-		report(Measurement{System: st.name, Job: j.name, Work: w, Usage: after.minus(before), Traffic: trafficOf(s).since(traffic)})
+		report(Measurement{Job: j.name, Work: w, Usage: after.minus(before), Traffic: trafficOf(s).since(traffic)})
 	}
 	return nil
 }
@@ -248,9 +255,7 @@ func waitIdle(ctx context.Context, s system, background time.Duration) (Usage, e
 	last, err := s.usage()
 	began := time.Now()
 	for idle := false; err == nil && !(idle && time.Since(began) > background) && time.Since(began) < timeout; {
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
+		if !pause.For(ctx, interval) {
 			return last, context.Cause(ctx)
 		}
 		var now Usage
@@ -271,7 +276,7 @@ func profile(path string) (stop func(), err error) {
 // text returns the rate, and the CPU time per GiB or per operation.
 func (m Measurement) text() string {
 	if m.Bytes > 0 {
-		return fmt.Sprintf("%7.3f GB/s %6.2f s/GiB", float64(m.Bytes)/1e9/m.Time.Seconds(), m.CPU.Seconds()/float64(m.Bytes)*(1<<30))
+		return fmt.Sprintf("%7.3f GB/s %6.2f s/GiB", rate(m.Bytes, m.Time), perGiB(m.CPU, m.Bytes))
 	}
 	return fmt.Sprintf("%7.0f /s %8.0f us   ", float64(m.Ops)/m.Time.Seconds(), m.CPU.Seconds()*1e6/float64(m.Ops))
 }

@@ -67,9 +67,9 @@ var steps = map[string]func(place) (task, error){
 	"unlink":       eachFile(syscall.Unlink),
 	"small write":  writeSmall(false),
 	"small sync":   writeSmall(true),
-	"small read":   readListed,
+	"small read":   func(p place) (task, error) { return p.readListed(fmt.Sprintf("small%d.", p.worker)) },
 	"small stat":   statSmall,
-	"small all":    readAllListed,
+	"small all":    func(p place) (task, error) { return p.readListed("small") }, // of all workers
 	"small random": readAtRandom,
 	"lock":         lockFile,
 	"write 4 KiB":  writeBlocks,
@@ -91,10 +91,7 @@ func makes(step string) bool {
 func (n *workers) step(step string) func(context.Context, ...string) (Work, error) {
 	return func(ctx context.Context, dirs ...string) (out Work, err error) {
 		if makes(step) {
-			n.made = make([]int, n.procs)
-			for i := range n.made {
-				n.made[i] = n.count / n.procs
-			}
+			n.made = slices.Repeat([]int{n.count / n.procs}, n.procs)
 		}
 		work := make([]workDone, n.procs)
 		g, ctx := errgroup.WithContext(ctx)
@@ -107,20 +104,15 @@ func (n *workers) step(step string) func(context.Context, ...string) (Work, erro
 		if err := g.Wait(); err != nil {
 			return out, err
 		}
-		start, end := work[0].Start, work[0].End
+		var start, end time.Duration // from the first process's start
 		for i, w := range work {
 			out.Ops += int64(w.Done)
-			if w.Start.Before(start) {
-				start = w.Start
-			}
-			if w.End.After(end) {
-				end = w.End
-			}
+			start, end = min(start, w.Start.Sub(work[0].Start)), max(end, w.End.Sub(work[0].Start))
 			if makes(step) || step == "small all" {
 				n.made[i] = w.Done
 			}
 		}
-		out.Time = end.Sub(start)
+		out.Time = end - start
 		return out, nil
 	}
 }

@@ -143,15 +143,12 @@ func pinBare(last bool) {
 		return
 	}
 	cpu := 0
-	for n := all.Count(); n > 0; cpu++ {
+	for seen := 0; seen < all.Count() && (last || seen == 0); cpu++ {
 		if all.IsSet(cpu) {
-			n--
-			if n == 0 || !last {
-				break
-			}
+			seen++
 		}
 	}
-	one.Set(cpu)
+	one.Set(cpu - 1)
 	_ = unix.SchedSetaffinity(0, &one) // else they share one for a while
 }
 

@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"rfs/internal/config"
@@ -166,9 +165,9 @@ type peerProcess struct {
 	identity config.Identity
 }
 
-// startPeer runs command with --transport, --listen and --key-file added, and
+// startPeer runs the command args with --transport, --listen and --key-file added, and
 // reads its address from the first line that it prints.
-func startPeer(ctx context.Context, name string, command []string) (_ *peerProcess, err error) {
+func startPeer(ctx context.Context, name string, args []string) (_ *peerProcess, err error) {
 	p := &peerProcess{identity: config.NewIdentity()}
 	if p.dir, err = os.MkdirTemp("", "rfs-bench-"); err != nil {
 		return nil, err
@@ -186,14 +185,11 @@ func startPeer(ctx context.Context, name string, command []string) (_ *peerProce
 	if err != nil {
 		return nil, err
 	}
-	p.cmd = exec.CommandContext(ctx, command[0], append(command[1:], "--transport", name, "--listen", listen, "--key-file", key)...)
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for this process, which ends the peer
+	p.cmd = command(ctx, args[0], append(args[1:], "--transport", name, "--listen", listen, "--key-file", key)...)
 	p.cmd.Stderr = os.Stderr
-	stdin, err := p.cmd.StdinPipe()
-	if err != nil {
+	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return nil, err
 	}
-	p.stdin = stdin
 	stdout, err := p.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err

@@ -31,27 +31,22 @@ func writeSmall(sync bool) func(place) (task, error) {
 			if err != nil {
 				return err
 			}
-			defer f.Close()
-			if _, err := f.Write(b[:smallKB[i%len(smallKB)]*1000]); err != nil {
-				return err
+			if _, err = f.Write(b[:smallKB[i%len(smallKB)]*1000]); err == nil && sync {
+				err = f.Sync()
 			}
-			if sync {
-				if err := f.Sync(); err != nil {
-					return err
-				}
-			}
-			return f.Close()
+			return errors.Join(err, f.Close())
 		}}, nil
 	}
 }
 
-// listed returns the paths of the files whose names begin with prefix, in the order in which the directory lists them.
-func (p place) listed(prefix string) (paths []string, err error) {
+// readListed reads the files whose names begin with prefix, in the order in which the directory lists them.
+func (p place) readListed(prefix string) (task, error) {
 	d, err := os.Open(p.dir)
 	if err != nil {
-		return nil, err
+		return task{}, err
 	}
 	defer d.Close()
+	var paths []string
 	all, err := d.Readdirnames(-1)
 	for _, name := range all {
 		if strings.HasPrefix(name, prefix) {
@@ -61,18 +56,6 @@ func (p place) listed(prefix string) (paths []string, err error) {
 	if err == nil && len(paths) < p.most {
 		err = fmt.Errorf("%s lists %d files %s*, of %d that were made", p.dir, len(paths), prefix, p.most)
 	}
-	return paths, err
-}
-
-// readListed reads the small files of its worker.
-func readListed(p place) (task, error) {
-	paths, err := p.listed(fmt.Sprintf("small%d.", p.worker))
-	return task{do: reader(func(i int) string { return paths[i] })}, err
-}
-
-// readAllListed reads the small files of all workers.
-func readAllListed(p place) (task, error) {
-	paths, err := p.listed("small")
 	return task{do: reader(func(i int) string { return paths[i] })}, err
 }
 

@@ -45,7 +45,7 @@ type cluster struct {
 	clients []*mounted
 }
 
-// mounted is a client with its mount.
+// mounted is a client with its mount, if it has one.
 type mounted struct {
 	conn *node.Cluster
 	fs   *client.FS
@@ -92,26 +92,32 @@ func (m *mounted) start(ctx context.Context, dev *node.DevCluster, point string)
 	return err
 }
 
+// disconnect ends as much of the client as was started.
+func (m *mounted) disconnect(ctx context.Context) (err error) {
+	if m.fs != nil {
+		err = m.fs.Close(ctx)
+	}
+	if m.conn != nil {
+		err = errors.Join(err, m.conn.Close())
+	}
+	m.fs, m.conn = nil, nil
+	return err
+}
+
 // unmount ends the mounts. The jobs' programs have ended before: what still uses a mount after a second is a container that has a copy of it.
-func (c *cluster) unmount() error {
+func (c *cluster) unmount() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	busy, cut := context.WithTimeout(ctx, time.Second)
 	defer cut()
-	var errs []error
 	for _, m := range c.clients {
 		if m.srv != nil {
-			errs = append(errs, m.srv.Unmount(busy))
+			err = errors.Join(err, m.srv.Unmount(busy))
 		}
-		if m.fs != nil {
-			errs = append(errs, m.fs.Close(ctx))
-		}
-		if m.conn != nil {
-			errs = append(errs, m.conn.Close())
-		}
+		err = errors.Join(err, m.disconnect(ctx))
 	}
 	c.clients = nil
-	return errors.Join(errs...)
+	return err
 }
 
 func (c *cluster) close() error { return errors.Join(c.unmount(), c.dev.Close()) }

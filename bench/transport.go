@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"rfs/internal/carrier"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/transport"
@@ -185,10 +187,9 @@ func (o TransportOptions) dial(ctx context.Context, name string) (_ *peerClient,
 		c.conns = append(c.conns, conn)
 	}
 	if name == config.ModeDPDK {
-		err = c.waitForPort(ctx)
-	}
-	if err != nil {
-		return nil, errors.Join(err, c.close())
+		if err := c.waitForPort(ctx); err != nil {
+			return nil, errors.Join(err, c.close())
+		}
 	}
 	return c, nil
 }
@@ -199,9 +200,7 @@ func (c *peerClient) waitForPort(ctx context.Context) error {
 	defer cancel()
 	for _, conn := range c.conns {
 		for carrier.Of(conn) != "rdma" {
-			select {
-			case <-time.After(20 * time.Millisecond):
-			case <-ctx.Done():
+			if !pause.For(ctx, 20*time.Millisecond) {
 				return fmt.Errorf("the port of DPDK does not reach the peer: %w", ctx.Err())
 			}
 		}
@@ -412,12 +411,9 @@ func TransportTable(w io.Writer, list []Transfer) {
 	t := cli.Table(w, "transport", "by", "kind", "size", "depth", "GB/s", "calls/s", "p50 us", "p99 us", "p99.9 us", "CPU s/GiB", "beside")
 	for _, r := range list {
 		row := []any{r.Transport, r.Carrier, r.Kind, cli.Bytes(int64(r.Size)), r.Depth}
-		for _, v := range []struct {
-			format string
-			value  float64
-		}{{"%.3f", rate(r.bytes(), r.Time)}, {"%.0f", float64(r.Calls) / r.Time.Seconds()},
-			{"%.1f", micros(r.P50)}, {"%.1f", micros(r.P99)}, {"%.1f", micros(r.P999)}, {"%.3f", perGiB(r.CPU, r.bytes())}} {
-			row = append(row, text.AlignRight.Apply(fmt.Sprintf(v.format, v.value), 8))
+		for _, v := range strings.Fields(fmt.Sprintf("%.3f %.0f %.1f %.1f %.1f %.3f", rate(r.bytes(), r.Time), float64(r.Calls)/r.Time.Seconds(),
+			micros(r.P50), micros(r.P99), micros(r.P999), perGiB(r.CPU, r.bytes()))) {
+			row = append(row, text.AlignRight.Apply(v, 8))
 		}
 		if r.Baseline != nil {
 			row = append(row, r.Baseline.compare(r))

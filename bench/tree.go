@@ -8,11 +8,11 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"io/fs"
 	"math/rand/v2"
@@ -100,7 +100,7 @@ func (t *Tree) Copy(ctx context.Context, dst string, workers int, p Progress) er
 		}
 	}
 	return t.each(ctx, workers, func(f *File, buf []byte) error {
-		sum, n, err := copyFile(filepath.Join(t.Root, f.Path), filepath.Join(dst, f.Path), f.Mode, buf)
+		sum, n, err := copyFile(ctx, filepath.Join(t.Root, f.Path), filepath.Join(dst, f.Path), f.Mode, buf)
 		f.Sum, f.Size = sum, n
 		p(1, n)
 		return err
@@ -146,13 +146,10 @@ func (t *Tree) each(ctx context.Context, workers int, do func(f *File, buf []byt
 			return do(&t.Files[i], *buf)
 		})
 	}
-	if err := g.Wait(); err != nil {
-		return err
-	}
-	return context.Cause(ctx)
+	return cmp.Or(g.Wait(), context.Cause(ctx))
 }
 
-func copyFile(from, to string, mode fs.FileMode, buf []byte) (sum Sum, n int64, err error) {
+func copyFile(ctx context.Context, from, to string, mode fs.FileMode, buf []byte) (sum Sum, n int64, err error) {
 	in, err := os.Open(from)
 	if err != nil {
 		return sum, 0, err
@@ -162,26 +159,7 @@ func copyFile(from, to string, mode fs.FileMode, buf []byte) (sum Sum, n int64, 
 	if err != nil {
 		return sum, 0, err
 	}
-	h := sha256.New()
-	for {
-		var k int
-		k, err = in.Read(buf)
-		if k > 0 {
-			h.Write(buf[:k])
-			if _, werr := out.Write(buf[:k]); werr != nil {
-				out.Close()
-				return sum, n, werr
-			}
-			n += int64(k)
-		}
-		if err != nil {
-			break
-		}
-	}
-	if errors.Is(err, io.EOF) {
-		err = nil
-	}
-	h.Sum(sum[:0])
+	sum, n, err = pump(ctx, out, in, buf, func(int, int64) {})
 	return sum, n, errors.Join(err, out.Close())
 }
 
@@ -193,23 +171,11 @@ func WriteFile(ctx context.Context, path string, size int64, seed byte, p Progre
 		return sum, err
 	}
 	defer func() { err = errors.Join(err, out.Close()) }()
-	random := rand.NewChaCha8([32]byte{seed})
-	h, buf := sha256.New(), make([]byte, ioSize)
-	for left := size; left > 0; {
-		if err := context.Cause(ctx); err != nil {
-			return sum, err
-		}
-		b := buf[:min(left, ioSize)]
-		_, _ = random.Read(b) // never fails
-		h.Write(b)
-		if _, err := out.Write(b); err != nil {
-			return sum, err
-		}
-		left -= int64(len(b))
-		p(0, int64(len(b)))
+	random := io.LimitReader(rand.NewChaCha8([32]byte{seed}), size)
+	if sum, _, err = pump(ctx, out, random, make([]byte, ioSize), p); err != nil {
+		return sum, err
 	}
 	p(1, 0)
-	h.Sum(sum[:0])
 	return sum, out.Sync()
 }
 
@@ -223,32 +189,31 @@ func VerifyFile(ctx context.Context, path string, size int64, want Sum, buf []by
 	if buf == nil {
 		buf = make([]byte, ioSize)
 	}
-	h := sha256.New()
-	n, err := read(ctx, in, h, buf, p)
+	have, n, err := pump(ctx, io.Discard, in, buf, p)
 	if err != nil {
 		return err
 	}
-	if have := Sum(h.Sum(nil)); n != size || have != want {
+	if n != size || have != want {
 		return fmt.Errorf("%s: %d bytes with SHA-256 %x, want %d with %x: %w", path, n, have[:8], size, want[:8], ErrMismatch)
 	}
 	p(1, 0)
 	return nil
 }
 
-func read(ctx context.Context, in io.Reader, h hash.Hash, buf []byte, p Progress) (n int64, err error) {
-	for {
-		if err := context.Cause(ctx); err != nil {
-			return n, err
-		}
-		k, err := in.Read(buf)
-		h.Write(buf[:k])
-		n += int64(k)
-		p(0, int64(k))
-		if errors.Is(err, io.EOF) {
-			return n, nil
-		}
-		if err != nil {
-			return n, err
+// pump copies in to out, len(buf) bytes at a time, and returns the sum and the number of the bytes.
+func pump(ctx context.Context, out io.Writer, in io.Reader, buf []byte, p Progress) (_ Sum, n int64, err error) {
+	h := sha256.New()
+	for err == nil && ctx.Err() == nil {
+		var k int
+		if k, err = in.Read(buf); k > 0 {
+			h.Write(buf[:k])
+			_, werr := out.Write(buf[:k])
+			n, err = n+int64(k), cmp.Or(werr, err)
+			p(0, int64(k))
 		}
 	}
+	if errors.Is(err, io.EOF) {
+		return Sum(h.Sum(nil)), n, nil
+	}
+	return Sum{}, n, cmp.Or(err, context.Cause(ctx))
 }

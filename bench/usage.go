@@ -58,28 +58,22 @@ func machineCPU() (time.Duration, error) {
 	return time.Duration((c.User + c.Nice + c.System + c.IRQ + c.SoftIRQ) * float64(time.Second)), err
 }
 
-// usageOf returns the usage of other processes together.
+// usageOf returns the usage of other processes together. Their CPU time is in ticks of 10 ms.
 func usageOf(pids []int) (sum Usage, err error) {
 	for _, pid := range pids {
-		u, err := processUsage(pid)
+		p, err := procfs.NewProc(pid)
 		if err != nil {
 			return sum, err
 		}
+		u, err1 := ioUsage(p)
+		s, err2 := p.Stat()
+		if err := errors.Join(err1, err2); err != nil {
+			return sum, err
+		}
+		u.CPU = time.Duration(s.CPUTime() * float64(time.Second))
 		sum = sum.plus(u)
 	}
 	return sum, nil
-}
-
-// processUsage returns the usage of another process. Its CPU time is in ticks of 10 ms.
-func processUsage(pid int) (Usage, error) {
-	p, err := procfs.NewProc(pid)
-	if err != nil {
-		return Usage{}, err
-	}
-	out, err1 := ioUsage(p)
-	s, err2 := p.Stat()
-	out.CPU = time.Duration(s.CPUTime() * float64(time.Second))
-	return out, errors.Join(err1, err2)
 }
 
 func ioUsage(p procfs.Proc) (Usage, error) {

@@ -26,14 +26,7 @@ have 4 KiB, the others are empty. The table shows for each size:
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
 			r, err := o.Measure(c.Context())
-			if err != nil {
-				return err
-			}
-			if asJSON, _ := c.Flags().GetBool("json"); asJSON {
-				return cli.JSON(c.OutOrStdout(), r)
-			}
-			bench.GrowthTable(c.OutOrStdout(), r)
-			return nil
+			return report(c, r, err, bench.GrowthTable)
 		},
 	}
 	self, _ := os.Executable()

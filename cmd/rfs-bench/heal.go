@@ -41,14 +41,7 @@ the rebuild random parts of the files are compared with what was written.`,
 				return fmt.Errorf("--targets %d: %v needs %d, and one that can be lost", o.Targets, o.Scheme, o.Scheme.Width())
 			}
 			r, err := o.Measure(c.Context())
-			if err != nil {
-				return err
-			}
-			if asJSON, _ := c.Flags().GetBool("json"); asJSON {
-				return cli.JSON(c.OutOrStdout(), r)
-			}
-			bench.HealTable(c.OutOrStdout(), r)
-			return nil
+			return report(c, r, err, bench.HealTable)
 		},
 	}
 	c.Flags().IntSliceVar(&o.Sizes, "sizes", []int{128, 512}, "MiB on the target that is lost")

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"os"
 	"os/signal"
 	"syscall"
@@ -35,4 +36,16 @@ func newRoot() *cobra.Command {
 	}
 	root.AddCommand(newMount(), newTransport(), newGrowth(), newHeal(), newNamesWorker(), cli.ManCommand("1"))
 	return root
+}
+
+// report prints the results of a measurement that has not failed: as a table, or with --json as JSON.
+func report[T any](c *cobra.Command, results T, err error, table func(io.Writer, T)) error {
+	if err != nil {
+		return err
+	}
+	if asJSON, _ := c.Flags().GetBool("json"); asJSON {
+		return cli.JSON(c.OutOrStdout(), results)
+	}
+	table(c.OutOrStdout(), results)
+	return nil
 }

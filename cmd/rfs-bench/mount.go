@@ -32,14 +32,7 @@ rate of each job and the CPU time of the file system's own processes.`,
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
 			r, err := bench.Mount(c.Context(), o)
-			if err != nil {
-				return err
-			}
-			if asJSON, _ := c.Flags().GetBool("json"); asJSON {
-				return cli.JSON(c.OutOrStdout(), r)
-			}
-			bench.MountTable(c.OutOrStdout(), r)
-			return nil
+			return report(c, r, err, bench.MountTable)
 		},
 	}
 	c.Flags().IntVar(&o.MiB, "mib", 512, "MiB that the sequential jobs write and read")

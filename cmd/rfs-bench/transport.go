@@ -74,14 +74,7 @@ kernel, where no process is charged. Run nothing else on the machine then.`,
 			}
 			o.Peer = []string{exe, "transport"}
 			r, err := bench.Transport(c.Context(), o)
-			if err != nil {
-				return err
-			}
-			if asJSON, _ := c.Flags().GetBool("json"); asJSON {
-				return cli.JSON(c.OutOrStdout(), r)
-			}
-			bench.TransportTable(c.OutOrStdout(), r)
-			return nil
+			return report(c, r, err, bench.TransportTable)
 		},
 	}
 	f := c.Flags()

@@ -191,10 +191,7 @@ func free(dir string) int64 {
 
 // available returns the memory that is available without swapping, in bytes.
 func available() int64 {
-	b, err := os.ReadFile("/proc/meminfo")
-	if err != nil {
-		return 0
-	}
+	b, _ := os.ReadFile("/proc/meminfo") // without it none is known to be
 	for line := range strings.Lines(string(b)) {
 		var kib int64
 		if n, _ := fmt.Sscanf(line, "MemAvailable: %d kB", &kib); n == 1 {
