@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -40,10 +39,7 @@ yet. Its mount returns errors until it is unmounted and mounted again.`,
 		ValidArgsFunction: o.complete(clientNodes),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
 			found, err := admin.Evict(ctx, cl, args[0])
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), found, func(w io.Writer) { admin.ShowEvicted(w, found) })
+			return answer(o, c, found, err, admin.ShowEvicted)
 		}),
 	})
 	return c

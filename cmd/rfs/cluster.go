@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"time"
 
@@ -76,24 +75,16 @@ The command can be repeated, and counts the time anew. "rfs status" shows how lo
 			}
 			return nil
 		},
-		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
-			m, err := cl.Meta.RefreshMap(ctx)
-			if err != nil {
-				return err
-			}
+		RunE: o.withMap(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, args []string) error {
 			n, err := admin.FindNode(m, args[0])
 			if err != nil {
 				return err
 			}
-			if err := cl.Meta.Maintain(ctx, n.ID, length); err != nil {
-				return err
-			}
+			err = cl.Meta.Maintain(ctx, n.ID, length)
 			if end {
-				fmt.Fprintf(c.OutOrStdout(), "the maintenance of node %s has ended\n", n.Name)
-				return nil
+				return confirm(c, err, "the maintenance of node %s has ended", n.Name)
 			}
-			fmt.Fprintf(c.OutOrStdout(), "the data of node %s is not rebuilt before %s\n", n.Name, time.Now().Add(length).Format(time.DateTime))
-			return nil
+			return confirm(c, err, "the data of node %s is not rebuilt before %s", n.Name, time.Now().Add(length).Format(time.DateTime))
 		}),
 	}
 	c.Flags().DurationVar(&length, "for", 0, "the maintenance lasts `TIME` at most, like 90m")
@@ -107,9 +98,8 @@ func newPool(o *options) *cobra.Command {
 	c := &cobra.Command{Use: "pool", Short: "List and create pools", Example: "  rfs pool ls\n  rfs pool create default ec:4+2"}
 	c.AddCommand(newPoolCreate(o), &cobra.Command{
 		Use: "ls", Short: "List the pools", Example: "  rfs pool ls --json", Args: cli.Args(cobra.NoArgs),
-		RunE: o.withMap(func(c *cobra.Command, m *placement.Map) error {
-			ps := admin.PoolsOf(m)
-			return o.print(c.OutOrStdout(), ps, func(w io.Writer) { admin.ShowPools(w, ps) })
+		RunE: o.withMap(func(_ context.Context, c *cobra.Command, _ *node.Cluster, m *placement.Map, _ []string) error {
+			return answer(o, c, admin.PoolsOf(m), nil, admin.ShowPools)
 		}),
 	})
 	return c
@@ -136,17 +126,10 @@ be changed.`,
 			if err != nil {
 				return err
 			}
-			cluster, ctx, done, err := o.connect(c.Context())
-			if err != nil {
-				return err
-			}
-			defer done()
-			id, err := cluster.Meta.CreatePool(ctx, spec)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(c.OutOrStdout(), "pool %s (%d) is %v\n", spec.Name, id, spec.Scheme)
-			return nil
+			return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
+				id, err := cl.Meta.CreatePool(ctx, spec)
+				return confirm(c, err, "pool %s (%d) is %v", spec.Name, id, spec.Scheme)
+			})(c, args)
 		},
 	}
 	c.Flags().IntVar(&slots, "slots", 0, "number of slots; a cluster that will grow needs more (default 16 for each target, at least 64)")

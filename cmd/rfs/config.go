@@ -60,12 +60,8 @@ transport.arena is large enough for the cluster's pools.`,
 		Use: "show", Short: "Print the configuration in force", Args: cli.Args(cobra.NoArgs), Example: "  rfs config show",
 		RunE: func(c *cobra.Command, _ []string) error {
 			cfg, err := o.client()
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), cfg, func(w io.Writer) {
-				b, err := toml.Marshal(cfg)
-				if err == nil {
+			return answer(o, c, cfg, err, func(w io.Writer, cfg config.Client) {
+				if b, err := toml.Marshal(cfg); err == nil {
 					_, _ = w.Write(b)
 				}
 			})

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,8 +17,7 @@ import (
 )
 
 func newPut(o *options) *cobra.Command {
-	var f copyFlags
-	c := &cobra.Command{
+	return copyCommand(o, (*transfer.Copier).Put, "read each file back from the targets and compare its SHA-256", &cobra.Command{
 		Use:   "put LOCAL... PATH",
 		Short: "Copy local files into rfs, without a mount",
 		Long: `Copy local files, and with -r whole trees, to PATH in rfs. If PATH is a directory, the copies go
@@ -31,20 +31,11 @@ Copies that root makes have the owner and mode of the source. Symbolic links in 
 
 ` + cli.ExitHelp,
 		Example: "  rfs put result.h5 /jobs/4711/\n  rfs put -r --verify dataset /data",
-		Args:    cli.Args(cobra.MinimumNArgs(2)),
-		RunE: func(c *cobra.Command, args []string) error {
-			return f.run(c, o, func(t *transfer.Copier) (transfer.Result, error) {
-				return t.Put(c.Context(), args[:len(args)-1], args[len(args)-1], f.recursive)
-			})
-		},
-	}
-	f.flags(c, "read each file back from the targets and compare its SHA-256")
-	return c
+	})
 }
 
 func newGet(o *options) *cobra.Command {
-	var f copyFlags
-	c := &cobra.Command{
+	return copyCommand(o, (*transfer.Copier).Get, "read files without a stored SHA-256 a second time and compare", &cobra.Command{
 		Use:   "get PATH... LOCAL",
 		Short: "Copy files out of rfs, without a mount",
 		Long: `Copy files of rfs, and with -r whole trees, to LOCAL. If LOCAL is a directory, the copies go into
@@ -58,15 +49,7 @@ Copies that root makes have the owner and mode of the source. Symbolic links in 
 
 ` + cli.ExitHelp,
 		Example: "  rfs get /jobs/4711/result.h5 .\n  rfs get -r /data/run7 /local/scratch",
-		Args:    cli.Args(cobra.MinimumNArgs(2)),
-		RunE: func(c *cobra.Command, args []string) error {
-			return f.run(c, o, func(t *transfer.Copier) (transfer.Result, error) {
-				return t.Get(c.Context(), args[:len(args)-1], args[len(args)-1], f.recursive)
-			})
-		},
-	}
-	f.flags(c, "read files without a stored SHA-256 a second time and compare")
-	return c
+	})
 }
 
 // copyFlags are the flags of put and get.
@@ -75,11 +58,20 @@ type copyFlags struct {
 	jobs                     int
 }
 
-func (f *copyFlags) flags(c *cobra.Command, verify string) {
+// copyCommand gives c the arguments and flags of put and get. verify is the help of --verify.
+func copyCommand(o *options, do func(t *transfer.Copier, ctx context.Context, from []string, to string, recursive bool) (transfer.Result, error), verify string, c *cobra.Command) *cobra.Command {
+	var f copyFlags
+	c.Args = cli.Args(cobra.MinimumNArgs(2))
+	c.RunE = func(c *cobra.Command, args []string) error {
+		return f.run(c, o, func(t *transfer.Copier) (transfer.Result, error) {
+			return do(t, c.Context(), args[:len(args)-1], args[len(args)-1], f.recursive)
+		})
+	}
 	c.Flags().BoolVarP(&f.recursive, "recursive", "r", false, "copy directories and everything below them")
 	c.Flags().BoolVar(&f.verify, "verify", false, verify)
 	c.Flags().BoolVarP(&f.quiet, "quiet", "q", false, "show no progress")
 	c.Flags().IntVarP(&f.jobs, "jobs", "j", 4, "number of large files to copy at once, or up to 16 times as many small ones")
+	return c
 }
 
 // checkJobs checks the flag --jobs.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -45,10 +46,7 @@ Exit codes are those of fsck(8), added up: 0 no errors; 1 errors were repaired; 
 			if err != nil {
 				return err
 			}
-			if err := o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, cfg.Repair) }); err != nil {
-				return err
-			}
-			return r.Err()
+			return cmp.Or(o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, cfg.Repair) }), r.Err())
 		}),
 	}
 	c.Flags().BoolVar(&cfg.Repair, "repair", false, "repair what is wrong")

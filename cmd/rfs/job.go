@@ -14,6 +14,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/pause"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -75,10 +76,7 @@ attribute user.rfs.expires of the directory has the time.`,
 			}
 			return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
 				j, err := cl.Meta.CreateJob(ctx, s)
-				if err != nil {
-					return err
-				}
-				return o.print(c.OutOrStdout(), j, func(w io.Writer) { fmt.Fprintln(w, j.Path) })
+				return answer(o, c, j, err, func(w io.Writer, j attr.JobSpace) { fmt.Fprintln(w, j.Path) })
 			})(c, args)
 		},
 	}
@@ -145,10 +143,7 @@ func newJobExtend(o *options) *cobra.Command {
 		},
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
 			j, err := cl.Meta.ExtendJob(ctx, args[0], ttl.Duration.Duration, force)
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), j, func(w io.Writer) { fmt.Fprintf(w, "%s: %s\n", j.Path, admin.EndsAt(&j)) })
+			return answer(o, c, j, err, func(w io.Writer, j attr.JobSpace) { fmt.Fprintf(w, "%s: %s\n", j.Path, admin.EndsAt(&j)) })
 		}),
 	}
 	c.Flags().Var(&ttl, "ttl", "the time that is left, like 12h or 3d")
@@ -214,10 +209,7 @@ mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and S
 			if err != nil {
 				return err
 			}
-			for i := range gone {
-				if !yes {
-					break
-				}
+			for i := 0; yes && i < len(gone); i++ {
 				if gone[i], err = cl.Meta.EndJob(ctx, gone[i].Name, 0); err != nil {
 					return err
 				}
@@ -275,13 +267,8 @@ since the metadata leader began, by job, user and operation.`,
 				})
 			})
 			err := show(c, args)
-			for err == nil && every.Duration.Duration > 0 {
-				select {
-				case <-time.After(every.Duration.Duration):
-					err = show(c, args)
-				case <-c.Context().Done(): // Ctrl-C is how it ends
-					return nil
-				}
+			for err == nil && every.Duration.Duration > 0 && pause.For(c.Context(), every.Duration.Duration) { // Ctrl-C is how it ends
+				err = show(c, args)
 			}
 			return err
 		},

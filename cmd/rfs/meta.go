@@ -45,11 +45,7 @@ The command returns when the replica votes. If it was interrupted, run it again.
 				return cli.Usage("meta add: %w: want HOST:PORT", err)
 			}
 			id, err := cl.Meta.AddMember(ctx, addr)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(c.OutOrStdout(), "metadata replica %d at %s votes; add its address to cluster.meta in every rfsd.toml and to meta in every client.toml\n", id, args[0])
-			return nil
+			return confirm(c, err, "metadata replica %d at %s votes; add its address to cluster.meta in every rfsd.toml and to meta in every client.toml", id, args[0])
 		}),
 	}
 }
@@ -69,11 +65,7 @@ The command fails if fewer than a majority of the other replicas answer, because
 			if err != nil || id == 0 {
 				return cli.Usage("meta remove %s: want a replica's number: `rfs meta members` lists them", args[0])
 			}
-			if err := cl.Meta.RemoveMember(ctx, id); err != nil {
-				return err
-			}
-			fmt.Fprintf(c.OutOrStdout(), "metadata replica %d is removed\n", id)
-			return nil
+			return confirm(c, cl.Meta.RemoveMember(ctx, id), "metadata replica %d is removed", id)
 		}),
 	}
 }
@@ -90,11 +82,7 @@ and then extended, its old bytes come back where zeros belong. Copy these files 
 		Example: "  rfs meta reset-clock",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
-			if err := cl.Meta.ResetClock(ctx); err != nil {
-				return err
-			}
-			fmt.Fprintln(c.OutOrStdout(), "the clock of truncations shows the present time")
-			return nil
+			return confirm(c, cl.Meta.ResetClock(ctx), "the clock of truncations shows the present time")
 		}),
 	}
 }
@@ -116,10 +104,7 @@ If a majority of the metadata replicas is ever lost, "rfsd cluster recover --fro
 				return err
 			}
 			res, err := admin.Backup(c.Context(), cluster, args[0], leader.Inodes, admin.NewProgress(c.ErrOrStderr(), "files", o.json))
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), res, func(w io.Writer) {
+			return answer(o, c, res, err, func(w io.Writer, res admin.BackupResult) {
 				fmt.Fprintf(w, "the metadata is in %s: %d keys, %s\n", res.File, res.Keys, cli.Bytes(res.Bytes))
 			})
 		}),

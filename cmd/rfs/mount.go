@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -103,12 +104,8 @@ func mountFlags(o *options) (args []string) {
 // mountConfig returns the configuration with the changes that the flags and mount options ask for.
 func (o *options) mountConfig(mo *mount.Options) (config.Client, error) {
 	flags := *o
-	if mo.Config != "" {
-		flags.config = mo.Config
-	}
-	if mo.KeyFile != "" {
-		flags.keyFile = mo.KeyFile
-	}
+	flags.config = cmp.Or(mo.Config, flags.config)
+	flags.keyFile = cmp.Or(mo.KeyFile, flags.keyFile)
 	cfg, err := flags.client()
 	if err != nil {
 		return cfg, err
@@ -116,9 +113,7 @@ func (o *options) mountConfig(mo *mount.Options) (config.Client, error) {
 	if mo.Pool != "" {
 		return cfg, cli.Usage("mount option pool=%s: new files go to their directory's pool: rfs mkdir --pool %s DIR", mo.Pool, mo.Pool)
 	}
-	if mo.Transport != "" {
-		cfg.Transport.Mode = mo.Transport
-	}
+	cfg.Transport.Mode = cmp.Or(mo.Transport, cfg.Transport.Mode)
 	cfg.DirSync = cfg.DirSync || mo.DirSync
 	if mo.Soft {
 		cfg.Soft, cfg.Timeout = true, config.Duration{Duration: mo.Timeout}

@@ -9,6 +9,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/verbs/discover"
 )
 
 func newNet(o *options) *cobra.Command {
@@ -27,10 +28,7 @@ uses a port logs whether its link is up.`,
 				return err
 			}
 			ports, note, err := admin.RDMAPorts(&cfg)
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), ports, func(w io.Writer) {
+			return answer(o, c, ports, err, func(w io.Writer, ports []discover.Port) {
 				if note != "" {
 					fmt.Fprintln(w, note)
 					return
@@ -44,10 +42,7 @@ uses a port logs whether its link is up.`,
 		Example: "  rfs net route 10.0.0.2\n  rfs net route node7 --json",
 		RunE: func(c *cobra.Command, args []string) error {
 			r, err := admin.FindRoute(c.Context(), args[0], func() (config.Transport, error) { return o.transport(mode) })
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), r, r.Show)
+			return answer(o, c, r, err, func(w io.Writer, r admin.Route) { r.Show(w) })
 		},
 	})
 	return c

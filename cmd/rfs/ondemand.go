@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -122,7 +123,7 @@ func showOndemand(o *options, c *cobra.Command, state string) error {
 	}
 	own := *o
 	own.config = s.Config
-	return own.withMap(func(c *cobra.Command, m *placement.Map) error {
+	return own.withMap(func(_ context.Context, c *cobra.Command, _ *node.Cluster, m *placement.Map, _ []string) error {
 		s.SetNodes(m)
 		return o.print(c.OutOrStdout(), s, s.Show)
 	})(c, nil)

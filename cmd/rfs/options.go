@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,11 +46,8 @@ func (o *options) client() (config.Client, error) {
 	if o.timeout < 0 {
 		return cfg, cli.Usage("--timeout %v: want a time above 0", o.timeout)
 	}
-	path := o.config
-	if path == "" {
-		path = os.Getenv("RFS_CONFIG")
-	}
-	if path == "" && (len(o.meta) == 0 || fileExists(config.ClientPath)) {
+	path := cmp.Or(o.config, os.Getenv("RFS_CONFIG"))
+	if _, err := os.Stat(config.ClientPath); path == "" && (len(o.meta) == 0 || err == nil) {
 		path = config.ClientPath
 	}
 	if path != "" {
@@ -85,11 +83,7 @@ func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, 
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	wait := o.timeout
-	if wait == 0 {
-		wait = admin.AskTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.timeout, admin.AskTimeout))
 	return c, ctx, func() { cancel(); _ = c.Close() }, nil
 }
 
@@ -123,9 +117,20 @@ func (o *options) print(w io.Writer, v any, show func(w io.Writer)) error {
 	return nil
 }
 
-func fileExists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
+// answer prints the result of a request that has not failed, as print does.
+func answer[T any](o *options, c *cobra.Command, v T, err error, show func(io.Writer, T)) error {
+	if err != nil {
+		return err
+	}
+	return o.print(c.OutOrStdout(), v, func(w io.Writer) { show(w, v) })
+}
+
+// confirm prints a line if a change has not failed.
+func confirm(c *cobra.Command, err error, format string, args ...any) error {
+	if err == nil {
+		fmt.Fprintf(c.OutOrStdout(), format+"\n", args...)
+	}
+	return err
 }
 
 type clusterFunc func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error
@@ -146,21 +151,20 @@ func (o *options) withCluster(do clusterFunc) func(*cobra.Command, []string) err
 func listing[T any](o *options, show func(io.Writer, T), ask func(context.Context, *node.Cluster) (T, error)) func(*cobra.Command, []string) error {
 	return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
 		v, err := ask(ctx, cl)
-		if err != nil {
-			return err
-		}
-		return o.print(c.OutOrStdout(), v, func(w io.Writer) { show(w, v) })
+		return answer(o, c, v, err, show)
 	})
 }
 
+type mapFunc func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, args []string) error
+
 // withMap runs do with the newest cluster map.
-func (o *options) withMap(do func(*cobra.Command, *placement.Map) error) func(*cobra.Command, []string) error {
-	return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
+func (o *options) withMap(do mapFunc) func(*cobra.Command, []string) error {
+	return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
 		m, err := cl.Meta.RefreshMap(ctx)
 		if err != nil {
 			return err
 		}
-		return do(c, m)
+		return do(ctx, c, cl, m, args)
 	})
 }
 
@@ -168,11 +172,7 @@ type targetFunc func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m 
 
 // withTarget runs do with the target that the first argument names.
 func (o *options) withTarget(do targetFunc) func(*cobra.Command, []string) error {
-	return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
-		m, err := cl.Meta.RefreshMap(ctx)
-		if err != nil {
-			return err
-		}
+	return o.withMap(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, args []string) error {
 		t, err := admin.FindTarget(m, args[0])
 		if err != nil {
 			return err
@@ -187,21 +187,17 @@ func listPaths[T any](o *options, c *cobra.Command, paths []string, show func(io
 		paths = []string{"/"}
 	}
 	all := []T{}
-	if err := o.withFiles(c, paths, func(ctx context.Context, fs *admin.Files, p string) error {
+	err := o.withFiles(c, paths, func(ctx context.Context, fs *admin.Files, p string) error {
 		found, err := ask(ctx, fs, p)
 		all = append(all, found...)
 		return err
-	}); err != nil {
-		return err
-	}
-	return o.print(c.OutOrStdout(), all, func(w io.Writer) { show(w, all) })
+	})
+	return answer(o, c, all, err, show)
 }
 
 // withFiles runs do for each path. It gives up after --timeout or admin.AskTimeout.
 func (o *options) withFiles(c *cobra.Command, paths []string, do func(ctx context.Context, fs *admin.Files, path string) error) (err error) {
-	if o.timeout == 0 {
-		o.timeout = admin.AskTimeout
-	}
+	o.timeout = cmp.Or(o.timeout, admin.AskTimeout)
 	fs, err := o.files(c.Context())
 	if err != nil {
 		return err

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -143,11 +142,8 @@ Once a user or group has had a quota, all users and groups are counted, and the 
 					return err
 				})(c, nil)
 			}
-			if err != nil {
-				return err
-			}
 			slices.SortFunc(lines, admin.QuotaLine.Compare)
-			return o.print(c.OutOrStdout(), lines, func(w io.Writer) { admin.ShowQuotas(w, lines) })
+			return answer(o, c, lines, err, admin.ShowQuotas)
 		},
 	}
 	owners.addFlags(c)

@@ -25,27 +25,18 @@ start it in the job, where $RFS_JOB_DIR names the space. With srun, the processe
 `
 
 func newStageIn(o *options) *cobra.Command {
-	var f stageFlags
-	c := &cobra.Command{
+	return stageCommand(o, true, &cobra.Command{
 		Use:   "stage-in JOB SOURCE PATH",
 		Short: "Copy a file or a tree into the space of a job",
 		Long: `Copy the file SOURCE, or all that the directory SOURCE holds, into the directory PATH of the job's space.
 
 ` + stageHelp + cli.ExitHelp,
 		Example: "  rfs job stage-in 4711 /proj/in data\n  srun --ntasks-per-node=1 rfs job stage-in $SLURM_JOB_ID /proj/in data",
-		Args:    cli.Args(cobra.ExactArgs(3)),
-		RunE: func(c *cobra.Command, args []string) error {
-			f.Job, f.Outside, f.Inside, f.In = args[0], args[1], args[2], true
-			return f.run(c, o)
-		},
-	}
-	f.flags(c)
-	return c
+	})
 }
 
 func newStageOut(o *options) *cobra.Command {
-	var f stageFlags
-	c := &cobra.Command{
+	return stageCommand(o, false, &cobra.Command{
 		Use:   "stage-out JOB PATH DESTINATION",
 		Short: "Copy a file or a tree out of the space of a job",
 		Long: `Copy the file PATH of the job's space, or all that the directory PATH holds, into the directory DESTINATION.
@@ -55,34 +46,28 @@ path, type, size, mode, mtime and SHA-256. It removes an older manifest first: w
 
 ` + stageHelp + cli.ExitHelp,
 		Example: "  rfs job stage-out 4711 results /proj/run7 --manifest /proj/run7.manifest",
-		Args:    cli.Args(cobra.ExactArgs(3)),
-		RunE: func(c *cobra.Command, args []string) error {
-			f.Job, f.Inside, f.Outside = args[0], args[1], args[2]
-			return f.run(c, o)
-		},
+	})
+}
+
+// stageCommand gives c the arguments and flags of stage-in, or of stage-out.
+func stageCommand(o *options, in bool, c *cobra.Command) *cobra.Command {
+	order, quiet := staging.Order{In: in}, false
+	c.Args = cli.Args(cobra.ExactArgs(3))
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if err := checkJobs(order.Jobs); err != nil {
+			return err
+		}
+		order.Job, order.Inside, order.Outside = args[0], args[1], args[2]
+		if in {
+			order.Outside, order.Inside = args[1], args[2]
+		}
+		return order.Run(c.Context(), mountFlags(o), func(s *transfer.Staging) error { return stage(c, o, s, quiet) })
 	}
-	f.flags(c)
+	c.Flags().StringVar(&order.Manifest, "manifest", "", "list all copied names in `FILE`, when everything is copied and verified")
+	c.Flags().StringVar(&order.Share, "share", "", "copy only the `I/N`-th share of the files, like 2/8 (default: that of the srun step's process)")
+	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "show no progress")
+	c.Flags().IntVarP(&order.Jobs, "jobs", "j", 4, "number of files to copy at once")
 	return c
-}
-
-// stageFlags are the flags of stage-in and stage-out.
-type stageFlags struct {
-	staging.Order
-	quiet bool
-}
-
-func (f *stageFlags) flags(c *cobra.Command) {
-	c.Flags().StringVar(&f.Manifest, "manifest", "", "list all copied names in `FILE`, when everything is copied and verified")
-	c.Flags().StringVar(&f.Share, "share", "", "copy only the `I/N`-th share of the files, like 2/8 (default: that of the srun step's process)")
-	c.Flags().BoolVarP(&f.quiet, "quiet", "q", false, "show no progress")
-	c.Flags().IntVarP(&f.Jobs, "jobs", "j", 4, "number of files to copy at once")
-}
-
-func (f *stageFlags) run(c *cobra.Command, o *options) error {
-	if err := checkJobs(f.Jobs); err != nil {
-		return err
-	}
-	return f.Run(c.Context(), mountFlags(o), func(s *transfer.Staging) error { return stage(c, o, s, f.quiet) })
 }
 
 // stage runs a staging, and shows its progress and its result.

@@ -99,3 +99,8 @@ func TestStagingByRoot(t *testing.T) {
 		s.until("the space is unmounted after the end of "+victim, func() bool { return strings.Contains(s.must("job", "show", "1"), "mounted by 0 clients") })
 	}
 }
+
+func fileExists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}

@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -19,12 +19,9 @@ func newTarget(o *options) *cobra.Command {
 	c := &cobra.Command{Use: "target", Short: "List, check, scrub, drain and remove targets", Example: "  rfs target ls\n  rfs target drain node3/t1"}
 	c.AddCommand(&cobra.Command{
 		Use: "ls", Short: "List the targets", Example: "  rfs target ls --json", Args: cli.Args(cobra.NoArgs),
-		RunE: listing(o, admin.ShowTargets, func(ctx context.Context, cl *node.Cluster) ([]admin.TargetStatus, error) {
-			m, err := cl.Meta.RefreshMap(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return admin.Targets(ctx, cl, m)
+		RunE: o.withMap(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, _ []string) error {
+			list, err := admin.Targets(ctx, cl, m)
+			return answer(o, c, list, err, admin.ShowTargets)
 		}),
 	}, newTargetCheck(o), newTargetScrub(o), newTargetDrain(o), &cobra.Command{
 		Use:   "rm TARGET",
@@ -51,15 +48,11 @@ for the target; "rfs target rm" can then remove it.`,
 		Example: "  rfs target drain node3/t1\n  rfs target drain --undo node3/t1",
 		Args:    cli.Args(cobra.ExactArgs(1)), ValidArgsFunction: o.complete(inMap(targetNames)),
 		RunE: o.withTarget(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, t *placement.Target) error {
-			if err := cl.Meta.Drain(ctx, t.ID, undo); err != nil {
-				return err
-			}
+			err := cl.Meta.Drain(ctx, t.ID, undo)
 			if undo {
-				fmt.Fprintf(c.OutOrStdout(), "target %s stays in use\n", admin.TargetName(m, t))
-			} else {
-				fmt.Fprintf(c.OutOrStdout(), "target %s is draining: `rfs target ls` shows how many slots it still has\n", admin.TargetName(m, t))
+				return confirm(c, err, "target %s stays in use", admin.TargetName(m, t))
 			}
-			return nil
+			return confirm(c, err, "target %s is draining: `rfs target ls` shows how many slots it still has", admin.TargetName(m, t))
 		}),
 	}
 	c.Flags().BoolVar(&undo, "undo", false, "stop the drain and keep the target")
@@ -99,10 +92,7 @@ The exit code is 5 if data was bad and could not be repaired.`,
 				return err
 			}
 			admin.NameFiles(c.Context(), cl, list)
-			if err := o.print(c.OutOrStdout(), list, func(w io.Writer) { admin.ShowScrubs(w, list) }); err != nil {
-				return err
-			}
-			return admin.ScrubError(list, wait)
+			return cmp.Or(answer(o, c, list, nil, admin.ShowScrubs), admin.ScrubError(list, wait))
 		}),
 	}
 	c.Flags().BoolVar(&all, "all", false, "scrub all targets of the cluster")
@@ -132,10 +122,7 @@ The exit code is 5 if the check finds damage. Leftovers of a crash are no damage
 			p := admin.NewProgress(c.ErrOrStderr(), "targets", o.json)
 			r, err := admin.CheckTarget(c.Context(), args[0], opts, rebuild, p)
 			p.End(err)
-			if err != nil {
-				return err
-			}
-			if err := o.print(c.OutOrStdout(), r, func(w io.Writer) { admin.ShowCheck(w, r) }); err != nil {
+			if err := answer(o, c, r, err, admin.ShowCheck); err != nil {
 				return err
 			}
 			if !r.OK() {

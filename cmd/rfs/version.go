@@ -17,15 +17,7 @@ func newVersion() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			verbose, _ := c.Flags().GetBool("verbose")
 			asJSON, _ := c.Flags().GetBool("json")
-			return cli.ShowVersion(c.OutOrStdout(), "rfs", verbose, asJSON, features())
+			return cli.ShowVersion(c.OutOrStdout(), "rfs", verbose, asJSON, map[string]string{"erasure": erasure.SIMD(), "transports": node.Transports()})
 		},
-	}
-}
-
-// features returns the features of this build and processor.
-func features() map[string]string {
-	return map[string]string{
-		"erasure":    erasure.SIMD(),
-		"transports": node.Transports(),
 	}
 }

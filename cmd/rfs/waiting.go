@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -30,12 +31,10 @@ func explainWaits(c *cobra.Command, find func(c *cobra.Command, args []string) (
 			return run(c, args)
 		}
 		ctx, stop := context.WithCancel(c.Context())
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			mountd.ExplainWait(ctx, c.ErrOrStderr(), cfg)
-		}()
-		defer func() { stop(); <-done }()
+		var explaining sync.WaitGroup
+		explaining.Go(func() { mountd.ExplainWait(ctx, c.ErrOrStderr(), cfg) })
+		defer explaining.Wait()
+		defer stop()
 		return run(c, args)
 	}
 }

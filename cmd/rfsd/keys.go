@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -44,6 +43,17 @@ func newKey() *cobra.Command {
 	return c
 }
 
+// withKeys runs do with the key file that the first argument names.
+func withKeys(do func(*cobra.Command, config.Identity, []string) error) func(*cobra.Command, []string) error {
+	return func(c *cobra.Command, args []string) error {
+		id, err := config.ReadKey(args[0])
+		if err != nil {
+			return err
+		}
+		return do(c, id, args)
+	}
+}
+
 // roleFlag is the value of --role.
 type roleFlag struct{ rfs.KeyRole }
 
@@ -69,11 +79,7 @@ func newKeyAdd() *cobra.Command {
 		Long: `Add a new key to FILE. The first release of rfs cannot read a file with several keys: upgrade all machines
 before you copy the file to them.`,
 		Example: "  rfsd cluster key add /etc/rfs/cluster.key\n  rfsd cluster key add --role client /etc/rfs/cluster.key",
-		RunE: func(c *cobra.Command, args []string) error {
-			id, err := config.ReadKey(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withKeys(func(c *cobra.Command, id config.Identity, args []string) error {
 			id, key, err := id.Add(role.KeyRole, time.Now())
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
@@ -83,7 +89,7 @@ before you copy the file to them.`,
 			}
 			fmt.Fprintf(c.OutOrStdout(), "%s has the new %s key %s: copy the file to all servers, and to all machines that use keys of this role\n", args[0], key.Role, key.Name())
 			return nil
-		},
+		}),
 	}
 	addRole(c, &role)
 	return c
@@ -96,12 +102,9 @@ func newKeyRetire() *cobra.Command {
 without another valid key are cut off until they get one. To find these machines first, search the servers' logs for
 "does not have the newest cluster key yet".`,
 		Example: "  rfsd cluster key ls /etc/rfs/cluster.key\n  rfsd cluster key retire /etc/rfs/cluster.key 5f0c77a1",
-		RunE: func(c *cobra.Command, args []string) error {
-			id, err := config.ReadKey(args[0])
+		RunE: withKeys(func(c *cobra.Command, id config.Identity, args []string) error {
+			id, err := id.Retire(args[1])
 			if err != nil {
-				return err
-			}
-			if id, err = id.Retire(args[1]); err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
 			if err := id.Replace(args[0]); err != nil {
@@ -109,7 +112,7 @@ without another valid key are cut off until they get one. To find these machines
 			}
 			fmt.Fprintf(c.OutOrStdout(), "key %[2]s is removed from %[1]s: copy the file to all machines\n", args[0], args[1])
 			return nil
-		},
+		}),
 	}
 }
 
@@ -118,16 +121,12 @@ func newKeyExport() *cobra.Command {
 	c := &cobra.Command{
 		Use: "export FILE NEW", Short: "Write a key file with only the keys of one role", Args: cli.Args(cobra.ExactArgs(2)),
 		Example: "  rfsd cluster key export --role client /etc/rfs/cluster.key compute-nodes.key",
-		RunE: func(c *cobra.Command, args []string) error {
-			id, err := config.ReadKey(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withKeys(func(c *cobra.Command, id config.Identity, args []string) error {
 			if id = id.WithRole(role.KeyRole); len(id.Keys) == 0 {
 				return cli.WithCode(fmt.Errorf("%s has no key of the role %s: `rfsd cluster key add --role %[2]s %[1]s` makes one", args[0], role.KeyRole), cli.ExitNotFound)
 			}
 			return id.Write(args[1])
-		},
+		}),
 	}
 	addRole(c, &role)
 	return c
@@ -145,11 +144,7 @@ func newKeyLs() *cobra.Command {
 	c := &cobra.Command{
 		Use: "ls FILE", Short: "List the keys of a key file, without their secrets", Args: cli.Args(cobra.ExactArgs(1)),
 		Example: "  rfsd cluster key ls /etc/rfs/cluster.key",
-		RunE: func(c *cobra.Command, args []string) error {
-			id, err := config.ReadKey(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withKeys(func(c *cobra.Command, id config.Identity, args []string) error {
 			keys := []listedKey{}
 			for _, k := range id.Keys {
 				keys = append(keys, listedKey{k.Name(), k.Role, k.Made})
@@ -157,18 +152,14 @@ func newKeyLs() *cobra.Command {
 			if asJSON {
 				return cli.JSON(c.OutOrStdout(), keys)
 			}
-			showKeys(c.OutOrStdout(), keys)
+			t := cli.Table(c.OutOrStdout(), "KEY", "ROLE", "MADE")
+			for _, k := range keys {
+				t.AppendRow([]any{k.Key, k.Role, k.Made})
+			}
+			t.Render()
 			return nil
-		},
+		}),
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
-}
-
-func showKeys(w io.Writer, keys []listedKey) {
-	t := cli.Table(w, "KEY", "ROLE", "MADE")
-	for _, k := range keys {
-		t.AppendRow([]any{k.Key, k.Role, k.Made})
-	}
-	t.Render()
 }

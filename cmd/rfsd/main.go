@@ -23,7 +23,6 @@ import (
 	"rfs/internal/config"
 	"rfs/node"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
 )
 
 func main() {
@@ -248,8 +247,8 @@ func initCluster(ctx context.Context, out io.Writer, cfg config.Daemon, version 
 	if err != nil {
 		return err
 	}
-	var members []attr.Member
-	if members, err = cluster.Meta.Members(ctx); err != nil {
+	members, err := cluster.Meta.Members(ctx)
+	if err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "cluster %v has %d metadata replicas; next: `rfs status`, `rfs pool create default ec:4+2`\n", id, len(members))

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -45,7 +44,7 @@ With --from the command makes the replica from a backup ("rfs meta backup") in a
 			if err != nil {
 				return err
 			}
-			if !slices.Contains(cfg.Node.Roles, config.RoleMeta) {
+			if !cfg.Has(config.RoleMeta) {
 				return cli.Usage("%s: this node has no metadata replica: node.roles lacks %q", *path, config.RoleMeta)
 			}
 			s, err := openSurvivor(cfg, from)

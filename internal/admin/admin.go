@@ -17,6 +17,7 @@ import (
 	"rfs/client"
 	"rfs/internal/config"
 	"rfs/node"
+	"rfs/raftmeta/attr"
 )
 
 // AskTimeout is how long a command waits for the cluster's answer, unless it mounts or copies files.
@@ -43,33 +44,37 @@ func (f *Files) End() error {
 
 // Open connects to the cluster and opens a session.
 func Open(ctx context.Context, cfg config.Client, log *slog.Logger) (*Files, error) {
-	c, err := node.Connect(cfg, log)
-	if err != nil {
-		return nil, err
-	}
-	fs, err := c.Files(ctx)
-	if err != nil {
-		return nil, errors.Join(err, c.Close())
-	}
-	return &Files{fs, c, ctx}, nil
+	fs, _, err := OpenJob(ctx, cfg, "", log)
+	return fs, err
 }
 
 // OpenJob is Open for the space of a job. It also returns the inode of the space. Without a job, that is the root directory.
 func OpenJob(ctx context.Context, cfg config.Client, job string, log *slog.Logger) (*Files, rfs.InodeID, error) {
-	if job == "" {
-		fs, err := Open(ctx, cfg, log)
-		return fs, rfs.RootInode, err
-	}
 	c, err := node.Connect(cfg, log)
 	if err != nil {
 		return nil, 0, err
 	}
-	fs, space, err := c.JobFiles(ctx, job)
+	fs, space := &Files{Cluster: c, ctx: ctx}, attr.JobSpace{Inode: rfs.RootInode}
+	if job == "" {
+		fs.FS, err = c.Files(ctx)
+	} else {
+		fs.FS, space, err = c.JobFiles(ctx, job)
+	}
 	if err != nil {
 		return nil, 0, errors.Join(err, c.Close())
 	}
-	return &Files{fs, c, ctx}, space.Inode, nil
+	return fs, space.Inode, nil
 }
 
 // IgnoreInterrupt gives End its whole minute after an interrupt, too.
 func (f *Files) IgnoreInterrupt() { f.ctx = context.WithoutCancel(f.ctx) }
+
+// fresh returns a with the newest size of a file that is being written: Getattr asks its writers.
+func (f *Files) fresh(ctx context.Context, a attr.Attr) attr.Attr {
+	if a.Writers {
+		if fresh, err := f.Getattr(ctx, a.Inode); err == nil {
+			return fresh
+		}
+	}
+	return a
+}

@@ -47,16 +47,12 @@ func clientsOf(all []attr.SessionInfo, name string) (found []attr.SessionInfo) {
 		if err == nil && uint64(s.ID) == id {
 			return all[i : i+1]
 		}
-		if host := HostOf(s); name == s.Name || strings.EqualFold(name, host) || strings.EqualFold(name, firstLabel(host)) {
+		label, _, _ := strings.Cut(HostOf(s), ".")
+		if name == s.Name || strings.EqualFold(name, HostOf(s)) || strings.EqualFold(name, label) {
 			found = append(found, *s)
 		}
 	}
 	return found
-}
-
-func firstLabel(host string) string {
-	label, _, _ := strings.Cut(host, ".")
-	return label
 }
 
 // ShowClients prints a table of sessions.

@@ -1,10 +1,12 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 
 	"github.com/vbauerster/mpb/v8"
@@ -28,8 +30,7 @@ func Fsck(ctx, ask context.Context, cluster *node.Cluster, cfg fsck.Config, stde
 	if err != nil {
 		return nil, cli.WithCode(err, FsckIncomplete)
 	}
-	bars := newStages(stderr, quiet)
-	bars.metadata = int64(leader.Inodes) * inodeBytes
+	bars := &stages{bars: newBars(stderr, quiet), metadata: int64(leader.Inodes) * inodeBytes}
 	cfg.Meta, cfg.Transport, cfg.Arena, cfg.Progress = cluster.Meta, cluster.Transport, cluster.Arena, bars.show
 	res, err := fsck.Run(ctx, cfg)
 	bars.end()
@@ -95,10 +96,7 @@ func newFsckReport(ctx context.Context, cl *node.Cluster, res *fsck.Result) (*Fs
 func (r *FsckReport) Show(w io.Writer, repair bool) {
 	for i := range r.Findings {
 		f := &r.Findings[i]
-		file := f.Path
-		if file == "" {
-			file = "inode " + f.Inode.String()
-		}
+		file := cmp.Or(f.Path, "inode "+f.Inode.String())
 		if f.Kind == fsck.WrongCount {
 			file = "the whole file system"
 		}
@@ -124,13 +122,8 @@ func (r *FsckReport) Show(w io.Writer, repair bool) {
 func (r *FsckReport) Err() error {
 	res := r.result
 	left := res.Left()
-	code, text := 0, ""
-	add := func(c int, s string) {
-		if code += c; text != "" {
-			text += "; "
-		}
-		text += s
-	}
+	code, parts := 0, []string(nil)
+	add := func(c int, s string) { code, parts = code+c, append(parts, s) }
 	if n := len(res.Findings) + res.More - left; n > 0 {
 		add(fsckRepaired, fmt.Sprintf("errors repaired: %d", n))
 	}
@@ -143,7 +136,7 @@ func (r *FsckReport) Err() error {
 	if code == 0 {
 		return nil
 	}
-	return cli.WithCode(errors.New("fsck: "+text), code)
+	return cli.WithCode(errors.New("fsck: "+strings.Join(parts, "; ")), code)
 }
 
 // stages shows how far the check is, with a bar for each of its stages, if the output is a terminal.
@@ -154,14 +147,6 @@ type stages struct {
 	now  fsck.Stage
 
 	metadata int64 // its approximate size in bytes
-}
-
-func newStages(out io.Writer, quiet bool) *stages {
-	s := new(stages)
-	if f := cli.Terminal(out); f != nil && !quiet {
-		s.bars = mpb.New(mpb.WithOutput(f), mpb.WithWidth(40))
-	}
-	return s
 }
 
 func (s *stages) show(now fsck.Stage, done, total int64) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,17 +137,12 @@ func ShowTop(w io.Writer, all []attr.JobLoad, users bool) {
 // busiest names the three operations with the most requests.
 func busiest(ops []attr.JobLoad) string {
 	rates := map[string]float64{}
-	var names []string
 	for _, x := range ops {
-		if x.CallRate < 0.5 {
-			continue
+		if x.CallRate >= 0.5 {
+			rates[x.Op] += x.CallRate
 		}
-		if rates[x.Op] == 0 {
-			names = append(names, x.Op)
-		}
-		rates[x.Op] += x.CallRate
 	}
-	slices.SortFunc(names, func(a, b string) int { return cmp.Or(cmp.Compare(rates[b], rates[a]), cmp.Compare(a, b)) })
+	names := slices.SortedFunc(maps.Keys(rates), func(a, b string) int { return cmp.Or(cmp.Compare(rates[b], rates[a]), cmp.Compare(a, b)) })
 	for i, n := range names {
 		names[i] = fmt.Sprintf("%s %.0f/s", n, rates[n])
 	}

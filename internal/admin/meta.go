@@ -78,11 +78,7 @@ func Backup(ctx context.Context, cl *node.Cluster, path string, inodes uint64, p
 	if err != nil {
 		return res, err
 	}
-	defer func() {
-		if err != nil {
-			_ = os.Remove(f.Name())
-		}
-	}()
+	defer os.Remove(f.Name()) // unless it has been renamed
 	defer f.Close()
 	w, last := bufio.NewWriterSize(f, 1<<20), int64(0)
 	res.Keys, res.Bytes, err = cl.Meta.Backup(ctx, w, func(bytes int64) { p.Moved(0, bytes-last); last = bytes })

@@ -23,11 +23,15 @@ type Progress struct {
 
 // NewProgress returns a Progress that counts things, such as "files", and their bytes.
 func NewProgress(out io.Writer, things string, quiet bool) *Progress {
-	p := &Progress{out: out, things: things}
+	return &Progress{out: out, things: things, bars: newBars(out, quiet)}
+}
+
+// newBars returns nil unless out is a terminal and bars are wanted.
+func newBars(out io.Writer, quiet bool) *mpb.Progress {
 	if f := cli.Terminal(out); f != nil && !quiet {
-		p.bars = mpb.New(mpb.WithOutput(f), mpb.WithWidth(40))
+		return mpb.New(mpb.WithOutput(f), mpb.WithWidth(40))
 	}
-	return p
+	return nil
 }
 
 // Planned sets the size of the whole work.

@@ -183,11 +183,7 @@ func (s *summer) add(ctx context.Context, a attr.Attr) error {
 		s.sum = s.sum.Add(q)
 		return nil
 	}
-	if a.Writers { // Getattr asks the clients that write the file for its size
-		if fresh, err := s.fs.Getattr(ctx, a.Inode); err == nil {
-			a = fresh
-		}
-	}
+	a = s.fs.fresh(ctx, a)
 	if a.Nlink > 1 && !a.IsDir() {
 		if s.linked[a.Inode] {
 			return nil

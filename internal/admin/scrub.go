@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/pause"
 	"rfs/node"
 	"rfs/node/health"
 	"rfs/placement"
@@ -137,18 +138,16 @@ const (
 // WaitForScrubs replaces the entries of list by the results of the passes that they show. A target that restarts
 // continues its pass, so that one without an answer gets some time to return.
 func WaitForScrubs(ctx context.Context, cl *node.Cluster, m *placement.Map, list []ScrubStatus, p *Progress) error {
-	begun, heard := slices.Clone(list), make([]time.Time, len(list))
-	for i := range heard {
-		heard[i] = time.Now()
-	}
+	begun, heard := slices.Clone(list), slices.Repeat([]time.Time{time.Now()}, len(list))
 	planned := int64(0)
 	for {
 		var ask []rfs.TargetID
 		var at []int
+		var since []ScrubStatus
 		done, total := int64(0), int64(0)
 		for i, s := range list {
 			if s.Begun != nil && s.Ended == nil && s.err == nil {
-				ask, at = append(ask, s.ID), append(at, i)
+				ask, at, since = append(ask, s.ID), append(at, i), append(since, begun[i])
 			}
 			if done, total = done+s.Checked, total+max(s.Stored, s.Checked); s.Ended != nil {
 				done += max(s.Stored-s.Checked, 0)
@@ -163,14 +162,8 @@ func WaitForScrubs(ctx context.Context, cl *node.Cluster, m *placement.Map, list
 		if len(ask) == 0 {
 			return nil
 		}
-		select {
-		case <-time.After(scrubPoll):
-		case <-ctx.Done():
+		if !pause.For(ctx, scrubPoll) {
 			return context.Cause(ctx)
-		}
-		since := make([]ScrubStatus, len(at))
-		for j, i := range at {
-			since[j] = begun[i]
 		}
 		for j, s := range scrubsOf(m, ask, cl.Scrubs(ctx, m, false, ask...), since) {
 			i := at[j]
@@ -242,10 +235,7 @@ func ShowScrubs(w io.Writer, list []ScrubStatus) {
 }
 
 func (f ScrubFinding) String() string {
-	file, result := f.Path, "not repaired yet"
-	if file == "" {
-		file = "inode " + f.Inode.String()
-	}
+	file, result := cmp.Or(f.Path, "inode "+f.Inode.String()), "not repaired yet"
 	if f.Repaired {
 		result = "repaired"
 	}

@@ -52,10 +52,8 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 	if err != nil {
 		return s, err
 	}
-	s = FileStatus{Entry: newEntry(path.Base(path.Clean("/"+p)), a), Path: path.Clean("/" + p)}
-	if a.Type() == attr.TypeLink {
-		s.Link, err = fs.Readlink(ctx, a.Inode)
-	}
+	s.Path = path.Clean("/" + p)
+	s.Entry, err = newEntry(ctx, fs, path.Base(s.Path), a)
 	if !a.IsRegular() || err != nil {
 		return s, err
 	}
@@ -69,11 +67,10 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 		if stripes >= 0 && int(i) >= stripes {
 			break
 		}
-		pool, slot, err := m.Slot(l, i)
+		_, slot, err := m.Slot(l, i)
 		if err != nil {
 			return s, err
 		}
-		s.Pool = pool.Name
 		s.Stripes = append(s.Stripes, place(m, i, slot, int(l.K)))
 	}
 	if p := m.Pool(l.Pool); p != nil {
@@ -155,10 +152,13 @@ type Entry struct {
 	Link  string      `json:"link,omitempty"` // target of a symbolic link
 }
 
-func newEntry(name string, a attr.Attr) Entry {
-	m := transfer.FileMode(a.Mode)
-	return Entry{Name: name, Inode: a.Inode, Type: typeName(a.Type()), Mode: m.String(), Links: a.Nlink, UID: a.UID, GID: a.GID,
+func newEntry(ctx context.Context, fs *Files, name string, a attr.Attr) (e Entry, err error) {
+	e = Entry{Name: name, Inode: a.Inode, Type: typeName(a.Type()), Mode: transfer.FileMode(a.Mode).String(), Links: a.Nlink, UID: a.UID, GID: a.GID,
 		Size: a.Size, Mtime: time.Unix(0, a.Mtime)}
+	if a.Type() == attr.TypeLink {
+		e.Link, err = fs.Readlink(ctx, a.Inode)
+	}
+	return e, err
 }
 
 func typeName(t uint32) string {
@@ -173,28 +173,16 @@ func List(ctx context.Context, fs *Files, p string) ([]Entry, error) {
 		return nil, err
 	}
 	if !a.IsDir() {
-		e := newEntry(p, a)
-		if a.Type() == attr.TypeLink {
-			e.Link, err = fs.Readlink(ctx, a.Inode)
-		}
+		e, err := newEntry(ctx, fs, p, a)
 		return []Entry{e}, err
 	}
 	var out []Entry
 	err = transfer.ForEachEntry(ctx, fs.FS, a.Inode, func(d attr.DirEntry) error {
-		a := *d.Attr
-		if a.Writers { // Getattr asks the clients that write the file for its size
-			if fresh, err := fs.Getattr(ctx, a.Inode); err == nil {
-				a = fresh
-			}
+		e, err := newEntry(ctx, fs, d.Name, fs.fresh(ctx, *d.Attr))
+		if err == nil {
+			out = append(out, e)
 		}
-		e := newEntry(d.Name, a)
-		if a.Type() == attr.TypeLink {
-			if e.Link, err = fs.Readlink(ctx, a.Inode); err != nil {
-				return err
-			}
-		}
-		out = append(out, e)
-		return nil
+		return err
 	})
 	slices.SortFunc(out, func(a, b Entry) int { return cmp.Compare(a.Name, b.Name) })
 	return out, err

@@ -50,16 +50,6 @@ func lookupGroup(name string) (*user.Group, error) {
 	return g, err
 }
 
-func lookupGroupID(id string) (*user.Group, error) {
-	g, err := user.LookupGroupId(id)
-	if err != nil {
-		if f := getent("group", id); len(f) > 2 && f[2] == id {
-			return &user.Group{Name: f[0], Gid: f[2]}, nil
-		}
-	}
-	return g, err
-}
-
 // GroupsOf returns the numbers of all groups of a user.
 func GroupsOf(u *user.User) ([]string, error) {
 	if out, err := exec.Command("id", "-G", "--", u.Username).Output(); err == nil {
@@ -104,8 +94,11 @@ func UserName(uid uint32) string {
 
 func groupName(gid uint32) string {
 	id := strconv.FormatUint(uint64(gid), 10)
-	if g, err := lookupGroupID(id); err == nil {
+	if g, err := user.LookupGroupId(id); err == nil {
 		return g.Name
+	}
+	if f := getent("group", id); len(f) > 2 && f[2] == id {
+		return f[0]
 	}
 	return id
 }

@@ -12,6 +12,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -99,16 +100,13 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetOut(shown{root.OutOrStdout()})
 	root.SetErr(shown{root.ErrOrStderr()})
-	root.CompletionOptions.HiddenDefaultCmd = false
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		return Usage("%w; see `%s --help`", err, c.CommandPath())
 	})
 	refuseRepeats(root)
 	unknown := refuseUnknown(root)
 	err := root.ExecuteContext(ctx)
-	if err == nil {
-		err = *unknown
-	}
+	err = cmp.Or(err, *unknown)
 	if err == nil {
 		return 0
 	}

@@ -54,12 +54,8 @@ func (p *problems) dpdk(mode string, d *DPDK) {
 			p.add(fmt.Sprintf("dpdk.cores[%d]", i), fmt.Sprintf("is %d: want a processor that no other port has", c))
 		}
 	}
-	if d.VLAN < 0 || d.VLAN > 4094 {
-		p.add("dpdk.vlan", fmt.Sprintf("is %d: want 1 to 4094, or 0 for none", d.VLAN))
-	}
-	if d.MTU < 1280 || d.MTU > 9000 {
-		p.add("dpdk.mtu", fmt.Sprintf("is %d: want 1280 to 9000", d.MTU))
-	}
+	p.between("dpdk.vlan", d.VLAN, 0, 4094, "1 to 4094, or 0 for none")
+	p.between("dpdk.mtu", d.MTU, 1280, 9000, "1280 to 9000")
 	if least := int64(n) * 32 << 20; d.Memory.Bytes < least || d.Memory.Bytes > 64<<30 {
 		p.add("dpdk.memory", fmt.Sprintf("is %v: want at least %v for %d devices", d.Memory, Size{least}, n))
 	}

@@ -22,10 +22,7 @@ func CheckDaemon(path string) (Daemon, error) {
 		return c, err
 	}
 	host, _, _ := net.SplitHostPort(c.Node.Advertise)
-	if ferr := CheckFiles(c.Cluster.KeyFile, c.Transport, host); ferr != nil {
-		err = errors.Join(err, inFile(path, ferr))
-	}
-	return c, err
+	return c, errors.Join(err, inFile(path, CheckFiles(c.Cluster.KeyFile, c.Transport, host)))
 }
 
 // CheckFiles returns all errors of the files that a configuration names. Peers dial the process as host; host is ""
@@ -141,12 +138,7 @@ func (t Transport) CheckTLS(host string, now time.Time) error {
 // chain returns the first certificate of a PEM file, and the later ones as its intermediates.
 func chain(text []byte) (leaf *x509.Certificate, intermediates *x509.CertPool) {
 	intermediates = x509.NewCertPool()
-	for {
-		block, rest := pem.Decode(bytes.TrimSpace(text))
-		if block == nil {
-			return leaf, intermediates
-		}
-		text = rest
+	for block, rest := pem.Decode(bytes.TrimSpace(text)); block != nil; block, rest = pem.Decode(bytes.TrimSpace(rest)) {
 		c, err := x509.ParseCertificate(block.Bytes)
 		switch {
 		case err != nil || block.Type != "CERTIFICATE":
@@ -156,4 +148,5 @@ func chain(text []byte) (leaf *x509.Certificate, intermediates *x509.CertPool) {
 			intermediates.AddCert(c)
 		}
 	}
+	return leaf, intermediates
 }

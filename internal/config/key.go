@@ -94,11 +94,8 @@ func (id Identity) Add(role rfs.KeyRole, now time.Time) (Identity, Key, error) {
 	}
 	k := newKey(role, now.Format(time.DateOnly))
 	at := 0
-	if role != rfs.KeyMember { // after the keys of members
-		at = slices.IndexFunc(id.Keys, func(k Key) bool { return k.Role != rfs.KeyMember })
-	}
-	if at < 0 {
-		at = len(id.Keys)
+	if role != rfs.KeyMember { // after the keys of members, which come first
+		at = len(id.WithRole(rfs.KeyMember).Keys)
 	}
 	id.Keys = slices.Insert(slices.Clone(id.Keys), at, k)
 	return id, k, nil
@@ -203,13 +200,10 @@ func parseKeys(b []byte) (id Identity, err error) {
 
 // text returns the content of the key file. A single member's key is written as version 1, which all releases read.
 func (id Identity) text() []byte {
-	var b bytes.Buffer
-	b.WriteString("# The identity and key of an rfs cluster: whoever has it is a member.\n")
 	if len(id.Keys) == 1 && id.Keys[0].Role == rfs.KeyMember {
-		fmt.Fprintf(&b, "id = %q\nkey = \"%x\"\n", id.ID, id.Keys[0].Secret)
-		return b.Bytes()
+		return fmt.Appendf(nil, "# The identity and key of an rfs cluster: whoever has it is a member.\nid = %q\nkey = \"%x\"\n", id.ID, id.Keys[0].Secret)
 	}
-	b.Reset()
+	var b bytes.Buffer
 	fmt.Fprintf(&b, "# The identity and keys of an rfs cluster. `rfsd cluster key --help` says how to change them.\nversion = 2\nid = %q\n", id.ID)
 	for _, k := range id.Keys {
 		fmt.Fprintf(&b, "\n[[keys]] # %s\nrole = %q\nmade = %q\nkey = \"%x\"\n", k.Name(), k.Role, k.Made, k.Secret)

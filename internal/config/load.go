@@ -30,10 +30,7 @@ func LoadDaemon(path string) (Daemon, error) {
 		c.Node.Advertise = net.JoinHostPort(host, port)
 	}
 	c.Transport.DPDK = c.DPDK.ifAny()
-	if err := c.Validate(); err != nil {
-		return c, errors.Join(unknown, inFile(path, err))
-	}
-	return c, unknown
+	return c, errors.Join(unknown, inFile(path, c.Validate()))
 }
 
 // LoadClient reads and validates the file.
@@ -48,10 +45,7 @@ func LoadClient(path string) (Client, error) {
 		return c, unknown
 	}
 	c.Transport.DPDK = c.DPDK.ifAny()
-	if err := c.Validate(); err != nil {
-		return c, errors.Join(unknown, inFile(path, err))
-	}
-	return c, unknown
+	return c, errors.Join(unknown, inFile(path, c.Validate()))
 }
 
 // fileError is an error with the file's name before each line.
@@ -60,7 +54,13 @@ type fileError struct {
 	err  error
 }
 
-func inFile(path string, err error) error { return &fileError{path, err} }
+// inFile returns nil for nil.
+func inFile(path string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &fileError{path, err}
+}
 
 func (w *fileError) Error() string {
 	return w.path + ": " + strings.ReplaceAll(w.err.Error(), "\n", "\n"+w.path+": ")
@@ -90,10 +90,7 @@ func load(path string, into any) error {
 	if b, err = normalize(b); err == nil {
 		err = decode(b, into)
 	}
-	if err != nil {
-		return inFile(path, err)
-	}
-	return nil
+	return inFile(path, err)
 }
 
 // decode decodes the text over the defaults in into. Each line of an error names a line of the text.
@@ -132,8 +129,8 @@ func decode(b []byte, into any) error {
 func explain(text []byte, bad *toml.DecodeError) error {
 	line, column := bad.Position()
 	what, key := strings.TrimPrefix(bad.Error(), "toml: "), strings.Join(bad.Key(), ".")
-	if want := wantedType(what); want != "" {
-		return fmt.Errorf("line %d: %s: %s", line, key, want)
+	if _, typ, _ := strings.Cut(what, " of type "); wantedTypes[typ] != "" {
+		return fmt.Errorf("line %d: %s: %s", line, key, wantedTypes[typ])
 	}
 	if key != "" {
 		return fmt.Errorf("line %d, column %d: %s: %s", line, column, key, what)
@@ -174,10 +171,8 @@ func nearest(into any, key toml.Key) string {
 }
 
 // keys returns the full names of all keys that t has.
-func keys(t reflect.Type, prefix string) []string {
-	var all []string
-	for i := range t.NumField() {
-		f := t.Field(i)
+func keys(t reflect.Type, prefix string) (all []string) {
+	for f := range t.Fields() {
 		if f.Tag.Get("toml") == "-" {
 			continue
 		}

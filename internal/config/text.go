@@ -96,18 +96,10 @@ func unquotedValue(key, value string) string {
 	return key + " = [" + strings.Join(all, ", ") + "]"
 }
 
-// wantedType translates the decoder's message about a Go type into the words of TOML. It returns "" for other messages.
-func wantedType(text string) string {
-	_, typ, _ := strings.Cut(text, " of type ")
-	switch typ {
-	case "[]string":
-		return `want a list, like ["a", "b"]`
-	case "bool":
-		return "want true or false, without quotes"
-	case "int":
-		return "want a number, without quotes"
-	case "string":
-		return "want text in quotes"
-	}
-	return ""
+// wantedTypes translate the Go type in a message of the decoder into the words of TOML.
+var wantedTypes = map[string]string{
+	"[]string": `want a list, like ["a", "b"]`,
+	"bool":     "want true or false, without quotes",
+	"int":      "want a number, without quotes",
+	"string":   "want text in quotes",
 }

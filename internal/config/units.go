@@ -56,12 +56,11 @@ func (s Size) String() string {
 	if s.Bytes == 0 {
 		return "0"
 	}
-	for _, u := range units {
-		if s.Bytes%u.bytes == 0 {
-			return strconv.FormatInt(s.Bytes/u.bytes, 10) + u.name
-		}
+	i := 0
+	for s.Bytes%units[i].bytes != 0 { // the last unit is a byte
+		i++
 	}
-	return strconv.FormatInt(s.Bytes, 10) + "B"
+	return strconv.FormatInt(s.Bytes/units[i].bytes, 10) + units[i].name
 }
 
 func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }

@@ -100,15 +100,9 @@ func (p *problems) targets(targets []Target) {
 
 // fabric checks how the packets of RDMA are sent.
 func (p *problems) fabric(key string, class, level, gid int) {
-	if class < 0 || class > 255 {
-		p.add(key+".traffic_class", fmt.Sprintf("is %d: want 0 to 255, which is 4 times the DSCP, and the ECN bits", class))
-	}
-	if level < 0 || level > 15 {
-		p.add(key+".service_level", fmt.Sprintf("is %d: want 0 to 15", level))
-	}
-	if gid < -1 || gid > 255 {
-		p.add(key+".gid_index", fmt.Sprintf("is %d: want 0 to 255, or -1 for the one that fits", gid))
-	}
+	p.between(key+".traffic_class", class, 0, 255, "0 to 255, which is 4 times the DSCP, and the ECN bits")
+	p.between(key+".service_level", level, 0, 15, "0 to 15")
+	p.between(key+".gid_index", gid, -1, 255, "0 to 255, or -1 for the one that fits")
 }
 
 func (p *problems) transport(t Transport) {
@@ -116,13 +110,9 @@ func (p *problems) transport(t Transport) {
 	if (t.Mode == ModeRDMA || t.Mode == ModeRoCE || t.Mode == ModeDPDK) && t.TLSCert != "" {
 		p.add("transport.mode", fmt.Sprintf(`is %q with TLS, and RDMA does not encrypt: use "tcp" or leave tls_cert out`, t.Mode))
 	}
-	if t.Streams < 0 || t.Streams > 16 {
-		p.add("transport.streams", fmt.Sprintf("is %d: want 1 to 16, or 0 for the default", t.Streams))
-	}
+	p.between("transport.streams", t.Streams, 0, 16, "1 to 16, or 0 for the default")
 	p.fabric("transport", t.TrafficClass, t.ServiceLevel, t.GIDIndex)
-	if t.PKey < 0 || t.PKey > 0xffff {
-		p.add("transport.pkey", fmt.Sprintf("is %d: want 0x1 to 0xffff, or 0 for the first with full membership", t.PKey))
-	}
+	p.between("transport.pkey", t.PKey, 0, 0xffff, "0x1 to 0xffff, or 0 for the first with full membership")
 	p.atLeast("transport.ack_timeout", t.AckTimeout, time.Millisecond)
 	p.oneOf("transport.poll", t.Poll, PollEvent, PollBusy)
 	for i, d := range t.Device {
@@ -139,12 +129,7 @@ func (p *problems) transport(t Transport) {
 	if t.Window.Bytes < 4<<20 || t.Window.Bytes > t.Arena.Bytes {
 		p.add("transport.window", fmt.Sprintf("is %v: want 4MiB up to transport.arena, %v", t.Window, t.Arena))
 	}
-	set := 0
-	for _, f := range []string{t.TLSCert, t.TLSKey, t.TLSCA} {
-		if f != "" {
-			set++
-		}
-	}
+	set := len(slices.DeleteFunc([]string{t.TLSCert, t.TLSKey, t.TLSCA}, func(f string) bool { return f == "" }))
 	if set == 0 && t.TLSOptional {
 		p.add("transport.tls_optional", "is true without transport.tls_cert, tls_key and tls_ca")
 	}
@@ -198,6 +183,13 @@ func (p *problems) addresses(key string, addrs []string) {
 func (p *problems) atLeast(key string, d Duration, least time.Duration) {
 	if d.Duration < least {
 		p.add(key, fmt.Sprintf("is %v: want at least %v", d, Duration{least}))
+	}
+}
+
+// between checks a number. want says in words which numbers are right.
+func (p *problems) between(key string, have, least, most int, want string) {
+	if have < least || have > most {
+		p.add(key, fmt.Sprintf("is %d: want %s", have, want))
 	}
 }
 

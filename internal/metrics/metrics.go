@@ -20,6 +20,7 @@ package metrics
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -152,12 +153,7 @@ func AddSource(src func(Emit)) (remove func()) {
 	return func() {
 		sources.mu.Lock()
 		defer sources.mu.Unlock()
-		for i := range sources.all {
-			if sources.all[i] == s {
-				sources.all = append(sources.all[:i:i], sources.all[i+1:]...)
-				return
-			}
-		}
+		sources.all = slices.DeleteFunc(slices.Clone(sources.all), func(x *func(Emit)) bool { return x == s }) // Collect may be reading the old list
 	}
 }
 
