@@ -50,31 +50,29 @@ const (
 	twoOwners bug = "two-owners"
 )
 
-// A tap is the transport between a client and the targets. It has the bugs of readers and writers.
+// A tap is a transport that wraps each of its connections.
 type tap struct {
 	transport.Transport
-	bug       bug
-	countdown *countdown
+	wrap func(transport.Conn) transport.Conn
 }
 
-func (t *tap) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
+func (t tap) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
 	c, err := t.Transport.Dial(ctx, a)
 	if err != nil {
 		return nil, err
 	}
-	return &tapped{c, t}, nil
+	return t.wrap(c), nil
 }
 
+// A tapped is a connection from a client to a target. It has the bugs of readers and writers.
 type tapped struct {
 	transport.Conn
-	t *tap
+	bug       bug
+	countdown *countdown
 }
 
 func (c *tapped) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (rep transport.Reply, err error) {
-	call := func() { rep, err = c.call(ctx, op, hdr, src, dst) }
-	if op != wire.OpPrepare {
-		call()
-	} else if !c.t.countdown.prepare(ctx, call) {
+	if !c.countdown.pass(ctx, op == wire.OpPrepare, func() { rep, err = c.call(ctx, op, hdr, src, dst) }) {
 		return transport.Reply{}, transport.ErrBroken
 	}
 	return rep, err
@@ -84,11 +82,11 @@ func (c *tapped) call(ctx context.Context, op wire.Op, hdr []byte, src, dst tran
 	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
 	switch {
 	case err != nil:
-	case op == wire.OpRead && c.t.bug == rashReader && rep.Status == wire.StatusUnresolved:
+	case op == wire.OpRead && c.bug == rashReader && rep.Status == wire.StatusUnresolved:
 		return c.readComplete(ctx, hdr, rep, dst)
-	case op == wire.OpPrepare && c.t.bug == earlyCommit && rep.Status == wire.StatusOK:
+	case op == wire.OpPrepare && c.bug == earlyCommit && rep.Status == wire.StatusOK:
 		err = c.commit(ctx, hdr)
-	case op == wire.OpCommit && c.t.bug == earlyPurge:
+	case op == wire.OpCommit && c.bug == earlyPurge:
 		err = c.purge(ctx, hdr)
 	}
 	return rep, err
@@ -235,24 +233,10 @@ func (m greedyMeta) UseRange(ctx context.Context, ino rfs.InodeID, use attr.Rang
 	return a, attr.RangeLease{Number: math.MaxUint64, Held: []attr.Range{use.Range}}, err
 }
 
-// hasty is the transport between a client and the metadata service. It has the bug of recalls.
-type hasty struct {
-	transport.Transport
-	mu   sync.Mutex
-	lent map[uint64]bool // directories that the client has asked for
-}
-
-func (t *hasty) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := t.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &hastyConn{c, t}, nil
-}
-
+// A hastyConn is a connection from a client to the metadata service. It has the bug of recalls.
 type hastyConn struct {
 	transport.Conn
-	t *hasty
+	lent *sync.Map // the directories that the client has asked for, on any connection
 }
 
 // hastyTime is how long the client works on with the names.
@@ -261,9 +245,7 @@ const hastyTime = 50 * time.Millisecond
 func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 	var req metapb.Request
 	if op == wire.OpMeta && proto.Unmarshal(hdr, &req) == nil && req.GetCommand().GetDelegate().GetShared() {
-		c.t.mu.Lock()
-		c.t.lent[req.GetCommand().GetDelegate().GetInode()] = true
-		c.t.mu.Unlock()
+		c.lent.Store(req.GetCommand().GetDelegate().GetInode(), true)
 	}
 	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
 	var poll metapb.EventsRequest
@@ -272,13 +254,12 @@ func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst t
 		return rep, err
 	}
 	done := &metapb.Close{}
-	c.t.mu.Lock()
 	for _, e := range news.GetEvents() {
-		if r := e.GetRecall(); r.GetNames() && c.t.lent[r.GetInode()] {
+		r := e.GetRecall()
+		if _, lent := c.lent.Load(r.GetInode()); lent && r.GetNames() {
 			done.Files = append(done.Files, &metapb.CloseOne{Inode: r.GetInode(), Mode: uint32(attr.OpenRead | attr.Unwritten)})
 		}
 	}
-	c.t.mu.Unlock()
 	if len(done.GetFiles()) > 0 {
 		cmd := &metapb.Command{Nonce: random.Uint64() | 1, Seq: 1, Session: poll.GetSession(), Time: time.Now().UnixNano(), Op: &metapb.Command_Close{Close: done}}
 		if body, merr := proto.Marshal(&metapb.Request{Kind: &metapb.Request_Command{Command: cmd}, Version: uint32(placement.Newest)}); merr == nil {

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"io"
 	"iter"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -132,9 +134,7 @@ func (c *cluster) rand(part int) *rand.Rand {
 
 func (c *cluster) transport(h *simnet.Host) *tcp.Transport {
 	t, err := tcp.New(tcp.Config{Key: key, Cluster: c.id, Name: h.Name, Streams: 1, Dial: h.Dial, HostID: h.Name, Log: c.log.With("at", h.Name)})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(h.Name, err)
 	return t
 }
 
@@ -156,9 +156,8 @@ func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born plac
 	c := &cluster{t: t, seed: seed, bug: b, log: log, id: rfs.NewUUID(), cache: pebble.NewCache(1 << 20), mounts: map[*mount]bool{}}
 	c.net = simnet.New(seed)
 	var err error
-	if c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true}); err != nil {
-		t.Fatal(err)
-	}
+	c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
+	c.must("arena", err)
 	if born != 0 {
 		if releases[born] == nil {
 			t.Fatalf("this binary lacks release %d: git fetch --unshallow, and build it again", born)
@@ -173,25 +172,21 @@ func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born plac
 		c.startMeta(d)
 	}
 	c.admin = c.metaClient(c.net.Boot("admin"))
-	if _, err := c.admin.ClusterInitAt(ctx, c.version()); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.admin.ClusterInitAt(ctx, c.version())
+	c.must("cluster", err)
 	var started sync.WaitGroup
 	for i := range targets + 1 {
 		d := newDaemon(c, "store", i)
 		c.stores = append(c.stores, d)
-		if err := c.format(d); err != nil {
-			t.Fatal(err)
-		}
+		c.must(d.name, c.format(d))
 		if i < targets {
 			started.Go(func() { c.startStore(ctx, d) })
 		}
 	}
 	started.Wait()
 	spec := attr.PoolSpec{Name: "default", Scheme: placement.Scheme{K: k, M: m}, Slots: slots, Unit: unit, Cell: cell}
-	if _, err := c.admin.CreatePool(ctx, spec); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.admin.CreatePool(ctx, spec)
+	c.must("pool", err)
 	return c
 }
 
@@ -206,14 +201,13 @@ func (c *cluster) format(d *daemon) error {
 func (c *cluster) metaClient(h *simnet.Host) *session.Client {
 	var tr transport.Transport = c.transport(h)
 	if c.bug == hastyAnswer {
-		tr = &hasty{Transport: tr, lent: map[uint64]bool{}}
+		lent := new(sync.Map)
+		tr = tap{tr, func(to transport.Conn) transport.Conn { return &hastyConn{to, lent} }}
 	}
 	cl, err := session.NewClient(session.Config{Cluster: c.id, Replicas: c.metaAddrs(), Transport: tr, Arena: c.arena, Logger: c.log.With("at", h.Name),
 		Names: int(c.seed%2) * 8, // half of the runs have clients that forget names
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(h.Name, err)
 	return cl
 }
 
@@ -227,13 +221,16 @@ func (c *cluster) startMeta(d *daemon) {
 	r, err := replica.Open(replica.Options{Dir: "meta", FS: d.disk.Pebble(), Addr: d.node.Addr, Transport: tr, Arena: c.arena,
 		Logger: c.log.With("at", d.name), TargetLease: targetLease, SessionLease: sessionLease, RebuildAfter: rebuildAfter, PackRest: packRest,
 		LogEntries: c.logEntries, LogBytes: c.logBytes})
-	if err != nil {
-		c.t.Fatalf("%s: %v", d.name, err)
-	}
-	serve := c.serve(h, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, r) })
+	c.must(d.name, err)
+	c.runMeta(d, h, r, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, r) })
+}
+
+// runMeta makes a replica of any release the process of d.
+func (c *cluster) runMeta(d *daemon, h *simnet.Host, r io.Closer, serve func(context.Context, net.Listener) error) {
+	stop := c.serve(h, serve)
 	d.run = &process{host: h, stop: func() {
 		err := r.Close()
-		serve()
+		stop()
 		c.ended(h, err)
 	}}
 }
@@ -256,6 +253,13 @@ func (c *cluster) ended(h *simnet.Host, err error) {
 	}
 }
 
+// must ends the run if a part of the cluster could not be made.
+func (c *cluster) must(what string, err error) {
+	if err != nil {
+		c.t.Fatalf("%s: %v", what, err)
+	}
+}
+
 // startStore starts a storage daemon, and returns when it serves.
 func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	h := c.net.Boot(d.name)
@@ -265,9 +269,7 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	}
 	log := c.log.With("at", d.name)
 	st, err := chunkstore.Open(chunkstore.Options{Dir: "t", FS: d.disk, ClusterID: c.id, TargetID: d.id, NoDirect: true, Hold: true, IndexCache: c.cache, Log: log})
-	if err != nil {
-		c.t.Fatalf("%s: %v", d.name, err)
-	}
+	c.must(d.name, err)
 	meta, tr := c.metaClient(h), c.transport(h)
 	o := server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: d.name, Store: st}}, Meta: meta,
 		Transport: tr, Arena: c.arena, Clock: c.clock(d.name), Log: log, Fold: stripe.FoldPolicy{Overlays: 16}} // so that writers meet folds
@@ -275,16 +277,16 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 		o.Meta = &deafMeta{Meta: meta}
 	}
 	s, err := server.New(o)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(h.Name, err)
 	var to transport.Handler = s
 	if c.bug == noFencing {
 		to = unfenced{s}
 	}
 	serve := c.serve(h, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, to) })
 	ctx, cancel := context.WithCancel(ctx)
-	inodes := func() iter.Seq2[rfs.InodeID, error] { return st.InodesIn(allInodes()) }
+	inodes := func() iter.Seq2[rfs.InodeID, error] {
+		return st.InodesIn(slices.Values([]rfs.InodeRange{{End: ^rfs.InodeID(0)}}))
+	}
 	d.run = &process{host: h, failure: s.Err, inodes: inodes, stop: func() {
 		cancel()
 		serve()

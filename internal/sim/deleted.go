@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -49,9 +48,4 @@ func (c *cluster) deleted(ctx context.Context) error {
 	}
 	ino := slices.Min(slices.Collect(maps.Keys(left)))
 	return fmt.Errorf("%v after all faults ended, targets have shards of %d files that were removed: of %v on %v", longestDeletion, len(left), ino, left[ino])
-}
-
-// allInodes is a range of every inode.
-func allInodes() iter.Seq[rfs.InodeRange] {
-	return slices.Values([]rfs.InodeRange{{End: ^rfs.InodeID(0)}})
 }

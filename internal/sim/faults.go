@@ -10,6 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/server"
@@ -18,27 +21,19 @@ import (
 // storm causes faults and mends them until ctx ends. At most m storage targets are dead, cut off or behind at a time.
 // One replica is down at a time, or all are. Connections break all the time.
 func (c *cluster) storm(ctx context.Context) error {
-	var wg sync.WaitGroup
-	failed := make(chan error, 3)
+	var faults errgroup.Group
 	for i, fault := range []func(context.Context, *rand.Rand) error{c.breakLink, c.breakMeta, c.breakStores} {
 		rng := c.rand(10 + i)
-		wg.Go(func() {
-			for wait(ctx, time.Duration(rng.IntN(1_000_000))*time.Microsecond) {
+		faults.Go(func() error {
+			for pause.For(ctx, millis(rng, 1000)) {
 				if err := fault(ctx, rng); err != nil {
-					failed <- err
-					return
+					return err
 				}
 			}
-			failed <- nil
+			return nil
 		})
 	}
-	wg.Wait()
-	for range 3 {
-		if err := <-failed; err != nil {
-			return err
-		}
-	}
-	return nil
+	return faults.Wait()
 }
 
 func millis(rng *rand.Rand, most int) time.Duration {
@@ -199,7 +194,7 @@ func (c *cluster) heal(ctx context.Context) error {
 		if err == nil && whole(cm) {
 			return nil
 		}
-		if !wait(ctx, 100*time.Millisecond) {
+		if !pause.For(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("slots are not in sync %v after all faults ended: %+v", longestCall, c.admin.CachedMap().Pools[0].Slots)
 		}
 	}
@@ -215,7 +210,7 @@ func (c *cluster) lose(ctx context.Context, d *daemon, rng *rand.Rand) error {
 		if err == nil && cm.InSync(&cm.Pools[0]) && cm.Positions(d.id) == 0 {
 			return nil
 		}
-		if !wait(ctx, 100*time.Millisecond) {
+		if !pause.For(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("slots are degraded %v after %s was lost: %+v", longestCall, d.name, c.admin.CachedMap().Pools[0].Slots)
 		}
 	}
@@ -223,10 +218,8 @@ func (c *cluster) lose(ctx context.Context, d *daemon, rng *rand.Rand) error {
 
 // whole reports whether all targets are up and all members of all slots in sync.
 func whole(cm *placement.Map) bool {
-	for _, t := range cm.Targets {
-		if t.State != placement.Up {
-			return false
-		}
+	if cm.UpTargets() < len(cm.Targets) {
+		return false
 	}
 	for i := range cm.Pools[0].Slots {
 		s := &cm.Pools[0].Slots[i]

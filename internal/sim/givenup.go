@@ -31,7 +31,7 @@ func (w *worker) giveUp(ctx context.Context, o *op, f file, size int64) error {
 	impatient, cancel := context.WithCancel(ctx)
 	defer cancel()
 	impatient = context.WithValue(impatient, recordedKey{}, func() {
-		w.h.record(o)
+		o.recorded, _ = w.h.moment() // the metadata service has the truncation
 		cancel()
 	})
 	err := f.Truncate(impatient, size)
@@ -42,14 +42,6 @@ func (w *worker) giveUp(ctx context.Context, o *op, f file, size int64) error {
 }
 
 var errGaveUp = errors.New("the user gave the truncation up")
-
-// record notes that the metadata service has the truncation.
-func (h *history) record(o *op) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.seq++
-	o.recorded = h.seq
-}
 
 // over returns when a truncation that was given up has cut a grain off at the latest: before the end of any write that began later.
 func (h *history) over(o *op, grain int) int64 {

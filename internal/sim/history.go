@@ -78,12 +78,17 @@ type history struct {
 	deaths map[string]int64 // when each client was killed last
 }
 
-// begin notes that o begins, and returns it; a write gets its number.
+// tick returns the next number of the history, and its time. h.mu is held.
+func (h *history) tick() (int64, time.Duration) {
+	h.seq++
+	return h.seq, time.Since(h.began)
+}
+
+// begin notes that o begins, and returns it.
 func (h *history) begin(o op) *op {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seq++
-	o.call, o.ret, o.at = h.seq, 0, time.Since(h.began)
+	o.call, o.at = h.tick()
 	h.ops = append(h.ops, &o)
 	return &o
 }
@@ -98,8 +103,7 @@ func (h *history) write() uint32 {
 func (h *history) end(o *op) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seq++
-	o.ret, o.till = h.seq, time.Since(h.began)
+	o.ret, o.till = h.tick()
 }
 
 // forget removes a call that changed nothing. If it also failed for want of space, these tries may have changed something.

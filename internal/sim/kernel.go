@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 
@@ -43,7 +44,7 @@ func (w *worker) watchMade(ctx context.Context) error {
 		if err := w.madeStep(ctx, &madeOp{name: i % madeNames, verb: doLook, unread: true}); err != nil {
 			return err
 		}
-		wait(ctx, millis(w.rng, 6))
+		pause.For(ctx, millis(w.rng, 6))
 	}
 	return nil
 }

@@ -54,8 +54,7 @@ func (w *worker) lock(ctx context.Context, i int) error {
 func (h *history) moment() (int64, time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seq++
-	return h.seq, time.Since(h.began)
+	return h.tick()
 }
 
 func (h *history) noteHold(o *holdOp) {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -92,11 +93,7 @@ func (h *history) checkMade() error {
 				continue
 			}
 			fmt.Fprintln(&s, " ", o)
-			end := o.ret
-			if end == 0 {
-				end = h.seq + 1
-			}
-			ops = append(ops, porcupine.Operation{Input: o, Call: o.call, Return: end})
+			ops = append(ops, porcupine.Operation{Input: o, Call: o.call, Return: cmp.Or(o.ret, h.seq+1)})
 		}
 		if porcupine.CheckOperationsTimeout(made, ops, 10*time.Second) != porcupine.Ok {
 			return fmt.Errorf("no order of these explains %s:\n%s", madeName(name), &s)
@@ -109,8 +106,7 @@ func (h *history) checkMade() error {
 func (h *history) noteDeath(client string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seq++
-	h.deaths[client] = h.seq
+	h.deaths[client], _ = h.tick()
 }
 
 // undone notes that a client is gone, and which of its changes may be undone: all that it did not sync. If it was killed, a
@@ -175,8 +171,8 @@ func (h *history) syncMade(client string) {
 func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	h := w.h
 	h.mu.Lock()
-	h.seq++
-	o.client, o.call, o.at = w.name, h.seq, time.Since(h.began)
+	o.client = w.name
+	o.call, o.at = h.tick()
 	h.made = append(h.made, o)
 	h.mu.Unlock()
 	var a attr.Attr
@@ -209,8 +205,7 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seq++
-	o.ret = h.seq
+	o.ret, _ = h.tick()
 	if err == nil {
 		o.inode = a.Inode
 	}

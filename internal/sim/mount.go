@@ -10,6 +10,7 @@ import (
 	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/transport"
 )
 
 // A mount is a client process.
@@ -51,19 +52,20 @@ type file interface {
 type todays struct{ *client.FS }
 
 func (fs todays) Open(ctx context.Context, ino rfs.InodeID, flags client.OpenFlags) (file, error) {
-	f, err := fs.FS.Open(ctx, ino, flags)
-	if err != nil {
-		return nil, err
-	}
-	return f, nil
+	return opened(fs.FS.Open(ctx, ino, flags))
 }
 
 func (fs todays) Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec, flags client.OpenFlags) (file, attr.Attr, error) {
 	f, a, err := fs.FS.Create(ctx, dir, name, spec, flags)
+	return f, a, err
+}
+
+// opened returns an interface that is nil if the file was not opened.
+func opened(f file, err error) (file, error) {
 	if err != nil {
-		return nil, a, err
+		return nil, err
 	}
-	return f, a, nil
+	return f, nil
 }
 
 // mount starts a client process of the first release or of today's.
@@ -97,15 +99,16 @@ func (c *cluster) mount(ctx context.Context, name string, released, noCache bool
 func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error {
 	meta, name := c.metaClient(m.host), m.host.Name
 	m.meta = meta
-	cfg := client.Config{Meta: impatientMeta{meta}, Transport: &tap{c.transport(m.host), c.bug, m.countdown}, Arena: c.arena, Memory: 8 << 20, Name: name, NoCache: noCache,
+	tr := tap{c.transport(m.host), func(to transport.Conn) transport.Conn { return &tapped{to, c.bug, m.countdown} }}
+	cfg := client.Config{Meta: impatientMeta{meta}, Transport: tr, Arena: c.arena, Memory: 8 << 20, Name: name, NoCache: noCache,
 		Clock: c.clock(name), Logger: c.log.With("at", name)}
 	switch c.bug {
 	case twoOwners:
-		cfg.Meta = greedyMeta{cfg.Meta.(impatientMeta)}
+		cfg.Meta = greedyMeta{impatientMeta{meta}}
 	case forgetfulWriter:
-		cfg.Meta = forgetfulMeta{cfg.Meta.(impatientMeta)}
+		cfg.Meta = forgetfulMeta{impatientMeta{meta}}
 	case nearWriter:
-		cfg.Meta = nearMeta{cfg.Meta.(impatientMeta)}
+		cfg.Meta = nearMeta{impatientMeta{meta}}
 	case rudeGuest:
 		cfg.Meta = &rudeMeta{Client: meta, idle: map[rfs.InodeID]bool{}, held: map[rfs.InodeID]int{}}
 	}
@@ -144,9 +147,9 @@ func (d *countdown) arm(n int) {
 	d.armed.Store(true)
 }
 
-// prepare makes the call of a PREPARE. It reports false, when the caller gives up, if none may leave any more.
-func (d *countdown) prepare(ctx context.Context, call func()) bool {
-	if !d.armed.Load() {
+// pass makes a call. For a PREPARE that may not leave, it waits until the caller gives up, and reports false.
+func (d *countdown) pass(ctx context.Context, isPrepare bool, call func()) bool {
+	if !isPrepare || !d.armed.Load() {
 		call()
 		return true
 	}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,11 +91,7 @@ func (h *history) checkNames() error {
 			continue
 		}
 		fmt.Fprintln(&s, " ", o)
-		end := o.ret
-		if end == 0 {
-			end = h.seq + 1
-		}
-		ops = append(ops, porcupine.Operation{Input: o, Call: o.call, Return: end})
+		ops = append(ops, porcupine.Operation{Input: o, Call: o.call, Return: cmp.Or(o.ret, h.seq+1)})
 	}
 	if porcupine.CheckOperationsTimeout(directory, ops, 10*time.Second) != porcupine.Ok {
 		return fmt.Errorf("no order of these explains the names:\n%s", &s)
@@ -105,16 +102,12 @@ func (h *history) checkNames() error {
 // name calls do, which is o, and notes when it began and returned.
 func (h *history) name(o *nameOp, do func() error) error {
 	h.mu.Lock()
-	h.seq++
-	o.call, o.at = h.seq, time.Since(h.began)
+	o.call, o.at = h.tick()
 	h.names = append(h.names, o)
 	h.mu.Unlock()
 	err := do()
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	if err == nil {
-		h.seq++
-		o.ret = h.seq
+		o.ret, _ = h.moment()
 	}
 	return err
 }

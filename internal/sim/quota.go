@@ -3,9 +3,11 @@ package sim
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 
@@ -42,7 +44,7 @@ func (c *cluster) setQuotas(ctx context.Context) error {
 
 // limited returns an error if the files pass a limit by more than attr.Slack for each client that there was, until ctx ends.
 func (c *cluster) limited(ctx context.Context) error {
-	for wait(ctx, 100*time.Millisecond) {
+	for pause.For(ctx, 100*time.Millisecond) {
 		for _, q := range quotas {
 			is, err := c.admin.Usage(ctx, q.Dir)
 			n := c.clients.Load()
@@ -73,19 +75,13 @@ func (c *cluster) counted(ctx context.Context) error {
 				}
 			}
 		}
-		right := 0
-		for _, q := range quotas {
-			var err error
-			if counted, err = c.admin.Usage(ctx, q.Dir); err != nil {
-				return err
-			}
-			if counted.Used != there || counted.Counting {
-				break
-			}
-			right++
-		}
-		if right == len(quotas) {
-			return nil
+		var err error
+		wrong := slices.ContainsFunc(quotas, func(q attr.Account) bool {
+			counted, err = c.admin.Usage(ctx, q.Dir)
+			return err != nil || counted.Used != there || counted.Counting
+		})
+		if err != nil || !wrong {
+			return err
 		}
 	}
 	return fmt.Errorf("%v after all faults ended, the quota of %s counts %+v, and there is %+v", longestCount, attr.NameAccount(counted.Dir), counted, there)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"rfs/internal/pause"
 	"rfs/internal/simnet"
 	"rfs/placement"
 )
@@ -59,7 +60,7 @@ func (c *cluster) upgrade(ctx context.Context) error {
 		if err == nil && c.anyReleased() {
 			c.t.Error("the cluster was upgraded while daemons ran the earlier release")
 		}
-		if err == nil || !wait(ctx, 100*time.Millisecond) {
+		if err == nil || !pause.For(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

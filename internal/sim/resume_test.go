@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -84,7 +85,7 @@ func TestASoftClientFailsWhileItIsAwayAndThenGoesOn(t *testing.T) {
 				break
 			}
 			if err == nil { // the directory is delegated, and the lease holds
-				wait(s.ctx, time.Second)
+				pause.For(s.ctx, time.Second)
 			} else if failed++; !errors.Is(err, rfs.ErrUnavailable) || time.Since(began) > sessionLease || time.Since(left) > 2*awayTime {
 				s.Fatalf("after %v a call took %v: %v", time.Since(left), time.Since(began), err)
 			}
@@ -114,7 +115,7 @@ func TestInAClusterOfVersion2OnlyReadersComeBack(t *testing.T) {
 		s.must(err)
 		f, first := r.busy(), r.Session()
 		r.leave()
-		wait(s.ctx, awayTime/2)
+		pause.For(s.ctx, awayTime/2)
 		if err := f.Sync(s.ctx); !errors.Is(err, rfs.ErrSessionLost) {
 			s.Errorf("a sync of bytes that others may have overtaken: %v", err)
 		}

@@ -2,14 +2,15 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
-	"rfs/internal/pause"
+	"golang.org/x/sync/errgroup"
+
 	"rfs/placement"
 )
 
@@ -29,7 +30,7 @@ func run(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.V
 // run has workers use the cluster in a storm, then checks that the bytes outlast a power cut, the loss of all targets that
 // can be rebuilt on others, one after the other, and that of m more.
 func (c *cluster) run(ctx context.Context, h *history) error {
-	ids, dir, err := makeFiles(ctx, c)
+	ids, err := makeFiles(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -40,7 +41,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		}
 	}
 	newWorker := func(name string, i int, noCache bool) *worker {
-		return &worker{c: c, h: h, name: name, rng: c.rand(100 + i), ids: ids, dir: dir, noCache: noCache}
+		return &worker{c: c, h: h, name: name, rng: c.rand(100 + i), ids: ids, dir: c.dirs[1], noCache: noCache}
 	}
 	if c.mixed {
 		if err := c.workInStorm(ctx, newWorker); err != nil {
@@ -116,12 +117,11 @@ func (c *cluster) workInStorm(ctx context.Context, newWorker func(string, int, b
 	c.calmAt = time.Now().Add(longestStorm)
 	storming, calm := context.WithDeadline(ctx, c.calmAt)
 	defer calm()
-	failed := make(chan error, clients+2)
-	var workers, storm sync.WaitGroup
-	storm.Go(func() { failed <- c.storm(storming) })
-	storm.Go(func() { failed <- c.limited(storming) })
+	var workers, storm errgroup.Group
+	storm.Go(func() error { return c.storm(storming) })
+	storm.Go(func() error { return c.limited(storming) })
 	if !c.mixed {
-		storm.Go(func() { _ = c.upgrade(storming) }) // it may fail until the storm has ended
+		storm.Go(func() error { _ = c.upgrade(storming); return nil }) // it may fail until the storm has ended
 	}
 	for i := range clients {
 		w := newWorker(fmt.Sprint("client", i), i, i > 0 && c.seed%2 == 0)
@@ -131,15 +131,12 @@ func (c *cluster) workInStorm(ctx context.Context, newWorker func(string, int, b
 		if i == clients-1 {
 			dies = steps / 2
 		}
-		workers.Go(func() { failed <- w.run(ctx, dies, int(c.seed%(width+1))) })
+		workers.Go(func() error { return w.run(ctx, dies, int(c.seed%(width+1))) })
 	}
-	workers.Wait()
+	err := workers.Wait()
 	calm()
-	storm.Wait()
-	for range clients + 2 {
-		if err := <-failed; err != nil {
-			return err
-		}
+	if err := errors.Join(storm.Wait(), err); err != nil {
+		return err
 	}
 	if err := c.heal(ctx); err != nil || c.mixed {
 		return err
@@ -148,10 +145,4 @@ func (c *cluster) workInStorm(ctx context.Context, newWorker func(string, int, b
 		return err
 	}
 	return c.upgrade(ctx)
-}
-
-// wait sleeps for d, and reports false if ctx has ended.
-func wait(ctx context.Context, d time.Duration) bool {
-	pause.For(ctx, d)
-	return ctx.Err() == nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 
@@ -121,10 +122,12 @@ func (w *worker) readSmall(ctx context.Context, i int) error {
 	n := 0
 	if err == nil {
 		if w.rng.IntN(4) == 0 { // its pack may be rewritten meanwhile
-			wait(ctx, millis(w.rng, 2000))
+			pause.For(ctx, millis(w.rng, 2000))
 		}
-		n, err = f.ReadAt(ctx, p, 0)
-		err = errors.Join(ignoreEOF(err), w.countLinks(ctx, ino), f.Close(ctx))
+		if n, err = f.ReadAt(ctx, p, 0); errors.Is(err, io.EOF) {
+			err = nil
+		}
+		err = errors.Join(err, w.countLinks(ctx, ino), f.Close(ctx))
 	}
 	w.h.mu.Lock()
 	gone := !slices.Contains(w.h.small, ino)
@@ -138,13 +141,6 @@ func (w *worker) readSmall(ctx context.Context, i int) error {
 		return fmt.Errorf("small file %v has %d bytes, and not its number everywhere: %x", ino, n, p[:min(n, 32)])
 	}
 	return nil
-}
-
-func ignoreEOF(err error) error {
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return err
 }
 
 // numbers returns the number of an inode n times.

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 
@@ -42,11 +44,11 @@ type worker struct {
 // run makes steps calls. Before call dies, unless that is 0, it arms the client to die after some more PREPAREs.
 func (w *worker) run(ctx context.Context, dies, after int) error {
 	for i := range steps {
-		pause := 50
+		longest := 50
 		if w.rng.IntN(8) == 0 { // long enough for other clients to cache the files that this one has open
-			pause = 2000
+			longest = 2000
 		}
-		time.Sleep(millis(w.rng, pause))
+		time.Sleep(millis(w.rng, longest))
 		if i == steps/2-1 && w.c.released != nil { // before the call at which a client dies
 			if err := w.unmount(ctx); err != nil {
 				return err
@@ -107,11 +109,11 @@ func (w *worker) while(ctx context.Context, do func(context.Context) error) erro
 	defer cancel()
 	life := w.m.host.Life
 	defer context.AfterFunc(life, cancel)()
-	if err := do(ctx); err != nil && life.Err() != nil {
+	err := do(ctx)
+	if err != nil && life.Err() != nil {
 		return errDied
-	} else {
-		return err
 	}
+	return err
 }
 
 // openAll mounts, and opens the files that are not open.
@@ -236,13 +238,8 @@ func (w *worker) randomStep(ctx context.Context) error {
 }
 
 // others returns the ops of all files but one.
-func others(ops []*op, file int) (rest []*op) {
-	for _, o := range ops {
-		if o.file != file {
-			rest = append(rest, o)
-		}
-	}
-	return rest
+func others(ops []*op, file int) []*op {
+	return slices.DeleteFunc(slices.Clone(ops), func(o *op) bool { return o.file == file })
 }
 
 func (w *worker) begin(o op) *op {
@@ -302,7 +299,7 @@ func (w *worker) endUnlessOver(o *op, err error) error {
 func withRoom(ctx context.Context, do func() error) error {
 	for {
 		err := do()
-		if !errors.Is(err, rfs.ErrNoSpace) || !wait(ctx, 100*time.Millisecond) {
+		if !errors.Is(err, rfs.ErrNoSpace) || !pause.For(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}
@@ -350,32 +347,31 @@ func (w *worker) read(ctx context.Context, i int, f file, off, n int) error {
 	return nil
 }
 
-// makeFiles creates the files that workers write, and the directory in which they make others.
-func makeFiles(ctx context.Context, c *cluster) (ids [files]rfs.InodeID, dir rfs.InodeID, err error) {
+// makeFiles creates the files that workers write, and the directories in which they make others.
+func makeFiles(ctx context.Context, c *cluster) (ids [files]rfs.InodeID, err error) {
 	m, err := c.mount(ctx, "maker", false, false)
 	if err != nil {
-		return ids, 0, err
+		return ids, err
 	}
-	a, err := m.Mkdir(ctx, rfs.RootInode, "made", 0o755, 0, 0)
-	if err != nil {
-		return ids, 0, err
+	c.dirs = []rfs.InodeID{rfs.RootInode}
+	for _, name := range []string{"made", "small"} {
+		a, err := m.Mkdir(ctx, rfs.RootInode, name, 0o755, 0, 0)
+		if err != nil {
+			return ids, err
+		}
+		c.dirs = append(c.dirs, a.Inode)
 	}
-	small, err := m.Mkdir(ctx, rfs.RootInode, "small", 0o755, 0, 0)
-	if err != nil {
-		return ids, 0, err
-	}
-	c.dirs = []rfs.InodeID{rfs.RootInode, a.Inode, small.Inode}
 	for i := range ids {
 		f, _, err := m.Create(ctx, rfs.RootInode, nameOf(i), attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
 		if err != nil {
-			return ids, 0, err
+			return ids, err
 		}
 		ids[i] = f.Inode()
 		if err := f.Close(ctx); err != nil {
-			return ids, 0, err
+			return ids, err
 		}
 	}
-	return ids, a.Inode, c.unmount(ctx, m)
+	return ids, c.unmount(ctx, m)
 }
 
 // readAll has a new client list and read all files.

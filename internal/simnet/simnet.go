@@ -132,10 +132,7 @@ func (h *Host) Kill(silent bool) {
 func (h *Host) Alive() bool { return h.Life.Err() == nil }
 
 func pair(a, b string) [2]string {
-	if a > b {
-		a, b = b, a
-	}
-	return [2]string{a, b}
+	return [2]string{min(a, b), max(a, b)}
 }
 
 // Cut stops all streams between two hosts for a time. Bytes that are sent meanwhile arrive afterwards.
@@ -193,7 +190,7 @@ func (h *Host) Dial(ctx context.Context, _, address string) (net.Conn, error) {
 	n.mu.Lock()
 	at := n.delay(h.Name, name)
 	n.mu.Unlock()
-	if pause.For(ctx, time.Until(at)); ctx.Err() != nil {
+	if !pause.For(ctx, time.Until(at)) {
 		return nil, fmt.Errorf("dial %s: %w", address, ctx.Err())
 	}
 	n.mu.Lock()
@@ -296,7 +293,6 @@ func (s *stream) end(err error, lost bool) {
 	}
 }
 
-// wakeReader wakes the reader.
 func (s *stream) wakeReader() {
 	select {
 	case s.wake <- struct{}{}:

@@ -2,6 +2,7 @@ package twin
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -313,13 +314,10 @@ func (c *caller) close() (err error) {
 	return errors.Join(err, unix.Close(h.fd))
 }
 
-// fd returns the descriptor of an argument that is a handle.
-func (c *caller) fd(i int) int {
-	if h := c.handles[c.Args[i]]; h != nil {
-		return h.fd
-	}
-	return -1
-}
+// handle returns an argument that is a handle. Calls fail with EBADF on one that is not open.
+func (c *caller) handle(i int) *handle { return cmp.Or(c.handles[c.Args[i]], &handle{fd: -1}) }
+
+func (c *caller) fd(i int) int { return c.handle(i).fd }
 
 func (c *caller) flink() error {
 	return unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", c.fd(0)), unix.AT_FDCWD, c.Args[1], unix.AT_SYMLINK_FOLLOW)
@@ -444,34 +442,27 @@ func (c *caller) copyRange() error {
 	}
 }
 
-// withMemory gives use a file in memory.
-func withMemory(use func(*os.File) error) error {
-	fd, err := unix.MemfdCreate("twin", unix.MFD_CLOEXEC)
-	if err != nil {
-		return err
-	}
-	f := os.NewFile(uintptr(fd), "memory")
-	return errors.Join(use(f), f.Close())
-}
-
 // sendfile reads a range.
 func (c *caller) sendfile() error {
 	if _, err := sizeOf(c.fd(0)); err != nil { // docs/posix.md: the call ends at the size that this client saw last
 		return err
 	}
-	return withMemory(func(out *os.File) error {
-		off, done := int64(c.num(1)), 0
-		for n := -1; n != 0; done += n {
-			var err error
-			if n, err = unix.Sendfile(int(out.Fd()), c.fd(0), &off, c.num(2)-done); err != nil {
-				return err
-			}
-		}
-		b := make([]byte, done)
-		_, err := out.ReadAt(b, 0)
-		c.Text = describe(b)
+	fd, err := unix.MemfdCreate("twin", unix.MFD_CLOEXEC)
+	if err != nil {
 		return err
-	})
+	}
+	out := os.NewFile(uintptr(fd), "memory")
+	defer out.Close()
+	off, done := int64(c.num(1)), 0
+	for n := -1; n != 0; done += n {
+		if n, err = unix.Sendfile(fd, c.fd(0), &off, c.num(2)-done); err != nil {
+			return err
+		}
+	}
+	b := make([]byte, done)
+	_, err = out.ReadAt(b, 0)
+	c.Text = describe(b)
+	return err
 }
 
 // splice writes a range from a pipe.

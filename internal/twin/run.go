@@ -4,10 +4,12 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -111,13 +113,10 @@ func (r *run) unmountAll() {
 	clear(r.mounts)
 }
 
-func (r *run) allMounts() (all []*mount) {
+func (r *run) allMounts() []*mount {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, m := range r.mounts {
-		all = append(all, m)
-	}
-	return all
+	return slices.Collect(maps.Values(r.mounts))
 }
 
 func (r *run) mount(i int) (m *mount, err error) {

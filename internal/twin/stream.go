@@ -48,10 +48,7 @@ func (g *generator) stream() {
 // readdir reads up to n more entries.
 func (c *caller) readdir(n int) error {
 	const offAt, lengthAt, nameAt = 8, 16, 19 // in a struct linux_dirent64
-	h := c.handles[c.Args[0]]
-	if h == nil {
-		return unix.EBADF
-	}
+	h := c.handle(0)
 	for buf := make([]byte, 300); n > 0; {
 		size, err := unix.Getdents(h.fd, buf)
 		if err != nil || size == 0 {
@@ -69,10 +66,7 @@ func (c *caller) readdir(n int) error {
 }
 
 func (c *caller) seekdir() error {
-	h := c.handles[c.Args[0]]
-	if h == nil {
-		return unix.EBADF
-	}
+	h := c.handle(0)
 	return h.seekdir(min(max(0, c.num(1)), len(h.read)))
 }
 
@@ -92,7 +86,7 @@ func (c *caller) listed() error {
 		return err
 	}
 	var names []string
-	for _, e := range c.handles[c.Args[0]].read {
+	for _, e := range c.handle(0).read {
 		if ok, err := path.Match(c.Args[1], e.name); err != nil {
 			return err
 		} else if ok {

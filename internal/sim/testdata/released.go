@@ -27,9 +27,7 @@ import (
 func init() {
 	releases[releasedVersion] = func(c *cluster) release {
 		a, err := arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		c.must("arena", err)
 		return &released{c, a}
 	}
 }
@@ -42,9 +40,7 @@ type released struct {
 
 func (r *released) transport(h *simnet.Host) *tcp.Transport {
 	t, err := tcp.New(tcp.Config{Key: key, Cluster: r.id, Name: h.Name, Streams: 1, Dial: h.Dial, HostID: h.Name, Log: r.log.With("at", h.Name)})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	r.must(h.Name, err)
 	return t
 }
 
@@ -54,9 +50,7 @@ func (r *released) metaClient(h *simnet.Host) *releasedmeta.Client {
 		replicas = append(replicas, transport.Addr(d.node.Addr))
 	}
 	cl, err := releasedmeta.NewClient(releasedmeta.Config{Cluster: r.id, Replicas: replicas, Transport: r.transport(h), Arena: r.arena, Logger: r.log.With("at", h.Name)})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	r.must(h.Name, err)
 	return cl
 }
 
@@ -64,15 +58,8 @@ func (r *released) startMeta(d *daemon, h *simnet.Host) {
 	tr := r.transport(h)
 	m, err := releasedmeta.Open(releasedmeta.Options{Dir: "meta", FS: d.disk.Pebble(), Addr: transport.Addr(d.node.Addr), Transport: tr, Arena: r.arena,
 		Logger: r.log.With("at", d.name), TargetLease: targetLease, SessionLease: sessionLease, LogEntries: r.logEntries, LogBytes: r.logBytes})
-	if err != nil {
-		r.t.Fatalf("%s: %v", d.name, err)
-	}
-	serve := r.serve(h, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, m) })
-	d.run = &process{host: h, stop: func() {
-		err := m.Close()
-		serve()
-		r.ended(h, err)
-	}}
+	r.must(d.name, err)
+	r.runMeta(d, h, m, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, m) })
 }
 
 func (r *released) format(d *daemon) error {
@@ -82,16 +69,12 @@ func (r *released) format(d *daemon) error {
 func (r *released) startStore(ctx context.Context, d *daemon, h *simnet.Host) {
 	log := r.log.With("at", d.name)
 	st, err := chunkstore.Open(chunkstore.Options{Dir: "t", FS: d.disk, ClusterID: r.id, TargetID: d.id, NoDirect: true, Hold: true, IndexCache: r.cache, Log: log})
-	if err != nil {
-		r.t.Fatalf("%s: %v", d.name, err)
-	}
+	r.must(d.name, err)
 	meta, tr := r.metaClient(h), r.transport(h)
 	node := placement.Node{ID: d.node.ID, Name: d.node.Name, Domain: d.node.Domain, Addr: placement.Addr(d.node.Addr)}
 	s, err := server.New(server.Options{Node: node, Targets: []server.TargetOptions{{Name: d.name, Store: st}}, Meta: meta,
 		Transport: tr, Arena: r.arena, Clock: r.clock(d.name), Log: log})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	r.must(h.Name, err)
 	serve := r.serve(h, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, s) })
 	ctx, cancel := context.WithCancel(ctx)
 	d.run = &process{host: h, failure: func() error { return nil }, stop: func() {
@@ -136,10 +119,7 @@ func (t *releasedTap) Dial(ctx context.Context, a transport.Addr) (transport.Con
 }
 
 func (c *releasedConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (rep transport.Reply, err error) {
-	call := func() { rep, err = c.Conn.Call(ctx, op, hdr, src, dst) }
-	if op != wire.OpPrepare {
-		call()
-	} else if !c.countdown.prepare(ctx, call) {
+	if !c.countdown.pass(ctx, op == wire.OpPrepare, func() { rep, err = c.Conn.Call(ctx, op, hdr, src, dst) }) {
 		return transport.Reply{}, transport.ErrBroken
 	}
 	return rep, err
@@ -153,19 +133,12 @@ func releasedInode(a releasedmeta.Attr, err error) (attr.Attr, error) {
 }
 
 func (fs releasedFS) Open(ctx context.Context, ino rfs.InodeID, flags client.OpenFlags) (file, error) {
-	f, err := fs.FS.Open(ctx, ino, releasedclient.OpenFlags(flags))
-	if err != nil {
-		return nil, err
-	}
-	return f, nil
+	return opened(fs.FS.Open(ctx, ino, releasedclient.OpenFlags(flags)))
 }
 
 func (fs releasedFS) Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec, flags client.OpenFlags) (file, attr.Attr, error) {
 	f, a, err := fs.FS.Create(ctx, dir, name, releasedmeta.CreateSpec{Mode: spec.Mode, Excl: spec.Excl}, releasedclient.OpenFlags(flags))
-	if err != nil {
-		return nil, attr.Attr{}, err
-	}
-	return f, attr.Attr{Inode: a.Inode}, nil
+	return f, attr.Attr{Inode: a.Inode}, err
 }
 
 func (fs releasedFS) Mkdir(ctx context.Context, dir rfs.InodeID, name string, mode, uid, gid uint32) (attr.Attr, error) {
