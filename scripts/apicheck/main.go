@@ -50,7 +50,11 @@ func compare(old, now string) ([]string, error) {
 	}
 	c := &checker{now: all, same: map[*types.TypeName]bool{}}
 	for _, p := range api {
-		c.pkg(p)
+		for _, name := range p.Scope().Names() {
+			if o := p.Scope().Lookup(name); o.Exported() {
+				c.object(o)
+			}
+		}
 	}
 	slices.Sort(c.breaks)
 	return slices.Compact(c.breaks), nil
@@ -99,14 +103,6 @@ type checker struct {
 
 func (c *checker) bad(o types.Object, format string, args ...any) {
 	c.breaks = append(c.breaks, fmt.Sprintf("%s.%s: %s", o.Pkg().Path(), o.Name(), fmt.Sprintf(format, args...)))
-}
-
-func (c *checker) pkg(p *types.Package) {
-	for _, name := range p.Scope().Names() {
-		if o := p.Scope().Lookup(name); o.Exported() {
-			c.object(o)
-		}
-	}
 }
 
 func (c *checker) lookup(o types.Object) types.Object {
@@ -193,12 +189,9 @@ func (c *checker) declaration(o, n *types.TypeName) {
 }
 
 func (c *checker) methods(o *types.TypeName, ot, nt types.Type) {
-	now := map[string]*types.Selection{}
-	for m := range types.NewMethodSet(nt).Methods() {
-		now[m.Obj().Name()] = m
-	}
+	now := types.NewMethodSet(nt)
 	for m := range types.NewMethodSet(ot).Methods() {
-		if nm := now[m.Obj().Name()]; m.Obj().Exported() && (nm == nil || !c.fits(m.Type(), nm.Type())) {
+		if nm := now.Lookup(m.Obj().Pkg(), m.Obj().Name()); m.Obj().Exported() && (nm == nil || !c.fits(m.Type(), nm.Type())) {
 			c.bad(o, "method %s removed or changed from %v", m.Obj().Name(), m.Type())
 		}
 	}

@@ -5,6 +5,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"go/ast"
 	"go/doc/comment"
@@ -13,7 +14,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 )
 
@@ -112,17 +112,25 @@ func writeVersions(w io.Writer, root string) error {
 	return nil
 }
 
+// parse returns the files of a package without its tests, by name.
+func parse(dir string) (files []*ast.File, err error) {
+	names, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	for _, name := range names {
+		if !strings.HasSuffix(name, "_test.go") {
+			file, perr := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments|parser.SkipObjectResolution)
+			files, err = append(files, file), errors.Join(err, perr)
+		}
+	}
+	return files, err
+}
+
 // constant returns the value of a package's constant. For a constant that is defined by another package's, it returns that one's name.
 func constant(dir, name string) (string, error) {
-	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	files, err := parse(dir)
 	if err != nil {
 		return "", err
 	}
-	for _, f := range files {
-		file, err := parser.ParseFile(token.NewFileSet(), f, nil, parser.SkipObjectResolution)
-		if err != nil {
-			return "", err
-		}
+	for _, file := range files {
 		for _, d := range file.Decls {
 			d, ok := d.(*ast.GenDecl)
 			if !ok || d.Tok != token.CONST {
@@ -161,24 +169,14 @@ func markdown(text string) string {
 	return string(pr.Markdown(p.Parse(text)))
 }
 
-// docOf returns the comment on a package or on one of its symbols (a method is
-// Type.name), or the comment that has the words after "~".
+// docOf returns the comment on a package or on one of its types or values, or the comment that has the words after "~".
 func docOf(dir, symbol string) (string, error) {
-	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	files, err := parse(dir)
 	if err != nil {
 		return "", err
 	}
-	slices.Sort(files)
-	fset := token.NewFileSet()
 	var text string
-	for _, f := range files {
-		if strings.HasSuffix(f, "_test.go") {
-			continue
-		}
-		file, err := parser.ParseFile(fset, f, nil, parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil {
-			return "", err
-		}
+	for _, file := range files {
 		if symbol == "" {
 			text += file.Doc.Text()
 			continue
@@ -203,39 +201,19 @@ func docOf(dir, symbol string) (string, error) {
 	return text, nil
 }
 
-func docOfDecl(d ast.Decl, symbol string) string {
-	switch d := d.(type) {
-	case *ast.FuncDecl:
-		if funcName(d) == symbol {
-			return d.Doc.Text()
+// docOfDecl returns the comment on a type or a value, or "" if decl does not declare it.
+func docOfDecl(decl ast.Decl, symbol string) string {
+	d, ok := decl.(*ast.GenDecl)
+	if !ok {
+		return ""
+	}
+	for _, s := range d.Specs {
+		if s, ok := s.(*ast.TypeSpec); ok && s.Name.Name == symbol {
+			return d.Doc.Text() + s.Doc.Text()
 		}
-	case *ast.GenDecl:
-		for _, s := range d.Specs {
-			switch s := s.(type) {
-			case *ast.TypeSpec:
-				if s.Name.Name == symbol {
-					return d.Doc.Text() + s.Doc.Text()
-				}
-			case *ast.ValueSpec:
-				if s.Names[0].Name == symbol {
-					return d.Doc.Text() + s.Doc.Text()
-				}
-			}
+		if s, ok := s.(*ast.ValueSpec); ok && s.Names[0].Name == symbol {
+			return d.Doc.Text() + s.Doc.Text()
 		}
 	}
 	return ""
-}
-
-func funcName(d *ast.FuncDecl) string {
-	if d.Recv == nil {
-		return d.Name.Name
-	}
-	t := d.Recv.List[0].Type
-	if p, ok := t.(*ast.StarExpr); ok {
-		t = p.X
-	}
-	if id, ok := t.(*ast.Ident); ok {
-		return id.Name + "." + d.Name.Name
-	}
-	return d.Name.Name
 }

@@ -31,7 +31,7 @@ type name struct{ pkg, test string }
 
 type summary struct {
 	passed, failed, skipped int
-	packages, badPackages   int
+	badPackages             int
 	output                  map[name][]string // of tests and packages that still run
 	slow                    []event
 	again                   []string // commands that run failed tests again
@@ -96,7 +96,6 @@ func (s *summary) endTest(e event, w io.Writer) {
 }
 
 func (s *summary) endPackage(e event, w io.Writer) {
-	s.packages++
 	switch e.Action {
 	case "pass":
 		fmt.Fprintf(w, "ok  \t%s\t%.1fs\n", e.Package, e.Elapsed)

@@ -9,6 +9,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net"
@@ -75,12 +76,7 @@ func serve(address string) error {
 		if err := lend(conn, dev, pd, mr, addr); err != nil {
 			return err
 		}
-		changed := 0
-		for _, b := range mem {
-			if b != 0 {
-				changed++
-			}
-		}
+		changed := len(mem) - bytes.Count(mem, []byte{0})
 		after := p.Stats(address)
 		fmt.Printf("changed %d bytes, received %d packets, sent %d\n", changed, after.Received-before.Received, after.Sent-before.Sent)
 	}
