@@ -80,7 +80,10 @@ const adapter = "testdata/released.go"
 //	raftmeta/cleaner.go  while a replica hands the leadership over, the cleaner's command is refused, and it does the same work again without
 //	                     a pause: simulated time would stand still, and the hand-over never end
 //
-// The second release gets the settings that today's daemons have here, and that the first lacks.
+// The second release gets the settings that today's daemons have here, and that the first lacks. And:
+//
+//	server/target.go     background work pauses at multiples of 4 s from the real time at which the process began: here from the
+//	                     beginning of the bubble, so that a seed replays
 var releasedEdits = map[placement.Version][]struct{ file, old, new string }{placement.Version1: {
 	{"client/read.go", "			pc.state = pieceRead\n			if pc.corrupt {\n", "			pc.state, pc.reply = pieceRead, wire.ReadReply{}\n			if pc.corrupt {\n"},
 	{"transport/tcp/server.go", "	links   map[*link]struct{}\n", "	links   map[*link]int\n	came    int\n"},
@@ -91,6 +94,7 @@ var releasedEdits = map[placement.Version][]struct{ file, old, new string }{plac
 	{"raftmeta/cleaner.go", "		c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}})\n	}\n	return more\n",
 		"		more = c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}}).GetStatus() == 0 && more\n	}\n	return more\n"},
 }, placement.Version2: {
+	{"server/target.go", "var started = time.Now()", "var started = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)"},
 	{adapter, "LogBytes: r.logBytes", "LogBytes: r.logBytes, RebuildAfter: rebuildAfter, PackRest: packRest"},
 	{adapter, "	releasedmeta \"", "	releasedattr \"rfs/internal/sim/released/raftmeta/attr\"\n	releasedmeta \""},
 	{adapter, "		return &released{", "		releasedattr.Slack = releasedattr.Quota(attr.Slack)\n		return &released{"},

@@ -174,21 +174,16 @@ func TestFinish(t *testing.T) {
 	}
 }
 
-// testReplay runs a seed twice, with and without a log. All messages must be the same. With the second release's code about one run in six
-// differs, for a reason that is not known. So up to five pairs are tried.
+// testReplay runs a seed twice, with and without a log. All messages must be the same.
 func testReplay(t *testing.T, bin string, flags ...string) {
 	var said [2]string
-	for range 5 {
-		for i := range said {
-			out, _ := command(t, bin, 1, append(flags, fmt.Sprintf("-log=%v", i == 1))...).CombinedOutput()
-			said[i] = regexp.MustCompile(`network: .*`).FindString(string(out))
-		}
-		if said[0] != "" && said[0] == said[1] {
-			return
-		}
-		t.Logf("seed 1 %v: the first run's %q, the second's %q", flags, said[0], said[1])
+	for i := range said {
+		out, _ := command(t, bin, 1, append(flags, fmt.Sprintf("-log=%v", i == 1))...).CombinedOutput()
+		said[i] = regexp.MustCompile(`network: .*`).FindString(string(out))
 	}
-	t.Error("no two runs of a pair were the same")
+	if said[0] == "" || said[0] != said[1] {
+		t.Errorf("seed 1 %v: the first run's %q, the second's %q", flags, said[0], said[1])
+	}
 }
 
 // A direct writer writes to stderr past Go's scheduler, which would let another goroutine run first.
