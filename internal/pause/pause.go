@@ -1,8 +1,9 @@
-// Package pause owns the pause that a context can end: between attempts, and where work is done at intervals.
+// Package pause owns the waits that a context can end: between attempts, where work is done at intervals, and for a signal.
 package pause
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -15,4 +16,22 @@ func For(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
+}
+
+// Await returns nil when done is closed or signalled, or the cause of ctx when that ends first.
+func Await(ctx context.Context, done <-chan struct{}) error {
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Unlocked is Await with mu released meanwhile. It returns the cause of ctx whenever that has ended, so that a loop around it ends, too.
+func Unlocked(ctx context.Context, mu sync.Locker, done <-chan struct{}) error {
+	mu.Unlock()
+	_ = Await(ctx, done)
+	mu.Lock()
+	return context.Cause(ctx)
 }
