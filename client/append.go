@@ -86,13 +86,13 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 			return 0, off, err
 		}
 		w := f.writer()
-		placed, w.drops, w.of = true, noLease, &appending
+		placed, w.returns, w.of = true, noLease, &appending
 		return w.writeFrom(ctx, p, off, from)
 	})
 	return off, n, err
 }
 
-// noLease is a count of ranges.drops that no file has: a write to a shared file then waits for the targets, whatever ranges the client has.
+// noLease is a count of grant.Holder.Returns that no file has: a write to a shared file then waits for the targets, whatever ranges the client has.
 const noLease = math.MaxUint64
 
 var errShared = errors.New("other clients use the file")
@@ -150,7 +150,7 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 	appended := make(chan struct{})
 	p = slices.Clone(p)
 	ino.mu.Lock()
-	ino.users++
+	ino.lease.BeginUse()
 	ino.mu.Unlock()
 	go func() {
 		defer ino.appends.turn.Release(1)

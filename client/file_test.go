@@ -612,7 +612,7 @@ func TestAppendWhileTheLeaseGoes(t *testing.T) {
 	f := create(t, small(t).client(Config{}), "a")
 	write(t, f, randomBytes(1, 1000), 0)
 	f.ino.mu.Lock()
-	f.ino.setCache(attr.CacheNone, f.ino.grant+1)
+	f.ino.setCache(attr.CacheNone, f.ino.lease.Number+1)
 	f.ino.mu.Unlock()
 	if off, _, err := f.Append(t.Context(), []byte("record")); off != 1000 || err != nil {
 		t.Errorf("appended at %d, %v", off, err)
@@ -625,7 +625,7 @@ func TestALeaseIsRecalledTwice(t *testing.T) {
 	f := create(t, fs, "a")
 	write(t, f, randomBytes(1, 1000), 0)
 	f.ino.mu.Lock()
-	r := attr.Recall{Inode: f.Inode(), Mode: attr.CacheNone, At: f.ino.grant + 1}
+	r := attr.Recall{Inode: f.Inode(), Mode: attr.CacheNone, At: f.ino.lease.Number + 1}
 	f.ino.setCache(r.Mode, r.At)
 	f.ino.mu.Unlock()
 	fs.recall(r)

@@ -11,7 +11,9 @@ import (
 
 	"rfs"
 	"rfs/client/internal/cache"
+	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 )
 
@@ -43,8 +45,10 @@ type inode struct {
 	opens, writers int
 	owedSince      time.Time // when stripes.Owed was set
 
-	lease               // of the whole file
-	ranges  ranges      // leases of ranges
+	lease   grant.Holder             // of the whole file, and of ranges
+	ranges  stripebuf.Extents[int64] // the bytes of which the client has range leases
+	watched bool                     // the file is in sharedFiles
+
 	buffers *cache.File // dirty and refused bytes
 	blank   blank       // the part in which a write may fill a stripe with zeros
 	size    sizes       // size, mtime and place
@@ -61,7 +65,7 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 	ino := &inode{
 		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, stripes: fs.targets.Object(a.Inode, a.Layout),
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1),
-		lease:   newLease(),
+		lease:   grant.NewHolder(),
 		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},
 		size:    sizes{now: a.Size, reported: a.Size, place: a.Place, change: a.Change},
 		quota:   quota{changes: new(sync.WaitGroup)},

@@ -9,11 +9,12 @@ import (
 
 	"rfs/client/internal/work"
 	"rfs/internal/grant"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
-// The lease of a file says what this client may cache of it. It is inode.cache, and changes so:
+// The lease of a file says what this client may cache of it. grant.Holder has the rules, and this file sends the messages:
 //
 //	recall    another client opens the file and one of the two writes: this client writes its dirty bytes and caches none any more
 //	giveUp    this client has not used the shared file for some time, and gives it up: the others may cache it again
@@ -26,54 +27,40 @@ import (
 // idleCheck is how often the client looks for shared files that it does not use: half the shortest time of grant.ForIdle.
 const idleCheck = 125 * time.Millisecond
 
-// lease is guarded by the inode's mu.
-type lease struct {
-	cache     attr.CacheMode
-	grant     uint64      // the number of the grant or recall that set cache
-	givenUp   bool        // the client has given the file up
-	users     int         // operations on the file's bytes under way
-	claims    int         // claims under way
-	regaining grant.Pause // begins with a recall
-	idle      grant.Pause // begins when the client gives the file up. Its length is the time without use that leads to that
-	lastUse   time.Time   // the last use, while the file was shared
-	watched   bool        // it is in sharedFiles
-}
-
-func newLease() lease {
-	return lease{regaining: grant.NewPause(grant.ForFile), idle: grant.NewPause(grant.ForIdle)}
-}
-
-// setCache takes over the cache mode of a grant or recall unless that is older than the one in
-// force. It says whether the client has lost the right to keep written bytes. (A grant never
-// lowers the mode: the service sends recalls for that, before it answers an open.)
-func (ino *inode) setCache(m attr.CacheMode, order uint64) (lost bool) {
-	if order < ino.grant {
+// setCache takes over the cache mode of a grant or recall, unless that is older than the one in force. It reports whether the client has
+// lost the right to keep written bytes. A grant never lowers the mode: the service sends recalls for that, before it answers an open. mu is held.
+func (ino *inode) setCache(m attr.CacheMode, number uint64) (lost bool) {
+	was, mode, now := ino.lease.Mode, grant.Mode(m), time.Now()
+	if ino.fs.cfg.NoCache {
+		mode = grant.None
+	}
+	if !ino.lease.Set(mode, number, now) {
 		return false
 	}
-	ino.grant, ino.syncs.foreign = order, ino.syncs.foreign || m == attr.CacheNone
+	ino.syncs.foreign = ino.syncs.foreign || m == attr.CacheNone
 	if m == attr.CacheNone && !ino.watched {
-		ino.watched, ino.lastUse = true, time.Now()
+		ino.watched = true
+		ino.lease.Touch(now)
 		ino.fs.shared.add(ino)
 	}
-	if ino.fs.cfg.NoCache {
-		m = attr.CacheNone
-	}
-	if m < ino.cache {
+	if mode < was {
 		ino.buffers.Invalidate()
-		ino.regaining.Begin(time.Now())
-		if lost = ino.cache == attr.CacheReadWrite; lost {
+		if lost = was == grant.Write; lost {
 			ino.size.leasedEdits = ino.size.edits
 		}
 	}
-	if m == attr.CacheReadWrite && ino.cache != m {
+	if mode == grant.Write && was != mode {
 		// Other clients may have written up to the size, which is exact now, and beyond it before they truncated the file.
 		ino.blank.zerosFrom, ino.blank.emptyFrom = max(ino.blank.zerosFrom, ino.size.now), math.MaxInt64
 	}
-	if ino.cache = m; m != attr.CacheNone {
+	if mode != grant.None {
 		ino.dropRanges()
 	}
 	return lost
 }
+
+// cached reports whether this client has a lease of the whole file, so that no other one writes it. mu is held.
+func (ino *inode) cached() bool { return ino.lease.Mode != grant.None }
 
 // recall is called for the metadata service, when another client opens the file.
 func (fs *FS) recall(r attr.Recall) {
@@ -112,10 +99,9 @@ func (ino *inode) tellAll() {
 // beginUse starts an operation on the file's bytes, which endUse ends. It first claims a file that the client had given up.
 func (ino *inode) beginUse(ctx context.Context) error {
 	ino.mu.Lock()
-	ino.users++
-	idle := ino.givenUp
+	ask := ino.lease.BeginUse()
 	ino.mu.Unlock()
-	if !idle {
+	if !ask {
 		return nil
 	}
 	err := ino.claim(ctx)
@@ -128,9 +114,7 @@ func (ino *inode) beginUse(ctx context.Context) error {
 func (ino *inode) endUse() {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.users--; ino.cache == attr.CacheNone {
-		ino.lastUse = time.Now()
-	}
+	ino.lease.EndUse(time.Now)
 }
 
 // claim asks the service for a new grant of the file.
@@ -140,23 +124,19 @@ func (ino *inode) claim(ctx context.Context) error {
 	defer done()
 	defer fs.beginOpen(ino.id)()
 	ino.mu.Lock()
-	ino.claims++
+	ino.lease.BeginRequest()
 	ino.mu.Unlock()
 	res, err := fs.meta.Open(ctx, ino.id, attr.OpenRead)
 	if err == nil {
 		defer fs.meta.Release(ino.id, attr.OpenRead)
 	}
 	ino.mu.Lock()
-	ino.claims--
+	defer ino.mu.Unlock()
+	ino.lease.EndRequest(err == nil, time.Now())
 	if err == nil {
 		ino.adopt(&res.Attr)
 		ino.setCache(res.Cache, res.Grant) // also puts the inode back into sharedFiles
-		if ino.givenUp {
-			ino.givenUp = false
-			ino.idle.Adapt(time.Now())
-		}
 	}
-	ino.mu.Unlock()
 	return err
 }
 
@@ -165,28 +145,23 @@ func (ino *inode) regain() {
 	fs := ino.fs
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if fs.cfg.NoCache || ino.givenUp || ino.claims > 0 || ino.opens == 0 || ino.buffers.Err() != nil || fs.ctx.Err() != nil || !ino.regaining.Over(time.Now()) {
+	if fs.cfg.NoCache || ino.opens == 0 || ino.buffers.Err() != nil || fs.ctx.Err() != nil || !ino.lease.MayRegain(time.Now()) {
 		return
 	}
-	ino.claims++
+	ino.lease.BeginRequest()
 	fs.work.Go(func() {
 		err := ino.claim(fs.ctx)
 		fs.log.Debug("claimed a file that no other client uses any more", "inode", ino.id, "err", err)
 		ino.mu.Lock()
-		ino.claims--
+		ino.lease.EndRequest(false, time.Now())
 		ino.mu.Unlock()
 	})
-}
-
-// unused reports whether no operation has used the shared file for some time. mu is held.
-func (ino *inode) unused() bool {
-	return ino.users+ino.claims == 0 && time.Since(ino.lastUse) >= ino.idle.Length()
 }
 
 // reportUnused reports what writes within the size of an unused file have left unreported.
 func (ino *inode) reportUnused() {
 	ino.mu.Lock()
-	unused := ino.unused()
+	unused := ino.lease.Unused(time.Now())
 	if unused {
 		ino.buffers.LaunchAll()
 	}
@@ -202,18 +177,18 @@ func (ino *inode) reportUnused() {
 func (ino *inode) giveUp() bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.opens == 0 || ino.buffers.Err() != nil || ino.givenUp || ino.cache != attr.CacheNone || !ino.fs.Map().Has(placement.Version2) {
+	if ino.opens == 0 || ino.buffers.Err() != nil || ino.lease.GivenUp || ino.cached() || !ino.fs.Map().Has(placement.Version2) {
 		ino.watched = false
 		return false
 	}
 	clean := ino.buffers.Clean() && !ino.size.edited() && ino.stripes.UnreportedClock() == 0
-	if !ino.unused() || !clean {
+	if !ino.lease.Unused(time.Now()) || !clean {
 		return true
 	}
 	// mu is held, so that this message reaches the service before any later claim.
 	ino.fs.meta.Release(ino.id, attr.Idle)
-	ino.givenUp, ino.watched = true, false
-	ino.idle.Begin(time.Now())
+	ino.watched = false
+	ino.lease.GiveUp(time.Now())
 	ino.dropRanges()
 	return false
 }
@@ -229,24 +204,13 @@ func (s *sharedFiles) add(ino *inode) {
 	s.mu.Lock()
 	s.list = append(s.list, ino)
 	s.mu.Unlock()
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
+	pause.Signal(s.kick)
 }
 
 // giveUpIdle gives up shared files that this client does not use.
 func (fs *FS) giveUpIdle() {
 	s := &fs.shared
-	for {
-		select {
-		case <-s.kick:
-		case <-fs.ctx.Done():
-			return
-		}
-		if work.Pause(fs.ctx, idleCheck, nil) != nil {
-			return
-		}
+	for pause.Await(fs.ctx, s.kick) == nil && work.Pause(fs.ctx, idleCheck, nil) == nil {
 		s.mu.Lock()
 		list := s.list
 		s.list = nil

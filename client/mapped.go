@@ -5,14 +5,13 @@ import (
 	"errors"
 
 	"rfs"
-	"rfs/raftmeta/attr"
 )
 
 // Shared reports whether other clients may change the file's bytes at any time, so that the caller must not keep them.
 func (f *File) Shared() bool {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	return f.ino.cache == attr.CacheNone
+	return !f.ino.cached()
 }
 
 // Versions returns numbers that stand for the file's bytes as this handle found them when it was opened, and left them when it was

@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/work"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -111,7 +112,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	ino.mu.Lock()
 	if ino.opens == 0 { // new, or its last close is under way: other clients may have had the file since
-		ino.cache, ino.syncs.foreign = attr.CacheNone, !res.Created
+		ino.lease.Mode, ino.syncs.foreign = grant.None, !res.Created
 	}
 	ino.opens++
 	if openMode(flags)&attr.OpenWrite != 0 {
@@ -128,7 +129,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: res.Attr.Mode}
 	f.ahead.Init(ino.buffers)
-	if ino.opens == 1 && ino.cache != attr.CacheNone && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
+	if ino.opens == 1 && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
 		f.opened = res.Attr.Change
 	}
 	ino.mu.Unlock()
@@ -202,7 +203,7 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 		ino.dropRanges()
 	}
 	gone, left, written := ino.buffers.Err(), uint64(0), ino.stripes.Stripes() > 0
-	if ino.opens == 0 && ino.cache != attr.CacheNone && gone == nil {
+	if ino.opens == 0 && ino.cached() && gone == nil {
 		left = ino.size.change // nobody has written since
 	}
 	ino.mu.Unlock()

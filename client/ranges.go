@@ -7,7 +7,6 @@ import (
 
 	"rfs"
 	"rfs/client/internal/cache"
-	"rfs/client/internal/stripebuf"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -20,36 +19,22 @@ import (
 //	rangesWanted   another client needs bytes of which this one has a lease: it writes what it has, and gives all leases of the file back
 //	writeThrough   nobody gets a lease for now: each write waits for the targets
 
-// ranges are the range leases of a file. The inode's mu guards them.
-type ranges struct {
-	held     stripebuf.Extents[int64]
-	drops    uint64    // how often the client gave its leases back
-	newest   uint64    // the highest number of a lease that the client has got
-	returned uint64    // leases with numbers up to this one are given back, also those that are still on their way here
-	through  time.Time // until then the service grants none
-	heard    time.Time // the last answer to a question for a range
-	pages    bool      // the service knows that the kernel keeps pages of the file
-}
-
 const (
 	// maxRanges is how many separate ranges of a file the client may have. It then writes its bytes, and gives them all back.
 	maxRanges = 4096
 	// maxAsked is the most ranges that the client asks for before it writes there, and maxSequel the most bytes in one of them.
 	maxAsked, maxSequel = 256, 1 << 30
-	askEvery            = time.Second
 )
 
-// drop forgets the leases with numbers up to the one given, and what the service has said of the file.
-func (r *ranges) drop(number uint64) {
-	*r = ranges{newest: r.newest, returned: max(r.returned, number), drops: r.drops + 1}
-}
-
 // dropRanges forgets all leases. The client has no bytes that only it knows, or alone uses the file. mu is held.
-func (ino *inode) dropRanges() { ino.ranges.drop(ino.ranges.newest) }
+func (ino *inode) dropRanges() {
+	ino.ranges = nil
+	ino.lease.ReturnAll()
+}
 
 // keeps reports whether this client alone uses the bytes from off to end, so that it may keep what it writes there. mu is held.
 func (ino *inode) keeps(off, end int64) bool {
-	return ino.cache == attr.CacheReadWrite || ino.ranges.held.Covers(off, end)
+	return ino.Alone() || ino.ranges.Covers(off, end)
 }
 
 // Keeps is keeps for all bytes in b. mu is held.
@@ -58,7 +43,7 @@ func (ino *inode) Keeps(b *cache.Buffer) bool {
 		return true
 	}
 	for off, end := range b.Ranges {
-		if !ino.ranges.held.Covers(off, end) {
+		if !ino.ranges.Covers(off, end) {
 			return false
 		}
 	}
@@ -67,25 +52,25 @@ func (ino *inode) Keeps(b *cache.Buffer) bool {
 
 // sharesRanges reports whether the clients of the file have leases of ranges. mu is held.
 func (ino *inode) sharesRanges() bool {
-	return ino.fs.complete && ino.cache == attr.CacheNone && ino.fs.Map().Has(placement.Version2)
+	return ino.fs.complete && !ino.cached() && ino.fs.Map().Has(placement.Version2)
 }
 
-// useRange precedes a write from off to end. It returns when no other client keeps bytes there, with the count of ranges.drops. If that has
+// useRange precedes a write from off to end. It returns when no other client keeps bytes there, with grant.Holder.Returns. If that has
 // changed when the bytes are written, others may have truncated the file since, and the write must wait, and report the size.
-func (ino *inode) useRange(ctx context.Context, p *pattern, off, end int64) (drops uint64, err error) {
+func (ino *inode) useRange(ctx context.Context, p *pattern, off, end int64) (returns uint64, err error) {
 	ino.mu.Lock()
-	last, r, shares := p.note(off, end), &ino.ranges, ino.sharesRanges()
+	last, shares := p.note(off, end), ino.sharesRanges()
 	if shares && p.strided() {
 		ino.launchPassed(last, off)
 	}
-	if !shares || ino.keeps(off, end) || time.Now().Before(r.through) {
+	if !shares || ino.keeps(off, end) || ino.lease.WritesThrough(time.Now()) {
 		defer ino.mu.Unlock()
-		return r.drops, nil
+		return ino.lease.Returns, nil
 	}
 	use := attr.RangeUse{Range: attr.Range{From: off, To: end}, Write: !ino.fs.cfg.NoCache, More: p.sequel()}
-	if len(r.held) >= maxRanges {
+	if len(ino.ranges) >= maxRanges {
 		ino.dropRanges()
-		use.Returned = r.returned
+		use.Returned = ino.lease.Returned
 	}
 	ino.mu.Unlock()
 	if use.Returned > 0 {
@@ -98,7 +83,7 @@ func (ino *inode) useRange(ctx context.Context, p *pattern, off, end int64) (dro
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return r.drops, nil
+	return ino.lease.Returns, nil
 }
 
 // askRange asks the service for the use of a range, and takes over its answer.
@@ -113,16 +98,11 @@ func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 	ino.merge(&a)
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	r := &ino.ranges
-	r.heard = sent
-	if r.newest = max(r.newest, lease.Number); lease.Number > r.returned && ino.cache == attr.CacheNone {
+	if ino.lease.Leased(lease.Number, lease.Through, sent) {
 		ino.fs.counts.Ranges.Add(int64(len(lease.Held)))
 		for _, x := range lease.Held {
-			r.held.Add(x.From, x.To)
+			ino.ranges.Add(x.From, x.To)
 		}
-	}
-	if lease.Through > 0 {
-		r.through = sent.Add(lease.Through)
 	}
 	return a, nil
 }
@@ -130,11 +110,7 @@ func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 // askAlone asks whether this client may cache the whole file again. While it uses only ranges that it has, it sends nothing else that is answered.
 func (ino *inode) askAlone() {
 	ino.mu.Lock()
-	r := &ino.ranges
-	ask := len(r.held) > 0 && time.Since(r.heard) > askEvery
-	if ask {
-		r.heard = time.Now()
-	}
+	ask := len(ino.ranges) > 0 && ino.lease.AskAlone(time.Now())
 	ino.mu.Unlock()
 	if ask {
 		_, _ = ino.refresh(ino.fs.ctx) // after an error it asks again
@@ -156,8 +132,8 @@ func (ino *inode) writeThrough(ctx context.Context) error {
 // keepPages tells the service that the kernel is about to keep pages of a shared file. Until the client closes it, all write through.
 func (ino *inode) keepPages(ctx context.Context) error {
 	ino.mu.Lock()
-	ask := ino.sharesRanges() && !ino.ranges.pages
-	ino.ranges.pages = ino.ranges.pages || ask
+	ask := ino.sharesRanges() && !ino.lease.Pages
+	ino.lease.Pages = ino.lease.Pages || ask
 	ino.mu.Unlock()
 	if !ask {
 		return nil
@@ -165,7 +141,7 @@ func (ino *inode) keepPages(ctx context.Context) error {
 	_, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Pages: true})
 	if err != nil {
 		ino.mu.Lock()
-		ino.ranges.pages = false
+		ino.lease.Pages = false
 		ino.mu.Unlock()
 	}
 	return err
@@ -178,13 +154,12 @@ func (fs *FS) rangesWanted(id rfs.InodeID, number uint64) (pages bool) {
 		return false
 	}
 	ino.mu.Lock()
-	r := &ino.ranges
-	pages = r.pages
-	if len(r.held) > 0 {
+	pages = ino.lease.Pages
+	if len(ino.ranges) > 0 {
 		fs.counts.Recalls.Inc()
 	}
-	r.drop(number)
-	r.pages = pages
+	ino.ranges = nil
+	ino.lease.Return(number)
 	ino.buffers.Recalled(false)
 	ino.mu.Unlock()
 	ino.tellAll()

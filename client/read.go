@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"rfs/client/internal/stripeio"
-	"rfs/raftmeta/attr"
 )
 
 // The way of a read:
@@ -57,7 +56,7 @@ func (f *File) tryRead(ctx context.Context, p []byte, off int64) (n int, err err
 	eof := int64(len(p)) > size-off
 	p = p[:min(int64(len(p)), size-off)]
 	ino.mu.Lock()
-	f.ahead.Advance(off, len(p), size, ino.cache != attr.CacheNone && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0)
+	f.ahead.Advance(off, len(p), size, ino.cached() && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0)
 	ino.mu.Unlock()
 	if err := f.readStripes(ctx, p, off, nil); err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
@@ -125,7 +124,7 @@ func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte
 func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte) (done bool, err error) {
 	ino := f.ino
 	ino.mu.Lock()
-	grant := ino.grant
+	grant := ino.lease.Number
 	pins, done := ino.buffers.Pin(stripe, in, p)
 	ino.mu.Unlock()
 	if done {
@@ -138,7 +137,7 @@ func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte)
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	landed := ino.buffers.Overlay(pins, stripe, in, p)
-	return !landed || ino.grant == grant && ino.Alone(), cmp.Or(err, ino.buffers.Err())
+	return !landed || ino.lease.Number == grant && ino.Alone(), cmp.Or(err, ino.buffers.Err())
 }
 
 // fetchInto reads p from the targets.

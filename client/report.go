@@ -140,7 +140,7 @@ func (ino *inode) adopt(a *attr.Attr) {
 func (ino *inode) sizeNow(ctx context.Context, off, end int64) (int64, error) {
 	ino.mu.Lock()
 	size, shares := ino.size.now, ino.sharesRanges()
-	cached := ino.cache != attr.CacheNone || end <= size && ino.ranges.held.Covers(off, end)
+	cached := ino.cached() || end <= size && ino.ranges.Covers(off, end)
 	ino.mu.Unlock()
 	if cached && ino.fs.leaseHolds() {
 		return size, nil

@@ -11,7 +11,6 @@ import (
 
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/raftmeta/attr"
 )
 
 // syncs is the state of a file's syncs.
@@ -48,8 +47,8 @@ func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	}
 	defer ino.syncs.turn.Release(1)
 	ino.mu.Lock()
-	touched, foreign := ino.stripes.TakeTouched(), ino.syncs.foreign || ino.cache == attr.CacheNone
-	ino.syncs.foreign = ino.cache == attr.CacheNone || foreign && !whole
+	touched, foreign := ino.stripes.TakeTouched(), ino.syncs.foreign || !ino.cached()
+	ino.syncs.foreign = !ino.cached() || foreign && !whole
 	ino.mu.Unlock()
 	ino.fs.targets.PushCommits(ctx)
 	var err error

@@ -116,7 +116,7 @@ func (ino *inode) cut(off, end int64) {
 // while no other client can write the file, and if no writer died whose bytes the service still looks for.
 func (ino *inode) writtenEnd(ctx context.Context) (end int64, certain func() bool, err error) {
 	ino.mu.Lock()
-	end, grant, shared := max(ino.size.now, ino.blank.zerosFrom), ino.grant, !ino.Alone()
+	end, grant, shared := max(ino.size.now, ino.blank.zerosFrom), ino.lease.Number, !ino.Alone()
 	ino.mu.Unlock()
 	ask := ino.fs.meta.GetattrLazy
 	if shared { // programs may have read bytes of writes under way: the service asks the writers for their highest tags
@@ -126,7 +126,7 @@ func (ino *inode) writtenEnd(ctx context.Context) (end int64, certain func() boo
 	return max(end, now.Size), func() bool {
 		ino.mu.Lock()
 		defer ino.mu.Unlock()
-		return !shared && ino.grant == grant && ino.fs.leaseHolds() && !now.Writers && len(now.Trims) == 0
+		return !shared && ino.lease.Number == grant && ino.fs.leaseHolds() && !now.Writers && len(now.Trims) == 0
 	}, err
 }
 

@@ -20,7 +20,7 @@ func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.P
 // stillIn reports whether the file's bytes are in a pack at some instant after the call began. A pack that all files have left loses its bytes.
 func (ino *inode) stillIn(ctx context.Context, at attr.Place) (bool, error) {
 	ino.mu.Lock()
-	cached, same := ino.cache != attr.CacheNone, ino.size.place == at
+	cached, same := ino.cached(), ino.size.place == at
 	ino.mu.Unlock()
 	if !same || cached && ino.fs.leaseHolds() {
 		return same, nil

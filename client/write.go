@@ -5,7 +5,6 @@ import (
 
 	"rfs/client/internal/cache"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
 )
 
 // The way of a write, and the lock of each step:
@@ -24,17 +23,17 @@ const longWrite = 512 << 10
 // A writer is one write under way. It may have to wait until the targets have its bytes: the file is shared with other clients, or was
 // opened with OpenSync, or its pool refuses bytes.
 type writer struct {
-	ino    *inode
-	sync   bool
-	shared bool
-	tight  bool   // the pool is nearly full: the write waits for the stripes that it fills
-	drops  uint64 // as useRange returned it
-	mapped bool   // the bytes come from a mapping: the write waits only if the file is shared
-	inside int64  // if not 0: the write ended there, within the size that the metadata service knew
-	last   int64  // as in attr.Run
-	filled int64  // where the write's bytes in buffers end
-	on     cache.Waits
-	of     *pattern // of the handle; nil for a mapping
+	ino     *inode
+	sync    bool
+	shared  bool
+	tight   bool   // the pool is nearly full: the write waits for the stripes that it fills
+	returns uint64 // as useRange returned it
+	mapped  bool   // the bytes come from a mapping: the write waits only if the file is shared
+	inside  int64  // if not 0: the write ended there, within the size that the metadata service knew
+	last    int64  // as in attr.Run
+	filled  int64  // where the write's bytes in buffers end
+	on      cache.Waits
+	of      *pattern // of the handle; nil for a mapping
 }
 
 // writer returns the state of a new write through the handle.
@@ -64,7 +63,7 @@ func (w *writer) begin(ctx context.Context, p *pattern, off, end int64) (grown f
 		}
 	}
 	w.of = p
-	if w.drops, err = w.ino.useRange(ctx, p, off, end); err != nil {
+	if w.returns, err = w.ino.useRange(ctx, p, off, end); err != nil {
 		return nil, err
 	}
 	if grown, err = w.ino.mayGrow(ctx, end); w.mapped { // it fails only if a truncation took the pages' room meanwhile
@@ -143,7 +142,7 @@ func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, lo
 // mustWait reports whether the write has to wait for its bytes from off to end. mu is held.
 func (w *writer) mustWait(off, end int64) bool {
 	ino := w.ino
-	shared := !ino.keeps(off, end) || ino.cache == attr.CacheNone && w.drops != ino.ranges.drops
+	shared := !ino.keeps(off, end) || !ino.cached() && w.returns != ino.lease.Returns
 	w.shared = w.shared || shared
 	if w.mapped {
 		return shared

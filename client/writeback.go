@@ -7,7 +7,7 @@ import (
 	"rfs/client/internal/cache"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/raftmeta/attr"
+	"rfs/internal/grant"
 	"rfs/transport/wire"
 )
 
@@ -20,7 +20,7 @@ func (ino *inode) Send(b *cache.Buffer) {
 }
 
 // Alone reports whether this client has the file's write lease. mu is held.
-func (ino *inode) Alone() bool { return ino.cache == attr.CacheReadWrite }
+func (ino *inode) Alone() bool { return ino.lease.Mode == grant.Write }
 
 // IsOpen reports whether the file has a handle. mu is held.
 func (ino *inode) IsOpen() bool { return ino.opens > 0 }
@@ -92,7 +92,7 @@ func (ino *inode) launchPassed(last pattern, next int64) {
 // hasAllHeld reports whether all bytes of the stripe of which the client has leases are in b. mu is held.
 func (ino *inode) hasAllHeld(b *cache.Buffer) bool {
 	size := ino.layout.StripeSize()
-	start, held := b.Start(), ino.ranges.held
+	start, held := b.Start(), ino.ranges
 	for i := held.Find(start); i < len(held) && held[i].Off < start+size; i++ {
 		off, end := max(held[i].Off, start), min(held[i].End, start+size)
 		if !b.Covers(off-start, int(end-off)) {

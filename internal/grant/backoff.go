@@ -24,6 +24,8 @@ var (
 	ForFile = &Rule[time.Duration]{first: 100 * time.Millisecond, last: 100 * time.Millisecond, recalled: 1}
 	// ForIdle is the time without use after which a client gives a shared file up. It grows if the file is needed again sooner than that.
 	ForIdle = &Rule[time.Duration]{first: 250 * time.Millisecond, last: 8 * time.Second, recalled: 2, pays: 1}
+	// ForAlone is the pause between the questions of a client with range leases whether it is alone with the file.
+	ForAlone = &Rule[time.Duration]{first: time.Second, last: time.Second}
 )
 
 // A Backoff makes a session slower to move a grant that was of little use the last time. It is a Tries or a Pause.

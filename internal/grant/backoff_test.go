@@ -10,6 +10,7 @@ import (
 type holder struct {
 	tries Tries
 	pause Pause
+	file  Holder
 }
 
 var (
@@ -60,6 +61,38 @@ func (w *world) handlePause(a args) {
 		w.say("%v", p.Over(w.now))
 	default:
 		*p = NewPause(pauseRules[a.words[0]])
+	}
+}
+
+// handleHolder has the events of a session's leases of one file.
+func (w *world) handleHolder(a args) {
+	h, number := &w.holder.file, a.number("number", 0)
+	switch a.words[0] {
+	case "new":
+		*h = NewHolder()
+	case "set":
+		taken := h.Set(Mode(a.index(1, modeNames)), number, w.now)
+		w.say("taken: %v, mode %s", taken, modeNames[h.Mode])
+	case "begin-use":
+		w.say("asks first: %v", h.BeginUse())
+	case "end-use":
+		h.EndUse(func() time.Time { return w.now })
+	case "request":
+		h.BeginRequest()
+	case "granted", "failed":
+		h.EndRequest(a.has("granted"), w.now)
+	case "give-up":
+		h.GiveUp(w.now)
+	case "leased":
+		w.say("held: %v", h.Leased(number, time.Duration(a.number("through-ms", 0))*time.Millisecond, w.now))
+	case "return":
+		h.Return(number)
+	case "return-all":
+		h.ReturnAll()
+		w.say("returned up to %d, %d times", h.Returned, h.Returns)
+	default:
+		ask := map[string]func(time.Time) bool{"regain?": h.MayRegain, "unused?": h.Unused, "through?": h.WritesThrough, "alone?": h.AskAlone}
+		w.say("%v", ask[a.words[0]](w.now))
 	}
 }
 

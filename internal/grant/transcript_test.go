@@ -155,6 +155,8 @@ func (w *world) handle(event string, a args) {
 		w.handleTries(a)
 	case "pause":
 		w.handlePause(a)
+	case "holder":
+		w.handleHolder(a)
 	case "conflicts":
 		w.sayConflicts()
 	default:

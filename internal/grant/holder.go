@@ -1,0 +1,125 @@
+package grant
+
+import "time"
+
+// A Holder is a session's side of the leases of one file: that of the whole file, and those of its ranges. The session sends the
+// messages and keeps the bytes, and the Holder decides. The lock of the session's file guards it.
+//
+//	            Set: a recall                    Unused, GiveUp
+//	cached  ------------------------>  shared  ------------------>  given up
+//	        <------------------------          <------------------
+//	            MayRegain, a request             BeginUse, a request
+//
+// Several requests may be under way at once, so that the numbers order grants and recalls, and no Transit does.
+type Holder struct {
+	Mode    Mode
+	Number  uint64 // of the grant or recall that set Mode
+	GivenUp bool   // the other sessions may cache the file until this one asks again
+
+	users    int       // operations on the file's bytes that are under way
+	requests int       // for the file's lease, under way
+	lastUse  time.Time // while the file was shared
+	regain   Pause     // begins with a recall
+	idle     Pause     // begins with GiveUp. Its length is the time without use that leads to that
+
+	Pages    bool   // the leader knows that the kernel keeps pages of the file
+	Returned uint64 // range leases with numbers up to this one are given back, also those that are still on their way here
+	Returns  uint64 // how often the session gave its range leases back
+
+	newest  uint64    // the highest number of a range lease that has arrived
+	through time.Time // until then the leader grants no range leases
+	asked   Pause     // begins with each question about a range
+}
+
+// NewHolder returns a Holder without a lease.
+func NewHolder() Holder {
+	return Holder{regain: NewPause(ForFile), idle: NewPause(ForIdle), asked: NewPause(ForAlone)}
+}
+
+// Set takes over the mode of a grant or recall. It returns false, and does nothing, if a newer one has overtaken it.
+func (h *Holder) Set(m Mode, number uint64, now time.Time) bool {
+	if number < h.Number {
+		return false
+	}
+	if m < h.Mode {
+		h.regain.Begin(now)
+	}
+	h.Mode, h.Number = m, number
+	return true
+}
+
+// BeginUse counts an operation until EndUse. It reports whether the session must ask for the file first.
+func (h *Holder) BeginUse() (ask bool) {
+	h.users++
+	return h.GivenUp
+}
+
+// EndUse ends an operation. It reads the clock only for a shared file.
+func (h *Holder) EndUse(now func() time.Time) {
+	if h.users--; h.Mode == None {
+		h.Touch(now())
+	}
+}
+
+// Touch begins the time without use anew.
+func (h *Holder) Touch(now time.Time) { h.lastUse = now }
+
+// BeginRequest counts a request for the file's lease until EndRequest.
+func (h *Holder) BeginRequest() { h.requests++ }
+
+// EndRequest ends a request. A file that is granted again soon after GiveUp is kept longer the next time.
+func (h *Holder) EndRequest(granted bool, now time.Time) {
+	if h.requests--; granted && h.GivenUp {
+		h.GivenUp = false
+		h.idle.Adapt(now)
+	}
+}
+
+// MayRegain reports whether the session may ask for a better lease that the leader has offered.
+func (h *Holder) MayRegain(now time.Time) bool {
+	return !h.GivenUp && h.requests == 0 && h.regain.Over(now)
+}
+
+// Unused reports whether a shared file has had no use for so long that the session should give it up.
+func (h *Holder) Unused(now time.Time) bool {
+	return h.users+h.requests == 0 && now.Sub(h.lastUse) >= h.idle.Length()
+}
+
+// GiveUp notes that the session gives the file up.
+func (h *Holder) GiveUp(now time.Time) {
+	h.GivenUp = true
+	h.idle.Begin(now)
+}
+
+// Leased takes over the answer to a question about a range, as in Lease. It reports whether the session holds the answer's ranges: a
+// recall, or a lease of the whole file, may have overtaken them.
+func (h *Holder) Leased(number uint64, through time.Duration, sent time.Time) (held bool) {
+	h.asked.Begin(sent)
+	if h.newest = max(h.newest, number); through > 0 {
+		h.through = sent.Add(through)
+	}
+	return number > h.Returned && h.Mode == None
+}
+
+// WritesThrough reports whether the leader has said that nobody has or gets a range lease, so that a write need not ask.
+func (h *Holder) WritesThrough(now time.Time) bool { return now.Before(h.through) }
+
+// AskAlone reports whether a session with range leases should ask if it is alone with the file by now. That counts as a question.
+func (h *Holder) AskAlone(now time.Time) (due bool) {
+	if due = h.asked.Over(now); due {
+		h.asked.Begin(now)
+	}
+	return due
+}
+
+// Return notes that the session gives its range leases back for the recall with a number.
+func (h *Holder) Return(number uint64) {
+	h.Returned, h.through = max(h.Returned, number), time.Time{}
+	h.Returns++
+}
+
+// ReturnAll is Return without a recall. The leader then hears of the kernel's pages again.
+func (h *Holder) ReturnAll() {
+	h.Return(h.newest)
+	h.Pages = false
+}
