@@ -9,16 +9,14 @@ import (
 
 // allocate makes the file reach to off+n, and counts the n bytes as written. No space is set aside for them, but programs check the
 // blocks of a file to see whether fallocate(2) has worked.
-func (ino *inode) allocate(ctx context.Context, off, n int64) error {
-	if err := ino.fits(off+n, 0); err != nil {
+func (f *File) allocate(ctx context.Context, off, n int64) error {
+	ino, size := f.ino, off+n
+	if err := f.beginChange(ctx, change{off: size}); err != nil {
 		return err
 	}
-	if err := ino.cutTorn(ctx); err != nil {
-		return err
-	}
+	defer ino.endUse()
 	ino.mu.Lock()
 	ino.size.written += n // first, so that they are reported with the size
-	size := off + n
 	within := size <= ino.size.now && ino.Alone()
 	ino.mu.Unlock()
 	if within {
@@ -39,10 +37,12 @@ func (ino *inode) allocate(ctx context.Context, off, n int64) error {
 }
 
 // punch makes n bytes from off read as zeros.
-func (ino *inode) punch(ctx context.Context, off, n int64) error {
-	if err := ino.cutTorn(ctx); err != nil {
+func (f *File) punch(ctx context.Context, off, n int64) error {
+	ino := f.ino
+	if err := f.beginChange(ctx, change{}); err != nil {
 		return err
 	}
+	defer ino.endUse()
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()

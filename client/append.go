@@ -47,10 +47,7 @@ func (f *File) append(ctx context.Context, p []byte) (off int64, n int, err erro
 	case !errors.Is(err, errShared):
 		ino.endPlacing()
 	case ino.fs.Map().Has(placement.Version3):
-		if off, n, err = f.appendShared(ctx, p); errors.Is(err, errTorn) { // it has waited for a writer that died
-			return f.append(ctx, p)
-		}
-		return off, n, err
+		return f.appendShared(ctx, p)
 	default:
 		off, n, err = f.appendAt(ctx, p, func(ctx context.Context) (int64, error) { return ino.reserveEnd(ctx, int64(len(p))) })
 	}

@@ -93,7 +93,7 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 	if off < 0 {
 		return 0, fmt.Errorf("write at offset %d: %w", off, rfs.ErrInvalid)
 	}
-	if err := f.begin(ctx, OpenWrite); err != nil {
+	if err := f.beginChange(ctx, change{}); err != nil {
 		return 0, err
 	}
 	defer f.ino.endUse()
@@ -109,13 +109,15 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 // Append writes p at the end of the file, wherever that is when it is called,
 // and returns the offset. Appends of several clients do not overlap.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
-	if err := f.begin(ctx, OpenWrite); err != nil {
+	if err := f.beginChange(ctx, change{}); err != nil {
 		return 0, 0, err
 	}
 	defer f.ino.endUse()
 	p = invariants.Borrow(p)
 	defer invariants.Spoil(p)
-	off, n, err = f.append(ctx, p)
+	if off, n, err = f.append(ctx, p); errors.Is(err, errTorn) { // it has waited for a writer that died
+		return f.Append(ctx, p)
+	}
 	n, err = f.ino.awaitVisible(ctx, n, err)
 	return off, n, err
 }
@@ -167,10 +169,9 @@ func (f *File) Setattr(ctx context.Context, set attr.SetAttr) (attr.Attr, error)
 	if set.Size == nil {
 		return f.ino.fs.Setattr(ctx, f.ino.id, set)
 	}
-	if err := f.begin(ctx, OpenWrite); err != nil {
+	if err := f.usable(OpenWrite); err != nil {
 		return attr.Attr{}, err
 	}
-	defer f.ino.endUse()
 	return f.ino.truncate(ctx, set)
 }
 
@@ -184,22 +185,19 @@ func (f *File) Allocate(ctx context.Context, mode AllocateMode, off, n int64) er
 	if off < 0 || n <= 0 || off+n < 0 {
 		return fmt.Errorf("allocate %d bytes from %d: %w", n, off, rfs.ErrInvalid)
 	}
-	if err := f.begin(ctx, OpenWrite); err != nil {
-		return err
-	}
-	defer f.ino.endUse()
 	switch mode {
 	case AllocateExtend:
-		return f.ino.allocate(ctx, off, n)
-	case AllocateKeepSize:
-		return nil
+		return f.allocate(ctx, off, n)
 	case AllocatePunch:
-		return f.ino.punch(ctx, off, n)
+		return f.punch(ctx, off, n)
 	case AllocateZero:
-		if err := f.ino.punch(ctx, off, n); err != nil {
+		if err := f.punch(ctx, off, n); err != nil {
 			return err
 		}
-		return f.ino.allocate(ctx, off, n)
+		return f.allocate(ctx, off, n)
+	}
+	if err := f.usable(OpenWrite); err != nil || mode == AllocateKeepSize {
+		return err
 	}
 	return fmt.Errorf("allocate mode %d: %w", mode, rfs.ErrUnsupported)
 }
@@ -273,12 +271,20 @@ func (f *File) close(ctx context.Context) error {
 	return errors.Join(err, ino.fs.release(ctx, f))
 }
 
-// begin starts an operation on the file's bytes that the handle must be open for; inode.endUse ends it.
+// begin starts an operation that reads the file, for which the handle must be open as want says; inode.endUse ends it.
 func (f *File) begin(ctx context.Context, want OpenFlags) error {
 	if err := f.usable(want); err != nil {
 		return err
 	}
 	return f.ino.beginUse(ctx)
+}
+
+// beginChange is inode.beginChange through a handle, which must be open for writing.
+func (f *File) beginChange(ctx context.Context, c change) error {
+	if err := f.usable(OpenWrite); err != nil {
+		return err
+	}
+	return f.ino.beginChange(ctx, c)
 }
 
 // usable returns an error if the file is closed, was not opened for want, or if its session has ended.

@@ -103,11 +103,6 @@ func (p *patience) lasts() bool {
 // checkEnd precedes reads and writes. Where bytes may have been lost, it looks once whether the targets have the file's end, and cuts off what they lack.
 // It fails if they lack all of the last stripe, and the caller is about to write behind it.
 func (ino *inode) checkEnd(ctx context.Context, write bool) error {
-	if write {
-		if err := ino.cutTorn(ctx); err != nil {
-			return err
-		}
-	}
 	last, mark := ino.doubtfulEnd()
 	if last == 0 {
 		return nil

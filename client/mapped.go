@@ -39,19 +39,10 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 	if off < 0 {
 		return 0, rfs.ErrInvalid
 	}
-	if err := f.begin(ctx, OpenWrite); err != nil {
+	if err := f.beginChange(ctx, change{off: off, n: len(p), mapped: true}); err != nil {
 		return 0, err
 	}
 	defer f.ino.endUse()
-	ino := f.ino
-	if err := ino.fits(off, len(p)); err != nil {
-		return 0, err
-	}
-	if !f.Shared() { // else ReadPages has cut the file: a store must not wait for a client that waits for its page
-		if err := ino.cutTorn(ctx); err != nil {
-			return 0, err
-		}
-	}
 	return f.write(ctx, p, off, true)
 }
 
@@ -61,7 +52,7 @@ func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error
 	if off < 0 || len(was) != len(p) {
 		return rfs.ErrInvalid
 	}
-	if err := f.begin(ctx, OpenWrite); err != nil {
+	if err := f.beginChange(ctx, change{mapped: true}); err != nil {
 		return err
 	}
 	defer f.ino.endUse()

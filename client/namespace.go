@@ -78,9 +78,8 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 // resize is Setattr with a size: the file is opened for writing, unless it is.
 func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a attr.Attr, err error) {
 	// A closed file that waits for its pack needs an open of its own. Else it may go into the pack meanwhile, and grow over its neighbours there.
-	if ino := fs.lookupOpen(id); ino != nil && !ino.stripes.Owed.Load() && ino.beginUse(ctx) == nil {
-		a, err = ino.truncate(ctx, set)
-		if ino.endUse(); !errors.Is(err, ErrClosed) {
+	if ino := fs.lookupOpen(id); ino != nil && !ino.stripes.Owed.Load() {
+		if a, err = ino.truncate(ctx, set); !errors.Is(err, ErrClosed) {
 			return a, err
 		}
 	}
@@ -89,11 +88,7 @@ func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a a
 		return a, err
 	}
 	defer fs.work.Go(func() { _ = f.Close(fs.ctx) }) // in the background, where it can share a command with others
-	if err := f.begin(ctx, OpenWrite); err != nil {
-		return a, err
-	}
-	defer f.ino.endUse()
-	return f.ino.truncate(ctx, set)
+	return f.Setattr(ctx, set)
 }
 
 // Mkdir makes a directory.

@@ -161,15 +161,14 @@ func (f *File) prepare(ctx context.Context, res *attr.OpenResult) error {
 		return nil
 	}
 	f.flags |= OpenWrite
+	if f.flags&OpenTruncate != 0 && !res.Created {
+		_, err := ino.truncate(ctx, attr.SetAttr{Size: new(int64(0))})
+		return err
+	}
 	if err := ino.beginUse(ctx); err != nil {
 		return err
 	}
 	defer ino.endUse()
-	if f.flags&OpenTruncate != 0 && !res.Created {
-		zero := int64(0)
-		_, err := ino.truncate(ctx, attr.SetAttr{Size: &zero})
-		return err
-	}
 	if err := ino.enter(ctx); err != nil { // finishes what others left of their truncations
 		return err
 	}

@@ -26,14 +26,15 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 	if off < 0 {
 		return 0, nil, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
 	}
-	if err := f.begin(ctx, OpenRead); err != nil {
-		return 0, nil, err
+	switch err = f.usable(OpenRead); {
+	case err != nil:
+	case f.flags&OpenWrite != 0: // a program may store into the pages
+		err = f.ino.beginChange(ctx, change{})
+	default:
+		err = f.ino.beginUse(ctx)
 	}
-	if f.flags&OpenWrite != 0 { // a program may store into the pages
-		if err := f.ino.cutTorn(ctx); err != nil {
-			f.ino.endUse()
-			return 0, nil, err
-		}
+	if err != nil {
+		return 0, nil, err
 	}
 	if !f.Shared() {
 		n, err = f.read(ctx, p, off)

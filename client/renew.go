@@ -85,7 +85,7 @@ func (f *File) Remains() Remains {
 
 // Rewrite writes a piece of Remains at its offset, also with OpenAppend.
 func (f *File) Rewrite(ctx context.Context, p Piece) error {
-	if err := f.begin(ctx, OpenWrite); err != nil {
+	if err := f.beginChange(ctx, change{refills: true}); err != nil {
 		return err
 	}
 	defer f.ino.endUse()

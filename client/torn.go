@@ -13,7 +13,7 @@ import (
 //
 //	unreported   a writer says from where on it reports bytes that are still on their way
 //	untorn       a reader finds that end, and changes nothing: the writer may only have been cut off, and fill the gaps when it is back
-//	cutTorn      the next writer truncates the file there
+//	beginChange  the next change truncates the file there (cutTorn)
 
 // torn is where a torn file ends.
 type torn struct {
@@ -21,11 +21,14 @@ type torn struct {
 	end int64
 }
 
-// tornNow returns the attributes of a torn file. A client that has written since the death has cut it, or filled its gaps.
+// isTorn reports whether the file may have gaps. A client that has written since the death has cut it, or filled its gaps. mu is held.
+func (ino *inode) isTorn() bool { return ino.filled.Doubt && !ino.size.edited() }
+
+// tornNow returns the attributes of a torn file.
 func (ino *inode) tornNow() (f attr.Filled, known torn, is bool) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.filled.Filled, ino.filled.torn, ino.filled.Doubt && !ino.size.edited()
+	return ino.filled.Filled, ino.filled.torn, ino.isTorn()
 }
 
 // untorn returns how far a file of that size can be read.
@@ -48,6 +51,38 @@ func (ino *inode) untorn(ctx context.Context, size int64) (int64, error) {
 		return size, nil
 	}
 	return min(size, known.end), nil
+}
+
+// A change tells beginChange what an operation does to a file. The zero value suits all that need a torn file cut.
+type change struct {
+	off       int64 // n bytes at off must fit the largest file
+	n         int
+	truncates bool // to the size off
+	mapped    bool // it is a store through a mapping
+	refills   bool // it writes the bytes that a torn file lacks
+}
+
+// beginChange is the entry of all operations that change a file's bytes or size; endUse ends them. It cuts a torn file first, because the
+// change would else turn the gaps into holes.
+func (ino *inode) beginChange(ctx context.Context, c change) error {
+	if err := ino.beginUse(ctx); err != nil {
+		return err
+	}
+	ino.mu.Lock()
+	shared, torn, end := !ino.cached(), ino.isTorn(), ino.filled.End
+	ino.mu.Unlock()
+	err := ino.fits(c.off, c.n)
+	switch {
+	case err != nil || !torn || c.refills:
+	case c.truncates && c.off <= end: // the gaps below the new size stay unsure
+	case c.mapped && shared: // ReadPages has cut the file: a store must not wait for a client that waits for its page
+	default:
+		err = ino.cutTorn(ctx)
+	}
+	if err != nil {
+		ino.endUse()
+	}
+	return err
 }
 
 // cutTorn truncates a torn file at its first gap.
@@ -81,7 +116,7 @@ func (ino *inode) vouch() {
 	}
 }
 
-// errTorn says that the file's writer has died since cutTorn.
+// errTorn says that the file's writer has died since beginChange.
 var errTorn = errors.New("the file may have gaps")
 
 // mayBeTorn returns errTorn unless cutTorn would do nothing.

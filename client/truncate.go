@@ -26,14 +26,10 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 	if size < 0 {
 		return a, fmt.Errorf("truncate %v to %d: %w", ino.id, size, rfs.ErrInvalid)
 	}
-	if err := ino.fits(size, 0); err != nil {
+	if err := ino.beginChange(ctx, change{off: size, truncates: true}); err != nil {
 		return a, err
 	}
-	if torn, _, is := ino.tornNow(); is && size > torn.End { // the gaps would become holes
-		if err := ino.cutTorn(ctx); err != nil {
-			return a, err
-		}
-	}
+	defer ino.endUse()
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()

@@ -237,6 +237,9 @@ func TestNoChangeMakesZerosOfADeadWritersGaps(t *testing.T) {
 		{"a punch", false, func(s *story, f *client.File) error { return f.Punch(s.ctx, 0, 10) }},
 		{"a store", false, store},
 		{"a store beside a reader", true, store},
+		{"a store into a page from before the death", false, func(s *story, f *client.File) error {
+			return f.WriteChanged(s.ctx, make([]byte, 10), letters(10), 0)
+		}},
 		{"a store into another handle's page", false, func(s *story, f *client.File) error {
 			_, err := f.WriteMapped(s.ctx, make([]byte, 10), 0)
 			return err
