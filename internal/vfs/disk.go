@@ -140,7 +140,6 @@ func (d *Disk) file(op, name string) (*node, error) {
 	return n, err
 }
 
-// Create is as in FS.
 func (d *Disk) Create(name string) (File, error) {
 	_, err := d.begin(OpCreate, name)
 	defer d.mu.Unlock()
@@ -201,7 +200,6 @@ func (d *Disk) Mkdir(name string) error {
 	return nil
 }
 
-// Remove is as in FS.
 func (d *Disk) Remove(name string) error {
 	_, err := d.begin(OpRemove, name)
 	defer d.mu.Unlock()
@@ -224,27 +222,17 @@ func (d *Disk) Remove(name string) error {
 	return nil
 }
 
-// Rename is as in FS.
-func (d *Disk) Rename(oldname, newname string) error {
-	_, err := d.begin(OpRename, newname)
+func (d *Disk) Rename(oldname, newname string) error { return d.link(OpRename, oldname, newname) }
+
+// Link gives a file one more name, for Pebble.
+func (d *Disk) Link(oldname, newname string) error { return d.link(OpLink, oldname, newname) }
+
+func (d *Disk) link(op Op, oldname, newname string) error {
+	_, err := d.begin(op, newname)
 	defer d.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	return d.link(oldname, newname, true)
-}
-
-// Link is as in FS.
-func (d *Disk) Link(oldname, newname string) error {
-	_, err := d.begin(OpLink, newname)
-	defer d.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	return d.link(oldname, newname, false)
-}
-
-func (d *Disk) link(oldname, newname string, move bool) error {
 	from, old, err := d.walk("rename", oldname)
 	if err != nil {
 		return err
@@ -253,16 +241,12 @@ func (d *Disk) link(oldname, newname string, move bool) error {
 	if err != nil {
 		return err
 	}
-	n := from.names[old]
-	switch {
+	switch n, move := from.names[old], op == OpRename; {
 	case n == nil:
 		return &os.LinkError{Op: "rename", Old: oldname, New: newname, Err: syscall.ENOENT}
 	case !move && to.names[name] != nil:
 		return &os.LinkError{Op: "link", Old: oldname, New: newname, Err: syscall.EEXIST}
 	case move && from == to && old == name:
-		return nil
-	}
-	switch {
 	case !move:
 		to.change(nameChange{set: name, n: n})
 	case from == to:
@@ -274,7 +258,6 @@ func (d *Disk) link(oldname, newname string, move bool) error {
 	return nil
 }
 
-// List is as in FS.
 func (d *Disk) List(dir string) ([]string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -288,8 +271,9 @@ func (d *Disk) List(dir string) ([]string, error) {
 	return slices.Sorted(maps.Keys(n.names)), nil
 }
 
-// Stat is as in FS.
-func (d *Disk) Stat(name string) (os.FileInfo, error) {
+func (d *Disk) Stat(name string) (os.FileInfo, error) { return d.stat(name) }
+
+func (d *Disk) stat(name string) (vfs.FileInfo, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n, err := d.find("stat", name)
@@ -306,11 +290,12 @@ type info struct {
 	mod  time.Time
 }
 
-func (i info) Name() string       { return i.name }
-func (i info) Size() int64        { return i.size }
-func (i info) ModTime() time.Time { return i.mod }
-func (i info) IsDir() bool        { return i.dir }
-func (i info) Sys() any           { return nil }
+func (i info) Name() string           { return i.name }
+func (i info) Size() int64            { return i.size }
+func (i info) ModTime() time.Time     { return i.mod }
+func (i info) IsDir() bool            { return i.dir }
+func (i info) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
+func (i info) Sys() any               { return nil }
 func (i info) Mode() fs.FileMode {
 	if i.dir {
 		return fs.ModeDir | 0o750
@@ -318,7 +303,6 @@ func (i info) Mode() fs.FileMode {
 	return 0o640
 }
 
-// SyncDir is as in FS.
 func (d *Disk) SyncDir(dir string) error {
 	_, err := d.begin(OpSync, dir)
 	defer d.mu.Unlock()
@@ -345,14 +329,11 @@ func (d *Disk) syncName(name string) {
 	}
 }
 
-// Lock is as in FS.
 func (d *Disk) Lock(name string) (io.Closer, error) {
 	if _, err := d.Stat(name); err != nil {
-		f, err := d.Create(name)
-		if err != nil {
+		if _, err := d.Create(name); err != nil {
 			return nil, err
 		}
-		f.Close()
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -381,15 +362,12 @@ func (l *diskLock) Close() error {
 	return nil
 }
 
-// Usage is as in FS.
 func (d *Disk) Usage(string) (Usage, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return Usage{Total: d.size(), Avail: max(d.size()-d.used-d.others, 0), Sparse: true}, nil
 }
 
-// BootID is as in FS.
 func (d *Disk) BootID() string { return d.boot }
 
-// Pebble is as in FS.
 func (d *Disk) Pebble() vfs.FS { return pebbleFS{d} }

@@ -68,12 +68,9 @@ func testFS(t *testing.T, fsys FS, dir string) {
 	if n, err := f.Size(); err != nil || n != 10000 {
 		t.Error(n, err)
 	}
-	if err := f.PunchHole(0, 4096); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		t.Error(err)
-	}
 	got := make([]byte, 10000)
 	if _, err := f.ReadAt(got, 0); err != nil || !bytes.Equal(got[5:], make([]byte, 9995)) {
-		t.Error("not zeros after truncate and punch", err)
+		t.Error("not zeros after allocate and truncate", err)
 	}
 	l, err := fsys.Lock(dir + "/lock")
 	if err != nil {

@@ -41,17 +41,12 @@ func (c *crash) node(n *node) *node {
 	if m := c.done[n]; m != nil {
 		return m
 	}
-	var m *node
+	m, fill := newFile(), c.bytes
 	if n.dir {
-		m = newDir()
-		c.done[n] = m
-		c.names(n, m)
-	} else {
-		m = newFile()
-		c.done[n] = m
-		c.bytes(n, m)
+		m, fill = newDir(), c.names
 	}
-	m.mod = n.mod
+	c.done[n], m.mod = m, n.mod
+	fill(n, m)
 	return m
 }
 
@@ -88,11 +83,7 @@ func (c *crash) bytes(n, m *node) {
 		}
 		m.now[i] = s
 	}
-	for i := range m.now {
-		if i*SectorSize >= m.size {
-			delete(m.now, i)
-		}
-	}
+	maps.DeleteFunc(m.now, func(i int64, _ sector) bool { return i*SectorSize >= m.size })
 	m.trimTail()
 	m.durable, m.durableSize = maps.Clone(m.now), m.size
 }
@@ -112,9 +103,8 @@ func (n *node) fork(done map[*node]*node) *node {
 	if m, ok := done[n]; ok {
 		return m
 	}
-	m := new(node)
+	m := new(*n)
 	done[n] = m
-	*m = *n
 	m.now, m.durable, m.pending, m.forgotten = maps.Clone(n.now), maps.Clone(n.durable), maps.Clone(n.pending), maps.Clone(n.forgotten)
 	for i, writes := range m.pending {
 		m.pending[i] = slices.Clip(writes)

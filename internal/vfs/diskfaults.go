@@ -1,12 +1,16 @@
 package vfs
 
 import (
+	"cmp"
+	"context"
 	"io"
 	"os"
 	"path"
 	"slices"
 	"sync"
 	"syscall"
+
+	"rfs/internal/pause"
 )
 
 // Op is a kind of operation, for Rules and OnOp.
@@ -22,11 +26,10 @@ const (
 	OpRename
 	OpLink
 	OpTruncate // and allocate
-	OpPunch
 )
 
 func (o Op) String() string {
-	return [...]string{"read", "write", "sync", "create", "remove", "rename", "link", "truncate", "punch"}[o]
+	return [...]string{"read", "write", "sync", "create", "remove", "rename", "link", "truncate"}[o]
 }
 
 // A Rule makes operations fail. Of those that match, the first Skip succeed, and the
@@ -87,12 +90,7 @@ func (d *Disk) Crowd(but int64) (leave func()) {
 	})
 }
 
-func (d *Disk) size() int64 {
-	if d.capacity == 0 {
-		return 1 << 50
-	}
-	return d.capacity
-}
+func (d *Disk) size() int64 { return cmp.Or(d.capacity, 1<<50) }
 
 // Hang makes all operations wait until answer is called. None fails.
 func (d *Disk) Hang() (answer func()) {
@@ -145,19 +143,13 @@ func (d *Disk) begin(op Op, name string) (short bool, err error) {
 		d.mu.Lock()
 	}
 	for d.hung != nil {
-		c := d.hung
-		d.mu.Unlock()
-		<-c
-		d.mu.Lock()
+		_ = pause.Unlocked(context.Background(), &d.mu, d.hung)
 	}
 	if d.readOnly && op != OpRead && op != OpSync {
 		return false, &os.PathError{Op: op.String(), Path: name, Err: syscall.EROFS}
 	}
 	for _, r := range d.rules {
-		if r.Op != op {
-			continue
-		}
-		if ok, _ := path.Match(r.Path, path.Base(name)); !ok && r.Path != "" {
+		if ok, _ := path.Match(r.Path, path.Base(name)); r.Op != op || !ok && r.Path != "" {
 			continue
 		}
 		if r.seen++; r.seen > r.Skip && (r.Times == 0 || r.seen <= r.Skip+r.Times) {

@@ -1,7 +1,7 @@
 package vfs
 
 import (
-	"fmt"
+	"cmp"
 	"io"
 	"os"
 	"syscall"
@@ -108,19 +108,6 @@ func (f *diskFile) Allocate(off, n int64) error {
 	return err
 }
 
-func (f *diskFile) PunchHole(off, n int64) error {
-	_, err := f.d.begin(OpPunch, f.name)
-	defer f.d.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	if off%SectorSize != 0 || n%SectorSize != 0 {
-		return f.err("punch", fmt.Errorf("%d bytes at %d are not whole sectors: %w", n, off, syscall.EINVAL))
-	}
-	f.d.zero(f.n, off/SectorSize, (off+n)/SectorSize)
-	return nil
-}
-
 func (f *diskFile) Size() (int64, error) {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
@@ -134,19 +121,13 @@ func (d *Disk) writeAt(n *node, p []byte, off int64) (int, error) {
 	done := 0
 	for done < len(p) {
 		at := off + int64(done)
-		s := new([SectorSize]byte)
-		in := at % SectorSize
-		if rest := len(p) - done; in != 0 || rest < SectorSize {
-			*s = *orZero(n.now[at/SectorSize])
-		}
-		w := copy(s[in:], p[done:])
+		s := new(*orZero(n.now[at/SectorSize]))
+		w := copy(s[at%SectorSize:], p[done:])
 		if err := d.put(n, at/SectorSize, s); err != nil {
 			return done, err
 		}
 		done += w
-		if at+int64(w) > n.size {
-			n.size = at + int64(w)
-		}
+		n.size = max(n.size, at+int64(w))
 	}
 	if n.size != n.durableSize && (len(n.pendingSizes) == 0 || n.pendingSizes[len(n.pendingSizes)-1] != n.size) {
 		n.pendingSizes = append(n.pendingSizes, n.size)
@@ -156,7 +137,7 @@ func (d *Disk) writeAt(n *node, p []byte, off int64) (int, error) {
 
 // put writes a sector.
 func (d *Disk) put(n *node, i int64, s sector) error {
-	if n.now[i] == nil && s != zeroSector {
+	if n.now[i] == nil {
 		if d.used+d.others+SectorSize > d.size() {
 			return syscall.ENOSPC
 		}
@@ -168,32 +149,16 @@ func (d *Disk) put(n *node, i int64, s sector) error {
 	return nil
 }
 
-// zero turns sectors [from, to) into zeros.
-func (d *Disk) zero(n *node, from, to int64) {
-	drop := func(i int64) {
-		if i >= from && i < to {
-			n.pending[i] = append(n.pending[i], zeroSector)
-			delete(n.now, i)
-			delete(n.forgotten, i)
-			d.used -= SectorSize
-		}
-	}
-	if to-from < int64(len(n.now)) {
-		for i := from; i < to; i++ {
-			if n.now[i] != nil {
-				drop(i)
-			}
-		}
-		return
-	}
-	for i := range n.now {
-		drop(i)
-	}
-}
-
 func (d *Disk) resize(n *node, size int64) {
 	if size < n.size {
-		d.zero(n, (size+SectorSize-1)/SectorSize, 1<<62)
+		for i := range n.now {
+			if i*SectorSize >= size {
+				n.pending[i] = append(n.pending[i], zeroSector)
+				delete(n.now, i)
+				delete(n.forgotten, i)
+				d.used -= SectorSize
+			}
+		}
 		n.size = size
 		if s := n.now[size/SectorSize]; s != nil && size%SectorSize != 0 {
 			n.trimTail()
@@ -206,12 +171,7 @@ func (d *Disk) resize(n *node, size int64) {
 	n.size = size
 }
 
-func orZero(s sector) sector {
-	if s == nil {
-		return zeroSector
-	}
-	return s
-}
+func orZero(s sector) sector { return cmp.Or(s, zeroSector) }
 
 // trimTail clears the bytes of the last sector that lie beyond the file's end.
 func (n *node) trimTail() {

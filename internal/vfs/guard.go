@@ -80,35 +80,37 @@ func (g *Guard) End() error {
 	return errors.Join(errs...)
 }
 
-// begin counts an operation, and returns the counter to subtract it from.
-func (g *Guard) begin(op, name string) (at *atomic.Int64, err error) {
-	at = &g.inFlight[g.now.Load()]
+// guarded counts an operation while it is under way.
+func guarded[T any](g *Guard, op, name string, f func() (T, error)) (none T, err error) {
+	at := &g.inFlight[g.now.Load()]
 	at.Add(1)
-	if g.ended.Load() {
-		at.Add(-1)
-		return nil, &os.PathError{Op: op, Path: name, Err: os.ErrClosed}
-	}
-	return at, nil
-}
-
-func (g *Guard) do(op, name string, f func() error) error {
-	at, err := g.begin(op, name)
-	if err != nil {
-		return err
-	}
 	defer at.Add(-1)
+	if g.ended.Load() {
+		return none, &os.PathError{Op: op, Path: name, Err: os.ErrClosed}
+	}
 	return f()
 }
 
-// track records an open file or lock, for End to close. If the guard has ended meanwhile, it closes it.
-func (g *Guard) track(c io.Closer, lock bool) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.ended.Load() {
-		return errors.Join(os.ErrClosed, c.Close())
-	}
-	g.open[c] = lock
-	return nil
+func (g *Guard) do(op, name string, f func() error) error {
+	_, err := guarded(g, op, name, func() (struct{}, error) { return struct{}{}, f() })
+	return err
+}
+
+// tracked is guarded for an operation that opens a file or takes a lock, which End closes. If the guard has ended meanwhile, tracked closes it.
+func tracked[T io.Closer](g *Guard, op, name string, open func() (T, error)) (T, error) {
+	return guarded(g, op, name, func() (T, error) {
+		c, err := open()
+		if err != nil {
+			return c, err
+		}
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.ended.Load() {
+			return c, errors.Join(os.ErrClosed, c.Close())
+		}
+		g.open[c] = op == "lock"
+		return c, nil
+	})
 }
 
 func (g *Guard) close(c io.Closer) error {
@@ -122,80 +124,54 @@ func (g *Guard) close(c io.Closer) error {
 	return c.Close()
 }
 
-func (g *Guard) file(op, name string, open func() (File, error)) (f File, err error) {
-	err = g.do(op, name, func() (err error) {
-		if f, err = open(); err == nil {
-			err = g.track(f, false)
-		}
-		return err
-	})
+func (g *Guard) file(op, name string, open func() (File, error)) (File, error) {
+	f, err := tracked(g, op, name, open)
 	if err != nil {
 		return nil, err
 	}
 	return &guardedFile{f, g, name}, nil
 }
 
-// Create is as in FS.
 func (g *Guard) Create(name string) (File, error) {
 	return g.file("create", name, func() (File, error) { return g.FS.Create(name) })
 }
 
-// Open is as in FS.
 func (g *Guard) Open(name string, m Mode) (File, error) {
 	return g.file("open", name, func() (File, error) { return g.FS.Open(name, m) })
 }
 
-// Mkdir is as in FS.
 func (g *Guard) Mkdir(name string) error {
 	return g.do("mkdir", name, func() error { return g.FS.Mkdir(name) })
 }
 
-// Remove is as in FS.
 func (g *Guard) Remove(name string) error {
 	return g.do("remove", name, func() error { return g.FS.Remove(name) })
 }
 
-// Rename is as in FS.
 func (g *Guard) Rename(oldname, newname string) error {
 	return g.do("rename", oldname, func() error { return g.FS.Rename(oldname, newname) })
 }
 
-// Link is as in FS.
-func (g *Guard) Link(oldname, newname string) error {
-	return g.do("link", oldname, func() error { return g.FS.Link(oldname, newname) })
+func (g *Guard) List(dir string) ([]string, error) {
+	return guarded(g, "list", dir, func() ([]string, error) { return g.FS.List(dir) })
 }
 
-// List is as in FS.
-func (g *Guard) List(dir string) (names []string, err error) {
-	err = g.do("list", dir, func() (err error) { names, err = g.FS.List(dir); return err })
-	return names, err
+func (g *Guard) Stat(name string) (os.FileInfo, error) {
+	return guarded(g, "stat", name, func() (os.FileInfo, error) { return g.FS.Stat(name) })
 }
 
-// Stat is as in FS.
-func (g *Guard) Stat(name string) (st os.FileInfo, err error) {
-	err = g.do("stat", name, func() (err error) { st, err = g.FS.Stat(name); return err })
-	return st, err
-}
-
-// SyncDir is as in FS.
 func (g *Guard) SyncDir(dir string) error {
 	return g.do("sync", dir, func() error { return g.FS.SyncDir(dir) })
 }
 
-// Usage is as in FS.
-func (g *Guard) Usage(dir string) (u Usage, err error) {
-	err = g.do("statfs", dir, func() (err error) { u, err = g.FS.Usage(dir); return err })
-	return u, err
+func (g *Guard) Usage(dir string) (Usage, error) {
+	return guarded(g, "statfs", dir, func() (Usage, error) { return g.FS.Usage(dir) })
 }
 
-// Lock is as in FS.
-func (g *Guard) Lock(name string) (l io.Closer, err error) {
-	err = g.do("lock", name, func() (err error) {
-		if l, err = g.FS.Lock(name); err == nil {
-			err = g.track(l, true)
-		}
-		return err
-	})
+func (g *Guard) Lock(name string) (io.Closer, error) { return g.lock(name, g.FS.Lock) }
+
+func (g *Guard) lock(name string, lock func(string) (io.Closer, error)) (io.Closer, error) {
+	l, err := tracked(g, "lock", name, func() (io.Closer, error) { return lock(name) })
 	if err != nil {
 		return nil, err
 	}
@@ -216,21 +192,11 @@ type guardedFile struct {
 }
 
 func (f *guardedFile) ReadAt(p []byte, off int64) (int, error) {
-	at, err := f.g.begin("read", f.name)
-	if err != nil {
-		return 0, err
-	}
-	defer at.Add(-1)
-	return f.File.ReadAt(p, off)
+	return guarded(f.g, "read", f.name, func() (int, error) { return f.File.ReadAt(p, off) })
 }
 
 func (f *guardedFile) WriteAt(p []byte, off int64) (int, error) {
-	at, err := f.g.begin("write", f.name)
-	if err != nil {
-		return 0, err
-	}
-	defer at.Add(-1)
-	return f.File.WriteAt(p, off)
+	return guarded(f.g, "write", f.name, func() (int, error) { return f.File.WriteAt(p, off) })
 }
 
 func (f *guardedFile) Sync() error { return f.g.do("sync", f.name, f.File.Sync) }
@@ -241,10 +207,6 @@ func (f *guardedFile) Truncate(size int64) error {
 
 func (f *guardedFile) Allocate(off, n int64) error {
 	return f.g.do("allocate", f.name, func() error { return f.File.Allocate(off, n) })
-}
-
-func (f *guardedFile) PunchHole(off, n int64) error {
-	return f.g.do("punch", f.name, func() error { return f.File.PunchHole(off, n) })
 }
 
 func (f *guardedFile) Close() error { return f.g.close(f.File) }

@@ -35,13 +35,10 @@ func openOS(name string, flag int) (File, error) {
 	return &osFile{f}, nil
 }
 
-func (osFS) Mkdir(name string) error              { return os.MkdirAll(name, 0o700) }
-func (osFS) Remove(name string) error             { return os.Remove(name) }
-func (osFS) Rename(oldname, newname string) error { return os.Rename(oldname, newname) }
-func (osFS) Link(oldname, newname string) error   { return os.Link(oldname, newname) }
-func (osFS) Stat(name string) (os.FileInfo, error) {
-	return os.Stat(name)
-}
+func (osFS) Mkdir(name string) error               { return os.MkdirAll(name, 0o700) }
+func (osFS) Remove(name string) error              { return os.Remove(name) }
+func (osFS) Rename(oldname, newname string) error  { return os.Rename(oldname, newname) }
+func (osFS) Stat(name string) (os.FileInfo, error) { return os.Stat(name) }
 
 func (osFS) List(dir string) ([]string, error) {
 	f, err := os.Open(dir)
@@ -69,17 +66,17 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := retryEINTR(func() error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }); err != nil {
+	if err := sys("flock", name, func() error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }); err != nil {
 		f.Close()
-		return nil, &os.PathError{Op: "flock", Path: name, Err: err}
+		return nil, err
 	}
 	return f, nil
 }
 
 func (osFS) Usage(dir string) (Usage, error) {
 	var st unix.Statfs_t
-	if err := retryEINTR(func() error { return unix.Statfs(dir, &st) }); err != nil {
-		return Usage{}, &os.PathError{Op: "statfs", Path: dir, Err: err}
+	if err := sys("statfs", dir, func() error { return unix.Statfs(dir, &st) }); err != nil {
+		return Usage{}, err
 	}
 	return Usage{
 		Total:  int64(st.Blocks) * st.Bsize,
@@ -104,11 +101,11 @@ func (osFS) Pebble() vfs.FS { return vfs.Default }
 type osFile struct{ *os.File }
 
 func (f *osFile) Sync() error {
-	return f.wrap("fdatasync", retryEINTR(func() error { return unix.Fdatasync(int(f.Fd())) }))
+	return sys("fdatasync", f.Name(), func() error { return unix.Fdatasync(int(f.Fd())) })
 }
 
 func (f *osFile) Allocate(off, n int64) error {
-	err := retryEINTR(func() error { return unix.Fallocate(int(f.Fd()), 0, off, n) })
+	err := sys("fallocate", f.Name(), func() error { return unix.Fallocate(int(f.Fd()), 0, off, n) })
 	if errors.Is(err, syscall.EOPNOTSUPP) || errors.Is(err, syscall.ENOSYS) {
 		size, serr := f.Size()
 		if serr != nil || size >= off+n {
@@ -116,13 +113,7 @@ func (f *osFile) Allocate(off, n int64) error {
 		}
 		return f.Truncate(off + n)
 	}
-	return f.wrap("fallocate", err)
-}
-
-func (f *osFile) PunchHole(off, n int64) error {
-	return f.wrap("punch hole", retryEINTR(func() error {
-		return unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, n)
-	}))
+	return err
 }
 
 func (f *osFile) Size() (int64, error) {
@@ -133,17 +124,13 @@ func (f *osFile) Size() (int64, error) {
 	return st.Size(), nil
 }
 
-func (f *osFile) wrap(op string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return &os.PathError{Op: op, Path: f.Name(), Err: err}
-}
-
-func retryEINTR(f func() error) error {
+// sys makes a system call, again after EINTR, and wraps its error.
+func sys(op, name string, call func() error) error {
 	for {
-		if err := f(); !errors.Is(err, unix.EINTR) {
-			return err
+		if err := call(); err == nil {
+			return nil
+		} else if !errors.Is(err, unix.EINTR) {
+			return &os.PathError{Op: op, Path: name, Err: err}
 		}
 	}
 }

@@ -58,26 +58,22 @@ func (r *Repeats) forget(name string) (was *words) {
 	return was
 }
 
-// Create is as in FS.
 func (r *Repeats) Create(name string) (File, error) {
 	r.forget(name)
 	f, err := r.FS.Create(name)
 	return r.file(name, f, err)
 }
 
-// Open is as in FS.
 func (r *Repeats) Open(name string, m Mode) (File, error) {
 	f, err := r.FS.Open(name, m)
 	return r.file(name, f, err)
 }
 
-// Remove is as in FS.
 func (r *Repeats) Remove(name string) error {
 	r.forget(name)
 	return r.FS.Remove(name)
 }
 
-// Rename is as in FS.
 func (r *Repeats) Rename(oldname, newname string) error {
 	if err := r.FS.Rename(oldname, newname); err != nil {
 		return err
@@ -142,101 +138,66 @@ func (f *repeatsFile) set(i int64, word uint64) (bool, error) {
 	return true, nil
 }
 
-// eachBlock calls do for the parts of p, which begins at off, that are in one block each.
-func eachBlock(p []byte, off int64, do func(i int64, from int, part []byte) error) error {
-	for len(p) > 0 {
-		from := int(off % DirectAlign)
-		n := min(DirectAlign-from, len(p))
-		if err := do(off/DirectAlign, from, p[:n]); err != nil {
-			return err
-		}
-		p, off = p[n:], off+int64(n)
-	}
-	return nil
+// blockAt returns the block of an offset, how far into it the offset is, and how many of the next n bytes are in it.
+func blockAt(off int64, n int) (i int64, from, length int) {
+	from = int(off % DirectAlign)
+	return off / DirectAlign, from, min(DirectAlign-from, n)
 }
 
-// WriteAt is as in File.
 func (f *repeatsFile) WriteAt(p []byte, off int64) (int, error) {
-	below, end := off, off // of the bytes that go to the file below next
-	flush := func() error {
-		if below == end {
-			return nil
-		}
-		if _, err := f.File.WriteAt(p[below-off:end-off], below); err != nil {
-			return err
-		}
-		for i := below / DirectAlign; i*DirectAlign < end; i++ {
-			if _, err := f.set(i, 0); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	err := eachBlock(p, off, func(i int64, from int, part []byte) error {
-		if word := repeated(part); word != 0 {
-			if ok, err := f.set(i, word); err != nil {
-				return err
-			} else if ok {
-				err := flush()
-				end += int64(len(part))
-				below = end
-				return err
-			}
-		} else if was := f.words.of(i); was != 0 && len(part) < DirectAlign {
+	below := 0 // the bytes from here to done go to the file below next
+	for done := 0; done < len(p); {
+		i, _, n := blockAt(off+int64(done), len(p)-done)
+		var kept bool
+		var err error
+		if word := repeated(p[done : done+n]); word != 0 {
+			kept, err = f.set(i, word)
+		} else if was := f.words.of(i); was != 0 && n < DirectAlign {
 			whole := make([]byte, DirectAlign)
 			repeat(whole, was, 0)
-			if _, err := f.File.WriteAt(whole, i*DirectAlign); err != nil {
-				return err
-			}
+			_, err = f.File.WriteAt(whole, i*DirectAlign)
 		}
-		end += int64(len(part))
-		return nil
-	})
-	if err := errors.Join(err, flush()); err != nil {
+		if kept {
+			err, below = f.writeBelow(p[below:done], off+int64(below)), done+n
+		}
+		if err != nil {
+			return 0, err
+		}
+		done += n
+	}
+	if err := f.writeBelow(p[below:], off+int64(below)); err != nil {
 		return 0, err
 	}
 	return len(p), nil
 }
 
-// ReadAt is as in File.
-func (f *repeatsFile) ReadAt(p []byte, off int64) (int, error) {
-	below, end := off, off // of the bytes that come from the file below next
-	fill := func() error {
-		if below == end {
-			return nil
-		}
-		n, err := f.File.ReadAt(p[below-off:end-off], below)
-		if below += int64(n); below == end && errors.Is(err, io.EOF) {
-			err = nil
-		}
-		return err
-	}
-	err := eachBlock(p, off, func(i int64, from int, part []byte) error {
-		word := f.words.of(i)
-		if word == 0 {
-			end += int64(len(part))
-			return nil
-		}
-		if err := fill(); err != nil {
-			return err
-		}
-		repeat(part, word, from)
-		end += int64(len(part))
-		below = end
+// writeBelow writes p to the file below, and drops the words of its blocks.
+func (f *repeatsFile) writeBelow(p []byte, off int64) error {
+	if len(p) == 0 {
 		return nil
-	})
-	if err == nil {
-		err = fill()
 	}
-	return int(below - off), err
+	_, err := f.File.WriteAt(p, off)
+	for i := off / DirectAlign; err == nil && i*DirectAlign < off+int64(len(p)); i++ {
+		_, err = f.set(i, 0)
+	}
+	return err
 }
 
-// PunchHole is as in File.
-func (f *repeatsFile) PunchHole(off, n int64) error {
-	for i := (off + DirectAlign - 1) / DirectAlign; (i+1)*DirectAlign <= off+n; i++ {
-		if _, err := f.set(i, 0); err != nil {
-			return err
+func (f *repeatsFile) ReadAt(p []byte, off int64) (done int, err error) {
+	for done < len(p) {
+		i, from, n := blockAt(off+int64(done), len(p)-done)
+		if word := f.words.of(i); word != 0 {
+			repeat(p[done:done+n], word, from)
+			done += n
+			continue
+		}
+		for i++; done+n < len(p) && f.words.of(i) == 0; i++ { // one read below takes all blocks up to the next word
+			n = min(n+DirectAlign, len(p)-done)
+		}
+		got, err := f.File.ReadAt(p[done:done+n], off+int64(done))
+		if done += got; err != nil && (got < n || !errors.Is(err, io.EOF)) {
+			return done, err
 		}
 	}
-	return f.File.PunchHole(off, n)
+	return done, nil
 }

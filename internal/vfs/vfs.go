@@ -18,6 +18,7 @@
 package vfs
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"os"
@@ -57,7 +58,6 @@ type FS interface {
 	Remove(name string) error
 	// Rename puts a file in the place of another, atomically.
 	Rename(oldname, newname string) error
-	Link(oldname, newname string) error
 	// List returns the names in a directory, sorted.
 	List(dir string) ([]string, error)
 	Stat(name string) (os.FileInfo, error)
@@ -97,9 +97,6 @@ type File interface {
 	// Bytes that were never written are zeros. On a file system that cannot reserve
 	// space it only lengthens the file.
 	Allocate(off, n int64) error
-	// PunchHole frees the space of n bytes from off; they are zeros afterwards. On a file
-	// system that cannot do that the error wraps errors.ErrUnsupported.
-	PunchHole(off, n int64) error
 	Size() (int64, error)
 }
 
@@ -115,10 +112,7 @@ func WriteFile(fsys FS, dir, name string, data []byte) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err == nil {
+	if err = cmp.Or(err, f.Close()); err == nil {
 		err = fsys.Rename(tmp, dir+"/"+name)
 	}
 	if err != nil {
