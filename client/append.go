@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -115,22 +116,16 @@ func (ino *inode) endPlacing() {
 }
 
 // awaitPlaced waits for an append that began before the lease was recalled.
-func (ino *inode) awaitPlaced(ctx context.Context) error {
+func (ino *inode) awaitPlaced(ctx context.Context) (err error) {
 	ino.mu.Lock()
-	if ino.appends.placing && ino.appends.placed == nil {
-		ino.appends.placed = make(chan struct{})
+	defer ino.mu.Unlock()
+	for a := &ino.appends; a.placing && err == nil; {
+		if a.placed == nil {
+			a.placed = make(chan struct{})
+		}
+		err = pause.Unlocked(ctx, &ino.mu, a.placed)
 	}
-	placed := ino.appends.placed
-	ino.mu.Unlock()
-	if placed == nil {
-		return nil
-	}
-	select {
-	case <-placed:
-		return ino.awaitPlaced(ctx)
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return err
 }
 
 // appendShared appends under the file's lock for appends, and ends the turn. Bytes that are on their way would land on those of the next append. So the
@@ -161,12 +156,10 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 		}
 		ino.unlockAppends()
 	}()
-	select {
-	case <-appended:
-		return off, n, err
-	case <-ctx.Done():
-		return 0, 0, context.Cause(ctx)
+	if err := pause.Await(ctx, appended); err != nil {
+		return 0, 0, err
 	}
+	return off, n, err
 }
 
 // lockAppends takes the file's lock for appends. The caller has the turn, and calls unlockAppends also after an error.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,34 +65,22 @@ func (c *Config) defaults() error {
 	if c.Meta == nil || c.Transport == nil || c.Arena == nil {
 		errs = append(errs, errors.New("client: Meta, Transport and Arena must be set"))
 	}
-	if c.Memory == 0 {
-		c.Memory = 128 << 20
-	}
+	c.Memory = cmp.Or(c.Memory, 128<<20)
 	if c.Memory < 8<<20 {
 		errs = append(errs, fmt.Errorf("client: memory of %d bytes: want at least %d", c.Memory, 8<<20))
 	}
 	if c.Soft < 0 || c.CallTimeout < 0 || c.WriteBehind < 0 || c.SlowRead < 0 {
 		errs = append(errs, errors.New("client: a timeout is negative"))
 	}
-	if c.CallTimeout == 0 {
-		c.CallTimeout = 10 * time.Second
-	}
-	if c.SlowRead == 0 {
-		c.SlowRead = 250 * time.Millisecond
-	}
-	if c.WriteBehind == 0 {
-		c.WriteBehind = 5 * time.Second
-	}
-	if c.ReadAhead == 0 {
-		c.ReadAhead = 2
-	}
+	c.CallTimeout = cmp.Or(c.CallTimeout, 10*time.Second)
+	c.SlowRead = cmp.Or(c.SlowRead, 250*time.Millisecond)
+	c.WriteBehind = cmp.Or(c.WriteBehind, 5*time.Second)
+	c.ReadAhead = cmp.Or(c.ReadAhead, 2)
 	if c.Name == "" {
 		host, _ := os.Hostname()
 		c.Name = fmt.Sprintf("%s:%d", host, os.Getpid())
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return errors.Join(errs...)
 }
 

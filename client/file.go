@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,9 +152,7 @@ func (f *File) Sync(ctx context.Context) error {
 	}
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	if err == nil { // a loss before this handle was opened counts, too
-		err = f.ino.buffers.Lost.Unsynced
-	}
+	err = cmp.Or(err, f.ino.buffers.Lost.Unsynced) // a loss before this handle was opened counts, too
 	f.ino.buffers.Lost.Unsynced = nil
 	return err
 }
@@ -203,22 +202,12 @@ func (f *File) Allocate(ctx context.Context, mode AllocateMode, off, n int64) er
 }
 
 // SeekData returns the first offset from off on that may have data, and io.EOF if there is none.
-func (f *File) SeekData(ctx context.Context, off int64) (int64, error) {
-	if err := f.begin(ctx, 0); err != nil {
-		return 0, err
-	}
-	defer f.ino.endUse()
-	return f.ino.seek(ctx, off, true)
-}
+func (f *File) SeekData(ctx context.Context, off int64) (int64, error) { return f.seek(ctx, off, true) }
 
 // SeekHole returns the first offset from off on that surely has no data: the
 // file's size at the latest. It returns io.EOF if off is not below the size.
 func (f *File) SeekHole(ctx context.Context, off int64) (int64, error) {
-	if err := f.begin(ctx, 0); err != nil {
-		return 0, err
-	}
-	defer f.ino.endUse()
-	return f.ino.seek(ctx, off, false)
+	return f.seek(ctx, off, false)
 }
 
 // CopyRange copies up to n bytes from off of f to dstOff of dst, and returns
@@ -306,11 +295,8 @@ func (f *File) usable(want OpenFlags) error {
 func (f *File) report(err error) error {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	if err == nil {
-		err = f.ino.buffers.Refusal()
-	}
-	if f.seen != f.ino.buffers.Lost.Count && err == nil {
-		err = f.ino.buffers.Lost.Last
+	if err = cmp.Or(err, f.ino.buffers.Refusal()); f.seen != f.ino.buffers.Lost.Count {
+		err = cmp.Or(err, f.ino.buffers.Lost.Last)
 	}
 	f.seen = f.ino.buffers.Lost.Count
 	return err

@@ -2,7 +2,9 @@ package client
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -86,11 +88,7 @@ func (fs *FS) leaseHolds() bool { return time.Now().Before(fs.meta.LeaseUntil())
 func (fs *FS) openInodes() []*inode {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	all := make([]*inode, 0, len(fs.inodes))
-	for _, ino := range fs.inodes {
-		all = append(all, ino)
-	}
-	return all
+	return slices.AppendSeq(make([]*inode, 0, len(fs.inodes)), maps.Values(fs.inodes))
 }
 
 func (fs *FS) lookupOpen(id rfs.InodeID) *inode {

@@ -251,9 +251,6 @@ func (fs *FS) WalkNoFollow(ctx context.Context, path string) (attr.Attr, error) 
 }
 
 func (fs *FS) walk(ctx context.Context, path string, follow bool) (attr.Attr, error) {
-	fail := func(err error) (attr.Attr, error) {
-		return attr.Attr{}, fmt.Errorf("walk %q: %w", path, err)
-	}
 	at, err := fs.Getattr(ctx, rfs.RootInode)
 	rest, followed := strings.Split(path, "/"), 0
 	for err == nil && len(rest) > 0 {
@@ -271,7 +268,8 @@ func (fs *FS) walk(ctx context.Context, path string, follow bool) (attr.Attr, er
 			continue
 		}
 		if followed++; followed > maxSymlinks {
-			return fail(fmt.Errorf("more than %d symbolic links: %w", maxSymlinks, rfs.ErrInvalid))
+			err = fmt.Errorf("more than %d symbolic links: %w", maxSymlinks, rfs.ErrInvalid)
+			break
 		}
 		var target string
 		if target, err = fs.Readlink(ctx, next.Inode); err != nil {
@@ -283,7 +281,7 @@ func (fs *FS) walk(ctx context.Context, path string, follow bool) (attr.Attr, er
 		rest = append(strings.Split(target, "/"), rest...)
 	}
 	if err != nil {
-		return fail(err)
+		return attr.Attr{}, fmt.Errorf("walk %q: %w", path, err)
 	}
 	return at, nil
 }

@@ -10,7 +10,12 @@ import (
 //
 // Dirty bytes of this client are written first; those of other clients are on the
 // targets when their write returns.
-func (ino *inode) seek(ctx context.Context, off int64, data bool) (int64, error) {
+func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
+	ino := f.ino
+	if err := f.begin(ctx, 0); err != nil {
+		return 0, err
+	}
+	defer ino.endUse()
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	size, err := ino.sizeNow(ctx, max(off, 0), math.MaxInt64)

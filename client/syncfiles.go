@@ -46,9 +46,7 @@ func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	if err != nil {
 		fs.mu.Lock()
 		defer fs.mu.Unlock()
-		for id, u := range closed {
-			fs.unsynced[id] = u
-		}
+		maps.Copy(fs.unsynced, closed)
 		return err
 	}
 	for _, id := range open {

@@ -27,6 +27,15 @@ func (fs *FS) change(ctx context.Context, at rfs.InodeID, twice error, f func(co
 	})
 }
 
+// changeAttr is change for a call that returns attributes.
+func (fs *FS) changeAttr(ctx context.Context, at rfs.InodeID, twice error, f func(context.Context, *client.FS) (attr.Attr, error)) (a attr.Attr, err error) {
+	err = fs.change(ctx, at, twice, func(ctx context.Context, c *client.FS) (err error) {
+		a, err = f(ctx, c)
+		return err
+	})
+	return a, err
+}
+
 // reportLoss returns an error, once, if changes of an inode were lost with a session.
 func (fs *FS) reportLoss(id rfs.InodeID) error {
 	fs.mu.Lock()
@@ -68,94 +77,50 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 	})
 }
 
-// Mknod is client.FS.Mknod.
-func (fs *FS) Mknod(ctx context.Context, dir rfs.InodeID, name string, spec attr.MknodSpec) (a attr.Attr, err error) {
-	err = fs.change(ctx, dir, rfs.ErrExist, func(ctx context.Context, c *client.FS) (err error) {
-		a, err = c.Mknod(ctx, dir, name, spec)
-		return err
-	})
-	return a, err
+func (fs *FS) Mknod(ctx context.Context, dir rfs.InodeID, name string, spec attr.MknodSpec) (attr.Attr, error) {
+	return fs.changeAttr(ctx, dir, rfs.ErrExist, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Mknod(ctx, dir, name, spec) })
 }
 
-// Link is client.FS.Link.
-func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (a attr.Attr, err error) {
-	err = fs.change(ctx, dir, rfs.ErrExist, func(ctx context.Context, c *client.FS) (err error) {
-		a, err = c.Link(ctx, id, dir, name)
-		return err
-	})
-	return a, err
+func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.Attr, error) {
+	return fs.changeAttr(ctx, dir, rfs.ErrExist, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Link(ctx, id, dir, name) })
 }
 
-// Unlink is client.FS.Unlink.
-func (fs *FS) Unlink(ctx context.Context, dir rfs.InodeID, name string) (a attr.Attr, err error) {
-	err = fs.change(ctx, dir, rfs.ErrNotFound, func(ctx context.Context, c *client.FS) (err error) {
-		a, err = c.Unlink(ctx, dir, name)
-		return err
-	})
-	return a, err
+func (fs *FS) Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
+	return fs.changeAttr(ctx, dir, rfs.ErrNotFound, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Unlink(ctx, dir, name) })
 }
 
-// Rmdir is client.FS.Rmdir.
-func (fs *FS) Rmdir(ctx context.Context, dir rfs.InodeID, name string) (a attr.Attr, err error) {
-	err = fs.change(ctx, dir, rfs.ErrNotFound, func(ctx context.Context, c *client.FS) (err error) {
-		a, err = c.Rmdir(ctx, dir, name)
-		return err
-	})
-	return a, err
+func (fs *FS) Rmdir(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
+	return fs.changeAttr(ctx, dir, rfs.ErrNotFound, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Rmdir(ctx, dir, name) })
 }
 
-// SyncDir is client.FS.SyncDir.
 func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error { return c.SyncDir(ctx, dir) })
 }
 
-// Setattr is client.FS.Setattr.
-func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a attr.Attr, err error) {
-	err = fs.change(ctx, id, nil, func(ctx context.Context, c *client.FS) (err error) {
-		a, err = c.Setattr(ctx, id, set)
-		return err
-	})
-	return a, err
+func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
+	return fs.changeAttr(ctx, id, nil, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Setattr(ctx, id, set) })
 }
 
-// Setxattr is client.FS.Setxattr.
 func (fs *FS) Setxattr(ctx context.Context, id rfs.InodeID, name string, value []byte, flags attr.XattrFlags) error {
 	return fs.change(ctx, id, rfs.ErrExist, func(ctx context.Context, c *client.FS) error { return c.Setxattr(ctx, id, name, value, flags) })
 }
 
-// Removexattr is client.FS.Removexattr.
 func (fs *FS) Removexattr(ctx context.Context, id rfs.InodeID, name string) error {
 	return fs.change(ctx, id, rfs.ErrNoAttr, func(ctx context.Context, c *client.FS) error { return c.Removexattr(ctx, id, name) })
 }
 
-// Lookup is client.FS.Lookup.
-func (fs *FS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (a attr.Attr, err error) {
-	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
-		a, err = c.Lookup(ctx, dir, name)
-		return err
-	})
-	return a, err
+func (fs *FS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
+	return ask(ctx, fs, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Lookup(ctx, dir, name) })
 }
 
-// Getattr is client.FS.Getattr.
-func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (a attr.Attr, err error) {
-	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
-		a, err = c.Getattr(ctx, id)
-		return err
-	})
-	return a, err
+func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
+	return ask(ctx, fs, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Getattr(ctx, id) })
 }
 
-// Readlink is client.FS.Readlink.
-func (fs *FS) Readlink(ctx context.Context, id rfs.InodeID) (target string, err error) {
-	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
-		target, err = c.Readlink(ctx, id)
-		return err
-	})
-	return target, err
+func (fs *FS) Readlink(ctx context.Context, id rfs.InodeID) (string, error) {
+	return ask(ctx, fs, func(ctx context.Context, c *client.FS) (string, error) { return c.Readlink(ctx, id) })
 }
 
-// ReadDir is client.FS.ReadDir.
 func (fs *FS) ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) (list []attr.DirEntry, last bool, err error) {
 	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
 		list, last, err = c.ReadDir(ctx, dir, cookie, limit, plus)
@@ -164,25 +129,14 @@ func (fs *FS) ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit
 	return list, last, err
 }
 
-// Getxattr is client.FS.Getxattr.
-func (fs *FS) Getxattr(ctx context.Context, id rfs.InodeID, name string) (value []byte, err error) {
-	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
-		value, err = c.Getxattr(ctx, id, name)
-		return err
-	})
-	return value, err
+func (fs *FS) Getxattr(ctx context.Context, id rfs.InodeID, name string) ([]byte, error) {
+	return ask(ctx, fs, func(ctx context.Context, c *client.FS) ([]byte, error) { return c.Getxattr(ctx, id, name) })
 }
 
-// Listxattr is client.FS.Listxattr.
-func (fs *FS) Listxattr(ctx context.Context, id rfs.InodeID) (names []string, err error) {
-	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
-		names, err = c.Listxattr(ctx, id)
-		return err
-	})
-	return names, err
+func (fs *FS) Listxattr(ctx context.Context, id rfs.InodeID) ([]string, error) {
+	return ask(ctx, fs, func(ctx context.Context, c *client.FS) ([]string, error) { return c.Listxattr(ctx, id) })
 }
 
-// StatfsAt is client.FS.StatfsAt.
 func (fs *FS) StatfsAt(ctx context.Context, id rfs.InodeID) (s attr.Statfs, quota *attr.Account, err error) {
 	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
 		s, quota, err = c.StatfsAt(ctx, id)
@@ -191,11 +145,6 @@ func (fs *FS) StatfsAt(ctx context.Context, id rfs.InodeID) (s attr.Statfs, quot
 	return s, quota, err
 }
 
-// TestLock is client.FS.TestLock.
-func (fs *FS) TestLock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec) (other *attr.LockSpec, err error) {
-	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
-		other, err = c.TestLock(ctx, id, spec)
-		return err
-	})
-	return other, err
+func (fs *FS) TestLock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error) {
+	return ask(ctx, fs, func(ctx context.Context, c *client.FS) (*attr.LockSpec, error) { return c.TestLock(ctx, id, spec) })
 }

@@ -6,68 +6,68 @@ import (
 	"time"
 )
 
-// A callContext ends with the caller's context or with the session. Most calls never wait, so it joins the two only when
+// A callContext ends with the caller's context or with the session. Most calls never wait, so it merges the two only when
 // somebody asks for Done. It is the one allocation that this package adds to a call.
 type callContext struct {
 	caller  context.Context
 	session context.Context // of client.FS.Context, whose mark spares the client a context of its own
-	joined  atomic.Pointer[joined]
+	merged  atomic.Pointer[merged]
 }
 
-type joined struct {
+type merged struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	stop   func() bool
 }
 
 // ended stands for the context of calls that have ended without waiting.
-var ended = func() *joined {
+var ended = func() *merged {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(nil)
-	return &joined{ctx, cancel, func() bool { return false }}
+	return &merged{ctx, cancel, func() bool { return false }}
 }()
 
-func (c *callContext) join() *joined {
-	if j := c.joined.Load(); j != nil {
-		return j
+func (c *callContext) merge() *merged {
+	if m := c.merged.Load(); m != nil {
+		return m
 	}
-	j := new(joined)
-	j.Context, j.cancel = context.WithCancelCause(c.caller)
-	lose := func() { j.cancel(context.Cause(c.session)) }
-	if j.stop = context.AfterFunc(c.session, lose); c.session.Err() != nil {
+	m := new(merged)
+	m.Context, m.cancel = context.WithCancelCause(c.caller)
+	lose := func() { m.cancel(context.Cause(c.session)) }
+	if m.stop = context.AfterFunc(c.session, lose); c.session.Err() != nil {
 		lose()
 	}
-	if !c.joined.CompareAndSwap(nil, j) {
-		j.end()
+	if !c.merged.CompareAndSwap(nil, m) {
+		m.end()
 	}
-	return c.joined.Load()
+	return c.merged.Load()
 }
 
-func (j *joined) end() {
-	j.stop()
-	j.cancel(nil)
+func (m *merged) end() {
+	m.stop()
+	m.cancel(nil)
 }
 
 func (c *callContext) end() {
-	if !c.joined.CompareAndSwap(nil, ended) {
-		c.joined.Load().end()
+	if !c.merged.CompareAndSwap(nil, ended) {
+		c.merged.Load().end()
 	}
 }
 
 func (c *callContext) Deadline() (time.Time, bool) { return c.caller.Deadline() }
-func (c *callContext) Done() <-chan struct{}       { return c.join().Done() }
+func (c *callContext) Done() <-chan struct{}       { return c.merge().Done() }
 
 func (c *callContext) Err() error {
-	if c.joined.Load() == nil && c.session.Err() == nil {
+	if c.merged.Load() == nil && c.session.Err() == nil {
 		return c.caller.Err()
 	}
-	return c.join().Err()
+	return c.merge().Err()
 }
 
 func (c *callContext) Value(key any) any {
 	first := c.caller
-	if j := c.joined.Load(); j != nil {
-		first = j.Context
+	if m := c.merged.Load(); m != nil {
+		first = m.Context
 	}
 	if v := first.Value(key); v != nil {
 		return v

@@ -10,7 +10,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A File is a client.File that outlives its session.
+// A File is a client.File that outlives its session. Its methods do what those of [client.File] do.
 type File struct {
 	fs     *FS
 	of     *openFile
@@ -20,7 +20,6 @@ type File struct {
 	owners map[owner]struct{}          // that took locks through this handle; guarded by FS.mu
 }
 
-// Open is client.FS.Open.
 func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags client.OpenFlags) (f *File, err error) {
 	open := func(ctx context.Context, c *client.FS) error {
 		h, err := c.Open(ctx, id, flags)
@@ -37,7 +36,6 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags client.OpenFlags) 
 	return f, err
 }
 
-// Create is client.FS.Create.
 func (fs *FS) Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec, flags client.OpenFlags) (f *File, a attr.Attr, err error) {
 	err = fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) (err error) {
 		var h *client.File
@@ -64,35 +62,34 @@ func (fs *FS) add(h *client.File, flags client.OpenFlags) *File {
 
 // Close is client.File.Close. A handle that has failed closes without an error.
 func (f *File) Close(ctx context.Context) error {
-	var flushed, closed error
+	var flushed error
 	if f.writes() && f.err() == nil {
 		flushed = f.Flush(ctx) // unlike the close, this can be repeated
 	}
-	err := f.fs.do(ctx, func(ctx context.Context, _ *client.FS) error {
-		f.fs.remove(f)
-		if err := f.handle.Load().Close(ctx); f.err() == nil && !errors.Is(err, rfs.ErrSessionLost) {
-			closed = err
-		}
-		return nil
-	})
+	closed, err := f.close(ctx)
 	if err != nil { // the caller does not wait for the next session, which may have opened the file already
 		go f.closeLate()
 	}
 	return errors.Join(flushed, closed, err)
 }
 
-// closeLate closes the handle in the next session, if there is one.
+// closeLate closes the handle in the next session, if there is one. Close has reported an error already.
 func (f *File) closeLate() {
-	for {
-		err := f.fs.do(context.Background(), func(ctx context.Context, _ *client.FS) error {
-			f.fs.remove(f)
-			_ = f.handle.Load().Close(ctx) // Close has reported an error
-			return nil
-		})
-		if !errors.Is(err, rfs.ErrUnavailable) {
-			return
-		}
+	for err := rfs.ErrUnavailable; errors.Is(err, rfs.ErrUnavailable); {
+		_, err = f.close(context.Background())
 	}
+}
+
+// close returns the error of the handle's close, or why no session came in which to close it.
+func (f *File) close(ctx context.Context) (closed, err error) {
+	err = f.fs.do(ctx, func(ctx context.Context, _ *client.FS) error {
+		f.fs.remove(f)
+		if err := f.handle.Load().Close(ctx); f.err() == nil && !errors.Is(err, rfs.ErrSessionLost) {
+			closed = err
+		}
+		return nil
+	})
+	return closed, err
 }
 
 func (f *File) writes() bool { return f.flags&client.OpenWrite != 0 }
@@ -121,6 +118,15 @@ func (f *File) do(ctx context.Context, call func(context.Context, *client.File) 
 	})
 }
 
+// use is File.do for a call with a result.
+func use[T any](ctx context.Context, f *File, call func(context.Context, *client.File) (T, error)) (v T, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		v, err = call(ctx, h)
+		return err
+	})
+	return v, err
+}
+
 // Append is client.File.Append. It is repeated only if the file is as long as before: else bytes, or room for them, may be there already.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
 	before := int64(-1)
@@ -142,17 +148,12 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 	return off, n, err
 }
 
-// WriteAt is client.File.WriteAt.
 func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err error) {
 	if f.flags&client.OpenAppend != 0 {
 		_, n, err = f.Append(ctx, p)
 		return n, err
 	}
-	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
-		n, err = h.WriteAt(ctx, p, off)
-		return err
-	})
-	return n, err
+	return use(ctx, f, func(ctx context.Context, h *client.File) (int, error) { return h.WriteAt(ctx, p, off) })
 }
 
 // WriteMapped is client.File.WriteMapped. It refuses a page that the kernel read in an earlier session, if others may have written the file since.
@@ -168,7 +169,6 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 	return n, err
 }
 
-// CopyRange is client.File.CopyRange.
 func (f *File) CopyRange(ctx context.Context, off int64, dst *File, dstOff, n int64) (done int64, err error) {
 	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
 		if err = dst.err(); err == nil {
@@ -189,16 +189,10 @@ func (f *File) Sync(ctx context.Context) error {
 	})
 }
 
-// ReadAt is client.File.ReadAt.
-func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
-	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
-		n, err = h.ReadAt(ctx, p, off)
-		return err
-	})
-	return n, err
+func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	return use(ctx, f, func(ctx context.Context, h *client.File) (int, error) { return h.ReadAt(ctx, p, off) })
 }
 
-// ReadPages is client.File.ReadPages.
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *client.Pages, err error) {
 	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
 		n, pages, err = h.ReadPages(ctx, p, off)
@@ -207,61 +201,40 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 	return n, pages, err
 }
 
-// WriteChanged is client.File.WriteChanged.
 func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.WriteChanged(ctx, p, was, off) })
 }
 
-// Flush is client.File.Flush.
 func (f *File) Flush(ctx context.Context) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Flush(ctx) })
 }
 
-// Allocate is client.File.Allocate.
 func (f *File) Allocate(ctx context.Context, mode client.AllocateMode, off, n int64) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Allocate(ctx, mode, off, n) })
 }
 
-// SeekData is client.File.SeekData.
-func (f *File) SeekData(ctx context.Context, off int64) (at int64, err error) {
-	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
-		at, err = h.SeekData(ctx, off)
-		return err
-	})
-	return at, err
+func (f *File) SeekData(ctx context.Context, off int64) (int64, error) {
+	return use(ctx, f, func(ctx context.Context, h *client.File) (int64, error) { return h.SeekData(ctx, off) })
 }
 
-// SeekHole is client.File.SeekHole.
-func (f *File) SeekHole(ctx context.Context, off int64) (at int64, err error) {
-	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
-		at, err = h.SeekHole(ctx, off)
-		return err
-	})
-	return at, err
+func (f *File) SeekHole(ctx context.Context, off int64) (int64, error) {
+	return use(ctx, f, func(ctx context.Context, h *client.File) (int64, error) { return h.SeekHole(ctx, off) })
 }
 
-// Inode is client.File.Inode.
 func (f *File) Inode() rfs.InodeID { return f.handle.Load().Inode() }
 
-// Size is client.File.Size.
 func (f *File) Size() int64 { return f.handle.Load().Size() }
 
-// Shared is client.File.Shared.
 func (f *File) Shared() bool { return f.handle.Load().Shared() }
 
-// Program is client.File.Program.
 func (f *File) Program() bool { return f.handle.Load().Program() }
 
-// Awaited is client.File.Awaited.
 func (f *File) Awaited() bool { return f.handle.Load().Awaited() }
 
-// Versions is client.File.Versions.
 func (f *File) Versions() (opened, closed uint64) { return f.handle.Load().Versions() }
 
-// ReadUnreported is client.File.ReadUnreported.
 func (f *File) ReadUnreported() bool { return f.handle.Load().ReadUnreported() }
 
-// NoteRead is client.File.NoteRead.
 func (f *File) NoteRead() {
 	t := f.fs.term.Load()
 	if t.enter() {

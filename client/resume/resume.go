@@ -34,7 +34,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// An FS is a client.FS that outlives its session. Its methods are those of client.FS, and may be called from any goroutine.
+// An FS is a client.FS that outlives its session. Its methods do what those of [client.FS] do, and may be called from any goroutine.
 type FS struct {
 	log    *slog.Logger
 	recall func(rfs.InodeID)
@@ -69,10 +69,7 @@ func (t *term) enter() bool { return t.calls.TryRLock() }
 
 func (t *term) leave() {
 	if t.calls.RUnlock(); t.ctx.Err() != nil {
-		select {
-		case t.left <- struct{}{}:
-		default:
-		}
+		pause.Signal(t.left)
 	}
 }
 
@@ -120,10 +117,7 @@ func (t *term) end(err error) {
 // run begins one term after the other.
 func (fs *FS) run(ctx context.Context, t *term) {
 	for {
-		select {
-		case <-t.ctx.Done():
-		case <-ctx.Done():
-		}
+		_ = pause.Await(ctx, t.ctx.Done())
 		why := context.Cause(t.ctx)
 		if !errors.Is(why, rfs.ErrSessionLost) || ctx.Err() != nil {
 			t.end(rfs.ErrSessionLost)
@@ -168,12 +162,10 @@ func (fs *FS) succeed(ctx context.Context, old *client.FS) (*client.FS, error) {
 		if err := fs.reclaimAll(ctx, c); err == nil {
 			return c, nil
 		}
-		select { // a target may have told of the next loss before the service
-		case <-c.Context().Done():
-			old = c
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := pause.Await(ctx, c.Context().Done()); err != nil { // a target may have told of the next loss before the service
+			return nil, err
 		}
+		old = c
 	}
 }
 
@@ -223,6 +215,15 @@ func (fs *FS) do(ctx context.Context, f func(context.Context, *client.FS) error)
 			return err
 		}
 	}
+}
+
+// ask is FS.do for a call with a result.
+func ask[T any](ctx context.Context, fs *FS, f func(context.Context, *client.FS) (T, error)) (v T, err error) {
+	err = fs.do(ctx, func(ctx context.Context, c *client.FS) (err error) {
+		v, err = f(ctx, c)
+		return err
+	})
+	return v, err
 }
 
 // try calls f, unless the term has ended. It reports whether the call belongs into the next one.

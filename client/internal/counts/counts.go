@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"rfs/internal/metrics"
 )
@@ -34,14 +35,10 @@ type Counts struct {
 }
 
 // clientEvents counts what the client library did.
-var clientEvents = func() *prometheus.CounterVec {
-	v := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "rfs_client_events_total",
-		Help: "What the client library did: bytes written and read, versions by kind, read-ahead hits, recalls, lost writes.",
-	}, []string{"event"})
-	metrics.Registry.MustRegister(v)
-	return v
-}()
+var clientEvents = promauto.With(metrics.Registry).NewCounterVec(prometheus.CounterOpts{
+	Name: "rfs_client_events_total",
+	Help: "What the client library did: bytes written and read, versions by kind, read-ahead hits, recalls, lost writes.",
+}, []string{"event"})
 
 // New returns counters at zero.
 func New() *Counts {

@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"net"
 	"slices"
@@ -222,9 +223,7 @@ func (t *Target) spend(ctx context.Context, op wire.Op) error {
 
 // fence refuses ended sessions and old epochs of a slot.
 func (m *conn) fence(t *Target, op wire.Op, c wire.Common) (wire.Status, []byte) {
-	switch op {
-	case wire.OpPrepare, wire.OpRetag, wire.OpRead, wire.OpResolve, wire.OpOrder:
-	default:
+	if !slices.Contains([]wire.Op{wire.OpPrepare, wire.OpRetag, wire.OpRead, wire.OpResolve, wire.OpOrder}, op) {
 		return wire.StatusOK, nil
 	}
 	if t.ended[c.Session] {
@@ -334,12 +333,7 @@ func (t *Target) list(hdr, dst []byte) (wire.Status, []byte, int) {
 	return wire.StatusOK, wire.AppendListReply(nil, &rep), len(page)
 }
 
-func maxOf(a, b rfs.Tag) rfs.Tag {
-	if a.Less(b) {
-		return b
-	}
-	return a
-}
+func maxOf(tags ...rfs.Tag) rfs.Tag { return slices.MaxFunc(tags, rfs.Tag.Compare) }
 
 func (t *Target) find(key rfs.ShardKey, tag rfs.Tag, kind wire.Kind) *Version {
 	for _, v := range t.Shards[key] {
@@ -399,7 +393,7 @@ func (t *Target) prepare(h wire.Common, hdr, src []byte) (wire.Status, []byte) {
 func crcBytes(key rfs.ShardKey, v *Version) (b []byte) {
 	add := func(shard uint8, off uint32, p []byte) {
 		for _, c := range crc.Of(key.Inode, key.Stripe, shard).Append(nil, off, p) {
-			b = append(b, byte(c), byte(c>>8), byte(c>>16), byte(c>>24))
+			b = binary.LittleEndian.AppendUint32(b, c)
 		}
 	}
 	if v.kind == wire.Full {

@@ -2,19 +2,16 @@ package dircache
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"rfs/internal/metrics"
 )
 
 // events counts how often the mechanisms came into play that save requests to the service.
-var events = func() *prometheus.CounterVec {
-	v := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "rfs_session_events_total",
-		Help: "What a client did to save metadata requests: delegations and their recalls, changes told later, packed files, answers that the kernel keeps.",
-	}, []string{"event"})
-	metrics.Registry.MustRegister(v)
-	return v
-}()
+var events = promauto.With(metrics.Registry).NewCounterVec(prometheus.CounterOpts{
+	Name: "rfs_session_events_total",
+	Help: "What a client did to save metadata requests: delegations and their recalls, changes told later, packed files, answers that the kernel keeps.",
+}, []string{"event"})
 
 var (
 	delegatedForChanges = events.WithLabelValues("delegation_for_changes")
