@@ -36,11 +36,8 @@ func fillAttr(out *fuse.Attr, a *attr.Attr) {
 
 // seconds splits nanoseconds since 1970 into seconds and the rest. Before 1970 the seconds are negative and the rest still counts upwards.
 func seconds(ns int64) (uint64, uint32) {
-	s, rest := ns/1e9, ns%1e9
-	if rest < 0 {
-		s, rest = s-1, rest+1e9
-	}
-	return uint64(s), uint32(rest)
+	t := time.Unix(0, ns)
+	return uint64(t.Unix()), uint32(t.Nanosecond())
 }
 
 // nanoseconds returns t in nanoseconds since 1970. Before 1677 and after 2262 it returns the nearest time that an int64
@@ -160,8 +157,8 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 	if err != nil {
 		return c.inodeStatus(err)
 	}
-	if _, chmod := in.GetMode(); chmod {
-		fs.privileged.noteMode(a.Mode)
+	if _, chmod := in.GetMode(); chmod && a.Mode&(setUID|setGID) != 0 {
+		fs.privileged.Add(1)
 	}
 	out.SetTimeout(fs.attrTimeout(&a))
 	fillAttr(&out.Attr, &a)
@@ -181,19 +178,16 @@ func (fs *fileSystem) setAttr(c *call, in *fuse.SetAttrIn) (set attr.SetAttr, er
 		set.GID = &gid
 	}
 	if size, ok := in.GetSize(); ok {
-		s := int64(size)
-		if s < 0 {
+		if size > math.MaxInt64 {
 			return set, rfs.ErrFileTooBig
 		}
-		set.Size = &s
+		set.Size = new(int64(size))
 	}
 	if t, ok := in.GetATime(); ok {
-		ns := nanoseconds(t)
-		set.Atime = &ns
+		set.Atime = new(nanoseconds(t))
 	}
 	if t, ok := in.GetMTime(); ok {
-		ns := nanoseconds(t)
-		set.Mtime = &ns
+		set.Mtime = new(nanoseconds(t))
 	}
 	chown := set.UID != nil || set.GID != nil
 	if set.Mode != nil || !chown && set.Size == nil {

@@ -112,13 +112,21 @@ func fateOf(tid uint32) fate {
 // fileUser returns the user id by which a thread accesses files. On an idmapped mount the
 // kernel sends a user id only with requests that make an inode, and then the id that the new inode gets.
 func fileUser(tid uint32) (uid uint32, ok bool) {
-	ids, _ := threadStatus(tid, "Uid")
-	f := strings.Fields(ids) // real, effective, saved, and that for files
-	if len(f) != 4 {
-		return 0, false
+	if ids := threadIDs(tid, "Uid"); len(ids) == 4 { // real, effective, saved, and that for files
+		return ids[3], true
 	}
-	id, err := strconv.ParseUint(f[3], 10, 32)
-	return uint32(id), err == nil
+	return 0, false
+}
+
+// threadIDs returns the numbers in a line of /proc/TID/status.
+func threadIDs(tid uint32, name string) (ids []uint32) {
+	text, _ := threadStatus(tid, name)
+	for s := range strings.FieldsSeq(text) {
+		if id, err := strconv.ParseUint(s, 10, 32); err == nil {
+			ids = append(ids, uint32(id))
+		}
+	}
+	return ids
 }
 
 func isRoot(tid uint32) bool {

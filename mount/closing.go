@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 )
 
 // closingFiles are the open files with locks of which a descriptor was just closed. If it was the last one, their locks have to be gone when
@@ -31,9 +32,6 @@ const releaseTime = 250 * time.Millisecond
 func (cs *closingFiles) add(f *file) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.files == nil {
-		cs.files = map[rfs.InodeID][]*closingFile{}
-	}
 	x := &closingFile{f: f, settled: make(chan struct{})}
 	x.expiry = time.AfterFunc(releaseTime, func() { cs.settle(x) })
 	cs.files[f.Inode()] = append(cs.files[f.Inode()], x)
@@ -76,10 +74,7 @@ func (cs *closingFiles) beside(f *file) []*closingFile {
 // awaitClosed waits until the files are settled, for releaseTime at most unless their locks are being released. It reports whether there were any.
 func awaitClosed(ctx context.Context, files []*closingFile) bool {
 	for _, x := range files {
-		select {
-		case <-x.settled:
-		case <-ctx.Done():
-		}
+		_ = pause.Await(ctx, x.settled)
 	}
 	return len(files) > 0
 }

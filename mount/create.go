@@ -3,8 +3,6 @@ package mount
 import (
 	"errors"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -67,7 +65,7 @@ func (fs *fileSystem) createOrOpen(c *call, in *fuse.CreateIn, name string) (*re
 				return f, a, nil
 			}
 		}
-		if !errors.Is(err, rfs.ErrNotFound) && !errors.Is(err, rfs.ErrStale) {
+		if !isGone(err) {
 			return nil, a, err
 		}
 		f, a, err := fs.createNew(c, in, name)
@@ -116,22 +114,11 @@ func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 		has >>= 6
 	case a.ACL: // only the kernel evaluates ACLs
 		return rfs.ErrAccess
-	case in.Gid == a.GID || slices.Contains(groups(in.Pid), a.GID):
+	case in.Gid == a.GID || slices.Contains(threadIDs(in.Pid, "Groups"), a.GID):
 		has >>= 3
 	}
 	if has&want != want {
 		return rfs.ErrAccess
 	}
 	return nil
-}
-
-// groups returns the supplementary groups of a thread.
-func groups(tid uint32) (gids []uint32) {
-	text, _ := threadStatus(tid, "Groups")
-	for s := range strings.FieldsSeq(text) {
-		if g, err := strconv.ParseUint(s, 10, 32); err == nil {
-			gids = append(gids, uint32(g))
-		}
-	}
-	return gids
 }

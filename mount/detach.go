@@ -25,31 +25,26 @@ func Detach(dir string, lazy bool) error {
 		return err
 	}
 	if !slices.Contains(points, abs) {
-		if real, err := filepath.EvalSymlinks(abs); err != nil || !slices.Contains(points, real) {
+		if abs, err = filepath.EvalSymlinks(abs); err != nil || !slices.Contains(points, abs) {
 			others := ""
 			if len(points) > 0 {
 				others = fmt.Sprintf(" (rfs is mounted on %q)", points)
 			}
 			return fmt.Errorf("umount %s: no rfs is mounted there%s: %w", dir, others, rfs.ErrNotFound)
-		} else {
-			abs = real
 		}
 	}
 	flags, args := 0, []string{"-u", "-q", "--", abs}
 	if lazy {
 		flags, args = unix.MNT_DETACH, append([]string{"-z"}, args...)
 	}
-	err = unix.Unmount(abs, flags)
-	if errors.Is(err, unix.EPERM) {
-		if out, ferr := exec.Command("fusermount3", args...).CombinedOutput(); ferr != nil {
-			return fmt.Errorf("umount %s: fusermount3: %s: %w", dir, bytes.TrimSpace(out), ferr)
+	switch err := unix.Unmount(abs, flags); {
+	case errors.Is(err, unix.EPERM):
+		if out, err := exec.Command("fusermount3", args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("umount %s: fusermount3: %s: %w", dir, bytes.TrimSpace(out), err)
 		}
-		return nil
-	}
-	if errors.Is(err, unix.EBUSY) {
+	case errors.Is(err, unix.EBUSY):
 		return fmt.Errorf("umount %s: programs still use it: `fuser -vm %s` lists them; --lazy unmounts once they end: %w", dir, dir, err)
-	}
-	if err != nil {
+	case err != nil:
 		return fmt.Errorf("umount %s: %w", dir, err)
 	}
 	return nil

@@ -102,19 +102,20 @@ func neverPoll(point string) {
 
 // openDevice mounts on point, and returns the descriptor from which the mount is served.
 func openDevice(root bool, point, source string, o Options) (fd int, err error) {
+	flags, flagWords := o.flags()
 	words := []string{"default_permissions", fmt.Sprintf("max_read=%d", o.MaxRead)}
 	if o.AllowOther {
 		words = append(words, "allow_other")
 	}
 	if !root {
 		words = append(words, "fsname="+source, "subtype=rfs")
-		return askFusermount(point, append(words, o.words()...))
+		return askFusermount(point, append(words, flagWords...))
 	}
 	if fd, err = unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0); err != nil {
 		return -1, err
 	}
 	words = append(words, fmt.Sprintf("fd=%d,rootmode=%o,user_id=%d,group_id=%d", fd, unix.S_IFDIR, os.Geteuid(), os.Getegid()))
-	if err := unix.Mount(source, point, fsType, o.flags(), strings.Join(words, ",")); err != nil {
+	if err := unix.Mount(source, point, fsType, flags, strings.Join(words, ",")); err != nil {
 		return -1, errors.Join(err, unix.Close(fd))
 	}
 	return fd, nil

@@ -69,9 +69,6 @@ func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, mayMove bool) (move
 	ino := node(out.NodeId)
 	d := ds.of[ino]
 	if d == nil {
-		if ds.of == nil {
-			ds.of = map[rfs.InodeID]*knownDir{}
-		}
 		d = new(knownDir)
 		ds.of[ino] = d
 	}

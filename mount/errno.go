@@ -5,8 +5,6 @@ import (
 	"errors"
 	"syscall"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
 	"rfs"
 	"rfs/transport"
 )
@@ -73,5 +71,3 @@ func Errno(err error) (errno syscall.Errno, log bool) {
 	}
 	return syscall.EIO, true
 }
-
-func status(errno syscall.Errno) fuse.Status { return fuse.Status(errno) }

@@ -19,7 +19,7 @@ import (
 // A file is an open file as the kernel holds it.
 type file struct {
 	*resume.File
-	// noCaps and noIDs are privilegeCount+1 at the last check that found no capabilities, and no set-ID bits,
+	// noCaps and noIDs are fileSystem.privileged+1 at the last check that found no capabilities, and no set-ID bits,
 	// for a write to take away; 0: no check yet.
 	noCaps, noIDs atomic.Uint64
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
@@ -60,7 +60,7 @@ const smallFile = 128 << 10
 // opened hands f to the kernel. With unprivileged, the file surely has no set-ID bits and no capabilities.
 func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse.OpenOut) {
 	if unprivileged {
-		now := fs.privileged.n.Load() + 1
+		now := fs.privileged.Load() + 1
 		f.noCaps.Store(now)
 		f.noIDs.Store(now)
 	}
@@ -261,7 +261,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 	if err != nil {
 		return c.status(err)
 	}
-	fs.unlockOwner(c, node(in.NodeId), in.LockOwner)
+	if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) { // a process that closes a file loses its locks of it
+		fs.unlock(c, o)
+	}
 	if f.flocked.Load() || fs.locks.heldThrough(f) {
 		defer fs.closing.add(f)
 	}
@@ -314,5 +316,5 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 
 // Ioctl refuses all commands.
 func (fs *fileSystem) Ioctl(<-chan struct{}, *fuse.IoctlIn, []byte, *fuse.IoctlOut, []byte) fuse.Status {
-	return status(syscall.ENOTTY)
+	return fuse.Status(syscall.ENOTTY)
 }

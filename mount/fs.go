@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -28,19 +29,22 @@ type fileSystem struct {
 	cutOff   context.CancelFunc
 	calls    context.Context // of calls that a program waits for; ends when the mount does
 	endCalls context.CancelFunc
-	trace    traces
-	relieve  func() // device.relieve
+	trace    atomic.Uint64 // numbers requests; the high bits are random, so that those of several clients differ
+	relieve  func()        // device.relieve
 
-	recent     recent
-	files      handles[*file]
-	dirs       handles[*dir]
-	locks      lockOwners
-	closing    closingFiles
-	privileged privilegeCount
-	pages      pages
-	kept       keptPages
-	sizes      sizes
-	noACL      withoutACL
+	recent  recent
+	files   handles[*file]
+	dirs    handles[*dir]
+	locks   lockOwners
+	closing closingFiles
+	pages   pages
+	kept    keptPages
+	sizes   sizes
+	noACL   withoutACL
+
+	// privileged counts the calls through this mount that could give a file set-ID bits or capabilities. While it stays the same,
+	// a handle that found none need not look again before each write. Bits that another client sets meanwhile go unnoticed.
+	privileged atomic.Uint64
 
 	usage   Usage
 	users   threadUsers
@@ -54,7 +58,12 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	fs := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
 		times:         keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log,
-		logs: limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
+		logs:    limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
+		locks:   lockOwners{files: map[lockOwner]map[*file]struct{}{}, ending: map[lockOwner]chan struct{}{}},
+		closing: closingFiles{files: map[rfs.InodeID][]*closingFile{}},
+		pages:   pages{was: map[page][]byte{}, reads: map[rfs.InodeID]int{}},
+		kept:    keptPages{files: map[rfs.InodeID]*keptFile{}},
+		nodes:   dirNodes{of: map[rfs.InodeID]*knownDir{}},
 	}
 	if cfg.Alone && cfg.FS.KernelTimes() != nil {
 		fs.times = cfg.FS.KernelTimes()

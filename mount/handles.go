@@ -1,6 +1,8 @@
 package mount
 
 import (
+	"maps"
+	"slices"
 	"sync"
 )
 
@@ -40,10 +42,7 @@ func (h *handles[T]) remove(id uint64) (T, bool) {
 func (h *handles[T]) removeAll() []T {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var all []T
-	for _, v := range h.all {
-		all = append(all, v)
-	}
+	all := slices.Collect(maps.Values(h.all))
 	clear(h.all)
 	return all
 }

@@ -28,9 +28,6 @@ func (k *keptPages) open(ino rfs.InodeID, version uint64) bool {
 	defer k.mu.Unlock()
 	f := k.files[ino]
 	if f == nil {
-		if k.files == nil {
-			k.files = map[rfs.InodeID]*keptFile{}
-		}
 		f = &keptFile{}
 		k.files[ino] = f
 	}

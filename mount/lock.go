@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 
@@ -37,19 +38,9 @@ func (l *lockOwners) add(ctx context.Context, o lockOwner, f *file) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.ending[o] != nil {
-		ended := l.ending[o]
-		l.mu.Unlock()
-		select {
-		case <-ended:
-		case <-ctx.Done():
+		if err := pause.Unlocked(ctx, &l.mu, l.ending[o]); err != nil {
+			return err
 		}
-		l.mu.Lock()
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-	if l.files == nil {
-		l.files, l.ending = map[lockOwner]map[*file]struct{}{}, map[lockOwner]chan struct{}{}
 	}
 	if l.files[o] == nil {
 		l.files[o] = map[*file]struct{}{}
@@ -232,19 +223,7 @@ func (fs *fileSystem) dropGuarded(cancel <-chan struct{}, h *fuse.InHeader) fuse
 	}
 	c := fs.begin("drop_pages", cancel, h)
 	defer c.end()
-	select {
-	case <-fs.pages.startDrop(ino):
-		return fuse.OK
-	case <-c.Done():
-		return c.status(c.Err())
-	}
-}
-
-// unlockOwner releases the locks of a process that closes the file.
-func (fs *fileSystem) unlockOwner(c *call, ino rfs.InodeID, owner uint64) {
-	if o := (lockOwner{ino, owner}); fs.locks.end(o) {
-		fs.unlock(c, o)
-	}
+	return c.status(pause.Await(c, fs.pages.startDrop(ino)))
 }
 
 // unlock releases all locks of o, for as long as that takes. A caller that is being killed does not wait for the end.
@@ -255,17 +234,13 @@ func (fs *fileSystem) unlock(c *call, o lockOwner) {
 		defer fs.locks.released(o)
 		fs.unlockAll(c, o.ino, attr.LockSpec{Owner: o.owner})
 	}()
-	select {
-	case <-done:
-	case <-c.Done():
-	}
+	_ = pause.Await(c, done)
 }
 
 func (fs *fileSystem) unlockAll(c *call, ino rfs.InodeID, spec attr.LockSpec) {
 	spec.End = math.MaxUint64
-	if err := fs.c.Lock(fs.base, ino, spec, false); err != nil {
-		if errno, log := Errno(err); log {
-			fs.logs.warn(c, errno, err)
-		}
+	err := fs.c.Lock(fs.base, ino, spec, false)
+	if errno, log := Errno(err); log {
+		fs.logs.warn(c, errno, err)
 	}
 }

@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/pause"
 )
 
 // Config says what to mount where.
@@ -49,9 +51,7 @@ type Server struct {
 
 // Mount mounts cfg.FS and serves it. An error names the obstacle and the remedy.
 func Mount(cfg Config) (*Server, error) {
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	root := os.Geteuid() == 0
 	if err := checkDevice(root, cfg.Options.AllowOther); err != nil {
 		return nil, err
@@ -170,10 +170,8 @@ func (s *Server) Unmount(ctx context.Context) error {
 	if err := s.detach(); err != nil {
 		return err
 	}
-	select {
-	case <-s.ended:
+	if pause.Await(ctx, s.ended) == nil {
 		return nil
-	case <-ctx.Done():
 	}
 	return s.abort()
 }
@@ -187,9 +185,8 @@ func (s *Server) detach() error {
 		err = unmount(s.point)
 	}
 	if errors.Is(err, unix.EBUSY) {
-		hs := holders(s.point)
 		s.cfg.Log.Warn("the mount is busy: it is out of the tree, and ends with the last program that uses it; end these programs, or interrupt again to cut them off",
-			"point", s.point, "users", fmt.Sprint(hs))
+			"point", s.point, "users", fmt.Sprint(usersOf(s.point)))
 		err = detach(s.point)
 	}
 	if err == nil || isClosed(s.ended) || errors.Is(err, unix.EINVAL) { // EINVAL: somebody else unmounted it
@@ -257,15 +254,10 @@ func mountNowhere(fsType string) (dir int, err error) {
 // busy, it serves them until they are done or force ends.
 func Run(ctx, force context.Context, cfg Config) error {
 	s, err := Mount(cfg)
-	if err != nil {
+	if err != nil || pause.Await(ctx, s.ended) == nil {
 		return err
 	}
-	select {
-	case <-s.Done():
-		return nil
-	case <-ctx.Done():
-		return s.Unmount(force)
-	}
+	return s.Unmount(force)
 }
 
 // Mounts lists the mount points of rfs on this machine.

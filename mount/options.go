@@ -3,6 +3,7 @@ package mount
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -154,10 +155,7 @@ func ParseOptions(base Options, s string, sloppy bool) (Options, error) {
 
 // known lists the options that do something.
 func known() string {
-	var names []string
-	for n := range setters {
-		names = append(names, n)
-	}
+	names := slices.Collect(maps.Keys(setters))
 	for n := range valued {
 		names = append(names, n+"=")
 	}
@@ -205,42 +203,23 @@ func number(v string, low, high int) (int, error) {
 	return n, nil
 }
 
-// flags returns the mount flags of o for mount(2).
-func (o Options) flags() uintptr {
-	var f uintptr
+// flags returns the mount flags of o for mount(2), and the same as words for fusermount3. Both default to nosuid and nodev.
+func (o Options) flags() (flags uintptr, words []string) {
+	flags = unix.MS_NOSUID | unix.MS_NODEV
 	for _, b := range []struct {
-		set  bool
-		flag uintptr
+		set     bool
+		toggles uintptr
+		word    string
 	}{
-		{o.ReadOnly, unix.MS_RDONLY},
-		{!o.Suid, unix.MS_NOSUID},
-		{!o.Dev, unix.MS_NODEV},
-		{o.NoExec, unix.MS_NOEXEC},
-		{o.NoAtime, unix.MS_NOATIME},
+		{o.ReadOnly, unix.MS_RDONLY, "ro"},
+		{o.Suid, unix.MS_NOSUID, "suid"},
+		{o.Dev, unix.MS_NODEV, "dev"},
+		{o.NoExec, unix.MS_NOEXEC, "noexec"},
+		{o.NoAtime, unix.MS_NOATIME, "noatime"},
 	} {
 		if b.set {
-			f |= b.flag
+			flags, words = flags^b.toggles, append(words, b.word)
 		}
 	}
-	return f
-}
-
-// words returns the same flags as words for fusermount3.
-func (o Options) words() []string {
-	var w []string
-	for _, b := range []struct {
-		set  bool
-		word string
-	}{
-		{o.ReadOnly, "ro"},
-		{o.Suid, "suid"},
-		{o.Dev, "dev"},
-		{o.NoExec, "noexec"},
-		{o.NoAtime, "noatime"},
-	} {
-		if b.set {
-			w = append(w, b.word)
-		}
-	}
-	return w
+	return flags, words
 }

@@ -53,17 +53,17 @@ func TestParseOptionsReportsAllThatIsWrong(t *testing.T) {
 
 func TestFlags(t *testing.T) {
 	o := DefaultOptions(true)
-	if f := o.flags(); f != unix.MS_NOSUID|unix.MS_NODEV {
+	if f, _ := o.flags(); f != unix.MS_NOSUID|unix.MS_NODEV {
 		t.Errorf("flags of the default: %#x", f)
 	}
 	o, err := ParseOptions(o, "ro,suid,dev,noexec,noatime", false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f := o.flags(); f != unix.MS_RDONLY|unix.MS_NOEXEC|unix.MS_NOATIME {
+	if f, _ := o.flags(); f != unix.MS_RDONLY|unix.MS_NOEXEC|unix.MS_NOATIME {
 		t.Errorf("flags: %#x", f)
 	}
-	if w := strings.Join(o.words(), ","); w != "ro,suid,dev,noexec,noatime" {
+	if _, w := o.flags(); strings.Join(w, ",") != "ro,suid,dev,noexec,noatime" {
 		t.Errorf("words: %s", w)
 	}
 }

@@ -83,9 +83,6 @@ func (ps *pages) count(ino rfs.InodeID, n int) bool {
 		delete(ps.reads, ino)
 		return false
 	}
-	if ps.reads == nil {
-		ps.reads = map[rfs.InodeID]int{}
-	}
 	ps.reads[ino] = n
 	return true
 }
@@ -111,9 +108,6 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 	ino, life := f.Inode(), pageTime
 	if writable {
 		life = f.pageLife.next(f.Awaited())
-	}
-	if ps.was == nil {
-		ps.was = map[page][]byte{}
 	}
 	for at := 0; at+pageSize <= n; at += pageSize {
 		ps.was[page{ino, off + int64(at)}] = was[at : at+pageSize]

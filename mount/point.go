@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -84,10 +85,9 @@ func detach(dir string) error {
 func unmount(dir string) error {
 	err := unix.Unmount(dir, unix.UMOUNT_NOFOLLOW)
 	if err == unix.EPERM {
-		if err := fusermount("-u", "-q", dir); err != nil {
+		if err = fusermount("-u", "-q", dir); err != nil {
 			return fmt.Errorf("%w (%w)", unix.EBUSY, err) // fusermount3 does not name the reason, and there is no other
 		}
-		return nil
 	}
 	return err
 }
@@ -131,19 +131,10 @@ func checkDevice(root, allowOther bool) error {
 	if _, err := exec.LookPath("fusermount3"); err != nil {
 		return errors.New("fusermount3 is missing, which mounts for users other than root: install the package fuse3, or mount as root")
 	}
-	if conf, err := os.ReadFile("/etc/fuse.conf"); allowOther && (err != nil || !containsLine(conf, "user_allow_other")) {
+	if conf, _ := os.ReadFile("/etc/fuse.conf"); allowOther && !regexp.MustCompile(`(?m)^\s*user_allow_other\s*$`).Match(conf) {
 		return errors.New("allow_other is for root unless /etc/fuse.conf has the line user_allow_other: add it, or mount without allow_other")
 	}
 	return nil
-}
-
-func containsLine(text []byte, line string) bool {
-	for l := range bytes.Lines(text) {
-		if string(bytes.TrimSpace(l)) == line {
-			return true
-		}
-	}
-	return false
 }
 
 // A mounted is a line of /proc/self/mountinfo; see proc(5).
@@ -180,46 +171,39 @@ func findMount(mountinfo io.Reader, dir string) (last mounted, ok bool) {
 
 // unescape undoes the kernel's \040 for blanks in paths.
 func unescape(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			if n, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
-				b.WriteByte(byte(n))
-				i += 3
-				continue
-			}
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
+	return octal.ReplaceAllStringFunc(s, func(digits string) string {
+		n, _ := strconv.ParseUint(digits[1:], 8, 8)
+		return string([]byte{byte(n)})
+	})
 }
 
-// A holder is a process that keeps a mount busy.
-type holder struct {
+var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)
+
+// A mountUser is a process that keeps a mount busy.
+type mountUser struct {
 	pid  int
 	name string
 	what string // "works in it", "has FILE open", ...
 }
 
-func (h holder) String() string { return fmt.Sprintf("%s (pid %d) %s", h.name, h.pid, h.what) }
+func (u mountUser) String() string { return fmt.Sprintf("%s (pid %d) %s", u.name, u.pid, u.what) }
 
-// holders lists the processes that use the mount at dir, as far as this process may see them. It reads links
+// usersOf lists the processes that use the mount at dir, as far as this process may see them. It reads links
 // only and never asks the file system itself, which may hang.
-func holders(dir string) []holder {
-	var hs []holder
+func usersOf(dir string) (users []mountUser) {
 	procs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, proc := range procs {
 		pid, _ := strconv.Atoi(filepath.Base(proc))
-		if what := holds(proc, dir); what != "" && pid != os.Getpid() {
+		if what := useOf(proc, dir); what != "" && pid != os.Getpid() {
 			name, _ := os.ReadFile(proc + "/comm")
-			hs = append(hs, holder{pid, strings.TrimSpace(string(name)), what})
+			users = append(users, mountUser{pid, strings.TrimSpace(string(name)), what})
 		}
 	}
-	slices.SortFunc(hs, func(a, b holder) int { return a.pid - b.pid })
-	return hs
+	slices.SortFunc(users, func(a, b mountUser) int { return a.pid - b.pid })
+	return users
 }
 
-func holds(proc, dir string) string {
+func useOf(proc, dir string) string {
 	for link, what := range map[string]string{"cwd": "works in it", "root": "has it as root", "exe": "runs from it"} {
 		if at, err := os.Readlink(proc + "/" + link); err == nil && within(at, dir) {
 			return what
@@ -241,13 +225,8 @@ func within(path, dir string) bool { return path == dir || strings.HasPrefix(pat
 
 // quote returns s as a word for a shell.
 func quote(s string) string {
-	plain := func(r rune) bool { return r > 127 || strings.ContainsRune("/._-+=:@%", r) || isAlnum(r) }
-	if s != "" && strings.IndexFunc(s, func(r rune) bool { return !plain(r) }) < 0 {
+	if regexp.MustCompile(`^[\w/.+=:@%[:^ascii:]-]+$`).MatchString(s) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
-
-func isAlnum(r rune) bool {
-	return r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
 }

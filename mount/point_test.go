@@ -65,12 +65,12 @@ func TestHolders(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	hs := holders(dir)
+	hs := usersOf(dir)
 	in.Close()
 	if err := cmd.Wait(); err != nil {
 		t.Fatal(err)
 	}
 	if len(hs) != 1 || hs[0].pid != cmd.Process.Pid || !strings.Contains(hs[0].String(), "works in it") {
-		t.Errorf("holders: %v, want cat (pid %d)", hs, cmd.Process.Pid)
+		t.Errorf("users: %v, want cat (pid %d)", hs, cmd.Process.Pid)
 	}
 }

@@ -3,9 +3,6 @@ package mount
 import (
 	"errors"
 	"slices"
-	"strconv"
-	"strings"
-	"sync/atomic"
 	"syscall"
 
 	"rfs"
@@ -21,7 +18,7 @@ const (
 
 // beforeWrite is dropPrivileges for an open file, which remembers that it has none. Writes of root leave the set-ID bits (ids is false).
 func (fs *fileSystem) beforeWrite(c *call, f *file, ids bool) error {
-	now := fs.privileged.n.Load() + 1
+	now := fs.privileged.Load() + 1
 	if f.noCaps.Load() == now && (!ids || f.noIDs.Load() == now) {
 		return nil
 	}
@@ -75,12 +72,11 @@ func (fs *fileSystem) dropCaps(c *call, ids bool) (mode *uint32, err error) {
 // keepsSetGID reports whether the caller could set the set-group-ID bit of a file of this group. Others take it away also without the
 // group's execute bit, as they do on a local file system since Linux 6.2.
 func keepsSetGID(c *call, gid uint32) bool {
-	if c.uid == 0 || isRoot(c.pid) || slices.Contains(groups(c.pid), gid) {
+	if c.uid == 0 || isRoot(c.pid) || slices.Contains(threadIDs(c.pid, "Groups"), gid) {
 		return true
 	}
-	ids, _ := threadStatus(c.pid, "Gid")
-	f := strings.Fields(ids) // real, effective, saved, and that for files
-	return len(f) == 4 && f[3] == strconv.FormatUint(uint64(gid), 10)
+	ids := threadIDs(c.pid, "Gid") // real, effective, saved, and that for files
+	return len(ids) == 4 && ids[3] == gid
 }
 
 // withoutSetID returns the mode without the bits that writing and chown take away, and whether it had any. Without
@@ -92,14 +88,4 @@ func withoutSetID(mode uint32) (uint32, bool) {
 		mode &^= setGID
 	}
 	return mode & 0o7777, mode != had
-}
-
-// privilegeCount counts the calls through this mount that could give a file set-ID bits or capabilities. While it stays the same,
-// a handle that found none need not look again before each write. (Bits that another client sets meanwhile go unnoticed.)
-type privilegeCount struct{ n atomic.Uint64 }
-
-func (a *privilegeCount) noteMode(mode uint32) {
-	if mode&(setUID|setGID) != 0 {
-		a.n.Add(1)
-	}
 }

@@ -26,11 +26,11 @@ func Remount(dir, opts string, sloppy bool) error {
 	if err != nil {
 		return err
 	}
-	flags := o.flags() | unix.MS_REMOUNT
+	flags, _ := o.flags()
 	if !o.NoAtime {
 		flags |= unix.MS_RELATIME // without a flag for access times the kernel keeps the old one
 	}
-	if err := unix.Mount(m.source, abs, m.fsType, flags, ""); errors.Is(err, unix.EPERM) {
+	if err := unix.Mount(m.source, abs, m.fsType, flags|unix.MS_REMOUNT, ""); errors.Is(err, unix.EPERM) {
 		return fmt.Errorf("remount %s: %w: only root can", dir, err)
 	} else if err != nil {
 		return fmt.Errorf("remount %s: %w", dir, err)

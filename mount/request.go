@@ -182,7 +182,7 @@ func (c *call) status(err error) fuse.Status {
 	if log {
 		c.fs.logs.warn(c, errno, err)
 	}
-	return status(errno)
+	return fuse.Status(errno)
 }
 
 // inodeStatus is status for calls that name an inode by its number. ESTALE for a removed inode makes
@@ -225,6 +225,3 @@ func panicked(log *slog.Logger) func(any) fuse.Status {
 		return fuse.EIO
 	}
 }
-
-// traces numbers requests; the high bits are random, so that those of several clients differ.
-type traces struct{ atomic.Uint64 }

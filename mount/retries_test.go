@@ -20,7 +20,7 @@ func TestASlowSecondTryGetsNoESTALE(t *testing.T) {
 			c := fs.begin("rename", nil, &fuse.InHeader{Caller: fuse.Caller{Pid: tid}})
 			defer c.end()
 			<-time.After(after)
-			return c.pathStatus(rfs.ErrStale) == status(syscall.ESTALE)
+			return c.pathStatus(rfs.ErrStale) == fuse.Status(syscall.ESTALE)
 		}
 		if !stale(7, 0) || stale(7, time.Minute) {
 			t.Error("want ESTALE once")

@@ -94,7 +94,7 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name
 		return c.status(err)
 	}
 	if len(data) > attr.MaxXattr {
-		return status(syscall.E2BIG)
+		return fuse.Status(syscall.E2BIG)
 	}
 	if isACL(name) {
 		fs.noACL.forget(uint64(node(in.NodeId)))
@@ -103,12 +103,11 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name
 	if err == nil && in.SetXAttrFlags&fuse.SETXATTR_ACL_KILL_SGID != 0 { // the caller is not in the file's group
 		var a attr.Attr
 		if a, err = fs.c.Getattr(c, node(in.NodeId)); err == nil && a.Mode&setGID != 0 {
-			mode := a.Mode & 0o7777 &^ setGID
-			_, err = fs.c.Setattr(c, node(in.NodeId), attr.SetAttr{Mode: &mode})
+			_, err = fs.c.Setattr(c, node(in.NodeId), attr.SetAttr{Mode: new(a.Mode & 0o7777 &^ setGID)})
 		}
 	}
 	if name == capName && err == nil {
-		fs.privileged.n.Add(1)
+		fs.privileged.Add(1)
 	}
 	return c.inodeStatus(err)
 }

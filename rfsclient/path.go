@@ -1,6 +1,7 @@
 package rfsclient
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"syscall"
@@ -10,8 +11,8 @@ import (
 )
 
 const (
-	// maxLinks is how many symbolic links one path may pass, as in Linux.
-	maxLinks = 40
+	// maxSymlinks is how many symbolic links one path may pass, as in Linux.
+	maxSymlinks = 40
 	// maxWalks is how often a call walks its path while other clients keep removing what it finds.
 	maxWalks = 16
 )
@@ -38,14 +39,11 @@ func (c *Client) walk(path string, follow bool) (e entry, err error) {
 		return e, syscall.EINVAL
 	}
 	e.dir = rfs.RootInode
-	for links := 0; ; {
+	for followed := 0; ; {
 		name, rest, slashed := strings.Cut(strings.TrimLeft(path, "/"), "/")
 		last := strings.Trim(rest, "/") == ""
-		if name == "" {
-			name = "."
-		}
-		e.name, e.slashed = name, slashed
-		e.attr, err = c.files.Lookup(c.ctx, e.dir, name)
+		e.name, e.slashed = cmp.Or(name, "."), slashed
+		e.attr, err = c.files.Lookup(c.ctx, e.dir, e.name)
 		switch {
 		case last && errors.Is(err, rfs.ErrNotFound):
 			e.attr = attr.Attr{}
@@ -53,7 +51,7 @@ func (c *Client) walk(path string, follow bool) (e entry, err error) {
 		case err != nil:
 			return e, err
 		case e.attr.Type() == attr.TypeLink && (follow || !last):
-			if links++; links > maxLinks {
+			if followed++; followed > maxSymlinks {
 				return e, syscall.ELOOP
 			}
 			if path, err = c.files.Readlink(c.ctx, e.attr.Inode); err != nil {

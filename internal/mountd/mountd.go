@@ -23,6 +23,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/pause"
 	"rfs/mount"
 	"rfs/node"
 )
@@ -91,10 +92,8 @@ func Serve(ctx context.Context, r Request) (err error) {
 
 // serveUntil unmounts when ctx ends. After another signal, or a minute, it cuts off programs that still use the mount.
 func serveUntil(ctx context.Context, m *mount.Server) error {
-	select {
-	case <-m.Done():
+	if pause.Await(ctx, m.Done()) == nil {
 		return nil
-	case <-ctx.Done():
 	}
 	force, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

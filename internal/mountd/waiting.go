@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/pause"
 	"rfs/node"
 )
 
@@ -22,10 +23,8 @@ const (
 func ExplainWait(ctx context.Context, w io.Writer, cfg config.Client) {
 	last := ""
 	for wait := firstNotice; ; wait = noticeInterval {
-		select {
-		case <-ctx.Done():
+		if pause.For(ctx, wait); ctx.Err() != nil {
 			return
-		case <-time.After(wait):
 		}
 		err := node.Reach(ctx, cfg)
 		if err == nil || ctx.Err() != nil {

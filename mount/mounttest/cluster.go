@@ -33,12 +33,8 @@ func startCluster(dir string, replicas int) (*cluster, error) {
 	return &cluster{dev, log}, nil
 }
 
-func (c *cluster) close() error { return c.dev.Close() }
-
 // client returns a client with a session of its own, like one on another machine.
-func (c *cluster) client(o mount.Options) (*client.FS, func() error, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
-	defer cancel()
+func (c *cluster) client(ctx context.Context, o mount.Options) (*client.FS, func() error, error) {
 	cfg := c.dev.ClientConfig()
 	cfg.Soft, cfg.Timeout.Duration, cfg.DirSync = o.Soft, o.Timeout, o.DirSync
 	conn, err := node.Connect(cfg, c.log)
@@ -57,16 +53,4 @@ func (c *cluster) client(o mount.Options) (*client.FS, func() error, error) {
 		defer cancel()
 		return errors.Join(fs.Close(ctx), conn.Close())
 	}, nil
-}
-
-func (c *cluster) startTarget(i int) error {
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
-	defer cancel()
-	return c.dev.StartTarget(ctx, i)
-}
-
-func (c *cluster) startMeta(i int) error {
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
-	defer cancel()
-	return c.dev.StartMeta(ctx, i)
 }

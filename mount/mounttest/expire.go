@@ -70,9 +70,7 @@ func letExpire(ctx context.Context, conn *node.Cluster) (err error) {
 }
 
 // expire keeps the clients silent until all sessions have ended.
-func (c *cluster) expire() error {
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
-	defer cancel()
+func (c *cluster) expire(ctx context.Context) error {
 	silent.Store(true)
 	defer silent.Store(false)
 	for ; ; time.Sleep(20 * time.Millisecond) {

@@ -10,13 +10,11 @@
 package mounttest
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -82,8 +80,7 @@ func serve() error {
 	if err != nil {
 		return err
 	}
-	defer c.close()
-	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	defer c.dev.Close()
 	mounts := map[string]func(time.Duration) error{}
 	requests := make(chan Request)
 	go readRequests(requests)
@@ -95,9 +92,8 @@ func serve() error {
 			if !ok {
 				return endAll(mounts)
 			}
-			err := c.handle(r, mounts, log)
 			var rep reply
-			if err != nil {
+			if err := c.handle(r, mounts); err != nil {
 				rep.Error = err.Error()
 			}
 			if err := json.NewEncoder(os.Stdout).Encode(rep); err != nil {
@@ -129,18 +125,20 @@ func endAll(mounts map[string]func(time.Duration) error) error {
 	return errors.Join(errs...)
 }
 
-func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error, log *slog.Logger) error {
+func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), startTime)
+	defer cancel()
 	switch r.Op {
 	case "mount":
 		o, err := mount.ParseOptions(mount.DefaultOptions(os.Geteuid() == 0), r.Options, false)
 		if err != nil {
 			return err
 		}
-		fs, end, err := c.client(o)
+		fs, end, err := c.client(ctx, o)
 		if err != nil {
 			return err
 		}
-		m, err := mount.Mount(mount.Config{FS: fs, Alone: true, Point: r.Dir, Source: "rfs:test", Options: o, Log: log})
+		m, err := mount.Mount(mount.Config{FS: fs, Alone: true, Point: r.Dir, Source: "rfs:test", Options: o, Log: c.log})
 		if err != nil {
 			return errors.Join(err, end())
 		}
@@ -159,13 +157,13 @@ func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error,
 	case "stop":
 		return c.dev.StopTarget(r.Target)
 	case "start":
-		return c.startTarget(r.Target)
+		return c.dev.StartTarget(ctx, r.Target)
 	case "expire":
-		return c.expire()
+		return c.expire(ctx)
 	case "stop-meta":
 		return c.dev.StopMeta(r.Target)
 	case "start-meta":
-		return c.startMeta(r.Target)
+		return c.dev.StartMeta(ctx, r.Target)
 	default:
 		return fmt.Errorf("unknown request %q", r.Op)
 	}
@@ -179,7 +177,7 @@ type Server struct {
 	in  io.WriteCloser
 
 	mu  sync.Mutex // one request at a time
-	out *bufio.Reader
+	out *json.Decoder
 }
 
 func startServer(replicas int) (*Server, error) {
@@ -190,8 +188,7 @@ func startServer(replicas int) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{dir: dir, cmd: exec.Command(os.Args[0], filepath.Join(dir, "cluster"), strconv.Itoa(replicas))}
-	s.cmd.Env = append(os.Environ(), roleVar+"=serve")
+	s := &Server{dir: dir, cmd: Play("serve", filepath.Join(dir, "cluster"), strconv.Itoa(replicas))}
 	s.cmd.Stderr = os.Stderr
 	// Its own process group: an interrupt from the terminal ends the tests, whose end ends it.
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -202,7 +199,7 @@ func startServer(replicas int) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.out = bufio.NewReader(out)
+	s.out = json.NewDecoder(out)
 	return s, s.cmd.Start()
 }
 
@@ -234,13 +231,9 @@ func (s *Server) Do(r Request) error {
 	if err := json.NewEncoder(s.in).Encode(r); err != nil {
 		return fmt.Errorf("the serving process is gone: %w", err)
 	}
-	line, err := s.out.ReadBytes('\n')
-	if err != nil {
-		return fmt.Errorf("the serving process is gone: %w", err)
-	}
 	var rep reply
-	if err := json.Unmarshal(line, &rep); err != nil {
-		return err
+	if err := s.out.Decode(&rep); err != nil {
+		return fmt.Errorf("the serving process is gone: %w", err)
 	}
 	if rep.Error != "" {
 		return errors.New(rep.Error)
