@@ -42,10 +42,7 @@ func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean b
 // ended. The list is empty if first has not begun. It takes a member's key, and version 3 of the cluster.
 func (c *Client) SessionOwners(ctx context.Context, first rfs.SessionID) ([]uint64, error) {
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListOwners{ListOwners: &metapb.ListOwners{First: uint32(first)}}}, 0)
-	if err != nil {
-		return nil, fmt.Errorf("ask for the owner of session %d: %w", first, err)
-	}
-	return rep.GetOwners(), nil
+	return rep.GetOwners(), failed(err, "ask for the owner of session %d", first)
 }
 
 // Heartbeat renews the lease of a node's targets and reports on them. cursor is
@@ -91,10 +88,7 @@ func (c *Client) SlotsSynced(ctx context.Context, t rfs.TargetID, slots []placem
 		op.Slots = append(op.Slots, &metapb.SlotEpoch{Pool: uint32(s.Pool), Slot: uint32(s.Slot), Epoch: uint32(s.Epoch), LostFirst: uint32(s.Lost.First), LostEnd: uint32(s.Lost.End)})
 	}
 	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_SlotSynced{SlotSynced: op}})
-	if err != nil {
-		return 0, fmt.Errorf("%d slots synced on target %v: %w", len(slots), t, err)
-	}
-	return rfs.Epoch(rep.GetMapEpoch()), nil
+	return rfs.Epoch(rep.GetMapEpoch()), failed(err, "%d slots synced on target %v", len(slots), t)
 }
 
 // ---- administration ----
@@ -106,10 +100,7 @@ func (c *Client) CreatePool(ctx context.Context, s attr.PoolSpec) (rfs.PoolID, e
 	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_CreatePool{CreatePool: &metapb.CreatePool{
 		Name: s.Name, Scheme: s.Scheme.String(), Slots: uint32(s.Slots), Unit: s.Unit, Cell: s.Cell,
 	}}})
-	if err != nil {
-		return 0, fmt.Errorf("create pool %q: %w", s.Name, err)
-	}
-	return rfs.PoolID(rep.GetPool()), nil
+	return rfs.PoolID(rep.GetPool()), failed(err, "create pool %q", s.Name)
 }
 
 // Drain begins to empty a target, or stops that with undo: each of its slots gets another target in its place. The
@@ -157,20 +148,14 @@ func (c *Client) Members(ctx context.Context) ([]attr.Member, error) {
 // LeaderStatus returns the leader's status.
 func (c *Client) LeaderStatus(ctx context.Context) (attr.ReplicaStatus, error) {
 	rep, err := c.leaderStatus(ctx)
-	if err != nil {
-		return attr.ReplicaStatus{}, fmt.Errorf("status of the metadata service: %w", err)
-	}
-	return attr.ReplicaFromPB(rep.GetReplica()), nil
+	return attr.ReplicaFromPB(rep.GetReplica()), failed(err, "status of the metadata service")
 }
 
 // AddMember adds a replica that was started to join, first as a learner, and
 // returns its id when it has caught up and votes. It may be asked again.
 func (c *Client) AddMember(ctx context.Context, addr transport.Addr) (uint64, error) {
 	rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_AddMember{AddMember: &metapb.AddMember{Addr: attr.AddrToPB(addr)}}})
-	if err != nil {
-		return 0, fmt.Errorf("add metadata replica %v: %w", addr, err)
-	}
-	return rep.GetMember(), nil
+	return rep.GetMember(), failed(err, "add metadata replica %v", addr)
 }
 
 // RemoveMember removes a replica from the cluster. The replica's directory is of no use afterwards.
@@ -181,8 +166,7 @@ func (c *Client) RemoveMember(ctx context.Context, id uint64) error {
 
 // ClusterStatus asks every replica that the client knows of, or the leader
 // names, for its status. One that does not answer within 2 s has Err set.
-func (c *Client) ClusterStatus(ctx context.Context) []attr.ReplicaStatus {
-	var out []attr.ReplicaStatus
+func (c *Client) ClusterStatus(ctx context.Context) (out []attr.ReplicaStatus) {
 	for _, p := range c.service.Peers() {
 		out = append(out, c.replicaStatus(ctx, p))
 	}
@@ -381,8 +365,7 @@ func (c *Client) UpgradeCluster(ctx context.Context, force bool) (attr.Versions,
 		case err == nil:
 			return v, nil
 		case errors.Is(err, rfs.ErrWouldBlock) && ctx.Err() == nil:
-			pause.For(ctx, remote.LastPause)
-			if ctx.Err() == nil {
+			if pause.For(ctx, remote.LastPause); ctx.Err() == nil {
 				continue
 			}
 		case rep.GetStatus() == uint32(wire.StatusUnknownOp):

@@ -3,11 +3,13 @@ package session
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"
@@ -99,26 +101,15 @@ func (h *homeLocks) file(ctx context.Context, ino rfs.InodeID) (*lockedFile, err
 		if !f.move.UnderWay() {
 			return f, nil
 		}
-		moved := f.move.Arrived()
-		h.mu.Unlock()
-		select {
-		case <-moved:
-		case <-ctx.Done():
-		}
-		h.mu.Lock()
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
+		if err := pause.Unlocked(ctx, &h.mu, f.move.Arrived()); err != nil {
+			return nil, err
 		}
 	}
 }
 
 // forget drops files of which nothing is known. mu is held.
 func (h *homeLocks) forget() {
-	for ino, f := range h.files {
-		if !f.home && !f.move.UnderWay() && f.asking == 0 {
-			delete(h.files, ino)
-		}
-	}
+	maps.DeleteFunc(h.files, func(_ rfs.InodeID, f *lockedFile) bool { return !f.home && !f.move.UnderWay() && f.asking == 0 })
 	h.forgetAt = max(maxLockedFiles, 2*len(h.files))
 }
 
@@ -131,15 +122,16 @@ func (f *lockedFile) blockers(l *locks.Lock, do func(*locks.Lock) bool) {
 	}
 }
 
-func (f *lockedFile) blocked(l *locks.Lock) (found bool) {
-	f.blockers(l, func(*locks.Lock) bool { found = true; return false })
-	return found
+// blocker returns the first held lock that keeps l from being granted, or nil. homeLocks.mu is held.
+func (f *lockedFile) blocker(l *locks.Lock) (first *locks.Lock) {
+	f.blockers(l, func(b *locks.Lock) bool { first = b; return false })
+	return first
 }
 
 // grant grants the waiting requests that nothing blocks any more: first come, first served. homeLocks.mu is held.
 func (f *lockedFile) grant() {
 	f.waits = slices.DeleteFunc(f.waits, func(w *homeWait) bool {
-		if w.granted = !f.blocked(&w.want); w.granted {
+		if w.granted = f.blocker(&w.want) == nil; w.granted {
 			f.held = locks.Set(f.held, w.want)
 			close(w.done)
 		}
@@ -160,7 +152,7 @@ func (h *homeLocks) lock(f *lockedFile, l locks.Lock, wait bool) (*homeWait, err
 		f.held = locks.Set(f.held, old)
 	}
 	switch {
-	case l.Type == attr.Unlock || !f.blocked(&l):
+	case l.Type == attr.Unlock || f.blocker(&l) == nil:
 		f.held = locks.Set(f.held, l)
 		return nil, nil
 	case !wait:
@@ -209,7 +201,7 @@ func (h *homeLocks) tryLock(ctx context.Context, ino rfs.InodeID, l locks.Lock, 
 				continue
 			}
 		}
-		if h.mustWaitAtService(&l, wait) && f.blocked(&l) {
+		if h.mustWaitAtService(&l, wait) && f.blocker(&l) != nil {
 			h.sendBack(ino, f)
 			continue
 		}
@@ -217,13 +209,7 @@ func (h *homeLocks) tryLock(ctx context.Context, ino rfs.InodeID, l locks.Lock, 
 		if w == nil {
 			return nil, false, err
 		}
-		h.mu.Unlock()
-		select {
-		case <-w.done:
-		case <-ctx.Done():
-		}
-		h.mu.Lock()
-		switch {
+		switch ended := pause.Unlocked(ctx, &h.mu, w.done); {
 		case w.granted && h.service.LeaseHolds():
 			return nil, false, nil
 		case w.granted:
@@ -231,9 +217,9 @@ func (h *homeLocks) tryLock(ctx context.Context, ino rfs.InodeID, l locks.Lock, 
 				return nil, false, err
 			}
 			return nil, false, nil // the owner has the lock, even if ctx has ended
-		case ctx.Err() != nil:
+		case ended != nil:
 			f.waits = slices.DeleteFunc(f.waits, func(x *homeWait) bool { return x == w })
-			return nil, false, context.Cause(ctx)
+			return nil, false, ended
 		}
 	}
 }
@@ -265,12 +251,8 @@ func (h *homeLocks) tryTest(ctx context.Context, ino rfs.InodeID, l locks.Lock) 
 		f.asking++
 		return f, nil, nil
 	}
-	if l.Type != attr.Unlock {
-		f.blockers(&l, func(b *locks.Lock) bool {
-			spec := b.Spec()
-			found = &spec
-			return false
-		})
+	if b := f.blocker(&l); b != nil && l.Type != attr.Unlock {
+		found = new(b.Spec())
 	}
 	return nil, found, nil
 }
@@ -328,26 +310,25 @@ func (h *homeLocks) sendSomeBack(but *lockedFile) {
 // sendBack gives the locks of a file back to the service, in the background. mu is held.
 func (h *homeLocks) sendBack(ino rfs.InodeID, f *lockedFile) {
 	done := answerTo(grant.Recall{Object: ino, Kind: grant.Locks})
-	done.Home = h.leave(f)
-	h.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		f.move.End()
-	})
+	h.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, h.leave(f, done))
 }
 
-// leave begins to move the locks of a file to the service, and returns them. mu is held.
-func (h *homeLocks) leave(f *lockedFile) *metapb.HeldLocks {
-	out := &metapb.HeldLocks{}
+// leave begins to move the locks of a file to the service, in done. The caller sends that, and then calls end. mu is held.
+func (h *homeLocks) leave(f *lockedFile, done *metapb.RecallDone) (end func()) {
+	done.Home = &metapb.HeldLocks{}
 	for i := range f.held {
-		out.Held = append(out.Held, attr.LockToPB(f.held[i].Spec()))
+		done.Home.Held = append(done.Home.Held, attr.LockToPB(f.held[i].Spec()))
 	}
 	if f.home {
 		h.homes--
 	}
 	f.drop()
 	f.move.Begin()
-	return out
+	return func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		f.move.End()
+	}
 }
 
 // waitAtService notes that a request of fcntl(2) waits at the service, until the caller calls end. Files with other such
@@ -357,11 +338,8 @@ func (h *homeLocks) waitAtService() (end func()) {
 	defer h.mu.Unlock()
 	h.away++
 	for ino, f := range h.files {
-		for _, w := range f.waits {
-			if !w.want.Flock {
-				h.sendBack(ino, f)
-				break
-			}
+		if slices.ContainsFunc(f.waits, func(w *homeWait) bool { return !w.want.Flock }) {
+			h.sendBack(ino, f)
 		}
 	}
 	return func() {
@@ -385,12 +363,7 @@ func (h *homeLocks) recall(ctx context.Context, done *metapb.RecallDone, must bo
 	if err != nil {
 		return func() {}
 	}
-	done.Home = h.leave(f)
-	return func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		f.move.End()
-	}
+	return h.leave(f, done)
 }
 
 // answered ends a request to the service.

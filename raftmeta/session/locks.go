@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/locks"
@@ -86,10 +87,8 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 		c.home.answered(ino, f, cmd, rep)
 	})
 	if err == nil { // the lock is granted, and the service keeps it as a claim until this confirms it
-		select {
-		case <-told:
+		if pause.Await(ctx, told) == nil {
 			err = serr
-		case <-ctx.Done():
 		}
 		return false, err
 	}
@@ -122,6 +121,5 @@ func (c *Client) TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSp
 	if err != nil || rep.GetLock() == nil {
 		return nil, inode("test a lock of", ino, err)
 	}
-	other := attr.LockFromPB(rep.GetLock())
-	return &other, nil
+	return new(attr.LockFromPB(rep.GetLock())), nil
 }

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"fmt"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -51,10 +50,7 @@ func account(what string, id rfs.InodeID, err error) error {
 // Accounts returns all directories with quotas, by their inodes. Once a user or group has had a quota, all users and groups follow.
 func (c *Client) Accounts(ctx context.Context) ([]attr.Account, error) {
 	as, err := c.accounts(ctx, 0)
-	if err != nil {
-		return nil, fmt.Errorf("list the quotas: %w", err)
-	}
-	return as, nil
+	return as, failed(err, "list the quotas")
 }
 
 func (c *Client) accounts(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error) {

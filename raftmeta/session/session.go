@@ -92,12 +92,8 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	err := c.names.TellReads(ctx) // and all other changes
 	s.stop()
 	<-s.backlogDone
-	select {
-	case <-s.pollsDone:
-		if id != 0 {
-			c.lastCounts(ctx, id)
-		}
-	case <-ctx.Done(): // an event is still being handled; Close ends it
+	if pause.Await(ctx, s.pollsDone) == nil && id != 0 { // if ctx ends first, an event is still being handled; Close ends it
+		c.lastCounts(ctx, id)
 	}
 	c.service.EndLease(s.id)
 	c.sess.Store(nil)

@@ -199,12 +199,10 @@ func (c *Cache) allow(ctx context.Context, k allowanceKey, n int64, need func() 
 	if err := c.backlog.Flush(ctx); err != nil {
 		return err
 	}
-	op := &metapb.Reserve{Account: uint64(k.account)}
+	op := &metapb.Reserve{Account: uint64(k.account), Need: &metapb.Amount{Bytes: all}}
 	may := allowance{until: time.Now().Add(allowedFor), owners: as.owners.Load()}
 	if k.files {
 		op.Need = &metapb.Amount{Files: all}
-	} else {
-		op.Need = &metapb.Amount{Bytes: all}
 	}
 	rep, err := c.Command(ctx, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: op}})
 	if err != nil {

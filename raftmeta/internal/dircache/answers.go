@@ -3,8 +3,11 @@ package dircache
 import (
 	"context"
 	"errors"
+	"iter"
+	"maps"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 
@@ -25,17 +28,16 @@ func (c *Cache) beginQuestion(at spot) question {
 	if at.name == "" {
 		q.f = c.files[at.inode]
 	}
-	if q.d != nil {
-		q.done = q.d.done
-	}
-	if q.d != nil && at.name == "" && !q.d.shared && !(q.d.known && q.d.exact) && q.d.counting == nil {
-		q.d.counting, q.counts = make(chan struct{}), true
-	}
 	if q.d != nil || q.f != nil {
 		c.asking++
 	}
-	if q.d != nil && at.name != "" {
+	if q.d == nil {
+		return q
+	}
+	if q.done = q.d.done; at.name != "" {
 		c.asked[at]++
+	} else if !q.d.shared && !(q.d.known && q.d.exact) && q.d.counting == nil {
+		q.d.counting, q.counts = make(chan struct{}), true
 	}
 	return q
 }
@@ -46,7 +48,7 @@ func (c *Cache) awaitCount(ctx context.Context, dir rfs.InodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if d := c.dirs[dir]; d != nil && d.counting != nil {
-		c.await(ctx, d.counting)
+		_ = pause.Unlocked(ctx, &c.mu, d.counting)
 	}
 }
 
@@ -68,9 +70,7 @@ func (c *Cache) recordAnswer(q question, a *attr.Attr, err error) {
 	defer c.endQuestion()
 	q.end()
 	if q.d != nil && q.at.name != "" {
-		if c.asked[q.at]--; c.asked[q.at] == 0 {
-			delete(c.asked, q.at)
-		}
+		uncount(c.asked, q.at)
 	}
 	switch {
 	case err != nil && !errors.Is(err, rfs.ErrNotFound):
@@ -92,14 +92,11 @@ func (c *Cache) recordAnswer(q question, a *attr.Attr, err error) {
 // doubt forgets the names and attributes of a directory that commands may have changed since the first query under way.
 // mu is held.
 func (c *Cache) doubt(d *localDir) {
-	for p := range c.changed {
-		if p.inode == d.attr.Inode {
-			c.forget(p)
-		}
-	}
-	for p := range c.changing {
-		if p.inode == d.attr.Inode {
-			c.forget(p)
+	for _, spots := range []iter.Seq[spot]{maps.Keys(c.changed), maps.Keys(c.changing)} {
+		for p := range spots {
+			if p.inode == d.attr.Inode {
+				c.forget(p)
+			}
 		}
 	}
 }

@@ -64,8 +64,7 @@ func (c *Cache) TellReads(ctx context.Context) error {
 		c.mu.Lock()
 		some := c.reads[:min(len(c.reads), maxBatch)]
 		for _, r := range some {
-			op := &metapb.Close{Files: []*metapb.CloseOne{{Inode: uint64(r.inode), Mode: uint32(attr.Accessed)}}}
-			c.backlog.add(deferred{cmd: &metapb.Command{Time: r.at, Op: &metapb.Command_Close{Close: op}}})
+			c.backlog.add(deferred{cmd: closeCommand(&metapb.CloseOne{Inode: uint64(r.inode), Mode: uint32(attr.Accessed)}, r.at)})
 		}
 		c.reads = c.reads[len(some):]
 		if more = len(c.reads) > 0; !more && c.readsDue != nil {

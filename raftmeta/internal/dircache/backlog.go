@@ -9,9 +9,11 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -21,8 +23,9 @@ import (
 // closes. They reach the metadata service in their order, many in one command. If each were a command, each would take
 // one more sync of the log.
 type Backlog struct {
-	kick  chan struct{} // capacity 1: there are changes to report
-	hurry chan struct{} // capacity 1: a caller waits for the report
+	kick   chan struct{} // capacity 1: there are changes to report
+	hurry  chan struct{} // capacity 1: a caller waits for the report
+	delays atomic.Int64  // how many callers of DelayNames want fewer reports
 
 	mu    sync.Mutex // guards all below
 	open  bool       // there is a session
@@ -37,7 +40,6 @@ type Backlog struct {
 	vacated map[spot]uint64                 // by name, the number of the last change that took it from a file
 	touched map[rfs.InodeID]*metapb.Command // by directory, the last change if that is one of touch
 
-	delays  int       // how many callers of DelayNames want fewer reports
 	waiting time.Time // since when the report waits for them
 	// packed is the number of the last change that names a file in a pack.
 	packed uint64
@@ -82,13 +84,6 @@ func newBacklog() *Backlog {
 	}
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // begin is called with each new session.
 func (q *Backlog) begin() {
 	q.mu.Lock()
@@ -109,18 +104,18 @@ func (q *Backlog) add(d deferred) {
 		q.seal(&d)
 	}
 	q.noteMade(&d)
-	full := q.delays > 0 && len(q.ops) > maxBacklog/2
+	full := q.delays.Load() > 0 && len(q.ops) > maxBacklog/2
 	q.mu.Unlock()
-	signal(q.kick)
+	pause.Signal(q.kick)
 	if full {
-		signal(q.hurry)
+		pause.Signal(q.hurry)
 	}
 }
 
 // Send reports a command about an inode at once, after all earlier changes. told is called after the answer.
 func (q *Backlog) Send(cmd *metapb.Command, ino rfs.InodeID, told func()) {
 	q.add(deferred{cmd: cmd, on: concerns{0, 0, ino}, told: told})
-	signal(q.hurry)
+	pause.Signal(q.hurry)
 }
 
 // append adds a change with a command of its own. mu is held.
@@ -169,16 +164,9 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 		if !q.open {
 			return rfs.ErrSessionLost
 		}
-		news := q.news
-		q.mu.Unlock()
-		signal(q.hurry)
-		select {
-		case <-news:
-		case <-ctx.Done():
-		}
-		q.mu.Lock()
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
+		pause.Signal(q.hurry)
+		if err := pause.Unlocked(ctx, &q.mu, q.news); err != nil {
+			return err
 		}
 	}
 	for _, ino := range inodes {
@@ -213,10 +201,8 @@ func (q *Backlog) Lost() []rfs.InodeID {
 
 // pause waits until a caller hurries. It returns true if none does for the time.
 func (q *Backlog) pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
-	case <-t.C:
+	case <-time.After(d):
 		return true
 	case <-q.hurry:
 	case <-ctx.Done():
@@ -231,7 +217,7 @@ func (q *Backlog) next() []deferred {
 	n := q.untilWithheld(min(len(q.ops), maxBatch))
 	ops := q.ops[:n:n]
 	if q.ops = q.ops[n:]; len(q.ops) > 0 {
-		signal(q.kick)
+		pause.Signal(q.kick)
 	}
 	for i := range ops {
 		if dir := ops[i].on[0]; q.touched[dir] == ops[i].cmd {
@@ -243,13 +229,8 @@ func (q *Backlog) next() []deferred {
 
 // DelayNames has reports wait longer, until the caller calls end: for somebody who needs them, a second, or half of a backlog.
 func (q *Backlog) DelayNames() (end func()) {
-	add := func(n int) {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.delays += n
-	}
-	add(1)
-	return func() { add(-1) }
+	q.delays.Add(1)
+	return func() { q.delays.Add(-1) }
 }
 
 // isDelayed reports whether the next report is to wait longer.
@@ -259,7 +240,7 @@ func (q *Backlog) isDelayed() bool {
 	if q.waiting.IsZero() {
 		q.waiting = time.Now()
 	}
-	if q.delays > 0 && len(q.ops) < maxBacklog/2 && time.Since(q.waiting) < longDelay {
+	if q.delays.Load() > 0 && len(q.ops) < maxBacklog/2 && time.Since(q.waiting) < longDelay {
 		return true
 	}
 	q.waiting = time.Time{}
@@ -327,12 +308,7 @@ func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger
 			log.Error("the session ended before it had reported all changes of names: they are lost", "session", id, "changes", len(refused), "first", refused[0])
 		}
 	}()
-	for {
-		select {
-		case <-q.kick:
-		case <-ctx.Done():
-			return
-		}
+	for pause.Await(ctx, q.kick) == nil {
 		calm := q.pause(ctx, backlogDelay)
 		if calm && q.isWithholding() {
 			calm = q.pause(ctx, packDelay)
@@ -341,7 +317,7 @@ func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger
 			pack()
 		}
 		if calm && q.isDelayed() {
-			signal(q.kick)
+			pause.Signal(q.kick)
 			continue
 		}
 		ops := q.next()

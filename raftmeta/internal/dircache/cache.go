@@ -151,7 +151,7 @@ func (c *Cache) reset(id rfs.SessionID) {
 	c.session = id
 	c.dirs, c.files, c.size = map[rfs.InodeID]*localDir{}, map[rfs.InodeID]*localFile{}, 0
 	c.numbers, c.reads, c.tries = numbers{}, nil, map[rfs.InodeID]*tries{}
-	c.opens.reset()
+	c.opens = localOpens{unknown: map[rfs.InodeID]localOpen{}, told: map[rfs.InodeID]int{}}
 	c.allowances.reset()
 }
 
@@ -211,19 +211,10 @@ func (d *localDir) edited() {
 
 // put sets the inode of a name; nil: the name does not exist. mu is held.
 func (c *Cache) put(d *localDir, name string, f *localFile) {
-	old, had := d.names[name]
-	if old != nil && c.files[old.attr.Inode] == old {
-		delete(c.files, old.attr.Inode)
-	}
-	if f == nil && d.isAbsent(name) {
-		delete(d.names, name)
-	} else {
+	c.remove(d, name)
+	if f != nil || !d.isAbsent(name) {
 		d.names[name] = f
-	}
-	if _, has := d.names[name]; has && !had {
 		c.size++
-	} else if had && !has {
-		c.size--
 	}
 	if f != nil && f.attr.Inode != 0 && !f.attr.IsDir() && (!f.attr.IsLinked() || d.isGroup()) {
 		c.files[f.attr.Inode] = f
@@ -232,11 +223,14 @@ func (c *Cache) put(d *localDir, name string, f *localFile) {
 
 // remove forgets a name. mu is held.
 func (c *Cache) remove(d *localDir, name string) {
-	if f := d.names[name]; f != nil && c.files[f.attr.Inode] == f {
+	f, had := d.names[name]
+	if f != nil && c.files[f.attr.Inode] == f {
 		delete(c.files, f.attr.Inode)
 	}
-	delete(d.names, name)
-	c.size--
+	if had {
+		delete(d.names, name)
+		c.size--
+	}
 }
 
 // change notes that a command is under way which may change names or attributes. They count as unknown until the caller
@@ -284,13 +278,14 @@ func (c *Cache) underWay(p spot) (end func()) {
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.ended(p)
+		uncount(c.changing, p)
 	}
 }
 
-func (c *Cache) ended(p spot) {
-	if c.changing[p]--; c.changing[p] == 0 {
-		delete(c.changing, p)
+// uncount takes one off a count, and drops it at 0.
+func uncount[K comparable](counts map[K]int, k K) {
+	if counts[k]--; counts[k] <= 0 {
+		delete(counts, k)
 	}
 }
 
@@ -304,7 +299,7 @@ func (c *Cache) begun(ps ...spot) (end func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for _, p := range ps {
-			c.ended(p)
+			uncount(c.changing, p)
 			c.forget(p)
 			if c.asking > 0 {
 				c.changed[p] = struct{}{}
@@ -538,8 +533,7 @@ func (c *Cache) commitHere(op *metapb.Commit) (a attr.Attr, ok bool) {
 		return a, false
 	}
 	at.Commit(op)
-	ctime := at.Ctime
-	set := &metapb.Setattr{Inode: op.GetInode(), Commit: op, Ctime: &ctime}
+	set := &metapb.Setattr{Inode: op.GetInode(), Commit: op, Ctime: new(at.Ctime)}
 	c.postpone(&metapb.Command{Op: &metapb.Command_Setattr{Setattr: set}}, d, d, at.Inode)
 	return *at, true
 }
@@ -565,7 +559,7 @@ func (c *Cache) Close(f *metapb.CloseOne, done chan<- Closed) {
 	if done == nil && c.backlog.closeMade(f) {
 		return
 	}
-	cmd := &metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{f}}}}
+	cmd := closeCommand(f, time.Now().UnixNano())
 	if attr.OpenMode(f.GetMode())&attr.Accessed != 0 {
 		*c.sentReads.of(ino) = lateRead{ino, cmd.Time}
 		if at, _ := c.attr(ino); at != nil {
@@ -573,6 +567,10 @@ func (c *Cache) Close(f *metapb.CloseOne, done chan<- Closed) {
 		}
 	}
 	c.backlog.add(deferred{cmd: cmd, on: concerns{0, 0, ino}, done: done, told: told})
+}
+
+func closeCommand(f *metapb.CloseOne, at int64) *metapb.Command {
+	return &metapb.Command{Time: at, Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{f}}}}
 }
 
 // isCurrent reports whether d is delegated for changes and its attributes are known, so that d can be changed here. mu is held.

@@ -116,7 +116,6 @@ func (c *Cache) readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, lim
 	return out, rep.GetEof(), nil
 }
 
-// Readlink returns the target of a symbolic link.
 func (c *Cache) Readlink(ctx context.Context, ino rfs.InodeID) (string, error) {
 	if target := c.readlinkHere(ino); target != "" {
 		return target, nil
@@ -128,7 +127,6 @@ func (c *Cache) Readlink(ctx context.Context, ino rfs.InodeID) (string, error) {
 	return string(rep.GetValue()), err
 }
 
-// Getxattr returns an extended attribute.
 func (c *Cache) Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]byte, error) {
 	switch v, known := c.xattrHere(ino, name); {
 	case known && v == nil:
@@ -180,7 +178,6 @@ func openResult(rep *metapb.Response) attr.OpenResult {
 	return attr.OpenResult{Attr: attr.FromPB(rep.GetAttr()), Cache: attr.CacheMode(o.GetCache()), Grant: o.GetGrant(), Created: o.GetCreated()}
 }
 
-// Link gives a file one more name.
 func (c *Cache) Link(ctx context.Context, op *metapb.Link) (attr.Attr, error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Link{Link: op}}
 	a, ok := c.linkHere(cmd)
@@ -270,7 +267,6 @@ func (c *Cache) Setxattr(ctx context.Context, op *metapb.Setxattr) error {
 	return err
 }
 
-// Removexattr removes an extended attribute.
 func (c *Cache) Removexattr(ctx context.Context, ino rfs.InodeID, name string) error {
 	if v, known := c.xattrHere(ino, name); known && v == nil && name == attr.ACLDefault && c.isVersion2() { // cp -p does that to each directory
 		return nil

@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -46,8 +47,7 @@ func (c *Cache) giveBack(dir rfs.InodeID) (done int) {
 	}
 	c.tellOpens(func(_, in rfs.InodeID) bool { return in == dir })
 	f := &metapb.CloseOne{Inode: uint64(dir), Mode: uint32(attr.OpenRead | attr.OpenWrite | attr.Unwritten)}
-	cmd := &metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{f}}}}
-	c.backlog.add(deferred{cmd: cmd, on: concerns{0, 0, dir}})
+	c.backlog.add(deferred{cmd: closeCommand(f, 0), on: concerns{0, 0, dir}})
 	return done
 }
 
@@ -122,7 +122,7 @@ func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answer
 	c.mu.Lock()
 	t := c.try(dir)
 	for ; t.UnderWay() && ctx.Err() == nil; t = c.try(dir) { // the recall has overtaken the answer to Delegate
-		c.await(ctx, t.Arrived())
+		_ = pause.Unlocked(ctx, &c.mu, t.Arrived())
 	}
 	if c.awaitKernel(ctx, dir); ctx.Err() != nil {
 		c.mu.Unlock()

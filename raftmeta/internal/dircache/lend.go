@@ -1,6 +1,7 @@
 package dircache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -10,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -42,7 +44,7 @@ func (c *Cache) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 	t.looks++
 	switch {
 	case t.UnderWay():
-		c.await(ctx, t.Arrived())
+		_ = pause.Unlocked(ctx, &c.mu, t.Arrived())
 	case t.looks >= firstLooks && t.mayAsk():
 		cmd := c.askFor(t, dir, grant.Read)
 		c.mu.Unlock()
@@ -62,18 +64,8 @@ func (c *Cache) awaitList(ctx context.Context, dir rfs.InodeID) bool {
 	if d == nil || !d.shared || d.listing == nil || d.attr.Size > maxKept {
 		return false
 	}
-	c.await(ctx, d.listing)
+	_ = pause.Unlocked(ctx, &c.mu, d.listing)
 	return true
-}
-
-// await waits until done is closed or ctx ends. mu is held, and released meanwhile.
-func (c *Cache) await(ctx context.Context, done <-chan struct{}) {
-	c.mu.Unlock()
-	defer c.mu.Lock()
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
 }
 
 // listed notes that a program lists a directory, and asks for it in the background: the program does not wait.
@@ -155,17 +147,12 @@ func (c *Cache) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64,
 	d := c.dirs[dir]
 	if d != nil && d.list == nil && (cookie == 0 || d.listing != nil) && d.attr.Size <= maxKept {
 		c.beginList(d)
-		c.await(ctx, d.listing)
+		_ = pause.Unlocked(ctx, &c.mu, d.listing)
 	}
 	if d == nil || c.dirs[dir] != d || d.list == nil || c.isChanging(dir) || !c.service.LeaseHolds() {
 		return nil, false, false
 	}
-	from, _ := slices.BinarySearchFunc(d.list, cookie+1, func(e attr.DirEntry, at uint64) int {
-		if e.Cookie < at {
-			return -1
-		}
-		return 1
-	})
+	from, _ := slices.BinarySearchFunc(d.list, cookie+1, func(e attr.DirEntry, at uint64) int { return cmp.Compare(e.Cookie, at) })
 	to := len(d.list)
 	if limit > 0 {
 		to = min(to, from+limit)

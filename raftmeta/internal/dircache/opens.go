@@ -24,10 +24,6 @@ type localOpen struct {
 	count int
 }
 
-func (o *localOpens) reset() {
-	*o = localOpens{unknown: map[rfs.InodeID]localOpen{}, told: map[rfs.InodeID]int{}}
-}
-
 // add notes an open for reading of a file in d, and returns its grant: newer than all that the client knows of the file.
 func (o *localOpens) add(ino rfs.InodeID, d *localDir) uint64 {
 	o.unknown[ino] = localOpen{d.attr.Inode, o.unknown[ino].count + 1}
@@ -41,7 +37,7 @@ func (o *localOpens) close(ino rfs.InodeID, f *metapb.CloseOne) bool {
 	case mode&(attr.OpenRead|attr.OpenWrite) == 0:
 		return false
 	case x.count == 0 || mode&attr.OpenWrite != 0:
-		o.end(ino)
+		uncount(o.told, ino)
 		return false
 	case x.count == 1:
 		delete(o.unknown, ino)
@@ -51,13 +47,6 @@ func (o *localOpens) close(ino rfs.InodeID, f *metapb.CloseOne) bool {
 	}
 	f.Mode &^= uint32(attr.OpenRead)
 	return f.GetCommit() == nil && mode&attr.Accessed == 0
-}
-
-// end takes an open off that the service knows.
-func (o *localOpens) end(ino rfs.InodeID) {
-	if o.told[ino]--; o.told[ino] <= 0 {
-		delete(o.told, ino)
-	}
 }
 
 // tellOpens tells the service of the opens in a directory that only this session knows, where also returns true. mu is held.
@@ -93,6 +82,6 @@ func (c *Cache) endOpen(ino rfs.InodeID, rep *metapb.Response, err error) {
 	defer c.mu.Unlock()
 	c.opens.newest = max(c.opens.newest, rep.GetOpen().GetGrant())
 	if err != nil {
-		c.opens.end(ino)
+		uncount(c.opens.told, ino)
 	}
 }

@@ -144,7 +144,7 @@ func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.C
 		q.packed = max(q.packed, m.number)
 		m.open, m.withheld = false, false
 		packedFiles.Inc()
-		c.opens.end(x.Inode)
+		uncount(c.opens.told, x.Inode)
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"sync/atomic"
 
 	"rfs"
 	"rfs/placement"
@@ -15,33 +15,24 @@ import (
 
 // mapCache has the newest map that the client saw.
 type mapCache struct {
-	mu  sync.Mutex
-	m   *placement.Map
+	atomic.Pointer[placement.Map]
 	one chan struct{} // capacity 1: one caller fetches at a time
 
 	near uint64 // the number of the replica that is asked for maps, modulo their number; Service.mu guards it
 }
 
-func (m *mapCache) get() *placement.Map {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.m
-}
-
 // put keeps the newer of the two and returns it.
 func (m *mapCache) put(n *placement.Map) *placement.Map {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.m == nil || m.m.Epoch <= n.Epoch {
-		m.m = n
+	for old := m.Load(); (old == nil || old.Epoch <= n.Epoch) && !m.CompareAndSwap(old, n); {
+		old = m.Load()
 	}
-	return m.m
+	return m.Load()
 }
 
 // Map returns a cluster map of epoch min or newer. If the cached one is older, it asks the service, and waits until
 // there is one.
 func (s *Service) Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error) {
-	if m := s.maps.get(); m != nil && m.Epoch >= min {
+	if m := s.maps.Load(); m != nil && m.Epoch >= min {
 		return m, nil
 	}
 	select {
@@ -50,7 +41,7 @@ func (s *Service) Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error
 	case <-ctx.Done():
 		return nil, fmt.Errorf("metadata: cluster map of epoch %d: %w", min, ctx.Err())
 	}
-	if m := s.maps.get(); m != nil && m.Epoch >= min {
+	if m := s.maps.Load(); m != nil && m.Epoch >= min {
 		return m, nil // fetched meanwhile
 	}
 	return s.fetchMap(ctx, min)
@@ -62,7 +53,7 @@ func (s *Service) RefreshMap(ctx context.Context) (*placement.Map, error) {
 }
 
 // CachedMap returns the newest map that the client has, or nil.
-func (s *Service) CachedMap() *placement.Map { return s.maps.get() }
+func (s *Service) CachedMap() *placement.Map { return s.maps.Load() }
 
 // fetchMap brings the cached map up to date by the difference from it. If there is none, or it does not fit, fetchMap reads
 // the whole map.
@@ -70,7 +61,7 @@ func (s *Service) CachedMap() *placement.Map { return s.maps.get() }
 // The first map comes from any replica, so that the leader is not alone with it when all clients of a site start at once. It
 // may be old. The leader then only has the difference to tell.
 func (s *Service) fetchMap(ctx context.Context, min rfs.Epoch) (*placement.Map, error) {
-	old := s.maps.get()
+	old := s.maps.Load()
 	if old == nil {
 		old, _ = s.readMap(ctx, nil, &metapb.GetMap{Min: 1}, s.askNear)
 	}
@@ -193,6 +184,6 @@ func (s *Service) tryMap(ctx context.Context, p *Peer, q *metapb.GetMap) (*metap
 
 // Has reports whether the cluster has a version, or a later one, as far as the client knows.
 func (s *Service) Has(v placement.Version) bool {
-	m := s.maps.get()
+	m := s.maps.Load()
 	return m != nil && m.Has(v)
 }
