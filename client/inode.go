@@ -45,7 +45,7 @@ type inode struct {
 	mu sync.Mutex // guards all below, but for atomics and semaphores; never held during a call to targets or the service
 
 	opens, writers int
-	owedSince      time.Time // when stripes.Owed was set
+	packSince      time.Time // since when the file waits for a pack
 
 	lease   grant.Holder             // of the whole file, and of ranges
 	ranges  stripebuf.Extents[int64] // the bytes of which the client has range leases

@@ -62,7 +62,7 @@ func (ino *inode) setCache(m attr.CacheMode, number uint64) (lost bool) {
 // cached reports whether this client has a lease of the whole file, so that no other one writes it. mu is held.
 func (ino *inode) cached() bool { return ino.lease.Mode != grant.None }
 
-// recall is called for the metadata service, when another client opens the file.
+// recall lowers the lease of a file that another client opens.
 func (fs *FS) recall(r attr.Recall) {
 	fs.mu.Lock()
 	ino := fs.inodes[r.Inode]
@@ -158,7 +158,7 @@ func (ino *inode) regain() {
 	})
 }
 
-// reportUnused reports what writes within the size of an unused file have left unreported.
+// reportUnused writes the dirty bytes of an unused file, and reports the mtime of writes that did not change its size.
 func (ino *inode) reportUnused() {
 	ino.mu.Lock()
 	unused := ino.lease.Unused(time.Now())
@@ -173,7 +173,7 @@ func (ino *inode) reportUnused() {
 	}
 }
 
-// giveUp lets other clients cache the file if this one does not use it. It returns false when it need not be called again.
+// giveUp lets other clients cache the file if this one does not use it. It returns true if the file must be looked at again.
 func (ino *inode) giveUp() bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()

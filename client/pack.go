@@ -34,7 +34,7 @@ func (f *File) waitForPack(closed bool) bool {
 		return false
 	}
 	if !ino.stripes.Owed.Swap(true) {
-		ino.owedSince = time.Now()
+		ino.packSince = time.Now()
 	}
 	if closed {
 		f.closed = true
@@ -71,7 +71,7 @@ func (f *smallFile) WriteAlone(ctx context.Context, closed bool) error {
 	ino, fs := f.ino, f.ino.fs
 	err := ino.flushAll(ctx)
 	ino.mu.Lock()
-	late := ino.buffers.Err() != nil || time.Since(ino.owedSince) > nameTime
+	late := ino.buffers.Err() != nil || time.Since(ino.packSince) > nameTime
 	ino.mu.Unlock()
 	if err != nil && !late && fs.ctx.Err() == nil {
 		return err

@@ -118,7 +118,7 @@ func (ino *inode) awaitVisible(ctx context.Context, n int, err error) (int, erro
 // it: two clients that truncate one file would wait for each other.
 const cutTime = time.Second
 
-// awaitCut is awaitPages after a truncation or a punched hole. The caller has released inode.io.
+// awaitCut waits until other clients have dropped the pages that a truncation or a punched hole has made old. The caller has released inode.io.
 func (ino *inode) awaitCut(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cutTime)
 	defer cancel()

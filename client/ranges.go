@@ -107,7 +107,7 @@ func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 	return a, nil
 }
 
-// askAlone asks whether this client may cache the whole file again. While it uses only ranges that it has, it sends nothing else that is answered.
+// askAlone asks once a second whether this client may cache the whole file again. A client that stays within its ranges gets no other answer that would say so.
 func (ino *inode) askAlone() {
 	ino.mu.Lock()
 	ask := len(ino.ranges) > 0 && ino.lease.AskAlone(time.Now())
@@ -147,7 +147,7 @@ func (ino *inode) keepPages(ctx context.Context) error {
 	return err
 }
 
-// rangesWanted is called for the metadata service: another client is about to use bytes of which this one has a lease.
+// rangesWanted gives all range leases of a file back, because another client is about to use some of these bytes.
 func (fs *FS) rangesWanted(id rfs.InodeID, number uint64) (pages bool) {
 	ino := fs.lookupOpen(id)
 	if ino == nil {

@@ -9,8 +9,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// sizeWanted is called for the metadata service: another client asks for the file's attributes, perhaps to finish a truncation. A write
-// under way must hear of that, and later ones must ask for room in quotas.
+// sizeWanted reports the size of a file whose attributes another client asks for. That client may be about to finish a truncation. So this
+// one fetches the attributes: a write under way must hear of the truncation, and later writes must ask for room in quotas.
 func (fs *FS) sizeWanted(id rfs.InodeID) {
 	ino := fs.lookupOpen(id)
 	if ino == nil {

@@ -60,16 +60,10 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 	if off <= dotdot {
 		d.rewind()
 	}
-	for i, name := range []string{".", ".."} {
-		if off == uint64(i) {
-			e := fuse.DirEntry{Name: name, Mode: attr.TypeDir, Off: off + 1}
-			if i == 0 {
-				e.Ino = uint64(d.ino)
-			}
-			if !add(e, nil) {
-				return fuse.OK
-			}
-			off++
+	dots := [dotdot]fuse.DirEntry{{Name: ".", Mode: attr.TypeDir, Ino: uint64(d.ino), Off: 1}, {Name: "..", Mode: attr.TypeDir, Off: dotdot}}
+	for ; off < dotdot; off++ {
+		if !add(dots[off], nil) {
+			return fuse.OK
 		}
 	}
 	for {

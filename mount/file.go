@@ -110,6 +110,17 @@ func (fs *fileSystem) file(id uint64) (*file, error) {
 	return nil, syscall.EBADF
 }
 
+// withFile answers a request for an open file with the error of do.
+func (fs *fileSystem) withFile(op string, cancel <-chan struct{}, h *fuse.InHeader, id uint64, do func(*call, *file) error) fuse.Status {
+	c := fs.begin(op, cancel, h)
+	defer c.end()
+	f, err := fs.file(id)
+	if err == nil {
+		err = do(c, f)
+	}
+	return c.status(err)
+}
+
 func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	c := fs.begin("read", cancel, &in.InHeader)
 	c.owner = in.LockOwner
@@ -135,24 +146,20 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 	return fuse.ReadResultData(buf[:n]), fuse.OK
 }
 
-func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	c := fs.begin("write", cancel, &in.InHeader)
-	c.owner = in.LockOwner
-	defer c.end()
+func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (n uint32, st fuse.Status) {
 	defer fs.recent.noteChange(in.NodeId)
-	f, err := fs.file(in.Fh)
-	if err != nil {
-		return 0, c.status(err)
-	}
-	if err := fs.beforeWrite(c, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
-		return 0, c.status(err)
-	}
-	n, err := write(c, f, in, data)
-	c.bytes = n
-	if n > 0 { // the program hears of the error when it writes the rest
-		return uint32(n), fuse.OK
-	}
-	return 0, c.status(err)
+	st = fs.withFile("write", cancel, &in.InHeader, in.Fh, func(c *call, f *file) (err error) {
+		c.owner = in.LockOwner
+		if err := fs.beforeWrite(c, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
+			return err
+		}
+		c.bytes, err = write(c, f, in, data)
+		if n = uint32(c.bytes); n > 0 { // the program hears of the error when it writes the rest
+			return nil
+		}
+		return err
+	})
+	return n, st
 }
 
 func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
@@ -174,117 +181,91 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 }
 
 func (fs *fileSystem) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fuse.Status {
-	c := fs.begin("lseek", cancel, &in.InHeader)
-	defer c.end()
-	f, err := fs.file(in.Fh)
-	if err != nil {
-		return c.status(err)
-	}
-	var off int64
-	switch in.Whence {
-	case unix.SEEK_DATA:
-		off, err = f.SeekData(c, int64(in.Offset))
-	case unix.SEEK_HOLE:
-		off, err = f.SeekHole(c, int64(in.Offset))
-	default: // the kernel handles all other kinds itself
-		err = rfs.ErrInvalid
-	}
-	if errors.Is(err, io.EOF) {
-		err = syscall.ENXIO
-	}
-	out.Offset = uint64(off)
-	return c.status(err)
+	return fs.withFile("lseek", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
+		seek := f.SeekData
+		if in.Whence == unix.SEEK_HOLE {
+			seek = f.SeekHole
+		} else if in.Whence != unix.SEEK_DATA { // the kernel handles all other kinds itself
+			return rfs.ErrInvalid
+		}
+		off, err := seek(c, int64(in.Offset))
+		if out.Offset = uint64(off); errors.Is(err, io.EOF) {
+			return syscall.ENXIO
+		}
+		return err
+	})
 }
 
 func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
-	c := fs.begin("fallocate", cancel, &in.InHeader)
-	defer c.end()
 	defer fs.recent.noteChange(in.NodeId)
-	f, err := fs.file(in.Fh)
-	if err != nil {
-		return c.status(err)
-	}
-	if in.Offset > math.MaxInt64-in.Length || in.Length > math.MaxInt64 {
-		return c.status(rfs.ErrFileTooBig)
-	}
-	if err := fs.beforeWrite(c, f, !isRoot(in.Pid)); err != nil {
-		return c.status(err)
-	}
-	off, n := int64(in.Offset), int64(in.Length)
-	switch in.Mode {
-	case 0:
-		err = f.Allocate(c, client.AllocateExtend, off, n)
-	case unix.FALLOC_FL_KEEP_SIZE:
-		err = f.Allocate(c, client.AllocateKeepSize, off, n)
-	case unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE, unix.FALLOC_FL_ZERO_RANGE | unix.FALLOC_FL_KEEP_SIZE:
-		err = f.Allocate(c, client.AllocatePunch, off, n)
-	case unix.FALLOC_FL_ZERO_RANGE:
-		err = f.Allocate(c, client.AllocateZero, off, n)
-	default:
-		err = rfs.ErrUnsupported
-	}
-	return c.status(err)
+	return fs.withFile("fallocate", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
+		if in.Offset > math.MaxInt64-in.Length || in.Length > math.MaxInt64 {
+			return rfs.ErrFileTooBig
+		}
+		if err := fs.beforeWrite(c, f, !isRoot(in.Pid)); err != nil {
+			return err
+		}
+		off, n := int64(in.Offset), int64(in.Length)
+		switch in.Mode {
+		case 0:
+			return f.Allocate(c, client.AllocateExtend, off, n)
+		case unix.FALLOC_FL_KEEP_SIZE:
+			return f.Allocate(c, client.AllocateKeepSize, off, n)
+		case unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE, unix.FALLOC_FL_ZERO_RANGE | unix.FALLOC_FL_KEEP_SIZE:
+			return f.Allocate(c, client.AllocatePunch, off, n)
+		case unix.FALLOC_FL_ZERO_RANGE:
+			return f.Allocate(c, client.AllocateZero, off, n)
+		}
+		return rfs.ErrUnsupported
+	})
 }
 
 // copyChunk bounds what one request copies, so that the program sees its signals.
 const copyChunk = 16 << 20
 
 func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32, fuse.Status) {
-	c := fs.begin("copy_file_range", cancel, &in.InHeader)
-	defer c.end()
 	defer fs.recent.noteChange(in.NodeIdOut)
-	src, err := fs.file(in.FhIn)
-	if err != nil {
-		return 0, c.status(err)
-	}
-	dst, err := fs.file(in.FhOut)
-	if err != nil {
-		return 0, c.status(err)
-	}
-	c.node = in.NodeIdOut
-	if err := fs.beforeWrite(c, dst, !isRoot(in.Pid)); err != nil {
-		return 0, c.status(err)
-	}
-	n, err := src.CopyRange(c, int64(in.OffIn), dst.File, int64(in.OffOut), int64(min(in.Len, copyChunk)))
-	if n > 0 {
-		return uint32(n), fuse.OK
-	}
-	return 0, c.status(err)
+	var n int64
+	st := fs.withFile("copy_file_range", cancel, &in.InHeader, in.FhIn, func(c *call, src *file) error {
+		dst, err := fs.file(in.FhOut)
+		if err != nil {
+			return err
+		}
+		c.node = in.NodeIdOut
+		if err := fs.beforeWrite(c, dst, !isRoot(in.Pid)); err != nil {
+			return err
+		}
+		if n, err = src.CopyRange(c, int64(in.OffIn), dst.File, int64(in.OffOut), int64(min(in.Len, copyChunk))); n > 0 {
+			return nil
+		}
+		return err
+	})
+	return uint32(n), st
 }
 
 // Flush is sent for each close(2) of a handle, which may have several.
 func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
-	c := fs.begin("flush", cancel, &in.InHeader)
-	c.isFlush, c.owner = true, in.LockOwner
-	defer c.end()
-	f, err := fs.file(in.Fh)
-	if err != nil {
-		return c.status(err)
-	}
-	if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) { // a process that closes a file loses its locks of it
-		fs.unlock(c, o)
-	}
-	if f.flocked.Load() || fs.locks.heldThrough(f) {
-		defer fs.closing.add(f)
-	}
-	err = f.Flush(c)
-	if f.oldAtime {
-		fs.pages.drop(in.NodeId, -1, 0) // only the attributes
-	}
-	if c.Err() == nil {
-		fs.callers.closed(in.Pid)
-	}
-	return c.status(err)
+	return fs.withFile("flush", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
+		c.isFlush, c.owner = true, in.LockOwner
+		if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) { // a process that closes a file loses its locks of it
+			fs.unlock(c, o)
+		}
+		if f.flocked.Load() || fs.locks.heldThrough(f) {
+			defer fs.closing.add(f)
+		}
+		err := f.Flush(c)
+		if f.oldAtime {
+			fs.pages.drop(in.NodeId, -1, 0) // only the attributes
+		}
+		if c.Err() == nil {
+			fs.callers.closed(in.Pid)
+		}
+		return err
+	})
 }
 
 func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	c := fs.begin("fsync", cancel, &in.InHeader)
-	defer c.end()
-	f, err := fs.file(in.Fh)
-	if err != nil {
-		return c.status(err)
-	}
-	return c.status(f.Sync(c))
+	return fs.withFile("fsync", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error { return f.Sync(c) })
 }
 
 // releaseFlock in ReleaseIn.ReleaseFlags says that the handle took a lock by flock(2) (FUSE_RELEASE_FLOCK_UNLOCK).

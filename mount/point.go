@@ -139,7 +139,7 @@ func checkDevice(root, allowOther bool) error {
 
 // A mounted is a line of /proc/self/mountinfo; see proc(5).
 type mounted struct {
-	device, point, words, fsType, source string // device is "major:minor"; words are the mount options
+	point, words, fsType, source string // words are the mount options
 }
 
 // mountedAt returns the topmost mount at exactly dir.
@@ -162,7 +162,7 @@ func findMount(mountinfo io.Reader, dir string) (last mounted, ok bool) {
 		if !found || len(l) < 6 || len(r) < 2 {
 			continue
 		}
-		if m := (mounted{l[2], unescape(l[4]), l[5], r[0], unescape(r[1])}); m.point == dir {
+		if m := (mounted{unescape(l[4]), l[5], r[0], unescape(r[1])}); m.point == dir {
 			last, ok = m, true
 		}
 	}

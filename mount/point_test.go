@@ -15,7 +15,7 @@ func TestFindMount(t *testing.T) {
 garbage
 `
 	m, ok := findMount(strings.NewReader(info), "/mnt/my dir")
-	if want := (mounted{"0:51", "/mnt/my dir", "rw", "tmpfs", "none"}); !ok || m != want {
+	if want := (mounted{"/mnt/my dir", "rw", "tmpfs", "none"}); !ok || m != want {
 		t.Errorf("the topmost mount is %+v, %v, want %+v", m, ok, want)
 	}
 	if _, ok := findMount(strings.NewReader(info), "/mnt"); ok {

@@ -25,7 +25,7 @@ func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
 // whole between CloseSession and the next OpenSession.
 func (c *Client) Unreported() []rfs.InodeID { return c.backlog.Lost() }
 
-// DelayNames has reports wait longer, until the caller calls end: for somebody who needs them, a second, or half of a backlog.
+// DelayNames delays the reports of changes until the caller calls end. A report still goes when somebody needs it, after 1 s, or at 2 048 changes.
 func (c *Client) DelayNames() (end func()) { return c.backlog.DelayNames() }
 
 // HoldName keeps the name of a file from the service that this session made and has open for writing once, until PackFiles or ReleaseName. It

@@ -227,7 +227,7 @@ func (q *Backlog) next() []deferred {
 	return ops
 }
 
-// DelayNames has reports wait longer, until the caller calls end: for somebody who needs them, a second, or half of a backlog.
+// DelayNames delays reports until the caller calls end. A report still goes when somebody needs it, after longDelay, or at half of maxBacklog.
 func (q *Backlog) DelayNames() (end func()) {
 	q.delays.Add(1)
 	return func() { q.delays.Add(-1) }

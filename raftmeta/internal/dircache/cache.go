@@ -67,10 +67,10 @@ type Cache struct {
 	asked    map[spot]int      // how many of them are about a name
 	changed  map[spot]struct{} // since the first of these queries, by commands that have ended
 
-	tries   map[rfs.InodeID]*tries
-	lending int // directories that the session asks for in the background
-	opens   localOpens
-	waited  time.Time // until when a recall last had to wait long for the kernel
+	tries     map[rfs.InodeID]*tries
+	borrowing int // directories that the session asks for in the background
+	opens     localOpens
+	waited    time.Time // until when a recall last had to wait long for the kernel
 
 	reads     []lateRead
 	readsDue  *time.Timer // reports them
@@ -124,7 +124,7 @@ const (
 	// maxListed is the largest directory that is listed when it is delegated. A listing also shows which names do not
 	// exist.
 	maxListed = 1024
-	// missesToList is which part of a larger directory programs look up before the session lists it.
+	// The session lists a larger directory after programs have looked up 1/missesToList of its names.
 	missesToList = 64
 	// maxLocalDirs and maxLocalNames bound the memory: some 50 MB.
 	maxLocalDirs  = 4096

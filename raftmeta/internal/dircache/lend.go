@@ -23,8 +23,8 @@ import (
 const (
 	// firstLooks is the number of look-ups after which the session asks for a directory.
 	firstLooks = 3
-	// maxLending bounds the directories that the session asks for in the background.
-	maxLending = 16
+	// maxBorrowing bounds the directories that the session asks for in the background.
+	maxBorrowing = 16
 	// maxKept is the largest directory of which the client keeps a list.
 	maxKept = maxLocalNames / 4
 )
@@ -72,21 +72,21 @@ func (c *Cache) awaitList(ctx context.Context, dir rfs.InodeID) bool {
 func (c *Cache) listed(dir rfs.InodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dirs[dir] != nil || !c.isVersion2() || c.session == 0 || c.lending >= maxLending {
+	if c.dirs[dir] != nil || !c.isVersion2() || c.session == 0 || c.borrowing >= maxBorrowing {
 		return
 	}
 	t := c.try(dir)
 	if !t.mayAsk() {
 		return
 	}
-	c.lending++
+	c.borrowing++
 	cmd := c.askFor(t, dir, grant.Read)
 	c.service.Go(func() {
 		c.borrow(c.service.Context(), t, cmd, maxKept)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.awaitList(c.service.Context(), dir)
-		c.lending--
+		c.borrowing--
 	})
 }
 

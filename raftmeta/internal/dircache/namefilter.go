@@ -9,8 +9,8 @@ import (
 	"rfs/internal/bloom"
 )
 
-// A nameFilter is a set of names of which it matters which ones it lacks. It needs ten bits a name, where the names and their attributes would take some
-// 400 bytes.
+// A nameFilter is a Bloom filter that tells which names a directory surely lacks. It needs 10 bits a name, where a name with its attributes
+// takes some 400 bytes.
 type nameFilter struct{ names *bloom.Set }
 
 const (
@@ -47,7 +47,7 @@ func (d *localDir) isAbsent(name string) bool {
 }
 
 const (
-	// largeDir is the part of all names from which on a directory is not given back for their memory: some of them are forgotten.
+	// A directory with 1/largeDir of all names is not given back to free memory. The cache forgets some of its names instead.
 	largeDir = 4
 	// forgotten is how many names are forgotten at once.
 	forgotten = 1024
