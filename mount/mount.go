@@ -111,10 +111,7 @@ func (s *Server) recalled(ino rfs.InodeID) {
 	s.fs.recent.noteChange(uint64(ino))
 	// The kernel first writes and drops the pages that programs have mapped. It may need the answer to another request for that, which itself
 	// waits for the recall: so the wait has a limit.
-	select {
-	case <-s.fs.pages.startDrop(ino):
-	case <-time.After(time.Second):
-	}
+	pause.Until(context.Background(), time.Second, s.fs.pages.startDrop(ino))
 }
 
 // protocol returns the options of the FUSE protocol that the mount offers the kernel.

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"rfs"
 	"rfs/client"
+	"rfs/internal/parallel"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/locks"
 )
@@ -108,21 +108,16 @@ const reclaims = 16
 func (fs *FS) reclaimAll(ctx context.Context, c *client.FS) error {
 	call := &callContext{caller: ctx, session: c.Context()}
 	defer call.end()
-	var work errgroup.Group
-	work.SetLimit(reclaims)
-	for _, of := range fs.openFiles() {
-		work.Go(func() error {
-			if err := fs.reclaim(call, c, of); err != nil {
-				return err
-			}
-			fs.mu.Lock()
-			defer fs.mu.Unlock()
-			close(of.claim.done)
-			of.claim = nil
-			return nil
-		})
-	}
-	return work.Wait()
+	return parallel.Each(fs.openFiles(), reclaims, func(of *openFile) error {
+		if err := fs.reclaim(call, c, of); err != nil {
+			return err
+		}
+		fs.mu.Lock()
+		defer fs.mu.Unlock()
+		close(of.claim.done)
+		of.claim = nil
+		return nil
+	})
 }
 
 // cutShort reports whether err says nothing about a file.
@@ -244,24 +239,16 @@ func (fs *FS) recalled(id rfs.InodeID) {
 	}
 	fs.mu.Unlock()
 	if cl != nil {
-		select {
-		case <-cl.done:
-		case <-time.After(recallTime):
-		}
+		pause.Until(context.Background(), recallTime, cl.done)
 	}
 	fs.recall(id)
 }
 
 // dropPages has the kernel write and drop the pages that it read in earlier sessions.
 func (fs *FS) dropPages(files []*openFile) {
-	var work errgroup.Group
-	work.SetLimit(reclaims)
-	for _, of := range files {
-		work.Go(func() error {
-			fs.recall(of.id)
-			of.oldPages.Store(false)
-			return nil
-		})
-	}
-	_ = work.Wait()
+	_ = parallel.Each(files, reclaims, func(of *openFile) error {
+		fs.recall(of.id)
+		of.oldPages.Store(false)
+		return nil
+	})
 }

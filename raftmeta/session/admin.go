@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -318,15 +318,12 @@ func (c *Client) ResetClock(ctx context.Context) error {
 // StatusOf asks the members for their status, all at once. One that does not answer within 2 s has Err set.
 func (c *Client) StatusOf(ctx context.Context, ms []attr.Member) []attr.ReplicaStatus {
 	out := make([]attr.ReplicaStatus, len(ms))
-	var wg sync.WaitGroup
-	for i, m := range ms {
-		wg.Go(func() {
-			p := &remote.Peer{Addr: m.Addr}
-			defer p.Close()
-			out[i] = c.replicaStatus(ctx, p)
-		})
-	}
-	wg.Wait()
+	_ = parallel.For(len(ms), len(ms), func(i int) error {
+		p := &remote.Peer{Addr: ms[i].Addr}
+		defer p.Close()
+		out[i] = c.replicaStatus(ctx, p)
+		return nil
+	})
 	return out
 }
 

@@ -92,10 +92,7 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 		}
 		return false, err
 	}
-	select {
-	case <-told:
-	case <-time.After(undoTime):
-	}
+	pause.Until(context.Background(), undoTime, told)
 	return false, err
 }
 

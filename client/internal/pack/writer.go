@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
@@ -16,6 +15,7 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/parallel"
 	"rfs/raftmeta/attr"
 	"rfs/transport/wire"
 )
@@ -27,6 +27,8 @@ const (
 	slowTime = 15 * time.Second
 	// maxWaiting bounds the bytes of the files that wait, and so the space that a client takes from the targets' reserves.
 	maxWaiting = 32 << 20
+	// atOnce is how many packs or files are written side by side.
+	atOnce = 16
 )
 
 // Names keeps names from the metadata service. *session.Client implements and documents it.
@@ -141,17 +143,12 @@ func (w *Writer) write() bool {
 	defer cancel()
 	order := slices.SortedFunc(maps.Values(files), func(a, b waiter) int { return cmp.Compare(a.file.Stripes().ID, b.file.Stripes().ID) })
 	packs := w.divide(order)
-	var g errgroup.Group
-	g.SetLimit(16)
-	for _, p := range packs {
-		g.Go(func() error {
-			if w.send(ctx, p) {
-				w.End(p)
-			}
-			return nil
-		})
-	}
-	_ = g.Wait()
+	_ = parallel.Each(packs, atOnce, func(p *Pack) error {
+		if w.send(ctx, p) {
+			w.End(p)
+		}
+		return nil
+	})
 	for _, p := range packs {
 		for _, m := range p.Members {
 			if m.Ended {
@@ -159,12 +156,8 @@ func (w *Writer) write() bool {
 			}
 		}
 	}
-	for _, x := range order {
-		if _, left := files[x.file.Stripes()]; left {
-			g.Go(func() error { return w.writeAlone(ctx, x) })
-		}
-	}
-	err := g.Wait()
+	left := slices.DeleteFunc(order, func(x waiter) bool { return files[x.file.Stripes()].file == nil })
+	err := parallel.Each(left, atOnce, func(x waiter) error { return w.writeAlone(ctx, x) })
 	if ctx.Err() != nil {
 		w.mu.Lock()
 		w.slow = time.Now().Add(slowTime)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/internal/pause"
 )
 
 // A Group is the work of one client. Its methods may be called from any goroutine.
@@ -91,13 +92,8 @@ func Acquire(ctx context.Context, s *semaphore.Weighted, n int64) error {
 
 // Pause waits for d, for news, or for the end of ctx, whose cause it returns. news may be nil.
 func Pause(ctx context.Context, d time.Duration, news <-chan struct{}) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-news:
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if pause.Until(ctx, d, news) {
+		return nil
 	}
-	return nil
+	return context.Cause(ctx)
 }
