@@ -13,12 +13,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/config"
+	"rfs/internal/simnet"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 	"rfs/server"
@@ -32,12 +35,13 @@ type cluster struct {
 	t *testing.T
 }
 
-func startCluster(t *testing.T) *cluster {
+// startCluster starts a cluster on a simulated network. Without dir its disks are in memory.
+func startCluster(t *testing.T, dir string) *cluster {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	d, err := node.Dev(ctx, node.DevOptions{
-		Replicas: 1, Targets: 5, Scheme: "ec:2+2", Slots: 8, Unit: 64 << 10, Cell: 16 << 10, Capacity: 256 << 20, TargetLease: 2 * time.Second,
+	d, err := node.Dev(config.WithSockets(ctx, simnet.Steady()), node.DevOptions{
+		Dir: dir, Replicas: 1, Targets: 5, Scheme: "ec:2+2", Slots: 8, Unit: 64 << 10, Cell: 16 << 10, Capacity: 256 << 20,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -243,8 +247,10 @@ func links(left []string) []string {
 }
 
 // Each kind of damage is found, named by its path, and repaired if that is possible.
-func TestDamage(t *testing.T) {
-	c := startCluster(t)
+func TestDamage(t *testing.T) { synctest.Test(t, testDamage) }
+
+func testDamage(t *testing.T) {
+	c := startCluster(t, t.TempDir())
 	fs, end := c.connect()
 	must := func(a attr.Attr, err error) attr.Attr {
 		t.Helper()
@@ -308,8 +314,10 @@ func TestDamage(t *testing.T) {
 }
 
 // A target whose directory is an old copy still has what a truncation has cut off. The file keeps its size.
-func TestOldCopyOfTarget(t *testing.T) {
-	c := startCluster(t)
+func TestOldCopyOfTarget(t *testing.T) { synctest.Test(t, testOldCopyOfTarget) }
+
+func testOldCopyOfTarget(t *testing.T) {
+	c := startCluster(t, t.TempDir())
 	fs, end := c.connect()
 	defer end()
 	c.write(fs, "/cut", 300<<10)

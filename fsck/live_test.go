@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/client"
@@ -22,8 +24,17 @@ type user struct {
 	dir [2]rfs.InodeID // its own, which is delegated to it, and a shared one
 }
 
+// beat is the interval at which the users and the check begin their steps. In a bubble they would otherwise seldom work at
+// the same time, and the users would take thousands of steps while the test waits for a lease.
+const beat = 50 * time.Millisecond
+
+func awaitBeat() { time.Sleep(time.Until(time.Now().Truncate(beat).Add(beat))) }
+
 func (u *user) run(ctx context.Context) error {
 	for n := 0; ctx.Err() == nil; n++ {
+		if n%2 == 0 {
+			awaitBeat()
+		}
 		err := u.step(ctx)
 		switch {
 		case ctx.Err() != nil, err == nil:
@@ -125,7 +136,9 @@ func (c *cluster) load() (stop func() (end func())) {
 // healthy wants a check that finds nothing, and returns its result.
 func (c *cluster) healthy(when string) *Result {
 	c.t.Helper()
-	res, err := Run(c.t.Context(), c.config())
+	cfg := c.config()
+	cfg.Progress = func(Stage, int64, int64) { awaitBeat() }
+	res, err := Run(c.t.Context(), cfg)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -137,8 +150,10 @@ func (c *cluster) healthy(when string) *Result {
 }
 
 // A healthy cluster has nothing wrong while two clients write, truncate, rename and remove the same files, nor afterwards.
-func TestHealthyUnderLoad(t *testing.T) {
-	c := startCluster(t)
+func TestHealthyUnderLoad(t *testing.T) { synctest.Test(t, testHealthyUnderLoad) }
+
+func testHealthyUnderLoad(t *testing.T) {
+	c := startCluster(t, "")
 	stop := c.load()
 	for range 4 {
 		if res := c.healthy("under load"); len(res.Unchecked) > 0 {
@@ -152,8 +167,10 @@ func TestHealthyUnderLoad(t *testing.T) {
 }
 
 // A target that is down is named. Nothing is wrong with a target that missed writes and deletions, and comes back.
-func TestTargetAway(t *testing.T) {
-	c := startCluster(t)
+func TestTargetAway(t *testing.T) { synctest.Test(t, testTargetAway) }
+
+func testTargetAway(t *testing.T) {
+	c := startCluster(t, "")
 	stop := c.load()
 	c.healthy("before")
 	if err := errors.Join(c.StopTarget(0), c.WaitUp(t.Context(), 4)); err != nil {
@@ -162,7 +179,7 @@ func TestTargetAway(t *testing.T) {
 	if res := c.healthy("without a target"); len(res.Unchecked) != 1 || res.Unchecked[0].Reason != "it is down" {
 		t.Errorf("not checked: %+v", res.Unchecked)
 	}
-	if err := c.StartTarget(t.Context(), 0); err != nil {
+	if err := errors.Join(c.StartTarget(t.Context(), 0), c.WaitUp(t.Context(), 5)); err != nil {
 		t.Fatal(err)
 	}
 	c.healthy("while the target is being compared")
@@ -177,8 +194,10 @@ func TestTargetAway(t *testing.T) {
 }
 
 // Files that a client leaves behind when it dies in the middle of its writes are recovered, or deleted. They are no damage.
-func TestClientDies(t *testing.T) {
-	c := startCluster(t)
+func TestClientDies(t *testing.T) { synctest.Test(t, testClientDies) }
+
+func testClientDies(t *testing.T) {
+	c := startCluster(t, "")
 	cl, err := c.Connect()
 	if err != nil {
 		t.Fatal(err)
@@ -197,6 +216,7 @@ func TestClientDies(t *testing.T) {
 		if err == nil && i%2 == 0 {
 			err = f.Flush(t.Context())
 		}
+		awaitBeat() // the client tells the service of the names in its own directory
 	}
 	if err == nil {
 		err = c.Admin().Meta.Evict(t.Context(), fs.Session())
@@ -204,7 +224,9 @@ func TestClientDies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.healthy("at once")
+	if res := c.healthy("at once"); res.Inodes < 20 {
+		t.Errorf("the client left only %d inodes behind", res.Inodes)
+	}
 	if err := errors.Join(fs.Close(t.Context()), cl.Close()); err != nil && !errors.Is(err, rfs.ErrSessionLost) {
 		t.Error(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/client"
@@ -14,8 +15,10 @@ import (
 )
 
 // Damage of a pack is damage of each file in it.
-func TestDamagedPack(t *testing.T) {
-	c := startCluster(t)
+func TestDamagedPack(t *testing.T) { synctest.Test(t, testDamagedPack) }
+
+func testDamagedPack(t *testing.T) {
+	c := startCluster(t, "")
 	fs, end := c.connect()
 	defer end()
 	dir, err := fs.Mkdir(t.Context(), rfs.RootInode, "d", 0o755, 0, 0)

@@ -9,13 +9,16 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 )
 
 // A check that is broken off goes on with the next part of the inodes, and in the end says what an unbroken one says.
-func TestInterruptedCheckGoesOn(t *testing.T) {
-	c := startCluster(t)
+func TestInterruptedCheckGoesOn(t *testing.T) { synctest.Test(t, testInterruptedCheckGoesOn) }
+
+func testInterruptedCheckGoesOn(t *testing.T) {
+	c := startCluster(t, "")
 	fs, end := c.connect()
 	for i := range 20 {
 		c.write(fs, fmt.Sprint("/file", i), 100<<10)

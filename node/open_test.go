@@ -6,9 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/simnet"
 	"rfs/internal/vfs"
 	"rfs/placement"
 )
@@ -28,9 +30,11 @@ func (s *slowDisks) Usage(dir string) (vfs.Usage, error) {
 
 // A node has the metadata and four targets, whose disks take their time. All four are opened at once, and the metadata
 // replica answers before any of them is open.
-func TestTargetsOpenSideBySide(t *testing.T) {
+func TestTargetsOpenSideBySide(t *testing.T) { synctest.Test(t, testTargetsOpenSideBySide) }
+
+func testTargetsOpenSideBySide(t *testing.T) {
 	const targets = 4
-	d := &DevCluster{opts: DevOptions{Dir: t.TempDir(), Replicas: 1, Targets: 1}}
+	d := &DevCluster{opts: DevOptions{Dir: t.TempDir(), Replicas: 1, Targets: 1}, sockets: simnet.Steady()}
 	d.opts.defaults()
 	if err := d.prepare(); err != nil {
 		t.Fatal(err)
