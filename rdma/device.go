@@ -93,17 +93,13 @@ func (d *device) register() error {
 
 // serve handles the device's events until the device must be closed, and closes it.
 func (d *device) serve() {
-	for {
-		e, err := d.c.NextEvent(d.ctx)
-		if d.ctx.Err() != nil {
-			break
-		}
-		if err != nil {
-			d.fail(0, fmt.Errorf("rdma: %s: %w", d.c.Name(), err))
-			<-d.ctx.Done()
-			break
-		}
+	e, err := d.c.NextEvent(d.ctx)
+	for ; err == nil && d.ctx.Err() == nil; e, err = d.c.NextEvent(d.ctx) {
 		d.handleEvent(e)
+	}
+	if d.ctx.Err() == nil {
+		d.fail(0, fmt.Errorf("rdma: %s: %w", d.c.Name(), err))
+		<-d.ctx.Done()
 	}
 	if err := d.close(); err != nil {
 		d.f.cfg.Log.Error("rdma: could not close a device", "device", d.c.Name(), "err", err)

@@ -306,7 +306,8 @@ func (c *Config) Path(r discover.Route, rail int, ports []discover.Port) (discov
 	var mine []discover.Port
 	for _, p := range ports {
 		if len(c.Devices) == 0 || p.Device == c.Devices[rail] {
-			p.GIDs = c.allowed(&p)
+			index := c.settings(p.Device).GIDIndex
+			p.GIDs = slices.DeleteFunc(slices.Clone(p.GIDs), func(g discover.GID) bool { return index >= 0 && g.Index != index })
 			mine = append(mine, p)
 		}
 	}
@@ -324,15 +325,6 @@ func (c *Config) settings(device string) Settings {
 		return Settings{GIDIndex: -1}
 	}
 	return c.Settings(device)
-}
-
-// allowed returns the GIDs of a port that the settings allow.
-func (c *Config) allowed(p *discover.Port) []discover.GID {
-	index := c.settings(p.Device).GIDIndex
-	if index < 0 {
-		return p.GIDs
-	}
-	return slices.DeleteFunc(slices.Clone(p.GIDs), func(g discover.GID) bool { return g.Index != index })
 }
 
 // railRoute returns r with the address and the interface of a rail's own port as its source: the address of the connection if

@@ -97,12 +97,7 @@ func (q *qpair) complete(n int) (err error) {
 func (q *qpair) postLeftover() {
 	q.mu.Lock()
 	q.polling = false
-	mine := !q.posting && (q.head != nil || q.unannounced >= announceAt || q.draining)
-	q.posting = q.posting || mine
-	q.mu.Unlock()
-	if mine {
-		q.post()
-	}
+	q.unlockAndPost(q.head != nil || q.unannounced >= announceAt || q.draining)
 }
 
 // completeSends ends all requests up to id, since they complete in order. It returns the work

@@ -263,12 +263,7 @@ func (q *qpair) Drain(limit time.Duration) {
 	}).Stop()
 	q.mu.Lock()
 	q.draining = true
-	mine := !q.posting && q.err == nil
-	q.posting = q.posting || mine
-	q.mu.Unlock()
-	if mine {
-		q.post()
-	}
+	q.unlockAndPost(q.err == nil)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.err == nil && !over && (q.head != nil || q.done != q.next) {

@@ -30,26 +30,18 @@ func (q *qpair) Post(w *tcp.Work) bool {
 	}
 	q.tail = w
 	q.queued++
-	mine := !q.posting && (!q.polling || q.queued >= maxLeft)
-	q.posting = q.posting || mine
-	q.mu.Unlock()
-	if mine {
-		q.post()
-	}
+	q.unlockAndPost(!q.polling || q.queued >= maxLeft)
 	return true
 }
 
-// post posts the queue until it is empty or there is no room. The caller has set posting.
-func (q *qpair) post() {
-	for {
-		q.mu.Lock()
-		copied := q.batch()
-		if len(q.wr) == 0 {
-			q.posting = false
-			q.idle.Broadcast()
-			q.mu.Unlock()
-			return
-		}
+// unlockAndPost releases q.mu. If wanted, and no other goroutine does so, it posts the queue until that is empty or there is no room.
+func (q *qpair) unlockAndPost(wanted bool) {
+	if !wanted || q.posting {
+		q.mu.Unlock()
+		return
+	}
+	q.posting = true
+	for copied := q.batch(); len(q.wr) > 0; copied = q.batch() {
 		q.mu.Unlock()
 		_, err := q.qp.PostSend(q.wr, q.sge)
 		q.d.f.stats.calls.Add(1)
@@ -57,7 +49,11 @@ func (q *qpair) post() {
 		if err != nil {
 			q.fail(err) // Close tells the owners of refused requests, with all others
 		}
+		q.mu.Lock()
 	}
+	q.posting = false
+	q.idle.Broadcast()
+	q.mu.Unlock()
 }
 
 // notifyOwners tells the owners of a list of work that it is done.
