@@ -243,20 +243,17 @@ func (p *PD) RegMR(mem []byte, access Access) (*MR, error) {
 		return nil, errors.New("verbs: a region with remote write needs local write too")
 	}
 	mr, err := p.pd.RegMR(mem, access)
-	if err != nil {
-		return nil, p.c.explainRegister(len(mem), err)
+	var lim unix.Rlimit
+	need := p.c.locked + uint64(len(mem))
+	switch {
+	case errors.Is(err, syscall.ENOMEM) && unix.Getrlimit(unix.RLIMIT_MEMLOCK, &lim) == nil && lim.Cur < need:
+		return nil, &MemlockError{Need: need, Limit: lim.Cur, Err: err}
+	case err != nil:
+		return nil, fmt.Errorf("verbs: register %d bytes with %s: %w", len(mem), p.c.name, err)
 	}
 	p.mrs++
-	p.c.locked += uint64(len(mem))
+	p.c.locked = need
 	return &MR{pd: p, mr: mr, mem: mem}, nil
-}
-
-func (c *Context) explainRegister(n int, err error) error {
-	var lim unix.Rlimit
-	if errors.Is(err, syscall.ENOMEM) && unix.Getrlimit(unix.RLIMIT_MEMLOCK, &lim) == nil && lim.Cur < c.locked+uint64(n) {
-		return &MemlockError{Need: c.locked + uint64(n), Limit: lim.Cur, Err: err}
-	}
-	return fmt.Errorf("verbs: register %d bytes with %s: %w", n, c.name, err)
 }
 
 // LKey returns the key for work requests of this side, RKey the key for those of the peer.

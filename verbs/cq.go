@@ -125,9 +125,9 @@ func (q *CQ) pollOrSpin() bool {
 		return true
 	}
 	q.n, q.err = q.poll(q.wc)
-	if d := q.spin(); q.n == 0 && q.err == nil && d > 0 {
+	if q.n == 0 && q.err == nil && q.gap <= maxSpin {
 		q.stats.Spins++
-		n, err := q.cq.Spin(q.wc, d)
+		n, err := q.cq.Spin(q.wc, min(max(2*q.gap, minSpin), maxSpin))
 		q.n, q.err = n, q.checkCompletions(q.wc[:n], err)
 	}
 	return q.n > 0 || q.err != nil
@@ -143,14 +143,6 @@ func (q *CQ) armAndPoll() bool {
 	}
 	q.n, q.err = q.poll(q.wc)
 	return q.n > 0 || q.err != nil
-}
-
-// spin returns how long to spin: twice the mean gap, or 0 if the gap is long.
-func (q *CQ) spin() time.Duration {
-	if q.gap > maxSpin {
-		return 0
-	}
-	return min(max(2*q.gap, minSpin), maxSpin)
 }
 
 // updateGap updates the mean gap. With one processor the gap stays long, because spinning

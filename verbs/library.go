@@ -33,8 +33,8 @@ func FromLib(l *ibverbs.Lib) Provider { return &library{l} }
 
 type library struct{ l *ibverbs.Lib }
 
-// list calls f with each device until it returns true. A kernel without InfiniBand has no device.
-func (p *library) list(f func(name string, d *ibverbs.Device) bool) error {
+// list calls f with each device. A kernel without InfiniBand has no device.
+func (p *library) list(f func(name string, d *ibverbs.Device)) error {
 	l, err := p.l.GetDeviceList()
 	switch {
 	case errors.Is(err, syscall.ENOSYS):
@@ -44,32 +44,23 @@ func (p *library) list(f func(name string, d *ibverbs.Device) bool) error {
 	}
 	defer p.l.FreeDeviceList(l)
 	for _, d := range l.Devices() {
-		if f(p.l.GetDeviceName(d), d) {
-			break
-		}
+		f(p.l.GetDeviceName(d), d)
 	}
 	return nil
 }
 
-func (p *library) Devices() ([]string, error) {
-	var names []string
-	err := p.list(func(name string, _ *ibverbs.Device) bool {
-		names = append(names, name)
-		return false
-	})
+func (p *library) Devices() (names []string, err error) {
+	err = p.list(func(name string, _ *ibverbs.Device) { names = append(names, name) })
 	return names, err
 }
 
 func (p *library) Open(name string) (DeviceProvider, error) {
-	var (
-		c    *ibverbs.Context
-		oerr = ErrNoDevice
-	)
-	err := p.list(func(n string, d *ibverbs.Device) bool {
+	var c *ibverbs.Context
+	oerr := ErrNoDevice
+	err := p.list(func(n string, d *ibverbs.Device) {
 		if n == name {
 			c, oerr = p.l.OpenDevice(d)
 		}
-		return n == name
 	})
 	if err = errors.Join(err, oerr); c == nil {
 		return nil, err

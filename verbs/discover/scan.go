@@ -26,8 +26,7 @@ func Scan(p verbs.Provider) ([]Port, error) {
 	for _, name := range names {
 		ports, err := scanDevice(p, name, ifs)
 		if err != nil {
-			out = append(out, Port{Device: name, Port: 1, Error: err.Error()})
-			continue
+			ports = []Port{{Device: name, Port: 1, Error: err.Error()}}
 		}
 		out = append(out, ports...)
 	}

@@ -12,9 +12,8 @@ import (
 // sendReq is a posted send request. With inline data it needs no memory any more.
 type sendReq struct {
 	verbs.SendWR
-	sge      []verbs.SGE
-	inline   []byte
-	isInline bool
+	sge    []verbs.SGE
+	inline []byte
 }
 
 // recvReq is a posted receive.
@@ -105,7 +104,7 @@ func (q *qpair) PostSend(wr []verbs.SendWR, sge []verbs.SGE) (int, error) {
 		r.sge = slices.Clone(sge[:n])
 		sge = sge[n:]
 		if r.Flags&verbs.Inline != 0 {
-			if r.inline, r.isInline = inline(r.sge), true; len(r.inline) > int(q.cap.MaxInline) || r.Opcode == verbs.OpRead {
+			if r.inline = inline(r.sge); len(r.inline) > int(q.cap.MaxInline) || r.Opcode == verbs.OpRead {
 				return i, syscall.EINVAL
 			}
 		}

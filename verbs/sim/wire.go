@@ -135,40 +135,36 @@ func (q *qpair) attempt() {
 		v = f.fault(a)
 	}
 	q.made++
-	if v.Delay > 0 {
-		q.again(v.Delay)
-		return
-	}
-	if v.Status != 0 {
-		q.refused(v.Status)
-		return
-	}
-	if a.Length > int(q.p.d.cfg.MaxMsg) {
-		q.refused(verbs.StatusLocLen)
-		return
-	}
 	// The local memory must be in regions of this side.
 	want := verbs.Access(0)
 	if r.Opcode == verbs.OpRead {
 		want = verbs.LocalWrite
 	}
-	local := [][]byte{r.inline}
-	if !r.isInline {
-		var ok bool
-		if local, ok = q.p.scatter(r.sge, want); !ok {
-			q.refused(verbs.StatusLocProt)
-			return
-		}
+	local, registered := [][]byte{r.inline}, true
+	if r.Flags&verbs.Inline == 0 {
+		local, registered = q.p.scatter(r.sge, want)
 	}
-	if r.Opcode == verbs.OpRead && q.reads == 0 {
+	switch peer := q.peer(); {
+	case v.Delay > 0:
+		q.again(v.Delay)
+	case v.Status != 0:
+		q.refused(v.Status)
+	case a.Length > int(q.p.d.cfg.MaxMsg):
+		q.refused(verbs.StatusLocLen)
+	case !registered:
+		q.refused(verbs.StatusLocProt)
+	case r.Opcode == verbs.OpRead && q.reads == 0:
 		q.refused(verbs.StatusLocQPOp)
-		return
-	}
-	peer := q.peer()
-	if v.Drop || peer == nil {
+	case v.Drop || peer == nil:
 		q.lost()
-		return
+	default:
+		q.deliver(peer, local, v)
 	}
+}
+
+// deliver has the head arrive at the peer, and acts on the answer.
+func (q *qpair) deliver(peer *qpair, local [][]byte, v Verdict) {
+	r := &q.sq[0]
 	ans := peer.arrive(q, r, local, v.Flip)
 	if v.Repeat && ans == ack {
 		ans = peer.arrive(q, r, local, 0)
@@ -187,7 +183,7 @@ func (q *qpair) attempt() {
 		}
 		q.again(soft.RNRPause(peer.rnrTimer))
 	case ans == ack:
-		q.done(a.Length)
+		q.done(r.length())
 	default:
 		q.refused(verbs.Status(ans))
 	}
@@ -195,18 +191,10 @@ func (q *qpair) attempt() {
 
 // peer returns the queue pair at the other end, or nil if it cannot respond.
 func (q *qpair) peer() *qpair {
-	if !q.p.d.up {
-		return nil
-	}
 	for _, d := range q.p.d.f.devs {
-		if !d.up {
-			continue
-		}
 		p := d.qps[q.dest]
-		if p == nil || p.sgid != q.dgid || p.dgid != q.sgid || p.dest != q.num {
-			continue
-		}
-		if p.state == verbs.QPRTR || p.state == verbs.QPRTS {
+		connected := p != nil && p.sgid == q.dgid && p.dgid == q.sgid && p.dest == q.num
+		if connected && q.p.d.up && d.up && (p.state == verbs.QPRTR || p.state == verbs.QPRTS) {
 			return p
 		}
 	}

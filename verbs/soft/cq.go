@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"rfs/internal/pause"
 	"rfs/verbs"
 )
 
@@ -94,10 +95,7 @@ func (q *CQ) add(wc verbs.WC) bool {
 	q.entries = append(q.entries, wc)
 	if q.armed {
 		q.armed = false
-		select {
-		case q.event <- struct{}{}:
-		default:
-		}
+		pause.Signal(q.event)
 	}
 	return true
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/cgo/dpdk"
+	"rfs/internal/pause"
 	"rfs/verbs"
 	"rfs/verbs/roce"
 )
@@ -263,10 +264,7 @@ func (p *port) setLink(up bool) {
 	p.up = up
 	close(p.changed)
 	p.changed = make(chan struct{})
-	select {
-	case p.all.changed <- struct{}{}:
-	default:
-	}
+	pause.Signal(p.all.changed)
 	if up {
 		p.log.Info("dpdk: link is up", "device", p.name, "address", p.addr, "mac", fmt.Sprintf("%x", p.mac))
 		return
