@@ -10,7 +10,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
@@ -19,6 +18,7 @@ import (
 	"rfs/internal/carrier"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/node"
@@ -329,13 +329,7 @@ type caller struct {
 // callAll lets all callers call until the time is over, or one fails.
 func callAll(ctx context.Context, workers []*caller, l load, d time.Duration) error {
 	end := time.Now().Add(d)
-	errs := make([]error, len(workers))
-	var wg sync.WaitGroup
-	for i, w := range workers {
-		wg.Go(func() { errs[i] = w.run(ctx, l.kind, end) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return parallel.Each(workers, len(workers), func(w *caller) error { return w.run(ctx, l.kind, end) })
 }
 
 func (w *caller) run(ctx context.Context, kind string, end time.Time) error {

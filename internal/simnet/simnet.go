@@ -287,16 +287,9 @@ func (s *stream) end(err error, lost bool) {
 	if s.err = err; lost {
 		s.chunks = nil
 	}
-	s.wakeReader()
+	pause.Signal(s.wake)
 	if i := slices.Index(s.n.streams, s); i >= 0 {
 		s.n.streams = slices.Delete(s.n.streams, i, i+1)
-	}
-}
-
-func (s *stream) wakeReader() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
 	}
 }
 
@@ -316,7 +309,7 @@ func (s *stream) write(b []byte) (int, error) {
 		fmt.Fprintln(s.n.log, s.last.UnixNano(), s.from.Name, s.to.Name, len(b))
 	}
 	s.chunks = append(s.chunks, chunk{s.last, slices.Clone(b)})
-	s.wakeReader()
+	pause.Signal(s.wake)
 	return len(b), nil
 }
 
@@ -392,6 +385,6 @@ func (c *conn) SetReadDeadline(t time.Time) error {
 	c.in.n.mu.Lock()
 	defer c.in.n.mu.Unlock()
 	c.in.deadline = t
-	c.in.wakeReader()
+	pause.Signal(c.in.wake)
 	return nil
 }

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"rfs"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -44,31 +46,26 @@ func testHeaders(e *env) {
 func testPullInPieces(e *env) {
 	const size, piece = 1 << 20, 64 << 10
 	c := e.pair(e.withBuf(size, func(ctx context.Context, r transport.Request, whole transport.Buf) {
-		var wg sync.WaitGroup
-		var failed atomic.Bool
+		var pulls errgroup.Group
+		var err error
 		for _, i := range rand.Perm(size / piece) {
-			pull := func() {
+			pull := func() error {
 				b, err := e.Mem.Get(ctx, piece)
 				if err != nil {
-					failed.Store(true)
-					return
+					return err
 				}
 				defer b.Release()
-				for range 2 {
-					if r.Pull(ctx, b, i*piece, piece) != nil {
-						failed.Store(true)
-					}
-				}
+				err = errors.Join(r.Pull(ctx, b, i*piece, piece), r.Pull(ctx, b, i*piece, piece))
 				copy(whole.Bytes()[i*piece:], b.Bytes())
+				return err
 			}
 			if i%3 == 0 {
-				pull()
+				err = errors.Join(err, pull())
 			} else {
-				wg.Go(pull)
+				pulls.Go(pull)
 			}
 		}
-		wg.Wait()
-		if failed.Load() {
+		if errors.Join(err, pulls.Wait()) != nil {
 			_ = r.Reply(wire.StatusIO, nil, nil, 0)
 			return
 		}
@@ -195,24 +192,20 @@ func testBytes(e *env) {
 
 func testWriters64(e *env) {
 	c := e.pair(e.echo)
-	var wg sync.WaitGroup
-	for i := range 64 {
+	together(64, func(i int) {
 		src, dst := e.filled(256<<10, uint64(i)), e.get(256<<10)
-		wg.Go(func() {
-			rng := rand.New(rand.NewPCG(uint64(i), 0))
-			for range 8 {
-				n := 1 + rng.IntN(256<<10)
-				hdr := []byte{byte(i), byte(n), byte(n >> 8)}
-				clear(dst.Bytes()[:n])
-				r, err := c.Call(e.ctx, opEcho, hdr, part{src, n}, part{dst, n})
-				if err != nil || r.Pushed != n || !bytes.Equal(r.Header, hdr) || !bytes.Equal(src.Bytes()[:n], dst.Bytes()[:n]) {
-					e.Errorf("writer %d: %d bytes: %+v, %v", i, n, r, err)
-					return
-				}
+		rng := rand.New(rand.NewPCG(uint64(i), 0))
+		for range 8 {
+			n := 1 + rng.IntN(256<<10)
+			hdr := []byte{byte(i), byte(n), byte(n >> 8)}
+			clear(dst.Bytes()[:n])
+			r, err := c.Call(e.ctx, opEcho, hdr, part{src, n}, part{dst, n})
+			if err != nil || r.Pushed != n || !bytes.Equal(r.Header, hdr) || !bytes.Equal(src.Bytes()[:n], dst.Bytes()[:n]) {
+				e.Errorf("writer %d: %d bytes: %+v, %v", i, n, r, err)
+				return
 			}
-		})
-	}
-	wg.Wait()
+		}
+	})
 }
 
 // part is the start of a Buf.
@@ -225,12 +218,7 @@ func (p part) Bytes() []byte { return p.Buf.Bytes()[:p.n] }
 
 func testHandlerPanics(e *env) {
 	var log syncBuffer
-	c := e.pair(func(ctx context.Context, r transport.Request) {
-		if r.Op() == opOther {
-			panic("the handler's own fault")
-		}
-		ok(ctx, r)
-	}, func(o *Options) { o.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	c := e.pair(onOther(func(context.Context, transport.Request) { panic("the handler's own fault") }), func(o *Options) { o.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	for range 3 {
 		e.want("a handler that panics", wire.StatusInternal, c, opOther, nil)
 	}
@@ -279,18 +267,14 @@ func testReplyTwice(e *env) {
 // A cancelled call returns, and the handler learns of it.
 func testCancel(e *env) {
 	running, ended := make(chan struct{}), make(chan error, 1)
-	c := e.pair(func(ctx context.Context, r transport.Request) {
-		if r.Op() == opEcho {
-			ok(ctx, r)
-			return
-		}
+	c := e.pair(onOther(func(ctx context.Context, r transport.Request) {
 		child, cancel := context.WithCancel(ctx)
 		defer cancel()
 		close(running)
 		<-child.Done()
 		ended <- ctx.Err()
 		_ = r.Reply(wire.StatusCancelled, nil, nil, 0)
-	})
+	}))
 	e.cancelled(running, c, e.filled(100_000, 1), e.get(100_000))
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		e.Errorf("the handler: %v", err)
@@ -351,17 +335,13 @@ func testDeadline(e *env) {
 // A push that the server makes after the client has given the call up does not reach the memory.
 func testLatePush(e *env) {
 	running, release, pushed := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	c := e.pair(func(ctx context.Context, r transport.Request) {
-		if r.Op() == opEcho {
-			ok(ctx, r)
-			return
-		}
+	c := e.pair(onOther(func(ctx context.Context, r transport.Request) {
 		b := e.filled(1<<20, 66)
 		close(running)
 		<-release // whatever ctx says
 		_ = r.Reply(wire.StatusOK, nil, b, 1<<20)
 		close(pushed)
-	}, oneLink)
+	}), oneLink)
 	dst := e.get(1 << 20)
 	e.cancelled(running, c, nil, dst)
 	pattern(dst.Bytes(), 1) // a late push would change this: the memory belongs to the caller again
@@ -434,17 +414,13 @@ func testByteCredits(e *env) {
 	}, func(o *Options) { o.Bytes = window })
 	src := e.filled(300<<10, 1)
 	large := e.filled(4<<20, 1)
-	var wg sync.WaitGroup
-	for i := range 64 {
-		wg.Go(func() {
-			b := src
-			if i%32 == 7 {
-				b = large
-			}
-			e.want("a write", wire.StatusOK, c, opEcho, b)
-		})
-	}
-	wg.Wait()
+	together(64, func(i int) {
+		b := src
+		if i%32 == 7 {
+			b = large
+		}
+		e.want("a write", wire.StatusOK, c, opEcho, b)
+	})
 	if most.Load() > window {
 		e.Errorf("%d bytes at once, %d granted", most.Load(), window)
 	}
@@ -465,15 +441,11 @@ func testCreditsBothWays(e *env) {
 	few := func(o *Options) { o.Messages, o.Bytes = 4, 2<<20 }
 	a, b := e.transport(few), e.transport(few)
 	toA, toB := e.dial(b, e.serve(a, e.echo).addr), e.dial(a, e.serve(b, e.echo).addr)
-	var wg sync.WaitGroup
-	for i := range 32 {
+	together(32, func(i int) {
 		c := []transport.Conn{toA, toB}[i%2]
 		src, dst := e.filled(512<<10, uint64(i)), e.get(512<<10)
-		wg.Go(func() {
-			for range 4 {
-				e.checkEcho(c, src, dst)
-			}
-		})
-	}
-	wg.Wait()
+		for range 4 {
+			e.checkEcho(c, src, dst)
+		}
+	})
 }

@@ -174,16 +174,12 @@ func testBitFlips(e *env) {
 		}
 		return true
 	})
-	var wg sync.WaitGroup
-	for i := range 4 {
+	together(4, func(i int) {
 		src, dst := e.filled(n, uint64(i)), e.get(n)
-		wg.Go(func() {
-			for range 10 {
-				e.checkEcho(c, src, dst)
-			}
-		})
-	}
-	wg.Wait()
+		for range 10 {
+			e.checkEcho(c, src, dst)
+		}
+	})
 	mu.Lock()
 	defer mu.Unlock()
 	if flips == 0 {
@@ -206,16 +202,12 @@ func testSlowLink(e *env) {
 // its deadline. When the peer goes on, the bytes that it sends do not reach the call's memory.
 func testStalledPeer(e *env) {
 	running, release := make(chan struct{}), make(chan struct{})
-	c, p := e.throughProxy(func(_ context.Context, r transport.Request) {
-		if r.Op() == opEcho {
-			_ = r.Reply(wire.StatusOK, nil, nil, 0)
-			return
-		}
+	c, p := e.throughProxy(onOther(func(_ context.Context, r transport.Request) {
 		close(running)
 		<-release
 		b := e.filled(100_000, 7)
 		_ = r.Reply(wire.StatusOK, nil, b, 100_000)
-	}, func(o *Options) { o.CancelWait = 50 * time.Millisecond; o.Links = 1 })
+	}), func(o *Options) { o.CancelWait = 50 * time.Millisecond; o.Links = 1 })
 	goOn := make(chan struct{})
 	go func() {
 		<-running

@@ -44,26 +44,22 @@ func (o *OnceEach) Serve(ctx context.Context, r transport.Request) {
 func (o *OnceEach) Run(ctx context.Context, t testing.TB, c transport.Conn) {
 	t.Helper()
 	const writers, writes = 8, 40
-	var wg sync.WaitGroup
-	for w := range writers {
-		wg.Go(func() {
-			src, err := o.Mem.Get(ctx, 20_000)
-			if err != nil {
-				t.Error(err)
+	together(writers, func(w int) {
+		src, err := o.Mem.Get(ctx, 20_000)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer src.Release()
+		for i := range writes {
+			hdr := binary.LittleEndian.AppendUint64(nil, uint64(w*writes+i))
+			r, err := c.Call(ctx, opEcho, hdr, src, nil)
+			if err != nil || r.Status != wire.StatusOK || !bytes.Equal(r.Header, hdr) {
+				t.Errorf("write %d of %d: %+v, %v", i, w, r, err)
 				return
 			}
-			defer src.Release()
-			for i := range writes {
-				hdr := binary.LittleEndian.AppendUint64(nil, uint64(w*writes+i))
-				r, err := c.Call(ctx, opEcho, hdr, src, nil)
-				if err != nil || r.Status != wire.StatusOK || !bytes.Equal(r.Header, hdr) {
-					t.Errorf("write %d of %d: %+v, %v", i, w, r, err)
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
+		}
+	})
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for id := range uint64(writers * writes) {

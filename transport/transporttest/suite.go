@@ -17,6 +17,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"sync"
 	"testing"
 	"time"
 
@@ -311,5 +312,25 @@ func (e *env) checkEcho(c transport.Conn, src, dst transport.Buf) {
 }
 
 func ok(_ context.Context, r transport.Request) { _ = r.Reply(wire.StatusOK, nil, nil, 0) }
+
+// onOther returns a handler that gives opOther to h, and answers all other requests at once.
+func onOther(h transport.HandlerFunc) transport.HandlerFunc {
+	return func(ctx context.Context, r transport.Request) {
+		if r.Op() == opOther {
+			h(ctx, r)
+		} else {
+			ok(ctx, r)
+		}
+	}
+}
+
+// together calls do with 0 to n-1, all at once, and returns when all have.
+func together(n int, do func(i int)) {
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() { do(i) })
+	}
+	wg.Wait()
+}
 
 func oneLink(o *Options) { o.Links = 1 }

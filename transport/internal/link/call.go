@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -24,7 +25,7 @@ type call struct {
 	c  *Conn
 	ch uint16
 
-	wake waker // of wait
+	wake chan struct{} // of wait
 
 	mu       sync.Mutex
 	active   bool
@@ -54,7 +55,7 @@ type call struct {
 }
 
 func newCall(c *Conn, ch uint16) *call {
-	k := &call{c: c, ch: ch, wake: make(waker, 1)}
+	k := &call{c: c, ch: ch, wake: make(chan struct{}, 1)}
 	k.reqFrame.owner, k.cancelFrame.owner = k, k
 	k.cancelFrame.msg = k.cancelFrame.small[:wire.HeaderSize]
 	return k
@@ -123,7 +124,7 @@ func (k *call) chooseLink() (l *link) {
 			return l
 		}
 	}
-	k.wake.signal()
+	pause.Signal(k.wake)
 	return nil
 }
 
@@ -170,7 +171,7 @@ func (k *call) detach(l *link) bool {
 		return false
 	}
 	k.link = nil
-	k.wake.signal()
+	pause.Signal(k.wake)
 	return k.waitsForLink()
 }
 
@@ -181,7 +182,7 @@ func (k *call) fail(err error) {
 	if k.active && k.err == nil {
 		k.err = err
 	}
-	k.wake.signal()
+	pause.Signal(k.wake)
 }
 
 // written implements frameOwner.
@@ -194,7 +195,7 @@ func (k *call) written(f *frame, err error) {
 		f.next, k.spareData = k.spareData, f
 	}
 	if k.pending == 0 && (k.replied || k.cancelling || k.err != nil) {
-		k.wake.signal()
+		pause.Signal(k.wake)
 	}
 }
 
@@ -226,7 +227,7 @@ func (k *call) endReply(st wire.Status, pushed int, err error) {
 		k.replied = true
 		k.reply.Status, k.reply.Pushed = st, pushed
 	}
-	k.wake.signal()
+	pause.Signal(k.wake)
 }
 
 // sendData queues the range of src that a PULL asks for.
@@ -267,7 +268,7 @@ func (k *call) cancelAcked(id wire.RequestID, l *link) {
 	defer k.mu.Unlock()
 	if k.carries(id, l) && k.cancelling {
 		k.acked = true
-		k.wake.signal()
+		pause.Signal(k.wake)
 	}
 }
 

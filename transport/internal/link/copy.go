@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/transport/wire"
 )
 
@@ -147,5 +148,5 @@ func (r *request) stopCopy() {
 // endCopy notes that the client no longer copies the payload. r.mu is held.
 func (r *request) endCopy() {
 	r.copying = false
-	r.wake.signal()
+	pause.Signal(r.wake)
 }

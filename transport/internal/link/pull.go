@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -18,7 +19,7 @@ type pull struct {
 	dst   []byte
 	state pullState
 	link  *link
-	wake  waker // of Pull
+	wake  chan struct{} // of Pull
 
 	request *request
 	work    Work // on a queue pair: the READ
@@ -93,7 +94,7 @@ func (r *request) newPull(dst []byte, off int) *pull {
 	if p != nil {
 		r.sparePulls = p.next
 	} else {
-		p = &pull{request: r, wake: make(waker, 1)}
+		p = &pull{request: r, wake: make(chan struct{}, 1)}
 	}
 	r.pullID++
 	p.id, p.off, p.dst, p.state, p.link = r.pullID, uint32(off), dst, pullIdle, nil
@@ -197,5 +198,5 @@ func (r *request) endData(p *pull, err error) {
 			r.link = nil
 		}
 	}
-	p.wake.signal()
+	pause.Signal(p.wake)
 }

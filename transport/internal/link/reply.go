@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -71,7 +72,7 @@ func (r *request) sendReply(mode sendMode) {
 		r.mu.Lock()
 		l := r.link
 		if !r.replied || r.sending || r.isCancelled || l == nil || l == r.replyLink || r.pushed && !r.replying {
-			r.wake.signal()
+			pause.Signal(r.wake)
 			r.mu.Unlock()
 			return
 		}

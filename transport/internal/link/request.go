@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -27,7 +28,7 @@ type request struct {
 	refs atomic.Int32
 
 	ctx  handlerCtx
-	wake waker // of Reply
+	wake chan struct{} // of Reply
 
 	// These do not change between begin and the last unref.
 	server *server
@@ -68,7 +69,7 @@ type request struct {
 }
 
 func newRequest(s *session) *request {
-	r := &request{s: s, wake: make(waker, 1)}
+	r := &request{s: s, wake: make(chan struct{}, 1)}
 	r.respFrame.owner = r
 	return r
 }
@@ -165,7 +166,7 @@ func (r *request) detach(l *link) {
 	for p := r.pulls; p != nil; p = p.next {
 		if p.link == l && p.state == pullAsked {
 			p.state = pullIdle
-			p.wake.signal()
+			pause.Signal(p.wake)
 		}
 	}
 }
@@ -187,7 +188,7 @@ func (r *request) resent(l *link, attempt uint16, lent wire.Lent) bool {
 		if p.state == pullAsked {
 			p.state = pullIdle
 		}
-		p.wake.signal()
+		pause.Signal(p.wake)
 	}
 	return false
 }

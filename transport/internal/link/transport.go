@@ -68,13 +68,3 @@ func (t *Transport) sawEpoch(e rfs.Epoch) {
 		}
 	}
 }
-
-// A waker makes a goroutine that waits on it look at its state again. It has room for one token.
-type waker chan struct{}
-
-func (w waker) signal() {
-	select {
-	case w <- struct{}{}:
-	default:
-	}
-}
