@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,10 +11,9 @@ import (
 
 // Usage counts requests by user and operation, for the statistics of jobs. Counting takes no lock and allocates nothing, unless a user or an
 // operation is new.
-type Usage struct {
-	users sync.Map     // by user id, a *sync.Map from operations to their *opUsage
-	count atomic.Int64 // of users
-}
+type Usage struct{ users table[uint32, userUsage] }
+
+type userUsage struct{ ops table[string, opUsage] }
 
 type opUsage struct{ calls, bytes, time atomic.Int64 }
 
@@ -25,28 +25,53 @@ const (
 
 // Add counts a request that moved some bytes of files.
 func (u *Usage) Add(uid uint32, op string, bytes int, took time.Duration) {
-	ops := u.opsOf(uid)
-	x, ok := ops.Load(op)
-	if !ok {
-		x, _ = ops.LoadOrStore(op, new(opUsage))
+	x := u.users.get(uid)
+	if x == nil && u.users.size() >= maxUsers {
+		uid = otherUsers
+		x = u.users.get(uid)
 	}
-	n := x.(*opUsage)
+	if x == nil {
+		x = u.users.insert(uid)
+	}
+	n := x.ops.get(op)
+	if n == nil {
+		n = x.ops.insert(op)
+	}
 	n.calls.Add(1)
 	n.bytes.Add(int64(bytes))
 	n.time.Add(int64(took))
 }
 
-func (u *Usage) opsOf(uid uint32) *sync.Map {
-	ops, known := u.users.Load(uid)
-	if !known && uid != otherUsers && u.count.Load() >= maxUsers {
-		return u.opsOf(otherUsers)
+// table is a map that grows seldom and is read often. Each change makes a copy.
+type table[K comparable, V any] struct {
+	grow sync.Mutex
+	m    atomic.Pointer[map[K]*V]
+}
+
+func (t *table[K, V]) all() map[K]*V {
+	if m := t.m.Load(); m != nil {
+		return *m
 	}
-	if !known {
-		if ops, known = u.users.LoadOrStore(uid, new(sync.Map)); !known {
-			u.count.Add(1)
-		}
+	return nil
+}
+
+func (t *table[K, V]) size() int  { return len(t.all()) }
+func (t *table[K, V]) get(k K) *V { return t.all()[k] }
+
+// insert returns the value of a key, which is new if there was none.
+func (t *table[K, V]) insert(k K) *V {
+	t.grow.Lock()
+	defer t.grow.Unlock()
+	if v := t.get(k); v != nil {
+		return v
 	}
-	return ops.(*sync.Map)
+	m := maps.Clone(t.all())
+	if m == nil {
+		m = map[K]*V{}
+	}
+	m[k] = new(V)
+	t.m.Store(&m)
+	return m[k]
 }
 
 // threadUsers remembers the users of threads. On a mount that can be idmapped, most requests name only their thread, and a look into /proc costs as much as a
@@ -82,10 +107,9 @@ func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
 
 // Counts returns the sums since the beginning.
 func (u *Usage) Counts() (out []attr.OpCount) {
-	for uid, ops := range u.users.Range {
-		for op, x := range ops.(*sync.Map).Range {
-			n := x.(*opUsage)
-			out = append(out, attr.OpCount{UID: uid.(uint32), Op: op.(string), Calls: uint64(n.calls.Load()), Bytes: uint64(n.bytes.Load()), Time: time.Duration(n.time.Load())})
+	for uid, u := range u.users.all() {
+		for op, n := range u.ops.all() {
+			out = append(out, attr.OpCount{UID: uid, Op: op, Calls: uint64(n.calls.Load()), Bytes: uint64(n.bytes.Load()), Time: time.Duration(n.time.Load())})
 		}
 	}
 	return out
