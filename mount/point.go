@@ -84,7 +84,7 @@ func detach(dir string) error {
 // unmount takes the mount out of the tree, or fails with EBUSY when it is in use.
 func unmount(dir string) error {
 	err := unix.Unmount(dir, unix.UMOUNT_NOFOLLOW)
-	if err == unix.EPERM {
+	if errors.Is(err, unix.EPERM) {
 		if err = fusermount("-u", "-q", dir); err != nil {
 			return fmt.Errorf("%w (%w)", unix.EBUSY, err) // fusermount3 does not name the reason, and there is no other
 		}
