@@ -30,8 +30,9 @@ type Buffer struct {
 	resting     bool   // the buffer is kept, and no try is under way
 	inOrder     bool   // a stream began it at its first byte
 	raised      int64  // its bytes of Memory.Streams
+	turn        int64  // the bytes of its turn
 
-	apart atomic.Bool // raised covers all its memory: no other writer gains anything when it ends
+	apart atomic.Bool // raised or turn covers all its memory: it is not evicted for other writers
 
 	// Guarded by the dirty list's mu.
 	dirtySince   time.Time // when the first byte became dirty

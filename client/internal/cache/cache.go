@@ -36,6 +36,7 @@ type Cache struct {
 	trying  atomic.Int64 // tries under way, of all buffers
 	waiters atomic.Int32 // writers that wait for memory
 	stall   stall
+	turns   turns
 	raising sync.Mutex // held while the limit of Memory.Dirty changes
 }
 
@@ -43,6 +44,7 @@ type Cache struct {
 func New(cfg Config) *Cache {
 	c := &Cache{cfg: cfg, began: time.Now()}
 	c.stall.ctx, c.stall.end = context.WithCancel(context.Background())
+	c.turns.all = cfg.Memory.Dirty.Limit() / 3 * 2
 	return c
 }
 

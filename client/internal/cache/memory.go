@@ -66,6 +66,10 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 				end()
 				return buf, nil
 			}
+			if c.launchOlder(time.Now().Add(time.Hour), 1, func(*Buffer) bool { return false }) > 0 { // a stream's stripe leaves in parts before bytes are lost
+				end()
+				continue
+			}
 			if _, err := o.Refusal(); err != nil {
 				end()
 				return nil, err

@@ -1,5 +1,11 @@
 package cache
 
+import (
+	"context"
+
+	"rfs/client/internal/stripebuf"
+)
+
 // A stream is a handle that writes or reads in order. It needs memory for the stripe that it is in, for as long as it takes to get through that.
 // A node has a stream for each rank, so these stripes get their memory apart from the fixed budgets, from Memory.Streams:
 //
@@ -7,23 +13,72 @@ package cache
 //	           thus stay within the fixed budget, and a writer that is faster than the targets takes no more memory than that.
 //	a reader   with short reads fetches the stripe that it is in, if Memory.AheadShare is in use. It reads further ahead only within that share.
 
-// setApart makes n bytes of b count against Memory.Streams, if b belongs to a stream and these are free. The file's lock is held.
-func (c *Cache) setApart(b *Buffer, n int64) {
-	more := n - b.raised
-	if !b.inOrder || more == 0 {
+// beginStripe gives a stream its next buffer, with the right to the memory of a whole stripe. That comes from Memory.Streams, or else from
+// a turn (turns.go). The file's lock is held, and released during the wait for the turn.
+func (f *File) beginStripe(ctx context.Context, stripe uint32) {
+	c, whole := f.cache, f.stripeMemory()
+	raised, turn := c.raise(whole), false
+	if !raised {
+		f.mu.Unlock()
+		ctx, done := c.cfg.Work.Call(ctx)
+		turn = c.awaitTurn(ctx, whole, f.stripes.Beside(stripe))
+		done()
+		f.mu.Lock()
+	}
+	if f.dirty[stripe] != nil || f.err != nil { // since the lock was released
+		if turn {
+			c.endTurn(whole)
+		}
 		return
 	}
+	b := f.newBuffer(stripe)
+	f.dirty[stripe], b.inOrder = b, true
+	if raised {
+		b.raised = whole
+	} else if turn {
+		b.turn = whole
+	}
+	b.apart.Store(raised || turn)
+}
+
+// stripeMemory returns the memory of a full buffer.
+func (f *File) stripeMemory() int64 {
+	return int64(f.stripes.Layout.K) * stripebuf.ClassSize(f.stripes.Layout.Unit)
+}
+
+// raise adds n bytes of Memory.Streams to the limit of Memory.Dirty, and reports whether these were free. A negative n gives them back.
+func (c *Cache) raise(n int64) bool {
 	mem := &c.cfg.Memory
-	if more > 0 && !mem.Streams.TryAcquire(more) {
-		b.apart.Store(false)
-		return
+	if n > 0 && !mem.Streams.TryAcquire(n) {
+		return false
 	}
-	b.raised = n
-	b.apart.Store(n > 0)
 	c.raising.Lock()
-	mem.Dirty.SetLimit(mem.Dirty.Limit() + more)
+	mem.Dirty.SetLimit(mem.Dirty.Limit() + n)
 	c.raising.Unlock()
-	if more < 0 {
-		mem.Streams.Release(-more)
+	if n < 0 {
+		mem.Streams.Release(-n)
 	}
+	return true
+}
+
+// setApart makes n bytes of a stream's buffer count against Memory.Streams, if these are free. The file's lock is held.
+func (c *Cache) setApart(b *Buffer, n int64) {
+	if b.inOrder && b.turn == 0 && n > b.raised {
+		ok := c.raise(n - b.raised)
+		if b.apart.Store(ok); ok {
+			b.raised = n
+		}
+	}
+}
+
+// endApart makes b count against the fixed budget. The file's lock is held.
+func (c *Cache) endApart(b *Buffer) {
+	if b.raised > 0 {
+		c.raise(-b.raised)
+	}
+	if b.turn > 0 {
+		c.endTurn(b.turn)
+	}
+	b.raised, b.turn = 0, 0
+	b.apart.Store(false)
 }

@@ -90,6 +90,46 @@ func TestRefusedStreamsStayApart(t *testing.T) {
 	})
 }
 
+// Streams beyond the memory wait for their turn, and all stripes leave whole.
+func TestStreamsTakeTurns(t *testing.T) {
+	story(t, func(t *testing.T, c *Cache, o *owner) {
+		o.how = Manner{Long: true, InOrder: true}
+		const apart, turns, streams = 16, 8, 40
+		var first [streams]<-chan error
+		for i := range first {
+			first[i] = o.put(uint32(i), 0, half)
+		}
+		for i := apart; i < streams; i++ {
+			if len(first[i]) == 0 || i+turns < streams && len(first[i+turns]) > 0 {
+				t.Fatalf("stream %d has no turn, or stream %d has one", i, i+turns)
+			}
+			o.put(uint32(i), stripeSize/2, half)
+			o.wantTries(0)
+			o.do(func() { o.Launch(o.Dirty(uint32(i))) })
+			o.land(nil)
+			time.Sleep(turnPatience / 2)
+		}
+	})
+}
+
+// Streams that wait for each other go on without a turn.
+func TestStreamsInStepDoNotWait(t *testing.T) {
+	story(t, func(t *testing.T, c *Cache, o *owner) {
+		o.how = Manner{Long: true, InOrder: true}
+		for stripe := range uint32(24) {
+			o.put(stripe, 0, half)
+		}
+		late := o.put(24, 0, half)
+		if len(late) > 0 {
+			t.Fatal("a stream did not wait for its turn")
+		}
+		time.Sleep(turnPatience)
+		if synctest.Wait(); len(late) == 0 || len(o.put(25, 0, half)) == 0 {
+			t.Fatal("streams wait for others that stand still")
+		}
+	})
+}
+
 // A reader is a stream that reads a quarter of a stripe at a time.
 type reader struct {
 	Stream

@@ -21,9 +21,15 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 		return nil, nil
 	}
 	how.InOrder = how.InOrder && in == 0
+	if how.InOrder && (how.Long || stripe > 0) && f.dirty[stripe] == nil && f.err == nil { // else the file may stay small
+		f.beginStripe(ctx, stripe)
+	}
 	b, err := f.room(ctx, stripe, i, off, end, how)
 	if err != nil {
 		return nil, err
+	}
+	if b.turn > 0 {
+		f.cache.turns.moved.Store(int64(f.cache.now()))
 	}
 	b.Write(i, p, in)
 	if !b.listed {
@@ -51,7 +57,7 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 			return b, nil
 		}
 		base, size := s.Room(off, end, f.stripes.Layout.Unit, how.Long)
-		f.cache.setApart(b, b.Memory()+int64(size))
+		f.cache.setApart(b, min(b.Memory()+int64(size), f.stripeMemory()))
 		buf, ok := f.cache.TryMemory(int(size))
 		var err error
 		if !ok {
@@ -70,10 +76,10 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 		} else if err == nil {
 			buf.Release()
 		}
-		if f.dirty[stripe] == b {
-			f.cache.setApart(b, b.Memory())
-		}
 		if err != nil {
+			if f.dirty[stripe] == b && !b.listed { // nothing would launch it
+				f.cache.endApart(b)
+			}
 			return nil, err
 		}
 	}

@@ -74,7 +74,7 @@ func (f *File) Land(b *Buffer, err error) {
 // endFlight ends the flight of b, and launches the buffer that waits behind it.
 func (f *File) endFlight(b *Buffer) {
 	delete(f.inFlight, b.Stripe)
-	f.cache.setApart(b, 0)
+	f.cache.endApart(b)
 	if b.lastRefused > 0 {
 		f.refusedCount--
 	}
@@ -118,7 +118,7 @@ var ErrClosed = errors.New("client: closed")
 // detach removes b from the dirty set and from the list.
 func (f *File) detach(b *Buffer) {
 	delete(f.dirty, b.Stripe)
-	f.cache.setApart(b, 0)
+	f.cache.endApart(b)
 	if !b.listed {
 		b.pins = 1 // it never had a byte
 		return
