@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"rfs/internal/carrier"
 )
@@ -12,16 +13,38 @@ import (
 // them first needs it, and again when it has ended for good or the peer's address changed.
 // The zero value is ready. Its methods may be called from any goroutine.
 type Line struct {
+	now atomic.Pointer[dialled] // nil: none; changed with mu held
+
 	mu      sync.Mutex
-	conn    Conn
-	addr    Addr
 	dialing chan struct{} // closed when the dial under way ends; nil: there is none
 	closed  bool
+}
+
+type dialled struct {
+	conn Conn
+	addr Addr
+}
+
+// usable returns the connection if it leads to addr and has not ended, else nil.
+func (l *Line) usable(addr Addr) Conn {
+	d := l.now.Load()
+	if d == nil || d.addr != addr {
+		return nil
+	}
+	select {
+	case <-d.conn.Done():
+		return nil
+	default:
+		return d.conn
+	}
 }
 
 // Conn returns the connection to addr, and dials it with t if necessary. While another
 // caller is dialling, Conn waits for that, until ctx ends.
 func (l *Line) Conn(ctx context.Context, t Transport, addr Addr) (Conn, error) {
+	if conn := l.usable(addr); conn != nil {
+		return conn, nil
+	}
 	for {
 		conn, wait, err := l.claim(addr)
 		switch {
@@ -40,9 +63,11 @@ func (l *Line) Conn(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 
 // Broken reports whether the peer has hung up, so that calls wait until it can be dialled again. Not all connections tell.
 func (l *Line) Broken() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return carrier.Of(l.conn) == ""
+	var conn Conn
+	if d := l.now.Load(); d != nil {
+		conn = d.conn
+	}
+	return carrier.Of(conn) == ""
 }
 
 // claim returns the connection if it is usable, or else a channel to wait on while another
@@ -53,12 +78,8 @@ func (l *Line) claim(addr Addr) (Conn, <-chan struct{}, error) {
 	if l.closed {
 		return nil, nil, ErrClosed
 	}
-	if l.conn != nil && l.addr == addr {
-		select {
-		case <-l.conn.Done():
-		default:
-			return l.conn, nil, nil
-		}
+	if conn := l.usable(addr); conn != nil {
+		return conn, nil, nil
 	}
 	if l.dialing != nil {
 		return nil, l.dialing, nil
@@ -72,17 +93,17 @@ func (l *Line) dial(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 	l.mu.Lock()
 	close(l.dialing)
 	l.dialing = nil
-	var old Conn
+	var old *dialled
 	switch {
 	case err != nil:
 	case l.closed:
-		old, conn, err = conn, nil, ErrClosed
+		old, conn, err = &dialled{conn: conn}, nil, ErrClosed
 	default:
-		old, l.conn, l.addr = l.conn, conn, addr
+		old = l.now.Swap(&dialled{conn, addr})
 	}
 	l.mu.Unlock()
 	if old != nil { // without mu: Close sends frames, whose header fields come from the owner
-		_ = old.Close()
+		_ = old.conn.Close()
 	}
 	return conn, err
 }
@@ -91,11 +112,10 @@ func (l *Line) dial(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 func (l *Line) Close() {
 	l.mu.Lock()
 	l.closed = true
-	conn := l.conn
-	l.conn = nil
+	d := l.now.Swap(nil)
 	l.mu.Unlock()
-	if conn != nil {
-		_ = conn.Close()
+	if d != nil {
+		_ = d.conn.Close()
 	}
 }
 
@@ -103,34 +123,26 @@ func (l *Line) Close() {
 type Lines struct {
 	T Transport
 
-	mu     sync.Mutex
-	to     map[Addr]*Line
-	closed bool
+	to     sync.Map // the *Line of each Addr
+	closed atomic.Bool
 }
 
 // Conn returns the connection to addr, as Line.Conn does.
 func (ls *Lines) Conn(ctx context.Context, addr Addr) (Conn, error) {
-	ls.mu.Lock()
-	l := ls.to[addr]
-	if l == nil {
-		if ls.to == nil {
-			ls.to = make(map[Addr]*Line)
-		}
-		l = &Line{closed: ls.closed}
-		ls.to[addr] = l
+	l, ok := ls.to.Load(addr)
+	if !ok {
+		l, _ = ls.to.LoadOrStore(addr, new(Line))
 	}
-	ls.mu.Unlock()
-	return l.Conn(ctx, ls.T, addr)
+	if ls.closed.Load() { // Close may have missed a new line
+		return nil, ErrClosed
+	}
+	return l.(*Line).Conn(ctx, ls.T, addr)
 }
 
 // Close ends all connections. Later calls of Conn fail with ErrClosed.
 func (ls *Lines) Close() {
-	ls.mu.Lock()
-	ls.closed = true
-	to := ls.to
-	ls.to = nil
-	ls.mu.Unlock()
-	for _, l := range to {
-		l.Close()
+	ls.closed.Store(true)
+	for _, l := range ls.to.Range {
+		l.(*Line).Close()
 	}
 }

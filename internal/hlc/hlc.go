@@ -8,7 +8,6 @@ package hlc
 
 import (
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -23,9 +22,7 @@ const MaxAhead = time.Hour
 // Clock is a hybrid logical clock. Its methods may be called from any goroutine.
 type Clock struct {
 	wall func() time.Time
-
-	mu   sync.Mutex
-	last uint64
+	last Highest
 }
 
 // New returns a clock that follows the given wall clock, or time.Now if wall is nil.
@@ -41,11 +38,8 @@ func (c *Clock) physical() uint64 { return FromTime(c.wall()) }
 // Now returns a reading above all earlier results of Now and all observed readings.
 func (c *Clock) Now() uint64 {
 	p := c.physical()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	// A full counter runs over into the microseconds: still monotonic.
-	c.last = max(p, c.last+1)
-	return c.last
+	c.last.Raise(max(p, 1) - 1)
+	return c.last.reading.Add(1) // a full counter runs over into the microseconds: still monotonic
 }
 
 // Observe moves the clock up to a reading of another clock, so that the next Now is
@@ -57,9 +51,7 @@ func (c *Clock) Observe(t uint64) error {
 		return fmt.Errorf("hlc: a reading of %v is more than %v ahead of this node's clock %v: set the clocks (chrony, NTP) of both",
 			Time(t).Format(time.RFC3339), MaxAhead, Time(p).Format(time.RFC3339))
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.last = max(c.last, t)
+	c.last.Raise(t)
 	return nil
 }
 

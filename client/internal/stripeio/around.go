@@ -176,10 +176,8 @@ func (r *Fetch) forecast() {
 func (ts *Targets) expect(r *Fetch) {
 	r.paces, r.times = r.paces[:0], r.times[:0]
 	now := time.Now().UnixNano()
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
 	for _, id := range r.slot.Members {
-		p := &ts.lookup(id).paces[r.class]
+		p := &ts.target(id).paces[r.class]
 		d := p.expected(now)
 		if d == 0 {
 			d = ts.readers[r.class].all.mean.Load()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -14,9 +15,9 @@ import (
 
 // mapNews tells waiting goroutines of newer cluster maps.
 type mapNews struct {
-	mu      sync.Mutex
-	epoch   rfs.Epoch     // of the newest map that was announced
-	changed chan struct{} // closed when a newer map comes
+	mu      sync.Mutex                    // held while a map is announced
+	epoch   rfs.Epoch                     // of the newest one
+	changed atomic.Pointer[chan struct{}] // closed when a newer map comes
 }
 
 // Map returns the newest cluster map that the client has.
@@ -28,17 +29,12 @@ func (ts *Targets) MapChanged(m *placement.Map) {
 	defer ts.news.mu.Unlock()
 	if m.Epoch > ts.news.epoch {
 		ts.news.epoch = m.Epoch
-		close(ts.news.changed)
-		ts.news.changed = make(chan struct{})
+		close(*ts.news.changed.Swap(new(make(chan struct{}))))
 	}
 }
 
 // nextMap returns a channel that is closed when the map changes after the call.
-func (ts *Targets) nextMap() <-chan struct{} {
-	ts.news.mu.Lock()
-	defer ts.news.mu.Unlock()
-	return ts.news.changed
-}
+func (ts *Targets) nextMap() <-chan struct{} { return *ts.news.changed.Load() }
 
 // refresh asks for the newest map. Without an answer the client goes on with the one that it has. The error is that of ctx.
 func (ts *Targets) refresh(ctx context.Context) error {

@@ -206,9 +206,9 @@ func (ts *Targets) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Re
 
 // nextFlush returns the next flush of the target that is not sent yet.
 func (ts *Targets) nextFlush(id rfs.TargetID) *flush {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	s := ts.lookup(id)
+	s := ts.target(id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if s.next == nil {
 		s.next = &flush{done: make(chan struct{})}
 		if !s.flushing {
@@ -222,10 +222,10 @@ func (ts *Targets) nextFlush(id rfs.TargetID) *flush {
 // flush sends one flush after the other, until none is wanted.
 func (ts *Targets) flush(id rfs.TargetID, s *target) {
 	for {
-		ts.mu.Lock()
+		s.mu.Lock()
 		f := s.next
 		s.next, s.flushing = nil, f != nil
-		ts.mu.Unlock()
+		s.mu.Unlock()
 		if f == nil {
 			return
 		}

@@ -81,19 +81,17 @@ type Targets struct {
 	copies   sentCopies
 	refusals refusals
 	space    space
-
-	mu   sync.Mutex // guards byID; each request takes it
-	byID map[rfs.TargetID]*target
+	byID     sync.Map // the *target of each rfs.TargetID
 }
 
 // New returns Targets that can be used after SetSession and Start.
 func New(cfg Config) *Targets {
 	ts := &Targets{
 		cfg: cfg, work: cfg.Work, counts: cfg.Counts, log: cfg.Logger, Clock: hlc.New(cfg.Clock),
-		awaits: semaphore.NewWeighted(maxAwaits), byID: map[rfs.TargetID]*target{},
+		awaits: semaphore.NewWeighted(maxAwaits),
 	}
 	ts.lines.T = cfg.Transport
-	ts.news.changed = make(chan struct{})
+	ts.news.changed.Store(new(make(chan struct{})))
 	ts.window.init(cfg.Memory.Send.Limit(), cfg.Memory.Spare, cfg.Memory.SpareMax)
 	ts.commits = commits{ts: ts, kick: make(chan struct{}, 1), by: map[rfs.TargetID]*hints{}}
 	ts.drops.by = map[rfs.TargetID]*[]wire.CommitEntry{}
@@ -198,13 +196,13 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 		return
 	}
 	seen := ts.target(id)
-	ts.mu.Lock()
+	seen.mu.Lock()
 	now := time.Now()
 	due := now.Sub(seen.reported) > time.Second
 	if due {
 		seen.reported = now
 	}
-	ts.mu.Unlock()
+	seen.mu.Unlock()
 	if !due || ts.work.Ctx.Err() != nil {
 		return
 	}
@@ -223,11 +221,13 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 type target struct {
 	prepare, read, sync prometheus.Observer
 	around              prometheus.Counter
-	reported            time.Time    // guarded by Targets.mu
-	next                *flush       // to be sent; guarded by Targets.mu
-	flushing            bool         // a goroutine sends flushes; guarded by Targets.mu
 	answered            atomic.Int64 // when the last answer came, in ns since 1970
 	paces               [2]pace      // by size class
+
+	mu       sync.Mutex // guards all below
+	reported time.Time
+	next     *flush // to be sent
+	flushing bool   // a goroutine sends flushes
 }
 
 // requestSeconds is the latency of requests by target.
@@ -252,25 +252,17 @@ var readsAround = func() *prometheus.CounterVec {
 }()
 
 func (ts *Targets) target(id rfs.TargetID) *target {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	return ts.lookup(id)
-}
-
-// lookup is target with mu held.
-func (ts *Targets) lookup(id rfs.TargetID) *target {
-	s := ts.byID[id]
-	if s == nil {
+	s, ok := ts.byID.Load(id)
+	if !ok {
 		name := id.String()
-		s = &target{
+		s, _ = ts.byID.LoadOrStore(id, &target{
 			prepare: requestSeconds.WithLabelValues(wire.OpPrepare.String(), name),
 			read:    requestSeconds.WithLabelValues(wire.OpRead.String(), name),
 			sync:    requestSeconds.WithLabelValues(wire.OpSync.String(), name),
 			around:  readsAround.WithLabelValues(name),
-		}
-		ts.byID[id] = s
+		})
 	}
-	return s
+	return s.(*target)
 }
 
 func (s *target) observe(op wire.Op, d time.Duration) {
