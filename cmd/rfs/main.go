@@ -39,6 +39,7 @@ and shows and changes the cluster itself.
 
 It finds the cluster through a configuration file: --config, else $RFS_CONFIG, else
 /etc/rfs/client.toml. The file lists the metadata replicas and names the cluster's key file.
+Paths in the cluster begin at the root of its file system, not at a mount point or the working directory.
 
 ` + cli.ExitHelp,
 		Example: `  rfs dev --mount /mnt/rfs       # a whole cluster in one process, to try rfs

@@ -4,12 +4,17 @@ import (
 	"context"
 	"errors"
 	"io"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
+	"rfs/mount"
 )
 
 func newMkdir(o *options) *cobra.Command {
@@ -35,11 +40,16 @@ func newMkdir(o *options) *cobra.Command {
 func newRm(o *options) *cobra.Command {
 	var recursive, force bool
 	c := &cobra.Command{
-		Use:     "rm PATH...",
-		Short:   "Remove files, and with -r directories",
+		Use:   "rm PATH...",
+		Short: "Remove files, and with -r directories",
+		Long: `Remove files, and with -r directories. Paths begin at the root of the file system, whatever the working
+directory is. Inside a mount the command refuses a relative path that names another file there.`,
 		Example: "  rfs rm /jobs/4711/core\n  rfs rm -r /jobs/4711",
 		Args:    cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
+			if i := slices.IndexFunc(args, isAmbiguous); i >= 0 {
+				return cli.Usage("%s: paths begin at the root of the file system, and this directory has another file of that name: give the whole path, or use rm(1)", args[i])
+			}
 			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
 				err := admin.Remove(ctx, fs, p, recursive)
 				if force && errors.Is(err, rfs.ErrNotFound) {
@@ -52,6 +62,17 @@ func newRm(o *options) *cobra.Command {
 	c.Flags().BoolVarP(&recursive, "recursive", "r", false, "remove directories and everything below them")
 	c.Flags().BoolVarP(&force, "force", "f", false, "ignore files that do not exist")
 	return c
+}
+
+// isAmbiguous reports whether p is relative, and exists in a working directory that lies in a mount of rfs, below the file system's root.
+func isAmbiguous(p string) bool {
+	var here, there unix.Stat_t
+	cwd, err := unix.Getwd()
+	if err != nil || filepath.IsAbs(p) || unix.Stat(".", &here) != nil || here.Ino == uint64(rfs.RootInode) || unix.Lstat(p, &there) != nil {
+		return false
+	}
+	points, _ := mount.Mounts() // without /proc there is none
+	return slices.ContainsFunc(points, func(point string) bool { return strings.HasPrefix(cwd+"/", point+"/") })
 }
 
 func newLs(o *options) *cobra.Command {

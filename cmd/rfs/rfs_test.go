@@ -402,6 +402,9 @@ mount -T fstab -a -v | grep -q "$PWD/m *: already mounted"
 mount -T fstab -o remount,rw "$PWD/m"
 grep -q " $PWD/m fuse.rfs rw,nosuid,nodev,relatime" /proc/mounts
 touch m/new; rm m/new
+mkdir m/me; touch m/out m/me/out
+(cd m/me; "$EXE" --config "$CONFIG" rm out 2>&1 || true) | grep -q 'give the whole path'
+(cd m; "$EXE" --config "$CONFIG" rm out me/out); rmdir m/me
 pkill -TERM -f -- "-- $PWD/m\$"; ended
 ! grep " $PWD/m " /proc/mounts`
 	c := exec.CommandContext(s.t.Context(), "unshare", "--mount", "bash", "-c", script)
