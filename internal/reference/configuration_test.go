@@ -33,16 +33,16 @@ func keys(t *testing.T, file string) string {
 		t.Fatal(err)
 	}
 	rows := Head("key", "default or example", "meaning")
-	var table, comment, described string // described is the first key that the last comment is about
+	var table, comment, same string // same is the meaning of further keys that the last comment is about
 	for line := range strings.SplitSeq(string(text), "\n") {
 		if m := tableLine.FindStringSubmatch(line); m != nil {
 			rows += Row("**`"+strings.TrimPrefix(line, "#")+"`**", "", comment)
-			table, comment, described = m[1]+".", "", strings.TrimPrefix(line, "#")
+			table, comment, same = m[1]+".", "", "See `"+strings.TrimPrefix(line, "#")+"`."
 		} else if m := keyLine.FindStringSubmatch(line); m != nil {
 			if comment == "" {
-				comment = "See `" + described + "`."
-			} else {
-				described = table + m[1]
+				comment = same
+			} else if same = "See `" + table + m[1] + "`."; strings.Contains(comment, "As in rfsd.toml.") {
+				same = "As in rfsd.toml."
 			}
 			rows += Row("`"+table+m[1]+"`", "`"+m[2]+"`", comment)
 			comment = ""
