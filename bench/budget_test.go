@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/hostmem"
 	"rfs/mount/mounttest"
 	"rfs/node"
 	"rfs/raftmeta/attr"
@@ -23,6 +24,9 @@ import (
 func TestBudget(t *testing.T) {
 	if _, err := OwnUsage(); err != nil {
 		t.Skip("this kernel does not count I/O:", err)
+	}
+	if hostmem.Total() < 4<<30 {
+		t.Skip("64 streams need a node with 4 GiB")
 	}
 	dir, err := os.MkdirTemp(mounttest.FastDir(), "rfs-budget")
 	if err != nil {
@@ -55,7 +59,7 @@ func TestBudget(t *testing.T) {
 		return fs
 	}
 	fs, other := connect(), connect()
-	const mib, small, names = 64, 3000, 300
+	const mib, small, names, ranks, perRank = 64, 3000, 300, 64, 4
 	ctx, buf := t.Context(), make([]byte, 1<<20)
 	f, err := fs.CreatePath(ctx, "/f", attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
 	if err != nil {
@@ -84,6 +88,20 @@ func TestBudget(t *testing.T) {
 			return nil
 		}
 	}
+	inStep := func(fs *client.FS, flags client.OpenFlags, piece int, do func(*client.File, context.Context, []byte, int64) (int, error)) func() error {
+		return func() (err error) {
+			var files [ranks]*client.File
+			for i := range files {
+				if files[i], err = fs.CreatePath(ctx, fmt.Sprint("/rank", i), attr.CreateSpec{Mode: 0o644}, flags); err != nil {
+					return err
+				}
+			}
+			return errors.Join(each(ranks*perRank<<20/piece, func(i int) error {
+				_, err := do(files[i%ranks], ctx, buf[:piece], int64(i/ranks*piece))
+				return err
+			})(), each(ranks, func(i int) error { return files[i].Close(ctx) })())
+		}
+	}
 	if err := synced(); err != nil { // connects to the targets
 		t.Fatal(err)
 	}
@@ -107,6 +125,8 @@ func TestBudget(t *testing.T) {
 		{"name looked up", names, reported(lookup(fs)), Usage{Syscalls: 1, Copied: 1 << 8, Allocs: 60}},
 		{"file unlinked", names, reported(func(i int) error { _, err := fs.Unlink(ctx, rfs.RootInode, fmt.Sprint("n", i)); return err }), Usage{Syscalls: 5, Copied: 3 << 10, Allocs: 300}},
 		{"name looked up elsewhere", names, each(names, lookup(other)), Usage{Syscalls: 10, Copied: 1 << 10, Allocs: 150}},
+		{"MiB written by 64 ranks in step", ranks * perRank, inStep(fs, client.OpenWrite, 1<<20, (*client.File).WriteAt), Usage{Syscalls: 40, Copied: 155 << 20 / 100, Allocs: 300}},
+		{"MiB read by 64 ranks in step", ranks * perRank, inStep(other, client.OpenRead, 256<<10, (*client.File).ReadAt), Usage{Syscalls: 40, Copied: 110 << 20 / 100, Allocs: 300}},
 	} {
 		before, _ := OwnUsage()
 		if err := c.do(); err != nil {

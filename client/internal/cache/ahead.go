@@ -62,8 +62,9 @@ const (
 	jump = 2 << 20
 	// longRead is the size from which a read is not worth memory of Memory.Streams.
 	longRead = 512 << 10
-	// leastIdle is how long a stream must have stood still before others take its stripes. A slow stream waits as long as it took for its own last stripe.
-	leastIdle = 100 * time.Millisecond
+	// leastIdle is how long a stream must have stood still before others take its stripes. A slow stream waits as long as it took for its own last stripe,
+	// and one that has not finished a stripe waits for firstIdle.
+	leastIdle, firstIdle = 100 * time.Millisecond, 5 * time.Second
 	// abandoned is how long a stream that stands still keeps memory of Memory.Streams.
 	abandoned = 30 * time.Second
 )
@@ -113,13 +114,12 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 // enter notes a read in a stripe. mu is held.
 func (s *Stream) enter(stripe uint32, atEnd bool) {
 	now := s.file.cache.now()
-	if s.usedAt.Swap(int64(now)) == 0 {
-		s.entered = now
-	}
 	if atEnd {
 		stripe = math.MaxUint32
 	}
-	if s.at.Swap(stripe) != stripe {
+	if moved := s.at.Swap(stripe) != stripe; s.usedAt.Swap(int64(now)) == 0 {
+		s.entered, s.took = now, firstIdle
+	} else if moved {
 		s.entered, s.took = now, now-s.entered
 	}
 }
@@ -165,22 +165,21 @@ func (a *ahead) failed() bool {
 	}
 }
 
-// fetch gets the bytes of a. For their memory it evicts stripes that their streams have passed, and those of streams that are idle for so long.
+// fetch gets the bytes of a. For their memory it evicts stripes that their streams have passed, and as a last resort those of streams that are idle for so long.
 func (s *Stream) fetch(a *ahead, n int, idle time.Duration) {
 	c := s.file.cache
 	ctx, done := c.cfg.Work.Call(c.cfg.Work.Ctx)
 	defer done()
-	unwanted := func(x *ahead) bool { return x.stripe < x.of.at.Load() || x.of.idle() > idle }
 	r := s.file.stripes.ReadAhead(ctx, a.stripe, n, func(need int64) *semaphore.Weighted {
 		for mem := &c.cfg.Memory; ; {
 			switch {
 			case mem.AheadShare.TryAcquire(need):
 				return mem.AheadShare
-			case c.evictAhead(unwanted):
+			case c.evictAhead(func(x *ahead) bool { return x.stripe < x.of.at.Load() }):
 			case a.urge == needed && mem.Streams.TryAcquire(need):
 				a.apart = true
 				return mem.Streams
-			default:
+			case !c.evictAhead(func(x *ahead) bool { return x.of.idle() > idle && (!x.apart || a.urge == needed) }):
 				return nil
 			}
 		}

@@ -165,16 +165,37 @@ func TestReadersKeepTheirStripes(t *testing.T) {
 			readers, had := newReaders(t, o, n), make([]bool, n)
 			for round := range 16 {
 				for i, r := range readers {
+					kept := r.find(uint32(round/4)) != nil
 					hit := r.read()
-					if !hit && (n == 16 || had[i] && round%4 > 0) {
+					if !hit && n == 16 || round%4 > 0 && had[i] && (!hit || !kept) {
 						t.Fatalf("reader %d of %d has missed in round %d", i, n, round)
 					}
 					had[i] = hit
+					time.Sleep(leastIdle)
 				}
-				time.Sleep(2 * time.Second)
 			}
 		})
 	}
+}
+
+// Fast readers that want more than the fixed share leave a slow one its stripe of Memory.Streams.
+func TestFastReadersLeaveSlowOnesAlone(t *testing.T) {
+	story(t, func(t *testing.T, c *Cache, o *owner) {
+		readers := newReaders(t, o, 9)
+		fast, slow := readers[:8], readers[8]
+		for round := range 40 {
+			for _, r := range fast {
+				r.read()
+			}
+			if round == 0 {
+				slow.read()
+			}
+			time.Sleep(leastIdle / 4)
+		}
+		if slow.find(0) == nil {
+			t.Fatal("the slow reader has lost its stripe")
+		}
+	})
 }
 
 // Readers that have stopped leave their memory to a new one, and give that of streams back.
@@ -187,7 +208,7 @@ func TestIdleReadersGiveWay(t *testing.T) {
 		if readers[30].read() {
 			t.Fatal("a reader has taken the stripe of a busy one")
 		}
-		if time.Sleep(2 * leastIdle); !readers[31].read() {
+		if time.Sleep(2 * firstIdle); !readers[31].read() {
 			t.Fatal("idle readers keep their stripes from a new one")
 		}
 		time.Sleep(abandoned)
