@@ -196,7 +196,7 @@ func (q *Backlog) Precede(ctx context.Context, ino rfs.InodeID) error {
 func (q *Backlog) Lost() []rfs.InodeID {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(q.lost)), func(ino rfs.InodeID) bool { return ino == 0 })
+	return slices.Collect(maps.Keys(q.lost))
 }
 
 // pause waits until a caller hurries. It returns true if none does for the time.
@@ -273,8 +273,9 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 		if r.Err != nil && op.cmd.GetClose() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() { // these two change nothing that a program sees
 			refused = append(refused, fmt.Errorf("%v: %w", op.cmd, r.Err))
 			for _, ino := range op.on {
-				q.lost[ino] = struct{}{} // nobody asks for inode 0
+				q.lost[ino] = struct{}{}
 			}
+			delete(q.lost, 0) // it stands for no inode, also in Flush
 		}
 		if op.done != nil {
 			op.done <- r

@@ -20,6 +20,17 @@ func TestSettleOfALostSession(t *testing.T) {
 	}
 }
 
+// A refused change fails the calls about its own inodes only, though both name inode 0 for "none".
+func TestARefusalConcernsItsOwnInodes(t *testing.T) {
+	q := newBacklog()
+	q.begin()
+	q.add(deferred{on: concerns{1, 0, 2}})
+	q.answered(q.next(), nil, rfs.ErrStale)
+	if own, other := q.Flush(t.Context(), 2, 0), q.Flush(t.Context(), 3, 0); !errors.Is(own, rfs.ErrStale) || other != nil {
+		t.Errorf("its own inode: %v; another: %v", own, other)
+	}
+}
+
 // The backlog forgets inodes whose changes are reported, also if new changes always come.
 func TestLaterForgets(t *testing.T) {
 	q := newBacklog()
