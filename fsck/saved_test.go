@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -53,10 +54,10 @@ func testInterruptedCheckGoesOn(t *testing.T) {
 	if _, err := Run(t.Context(), other); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), "without --repair") {
 		t.Errorf("with --repair, it goes on: %v", err)
 	}
-	first := int64(0)
+	var first atomic.Int64 // several goroutines report
 	cfg.Progress = func(s Stage, done, _ int64) {
-		if s == CheckingData && first == 0 {
-			first = done
+		if s == CheckingData {
+			first.CompareAndSwap(0, done)
 		}
 	}
 	cfg.inMemory = 5
@@ -64,7 +65,7 @@ func testInterruptedCheckGoesOn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if first <= 2*slots {
+	if first := first.Load(); first <= 2*slots {
 		t.Errorf("the second run begins with slot %d, want one after %d", first, 2*slots)
 	}
 	if !reflect.DeepEqual(res, unbroken) {
