@@ -18,7 +18,7 @@ func TestKilledDaemonsLoseTheirLease(t *testing.T) {
 	for name, c := range map[string]struct{ killed, mute, down int }{
 		"one is killed":       {killed: 1, down: 1},
 		"one does not answer": {mute: 1},
-		"all are killed":      {killed: 6, down: 1}, // 4+2 is written by five
+		"all are killed":      {killed: 6},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testKilledDaemons(t, c.killed, c.mute, c.down) })

@@ -1,8 +1,11 @@
 package keeper
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -16,29 +19,30 @@ import (
 // refuses the connection has no process that could still serve, so the leader declares the daemon's targets down at once. A host
 // that does not answer, or answers anything else, keeps its lease.
 //
-// Targets without which some slot could not be written keep their lease, too: the daemons of a whole cluster may be starting.
+// If some slot could not be written without all such targets, they keep their leases, too: the daemons of a whole cluster may be starting.
 
 // downDead is a pass that dials the daemons whose heartbeats are overdue.
 func (ts *Targets) downDead() rest {
 	m := ts.State.Map()
 	ctx, cancel := context.WithTimeout(ts.ctx, ts.TargetLease/8)
 	defer cancel()
+	nodes := slices.SortedFunc(maps.Keys(ts.overdue(m)), func(a, b rfs.NodeID) int { return bytes.Compare(a[:], b[:]) })
+	refused := make([]bool, len(nodes))
 	var dials sync.WaitGroup
-	var deciding sync.Mutex
-	for node, ids := range ts.overdue(m) {
-		dials.Go(func() {
-			if !ts.refuses(ctx, m.NodeOf(ids[0]).Addr) {
-				return
-			}
-			deciding.Lock()
-			defer deciding.Unlock()
-			now := ts.State.Map()
-			if ids := ts.overdue(now)[node]; len(ids) > 0 && membersSuffice(now, ids) {
-				ts.Down(ts.ctx, "silent, and nothing listens at its address", ids...)
-			}
-		})
+	for i, node := range nodes {
+		dials.Go(func() { refused[i] = ts.refuses(ctx, m.Node(node).Addr) })
 	}
 	dials.Wait()
+	m = ts.State.Map()
+	var dead []rfs.TargetID
+	for i, still := 0, ts.overdue(m); i < len(nodes); i++ {
+		if refused[i] {
+			dead = append(dead, still[nodes[i]]...)
+		}
+	}
+	if len(dead) > 0 && membersSuffice(m, dead) {
+		ts.Down(ts.ctx, "silent, and nothing listens at its address", dead...)
+	}
 	return rest{least: ts.TargetLease / 24}
 }
 
