@@ -14,6 +14,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -227,6 +228,8 @@ func TestStagingIntoASetGroupIDDirectory(t *testing.T) {
 	for _, to := range []string{project, filepath.Join(project, "new", "run")} {
 		for _, name := range []string{"d/first", "d/second"} { // d does not give the group when the second run comes
 			ok(t, os.WriteFile(filepath.Join(from, name), nil, 0o600))
+			tick := time.Now() // both directories were last changed in one tick of the clock
+			ok(t, errors.Join(os.Chtimes(from, tick, tick), os.Chtimes(project, tick, tick)))
 			_, err := (&Staging{From: from, To: to}).Run(t.Context())
 			ok(t, err)
 			if info, err := os.Stat(filepath.Join(to, name)); err != nil || statOf(info).Gid != otherGroup {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -63,7 +64,7 @@ func (c *stageCopy) openDestination() (err error) {
 	}
 	top := statOf(c.top)
 	c.topIsCopy = source != nil && (made || c.topIsMarked() || (keepsOwners() || int(top.Uid) == os.Geteuid()) &&
-		(c.top.ModTime().Equal(source.ModTime()) || (c.top.Mode()|source.Mode())&0o200 == 0))
+		(c.topGotTimeOf(source) || (c.top.Mode()|source.Mode())&0o200 == 0))
 	above, err := os.Stat(parent)
 	inherited := err == nil && above.Mode()&fs.ModeSetgid != 0 && statOf(above).Gid == top.Gid
 	if c.top.Mode()&fs.ModeSetgid != 0 && (inherited || !c.topIsCopy) {
@@ -80,6 +81,17 @@ func (c *stageCopy) openDestination() (err error) {
 		return err
 	}
 	return mark.Close()
+}
+
+// topGotTimeOf reports whether an earlier run has given the destination the source's mtime. Two directories that were changed in one tick of the
+// clock have the same mtime, too. So the destination must also have the source's permissions, or have been made after that time.
+func (c *stageCopy) topGotTimeOf(source fs.FileInfo) bool {
+	if !c.top.ModTime().Equal(source.ModTime()) {
+		return false
+	}
+	var x unix.Statx_t
+	known := unix.Statx(unix.AT_FDCWD, c.To, 0, unix.STATX_BTIME, &x) == nil && x.Mask&unix.STATX_BTIME != 0
+	return c.top.Mode().Perm() == source.Mode().Perm() || known && time.Unix(x.Btime.Sec, int64(x.Btime.Nsec)).After(source.ModTime())
 }
 
 // withoutUmask calls f in a thread whose umask is 0, if the system allows such a thread. A set-group-ID directory must be made
