@@ -62,12 +62,10 @@ func (l *Line) Conn(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 }
 
 // Broken reports whether the peer has hung up, so that calls wait until it can be dialled again. Not all connections tell.
+// A connection that has ended for good is not broken: only the next call of Conn replaces it.
 func (l *Line) Broken() bool {
-	var conn Conn
-	if d := l.now.Load(); d != nil {
-		conn = d.conn
-	}
-	return carrier.Of(conn) == ""
+	d := l.now.Load()
+	return d != nil && l.usable(d.addr) != nil && carrier.Of(d.conn) == ""
 }
 
 // claim returns the connection if it is usable, or else a channel to wait on while another

@@ -37,6 +37,22 @@ func (c *fakeConn) Call(context.Context, wire.Op, []byte, Buf, Buf) (Reply, erro
 func (c *fakeConn) Close() error          { c.once.Do(func() { close(c.done) }); return nil }
 func (c *fakeConn) Done() <-chan struct{} { return c.done }
 
+func (c *fakeConn) Carrier() string { return "" }
+
+// Callers pass over a line that is broken. One whose peer has refused its key must be dialled again, so it does not count as broken.
+func TestALineThatHasEndedIsNotBroken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l Line
+		c, err := l.Conn(t.Context(), new(dialer), Addr{})
+		if err != nil || !l.Broken() {
+			t.Fatalf("a line without a carrier is not broken: %v", err)
+		}
+		if _ = c.Close(); l.Broken() {
+			t.Error("nobody would dial it again")
+		}
+	})
+}
+
 func TestLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l Line
