@@ -187,7 +187,9 @@ func TestPanicIsEIO(t *testing.T) {
 	}
 }
 
-func TestRecentIsForOneUseOfOneThread(t *testing.T) {
+func TestRecentIsForOneUseOfOneThread(t *testing.T) { synctest.Test(t, testRecent) }
+
+func testRecent(t *testing.T) {
 	var r recent
 	a := attr.Attr{Inode: 7, Size: 3}
 	put := func() { r.noteLookup(100, 1, "a", &a, r.now()) }
