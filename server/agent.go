@@ -113,6 +113,9 @@ func (s *Server) heartbeat(ctx context.Context) error {
 	sent := time.Now()
 	rep, err := s.opts.Meta.Heartbeat(ctx, s.opts.Node.ID, reports, s.agent.cursor)
 	if err != nil {
+		for _, t := range s.targets {
+			t.waitAnew(s.lease())
+		}
 		return err
 	}
 	s.agent.cursor = rep.Cursor

@@ -112,6 +112,14 @@ func (s *Server) leaveIfCrowded(ctx context.Context, t *target, lease time.Durat
 	t.space.neededUntil.Store(now + int64(neededFor))
 }
 
+// waitAnew begins the wait of leaveIfCrowded again after a heartbeat has failed, since the map shows no new space without a leader.
+// A new leader takes a lease more to store it.
+func (t *target) waitAnew(lease time.Duration) {
+	if t.space.crowdedSince.Load() != 0 {
+		t.space.crowdedSince.Store(t.age() + int64(lease))
+	}
+}
+
 // Spared reports whether all slots can be written without the target, and without all other full targets.
 func Spared(m *placement.Map, id rfs.TargetID) bool {
 	out := []rfs.TargetID{id}
