@@ -115,7 +115,10 @@ state() {
 	pid=$(cat "$dir/pid/$1" 2>/dev/null) && sed -n 's/^State:.*(\(.*\))/\1/p' "/proc/$pid/status" 2>/dev/null || echo ended
 }
 
-running() { [[ $(state "$1") != @(ended|zombie) ]]; }
+# running NODE succeeds until the last thread of its process has ended. The first one is a zombie sooner, while the others still hold the port and the locks.
+running() {
+	[[ $(state "$1") != @(ended|zombie) ]] || grep -qsP '^Threads:\t(?![01]$)' "/proc/$(cat "$dir/pid/$1" 2>/dev/null || echo none)/status"
+}
 
 seven_up() { [ "$(on client rfs target ls | grep -cw up)" = 7 ]; }
 
