@@ -145,24 +145,16 @@ func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeI
 }
 
 // recallCaches recalls the leases of a file that its openers do not allow. It waits until their holders have answered or ended, and
-// until the file's size is known.
-func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) (waited, settled bool) {
-	settled = l.await(ctx, func() (<-chan struct{}, bool) {
+// until the file's size is known. It reports false if that takes long.
+func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) bool {
+	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
 		held, at, recovering := l.r.st.PendingRecalls(ino)
 		over := len(held) == 0 && !(recovering && l.keeper.Sizes.Await(ino))
-		waited = waited || !over
 		l.grants.recall(grant.File, ino, held, at)
 		letAnswer(ctx, held)
 		return change, over
 	})
-	return waited, settled
-}
-
-// awaitSize waits until the size of a file whose writer has died is recovered. It reports false if that takes long.
-func (l *lead) awaitSize(ctx context.Context, ino rfs.InodeID) bool {
-	_, settled := l.recallCaches(ctx, ino)
-	return settled
 }
 
 // recallSize has the other sessions that write a file report its size. It reports false if some have not answered yet.
@@ -183,7 +175,7 @@ func (l *lead) recallSize(ctx context.Context, id rfs.SessionID, ino rfs.InodeID
 	if !l.awaitAnswers(ctx, recalls) {
 		return false
 	}
-	return !st.Recovers(ino) || l.awaitSize(ctx, ino) // also if a writer has died instead of answering
+	return !st.Recovers(ino) || l.recallCaches(ctx, ino) // also if a writer has died instead of answering
 }
 
 // awaitAnswers waits for the answers to recalls that are not replicated. It reports false if ctx or the leadership ends before.

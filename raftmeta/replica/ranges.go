@@ -46,7 +46,7 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 	defer cancel()
 	l.grants.step(func(core *grant.Leader) { core.Begin(u) })
 	defer l.grants.step(func(core *grant.Leader) { core.End(u) })
-	if u.Through && r.st.Recovers(u.Object) && !l.awaitSize(ctx, u.Object) { // an append begins at the end of a dead writer's bytes
+	if u.Through && r.st.Recovers(u.Object) && !l.recallCaches(ctx, u.Object) { // an append begins at the end of a dead writer's bytes
 		return &metapb.Response{Pending: true}
 	}
 	for {
@@ -80,7 +80,7 @@ func (l *lead) awaitRanges(ctx context.Context, u *grant.Use) bool {
 		return false
 	}
 	died := u.Clearing || slices.ContainsFunc(u.Recalls, func(r grant.Recall) bool { return !l.r.st.HasSession(r.Holder) })
-	return !died || l.awaitSize(ctx, u.Object)
+	return !died || l.recallCaches(ctx, u.Object)
 }
 
 // resized returns the file whose size a command changes, or 0.

@@ -174,26 +174,25 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	return false
 }
 
-// opened answers an open: at once, if no session must lower its cache because of it. Else it waits for these sessions,
-// and returns the newer attributes.
+// opened answers an open: it waits for the sessions that must lower their caches because of it, and returns the attributes as they are then.
+// Those in rep can be old without any wait: a client repeats an open that was pending, and the command's first answer comes back.
 func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	ino := rfs.InodeID(rep.GetAttr().GetInode())
-	waited, settled := l.recallCaches(ctx, ino)
+	settled := l.recallCaches(ctx, ino)
 	if settled && r.st.Map().Has(placement.Version2) && r.st.UserCount(ino) > 1 && !l.grants.asks(id) {
 		settled = !l.useRange(ctx, id, &metapb.UseRange{Inode: uint64(ino), Range: &metapb.Range{}, Through: true}).GetPending()
 	}
-	switch {
-	case !settled:
+	if !settled {
 		return l.pending()
-	case !waited:
-		return rep
 	}
 	a, err := r.st.Attr(ino)
-	if a == nil || err != nil {
-		return rep
+	if err != nil {
+		return metapb.Refuse(wire.StatusIO, "%v", err)
 	}
-	rep = proto.CloneOf(rep)
-	rep.Attr = attr.ToPB(a)
+	if a != nil && a.Change != rep.GetAttr().GetChange() {
+		rep = proto.CloneOf(rep)
+		rep.Attr = attr.ToPB(a)
+	}
 	return rep
 }
 
