@@ -117,9 +117,7 @@ func (ino *inode) refusal() error {
 // writeBehind writes bytes that have been dirty for Config.WriteBehind.
 func (fs *FS) writeBehind() {
 	for work.Pause(fs.ctx, fs.cfg.WriteBehind/2, nil) == nil {
-		if fs.leaseHolds() { // else the session may end before the targets hear that the write is complete, and a new one has no bytes to write again
-			fs.cache.WriteBehind()
-		}
+		fs.cache.WriteBehind()
 		fs.dropSynced()
 	}
 }
