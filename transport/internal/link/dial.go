@@ -111,7 +111,7 @@ func (c *Conn) connectTo(ctx context.Context, network, address string, stream in
 
 // dial opens a stream, sets up its link and starts it. A link with a queue pair is
 // ready once that has carried the server's CREDIT, and then a PING and its PONG of full size: a network may
-// lose long packets only. It fails with errAgain if another queue pair may work.
+// lose long packets only. It fails with errAgain if another queue pair or key may work.
 func (c *Conn) dial(ctx context.Context, network, address string, stream int, mode qpMode) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.t.cfg.Handshake)
 	defer cancel()
@@ -119,6 +119,7 @@ func (c *Conn) dial(ctx context.Context, network, address string, stream int, mo
 	if err != nil {
 		return nil, dialError(err)
 	}
+	keys := c.t.keys.Load()
 	l, err := c.setUp(ctx, nc, stream, mode, false)
 	if _, peerIsPlain := errors.AsType[tls.RecordHeaderError](err); peerIsPlain && c.t.security.Load().optional {
 		_ = nc.Close()
@@ -129,6 +130,9 @@ func (c *Conn) dial(ctx context.Context, network, address string, stream int, mo
 	}
 	if err != nil {
 		_ = nc.Close()
+		if errors.Is(err, transport.ErrRefused) && c.t.keys.Load() != keys {
+			err = fmt.Errorf("the keys changed during the set-up: %w", errAgain)
+		}
 		if ctx.Err() != nil {
 			err = fmt.Errorf("%w (%w)", err, ctx.Err())
 		}

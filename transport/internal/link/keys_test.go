@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -65,6 +66,30 @@ func TestKeyIsChanged(t *testing.T) {
 	if srv.SetKeys(nil) == nil || srv.SetKeys([]Key{{Secret: []byte("short")}}) == nil {
 		t.Error("a transport was left without a key")
 	}
+}
+
+// beforeWrite is a connection that calls a function before each write.
+type beforeWrite struct {
+	net.Conn
+	do func()
+}
+
+func (c beforeWrite) Write(p []byte) (int, error) { c.do(); return c.Conn.Write(p) }
+
+// A refusal of keys that the client has replaced since its HELLO is not final.
+func TestKeyIsChangedDuringTheSetUp(t *testing.T) {
+	one, two := secret(1, rfs.KeyMember), secret(2, rfs.KeyMember)
+	l, addr := listen(t, "tcp")
+	serve(t, newTransport(t, withKeys(two)), l, roleHandler)
+	var cl *Transport
+	change := sync.OnceFunc(func() { _ = cl.SetKeys([]Key{two}) })
+	cl = newTransport(t, withKeys(one), func(c *Config) {
+		c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+			nc, err := new(net.Dialer).DialContext(ctx, network, address)
+			return beforeWrite{nc, change}, err
+		}
+	})
+	askRole(t, dial(t, cl, addr))
 }
 
 // A peer with a client's key is not accepted as a member, nor as a server by members.
