@@ -506,9 +506,20 @@ func testBigStream(t *testing.T) {
 	if fs.Stats().ReadAheadHits == 0 {
 		t.Error("nothing was read ahead")
 	}
-	for i := range 2 {
-		if err := d.StopTarget(i); err != nil {
-			t.Fatal(err)
+	a, err := fs.Getattr(t.Context(), g.Inode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := fs.Map()
+	_, slot, err := m.Slot(a.Layout, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range m.Targets { // any two targets might have nothing but parity of this file
+		if n := d.Target(i).Node().ID; n == m.NodeOf(slot.Members[0]).ID || n == m.NodeOf(slot.Members[1]).ID {
+			if err := d.StopTarget(i); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 	compare(t, g, want, 1<<20)
