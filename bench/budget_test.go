@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"rfs"
@@ -24,9 +25,6 @@ import (
 func TestBudget(t *testing.T) {
 	if _, err := OwnUsage(); err != nil {
 		t.Skip("this kernel does not count I/O:", err)
-	}
-	if hostmem.Total() < 4<<30 {
-		t.Skip("64 streams need a node with 4 GiB")
 	}
 	dir, err := os.MkdirTemp(mounttest.FastDir(), "rfs-budget")
 	if err != nil {
@@ -128,6 +126,10 @@ func TestBudget(t *testing.T) {
 		{"MiB written by 64 ranks in step", ranks * perRank, inStep(fs, client.OpenWrite, 1<<20, (*client.File).WriteAt), Usage{Syscalls: 40, Copied: 155 << 20 / 100, Allocs: 300}},
 		{"MiB read by 64 ranks in step", ranks * perRank, inStep(other, client.OpenRead, 256<<10, (*client.File).ReadAt), Usage{Syscalls: 40, Copied: 110 << 20 / 100, Allocs: 300}},
 	} {
+		if strings.Contains(c.what, "64 ranks") && hostmem.Total() < 4<<30 {
+			t.Logf("%s: left out, since 64 streams need a node with 4 GiB", c.what)
+			continue
+		}
 		before, _ := OwnUsage()
 		if err := c.do(); err != nil {
 			t.Fatalf("%s: %v", c.what, err)
