@@ -6,6 +6,7 @@ import (
 
 	"rfs/internal/config"
 	"rfs/internal/hostmem"
+	"rfs/internal/pause"
 )
 
 const (
@@ -32,12 +33,7 @@ func streamMemory(cfg *config.Transport) int64 {
 
 // trim gives the memory back that the arena has beyond its size and does not use, until ctx ends.
 func (c *Cluster) trim(ctx context.Context) {
-	for tick := time.Tick(trimEvery); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-		}
+	for pause.For(ctx, trimEvery) {
 		if err := c.Arena.Trim(c.Config.Transport.Arena.Bytes); err != nil {
 			c.log.Warn("could not unmap idle memory", "err", err)
 		}

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
 	"rfs"
+	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/transport"
 )
@@ -24,15 +24,18 @@ import (
 // downDead is a pass that dials the daemons whose heartbeats are overdue.
 func (ts *Targets) downDead() rest {
 	m := ts.State.Map()
+	next := rest{least: ts.TargetLease / 24}
+	nodes := slices.SortedFunc(maps.Keys(ts.overdue(m)), func(a, b rfs.NodeID) int { return bytes.Compare(a[:], b[:]) })
+	if len(nodes) == 0 {
+		return next
+	}
 	ctx, cancel := context.WithTimeout(ts.ctx, ts.TargetLease/8)
 	defer cancel()
-	nodes := slices.SortedFunc(maps.Keys(ts.overdue(m)), func(a, b rfs.NodeID) int { return bytes.Compare(a[:], b[:]) })
 	refused := make([]bool, len(nodes))
-	var dials sync.WaitGroup
-	for i, node := range nodes {
-		dials.Go(func() { refused[i] = ts.refuses(ctx, m.Node(node).Addr) })
-	}
-	dials.Wait()
+	_ = parallel.For(len(nodes), len(nodes), func(i int) error {
+		refused[i] = ts.refuses(ctx, m.Node(nodes[i]).Addr)
+		return nil
+	})
 	m = ts.State.Map()
 	var dead []rfs.TargetID
 	for i, still := 0, ts.overdue(m); i < len(nodes); i++ {
@@ -43,7 +46,7 @@ func (ts *Targets) downDead() rest {
 	if len(dead) > 0 && membersSuffice(m, dead) {
 		ts.Down(ts.ctx, "silent, and nothing listens at its address", dead...)
 	}
-	return rest{least: ts.TargetLease / 24}
+	return next
 }
 
 // overdue returns the targets that are up, and have missed a heartbeat, by node. Daemons send six in a lease, and the first to a new leader sooner.
