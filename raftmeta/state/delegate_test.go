@@ -53,6 +53,30 @@ func TestNumbersOfTheDead(t *testing.T) {
 	}
 }
 
+// A session dies between two reports that have files of one pack. The pack has the number of a file that was never reported, and stays.
+func TestAPackOfTheDeadKeepsItsReportedFiles(t *testing.T) {
+	f := newFS(t)
+	f.run("mkdir d")
+	dir := f.ino("d")
+	first := uint64(f.do(f.id, &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: dir, Numbers: 8}}}).GetOffset())
+	pack := attr.PackOf(rfs.InodeID(first + 1))
+	create := &metapb.Create{Parent: dir, Name: []byte("a"), Made: &metapb.Made{Inode: first}, Commit: &metapb.Commit{Size: 10, Place: &metapb.Place{Pack: uint64(pack)}}}
+	f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Create{Create: create}}), wire.StatusOK)
+	f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(f.id)}, Expired: true}}})
+	queued := func(id rfs.InodeID) bool {
+		queue, _, err := f.s.Queued(0, 100)
+		metatest.OK(t, err)
+		return slices.ContainsFunc(queue, func(p Purge) bool { return p.Inode == id })
+	}
+	if queued(pack) || !queued(pack+1) {
+		t.Errorf("to be deleted: the pack with a file %v, the next number %v", queued(pack), queued(pack+1))
+	}
+	f.id = f.session()
+	if f.run("unlink d/a"); !queued(pack) {
+		t.Error("the pack is empty, and not to be deleted")
+	}
+}
+
 // Requests of other sessions for a delegated directory, or for its files, are not carried out.
 func TestDelegated(t *testing.T) {
 	f := newFS(t)

@@ -92,6 +92,17 @@ func (r reader) pack(id rfs.InodeID) (*pack, error) {
 	return decodePack(v)
 }
 
+// packsBetween returns the packs with files whose numbers are from first on, and below end.
+func (r reader) packsBetween(first, end rfs.InodeID) (ids []rfs.InodeID, err error) {
+	err = r.scan(keyOf(r.half, kPack), keyOf(r.half, kPack).ino(first), func(k, _ []byte) (bool, error) {
+		if inoAt(k) < end {
+			ids = append(ids, inoAt(k))
+		}
+		return inoAt(k) < end, nil
+	})
+	return ids, err
+}
+
 func (t *Tx) readPack(id rfs.InodeID) *pack {
 	x, err := t.pack(id)
 	t.fail(err)

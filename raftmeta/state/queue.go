@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"rfs"
 	"rfs/placement"
@@ -31,7 +32,7 @@ func (q *queue) loadCursor(k, v []byte) (err error) {
 }
 
 // Queued returns the next removed inodes after number at, about as many as asked for, and the number of the last of
-// them.
+// them. It leaves out the packs with files among the numbers of a dead session, which may have reported only the first files of a pack.
 func (q *queue) Queued(at uint64, most int) (out []Purge, last uint64, err error) {
 	v := q.View()
 	defer v.Close()
@@ -44,11 +45,16 @@ func (q *queue) Queued(at uint64, most int) (out []Purge, last uint64, err error
 		last = binary.BigEndian.Uint64(k)
 		if p.Layout.K > 0 {
 			out = append(out, p)
+			return len(out) < most, nil
 		}
-		for n := rfs.InodeID(0); p.Layout.K == 0 && n < rfs.InodeID(p.Layout.Unit); n++ {
-			out = append(out, Purge{Inode: p.Inode + n, Layout: p.Layout})
+		end := p.Inode + rfs.InodeID(p.Layout.Unit)
+		used, err := v.packsBetween(p.Inode, end)
+		for id := p.Inode; id < end; id++ {
+			if !slices.Contains(used, id) {
+				out = append(out, Purge{Inode: id, Layout: p.Layout})
+			}
 		}
-		return len(out) < most, nil
+		return len(out) < most, err
 	})
 	return out, last, err
 }
