@@ -130,11 +130,19 @@ func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.C
 	defer c.mu.Unlock()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	done := map[rfs.InodeID]bool{}
+	done, last := map[rfs.InodeID]bool{}, uint64(0)
+	for i := range files {
+		if m := q.made[files[i].Inode]; m != nil {
+			last = max(last, m.number)
+		}
+	}
 	for i := range files {
 		x := &files[i]
 		f, m := c.files[x.Inode], q.made[x.Inode]
 		if m == nil || !m.withheld || !q.open || len(m.later) > 0 && !x.Settled {
+			continue
+		}
+		if f == nil && q.last[rfs.InodeID(m.create.GetParent())] < last { // another session could empty the pack before its last name is reported
 			continue
 		}
 		m.create.Open, m.create.Commit = 0, commitOf(x.Inode, &x.Spec)
