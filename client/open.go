@@ -201,7 +201,8 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 		ino.buffers.Discard()
 		ino.dropRanges()
 	}
-	gone, left, written := ino.buffers.Err(), uint64(0), ino.stripes.Stripes() > 0
+	gone, left := ino.buffers.Err(), uint64(0)
+	written := ino.stripes.Stripes() > 0 || ino.cuts.any() // targets keep a record of each TRIM, also without shards
 	if ino.opens == 0 && ino.cached() && gone == nil {
 		left = ino.size.change // nobody has written since
 	}

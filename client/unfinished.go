@@ -36,6 +36,9 @@ const noCut = math.MaxInt64
 // unfinished reports whether the client knows of an unfinished truncation.
 func (c *cuts) unfinished() bool { return c.from.Load() != noCut }
 
+// any reports whether the client has known of a truncation since it opened the file.
+func (c *cuts) any() bool { return c.count.Load() > 0 || c.unfinished() }
+
 // note notes that bytes from size on may be left of a truncation.
 func (c *cuts) note(size int64) { c.from.Store(min(c.from.Load(), size)) }
 

@@ -290,3 +290,19 @@ func TestAWriteThatWaitedForMemoryIsFlushedAtClose(t *testing.T) {
 		s.actor("c").expectNoZeros("f", append(make([]byte, stripeSize), letters(stripeSize)...))
 	})
 }
+
+// Targets keep a record of a truncation, also of a file that had its bytes in a pack. It goes with the file.
+func TestATruncatedSmallFileLeavesNothing(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		a.putAll()
+		a.put("small", letters(100))
+		s.must(a.SyncDir(s.ctx, s.dir))
+		f := a.open("small", client.OpenWrite)
+		s.must(errors.Join(f.Truncate(s.ctx, 0), f.Close(s.ctx)))
+		_, err := a.Unlink(s.ctx, s.dir, "small")
+		s.must(errors.Join(err, s.c.unmount(s.ctx, a.m)))
+		s.c.dirs = []rfs.InodeID{s.dir}
+		s.must(s.c.deleted(s.ctx))
+	})
+}
