@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -50,7 +51,7 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 		return err
 	}
 	defer ino.io.Release(alone)
-	if err := ino.unpack(ctx); err != nil {
+	if err := cmp.Or(ino.awaitOverwrite(ctx), ino.unpack(ctx)); err != nil {
 		return err
 	}
 	defer ino.buffers.Resume()

@@ -28,6 +28,7 @@ type inode struct {
 	id      rfs.InodeID
 	layout  rfs.Layout
 	made    int64            // when the file was made, in ns
+	origin  origin           // of its content
 	stripes *stripeio.Object // its Owed is set with mu held
 
 	// Both semaphores are held while their holder waits for targets or the service, so callers wait for them with a context.
@@ -63,9 +64,9 @@ type inode struct {
 	hidden  hidden      // writes that close has to sync
 }
 
-func newInode(fs *FS, a *attr.Attr) *inode {
+func newInode(fs *FS, a *attr.Attr, o origin) *inode {
 	ino := &inode{
-		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, stripes: fs.targets.Object(a.Inode, a.Layout),
+		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, origin: o, stripes: fs.targets.Object(a.Inode, a.Layout),
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1),
 		lease:   grant.NewHolder(),
 		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},

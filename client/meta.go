@@ -67,6 +67,11 @@ type service interface {
 	DelayNames() (end func())
 	Precede(ctx context.Context, ino rfs.InodeID) error
 
+	// small files that are written anew (overwrite.go)
+	Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID)
+	PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool
+	AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error
+
 	// quotas (quota.go)
 	Limited(of attr.Accounts) attr.Accounts
 	LearnLimits(ctx context.Context, of attr.Accounts)
@@ -100,10 +105,16 @@ func (onlyMeta) BeginPack(rfs.InodeID) bool                                   { 
 func (onlyMeta) PackFiles([]session.PackedFile) map[rfs.InodeID]bool          { return nil }
 func (onlyMeta) DelayNames() (end func())                                     { return func() {} }
 func (onlyMeta) Precede(context.Context, rfs.InodeID) error                   { return nil }
+func (onlyMeta) PrepareOverwrite(context.Context, rfs.InodeID) bool           { return false }
+func (onlyMeta) AwaitOverwrite(context.Context, rfs.InodeID) error            { return nil }
 func (onlyMeta) Limited(attr.Accounts) attr.Accounts                          { return attr.Accounts{} }
 func (onlyMeta) LearnLimits(context.Context, attr.Accounts)                   {}
 func (onlyMeta) Grow(context.Context, rfs.InodeID, int64, func() int64) error { return nil }
 func (onlyMeta) Unreported() []rfs.InodeID                                    { return nil }
+
+func (onlyMeta) Overwrite(rfs.InodeID, attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
+	return attr.OpenResult{}, 0
+}
 
 func (onlyMeta) AccountOf(context.Context, rfs.InodeID) (*attr.Account, error) {
 	return nil, nil

@@ -29,10 +29,10 @@ func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
 	return fs.attrOf(func() (attr.Attr, error) { return fs.meta.Getattr(ctx, id) })
 }
 
-// withOpen puts the newer size and times into a that this client has if the file is open here.
-func (fs *FS) withOpen(a attr.Attr, err error) (attr.Attr, error) {
+// withOpen puts the newer size and times into a that this client has if the file is open here. a is the answer to a question.
+func (fs *FS) withOpen(question uint64, a attr.Attr, err error) (attr.Attr, error) {
 	if err == nil && a.IsRegular() {
-		if ino := fs.lookupOpen(a.Inode); ino != nil {
+		if ino := fs.lookupOpen(a.Inode); ino != nil && question >= ino.origin.question {
 			ino.merge(&a)
 		}
 	}
@@ -59,6 +59,8 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 
 // setattr is Setattr without a size.
 func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
+	q := fs.beginQuestion()
+	defer fs.endQuestion(q)
 	told := func(attr.Attr) {}
 	if ino := fs.lookupOpen(id); ino != nil { // the new times must replace those of earlier writes, so these are reported first
 		defer ino.access.changed()
@@ -72,7 +74,7 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	if err == nil {
 		told(a)
 	}
-	return fs.withOpen(a, err)
+	return fs.withOpen(q, a, err)
 }
 
 // resize is Setattr with a size: the file is opened for writing, unless it is.
@@ -123,9 +125,10 @@ func (fs *FS) Readlink(ctx context.Context, id rfs.InodeID) (string, error) {
 func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	defer fs.endQuestion(fs.beginQuestion())
+	q := fs.beginQuestion()
+	defer fs.endQuestion(q)
 	a, err := fs.meta.Link(ctx, id, dir, name)
-	return fs.withOpen(a, err)
+	return fs.withOpen(q, a, err)
 }
 
 // Unlink removes a name that is not a directory's, and returns the attributes of what had it. A file that is open
@@ -176,11 +179,12 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 func (fs *FS) ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	defer fs.endQuestion(fs.beginQuestion())
+	q := fs.beginQuestion()
+	defer fs.endQuestion(q)
 	list, last, err := fs.meta.Readdir(ctx, dir, cookie, limit, plus)
 	for i := range list {
 		if a := list[i].Attr; a != nil {
-			*a, _ = fs.withOpen(*a, nil)
+			*a, _ = fs.withOpen(q, *a, nil)
 		}
 	}
 	return list, last, err

@@ -19,7 +19,7 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File,
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	defer fs.beginOpen(id)()
-	res, err := fs.meta.Open(ctx, id, openMode(flags))
+	res, err := fs.open(ctx, id, flags)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	fs.mu.Lock()
 	ino := fs.inodes[res.Attr.Inode]
 	if ino == nil {
-		ino = newInode(fs, &res.Attr)
+		ino = newInode(fs, &res.Attr, origin{})
 		fs.inodes[ino.id] = ino
 		if u, ok := fs.unsynced[ino.id]; ok {
 			ino.stripes.Touch(u.touched)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -43,7 +44,7 @@ func (f *File) waitForPack(closed bool) bool {
 	return true
 }
 
-// packContent returns the content of a file that could go into a pack: a new one, open once, of which the targets and other clients know nothing. mu is held.
+// packContent returns the content of a file that could go into a pack: a new or overwritten one, open once, of which the targets and other clients know nothing. mu is held.
 func (ino *inode) packContent() pack.Content {
 	b := ino.buffers.Dirty(0)
 	dirty, inFlight := ino.buffers.Count()
@@ -66,8 +67,18 @@ func (f *smallFile) Content(do func(pack.Content)) {
 	do(f.ino.packContent())
 }
 
-// WriteAlone fails while the targets do not take the bytes, but no longer than nameTime.
+func (f *smallFile) Number() rfs.InodeID { return cmp.Or(f.ino.origin.number, f.ino.id) }
+
 func (f *smallFile) WriteAlone(ctx context.Context, closed bool) error {
+	if fs := f.ino.fs; f.ino.origin.number != 0 && fs.ctx.Err() == nil {
+		fs.work.Go(func() { f.writeAfterReport(closed) })
+		return nil
+	}
+	return f.writeAlone(ctx, closed)
+}
+
+// writeAlone fails while the targets do not take the bytes, but no longer than nameTime.
+func (f *smallFile) writeAlone(ctx context.Context, closed bool) error {
 	ino, fs := f.ino, f.ino.fs
 	err := ino.flushAll(ctx)
 	ino.mu.Lock()

@@ -69,12 +69,15 @@ func (fs *FS) forgetClosed() {
 // attrOf asks the service for attributes. If the answer is older than a change that this client has made, attrOf asks once more: the answer lacks the
 // new times.
 func (fs *FS) attrOf(ask func() (attr.Attr, error)) (attr.Attr, error) {
-	defer fs.endQuestion(fs.beginQuestion())
+	q := fs.beginQuestion()
+	defer fs.endQuestion(q)
 	a, err := ask()
-	if ino := fs.lookupOpen(a.Inode); err == nil && ino != nil && ino.isNewer(&a) {
+	if ino := fs.lookupOpen(a.Inode); err == nil && ino != nil && (q < ino.origin.question || ino.isNewer(&a)) {
+		q = fs.beginQuestion()
+		defer fs.endQuestion(q)
 		a, err = ask()
 	}
-	return fs.withOpen(a, err)
+	return fs.withOpen(q, a, err)
 }
 
 // isNewer reports whether the client has newer attributes from the service than a.

@@ -64,6 +64,9 @@ func (ino *inode) writeStripe(b *cache.Buffer, p plan) error {
 	fs := ino.fs
 	ctx, done := fs.work.Call(fs.ctx)
 	defer done()
+	if err := ino.awaitOverwrite(ctx); err != nil {
+		return err
+	}
 	if p.gaps {
 		if err := ino.reportGaps(ctx); err != nil {
 			return err

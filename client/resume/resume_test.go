@@ -412,3 +412,30 @@ func testAReadOfAnEndedSessionFails(t *testing.T) {
 	s.lost("the read", <-done)
 	close(polls.over)
 }
+
+// The session ends before the service has heard that a file was truncated. The handle must not write over the old content.
+func TestALostTruncationFailsTheHandle(t *testing.T) {
+	synctest.Test(t, testALostTruncationFailsTheHandle)
+}
+
+func testALostTruncationFailsTheHandle(t *testing.T) {
+	s := newScene(t)
+	var last *resume.File
+	for _, name := range strings.Fields("a b c d e") { // the last ones are in a pack
+		f, _, err := s.here.Create(s.ctx, rfs.RootInode, name, attr.CreateSpec{Mode: 0o600}, client.OpenWrite)
+		s.ok(err)
+		s.write(f, "old text", 0)
+		s.ok(f.Close(s.ctx))
+		last = f
+	}
+	s.ok(s.here.SyncDir(s.ctx, rfs.RootInode))
+	h := s.cable.cut(all)
+	f := s.open(s.here, last, client.OpenWrite|client.OpenTruncate)
+	s.expire()
+	close(h.over)
+	s.has(s.open(s.others, last, client.OpenRead), "old text")
+	_, err := s.here.Getattr(s.ctx, rfs.RootInode)
+	s.ok(err)
+	_, err = f.WriteAt(s.ctx, []byte("new"), 0)
+	s.lost("a write", err)
+}

@@ -74,6 +74,7 @@ type history struct {
 	holds []*holdOp
 	small []rfs.InodeID // small files that must be there (small.go)
 	links sync.Map      // how many names each of them was given, if several
+	sizes sync.Map      // by inode, the bytes that a file was last filled with
 
 	deaths map[string]int64 // when each client was killed last
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // In a directory of its own the first client makes several small files at a time, which share a pack, and soon removes most of them. The pack is
-// then rewritten. Each file is full of its inode's number, and all clients read those that are left. These get more and more names, which all
+// then rewritten. Each file is full of its inode's number, some are overwritten with another length, and all clients read those that are left. These get more and more names, which all
 // clients must count at once.
 const (
 	smallFiles = 6 // at a time
@@ -67,10 +67,39 @@ func (w *worker) makeSmall(ctx context.Context) error {
 	if err := w.m.SyncDir(ctx, dir); err != nil { // else they are gone if the client dies
 		return err
 	}
+	if made, err = w.overwriteSmall(ctx, made); err != nil {
+		return err
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.small = append(h.small, made...)
 	return nil
+}
+
+// overwriteSmall writes some of the files anew, and returns those that have bytes afterwards. A file that is opened again at once gets shards of its own.
+func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []rfs.InodeID, err error) {
+	_, can := w.m.fileSystem.(todays) // earlier clients leave the record of the truncation on the targets for good if they write nothing
+	for _, ino := range all {
+		written := true
+		if can && w.rng.IntN(2) == 0 {
+			f, err := w.m.Open(ctx, ino, client.OpenWrite|client.OpenTruncate)
+			if err == nil {
+				written, err = w.fill(ctx, f, ino, smallSize, 0)
+			}
+			if err == nil && w.rng.IntN(4) == 0 {
+				if f, err = w.m.Open(ctx, ino, client.OpenRead); err == nil {
+					err = errors.Join(f.Sync(ctx), f.Close(ctx))
+				}
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+		if written {
+			full = append(full, ino)
+		}
+	}
+	return full, w.m.SyncDir(ctx, w.c.dirs[2])
 }
 
 // linkSmall gives some of the files one more name.
@@ -117,6 +146,7 @@ func (w *worker) readSmall(ctx context.Context, i int) error {
 		return nil
 	}
 	ino := all[i]
+	size, _ := w.h.sizes.Load(ino)
 	f, err := w.m.Open(ctx, ino, client.OpenRead)
 	p := make([]byte, smallSize+1)
 	n := 0
@@ -137,7 +167,9 @@ func (w *worker) readSmall(ctx context.Context, i int) error {
 		return nil
 	case err != nil:
 		return fmt.Errorf("small file %v: %w", ino, err)
-	case n == 0 || !bytes.Equal(p[:n], numbers(ino, n/8)):
+	case n != size.(int):
+		return fmt.Errorf("small file %v has %d bytes, not the %d that were written last", ino, n, size)
+	case !bytes.Equal(p[:n], numbers(ino, n/8)):
 		return fmt.Errorf("small file %v has %d bytes, and not its number everywhere: %x", ino, n, p[:min(n, 32)])
 	}
 	return nil
@@ -155,7 +187,14 @@ func (w *worker) makeFull(ctx context.Context, dir rfs.InodeID, name string, siz
 	if err != nil {
 		return a, false, err
 	}
-	p := numbers(a.Inode, 1+w.rng.IntN(size/8))
+	written, err = w.fill(ctx, f, a.Inode, size, later)
+	return a, written, err
+}
+
+// fill is makeFull for an open file that is empty.
+func (w *worker) fill(ctx context.Context, f file, ino rfs.InodeID, size int, later int64) (written bool, err error) {
+	p := numbers(ino, 1+w.rng.IntN(size/8))
+	w.h.sizes.Store(ino, len(p))
 	err = withRoom(ctx, func() error {
 		_, err := f.WriteAt(ctx, p, 0)
 		if err == nil && later > 0 {
@@ -166,5 +205,5 @@ func (w *worker) makeFull(ctx context.Context, dir rfs.InodeID, name string, siz
 		}
 		return errors.Join(err, f.Flush(ctx))
 	})
-	return a, written, errors.Join(err, f.Close(ctx))
+	return written, errors.Join(err, f.Close(ctx))
 }

@@ -21,6 +21,9 @@ func generateCrash(g *generator) {
 	g.addFor("b", "list", shared)
 	g.addFor(judge, "settle")
 	own := g.newDir(".")
+	if g.oneIn(2) {
+		g.results(own, shared)
+	}
 	for range 5 + g.IntN(25) {
 		g.work(own, shared)
 	}
@@ -46,9 +49,17 @@ func generateCrash(g *generator) {
 	}
 }
 
+// results adds small files, and a change that has the service hear of them. Later steps may overwrite them.
+func (g *generator) results(own, shared string) {
+	for range 12 {
+		g.add("put", g.newFile(own), g.IntN(5000), g.next())
+	}
+	g.add("mkdir", g.newName(shared, "d"), "0777")
+}
+
 // work adds a step of the task.
 func (g *generator) work(own, shared string) {
-	switch f := g.file(); g.IntN(14) {
+	switch f := g.file(); g.IntN(19) {
 	case 0:
 		g.add("unlink", f)
 		g.moved(f, "")
@@ -65,6 +76,11 @@ func (g *generator) work(own, shared string) {
 		g.add("setxattr", f, "user.a", 20, g.next(), 0)
 	case 6:
 		g.add("putsync", g.newFile(own), g.size(), g.next())
+	case 7, 8, 9, 10, 11:
+		f = pick(g, append([]string{f}, g.files[len(g.files)/3:]...)...)
+		if g.add("put", f, pick(g, g.IntN(5000), g.IntN(5000), g.size()), g.next()); g.oneIn(3) {
+			g.add("get", f)
+		}
 	default:
 		g.add("put", g.newFile(own), g.size(), g.next())
 	}
@@ -175,7 +191,11 @@ func isPartOf(got, before tree, after moment) bool {
 	}
 	changed := before.differences(after.tree)
 	for _, name := range got.differences(after.tree) {
-		if !slices.Contains(changed, name) || got[name].attrs == "" || !isBetween(got[name], before[name], after.tree[name], after.step.Call == "append") {
+		was := before[name]
+		if after.step.Call == "put" && !bytes.Equal(got[name].bytes, was.bytes) { // it truncates first
+			was.bytes = nil
+		}
+		if !slices.Contains(changed, name) || got[name].attrs == "" || !isBetween(got[name], was, after.tree[name], after.step.Call == "append") {
 			return false
 		}
 	}

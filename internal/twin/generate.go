@@ -116,7 +116,7 @@ func (g *generator) phrases(steps int) {
 			g.who = g.anyone()
 		}
 		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look,
-			g.rewrite, g.rewrite, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special)()
+			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special)()
 	}
 }
 
@@ -130,6 +130,23 @@ func (g *generator) newFiles() {
 		f := g.newFile(dir)
 		g.add("put", f, pick(g, g.IntN(5000), g.IntN(5000), g.size()), g.next())
 		if g.oneIn(3) {
+			g.setAttr(f)
+		}
+	}
+}
+
+// runAgain does what a job does that writes its small results over those of its last run. Some are read at once, or turn out long.
+func (g *generator) runAgain() {
+	dir := path.Dir(g.file())
+	for _, f := range g.files {
+		if path.Dir(f) != dir || g.oneIn(4) {
+			continue
+		}
+		g.add("put", f, pick(g, g.IntN(5000), g.IntN(5000), g.IntN(5000), 0, g.size()), g.next())
+		switch g.IntN(8) {
+		case 0:
+			g.add("get", f)
+		case 1:
 			g.setAttr(f)
 		}
 	}

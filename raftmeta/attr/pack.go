@@ -6,7 +6,7 @@ import (
 )
 
 // A pack has the bytes of small files that one client closed within 50 ms, one after the other in one stripe. So a target gets one
-// request for all of them, and they are erasure-coded together. A pack has no inode. On the targets it has the number of the last of its files, with
+// request for all of them, and they are erasure-coded together. A pack has no inode. On the targets it has the number that was reserved for the last of its files, with
 // packBit, and its bytes never change. The state machine counts the files that have their bytes there; the last one that leaves
 // ends the pack.
 //

@@ -1226,7 +1226,9 @@ type Create struct {
 	Pack   bool                   `protobuf:"varint,11,opt,name=pack,proto3" json:"pack,omitempty"`    // the client may have written a pack whose last file this is
 	// The session's next changes of the new file: Setattr without a size, Setxattr of a user attribute, and Rename in the directory. If one is refused, Response.batch
 	// has their answers.
-	Then          []*Command `protobuf:"bytes,12,rep,name=then,proto3" json:"then,omitempty"`
+	Then []*Command `protobuf:"bytes,12,rep,name=then,proto3" json:"then,omitempty"`
+	// A file of the directory that is emptied instead, for an open with O_TRUNC. The command has no name, and made.inode only numbers its pack. Since version 3.
+	Over          uint64 `protobuf:"varint,13,opt,name=over,proto3" json:"over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1343,6 +1345,13 @@ func (x *Create) GetThen() []*Command {
 		return x.Then
 	}
 	return nil
+}
+
+func (x *Create) GetOver() uint64 {
+	if x != nil {
+		return x.Over
+	}
+	return 0
 }
 
 // Made has the choices of a client that has already made the inode, in a directory that is delegated to it.
@@ -7055,6 +7064,7 @@ type Attr struct {
 	Place         *Place                 `protobuf:"bytes,20,opt,name=place,proto3" json:"place,omitempty"`
 	Plain         bool                   `protobuf:"varint,21,opt,name=plain,proto3" json:"plain,omitempty"` // it never had an extended attribute (in answers to queries, and to Delegate)
 	Filled        *Filled                `protobuf:"bytes,22,opt,name=filled,proto3" json:"filled,omitempty"`
+	Overwritable  bool                   `protobuf:"varint,23,opt,name=overwritable,proto3" json:"overwritable,omitempty"` // see attr.Attr (in answers to queries)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7241,6 +7251,13 @@ func (x *Attr) GetFilled() *Filled {
 		return x.Filled
 	}
 	return nil
+}
+
+func (x *Attr) GetOverwritable() bool {
+	if x != nil {
+		return x.Overwritable
+	}
+	return false
 }
 
 type Layout struct {
@@ -9817,7 +9834,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"EndSession\x12\x1a\n" +
 	"\bsessions\x18\x01 \x03(\rR\bsessions\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x16\n" +
-	"\x06silent\x18\x03 \x01(\bR\x06silent\"\xb9\x02\n" +
+	"\x06silent\x18\x03 \x01(\bR\x06silent\"\xcd\x02\n" +
 	"\x06Create\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x12\n" +
@@ -9831,7 +9848,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06commit\x18\n" +
 	" \x01(\v2\x12.rfs.metapb.CommitR\x06commit\x12\x12\n" +
 	"\x04pack\x18\v \x01(\bR\x04pack\x12'\n" +
-	"\x04then\x18\f \x03(\v2\x13.rfs.metapb.CommandR\x04then\"P\n" +
+	"\x04then\x18\f \x03(\v2\x13.rfs.metapb.CommandR\x04then\x12\x12\n" +
+	"\x04over\x18\r \x01(\x04R\x04over\"P\n" +
 	"\x04Made\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\x1c\n" +
@@ -10269,7 +10287,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\rR\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
-	"\x05locks\x18\b \x01(\rR\x05locks\"\xb5\x04\n" +
+	"\x05locks\x18\b \x01(\rR\x05locks\"\xd9\x04\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -10293,7 +10311,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aaccount\x18\x13 \x01(\x04R\aaccount\x12'\n" +
 	"\x05place\x18\x14 \x01(\v2\x11.rfs.metapb.PlaceR\x05place\x12\x14\n" +
 	"\x05plain\x18\x15 \x01(\bR\x05plain\x12*\n" +
-	"\x06filled\x18\x16 \x01(\v2\x12.rfs.metapb.FilledR\x06filled\"v\n" +
+	"\x06filled\x18\x16 \x01(\v2\x12.rfs.metapb.FilledR\x06filled\x12\"\n" +
+	"\foverwritable\x18\x17 \x01(\bR\foverwritable\"v\n" +
 	"\x06Layout\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\f\n" +

@@ -47,6 +47,22 @@ func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
 	return c.names.PackFiles(files, c.commitOf)
 }
 
+// Overwrite empties and opens a small file without the service, which hears of it as of a new file. It returns the inode number that stands for
+// the file's pack, or 0 if the file has to be opened like others. The caller calls AwaitOverwrite before it sends shards under the file's own number.
+func (c *Client) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
+	return c.names.Overwrite(ino, mode)
+}
+
+// PrepareOverwrite asks the service for what Overwrite lacks, and reports whether another try is worthwhile.
+func (c *Client) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
+	return c.names.PrepareOverwrite(ctx, ino)
+}
+
+// AwaitOverwrite returns when the service knows of a file's last Overwrite. After HoldName, later changes wait for ReleaseName.
+func (c *Client) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
+	return c.backlog.AwaitOverwrite(ctx, ino)
+}
+
 // KeepName returns how long the kernel may keep the answer to a Lookup: the name and its attributes or, if a is nil, that the name does not
 // exist. Other sessions cannot change them meanwhile. All changes of this session must pass through that kernel.
 func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Duration {

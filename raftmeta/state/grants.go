@@ -262,6 +262,12 @@ func (g *grants) othersWrite(id rfs.SessionID, ino rfs.InodeID) bool {
 	return n > 0
 }
 
+// othersUse reports whether a session other than id has a file open, or had it open for writing when it died.
+func (g *grants) othersUse(id rfs.SessionID, ino rfs.InodeID) bool {
+	opens := g.opens[ino]
+	return len(opens) > 1 || len(opens) == 1 && opens[id] == nil || g.recovers(ino)
+}
+
 // Stale reports whether a session other than id may know a newer size of a file, or the size is still to be recovered.
 func (g *grants) Stale(id rfs.SessionID, ino rfs.InodeID) bool {
 	g.mu.RLock()
@@ -269,11 +275,16 @@ func (g *grants) Stale(id rfs.SessionID, ino rfs.InodeID) bool {
 	return g.othersWrite(id, ino) || g.recovers(ino)
 }
 
-// noteWriters marks the files in an answer whose size other sessions may know better. mu is held.
+// noteWriters marks the files in an answer whose size other sessions may know better, and leaves Overwritable set only where it stays true. mu is held.
 func (g *grants) noteWriters(rep *metapb.Response, id rfs.SessionID) {
 	note := func(a *metapb.Attr) {
-		if ino := rfs.InodeID(a.GetInode()); g.othersWrite(id, ino) || g.recovers(ino) {
+		ino := rfs.InodeID(a.GetInode())
+		if g.othersWrite(id, ino) || g.recovers(ino) {
 			a.Writers = true
+		}
+		if a.GetOverwritable() {
+			dir := g.opens[rfs.InodeID(a.GetParent())][id]
+			a.Overwritable = dir != nil && dir.writers > 0 && !g.othersUse(id, ino)
 		}
 	}
 	note(rep.GetAttr())

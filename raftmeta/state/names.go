@@ -156,6 +156,9 @@ func (ns *names) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64)
 	if !ns.sessions.useNumber(t, id, op.GetMade()) {
 		return metapb.Refused(wire.StatusInvalid)
 	}
+	if op.GetOver() != 0 {
+		return ns.overwrite(t, id, op)
+	}
 	if len(op.GetName()) == 0 {
 		return ns.createUnnamed(t, id, op, pick)
 	}
@@ -171,6 +174,27 @@ func (ns *names) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64)
 	if no != nil {
 		return no
 	}
+	t.touchDir(d, 1)
+	t.putEntry(d.Inode, p, name, n)
+	return ns.fillNew(t, id, n, op)
+}
+
+// overwrite is create for a file that the session has emptied by itself.
+func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.Response {
+	n := t.readNode(rfs.InodeID(op.GetOver()))
+	if n == nil || !n.hasNoShards() || uint64(n.Parent) != op.GetParent() || op.GetMade() == nil || ns.grants.othersUse(id, n.Inode) {
+		return metapb.Refused(wire.StatusStale)
+	}
+	ns.accounts.countAgain(t, n)
+	empty := &metapb.Setattr{Size: new(int64(0))}
+	n.Resize(empty, t.now)
+	n.Set(empty, t.now)
+	ns.packs.count(t, n)
+	return ns.fillNew(t, id, n, op)
+}
+
+// fillNew gives an empty file the content and the attributes of its Create, stores it, and opens it if the session has not closed it.
+func (ns *names) fillNew(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Create) *metapb.Response {
 	if c := op.GetCommit(); c != nil {
 		n.Commit(c)
 		ns.packs.count(t, n)
@@ -179,12 +203,10 @@ func (ns *names) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64)
 		}
 	}
 	if op.GetPack() {
-		ns.packs.dropUnused(t, n)
+		ns.packs.dropUnused(t, attr.PackOf(cmp.Or(rfs.InodeID(op.GetMade().GetInode()), n.Inode)))
 	}
-	t.touchDir(d, 1)
 	reps := ns.finishNew(t, n, op.GetThen())
 	t.putNode(n)
-	t.putEntry(d.Inode, p, name, n)
 	rep := &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{Created: true}, Batch: reps}
 	if op.GetOpen() != 0 {
 		ns.grants.addOpener(t, id, n.Inode, attr.OpenMode(op.GetOpen()), rep.Open)

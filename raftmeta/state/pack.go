@@ -156,9 +156,9 @@ func (ps *packs) count(t *Tx, n *Inode) {
 	}
 }
 
-// dropUnused queues the pack that ends with n for deletion, if no file has its bytes there: the client wrote the pack in vain.
-func (ps *packs) dropUnused(t *Tx, n *Inode) {
-	if id := attr.PackOf(n.Inode); t.readPack(id) == nil {
+// dropUnused queues a pack for deletion, if no file has its bytes there: the client wrote the pack in vain.
+func (ps *packs) dropUnused(t *Tx, id rfs.InodeID) {
+	if t.readPack(id) == nil {
 		ps.queue.add(t, &Purge{Inode: id, Layout: rfs.Layout{Unit: 1}}) // only the client knows the layout
 	}
 }

@@ -257,10 +257,10 @@ func readlink(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 	return &metapb.Response{Value: []byte(n.target)}, nil
 }
 
-// answer returns the attributes for a query. The answers to commands lack Plain: they are a part of the state, also for replicas of the first release.
+// answer returns the attributes for a query. The answers to commands lack Plain and Overwritable: they are a part of the state, also for replicas of the first release.
 func (n *Inode) answer() *metapb.Attr {
 	a := attr.ToPB(&n.Attr)
-	a.Plain = n.plain
+	a.Plain, a.Overwritable = n.plain, n.hasNoShards()
 	return a
 }
 

@@ -47,6 +47,9 @@ func (n *Inode) reaches(stripes *uint32) {
 	}
 }
 
+// hasNoShards reports whether n is a file of which no writer has reported shards under its own number.
+func (n *Inode) hasNoShards() bool { return n.IsRegular() && n.reach == 1 }
+
 const inodeFixed, filledSize = 96, 17
 
 func (n *Inode) encode() []byte {

@@ -77,6 +77,8 @@ type file struct {
 
 func (f *file) Stripes() *stripeio.Object { return f.stripes }
 
+func (f *file) Number() rfs.InodeID { return f.stripes.ID }
+
 func (f *file) Content(do func(Content)) {
 	if f.changing {
 		f.content.Edits++

@@ -29,6 +29,9 @@ const (
 	maxWaiting = 32 << 20
 	// atOnce is how many packs or files are written side by side.
 	atOnce = 16
+	// maxSpan bounds how far the inode number of a file is from that of its pack's first one. The metadata leader reads all inodes between them
+	// to rewrite a pack.
+	maxSpan = 1 << 16
 )
 
 // Names keeps names from the metadata service. *session.Client implements and documents it.
@@ -37,9 +40,11 @@ type Names interface {
 	BeginPack(last rfs.InodeID) bool
 }
 
-// A File is a handle of a new small file. The Writer calls it without a lock.
+// A File is a handle of a new or overwritten small file. The Writer calls it without a lock.
 type File interface {
 	Stripes() *stripeio.Object
+	// Number returns the inode number that was reserved for the file's name. Names are reported in the order of these.
+	Number() rfs.InodeID
 	// Content calls do with the file's content, which does not change meanwhile.
 	Content(do func(Content))
 	// WriteAlone writes the file like any other, releases its name, and closes the handle if the program has. After an error the file waits on.
@@ -141,7 +146,7 @@ func (w *Writer) write() bool {
 	}
 	ctx, cancel := context.WithTimeout(w.Work.Ctx, writeTime)
 	defer cancel()
-	order := slices.SortedFunc(maps.Values(files), func(a, b waiter) int { return cmp.Compare(a.file.Stripes().ID, b.file.Stripes().ID) })
+	order := slices.SortedFunc(maps.Values(files), func(a, b waiter) int { return cmp.Compare(a.file.Number(), b.file.Number()) })
 	packs := w.divide(order)
 	_ = parallel.Each(packs, atOnce, func(p *Pack) error {
 		if w.send(ctx, p) {
@@ -191,7 +196,7 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 			continue
 		}
 		p := open[o.Layout.Pool]
-		if p == nil || p.size+m.Content.Size > capacity(o.Layout) || o.Layout.Unit != p.Members[0].File.Stripes().Layout.Unit {
+		if p == nil || !p.takes(o, m.Content.Size) {
 			p = new(Pack)
 			open[o.Layout.Pool], packs = p, append(packs, p)
 		}
@@ -201,12 +206,18 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 	return packs
 }
 
+// takes reports whether a file of a size fits the pack.
+func (p *Pack) takes(o *stripeio.Object, size int64) bool {
+	first := p.Members[0].File.Stripes()
+	return p.size+size <= capacity(o.Layout) && o.Layout.Unit == first.Layout.Unit && max(o.ID, first.ID)-min(o.ID, first.ID) < maxSpan
+}
+
 // send writes a pack to its targets, and reports whether they have it. The pack takes its id and its slot from its last file.
 func (w *Writer) send(ctx context.Context, p *Pack) bool {
-	last := p.Members[len(p.Members)-1].File.Stripes()
-	p.Stripes = w.Targets.Object(attr.PackOf(last.ID), last.Layout)
+	last := p.Members[len(p.Members)-1].File
+	p.Stripes = w.Targets.Object(attr.PackOf(last.Number()), last.Stripes().Layout)
 	p.Stripes.Owed.Store(true)
-	b := stripebuf.New(last.Layout, 0)
+	b := stripebuf.New(p.Stripes.Layout, 0)
 	defer b.Release()
 	for i := range b.Layout.K {
 		if n := b.Layout.ShardLen(i, p.size); n > 0 {
@@ -225,7 +236,7 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 		}
 		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().ID
 	}
-	return w.Names.BeginPack(last.ID) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
+	return w.Names.BeginPack(last.Stripes().ID) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
 }
 
 // copyTo copies the file's bytes into the pack's buffer, and reports whether they were unchanged.

@@ -40,6 +40,9 @@ type Backlog struct {
 	vacated map[spot]uint64                 // by name, the number of the last change that took it from a file
 	touched map[rfs.InodeID]*metapb.Command // by directory, the last change if that is one of touch
 
+	overwrites map[rfs.InodeID]uint64 // by file, the number of a change that overwrites it, until the service has accepted that
+	writing    rfs.InodeID            // a withheld file whose Create has left: all later changes wait for its shards
+
 	waiting time.Time // since when the report waits for them
 	// packed is the number of the last change that names a file in a pack.
 	packed uint64
@@ -80,7 +83,7 @@ func newBacklog() *Backlog {
 	return &Backlog{
 		kick: make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
 		last: map[rfs.InodeID]uint64{}, lost: map[rfs.InodeID]struct{}{}, made: map[rfs.InodeID]*madeFile{},
-		vacated: map[spot]uint64{}, touched: map[rfs.InodeID]*metapb.Command{},
+		vacated: map[spot]uint64{}, touched: map[rfs.InodeID]*metapb.Command{}, overwrites: map[rfs.InodeID]uint64{},
 	}
 }
 
@@ -94,7 +97,8 @@ func (q *Backlog) begin() {
 	clear(q.made)
 	clear(q.vacated)
 	clear(q.touched)
-	q.packed = 0
+	clear(q.overwrites)
+	q.packed, q.writing = 0, 0
 }
 
 func (q *Backlog) add(d deferred) {
@@ -276,6 +280,9 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 				q.lost[ino] = struct{}{}
 			}
 			delete(q.lost, 0) // it stands for no inode, also in Flush
+		}
+		if over := op.cmd.GetCreate().GetOver(); over != 0 && r.Err == nil {
+			delete(q.overwrites, rfs.InodeID(over))
 		}
 		if op.done != nil {
 			op.done <- r

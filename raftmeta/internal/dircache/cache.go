@@ -94,13 +94,15 @@ type localDir struct {
 	others   *nameFilter           // all names of the directory that names lacks; nil: not known
 	coming   *nameFilter           // others, on its way
 	listings int                   // under way, with attributes
-	list     []attr.DirEntry       // all names, in the order of their cookies; nil: not known. Its entries never change
-	listing  chan struct{}         // closed when list or others has come; nil: neither is on its way
-	misses   int64                 // names that programs looked up and that were not known, since the last list
-	edits    int                   // changes of names by this session
-	kept     keptDir
-	grant    uint64
-	done     int // changes that were made without the service
+	// listedAlone says that a listing began after the directory was delegated for changes, so that it tells which files are overwritable.
+	listedAlone bool
+	list        []attr.DirEntry // all names, in the order of their cookies; nil: not known. Its entries never change
+	listing     chan struct{}   // closed when list or others has come; nil: neither is on its way
+	misses      int64           // names that programs looked up and that were not known, since the last list
+	edits       int             // changes of names by this session
+	kept        keptDir
+	grant       uint64
+	done        int // changes that were made without the service
 }
 
 type localFile struct {
@@ -108,7 +110,7 @@ type localFile struct {
 	name  string
 	attr  attr.Attr
 	known bool // attr is valid. Never set for a directory: its own delegation has its attributes
-	// private says that the file was made here and that no other session has opened it; writers is how often it is open
+	// private says that the file was made or overwritten here, and that no other session has opened it since; writers is how often it is open
 	// for writing.
 	private bool
 	changed bool // by this session
@@ -379,10 +381,7 @@ func (c *Cache) makeHere(cmd *metapb.Command, op attr.Creation) (res attr.OpenRe
 	}
 	cmd.Time = a.Btime
 	c.postpone(cmd, d, d, ino)
-	c.numbers.use()
-	if more := c.numbers.want(); more > 0 {
-		c.service.Go(func() { c.getNumbers(more) })
-	}
+	c.useNumber()
 	if a.IsDir() {
 		d.attr.Nlink++
 	}
@@ -552,11 +551,12 @@ func (c *Cache) Close(f *metapb.CloseOne, done chan<- Closed) {
 	} else if f.GetCommit() != nil {
 		told = c.begun(spot{inode: ino})
 	}
+	empty := done == nil && c.backlog.closeMade(f)
 	if x := c.files[ino]; x != nil && attr.OpenMode(f.GetMode())&attr.OpenWrite != 0 {
 		x.writers--
-		x.changed = true
+		x.changed, x.attr.Overwritable = true, empty && x.private
 	}
-	if done == nil && c.backlog.closeMade(f) {
+	if empty {
 		return
 	}
 	cmd := closeCommand(f, time.Now().UnixNano())

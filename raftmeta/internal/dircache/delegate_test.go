@@ -161,7 +161,8 @@ func testWhatIsDoneHereIsDoneThere(t *testing.T) {
 		tree(t, c.Ctx(), a, top, "", here)
 		tree(t, c.Ctx(), b, top, "", there) // recalls all
 		for name, x := range there {
-			x.Plain = x.Plain && here[name].Plain // else the session asks for extended attributes
+			x.Plain = x.Plain && here[name].Plain    // else the session asks for extended attributes
+			x.Overwritable = here[name].Overwritable // only the session with the delegation is told
 			there[name] = x
 		}
 		if !maps.EqualFunc(here, there, func(x, y attr.Attr) bool { return reflect.DeepEqual(x, y) }) {

@@ -176,13 +176,16 @@ func (c *Cache) prepareHere(ctx context.Context, dir rfs.InodeID, name string) b
 		return !known && (err == nil || errors.Is(err, rfs.ErrNotFound))
 	}
 	c.mu.Unlock()
-	return c.wantChanges(ctx, dir)
+	return c.wantChanges(ctx, dir, 1)
 }
 
-// wantChanges counts a change in a directory or link group, and asks for its delegation if that is worth it. It reports whether the session got it.
-func (c *Cache) wantChanges(ctx context.Context, dir rfs.InodeID) bool {
+// wantChanges counts a change of so many commands in a directory or link group, and asks for its delegation if that is worth it. It reports whether the session got it.
+func (c *Cache) wantChanges(ctx context.Context, dir rfs.InodeID, commands int) bool {
 	c.mu.Lock()
 	t := c.try(dir)
+	for range commands - 1 {
+		t.changes.Use()
+	}
 	if !t.changes.Use() || t.UnderWay() || c.cfg.SyncNames {
 		c.mu.Unlock()
 		return false
@@ -254,7 +257,7 @@ func (c *Cache) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Resp
 func (c *Cache) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 	c.mu.Lock()
 	edits, all, forgotten := d.edits, []attr.DirEntry{}, newNameFilter(0)
-	d.coming = forgotten
+	d.coming, d.listedAlone = forgotten, !d.shared
 	d.listings++
 	c.mu.Unlock()
 	defer func() {

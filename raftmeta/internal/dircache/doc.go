@@ -10,7 +10,7 @@
 //	Backlog: reported in batches, 10 ms later ------> Service
 //
 // A directory that many clients only read is delegated to all of them: each answers look-ups, listings and opens for reading there by itself
-// (lend.go). Files with several names are delegated by link groups (links.go).
+// (lend.go). Files with several names are delegated by link groups (links.go). A small file that is overwritten takes the way of a new one (overwrite.go).
 //
 //	Cache       delegated directories and their names; its lock also guards the next four
 //	nameFilter  which names a large directory lacks

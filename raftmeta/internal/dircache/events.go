@@ -20,6 +20,7 @@ var (
 	delegationsRecalled = events.WithLabelValues("delegation_recalled")
 	toldLater           = events.WithLabelValues("told_later")
 	packedFiles         = events.WithLabelValues("packed")
+	overwrittenFiles    = events.WithLabelValues("overwritten")
 	unpackedFiles       = events.WithLabelValues("unpacked")
 	keptByKernel        = events.WithLabelValues("kept_by_kernel")
 )

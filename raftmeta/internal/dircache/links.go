@@ -42,7 +42,7 @@ func (c *Cache) prepareLinked(ctx context.Context, ino rfs.InodeID) bool {
 	}
 	group, shared, known := f.dir.attr.Inode, f.dir.shared, f.known
 	c.mu.Unlock()
-	if shared && !c.wantChanges(ctx, group) {
+	if shared && !c.wantChanges(ctx, group, 1) {
 		return false
 	}
 	if !known {

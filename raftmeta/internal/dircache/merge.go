@@ -28,7 +28,7 @@ func (q *Backlog) merge(d *deferred) bool {
 	case *metapb.Command_Setxattr:
 	case *metapb.Command_Rename:
 		dir := rfs.InodeID(op.Rename.GetNewParent())
-		if op.Rename.GetParent() != uint64(dir) || m.create.GetParent() != uint64(dir) || q.named > m.number {
+		if op.Rename.GetParent() != uint64(dir) || m.create.GetParent() != uint64(dir) || m.create.GetOver() != 0 || q.named > m.number {
 			return false // the new name must not get before a later change of names
 		}
 		q.touch(dir, d.cmd.GetTime())

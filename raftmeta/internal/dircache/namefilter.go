@@ -96,7 +96,7 @@ func (c *Cache) isIdle(d *localDir, name string, f *localFile, q *Backlog) bool 
 		return q.vacated[at] <= q.told && c.asked[at] == 0 && d.listings == 0
 	}
 	ino := f.attr.Inode
-	return ino != 0 && !f.attr.IsDir() && f.writers == 0 && c.opens.told[ino] == 0 && c.opens.unknown[ino].count == 0 && q.last[ino] == 0 &&
+	return ino != 0 && !f.attr.IsDir() && f.writers == 0 && !c.opens.has(ino) && q.last[ino] == 0 &&
 		(!f.changed || c.asked[at] == 0 && d.listings == 0)
 }
 

@@ -54,6 +54,16 @@ func (ns *numbers) got(id rfs.SessionID, cmd *metapb.Command, rep *metapb.Respon
 	}
 }
 
+// useNumber uses up the next number, and asks for more if few are left. mu is held.
+func (c *Cache) useNumber() uint64 {
+	number := c.numbers.next()
+	c.numbers.use()
+	if more := c.numbers.want(); more > 0 {
+		c.service.Go(func() { c.getNumbers(more) })
+	}
+	return number
+}
+
 func (c *Cache) getNumbers(more uint32) {
 	cmd := &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Numbers: more}}}
 	rep, _ := c.Command(c.service.Context(), cmd)

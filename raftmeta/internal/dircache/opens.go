@@ -30,6 +30,9 @@ func (o *localOpens) add(ino rfs.InodeID, d *localDir) uint64 {
 	return o.newest
 }
 
+// has reports whether the session has a file open.
+func (o *localOpens) has(ino rfs.InodeID) bool { return o.told[ino] > 0 || o.unknown[ino].count > 0 }
+
 // close takes off the open that f ends. It reports whether the service need not hear of f.
 func (o *localOpens) close(ino rfs.InodeID, f *metapb.CloseOne) bool {
 	mode := attr.OpenMode(f.GetMode())

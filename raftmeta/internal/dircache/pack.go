@@ -2,6 +2,7 @@ package dircache
 
 import (
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -33,13 +34,14 @@ func (q *Backlog) isWithholding() bool {
 	return false
 }
 
-// A madeFile is a file that this session made, and of which the service has not heard.
+// A madeFile is a file that this session made or overwrote, of which the service has not heard.
 type madeFile struct {
 	create   *metapb.Create
 	number   uint64            // of the change that makes it
 	sealed   bool              // no more changes merge into that one
 	open     bool              // for writing since it was made, and the size was not set
 	withheld bool              // its name stays in the backlog
+	awaited  bool              // it was overwritten, and its own shards wait for the report (overwrite.go)
 	later    []*metapb.Setattr // changes of its attributes that follow
 }
 
@@ -57,6 +59,9 @@ func (q *Backlog) noteMade(d *deferred) {
 	switch m := q.made[d.on[2]]; {
 	case op.GetMade() != nil:
 		q.made[d.on[2]] = &madeFile{create: op, number: q.added, open: attr.OpenMode(op.GetOpen())&attr.OpenWrite != 0}
+		if op.GetOver() != 0 {
+			q.overwrites[d.on[2]] = q.added
+		}
 	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil): // a linked file may have another name
 		m.open, m.withheld = false, false
 	case m != nil && set != nil:
@@ -77,12 +82,21 @@ func (q *Backlog) closeMade(f *metapb.CloseOne) bool {
 	return true
 }
 
-// untilWithheld returns how many of the next n changes come before the first withheld name, and forgets the files that they make. mu is held.
+// untilWithheld returns how many of the next n changes come before the first withheld name, and forgets the files that they make. A withheld
+// file whose shards wait for the report is its last change. mu is held.
 func (q *Backlog) untilWithheld(n int) int {
 	for i := range n {
-		ino := rfs.InodeID(q.ops[i].cmd.GetCreate().GetMade().GetInode())
-		if m := q.made[ino]; m != nil && m.withheld {
+		ino := q.ops[i].on[2]
+		m := q.made[ino]
+		switch {
+		case q.writing != 0:
 			return i
+		case m == nil || m.create != q.ops[i].cmd.GetCreate():
+			continue
+		case m.withheld && !m.awaited:
+			return i
+		case m.withheld:
+			q.writing = ino
 		}
 		delete(q.made, ino)
 	}
@@ -108,6 +122,9 @@ func (q *Backlog) ReleaseName(ino rfs.InodeID) {
 	defer q.mu.Unlock()
 	if m := q.made[ino]; m != nil {
 		m.withheld = false
+	} else if q.writing == ino {
+		q.writing = 0
+		pause.Signal(q.hurry)
 	}
 }
 
@@ -162,6 +179,7 @@ func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.C
 		if len(m.later) > 0 {
 			f.attr.Atime, f.attr.Mtime, f.attr.Ctime = a.Atime, a.Mtime, a.Ctime
 		}
+		f.attr.Overwritable = f.private
 		f.attr.Change++ // answers from before are older
 	}
 	return done
