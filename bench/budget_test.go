@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"testing"
 
 	"rfs"
@@ -59,7 +58,7 @@ func TestBudget(t *testing.T) {
 	fs, other := connect(), connect()
 	const mib, small, names, ranks, perRank = 64, 3000, 300, 64, 4
 	ctx, buf := t.Context(), make([]byte, 1<<20)
-	f, err := fs.CreatePath(ctx, "/f", attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
+	f, err := fs.CreatePath(ctx, "/first", attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,29 +85,59 @@ func TestBudget(t *testing.T) {
 			return nil
 		}
 	}
-	inStep := func(fs *client.FS, flags client.OpenFlags, piece int, do func(*client.File, context.Context, []byte, int64) (int, error)) func() error {
-		return func() (err error) {
-			var files [ranks]*client.File
-			for i := range files {
-				if files[i], err = fs.CreatePath(ctx, fmt.Sprint("/rank", i), attr.CreateSpec{Mode: 0o644}, flags); err != nil {
-					return err
-				}
+	results, err := fs.Mkdir(ctx, rfs.RootInode, "results", 0o755, 0, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	put := func(i int) error { // as the kernel opens with O_CREAT and O_TRUNC
+		var f *client.File
+		a, err := fs.Lookup(ctx, results.Inode, fmt.Sprint(i))
+		if err == nil {
+			f, err = fs.Open(ctx, a.Inode, client.OpenTruncate)
+		} else {
+			f, _, err = fs.Create(ctx, results.Inode, fmt.Sprint(i), attr.CreateSpec{Excl: true}, client.OpenWrite)
+		}
+		if err != nil {
+			return err
+		}
+		_, err = f.WriteAt(ctx, buf[:1000], 0)
+		return errors.Join(err, f.Close(ctx))
+	}
+	putAll := func() error { return errors.Join(each(names, put)(), fs.SyncDir(ctx, results.Inode)) }
+	var files [ranks]*client.File
+	reopen := func(fs *client.FS, flags client.OpenFlags) func() error {
+		return each(ranks, func(i int) (err error) {
+			if files[i] != nil {
+				err = files[i].Close(ctx)
 			}
+			if err == nil {
+				files[i], err = fs.CreatePath(ctx, fmt.Sprint("/rank", i), attr.CreateSpec{Mode: 0o644}, flags)
+			}
+			return err
+		})
+	}
+	inStep := func(piece int, do func(*client.File, context.Context, []byte, int64) (int, error)) func() error {
+		return func() error {
 			return errors.Join(each(ranks*perRank<<20/piece, func(i int) error {
 				_, err := do(files[i%ranks], ctx, buf[:piece], int64(i/ranks*piece))
 				return err
-			})(), each(ranks, func(i int) error { return files[i].Close(ctx) })())
+			})(), each(ranks, func(i int) error { return files[i].Flush(ctx) })())
 		}
 	}
 	if err := synced(); err != nil { // connects to the targets
 		t.Fatal(err)
 	}
-	for _, c := range []struct {
+	// The steps use another file: 5 s after an overwrite all targets would dial each other, at the cost of whatever step runs then.
+	if f, err = fs.CreatePath(ctx, "/f", attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite); err != nil {
+		t.Fatal(err)
+	}
+	type step struct {
 		what   string
 		n      int
 		do     func() error
-		budget Usage // of one
-	}{
+		budget Usage // of one; zero: the step prepares the next one
+	}
+	steps := []step{
 		{"MiB written and synced", mib, synced, Usage{Syscalls: 40, Copied: 2 << 20, Allocs: 200}},
 		{"MiB read", mib, each(mib, func(i int) error { _, err := f.ReadAt(ctx, buf, int64(i)<<20); return err }), Usage{Syscalls: 25, Copied: 3 << 19, Allocs: 150}},
 		{"4 KiB read at random", small, each(small, func(i int) error { _, err := f.ReadAt(ctx, buf[:4096], int64(i*29%mib)<<20); return err }), Usage{Syscalls: 12, Copied: 14 << 10, Allocs: 50}},
@@ -120,19 +149,27 @@ func TestBudget(t *testing.T) {
 			}
 			return f.Close(ctx)
 		}), Usage{Syscalls: 5, Copied: 3 << 10, Allocs: 400}},
+		{"small file written", names, putAll, Usage{Syscalls: 5, Copied: 8 << 10, Allocs: 400}},
+		{"small file overwritten", names, putAll, Usage{Syscalls: 5, Copied: 8 << 10, Allocs: 400}},
 		{"name looked up", names, reported(lookup(fs)), Usage{Syscalls: 1, Copied: 1 << 8, Allocs: 60}},
 		{"file unlinked", names, reported(func(i int) error { _, err := fs.Unlink(ctx, rfs.RootInode, fmt.Sprint("n", i)); return err }), Usage{Syscalls: 5, Copied: 3 << 10, Allocs: 300}},
 		{"name looked up elsewhere", names, each(names, lookup(other)), Usage{Syscalls: 10, Copied: 1 << 10, Allocs: 150}},
-		{"MiB written by 64 ranks in step", ranks * perRank, inStep(fs, client.OpenWrite, 1<<20, (*client.File).WriteAt), Usage{Syscalls: 40, Copied: 155 << 20 / 100, Allocs: 300}},
-		{"MiB read by 64 ranks in step", ranks * perRank, inStep(other, client.OpenRead, 256<<10, (*client.File).ReadAt), Usage{Syscalls: 40, Copied: 110 << 20 / 100, Allocs: 300}},
-	} {
-		if strings.Contains(c.what, "64 ranks") && hostmem.Total() < 4<<30 {
-			t.Logf("%s: left out, since 64 streams need a node with 4 GiB", c.what)
-			continue
-		}
+	}
+	if hostmem.Total() >= 4<<30 { // a smaller node has no memory for 64 streams
+		steps = append(steps, []step{
+			{what: "open for writing", do: reopen(fs, client.OpenWrite)},
+			{"MiB written by 64 ranks in step", ranks * perRank, inStep(1<<20, (*client.File).WriteAt), Usage{Syscalls: 40, Copied: 155 << 20 / 100, Allocs: 200}},
+			{what: "open for reading", do: reopen(other, client.OpenRead)},
+			{"MiB read by 64 ranks in step", ranks * perRank, inStep(256<<10, (*client.File).ReadAt), Usage{Syscalls: 40, Copied: 110 << 20 / 100, Allocs: 200}},
+		}...)
+	}
+	for _, c := range steps {
 		before, _ := OwnUsage()
 		if err := c.do(); err != nil {
 			t.Fatalf("%s: %v", c.what, err)
+		}
+		if c.budget == (Usage{}) {
+			continue
 		}
 		after, _ := OwnUsage()
 		u, n := after.minus(before), int64(c.n)
