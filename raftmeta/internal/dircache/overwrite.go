@@ -69,6 +69,9 @@ func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 		c.mu.Unlock()
 		c.listHere(ctx, a.Parent, d)
 	default:
+		if !d.listedAlone && d.attr.Size <= maxKept {
+			c.missed(d)
+		}
 		c.mu.Unlock()
 		_, _, _ = c.askAttr(ctx, ino, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(ino)}}})
 	}
