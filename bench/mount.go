@@ -82,7 +82,7 @@ func (o MountOptions) jobs() (list []job) {
 		list = append(list, job{name: step + " x4", run: n.step(step), needs: "create"})
 	}
 	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: foldAfter})
-	list = append(list, o.newerJobs()...)
+	list = slices.Concat(list, o.newerJobs(), o.cliffJobs())
 	want := slices.Clone(o.Jobs)
 	for _, j := range slices.Backward(list) {
 		if len(want) > 0 && j.needs != "" && hasWord(j.name, want) {

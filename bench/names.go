@@ -17,8 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// workers are processes that carry out steps on many files, or on parts of one, as mdtest does. Process i works on mount point i, or
-// on the last one.
+// workers are processes that carry out steps on many files, or on parts of one, as mdtest does. They take the mount points by turns.
 type workers struct {
 	count, procs int           // count: files or other parts, of all processes
 	limit        time.Duration // of each step; a slow file system gets less done in it
@@ -64,18 +63,23 @@ var steps = map[string]func(place) (task, error){
 		var st syscall.Stat_t
 		return syscall.Stat(path, &st)
 	}),
-	"unlink":       eachFile(syscall.Unlink),
-	"small write":  writeSmall(false),
-	"small sync":   writeSmall(true),
-	"small read":   func(p place) (task, error) { return p.readListed(fmt.Sprintf("small%d.", p.worker)) },
-	"small stat":   statSmall,
-	"small all":    func(p place) (task, error) { return p.readListed("small") }, // of all workers
-	"small random": readAtRandom,
-	"lock":         lockFile,
-	"write 4 KiB":  writeBlocks,
-	"strided":      writeRecords(func(p place, i int) (string, int) { return "shared", 2*i + p.worker }),
-	"segments":     writeRecords(func(p place, i int) (string, int) { return "shared", p.worker*p.most + i }),
-	"separate":     writeRecords(func(p place, i int) (string, int) { return fmt.Sprint("separate", p.worker), i }),
+	"unlink":         eachFile(syscall.Unlink),
+	"small write":    writeSmall(false),
+	"small sync":     writeSmall(true),
+	"small read":     func(p place) (task, error) { return p.readListed(fmt.Sprintf("small%d.", p.worker)) },
+	"small stat":     statSmall,
+	"small all":      func(p place) (task, error) { return p.readListed("small") }, // of all workers
+	"small random":   readAtRandom,
+	"result new":     writeResults(""),
+	"result over":    writeResults(""),
+	"result replace": writeResults(".new"),
+	"hard make":      makeHard,
+	"hard remove":    removeHard,
+	"lock":           lockFile,
+	"write 4 KiB":    writeBlocks,
+	"strided":        writeRecords(func(p place, i int) (string, int) { return "shared", 2*i + p.worker }),
+	"segments":       writeRecords(func(p place, i int) (string, int) { return "shared", p.worker*p.most + i }),
+	"separate":       writeRecords(func(p place, i int) (string, int) { return fmt.Sprint("separate", p.worker), i }),
 }
 
 func eachFile(do func(path string) error) func(place) (task, error) {
@@ -84,7 +88,7 @@ func eachFile(do func(path string) error) func(place) (task, error) {
 
 // makes says which steps make the parts. The others work on these.
 func makes(step string) bool {
-	return !slices.Contains([]string{"stat", "unlink", "small read", "small random", "small stat", "small all"}, step)
+	return !slices.Contains([]string{"stat", "unlink", "small read", "small random", "small stat", "small all", "result over", "result replace", "hard remove"}, step)
 }
 
 // step returns the job in which all processes carry out a step.
@@ -97,7 +101,7 @@ func (n *workers) step(step string) func(context.Context, ...string) (Work, erro
 		g, ctx := errgroup.WithContext(ctx)
 		for i := range work {
 			g.Go(func() (err error) {
-				work[i], err = n.worker(ctx, step, dirs[min(i, len(dirs)-1)], i)
+				work[i], err = n.worker(ctx, step, dirs[i%len(dirs)], i)
 				return err
 			})
 		}

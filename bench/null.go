@@ -121,6 +121,17 @@ func (n *null) Unlink(_ <-chan struct{}, _ *fuse.InHeader, name string) fuse.Sta
 	return fuse.OK
 }
 
+func (n *null) Rename(_ <-chan struct{}, _ *fuse.RenameIn, name, newName string) fuse.Status {
+	f, ok := n.names.LoadAndDelete(name)
+	if !ok {
+		return fuse.ENOENT
+	}
+	if old, replaced := n.names.Swap(newName, f); replaced {
+		n.files.Delete(old.(*nullFile).id)
+	}
+	return fuse.OK
+}
+
 func (n *null) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	f, end := n.file(in.NodeId), in.Offset+uint64(len(data))
 	for have := f.size.Load(); have < end && !f.size.CompareAndSwap(have, end); have = f.size.Load() {

@@ -1,0 +1,51 @@
+package bench
+
+import (
+	"fmt"
+	"os"
+	"syscall"
+)
+
+// hardSize is the size of the files that mdtest makes in its hard mode.
+const hardSize = 3901
+
+// cliffJobs are those of a full node, of a job that runs again, and of a directory that several clients change.
+func (o MountOptions) cliffJobs() []job {
+	const ranks, first, made = 64, "rerun: new files x4", "one directory: make x4"
+	args := fio{"--bs=1M", fmt.Sprintf("--size=%dM", max(o.MiB/ranks, 1)), fmt.Sprintf("--numjobs=%d", ranks), "--end_fsync=1", "--filename_format=rank.$jobnum"}
+	again := &workers{count: o.Files, procs: 4, limit: o.Limit}
+	crowd := &workers{count: o.Files, procs: 4, limit: o.Limit}
+	return []job{
+		{name: "checkpoints: write x64", run: append(args, "--rw=write").bytes},
+		{name: "checkpoints: read x64", run: append(args, "--rw=read").bytes, remount: true, needs: "checkpoints: write"},
+		{name: first, run: again.step("result new"), remount: true},
+		{name: "rerun: O_TRUNC x4", run: again.step("result over"), remount: true, needs: first},
+		{name: "rerun: rename x4", run: again.step("result replace"), remount: true, needs: first},
+		{name: made, run: crowd.step("hard make"), clients: 2},
+		{name: "one directory: remove x4", run: crowd.step("hard remove"), clients: 2, needs: made},
+	}
+}
+
+// writeResults writes small files, new or over the old ones. With a suffix it writes under another name, and renames.
+func writeResults(suffix string) func(place) (task, error) {
+	return func(p place) (task, error) {
+		b := make([]byte, 64e3)
+		return task{do: func(i int) error {
+			name := p.named("result", i)
+			err := os.WriteFile(name+suffix, b[:smallKB[i%len(smallKB)]*1000], 0o644)
+			if err == nil && suffix != "" {
+				err = syscall.Rename(name+suffix, name)
+			}
+			return err
+		}}, nil
+	}
+}
+
+func makeHard(p place) (task, error) {
+	b := make([]byte, hardSize)
+	return task{do: func(i int) error { return os.WriteFile(p.named("hard", i), b, 0o644) }}, nil
+}
+
+func removeHard(p place) (task, error) {
+	return task{do: func(i int) error { return syscall.Unlink(p.named("hard", i)) }}, nil
+}
