@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,11 +64,8 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 	}
 	var size int64
 	err = ino.fs.untilPresent(ctx, func() (err error) {
-		failed := f.readStripes(ctx, p, off, pages)
-		if failed == nil || errors.Is(failed, stripeio.ErrAbsent) {
-			size, err = ino.sizeNow(ctx, off, off+int64(len(p)))
-		}
-		return cmp.Or(err, failed)
+		size, err = f.readThenSize(ctx, p, off, pages)
+		return err
 	})
 	if err == nil {
 		err = f.Confirm(ctx)
@@ -85,6 +81,26 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 		return n, io.EOF
 	}
 	return n, nil
+}
+
+// readThenSize reads p and returns the file's size after that. It reads again if zeros in p may be from a time when the file ended before them.
+func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) (int64, error) {
+	ino, end := f.ino, off+int64(len(p))
+	for {
+		since := ino.beginRead()
+		failed := f.readStripes(ctx, p, off, pages)
+		if failed != nil && !errors.Is(failed, stripeio.ErrAbsent) {
+			return 0, failed
+		}
+		size, err := ino.sizeNow(ctx, off, end)
+		if err != nil {
+			return 0, err
+		}
+		changed := ino.shrankSince(since) || since.size < min(size, end)
+		if !changed || !ino.looksCut(p[:min(max(size-off, 0), end-off)], off, failed) {
+			return size, failed
+		}
+	}
 }
 
 // Dropped tells the targets that the kernel has none of the bytes any more. It returns when they know, or when a sender will

@@ -13,7 +13,7 @@ import (
 
 // The way of a read:
 //
-//	read          clip to the size, cut at stripes
+//	read          clip to the size, cut at stripes; again if a truncation came between (overtaken.go)
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	fetchInto     from the targets (package stripeio)
 
@@ -37,6 +37,23 @@ func (f *File) read(ctx context.Context, p []byte, off int64) (n int, err error)
 }
 
 func (f *File) tryRead(ctx context.Context, p []byte, off int64) (n int, err error) {
+	for {
+		since := f.ino.beginRead()
+		n, err = f.readUpToSize(ctx, p, off)
+		if !f.ino.looksCut(p[:n], off, err) {
+			return n, err
+		}
+		again, failed := f.ino.overtaken(ctx, since)
+		if failed != nil {
+			return 0, failed
+		}
+		if !again {
+			return n, err
+		}
+	}
+}
+
+func (f *File) readUpToSize(ctx context.Context, p []byte, off int64) (n int, err error) {
 	ino := f.ino
 	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
 	if err == nil && size > ino.cuts.from.Load() { // the file grew past a truncation whose client, and the writer's, are gone

@@ -19,6 +19,7 @@ type sizes struct {
 
 	change   uint64 // Attr.Change of the newest attributes from the service
 	reported int64  // the size in these
+	shrunk   uint64 // Attr.Change of the last truncation that the client has heard of, or a later one
 
 	edits         uint64 // changes of size and mtime
 	reportedEdits uint64
@@ -81,6 +82,9 @@ func (s *sizes) packed(at attr.Place) {
 func (s *sizes) adopt(a *attr.Attr, alone bool) bool {
 	if a.Change < s.change {
 		return false
+	}
+	if s.shrunk = max(s.shrunk, a.Shrunk); len(a.Trims) > 0 {
+		s.shrunk = a.Change
 	}
 	if !alone {
 		s.now = 0

@@ -54,6 +54,8 @@ type Attr struct {
 	Place Place
 	// Change is the Raft index of the last change of the inode.
 	Change uint64
+	// Shrunk is the Change of the last truncation that dropped bytes, or a later one. Only a session that has the file open is told.
+	Shrunk uint64
 	// Trims are the truncations whose bytes the targets still have. A client that makes the
 	// file longer must finish them first, or old bytes come back.
 	Trims []Trim

@@ -7065,6 +7065,7 @@ type Attr struct {
 	Plain         bool                   `protobuf:"varint,21,opt,name=plain,proto3" json:"plain,omitempty"` // it never had an extended attribute (in answers to queries, and to Delegate)
 	Filled        *Filled                `protobuf:"bytes,22,opt,name=filled,proto3" json:"filled,omitempty"`
 	Overwritable  bool                   `protobuf:"varint,23,opt,name=overwritable,proto3" json:"overwritable,omitempty"` // see attr.Attr (in answers to queries)
+	Shrunk        uint64                 `protobuf:"varint,24,opt,name=shrunk,proto3" json:"shrunk,omitempty"`             // see attr.Attr (in answers to queries)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7258,6 +7259,13 @@ func (x *Attr) GetOverwritable() bool {
 		return x.Overwritable
 	}
 	return false
+}
+
+func (x *Attr) GetShrunk() uint64 {
+	if x != nil {
+		return x.Shrunk
+	}
+	return 0
 }
 
 type Layout struct {
@@ -10287,7 +10295,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\rR\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
-	"\x05locks\x18\b \x01(\rR\x05locks\"\xd9\x04\n" +
+	"\x05locks\x18\b \x01(\rR\x05locks\"\xf1\x04\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -10312,7 +10320,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05place\x18\x14 \x01(\v2\x11.rfs.metapb.PlaceR\x05place\x12\x14\n" +
 	"\x05plain\x18\x15 \x01(\bR\x05plain\x12*\n" +
 	"\x06filled\x18\x16 \x01(\v2\x12.rfs.metapb.FilledR\x06filled\x12\"\n" +
-	"\foverwritable\x18\x17 \x01(\bR\foverwritable\"v\n" +
+	"\foverwritable\x18\x17 \x01(\bR\foverwritable\x12\x16\n" +
+	"\x06shrunk\x18\x18 \x01(\x04R\x06shrunk\"v\n" +
 	"\x06Layout\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\f\n" +

@@ -62,6 +62,7 @@ func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, t
 	if tag.IsZero() {
 		return
 	}
+	*ns.shrunk.place(n.Inode) = t.index
 	n.reach = 0 // each target that gets the TRIM remembers the tag, also if it never had bytes of the file
 	kept := n.Trims[:0]
 	for _, tr := range n.Trims {

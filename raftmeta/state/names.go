@@ -23,6 +23,7 @@ type names struct {
 	fileLocks *fileLocks
 	accounts  *accounts
 	packs     *packs
+	shrunk    *shrunk
 }
 
 // readDir returns a directory, or why the inode is not one.

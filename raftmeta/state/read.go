@@ -67,6 +67,9 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		}
 		if s.grants.endedDelegations == returned { // a delegation ended meanwhile, and its changes may be missing from the answer
 			s.grants.noteWriters(rep, id)
+			if a := rep.GetAttr(); a.GetLayout().GetK() > 0 && s.grants.opens[rfs.InodeID(a.GetInode())][id] != nil {
+				s.shrunk.tell(a)
+			}
 			if s.grants.mayRegain(rfs.InodeID(rep.GetAttr().GetInode()), id) {
 				rep.Open = &metapb.OpenResult{}
 			}

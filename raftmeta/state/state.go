@@ -24,6 +24,7 @@ import (
 //	fileLocks  l          flock and POSIX locks
 //	grants     o v        open files, cache modes, delegations
 //	lapses                what happened to the files of expired sessions; in memory only
+//	shrunk                when files were last truncated; in memory only
 //	sessions   s n e f    sessions, their inode numbers, their ends
 //	queue      q c        removed inodes whose shards are still to be deleted
 //	cluster    M C G      map, counters, replicas
@@ -35,6 +36,7 @@ type Machine struct {
 	queue
 	sessions
 	lapses
+	shrunk shrunk
 	grants
 	fileLocks
 	answers
@@ -51,13 +53,14 @@ func New(db *pebble.DB) *Machine {
 	s.cluster = cluster{store: st}
 	s.queue = queue{store: st, cluster: c}
 	s.sessions = sessions{store: st, cluster: c, queue: q}
+	s.shrunk.store = st
 	s.lapses = lapses{store: st, sessions: ss}
 	s.grants = grants{store: st, cluster: c, sessions: ss, lapses: &s.lapses}
 	s.fileLocks = fileLocks{store: st, cluster: c, sessions: ss, lapses: &s.lapses, grants: g}
 	s.answers = answers{store: st, sessions: ss, fileLocks: &s.fileLocks}
 	s.accounts = accounts{store: st, cluster: c, sessions: ss, grants: g}
 	s.packs = packs{store: st, cluster: c, queue: q, grants: g}
-	s.names = names{cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs}
+	s.names = names{cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk}
 	s.jobs = jobs{store: st, cluster: c, sessions: ss, grants: g, accounts: &s.accounts, names: &s.names}
 	return s
 }
@@ -69,7 +72,7 @@ func (s *Machine) OpenHalf(half byte) error {
 	s.half = half
 	r := reader{r: s.db, half: half}
 	for _, load := range []func(reader) error{
-		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.grants.load, s.fileLocks.load,
+		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.jobs.load,
 	} {
 		if err := load(r); err != nil {

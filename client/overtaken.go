@@ -1,0 +1,55 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"rfs/client/internal/stripeio"
+)
+
+// A read takes the file's size first, and asks the targets afterwards. A truncation between the two leaves zeros or absent bytes in place of what the
+// file had, so the read begins again. Only a read that has such a result asks the metadata service about that.
+
+// A readStart is what the client knew of a file when a read began.
+type readStart struct {
+	change, grant uint64
+	size          int64
+}
+
+func (ino *inode) beginRead() readStart {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return readStart{ino.size.change, ino.lease.Number, ino.size.now}
+}
+
+// overtaken reports whether a truncation has come since a read began.
+func (ino *inode) overtaken(ctx context.Context, since readStart) (bool, error) {
+	ino.mu.Lock()
+	known := ino.cached() && ino.lease.Number == since.grant // no other client could truncate the file
+	ino.mu.Unlock()
+	if !known {
+		if _, err := ino.refresh(ctx); err != nil {
+			return false, err
+		}
+	}
+	return ino.shrankSince(since), nil
+}
+
+// shrankSince is overtaken by what the client has heard so far.
+func (ino *inode) shrankSince(since readStart) bool {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.size.shrunk > since.change
+}
+
+// looksCut reports whether a truncation could explain the result of a read: its error, or a zero at the end of p, which begins at off, or at
+// that of a cell. Each cell comes from one target at one instant, and a truncation leaves zeros up to its end.
+func (ino *inode) looksCut(p []byte, off int64, failed error) bool {
+	cell := int64(ino.layout.Cell)
+	for end := cell - off%cell; end < int64(len(p)); end += cell {
+		if p[end-1] == 0 {
+			return true
+		}
+	}
+	return len(p) > 0 && p[len(p)-1] == 0 || errors.Is(failed, stripeio.ErrAbsent)
+}
