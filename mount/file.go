@@ -27,6 +27,7 @@ type file struct {
 	direct        bool        // it was opened with FOPEN_DIRECT_IO
 	oldAtime      bool        // it was read from kept pages, so that the kernel does not expect a new access time
 	flocked       atomic.Bool // flock(2) was called for it
+	interrupted   atomic.Bool // a READ has failed for a drop of pages (pages.read)
 	closed        func()      // of KernelTimes.KeepNew, or nil
 }
 
@@ -135,7 +136,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 		fs.sizes.noteMapped(f.Inode())
 	}
 	if forCache && fs.opts.Cache == CacheNone {
-		n, err = fs.pages.read(c, f, writable, buf, int64(in.Offset))
+		n, err = fs.pages.read(c, &fs.sizes, f, writable, buf, int64(in.Offset))
 	} else {
 		n, err = f.ReadAt(c, buf, int64(in.Offset))
 	}

@@ -61,7 +61,7 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 		logs:    limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
 		locks:   lockOwners{files: map[lockOwner]map[*file]struct{}{}, ending: map[lockOwner]chan struct{}{}},
 		closing: closingFiles{files: map[rfs.InodeID][]*closingFile{}},
-		pages:   pages{was: map[page][]byte{}, reads: map[rfs.InodeID]int{}},
+		pages:   pages{was: map[page][]byte{}, reads: map[rfs.InodeID]int{}, whole: map[rfs.InodeID]int{}},
 		kept:    keptPages{files: map[rfs.InodeID]*keptFile{}},
 		nodes:   dirNodes{of: map[rfs.InodeID]*knownDir{}},
 	}

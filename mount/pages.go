@@ -5,6 +5,7 @@ import (
 	"math"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"rfs"
@@ -30,6 +31,7 @@ type pages struct {
 	mu    sync.Mutex
 	was   map[page][]byte     // guarded by mu
 	reads map[rfs.InodeID]int // READs that are under way, or whose pages are still to be dropped; guarded by mu
+	whole map[rfs.InodeID]int // drops of all pages that are under way; guarded by mu
 }
 
 type page struct {
@@ -39,6 +41,10 @@ type page struct {
 
 // pageTime is how long the kernel keeps a page: long enough for a program to get its bytes. A writer on another client waits no longer.
 const pageTime = 200 * time.Microsecond
+
+// shrinkTime is pageTime for a READ whose short answer tells the kernel that the file has shrunk. The kernel ignores that if pages are dropped before the
+// program that asked has run again, and gives it the zeros with which it has filled the page.
+const shrinkTime = 50 * time.Millisecond
 
 // maxStoreTime is the longest time for pages of a program that stores into a mapping. Its pages are written, dropped and read again and again.
 // Each time that this happens within a second, the kernel keeps them a millisecond longer, so that the program mostly works and does not wait. When a
@@ -64,32 +70,40 @@ func (l *pageLife) next(awaited bool) time.Duration {
 }
 
 // read reads buf for the page cache.
-func (ps *pages) read(ctx context.Context, f *file, writable bool, buf []byte, off int64) (int, error) {
-	ps.count(f.Inode(), 1)
+func (ps *pages) read(ctx context.Context, told *sizes, f *file, writable bool, buf []byte, off int64) (int, error) {
+	ps.add(ps.reads, f.Inode(), 1)
 	n, given, err := f.ReadPages(ctx, buf, off)
-	if given != nil {
-		ps.give(f, writable, off, buf[:n], len(buf), given)
-	} else {
+	if given == nil {
 		ps.keep(f.Inode(), off, len(buf))
+		return n, err
 	}
+	life := pageTime
+	if told.noteDrop(f.Inode(), off+int64(n), n < len(buf)) {
+		life = shrinkTime
+		// A drop that waits for this READ has the same effect, so the READ fails. The kernel sends it again, or the program repeats its call.
+		if ps.isDropping(f.Inode()) && !f.interrupted.Swap(true) {
+			err = syscall.EINTR
+		}
+	}
+	ps.give(f, writable, off, buf[:n], len(buf), life, given)
 	return n, err
 }
 
-// count adds n to the READs of a file, and reports whether there are any.
-func (ps *pages) count(ino rfs.InodeID, n int) bool {
+// add adds n to the count of a file, and reports whether that is above 0.
+func (ps *pages) add(counts map[rfs.InodeID]int, ino rfs.InodeID, n int) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if n += ps.reads[ino]; n == 0 {
-		delete(ps.reads, ino)
+	if n += counts[ino]; n == 0 {
+		delete(counts, ino)
 		return false
 	}
-	ps.reads[ino] = n
+	counts[ino] = n
 	return true
 }
 
 // keep ends a READ whose n bytes at off the kernel may keep. What an earlier READ has left of these pages is out of date.
 func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
-	if !ps.count(ino, -1) {
+	if !ps.add(ps.reads, ino, -1) {
 		return
 	}
 	ps.mu.Lock()
@@ -100,14 +114,14 @@ func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
 }
 
 // give remembers n bytes at off that the kernel is about to get, data and then zeros, and makes it drop them soon.
-func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, given *client.Pages) {
+func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, life time.Duration, given *client.Pages) {
 	was := make([]byte, n)
 	copy(was, data)
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	ino, life := f.Inode(), pageTime
+	ino := f.Inode()
 	if writable {
-		life = f.pageLife.next(f.Awaited())
+		life = max(life, f.pageLife.next(f.Awaited()))
 	}
 	for at := 0; at+pageSize <= n; at += pageSize {
 		ps.was[page{ino, off + int64(at)}] = was[at : at+pageSize]
@@ -115,7 +129,7 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 	time.AfterFunc(life, func() {
 		ps.dropAll(ino, off, int64(n))
 		ps.forget(ino, off, was)
-		ps.count(ino, -1)
+		ps.add(ps.reads, ino, -1)
 		given.Dropped()
 	})
 }
@@ -139,12 +153,17 @@ func (ps *pages) dropAll(ino rfs.InodeID, off, n int64) {
 // startDrop begins dropAll of a whole file. The channel is closed at its end.
 func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} {
 	dropped := make(chan struct{})
+	ps.add(ps.whole, ino, 1)
 	go func() {
 		defer close(dropped)
+		defer ps.add(ps.whole, ino, -1)
 		ps.dropAll(ino, 0, 0)
 	}()
 	return dropped
 }
+
+func (ps *pages) hasReads(ino rfs.InodeID) bool   { return ps.add(ps.reads, ino, 0) }
+func (ps *pages) isDropping(ino rfs.InodeID) bool { return ps.add(ps.whole, ino, 0) }
 
 // forget forgets the bytes, unless the kernel has read them again.
 func (ps *pages) forget(ino rfs.InodeID, off int64, was []byte) {

@@ -36,8 +36,10 @@ type toldSize struct {
 type toldFile struct {
 	ino     rfs.InodeID
 	size    int64
+	largest int64     // of the sizes since the last READ that was short
+	shrunk  time.Time // when a short READ ended before that
 	pid     uint32    // that asked last
-	crowded time.Time // when it took over from another thread
+	crowded time.Time // when it took over from another thread, or pages were dropped
 	unsure  bool      // the file has grown, and the kernel may not know
 }
 
@@ -76,6 +78,21 @@ func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
 	}
 }
 
+// noteDrop notes a READ up to end whose pages the mount is about to drop. That, too, makes the kernel ignore an answer under way.
+// It reports whether the READ is short, and the kernel may know a larger size.
+func (s *sizes) noteDrop(ino rfs.InodeID, end int64, short bool) bool {
+	t := s.place(ino)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ino != ino {
+		return false
+	}
+	if t.crowded = time.Now(); short && end < t.largest {
+		t.largest, t.shrunk = end, t.crowded
+	}
+	return short && time.Since(t.shrunk) < shrinkTime // the READ may come again
+}
+
 // tell notes an answer, and reports whether the kernel may keep a smaller size all the same.
 func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	if !a.IsRegular() {
@@ -85,7 +102,7 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	defer t.mu.Unlock()
 	t.asks(pid)
 	t.unsure = t.unsure || t.size >= 0 && t.size != a.Size
-	t.size = a.Size
+	t.size, t.largest = a.Size, max(t.largest, a.Size)
 	if !t.unsure || a.Size == 0 || time.Since(t.crowded) >= crowdTime {
 		return false
 	}
