@@ -249,7 +249,7 @@ func tree(t *testing.T, ctx context.Context, cl *Client, dir rfs.InodeID, path s
 		if at.IsDir() { // a lookup of a directory may lack the changes of the client that it is delegated to
 			at = metatest.Must[attr.Attr](t)(cl.Getattr(ctx, at.Inode))
 		}
-		at.Change, at.Writers = 0, false
+		at.Change, at.Shrunk, at.Writers = 0, 0, false
 		name := fmt.Sprint(path, "/n", i)
 		all[name] = at
 		if at.IsDir() {
