@@ -34,7 +34,8 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	if err != nil {
 		return err
 	}
-	late := c.version() < placement.Version2 // the upgrade comes first
+	// Quotas need the upgrade. Some other runs get them late, too, because clients overwrite files by themselves only without them.
+	late := c.version() < placement.Version2 || c.born == 0 && c.seed%8 == 4
 	if !late {
 		if err := c.setQuotas(ctx); err != nil {
 			return err

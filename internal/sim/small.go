@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/pause"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -78,7 +79,9 @@ func (w *worker) makeSmall(ctx context.Context) error {
 
 // overwriteSmall writes some of the files anew, and returns those that have bytes afterwards. A file that is opened again at once gets shards of its own.
 func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []rfs.InodeID, err error) {
-	_, can := w.m.fileSystem.(todays) // earlier clients leave the record of the truncation on the targets for good if they write nothing
+	// The record of a truncation may stay on the targets for good if an earlier client writes nothing after it, or if daemons of the first release delete the file.
+	fs, can := w.m.fileSystem.(todays)
+	can = can && (w.c.born != placement.Version1 || fs.Map().Has(placement.Version2))
 	for _, ino := range all {
 		written := true
 		if can && w.rng.IntN(2) == 0 {
