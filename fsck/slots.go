@@ -3,6 +3,7 @@ package fsck
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -225,11 +226,16 @@ func damageOf(h *server.Holding) (gone []part, stuck stripe.ID) {
 	}
 	p := h.Decide()
 	for _, a := range p.Repairs {
-		if !a.Blank && h.View.Members[a.Member].Readable {
+		if !a.Blank && h.View.Members[a.Member].Readable && isComplete(h, a.ID) {
 			gone = append(gone, part{h.Targets[a.Member], a.ID})
 		}
 	}
 	return gone, p.Result.Stuck
+}
+
+// isComplete reports whether some member knows a version complete. Any other one may be a write that still waits for one of its targets.
+func isComplete(h *server.Holding, id stripe.ID) bool {
+	return slices.ContainsFunc(slices.Concat(h.Held...), func(v stripe.Version) bool { return v.ID == id && v.State == wire.Complete })
 }
 
 // endOf returns the offset in the file behind the last byte that the data shards have of a stripe. Bytes that were
