@@ -72,11 +72,13 @@ func (fs *FS) attrOf(ask func() (attr.Attr, error)) (attr.Attr, error) {
 	q := fs.beginQuestion()
 	defer fs.endQuestion(q)
 	a, err := ask()
-	if ino := fs.lookupOpen(a.Inode); err == nil && ino != nil && (q < ino.origin.question || ino.isNewer(&a)) {
-		q = fs.beginQuestion()
-		defer fs.endQuestion(q)
-		a, err = ask()
+	merged, _ := fs.withOpen(q, a, err) // before the check, since a close may be answered at any time
+	if ino := fs.lookupOpen(a.Inode); err != nil || ino == nil || q >= ino.origin.question && !ino.isNewer(&a) {
+		return merged, err
 	}
+	q = fs.beginQuestion()
+	defer fs.endQuestion(q)
+	a, err = ask()
 	return fs.withOpen(q, a, err)
 }
 
