@@ -163,7 +163,9 @@ func TestBudget(t *testing.T) {
 			{"MiB read by 64 ranks in step", ranks * perRank, inStep(256<<10, (*client.File).ReadAt), Usage{Syscalls: 40, Copied: 110 << 20 / 100, Allocs: 200}},
 		}...)
 	}
+	rebuilt := func() int64 { return fs.Stats().DegradedReads + other.Stats().DegradedReads }
 	for _, c := range steps {
+		rebuiltBefore := rebuilt()
 		before, _ := OwnUsage()
 		if err := c.do(); err != nil {
 			t.Fatalf("%s: %v", c.what, err)
@@ -174,6 +176,7 @@ func TestBudget(t *testing.T) {
 		after, _ := OwnUsage()
 		u, n := after.minus(before), int64(c.n)
 		t.Logf("| %s | %.1f | %d | %d |", c.what, float64(u.Syscalls)/float64(n), u.Copied/n, u.Allocs/n)
+		n += 4 * (rebuilt() - rebuiltBefore) // on a busy machine a client reads around a target that seems slow, from four others
 		if u.Syscalls > n*c.budget.Syscalls || u.Copied > n*c.budget.Copied || u.Allocs > n*c.budget.Allocs {
 			t.Errorf("a %s may cost %d system calls, %d bytes copied and %d allocations", c.what, c.budget.Syscalls, c.budget.Copied, c.budget.Allocs)
 		}
