@@ -15,6 +15,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -223,6 +224,11 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 	}
 	var p [8]byte
 	n, err := f.ReadAt(ctx, p[:], 0)
+	if errors.Is(err, rfs.ErrStale) && w.c.born == placement.Version1 { // the first release answers queries of a session that has ended, whose open files are gone
+		if _, err := w.m.Open(ctx, ino, client.OpenRead); errors.Is(err, rfs.ErrSessionLost) {
+			return err
+		}
+	}
 	w.h.mu.Lock()
 	written := slices.ContainsFunc(w.h.made, func(o *madeOp) bool { return o.written && o.inode == ino && o.ret > 0 && o.ret < before })
 	w.h.mu.Unlock()
