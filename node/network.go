@@ -76,6 +76,7 @@ func openNetwork(cfg config.Transport, id config.Identity, name string, log *slo
 		return nil, fmt.Errorf("transport.arena of %v: %w", cfg.Arena, err)
 	}
 	n := &Network{Arena: a, streams: more, cluster: id.ID}
+	tc.OnFailedSetUp = func() { _ = n.refresh(log) } // the next check would come after the session's end, and reports an error
 	if err = n.openFabric(cfg, name, log); err == nil {
 		if n.fabric != nil { // a nil *Fabric in the interface would not be nil
 			tc.Fabric, tc.FabricOnly = n.fabric, cfg.Mode == config.ModeRDMA

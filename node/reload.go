@@ -13,7 +13,7 @@ import (
 	"rfs/transport/tcp"
 )
 
-// checkKeysEvery is the interval at which a process checks whether its key file or certificates have changed.
+// checkKeysEvery is the interval at which a process checks whether its key file or certificates have changed. It also checks when a peer refuses it.
 const checkKeysEvery = 10 * time.Second
 
 // secrets names the files with which a process authenticates.
@@ -36,11 +36,9 @@ func newSecrets(read func(string) (config.Identity, error), keyFile string, tls 
 func (n *Network) watchKeys(ctx context.Context, log *slog.Logger) {
 	logged := ""
 	for pause.Until(ctx, checkKeysEvery, nil) {
-		read, err := n.refresh()
-		if read {
+		if err := n.refresh(log); err == nil {
 			logged = ""
-			log.Info("cluster keys and certificates were read again", "file", n.secrets.Load().keyFile)
-		} else if err != nil && err.Error() != logged {
+		} else if err.Error() != logged {
 			logged = err.Error()
 			log.Warn("could not read the changed cluster keys or certificates; the old ones stay in use", "err", err)
 		}
@@ -48,19 +46,23 @@ func (n *Network) watchKeys(ctx context.Context, log *slog.Logger) {
 }
 
 // refresh reads the files again if they have changed.
-func (n *Network) refresh() (read bool, err error) {
+func (n *Network) refresh(log *slog.Logger) error {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()
 	s := n.secrets.Load()
+	if s == nil {
+		return nil
+	}
 	now := s.stamp()
 	if now == s.seen {
-		return false, nil
+		return nil
 	}
 	if err := n.reload(s); err != nil {
-		return false, err
+		return err
 	}
 	s.seen = now
-	return true, nil
+	log.Info("cluster keys and certificates were read again", "file", s.keyFile)
+	return nil
 }
 
 // stamp returns a text that differs after any of the files was changed or replaced.

@@ -130,6 +130,9 @@ func (c *Conn) dial(ctx context.Context, network, address string, stream int, mo
 	}
 	if err != nil {
 		_ = nc.Close()
+		if c.t.cfg.OnFailedSetUp != nil {
+			c.t.cfg.OnFailedSetUp()
+		}
 		if errors.Is(err, transport.ErrRefused) && c.t.keys.Load() != keys {
 			err = fmt.Errorf("the keys changed during the set-up: %w", errAgain)
 		}

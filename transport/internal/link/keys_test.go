@@ -278,3 +278,15 @@ func TestTLSIsSwitchedOn(t *testing.T) {
 		t.Errorf("without TLS: %v", err)
 	}
 }
+
+// A client whose key is refused gets the chance to read a newer one, and goes on with that.
+func TestARefusedClientReadsItsKeys(t *testing.T) {
+	one, two := secret(1, rfs.KeyMember), secret(2, rfs.KeyClient)
+	var cl *Transport
+	cl = newTransport(t, withKeys(one), func(c *Config) { c.OnFailedSetUp = func() { _ = cl.SetKeys([]Key{two}) } })
+	l, addr := listen(t, "tcp")
+	serve(t, newTransport(t, withKeys(two)), l, roleHandler)
+	if role := askRole(t, dial(t, cl, addr)); role != string(rfs.KeyClient) {
+		t.Errorf("the client has the role %q", role)
+	}
+}
