@@ -109,6 +109,15 @@ func fateOf(tid uint32) fate {
 	return leaves
 }
 
+// isBlocked reports whether a thread sleeps without taking signals, as it does for the lock of a directory.
+func isBlocked(tid uint32) bool {
+	if tid == 0 || !ownProc() {
+		return false
+	}
+	state, _ := threadStatus(tid, "State")
+	return strings.HasPrefix(state, "D")
+}
+
 // fileUser returns the user id by which a thread accesses files. On an idmapped mount the
 // kernel sends a user id only with requests that make an inode, and then the id that the new inode gets.
 func fileUser(tid uint32) (uid uint32, ok bool) {

@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/pause"
 )
 
 // A fileSystem answers the kernel. Its methods are called by the workers of the device, several at once.
@@ -27,7 +28,7 @@ type fileSystem struct {
 
 	base     context.Context // of all calls; ends when the mount is cut off
 	cutOff   context.CancelFunc
-	calls    context.Context // of calls that a program waits for; ends when the mount does
+	calls    *pause.Wide // of calls that a program waits for; ends when the mount does
 	endCalls context.CancelFunc
 	trace    atomic.Uint64 // numbers requests; the high bits are random, so that those of several clients differ
 	relieve  func()        // device.relieve
@@ -63,13 +64,15 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 		closing: closingFiles{files: map[rfs.InodeID][]*closingFile{}},
 		pages:   pages{was: map[page][]byte{}, reads: map[rfs.InodeID]int{}, whole: map[rfs.InodeID]int{}},
 		kept:    keptPages{files: map[rfs.InodeID]*keptFile{}},
+		retries: retries{isBlocked: isBlocked},
 		nodes:   dirNodes{of: map[rfs.InodeID]*knownDir{}},
 	}
 	if cfg.Alone && cfg.FS.KernelTimes() != nil {
 		fs.times = cfg.FS.KernelTimes()
 	}
 	fs.base, fs.cutOff = context.WithCancel(ctx)
-	fs.calls, fs.endCalls = context.WithCancel(fs.base)
+	ctx, fs.endCalls = context.WithCancel(fs.base)
+	fs.calls = pause.Widen(ctx)
 	fs.trace.Store(rand.Uint64() &^ 0xffffffff)
 	fs.files.last = rand.Uint64() &^ 0xffffffff // handles own locks: two mounts of one client need different numbers
 	return fs

@@ -67,7 +67,7 @@ var neverWaited = func() *waiting {
 // begin starts a call. The caller defers its end. A call without interrupt is one that no program waits for: it goes on when the mount ends.
 func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHeader) *call {
 	fs.recent.dropAttr(h.Pid)
-	id, base := fs.trace.Add(1), fs.calls
+	id, base := fs.trace.Add(1), fs.calls.Any()
 	if interrupt == nil {
 		base = fs.base
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 )
@@ -96,7 +97,7 @@ func TestCallersThatCannotBeSeen(t *testing.T) {
 func TestLostSessionIsNoInterrupt(t *testing.T) {
 	fs := testFS(new(bytes.Buffer))
 	base, lose := context.WithCancelCause(t.Context())
-	fs.calls = base
+	fs.calls = pause.Widen(base)
 	c := fs.begin("write", make(chan struct{}), new(fuse.InHeader))
 	defer c.end()
 	lose(fmt.Errorf("%w: its lease was not renewed", rfs.ErrSessionLost))

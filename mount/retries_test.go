@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -11,11 +12,13 @@ import (
 	"rfs"
 )
 
-// The kernel passes a second ESTALE on to the program, however long the requests between the two have waited.
+// The kernel passes a second ESTALE on to the program, however long the thread has waited between the two.
 func TestASlowSecondTryGetsNoESTALE(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newFileSystem(t.Context(), Config{})
 		defer fs.cutOff()
+		var blocked atomic.Bool
+		fs.retries.isBlocked = func(uint32) bool { return blocked.Load() }
 		stale := func(tid uint32, after time.Duration) bool {
 			c := fs.begin("rename", nil, &fuse.InHeader{Caller: fuse.Caller{Pid: tid}})
 			defer c.end()
@@ -28,6 +31,11 @@ func TestASlowSecondTryGetsNoESTALE(t *testing.T) {
 		<-time.After(2 * retryTime)
 		if !stale(7, 0) {
 			t.Error("a later system call does not try again")
+		}
+		blocked.Store(true)
+		<-time.After(time.Minute)
+		if blocked.Store(false); stale(7, 0) {
+			t.Error("ESTALE again after a wait for the lock of a directory")
 		}
 		stale(0, 0)
 		if fs.retries.end(0); stale(0, 0) {

@@ -19,17 +19,25 @@ import (
 type retries struct {
 	threads sync.Map // by thread id, the *retry
 	found   sync.Map // by inode, the *foundInode
+
+	isBlocked func(tid uint32) bool // the thread waits for a lock in the kernel
 }
 
 // A retry is the time in which a thread may be walking its path for the second time.
 type retry struct {
 	moving atomic.Uint64 // the node that the thread's last LOOKUP may have made the kernel move, or 0
-	until  atomic.Int64  // in ns since the process began
-	expiry *time.Timer
+
+	mu       sync.Mutex    // guards all below
+	until    time.Duration // since the process began
+	requests int           // of the thread, under way
+	expiry   *time.Timer
 }
 
-// retryTime is how long a thread stays in retries, besides the time for which its requests wait, and how long lookupAndKeep keeps a file open for one.
+// retryTime is how long a thread stays in retries, besides the time for which it waits, and how long lookupAndKeep keeps a file open for one.
 const retryTime = time.Second
+
+// retryTick is how often the mount looks whether such a thread waits in the kernel. It may wait there for the lock of a directory, behind the slow requests of others.
+const retryTick = retryTime / 8
 
 var started = time.Now()
 
@@ -43,12 +51,36 @@ func (r *retries) has(tid uint32) bool { return r.of(tid) != nil }
 
 // add notes a thread that gets ESTALE. With a node it gets it from the kernel, and only if that cannot move the node.
 func (r *retries) add(tid uint32, moving uint64) {
-	x := new(retry)
+	x := &retry{until: time.Since(started) + retryTime}
 	x.moving.Store(moving)
-	x.until.Store(int64(time.Since(started) + retryTime))
-	x.expiry = time.AfterFunc(retryTime, func() { r.threads.CompareAndDelete(tid, x) })
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.expiry = time.AfterFunc(retryTick, func() { r.tick(tid, x) })
 	r.threads.Store(tid, x)
 }
+
+// tick ends a retry whose time is over.
+func (r *retries) tick(tid uint32, x *retry) {
+	if r.of(tid) != x {
+		return
+	}
+	blocked := r.isBlocked(tid)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if blocked {
+		x.until += retryTick
+	}
+	switch {
+	case x.requests > 0: // resume starts the clock again
+	case x.left() <= 0:
+		r.threads.CompareAndDelete(tid, x)
+	default:
+		x.expiry.Reset(min(x.left(), retryTick))
+	}
+}
+
+// left returns the time until the retry ends. mu is held.
+func (x *retry) left() time.Duration { return x.until - time.Since(started) }
 
 // end notes that a thread's system call ends. Threads outside the mount's pid namespace all have the id 0, and another may still be trying.
 func (r *retries) end(tid uint32) {
@@ -69,18 +101,25 @@ func (r *retries) moved(tid uint32, id uint64) bool {
 
 // pause stops the clock of a thread that is in retries, for the time of a request. If the result is not nil, the caller resumes it.
 func (r *retries) pause(tid uint32) *retry {
-	if x := r.of(tid); x != nil && x.expiry.Stop() {
-		return x
+	x := r.of(tid)
+	if x != nil {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.requests++
+		x.expiry.Stop()
 	}
-	return nil
+	return x
 }
 
 // resume starts the clock again. Quick requests use the time up, or a busy thread would stay for long.
 func (x *retry) resume(took time.Duration) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
 	if took > watchAfter {
-		x.until.Add(int64(took))
+		x.until += took
 	}
-	x.expiry.Reset(time.Duration(x.until.Load()) - time.Since(started))
+	x.requests--
+	x.expiry.Reset(min(x.left(), retryTick))
 }
 
 // lookupAndKeep is Lookup for a thread that tries again. It keeps the file that it finds open for 1 s, so that the thread

@@ -54,6 +54,7 @@ type FS struct {
 type term struct {
 	c     *client.FS
 	ctx   context.Context // of c
+	wide  *pause.Wide     // ctx for calls
 	calls sync.RWMutex    // shared by the calls under way; taken for good when the session is lost
 	left  chan struct{}   // capacity 1: a call has ended since the session was lost
 	over  chan struct{}   // closed when the next term has begun, or err is set
@@ -61,7 +62,7 @@ type term struct {
 }
 
 func newTerm(c *client.FS) *term {
-	return &term{c: c, ctx: c.Context(), left: make(chan struct{}, 1), over: make(chan struct{})}
+	return &term{c: c, ctx: c.Context(), wide: pause.Widen(c.Context()), left: make(chan struct{}, 1), over: make(chan struct{})}
 }
 
 // enter begins a call, unless the term's client is being retired. If it returns true, the caller calls leave.
@@ -235,7 +236,7 @@ func (t *term) try(ctx context.Context, f func(context.Context, *client.FS) erro
 	if t.ctx.Err() != nil {
 		return true, nil
 	}
-	call := &callContext{caller: ctx, session: t.ctx}
+	call := &callContext{caller: ctx, session: t.wide.Any()}
 	defer call.end()
 	if err = f(call, t.c); err == nil {
 		return false, nil
