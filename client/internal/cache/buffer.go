@@ -28,6 +28,7 @@ type Buffer struct {
 	lastTry     uint64 // number of the last try, among all tries of the file
 	lastRefused uint64 // number of the last refused try; 0: none. The buffer is kept since then
 	resting     bool   // the buffer is kept, and no try is under way
+	copying     bool   // a write copies into the buffer without the lock
 	inOrder     bool   // a stream began it at its first byte
 	raised      int64  // its bytes of Memory.Streams
 	turn        int64  // the bytes of its turn
@@ -36,7 +37,7 @@ type Buffer struct {
 
 	// Guarded by the dirty list's mu.
 	dirtySince   time.Time // when the first byte became dirty
-	queued       bool      // this buffer is written as soon as the stripe's write under way has ended
+	queued       bool      // this buffer is written as soon as the stripe's write under way, or the copy, has ended
 	delayed      uint64    // for stripeio.Object.Delayed
 	older, newer *Buffer
 }

@@ -24,20 +24,53 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 	if how.InOrder && (how.Long || stripe > 0) && f.dirty[stripe] == nil && f.err == nil { // else the file may stay small
 		f.beginStripe(ctx, stripe)
 	}
-	b, err := f.room(ctx, stripe, i, off, end, how)
-	if err != nil {
-		return nil, err
+	for {
+		b, err := f.room(ctx, stripe, i, off, end, how)
+		if err != nil {
+			return nil, err
+		}
+		if b.turn > 0 {
+			f.cache.turns.moved.Store(int64(f.cache.now()))
+		}
+		s := &b.Shards[i]
+		if end-off < longCopy || stripe == 0 || s.Dirty.Overlaps(off, end) { // the first stripe may go into a pack, and reads use dirty bytes
+			b.Write(i, p, in)
+		} else if !f.writeUnlocked(b, i, p, in) {
+			continue
+		}
+		if !b.listed {
+			b.listed, b.pins, b.dirtySince = true, 1, time.Now()
+			f.stripes.WillSend(stripe)
+			f.cache.dirty.push(b)
+		}
+		if b.queued && f.inFlight[stripe] == nil { // it was launched during the copy
+			f.Launch(b)
+		}
+		return b, nil
 	}
-	if b.turn > 0 {
-		f.cache.turns.moved.Store(int64(f.cache.now()))
+}
+
+// longCopy is the number of bytes from which a copy releases the file's lock, so that the ranks of a node can write one file at once.
+const longCopy = 32 << 10
+
+// writeUnlocked is Buffer.Write that releases the lock for the copy. Other writes to b, and its launch, wait meanwhile. It returns false if b was discarded.
+func (f *File) writeUnlocked(b *Buffer, i uint8, p []byte, in int64) bool {
+	l, stripe, serial := b.Layout, b.Stripe, b.serial
+	off, end := stripebuf.ShardRange(l, in, len(p), i)
+	buf, at := b.Shards[i].InPlace(off, end)
+	buf.Retain()
+	b.copying = true
+	f.mu.Unlock()
+	stripebuf.CopyShard(l, buf.Bytes()[at:], i, p, in)
+	buf.Release()
+	f.mu.Lock()
+	f.change.Broadcast()
+	if now := f.dirty[stripe]; now != b || now.serial != serial {
+		return false
 	}
-	b.Write(i, p, in)
-	if !b.listed {
-		b.listed, b.pins, b.dirtySince = true, 1, time.Now()
-		f.stripes.WillSend(stripe)
-		f.cache.dirty.push(b)
-	}
-	return b, nil
+	b.copying = false
+	b.Shards[i].Dirty.Add(off, end)
+	return true
 }
 
 // room returns the stripe's buffer with memory for [off, end) of shard i. While it waits for memory it
@@ -48,6 +81,10 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 			return nil, f.err
 		}
 		b := f.dirty[stripe]
+		if b != nil && b.copying {
+			f.change.Wait()
+			continue
+		}
 		if b == nil {
 			b = f.newBuffer(stripe)
 			f.dirty[stripe], b.inOrder = b, how.InOrder
@@ -65,7 +102,7 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 			buf, err = f.cache.Memory(ctx, f.stripes, stripe, int(size))
 			f.mu.Lock()
 			// Another goroutine may have launched the buffer meanwhile, or given it memory.
-			if ok = err == nil && f.dirty[stripe] == b && f.err == nil; ok {
+			if ok = err == nil && f.dirty[stripe] == b && !b.copying && f.err == nil; ok {
 				s = &b.Shards[i]
 				base2, size2 := s.Room(off, end, f.stripes.Layout.Unit, how.Long)
 				ok = base2 == base && size2 == size
@@ -77,7 +114,7 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 			buf.Release()
 		}
 		if err != nil {
-			if f.dirty[stripe] == b && !b.listed { // nothing would launch it
+			if f.dirty[stripe] == b && !b.listed && !b.copying { // nothing would launch it
 				f.cache.endApart(b)
 			}
 			return nil, err

@@ -9,13 +9,15 @@ import (
 	"rfs"
 )
 
-// Launch begins to write b, or has it follow the stripe's buffer that is in flight.
+// Launch begins to write b, or has it follow the stripe's buffer that is in flight, or the copy into it.
 func (f *File) Launch(b *Buffer) {
-	if first := f.inFlight[b.Stripe]; first != nil {
+	if first := f.inFlight[b.Stripe]; first != nil || b.copying {
 		f.cache.dirty.mu.Lock()
 		b.queued = true
 		f.cache.dirty.mu.Unlock()
-		f.retry(first)
+		if first != nil {
+			f.retry(first)
+		}
 		return
 	}
 	f.detach(b)

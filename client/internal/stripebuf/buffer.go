@@ -55,13 +55,19 @@ func (b *Buffer) Start() int64 { return int64(b.Stripe) * b.Layout.StripeSize() 
 
 // Write copies the part of p that belongs to shard i, and makes it dirty. p begins at in. One window of the shard must have that part.
 func (b *Buffer) Write(i uint8, p []byte, in int64) {
-	l, s := b.Layout, &b.Shards[i]
+	if off, end := ShardRange(b.Layout, in, len(p), i); off < end {
+		CopyShard(b.Layout, b.Shards[i].Bytes(off, end), i, p, in)
+		b.Shards[i].Dirty.Add(off, end)
+	}
+}
+
+// CopyShard copies the part of p that belongs to shard i to the beginning of dst. p begins at in.
+func CopyShard(l rfs.Layout, dst []byte, i uint8, p []byte, in int64) {
 	off, end := ShardRange(l, in, len(p), i)
 	for at := off; at < end; {
 		n := min(end-at, l.Cell-at%l.Cell)
-		at += uint32(copy(s.Bytes(at, at+n), p[l.StripeOffset(i, at)-in:]))
+		at += uint32(copy(dst[at-off:][:n], p[l.StripeOffset(i, at)-in:]))
 	}
-	s.Dirty.Add(off, end)
 }
 
 // Ranges yields the file offsets at which each run of dirty bytes begins and ends, shard by shard. A run ends with its cell.

@@ -81,6 +81,12 @@ func (e Extents[T]) Covers(off, end T) bool {
 	return i < len(e) && e[i].Off <= off && end <= e[i].End
 }
 
+// Overlaps says whether the set has a byte of [off, end).
+func (e Extents[T]) Overlaps(off, end T) bool {
+	i := e.Find(off + 1)
+	return i < len(e) && e[i].Off < end
+}
+
 // Size returns the number of bytes in the set.
 func (e Extents[T]) Size() (n T) {
 	for _, x := range e {

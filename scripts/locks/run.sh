@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# usage: scripts/locks/run.sh [ROWS]
+# Prints the locks that limit 64 ranks on a mount first, ROWS (3) for each job: see main.go. It takes /dev/fuse.
+set -euo pipefail
+cd "$(dirname "$0")"
+tmp=$(mktemp -d)
+trap 'rm -rf "$tmp"' EXIT
+printf '{"Replace": {"%s": "%s"}}' "$(go env GOROOT)/src/sync/mutex.go" "$PWD/mutex.go.overlay" >"$tmp/overlay.json"
+CGO_ENABLED=0 go run -overlay "$tmp/overlay.json" -tags countlocks . -rows "${1:-3}"
