@@ -7,6 +7,7 @@ type Rule[T ~int64] struct {
 	first, last T
 	recalled    T // the factor after a grant that did not pay
 	pays        T // a grant has paid if it lasted that many times as long as the back-off
+	enough      T // or this long, unless that is 0
 	refused     T // the factor after a refusal
 	plus        T // is added after each factor
 }
@@ -14,7 +15,7 @@ type Rule[T ~int64] struct {
 // The rules of all back-offs.
 var (
 	// ForChanges counts the changes in a directory or link group before a session asks for its delegation.
-	ForChanges = &Rule[int64]{first: 2, last: 4096, recalled: 4, pays: 8, refused: 2}
+	ForChanges = &Rule[int64]{first: 2, last: 4096, recalled: 4, pays: 8, enough: 64, refused: 2}
 	// ForLocks counts the requests for locks of a file before a session asks to answer for them itself.
 	ForLocks = &Rule[int64]{last: 64, refused: 2, plus: 1}
 	// ForReading is the pause after a recall or refusal before a session asks for a directory for reading, so that readers do not hold up a writer.
@@ -45,7 +46,7 @@ func (b *Backoff[T]) Refused() { b.grow(b.rule.refused) }
 
 // Lasted notes the end of a grant, with the uses or the time that it had.
 func (b *Backoff[T]) Lasted(long T) {
-	if long >= b.rule.pays*b.length {
+	if long >= b.rule.pays*b.length || b.rule.enough > 0 && long >= b.rule.enough {
 		b.Reset()
 	} else {
 		b.grow(b.rule.recalled)

@@ -48,6 +48,8 @@ const (
 	nearWriter bug = "near-writer"
 	// twoOwners gives a client leases of ranges that others may have, too.
 	twoOwners bug = "two-owners"
+	// falseClaim tells a client that it has claimed a name, of which the leader has not heard.
+	falseClaim bug = "false-claim"
 )
 
 // A tap is a transport that wraps each of its connections.
@@ -266,6 +268,26 @@ func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst t
 			_, err = c.Conn.Call(ctx, wire.OpMeta, body, nil, nil)
 		}
 		pause.For(ctx, hastyTime)
+	}
+	return rep, err
+}
+
+// A claimingConn is a connection from a client to the metadata service. It has the bug of claims.
+type claimingConn struct{ transport.Conn }
+
+func (c claimingConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	var req metapb.Request
+	if op != wire.OpMeta || proto.Unmarshal(hdr, &req) != nil || !req.GetQuery().GetLookup().GetClaim() {
+		return c.Conn.Call(ctx, op, hdr, src, dst)
+	}
+	req.GetQuery().GetLookup().Claim = false
+	hdr, err := proto.Marshal(&req)
+	if err != nil {
+		return transport.Reply{}, err
+	}
+	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
+	if err == nil && rep.Status == wire.StatusNotFound {
+		rep.Header, err = proto.Marshal(&metapb.Response{Claim: 1, Joint: true})
 	}
 	return rep, err
 }

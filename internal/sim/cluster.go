@@ -63,6 +63,8 @@ type cluster struct {
 	cache *pebble.Cache
 	turns atomic.Int64 // how many clients have begun to write blocks by turns
 
+	crowdBegan atomic.Pointer[time.Time] // nil: not yet
+
 	born     placement.Version // of the earlier release with which the cluster begins, or 0
 	released release           // nil: all processes run today's code
 	mixed    bool              // a daemon or client that starts again changes between both releases
@@ -70,7 +72,8 @@ type cluster struct {
 	logEntries uint64 // of a replica's log; 0: the default
 	logBytes   int64
 
-	dirs          []rfs.InodeID // that there are: the root, that of made.go and that of small.go
+	dirs          []rfs.InodeID // that have entries: the root, those of made.go, small.go and crowd.go, and the one above these
+	empty         []rfs.InodeID // beside these three
 	metas, stores []*daemon
 	admin         *session.Client
 	mountMu       sync.Mutex
@@ -204,6 +207,9 @@ func (c *cluster) metaClient(h *simnet.Host) *session.Client {
 		lent := new(sync.Map)
 		tr = tap{tr, func(to transport.Conn) transport.Conn { return &hastyConn{to, lent} }}
 	}
+	if c.bug == falseClaim {
+		tr = tap{tr, func(to transport.Conn) transport.Conn { return claimingConn{to} }}
+	}
 	cl, err := session.NewClient(session.Config{Cluster: c.id, Replicas: c.metaAddrs(), Transport: tr, Arena: c.arena, Logger: c.log.With("at", h.Name),
 		Names: int(c.seed%2) * 8, // half of the runs have clients that forget names
 	})
@@ -220,7 +226,9 @@ func (c *cluster) startMeta(d *daemon) {
 	tr := c.transport(h)
 	r, err := replica.Open(replica.Options{Dir: "meta", FS: d.disk.Pebble(), Addr: d.node.Addr, Transport: tr, Arena: c.arena,
 		Logger: c.log.With("at", d.name), TargetLease: targetLease, SessionLease: sessionLease, RebuildAfter: rebuildAfter, PackRest: packRest,
-		LogEntries: c.logEntries, LogBytes: c.logBytes})
+		LogEntries: c.logEntries, LogBytes: c.logBytes,
+		BusyReads: min(1, int(c.seed%3)), // followers answer in two thirds of the runs
+	})
 	c.must(d.name, err)
 	c.runMeta(d, h, r, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, r) })
 }

@@ -23,13 +23,14 @@ func (w *worker) lookThrough(ctx context.Context, name int) (attr.Attr, error) {
 	if time.Now().Before(k.until) {
 		return k.attr, k.err
 	}
-	k.attr, k.err = w.m.Lookup(ctx, w.dir, madeName(name))
+	dir, _ := w.dirOf(name)
+	k.attr, k.err = w.m.Lookup(ctx, dir, madeName(name))
 	if fs, ok := w.m.fileSystem.(todays); ok && (k.err == nil || errors.Is(k.err, rfs.ErrNotFound)) {
 		found := &k.attr
 		if k.err != nil {
 			found = nil
 		}
-		life := fs.KernelTimes().KeepName(w.dir, madeName(name), found)
+		life := fs.KernelTimes().KeepName(dir, madeName(name), found)
 		if life > 0 && w.c.bug == slowKernel {
 			life += time.Second
 		}
@@ -38,8 +39,17 @@ func (w *worker) lookThrough(ctx context.Context, name int) (attr.Attr, error) {
 	return k.attr, k.err
 }
 
-// watchMade looks the names up again and again, so that the client gets their directory for reading, and its kernel keeps them.
+// emptyDirs is how many directories a client has to read before it asks for their tree.
+const emptyDirs = 4
+
+// watchMade looks the names up again and again, so that the client gets their directory for reading, and its kernel keeps them. Half of the
+// time it first lists the empty directories beside theirs, so that the client gets the tree above.
 func (w *worker) watchMade(ctx context.Context) error {
+	for _, dir := range w.c.empty[:emptyDirs*w.rng.IntN(2)] {
+		if _, _, err := w.m.ReadDir(ctx, dir, 0, 0, false); err != nil {
+			return err
+		}
+	}
 	for i := range 10 * madeNames {
 		if err := w.madeStep(ctx, &madeOp{name: i % madeNames, verb: doLook, unread: true}); err != nil {
 			return err

@@ -26,6 +26,17 @@ const madeNames = 3
 
 func madeName(i int) string { return fmt.Sprint("m", i) }
 
+// dirOf returns the directory that has a name, and the user who owns its files.
+func (w *worker) dirOf(name int) (rfs.InodeID, uint32) {
+	if name < madeNames {
+		return w.c.dirs[1], 0
+	}
+	return w.c.dirs[3], crowdUser
+}
+
+// isSeenBy reports whether a later call of another client shows the change o. In the crowd's directory it has to be about the same name.
+func (o *madeOp) isSeenBy(p *madeOp) bool { return p.name == o.name || max(o.name, p.name) < madeNames }
+
 type madeVerb string
 
 const (
@@ -86,7 +97,7 @@ var made = (&porcupine.NondeterministicModel{
 
 // checkMade returns an error if one of the names was not linearizable.
 func (h *history) checkMade() error {
-	for name := range madeNames {
+	for name := range allNames {
 		var ops []porcupine.Operation
 		var s strings.Builder
 		for _, o := range h.made {
@@ -118,9 +129,11 @@ func (h *history) undone(client string, died bool) {
 	h.seq++
 	last, death := int64(0), h.deaths[client]
 	told := func(o *madeOp) bool {
-		return o.synced || died && slices.ContainsFunc(h.made, func(p *madeOp) bool { return p.client != client && p.call > o.ret && p.ret > 0 && p.ret < death })
+		return o.synced || died && slices.ContainsFunc(h.made, func(p *madeOp) bool {
+			return p.client != client && o.isSeenBy(p) && p.call > o.ret && p.ret > 0 && p.ret < death
+		})
 	}
-	before := [madeNames][]rfs.InodeID{}
+	before := [allNames][]rfs.InodeID{}
 	for _, o := range h.made {
 		if o.client != client || o.ret == 0 {
 			continue
@@ -146,7 +159,7 @@ func (h *history) undone(client string, died bool) {
 // makeSome makes, removes or looks up a file of one of the names, or syncs them.
 func (w *worker) makeSome(ctx context.Context) error {
 	if w.rng.IntN(10) == 0 {
-		err := w.m.SyncDir(ctx, w.dir)
+		err := w.m.SyncDir(ctx, w.c.dirs[1])
 		if err == nil {
 			w.h.syncMade(w.name)
 		}
@@ -165,7 +178,7 @@ func (h *history) syncMade(client string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, o := range h.made {
-		o.synced = o.synced || o.client == client && o.ret > 0
+		o.synced = o.synced || o.client == client && o.name < madeNames && o.ret > 0
 	}
 }
 
@@ -178,18 +191,23 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	h.mu.Unlock()
 	var a attr.Attr
 	var err error
+	dir, user := w.dirOf(o.name)
 	if o.verb != doLook {
 		w.m.kept[o.name] = keptName{} // a kernel knows of its own changes
 	}
 	switch o.verb {
 	case doMake:
 		if o.written = w.rng.IntN(2) == 0; o.written {
-			a, o.written, err = w.makeFull(ctx, w.dir, madeName(o.name), 8, w.rng.Int64N(slots)*k*unit)
+			later := w.rng.Int64N(slots) * k * unit
+			if user == crowdUser { // its files go into packs
+				later = 0
+			}
+			a, o.written, err = w.makeFull(ctx, dir, madeName(o.name), user, 8, later)
 		} else {
-			a, err = w.m.Mknod(ctx, w.dir, madeName(o.name), attr.MknodSpec{Mode: attr.TypeFile | 0o644})
+			a, err = w.m.Mknod(ctx, dir, madeName(o.name), attr.MknodSpec{Mode: attr.TypeFile | 0o644, UID: user})
 		}
 	case doRemove:
-		a, err = w.m.Unlink(ctx, w.dir, madeName(o.name))
+		a, err = w.m.Unlink(ctx, dir, madeName(o.name))
 	default:
 		if a, err = w.lookThrough(ctx, o.name); err == nil && !o.unread {
 			err = w.readMade(ctx, o.call, a.Inode)
@@ -247,7 +265,7 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 
 // rewriteMade writes the number of its inode into a file again, or changes the size behind it. A small file may lie in a pack, which it leaves then.
 func (w *worker) rewriteMade(ctx context.Context, name string) error {
-	a, err := w.m.Lookup(ctx, w.dir, name)
+	a, err := w.m.Lookup(ctx, w.c.dirs[1], name)
 	if errors.Is(err, rfs.ErrNotFound) {
 		return nil
 	}

@@ -18,7 +18,7 @@ type mount struct {
 	fileSystem
 	host      *simnet.Host
 	countdown *countdown
-	kept      [madeNames]keptName // by its kernel
+	kept      [allNames]keptName // by its kernel
 	meta      interface{ Close(context.Context) error }
 }
 

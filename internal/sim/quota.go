@@ -11,11 +11,11 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// All files of a run count for two quotas: that of the root, which limits their bytes, and that of the user who owns them, which
+// All files of a run count for two quotas: that of the root, which limits their bytes, and that of the user who owns most, which
 // limits their number. The clients often meet both.
 var quotas = []attr.Account{
 	{Dir: rfs.RootInode, Limit: attr.Quota{Bytes: files * fileGrains * grain * 2 / 3, Files: 1 << 20}},
-	{Dir: attr.UserAccount(0), Limit: attr.Quota{Bytes: 1 << 30, Files: 3 + files + madeNames - 1 + smallFiles}},
+	{Dir: attr.UserAccount(0), Limit: attr.Quota{Bytes: 1 << 30, Files: 5 + emptyDirs + files + madeNames - 1 + smallFiles}},
 }
 
 // The clients reserve so little room that the files are large beside it.
@@ -63,6 +63,7 @@ func (c *cluster) counted(ctx context.Context) error {
 	var counted attr.Account
 	for end := time.Now().Add(longestCount); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		there = attr.Quota{Files: 1} // the root
+		var crowd attr.Quota
 		for _, d := range c.dirs {
 			all, _, err := c.admin.Readdir(ctx, d, 0, 0, true)
 			if err != nil {
@@ -73,11 +74,17 @@ func (c *cluster) counted(ctx context.Context) error {
 				if !seen[e.Inode] {
 					there, seen[e.Inode] = there.Add(e.Attr.Counts()), true
 				}
+				if e.Attr.UID == crowdUser {
+					crowd = crowd.Add(e.Attr.Counts())
+				}
 			}
 		}
 		var err error
 		wrong := slices.ContainsFunc(quotas, func(q attr.Account) bool {
 			counted, err = c.admin.Usage(ctx, q.Dir)
+			if attr.IsOwner(q.Dir) {
+				counted.Used = counted.Used.Add(crowd)
+			}
 			return err != nil || counted.Used != there || counted.Counting
 		})
 		if err != nil || !wrong {

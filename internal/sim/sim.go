@@ -42,7 +42,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		}
 	}
 	newWorker := func(name string, i int, noCache bool) *worker {
-		return &worker{c: c, h: h, name: name, rng: c.rand(100 + i), ids: ids, dir: c.dirs[1], noCache: noCache}
+		return &worker{c: c, h: h, name: name, rng: c.rand(100 + i), ids: ids, number: i, noCache: noCache}
 	}
 	if c.mixed {
 		if err := c.workInStorm(ctx, newWorker); err != nil {

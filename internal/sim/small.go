@@ -49,7 +49,7 @@ func (w *worker) makeSmall(ctx context.Context) error {
 	var made []rfs.InodeID
 	for range 1 + w.rng.IntN(smallFiles-1) {
 		name := fmt.Sprint("s", h.write())
-		a, written, err := w.makeFull(ctx, dir, name, smallSize, 0)
+		a, written, err := w.makeFull(ctx, dir, name, 0, smallSize, 0)
 		if errors.Is(err, rfs.ErrQuota) {
 			break
 		}
@@ -185,8 +185,8 @@ func numbers(ino rfs.InodeID, n int) []byte {
 
 // makeFull makes a file of up to size bytes, fills it with its inode's number if the quota has room, and closes it. The same bytes also stand
 // at a later offset, if that is not 0, so that targets of several slots have shards of the file.
-func (w *worker) makeFull(ctx context.Context, dir rfs.InodeID, name string, size int, later int64) (a attr.Attr, written bool, err error) {
-	f, a, err := w.m.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o644, Excl: true}, client.OpenWrite)
+func (w *worker) makeFull(ctx context.Context, dir rfs.InodeID, name string, user uint32, size int, later int64) (a attr.Attr, written bool, err error) {
+	f, a, err := w.m.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o644, UID: user, Excl: true}, client.OpenWrite)
 	if err != nil {
 		return a, false, err
 	}

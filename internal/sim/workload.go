@@ -32,7 +32,7 @@ type worker struct {
 	rng      *rand.Rand
 	noCache  bool // it writes through, and reads what others wrote at once
 	ids      [files]rfs.InodeID
-	dir      rfs.InodeID // in which files are made and removed
+	number   int
 	m        *mount
 	released bool // its next mount runs the first release
 	files    [files]file
@@ -170,6 +170,9 @@ func (w *worker) unmount(ctx context.Context) error {
 }
 
 func (w *worker) randomStep(ctx context.Context) error {
+	if w.crowds() {
+		return w.crowd(ctx)
+	}
 	if w.c.turns.Load()%2 == 1 {
 		return w.takeTurns(ctx)
 	}
@@ -354,13 +357,18 @@ func makeFiles(ctx context.Context, c *cluster) (ids [files]rfs.InodeID, err err
 		return ids, err
 	}
 	c.dirs = []rfs.InodeID{rfs.RootInode}
-	for _, name := range []string{"made", "small"} {
-		a, err := m.Mkdir(ctx, rfs.RootInode, name, 0o755, 0, 0)
+	top, err := m.Mkdir(ctx, rfs.RootInode, "top", 0o755, 0, 0)
+	if err != nil {
+		return ids, err
+	}
+	for i := range 3 + emptyDirs {
+		a, err := m.Mkdir(ctx, top.Inode, fmt.Sprint("d", i), 0o755, 0, 0)
 		if err != nil {
 			return ids, err
 		}
 		c.dirs = append(c.dirs, a.Inode)
 	}
+	c.dirs, c.empty = append(c.dirs[:4:4], top.Inode), c.dirs[4:]
 	for i := range ids {
 		f, _, err := m.Create(ctx, rfs.RootInode, nameOf(i), attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
 		if err != nil {
@@ -383,7 +391,7 @@ func (w *worker) readAll(ctx context.Context) (all [files][]uint32, err error) {
 			}
 			all[i] = w.unsynced[i].got
 		}
-		for i := range madeNames {
+		for i := range allNames {
 			if err := w.madeStep(ctx, &madeOp{name: i, verb: doLook}); err != nil {
 				return err
 			}

@@ -22,6 +22,7 @@ import (
 //	paint, view      a file whose bytes each say their offset, and who wrote them
 //	count            a number that grows under a lock
 //	claim            a file that only one program can make
+//	crowd            a directory in which all make and remove many files (crowd.go)
 
 // canvas is the size of a file for paint.
 const canvas = 3 * stripe
@@ -36,6 +37,11 @@ func generateTogether(g *generator) {
 				g.addFor("a", "log", "log", g.IntN(100), g.next())
 				g.addFor("c", "log", "log", g.IntN(pick(g, 100, 70000)), g.next())
 				g.addFor("b", "tail", "log")
+			}
+		}
+		if i%200 == 0 {
+			for _, who := range []string{"a", "b", "c"} {
+				g.addFor(who, "crowd", "crowd", g.next())
 			}
 		}
 		g.who = pick(g, "a", "b", "c")
@@ -107,7 +113,7 @@ func (r *run) together(steps []Step) error {
 	}
 	t, err := r.lastTree()
 	if err == nil {
-		err = checkSums(t, steps, outcomes)
+		err = errors.Join(checkSums(t, steps, outcomes), checkCrowds(t, steps, outcomes))
 	}
 	return errors.Join(append(found, err)...)
 }
@@ -148,6 +154,10 @@ func (r *run) prepareTogether(steps []Step) error {
 		switch s.Call {
 		case "log", "tail", "publish", "fetch", "count":
 			first[s.Args[0]] = nil
+		case "crowd":
+			if err := os.MkdirAll(filepath.Join(dir, s.Args[0]), 0o777); err != nil {
+				return err
+			}
 		case "paint", "view":
 			if first[s.Args[0]] == nil {
 				first[s.Args[0]] = painted(0, canvas, 0)

@@ -50,3 +50,14 @@ func Subjects(cmd *metapb.Command) (p [2]Subject) {
 	}
 	return p
 }
+
+// IsPlainRead reports whether a query needs nothing but the replicated state, so that a follower can answer it.
+func IsPlainRead(q *metapb.Query) bool {
+	switch op := q.GetOp().(type) {
+	case *metapb.Query_Lookup:
+		return !op.Lookup.GetClaim()
+	case *metapb.Query_Getattr, *metapb.Query_Readdir, *metapb.Query_Readlink, *metapb.Query_Getxattr, *metapb.Query_Listxattr:
+		return true
+	}
+	return false
+}

@@ -206,12 +206,13 @@ type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// (nonce, seq) names the command: it is applied once, and asked again it is
 	// answered with the first result. Nonce 0 is the leader's own commands.
-	Nonce   uint64 `protobuf:"varint,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Seq     uint64 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
-	Ack     uint64 `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`         // results of sequences below are not wanted any more
-	Session uint32 `protobuf:"varint,4,opt,name=session,proto3" json:"session,omitempty"` // 0: not of a session
-	Time    int64  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`       // ns since 1970, the asker's clock
-	Pick    uint64 `protobuf:"varint,6,opt,name=pick,proto3" json:"pick,omitempty"`       // random, drawn by the leader, for the start slot of a file
+	Nonce   uint64   `protobuf:"varint,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Seq     uint64   `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Ack     uint64   `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`         // results of sequences below are not wanted any more
+	Session uint32   `protobuf:"varint,4,opt,name=session,proto3" json:"session,omitempty"` // 0: not of a session
+	Time    int64    `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`       // ns since 1970, the asker's clock
+	Pick    uint64   `protobuf:"varint,6,opt,name=pick,proto3" json:"pick,omitempty"`       // random, drawn by the leader, for the start slot of a file
+	Cleared *Cleared `protobuf:"bytes,7,opt,name=cleared,proto3" json:"cleared,omitempty"`  // the leader fills it in; since version 3
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Command_OpenSession
@@ -336,6 +337,13 @@ func (x *Command) GetPick() uint64 {
 		return x.Pick
 	}
 	return 0
+}
+
+func (x *Command) GetCleared() *Cleared {
+	if x != nil {
+		return x.Cleared
+	}
+	return nil
 }
 
 func (x *Command) GetOp() isCommand_Op {
@@ -1054,6 +1062,59 @@ func (*Command_ExtendJob) isCommand_Op() {}
 
 func (*Command_RemoveFiles) isCommand_Op() {}
 
+// Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
+type Cleared struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`   // of the leader that knows the claims. The field is void in an entry of another term
+	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"` // Raft index at which it began to lead: it does not know the claims under earlier delegations
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cleared) Reset() {
+	*x = Cleared{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cleared) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cleared) ProtoMessage() {}
+
+func (x *Cleared) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cleared.ProtoReflect.Descriptor instead.
+func (*Cleared) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Cleared) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *Cleared) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 // ResetClock sets the clock of truncations to the leader's, when it has run ahead.
 type ResetClock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1064,7 +1125,7 @@ type ResetClock struct {
 
 func (x *ResetClock) Reset() {
 	*x = ResetClock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1137,7 @@ func (x *ResetClock) String() string {
 func (*ResetClock) ProtoMessage() {}
 
 func (x *ResetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1150,7 @@ func (x *ResetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClock.ProtoReflect.Descriptor instead.
 func (*ResetClock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{3}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ResetClock) GetClock() uint64 {
@@ -1109,7 +1170,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1182,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1195,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OpenSession) GetName() string {
@@ -1162,7 +1223,7 @@ type EndSession struct {
 
 func (x *EndSession) Reset() {
 	*x = EndSession{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1174,7 +1235,7 @@ func (x *EndSession) String() string {
 func (*EndSession) ProtoMessage() {}
 
 func (x *EndSession) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1187,7 +1248,7 @@ func (x *EndSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSession.ProtoReflect.Descriptor instead.
 func (*EndSession) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EndSession) GetSessions() []uint32 {
@@ -1235,7 +1296,7 @@ type Create struct {
 
 func (x *Create) Reset() {
 	*x = Create{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1308,7 @@ func (x *Create) String() string {
 func (*Create) ProtoMessage() {}
 
 func (x *Create) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1321,7 @@ func (x *Create) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Create.ProtoReflect.Descriptor instead.
 func (*Create) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Create) GetParent() uint64 {
@@ -1366,7 +1427,7 @@ type Made struct {
 
 func (x *Made) Reset() {
 	*x = Made{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1439,7 @@ func (x *Made) String() string {
 func (*Made) ProtoMessage() {}
 
 func (x *Made) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1452,7 @@ func (x *Made) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Made.ProtoReflect.Descriptor instead.
 func (*Made) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Made) GetInode() uint64 {
@@ -1432,7 +1493,7 @@ type Mknod struct {
 
 func (x *Mknod) Reset() {
 	*x = Mknod{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1505,7 @@ func (x *Mknod) String() string {
 func (*Mknod) ProtoMessage() {}
 
 func (x *Mknod) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1518,7 @@ func (x *Mknod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mknod.ProtoReflect.Descriptor instead.
 func (*Mknod) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Mknod) GetParent() uint64 {
@@ -1534,7 +1595,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1607,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1620,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Link) GetInode() uint64 {
@@ -1595,7 +1656,7 @@ type Unlink struct {
 
 func (x *Unlink) Reset() {
 	*x = Unlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1668,7 @@ func (x *Unlink) String() string {
 func (*Unlink) ProtoMessage() {}
 
 func (x *Unlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1681,7 @@ func (x *Unlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unlink.ProtoReflect.Descriptor instead.
 func (*Unlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Unlink) GetParent() uint64 {
@@ -1666,7 +1727,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1678,7 +1739,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1691,7 +1752,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Rename) GetParent() uint64 {
@@ -1762,7 +1823,7 @@ type Setattr struct {
 
 func (x *Setattr) Reset() {
 	*x = Setattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +1835,7 @@ func (x *Setattr) String() string {
 func (*Setattr) ProtoMessage() {}
 
 func (x *Setattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +1848,7 @@ func (x *Setattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setattr.ProtoReflect.Descriptor instead.
 func (*Setattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Setattr) GetInode() uint64 {
@@ -1877,7 +1938,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1889,7 +1950,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1902,7 +1963,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Open) GetInode() uint64 {
@@ -1928,7 +1989,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1940,7 +2001,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1953,7 +2014,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Close) GetFiles() []*CloseOne {
@@ -1975,7 +2036,7 @@ type CloseOne struct {
 
 func (x *CloseOne) Reset() {
 	*x = CloseOne{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2048,7 @@ func (x *CloseOne) String() string {
 func (*CloseOne) ProtoMessage() {}
 
 func (x *CloseOne) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2061,7 @@ func (x *CloseOne) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseOne.ProtoReflect.Descriptor instead.
 func (*CloseOne) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CloseOne) GetInode() uint64 {
@@ -2051,7 +2112,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2124,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2137,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Commit) GetInode() uint64 {
@@ -2175,7 +2236,7 @@ type Run struct {
 
 func (x *Run) Reset() {
 	*x = Run{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2248,7 @@ func (x *Run) String() string {
 func (*Run) ProtoMessage() {}
 
 func (x *Run) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2261,7 @@ func (x *Run) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Run.ProtoReflect.Descriptor instead.
 func (*Run) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Run) GetFrom() int64 {
@@ -2238,7 +2299,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2311,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2324,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Filled) GetEnd() int64 {
@@ -2313,7 +2374,7 @@ type Repack struct {
 
 func (x *Repack) Reset() {
 	*x = Repack{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2386,7 @@ func (x *Repack) String() string {
 func (*Repack) ProtoMessage() {}
 
 func (x *Repack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2399,7 @@ func (x *Repack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repack.ProtoReflect.Descriptor instead.
 func (*Repack) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Repack) GetPack() uint64 {
@@ -2373,7 +2434,7 @@ type Moved struct {
 
 func (x *Moved) Reset() {
 	*x = Moved{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2446,7 @@ func (x *Moved) String() string {
 func (*Moved) ProtoMessage() {}
 
 func (x *Moved) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2459,7 @@ func (x *Moved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moved.ProtoReflect.Descriptor instead.
 func (*Moved) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Moved) GetInode() uint64 {
@@ -2434,7 +2495,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2446,7 +2507,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2459,7 +2520,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Place) GetPack() uint64 {
@@ -2493,7 +2554,7 @@ type ReserveAppend struct {
 
 func (x *ReserveAppend) Reset() {
 	*x = ReserveAppend{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2505,7 +2566,7 @@ func (x *ReserveAppend) String() string {
 func (*ReserveAppend) ProtoMessage() {}
 
 func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2518,7 +2579,7 @@ func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveAppend.ProtoReflect.Descriptor instead.
 func (*ReserveAppend) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReserveAppend) GetInode() uint64 {
@@ -2545,7 +2606,7 @@ type TrimDone struct {
 
 func (x *TrimDone) Reset() {
 	*x = TrimDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2618,7 @@ func (x *TrimDone) String() string {
 func (*TrimDone) ProtoMessage() {}
 
 func (x *TrimDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2631,7 @@ func (x *TrimDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimDone.ProtoReflect.Descriptor instead.
 func (*TrimDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TrimDone) GetInode() uint64 {
@@ -2599,7 +2660,7 @@ type Setxattr struct {
 
 func (x *Setxattr) Reset() {
 	*x = Setxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2611,7 +2672,7 @@ func (x *Setxattr) String() string {
 func (*Setxattr) ProtoMessage() {}
 
 func (x *Setxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2624,7 +2685,7 @@ func (x *Setxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setxattr.ProtoReflect.Descriptor instead.
 func (*Setxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Setxattr) GetInode() uint64 {
@@ -2665,7 +2726,7 @@ type Removexattr struct {
 
 func (x *Removexattr) Reset() {
 	*x = Removexattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +2738,7 @@ func (x *Removexattr) String() string {
 func (*Removexattr) ProtoMessage() {}
 
 func (x *Removexattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +2751,7 @@ func (x *Removexattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Removexattr.ProtoReflect.Descriptor instead.
 func (*Removexattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Removexattr) GetInode() uint64 {
@@ -2720,7 +2781,7 @@ type RecallDone struct {
 
 func (x *RecallDone) Reset() {
 	*x = RecallDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2732,7 +2793,7 @@ func (x *RecallDone) String() string {
 func (*RecallDone) ProtoMessage() {}
 
 func (x *RecallDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2745,7 +2806,7 @@ func (x *RecallDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallDone.ProtoReflect.Descriptor instead.
 func (*RecallDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RecallDone) GetInode() uint64 {
@@ -2786,7 +2847,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2798,7 +2859,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2811,7 +2872,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HeldLocks) GetHeld() []*LockSpec {
@@ -2834,7 +2895,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +2907,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +2920,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -2904,7 +2965,7 @@ type Settle struct {
 
 func (x *Settle) Reset() {
 	*x = Settle{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2916,7 +2977,7 @@ func (x *Settle) String() string {
 func (*Settle) ProtoMessage() {}
 
 func (x *Settle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2929,7 +2990,7 @@ func (x *Settle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settle.ProtoReflect.Descriptor instead.
 func (*Settle) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Settle) GetWaitSeq() uint64 {
@@ -2963,7 +3024,7 @@ type SetLayout struct {
 
 func (x *SetLayout) Reset() {
 	*x = SetLayout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +3036,7 @@ func (x *SetLayout) String() string {
 func (*SetLayout) ProtoMessage() {}
 
 func (x *SetLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +3049,7 @@ func (x *SetLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLayout.ProtoReflect.Descriptor instead.
 func (*SetLayout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SetLayout) GetInode() uint64 {
@@ -3011,14 +3072,16 @@ type Delegate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Numbers       uint32                 `protobuf:"varint,2,opt,name=numbers,proto3" json:"numbers,omitempty"`
-	Shared        bool                   `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"` // for reading only: other sessions may have it for reading, too
+	Shared        bool                   `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`                  // for reading only: other sessions may have it for reading, too. From version 3 on, inode may then be a tree (attr.TreeOf)
+	MayJoin       bool                   `protobuf:"varint,4,opt,name=may_join,json=mayJoin,proto3" json:"may_join,omitempty"` // if other sessions have it jointly, this one joins them; since version 3
+	Joint         bool                   `protobuf:"varint,5,opt,name=joint,proto3" json:"joint,omitempty"`                    // jointly, also if no other session has it; since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3093,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3106,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Delegate) GetInode() uint64 {
@@ -3067,6 +3130,20 @@ func (x *Delegate) GetShared() bool {
 	return false
 }
 
+func (x *Delegate) GetMayJoin() bool {
+	if x != nil {
+		return x.MayJoin
+	}
+	return false
+}
+
+func (x *Delegate) GetJoint() bool {
+	if x != nil {
+		return x.Joint
+	}
+	return false
+}
+
 // Batch has the changes that a session has already made in directories that are delegated to it, in order.
 // The leader divides a large one into several log entries.
 type Batch struct {
@@ -3080,7 +3157,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3092,7 +3169,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3105,7 +3182,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Batch) GetCommands() []*Command {
@@ -3142,7 +3219,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3154,7 +3231,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3167,7 +3244,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SetQuota) GetInode() uint64 {
@@ -3202,7 +3279,7 @@ type Amount struct {
 
 func (x *Amount) Reset() {
 	*x = Amount{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3214,7 +3291,7 @@ func (x *Amount) String() string {
 func (*Amount) ProtoMessage() {}
 
 func (x *Amount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +3304,7 @@ func (x *Amount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Amount.ProtoReflect.Descriptor instead.
 func (*Amount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Amount) GetBytes() int64 {
@@ -3256,7 +3333,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3268,7 +3345,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3281,7 +3358,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Reserve) GetAccount() uint64 {
@@ -3309,7 +3386,7 @@ type CountStep struct {
 
 func (x *CountStep) Reset() {
 	*x = CountStep{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3398,7 @@ func (x *CountStep) String() string {
 func (*CountStep) ProtoMessage() {}
 
 func (x *CountStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3411,7 @@ func (x *CountStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountStep.ProtoReflect.Descriptor instead.
 func (*CountStep) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CountStep) GetInodes() []uint64 {
@@ -3359,7 +3436,7 @@ type LockSpec struct {
 
 func (x *LockSpec) Reset() {
 	*x = LockSpec{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3371,7 +3448,7 @@ func (x *LockSpec) String() string {
 func (*LockSpec) ProtoMessage() {}
 
 func (x *LockSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3384,7 +3461,7 @@ func (x *LockSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSpec.ProtoReflect.Descriptor instead.
 func (*LockSpec) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LockSpec) GetOwner() uint64 {
@@ -3447,7 +3524,7 @@ type Tag struct {
 
 func (x *Tag) Reset() {
 	*x = Tag{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3459,7 +3536,7 @@ func (x *Tag) String() string {
 func (*Tag) ProtoMessage() {}
 
 func (x *Tag) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3472,7 +3549,7 @@ func (x *Tag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tag.ProtoReflect.Descriptor instead.
 func (*Tag) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Tag) GetHlc() uint64 {
@@ -3508,7 +3585,7 @@ type Addr struct {
 
 func (x *Addr) Reset() {
 	*x = Addr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3520,7 +3597,7 @@ func (x *Addr) String() string {
 func (*Addr) ProtoMessage() {}
 
 func (x *Addr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3533,7 +3610,7 @@ func (x *Addr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addr.ProtoReflect.Descriptor instead.
 func (*Addr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Addr) GetNetwork() string {
@@ -3576,7 +3653,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3665,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3678,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RegisterNode) GetId() []byte {
@@ -3647,7 +3724,7 @@ type RegisterTarget struct {
 
 func (x *RegisterTarget) Reset() {
 	*x = RegisterTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +3736,7 @@ func (x *RegisterTarget) String() string {
 func (*RegisterTarget) ProtoMessage() {}
 
 func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3672,7 +3749,7 @@ func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterTarget.ProtoReflect.Descriptor instead.
 func (*RegisterTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RegisterTarget) GetId() []byte {
@@ -3735,7 +3812,7 @@ type TargetState struct {
 
 func (x *TargetState) Reset() {
 	*x = TargetState{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3747,7 +3824,7 @@ func (x *TargetState) String() string {
 func (*TargetState) ProtoMessage() {}
 
 func (x *TargetState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3760,7 +3837,7 @@ func (x *TargetState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetState.ProtoReflect.Descriptor instead.
 func (*TargetState) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TargetState) GetTargets() [][]byte {
@@ -3793,7 +3870,7 @@ type TargetSpace struct {
 
 func (x *TargetSpace) Reset() {
 	*x = TargetSpace{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3805,7 +3882,7 @@ func (x *TargetSpace) String() string {
 func (*TargetSpace) ProtoMessage() {}
 
 func (x *TargetSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3818,7 +3895,7 @@ func (x *TargetSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetSpace.ProtoReflect.Descriptor instead.
 func (*TargetSpace) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TargetSpace) GetSpaces() []*Space {
@@ -3839,7 +3916,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +3928,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +3941,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Space) GetTarget() []byte {
@@ -3899,7 +3976,7 @@ type SlotSynced struct {
 
 func (x *SlotSynced) Reset() {
 	*x = SlotSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3911,7 +3988,7 @@ func (x *SlotSynced) String() string {
 func (*SlotSynced) ProtoMessage() {}
 
 func (x *SlotSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3924,7 +4001,7 @@ func (x *SlotSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotSynced.ProtoReflect.Descriptor instead.
 func (*SlotSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SlotSynced) GetTarget() []byte {
@@ -3951,7 +4028,7 @@ type TargetsSynced struct {
 
 func (x *TargetsSynced) Reset() {
 	*x = TargetsSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3963,7 +4040,7 @@ func (x *TargetsSynced) String() string {
 func (*TargetsSynced) ProtoMessage() {}
 
 func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3976,7 +4053,7 @@ func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetsSynced.ProtoReflect.Descriptor instead.
 func (*TargetsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TargetsSynced) GetReports() []*SlotSynced {
@@ -3999,7 +4076,7 @@ type SlotEpoch struct {
 
 func (x *SlotEpoch) Reset() {
 	*x = SlotEpoch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4088,7 @@ func (x *SlotEpoch) String() string {
 func (*SlotEpoch) ProtoMessage() {}
 
 func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4101,7 @@ func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotEpoch.ProtoReflect.Descriptor instead.
 func (*SlotEpoch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SlotEpoch) GetSlot() uint32 {
@@ -4077,7 +4154,7 @@ type CreatePool struct {
 
 func (x *CreatePool) Reset() {
 	*x = CreatePool{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4089,7 +4166,7 @@ func (x *CreatePool) String() string {
 func (*CreatePool) ProtoMessage() {}
 
 func (x *CreatePool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4102,7 +4179,7 @@ func (x *CreatePool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePool.ProtoReflect.Descriptor instead.
 func (*CreatePool) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CreatePool) GetName() string {
@@ -4164,7 +4241,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4176,7 +4253,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4189,7 +4266,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DrainTarget) GetTarget() []byte {
@@ -4216,7 +4293,7 @@ type RemoveTarget struct {
 
 func (x *RemoveTarget) Reset() {
 	*x = RemoveTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4305,7 @@ func (x *RemoveTarget) String() string {
 func (*RemoveTarget) ProtoMessage() {}
 
 func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4318,7 @@ func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTarget.ProtoReflect.Descriptor instead.
 func (*RemoveTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RemoveTarget) GetTarget() []byte {
@@ -4267,7 +4344,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4279,7 +4356,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4292,7 +4369,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RemoveNode) GetNode() []byte {
@@ -4312,7 +4389,7 @@ type MoveSlots struct {
 
 func (x *MoveSlots) Reset() {
 	*x = MoveSlots{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4324,7 +4401,7 @@ func (x *MoveSlots) String() string {
 func (*MoveSlots) ProtoMessage() {}
 
 func (x *MoveSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4337,7 +4414,7 @@ func (x *MoveSlots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlots.ProtoReflect.Descriptor instead.
 func (*MoveSlots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *MoveSlots) GetMoves() []*Move {
@@ -4360,7 +4437,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4372,7 +4449,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4385,7 +4462,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Move) GetPool() uint32 {
@@ -4435,7 +4512,7 @@ type Maintenance struct {
 
 func (x *Maintenance) Reset() {
 	*x = Maintenance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4524,7 @@ func (x *Maintenance) String() string {
 func (*Maintenance) ProtoMessage() {}
 
 func (x *Maintenance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4537,7 @@ func (x *Maintenance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
 func (*Maintenance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Maintenance) GetNode() []byte {
@@ -4497,7 +4574,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4586,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4599,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -4576,7 +4653,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4588,7 +4665,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4601,7 +4678,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -4677,7 +4754,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +4766,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +4779,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -4723,7 +4800,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4812,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +4825,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -4782,7 +4859,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4794,7 +4871,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4807,7 +4884,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -4836,7 +4913,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4848,7 +4925,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4861,7 +4938,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -4886,9 +4963,10 @@ func (x *Recovered) GetClock() uint64 {
 }
 
 type Query struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Session uint32                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Nonce   uint64                 `protobuf:"varint,8,opt,name=nonce,proto3" json:"nonce,omitempty"` // of the command that opened the session: it proves that the session is the asker's
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Session  uint32                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Nonce    uint64                 `protobuf:"varint,8,opt,name=nonce,proto3" json:"nonce,omitempty"`       // of the command that opened the session: it proves that the session is the asker's
+	Anywhere bool                   `protobuf:"varint,9,opt,name=anywhere,proto3" json:"anywhere,omitempty"` // a follower may answer; since version 3
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Query_Lookup
@@ -4918,7 +4996,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4930,7 +5008,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4943,7 +5021,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -4958,6 +5036,13 @@ func (x *Query) GetNonce() uint64 {
 		return x.Nonce
 	}
 	return 0
+}
+
+func (x *Query) GetAnywhere() bool {
+	if x != nil {
+		return x.Anywhere
+	}
+	return false
 }
 
 func (x *Query) GetOp() isQuery_Op {
@@ -5281,7 +5366,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5293,7 +5378,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5306,7 +5391,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -5327,7 +5412,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5339,7 +5424,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5352,7 +5437,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -5386,7 +5471,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5398,7 +5483,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5411,7 +5496,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -5473,7 +5558,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5485,7 +5570,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5498,7 +5583,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -5525,7 +5610,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5537,7 +5622,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5550,7 +5635,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -5561,16 +5646,20 @@ func (x *ListQuotas) GetAccount() uint64 {
 }
 
 type Lookup struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Parent uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name   []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The rest is for a session that has the directory jointly.
+	Claim         bool     `protobuf:"varint,3,opt,name=claim,proto3" json:"claim,omitempty"`       // claim the name if it does not exist
+	Existing      bool     `protobuf:"varint,4,opt,name=existing,proto3" json:"existing,omitempty"` // or if it is the only name of a file
+	Returned      []*Claim `protobuf:"bytes,5,rep,name=returned,proto3" json:"returned,omitempty"`  // claims in the directory that the session gives back
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5582,7 +5671,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5595,7 +5684,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -5612,17 +5701,91 @@ func (x *Lookup) GetName() []byte {
 	return nil
 }
 
+func (x *Lookup) GetClaim() bool {
+	if x != nil {
+		return x.Claim
+	}
+	return false
+}
+
+func (x *Lookup) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
+}
+
+func (x *Lookup) GetReturned() []*Claim {
+	if x != nil {
+		return x.Returned
+	}
+	return nil
+}
+
+type Claim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Claim) Reset() {
+	*x = Claim{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Claim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Claim) ProtoMessage() {}
+
+func (x *Claim) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Claim.ProtoReflect.Descriptor instead.
+func (*Claim) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *Claim) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Claim) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 type Getattr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Fresh         bool                   `protobuf:"varint,2,opt,name=fresh,proto3" json:"fresh,omitempty"` // ask the sessions that write the file for its size first
+	Cover         bool                   `protobuf:"varint,3,opt,name=cover,proto3" json:"cover,omitempty"` // of a directory: say whether it lies in a tree that is delegated to the session (Response.tree)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5634,7 +5797,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5647,7 +5810,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -5660,6 +5823,13 @@ func (x *Getattr) GetInode() uint64 {
 func (x *Getattr) GetFresh() bool {
 	if x != nil {
 		return x.Fresh
+	}
+	return false
+}
+
+func (x *Getattr) GetCover() bool {
+	if x != nil {
+		return x.Cover
 	}
 	return false
 }
@@ -5678,7 +5848,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5690,7 +5860,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5703,7 +5873,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -5757,7 +5927,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5769,7 +5939,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5782,7 +5952,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -5802,7 +5972,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +5984,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +5997,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -5853,7 +6023,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5865,7 +6035,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5878,7 +6048,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -5898,7 +6068,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +6080,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6093,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -5948,7 +6118,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6130,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6143,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 type GetMap struct {
@@ -5988,7 +6158,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6170,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6183,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -6054,7 +6224,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6066,7 +6236,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6079,7 +6249,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -6105,7 +6275,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6117,7 +6287,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6130,7 +6300,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -6149,7 +6319,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6161,7 +6331,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6174,7 +6344,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -6197,7 +6367,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6209,7 +6379,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6222,7 +6392,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -6274,7 +6444,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6286,7 +6456,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6299,7 +6469,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -6354,7 +6524,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6366,7 +6536,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6379,7 +6549,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -6444,13 +6614,18 @@ type Response struct {
 	Untouched     uint32         `protobuf:"varint,70,opt,name=untouched,proto3" json:"untouched,omitempty"`   // to Untouched: the attr.Uses that surely did not happen
 	Evicted       bool           `protobuf:"varint,71,opt,name=evicted,proto3" json:"evicted,omitempty"`       // to an EventsRequest, with StatusSessionLost: an administrator ended the session
 	Owners        []uint64       `protobuf:"fixed64,75,rep,packed,name=owners,proto3" json:"owners,omitempty"` // to ListOwners: for each number from first on; 0: the session has ended. Empty: first has not begun
+	Holder        uint32         `protobuf:"varint,76,opt,name=holder,proto3" json:"holder,omitempty"`         // with delegated: only this session must give the directory back
+	Joint         bool           `protobuf:"varint,77,opt,name=joint,proto3" json:"joint,omitempty"`           // to Delegate: the session has the directory jointly. To a Lookup with a claim: other sessions have it, too
+	Claim         uint64         `protobuf:"varint,78,opt,name=claim,proto3" json:"claim,omitempty"`           // to a Lookup: the number of the claim, and open.grant is the applied index; 0: none
+	Tree          uint64         `protobuf:"varint,79,opt,name=tree,proto3" json:"tree,omitempty"`             // to a Getattr with cover: the tree, and open.grant is the applied index; 0: none
+	Busy          bool           `protobuf:"varint,80,opt,name=busy,proto3" json:"busy,omitempty"`             // to a query that followers can answer: the client should send the next ones to a follower
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6462,7 +6637,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6475,7 +6650,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -6793,6 +6968,41 @@ func (x *Response) GetOwners() []uint64 {
 	return nil
 }
 
+func (x *Response) GetHolder() uint32 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
+func (x *Response) GetJoint() bool {
+	if x != nil {
+		return x.Joint
+	}
+	return false
+}
+
+func (x *Response) GetClaim() uint64 {
+	if x != nil {
+		return x.Claim
+	}
+	return 0
+}
+
+func (x *Response) GetTree() uint64 {
+	if x != nil {
+		return x.Tree
+	}
+	return 0
+}
+
+func (x *Response) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6805,7 +7015,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6817,7 +7027,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6830,7 +7040,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -6869,7 +7079,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6881,7 +7091,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6894,7 +7104,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -6956,7 +7166,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6968,7 +7178,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6981,7 +7191,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -7072,7 +7282,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7084,7 +7294,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7097,7 +7307,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -7282,7 +7492,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7504,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7517,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -7363,7 +7573,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7375,7 +7585,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7388,7 +7598,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -7423,7 +7633,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7645,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7658,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -7486,7 +7696,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7498,7 +7708,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7511,7 +7721,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -7567,7 +7777,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7579,7 +7789,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7592,7 +7802,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -7622,7 +7832,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7634,7 +7844,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7647,7 +7857,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -7699,7 +7909,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7711,7 +7921,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7724,7 +7934,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -7783,7 +7993,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7795,7 +8005,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7808,7 +8018,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -7869,7 +8079,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7881,7 +8091,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7894,7 +8104,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -7965,7 +8175,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7977,7 +8187,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7990,7 +8200,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -8084,7 +8294,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8096,7 +8306,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8109,7 +8319,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -8173,7 +8383,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8185,7 +8395,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,7 +8408,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -8246,7 +8456,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8258,7 +8468,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8271,7 +8481,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -8296,13 +8506,14 @@ type RaftBatch struct {
 	Messages      [][]byte               `protobuf:"bytes,4,rep,name=messages,proto3" json:"messages,omitempty"` // raftpb.Message
 	FromAddr      *Addr                  `protobuf:"bytes,5,opt,name=from_addr,json=fromAddr,proto3" json:"from_addr,omitempty"`
 	Version       uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"` // as in Request
+	Read          bool                   `protobuf:"varint,7,opt,name=read,proto3" json:"read,omitempty"`       // a follower asks up to which index it must apply the log before it answers a query: Response.offset; since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8314,7 +8525,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8327,7 +8538,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -8372,6 +8583,13 @@ func (x *RaftBatch) GetVersion() uint32 {
 	return 0
 }
 
+func (x *RaftBatch) GetRead() bool {
+	if x != nil {
+		return x.Read
+	}
+	return false
+}
+
 type SnapshotChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -8389,7 +8607,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8401,7 +8619,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8414,7 +8632,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -8499,7 +8717,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8511,7 +8729,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8524,7 +8742,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -8659,7 +8877,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8671,7 +8889,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8684,7 +8902,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Status) GetLeader() bool {
@@ -8707,7 +8925,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8719,7 +8937,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8732,7 +8950,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -8779,7 +8997,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8791,7 +9009,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8804,7 +9022,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -8823,7 +9041,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8835,7 +9053,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8848,7 +9066,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -8869,7 +9087,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8881,7 +9099,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8894,7 +9112,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -8920,7 +9138,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8932,7 +9150,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8945,7 +9163,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -8965,7 +9183,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8977,7 +9195,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8990,7 +9208,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -9012,7 +9230,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9024,7 +9242,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9037,7 +9255,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -9073,7 +9291,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9085,7 +9303,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9098,7 +9316,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Participant) GetKind() string {
@@ -9140,7 +9358,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9152,7 +9370,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9165,7 +9383,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Member) GetId() uint64 {
@@ -9224,7 +9442,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9236,7 +9454,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9249,7 +9467,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -9455,7 +9673,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9467,7 +9685,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9480,7 +9698,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -9533,7 +9751,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9545,7 +9763,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9558,7 +9776,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -9616,7 +9834,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9628,7 +9846,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9641,7 +9859,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -9685,7 +9903,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9697,7 +9915,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9710,7 +9928,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -9764,14 +9982,15 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x82\x15\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xb1\x15\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
 	"\x03ack\x18\x03 \x01(\x04R\x03ack\x12\x18\n" +
 	"\asession\x18\x04 \x01(\rR\asession\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x12\n" +
-	"\x04pick\x18\x06 \x01(\x04R\x04pick\x12<\n" +
+	"\x04pick\x18\x06 \x01(\x04R\x04pick\x12-\n" +
+	"\acleared\x18\a \x01(\v2\x13.rfs.metapb.ClearedR\acleared\x12<\n" +
 	"\fopen_session\x18\x10 \x01(\v2\x17.rfs.metapb.OpenSessionH\x00R\vopenSession\x129\n" +
 	"\vend_session\x18\x11 \x01(\v2\x16.rfs.metapb.EndSessionH\x00R\n" +
 	"endSession\x12,\n" +
@@ -9831,7 +10050,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"extend_job\x18J \x01(\v2\x15.rfs.metapb.ExtendJobH\x00R\textendJob\x12<\n" +
 	"\fremove_files\x18K \x01(\v2\x17.rfs.metapb.RemoveFilesH\x00R\vremoveFilesB\x04\n" +
-	"\x02op\"\"\n" +
+	"\x02op\"3\n" +
+	"\aCleared\x12\x12\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x04R\x05since\"\"\n" +
 	"\n" +
 	"ResetClock\x12\x14\n" +
 	"\x05clock\x18\x01 \x01(\x04R\x05clock\"3\n" +
@@ -9993,11 +10215,13 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04open\x18\x03 \x01(\rR\x04open\"5\n" +
 	"\tSetLayout\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04pool\x18\x02 \x01(\rR\x04pool\"R\n" +
+	"\x04pool\x18\x02 \x01(\rR\x04pool\"\x83\x01\n" +
 	"\bDelegate\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\anumbers\x18\x02 \x01(\rR\anumbers\x12\x16\n" +
-	"\x06shared\x18\x03 \x01(\bR\x06shared\"X\n" +
+	"\x06shared\x18\x03 \x01(\bR\x06shared\x12\x19\n" +
+	"\bmay_join\x18\x04 \x01(\bR\amayJoin\x12\x14\n" +
+	"\x05joint\x18\x05 \x01(\bR\x05joint\"X\n" +
 	"\x05Batch\x12/\n" +
 	"\bcommands\x18\x01 \x03(\v2\x13.rfs.metapb.CommandR\bcommands\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\rR\x02at\x12\x0e\n" +
@@ -10125,10 +10349,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xee\b\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\x8a\t\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
-	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12,\n" +
+	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
+	"\banywhere\x18\t \x01(\bR\banywhere\x12,\n" +
 	"\x06lookup\x18\x10 \x01(\v2\x12.rfs.metapb.LookupH\x00R\x06lookup\x12/\n" +
 	"\agetattr\x18\x11 \x01(\v2\x13.rfs.metapb.GetattrH\x00R\agetattr\x12/\n" +
 	"\areaddir\x18\x12 \x01(\v2\x13.rfs.metapb.ReaddirH\x00R\areaddir\x122\n" +
@@ -10172,13 +10397,20 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\"&\n" +
 	"\n" +
 	"ListQuotas\x12\x18\n" +
-	"\aaccount\x18\x01 \x01(\x04R\aaccount\"4\n" +
+	"\aaccount\x18\x01 \x01(\x04R\aaccount\"\x95\x01\n" +
 	"\x06Lookup\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\"5\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
+	"\x05claim\x18\x03 \x01(\bR\x05claim\x12\x1a\n" +
+	"\bexisting\x18\x04 \x01(\bR\bexisting\x12-\n" +
+	"\breturned\x18\x05 \x03(\v2\x11.rfs.metapb.ClaimR\breturned\"3\n" +
+	"\x05Claim\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"K\n" +
 	"\aGetattr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
-	"\x05fresh\x18\x02 \x01(\bR\x05fresh\"\x8f\x01\n" +
+	"\x05fresh\x18\x02 \x01(\bR\x05fresh\x12\x14\n" +
+	"\x05cover\x18\x03 \x01(\bR\x05cover\"\x8f\x01\n" +
 	"\aReaddir\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06cookie\x18\x02 \x01(\x04R\x06cookie\x12\x14\n" +
@@ -10226,7 +10458,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05clock\x18\x06 \x01(\x04R\x05clock\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xa6\f\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x92\r\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -10274,7 +10506,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06ranges\x18= \x01(\v2\x16.rfs.metapb.RangeLeaseR\x06ranges\x12\x1c\n" +
 	"\tuntouched\x18F \x01(\rR\tuntouched\x12\x18\n" +
 	"\aevicted\x18G \x01(\bR\aevicted\x12\x16\n" +
-	"\x06owners\x18K \x03(\x06R\x06owners\"e\n" +
+	"\x06owners\x18K \x03(\x06R\x06owners\x12\x16\n" +
+	"\x06holder\x18L \x01(\rR\x06holder\x12\x14\n" +
+	"\x05joint\x18M \x01(\bR\x05joint\x12\x14\n" +
+	"\x05claim\x18N \x01(\x04R\x05claim\x12\x12\n" +
+	"\x04tree\x18O \x01(\x04R\x04tree\x12\x12\n" +
+	"\x04busy\x18P \x01(\bR\x04busy\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -10405,14 +10642,15 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"SizeWanted\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
-	"\x06ranges\x18\x02 \x01(\bR\x06ranges\"\xae\x01\n" +
+	"\x06ranges\x18\x02 \x01(\bR\x06ranges\"\xc2\x01\n" +
 	"\tRaftBatch\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\x04R\x02to\x12\x1a\n" +
 	"\bmessages\x18\x04 \x03(\fR\bmessages\x12-\n" +
 	"\tfrom_addr\x18\x05 \x01(\v2\x10.rfs.metapb.AddrR\bfromAddr\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\rR\aversion\"\xde\x01\n" +
+	"\aversion\x18\x06 \x01(\rR\aversion\x12\x12\n" +
+	"\x04read\x18\a \x01(\bR\x04read\"\xde\x01\n" +
 	"\rSnapshotChunk\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -10535,297 +10773,301 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),        // 0: rfs.metapb.Request
 	(*LockWait)(nil),       // 1: rfs.metapb.LockWait
 	(*Command)(nil),        // 2: rfs.metapb.Command
-	(*ResetClock)(nil),     // 3: rfs.metapb.ResetClock
-	(*OpenSession)(nil),    // 4: rfs.metapb.OpenSession
-	(*EndSession)(nil),     // 5: rfs.metapb.EndSession
-	(*Create)(nil),         // 6: rfs.metapb.Create
-	(*Made)(nil),           // 7: rfs.metapb.Made
-	(*Mknod)(nil),          // 8: rfs.metapb.Mknod
-	(*Link)(nil),           // 9: rfs.metapb.Link
-	(*Unlink)(nil),         // 10: rfs.metapb.Unlink
-	(*Rename)(nil),         // 11: rfs.metapb.Rename
-	(*Setattr)(nil),        // 12: rfs.metapb.Setattr
-	(*Open)(nil),           // 13: rfs.metapb.Open
-	(*Close)(nil),          // 14: rfs.metapb.Close
-	(*CloseOne)(nil),       // 15: rfs.metapb.CloseOne
-	(*Commit)(nil),         // 16: rfs.metapb.Commit
-	(*Run)(nil),            // 17: rfs.metapb.Run
-	(*Filled)(nil),         // 18: rfs.metapb.Filled
-	(*Repack)(nil),         // 19: rfs.metapb.Repack
-	(*Moved)(nil),          // 20: rfs.metapb.Moved
-	(*Place)(nil),          // 21: rfs.metapb.Place
-	(*ReserveAppend)(nil),  // 22: rfs.metapb.ReserveAppend
-	(*TrimDone)(nil),       // 23: rfs.metapb.TrimDone
-	(*Setxattr)(nil),       // 24: rfs.metapb.Setxattr
-	(*Removexattr)(nil),    // 25: rfs.metapb.Removexattr
-	(*RecallDone)(nil),     // 26: rfs.metapb.RecallDone
-	(*HeldLocks)(nil),      // 27: rfs.metapb.HeldLocks
-	(*Lock)(nil),           // 28: rfs.metapb.Lock
-	(*Settle)(nil),         // 29: rfs.metapb.Settle
-	(*SetLayout)(nil),      // 30: rfs.metapb.SetLayout
-	(*Delegate)(nil),       // 31: rfs.metapb.Delegate
-	(*Batch)(nil),          // 32: rfs.metapb.Batch
-	(*SetQuota)(nil),       // 33: rfs.metapb.SetQuota
-	(*Amount)(nil),         // 34: rfs.metapb.Amount
-	(*Reserve)(nil),        // 35: rfs.metapb.Reserve
-	(*CountStep)(nil),      // 36: rfs.metapb.CountStep
-	(*LockSpec)(nil),       // 37: rfs.metapb.LockSpec
-	(*Tag)(nil),            // 38: rfs.metapb.Tag
-	(*Addr)(nil),           // 39: rfs.metapb.Addr
-	(*RegisterNode)(nil),   // 40: rfs.metapb.RegisterNode
-	(*RegisterTarget)(nil), // 41: rfs.metapb.RegisterTarget
-	(*TargetState)(nil),    // 42: rfs.metapb.TargetState
-	(*TargetSpace)(nil),    // 43: rfs.metapb.TargetSpace
-	(*Space)(nil),          // 44: rfs.metapb.Space
-	(*SlotSynced)(nil),     // 45: rfs.metapb.SlotSynced
-	(*TargetsSynced)(nil),  // 46: rfs.metapb.TargetsSynced
-	(*SlotEpoch)(nil),      // 47: rfs.metapb.SlotEpoch
-	(*CreatePool)(nil),     // 48: rfs.metapb.CreatePool
-	(*DrainTarget)(nil),    // 49: rfs.metapb.DrainTarget
-	(*RemoveTarget)(nil),   // 50: rfs.metapb.RemoveTarget
-	(*RemoveNode)(nil),     // 51: rfs.metapb.RemoveNode
-	(*MoveSlots)(nil),      // 52: rfs.metapb.MoveSlots
-	(*Move)(nil),           // 53: rfs.metapb.Move
-	(*Maintenance)(nil),    // 54: rfs.metapb.Maintenance
-	(*RaiseVersion)(nil),   // 55: rfs.metapb.RaiseVersion
-	(*Repair)(nil),         // 56: rfs.metapb.Repair
-	(*Purged)(nil),         // 57: rfs.metapb.Purged
-	(*Cursor)(nil),         // 58: rfs.metapb.Cursor
-	(*TrimSwept)(nil),      // 59: rfs.metapb.TrimSwept
-	(*Recovered)(nil),      // 60: rfs.metapb.Recovered
-	(*Query)(nil),          // 61: rfs.metapb.Query
-	(*ListOwners)(nil),     // 62: rfs.metapb.ListOwners
-	(*Untouched)(nil),      // 63: rfs.metapb.Untouched
-	(*UseRange)(nil),       // 64: rfs.metapb.UseRange
-	(*Range)(nil),          // 65: rfs.metapb.Range
-	(*ListQuotas)(nil),     // 66: rfs.metapb.ListQuotas
-	(*Lookup)(nil),         // 67: rfs.metapb.Lookup
-	(*Getattr)(nil),        // 68: rfs.metapb.Getattr
-	(*Readdir)(nil),        // 69: rfs.metapb.Readdir
-	(*Readlink)(nil),       // 70: rfs.metapb.Readlink
-	(*Getxattr)(nil),       // 71: rfs.metapb.Getxattr
-	(*Listxattr)(nil),      // 72: rfs.metapb.Listxattr
-	(*TestLock)(nil),       // 73: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),    // 74: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),         // 75: rfs.metapb.GetMap
-	(*EventDone)(nil),      // 76: rfs.metapb.EventDone
-	(*Openers)(nil),        // 77: rfs.metapb.Openers
-	(*ListSessions)(nil),   // 78: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),      // 79: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),   // 80: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),   // 81: rfs.metapb.ReportTarget
-	(*Response)(nil),       // 82: rfs.metapb.Response
-	(*RangeLease)(nil),     // 83: rfs.metapb.RangeLease
-	(*Quota)(nil),          // 84: rfs.metapb.Quota
-	(*SessionInfo)(nil),    // 85: rfs.metapb.SessionInfo
-	(*Attr)(nil),           // 86: rfs.metapb.Attr
-	(*Layout)(nil),         // 87: rfs.metapb.Layout
-	(*Trim)(nil),           // 88: rfs.metapb.Trim
-	(*OpenResult)(nil),     // 89: rfs.metapb.OpenResult
-	(*DirEntry)(nil),       // 90: rfs.metapb.DirEntry
-	(*Xattrs)(nil),         // 91: rfs.metapb.Xattrs
-	(*Opener)(nil),         // 92: rfs.metapb.Opener
-	(*Statfs)(nil),         // 93: rfs.metapb.Statfs
-	(*MapChunk)(nil),       // 94: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil), // 95: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),  // 96: rfs.metapb.EventsRequest
-	(*Event)(nil),          // 97: rfs.metapb.Event
-	(*Recall)(nil),         // 98: rfs.metapb.Recall
-	(*SizeWanted)(nil),     // 99: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),      // 100: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),  // 101: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),   // 102: rfs.metapb.AdminRequest
-	(*Status)(nil),         // 103: rfs.metapb.Status
-	(*Init)(nil),           // 104: rfs.metapb.Init
-	(*AddMember)(nil),      // 105: rfs.metapb.AddMember
-	(*RemoveMember)(nil),   // 106: rfs.metapb.RemoveMember
-	(*Backup)(nil),         // 107: rfs.metapb.Backup
-	(*Transfer)(nil),       // 108: rfs.metapb.Transfer
-	(*Upgrade)(nil),        // 109: rfs.metapb.Upgrade
-	(*Versions)(nil),       // 110: rfs.metapb.Versions
-	(*Participant)(nil),    // 111: rfs.metapb.Participant
-	(*Member)(nil),         // 112: rfs.metapb.Member
-	(*ReplicaStatus)(nil),  // 113: rfs.metapb.ReplicaStatus
-	(*HoldUp)(nil),         // 114: rfs.metapb.HoldUp
-	(*Rebuild)(nil),        // 115: rfs.metapb.Rebuild
-	(*Balance)(nil),        // 116: rfs.metapb.Balance
-	(*Progress)(nil),       // 117: rfs.metapb.Progress
-	(*CreateJob)(nil),      // 118: rfs.metapb.CreateJob
-	(*EndJob)(nil),         // 119: rfs.metapb.EndJob
-	(*ExtendJob)(nil),      // 120: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),    // 121: rfs.metapb.RemoveFiles
-	(*ListJobs)(nil),       // 122: rfs.metapb.ListJobs
-	(*TopJobs)(nil),        // 123: rfs.metapb.TopJobs
-	(*Job)(nil),            // 124: rfs.metapb.Job
-	(*JobLoad)(nil),        // 125: rfs.metapb.JobLoad
-	(*OpCount)(nil),        // 126: rfs.metapb.OpCount
+	(*Cleared)(nil),        // 3: rfs.metapb.Cleared
+	(*ResetClock)(nil),     // 4: rfs.metapb.ResetClock
+	(*OpenSession)(nil),    // 5: rfs.metapb.OpenSession
+	(*EndSession)(nil),     // 6: rfs.metapb.EndSession
+	(*Create)(nil),         // 7: rfs.metapb.Create
+	(*Made)(nil),           // 8: rfs.metapb.Made
+	(*Mknod)(nil),          // 9: rfs.metapb.Mknod
+	(*Link)(nil),           // 10: rfs.metapb.Link
+	(*Unlink)(nil),         // 11: rfs.metapb.Unlink
+	(*Rename)(nil),         // 12: rfs.metapb.Rename
+	(*Setattr)(nil),        // 13: rfs.metapb.Setattr
+	(*Open)(nil),           // 14: rfs.metapb.Open
+	(*Close)(nil),          // 15: rfs.metapb.Close
+	(*CloseOne)(nil),       // 16: rfs.metapb.CloseOne
+	(*Commit)(nil),         // 17: rfs.metapb.Commit
+	(*Run)(nil),            // 18: rfs.metapb.Run
+	(*Filled)(nil),         // 19: rfs.metapb.Filled
+	(*Repack)(nil),         // 20: rfs.metapb.Repack
+	(*Moved)(nil),          // 21: rfs.metapb.Moved
+	(*Place)(nil),          // 22: rfs.metapb.Place
+	(*ReserveAppend)(nil),  // 23: rfs.metapb.ReserveAppend
+	(*TrimDone)(nil),       // 24: rfs.metapb.TrimDone
+	(*Setxattr)(nil),       // 25: rfs.metapb.Setxattr
+	(*Removexattr)(nil),    // 26: rfs.metapb.Removexattr
+	(*RecallDone)(nil),     // 27: rfs.metapb.RecallDone
+	(*HeldLocks)(nil),      // 28: rfs.metapb.HeldLocks
+	(*Lock)(nil),           // 29: rfs.metapb.Lock
+	(*Settle)(nil),         // 30: rfs.metapb.Settle
+	(*SetLayout)(nil),      // 31: rfs.metapb.SetLayout
+	(*Delegate)(nil),       // 32: rfs.metapb.Delegate
+	(*Batch)(nil),          // 33: rfs.metapb.Batch
+	(*SetQuota)(nil),       // 34: rfs.metapb.SetQuota
+	(*Amount)(nil),         // 35: rfs.metapb.Amount
+	(*Reserve)(nil),        // 36: rfs.metapb.Reserve
+	(*CountStep)(nil),      // 37: rfs.metapb.CountStep
+	(*LockSpec)(nil),       // 38: rfs.metapb.LockSpec
+	(*Tag)(nil),            // 39: rfs.metapb.Tag
+	(*Addr)(nil),           // 40: rfs.metapb.Addr
+	(*RegisterNode)(nil),   // 41: rfs.metapb.RegisterNode
+	(*RegisterTarget)(nil), // 42: rfs.metapb.RegisterTarget
+	(*TargetState)(nil),    // 43: rfs.metapb.TargetState
+	(*TargetSpace)(nil),    // 44: rfs.metapb.TargetSpace
+	(*Space)(nil),          // 45: rfs.metapb.Space
+	(*SlotSynced)(nil),     // 46: rfs.metapb.SlotSynced
+	(*TargetsSynced)(nil),  // 47: rfs.metapb.TargetsSynced
+	(*SlotEpoch)(nil),      // 48: rfs.metapb.SlotEpoch
+	(*CreatePool)(nil),     // 49: rfs.metapb.CreatePool
+	(*DrainTarget)(nil),    // 50: rfs.metapb.DrainTarget
+	(*RemoveTarget)(nil),   // 51: rfs.metapb.RemoveTarget
+	(*RemoveNode)(nil),     // 52: rfs.metapb.RemoveNode
+	(*MoveSlots)(nil),      // 53: rfs.metapb.MoveSlots
+	(*Move)(nil),           // 54: rfs.metapb.Move
+	(*Maintenance)(nil),    // 55: rfs.metapb.Maintenance
+	(*RaiseVersion)(nil),   // 56: rfs.metapb.RaiseVersion
+	(*Repair)(nil),         // 57: rfs.metapb.Repair
+	(*Purged)(nil),         // 58: rfs.metapb.Purged
+	(*Cursor)(nil),         // 59: rfs.metapb.Cursor
+	(*TrimSwept)(nil),      // 60: rfs.metapb.TrimSwept
+	(*Recovered)(nil),      // 61: rfs.metapb.Recovered
+	(*Query)(nil),          // 62: rfs.metapb.Query
+	(*ListOwners)(nil),     // 63: rfs.metapb.ListOwners
+	(*Untouched)(nil),      // 64: rfs.metapb.Untouched
+	(*UseRange)(nil),       // 65: rfs.metapb.UseRange
+	(*Range)(nil),          // 66: rfs.metapb.Range
+	(*ListQuotas)(nil),     // 67: rfs.metapb.ListQuotas
+	(*Lookup)(nil),         // 68: rfs.metapb.Lookup
+	(*Claim)(nil),          // 69: rfs.metapb.Claim
+	(*Getattr)(nil),        // 70: rfs.metapb.Getattr
+	(*Readdir)(nil),        // 71: rfs.metapb.Readdir
+	(*Readlink)(nil),       // 72: rfs.metapb.Readlink
+	(*Getxattr)(nil),       // 73: rfs.metapb.Getxattr
+	(*Listxattr)(nil),      // 74: rfs.metapb.Listxattr
+	(*TestLock)(nil),       // 75: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),    // 76: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),         // 77: rfs.metapb.GetMap
+	(*EventDone)(nil),      // 78: rfs.metapb.EventDone
+	(*Openers)(nil),        // 79: rfs.metapb.Openers
+	(*ListSessions)(nil),   // 80: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),      // 81: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),   // 82: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),   // 83: rfs.metapb.ReportTarget
+	(*Response)(nil),       // 84: rfs.metapb.Response
+	(*RangeLease)(nil),     // 85: rfs.metapb.RangeLease
+	(*Quota)(nil),          // 86: rfs.metapb.Quota
+	(*SessionInfo)(nil),    // 87: rfs.metapb.SessionInfo
+	(*Attr)(nil),           // 88: rfs.metapb.Attr
+	(*Layout)(nil),         // 89: rfs.metapb.Layout
+	(*Trim)(nil),           // 90: rfs.metapb.Trim
+	(*OpenResult)(nil),     // 91: rfs.metapb.OpenResult
+	(*DirEntry)(nil),       // 92: rfs.metapb.DirEntry
+	(*Xattrs)(nil),         // 93: rfs.metapb.Xattrs
+	(*Opener)(nil),         // 94: rfs.metapb.Opener
+	(*Statfs)(nil),         // 95: rfs.metapb.Statfs
+	(*MapChunk)(nil),       // 96: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil), // 97: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),  // 98: rfs.metapb.EventsRequest
+	(*Event)(nil),          // 99: rfs.metapb.Event
+	(*Recall)(nil),         // 100: rfs.metapb.Recall
+	(*SizeWanted)(nil),     // 101: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),      // 102: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),  // 103: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),   // 104: rfs.metapb.AdminRequest
+	(*Status)(nil),         // 105: rfs.metapb.Status
+	(*Init)(nil),           // 106: rfs.metapb.Init
+	(*AddMember)(nil),      // 107: rfs.metapb.AddMember
+	(*RemoveMember)(nil),   // 108: rfs.metapb.RemoveMember
+	(*Backup)(nil),         // 109: rfs.metapb.Backup
+	(*Transfer)(nil),       // 110: rfs.metapb.Transfer
+	(*Upgrade)(nil),        // 111: rfs.metapb.Upgrade
+	(*Versions)(nil),       // 112: rfs.metapb.Versions
+	(*Participant)(nil),    // 113: rfs.metapb.Participant
+	(*Member)(nil),         // 114: rfs.metapb.Member
+	(*ReplicaStatus)(nil),  // 115: rfs.metapb.ReplicaStatus
+	(*HoldUp)(nil),         // 116: rfs.metapb.HoldUp
+	(*Rebuild)(nil),        // 117: rfs.metapb.Rebuild
+	(*Balance)(nil),        // 118: rfs.metapb.Balance
+	(*Progress)(nil),       // 119: rfs.metapb.Progress
+	(*CreateJob)(nil),      // 120: rfs.metapb.CreateJob
+	(*EndJob)(nil),         // 121: rfs.metapb.EndJob
+	(*ExtendJob)(nil),      // 122: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),    // 123: rfs.metapb.RemoveFiles
+	(*ListJobs)(nil),       // 124: rfs.metapb.ListJobs
+	(*TopJobs)(nil),        // 125: rfs.metapb.TopJobs
+	(*Job)(nil),            // 126: rfs.metapb.Job
+	(*JobLoad)(nil),        // 127: rfs.metapb.JobLoad
+	(*OpCount)(nil),        // 128: rfs.metapb.OpCount
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	61,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	62,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
-	4,   // 3: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
-	5,   // 4: rfs.metapb.Command.end_session:type_name -> rfs.metapb.EndSession
-	6,   // 5: rfs.metapb.Command.create:type_name -> rfs.metapb.Create
-	8,   // 6: rfs.metapb.Command.mknod:type_name -> rfs.metapb.Mknod
-	9,   // 7: rfs.metapb.Command.link:type_name -> rfs.metapb.Link
-	10,  // 8: rfs.metapb.Command.unlink:type_name -> rfs.metapb.Unlink
-	11,  // 9: rfs.metapb.Command.rename:type_name -> rfs.metapb.Rename
-	12,  // 10: rfs.metapb.Command.setattr:type_name -> rfs.metapb.Setattr
-	13,  // 11: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
-	14,  // 12: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
-	16,  // 13: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
-	22,  // 14: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
-	23,  // 15: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
-	24,  // 16: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
-	25,  // 17: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
-	26,  // 18: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
-	28,  // 19: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
-	29,  // 20: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
-	30,  // 21: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
-	31,  // 22: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
-	32,  // 23: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
-	33,  // 24: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
-	35,  // 25: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
-	40,  // 26: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
-	41,  // 27: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
-	42,  // 28: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
-	43,  // 29: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
-	45,  // 30: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
-	48,  // 31: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
-	49,  // 32: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
-	50,  // 33: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
-	51,  // 34: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	55,  // 35: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
-	52,  // 36: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
-	54,  // 37: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
-	46,  // 38: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	56,  // 39: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	57,  // 40: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	59,  // 41: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	60,  // 42: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
-	3,   // 43: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	36,  // 44: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	19,  // 45: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	118, // 46: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	119, // 47: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	120, // 48: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	121, // 49: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	7,   // 50: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	16,  // 51: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 52: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	7,   // 53: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	38,  // 54: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	16,  // 55: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	15,  // 56: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	16,  // 57: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	21,  // 58: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	17,  // 59: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	20,  // 60: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	38,  // 61: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	27,  // 62: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	37,  // 63: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	37,  // 64: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 65: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	34,  // 66: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	34,  // 67: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	39,  // 68: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	44,  // 69: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	47,  // 70: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	45,  // 71: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	53,  // 72: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	87,  // 73: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	58,  // 74: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	38,  // 75: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	67,  // 76: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	68,  // 77: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	69,  // 78: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	70,  // 79: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	71,  // 80: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	72,  // 81: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	73,  // 82: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	74,  // 83: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	75,  // 84: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	76,  // 85: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	79,  // 86: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	81,  // 87: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	77,  // 88: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	78,  // 89: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	66,  // 90: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	122, // 91: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	123, // 92: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	64,  // 93: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	63,  // 94: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	62,  // 95: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	65,  // 96: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	65,  // 97: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	37,  // 98: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	80,  // 99: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	86,  // 100: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	89,  // 101: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	90,  // 102: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	37,  // 103: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	93,  // 104: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	94,  // 105: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	95,  // 106: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	39,  // 107: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	92,  // 108: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	97,  // 109: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	113, // 110: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	86,  // 111: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	82,  // 112: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	110, // 113: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	85,  // 114: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	84,  // 115: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	34,  // 116: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	124, // 117: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	125, // 118: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	27,  // 119: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	83,  // 120: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	65,  // 121: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	34,  // 122: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	34,  // 123: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	87,  // 124: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	88,  // 125: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	21,  // 126: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	18,  // 127: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	38,  // 128: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	86,  // 129: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	91,  // 130: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	126, // 131: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	98,  // 132: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	99,  // 133: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	39,  // 134: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	39,  // 135: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	103, // 136: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	104, // 137: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	105, // 138: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	106, // 139: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	108, // 140: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	107, // 141: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	109, // 142: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	112, // 143: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	39,  // 144: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	111, // 145: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	39,  // 146: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	112, // 147: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	117, // 148: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	80,  // 149: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	115, // 150: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	116, // 151: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	114, // 152: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	124, // 153: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	84,  // 154: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	155, // [155:155] is the sub-list for method output_type
-	155, // [155:155] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	3,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
+	5,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
+	6,   // 5: rfs.metapb.Command.end_session:type_name -> rfs.metapb.EndSession
+	7,   // 6: rfs.metapb.Command.create:type_name -> rfs.metapb.Create
+	9,   // 7: rfs.metapb.Command.mknod:type_name -> rfs.metapb.Mknod
+	10,  // 8: rfs.metapb.Command.link:type_name -> rfs.metapb.Link
+	11,  // 9: rfs.metapb.Command.unlink:type_name -> rfs.metapb.Unlink
+	12,  // 10: rfs.metapb.Command.rename:type_name -> rfs.metapb.Rename
+	13,  // 11: rfs.metapb.Command.setattr:type_name -> rfs.metapb.Setattr
+	14,  // 12: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
+	15,  // 13: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
+	17,  // 14: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
+	23,  // 15: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
+	24,  // 16: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
+	25,  // 17: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
+	26,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
+	27,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
+	29,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
+	30,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
+	31,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
+	32,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
+	33,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
+	34,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
+	36,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
+	41,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
+	42,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
+	43,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
+	44,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
+	46,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
+	49,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
+	50,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
+	51,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
+	52,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
+	56,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	53,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
+	55,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
+	47,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
+	57,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	58,  // 41: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	60,  // 42: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	61,  // 43: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	4,   // 44: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
+	37,  // 45: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	20,  // 46: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	120, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	121, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	122, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	123, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	8,   // 51: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	17,  // 52: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 53: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	8,   // 54: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	39,  // 55: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	17,  // 56: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	16,  // 57: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	17,  // 58: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	22,  // 59: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	18,  // 60: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	21,  // 61: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	39,  // 62: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	28,  // 63: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	38,  // 64: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	38,  // 65: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 66: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	35,  // 67: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	35,  // 68: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	40,  // 69: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	45,  // 70: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	48,  // 71: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	46,  // 72: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	54,  // 73: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	89,  // 74: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	59,  // 75: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	39,  // 76: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	68,  // 77: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	70,  // 78: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	71,  // 79: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	72,  // 80: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	73,  // 81: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	74,  // 82: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	75,  // 83: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	76,  // 84: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	77,  // 85: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	78,  // 86: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	81,  // 87: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	83,  // 88: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	79,  // 89: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	80,  // 90: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	67,  // 91: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	124, // 92: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	125, // 93: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	65,  // 94: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	64,  // 95: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	63,  // 96: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	66,  // 97: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	66,  // 98: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	69,  // 99: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	38,  // 100: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	82,  // 101: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	88,  // 102: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	91,  // 103: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	92,  // 104: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	38,  // 105: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	95,  // 106: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	96,  // 107: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	97,  // 108: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	40,  // 109: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	94,  // 110: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	99,  // 111: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	115, // 112: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	88,  // 113: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	84,  // 114: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	112, // 115: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	87,  // 116: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	86,  // 117: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	35,  // 118: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	126, // 119: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	127, // 120: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	28,  // 121: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	85,  // 122: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	66,  // 123: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	35,  // 124: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	35,  // 125: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	89,  // 126: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	90,  // 127: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	22,  // 128: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	19,  // 129: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	39,  // 130: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	88,  // 131: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	93,  // 132: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	128, // 133: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	100, // 134: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	101, // 135: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	40,  // 136: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	40,  // 137: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	105, // 138: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	106, // 139: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	107, // 140: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	108, // 141: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	110, // 142: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	109, // 143: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	111, // 144: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	114, // 145: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	40,  // 146: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	113, // 147: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	40,  // 148: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	114, // 149: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	119, // 150: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	82,  // 151: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	117, // 152: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	118, // 153: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	116, // 154: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	126, // 155: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	86,  // 156: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	157, // [157:157] is the sub-list for method output_type
+	157, // [157:157] is the sub-list for method input_type
+	157, // [157:157] is the sub-list for extension type_name
+	157, // [157:157] is the sub-list for extension extendee
+	0,   // [0:157] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -10888,9 +11130,9 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_ExtendJob)(nil),
 		(*Command_RemoveFiles)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[12].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[16].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[61].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[13].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[17].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[62].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -10912,12 +11154,12 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_Untouched)(nil),
 		(*Query_ListOwners)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[93].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[95].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[99].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[104].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -10932,7 +11174,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   118,
+			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

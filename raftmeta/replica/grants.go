@@ -113,7 +113,11 @@ func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb
 		if rep.GetDelegated() == 0 {
 			return rep
 		}
-		if !l.recallNames(ctx, id, rfs.InodeID(rep.GetDelegated())) {
+		object, holder := rfs.InodeID(rep.GetDelegated()), rfs.SessionID(rep.GetHolder())
+		if holder == 0 {
+			defer l.bars.recall(object)()
+		}
+		if !l.recallNames(ctx, id, object, holder) {
 			return l.pending()
 		}
 	}
@@ -132,12 +136,13 @@ func letAnswer(ctx context.Context, held []state.Grant) {
 	}
 }
 
-// recallNames recalls the delegations of a directory, or the locks of a file, from all sessions but id. It reports whether
-// the sessions have given them back.
-func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
+// recallNames recalls the delegations of a directory, or the locks of a file, from all sessions but id, or only from one that is not 0.
+// It reports whether the sessions have given them back.
+func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeID, only rfs.SessionID) bool {
 	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
 		held, at := l.r.st.Delegations(id, ino)
+		held = slices.DeleteFunc(held, func(g state.Grant) bool { return only != 0 && g.Session != only })
 		l.grants.recall(grant.Names, ino, held, at)
 		letAnswer(ctx, held)
 		return change, len(held) == 0

@@ -39,12 +39,14 @@ type lead struct {
 	news   mapNews
 	loads  loads
 	grants grants
+	bars   bars
 	leases leases
 }
 
 // newLead begins the leadership, in the loop, when the state has the leader's own first entry.
 func (r *Replica) newLead(term uint64) *lead {
 	l := &lead{r: r, done: make(chan struct{})}
+	r.st.Lead(term)
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
 	l.ctx, l.stop = context.WithCancel(r.group.Context())
 	sessions := maps.Keys(r.st.SessionNames())
@@ -73,6 +75,7 @@ func (l *lead) RecallAndExecute(ctx context.Context, cmd *metapb.Command) *metap
 
 // end ends the leadership, and wakes all requests that wait for it.
 func (l *lead) end() {
+	l.r.st.Resign()
 	l.stop()
 	close(l.done)
 }

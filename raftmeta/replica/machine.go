@@ -71,6 +71,9 @@ func (m *machine) Apply(entries []group.Entry) ([]group.Answer, error) {
 			if e.Change != nil {
 				m.changeMembers(t, e.Change)
 			} else if cmd, ok := e.Command.(*metapb.Command); ok {
+				if cmd.GetCleared().GetTerm() != e.Term {
+					cmd.Cleared = nil
+				}
 				if rep := m.st.Apply(t, e.Index, cmd); rep != nil {
 					answers = append(answers, group.Answer{To: requestID(cmd), Response: rep})
 				}

@@ -60,6 +60,9 @@ type Options struct {
 	// CleanRate is the most removed files per second of which a target deletes the shards. Default: no limit, as a target
 	// leaves its clients half of the time; 1000 for targets of the first release.
 	CleanRate int
+	// BusyReads is how many look-ups and listings a second the leader answers before it sends its clients to the followers, where each takes one more round trip.
+	// Default: 2 500 for each processor, if there are 64 sessions or more.
+	BusyReads int
 	// OnFsync, if set, is told how long each sync of the log took.
 	OnFsync func(time.Duration)
 
@@ -111,6 +114,7 @@ type Replica struct {
 	group   *group.Group
 	st      *state.Machine
 	applies applyCounts
+	reads   readRate
 
 	lead      atomic.Pointer[lead] // nil while the replica does not lead
 	evictions evictions

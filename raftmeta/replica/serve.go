@@ -71,6 +71,9 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 		return r.st.MapChunkOf(m.GetQuery().GetGetMap())
 	}
 	l := r.lead.Load()
+	if l == nil && m.GetQuery().GetAnywhere() {
+		return r.serveAsFollower(ctx, req.Peer(), m.GetQuery())
+	}
 	if l == nil || r.group.Disk().Full() {
 		return r.group.NotLeader()
 	}
@@ -113,6 +116,9 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	if op := cmd.GetLock(); op.GetHome() && r.st.WatchesLocks(rfs.InodeID(op.GetInode()), cmd.GetNonce(), time.Now()) {
 		op.Home = false
 	}
+	if op := cmd.GetDelegate(); op != nil && l.bars.refuses(op) {
+		return metapb.Refused(wire.StatusWouldBlock)
+	}
 	if p := cmd.GetCreatePool(); p != nil {
 		r.st.AssignSlots(p)
 	}
@@ -120,7 +126,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		if no := r.group.Disk().Crowded(); no != nil && r.grows(cmd) {
 			return proto.CloneOf(no)
 		}
-		return r.execute(ctx, cmd)
+		return l.clearAndExecute(ctx, cmd)
 	}
 	rep := l.withNames(ctx, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
 		if ino := resized(cmd); ino != 0 && r.st.Map().Has(placement.Version2) {
@@ -159,6 +165,25 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 			rep.Open = &metapb.OpenResult{}
 		}
 	}
+	return rep
+}
+
+// clearAndExecute is execute while no other session can claim what the command uses.
+func (l *lead) clearAndExecute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	end, no := l.r.st.Clear(cmd)
+	if no != nil {
+		return no
+	}
+	rep := l.r.execute(ctx, cmd)
+	if cmd.GetCleared() == nil || ctx.Err() == nil {
+		end()
+		return rep
+	}
+	again := proto.CloneOf(cmd)
+	l.r.group.Go(func() { // the command may be in the log, and this waits until it is applied
+		defer end()
+		l.r.execute(l.ctx, again)
+	})
 	return rep
 }
 
@@ -228,7 +253,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	case *metapb.Query_UseRange:
 		return l.useRange(ctx, id, op.UseRange)
 	}
-	return l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })
+	rep := l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })
+	rep.Busy = attr.IsPlainRead(q) && r.isBusy(1)
+	return rep
 }
 
 // read answers a query from the state.

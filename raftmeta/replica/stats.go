@@ -15,6 +15,7 @@ type Stats struct {
 	Commit    uint64
 	Applied   uint64
 	Proposals uint64        // commands proposed here
+	Reads     uint64        // look-ups, listings and other queries that followers can answer, too
 	Entries   uint64        // entries applied
 	Batches   uint64        // of the store that applied them
 	ApplyMax  time.Duration // of the batch that took the longest. Reads and other commands waited for it
@@ -59,7 +60,7 @@ func (r *Replica) Stats() Stats {
 	s := Stats{
 		Leads: g.Leads, Term: g.Term, Commit: g.Commit, Proposals: g.Proposals, Elections: g.Elections,
 		Fsyncs: g.Fsyncs, FsyncTime: g.FsyncTime, FsyncMax: g.FsyncMax, LogFirst: g.LogFirst, LogLast: g.LogLast, DiskBytes: g.DiskBytes,
-		Entries: c.entries.Load(), Batches: c.batches.Load(), ApplyMax: time.Duration(c.longest.Load()), ApplyLong: c.long.Load(),
+		Reads: r.reads.all.Load(), Entries: c.entries.Load(), Batches: c.batches.Load(), ApplyMax: time.Duration(c.longest.Load()), ApplyLong: c.long.Load(),
 	}
 	if g.LogFirst != 0 {
 		now := r.st.Summary()

@@ -47,15 +47,10 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	return s.answers.whole(RequestID{cmd.GetNonce(), cmd.GetSeq()}, rep, of)
 }
 
-// delegatedCommand returns what a session must give back before cmd: a delegated directory, a file for whose locks it answers, or a
-// link group (attr.GroupSize). 0: there is nothing. Directories come first.
-//
-// A link group is in the way of a command that reaches one of its files by a name, unless that command is a part of a Batch. The session that
-// asks may keep the group if its command says which inode has the name. Else it cannot know which attributes to forget.
+// delegatedCommand returns what a session must give back before cmd: a delegated directory or tree, a file for whose locks it answers, or a
+// link group (attr.GroupSize). 0: there is nothing.
 func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs.InodeID {
 	id := rfs.SessionID(cmd.GetSession())
-	use := grant.Write
-	var moves, byName bool // the command may move or remove a directory; it changes or opens a file that it finds by a name
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_CreateJob, *metapb.Command_EndJob, *metapb.Command_RemoveFiles:
 		return s.jobs.delegatedJob(t, cmd)
@@ -66,58 +61,66 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 				return dir
 			}
 		}
-		return 0
 	case *metapb.Command_Repack:
 		for _, f := range op.Repack.GetFiles() {
-			if n := t.readNode(rfs.InodeID(f.GetInode())); op.Repack.GetNext() != 0 && n != nil && s.grants.conflicts(id, n.CoveredBy(), use) {
-				return n.CoveredBy()
+			if n := t.readNode(rfs.InodeID(f.GetInode())); op.Repack.GetNext() != 0 && n != nil {
+				if dir := s.grants.inTheWay(t, id, n.CoveredBy()); dir != 0 {
+					return dir
+				}
 			}
 		}
-		return 0
-	case *metapb.Command_Commit, *metapb.Command_ReserveAppend, *metapb.Command_TrimDone:
-		return 0 // nobody caches the attributes of a file that others have open for writing
 	case *metapb.Command_Delegate:
-		if dir := rfs.InodeID(op.Delegate.GetInode()); op.Delegate.GetShared() && s.grants.conflicts(id, dir, grant.Read) {
-			return dir
-		}
-		return 0
+		return s.grants.delegatedDelegate(id, cmd)
 	case *metapb.Command_Lock:
-		if home, _ := s.fileLocks.lockHome(id, rfs.InodeID(op.Lock.GetInode()), use); home != 0 {
+		if home, _ := s.fileLocks.lockHome(id, rfs.InodeID(op.Lock.GetInode()), grant.Write); home != 0 {
 			return rfs.InodeID(op.Lock.GetInode())
 		}
-		return 0
-	case *metapb.Command_Open:
-		if s.grants.reads(id, op.Open) {
-			use = grant.Read
-		}
-	case *metapb.Command_Unlink:
-		moves, byName = op.Unlink.GetDir(), true
-	case *metapb.Command_Rename:
-		moves, byName = true, true
-	case *metapb.Command_Create:
-		byName = !op.Create.GetExcl()
 	}
-	byName = byName && !batched
-	group := rfs.InodeID(0)
+	if !needsNames(cmd) {
+		return 0
+	}
+	return s.delegatedNames(t, cmd, batched)
+}
+
+// needsNames reports whether a delegation may cover the subjects of a command. Nobody caches the attributes of a file that others have open for writing.
+func needsNames(cmd *metapb.Command) bool {
+	switch cmd.GetOp().(type) {
+	case *metapb.Command_Commit, *metapb.Command_ReserveAppend, *metapb.Command_TrimDone, *metapb.Command_Lock, *metapb.Command_Delegate:
+		return false
+	}
+	at := attr.Subjects(cmd)
+	return at[0].Inode != 0 || at[1].Inode != 0
+}
+
+// delegatedNames is delegatedCommand for a command with subjects. Directories and trees come before link groups.
+//
+// A link group is in the way of a command that reaches one of its files by a name, unless that command is a part of a Batch. The session that
+// asks may keep the group if its command says which inode has the name. Else it cannot know which attributes to forget. For the same reason
+// a session gives its own tree back before it moves a directory there.
+func (s *Machine) delegatedNames(t *Tx, cmd *metapb.Command, batched bool) (group rfs.InodeID) {
+	id, rename := rfs.SessionID(cmd.GetSession()), cmd.GetRename() != nil
+	moves := rename || cmd.GetUnlink().GetDir()                                                                      // it may move or remove a directory
+	byName := !batched && (rename || cmd.GetUnlink() != nil || cmd.GetCreate() != nil && !cmd.GetCreate().GetExcl()) // it changes or opens a file that it finds by a name
 	for i, at := range attr.Subjects(cmd) {
-		dir := rfs.InodeID(at.Inode)
-		if dir == 0 {
+		if at.Inode == 0 {
 			continue
 		}
-		if len(at.Name) == 0 {
-			if n := t.readNode(dir); n != nil && !n.IsDir() {
-				dir = n.CoveredBy()
-			}
-		}
-		if s.grants.conflicts(id, dir, use) {
+		if dir := s.delegatedSubject(t, cmd, at, batched); dir != 0 {
 			return dir
 		}
 		if !moves && !byName {
 			continue
 		}
-		named, spared := t.findEntry(dir, at.Name).ent.inode, rfs.SessionID(0)
-		if moves && s.grants.conflicts(id, named, use) {
-			return named
+		named, spared := t.findEntry(rfs.InodeID(at.Inode), at.Name).ent.inode, rfs.SessionID(0)
+		if moves {
+			if dir := s.grants.inTheWay(t, id, named); dir != 0 {
+				return dir
+			}
+		}
+		if rename {
+			if tree := s.grants.treeInTheWay(t, 0, named); tree != 0 {
+				return tree
+			}
 		}
 		if named == attr.Expected(cmd)[i] {
 			spared = id
@@ -127,6 +130,31 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 		}
 	}
 	return group
+}
+
+// delegatedSubject returns the delegation that covers one subject of a command, if it is in the way. A tree is not in the way of a Batch: its
+// sessions have not read a directory that is delegated for changes.
+func (s *Machine) delegatedSubject(t *Tx, cmd *metapb.Command, at attr.Subject, batched bool) rfs.InodeID {
+	g, id, dir, use := &s.grants, rfs.SessionID(cmd.GetSession()), rfs.InodeID(at.Inode), grant.Write
+	if op := cmd.GetOpen(); op != nil && g.reads(id, op) {
+		use = grant.Read
+	}
+	claimable := len(at.Name) > 0
+	if !claimable {
+		if n := t.readNode(dir); n != nil && !n.IsDir() {
+			dir, claimable = n.CoveredBy(), true
+		}
+	}
+	switch {
+	case batched && g.opens[dir][id].isJoint():
+	case !batched && claimable && g.goesByClaims(id, dir, cmd.GetCleared().GetSince()):
+	case g.conflicts(id, dir, use):
+		return dir
+	}
+	if batched || use == grant.Read {
+		return 0
+	}
+	return g.treeInTheWay(t, id, dir)
 }
 
 // step carries a command out.
@@ -180,7 +208,7 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case *metapb.Command_Settle:
 		return s.endRequest(t, RequestID{cmd.GetNonce(), op.Settle.GetWaitSeq()}, id, op.Settle)
 	case *metapb.Command_Delegate:
-		return s.grants.delegate(t, id, op.Delegate)
+		return s.grants.delegate(t, id, cmd)
 	case *metapb.Command_Batch:
 		return s.batch(t, id, op.Batch)
 	case *metapb.Command_ResetClock:

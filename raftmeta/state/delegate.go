@@ -10,7 +10,7 @@ import (
 )
 
 // Delegations. A session that works in a directory may hold its names until another session looks there. It then answers
-// from memory (session.localNames), and reports its changes afterwards in a Batch.
+// from memory (package dircache), and reports its changes afterwards in a Batch.
 //
 // In the state, a delegated directory is open for writing, with CacheNames, by that session. A request of another
 // session that concerns the directory is not carried out: its answer is Response.Delegated. The leader then recalls the
@@ -19,18 +19,18 @@ import (
 // A directory can also be delegated for reading, to many sessions at once. They have it open for reading, with CacheNames, and
 // answer look-ups, listings and opens for reading from memory. Only changes of others recall these delegations. An open for writing is one, because
 // attributes follow from it. The delegations are a part of the state, like all that sessions have open: a new leader knows them, and a change
-// never waits for a lease whose holder is not known. That costs one command for each directory and session.
+// never waits for a lease whose holder is not known. That costs one command for each directory and session, or for a whole tree (trees.go).
+//
+// Sessions that change different names of one directory have it jointly (claims.go).
 //
 // When a session dies, its unreported changes are lost. Nobody else can have seen those names and inodes. The targets
 // may already have bytes of such files, under inode numbers that were reserved for the session: the cleaner deletes
 // them.
 
-// grantNames delegates a directory to a session.
-func (g *grants) grantNames(t *Tx, id rfs.SessionID, dir rfs.InodeID, shared bool) {
-	o := &open{writers: 1, cache: attr.CacheNames, grant: t.index}
-	if shared {
-		o.readers, o.writers = 1, 0
-	}
+// grantNames delegates a directory to a session: for reading, for writing or, with both, jointly.
+func (g *grants) grantNames(t *Tx, id rfs.SessionID, dir rfs.InodeID, mode attr.OpenMode) {
+	o := &open{cache: attr.CacheNames, grant: t.index}
+	o.add(mode)
 	g.addOpen(dir, id, o)
 	t.set(openKey(t.half, dir, id), o.encode())
 }
@@ -43,17 +43,28 @@ func (g *grants) revokeNames(t *Tx, dir rfs.InodeID) {
 	}
 }
 
-// conflicts reports whether a session other than id has a delegation of a directory or link group that a use of it conflicts with.
-func (g *grants) conflicts(id rfs.SessionID, dir rfs.InodeID, use grant.Mode) bool {
+// holder returns the delegation that some session other than id has of a directory, link group or tree, or nil. All have the same mode.
+func (g *grants) holder(id rfs.SessionID, dir rfs.InodeID) *open {
 	if g.tallies[dir].caches[attr.CacheNames] == 0 { // it may be a file with thousands of openers
-		return false
+		return nil
 	}
 	for other, o := range g.opens[dir] {
-		if other != id && o.cache == attr.CacheNames { // all holders have the same mode, and they may be thousands
-			return grant.Names.Conflicts(modeOf(o.writers > 0), use)
+		if other != id && o.cache == attr.CacheNames {
+			return o
 		}
 	}
-	return false
+	return nil
+}
+
+// conflicts reports whether a session other than id has a delegation that a use conflicts with.
+func (g *grants) conflicts(id rfs.SessionID, dir rfs.InodeID, use grant.Mode) bool {
+	o := g.holder(id, dir)
+	return o != nil && grant.Names.Conflicts(modeOf(o.writers > 0), use)
+}
+
+// hides reports whether a session other than id may know a name or file of a directory better than the state, although it has no claim in c.
+func (g *grants) hides(id rfs.SessionID, dir rfs.InodeID, c *claims) bool {
+	return g.conflicts(id, dir, grant.Read) && !g.goesByClaims(id, dir, c.ledSince())
 }
 
 // heldGroup returns the link group of an inode if a session other than id has it, or 0.
@@ -68,10 +79,10 @@ func (g *grants) heldGroup(t *Tx, id rfs.SessionID, ino rfs.InodeID) rfs.InodeID
 }
 
 // hiddenIn returns the directory or link group of a file in an answer whose attributes only another session than id knows, or 0. mu is held.
-func (g *grants) hiddenIn(id rfs.SessionID, rep *metapb.Response) rfs.InodeID {
+func (g *grants) hiddenIn(id rfs.SessionID, rep *metapb.Response, c *claims) rfs.InodeID {
 	hidden := func(p *metapb.Attr) rfs.InodeID {
 		a := attr.Attr{Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), Parent: rfs.InodeID(p.GetParent())}
-		if !a.IsDir() && g.conflicts(id, a.CoveredBy(), grant.Read) {
+		if !a.IsDir() && g.hides(id, a.CoveredBy(), c) {
 			return a.CoveredBy()
 		}
 		return 0
@@ -92,38 +103,55 @@ func (g *grants) reads(id rfs.SessionID, op *metapb.Open) bool {
 	return attr.OpenMode(op.GetMode())&attr.OpenWrite == 0 && (o == nil || o.writers == 0)
 }
 
-// delegatedQuery is delegatedCommand for queries that directory entries answer.
-func (g *grants) delegatedQuery(id rfs.SessionID, q *metapb.Query) rfs.InodeID {
-	var dir rfs.InodeID
+// delegatedQuery returns the answer to a query whose names another session must give back first, or nil.
+func (g *grants) delegatedQuery(id rfs.SessionID, q *metapb.Query, c *claims) *metapb.Response {
 	switch op := q.GetOp().(type) {
 	case *metapb.Query_Lookup:
-		dir = rfs.InodeID(op.Lookup.GetParent())
+		dir := rfs.InodeID(op.Lookup.GetParent())
+		if g.hides(id, dir, c) {
+			return &metapb.Response{Delegated: uint64(dir)}
+		}
+		return c.inTheWay(id, subject{dir, string(op.Lookup.GetName())})
+	case *metapb.Query_Getattr:
+		return c.inTheWay(id, subject{inode: rfs.InodeID(op.Getattr.GetInode())})
 	case *metapb.Query_Readdir:
-		dir = rfs.InodeID(op.Readdir.GetInode())
+		if g.conflicts(id, rfs.InodeID(op.Readdir.GetInode()), grant.Read) {
+			return &metapb.Response{Delegated: op.Readdir.GetInode()}
+		}
 	}
-	if g.conflicts(id, dir, grant.Read) {
+	return nil
+}
+
+// delegatedDelegate is delegatedCommand for a Delegate. A session that reads waits for one that changes names alone, and one that would join waits for
+// those whose claims the leader does not know. All other conflicts are refused.
+func (g *grants) delegatedDelegate(id rfs.SessionID, cmd *metapb.Command) rfs.InodeID {
+	op := cmd.GetDelegate()
+	dir := rfs.InodeID(op.GetInode())
+	joint := g.holder(id, dir).isJoint()
+	if op.GetShared() && !joint && g.conflicts(id, dir, grant.Read) || op.GetMayJoin() && joint && !g.goesByClaims(id, dir, cmd.GetCleared().GetSince()) {
 		return dir
 	}
 	return 0
 }
 
-func (g *grants) delegate(t *Tx, id rfs.SessionID, op *metapb.Delegate) *metapb.Response {
-	rep := &metapb.Response{}
+func (g *grants) delegate(t *Tx, id rfs.SessionID, cmd *metapb.Command) *metapb.Response {
+	op, rep := cmd.GetDelegate(), &metapb.Response{}
 	if g.sessions.live[id] == nil || op.GetNumbers() > attr.MaxNumbers {
 		return metapb.Refused(wire.StatusInvalid)
 	}
-	if op.GetInode() != 0 {
-		d, st := t.readDir(rfs.InodeID(op.GetInode()))
-		if group := rfs.InodeID(op.GetInode()); attr.IsGroup(group) && g.cluster.has(placement.Version2) {
-			d, st = groupNode(group), wire.StatusOK
-		}
+	if object := rfs.InodeID(op.GetInode()); object != 0 {
+		d, st := g.delegable(t, object, op.GetShared())
 		if st != wire.StatusOK {
 			return metapb.Refused(st)
 		}
-		if g.conflicts(id, d.Inode, modeOf(!op.GetShared())) {
+		mode := g.modeFor(t, id, cmd)
+		if mode == 0 {
 			return metapb.Refused(wire.StatusWouldBlock)
 		}
-		g.grantNames(t, id, d.Inode, op.GetShared())
+		g.grantNames(t, id, object, mode)
+		if rep.Joint = mode == jointly; rep.Joint { // programs that have listed the directory see at once that it changes
+			t.touchDir(d, 0)
+		}
 		rep.Attr, rep.Open = attr.ToPB(&d.Attr), &metapb.OpenResult{Cache: uint32(attr.CacheNames), Grant: t.index}
 		rep.Attr.Plain = d.plain && g.cluster.has(placement.Version2)
 	}
@@ -131,6 +159,38 @@ func (g *grants) delegate(t *Tx, id rfs.SessionID, op *metapb.Delegate) *metapb.
 		rep.Offset = int64(g.sessions.reserveNumbers(t, id, n))
 	}
 	return rep
+}
+
+// delegable returns the directory that a Delegate asks for, the top of its tree, or its link group.
+func (g *grants) delegable(t *Tx, object rfs.InodeID, shared bool) (*Inode, wire.Status) {
+	switch top := attr.TopOf(object); {
+	case attr.IsGroup(object) && g.cluster.has(placement.Version2):
+		return groupNode(object), wire.StatusOK
+	case top != 0 && top != rfs.RootInode && shared && g.cluster.has(placement.Version3):
+		return t.readDir(top)
+	}
+	return t.readDir(object)
+}
+
+// jointly is the mode of a joint delegation.
+const jointly = attr.OpenRead | attr.OpenWrite
+
+// modeFor returns the mode that a Delegate gets, or 0 if other sessions are in the way.
+func (g *grants) modeFor(t *Tx, id rfs.SessionID, cmd *metapb.Command) attr.OpenMode {
+	op := cmd.GetDelegate()
+	dir := rfs.InodeID(op.GetInode())
+	mayJoin, other := op.GetMayJoin() && cmd.GetCleared() != nil && !attr.IsGroup(dir), g.holder(id, dir)
+	switch {
+	case op.GetShared() && !g.conflicts(id, dir, grant.Read):
+		return attr.OpenRead
+	case op.GetShared() || g.treeInTheWay(t, id, dir) != 0:
+		return 0
+	case mayJoin && (other.isJoint() || other == nil && op.GetJoint()):
+		return jointly
+	case other == nil:
+		return attr.OpenWrite
+	}
+	return 0
 }
 
 // groupNode returns a link group as the directory that sessions take it for.

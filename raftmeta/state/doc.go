@@ -21,7 +21,7 @@
 //	x inode 8 | name          extended attribute; the value is as set
 //	s session 4               session
 //	n session 4 | end 8       inode numbers reserved for what it makes: the first that is free 8
-//	o inode 8 | session 4     open file, delegated directory, or delegated link group (its first inode number, with bit 46 set)
+//	o inode 8 | session 4     open file, delegated directory (jointly: with readers and writers), tree (its top, with bit 44 set) or link group (its first inode number, with bit 46 set)
 //	l inode 8                 locks, held and waited for
 //	a nonce 8                 asker
 //	r nonce 8 | sequence 8    the answer that it got (metapb.Response)

@@ -3,6 +3,7 @@ package state
 import (
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"rfs"
 	"rfs/internal/grant"
@@ -38,11 +39,13 @@ type grants struct {
 	tallies          map[rfs.InodeID]tally      // of opens
 	recover          map[rfs.InodeID]rfs.Layout // files whose sizes are still to be recovered
 	endedDelegations uint64                     // how many delegations have ended since the start
+	trees            int                        // how many trees are delegated
+	claims           atomic.Pointer[claims]     // nil while the replica does not lead
 }
 
 func (g *grants) load(r reader) error {
 	g.opens, g.recover = map[rfs.InodeID]map[rfs.SessionID]*open{}, map[rfs.InodeID]rfs.Layout{}
-	g.tallies = map[rfs.InodeID]tally{}
+	g.tallies, g.trees = map[rfs.InodeID]tally{}, 0
 	return r.loadAll(loader{kOpen, g.loadOpen}, loader{kRecover, g.loadRecover})
 }
 
@@ -63,6 +66,9 @@ func (g *grants) loadRecover(k, v []byte) error {
 func (g *grants) addOpen(ino rfs.InodeID, id rfs.SessionID, o *open) {
 	if g.opens[ino] == nil {
 		g.opens[ino] = map[rfs.SessionID]*open{}
+		if attr.TopOf(ino) != 0 {
+			g.trees++
+		}
 	}
 	if old := g.opens[ino][id]; old != nil { // a directory is delegated again
 		o.counted = old.counted
@@ -99,13 +105,7 @@ func (g *grants) addOpener(t *Tx, id rfs.SessionID, ino rfs.InodeID, mode attr.O
 		o = &open{}
 		g.addOpen(ino, id, o)
 	}
-	if mode&attr.OpenRead != 0 {
-		o.readers++
-	}
-	if mode&attr.OpenWrite != 0 {
-		o.writers++
-	}
-	if o.writers > 0 {
+	if o.add(mode); o.writers > 0 {
 		g.lapses.noteUse(id, ino, attr.UseWrite)
 	}
 	o.idle = false
@@ -133,6 +133,7 @@ func (g *grants) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) (last
 	if o.cache == attr.CacheNames {
 		g.endedDelegations++
 	}
+	g.claims.Load().left(Opener{id, ino})
 	if l := g.sessions.orLeftover(id); l != nil {
 		delete(l.opens, ino)
 		g.sessions.dropLeftover(t, id, l)
@@ -140,7 +141,9 @@ func (g *grants) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) (last
 	if len(g.opens[ino]) > 0 {
 		return false
 	}
-	delete(g.opens, ino)
+	if delete(g.opens, ino); attr.TopOf(ino) != 0 {
+		g.trees--
+	}
 	return true
 }
 

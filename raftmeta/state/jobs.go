@@ -122,8 +122,8 @@ func (js *jobs) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 		}
 	}
 	for _, dir := range dirs {
-		if js.grants.conflicts(0, dir, grant.Write) {
-			return dir
+		if held := js.grants.inTheWay(t, 0, dir); held != 0 {
+			return held
 		}
 	}
 	return 0
@@ -323,7 +323,7 @@ func (js *jobs) removeFiles(t *Tx, op *metapb.RemoveFiles) *metapb.Response {
 			js.dropJob(t, x)
 			return &metapb.Response{Eof: true}
 		}
-		if js.grants.conflicts(0, dir, grant.Write) {
+		if js.grants.inTheWay(t, 0, dir) != 0 {
 			break // the next command has it given back first
 		}
 		found, more, group := js.removable(t, dir, cookie, room)

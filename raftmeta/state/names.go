@@ -78,6 +78,9 @@ func (t *Tx) putEntry(dir rfs.InodeID, p place, name []byte, n *Inode) {
 		t.set(t.entryKey(dir, p.cookie-1), last.encode())
 	}
 	t.set(t.entryKey(dir, p.cookie), x.encode())
+	if t.grants != nil {
+		t.grants.claims.Load().named(dir, name, n)
+	}
 }
 
 // delEntry removes an entry. If a higher place of its hash is taken, a placeholder
@@ -100,9 +103,13 @@ func (t *Tx) delEntry(dir rfs.InodeID, p place) {
 	}
 }
 
-// touchDir stores a directory to which so many entries were added.
+// touchDir stores a directory to which so many entries were added. Sessions that have it jointly report in any order, and its times only rise then.
 func (t *Tx) touchDir(d *Inode, entries int64) {
-	d.Touch(entries, t.now)
+	now := t.now
+	if t.told && t.grants.isJoint(d.Inode) {
+		now = max(now, d.Ctime+1)
+	}
+	d.Touch(entries, now)
 	t.putNode(d)
 }
 
@@ -339,7 +346,7 @@ func (ns *names) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *
 	t.putEntry(d.Inode, p, op.GetName(), n)
 	t.touchDir(d, 1)
 	if op.GetMade().GetDelegated() && n.IsDir() && id != 0 {
-		ns.grants.grantNames(t, id, n.Inode, false)
+		ns.grants.grantNames(t, id, n.Inode, attr.OpenWrite)
 	}
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }

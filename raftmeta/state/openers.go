@@ -10,7 +10,7 @@ import (
 // A tally counts the openers of an inode, so that an open costs the same whether a file has one of them or 10 000.
 type tally struct {
 	users   int32         // openers that are not idle
-	writers int32         // of these, those that have it open for writing
+	writers int32         // of these, those that have it open for writing. Joint delegations do not count: each path walk would ask all their sessions
 	xor     rfs.SessionID // of the users: the user, if there is only one
 	caches  [attr.CacheNames + 1]int32
 }
@@ -54,7 +54,7 @@ func (g *grants) count(id rfs.SessionID, ino rfs.InodeID, o *open) (left bool) {
 	was, t := o.counted, g.tallies[ino]
 	o.counted = stance{}
 	if g.opens[ino][id] == o {
-		o.counted = stance{true, !o.idle, !o.idle && o.writers > 0, o.cache}
+		o.counted = stance{true, !o.idle, !o.idle && o.writers > 0 && !o.isJoint(), o.cache}
 	}
 	t.add(id, was, -1)
 	t.add(id, o.counted, 1)

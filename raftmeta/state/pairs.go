@@ -60,7 +60,7 @@ func (p *Pairs) Decode(k, v []byte) error {
 			return err
 		}
 		return p.Inode(n)
-	case kind == kOpen && p.Open != nil && !attr.IsGroup(inoAt(k)):
+	case kind == kOpen && p.Open != nil && !attr.IsGroup(inoAt(k)) && attr.TopOf(inoAt(k)) == 0:
 		return p.Open(inoAt(k))
 	case kind == kRemoved && p.Open != nil:
 		return p.Open(inoAt(k[8:]))

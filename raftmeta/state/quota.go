@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -252,7 +251,7 @@ func (ac *accounts) adopt(t *Tx, n, dir *Inode) {
 // knows the old account. The caller stores n.
 func (ac *accounts) assign(t *Tx, n *Inode, account rfs.InodeID) {
 	n.Account = account
-	if n.IsDir() && (n.Size > 0 || ac.grants.conflicts(0, n.Inode, grant.Write)) {
+	if n.IsDir() && (n.Size > 0 || ac.grants.inTheWay(t, 0, n.Inode) != 0) {
 		ac.putUncounted(t, n.Inode, uncounted{account, 0})
 		t.effects.Queued = true
 	}
@@ -324,11 +323,11 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 		if !ok || room == 0 {
 			continue
 		}
-		if ac.grants.conflicts(0, dir, grant.Write) { // it counts by the account that it knew
+		if held := ac.grants.inTheWay(t, 0, dir); held != 0 { // it counts by the account that it knew
 			if room < countStep {
 				break
 			}
-			return &metapb.Response{Delegated: ino}
+			return &metapb.Response{Delegated: uint64(held)}
 		}
 		d := t.readNode(dir)
 		end := true

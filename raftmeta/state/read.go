@@ -35,15 +35,29 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.accounts.listQuotas(op.ListQuotas)
 	case *metapb.Query_ListJobs:
 		return s.jobs.listJobs(op.ListJobs), nil
+	case *metapb.Query_Lookup:
+		if op.Lookup.GetClaim() {
+			return s.claim(id, q)
+		}
+	case *metapb.Query_Getattr:
+		if op.Getattr.GetCover() {
+			return s.cover(id, q)
+		}
 	}
+	return s.read(id, q)
+}
+
+// read answers a query about names and inodes.
+func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if id != 0 && s.sessions.live[id] == nil { // files that it had open may be gone
 		return sessionLost(id), nil
 	}
 	for {
-		if dir := s.grants.delegatedQuery(id, q); dir != 0 {
-			return &metapb.Response{Delegated: uint64(dir)}, nil
+		claims := s.grants.claims.Load()
+		if rep := s.grants.delegatedQuery(id, q, claims); rep != nil {
+			return rep, nil
 		}
 		returned := s.grants.endedDelegations
 		rep, err := answerFrom(reader{memoryOnly{}, s.half, s.cache}, q)
@@ -62,7 +76,7 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 				s.renew(rep)
 			}
 		}
-		if dir := s.grants.hiddenIn(id, rep); dir != 0 {
+		if dir := s.grants.hiddenIn(id, rep, claims); dir != 0 {
 			return &metapb.Response{Delegated: uint64(dir)}, nil
 		}
 		if s.grants.endedDelegations == returned { // a delegation ended meanwhile, and its changes may be missing from the answer

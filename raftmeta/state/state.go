@@ -22,7 +22,7 @@ import (
 //	accounts   u U w g h  quotas and reservations
 //	answers    a r        each command takes effect once
 //	fileLocks  l          flock and POSIX locks
-//	grants     o v        open files, cache modes, delegations
+//	grants     o v        open files, cache modes, delegations; on the leader, claims
 //	lapses                what happened to the files of expired sessions; in memory only
 //	shrunk                when files were last truncated; in memory only
 //	sessions   s n e f    sessions, their inode numbers, their ends
@@ -129,7 +129,7 @@ func (s *Machine) Update(index, term uint64, f func(t *Tx) error) (Effects, erro
 // begin opens a batch. commit, with mu held throughout, makes its changes the state.
 func (s *Machine) begin() *Tx {
 	t := newTx(s.db.NewIndexedBatch(), s.half, s.cache)
-	t.accounts = &s.accounts
+	t.accounts, t.grants = &s.accounts, &s.grants
 	return t
 }
 

@@ -190,6 +190,7 @@ type Tx struct {
 
 	changes  changes
 	accounts *accounts // putNode counts each inode there; nil outside an Update
+	grants   *grants   // changes of entries look at joint delegations; nil outside an Update
 	effects  Effects
 
 	// The command that is being applied:

@@ -40,7 +40,7 @@ func (s *Machine) Summary() Summary {
 }
 
 // Delegations returns the grants of the sessions other than id to which a directory is delegated, or of the one which answers for the locks
-// of a file, and the applied index. A link group is recalled from id, too (delegatedCommand).
+// of a file, and the applied index. A link group or tree is recalled from id, too (delegatedNames).
 func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, index uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -48,7 +48,7 @@ func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, in
 		return s.accounts.fileReservers(account), s.index
 	}
 	for other, o := range s.grants.opens[ino] {
-		if (other != id || attr.IsGroup(ino)) && o.cache == attr.CacheNames {
+		if (other != id || attr.IsGroup(ino) || attr.TopOf(ino) != 0) && o.cache == attr.CacheNames {
 			gs = append(gs, Grant{Session: other, Index: o.grant})
 		}
 	}

@@ -189,6 +189,16 @@ type open struct {
 	counted          stance // in the inode's tally
 }
 
+// add counts one more opening.
+func (o *open) add(mode attr.OpenMode) {
+	if mode&attr.OpenRead != 0 {
+		o.readers++
+	}
+	if mode&attr.OpenWrite != 0 {
+		o.writers++
+	}
+}
+
 func (o *open) encode() []byte {
 	e := codec.NewEncoder(18)
 	e.U8(uint8(o.cache) | codec.Bit(o.idle)<<7)

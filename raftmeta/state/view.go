@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/binary"
+	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -33,13 +34,24 @@ func (v View) Close() { v.snap.Close() }
 
 // Attr returns the attributes of an inode, nil if there is none.
 func (st *store) Attr(ino rfs.InodeID) (*attr.Attr, error) {
-	v := st.View()
-	defer v.Close()
-	n, err := v.node(ino)
+	n, err := st.node(ino)
 	if n == nil || err != nil {
 		return nil, err
 	}
 	return &n.Attr, nil
+}
+
+// node returns an inode, nil if there is none. It waits for the disk without the lock.
+func (st *store) node(ino rfs.InodeID) (*Inode, error) {
+	st.mu.RLock()
+	n, err := reader{memoryOnly{}, st.half, st.cache}.node(ino)
+	st.mu.RUnlock()
+	if !errors.Is(err, errNotCached) {
+		return n, err
+	}
+	v := st.View()
+	defer v.Close()
+	return v.node(ino)
 }
 
 // First returns the key with which the first chunk begins.

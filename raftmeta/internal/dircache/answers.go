@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 )
 
 // A question is a query under way whose answer Cache may keep.
@@ -18,6 +19,8 @@ type question struct {
 	done   int        // d.done then
 	f      *localFile // if at is that inode
 	counts bool       // it has set d.counting
+
+	rep *metapb.Response // to a Lookup, once it has come
 }
 
 // beginQuestion notes that a query is under way, until recordAnswer is called.
@@ -42,7 +45,7 @@ func (c *Cache) beginQuestion(at spot) question {
 	return q
 }
 
-// awaitCount keeps new names out of a directory while the session asks for its size and times. An answer that they overtake is
+// awaitCount keeps changes of names out of a directory while the session asks for its size and times. An answer that they overtake is
 // of no use later, and each next question would have the backlog reported at once, with packs of a few files.
 func (c *Cache) awaitCount(ctx context.Context, dir rfs.InodeID) {
 	c.mu.Lock()
@@ -77,6 +80,7 @@ func (c *Cache) recordAnswer(q question, a *attr.Attr, err error) {
 	case q.d != nil && c.dirs[q.at.inode] != q.d, q.f != nil && c.files[q.at.inode] != q.f:
 	case q.f != nil:
 		c.record(q.f.dir, &attr.DirEntry{Name: q.f.name, Attr: a})
+	case q.at.name != "" && !c.claimed(q.d, q.at.name, q.rep):
 	case q.at.name != "":
 		if err != nil {
 			a = nil

@@ -58,6 +58,7 @@ type Cache struct {
 	dirs  map[rfs.InodeID]*localDir
 	files map[rfs.InodeID]*localFile // all entries of dirs that are no directories and whose inodes are known; of linked files, those in their groups
 	size  int                        // names in dirs
+	trees map[rfs.InodeID]*tree
 
 	session rfs.SessionID
 	numbers numbers
@@ -86,6 +87,8 @@ type spot struct {
 type localDir struct {
 	attr     attr.Attr
 	shared   bool                  // for reading only: other sessions may have it, too
+	tree     rfs.InodeID           // whose delegation covers it; 0: it has one of its own
+	joint    *joint                // set from the start if other sessions change other names in it
 	known    bool                  // attr is valid, except for the size, links and times that change with the names
 	exact    bool                  // these are valid, too
 	counting chan struct{}         // closed when the service has answered a question for them; nil: none is under way
@@ -152,7 +155,7 @@ func (c *Cache) reset(id rfs.SessionID) {
 	defer c.mu.Unlock()
 	c.session = id
 	c.dirs, c.files, c.size = map[rfs.InodeID]*localDir{}, map[rfs.InodeID]*localFile{}, 0
-	c.numbers, c.reads, c.tries = numbers{}, nil, map[rfs.InodeID]*tries{}
+	c.numbers, c.reads, c.tries, c.trees = numbers{}, nil, map[rfs.InodeID]*tries{}, map[rfs.InodeID]*tree{}
 	c.opens = localOpens{unknown: map[rfs.InodeID]localOpen{}, told: map[rfs.InodeID]int{}}
 	c.allowances.reset()
 }
@@ -214,6 +217,7 @@ func (d *localDir) edited() {
 // put sets the inode of a name; nil: the name does not exist. mu is held.
 func (c *Cache) put(d *localDir, name string, f *localFile) {
 	c.remove(d, name)
+	d.joint.use(name)
 	if f != nil || !d.isAbsent(name) {
 		d.names[name] = f
 		c.size++
@@ -413,7 +417,7 @@ func (c *Cache) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 		return a, false
 	}
 	at, in := c.attr(f.attr.Inode)
-	if at == nil || in.isGroup() && in.shared || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() || at.IsDir() && at.Size > 0 {
+	if at == nil || in.isGroup() && in.shared || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() || at.IsDir() && (at.Size > 0 || in.joint != nil) {
 		return a, false
 	}
 	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })
@@ -468,7 +472,7 @@ func (c *Cache) setattrHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at, d := c.attr(rfs.InodeID(op.GetInode()))
-	if !c.mayWorkAlone() || at == nil || d.shared || op.Mode != nil && at.ACL || op.Size != nil && (op.GetTag() != nil || !at.IsRegular() || op.GetSize() < 0) {
+	if !c.mayWorkAlone() || at == nil || d.shared || d.joint != nil && at.IsDir() || op.Mode != nil && at.ACL || op.Size != nil && (op.GetTag() != nil || !at.IsRegular() || op.GetSize() < 0) {
 		return a, false
 	}
 	given := *at
@@ -601,5 +605,6 @@ func (c *Cache) postponeOn(cmd *metapb.Command, d, nd *localDir, on concerns) {
 		nd.done++
 		nd.edited()
 	}
-	c.backlog.add(deferred{cmd: cmd, on: on, merges: c.isVersion2()})
+	merges := c.isVersion2() && (d.joint == nil || cmd.GetRename() == nil) // a merged rename sets the directory's times
+	c.backlog.add(deferred{cmd: cmd, on: on, merges: merges})
 }

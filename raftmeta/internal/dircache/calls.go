@@ -19,6 +19,9 @@ func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.
 	if here == nil && !known && c.lookedUp(ctx, dir) {
 		here, known, after = c.lookupHere(dir, name)
 	}
+	if here == nil && !known && c.enter(ctx, dir, name) {
+		here, known, after = c.lookupHere(dir, name)
+	}
 	if here == nil && after != dir && c.keepsAttr(after) { // the client would not keep the answer to a Lookup
 		_, _ = c.Getattr(ctx, after, false)
 		here, known, after = c.lookupHere(dir, name)
@@ -30,8 +33,9 @@ func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.
 		return attr.Attr{}, metapb.Error(wire.OpMeta, wire.StatusNotFound, nil)
 	}
 	q := c.beginQuestion(spot{dir, name})
-	rep, err := c.Query(ctx, after, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: uint64(dir), Name: []byte(name)}}})
-	a := attr.FromPB(rep.GetAttr())
+	var err error
+	q.rep, err = c.Query(ctx, after, c.lookupOf(q))
+	a := attr.FromPB(q.rep.GetAttr())
 	c.addRead(&a)
 	c.recordAnswer(q, &a, err)
 	c.sawLinked(ctx, &a)
@@ -76,6 +80,7 @@ func (c *Cache) askAttr(ctx context.Context, ino rfs.InodeID, query *metapb.Quer
 
 // Readdir returns up to limit entries after a cookie, and whether these are the last.
 func (c *Cache) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
+	c.leaveJoint(ctx, dir)
 	if list, last, ok := c.readdirHere(ctx, dir, cookie, limit, plus); ok {
 		return list, last, nil
 	}
@@ -197,6 +202,7 @@ func (c *Cache) Link(ctx context.Context, op *metapb.Link) (attr.Attr, error) {
 // Unlink removes a name, and returns the inode as it is afterwards.
 func (c *Cache) Unlink(ctx context.Context, op *metapb.Unlink) (attr.Attr, error) {
 	cmd, dir := &metapb.Command{Op: &metapb.Command_Unlink{Unlink: op}}, rfs.InodeID(op.GetParent())
+	c.awaitCount(ctx, dir)
 	a, ok := c.removeHere(cmd)
 	if !ok && c.prepareHere(ctx, dir, string(op.GetName())) {
 		a, ok = c.removeHere(cmd)
@@ -226,6 +232,7 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 			return nil, err
 		}
 	}
+	c.awaitCount(ctx, dir)
 	rep, ok := c.moveHere(cmd)
 	if !ok {
 		if from, to := c.prepareHere(ctx, dir, string(op.GetName())), c.prepareHere(ctx, newDir, string(op.GetNewName())); from || to {

@@ -102,3 +102,10 @@ func (c *cluster) proposals() (n uint64) {
 	}
 	return n
 }
+
+func (c *cluster) reads() (n uint64) {
+	for _, s := range c.Replicas {
+		n += s.R.Stats().Reads
+	}
+	return n
+}

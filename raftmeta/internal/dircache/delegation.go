@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/internal/pause"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -20,6 +21,7 @@ type tries struct {
 	changes grant.Tries // for changes
 	reading grant.Pause // for reading, after firstLooks look-ups
 	looks   int
+	crowded bool      // the session had it jointly with others the last time
 	moving  time.Time // the kernel gets no names to keep before
 }
 
@@ -39,13 +41,18 @@ func (c *Cache) drop(dir rfs.InodeID) (done int) {
 	return d.done
 }
 
+// leave is drop for a directory in which files may stay open. mu is held.
+func (c *Cache) leave(dir rfs.InodeID) (done int) {
+	c.tellOpens(func(_, in rfs.InodeID) bool { return in == dir })
+	return c.drop(dir)
+}
+
 // giveBack ends the delegation of a directory, after all changes that were made in it. mu is held.
 func (c *Cache) giveBack(dir rfs.InodeID) (done int) {
-	done = c.drop(dir)
+	done = c.leave(dir)
 	if t := c.tries[dir]; t != nil {
 		t.Cross()
 	}
-	c.tellOpens(func(_, in rfs.InodeID) bool { return in == dir })
 	f := &metapb.CloseOne{Inode: uint64(dir), Mode: uint32(attr.OpenRead | attr.OpenWrite | attr.Unwritten)}
 	c.backlog.add(deferred{cmd: closeCommand(f, 0), on: concerns{0, 0, dir}})
 	return done
@@ -59,7 +66,11 @@ func (c *Cache) shrink() {
 		if c.size <= c.cfg.Names && len(c.dirs) <= maxLocalDirs {
 			return
 		}
-		if d.kept.left() <= 0 {
+		switch {
+		case d.kept.left() > 0:
+		case d.tree != 0:
+			c.leave(dir)
+		default:
 			c.giveBack(dir)
 		}
 	}
@@ -124,12 +135,13 @@ func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answer
 	for ; t.UnderWay() && ctx.Err() == nil; t = c.try(dir) { // the recall has overtaken the answer to Delegate
 		_ = pause.Unlocked(ctx, &c.mu, t.Arrived())
 	}
+	c.leaveTree(ctx, dir)
 	if c.awaitKernel(ctx, dir); ctx.Err() != nil {
 		c.mu.Unlock()
 		return false
 	}
 	d := c.dirs[dir]
-	answered = d != nil && d.shared
+	answered, t.crowded = d != nil && d.shared || attr.TopOf(dir) != 0, d != nil && d.joint != nil && d.joint.met
 	if done := c.giveBack(dir); answered {
 		c.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 		t.stayAway()
@@ -171,6 +183,7 @@ func (c *Cache) prepareHere(ctx context.Context, dir rfs.InodeID, name string) b
 		}
 		if _, found, _ := c.lookupHere(dir, name); !found && err == nil && attr.CheckName([]byte(name)) == wire.StatusOK {
 			known = false
+			c.claimExisting(d)
 			_, err = c.Lookup(ctx, dir, name)
 		}
 		return !known && (err == nil || errors.Is(err, rfs.ErrNotFound))
@@ -183,6 +196,7 @@ func (c *Cache) prepareHere(ctx context.Context, dir rfs.InodeID, name string) b
 func (c *Cache) wantChanges(ctx context.Context, dir rfs.InodeID, commands int) bool {
 	c.mu.Lock()
 	t := c.try(dir)
+	t.looks = 0 // the look-ups that precede changes are no reason to ask for reading
 	for range commands - 1 {
 		t.changes.Use()
 	}
@@ -200,12 +214,12 @@ func (c *Cache) wantChanges(ctx context.Context, dir rfs.InodeID, commands int) 
 	}
 	c.mu.Lock()
 	d := c.recordDelegation(t, cmd, rep, err)
-	list := d != nil && !d.complete && d.attr.Size <= maxListed
+	list := d != nil && !d.complete && d.joint == nil && d.attr.Size <= maxListed
 	c.mu.Unlock()
 	if d == nil {
 		return false
 	}
-	c.cfg.Log.Debug("a directory is delegated to this session", "session", c.service.Session(), "dir", dir, "entries", rep.GetAttr().GetSize())
+	c.cfg.Log.Debug("a directory is delegated to this session", "session", c.service.Session(), "dir", dir, "entries", rep.GetAttr().GetSize(), "jointly", rep.GetJoint())
 	if list {
 		c.listHere(ctx, dir, d)
 	}
@@ -220,7 +234,8 @@ func (c *Cache) askFor(t *tries, dir rfs.InodeID, mode grant.Mode) *metapb.Comma
 	if op.Shared {
 		t.looks = 0
 	} else {
-		op.Numbers = c.numbers.want()
+		op.Numbers, op.MayJoin = c.numbers.want(), c.service.Has(placement.Version3)
+		op.Joint = op.MayJoin && c.dirs[dir] == nil && (t.crowded || t.changes.Length() >= crowdedAfter)
 	}
 	return &metapb.Command{Op: &metapb.Command_Delegate{Delegate: op}}
 }
@@ -229,7 +244,7 @@ func (c *Cache) askFor(t *tries, dir rfs.InodeID, mode grant.Mode) *metapb.Comma
 func (c *Cache) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Response, err error) *localDir {
 	defer c.endQuestion()
 	c.numbers.got(c.session, cmd, rep)
-	failed := !t.End() || err != nil || rfs.SessionID(cmd.GetSession()) != c.session
+	failed := !t.End() || err != nil || rfs.SessionID(cmd.GetSession()) != c.session || c.hasLeft(rep)
 	t.changes.Recount()
 	shared := cmd.GetDelegate().GetShared()
 	switch {
@@ -245,8 +260,11 @@ func (c *Cache) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Resp
 	if d == nil { // else the session has had it for reading all the while
 		d = &localDir{names: map[string]*localFile{}, complete: a.Size == 0}
 		c.dirs[a.Inode] = d
+		if rep.GetJoint() {
+			c.join(d)
+		}
 	}
-	d.attr, d.known, d.exact, d.shared, d.grant = a, true, true, shared, rep.GetOpen().GetGrant()
+	d.attr, d.known, d.exact, d.shared, d.grant, d.tree = a, true, true, shared, rep.GetOpen().GetGrant(), rfs.InodeID(rep.GetTree())
 	c.opens.newest = max(c.opens.newest, d.grant)
 	c.doubt(d)
 	countDelegation(d)

@@ -17,6 +17,9 @@ var (
 	delegatedForChanges = events.WithLabelValues("delegation_for_changes")
 	delegatedForReading = events.WithLabelValues("delegation_for_reading")
 	delegatedGroups     = events.WithLabelValues("delegation_of_link_group")
+	delegatedJointly    = events.WithLabelValues("delegation_joint")
+	delegatedTrees      = events.WithLabelValues("delegation_of_tree")
+	coveredByTree       = events.WithLabelValues("covered_by_tree")
 	delegationsRecalled = events.WithLabelValues("delegation_recalled")
 	toldLater           = events.WithLabelValues("told_later")
 	packedFiles         = events.WithLabelValues("packed")
@@ -29,6 +32,10 @@ func countDelegation(d *localDir) {
 	switch {
 	case d.isGroup():
 		delegatedGroups.Inc()
+	case d.joint != nil:
+		delegatedJointly.Inc()
+	case d.tree != 0:
+		coveredByTree.Inc()
 	case d.shared:
 		delegatedForReading.Inc()
 	default:

@@ -159,3 +159,26 @@ func (c *Cache) BorrowAcrossGiveBack(ctx context.Context, dir rfs.InodeID) (bool
 	c.giveBack(dir)
 	return c.recordDelegation(try, cmd, rep, nil) != nil, err
 }
+
+// Claims returns how many names of a directory the session has claimed, or -1 if it does not have the directory jointly.
+func (c *Cache) Claims(dir rfs.InodeID) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if d := c.dirs[dir]; d != nil && d.joint != nil {
+		return len(d.joint.claims)
+	}
+	return -1
+}
+
+// IsCovered reports whether the session has a directory by the delegation of a tree.
+func (c *Cache) IsCovered(dir rfs.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.dirs[dir] != nil && c.dirs[dir].tree != 0
+}
+
+func (c *Cache) HasTree(top rfs.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.trees[attr.TreeOf(top)] != nil
+}

@@ -142,7 +142,7 @@ func (c *Cache) keepEntry(d *localDir, a *attr.Attr) time.Duration {
 // keep chooses the time for one answer about d. mu is held.
 func (c *Cache) keep(d *localDir, subdir bool) time.Duration {
 	k, now := &d.kept, time.Now()
-	if t := c.tries[d.attr.Inode]; k.leaving || t != nil && now.Before(t.moving) {
+	if t := c.tries[d.attr.Inode]; k.leaving || d.joint != nil || t != nil && now.Before(t.moving) {
 		return 0
 	}
 	life := k.answer(now, d.shared, subdir, c.waited, c.service.LeaseUntil())
@@ -204,7 +204,7 @@ func (c *Cache) beforeMove(ctx context.Context, from, to rfs.InodeID) error {
 		c.mu.Lock()
 	}
 	wait := time.Until(until)
-	if d := c.dirs[to]; d != nil && !d.kept.leaving {
+	if d := c.dirs[to]; d != nil && !d.kept.leaving && d.joint == nil {
 		d.kept.extend(until)
 		wait = 0
 	}

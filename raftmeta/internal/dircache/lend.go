@@ -93,16 +93,26 @@ func (c *Cache) listed(dir rfs.InodeID) {
 // mayAsk reports whether the session may ask for the directory for reading now. mu is held.
 func (t *tries) mayAsk() bool { return !t.UnderWay() && t.reading.Over(time.Now()) }
 
-// borrow sends the command of askFor, and begins to list a directory that has no more entries than small.
+// borrow sends the command of askFor, unless a tree covers the directory, and begins to list a directory that has no more entries than small.
 func (c *Cache) borrow(ctx context.Context, t *tries, cmd *metapb.Command, small int64) {
-	rep, err := c.Command(ctx, cmd)
+	var err error
+	rep := c.cover(ctx, cmd)
+	if rep == nil {
+		rep, err = c.Command(ctx, cmd)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if d := c.recordDelegation(t, cmd, rep, err); d != nil {
-		c.cfg.Log.Debug("a directory is delegated to this session for reading", "session", cmd.GetSession(), "dir", d.attr.Inode, "entries", d.attr.Size)
+		c.cfg.Log.Debug("a directory is delegated to this session for reading", "session", cmd.GetSession(), "dir", d.attr.Inode, "entries", d.attr.Size, "tree", d.tree)
 		if d.attr.Size <= small {
 			c.beginList(d)
 		}
+		if d.tree != 0 { // the first look-up asks for all names
+			d.misses = firstLooks - 1
+		} else {
+			c.wantTree(d.attr.Parent)
+		}
+		c.shrink()
 	}
 }
 
@@ -122,7 +132,7 @@ func (c *Cache) missed(d *localDir) {
 
 // beginList asks for all names of a delegated directory in the background, unless they are on their way. mu is held.
 func (c *Cache) beginList(d *localDir) {
-	if d.listing != nil {
+	if d.listing != nil || d.joint != nil {
 		return
 	}
 	dir, ask := d.attr.Inode, c.listHere
@@ -145,7 +155,7 @@ func (c *Cache) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64,
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d := c.dirs[dir]
-	if d != nil && d.list == nil && (cookie == 0 || d.listing != nil) && d.attr.Size <= maxKept {
+	if d != nil && d.joint == nil && d.list == nil && (cookie == 0 || d.listing != nil) && d.attr.Size <= maxKept {
 		c.beginList(d)
 		_ = pause.Unlocked(ctx, &c.mu, d.listing)
 	}

@@ -63,6 +63,9 @@ func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 	c.mu.Lock()
 	d, f := c.dirs[a.Parent], c.files[ino]
 	switch {
+	case d != nil && d.joint != nil: // the next look-ups say which files are overwritable
+		c.mu.Unlock()
+		c.claimExisting(d)
 	case d == nil || f != nil && (f.attr.Overwritable || f.changed) || c.opens.has(ino):
 		c.mu.Unlock()
 	case !d.listedAlone && d.attr.Size <= maxListed:

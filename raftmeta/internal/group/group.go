@@ -72,6 +72,9 @@ type Group struct {
 	lease   readLease
 	counts  counts
 
+	progress progress
+	rounds   indexRounds
+
 	peers    peers
 	incoming snapshotWriter
 	outgoing backupReader

@@ -205,11 +205,11 @@ func beforeSync(m *raftpb.Message) bool {
 }
 
 // canWait reports whether a message only tells a follower what is committed. The next append or heartbeat tells the
-// same, which saves a message for each follower and commit. There are two exceptions. When members change, the members
-// that leave must hear of it before they are cut off. And an empty append after a heartbeat's answer asks how far the
+// same, which saves a message for each follower and commit. There are three exceptions. Reads on followers wait for the commit. When members
+// change, the members that leave must hear of it before they are cut off. And an empty append after a heartbeat's answer asks how far the
 // follower's log is: if the answer to the last entries was lost, nothing else asks, and they would never be committed.
 func (g *Group) canWait(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgApp && len(m.Entries) == 0 && len(g.changes) == 0 && !g.alive[m.GetTo()]
+	return m.GetType() == raftpb.MsgApp && len(m.Entries) == 0 && len(g.changes) == 0 && !g.alive[m.GetTo()] && !g.progress.followersRead()
 }
 
 // ready carries out one Ready:
@@ -219,13 +219,21 @@ func (g *Group) canWait(m *raftpb.Message) bool {
 //  3. send the messages that promise durability: append and vote responses
 //  4. apply committed entries, and answer their proposals. The state is not synced: after a crash the log is applied again
 //  5. answer the reads that the applied index covers
+//
+// A leader takes step 4 before step 2 where it can, so that answers do not wait for the sync of later entries.
 func (g *Group) ready() error {
 	rd := g.raft.Ready()
 	g.follow(rd.SoftState)
+	if rd.HardState != nil {
+		g.progress.told.Store(rd.HardState.GetCommit())
+	}
 	for _, m := range rd.Messages {
 		if beforeSync(m) && !g.canWait(m) {
 			g.send(m)
 		}
+	}
+	if err := g.applyEarly(&rd); err != nil {
+		return err
 	}
 	if err := g.persist(&rd); err != nil {
 		return err
@@ -239,10 +247,26 @@ func (g *Group) ready() error {
 	if err := g.apply(rd.CommittedEntries); err != nil {
 		return err
 	}
+	g.progress.setApplied(g.applied.Index) // also after a snapshot
 	g.releaseReads(rd.ReadStates)
 	g.raft.Advance(rd)
 	g.publish()
 	return g.compact()
+}
+
+// applyEarly applies the committed entries of a leader's Ready, and takes them out of it, if the log has them all and others wait for a sync.
+// The store gets the commit index before the state, as it does from persist.
+func (g *Group) applyEarly(rd *raft.Ready) error {
+	if !g.serves.Load() || len(rd.Entries) == 0 || len(rd.CommittedEntries) == 0 || len(g.changes) > 0 ||
+		rd.HardState == nil || rd.HardState.GetTerm() != g.rlog.hard.GetTerm() || rd.HardState.GetCommit() >= rd.Entries[0].GetIndex() {
+		return nil
+	}
+	if err := g.persist(&raft.Ready{HardState: rd.HardState}); err != nil {
+		return err
+	}
+	committed := rd.CommittedEntries
+	rd.CommittedEntries = nil
+	return g.apply(committed)
 }
 
 func (g *Group) publish() {

@@ -144,6 +144,7 @@ func (g *Group) applyBatch(batch []Entry) error {
 		return err
 	}
 	g.applied = g.machine.Applied()
+	g.progress.setApplied(g.applied.Index)
 	if term := g.applied.Term; g.leading && !g.serves.Load() && term == g.raft.BasicStatus().HardState.GetTerm() {
 		g.resigned = make(chan struct{})
 		g.serves.Store(true)

@@ -246,17 +246,7 @@ func (g *Group) runPeer(ctx context.Context, p *peer) {
 
 // deliver sends messages in one request.
 func (g *Group) deliver(ctx context.Context, p *peer, msgs [][]byte) error {
-	self := g.self.Load()
-	ctx, cancel := context.WithTimeout(ctx, 2*electionTicks*g.cfg.Tick)
-	defer cancel()
-	conn, err := p.line.Conn(ctx, g.cfg.Transport, p.addr)
-	if err != nil {
-		return err
-	}
-	rep := new(metapb.Response)
-	st, err := metapb.Exchange(ctx, conn, g.cfg.Arena, wire.OpRaft, &metapb.RaftBatch{
-		Cluster: self.cluster[:], From: self.id, To: p.id, FromAddr: attr.AddrToPB(g.cfg.Addr), Messages: msgs, Version: uint32(g.cfg.Version),
-	}, rep, 0)
+	st, rep, err := g.exchange(ctx, p, &metapb.RaftBatch{Messages: msgs})
 	if err != nil {
 		return err
 	}
@@ -270,7 +260,21 @@ func (g *Group) deliver(ctx context.Context, p *peer, msgs [][]byte) error {
 	if st != wire.StatusOK || len(rep.GetMessages()) == 0 {
 		return metapb.Error(wire.OpRaft, st, rep)
 	}
-	return g.arrived(ctx, &delivery{from: p.id}, self.id, rep.GetMessages())
+	return g.arrived(ctx, &delivery{from: p.id}, g.ID(), rep.GetMessages())
+}
+
+// exchange fills in the sender and the receiver of a request, and sends it.
+func (g *Group) exchange(ctx context.Context, p *peer, b *metapb.RaftBatch) (wire.Status, *metapb.Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*electionTicks*g.cfg.Tick)
+	defer cancel()
+	conn, err := p.line.Conn(ctx, g.cfg.Transport, p.addr)
+	if err != nil {
+		return 0, nil, err
+	}
+	self, rep := g.self.Load(), new(metapb.Response)
+	b.Cluster, b.From, b.To, b.FromAddr, b.Version = self.cluster[:], self.id, p.id, attr.AddrToPB(g.cfg.Addr), uint32(g.cfg.Version)
+	st, err := metapb.Exchange(ctx, conn, g.cfg.Arena, wire.OpRaft, b, rep, 0)
+	return st, rep, err
 }
 
 // arrived hands messages of another replica to the loop.

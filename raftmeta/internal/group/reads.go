@@ -11,12 +11,16 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
 )
 
 // ConfirmRead returns nil when the applied state includes everything that was acknowledged to any client before the call. Else it
 // returns the refusal of the read.
 func (g *Group) ConfirmRead(ctx context.Context) *metapb.Response {
 	if g.HasLease() {
+		if !g.progress.await(ctx, g.progress.told.Load()) {
+			return metapb.Refused(wire.StatusCancelled)
+		}
 		return nil
 	}
 	q := &read{done: make(chan bool, 1)}

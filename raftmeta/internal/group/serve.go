@@ -27,6 +27,9 @@ func (g *Group) ServeRaft(ctx context.Context, _ transport.Request, b *metapb.Ra
 	if rep := g.RefuseOld(b.GetVersion(), fmt.Sprint("the metadata replica ", b.GetFrom()), "rfsd"); rep != nil {
 		return rep
 	}
+	if b.GetRead() {
+		return g.serveIndex(ctx)
+	}
 	d := &delivery{from: b.GetFrom(), back: make(chan [][]byte, 1)}
 	switch err := g.arrived(ctx, d, b.GetTo(), b.GetMessages()); {
 	case ctx.Err() != nil:

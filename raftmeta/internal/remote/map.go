@@ -18,7 +18,7 @@ type mapCache struct {
 	atomic.Pointer[placement.Map]
 	one chan struct{} // capacity 1: one caller fetches at a time
 
-	near uint64 // the number of the replica that is asked for maps, modulo their number; Service.mu guards it
+	near uint64 // the number of the replica that is asked for maps, and chooses the follower for queries, modulo their number; Service.mu guards it
 }
 
 // put keeps the newer of the two and returns it.

@@ -48,6 +48,7 @@ type Service struct {
 
 	seqs      metapb.Sequence
 	maps      mapCache
+	followers followers
 	lease     atomic.Pointer[lease] // nil: no session is open
 	lockWaits chan struct{}         // has an element for each wait for a lock that is at the service
 
@@ -210,6 +211,13 @@ func (s *Service) Query(ctx context.Context, q *metapb.Query, room int) (*metapb
 		return nil, ErrNoSession
 	}
 	q.Nonce = s.nonce
+	if attr.IsPlainRead(q) {
+		if rep := s.askFollower(ctx, q, room); rep != nil {
+			return rep, metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
+		}
+	}
 	rep := new(metapb.Response)
-	return rep, s.Do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, room)
+	err := s.Do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, room)
+	s.followers.note(rep)
+	return rep, err
 }

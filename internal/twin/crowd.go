@@ -1,0 +1,99 @@
+package twin
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// crowdFiles is how many files a crowd makes: enough for the mounts to have their directory jointly.
+const crowdFiles = 300
+
+// crowdFile returns the last name of a crowd's file i, and its last bytes: nil if it is removed.
+func crowdFile(s Step, i int) (name string, last []byte) {
+	name = path.Join(s.Args[0], fmt.Sprint(s.num(1), ".", i))
+	if i%4 == 0 {
+		return name, nil
+	}
+	return name, record(i*13, s.num(1)+i%4/3)
+}
+
+// crowd makes files, and then removes, keeps, renames or overwrites each. It does so 10 files later, and for the last ones at the end. All crowds also
+// race for some common names.
+func (c *caller) crowd() (err error) {
+	for i := 0; i < crowdFiles+10 && err == nil; i++ {
+		if i < crowdFiles {
+			name, _ := crowdFile(c.Step, i)
+			if i%4 == 2 {
+				name += ".tmp"
+			}
+			err = withFile(name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, func(fd int) error { return writeAll(fd, record(i*13, c.num(1))) })
+		}
+		if i >= 10 && err == nil {
+			err = c.finishCrowdFile(i - 10)
+		}
+	}
+	return err
+}
+
+func (c *caller) finishCrowdFile(i int) error {
+	name, last := crowdFile(c.Step, i)
+	var err error
+	switch i % 4 {
+	case 0:
+		return unix.Unlink(name)
+	case 2:
+		err = unix.Rename(name+".tmp", name)
+	case 3:
+		err = os.WriteFile(name, last, 0o666)
+	}
+	if i%100 == 99 && err == nil {
+		err = c.race(i)
+	}
+	if err != nil || i%8 > 2 {
+		return err
+	}
+	got, err := os.ReadFile(name)
+	if err == nil && !bytes.Equal(got, last) {
+		err = fmt.Errorf("%s has %s, want %s", name, describe(got), describe(last))
+	}
+	return err
+}
+
+// race makes a symbolic link to the crowd's seed, unless another crowd was first. The winner notes that it has won.
+func (c *caller) race(i int) error {
+	name := path.Join(c.Args[0], fmt.Sprint("race", i))
+	err := unix.Symlink(c.Args[1], name)
+	if errors.Is(err, unix.EEXIST) {
+		return nil
+	}
+	return errors.Join(err, unix.Symlink("won", name+"."+c.Args[1]))
+}
+
+// checkCrowds checks the files of all crowds that have ended, and that no two of them have won one race. docs/posix.md: a mount that crashes may lose its last changes.
+func checkCrowds(t tree, steps []Step, outcomes []outcome) error {
+	winners := map[string]bool{}
+	for n, s := range steps {
+		if s.Call != "crowd" || outcomes[n].unsure || outcomes[n].Errno != "" || slices.ContainsFunc(steps, func(d Step) bool { return d.Call == "crash" && d.Args[0] == s.Who }) {
+			continue
+		}
+		for i := range crowdFiles {
+			name, want := crowdFile(s, i)
+			if got, there := t[name]; there != (want != nil) || !bytes.Equal(got.bytes, want) {
+				return differs("crowd", "%s has %s, want %s", name, describe(got.bytes), describe(want))
+			}
+			race := path.Join(s.Args[0], fmt.Sprint("race", i))
+			if _, won := t[race+"."+s.Args[1]]; won && winners[race] {
+				return differs("crowd", "two programs have made %s", race)
+			} else if won {
+				winners[race] = true
+			}
+		}
+	}
+	return nil
+}

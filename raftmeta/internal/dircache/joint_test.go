@@ -1,0 +1,222 @@
+package dircache_test
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
+)
+
+var plainFile = attr.MknodSpec{Mode: attr.TypeFile | 0o644}
+
+// A jointDir is a directory that some clients change at the same time.
+type jointDir struct {
+	*cluster
+	dir     rfs.InodeID
+	clients []*Client
+	asked   []*atomic.Int64
+	made    int // files that each client has made
+}
+
+// crowded returns a directory that n clients have jointly.
+func crowded(t *testing.T, n int) *jointDir {
+	j := &jointDir{cluster: began(t, 3, nil)}
+	j.dir = j.tree()
+	for range n {
+		cl, asked := j.reader(attr.Events{})
+		j.clients, j.asked = append(j.clients, cl), append(j.asked, asked)
+	}
+	j.makeFiles(200)
+	j.wantJoint(j.clients...)
+	return j
+}
+
+func fileOf(client, i int) string { return fmt.Sprint("c", client, ".", i) }
+
+// inStep has all clients take steps at the same pace.
+func (j *jointDir) inStep(steps int, do func(client, i int) error) {
+	j.T.Helper()
+	for i := range steps {
+		var wg sync.WaitGroup
+		for n := range j.clients {
+			wg.Go(func() {
+				if err := do(n, i); err != nil {
+					j.T.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// make makes a file as a kernel does: after a look-up.
+func (j *jointDir) make(cl *Client, name string) (attr.Attr, error) {
+	if a, err := cl.Lookup(j.T.Context(), j.dir, name); !errors.Is(err, rfs.ErrNotFound) {
+		return a, errors.Join(err, rfs.ErrExist)
+	}
+	return cl.Mknod(j.T.Context(), j.dir, name, plainFile)
+}
+
+func (j *jointDir) makeFiles(each int) {
+	j.T.Helper()
+	j.inStep(each, func(n, i int) error {
+		_, err := j.make(j.clients[n], fileOf(n, j.made+i))
+		return err
+	})
+	j.made += each
+}
+
+func (j *jointDir) wantJoint(all ...*Client) {
+	j.T.Helper()
+	for i, cl := range all {
+		if cl.names.Claims(j.dir) < 0 {
+			j.T.Fatalf("client %d does not have the directory jointly", i)
+		}
+	}
+}
+
+func (j *jointDir) requests() (n int64) {
+	for _, asked := range j.asked {
+		n += asked.Load()
+	}
+	return n
+}
+
+// A new or removed name costs one query, and a small part of a command.
+func TestManyChangeOneDirectory(t *testing.T) { synctest.Test(t, testManyChangeOneDirectory) }
+
+func testManyChangeOneDirectory(t *testing.T) {
+	const clients, each = 4, 1000
+	j := crowded(t, clients)
+	within := func(what string, do func()) {
+		commands, requests := j.proposals(), j.requests()
+		do()
+		if c, r := j.proposals()-commands, j.requests()-requests; c > clients*each/8 || r > clients*each*5/4 {
+			t.Errorf("%d files %s with %d commands and %d requests", clients*each, what, c, r)
+		}
+	}
+	within("made", func() { j.makeFiles(each) })
+	if n := j.clients[0].names.Claims(j.dir); n > each*2/3 {
+		t.Errorf("a client keeps %d claims", n)
+	}
+	time.Sleep(time.Second)
+	if j.clients[0].names.Has(j.dir) {
+		t.Error("a client keeps the directory although it changes nothing")
+	}
+	within("removed", func() {
+		j.inStep(each, func(n, i int) error {
+			name := fileOf((n+1)%clients, i)
+			_, err := j.clients[n].Lookup(t.Context(), j.dir, name)
+			if err == nil {
+				_, err = j.clients[n].Unlink(t.Context(), j.dir, name)
+			}
+			return err
+		})
+	})
+	want := lentFiles + 1 + clients*(j.made-each)
+	list, _, err := j.clients[0].Readdir(t.Context(), j.dir, 0, 0, false)
+	if a := metatest.Must[attr.Attr](t)(j.clients[0].Getattr(t.Context(), j.dir)); err != nil || len(list) != want || a.Size != int64(want) {
+		t.Errorf("%d entries, and a size of %d, want %d: %v", len(list), a.Size, want, err)
+	}
+}
+
+// Of all clients that make a name, one succeeds.
+func TestOneClaimWins(t *testing.T) { synctest.Test(t, testOneClaimWins) }
+
+func testOneClaimWins(t *testing.T) {
+	j := crowded(t, 3)
+	for round := range 8 {
+		var winners atomic.Int64
+		j.inStep(1, func(n, _ int) error {
+			_, err := j.make(j.clients[n], fmt.Sprint("lock", round))
+			if err == nil {
+				winners.Add(1)
+			} else if !errors.Is(err, rfs.ErrExist) {
+				return err
+			}
+			return nil
+		})
+		if winners.Load() != 1 {
+			t.Errorf("%d clients have made the name in round %d", winners.Load(), round)
+		}
+		j.makeFiles(100)
+	}
+}
+
+// A request takes the directory only from the client that has claimed its name or file, and sees that client's last change.
+func TestAClaimIsRecalled(t *testing.T) { synctest.Test(t, testAClaimIsRecalled) }
+
+func testAClaimIsRecalled(t *testing.T) {
+	j := crowded(t, 4)
+	ctx, guest := t.Context(), j.session(attr.Events{})
+	metatest.Must[attr.Attr](t)(guest.Mknod(ctx, j.dir, "guest", plainFile))
+	old := metatest.Must[attr.Attr](t)(guest.Lookup(ctx, j.dir, "f1"))
+	metatest.Must[attr.OpenResult](t)(guest.Open(ctx, old.Inode, attr.OpenRead))
+	j.wantJoint(j.clients...)
+
+	made := metatest.Must[attr.Attr](t)(j.make(j.clients[0], "new"))
+	if a, err := guest.Lookup(ctx, j.dir, "new"); err != nil || a.Inode != made.Inode {
+		t.Errorf("another client finds %v, want %v: %v", a.Inode, made.Inode, err)
+	}
+	j.wantJoint(j.clients[1:]...)
+
+	// The claim of the old name ends, and that of the new one has to cover the file.
+	mover := j.clients[1]
+	metatest.OK(t, mover.Rename(ctx, j.dir, "f1", j.dir, "moved", 0))
+	for mode := range uint32(10) {
+		j.makeFiles(70)
+		metatest.OK(t, mover.Rename(ctx, j.dir, "moved", j.dir, "there", 0))
+		metatest.OK(t, mover.Rename(ctx, j.dir, "there", j.dir, "moved", 0))
+		metatest.Must[attr.Attr](t)(mover.Setattr(ctx, old.Inode, attr.SetAttr{Mode: new(mode)}))
+	}
+	if !mover.backlog.Waits(old.Inode) {
+		t.Fatal("the service has heard of the last change at once")
+	}
+	if a, err := guest.Getattr(ctx, old.Inode); err != nil || a.Mode&attr.Permissions != 9 {
+		t.Errorf("another client sees the mode %o, want 11: %v", a.Mode, err)
+	}
+	j.wantJoint(j.clients[2:]...)
+}
+
+// A listing has all names, although the others go on, and the directory has another mtime as soon as one more is made.
+func TestAJointDirectoryIsListed(t *testing.T) { synctest.Test(t, testAJointDirectoryIsListed) }
+
+func testAJointDirectoryIsListed(t *testing.T) {
+	j := crowded(t, 3)
+	for _, lister := range []*Client{j.session(attr.Events{}), j.clients[0]} {
+		list, _, err := lister.Readdir(t.Context(), j.dir, 0, 0, false)
+		if want := lentFiles + 1 + 3*j.made; err != nil || len(list) != want {
+			t.Errorf("%d entries, want %d: %v", len(list), want, err)
+		}
+		before := metatest.Must[attr.Attr](t)(lister.Getattr(t.Context(), j.dir))
+		j.makeFiles(1)
+		if a := metatest.Must[attr.Attr](t)(lister.Getattr(t.Context(), j.dir)); a.Mtime == before.Mtime {
+			t.Error("the directory has the mtime of the listing")
+		}
+		j.makeFiles(200)
+		j.wantJoint(j.clients...)
+	}
+}
+
+// A client that is left alone gets the directory for itself, and needs no queries any more.
+func TestTheLastOneHasTheDirectoryAlone(t *testing.T) {
+	synctest.Test(t, testTheLastOneHasTheDirectoryAlone)
+}
+
+func testTheLastOneHasTheDirectoryAlone(t *testing.T) {
+	j := crowded(t, 2)
+	j.clients = j.clients[:1]
+	j.makeFiles(1200)
+	before := j.requests()
+	if j.makeFiles(500); j.requests()-before > 100 {
+		t.Errorf("%d requests for 500 files", j.requests()-before)
+	}
+}

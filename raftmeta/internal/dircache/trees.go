@@ -1,0 +1,115 @@
+package dircache
+
+import (
+	"context"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// Trees that are delegated for reading (state/trees.go). A directory there costs a query instead of a command, and then is like any other that
+// the session has for reading. The session asks for a tree when several directories just below its top have needed a command.
+const (
+	// treeAfter is the number of these commands.
+	treeAfter = 4
+	// maxTrees bounds the trees of a session.
+	maxTrees = 256
+)
+
+// A tree is a delegation of one. Cache.mu guards it.
+type tree struct {
+	grant   uint64
+	leaving bool // it covers no more directories
+}
+
+// wantTree counts a delegation for reading below a directory, and asks for the directory's tree in the background if that is worth it. mu is held.
+func (c *Cache) wantTree(top rfs.InodeID) {
+	id := attr.TreeOf(top)
+	if top == 0 || top == rfs.RootInode || c.trees[id] != nil || len(c.trees) >= maxTrees || !c.service.Has(placement.Version3) {
+		return
+	}
+	t := c.try(id)
+	if t.looks++; t.looks < treeAfter || !t.mayAsk() {
+		return
+	}
+	cmd := c.askFor(t, id, grant.Read)
+	c.service.Go(func() {
+		rep, err := c.Command(c.service.Context(), cmd)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.endQuestion(); !t.End() || err != nil || rfs.SessionID(cmd.GetSession()) != c.session {
+			t.stayAway()
+			return
+		}
+		delegatedTrees.Inc()
+		c.trees[id] = &tree{grant: rep.GetOpen().GetGrant()}
+		c.wantTree(rfs.InodeID(rep.GetAttr().GetParent()))
+	})
+}
+
+// cover asks whether the directory of a Delegate lies in one of the session's trees. If so, the answer stands for that to the command. Else it is nil.
+func (c *Cache) cover(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	dir := rfs.InodeID(cmd.GetDelegate().GetInode())
+	c.mu.Lock()
+	none := len(c.trees) == 0
+	c.mu.Unlock()
+	if none || attr.IsGroup(dir) || c.Bind(ctx, cmd) != nil {
+		return nil
+	}
+	op := &metapb.Getattr{Inode: uint64(dir), Cover: true}
+	rep, err := c.service.Query(ctx, &metapb.Query{Session: cmd.GetSession(), Op: &metapb.Query_Getattr{Getattr: op}}, 0)
+	if err != nil || rep.GetTree() == 0 {
+		return nil
+	}
+	return rep
+}
+
+// hasLeft reports whether an answer relies on a tree that the session has not had since. mu is held.
+func (c *Cache) hasLeft(rep *metapb.Response) bool {
+	x := c.trees[rfs.InodeID(rep.GetTree())]
+	return rep.GetTree() != 0 && (x == nil || x.leaving || x.grant > rep.GetOpen().GetGrant())
+}
+
+// enter gets the subdirectory that a name stands for, if its parent lies in a tree. That costs no more than a look-up. It reports whether the client may know more by now.
+func (c *Cache) enter(ctx context.Context, dir rfs.InodeID, name string) bool {
+	c.mu.Lock()
+	d, f, _ := c.find(dir, name)
+	if f == nil || d.tree == 0 && c.trees[attr.TreeOf(dir)] == nil || !f.attr.IsDir() || c.dirs[f.attr.Inode] != nil || !c.try(f.attr.Inode).mayAsk() {
+		c.mu.Unlock()
+		return false
+	}
+	t := c.try(f.attr.Inode)
+	cmd := c.askFor(t, f.attr.Inode, grant.Read)
+	c.mu.Unlock()
+	c.borrow(ctx, t, cmd, -1)
+	return true
+}
+
+// leaveTree forgets the directories that a tree covers, when the kernel has. It does nothing for another object. mu is held, and released meanwhile.
+func (c *Cache) leaveTree(ctx context.Context, id rfs.InodeID) {
+	x := c.trees[id]
+	if x == nil {
+		return
+	}
+	x.leaving = true
+	var covered []rfs.InodeID
+	for dir, d := range c.dirs {
+		if d.tree == id {
+			d.kept.leaving, covered = true, append(covered, dir)
+		}
+	}
+	for _, dir := range covered {
+		if c.awaitKernel(ctx, dir); ctx.Err() != nil {
+			return
+		}
+		if d := c.dirs[dir]; d != nil && d.tree == id { // else it has got a delegation of its own
+			c.leave(dir)
+		}
+	}
+	if c.trees[id] == x {
+		delete(c.trees, id)
+	}
+}

@@ -1,0 +1,75 @@
+package remote
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"rfs/placement"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// followers says when a client sends its look-ups and listings to a follower: while the replicas say that they are busy.
+type followers struct {
+	until  atomic.Pointer[time.Time] // nil: not now
+	failed atomic.Pointer[time.Time] // when a follower last did not answer
+}
+
+const (
+	// followTime is how long the client goes by an answer that says busy.
+	followTime = time.Second
+	// followPause is how long it asks the leader after a follower has failed.
+	followPause = 5 * time.Second
+)
+
+// note takes in an answer.
+func (f *followers) note(rep *metapb.Response) {
+	if !rep.GetBusy() {
+		return
+	}
+	if failed := f.failed.Load(); failed == nil || time.Since(*failed) > followPause {
+		f.until.Store(new(time.Now().Add(followTime)))
+	}
+}
+
+// askFollower sends a query to a follower once, if the leader is busy. It returns nil if the leader has to answer.
+func (s *Service) askFollower(ctx context.Context, q *metapb.Query, room int) *metapb.Response {
+	if until := s.followers.until.Load(); until == nil || time.Now().After(*until) {
+		return nil
+	}
+	p := s.follower()
+	if p == nil {
+		return nil
+	}
+	attempt, done := context.WithTimeout(ctx, FirstAttempt/2)
+	defer done()
+	q.Anywhere = true
+	defer func() { q.Anywhere = false }()
+	rep := new(metapb.Response)
+	st, err := s.ask(attempt, p, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, room)
+	s.followers.note(rep)
+	switch rep.Status = uint32(st); {
+	case ctx.Err() != nil || err == nil && rep.GetPending(): // the follower is well
+		return nil
+	case err != nil || st == wire.StatusNotLeader || st == wire.StatusUnavailable || st == wire.StatusCancelled || st == wire.StatusIO:
+		s.followers.until.Store(nil)
+		s.followers.failed.Store(new(time.Now()))
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.maps.near++
+		return nil
+	}
+	return rep
+}
+
+// follower returns the client's choice among the replicas that do not lead, or nil.
+func (s *Service) follower() *Peer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := uint64(len(s.peers))
+	if n < 2 {
+		return nil
+	}
+	return s.peers[(uint64(s.lead)+1+s.maps.near%(n-1))%n]
+}

@@ -1,0 +1,72 @@
+package replica
+
+import (
+	"context"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+)
+
+// Followers answer look-ups and listings while the leader is busy. Each first asks the leader how far it must apply the log, once for all
+// queries that wait. That round trip is why clients ask the leader as long as it has time for them.
+const (
+	// busyPerProcessor is the default of Options.BusyReads. A query takes some 60 us, so these take 15% of the processors.
+	busyPerProcessor = 2500
+	// busySessions is the least number of sessions that can keep a leader busy. Fewer only wait longer for followers.
+	busySessions = 64
+	// followerShare is how many followers may share the load of a busy leader, and still keep their clients.
+	followerShare = 4
+	// rateTime is the time over which queries are counted.
+	rateTime = 100 * time.Millisecond
+)
+
+// serveAsFollower answers a query from this replica's state. The answer is "pending" if the leader has to recall a delegation, or ask the writers of a file.
+func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *metapb.Query) *metapb.Response {
+	if !attr.IsPlainRead(q) || r.ID() == 0 || r.st.Version() < placement.Version3 || !r.group.FollowRead(ctx) {
+		return r.group.NotLeader()
+	}
+	if no := r.checkAsker(ctx, p, q.GetSession(), q.GetNonce()); no != nil {
+		return no
+	}
+	rep := r.read(rfs.SessionID(q.GetSession()), q)
+	if rep.GetDelegated() != 0 || q.GetGetattr().GetFresh() && rep.GetAttr().GetWriters() {
+		rep = &metapb.Response{Pending: true}
+	}
+	rep.Busy = r.isBusy(followerShare)
+	return rep
+}
+
+// isBusy counts a query, and reports whether this replica gets more than a share of Options.BusyReads.
+func (r *Replica) isBusy(share int) bool {
+	rate, most := r.reads.count(time.Now()), r.opts.BusyReads
+	if most == 0 {
+		most = busyPerProcessor * runtime.GOMAXPROCS(0)
+	}
+	if rate*share < most {
+		return false
+	}
+	now := r.st.Summary()
+	return now.Map.Has(placement.Version3) && (r.opts.BusyReads != 0 || now.Sessions >= busySessions)
+}
+
+// readRate counts the queries that followers can answer.
+type readRate struct {
+	all          atomic.Uint64
+	period       atomic.Int64  // the number of the present one, of rateTime each
+	before, last atomic.Uint64 // all at its beginning, and the queries of the period before
+}
+
+// count counts a query, and returns how many there are in a second.
+func (r *readRate) count(now time.Time) int {
+	all, period := r.all.Add(1), now.UnixNano()/int64(rateTime)
+	if old := r.period.Load(); old != period && r.period.CompareAndSwap(old, period) {
+		r.last.Store((all - min(all, r.before.Swap(all))) / uint64(max(period-old, 1)))
+	}
+	return int(r.last.Load()) * int(time.Second/rateTime)
+}

@@ -1,0 +1,251 @@
+package state
+
+import (
+	"sync"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// Joint delegations. Sessions that change different names of one directory have it together. Each claims a name with the look-up that precedes
+// the change, and then treats the name and its file as in a directory of its own. So a change costs one query and no command.
+//
+//	the state        who has the directory jointly: open for reading and writing, with CacheNames
+//	the leader       the claims, in memory
+//
+// A request for a claimed name or file recalls the directory from the session with the claim. Requests for other names go on: the leader
+// clears each command before it proposes it, and grants no claim in its way until it is applied. Listings, and changes of the directory itself, recall it from all.
+//
+// A leader does not know the claims under delegations that are older than its term, and recalls these before anybody else uses the directory or joins. So all sessions
+// that have a directory got it in one term, and one of them stands for all.
+
+// claims is what one leadership knows.
+type claims struct {
+	term, since uint64 // as in metapb.Cleared
+
+	mu      sync.Mutex // taken after store.mu
+	number  uint64     // of the last claim
+	of      map[subject]*claim
+	held    map[Opener]map[*claim]struct{} // by session and directory
+	cleared map[subject]int                // commands that are not applied yet
+}
+
+// A subject is a name in a directory or, without a name, an inode.
+type subject struct {
+	inode rfs.InodeID
+	name  string
+}
+
+// A claim is in claims.of under its name, and under its file if there is one.
+type claim struct {
+	holder     rfs.SessionID
+	number     uint64
+	name, file subject
+}
+
+// Lead begins the claims of a leadership. The state has the first entry of its term.
+func (g *grants) Lead(term uint64) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	g.claims.Store(&claims{term: term, since: g.index, of: map[subject]*claim{}, held: map[Opener]map[*claim]struct{}{}, cleared: map[subject]int{}})
+}
+
+// Resign forgets the claims.
+func (g *grants) Resign() { g.claims.Store(nil) }
+
+func (o *open) isJoint() bool {
+	return o != nil && o.cache == attr.CacheNames && o.readers > 0 && o.writers > 0
+}
+
+// isJoint reports whether a directory is delegated jointly.
+func (g *grants) isJoint(dir rfs.InodeID) bool { return g.holder(0, dir).isJoint() }
+
+// goesByClaims reports whether the sessions other than id have a directory jointly, and a leader knows their claims that began to lead at an index. 0: no leader.
+func (g *grants) goesByClaims(id rfs.SessionID, dir rfs.InodeID, since uint64) bool {
+	o := g.holder(id, dir)
+	return o.isJoint() && since != 0 && o.grant > since
+}
+
+// ledSince returns claims.since, or 0 on a follower.
+func (c *claims) ledSince() uint64 {
+	if c == nil {
+		return 0
+	}
+	return c.since
+}
+
+// inTheWay returns the answer to a request of session id if another session has claimed its subject, else nil.
+func (c *claims) inTheWay(id rfs.SessionID, at subject) *metapb.Response {
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.of[at].against(id)
+}
+
+func (x *claim) against(id rfs.SessionID) *metapb.Response {
+	if x == nil || x.holder == id {
+		return nil
+	}
+	return &metapb.Response{Delegated: uint64(x.name.inode), Holder: uint32(x.holder)}
+}
+
+// Clear precedes the proposal of a session's command, and sets Command.Cleared. The caller calls end when the command is applied, or the leadership is over.
+// If a claim is in the way, Clear returns the command's answer instead.
+func (g *grants) Clear(cmd *metapb.Command) (end func(), no *metapb.Response) {
+	c := g.claims.Load()
+	cmd.Cleared = nil
+	if c == nil || !needsNames(cmd) && !cmd.GetDelegate().GetMayJoin() || g.cluster.Version() < placement.Version3 {
+		return func() {}, nil
+	}
+	var all [2]subject
+	for i, at := range attr.Subjects(cmd) {
+		all[i] = subject{rfs.InodeID(at.Inode), string(at.Name)}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, at := range all {
+		if no := c.of[at].against(rfs.SessionID(cmd.GetSession())); no != nil {
+			return nil, no
+		}
+	}
+	cmd.Cleared = &metapb.Cleared{Term: c.term, Since: c.since}
+	c.count(all, 1)
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.count(all, -1)
+	}, nil
+}
+
+// count counts the subjects of a cleared command. mu is held.
+func (c *claims) count(all [2]subject, n int) {
+	for _, at := range all {
+		if at.inode == 0 {
+			continue
+		}
+		if c.cleared[at] += n; c.cleared[at] == 0 {
+			delete(c.cleared, at)
+		}
+	}
+}
+
+// claim answers a Lookup that asks for a claim.
+func (s *Machine) claim(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
+	c, op := s.grants.claims.Load(), q.GetLookup()
+	name := subject{rfs.InodeID(op.GetParent()), string(op.GetName())}
+	c.giveBack(id, name.inode, op.GetReturned())
+	plain, err := s.read(id, q) // it waits for the disk without the lock
+	if err != nil || c == nil || !mayClaim(op, plain) {
+		return plain, err
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if !s.grants.opens[name.inode][id].isJoint() || s.grants.holder(id, name.inode) != nil && !s.grants.goesByClaims(id, name.inode, c.since) {
+		return plain, nil
+	}
+	rep, err := lookup(reader{s.db, s.half, s.cache}, op)
+	if err != nil {
+		return nil, err
+	}
+	if s.grants.noteWriters(rep, id); !mayClaim(op, rep) {
+		return plain, nil
+	}
+	if rep.Claim = c.grant(id, name, rfs.InodeID(rep.GetAttr().GetInode())); rep.Claim == 0 {
+		return plain, nil
+	}
+	rep.Joint, rep.Open = s.grants.holder(id, name.inode) != nil, &metapb.OpenResult{Grant: s.index}
+	return rep, nil
+}
+
+// mayClaim reports whether a Lookup with this answer claims its name. All clients need the names of subdirectories, and a linked file or one that
+// others write is not the directory's alone.
+func mayClaim(op *metapb.Lookup, rep *metapb.Response) bool {
+	if a := rep.GetAttr(); a != nil {
+		return op.GetExisting() && a.GetParent() == op.GetParent() && a.GetMode()&attr.TypeMask != attr.TypeDir && !a.GetWriters()
+	}
+	return wire.Status(rep.GetStatus()) == wire.StatusNotFound && attr.CheckName(op.GetName()) == wire.StatusOK
+}
+
+// grant gives a session the claim of a name, and returns its number, or 0 if another request is in the way. file is 0 if the name does not exist.
+func (c *claims) grant(id rfs.SessionID, name subject, file rfs.InodeID) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, at := range [...]subject{name, {inode: file}} {
+		if c.of[at].against(id) != nil || c.cleared[at] > 0 {
+			return 0
+		}
+	}
+	x, holder := c.of[name], Opener{id, name.inode}
+	if x == nil {
+		x = &claim{holder: id, name: name}
+		if c.of[name] = x; c.held[holder] == nil {
+			c.held[holder] = map[*claim]struct{}{}
+		}
+		c.held[holder][x] = struct{}{}
+	}
+	c.setFile(x, file)
+	c.number++
+	x.number = c.number
+	return x.number
+}
+
+// setFile notes which file has the name of a claim; 0: none. mu is held.
+func (c *claims) setFile(x *claim, file rfs.InodeID) {
+	if c.of[x.file] == x {
+		delete(c.of, x.file)
+	}
+	if x.file.inode = file; file != 0 {
+		c.of[x.file] = x
+	}
+}
+
+// named notes that an inode has got a name. If the name is claimed, the claim covers the file from now on.
+func (c *claims) named(dir rfs.InodeID, name []byte, n *Inode) {
+	if c == nil || n.IsDir() {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if x := c.of[subject{dir, string(name)}]; x != nil {
+		c.setFile(x, n.Inode)
+	}
+}
+
+// giveBack ends claims of a session, unless it has claimed their names again since.
+func (c *claims) giveBack(id rfs.SessionID, dir rfs.InodeID, returned []*metapb.Claim) {
+	if c == nil || len(returned) == 0 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range returned {
+		if x := c.of[subject{dir, string(r.GetName())}]; x != nil && x.holder == id && x.number == r.GetNumber() {
+			c.drop(x)
+		}
+	}
+}
+
+// left ends all claims of a session whose delegation has ended.
+func (c *claims) left(holder Opener) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for x := range c.held[holder] {
+		c.drop(x)
+	}
+	delete(c.held, holder)
+}
+
+// drop ends a claim. mu is held.
+func (c *claims) drop(x *claim) {
+	c.setFile(x, 0)
+	delete(c.of, x.name)
+	delete(c.held[Opener{x.holder, x.name.inode}], x)
+}

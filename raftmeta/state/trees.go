@@ -1,0 +1,75 @@
+package state
+
+import (
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// Trees (attr.TreeOf). A session that reads many directories gets all below one of them for reading, with one command and one record.
+// Each change that goes through the service looks for such a delegation above its directory, and no directory there is delegated for changes any more.
+//
+// Directories that were delegated for changes before stay so. A session therefore asks about each directory before it relies on the tree (cover). That is
+// a query, which recalls such a delegation as any other does.
+
+// treeAbove returns the highest tree over a directory for which held is true, or 0. node reads an inode.
+func treeAbove(dir rfs.InodeID, node func(rfs.InodeID) *Inode, held func(tree rfs.InodeID) bool) (tree rfs.InodeID) {
+	for range attr.TreeDepth {
+		d := node(dir)
+		if d == nil || !d.IsDir() || dir == rfs.RootInode {
+			break
+		}
+		if held(attr.TreeOf(dir)) {
+			tree = attr.TreeOf(dir)
+		}
+		dir = d.Parent
+	}
+	return tree
+}
+
+// treeInTheWay returns a tree over a directory that a session other than id has, or 0.
+func (g *grants) treeInTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.InodeID {
+	if g.trees == 0 {
+		return 0
+	}
+	return treeAbove(dir, t.readNode, func(tree rfs.InodeID) bool { return g.conflicts(id, tree, grant.Write) })
+}
+
+// inTheWay returns what sessions other than id must give back before a directory or link group changes: that itself, or a tree. 0: nothing.
+func (g *grants) inTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.InodeID {
+	if g.conflicts(id, dir, grant.Write) {
+		return dir
+	}
+	return g.treeInTheWay(t, id, dir)
+}
+
+// cover answers a Getattr with cover. The steps need no common moment: while the session has a tree, no directory enters or leaves it, and none gets
+// another session that changes it. The session checks that it has had the tree since the index in the answer.
+func (s *Machine) cover(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
+	dir, index := rfs.InodeID(q.GetGetattr().GetInode()), s.Summary().Index
+	var failed error
+	tree := treeAbove(dir, func(ino rfs.InodeID) (n *Inode) {
+		n, failed = s.node(ino)
+		return n
+	}, func(tree rfs.InodeID) bool {
+		s.mu.RLock()
+		defer s.mu.RUnlock()
+		o := s.grants.opens[tree][id]
+		return o != nil && o.grant <= index
+	})
+	s.mu.RLock()
+	joint, taken := s.grants.isJoint(dir), s.grants.conflicts(id, dir, grant.Read)
+	s.mu.RUnlock()
+	switch {
+	case tree == 0 || joint:
+		return &metapb.Response{}, failed
+	case taken:
+		return &metapb.Response{Delegated: uint64(dir)}, nil
+	}
+	rep, err := s.read(id, q)
+	if err == nil && rep.GetAttr() != nil {
+		rep.Tree, rep.Open = uint64(tree), &metapb.OpenResult{Grant: index}
+	}
+	return rep, err
+}
