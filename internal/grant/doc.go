@@ -16,7 +16,6 @@
 // what the death of a holder costs. Nothing here reads a clock, sends a message or starts a goroutine, so the tests are
 // transcripts (testdata). Replica and session translate a Recall to and from the messages of package metapb.
 //
-// A new kind needs a constant with its row in kinds, a Rule for its back-off, and a case in each of the two translations. A grant of
-// a subtree would be a replicated kind whose object is the top directory. The state machine then looks for it above the subjects of a
-// request (grants.conflicts) and lists its holders (Delegations). Leader recalls and awaits them like those of Names.
+// A new kind needs a constant with its row in kinds, a Rule for its back-off, and a case in each of the two translations. Trees and
+// joint directories need none: they are Names, and the state machine says when they are in the way.
 package grant

@@ -35,7 +35,7 @@ const (
 	File  Kind = iota // the bytes of a file, which the holder caches
 	Range             // some bytes of a file that several sessions use
 	Size              // the size and mtime of a file, which a writer reports late
-	Names             // the names of a directory or link group, and the attributes of its files
+	Names             // the names of a directory, tree or link group, and the attributes of its files
 	Locks             // the locks of a file, for which the holder answers itself
 )
 

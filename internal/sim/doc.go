@@ -27,6 +27,7 @@
 //     all replicas are away.
 //   - A lock has one owner at a time.
 //   - Each file has one name, which changes for all clients at once.
+//   - A name exists for all clients or for none: also in a tree, in a directory that they have jointly, and when followers answer.
 //   - The files pass no quota by more than the clients may reserve. A call that a quota refuses changes nothing, and no other fails for it.
 //   - Every call ends once the faults have ended.
 //   - No target keeps shards of files that were removed.

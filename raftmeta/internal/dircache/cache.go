@@ -118,6 +118,7 @@ type localFile struct {
 	private bool
 	changed bool // by this session
 	writers int
+	lookups int          // by the kernel
 	target  string       // of a symbolic link; "": not known
 	xattrs  *attr.Xattrs // all extended attributes; nil: not known
 	lacks   []string     // names of extended attributes that the inode does not have

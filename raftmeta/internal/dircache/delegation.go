@@ -21,6 +21,7 @@ type tries struct {
 	changes grant.Tries // for changes
 	reading grant.Pause // for reading, after firstLooks look-ups
 	looks   int
+	listed  bool      // by a program
 	crowded bool      // the session had it jointly with others the last time
 	moving  time.Time // the kernel gets no names to keep before
 }

@@ -58,20 +58,19 @@ func (k *keptDir) extend(until time.Time) {
 }
 
 // answer returns how long the kernel may keep an answer that it gets now. waited is when a recall last had to wait long, and lease the end of the
-// session's lease. The time of a subdirectory is always short: all paths share its name, so that a longer time would save little, and the top
-// directories would always keep their writers waiting.
-func (k *keptDir) answer(now time.Time, shared, subdir bool, waited, lease time.Time) time.Duration {
+// session's lease. A brief answer gets the shortest time, and does not make later ones longer.
+func (k *keptDir) answer(now time.Time, shared, brief bool, waited, lease time.Time) time.Duration {
 	if now.After(k.until) && now.Sub(k.answered) > kernelLag {
 		k.answers = 0
 	}
-	if k.answered = now; !subdir || k.answers < quietAnswers {
+	if k.answered = now; !brief || k.answers < quietAnswers {
 		k.answers++
 	}
 	life := min(time.Duration(k.answers)*kernelStep, now.Sub(waited)/waitShare, maxKernelTime)
 	if !shared && life < quietAnswers*kernelStep {
 		return 0
 	}
-	if subdir || life < attr.KernelTime {
+	if brief || life < attr.KernelTime {
 		life = attr.KernelTime
 	}
 	if life = min(life, lease.Add(-kernelLag).Sub(now)); life <= 0 {
@@ -88,7 +87,10 @@ func (c *Cache) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Durati
 	defer c.mu.Unlock()
 	d, f, known := c.find(dir, name)
 	if known && (a == nil && f == nil && d.shared || a != nil && f != nil && f.attr.Inode == a.Inode && c.isSteady(a)) {
-		return c.keepEntry(d, a)
+		if f != nil {
+			f.lookups++
+		}
+		return c.keepEntry(d, a, f != nil && c.isOnce(f))
 	}
 	return 0
 }
@@ -98,7 +100,7 @@ func (c *Cache) KeepAttr(a *attr.Attr) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f := c.files[a.Inode]; f != nil && c.isSteady(a) {
-		return c.keep(f.dir, false)
+		return c.keep(f.dir, c.isOnce(f))
 	}
 	until := time.Now().Add(attr.KernelTime + kernelLag)
 	if d := c.dirs[a.Inode]; d != nil && c.isSteady(a) && !d.kept.leaving && until.Before(c.service.LeaseUntil()) {
@@ -114,7 +116,7 @@ func (c *Cache) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Durati
 	defer c.mu.Unlock()
 	if d, f, _ := c.find(dir, name); f != nil {
 		if a, _ := c.attr(f.attr.Inode); a != nil && c.isSteady(a) {
-			return *a, c.keepEntry(d, a)
+			return *a, c.keepEntry(d, a, false)
 		}
 	}
 	return attr.Attr{}, 0
@@ -127,9 +129,17 @@ func (c *Cache) isSteady(a *attr.Attr) bool {
 	return is != nil && is.Change == a.Change && is.Ctime == a.Ctime && c.opens.told[a.Inode] == 0 && (a.IsDir() || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0)
 }
 
-// keepEntry chooses the time for a name in d and the attributes a, which are steady or nil. mu is held.
-func (c *Cache) keepEntry(d *localDir, a *attr.Attr) time.Duration {
-	life := c.keep(d, a != nil && a.IsDir())
+// isOnce reports whether a file of a directory that is delegated for reading may be wanted only once: no program has listed the directory, nor
+// asked for the name before. Ranks that read a file each would gain nothing by a long time, and the next change would wait for it. mu is held.
+func (c *Cache) isOnce(f *localFile) bool {
+	t := c.tries[f.dir.attr.Inode]
+	return f.dir.shared && !f.dir.isGroup() && f.lookups <= 1 && (t == nil || !t.listed)
+}
+
+// keepEntry chooses the time for a name in d and the attributes a, which are steady or nil. That of a subdirectory is always short: all paths share
+// its name, so that a longer time would save little, and the top directories would always keep their writers waiting. mu is held.
+func (c *Cache) keepEntry(d *localDir, a *attr.Attr, once bool) time.Duration {
+	life := c.keep(d, once || a != nil && a.IsDir())
 	if a == nil || life == 0 {
 		return life
 	}
@@ -140,12 +150,12 @@ func (c *Cache) keepEntry(d *localDir, a *attr.Attr) time.Duration {
 }
 
 // keep chooses the time for one answer about d. mu is held.
-func (c *Cache) keep(d *localDir, subdir bool) time.Duration {
+func (c *Cache) keep(d *localDir, brief bool) time.Duration {
 	k, now := &d.kept, time.Now()
 	if t := c.tries[d.attr.Inode]; k.leaving || d.joint != nil || t != nil && now.Before(t.moving) {
 		return 0
 	}
-	life := k.answer(now, d.shared, subdir, c.waited, c.service.LeaseUntil())
+	life := k.answer(now, d.shared, brief, c.waited, c.service.LeaseUntil())
 	if life > 0 {
 		keptByKernel.Inc()
 	}

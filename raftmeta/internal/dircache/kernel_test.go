@@ -1,6 +1,7 @@
 package dircache_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -138,4 +139,24 @@ func testAccessTimesComeLate(t *testing.T) {
 	if one, two := look(later, "f1").Atime, look(later, "f2").Atime; one != read || two != 7 {
 		t.Errorf("access times %d and %d, want %d and 7", one, two, read)
 	}
+}
+
+// Ranks that read a file each do not keep the next writer waiting. Names that they ask for again are kept longer.
+func TestANameThatIsReadOnceIsKeptBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := began(t, 1, nil)
+		dir := c.tree()
+		cl, _ := c.reader(attr.Events{})
+		pass := func() (longest time.Duration) {
+			for i := range lentFiles {
+				name := fmt.Sprint("f", i)
+				a := metatest.Must[attr.Attr](t)(cl.Lookup(c.Ctx(), dir, name))
+				longest = max(longest, cl.KeepName(dir, name, &a), cl.KeepAttr(&a))
+			}
+			return longest
+		}
+		if first, second := pass(), pass(); first != attr.KernelTime || second < lentFiles*dircache.KernelStep {
+			t.Errorf("names are kept for up to %v the first time, and %v the second", first, second)
+		}
+	})
 }

@@ -154,6 +154,9 @@ func (c *Cache) beginList(d *localDir) {
 func (c *Cache) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) (out []attr.DirEntry, last, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.session != 0 {
+		c.try(dir).listed = true
+	}
 	d := c.dirs[dir]
 	if d != nil && d.joint == nil && d.list == nil && (cookie == 0 || d.listing != nil) && d.attr.Size <= maxKept {
 		c.beginList(d)
