@@ -61,6 +61,7 @@ type job struct {
 	background time.Duration
 	clients    int    // 0: one
 	needs      string // the job that makes its files, or reads them first
+	dirs       bool   // it makes directories, which null FUSE does not have
 }
 
 // ioThreads is the number of threads of the random jobs.
@@ -71,8 +72,8 @@ func (o MountOptions) jobs() (list []job) {
 		args := fio{"--bs=1M", fmt.Sprintf("--size=%dM", o.MiB/n), fmt.Sprintf("--numjobs=%d", n), "--end_fsync=1",
 			fmt.Sprintf("--filename_format=seq%d.$jobnum", n)}
 		list = append(list,
-			job{fmt.Sprintf("write 1 MiB x%d", n), append(args, "--rw=write").bytes, false, 0, 1, ""},
-			job{fmt.Sprintf("read 1 MiB x%d", n), append(args, "--rw=read").bytes, true, 0, 1, ""})
+			job{name: fmt.Sprintf("write 1 MiB x%d", n), run: append(args, "--rw=write").bytes},
+			job{name: fmt.Sprintf("read 1 MiB x%d", n), run: append(args, "--rw=read").bytes, remount: true})
 	}
 	args := fio{"--bs=4k", "--filename=seq1.0", fmt.Sprintf("--size=%dM", o.MiB), fmt.Sprintf("--numjobs=%d", ioThreads),
 		"--time_based", fmt.Sprintf("--runtime=%d", max(1, int(o.Limit.Seconds()))), "--norandommap"}
@@ -82,7 +83,7 @@ func (o MountOptions) jobs() (list []job) {
 		list = append(list, job{name: step + " x4", run: n.step(step), needs: "create"})
 	}
 	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: foldAfter})
-	list = slices.Concat(list, o.newerJobs(), o.cliffJobs())
+	list = slices.Concat(list, o.newerJobs(), o.cliffJobs(), o.toolJobs())
 	want := slices.Clone(o.Jobs)
 	for _, j := range slices.Backward(list) {
 		if len(want) > 0 && j.needs != "" && hasWord(j.name, want) {
@@ -211,7 +212,8 @@ func (st starter) use(ctx context.Context, tmp string, do func(s system, dir str
 // runJobs runs all jobs on one file system.
 func (o MountOptions) runJobs(ctx context.Context, s system, report func(Measurement)) (err error) {
 	var dirs []string
-	jobs := o.jobs()
+	_, flat := s.(*null)
+	jobs := slices.DeleteFunc(o.jobs(), func(j job) bool { return flat && j.dirs })
 	for i, j := range jobs {
 		if clients := max(j.clients, 1); j.remount || len(dirs) != clients {
 			if err := s.unmount(); err != nil {
@@ -275,6 +277,9 @@ func profile(path string) (stop func(), err error) {
 
 // text returns the rate, and the CPU time per GiB or per operation.
 func (m Measurement) text() string {
+	if m.Time == 0 { // the file system has not run the job
+		return ""
+	}
 	if m.Bytes > 0 {
 		return fmt.Sprintf("%7.3f GB/s %6.2f s/GiB", rate(m.Bytes, m.Time), perGiB(m.CPU, m.Bytes))
 	}

@@ -75,6 +75,8 @@ var steps = map[string]func(place) (task, error){
 	"result replace": writeResults(".new"),
 	"hard make":      makeHard,
 	"hard remove":    removeHard,
+	"tree make":      makeTree,
+	"log":            writeLog,
 	"lock":           lockFile,
 	"write 4 KiB":    writeBlocks,
 	"strided":        writeRecords(func(p place, i int) (string, int) { return "shared", 2*i + p.worker }),

@@ -28,7 +28,8 @@ Four write, read, stat and sync small files of 1 to 64 KB, and several clients r
 One locks and unlocks a file that only it has open, which should take
 no longer than three writes of 4 KiB. Two clients write records of 47008 bytes into one file, in turn or each into its half, and into separate files.
 64 threads write and read a checkpoint each. Four processes write small files over those of a first run, by O_TRUNC and by rename.
-Two clients make and remove files in one directory. The table shows the rate of each job and the CPU time of the file system's own processes.`,
+Two clients make and remove files in one directory. cp, ls, chmod, sed and rm work on a tree, and one client writes while another watches.
+The table shows the rate of each job and the CPU time of the file system's own processes.`,
 		Example: "  rfs-bench mount\n  rfs-bench mount --only rfs --rounds 1 --cpuprofile rfs.prof\n  rfs-bench mount --dir /var/tmp --jobs locks,'small files synced'",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
