@@ -101,6 +101,10 @@ func (s *Machine) delegatedNames(t *Tx, cmd *metapb.Command, batched bool) (grou
 	id, rename := rfs.SessionID(cmd.GetSession()), cmd.GetRename() != nil
 	moves := rename || cmd.GetUnlink().GetDir()                                                                      // it may move or remove a directory
 	byName := !batched && (rename || cmd.GetUnlink() != nil || cmd.GetCreate() != nil && !cmd.GetCreate().GetExcl()) // it changes or opens a file that it finds by a name
+	mover := id
+	if rename {
+		mover = 0
+	}
 	for i, at := range attr.Subjects(cmd) {
 		if at.Inode == 0 {
 			continue
@@ -112,13 +116,11 @@ func (s *Machine) delegatedNames(t *Tx, cmd *metapb.Command, batched bool) (grou
 			continue
 		}
 		named, spared := t.findEntry(rfs.InodeID(at.Inode), at.Name).ent.inode, rfs.SessionID(0)
-		if moves {
-			if dir := s.grants.inTheWay(t, id, named); dir != 0 {
-				return dir
-			}
+		if moves && s.grants.conflicts(id, named, grant.Write) {
+			return named
 		}
-		if rename {
-			if tree := s.grants.treeInTheWay(t, 0, named); tree != 0 {
+		if moves && !batched {
+			if tree := s.grants.treeInTheWay(t, mover, named); tree != 0 {
 				return tree
 			}
 		}

@@ -21,6 +21,7 @@ type tries struct {
 	changes grant.Tries // for changes
 	reading grant.Pause // for reading, after firstLooks look-ups
 	looks   int
+	counted bool      // for the tree above it, which a directory that is recalled again and again must not bring about
 	listed  bool      // by a program
 	crowded bool      // the session had it jointly with others the last time
 	moving  time.Time // the kernel gets no names to keep before
@@ -189,8 +190,12 @@ func (c *Cache) prepareHere(ctx context.Context, dir rfs.InodeID, name string) b
 		}
 		return !known && (err == nil || errors.Is(err, rfs.ErrNotFound))
 	}
+	commands := 1
+	if t := c.tries[dir]; t != nil && t.listed && c.dirs[dir] != nil { // rm -r and chmod -R change all that they have listed
+		commands++
+	}
 	c.mu.Unlock()
-	return c.wantChanges(ctx, dir, 1)
+	return c.wantChanges(ctx, dir, commands)
 }
 
 // wantChanges counts a change of so many commands in a directory or link group, and asks for its delegation if that is worth it. It reports whether the session got it.

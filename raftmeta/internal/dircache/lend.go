@@ -110,7 +110,7 @@ func (c *Cache) borrow(ctx context.Context, t *tries, cmd *metapb.Command, small
 		if d.tree != 0 { // the first look-up asks for all names
 			d.misses = firstLooks - 1
 		} else {
-			c.wantTree(d.attr.Parent)
+			c.wantTree(t, d.attr.Parent)
 		}
 		c.shrink()
 	}

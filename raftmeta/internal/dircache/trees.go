@@ -25,10 +25,10 @@ type tree struct {
 	leaving bool // it covers no more directories
 }
 
-// wantTree counts a delegation for reading below a directory, and asks for the directory's tree in the background if that is worth it. mu is held.
-func (c *Cache) wantTree(top rfs.InodeID) {
-	id := attr.TreeOf(top)
-	if top == 0 || top == rfs.RootInode || c.trees[id] != nil || len(c.trees) >= maxTrees || !c.service.Has(placement.Version3) {
+// wantTree counts the first delegation for reading of a directory or tree just below top, and asks for top's tree in the background if that is worth it. mu is held.
+func (c *Cache) wantTree(below *tries, top rfs.InodeID) {
+	id, again := attr.TreeOf(top), below.counted
+	if below.counted = true; again || top == 0 || top == rfs.RootInode || c.trees[id] != nil || len(c.trees) >= maxTrees || !c.service.Has(placement.Version3) {
 		return
 	}
 	t := c.try(id)
@@ -46,7 +46,7 @@ func (c *Cache) wantTree(top rfs.InodeID) {
 		}
 		delegatedTrees.Inc()
 		c.trees[id] = &tree{grant: rep.GetOpen().GetGrant()}
-		c.wantTree(rfs.InodeID(rep.GetAttr().GetParent()))
+		c.wantTree(t, rfs.InodeID(rep.GetAttr().GetParent()))
 	})
 }
 

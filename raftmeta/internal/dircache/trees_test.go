@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
@@ -219,4 +221,32 @@ func BenchmarkJobStart(b *testing.B) {
 		b.ReportMetric(float64((cpu()-took).Microseconds())/float64(reads), "cpu-us/query")
 		each(b, all, func(_ int, cl *Client) error { return cl.CloseSession(b.Context()) })
 	}
+}
+
+// Two clients remove empty directories that the other one has for reading. Neither report waits for the other.
+func TestReadersRemoveDirectories(t *testing.T) { synctest.Test(t, testReadersRemoveDirectories) }
+
+func testReadersRemoveDirectories(t *testing.T) {
+	c := began(t, 3, nil)
+	ctx, all := c.Ctx(), [2]*Client{c.session(attr.Events{}), c.session(attr.Events{})}
+	var own, empty [2]rfs.InodeID
+	for i, cl := range all {
+		metatest.Must[any](t)(cl.Map(ctx, 0))
+		own[i] = metatest.Must[attr.Attr](t)(cl.Mkdir(ctx, rfs.RootInode, fmt.Sprint(i), 0o755, 0, 0)).Inode
+		empty[i] = metatest.Must[attr.Attr](t)(cl.Mkdir(ctx, own[i], "empty", 0o755, 0, 0)).Inode
+		metatest.Must[attr.Attr](t)(cl.Mknod(ctx, own[i], "f", plainFile))
+	}
+	for _, cl := range all {
+		for _, dir := range empty {
+			metatest.OK(t, cl.names.BorrowNow(ctx, dir))
+		}
+	}
+	var g errgroup.Group
+	for i, cl := range all {
+		g.Go(func() error {
+			_, err := cl.Rmdir(ctx, own[i], "empty")
+			return errors.Join(err, cl.Settle(ctx, own[i]))
+		})
+	}
+	metatest.OK(t, g.Wait())
 }
