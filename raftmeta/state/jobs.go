@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -289,9 +290,13 @@ func (t *Tx) keptName(parent rfs.InodeID, label string) (string, place) {
 	return "", place{}
 }
 
-// detach takes the last link of a directory, whose names RemoveFiles then removes.
+// detach takes the last link of a directory, whose names RemoveFiles then removes. A directory that is delegated for changes still counts
+// as linked until RemoveFiles has recalled it, so that the service accepts the files that its holder has made.
 func (js *jobs) detach(t *Tx, space rfs.InodeID, n *Inode) {
-	n.Nlink, n.Parent, n.Mode, n.Ctime = 0, 0, attr.TypeDir, t.now
+	if !js.cluster.has(placement.Version3) || !js.grants.conflicts(0, n.Inode, grant.Read) {
+		n.Nlink = 0
+	}
+	n.Parent, n.Mode, n.Ctime = 0, attr.TypeDir, t.now
 	t.putNode(n)
 	t.set(keyOf(t.half, kRemoved).ino(space).ino(n.Inode), binary.BigEndian.AppendUint64(nil, 0))
 	js.from[space] = min(js.from[space], n.Inode)
@@ -379,6 +384,7 @@ func (js *jobs) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found 
 	key := keyOf(t.half, kRemoved).ino(space).ino(dir)
 	if more {
 		t.set(key, binary.BigEndian.AppendUint64(nil, cookie))
+		d.Nlink = 0
 		t.touchDir(d, -left)
 		return
 	}

@@ -274,7 +274,7 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 				r.Err = cmp.Or(r.Err, metapb.Error(wire.OpMeta, wire.Status(a.GetStatus()), a))
 			}
 		}
-		if r.Err != nil && op.cmd.GetClose() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() { // these two change nothing that a program sees
+		if r.Err != nil && op.cmd.GetClose() == nil && op.cmd.GetRecallDone() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() { // these change nothing that a program sees
 			refused = append(refused, fmt.Errorf("%v: %w", op.cmd, r.Err))
 			for _, ino := range op.on {
 				q.lost[ino] = struct{}{}
