@@ -168,7 +168,7 @@ down() {
 	for net in "$dir"/net/*; do
 		umount "$net" 2>/dev/null || true
 	done
-	rm -rf --one-file-system "$dir"/{net,log,pid,mnt,key,client.toml} "$dir"/{meta,store}?
+	rm -rf --one-file-system "${dir:?}"/{net,log,pid,mnt,key,client.toml} "${dir:?}"/{meta,store}?
 	rmdir "$dir" 2>/dev/null || true
 }
 
