@@ -13,7 +13,7 @@ import (
 // Joint delegations. Sessions that change different names of one directory have it together. Each claims a name with the look-up that precedes
 // the change, and then treats the name and its file as in a directory of its own. So a change costs one query and no command.
 //
-//	the state        who has the directory jointly: open for reading and writing, with CacheNames
+//	the state        the sessions that have the directory jointly: open for reading and writing, with CacheNames
 //	the leader       the claims, in memory
 //
 // A request for a claimed name or file recalls the directory from the session with the claim. Requests for other names go on: the leader
