@@ -116,7 +116,7 @@ var calls = map[string]call{
 	"view":    {"pnn", (*caller).view},    // PATH OFFSET LENGTH
 	"count":   {"ps", (*caller).count},    // PATH flock|fcntl
 	"claim":   {"p", (*caller).claim},
-	"crowd":   {"pn", (*caller).crowd}, // DIRECTORY SEED
+	"crowd":   {"pnn", (*caller).crowd}, // DIRECTORY SEED FIRST
 
 	// The judge starts these tools itself, as root (turns.go): a child of a program would close the program's files. FROM TO
 	"cp":    {"pp", nil},

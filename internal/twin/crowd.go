@@ -11,8 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// crowdFiles is how many files a crowd makes: enough for the mounts to have their directory jointly.
-const crowdFiles = 300
+const (
+	crowdFiles = 300 // of a crowd: enough for the mounts to have their directory jointly
+	crowdStep  = 30  // of one of its steps, whose last argument is the number of the first
+)
 
 // crowdFile returns the last name of a crowd's file i, and its last bytes: nil if it is removed.
 func crowdFile(s Step, i int) (name string, last []byte) {
@@ -26,15 +28,16 @@ func crowdFile(s Step, i int) (name string, last []byte) {
 // crowd makes files, and then removes, keeps, renames or overwrites each. It does so 10 files later, and for the last ones at the end. All crowds also
 // race for some common names.
 func (c *caller) crowd() (err error) {
-	for i := 0; i < crowdFiles+10 && err == nil; i++ {
-		if i < crowdFiles {
+	first := c.num(2)
+	for i := first; i < first+crowdStep+10 && err == nil; i++ {
+		if i < first+crowdStep {
 			name, _ := crowdFile(c.Step, i)
 			if i%4 == 2 {
 				name += ".tmp"
 			}
 			err = withFile(name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, func(fd int) error { return writeAll(fd, record(i*13, c.num(1))) })
 		}
-		if i >= 10 && err == nil {
+		if i >= first+10 && err == nil {
 			err = c.finishCrowdFile(i - 10)
 		}
 	}
@@ -75,14 +78,14 @@ func (c *caller) race(i int) error {
 	return errors.Join(err, unix.Symlink("won", name+"."+c.Args[1]))
 }
 
-// checkCrowds checks the files of all crowds that have ended, and that no two of them have won one race. docs/posix.md: a mount that crashes may lose its last changes.
+// checkCrowds checks the files of all steps of crowds that have ended, and that no two crowds have won one race. docs/posix.md: a mount that crashes may lose its last changes.
 func checkCrowds(t tree, steps []Step, outcomes []outcome) error {
 	winners := map[string]bool{}
 	for n, s := range steps {
 		if s.Call != "crowd" || outcomes[n].unsure || outcomes[n].Errno != "" || slices.ContainsFunc(steps, func(d Step) bool { return d.Call == "crash" && d.Args[0] == s.Who }) {
 			continue
 		}
-		for i := range crowdFiles {
+		for i := s.num(2); i < s.num(2)+crowdStep; i++ {
 			name, want := crowdFile(s, i)
 			if got, there := t[name]; there != (want != nil) || !bytes.Equal(got.bytes, want) {
 				return differs("crowd", "%s has %s, want %s", name, describe(got.bytes), describe(want))

@@ -41,7 +41,9 @@ func generateTogether(g *generator) {
 		}
 		if i%200 == 0 {
 			for _, who := range []string{"a", "b", "c"} {
-				g.addFor(who, "crowd", "crowd", g.next())
+				for seed, first := g.next(), 0; first < crowdFiles; first += crowdStep {
+					g.addFor(who, "crowd", "crowd", seed, first)
+				}
 			}
 		}
 		g.who = pick(g, "a", "b", "c")
