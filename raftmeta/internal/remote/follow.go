@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -34,7 +33,7 @@ func (f *followers) note(rep *metapb.Response) {
 }
 
 // askFollower sends a query to a follower once, if the leader is busy. It returns nil if the leader has to answer.
-func (s *Service) askFollower(ctx context.Context, q *metapb.Query, room int) *metapb.Response {
+func (s *Service) askFollower(ctx context.Context, req *metapb.Request, room int) *metapb.Response {
 	if until := s.followers.until.Load(); until == nil || time.Now().After(*until) {
 		return nil
 	}
@@ -44,10 +43,10 @@ func (s *Service) askFollower(ctx context.Context, q *metapb.Query, room int) *m
 	}
 	attempt, done := context.WithTimeout(ctx, FirstAttempt/2)
 	defer done()
-	q.Anywhere = true
-	defer func() { q.Anywhere = false }()
+	req.GetQuery().Anywhere = true
+	defer func() { req.GetQuery().Anywhere = false }()
 	rep := new(metapb.Response)
-	st, err := s.ask(attempt, p, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, room)
+	st, err := s.ask(attempt, p, wire.OpMeta, req, rep, room)
 	s.followers.note(rep)
 	switch rep.Status = uint32(st); {
 	case ctx.Err() != nil || err == nil && rep.GetPending(): // the follower is well

@@ -211,13 +211,14 @@ func (s *Service) Query(ctx context.Context, q *metapb.Query, room int) (*metapb
 		return nil, ErrNoSession
 	}
 	q.Nonce = s.nonce
+	req := &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}
 	if attr.IsPlainRead(q) {
-		if rep := s.askFollower(ctx, q, room); rep != nil {
+		if rep := s.askFollower(ctx, req, room); rep != nil {
 			return rep, metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
 		}
 	}
 	rep := new(metapb.Response)
-	err := s.Do(ctx, wire.OpMeta, &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}, rep, room)
+	err := s.Do(ctx, wire.OpMeta, req, rep, room)
 	s.followers.note(rep)
 	return rep, err
 }
