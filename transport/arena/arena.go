@@ -270,7 +270,9 @@ func (a *Arena) reclaim(x *buf) {
 		}
 		a.empty = append(a.empty, blk)
 	default:
-		a.partial[blk.class][blk] = true
+		if len(blk.free) == 1 { // it was full
+			a.partial[blk.class][blk] = true
+		}
 		a.hot[blk.class] = blk
 	}
 	a.serveWaiters()
