@@ -11,7 +11,7 @@ import (
 //
 //	a writer   raises the limit of Memory.Dirty by the size of its buffer, until the buffer is launched. The bytes in flight
 //	           thus stay within the fixed budget, and a writer that is faster than the targets takes no more memory than that.
-//	a reader   with short reads fetches the stripe that it is in, if Memory.AheadShare is in use. It reads further ahead only within that share.
+//	a reader   with short reads or a long file fetches the stripe that it is in, if Memory.AheadShare is in use. It reads further ahead only within that share.
 
 // beginStripe gives a stream its next buffer, with the right to the memory of a whole stripe. That comes from Memory.Streams, or else from
 // a turn (turns.go). The file's lock is held, and released during the wait for the turn.

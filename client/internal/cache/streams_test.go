@@ -216,3 +216,22 @@ func TestIdleReadersGiveWay(t *testing.T) {
 		wantFree(t, c, 16)
 	})
 }
+
+// Readers with long reads get memory of Memory.Streams only while they have a long way to go.
+func TestLongReadsTakeMemoryForLongFiles(t *testing.T) {
+	for stripes, all := range map[int64]bool{longWay: false, longWay + 1: true} {
+		story(t, func(t *testing.T, c *Cache, o *owner) {
+			got := 0
+			for _, r := range newReaders(t, o, 16) {
+				r.long = true
+				r.Advance(0, stripeSize/4, stripes*stripeSize, true)
+				if synctest.Wait(); !r.find(0).failed() {
+					got++
+				}
+			}
+			if all != (got == 16) {
+				t.Errorf("%d of 16 readers of %d stripes have got their first one", got, stripes)
+			}
+		})
+	}
+}
