@@ -154,7 +154,10 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 	} else {
 		n.target = string(rest)
 	}
-	return n, d.End("inode " + ino.String())
+	if d.End("") != nil { // most calls need no name
+		return n, d.End("inode " + ino.String())
+	}
+	return n, nil
 }
 
 // dirent is the value of an entry.
