@@ -24,8 +24,8 @@ import (
 //
 // A claim is one more Open of the file, which the service grants like any other, followed by its Release.
 
-// idleCheck is how often the client looks for shared files that it does not use: half the shortest time of grant.ForIdle.
-const idleCheck = 125 * time.Millisecond
+// idleCheck is how often the client looks for shared files that it does not use: a little more often than it can give one up.
+const idleCheck = 25 * time.Millisecond
 
 // setCache takes over the cache mode of a grant or recall, unless that is older than the one in force. It reports whether the client has
 // lost the right to keep written bytes. A grant never lowers the mode: the service sends recalls for that, before it answers an open. mu is held.

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -32,6 +33,11 @@ func (f *File) read(ctx context.Context, p []byte, off int64) (n int, err error)
 		if last, _ := ino.doubtfulEnd(); last == 0 || n == 0 {
 			break
 		}
+	}
+	if errors.Is(err, io.EOF) && f.flags&OpenWrite == 0 {
+		ino.mu.Lock()
+		ino.lease.ReachEnd()
+		ino.mu.Unlock()
 	}
 	return n, err
 }

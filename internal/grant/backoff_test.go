@@ -77,6 +77,8 @@ func (w *world) handleHolder(a args) {
 		w.say("asks first: %v", h.BeginUse())
 	case "end-use":
 		h.EndUse(func() time.Time { return w.now })
+	case "reach-end":
+		h.ReachEnd()
 	case "request":
 		h.BeginRequest()
 	case "granted", "failed":

@@ -19,6 +19,7 @@ type Holder struct {
 	users    int       // operations on the file's bytes that are under way
 	requests int       // for the file's lease, under way
 	lastUse  time.Time // while the file was shared
+	atEnd    bool      // the last operation has read to the end of the file
 	regain   Pause     // begins with a recall
 	idle     Pause     // begins with GiveUp. Its length is the time without use that leads to that
 
@@ -50,7 +51,7 @@ func (h *Holder) Set(m Mode, number uint64, now time.Time) bool {
 
 // BeginUse counts an operation until EndUse. It reports whether the session must ask for the file first.
 func (h *Holder) BeginUse() (ask bool) {
-	h.users++
+	h.users, h.atEnd = h.users+1, false
 	return h.GivenUp
 }
 
@@ -60,6 +61,12 @@ func (h *Holder) EndUse(now func() time.Time) {
 		h.Touch(now())
 	}
 }
+
+// endShare divides the time until GiveUp after ReachEnd.
+const endShare = 8
+
+// ReachEnd notes that a reader has got to the end of the file. One that follows a log now pauses, and each append costs a command until it gives the file up.
+func (h *Holder) ReachEnd() { h.atEnd = true }
 
 // Touch begins the time without use anew.
 func (h *Holder) Touch(now time.Time) { h.lastUse = now }
@@ -82,7 +89,11 @@ func (h *Holder) MayRegain(now time.Time) bool {
 
 // Unused reports whether a shared file has had no use for so long that the session should give it up.
 func (h *Holder) Unused(now time.Time) bool {
-	return h.users+h.requests == 0 && now.Sub(h.lastUse) >= h.idle.Length()
+	wait := h.idle.Length()
+	if h.atEnd {
+		wait /= endShare
+	}
+	return h.users+h.requests == 0 && now.Sub(h.lastUse) >= wait
 }
 
 // GiveUp notes that the session gives the file up.
