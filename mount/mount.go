@@ -116,7 +116,10 @@ func (s *Server) recalled(ino rfs.InodeID) {
 
 // protocol returns the options of the FUSE protocol that the mount offers the kernel.
 func (s *Server) protocol() *fuse.MountOptions {
-	o := s.cfg.Options
+	o, level := s.cfg.Options, slog.LevelWarn
+	if o.Debug && s.cfg.Log.Enabled(context.Background(), slog.LevelDebug) { // a log limits the lines of higher levels
+		level = slog.LevelDebug
+	}
 	return &fuse.MountOptions{
 		MaxWrite:      o.MaxRead,
 		MaxReadAhead:  MaxIO,
@@ -130,7 +133,7 @@ func (s *Server) protocol() *fuse.MountOptions {
 		EnableSymlinkCaching: true, // the target of a link never changes
 		EnableAcl:            true,
 		PanicHandler:         panicked(s.cfg.Log),
-		Logger:               slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
+		Logger:               slog.NewLogLogger(s.cfg.Log.Handler(), level),
 		Debug:                o.Debug,
 	}
 }

@@ -98,7 +98,7 @@ func (s *story) mountOfADeadProlog(point string) {
 func (s *story) mountedJob(dir string) {
 	point := filepath.Join(dir, "scratch")
 	const script = `set -e
-"$EXE" --config "$CONFIG" mount --background --job 4711 "$POINT"
+"$EXE" --config "$CONFIG" mount --background -o debug,log="$POINT.log" --job 4711 "$POINT"
 trap '"$EXE" umount "$POINT"' EXIT
 cd "$POINT"
 mkdir dir; echo 1 > dir/result; mv dir/result .; mkdir sub; mv sub dir/; mv dir/sub .; rmdir sub
@@ -109,6 +109,8 @@ test "$(stat -c %i ..)" = "$(stat -c %i "$(dirname "$POINT")")"
 test ! -e jobs
 getfattr --only-values -n user.rfs.expires . | grep -q '^20..-..-..T..:..:..Z$'
 "$EXE" --config "$CONFIG" job ls --json | grep -q '"mounts": 1'
+for i in $(seq 100); do test ! -e none$i; done
+grep -q 'LOOKUP.*none100' "$POINT.log"
 cat result; cd /`
 	if err := os.Mkdir(point, 0o700); err != nil {
 		s.t.Fatal(err)

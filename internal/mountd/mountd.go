@@ -53,7 +53,7 @@ func Serve(ctx context.Context, r Request) (err error) {
 	if err != nil {
 		return err
 	}
-	log, closeLog, err := mountLog(mo.Log, dir, r.Verbose)
+	log, closeLog, err := mountLog(mo.Log, dir, r.Verbose || mo.Debug)
 	if err != nil {
 		return err
 	}
