@@ -38,6 +38,9 @@ type Backoff[T ~int64] struct {
 // Length returns how many uses, or how much time, the session waits for.
 func (b *Backoff[T]) Length() T { return b.length }
 
+// IsFirst reports whether the back-off has its first length.
+func (b *Backoff[T]) IsFirst() bool { return b.length == b.rule.first }
+
 // Reset goes back to the first length.
 func (b *Backoff[T]) Reset() { b.length = b.rule.first }
 

@@ -43,10 +43,10 @@ func (w *worker) lookThrough(ctx context.Context, name int) (attr.Attr, error) {
 const emptyDirs = 4
 
 // watchMade looks the names up again and again, so that the client gets their directory for reading, and its kernel keeps them. Half of the
-// time it first lists the empty directories beside theirs, so that the client gets the tree above.
+// time it first walks beside that directory.
 func (w *worker) watchMade(ctx context.Context) error {
-	for _, dir := range w.c.empty[:emptyDirs*w.rng.IntN(2)] {
-		if _, _, err := w.m.ReadDir(ctx, dir, 0, 0, false); err != nil {
+	if w.rng.IntN(2) == 1 {
+		if err := w.walkBeside(ctx); err != nil {
 			return err
 		}
 	}
@@ -57,4 +57,16 @@ func (w *worker) watchMade(ctx context.Context) error {
 		pause.For(ctx, millis(w.rng, 6))
 	}
 	return nil
+}
+
+// walkBeside lists the empty directories and the one above, and looks up one more. The client gets their tree, and the directory of the made names ahead.
+func (w *worker) walkBeside(ctx context.Context) error {
+	top := w.c.dirs[4]
+	for _, dir := range append([]rfs.InodeID{top}, w.c.empty...) {
+		if _, _, err := w.m.ReadDir(ctx, dir, 0, 0, false); err != nil {
+			return err
+		}
+	}
+	_, err := w.m.Lookup(ctx, top, "d1")
+	return err
 }

@@ -115,7 +115,7 @@ func (g *generator) phrases(steps int) {
 		if g.oneIn(3) {
 			g.who = g.anyone()
 		}
-		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look,
+		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look, g.walk,
 			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special)()
 	}
 }
@@ -245,6 +245,33 @@ func (g *generator) look() {
 			g.add("access", f, 1+g.IntN(7))
 		default:
 			g.add(pick(g, "stat", "stat", "get", "get", "get", "xattrs", "readlink"), f)
+		}
+	}
+}
+
+// walk does what ls -R, chmod -R or rm -r does to a new tree, while other programs use directories that it has not reached.
+func (g *generator) walk() {
+	if !g.oneIn(3) {
+		return
+	}
+	top, files := g.newDir(g.dir()), make([]string, 14)
+	for i := range files {
+		files[i] = g.newFile(g.newDir(top))
+		g.add("put", files[i], g.IntN(5000), g.next())
+	}
+	g.who = g.anyone()
+	g.add("list", top)
+	call := pick(g, "stat", "chmod", "unlink")
+	for i, f := range files {
+		if g.add("list", path.Dir(f)); call == "chmod" {
+			g.add(call, f, "0755")
+		} else {
+			g.add(call, f)
+		}
+		if later := pick(g, files[i:]...); g.oneIn(4) {
+			g.addFor(g.anyone(), "append", later, g.IntN(5000), g.next())
+		} else if g.oneIn(4) {
+			g.addFor(g.anyone(), "get", later)
 		}
 	}
 }

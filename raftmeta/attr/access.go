@@ -47,7 +47,7 @@ var rights = map[string]right{
 	"Purged": members, "TrimSwept": members, "Recovered": members, "CountStep": members, "Repack": members, "RemoveFiles": members,
 
 	// Queries.
-	"Lookup": clients, "Getattr": clients, "Readdir": clients, "Readlink": clients, "Getxattr": clients, "Listxattr": clients,
+	"Lookup": clients, "Getattr": clients, "Readdir": clients, "Readlink": clients, "Getxattr": clients, "Listxattr": clients, "Queries": clients,
 	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,

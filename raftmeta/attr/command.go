@@ -1,6 +1,8 @@
 package attr
 
 import (
+	"slices"
+
 	"rfs/raftmeta/metapb"
 )
 
@@ -56,6 +58,8 @@ func IsPlainRead(q *metapb.Query) bool {
 	switch op := q.GetOp().(type) {
 	case *metapb.Query_Lookup:
 		return !op.Lookup.GetClaim()
+	case *metapb.Query_Queries:
+		return !slices.ContainsFunc(op.Queries.GetAll(), func(q *metapb.Query) bool { return q.GetQueries() != nil || !IsPlainRead(q) })
 	case *metapb.Query_Getattr, *metapb.Query_Readdir, *metapb.Query_Readlink, *metapb.Query_Getxattr, *metapb.Query_Listxattr:
 		return true
 	}

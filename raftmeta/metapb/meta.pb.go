@@ -2106,6 +2106,7 @@ type Commit struct {
 	Run           *Run                   `protobuf:"bytes,10,opt,name=run,proto3" json:"run,omitempty"`               // since version 3
 	Gaps          bool                   `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`            // the client is about to send bytes that lie behind a hole; since version 3
 	Unsent        int64                  `protobuf:"varint,12,opt,name=unsent,proto3" json:"unsent,omitempty"`        // one more than the offset of the first new byte that the targets may lack; 0: they have all; since version 3
+	Forward       bool                   `protobuf:"varint,13,opt,name=forward,proto3" json:"forward,omitempty"`      // mtime does not take back that of another client's later write (attr.Attr.MtimeAfter); since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2222,6 +2223,13 @@ func (x *Commit) GetUnsent() int64 {
 		return x.Unsent
 	}
 	return 0
+}
+
+func (x *Commit) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
 }
 
 // Run is bytes without a gap that a client has written since its last commit.
@@ -3144,8 +3152,8 @@ func (x *Delegate) GetJoint() bool {
 	return false
 }
 
-// Batch has the changes that a session has already made in directories that are delegated to it, in order.
-// The leader divides a large one into several log entries.
+// Batch has the changes that a session has already made in directories that are delegated to it, in order. From version 3 on it may
+// instead have Delegates, which recall nothing. The leader divides a large one into several log entries.
 type Batch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Commands      []*Command             `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
@@ -4989,6 +4997,7 @@ type Query struct {
 	//	*Query_UseRange
 	//	*Query_Untouched
 	//	*Query_ListOwners
+	//	*Query_Queries
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5232,6 +5241,15 @@ func (x *Query) GetListOwners() *ListOwners {
 	return nil
 }
 
+func (x *Query) GetQueries() *Queries {
+	if x != nil {
+		if x, ok := x.Op.(*Query_Queries); ok {
+			return x.Queries
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5316,6 +5334,10 @@ type Query_ListOwners struct {
 	ListOwners *ListOwners `protobuf:"bytes,75,opt,name=list_owners,json=listOwners,proto3,oneof"` // since version 3
 }
 
+type Query_Queries struct {
+	Queries *Queries `protobuf:"bytes,76,opt,name=queries,proto3,oneof"` // since version 3
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5356,6 +5378,54 @@ func (*Query_Untouched) isQuery_Op() {}
 
 func (*Query_ListOwners) isQuery_Op() {}
 
+func (*Query_Queries) isQuery_Op() {}
+
+// Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
+// The last ones are missing if the listings before them have used up the bytes of one.
+type Queries struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	All           []*Query               `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Queries) Reset() {
+	*x = Queries{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Queries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Queries) ProtoMessage() {}
+
+func (x *Queries) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Queries.ProtoReflect.Descriptor instead.
+func (*Queries) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *Queries) GetAll() []*Query {
+	if x != nil {
+		return x.All
+	}
+	return nil
+}
+
 // ListOwners asks for the nonces of the clients that opened a session and the next ones. Targets check the requests of clients with them.
 type ListOwners struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5366,7 +5436,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5378,7 +5448,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5391,7 +5461,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -5412,7 +5482,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5424,7 +5494,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5437,7 +5507,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -5471,7 +5541,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5483,7 +5553,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5496,7 +5566,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -5558,7 +5628,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5570,7 +5640,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5583,7 +5653,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -5610,7 +5680,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5622,7 +5692,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5635,7 +5705,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -5659,7 +5729,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5671,7 +5741,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5684,7 +5754,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -5732,7 +5802,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5744,7 +5814,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5757,7 +5827,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Claim) GetName() []byte {
@@ -5785,7 +5855,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5797,7 +5867,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5810,7 +5880,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -5848,7 +5918,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +5930,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5873,7 +5943,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -5927,7 +5997,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5939,7 +6009,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5952,7 +6022,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -5972,7 +6042,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5984,7 +6054,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5997,7 +6067,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -6023,7 +6093,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6035,7 +6105,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6048,7 +6118,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -6068,7 +6138,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6080,7 +6150,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6163,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -6118,7 +6188,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6200,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6213,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 type GetMap struct {
@@ -6158,7 +6228,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6170,7 +6240,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6183,7 +6253,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -6224,7 +6294,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6236,7 +6306,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6249,7 +6319,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -6275,7 +6345,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6287,7 +6357,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6300,7 +6370,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -6319,7 +6389,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6331,7 +6401,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6344,7 +6414,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -6367,7 +6437,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6379,7 +6449,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6392,7 +6462,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -6444,7 +6514,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6456,7 +6526,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6469,7 +6539,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -6524,7 +6594,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6536,7 +6606,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6549,7 +6619,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -6599,7 +6669,7 @@ type Response struct {
 	Committed  []*Attr                `protobuf:"bytes,29,rep,name=committed,proto3" json:"committed,omitempty"` // Close: of each file with a commit, the size and the change
 	// Nothing was done: another session has the names of this directory, and must give them back first.
 	Delegated     uint64         `protobuf:"varint,30,opt,name=delegated,proto3" json:"delegated,omitempty"`
-	Batch         []*Response    `protobuf:"bytes,31,rep,name=batch,proto3" json:"batch,omitempty"`      // to each command of a Batch
+	Batch         []*Response    `protobuf:"bytes,31,rep,name=batch,proto3" json:"batch,omitempty"`      // to each command of a Batch, or to Queries
 	Version       uint32         `protobuf:"varint,32,opt,name=version,proto3" json:"version,omitempty"` // to a RaftBatch: as in Request
 	Versions      *Versions      `protobuf:"bytes,33,opt,name=versions,proto3" json:"versions,omitempty"`
 	Room          uint32         `protobuf:"varint,40,opt,name=room,proto3" json:"room,omitempty"` // to a RaftBatch: 1: the replica's disk has space, 2: it is nearly full
@@ -6625,7 +6695,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6637,7 +6707,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6650,7 +6720,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -7015,7 +7085,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7027,7 +7097,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7040,7 +7110,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -7079,7 +7149,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7091,7 +7161,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7104,7 +7174,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -7166,7 +7236,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7178,7 +7248,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7191,7 +7261,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -7282,7 +7352,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7364,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7377,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -7492,7 +7562,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7504,7 +7574,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7517,7 +7587,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -7573,7 +7643,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7585,7 +7655,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7598,7 +7668,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -7633,7 +7703,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7645,7 +7715,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7658,7 +7728,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -7696,7 +7766,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7708,7 +7778,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7721,7 +7791,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -7777,7 +7847,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7789,7 +7859,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7802,7 +7872,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -7832,7 +7902,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7844,7 +7914,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7857,7 +7927,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -7909,7 +7979,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7921,7 +7991,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7934,7 +8004,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -7993,7 +8063,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8005,7 +8075,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8018,7 +8088,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -8079,7 +8149,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8091,7 +8161,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8104,7 +8174,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -8175,7 +8245,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8187,7 +8257,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8200,7 +8270,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -8294,7 +8364,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8306,7 +8376,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8319,7 +8389,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -8383,7 +8453,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8395,7 +8465,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8408,7 +8478,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -8456,7 +8526,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8468,7 +8538,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8481,7 +8551,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -8513,7 +8583,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8525,7 +8595,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8538,7 +8608,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -8607,7 +8677,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8619,7 +8689,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8632,7 +8702,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -8717,7 +8787,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8729,7 +8799,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8742,7 +8812,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -8877,7 +8947,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8889,7 +8959,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8902,7 +8972,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Status) GetLeader() bool {
@@ -8925,7 +8995,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8937,7 +9007,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8950,7 +9020,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -8997,7 +9067,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9009,7 +9079,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9022,7 +9092,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -9041,7 +9111,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9053,7 +9123,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9066,7 +9136,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -9087,7 +9157,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9099,7 +9169,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9112,7 +9182,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -9138,7 +9208,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9150,7 +9220,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9163,7 +9233,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -9183,7 +9253,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9195,7 +9265,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9208,7 +9278,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -9230,7 +9300,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9242,7 +9312,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9255,7 +9325,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -9291,7 +9361,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9303,7 +9373,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9316,7 +9386,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Participant) GetKind() string {
@@ -9358,7 +9428,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9370,7 +9440,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9383,7 +9453,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Member) GetId() uint64 {
@@ -9442,7 +9512,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9454,7 +9524,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9467,7 +9537,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -9673,7 +9743,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9685,7 +9755,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9698,7 +9768,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -9751,7 +9821,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9763,7 +9833,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9776,7 +9846,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -9834,7 +9904,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9846,7 +9916,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9859,7 +9929,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -9903,7 +9973,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9915,7 +9985,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9928,7 +9998,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -10141,7 +10211,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12*\n" +
-	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xd8\x02\n" +
+	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xf2\x02\n" +
 	"\x06Commit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
@@ -10155,7 +10225,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x03run\x18\n" +
 	" \x01(\v2\x0f.rfs.metapb.RunR\x03run\x12\x12\n" +
 	"\x04gaps\x18\v \x01(\bR\x04gaps\x12\x16\n" +
-	"\x06unsent\x18\f \x01(\x03R\x06unsentB\n" +
+	"\x06unsent\x18\f \x01(\x03R\x06unsent\x12\x18\n" +
+	"\aforward\x18\r \x01(\bR\aforwardB\n" +
 	"\n" +
 	"\b_writtenB\n" +
 	"\n" +
@@ -10349,7 +10420,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\x8a\t\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xbb\t\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -10376,8 +10447,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tuse_range\x180 \x01(\v2\x14.rfs.metapb.UseRangeH\x00R\buseRange\x125\n" +
 	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouched\x129\n" +
 	"\vlist_owners\x18K \x01(\v2\x16.rfs.metapb.ListOwnersH\x00R\n" +
-	"listOwnersB\x04\n" +
-	"\x02op\"\"\n" +
+	"listOwners\x12/\n" +
+	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueriesB\x04\n" +
+	"\x02op\".\n" +
+	"\aQueries\x12#\n" +
+	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"\"\n" +
 	"\n" +
 	"ListOwners\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\";\n" +
@@ -10773,7 +10847,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),        // 0: rfs.metapb.Request
 	(*LockWait)(nil),       // 1: rfs.metapb.LockWait
@@ -10838,72 +10912,73 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*TrimSwept)(nil),      // 60: rfs.metapb.TrimSwept
 	(*Recovered)(nil),      // 61: rfs.metapb.Recovered
 	(*Query)(nil),          // 62: rfs.metapb.Query
-	(*ListOwners)(nil),     // 63: rfs.metapb.ListOwners
-	(*Untouched)(nil),      // 64: rfs.metapb.Untouched
-	(*UseRange)(nil),       // 65: rfs.metapb.UseRange
-	(*Range)(nil),          // 66: rfs.metapb.Range
-	(*ListQuotas)(nil),     // 67: rfs.metapb.ListQuotas
-	(*Lookup)(nil),         // 68: rfs.metapb.Lookup
-	(*Claim)(nil),          // 69: rfs.metapb.Claim
-	(*Getattr)(nil),        // 70: rfs.metapb.Getattr
-	(*Readdir)(nil),        // 71: rfs.metapb.Readdir
-	(*Readlink)(nil),       // 72: rfs.metapb.Readlink
-	(*Getxattr)(nil),       // 73: rfs.metapb.Getxattr
-	(*Listxattr)(nil),      // 74: rfs.metapb.Listxattr
-	(*TestLock)(nil),       // 75: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),    // 76: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),         // 77: rfs.metapb.GetMap
-	(*EventDone)(nil),      // 78: rfs.metapb.EventDone
-	(*Openers)(nil),        // 79: rfs.metapb.Openers
-	(*ListSessions)(nil),   // 80: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),      // 81: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),   // 82: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),   // 83: rfs.metapb.ReportTarget
-	(*Response)(nil),       // 84: rfs.metapb.Response
-	(*RangeLease)(nil),     // 85: rfs.metapb.RangeLease
-	(*Quota)(nil),          // 86: rfs.metapb.Quota
-	(*SessionInfo)(nil),    // 87: rfs.metapb.SessionInfo
-	(*Attr)(nil),           // 88: rfs.metapb.Attr
-	(*Layout)(nil),         // 89: rfs.metapb.Layout
-	(*Trim)(nil),           // 90: rfs.metapb.Trim
-	(*OpenResult)(nil),     // 91: rfs.metapb.OpenResult
-	(*DirEntry)(nil),       // 92: rfs.metapb.DirEntry
-	(*Xattrs)(nil),         // 93: rfs.metapb.Xattrs
-	(*Opener)(nil),         // 94: rfs.metapb.Opener
-	(*Statfs)(nil),         // 95: rfs.metapb.Statfs
-	(*MapChunk)(nil),       // 96: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil), // 97: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),  // 98: rfs.metapb.EventsRequest
-	(*Event)(nil),          // 99: rfs.metapb.Event
-	(*Recall)(nil),         // 100: rfs.metapb.Recall
-	(*SizeWanted)(nil),     // 101: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),      // 102: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),  // 103: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),   // 104: rfs.metapb.AdminRequest
-	(*Status)(nil),         // 105: rfs.metapb.Status
-	(*Init)(nil),           // 106: rfs.metapb.Init
-	(*AddMember)(nil),      // 107: rfs.metapb.AddMember
-	(*RemoveMember)(nil),   // 108: rfs.metapb.RemoveMember
-	(*Backup)(nil),         // 109: rfs.metapb.Backup
-	(*Transfer)(nil),       // 110: rfs.metapb.Transfer
-	(*Upgrade)(nil),        // 111: rfs.metapb.Upgrade
-	(*Versions)(nil),       // 112: rfs.metapb.Versions
-	(*Participant)(nil),    // 113: rfs.metapb.Participant
-	(*Member)(nil),         // 114: rfs.metapb.Member
-	(*ReplicaStatus)(nil),  // 115: rfs.metapb.ReplicaStatus
-	(*HoldUp)(nil),         // 116: rfs.metapb.HoldUp
-	(*Rebuild)(nil),        // 117: rfs.metapb.Rebuild
-	(*Balance)(nil),        // 118: rfs.metapb.Balance
-	(*Progress)(nil),       // 119: rfs.metapb.Progress
-	(*CreateJob)(nil),      // 120: rfs.metapb.CreateJob
-	(*EndJob)(nil),         // 121: rfs.metapb.EndJob
-	(*ExtendJob)(nil),      // 122: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),    // 123: rfs.metapb.RemoveFiles
-	(*ListJobs)(nil),       // 124: rfs.metapb.ListJobs
-	(*TopJobs)(nil),        // 125: rfs.metapb.TopJobs
-	(*Job)(nil),            // 126: rfs.metapb.Job
-	(*JobLoad)(nil),        // 127: rfs.metapb.JobLoad
-	(*OpCount)(nil),        // 128: rfs.metapb.OpCount
+	(*Queries)(nil),        // 63: rfs.metapb.Queries
+	(*ListOwners)(nil),     // 64: rfs.metapb.ListOwners
+	(*Untouched)(nil),      // 65: rfs.metapb.Untouched
+	(*UseRange)(nil),       // 66: rfs.metapb.UseRange
+	(*Range)(nil),          // 67: rfs.metapb.Range
+	(*ListQuotas)(nil),     // 68: rfs.metapb.ListQuotas
+	(*Lookup)(nil),         // 69: rfs.metapb.Lookup
+	(*Claim)(nil),          // 70: rfs.metapb.Claim
+	(*Getattr)(nil),        // 71: rfs.metapb.Getattr
+	(*Readdir)(nil),        // 72: rfs.metapb.Readdir
+	(*Readlink)(nil),       // 73: rfs.metapb.Readlink
+	(*Getxattr)(nil),       // 74: rfs.metapb.Getxattr
+	(*Listxattr)(nil),      // 75: rfs.metapb.Listxattr
+	(*TestLock)(nil),       // 76: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),    // 77: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),         // 78: rfs.metapb.GetMap
+	(*EventDone)(nil),      // 79: rfs.metapb.EventDone
+	(*Openers)(nil),        // 80: rfs.metapb.Openers
+	(*ListSessions)(nil),   // 81: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),      // 82: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),   // 83: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),   // 84: rfs.metapb.ReportTarget
+	(*Response)(nil),       // 85: rfs.metapb.Response
+	(*RangeLease)(nil),     // 86: rfs.metapb.RangeLease
+	(*Quota)(nil),          // 87: rfs.metapb.Quota
+	(*SessionInfo)(nil),    // 88: rfs.metapb.SessionInfo
+	(*Attr)(nil),           // 89: rfs.metapb.Attr
+	(*Layout)(nil),         // 90: rfs.metapb.Layout
+	(*Trim)(nil),           // 91: rfs.metapb.Trim
+	(*OpenResult)(nil),     // 92: rfs.metapb.OpenResult
+	(*DirEntry)(nil),       // 93: rfs.metapb.DirEntry
+	(*Xattrs)(nil),         // 94: rfs.metapb.Xattrs
+	(*Opener)(nil),         // 95: rfs.metapb.Opener
+	(*Statfs)(nil),         // 96: rfs.metapb.Statfs
+	(*MapChunk)(nil),       // 97: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil), // 98: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),  // 99: rfs.metapb.EventsRequest
+	(*Event)(nil),          // 100: rfs.metapb.Event
+	(*Recall)(nil),         // 101: rfs.metapb.Recall
+	(*SizeWanted)(nil),     // 102: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),      // 103: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),  // 104: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),   // 105: rfs.metapb.AdminRequest
+	(*Status)(nil),         // 106: rfs.metapb.Status
+	(*Init)(nil),           // 107: rfs.metapb.Init
+	(*AddMember)(nil),      // 108: rfs.metapb.AddMember
+	(*RemoveMember)(nil),   // 109: rfs.metapb.RemoveMember
+	(*Backup)(nil),         // 110: rfs.metapb.Backup
+	(*Transfer)(nil),       // 111: rfs.metapb.Transfer
+	(*Upgrade)(nil),        // 112: rfs.metapb.Upgrade
+	(*Versions)(nil),       // 113: rfs.metapb.Versions
+	(*Participant)(nil),    // 114: rfs.metapb.Participant
+	(*Member)(nil),         // 115: rfs.metapb.Member
+	(*ReplicaStatus)(nil),  // 116: rfs.metapb.ReplicaStatus
+	(*HoldUp)(nil),         // 117: rfs.metapb.HoldUp
+	(*Rebuild)(nil),        // 118: rfs.metapb.Rebuild
+	(*Balance)(nil),        // 119: rfs.metapb.Balance
+	(*Progress)(nil),       // 120: rfs.metapb.Progress
+	(*CreateJob)(nil),      // 121: rfs.metapb.CreateJob
+	(*EndJob)(nil),         // 122: rfs.metapb.EndJob
+	(*ExtendJob)(nil),      // 123: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),    // 124: rfs.metapb.RemoveFiles
+	(*ListJobs)(nil),       // 125: rfs.metapb.ListJobs
+	(*TopJobs)(nil),        // 126: rfs.metapb.TopJobs
+	(*Job)(nil),            // 127: rfs.metapb.Job
+	(*JobLoad)(nil),        // 128: rfs.metapb.JobLoad
+	(*OpCount)(nil),        // 129: rfs.metapb.OpCount
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -10953,10 +11028,10 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	4,   // 44: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
 	37,  // 45: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
 	20,  // 46: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	120, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	121, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	122, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	123, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	121, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	122, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	123, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	124, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
 	8,   // 51: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
 	17,  // 52: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
 	2,   // 53: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
@@ -10980,94 +11055,96 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	48,  // 71: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
 	46,  // 72: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
 	54,  // 73: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	89,  // 74: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	90,  // 74: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
 	59,  // 75: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
 	39,  // 76: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	68,  // 77: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	70,  // 78: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	71,  // 79: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	72,  // 80: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	73,  // 81: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	74,  // 82: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	75,  // 83: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	76,  // 84: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	77,  // 85: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	78,  // 86: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	81,  // 87: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	83,  // 88: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	79,  // 89: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	80,  // 90: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	67,  // 91: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	124, // 92: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	125, // 93: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	65,  // 94: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	64,  // 95: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	63,  // 96: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	66,  // 97: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	66,  // 98: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	69,  // 99: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	38,  // 100: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	82,  // 101: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	88,  // 102: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	91,  // 103: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	92,  // 104: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	38,  // 105: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	95,  // 106: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	96,  // 107: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	97,  // 108: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	40,  // 109: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	94,  // 110: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	99,  // 111: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	115, // 112: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	88,  // 113: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	84,  // 114: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	112, // 115: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	87,  // 116: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	86,  // 117: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	35,  // 118: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	126, // 119: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	127, // 120: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	28,  // 121: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	85,  // 122: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	66,  // 123: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	35,  // 124: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	35,  // 125: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	89,  // 126: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	90,  // 127: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	22,  // 128: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	19,  // 129: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	39,  // 130: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	88,  // 131: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	93,  // 132: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	128, // 133: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	100, // 134: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	101, // 135: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	40,  // 136: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	40,  // 137: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	105, // 138: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	106, // 139: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	107, // 140: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	108, // 141: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	110, // 142: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	109, // 143: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	111, // 144: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	114, // 145: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	40,  // 146: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	113, // 147: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	40,  // 148: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	114, // 149: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	119, // 150: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	82,  // 151: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	117, // 152: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	118, // 153: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	116, // 154: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	126, // 155: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	86,  // 156: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	157, // [157:157] is the sub-list for method output_type
-	157, // [157:157] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	69,  // 77: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	71,  // 78: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	72,  // 79: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	73,  // 80: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	74,  // 81: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	75,  // 82: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	76,  // 83: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	77,  // 84: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	78,  // 85: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	79,  // 86: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	82,  // 87: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	84,  // 88: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	80,  // 89: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	81,  // 90: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	68,  // 91: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	125, // 92: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	126, // 93: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	66,  // 94: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	65,  // 95: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	64,  // 96: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	63,  // 97: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	62,  // 98: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	67,  // 99: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	67,  // 100: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	70,  // 101: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	38,  // 102: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	83,  // 103: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	89,  // 104: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	92,  // 105: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	93,  // 106: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	38,  // 107: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	96,  // 108: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	97,  // 109: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	98,  // 110: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	40,  // 111: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	95,  // 112: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	100, // 113: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	116, // 114: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	89,  // 115: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	85,  // 116: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	113, // 117: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	88,  // 118: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	87,  // 119: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	35,  // 120: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	127, // 121: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	128, // 122: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	28,  // 123: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	86,  // 124: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	67,  // 125: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	35,  // 126: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	35,  // 127: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	90,  // 128: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	91,  // 129: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	22,  // 130: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	19,  // 131: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	39,  // 132: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	89,  // 133: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	94,  // 134: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	129, // 135: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	101, // 136: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	102, // 137: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	40,  // 138: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	40,  // 139: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	106, // 140: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	107, // 141: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	108, // 142: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	109, // 143: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	111, // 144: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	110, // 145: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	112, // 146: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	115, // 147: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	40,  // 148: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	114, // 149: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	40,  // 150: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	115, // 151: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	120, // 152: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	83,  // 153: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	118, // 154: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	119, // 155: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	117, // 156: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	127, // 157: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	87,  // 158: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	159, // [159:159] is the sub-list for method output_type
+	159, // [159:159] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11153,13 +11230,14 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_UseRange)(nil),
 		(*Query_Untouched)(nil),
 		(*Query_ListOwners)(nil),
+		(*Query_Queries)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[95].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[99].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[96].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[104].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[105].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -11174,7 +11252,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   120,
+			NumMessages:   121,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

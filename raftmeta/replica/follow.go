@@ -38,13 +38,13 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *meta
 	if rep.GetDelegated() != 0 || q.GetGetattr().GetFresh() && rep.GetAttr().GetWriters() {
 		rep = &metapb.Response{Pending: true}
 	}
-	rep.Busy = r.isBusy(followerShare)
+	rep.Busy = r.isBusy(q, followerShare)
 	return rep
 }
 
 // isBusy counts a query, and reports whether this replica gets more than a share of Options.BusyReads.
-func (r *Replica) isBusy(share int) bool {
-	rate, most := r.reads.count(time.Now()), r.opts.BusyReads
+func (r *Replica) isBusy(q *metapb.Query, share int) bool {
+	rate, most := r.reads.count(time.Now(), max(1, len(q.GetQueries().GetAll()))), r.opts.BusyReads
 	if most == 0 {
 		most = busyPerProcessor * runtime.GOMAXPROCS(0)
 	}
@@ -62,9 +62,9 @@ type readRate struct {
 	before, last atomic.Uint64 // all at its beginning, and the queries of the period before
 }
 
-// count counts a query, and returns how many there are in a second.
-func (r *readRate) count(now time.Time) int {
-	all, period := r.all.Add(1), now.UnixNano()/int64(rateTime)
+// count counts n queries, and returns how many there are in a second.
+func (r *readRate) count(now time.Time, n int) int {
+	all, period := r.all.Add(uint64(n)), now.UnixNano()/int64(rateTime)
 	if old := r.period.Load(); old != period && r.period.CompareAndSwap(old, period) {
 		r.last.Store((all - min(all, r.before.Swap(all))) / uint64(max(period-old, 1)))
 	}

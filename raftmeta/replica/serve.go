@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -187,7 +188,7 @@ func (l *lead) clearAndExecute(ctx context.Context, cmd *metapb.Command) *metapb
 	return rep
 }
 
-// grows reports whether a command makes names, or lets a client make some. A Batch does not count: its changes have been made.
+// grows reports whether a command makes names, or lets a client make some. The changes of a Batch do not count: they have been made.
 func (r *Replica) grows(cmd *metapb.Command) bool {
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_Create: // may also open an existing file
@@ -195,6 +196,8 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 		return err == nil && rep.GetStatus() == uint32(wire.StatusNotFound)
 	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate:
 		return true
+	case *metapb.Command_Batch:
+		return slices.ContainsFunc(op.Batch.GetCommands(), func(c *metapb.Command) bool { return c.GetDelegate() != nil })
 	}
 	return false
 }
@@ -254,7 +257,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 		return l.useRange(ctx, id, op.UseRange)
 	}
 	rep := l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })
-	rep.Busy = attr.IsPlainRead(q) && r.isBusy(1)
+	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1)
 	return rep
 }
 

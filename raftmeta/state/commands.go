@@ -70,6 +70,9 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 			}
 		}
 	case *metapb.Command_Delegate:
+		if batched && s.cluster.has(placement.Version3) {
+			return 0
+		}
 		return s.grants.delegatedDelegate(id, cmd)
 	case *metapb.Command_Lock:
 		if home, _ := s.fileLocks.lockHome(id, rfs.InodeID(op.Lock.GetInode()), grant.Write); home != 0 {
@@ -236,7 +239,7 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	return s.stepMap(t, cmd)
 }
 
-// batch applies the changes that a session has already made by itself.
+// batch applies the changes that a session has already made by itself, or its requests for several directories.
 func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Response {
 	rep := &metapb.Response{Batch: make([]*metapb.Response, len(op.GetCommands()))}
 	t.told = true
@@ -252,6 +255,12 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 			if s.cluster.has(placement.Version2) {
 				t.now = cmd.GetTime()
 				r = s.step(t, cmd)
+			}
+		case *metapb.Command_Delegate:
+			if s.cluster.has(placement.Version3) && attr.TopOf(rfs.InodeID(cmd.GetDelegate().GetInode())) == 0 {
+				cmd.Cleared = nil // none joins other sessions
+				rep.Batch[i] = s.step(t, cmd)
+				continue
 			}
 		}
 		if r.GetStatus() == 0 { // the rest is known

@@ -43,8 +43,36 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		if op.Getattr.GetCover() {
 			return s.cover(id, q)
 		}
+	case *metapb.Query_Queries:
+		return s.readAll(id, q)
 	}
 	return s.read(id, q)
+}
+
+// maxQueries bounds the answers to one Queries.
+const maxQueries = 64
+
+// readAll answers Queries. Their listings share the bytes that the first may take.
+func (s *Machine) readAll(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
+	if !attr.IsPlainRead(q) {
+		return metapb.Refuse(wire.StatusBadRequest, "Queries with more than look-ups, attributes and listings"), nil
+	}
+	rep, all, used := &metapb.Response{}, q.GetQueries().GetAll(), uint32(0)
+	for _, q := range all[:min(len(all), maxQueries)] {
+		if op := q.GetReaddir(); op != nil {
+			room := cmp.Or(op.GetBytes(), readdirDefault)
+			if used >= room {
+				break
+			}
+			op.Bytes = room - used
+		}
+		one, err := s.Read(id, q)
+		if err != nil {
+			return nil, err
+		}
+		rep.Batch, used = append(rep.Batch, one), used+uint32(proto.Size(one))
+	}
+	return rep, nil
 }
 
 // read answers a query about names and inodes.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -69,6 +70,7 @@ type Cache struct {
 	changed  map[spot]struct{} // since the first of these queries, by commands that have ended
 
 	tries     map[rfs.InodeID]*tries
+	credit    walkCredit
 	borrowing int // directories that the session asks for in the background
 	opens     localOpens
 	waited    time.Time // until when a recall last had to wait long for the kernel
@@ -213,6 +215,13 @@ func (c *Cache) forget(p spot) {
 func (d *localDir) edited() {
 	d.edits++
 	d.list, d.kept.answers = nil, 0
+}
+
+// changedHere counts a change without the service. The list stays if only attributes have changed.
+func (d *localDir) changedHere(names bool) {
+	if d.done, d.kept.answers = d.done+1, 0; names {
+		d.edited()
+	}
 }
 
 // put sets the inode of a name; nil: the name does not exist. mu is held.
@@ -600,11 +609,12 @@ func (c *Cache) postponeOn(cmd *metapb.Command, d, nd *localDir, on concerns) {
 		cmd.Time = time.Now().UnixNano()
 	}
 	toldLater.Inc()
-	d.done++
-	d.edited()
-	if nd != d {
-		nd.done++
-		nd.edited()
+	if t := c.tries[d.attr.Inode]; d.done == 0 && t != nil && (t.listed || t.ahead[grant.Write]) {
+		c.walked(t, grant.Write)
+	}
+	names := len(attr.Subjects(cmd)[0].Name) > 0
+	if d.changedHere(names); nd != d {
+		nd.changedHere(names)
 	}
 	merges := c.isVersion2() && (d.joint == nil || cmd.GetRename() == nil) // a merged rename sets the directory's times
 	c.backlog.add(deferred{cmd: cmd, on: on, merges: merges})

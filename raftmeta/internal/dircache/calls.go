@@ -91,17 +91,28 @@ func (c *Cache) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, lim
 	return c.readdir(ctx, dir, cookie, limit, plus)
 }
 
-// readdirBytes bounds the bytes of an answer to Readdir.
-const readdirBytes = 256 << 10
+const (
+	readdirBytes = 256 << 10             // bounds the entries of an answer to Readdir
+	readdirRoom  = readdirBytes + 64<<10 // is the memory for that answer
+)
+
+func readdirQuery(dir rfs.InodeID, cookie uint64, limit int, plus bool) *metapb.Query {
+	return &metapb.Query{Op: &metapb.Query_Readdir{Readdir: &metapb.Readdir{
+		Inode: uint64(dir), Cookie: cookie, Limit: uint32(max(limit, 0)), Plus: plus, Bytes: readdirBytes, Xattrs: plus,
+	}}}
+}
 
 // readdir is Readdir without the session's unreported changes.
 func (c *Cache) readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
-	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Readdir{Readdir: &metapb.Readdir{
-		Inode: uint64(dir), Cookie: cookie, Limit: uint32(max(limit, 0)), Plus: plus, Bytes: readdirBytes, Xattrs: plus,
-	}}}, readdirBytes+64<<10)
+	rep, err := c.service.Query(ctx, readdirQuery(dir, cookie, limit, plus), readdirRoom)
 	if err != nil {
 		return nil, false, err
 	}
+	return c.entriesOf(rep), rep.GetEof(), nil
+}
+
+// entriesOf returns the entries of an answer to Readdir.
+func (c *Cache) entriesOf(rep *metapb.Response) []attr.DirEntry {
 	out := make([]attr.DirEntry, len(rep.GetEntries()))
 	for i, e := range rep.GetEntries() {
 		out[i] = attr.DirEntry{Name: string(e.GetName()), Inode: rfs.InodeID(e.GetInode()), Type: e.GetType(), Cookie: e.GetCookie()}
@@ -118,7 +129,7 @@ func (c *Cache) readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, lim
 			out[i].Xattrs = &all
 		}
 	}
-	return out, rep.GetEof(), nil
+	return out
 }
 
 func (c *Cache) Readlink(ctx context.Context, ino rfs.InodeID) (string, error) {
@@ -253,7 +264,8 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 func (c *Cache) Setattr(ctx context.Context, cmd *metapb.Command) (attr.Attr, error) {
 	a, ok := c.setattrHere(cmd)
 	if op := cmd.GetSetattr(); !ok && op.Size == nil && op.GetCommit() == nil { // chmod -R lists a directory, and then changes each file
-		if at, lent := c.lentName(rfs.InodeID(op.GetInode())); lent && c.prepareHere(ctx, at.inode, at.name) {
+		ino := rfs.InodeID(op.GetInode())
+		if at, lent := c.lentName(ino); lent && c.prepareHere(ctx, at.inode, at.name) || c.changeAhead(ctx, ino) {
 			a, ok = c.setattrHere(cmd)
 		}
 	}

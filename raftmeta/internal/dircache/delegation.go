@@ -21,10 +21,11 @@ type tries struct {
 	changes grant.Tries // for changes
 	reading grant.Pause // for reading, after firstLooks look-ups
 	looks   int
-	counted bool      // for the tree above it, which a directory that is recalled again and again must not bring about
-	listed  bool      // by a program
-	crowded bool      // the session had it jointly with others the last time
-	moving  time.Time // the kernel gets no names to keep before
+	counted bool                  // for the tree above it, which a directory that is recalled again and again must not bring about
+	listed  bool                  // by a program
+	ahead   [grant.Write + 1]bool // the modes in which the session got it before a program used it (walk.go)
+	crowded bool                  // the session had it jointly with others the last time
+	moving  time.Time             // the kernel gets no names to keep before
 }
 
 // drop forgets a directory, and returns how many changes were made in it. mu is held.
@@ -195,7 +196,7 @@ func (c *Cache) prepareHere(ctx context.Context, dir rfs.InodeID, name string) b
 		commands++
 	}
 	c.mu.Unlock()
-	return c.wantChanges(ctx, dir, commands)
+	return c.changeAhead(ctx, dir) || c.wantChanges(ctx, dir, commands)
 }
 
 // wantChanges counts a change of so many commands in a directory or link group, and asks for its delegation if that is worth it. It reports whether the session got it.
@@ -275,51 +276,4 @@ func (c *Cache) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Resp
 	c.doubt(d)
 	countDelegation(d)
 	return d
-}
-
-// listHere asks the service for all names of a delegated directory.
-func (c *Cache) listHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
-	c.mu.Lock()
-	edits, all, forgotten := d.edits, []attr.DirEntry{}, newNameFilter(0)
-	d.coming, d.listedAlone = forgotten, !d.shared
-	d.listings++
-	c.mu.Unlock()
-	defer func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		d.listings--
-	}()
-	if c.backlog.Flush(ctx, dir) != nil {
-		return
-	}
-	for cookie, last := uint64(0), false; !last; {
-		c.mu.Lock()
-		c.asking++
-		c.mu.Unlock()
-		list, end, err := c.readdir(ctx, dir, cookie, 0, true)
-		c.mu.Lock()
-		last = end || err != nil || c.dirs[dir] != d
-		for i := 0; i < len(list) && c.dirs[dir] == d; i++ {
-			c.record(d, &list[i])
-			cookie = list[i].Cookie
-			list[i].Attr, list[i].Xattrs = nil, nil
-		}
-		all = append(all, list...)
-		if end && err == nil && c.dirs[dir] == d && d.coming == forgotten && !d.isGroup() { // files enter a group without a recall
-			if d.complete, d.others = forgotten.room() == 0, forgotten; d.complete {
-				d.others = nil
-				c.size -= len(d.names)
-				maps.DeleteFunc(d.names, func(_ string, f *localFile) bool { return f == nil })
-				c.size += len(d.names)
-			}
-			if d.edits == edits && !c.isChanging(dir) {
-				d.list = all
-			}
-		}
-		if last && d.coming == forgotten {
-			d.coming = nil
-		}
-		c.endQuestion()
-		c.mu.Unlock()
-	}
 }

@@ -11,7 +11,8 @@
 //
 // A directory that many clients only read is delegated to all of them: each answers look-ups, listings and opens for reading there by itself
 // (lend.go). Files with several names are delegated by link groups (links.go). A small file that is overwritten takes the way of a new one (overwrite.go).
-// One delegation for reading may cover a whole tree (trees.go). Clients that change different names of one directory have it jointly, and claim each name (joint.go).
+// One delegation for reading may cover a whole tree (trees.go), and a program that walks one gets sibling directories together (walk.go).
+// Clients that change different names of one directory have it jointly, and claim each name (joint.go).
 //
 //	Cache       delegated directories and their names; its lock also guards the next four
 //	nameFilter  which names a large directory lacks

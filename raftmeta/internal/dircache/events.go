@@ -19,6 +19,7 @@ var (
 	delegatedGroups     = events.WithLabelValues("delegation_of_link_group")
 	delegatedJointly    = events.WithLabelValues("delegation_joint")
 	delegatedTrees      = events.WithLabelValues("delegation_of_tree")
+	delegatedAhead      = events.WithLabelValues("delegation_ahead")
 	coveredByTree       = events.WithLabelValues("covered_by_tree")
 	delegationsRecalled = events.WithLabelValues("delegation_recalled")
 	toldLater           = events.WithLabelValues("told_later")

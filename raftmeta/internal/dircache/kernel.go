@@ -41,6 +41,7 @@ type keptDir struct {
 	newFiles int       // open ones whose first attributes it got
 	newUntil time.Time // it has forgotten these by then
 	leaving  bool      // it gets no more
+	walked   bool      // a program changes all that it lists (walk.go), so that the kernel keeps names in spite of changes
 }
 
 // left returns how long the kernel may still keep anything.
@@ -67,7 +68,7 @@ func (k *keptDir) answer(now time.Time, shared, brief bool, waited, lease time.T
 		k.answers++
 	}
 	life := min(time.Duration(k.answers)*kernelStep, now.Sub(waited)/waitShare, maxKernelTime)
-	if !shared && life < quietAnswers*kernelStep {
+	if !shared && !k.walked && life < quietAnswers*kernelStep {
 		return 0
 	}
 	if brief || life < attr.KernelTime {

@@ -1,7 +1,6 @@
 package dircache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -13,7 +12,6 @@ import (
 	"rfs/internal/grant"
 	"rfs/internal/pause"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
@@ -102,6 +100,7 @@ func (c *Cache) borrow(ctx context.Context, t *tries, cmd *metapb.Command, small
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.awaitTree(ctx, rep)
 	if d := c.recordDelegation(t, cmd, rep, err); d != nil {
 		c.cfg.Log.Debug("a directory is delegated to this session for reading", "session", cmd.GetSession(), "dir", d.attr.Inode, "entries", d.attr.Size, "tree", d.tree)
 		if d.attr.Size <= small {
@@ -121,66 +120,6 @@ func (t *tries) stayAway() {
 	now := time.Now()
 	t.reading.Adapt(now)
 	t.reading.Begin(now)
-}
-
-// missed notes that a program looks up a name which the client does not know in a delegated directory. When many do, it asks for all names. mu is held.
-func (c *Cache) missed(d *localDir) {
-	if d.misses++; d.misses >= max(firstLooks, d.attr.Size/missesToList) && d.attr.Size <= maxFiltered/2 && d.others == nil {
-		c.beginList(d)
-	}
-}
-
-// beginList asks for all names of a delegated directory in the background, unless they are on their way. mu is held.
-func (c *Cache) beginList(d *localDir) {
-	if d.listing != nil || d.joint != nil {
-		return
-	}
-	dir, ask := d.attr.Inode, c.listHere
-	if d.attr.Size > maxKept {
-		ask = c.filterHere
-	}
-	d.listing, d.misses = make(chan struct{}), 0
-	c.service.Go(func() {
-		ask(c.service.Context(), dir, d)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		close(d.listing)
-		d.listing = nil
-		c.shrink()
-	})
-}
-
-// readdirHere is Readdir in a delegated directory. The first listing of all names fetches them with their attributes.
-func (c *Cache) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) (out []attr.DirEntry, last, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.session != 0 {
-		c.try(dir).listed = true
-	}
-	d := c.dirs[dir]
-	if d != nil && d.joint == nil && d.list == nil && (cookie == 0 || d.listing != nil) && d.attr.Size <= maxKept {
-		c.beginList(d)
-		_ = pause.Unlocked(ctx, &c.mu, d.listing)
-	}
-	if d == nil || c.dirs[dir] != d || d.list == nil || c.isChanging(dir) || !c.service.LeaseHolds() {
-		return nil, false, false
-	}
-	from, _ := slices.BinarySearchFunc(d.list, cookie+1, func(e attr.DirEntry, at uint64) int { return cmp.Compare(e.Cookie, at) })
-	to := len(d.list)
-	if limit > 0 {
-		to = min(to, from+limit)
-	}
-	if out = d.list[from:to:to]; plus {
-		out = slices.Clone(out)
-	}
-	for i := 0; i < len(out) && plus; i++ {
-		at, _ := c.attr(out[i].Inode)
-		if at == nil {
-			return nil, false, false
-		}
-		out[i].Attr = new(*at)
-	}
-	return out, to == len(d.list), true
 }
 
 // lentName returns the name of a file in a directory that is delegated for reading.

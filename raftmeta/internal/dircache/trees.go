@@ -5,6 +5,7 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -59,12 +60,35 @@ func (c *Cache) cover(ctx context.Context, cmd *metapb.Command) *metapb.Response
 	if none || attr.IsGroup(dir) || c.Bind(ctx, cmd) != nil {
 		return nil
 	}
-	op := &metapb.Getattr{Inode: uint64(dir), Cover: true}
-	rep, err := c.service.Query(ctx, &metapb.Query{Session: cmd.GetSession(), Op: &metapb.Query_Getattr{Getattr: op}}, 0)
+	q := coverQuery(dir)
+	q.Session = cmd.GetSession()
+	rep, err := c.service.Query(ctx, q, 0)
 	if err != nil || rep.GetTree() == 0 {
 		return nil
 	}
 	return rep
+}
+
+func coverQuery(dir rfs.InodeID) *metapb.Query {
+	return &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(dir), Cover: true}}}
+}
+
+// isInTree reports whether a tree of the session covers the subdirectories of a directory, as far as the cache knows. mu is held.
+func (c *Cache) isInTree(dir rfs.InodeID) bool {
+	for d, depth := c.dirs[dir], 1; d != nil && dir != rfs.RootInode && depth < attr.TreeDepth; d, depth = c.dirs[dir], depth+1 {
+		if x := c.trees[attr.TreeOf(dir)]; x != nil && !x.leaving {
+			return true
+		}
+		dir = d.attr.Parent
+	}
+	return false
+}
+
+// awaitTree waits for the delegation of the tree that an answer relies on, if the answer has overtaken it. mu is held, and released meanwhile.
+func (c *Cache) awaitTree(ctx context.Context, rep *metapb.Response) {
+	if t := c.tries[rfs.InodeID(rep.GetTree())]; t != nil && t.UnderWay() {
+		_ = pause.Unlocked(ctx, &c.mu, t.Arrived())
+	}
 }
 
 // hasLeft reports whether an answer relies on a tree that the session has not had since. mu is held.
@@ -73,16 +97,26 @@ func (c *Cache) hasLeft(rep *metapb.Response) bool {
 	return rep.GetTree() != 0 && (x == nil || x.leaving || x.grant > rep.GetOpen().GetGrant())
 }
 
-// enter gets the subdirectory that a name stands for, if its parent lies in a tree. That costs no more than a look-up. It reports whether the client may know more by now.
+// enter gets the subdirectory that a name stands for, if a program walks there or a tree covers it. That costs no more than a look-up. It reports whether the client may know more by now.
 func (c *Cache) enter(ctx context.Context, dir rfs.InodeID, name string) bool {
 	c.mu.Lock()
-	d, f, _ := c.find(dir, name)
-	if f == nil || d.tree == 0 && c.trees[attr.TreeOf(dir)] == nil || !f.attr.IsDir() || c.dirs[f.attr.Inode] != nil || !c.try(f.attr.Inode).mayAsk() {
+	_, f, _ := c.find(dir, name)
+	if f == nil || !f.attr.IsDir() {
 		c.mu.Unlock()
 		return false
 	}
-	t := c.try(f.attr.Inode)
-	cmd := c.askFor(t, f.attr.Inode, grant.Read)
+	sub := f.attr.Inode
+	c.mu.Unlock()
+	if c.getAhead(ctx, dir, sub, grant.Read) {
+		return true
+	}
+	c.mu.Lock()
+	if !c.isInTree(dir) || !c.lacks(sub, grant.Read) {
+		c.mu.Unlock()
+		return false
+	}
+	t := c.try(sub)
+	cmd := c.askFor(t, sub, grant.Read)
 	c.mu.Unlock()
 	c.borrow(ctx, t, cmd, -1)
 	return true
