@@ -59,7 +59,7 @@ func (s *sizes) beginReport(spec *attr.CommitSpec) report {
 	spec.Written = new(s.written - s.reportedBytes)
 	if s.edited() {
 		s.reportingEnd, s.unreportedEnd = s.ownEnd(), 0
-		spec.Size, spec.Mtime = s.reportingEnd, s.mtime
+		spec.Size, spec.Mtime, spec.Forward = s.reportingEnd, s.mtime, true
 	}
 	return report{s.edits, s.written}
 }
@@ -98,6 +98,7 @@ func (s *sizes) adopt(a *attr.Attr, alone bool) bool {
 func (s *sizes) into(a *attr.Attr) {
 	a.Size, a.Holes = s.now, max(s.now-s.otherBytes-(s.written-s.reportedBytes), 0)
 	if s.edited() {
-		a.Mtime, a.Ctime = max(a.Mtime, s.mtime), max(a.Ctime, s.mtime)
+		a.Mtime = a.MtimeAfter(s.mtime)
+		a.Ctime = max(a.Ctime, a.Mtime)
 	}
 }

@@ -136,6 +136,8 @@ type CommitSpec struct {
 	Place *Place
 	// Run is bytes that the client wrote since its last Commit; zero: it does not say.
 	Run Run
+	// Forward says that Mtime is that of a write, and counts as Attr.MtimeAfter has it.
+	Forward bool
 	// Gaps sets Filled.Gaps.
 	Gaps bool
 	// Unsent is one more than the offset of the first byte behind Filled.Sure that the targets may lack; 0: they have all.

@@ -146,6 +146,15 @@ func setIfGiven[T any](to, given *T) {
 	}
 }
 
+// MtimeAfter returns the mtime after a write at a time. Writers report late and their clocks differ, so that the file may have a later one
+// already. That then moves on by 1 ns: programs must see a change, and not a time that they have seen before. A time that was set into the future gives way.
+func (a *Attr) MtimeAfter(write int64) int64 {
+	if write < a.Mtime && a.Mtime <= a.Ctime {
+		return a.Mtime + 1
+	}
+	return write
+}
+
 // Commit stores a writer's size and times.
 func (a *Attr) Commit(op *metapb.Commit) {
 	size := op.GetSize()
@@ -157,6 +166,9 @@ func (a *Attr) Commit(op *metapb.Commit) {
 		a.Holes = 0
 	}
 	if m := op.GetMtime(); m != 0 && m != a.Mtime {
+		if op.GetForward() {
+			m = a.MtimeAfter(m)
+		}
 		a.Mtime, changed = m, true
 	}
 	if at := op.GetAtime(); at != 0 {

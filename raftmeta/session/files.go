@@ -103,7 +103,7 @@ func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit
 		p.Written, p.Stripes = nil, nil
 	}
 	if p != nil && !c.service.Has(placement.Version3) {
-		p.Run, p.Gaps, p.Unsent = nil, false, 0
+		p.Run, p.Gaps, p.Unsent, p.Forward = nil, false, 0, false
 	}
 	return p
 }
