@@ -269,6 +269,12 @@ func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 		{"get", min(n/10, 20000), &r.Get, func(i int) error { return g.get(ctx, i*7919%max(g.files, 1)) }},
 	}
 	for _, s := range steps {
+		if err = g.fs.Close(ctx); err == nil { // each step has a new client, which has cached nothing
+			g.fs, err = g.conn.Files(ctx)
+		}
+		if err != nil {
+			return r, err
+		}
 		if *s.work, err = g.runWorkers(ctx, s.n, s.do); err != nil {
 			return r, fmt.Errorf("%s: %w", s.what, err)
 		}
