@@ -62,7 +62,7 @@ bench-mount: ## a mount beside tmpfs, a null FUSE and GlusterFS: GB/s, IOPS, cre
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench mount
 
-performance: ## measure the tables of docs/performance.md again; takes root, an idle machine and 25 minutes; ONLY=WORD for the commands with that word
+performance: ## measure the tables of docs/performance.md again; takes root, an idle machine and 45 minutes; ONLY=WORD for the commands with that word
 	@scripts/deps.sh bench && scripts/deps.sh test && scripts/rig/deps.sh
 	@$(MAKE) --no-print-directory build
 	PATH=$(CURDIR)/bin:$$PATH go run ./scripts/figures $(ONLY)
