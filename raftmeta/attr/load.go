@@ -21,3 +21,15 @@ type JobLoad struct {
 	Load     float64 `json:"load"`    // calls under way
 	Clients  int     `json:"clients"` // sessions of the job that live
 }
+
+// PeriodTime is the length of a Period.
+const PeriodTime = 10 * time.Second
+
+// A Period is what the programs of all mounts did in PeriodTime. A client's report may cover several, which then share it.
+type Period struct {
+	End     time.Time `json:"end"`
+	Calls   float64   `json:"calls"`
+	Read    float64   `json:"read"` // bytes
+	Written float64   `json:"written"`
+	Seconds float64   `json:"seconds"` // of all calls
+}

@@ -614,7 +614,8 @@ func (x *OpCount) GetTime() int64 {
 // TopJobs asks for what the clients of the heaviest jobs do.
 type TopJobs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Most          uint32                 `protobuf:"varint,1,opt,name=most,proto3" json:"most,omitempty"`
+	Most          uint32                 `protobuf:"varint,1,opt,name=most,proto3" json:"most,omitempty"`       // jobs; 0: all
+	History       bool                   `protobuf:"varint,2,opt,name=history,proto3" json:"history,omitempty"` // Response.history, too; since version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -656,6 +657,90 @@ func (x *TopJobs) GetMost() uint32 {
 	return 0
 }
 
+func (x *TopJobs) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
+}
+
+// Period is what the programs of all mounts did in 10 s.
+type Period struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	End           int64                  `protobuf:"varint,1,opt,name=end,proto3" json:"end,omitempty"` // ns since 1970
+	Calls         float64                `protobuf:"fixed64,2,opt,name=calls,proto3" json:"calls,omitempty"`
+	Read          float64                `protobuf:"fixed64,3,opt,name=read,proto3" json:"read,omitempty"` // bytes
+	Written       float64                `protobuf:"fixed64,4,opt,name=written,proto3" json:"written,omitempty"`
+	Seconds       float64                `protobuf:"fixed64,5,opt,name=seconds,proto3" json:"seconds,omitempty"` // of all calls
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Period) Reset() {
+	*x = Period{}
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Period) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Period) ProtoMessage() {}
+
+func (x *Period) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Period.ProtoReflect.Descriptor instead.
+func (*Period) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Period) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *Period) GetCalls() float64 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *Period) GetRead() float64 {
+	if x != nil {
+		return x.Read
+	}
+	return 0
+}
+
+func (x *Period) GetWritten() float64 {
+	if x != nil {
+		return x.Written
+	}
+	return 0
+}
+
+func (x *Period) GetSeconds() float64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
 // JobLoad is what all clients of a job did for a user by one operation, since the leader leads.
 type JobLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -671,7 +756,7 @@ type JobLoad struct {
 
 func (x *JobLoad) Reset() {
 	*x = JobLoad{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +768,7 @@ func (x *JobLoad) String() string {
 func (*JobLoad) ProtoMessage() {}
 
 func (x *JobLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +781,7 @@ func (x *JobLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLoad.ProtoReflect.Descriptor instead.
 func (*JobLoad) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JobLoad) GetJob() string {
@@ -799,9 +884,16 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x14\n" +
 	"\x05calls\x18\x03 \x01(\x04R\x05calls\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x12\n" +
-	"\x04time\x18\x05 \x01(\x03R\x04time\"\x1d\n" +
+	"\x04time\x18\x05 \x01(\x03R\x04time\"7\n" +
 	"\aTopJobs\x12\x12\n" +
-	"\x04most\x18\x01 \x01(\rR\x04most\"\xa0\x01\n" +
+	"\x04most\x18\x01 \x01(\rR\x04most\x12\x18\n" +
+	"\ahistory\x18\x02 \x01(\bR\ahistory\"x\n" +
+	"\x06Period\x12\x10\n" +
+	"\x03end\x18\x01 \x01(\x03R\x03end\x12\x14\n" +
+	"\x05calls\x18\x02 \x01(\x01R\x05calls\x12\x12\n" +
+	"\x04read\x18\x03 \x01(\x01R\x04read\x12\x18\n" +
+	"\awritten\x18\x04 \x01(\x01R\awritten\x12\x18\n" +
+	"\aseconds\x18\x05 \x01(\x01R\aseconds\"\xa0\x01\n" +
 	"\aJobLoad\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12)\n" +
 	"\x05count\x18\x02 \x01(\v2\x13.rfs.metapb.OpCountR\x05count\x12\x14\n" +
@@ -822,7 +914,7 @@ func file_raftmeta_metapb_job_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_job_proto_rawDescData
 }
 
-var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_raftmeta_metapb_job_proto_goTypes = []any{
 	(*CreateJob)(nil),   // 0: rfs.metapb.CreateJob
 	(*EndJob)(nil),      // 1: rfs.metapb.EndJob
@@ -832,7 +924,8 @@ var file_raftmeta_metapb_job_proto_goTypes = []any{
 	(*Job)(nil),         // 5: rfs.metapb.Job
 	(*OpCount)(nil),     // 6: rfs.metapb.OpCount
 	(*TopJobs)(nil),     // 7: rfs.metapb.TopJobs
-	(*JobLoad)(nil),     // 8: rfs.metapb.JobLoad
+	(*Period)(nil),      // 8: rfs.metapb.Period
+	(*JobLoad)(nil),     // 9: rfs.metapb.JobLoad
 }
 var file_raftmeta_metapb_job_proto_depIdxs = []int32{
 	6, // 0: rfs.metapb.JobLoad.count:type_name -> rfs.metapb.OpCount
@@ -854,7 +947,7 @@ func file_raftmeta_metapb_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_job_proto_rawDesc), len(file_raftmeta_metapb_job_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -6679,6 +6679,7 @@ type Response struct {
 	OwnersLimited uint64         `protobuf:"varint,37,opt,name=owners_limited,json=ownersLimited,proto3" json:"owners_limited,omitempty"` // to an EventsRequest: Raft index of the last change of a user's or group's quota; 0: there was none
 	Jobs          []*Job         `protobuf:"bytes,50,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	Loads         []*JobLoad     `protobuf:"bytes,51,rep,name=loads,proto3" json:"loads,omitempty"`
+	History       []*Period      `protobuf:"bytes,81,rep,name=history,proto3" json:"history,omitempty"`        // to TopJobs: the last hour, as far as this leader has led
 	Home          *HeldLocks     `protobuf:"bytes,60,opt,name=home,proto3" json:"home,omitempty"`              // to Lock: from now on the session answers for the locks of the file, of which it holds these
 	Ranges        *RangeLease    `protobuf:"bytes,61,opt,name=ranges,proto3" json:"ranges,omitempty"`          // to UseRange
 	Untouched     uint32         `protobuf:"varint,70,opt,name=untouched,proto3" json:"untouched,omitempty"`   // to Untouched: the attr.Uses that surely did not happen
@@ -6999,6 +7000,13 @@ func (x *Response) GetJobs() []*Job {
 func (x *Response) GetLoads() []*JobLoad {
 	if x != nil {
 		return x.Loads
+	}
+	return nil
+}
+
+func (x *Response) GetHistory() []*Period {
+	if x != nil {
+		return x.History
 	}
 	return nil
 }
@@ -10532,7 +10540,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05clock\x18\x06 \x01(\x04R\x05clock\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x92\r\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xc0\r\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -10575,7 +10583,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\breserved\x18$ \x01(\v2\x12.rfs.metapb.AmountR\breserved\x12%\n" +
 	"\x0eowners_limited\x18% \x01(\x04R\rownersLimited\x12#\n" +
 	"\x04jobs\x182 \x03(\v2\x0f.rfs.metapb.JobR\x04jobs\x12)\n" +
-	"\x05loads\x183 \x03(\v2\x13.rfs.metapb.JobLoadR\x05loads\x12)\n" +
+	"\x05loads\x183 \x03(\v2\x13.rfs.metapb.JobLoadR\x05loads\x12,\n" +
+	"\ahistory\x18Q \x03(\v2\x12.rfs.metapb.PeriodR\ahistory\x12)\n" +
 	"\x04home\x18< \x01(\v2\x15.rfs.metapb.HeldLocksR\x04home\x12.\n" +
 	"\x06ranges\x18= \x01(\v2\x16.rfs.metapb.RangeLeaseR\x06ranges\x12\x1c\n" +
 	"\tuntouched\x18F \x01(\rR\tuntouched\x12\x18\n" +
@@ -10978,7 +10987,8 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*TopJobs)(nil),        // 126: rfs.metapb.TopJobs
 	(*Job)(nil),            // 127: rfs.metapb.Job
 	(*JobLoad)(nil),        // 128: rfs.metapb.JobLoad
-	(*OpCount)(nil),        // 129: rfs.metapb.OpCount
+	(*Period)(nil),         // 129: rfs.metapb.Period
+	(*OpCount)(nil),        // 130: rfs.metapb.OpCount
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11104,47 +11114,48 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	35,  // 120: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
 	127, // 121: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
 	128, // 122: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	28,  // 123: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	86,  // 124: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	67,  // 125: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	35,  // 126: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	35,  // 127: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	90,  // 128: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	91,  // 129: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	22,  // 130: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	19,  // 131: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	39,  // 132: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	89,  // 133: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	94,  // 134: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	129, // 135: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	101, // 136: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	102, // 137: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	40,  // 138: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	40,  // 139: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	106, // 140: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	107, // 141: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	108, // 142: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	109, // 143: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	111, // 144: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	110, // 145: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	112, // 146: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	115, // 147: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	40,  // 148: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	114, // 149: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	40,  // 150: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	115, // 151: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	120, // 152: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	83,  // 153: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	118, // 154: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	119, // 155: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	117, // 156: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	127, // 157: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	87,  // 158: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	159, // [159:159] is the sub-list for method output_type
-	159, // [159:159] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	129, // 123: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	28,  // 124: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	86,  // 125: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	67,  // 126: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	35,  // 127: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	35,  // 128: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	90,  // 129: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	91,  // 130: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	22,  // 131: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	19,  // 132: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	39,  // 133: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	89,  // 134: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	94,  // 135: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	130, // 136: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	101, // 137: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	102, // 138: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	40,  // 139: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	40,  // 140: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	106, // 141: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	107, // 142: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	108, // 143: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	109, // 144: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	111, // 145: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	110, // 146: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	112, // 147: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	115, // 148: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	40,  // 149: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	114, // 150: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	40,  // 151: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	115, // 152: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	120, // 153: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	83,  // 154: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	118, // 155: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	119, // 156: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	117, // 157: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	127, // 158: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	87,  // 159: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	160, // [160:160] is the sub-list for method output_type
+	160, // [160:160] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }

@@ -35,17 +35,18 @@ type lead struct {
 	clientVersions heardVersions[rfs.SessionID] // versions that clients understand
 	targetVersions heardVersions[rfs.TargetID]  // versions that the targets' daemons understand
 
-	synced syncedReports
-	news   mapNews
-	loads  loads
-	grants grants
-	bars   bars
-	leases leases
+	synced  syncedReports
+	news    mapNews
+	loads   loads
+	history history
+	grants  grants
+	bars    bars
+	leases  leases
 }
 
 // newLead begins the leadership, in the loop, when the state has the leader's own first entry.
 func (r *Replica) newLead(term uint64) *lead {
-	l := &lead{r: r, done: make(chan struct{})}
+	l := &lead{r: r, done: make(chan struct{}), history: history{began: time.Now()}}
 	r.st.Lead(term)
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
 	l.ctx, l.stop = context.WithCancel(r.group.Context())

@@ -180,5 +180,8 @@ func (l *lead) topJobs(ctx context.Context, op *metapb.TopJobs) *metapb.Response
 			Calls: x.CallRate, Bytes: x.ByteRate, Load: x.Load, Clients: uint32(clients[x.Job]),
 		})
 	}
+	if op.GetHistory() {
+		rep.History = l.history.until(time.Now())
+	}
 	return rep
 }

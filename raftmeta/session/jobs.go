@@ -55,9 +55,23 @@ func (c *Client) Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
 
 // TopJobs returns what the clients of the heaviest jobs do, by user and operation. The heaviest job comes first. most bounds the number of jobs; 0: all.
 func (c *Client) TopJobs(ctx context.Context, most int) ([]attr.JobLoad, error) {
-	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_TopJobs{TopJobs: &metapb.TopJobs{Most: uint32(most)}}}, 64<<10)
+	loads, _, err := c.topJobs(ctx, &metapb.TopJobs{Most: uint32(most)})
+	return loads, err
+}
+
+// Activity is TopJobs with the history of all mounts, the oldest period first. It reaches back an hour, or to the beginning of the leadership.
+func (c *Client) Activity(ctx context.Context, most int) ([]attr.JobLoad, []attr.Period, error) {
+	return c.topJobs(ctx, &metapb.TopJobs{Most: uint32(most), History: true})
+}
+
+func (c *Client) topJobs(ctx context.Context, op *metapb.TopJobs) ([]attr.JobLoad, []attr.Period, error) {
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_TopJobs{TopJobs: op}}, 64<<10)
 	if err != nil {
-		return nil, fmt.Errorf("load of the jobs: %w", err)
+		return nil, nil, fmt.Errorf("load of the jobs: %w", err)
+	}
+	var history []attr.Period
+	for _, p := range rep.GetHistory() {
+		history = append(history, attr.Period{End: time.Unix(0, p.GetEnd()), Calls: p.GetCalls(), Read: p.GetRead(), Written: p.GetWritten(), Seconds: p.GetSeconds()})
 	}
 	out := make([]attr.JobLoad, 0, len(rep.GetLoads()))
 	for _, x := range rep.GetLoads() {
@@ -67,5 +81,5 @@ func (c *Client) TopJobs(ctx context.Context, most int) ([]attr.JobLoad, error) 
 			CallRate: x.GetCalls(), ByteRate: x.GetBytes(), Load: x.GetLoad(), Clients: int(x.GetClients()),
 		})
 	}
-	return out, nil
+	return out, history, nil
 }
