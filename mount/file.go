@@ -28,6 +28,7 @@ type file struct {
 	oldAtime      bool        // it was read from kept pages, so that the kernel does not expect a new access time
 	flocked       atomic.Bool // flock(2) was called for it
 	interrupted   atomic.Bool // a READ has failed for a drop of pages (pages.read)
+	opener        uint32      // the user, since the kernel names none in a RELEASE
 	closed        func()      // of KernelTimes.KeepNew, or nil
 }
 
@@ -99,7 +100,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 		return c.inodeStatus(err)
 	}
 	fs.retries.end(in.Pid)
-	fs.opened(&file{File: f}, false, in.Flags, out)
+	fs.opened(&file{File: f, opener: c.user()}, false, in.Flags, out)
 	return fuse.OK
 }
 
@@ -280,7 +281,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	if !ok {
 		return
 	}
-	if f.closed != nil {
+	if c.uid = f.opener; f.closed != nil {
 		f.closed()
 	}
 	unlocked := fs.closing.release(f)

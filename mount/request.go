@@ -90,6 +90,9 @@ func (c *call) end() {
 	}
 }
 
+// user returns the user for whom the kernel sent the request.
+func (c *call) user() uint32 { return c.fs.users.of(c.uid, c.pid, c.began) }
+
 func (c *call) context() context.Context {
 	if w := c.waits.Load(); w != nil {
 		return w.Context
@@ -112,7 +115,7 @@ func (c *call) count(now time.Time) {
 	if c.anySignal {
 		took = 0 // it waited for a lock, which is no load
 	}
-	c.fs.usage.Add(c.fs.users.of(c.uid, c.pid, now), c.op, c.bytes, took)
+	c.fs.usage.Add(c.user(), c.op, c.bytes, took)
 }
 
 // watchAfter is the age at which a call begins to watch its caller: most calls have ended by then.

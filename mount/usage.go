@@ -83,8 +83,9 @@ type threadUser struct {
 	until    time.Time
 }
 
-// userTime is how long a thread's user is trusted: the thread may change it, or end, and the kernel uses its number again.
-const userTime = 10 * time.Second
+// userTime is how long a thread's user is trusted: the thread may end, and the kernel uses its number again. rootTime is that for root, whose
+// processes become the user of a job after a look at its directory.
+const userTime, rootTime = 10 * time.Second, 100 * time.Millisecond
 
 // of returns the user for whom the kernel sent a request.
 func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
@@ -100,6 +101,9 @@ func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
 		if found, ok := fileUser(tid); ok {
 			u.uid = found
 		}
+	}
+	if u.uid == 0 {
+		u.until = now.Add(rootTime)
 	}
 	slot.Store(u)
 	return u.uid

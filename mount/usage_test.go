@@ -61,6 +61,9 @@ func TestUsersOfThreads(t *testing.T) {
 			t.Errorf("this process belongs to user %d, not %d", uid, me)
 		}
 	}
+	if u := us[os.Getpid()%len(us)].Load(); me == 0 && u.until.Sub(now) != rootTime {
+		t.Errorf("a thread counts as root's for %v", u.until.Sub(now))
+	}
 	if uid := us.of(7, uint32(os.Getpid()), now); uid != 7 {
 		t.Errorf("the kernel says 7, the answer is %d", uid)
 	}
