@@ -8,15 +8,28 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 )
 
-// The page comes from the sources, because a registry knows no metric's type before the metric has a value.
 func TestReferenceOfMetrics(t *testing.T) {
 	page := "# Metrics\n\nA daemon serves `/metrics` at `http.listen`, and a mount with the option `metrics=HOST:PORT`. Both add the usual `go_` and `process_` metrics.\n" +
 		"[operations.md](../operations.md#monitoring) says which deserve an alarm.\n\n" + Head("metric", "type", "labels", "meaning")
+	for _, m := range declaredMetrics(t) {
+		page += Row("`"+m.name+"`", m.kind, strings.Join(m.labels, ", "), m.help)
+	}
+	Check(t, "metrics.md", page)
+}
+
+type metric struct {
+	name, kind, help string
+	labels           []string
+}
+
+// declaredMetrics reads the sources, because a registry knows no metric's type before the metric has a value.
+func declaredMetrics(t *testing.T) (all []metric) {
 	declares := regexp.MustCompile(`"rfs_[a-z_]+",`)
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && path != "../.." && (d.Name()[0] == '.' || d.Name() == "testdata") {
@@ -34,11 +47,13 @@ func TestReferenceOfMetrics(t *testing.T) {
 			return err
 		}
 		for node := range ast.Preorder(file) {
-			page += metricRow(node)
+			if m, ok := metricOf(node); ok {
+				all = append(all, m)
+			}
 		}
 		for _, name := range declares.FindAllString(string(text), -1) {
-			if !strings.Contains(page, "`"+strings.Trim(name, `",`)+"`") {
-				t.Errorf("%s: metricRow does not understand the declaration of %s", path, name)
+			if !slices.ContainsFunc(all, func(m metric) bool { return m.name == strings.Trim(name, `",`) }) {
+				t.Errorf("%s: metricOf does not understand the declaration of %s", path, name)
 			}
 		}
 		return nil
@@ -46,16 +61,16 @@ func TestReferenceOfMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	Check(t, "metrics.md", page)
+	return all
 }
 
 var constructor = regexp.MustCompile(`^New(Counter|Gauge|Histogram)(Vec)?$`)
 
-// metricRow returns the row of the metric that a node declares, or "". The strings in both forms are name, help and labels:
+// metricOf returns the metric that a node declares. The strings in both forms are name, help and labels:
 //
 //	{"rfs_name", "Help.", gauge, []string{"label"}}
 //	prometheus.NewCounterVec(prometheus.CounterOpts{Name: "rfs_name", Help: "Help."}, []string{"label"})
-func metricRow(node ast.Node) string {
+func metricOf(node ast.Node) (m metric, ok bool) {
 	var kind string
 	switch n := node.(type) {
 	case *ast.CompositeLit:
@@ -70,7 +85,7 @@ func metricRow(node ast.Node) string {
 		}
 	}
 	if kind == "" {
-		return ""
+		return m, false
 	}
 	var texts []string
 	for n := range ast.Preorder(node) {
@@ -80,7 +95,7 @@ func metricRow(node ast.Node) string {
 		}
 	}
 	if len(texts) < 2 || !strings.HasPrefix(texts[0], "rfs_") {
-		return ""
+		return m, false
 	}
-	return Row("`"+texts[0]+"`", kind, strings.Join(texts[2:], ", "), texts[1])
+	return metric{texts[0], kind, texts[1], texts[2:]}, true
 }
