@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,6 +44,8 @@ type DevOptions struct {
 	// TargetLease and SessionLease of the metadata service. Defaults: 6 s, 30 s.
 	TargetLease, SessionLease time.Duration
 	Log                       *slog.Logger // default: none
+	// HTTP is the address of the status page and /metrics, which the first replica serves. Default: none.
+	HTTP string
 
 	change *devChange // for tests; a pointer, so that DevOptions stay comparable
 }
@@ -197,6 +200,9 @@ func (d *DevCluster) capacity() int64 {
 	return max(u.Avail/20*19/int64(len(d.targets)), chunkstore.MinCapacity)
 }
 
+// HTTPAddr returns the address of the status page, or nil. The first replica is not stopped.
+func (d *DevCluster) HTTPAddr() net.Addr { return d.replicas[0].HTTPAddr() }
+
 // Dir returns the directory of the cluster's data.
 func (d *DevCluster) Dir() string { return d.opts.Dir }
 
@@ -243,6 +249,9 @@ func (d *DevCluster) StartMeta(ctx context.Context, i int) (err error) {
 	}
 	c := d.daemon("meta", i)
 	c.Node.Roles = []string{config.RoleMeta}
+	if i == 0 {
+		c.HTTP = config.HTTP{Listen: d.opts.HTTP, Names: true}
+	}
 	c.Transport.Arena, c.Transport.Window = config.Size{Bytes: 64 << 20}, config.Size{Bytes: 16 << 20}
 	d.replicas[i], err = startNamed(ctx, c, d.id, d.opts.Log, func(dm *Daemon) { dm.metaDisk = d.metaDisk })
 	return err

@@ -147,13 +147,9 @@ func measureCluster(emit metrics.Emit, m *placement.Map) {
 
 func (d *Daemon) measureTransport(emit metrics.Emit) {
 	n, st, a := d.node.Name, d.network.Transport.Stats(), d.network.Arena.Stats()
-	why := "the device or the peer's: see the log"
-	if d.network.why != nil {
-		why = d.network.why.Error()
+	for _, l := range d.links() {
+		emit("rfs_transport_links", float64(l.Count), n, l.Carrier, l.Why)
 	}
-	emit("rfs_transport_links", float64(st.LinksTCP), n, "tcp", why)
-	emit("rfs_transport_links", float64(st.LinksUnix), n, "unix", "same host")
-	emit("rfs_transport_links", float64(st.LinksRDMA), n, "rdma", "")
 	emit("rfs_transport_clients", float64(st.Clients), n)
 	emit("rfs_transport_bytes_total", float64(st.BytesIn), n, "in")
 	emit("rfs_transport_bytes_total", float64(st.BytesOut), n, "out")

@@ -13,14 +13,22 @@ import (
 
 	"rfs/internal/metrics"
 	"rfs/node/health"
+	"rfs/raftmeta/session"
 )
 
-// startHTTP serves /metrics, /healthz and /debug/pprof.
+// startHTTP serves the status page, /metrics, /healthz and /debug/pprof.
 func (d *Daemon) startHTTP() error {
 	if d.cfg.HTTP.Listen == "" {
 		return nil
 	}
-	l, web, err := listenHTTP(d.cfg.HTTP.Listen, d.serveHealth)
+	meta, err := session.NewClient(session.Config{Cluster: d.identity.ID, Replicas: addresses(d.cfg.Cluster.Meta), Transport: d.network.Transport, Arena: d.metaMem, Logger: d.log})
+	if err != nil {
+		return err
+	}
+	d.page = &statusPage{d: d, meta: meta}
+	mux := routes(d.serveHealth)
+	mux.Handle("GET /{$}", d.page)
+	l, web, err := listenHTTP(d.cfg.HTTP.Listen, mux)
 	if err != nil {
 		return fmt.Errorf("http.listen %s: %w: choose another port, or \"\" for none", d.cfg.HTTP.Listen, err)
 	}
@@ -35,7 +43,7 @@ func (d *Daemon) startHTTP() error {
 
 // ServeMetrics serves /metrics, /healthz and /debug/pprof for a client until stop is called. Its /healthz always answers "ok".
 func ServeMetrics(listen string) (stop func(), err error) {
-	l, web, err := listenHTTP(listen, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	l, web, err := listenHTTP(listen, routes(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") }))
 	if err != nil {
 		return nil, err
 	}
@@ -43,11 +51,13 @@ func ServeMetrics(listen string) (stop func(), err error) {
 	return func() { _ = web.Close() }, nil
 }
 
-func listenHTTP(listen string, health http.HandlerFunc) (net.Listener, *http.Server, error) {
+func listenHTTP(listen string, mux *http.ServeMux) (net.Listener, *http.Server, error) {
 	l, err := net.Listen("tcp", listen)
-	if err != nil {
-		return nil, nil, err
-	}
+	return l, &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}, err
+}
+
+// routes returns what daemons and clients serve.
+func routes(health http.HandlerFunc) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", metrics.Handler())
 	mux.HandleFunc("GET /healthz", health)
@@ -56,7 +66,7 @@ func listenHTTP(listen string, health http.HandlerFunc) (net.Listener, *http.Ser
 	mux.HandleFunc("/debug/pprof/profile", onHost(pprof.Profile))
 	mux.HandleFunc("/debug/pprof/symbol", onHost(pprof.Symbol))
 	mux.HandleFunc("/debug/pprof/trace", onHost(pprof.Trace))
-	return l, &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}, nil
+	return mux
 }
 
 // onHost lets h answer only requests from this host, because profiles cost time and reveal what runs.

@@ -65,6 +65,7 @@ type Daemon struct {
 	metaDisk   pebblevfs.FS                    // has meta.dir; nil: the operating system's
 	web        *http.Server
 	webAddr    net.Addr
+	page       *statusPage // nil without http.listen
 
 	// Fields of the role "storage"; nil without it.
 	meta         *session.Client
@@ -359,6 +360,9 @@ func (d *Daemon) Stop(ctx context.Context) error {
 	}
 	d.caches.close()
 	d.peers.Close()
+	if d.page != nil {
+		errs = append(errs, d.page.meta.Close(ctx))
+	}
 	if d.ownReplica != nil {
 		errs = append(errs, d.ownReplica.Close(ctx))
 	}

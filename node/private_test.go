@@ -41,7 +41,7 @@ func TestOnlyTheDaemonReadsMetadata(t *testing.T) {
 
 // Profiles are for this host; metrics and health are for all.
 func TestProfilesStayOnTheHost(t *testing.T) {
-	l, web, err := listenHTTP("127.0.0.1:0", func(http.ResponseWriter, *http.Request) {})
+	l, web, err := listenHTTP("127.0.0.1:0", routes(func(http.ResponseWriter, *http.Request) {}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|test|slurm|packages]
-# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm` or `make packages`, with apt
+# usage: scripts/deps.sh [demo|bench|test|slurm|monitoring|packages]
+# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm`, `make test-monitoring` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 set -euo pipefail
 
@@ -11,6 +11,7 @@ case $for_what in
 demo) ;;
 bench) need+=("fio:fio:fio") ;;
 slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge") ;;
+monitoring) need+=("chromium:chromium fonts-dejavu-core:chromium" "prometheus:prometheus:golang-github-prometheus") ;;
 packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
 		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
@@ -23,7 +24,7 @@ test)
 		"py.scipy:python3-scipy:python3-scipy" "py.pandas:python3-pandas:python3-pandas" "py.sympy:python3-sympy:python3-sympy")
 	;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|test|slurm|packages]" >&2
+	echo "usage: scripts/deps.sh [demo|bench|test|slurm|monitoring|packages]" >&2
 	exit 2
 	;;
 esac

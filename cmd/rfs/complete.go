@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/internal/admin"
+	"rfs/internal/overview"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -68,7 +69,7 @@ func poolNames(m *placement.Map) (names []string) {
 
 func targetNames(m *placement.Map) (names []string) {
 	for i := range m.Targets {
-		names = append(names, admin.TargetName(m, &m.Targets[i]))
+		names = append(names, overview.TargetName(m, &m.Targets[i]))
 	}
 	return names
 }

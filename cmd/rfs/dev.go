@@ -20,7 +20,7 @@ func newDev() *cobra.Command {
 ec:4+2. The cluster's data is in a temporary directory and removed at the end. With --dir it stays in
 that directory, and the next "rfs dev" with the same --dir uses it again. With --mount the file system is mounted, too.
 
-The command prints a line that sets RFS_CONFIG. With it the other rfs commands use this cluster.`,
+The command prints a line that sets RFS_CONFIG. With it the other rfs commands use this cluster. It also prints the address of the status page.`,
 		Example: `  rfs dev --mount /mnt/rfs
   rfs dev --dir /var/tmp/mycluster --targets 12 --scheme ec:8+2`,
 		Args: cli.Args(cobra.NoArgs),
@@ -40,6 +40,7 @@ The command prints a line that sets RFS_CONFIG. With it the other rfs commands u
 	}
 	c.Flags().StringVar(&o.Dir, "dir", "", "keep the data in `DIR` (default: a temporary directory)")
 	c.Flags().StringVar(&point, "mount", "", "mount the file system on `DIR`")
+	c.Flags().StringVar(&o.HTTP, "http", "127.0.0.1:0", "serve the status page and /metrics at `HOST:PORT` (port 0: a free one; \"\": nowhere)")
 	c.Flags().IntVar(&o.Replicas, "replicas", 3, "number of metadata replicas")
 	c.Flags().IntVar(&o.Targets, "targets", 7, "number of storage nodes, each with one target")
 	c.Flags().StringVar(&o.Scheme, "scheme", "ec:4+2", "scheme of the pool")

@@ -56,7 +56,7 @@ func newJobCreate(o *options) *cobra.Command {
 		Use:   "create JOB",
 		Short: "Create the space of a job, and print its path",
 		Long: `Create the directory /jobs/JOB, which only its owner can use, and print its path. JOB is the job's number, or any
-name of letters, digits and "._-".
+name of up to 250 letters, digits and "._-" that does not begin with "." or "-".
 
 The command can be repeated: if the job has a space of the same owner, that stays as it is. After the time of --ttl
 the space ends by itself, but not while a client has it mounted. "rfs status" warns a day earlier, and the extended

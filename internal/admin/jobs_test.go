@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/overview"
 	"rfs/raftmeta/attr"
 )
 
@@ -22,7 +23,7 @@ func TestLinesOfJobs(t *testing.T) {
 	if len(lines) != 3 || strings.Join(lines[1], " ") != "a 2 4.0 160 4.00 MiB 1.00 MiB read 100/s, open 30/s, lookup 20/s" || lines[2][0] != "-" {
 		t.Errorf("%s", out.String())
 	}
-	if users := topLines(all, true); len(users) != 3 || users[0].uid != 1 || users[0].calls != 150 || users[1].uid != 2 || users[1].written != 1<<20 {
+	if users := overview.Jobs(all, true); len(users) != 3 || users[0].UID != 1 || users[0].Calls != 150 || users[1].UID != 2 || users[1].Written != 1<<20 {
 		t.Errorf("%+v", users)
 	}
 }

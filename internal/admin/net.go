@@ -57,18 +57,22 @@ type Route struct {
 	Why   string          `json:"why_not,omitempty"` // the reason why RDMA is nil, or why a rail is missing
 }
 
-// FindRoute returns the route to a peer, under the settings that transport returns.
-func FindRoute(ctx context.Context, peer string, transport func() (config.Transport, error)) (Route, error) {
+// NetworkRoute returns the kernel's route to a host.
+func NetworkRoute(ctx context.Context, peer string) (discover.Route, error) {
 	a, err := netip.ParseAddr(peer)
 	if err != nil {
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", peer)
 		if err != nil {
-			return Route{}, fmt.Errorf("net route: %w", err)
+			return discover.Route{}, fmt.Errorf("net route: %w", err)
 		}
 		a = addrs[0].Unmap()
 	}
-	var r Route
-	if r.Route, err = discover.RouteTo(a); err != nil {
+	return discover.RouteTo(a)
+}
+
+// FindRoute returns the route to a peer, under the settings that transport returns.
+func FindRoute(ctx context.Context, peer string, transport func() (config.Transport, error)) (r Route, err error) {
+	if r.Route, err = NetworkRoute(ctx, peer); err != nil {
 		return r, err
 	}
 	cfg, err := transport()

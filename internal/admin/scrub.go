@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/overview"
 	"rfs/internal/pause"
 	"rfs/node"
 	"rfs/node/health"
@@ -88,7 +89,7 @@ func targetsNamed(m *placement.Map, names []string) (ids []rfs.TargetID, err err
 			ids = append(ids, t.ID)
 		}
 		slices.SortFunc(ids, func(a, b rfs.TargetID) int {
-			return cmp.Compare(TargetName(m, m.Target(a)), TargetName(m, m.Target(b)))
+			return cmp.Compare(overview.TargetName(m, m.Target(a)), overview.TargetName(m, m.Target(b)))
 		})
 	}
 	return ids, nil

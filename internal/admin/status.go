@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/overview"
 	"rfs/node"
 	"rfs/node/health"
 	"rfs/placement"
@@ -25,14 +26,15 @@ type Status struct {
 	Health   []string             `json:"health"`   // Problems as text
 	Problems []health.Problem     `json:"problems"` // the worst first; empty if all is well
 	Replicas []attr.ReplicaStatus `json:"replicas"`
-	Nodes    []nodeStatus         `json:"nodes"`
+	Nodes    []NodeStatus         `json:"nodes"`
 	Targets  []TargetStatus       `json:"targets"`
 	Pools    []poolStatus         `json:"pools"`
 	Rebuild  attr.Rebuild         `json:"rebuild"` // of the data of lost targets
 	Balance  attr.Balance         `json:"balance"` // moves between the other targets
 }
 
-type nodeStatus struct {
+// NodeStatus is a node, with the link to it.
+type NodeStatus struct {
 	Name      string     `json:"name"`
 	ID        rfs.NodeID `json:"id"`
 	Domain    string     `json:"domain"`
@@ -45,15 +47,8 @@ type nodeStatus struct {
 
 // TargetStatus is a line of `rfs target ls`.
 type TargetStatus struct {
-	Name     string       `json:"name"` // node/target
-	ID       rfs.TargetID `json:"id"`
-	State    string       `json:"state"` // up, down, syncing, draining
-	Slots    int          `json:"slots"`
-	Syncing  int          `json:"syncing"` // slots that are still being compared with their peers
-	Used     int64        `json:"used"`
-	Capacity int64        `json:"capacity"`
-	Why      string       `json:"why,omitempty"` // reason why it is down, if known
-	Scrub    *ScrubStatus `json:"scrub,omitempty"`
+	overview.Target
+	Scrub *ScrubStatus `json:"scrub,omitempty"`
 }
 
 type poolStatus struct {
@@ -72,7 +67,7 @@ type poolStatus struct {
 
 // AskStatus asks the cluster for its status. With an error it returns the parts that it got.
 func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
-	s = Status{Cluster: c.Identity.ID, Versions: attr.Versions{Behind: []attr.Participant{}}, Health: []string{}, Nodes: []nodeStatus{}, Targets: []TargetStatus{}, Pools: []poolStatus{}}
+	s = Status{Cluster: c.Identity.ID, Versions: attr.Versions{Behind: []attr.Participant{}}, Health: []string{}, Nodes: []NodeStatus{}, Targets: []TargetStatus{}, Pools: []poolStatus{}}
 	p := health.Picture{Now: time.Now()}
 	defer func() {
 		s.Problems = health.Find(&p)
@@ -80,8 +75,7 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 			s.Health = append(s.Health, s.Problems[i].String())
 		}
 	}()
-	s.Replicas = c.Meta.ClusterStatus(ctx)
-	s.Replicas = append(s.Replicas, c.Meta.StatusOf(ctx, unlisted(s.Replicas))...)
+	s.Replicas = overview.Replicas(ctx, c.Meta)
 	p.Replicas = s.Replicas
 	for _, r := range s.Replicas {
 		if r.Role == "leader" {
@@ -89,7 +83,7 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 		}
 	}
 	if !p.Leads {
-		return s, fmt.Errorf("status: no metadata replica leads: %w", rfs.ErrUnavailable)
+		return s, fmt.Errorf("status: %w", overview.Leaderless(s.Replicas))
 	}
 	m, err := c.Meta.RefreshMap(ctx)
 	if err != nil {
@@ -139,87 +133,32 @@ func addPaths(ctx context.Context, c *node.Cluster, p *health.Picture) {
 	maps.Copy(p.Paths, pathsOf(ctx, c.Meta, inodes))
 }
 
-// unlisted returns the members that the leader names and the client's configuration does not.
-func unlisted(rs []attr.ReplicaStatus) (out []attr.Member) {
-	for _, l := range rs {
-		if l.Role != "leader" {
-			continue
-		}
-		for _, m := range l.Members {
-			if !slices.ContainsFunc(rs, func(r attr.ReplicaStatus) bool { return r.ID == m.ID || r.Addr.Address == m.Addr.Address }) {
-				out = append(out, m)
-			}
-		}
-	}
-	return out
-}
-
 // nodesOf lists the nodes and tries the link to each.
-func nodesOf(ctx context.Context, c *node.Cluster, m *placement.Map) []nodeStatus {
-	out := make([]nodeStatus, 0, len(m.Nodes))
+func nodesOf(ctx context.Context, c *node.Cluster, m *placement.Map) []NodeStatus {
+	out := make([]NodeStatus, 0, len(m.Nodes))
 	for _, n := range m.Nodes {
-		st := nodeStatus{Name: n.Name, ID: n.ID, Domain: n.Domain, Address: n.Addr.Address}
+		st := NodeStatus{Name: n.Name, ID: n.ID, Domain: n.Domain, Address: n.Addr.Address}
 		st.Transport, st.Reason = c.Probe(ctx, n.Addr)
 		if until := time.Unix(0, n.Maintenance); until.After(time.Now()) {
 			st.Maintenance = &until
 		}
 		out = append(out, st)
 	}
-	slices.SortFunc(out, func(a, b nodeStatus) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b NodeStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return out
 }
 
-// Targets returns targetsOf, with the reasons that the metadata service knows for targets that are down.
-func Targets(ctx context.Context, c *node.Cluster, m *placement.Map) ([]TargetStatus, error) {
-	ts := targetsOf(m)
-	if !slices.ContainsFunc(m.Targets, func(t placement.Target) bool { return t.State != placement.Up }) {
-		return ts, nil
+// Targets lists the targets, with the reasons that the metadata service knows for those that are down.
+func Targets(ctx context.Context, c *node.Cluster, m *placement.Map) (ts []TargetStatus, err error) {
+	var why map[rfs.TargetID]string
+	if m.UpTargets() < len(m.Targets) {
+		why, err = c.Meta.Troubles(ctx)
 	}
-	why, err := c.Meta.Troubles(ctx)
-	for i := range ts {
-		ts[i].Why = why[ts[i].ID]
+	ts = []TargetStatus{}
+	for _, t := range overview.Targets(m, why) {
+		ts = append(ts, TargetStatus{Target: t})
 	}
 	return ts, err
-}
-
-func targetsOf(m *placement.Map) []TargetStatus {
-	slots, syncing := map[rfs.TargetID]int{}, map[rfs.TargetID]int{}
-	for _, p := range m.Pools {
-		for _, s := range p.Slots {
-			for i, t := range s.Members {
-				slots[t]++
-				if s.Syncing.Has(uint8(i)) {
-					syncing[t]++
-				}
-				if in := s.IncomingAt(i); !in.IsZero() {
-					slots[in]++
-					syncing[in]++
-				}
-			}
-		}
-	}
-	out := make([]TargetStatus, 0, len(m.Targets))
-	for _, t := range m.Targets {
-		st := TargetStatus{Name: TargetName(m, &t), ID: t.ID, State: t.State.String(), Slots: slots[t.ID],
-			Syncing: syncing[t.ID], Used: t.Used, Capacity: t.Capacity}
-		if t.State == placement.Up && st.Syncing > 0 {
-			st.State = "syncing"
-		}
-		if t.Draining {
-			st.State += ", draining"
-		}
-		out = append(out, st)
-	}
-	slices.SortFunc(out, func(a, b TargetStatus) int { return cmp.Compare(a.Name, b.Name) })
-	return out
-}
-
-// TargetName returns the name of a target for people: NODE/TARGET.
-func TargetName(m *placement.Map, t *placement.Target) string {
-	if n := m.Node(t.Node); n != nil {
-		return n.Name + "/" + t.Name
-	}
-	return t.Node.String()[:8] + "/" + t.Name
 }
 
 // PoolsOf describes the pools of a map.
@@ -332,19 +271,9 @@ func showRebuild(w io.Writer, s Status) {
 			fmt.Fprintf(w, "\nnode %s is in maintenance until %s: `rfs node maintenance --end %s` ends it\n", n.Name, n.Maintenance.Format(time.DateTime), n.Name)
 		}
 	}
-	if r := s.Rebuild; r.Left > 0 {
-		fmt.Fprintf(w, "\nrebuild: %d shards of slots are lost, and %d of them are being rebuilt%s\n", r.Left, r.Moving, timeLeft(r.TimeLeft))
+	for _, line := range overview.Moves(s.Rebuild, s.Balance) {
+		fmt.Fprintf(w, "\n%s\n", line)
 	}
-	if b := s.Balance; b.Left > 0 {
-		fmt.Fprintf(w, "\nbalance: %d shards of slots are to move to other targets, and %d of them are on their way%s\n", b.Left, b.Moving, timeLeft(b.TimeLeft))
-	}
-}
-
-func timeLeft(d time.Duration) string {
-	if d <= 0 {
-		return ""
-	}
-	return fmt.Sprintf("; about %v left", d.Round(time.Second))
 }
 
 // ShowVersions prints the cluster's version, and the participants that must be upgraded before the next one.

@@ -13,6 +13,7 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/overview"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -24,7 +25,7 @@ func FindTarget(m *placement.Map, name string) (*placement.Target, error) {
 	var named, found []*placement.Target
 	for i := range m.Targets {
 		t := &m.Targets[i]
-		if TargetName(m, t) == name {
+		if overview.TargetName(m, t) == name {
 			named = append(named, t)
 		}
 		if len(name) >= 4 && strings.HasPrefix(t.ID.String(), strings.ToLower(name)) {
@@ -85,7 +86,7 @@ func RemoveTarget(ctx context.Context, cl *node.Cluster, m *placement.Map, t *pl
 // targetLabel returns the name of a target, or the start of its id if the map lacks it.
 func targetLabel(m *placement.Map, id rfs.TargetID) string {
 	if t := m.Target(id); t != nil {
-		return TargetName(m, t)
+		return overview.TargetName(m, t)
 	}
 	return id.String()[:8]
 }

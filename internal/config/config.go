@@ -232,9 +232,11 @@ type Target struct {
 
 // HTTP holds the settings of the endpoint for admins and Prometheus.
 type HTTP struct {
-	// Listen is the address of /metrics, /healthz and, for this host only, /debug/pprof. They need no
+	// Listen is the address of the status page, /metrics, /healthz and, for this host only, /debug/pprof. They need no
 	// authentication: use the management network. "" turns them off. Default "127.0.0.1:7441".
 	Listen string `toml:"listen"`
+	// Names lets the status page show the names of jobs and users. Default false.
+	Names bool `toml:"names"`
 }
 
 // Log holds the settings of the daemon's log, which goes to standard error.

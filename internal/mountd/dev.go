@@ -39,6 +39,9 @@ func RunDev(ctx context.Context, out io.Writer, o node.DevOptions, point string)
 	}
 	fmt.Fprintf(out, "%d metadata replicas, %d targets, pool default (%s), data in %s\n\n  export RFS_CONFIG=%s\n\n",
 		o.Replicas, o.Targets, o.Scheme, d.Dir(), path)
+	if addr := d.HTTPAddr(); addr != nil {
+		fmt.Fprintf(out, "status page: http://%v/\n", addr)
+	}
 	if point == "" {
 		fmt.Fprintln(out, "Ctrl-C ends it.")
 		<-ctx.Done()

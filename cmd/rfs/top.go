@@ -1,0 +1,73 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/gdamore/tcell/v2"
+	"github.com/spf13/cobra"
+
+	"rfs/internal/admin"
+	"rfs/internal/cli"
+	"rfs/internal/overview"
+)
+
+func newTop(o *options) *cobra.Command {
+	var once bool
+	var by string
+	var every time.Duration
+	c := &cobra.Command{
+		Use: "top", Short: "Show live what the cluster does, and which jobs load it",
+		Long: `Show the problems, the history of all mounts, the users of the 20 heaviest jobs with their most frequent requests, and each
+target by state and fill. A character of the history stands for 10 s, and its figure is that of the last whole 10 s.
+
+The table of jobs has averages over the last five seconds or so. The load of a job is the number of its requests that are under
+way, and its clients are all its mounts. Mounts without --job, put and get count as the job "-".
+
+In a terminal the screen stays, also while the cluster does not answer: s sorts, the arrows scroll, and q, Esc or Ctrl-C quits.
+Otherwise, and with --once or --json, the command prints once. The status page on the HTTP port of rfsd shows the same.`,
+		Example: "  rfs top\n  rfs top --once --sort written\n  rfs top --json | jq '.jobs[0]'",
+		Args:    cli.Args(cobra.NoArgs),
+		RunE: func(c *cobra.Command, _ []string) error {
+			order := admin.TopOrder(by)
+			if !slices.Contains(admin.TopOrders, order) {
+				return cli.Usage("--sort %q: want load, requests, read or written", by)
+			}
+			if every < 100*time.Millisecond {
+				return cli.Usage("--every %v: want 100ms or more", every)
+			}
+			cluster, ctx, done, err := o.connect(c.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			if once || o.json || cli.Terminal(c.OutOrStdout()) == nil {
+				v, err := admin.AskTop(ctx, cluster)
+				return answer(o, c, v, err, func(w io.Writer, v overview.Overview) { admin.ShowOverview(w, &v, order, 120) })
+			}
+			screen, err := tcell.NewScreen()
+			if err == nil {
+				err = screen.Init()
+			}
+			if err != nil {
+				return fmt.Errorf("the terminal: %w: set TERM, or use --once", err)
+			}
+			defer screen.Fini()
+			admin.RunTop(c.Context(), screen, order, every, func(ctx context.Context) (overview.Overview, error) {
+				ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.timeout, admin.AskTimeout))
+				defer cancel()
+				return admin.AskTop(ctx, cluster)
+			})
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&once, "once", false, "print once, also in a terminal")
+	c.Flags().StringVar(&by, "sort", "load", "sort the jobs by `COLUMN`: load, requests, read or written")
+	c.Flags().DurationVar(&every, "every", time.Second, "pause for `TIME` between two screens")
+	_ = c.RegisterFlagCompletionFunc("sort", cobra.FixedCompletions([]string{"load", "requests", "read", "written"}, cobra.ShellCompDirectiveNoFileComp))
+	return c
+}

@@ -1,0 +1,138 @@
+// Package doctor checks whether a node can be a client of a cluster, and writes a bundle for a bug report.
+//
+//	Examine ---> Facts ---+--> Checks    what is right, and what to do about the rest
+//	                      +--> Bundle    the facts and the checks as a .tar.gz
+//
+// Only Examine looks at the machine and the cluster. Facts have no place for a secret: of the keys they have the roles and dates.
+package doctor
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/admin"
+	"rfs/internal/config"
+	"rfs/internal/hostmem"
+	"rfs/internal/version"
+	"rfs/node"
+	"rfs/verbs/discover"
+)
+
+// Facts are what Examine has found. A text that ends in Error is empty if there was none.
+type Facts struct {
+	Version    version.Info `json:"version"`
+	Transports string       `json:"transports"` // of this build
+	Kernel     string       `json:"kernel"`
+	Root       bool         `json:"root"`
+	Mounts     []string     `json:"mounts"` // of rfs, as lines of /proc/self/mounts
+
+	FUSEError  string `json:"fuse_error,omitempty"`
+	Fusermount bool   `json:"fusermount"`
+
+	Config      *config.Client `json:"config"` // nil after ConfigError
+	ConfigError string         `json:"config_error,omitempty"`
+	Keys        []Key          `json:"keys"`
+	KeyError    string         `json:"key_error,omitempty"`
+
+	Devices  []string        `json:"rdma_devices"` // that the kernel has
+	Ports    []discover.Port `json:"rdma_ports"`   // that this build and configuration can use
+	NoPorts  string          `json:"no_rdma_ports,omitempty"`
+	Lockable int64           `json:"lockable_bytes"`
+
+	Status      *admin.Status  `json:"status"` // nil without a configuration or a key
+	StatusError string         `json:"status_error,omitempty"`
+	MTUs        map[string]int `json:"mtus"` // of the interfaces that lead to the nodes
+}
+
+// A Key is a key without its secret.
+type Key struct {
+	Role rfs.KeyRole `json:"role"`
+	Made string      `json:"made"`
+}
+
+// Examine looks at this node, and asks the cluster until ctx ends. cfgErr says why there is no configuration.
+func Examine(ctx context.Context, cfg config.Client, cfgErr error, log *slog.Logger) *Facts {
+	f := &Facts{Version: version.Get(), Transports: node.Transports(), Root: os.Geteuid() == 0, Lockable: hostmem.Lockable(), MTUs: map[string]int{}}
+	f.examineHost()
+	if f.ConfigError = textOf(cfgErr); cfgErr != nil {
+		cfg = config.DefaultClient()
+	}
+	var err error
+	if f.Ports, f.NoPorts, err = admin.RDMAPorts(&cfg.Transport); err != nil {
+		f.NoPorts = err.Error()
+	}
+	if cfgErr != nil {
+		return f
+	}
+	f.Config = new(cfg)
+	id, err := config.ReadKey(cfg.KeyFile)
+	for _, k := range id.Keys {
+		f.Keys = append(f.Keys, Key{k.Role, k.Made})
+	}
+	if f.KeyError = textOf(err); err == nil {
+		f.StatusError = textOf(f.examineCluster(ctx, cfg, log))
+	}
+	return f
+}
+
+func textOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+func (f *Facts) examineHost() {
+	var u unix.Utsname
+	_ = unix.Uname(&u) // it fails only for a bad pointer
+	f.Kernel = unix.ByteSliceToString(u.Release[:])
+	dev, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	if f.FUSEError = textOf(err); err == nil {
+		_ = dev.Close()
+	}
+	f.Fusermount = slices.ContainsFunc([]string{"fusermount3", "fusermount"}, func(name string) bool {
+		_, err := exec.LookPath(name)
+		return err == nil
+	})
+	mounts, _ := os.ReadFile("/proc/self/mounts") // the bundle does without them
+	for line := range strings.Lines(string(mounts)) {
+		if strings.Contains(line, " fuse.rfs ") {
+			f.Mounts = append(f.Mounts, strings.TrimSpace(line))
+		}
+	}
+	devices, _ := filepath.Glob("/sys/class/infiniband/*") // the pattern is right
+	for _, d := range devices {
+		f.Devices = append(f.Devices, filepath.Base(d))
+	}
+}
+
+func (f *Facts) examineCluster(ctx context.Context, cfg config.Client, log *slog.Logger) error {
+	cfg.Transport.DPDK = nil // a port belongs to one process: the mount
+	c, err := node.Connect(cfg, log)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	s, err := admin.AskStatus(ctx, c)
+	f.Status = &s
+	for _, n := range s.Nodes {
+		host, _, err := net.SplitHostPort(n.Address)
+		if err != nil || n.Transport == "unix" {
+			continue
+		}
+		r, _ := admin.NetworkRoute(ctx, host) // the check of the links reports a node without one
+		if dev, err := net.InterfaceByName(r.Netdev); err == nil {
+			f.MTUs[dev.Name] = dev.MTU
+		}
+	}
+	return err
+}

@@ -1,0 +1,155 @@
+// Package overview has what an admin sees of a whole cluster at one look, and draws the status page. `rfs top` shows the same in a terminal.
+//
+//	Ask ---> Overview ---+--> Page     HTML for the HTTP port of rfsd: no script, and nothing from elsewhere
+//	                     +--> package admin: text for a terminal
+//
+// Ask needs the metadata replicas only, so that it costs the same in a cluster of 1 000 targets, and does not wait for a node that hangs.
+package overview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"rfs"
+	"rfs/node/health"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+// An Overview is a cluster at one moment. Its tags are the format of `rfs top --json`.
+type Overview struct {
+	Time     time.Time            `json:"time"`
+	Cluster  rfs.UUID             `json:"cluster"`
+	Problems []health.Problem     `json:"problems"` // the worst first
+	Replicas []attr.ReplicaStatus `json:"replicas"`
+	Nodes    []Node               `json:"nodes"` // that have targets
+	Rebuild  attr.Rebuild         `json:"rebuild"`
+	Balance  attr.Balance         `json:"balance"`
+	Clients  uint64               `json:"clients"`
+	Inodes   uint64               `json:"inodes"`
+	Jobs     []Job                `json:"jobs"`    // a line for each user of a job, the heaviest first
+	History  []attr.Period        `json:"history"` // of the last hour, as far as the metadata leader has led
+}
+
+// idleRate is the rate of requests, and the load, below which a job is left out.
+const idleRate = 0.01
+
+// maxJobs bounds the jobs of an Overview, which has twice as many lines for their users.
+const maxJobs = 20
+
+// Ask asks the metadata service, and adds its answers to what p has. With an error it returns the parts that it got.
+func Ask(ctx context.Context, meta *session.Client, p *health.Picture) (o Overview, err error) {
+	o = Overview{Time: p.Now, Nodes: []Node{}, Jobs: []Job{}, History: []attr.Period{}}
+	defer func() { o.Problems = health.Find(p) }()
+	o.Replicas = Replicas(ctx, meta)
+	at := slices.IndexFunc(o.Replicas, func(r attr.ReplicaStatus) bool { return r.Role == "leader" })
+	if p.Replicas, p.Leads = o.Replicas, at >= 0; !p.Leads {
+		return o, Leaderless(o.Replicas)
+	}
+	leader := &o.Replicas[at]
+	o.Cluster, o.Rebuild, o.Balance, o.Clients, o.Inodes = leader.Cluster, leader.Rebuild, leader.Balance, leader.Sessions, leader.Inodes
+	m, err := meta.RefreshMap(ctx)
+	if err != nil {
+		return o, fmt.Errorf("cluster map: %w", err)
+	}
+	p.Map = m
+	if p.Down, err = meta.Troubles(ctx); err != nil {
+		return o, err
+	}
+	o.Nodes = nodesOf(m, p.Down)
+	if p.Versions, err = meta.Versions(ctx); err != nil || p.Versions.Cluster < placement.Version2 { // the first version counts nothing by job
+		return o, err
+	}
+	loads, history, err := meta.Activity(ctx, maxJobs)
+	o.Jobs, o.History = append(o.Jobs, Jobs(loads, true)...), append(o.History, history...)
+	o.Jobs = slices.DeleteFunc(o.Jobs, func(j Job) bool { return j.Calls < idleRate && j.Load < idleRate })
+	slices.SortStableFunc(o.Jobs, func(a, b Job) int { return cmp.Compare(b.Load, a.Load) })
+	o.Jobs = o.Jobs[:min(len(o.Jobs), 2*maxJobs)]
+	return o, err
+}
+
+// Replicas asks the replicas that the client knows, and those that the leader names.
+func Replicas(ctx context.Context, meta *session.Client) []attr.ReplicaStatus {
+	all := meta.ClusterStatus(ctx)
+	var unlisted []attr.Member
+	for _, l := range all {
+		for _, m := range l.Members {
+			if l.Role == "leader" && !slices.ContainsFunc(all, func(r attr.ReplicaStatus) bool { return r.ID == m.ID || r.Addr.Address == m.Addr.Address }) {
+				unlisted = append(unlisted, m)
+			}
+		}
+	}
+	return append(all, meta.StatusOf(ctx, unlisted)...)
+}
+
+// Leaderless returns the error for replicas of which none leads. If none answers, the cause may be here, such as a wrong key.
+func Leaderless(all []attr.ReplicaStatus) error {
+	if len(all) == 0 || slices.ContainsFunc(all, func(r attr.ReplicaStatus) bool { return r.Err == nil }) {
+		return fmt.Errorf("no metadata replica leads: %w", rfs.ErrUnavailable)
+	}
+	return fmt.Errorf("no metadata replica answers (the first: %s): %w", all[0].Error, rfs.ErrUnavailable)
+}
+
+// Totals are the sums of all targets.
+type Totals struct {
+	Targets, Down  int
+	Used, Capacity int64
+}
+
+// Totals adds the targets up.
+func (o *Overview) Totals() (sum Totals) {
+	for _, n := range o.Nodes {
+		sum.Targets, sum.Down = sum.Targets+len(n.Targets), sum.Down+n.Down()
+		for _, t := range n.Targets {
+			sum.Used, sum.Capacity = sum.Used+t.Used, sum.Capacity+t.Capacity
+		}
+	}
+	return sum
+}
+
+// Moves returns a sentence each for the rebuild and the balance that are under way.
+func Moves(r attr.Rebuild, b attr.Balance) (lines []string) {
+	left := func(d time.Duration) string {
+		if d <= 0 {
+			return ""
+		}
+		return fmt.Sprintf("; about %v left", d.Round(time.Second))
+	}
+	if r.Left > 0 {
+		lines = append(lines, fmt.Sprintf("rebuild: %d shards of slots are lost, and %d of them are being rebuilt%s", r.Left, r.Moving, left(r.TimeLeft)))
+	}
+	if b.Left > 0 {
+		lines = append(lines, fmt.Sprintf("balance: %d shards of slots are to move to other targets, and %d of them are on their way%s", b.Left, b.Moving, left(b.TimeLeft)))
+	}
+	return lines
+}
+
+// hideNames takes the names of jobs, users and files out.
+func (o *Overview) hideNames() {
+	o.Jobs, o.Problems = slices.Clone(o.Jobs), slices.Clone(o.Problems)
+	numbers := map[string]int{}
+	for i := range o.Jobs {
+		if j := &o.Jobs[i]; j.Name != "" {
+			if numbers[j.Name] == 0 {
+				numbers[j.Name] = len(numbers) + 1
+			}
+			j.Name = fmt.Sprint("job ", numbers[j.Name])
+		}
+	}
+	for i := range o.Problems {
+		p := &o.Problems[i]
+		if text := namelessProblems[p.Name]; text != "" {
+			p.Subject, p.Text, p.Remedy, p.Command = "", text, "look for its name", "rfs status"
+		}
+	}
+}
+
+// namelessProblems has the problems that name a job, a user or a file, with a text that does not.
+var namelessProblems = map[string]string{
+	"job_ends":          "the space of a job ends within a day, and its files are removed",
+	"quota_nearly_full": "a quota is nearly used up",
+}

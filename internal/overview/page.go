@@ -1,0 +1,106 @@
+package overview
+
+import (
+	"bytes"
+	_ "embed"
+	"fmt"
+	"html/template"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"rfs/internal/cli"
+	"rfs/node/health"
+	"rfs/raftmeta/attr"
+)
+
+// A Page is the status page of one daemon.
+type Page struct {
+	Overview
+	Err   error  // why parts are missing
+	Node  string // the daemon's
+	Links []Link
+	// Users has the names of the jobs' users. It is nil unless the page may show the names of jobs, users and files.
+	Users map[uint32]string
+
+	Refresh int // seconds after which the browser loads the page again; 0: never
+}
+
+// A Link counts the links of the daemon that have one carrier.
+type Link struct {
+	Carrier string
+	Count   int64
+	Why     string // no better one is used
+}
+
+var (
+	//go:embed page.html
+	pageText string
+	//go:embed page.css
+	style string
+
+	page = template.Must(template.New("page").Funcs(template.FuncMap{
+		"style": func() template.CSS { return template.CSS(style) }, //nolint:gosec // it is a part of the program
+		"bytes": cli.Bytes, "rate": ByteRate, "text": cli.Name, "percent": percent, "moves": Moves, "line": line,
+	}).Parse(pageText))
+)
+
+// ServeHTTP answers with the page. The query refresh=SECONDS has the browser load it again and again.
+func (p Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if n, err := strconv.Atoi(r.FormValue("refresh")); err == nil && n > 0 {
+		p.Refresh = n
+	}
+	if p.Users == nil {
+		p.hideNames()
+	}
+	var b bytes.Buffer
+	if err := page.Execute(&b, &p); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src data:")
+	h.Set("Cache-Control", "no-store")
+	_, _ = b.WriteTo(w)
+}
+
+// Verdict returns the worst severity of the problems, or "ok".
+func (p *Page) Verdict() string {
+	switch {
+	case len(p.Problems) > 0:
+		return string(p.Problems[0].Severity)
+	case p.Err != nil:
+		return string(health.Warning)
+	}
+	return "ok"
+}
+
+// openProblems is how many problems the page shows before the reader asks for the others.
+const openProblems = 5
+
+// ProblemParts returns the problems that the page shows at once, and the others.
+func (p *Page) ProblemParts() [2][]health.Problem {
+	n := min(len(p.Problems), openProblems)
+	return [...][]health.Problem{p.Problems[:n], p.Problems[n:]}
+}
+
+func percent(part, whole int64) int64 { return min(100*part/max(whole, 1), 100) }
+
+// line returns the points of a series in a box that has a unit for each period of an hour, and is 100 high. The newest is at the right edge.
+func line(s Series) string {
+	const width = int(time.Hour / attr.PeriodTime)
+	var b strings.Builder
+	peak, first := s.Peak(), width-len(s.Values)
+	fmt.Fprintf(&b, "%d,100", first)
+	for i, v := range s.Values {
+		y := 100.0
+		if peak > 0 {
+			y -= 96 * v / peak
+		}
+		fmt.Fprintf(&b, " %d,%.1f %d,%.1f", first+i, y, first+i+1, y)
+	}
+	fmt.Fprintf(&b, " %d,100", width)
+	return b.String()
+}

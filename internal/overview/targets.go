@@ -1,0 +1,115 @@
+package overview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+)
+
+// A Target is a line of `rfs target ls`.
+type Target struct {
+	Name     string       `json:"name"` // node/target
+	ID       rfs.TargetID `json:"id"`
+	State    string       `json:"state"` // up, down, syncing, draining
+	Slots    int          `json:"slots"`
+	Syncing  int          `json:"syncing"` // slots that are still being compared with their peers
+	Used     int64        `json:"used"`
+	Capacity int64        `json:"capacity"`
+	Why      string       `json:"why,omitempty"` // reason why it is down, if known
+}
+
+// Condition returns the one word that matters most: down, draining, syncing, full (from 90% on) or up.
+func (t Target) Condition() string {
+	switch state, draining := strings.CutSuffix(t.State, ", draining"); {
+	case state != "up" && state != "syncing":
+		return "down"
+	case draining:
+		return "draining"
+	case state == "up" && percent(t.Used, t.Capacity) >= 90:
+		return "full"
+	default:
+		return state
+	}
+}
+
+// Targets lists the targets by name. why has the reasons of those that are down.
+func Targets(m *placement.Map, why map[rfs.TargetID]string) []Target {
+	slots, syncing := map[rfs.TargetID]int{}, map[rfs.TargetID]int{}
+	for _, p := range m.Pools {
+		for _, s := range p.Slots {
+			for i, t := range s.Members {
+				slots[t]++
+				if s.Syncing.Has(uint8(i)) {
+					syncing[t]++
+				}
+				if in := s.IncomingAt(i); !in.IsZero() {
+					slots[in]++
+					syncing[in]++
+				}
+			}
+		}
+	}
+	out := make([]Target, 0, len(m.Targets))
+	for _, t := range m.Targets {
+		st := Target{Name: TargetName(m, &t), ID: t.ID, State: t.State.String(), Slots: slots[t.ID],
+			Syncing: syncing[t.ID], Used: t.Used, Capacity: t.Capacity, Why: why[t.ID]}
+		if t.State == placement.Up && st.Syncing > 0 {
+			st.State = "syncing"
+		}
+		if t.Draining {
+			st.State += ", draining"
+		}
+		out = append(out, st)
+	}
+	slices.SortFunc(out, func(a, b Target) int { return cmp.Compare(a.Name, b.Name) })
+	return out
+}
+
+// TargetName returns the name of a target for people: NODE/TARGET.
+func TargetName(m *placement.Map, t *placement.Target) string {
+	if n := m.Node(t.Node); n != nil {
+		return n.Name + "/" + t.Name
+	}
+	return t.Node.String()[:8] + "/" + t.Name
+}
+
+// A Node is a node with its targets.
+type Node struct {
+	Name        string   `json:"name"`
+	Maintenance bool     `json:"maintenance"`
+	Targets     []Target `json:"targets"`
+}
+
+// Down counts the targets that are down.
+func (n Node) Down() (count int) {
+	for _, t := range n.Targets {
+		if t.Condition() == "down" {
+			count++
+		}
+	}
+	return count
+}
+
+// nodesOf lists the nodes that have targets: node2 before node10.
+func nodesOf(m *placement.Map, why map[rfs.TargetID]string) []Node {
+	of := map[rfs.NodeID][]Target{}
+	for _, t := range Targets(m, why) {
+		id := m.Target(t.ID).Node
+		of[id] = append(of[id], t)
+	}
+	nodes := []Node{}
+	for _, n := range m.Nodes {
+		if len(of[n.ID]) > 0 {
+			nodes = append(nodes, Node{n.Name, n.Maintenance > time.Now().UnixNano(), of[n.ID]})
+		}
+	}
+	slices.SortFunc(nodes, func(a, b Node) int {
+		stem := func(n Node) string { return strings.TrimRight(n.Name, "0123456789") }
+		return cmp.Or(cmp.Compare(stem(a), stem(b)), cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name))
+	})
+	return nodes
+}

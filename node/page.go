@@ -1,0 +1,67 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"os/user"
+	"strconv"
+	"sync"
+	"time"
+
+	"rfs/internal/overview"
+	"rfs/raftmeta/session"
+)
+
+const (
+	// pageLife is how long a status page serves all browsers. The port asks for no key, so that this bounds what they cost the metadata service.
+	pageLife = 2 * time.Second
+	// pageWait bounds the questions for one page.
+	pageWait = 5 * time.Second
+)
+
+// statusPage serves the status page of a daemon.
+type statusPage struct {
+	d    *Daemon
+	meta *session.Client
+
+	mu   sync.Mutex // held while the next page is asked for
+	last overview.Page
+	at   time.Time
+}
+
+func (s *statusPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	if time.Since(s.at) > pageLife {
+		s.last, s.at = s.ask(), time.Now()
+	}
+	page := s.last
+	s.mu.Unlock()
+	page.ServeHTTP(w, r)
+}
+
+func (s *statusPage) ask() overview.Page {
+	d := s.d
+	page := overview.Page{Node: d.node.Name, Links: d.links()}
+	ctx, cancel := context.WithTimeout(d.ctx, pageWait)
+	defer cancel()
+	page.Overview, page.Err = overview.Ask(ctx, s.meta, d.picture(ctx))
+	if d.cfg.HTTP.Names {
+		page.Users = map[uint32]string{}
+		for _, j := range page.Jobs {
+			page.Users[j.UID] = strconv.FormatUint(uint64(j.UID), 10)
+			if u, err := user.LookupId(page.Users[j.UID]); err == nil {
+				page.Users[j.UID] = u.Username
+			}
+		}
+	}
+	return page
+}
+
+// links counts the daemon's links by carrier.
+func (d *Daemon) links() []overview.Link {
+	st, why := d.network.Transport.Stats(), "the device or the peer's: see the log"
+	if d.network.why != nil {
+		why = d.network.why.Error()
+	}
+	return []overview.Link{{Carrier: "rdma", Count: st.LinksRDMA}, {Carrier: "tcp", Count: st.LinksTCP, Why: why}, {Carrier: "unix", Count: st.LinksUnix, Why: "same host"}}
+}
