@@ -51,7 +51,8 @@ func testTopInATerminal(t *testing.T) {
 		for _, c := range cells {
 			text.WriteString(string(c.Runes))
 		}
-		rest, found := text.String(), false
+		var found bool
+		rest := text.String()
 		for _, part := range parts {
 			if _, rest, found = strings.Cut(rest, part); !found {
 				t.Fatalf("the screen lacks %q of %q, in this order: %s", part, parts, &text)
