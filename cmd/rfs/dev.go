@@ -1,6 +1,8 @@
 package main
 
 import (
+	"net"
+
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
@@ -33,6 +35,9 @@ The command prints a line that sets RFS_CONFIG. With it the other rfs commands u
 				return cli.Usage("--replicas %d --targets %d: want 1 or more", o.Replicas, o.Targets)
 			}
 			o.Capacity = size.Bytes
+			if !c.Flags().Changed("http") && !canListen(o.HTTP) { // the cluster itself needs no network, not even loopback
+				o.HTTP = ""
+			}
 			verbose, _ := c.Flags().GetBool("verbose")
 			o.Log = mountd.DevLog(verbose)
 			return mountd.RunDev(c.Context(), c.OutOrStdout(), o, point)
@@ -46,6 +51,11 @@ The command prints a line that sets RFS_CONFIG. With it the other rfs commands u
 	c.Flags().StringVar(&o.Scheme, "scheme", "ec:4+2", "scheme of the pool")
 	c.Flags().StringVar(&capacity, "capacity", "0", "`SIZE` of each target (default: a share of the free space)")
 	return c
+}
+
+func canListen(address string) bool {
+	l, err := net.Listen("tcp", address)
+	return err == nil && l.Close() == nil
 }
 
 func newDemo() *cobra.Command {
