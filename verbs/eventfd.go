@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -16,8 +17,9 @@ import (
 // eventFD waits in Go's netpoller for a descriptor of libibverbs. It has a duplicate of the
 // descriptor, because an os.File closes its descriptor, and the library closes its own.
 type eventFD struct {
-	f   *os.File
-	raw syscall.RawConn
+	f      *os.File
+	raw    syscall.RawConn
+	closed atomic.Bool
 
 	// Of the goroutine that waits.
 	ready     func() bool
@@ -77,7 +79,7 @@ func (e *eventFD) wait(ctx context.Context, ready func() bool, take func() error
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return cmp.Or(ctx.Err(), err)
-	case errors.Is(err, os.ErrClosed):
+	case err != nil && e.closed.Load(): // the error of a RawConn is not os.ErrClosed
 		return ErrClosed
 	}
 	return cmp.Or(err, e.err)
@@ -115,5 +117,6 @@ func (e *eventFD) close() {
 		e.stop()
 	}
 	e.mu.Unlock()
+	e.closed.Store(true)
 	e.f.Close()
 }
