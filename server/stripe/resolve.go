@@ -135,8 +135,9 @@ func (p *Plan) Empty() bool {
 // Decide goes downward from the newest version. It ends at the first Full version that is
 // or becomes complete, even above the floor, because that supersedes all below.
 func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
-	var complete []Version
-	for _, id := range slices.Backward(ids(held)) {
+	var complete, undecided []Version
+	all := ids(held)
+	for i, id := range slices.Backward(all) {
 		s := surveyVersion(v, id, held)
 		p.Result.Highest = maxTag(p.Result.Highest, id.Tag)
 		if p.Unveils {
@@ -147,6 +148,7 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 			continue
 		}
 		if floor.Less(id.Tag) && !(s.complete && id.Kind == wire.Full) {
+			undecided = append(undecided, s.version)
 			continue // no member has promised to refuse it, and they were asked at different moments
 		}
 		switch {
@@ -155,13 +157,15 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 			continue
 		case s.complete && s.buildable:
 			p.forward(v, s, held)
-		case s.complete && !(v.Cold() && s.hopeless):
+		case s.complete && (!(v.Cold() && s.hopeless) || slices.ContainsFunc(undecided, s.version.isWriteOf)):
 			p.Result.Stuck = id
 			continue
 		case s.complete:
 			p.Result.Lost++
 			p.drop(s)
 			continue
+		case s.buildable && i > 0 && s.saves(surveyVersion(v, all[i-1], held)):
+			p.forward(v, s, held)
 		case s.witness && !s.onReadable: // only members being synced have it: it was dropped or trimmed while they were away
 			p.drop(s)
 			continue
@@ -246,6 +250,12 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 		s.partial(v, at)
 	}
 	return s
+}
+
+// saves reports whether the version just below is the same write, and complete on too few members to build it. Its client gave it a higher
+// tag on the others while a leader completed it, and may have heard that it is done.
+func (s *state) saves(below state) bool {
+	return below.complete && !below.buildable && !s.version.Fold && below.version.isWriteOf(s.version)
 }
 
 // full sets buildable and hopeless of a Full version. Any k parts give the others, and a
