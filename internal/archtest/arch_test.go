@@ -46,6 +46,7 @@ var layers = [][]string{
 	{"rfs/node/health"},
 	{"rfs/internal/overview"},
 	{"rfs/node/..."},
+	{"rfs/internal/door/..."},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
 	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient"},
 	{"rfs/internal/admin"},
