@@ -19,6 +19,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/hostfuse"
 	"rfs/internal/pause"
 )
 
@@ -53,7 +54,7 @@ type Server struct {
 func Mount(cfg Config) (*Server, error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	root := os.Geteuid() == 0
-	if err := checkDevice(root, cfg.Options.AllowOther); err != nil {
+	if err := hostfuse.Check(root, cfg.Options.AllowOther); err != nil {
 		return nil, err
 	}
 	point, err := preparePoint(cfg.Point)
