@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/internal/metrics"
+	"rfs/internal/overview"
 	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -35,15 +36,25 @@ func (d *Daemon) Problems(ctx context.Context) []health.Problem { return health.
 // ownCall bounds the time in which the daemon's own replica answers. It hangs with its disk.
 const ownCall = time.Second
 
+// picture is ownPicture with the answers of the daemon's own replica.
 func (d *Daemon) picture(ctx context.Context) *health.Picture {
 	ctx, cancel := context.WithTimeout(ctx, ownCall)
 	defer cancel()
+	p := d.ownPicture()
+	if d.ownReplica != nil {
+		d.lookAtReplica(ctx, p)
+	}
+	return p
+}
+
+// ownPicture returns what the daemon has in memory.
+func (d *Daemon) ownPicture() *health.Picture {
 	p := &health.Picture{Now: time.Now(), Leads: true, Own: &health.Daemon{Node: d.node, Storage: len(d.bays) > 0}}
 	if d.meta != nil {
 		p.Map = d.meta.CachedMap()
 	}
-	if d.ownReplica != nil {
-		d.lookAtReplica(ctx, p)
+	if own := d.replica.Load(); own != nil && p.Map == nil && len(d.bays) == 0 {
+		p.Map = own.Map()
 	}
 	if why := d.advertiseErr.Load(); why != nil {
 		p.Own.Advertise = *why
@@ -78,18 +89,9 @@ func (d *Daemon) lookAtReplica(ctx context.Context, p *health.Picture) {
 		st.Err = *why
 	}
 	p.Replicas, p.Leads = []attr.ReplicaStatus{st}, st.Err != nil || st.Leader != 0
-	if own := d.replica.Load(); own != nil && p.Map == nil && len(d.bays) == 0 {
-		p.Map = own.Map()
+	if st.Err == nil && st.Role == "leader" {
+		_ = overview.AskLeader(ctx, d.ownReplica, p) // an error means that the replica leads no longer
 	}
-	if st.Err != nil || st.Role != "leader" {
-		return
-	}
-	// An error means that the replica leads no longer.
-	if m, err := d.ownReplica.RefreshMap(ctx); err == nil {
-		p.Map = m
-	}
-	p.Down, _ = d.ownReplica.Troubles(ctx)
-	p.Versions, _ = d.ownReplica.Versions(ctx)
 }
 
 // measure emits the daemon's metrics. Those of requests are counted as the requests run.

@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 	"net/http"
-	"os/user"
-	"strconv"
 	"sync"
 	"time"
 
@@ -41,19 +39,10 @@ func (s *statusPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (s *statusPage) ask() overview.Page {
 	d := s.d
-	page := overview.Page{Node: d.node.Name, Links: d.links()}
+	page := overview.Page{Node: d.node.Name, Links: d.links(), Names: d.cfg.HTTP.Names}
 	ctx, cancel := context.WithTimeout(d.ctx, pageWait)
 	defer cancel()
-	page.Overview, page.Err = overview.Ask(ctx, s.meta, d.picture(ctx))
-	if d.cfg.HTTP.Names {
-		page.Users = map[uint32]string{}
-		for _, j := range page.Jobs {
-			page.Users[j.UID] = strconv.FormatUint(uint64(j.UID), 10)
-			if u, err := user.LookupId(page.Users[j.UID]); err == nil {
-				page.Users[j.UID] = u.Username
-			}
-		}
-	}
+	page.Overview, page.Err = overview.Ask(ctx, s.meta, d.ownPicture())
 	return page
 }
 

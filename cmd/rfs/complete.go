@@ -2,13 +2,13 @@ package main
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"rfs/internal/admin"
-	"rfs/internal/overview"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -67,12 +67,7 @@ func poolNames(m *placement.Map) (names []string) {
 	return names
 }
 
-func targetNames(m *placement.Map) (names []string) {
-	for i := range m.Targets {
-		names = append(names, overview.TargetName(m, &m.Targets[i]))
-	}
-	return names
-}
+func targetNames(m *placement.Map) []string { return slices.Sorted(maps.Values(m.TargetNames())) }
 
 func nodeNames(m *placement.Map) (names []string) {
 	for i := range m.Nodes {

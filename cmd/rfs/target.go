@@ -11,7 +11,6 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/overview"
 	"rfs/node"
 	"rfs/placement"
 )
@@ -32,7 +31,7 @@ with its last target.`,
 		Example: "  rfs target rm node3/t1",
 		Args:    cli.Args(cobra.ExactArgs(1)), ValidArgsFunction: o.complete(inMap(targetNames)),
 		RunE: o.withTarget(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, t *placement.Target) error {
-			return admin.RemoveTarget(ctx, cl, m, t, func() { fmt.Fprintf(c.OutOrStdout(), "target %s is removed\n", overview.TargetName(m, t)) })
+			return admin.RemoveTarget(ctx, cl, m, t, func() { fmt.Fprintf(c.OutOrStdout(), "target %s is removed\n", m.TargetNames()[t.ID]) })
 		}),
 	})
 	return c
@@ -51,9 +50,9 @@ for the target; "rfs target rm" can then remove it.`,
 		RunE: o.withTarget(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, t *placement.Target) error {
 			err := cl.Meta.Drain(ctx, t.ID, undo)
 			if undo {
-				return confirm(c, err, "target %s stays in use", overview.TargetName(m, t))
+				return confirm(c, err, "target %s stays in use", m.TargetNames()[t.ID])
 			}
-			return confirm(c, err, "target %s is draining: `rfs target ls` shows how many slots it still has", overview.TargetName(m, t))
+			return confirm(c, err, "target %s is draining: `rfs target ls` shows how many slots it still has", m.TargetNames()[t.ID])
 		}),
 	}
 	c.Flags().BoolVar(&undo, "undo", false, "stop the drain and keep the target")

@@ -76,10 +76,11 @@ func newFsckReport(ctx context.Context, cl *node.Cluster, res *fsck.Result) (*Fs
 		return nil, cli.WithCode(err, FsckIncomplete)
 	}
 	r := &FsckReport{result: res, Inodes: res.Inodes, Stripes: res.Stripes, More: res.More, Findings: []fsckFinding{}, Unchecked: []fsckUnchecked{}}
+	label := targetLabels(m)
 	for i := range res.Findings {
 		f := fsckFinding{Finding: res.Findings[i], Text: res.Findings[i].String()}
 		for _, id := range f.Finding.Targets {
-			f.Targets = append(f.Targets, targetLabel(m, id))
+			f.Targets = append(f.Targets, label(id))
 		}
 		if !f.Repaired {
 			f.Remedy = f.Finding.Remedy()
@@ -87,7 +88,7 @@ func newFsckReport(ctx context.Context, cl *node.Cluster, res *fsck.Result) (*Fs
 		r.Findings = append(r.Findings, f)
 	}
 	for _, u := range res.Unchecked {
-		r.Unchecked = append(r.Unchecked, fsckUnchecked{targetLabel(m, u.Target), u.Reason})
+		r.Unchecked = append(r.Unchecked, fsckUnchecked{label(u.Target), u.Reason})
 	}
 	return r, nil
 }

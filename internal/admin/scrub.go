@@ -11,7 +11,6 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/internal/overview"
 	"rfs/internal/pause"
 	"rfs/node"
 	"rfs/node/health"
@@ -88,19 +87,18 @@ func targetsNamed(m *placement.Map, names []string) (ids []rfs.TargetID, err err
 		for _, t := range m.Targets {
 			ids = append(ids, t.ID)
 		}
-		slices.SortFunc(ids, func(a, b rfs.TargetID) int {
-			return cmp.Compare(overview.TargetName(m, m.Target(a)), overview.TargetName(m, m.Target(b)))
-		})
+		label := m.TargetNames()
+		slices.SortFunc(ids, func(a, b rfs.TargetID) int { return cmp.Compare(label[a], label[b]) })
 	}
 	return ids, nil
 }
 
 // scrubsOf returns the answers of targets for people. For a target in since it shows the pass that began then or later, if that has ended.
 func scrubsOf(m *placement.Map, ids []rfs.TargetID, answers []node.TargetScrub, since []ScrubStatus) []ScrubStatus {
-	list := make([]ScrubStatus, len(ids))
+	list, label := make([]ScrubStatus, len(ids)), targetLabels(m)
 	for i, r := range answers {
 		s := &list[i]
-		*s = ScrubStatus{Target: targetLabel(m, ids[i]), ID: ids[i], err: r.Err, Found: []ScrubFinding{}}
+		*s = ScrubStatus{Target: label(ids[i]), ID: ids[i], err: r.Err, Found: []ScrubFinding{}}
 		if r.Err != nil {
 			s.Error = r.Err.Error()
 			continue

@@ -63,6 +63,7 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 	}
 	s.Scheme, s.Unit, s.Cell, s.Start = placement.Scheme{K: l.K, M: l.M}.String(), l.Unit, l.Cell, l.Start
 	s.Count = (a.Size + l.StripeSize() - 1) / l.StripeSize()
+	label := targetLabels(m)
 	for i := range uint32(s.Count) {
 		if stripes >= 0 && int(i) >= stripes {
 			break
@@ -71,7 +72,7 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 		if err != nil {
 			return s, err
 		}
-		s.Stripes = append(s.Stripes, place(m, i, slot, int(l.K)))
+		s.Stripes = append(s.Stripes, place(m, label, i, slot, int(l.K)))
 	}
 	if p := m.Pool(l.Pool); p != nil {
 		s.Pool = p.Name
@@ -79,10 +80,10 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 	return s, nil
 }
 
-func place(m *placement.Map, stripe uint32, slot *placement.Slot, k int) stripePlace {
+func place(m *placement.Map, label func(rfs.TargetID) string, stripe uint32, slot *placement.Slot, k int) stripePlace {
 	out := stripePlace{Stripe: stripe, Slot: slot.ID, Epoch: slot.Epoch}
 	for i, id := range slot.Members {
-		sh := shardPlace{Shard: i, Parity: i >= k, ID: id, Target: targetLabel(m, id), State: "unknown"}
+		sh := shardPlace{Shard: i, Parity: i >= k, ID: id, Target: label(id), State: "unknown"}
 		if t := m.Target(id); t != nil {
 			sh.State = t.State.String()
 			if t.State == placement.Up && slot.Syncing.Has(uint8(i)) {

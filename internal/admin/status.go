@@ -75,25 +75,12 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 			s.Health = append(s.Health, s.Problems[i].String())
 		}
 	}()
-	s.Replicas = overview.Replicas(ctx, c.Meta)
-	p.Replicas = s.Replicas
-	for _, r := range s.Replicas {
-		if r.Role == "leader" {
-			p.Leads, s.Rebuild, s.Balance = true, r.Rebuild, r.Balance
-		}
-	}
-	if !p.Leads {
-		return s, fmt.Errorf("status: %w", overview.Leaderless(s.Replicas))
-	}
-	m, err := c.Meta.RefreshMap(ctx)
-	if err != nil {
-		return s, fmt.Errorf("status: cluster map: %w", err)
-	}
-	p.Map, s.MapEpoch = m, m.Epoch
-	if s.Versions, err = c.Meta.Versions(ctx); err != nil {
+	leader, err := overview.Survey(ctx, c.Meta, &p)
+	if s.Replicas, s.Rebuild, s.Balance = p.Replicas, leader.Rebuild, leader.Balance; err != nil {
 		return s, fmt.Errorf("status: %w", err)
 	}
-	p.Versions = s.Versions
+	m := p.Map
+	s.MapEpoch, s.Versions = m.Epoch, p.Versions
 	s.Nodes = nodesOf(ctx, c, m)
 	p.Cut = map[rfs.NodeID]string{}
 	for _, n := range s.Nodes {
@@ -101,14 +88,7 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 			p.Cut[n.ID] = n.Reason
 		}
 	}
-	if s.Targets, err = Targets(ctx, c, m); err != nil {
-		return s, err
-	}
-	p.Down = map[rfs.TargetID]string{}
-	for _, t := range s.Targets {
-		p.Down[t.ID] = t.Why
-	}
-	s.Pools = PoolsOf(m)
+	s.Targets, s.Pools = targetsOf(m, p.Down), PoolsOf(m)
 	s.addScrubs(ctx, c, &p)
 	addPaths(ctx, c, &p)
 	return s, nil
@@ -154,11 +134,16 @@ func Targets(ctx context.Context, c *node.Cluster, m *placement.Map) (ts []Targe
 	if m.UpTargets() < len(m.Targets) {
 		why, err = c.Meta.Troubles(ctx)
 	}
-	ts = []TargetStatus{}
+	return targetsOf(m, why), err
+}
+
+func targetsOf(m *placement.Map, why map[rfs.TargetID]string) []TargetStatus {
+	ts, label := []TargetStatus{}, targetLabels(m)
 	for _, t := range overview.Targets(m, why) {
+		t.Name = label(t.ID)
 		ts = append(ts, TargetStatus{Target: t})
 	}
-	return ts, err
+	return ts
 }
 
 // PoolsOf describes the pools of a map.

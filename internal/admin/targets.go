@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,7 +14,6 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/overview"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -23,9 +23,10 @@ import (
 // another has the name of the old one: both are then found by their ids only.
 func FindTarget(m *placement.Map, name string) (*placement.Target, error) {
 	var named, found []*placement.Target
+	label := targetLabels(m)
 	for i := range m.Targets {
 		t := &m.Targets[i]
-		if overview.TargetName(m, t) == name {
+		if label(t.ID) == name {
 			named = append(named, t)
 		}
 		if len(name) >= 4 && strings.HasPrefix(t.ID.String(), strings.ToLower(name)) {
@@ -83,12 +84,14 @@ func RemoveTarget(ctx context.Context, cl *node.Cluster, m *placement.Map, t *pl
 	return cl.Meta.RemoveNode(ctx, t.Node)
 }
 
-// targetLabel returns the name of a target, or the start of its id if the map lacks it.
-func targetLabel(m *placement.Map, id rfs.TargetID) string {
-	if t := m.Target(id); t != nil {
-		return overview.TargetName(m, t)
+// targetLabels returns a function that names a target as lists do: they have its id, too, and so do without the digits by which TargetNames
+// tells two targets of one name apart. A target that the map lacks is called by the start of its id.
+func targetLabels(m *placement.Map) func(rfs.TargetID) string {
+	names := m.TargetNames()
+	return func(id rfs.TargetID) string {
+		digits := id.String()[:8]
+		return cmp.Or(strings.TrimSuffix(names[id], "#"+digits), digits)
 	}
-	return id.String()[:8]
 }
 
 // CheckTarget checks the store of a stopped target, or makes a new index for it.

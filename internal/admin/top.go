@@ -78,8 +78,9 @@ func bar(part float64) rune { return bars[min(int(part*float64(len(bars))), len(
 func sparkline(s overview.Series, width int) string {
 	s.Values = s.Values[len(s.Values)-min(len(s.Values), max(width, 0)):]
 	var line []rune
+	peak := cmp.Or(s.Peak(), 1)
 	for _, v := range s.Values {
-		line = append(line, bar(v/cmp.Or(s.Peak(), 1)))
+		line = append(line, bar(v/peak))
 	}
 	return string(line)
 }

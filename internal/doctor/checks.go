@@ -13,6 +13,7 @@ import (
 	"rfs/internal/config"
 	"rfs/node/health"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/verbs"
 	"rfs/verbs/discover"
 )
@@ -54,11 +55,8 @@ func (f *Facts) Checks() (all []Check) {
 }
 
 func (f *Facts) fuse() *Check {
-	switch {
-	case f.FUSEError != "":
-		return found(health.Critical, "run `modprobe fuse` as root; a container needs --device /dev/fuse", "%s", f.FUSEError)
-	case !f.Root && !f.Fusermount:
-		return found(health.Warning, "install the package fuse3", "only root can mount, because fusermount3 is missing")
+	if f.FUSEError != "" {
+		return found(health.Critical, "", "%s", f.FUSEError)
 	}
 	return fine("/dev/fuse opens, on Linux %s", f.Kernel)
 }
@@ -147,19 +145,19 @@ func (f *Facts) metadata() *Check {
 	return fine("all %d replicas answer", len(f.Status.Replicas))
 }
 
-// maxSkew is the difference of clocks from which the times of files confuse make and rsync.
-const maxSkew = time.Second
-
+// clocks shows package health nothing but the clocks, so that it finds no other problem.
 func (f *Facts) clocks() *Check {
 	if !f.answered() {
 		return nil
 	}
+	p, most := health.Picture{Leads: true}, time.Duration(0)
 	for _, r := range f.Status.Replicas {
-		if r.Skew.Abs() > maxSkew {
-			return found(health.Warning, "keep both right with chrony or NTP", "the clocks of this host and of %s differ by %v", r.Addr.Address, r.Skew.Abs().Round(time.Millisecond))
-		}
+		p.Replicas, most = append(p.Replicas, attr.ReplicaStatus{Addr: r.Addr, Skew: r.Skew}), max(most, r.Skew.Abs())
 	}
-	return fine("this host and the replicas are within %v", maxSkew)
+	if wrong := health.Find(&p); len(wrong) > 0 {
+		return found(wrong[0].Severity, wrong[0].Remedy, "%s", wrong[0].Text)
+	}
+	return fine("this host and the replicas differ by %v", most.Round(time.Millisecond))
 }
 
 func (f *Facts) versions() *Check {

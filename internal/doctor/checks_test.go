@@ -33,7 +33,6 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 	for want, fault := range map[string]func(*Facts){
 		"":                                       func(*Facts) {},
 		"critical fuse: no such file":            func(f *Facts) { f.FUSEError = "no such file" },
-		"warning fuse: only root":                func(f *Facts) { f.Root = false },
 		"critical configuration: missing":        func(f *Facts) { f.Config, f.Status, f.ConfigError = nil, nil, "missing" },
 		"critical keys: denied":                  func(f *Facts) { f.Keys, f.Status, f.KeyError = nil, nil, "denied" },
 		"critical keys: only a scheduler's":      func(f *Facts) { f.Keys[0].Role = rfs.KeyScheduler },

@@ -11,18 +11,17 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/admin"
 	"rfs/internal/config"
+	"rfs/internal/hostfuse"
 	"rfs/internal/hostmem"
 	"rfs/internal/version"
+	"rfs/mount"
 	"rfs/node"
 	"rfs/verbs/discover"
 )
@@ -33,10 +32,8 @@ type Facts struct {
 	Transports string       `json:"transports"` // of this build
 	Kernel     string       `json:"kernel"`
 	Root       bool         `json:"root"`
-	Mounts     []string     `json:"mounts"` // of rfs, as lines of /proc/self/mounts
-
-	FUSEError  string `json:"fuse_error,omitempty"`
-	Fusermount bool   `json:"fusermount"`
+	Mounts     []string     `json:"mounts"` // the mount points of rfs
+	FUSEError  string       `json:"fuse_error,omitempty"`
 
 	Config      *config.Client `json:"config"` // nil after ConfigError
 	ConfigError string         `json:"config_error,omitempty"`
@@ -95,20 +92,8 @@ func (f *Facts) examineHost() {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // it fails only for a bad pointer
 	f.Kernel = unix.ByteSliceToString(u.Release[:])
-	dev, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
-	if f.FUSEError = textOf(err); err == nil {
-		_ = dev.Close()
-	}
-	f.Fusermount = slices.ContainsFunc([]string{"fusermount3", "fusermount"}, func(name string) bool {
-		_, err := exec.LookPath(name)
-		return err == nil
-	})
-	mounts, _ := os.ReadFile("/proc/self/mounts") // the bundle does without them
-	for line := range strings.Lines(string(mounts)) {
-		if strings.Contains(line, " fuse.rfs ") {
-			f.Mounts = append(f.Mounts, strings.TrimSpace(line))
-		}
-	}
+	f.FUSEError = textOf(hostfuse.Check(f.Root, false))
+	f.Mounts, _ = mount.Mounts()                           // the bundle does without them
 	devices, _ := filepath.Glob("/sys/class/infiniband/*") // the pattern is right
 	for _, d := range devices {
 		f.Devices = append(f.Devices, filepath.Base(d))

@@ -14,6 +14,7 @@ import (
 type Job struct {
 	Name    string             `json:"job"` // empty: of mounts that are for no job
 	UID     uint32             `json:"uid"`
+	User    string             `json:"user"` // the name on this host, or else the number
 	Clients int                `json:"clients"`
 	Load    float64            `json:"load"` // requests under way
 	Calls   float64            `json:"calls_per_second"`

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/hostuser"
 	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -42,56 +43,41 @@ const idleRate = 0.01
 const maxJobs = 20
 
 // Ask asks the metadata service, and adds its answers to what p has. With an error it returns the parts that it got.
-func Ask(ctx context.Context, meta *session.Client, p *health.Picture) (o Overview, err error) {
-	o = Overview{Time: p.Now, Nodes: []Node{}, Jobs: []Job{}, History: []attr.Period{}}
-	defer func() { o.Problems = health.Find(p) }()
-	o.Replicas = Replicas(ctx, meta)
-	at := slices.IndexFunc(o.Replicas, func(r attr.ReplicaStatus) bool { return r.Role == "leader" })
-	if p.Replicas, p.Leads = o.Replicas, at >= 0; !p.Leads {
-		return o, Leaderless(o.Replicas)
+func Ask(ctx context.Context, meta *session.Client, p *health.Picture) (Overview, error) {
+	leader, err := Survey(ctx, meta, p)
+	o := Overview{
+		Time: p.Now, Problems: health.Find(p), Replicas: p.Replicas, Nodes: []Node{}, Jobs: []Job{}, History: []attr.Period{},
+		Cluster: leader.Cluster, Rebuild: leader.Rebuild, Balance: leader.Balance, Clients: leader.Sessions, Inodes: leader.Inodes,
 	}
-	leader := &o.Replicas[at]
-	o.Cluster, o.Rebuild, o.Balance, o.Clients, o.Inodes = leader.Cluster, leader.Rebuild, leader.Balance, leader.Sessions, leader.Inodes
-	m, err := meta.RefreshMap(ctx)
 	if err != nil {
-		return o, fmt.Errorf("cluster map: %w", err)
-	}
-	p.Map = m
-	if p.Down, err = meta.Troubles(ctx); err != nil {
 		return o, err
 	}
-	o.Nodes = nodesOf(m, p.Down)
-	if p.Versions, err = meta.Versions(ctx); err != nil || p.Versions.Cluster < placement.Version2 { // the first version counts nothing by job
-		return o, err
+	o.Nodes = nodesOf(p.Map, p.Down)
+	if p.Versions.Cluster < placement.Version2 { // the first version counts nothing by job
+		return o, nil
 	}
 	loads, history, err := meta.Activity(ctx, maxJobs)
 	o.Jobs, o.History = append(o.Jobs, Jobs(loads, true)...), append(o.History, history...)
 	o.Jobs = slices.DeleteFunc(o.Jobs, func(j Job) bool { return j.Calls < idleRate && j.Load < idleRate })
 	slices.SortStableFunc(o.Jobs, func(a, b Job) int { return cmp.Compare(b.Load, a.Load) })
 	o.Jobs = o.Jobs[:min(len(o.Jobs), 2*maxJobs)]
+	o.nameUsers(ctx)
 	return o, err
 }
 
-// Replicas asks the replicas that the client knows, and those that the leader names.
-func Replicas(ctx context.Context, meta *session.Client) []attr.ReplicaStatus {
-	all := meta.ClusterStatus(ctx)
-	var unlisted []attr.Member
-	for _, l := range all {
-		for _, m := range l.Members {
-			if l.Role == "leader" && !slices.ContainsFunc(all, func(r attr.ReplicaStatus) bool { return r.ID == m.ID || r.Addr.Address == m.Addr.Address }) {
-				unlisted = append(unlisted, m)
-			}
-		}
-	}
-	return append(all, meta.StatusOf(ctx, unlisted)...)
-}
+// nameWait bounds the wait for the names of users.
+const nameWait = 300 * time.Millisecond
 
-// Leaderless returns the error for replicas of which none leads. If none answers, the cause may be here, such as a wrong key.
-func Leaderless(all []attr.ReplicaStatus) error {
-	if len(all) == 0 || slices.ContainsFunc(all, func(r attr.ReplicaStatus) bool { return r.Err == nil }) {
-		return fmt.Errorf("no metadata replica leads: %w", rfs.ErrUnavailable)
+func (o *Overview) nameUsers(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, nameWait)
+	defer cancel()
+	var uids []uint32
+	for _, j := range o.Jobs {
+		uids = append(uids, j.UID)
 	}
-	return fmt.Errorf("no metadata replica answers (the first: %s): %w", all[0].Error, rfs.ErrUnavailable)
+	for i, name := range hostuser.Names(ctx, uids) {
+		o.Jobs[i].User = name
+	}
 }
 
 // Totals are the sums of all targets.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"rfs/internal/cli"
@@ -21,8 +22,7 @@ type Page struct {
 	Err   error  // why parts are missing
 	Node  string // the daemon's
 	Links []Link
-	// Users has the names of the jobs' users. It is nil unless the page may show the names of jobs, users and files.
-	Users map[uint32]string
+	Names bool // the page may show the names of jobs, users and files
 
 	Refresh int // seconds after which the browser loads the page again; 0: never
 }
@@ -39,23 +39,25 @@ var (
 	pageText string
 	//go:embed page.css
 	style string
+)
 
-	page = template.Must(template.New("page").Funcs(template.FuncMap{
+var page = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("page").Funcs(template.FuncMap{
 		"style": func() template.CSS { return template.CSS(style) }, //nolint:gosec // it is a part of the program
 		"bytes": cli.Bytes, "rate": ByteRate, "text": cli.Name, "percent": percent, "moves": Moves, "line": line,
 	}).Parse(pageText))
-)
+})
 
 // ServeHTTP answers with the page. The query refresh=SECONDS has the browser load it again and again.
 func (p Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if n, err := strconv.Atoi(r.FormValue("refresh")); err == nil && n > 0 {
 		p.Refresh = n
 	}
-	if p.Users == nil {
+	if !p.Names {
 		p.hideNames()
 	}
 	var b bytes.Buffer
-	if err := page.Execute(&b, &p); err != nil {
+	if err := page().Execute(&b, &p); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}

@@ -27,7 +27,7 @@ const markup = `<img src=x onerror="document.title=1"><b>&amp;` + "\x1b[2J"
 
 // largePage returns the page of 100 nodes with 10 targets each, in a rebuild.
 func largePage() Page {
-	p := Page{Node: "node1", Users: map[uint32]string{1000: "ada"}, Links: []Link{{"rdma", 2140, ""}, {"tcp", 3, "the peer has no device"}}}
+	p := Page{Node: "node1", Names: true, Links: []Link{{"rdma", 2140, ""}, {"tcp", 3, "the peer has no device"}}}
 	p.Time, p.Clients, p.Inodes, p.Rebuild = time.Unix(1.8e9, 0), 1000, 12_345_678, attr.Rebuild{Left: 830, Moving: 120, TimeLeft: 47 * time.Minute}
 	p.Replicas = []attr.ReplicaStatus{{Role: "leader"}, {Role: "follower"}, {Err: errors.New("refused")}}
 	for n := range 100 {
@@ -48,7 +48,7 @@ func largePage() Page {
 		x := 1.1 + math.Sin(float64(i)/20)
 		p.History = append(p.History, attr.Period{Calls: 1e6 * x, Read: 1e11 * x, Written: 3e11 * float64(i/20%2), Seconds: 900 * x * x})
 	}
-	p.Jobs = []Job{{Name: "4711", UID: 1000, Clients: 512, Load: 880, Calls: 2e5, Written: 3e10, Ops: map[string]float64{"write": 3e4, "lookup": 1e5}}, {Name: markup, UID: 1000}}
+	p.Jobs = []Job{{Name: "4711", User: "ada", Clients: 512, Load: 880, Calls: 2e5, Written: 3e10, Ops: map[string]float64{"write": 3e4, "lookup": 1e5}}, {Name: markup, User: "ada"}}
 	p.Problems = append(p.Problems, health.Problem{Severity: health.Info, Name: "job_ends", Subject: "4711", Text: "the space of job 4711 ends", Command: "rfs job extend 4711"},
 		health.Problem{Severity: health.Info, Name: "quota_nearly_full", Subject: "user 1000", Text: "the quota of user 1000", Command: "rfs quota ls --user 1000"})
 	return p
@@ -64,7 +64,7 @@ func TestNamesNeedPermission(t *testing.T) {
 	p := largePage()
 	p.Clients = 7
 	open := p
-	p.Users = nil
+	p.Names = false
 	hidden := textOf(p)
 	for _, name := range []string{"4711", "ada<", "user 1000", "onerror"} {
 		if strings.Contains(hidden, name) || !strings.Contains(strings.ReplaceAll(textOf(open), "ada\n", "ada<"), name) {

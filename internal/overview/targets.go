@@ -53,9 +53,9 @@ func Targets(m *placement.Map, why map[rfs.TargetID]string) []Target {
 			}
 		}
 	}
-	out := make([]Target, 0, len(m.Targets))
+	out, names := make([]Target, 0, len(m.Targets)), m.TargetNames()
 	for _, t := range m.Targets {
-		st := Target{Name: TargetName(m, &t), ID: t.ID, State: t.State.String(), Slots: slots[t.ID],
+		st := Target{Name: names[t.ID], ID: t.ID, State: t.State.String(), Slots: slots[t.ID],
 			Syncing: syncing[t.ID], Used: t.Used, Capacity: t.Capacity, Why: why[t.ID]}
 		if t.State == placement.Up && st.Syncing > 0 {
 			st.State = "syncing"
@@ -67,14 +67,6 @@ func Targets(m *placement.Map, why map[rfs.TargetID]string) []Target {
 	}
 	slices.SortFunc(out, func(a, b Target) int { return cmp.Compare(a.Name, b.Name) })
 	return out
-}
-
-// TargetName returns the name of a target for people: NODE/TARGET.
-func TargetName(m *placement.Map, t *placement.Target) string {
-	if n := m.Node(t.Node); n != nil {
-		return n.Name + "/" + t.Name
-	}
-	return t.Node.String()[:8] + "/" + t.Name
 }
 
 // A Node is a node with its targets.

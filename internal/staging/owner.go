@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/admin"
 	"rfs/internal/cli"
+	"rfs/internal/hostuser"
 	"rfs/internal/mountd"
 	"rfs/mount"
 	"rfs/transfer"
@@ -145,14 +145,14 @@ func ownerOf(dir *os.File) (cred *syscall.Credential, home string, err error) {
 	}
 	st := info.Sys().(*syscall.Stat_t)
 	cred = &syscall.Credential{Uid: st.Uid, Gid: st.Gid}
-	u, err := admin.LookupUserID(strconv.Itoa(int(st.Uid)))
+	u, err := hostuser.LookupID(strconv.Itoa(int(st.Uid)))
 	if errors.As(err, new(user.UnknownUserIdError)) { // a number needs no name on this host, but then it has no other groups
 		return cred, "/", nil
 	}
 	if err != nil {
 		return nil, "", err
 	}
-	groups, err := admin.GroupsOf(u)
+	groups, err := hostuser.GroupsOf(u)
 	if err != nil {
 		return nil, "", fmt.Errorf("groups of %s: %w", u.Username, err)
 	}

@@ -1,0 +1,57 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"rfs"
+	"rfs/node/health"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+// Survey adds to p what the metadata replicas know, and returns the status of their leader. With an error p has the parts that came.
+func Survey(ctx context.Context, meta *session.Client, p *health.Picture) (attr.ReplicaStatus, error) {
+	p.Replicas = replicas(ctx, meta)
+	at := slices.IndexFunc(p.Replicas, func(r attr.ReplicaStatus) bool { return r.Role == "leader" })
+	if p.Leads = at >= 0; !p.Leads {
+		return attr.ReplicaStatus{}, leaderless(p.Replicas)
+	}
+	return p.Replicas[at], AskLeader(ctx, meta, p)
+}
+
+// AskLeader adds to p what only the leader knows for certain: the map, the versions, and why targets are down.
+func AskLeader(ctx context.Context, meta *session.Client, p *health.Picture) error {
+	m, err := meta.RefreshMap(ctx)
+	if err != nil {
+		return fmt.Errorf("cluster map: %w", err)
+	}
+	p.Map = m
+	if p.Versions, err = meta.Versions(ctx); err == nil && m.UpTargets() < len(m.Targets) {
+		p.Down, err = meta.Troubles(ctx)
+	}
+	return err
+}
+
+// replicas asks the replicas that the client knows, and those that the leader names.
+func replicas(ctx context.Context, meta *session.Client) []attr.ReplicaStatus {
+	all := meta.ClusterStatus(ctx)
+	var unlisted []attr.Member
+	for _, l := range all {
+		for _, m := range l.Members {
+			if l.Role == "leader" && !slices.ContainsFunc(all, func(r attr.ReplicaStatus) bool { return r.ID == m.ID || r.Addr.Address == m.Addr.Address }) {
+				unlisted = append(unlisted, m)
+			}
+		}
+	}
+	return append(all, meta.StatusOf(ctx, unlisted)...)
+}
+
+// leaderless returns the error for replicas of which none leads. If none answers, the cause may be here, such as a wrong key.
+func leaderless(all []attr.ReplicaStatus) error {
+	if len(all) == 0 || slices.ContainsFunc(all, func(r attr.ReplicaStatus) bool { return r.Err == nil }) {
+		return fmt.Errorf("no metadata replica leads: %w", rfs.ErrUnavailable)
+	}
+	return fmt.Errorf("no metadata replica answers (the first: %s): %w", all[0].Error, rfs.ErrUnavailable)
+}
