@@ -285,6 +285,8 @@ func (n *Network) reason(c transport.Conn, carrier string) string {
 
 // ownCRC reports whether an operation brings its own checksums of the payload, so that
 // the transport computes none. PREPARE and the reply of READ have one for each block,
-// which the target and the client check. OpTest belongs to rfs-bench, whose payload must
+// which the target and the client check. PROBE and OpTest belong to rfs-bench, whose payload must
 // cost the same as theirs.
-func ownCRC(op wire.Op) bool { return op == wire.OpPrepare || op == wire.OpRead || op == wire.OpTest }
+func ownCRC(op wire.Op) bool {
+	return op == wire.OpPrepare || op == wire.OpRead || op == wire.OpProbe || op == wire.OpTest
+}

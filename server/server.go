@@ -20,6 +20,7 @@
 //	fail.go, space.go    a target whose disk fails or is full of other files leaves the cluster
 //	release.go           frees overwritten versions
 //	background.go, throttle.go   background work waits for the target's clients
+//	probe.go             measures the network and the disk for rfs-bench
 //	pages.go             knows the pages in clients' page caches, for which writers wait
 //
 // The packages under internal own the work that involves other members. They see the server only as a chore.Host:
@@ -367,6 +368,7 @@ var handlers = [...]func(*Server, context.Context, *request){
 	wire.OpDropped:    (*Server).dropped,
 	wire.OpAwait:      (*Server).await,
 	wire.OpScrub:      (*Server).scrub,
+	wire.OpProbe:      (*Server).probe,
 }
 
 var requests = sync.Pool{New: func() any { return new(request) }}

@@ -27,7 +27,7 @@ var rights = map[string]right{
 	// Targets. clientFlags restricts some of these further, and a target checks that the session is the client's own.
 	"prepare": sessions, "commit": sessions, "retag": sessions, "abort": sessions, "gather": sessions, "order": sessions, "trim": sessions,
 	"read": sessions, "resolve": sessions, "list": sessions, "sync": sessions, "dropped": sessions, "await": sessions,
-	"target-stat": clients, "scrub": clients,
+	"target-stat": clients, "scrub": clients, "probe": clients,
 	"query": members, "delete": members, "purge": members, "relay": members, "extent": members, "extents": members, "repack": members,
 
 	// Replicas. The message decides further.

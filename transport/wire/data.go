@@ -45,6 +45,7 @@ import (
 //	REPACK    80 inode of the new pack 8 | parts 4 | reserved 4 | 96 (off 4 | len 4) x parts      inode: the pack
 //	GATHER    80 tag 16 | nseg 4 | reserved 4 | 104 segment 12 x nseg
 //	SYNC, DELETE, TARGET-STAT, SCRUB   the common part alone
+//	PROBE     the common part alone                             flag 1: of the disk; else the payload is dropped, and zeros are pushed
 //	DROPPED   as COMMIT: an entry's inode, and its tag, are those of a READ with FlagPages
 //	AWAIT     80 page number 8 | 88
 //
@@ -64,6 +65,7 @@ import (
 //	RELAY       inodes found 4 x targets                       (2^32-1: the target has not finished)
 //	TARGET-STAT capacity 8 | used 8 | shards 8 | state 1 | reserved 3 | map epoch 4 | 32   (SYNC: the same)
 //	SCRUB       pass 48 (under way) | pass 48 (the last one) | every ns 8 | stored 8 | flags 1 (1: asked for, 2: late) | reserved 3 | count 4 | 120 finding x count
+//	PROBE       bytes 8 | ns to write and flush them 8 | ns to read them 8 | 24      of the disk; else nothing
 //	PREPARE     page number 8, or nothing: the newest page, of another client's kernel, that it made old   (RETAG: the same)
 //	GATHER      tag 16 | flags 1 (1: it made pages old) | reserved 7 | 24        the last one of a part; the others: nothing
 //	TRIM        as PREPARE, or page number 8 | count 4 | reserved 4 | 16 stripe 4 x count     stripes with a fold above the tag

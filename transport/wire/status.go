@@ -132,6 +132,7 @@ const (
 	OpRelay                    // pass a PURGE on to other targets
 	OpRepack                   // copy what is left of a pack of small files into a new one
 	OpGather                   // have the slot's leader write a stripe of which several clients have parts
+	OpProbe                    // measure the network or the target's disk
 )
 
 // Metadata operations carry protobuf messages (raftmeta/metapb).
@@ -151,7 +152,7 @@ var opNames = map[Op]string{
 	OpResolve: "resolve", OpQuery: "query", OpOrder: "order", OpSync: "sync", OpTrim: "trim",
 	OpDelete: "delete", OpList: "list", OpExtent: "extent", OpTargetStat: "target-stat",
 	OpDropped: "dropped", OpAwait: "await", OpScrub: "scrub",
-	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather",
+	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
 	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin",
 }
 

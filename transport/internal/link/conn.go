@@ -29,6 +29,7 @@ type Conn struct {
 	localOnce sync.Once             // to log once that the Unix socket did not work
 	noQPair   atomic.Pointer[error] // why the newest link has no queue pair; nil if it has one
 	hungUp    atomic.Uint32         // bit i: the peer hung up when the newest link of stream i waited for the PONG of full size
+	onlyRail  atomic.Pointer[int]   // see UseRail
 
 	mu     sync.Mutex
 	err    error // why the Conn is closed
@@ -125,19 +126,30 @@ const longPayload = 64 << 10
 // several of them and no payload delays them; long calls use the other streams. Queue
 // pairs, which may be on several networks, are used in turn.
 func (c *Conn) pickLink(ch uint16, payload int) *link {
-	n, first := c.t.cfg.Streams, 0
-	if l := c.links[0].Load(); l != nil && l.qp != nil {
+	n, first, base := c.t.cfg.Streams, 0, 0
+	if rail := c.onlyRail.Load(); rail != nil {
+		n, first, base = 2, int(ch), 2**rail
+	} else if l := c.links[0].Load(); l != nil && l.qp != nil {
 		first = int(ch)
 	} else if payload >= longPayload && n > 1 {
 		first = 1 + int(ch)%(n-1)
 	}
 	for i := range n {
-		l := c.links[(first+i)%n].Load()
+		l := c.links[base+(first+i)%n].Load()
 		if l != nil && !l.dead.Load() && !l.draining.Load() {
 			return l
 		}
 	}
 	return nil
+}
+
+// UseRail restricts all later calls to the two links of a rail, to measure it. It reports false if the connection has no links for that rail.
+func (c *Conn) UseRail(rail int) bool {
+	if rail < 0 || 2*rail+2 > c.t.cfg.Streams {
+		return false
+	}
+	c.onlyRail.Store(&rail)
+	return true
 }
 
 // publish makes a link available to calls, and sends those that wait for one.

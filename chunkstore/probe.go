@@ -1,0 +1,50 @@
+package chunkstore
+
+import (
+	"context"
+	"time"
+
+	"rfs/internal/parallel"
+)
+
+// probeShard is the length of one write or read of Probe, in bytes.
+const probeShard = 1 << 20
+
+// Probe measures the disk. It writes the given number of MiB to free extents, flushes them, and reads them back. The extents get
+// neither header nor index entry, so they are free again afterwards, also after a crash. One MiB of buf serves each transfer that is under way.
+func (s *Store) Probe(ctx context.Context, buf []byte, mib int) (write, read time.Duration, err error) {
+	if err := s.usable(); err != nil {
+		return 0, 0, err
+	}
+	extents := make([]extent, mib)
+	for i := range extents {
+		if extents[i], err = s.allocate(orderOf(probeShard), false); err != nil {
+			return 0, 0, err
+		}
+		defer s.unallocate(extents[i])
+	}
+	depth := len(buf) / probeShard
+	each := func(move func(g *segment, off int64, p []byte) error) error {
+		return parallel.For(depth, depth, func(lane int) (err error) {
+			for i := lane; i < mib && err == nil; i += depth {
+				err = move(s.segment(extents[i].seg), extents[i].offset(), buf[lane*probeShard:][:probeShard])
+			}
+			return err
+		})
+	}
+	start := time.Now()
+	if err := each((*segment).write); err != nil {
+		return 0, 0, s.writeFailed("probe", err)
+	}
+	for _, e := range extents {
+		s.segment(e.seg).dataDirty.Store(true)
+	}
+	if err := s.Sync(ctx); err != nil {
+		return 0, 0, err
+	}
+	written := time.Now()
+	if err := each((*segment).read); err != nil {
+		return 0, 0, diskError("probe", err)
+	}
+	return written.Sub(start), time.Since(written), nil
+}

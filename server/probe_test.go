@@ -1,0 +1,30 @@
+package server
+
+import (
+	"bytes"
+	"testing"
+	"testing/synctest"
+
+	"rfs/transport/wire"
+)
+
+// A probe of the network shows no bytes of other requests, and one of the disk leaves no space used.
+func TestProbe(t *testing.T) { synctest.Test(t, testProbe) }
+
+func testProbe(t *testing.T) {
+	c := newTestCluster(t, "replica:2", 2)
+	d := c.member(0)
+	secret := bytes.Repeat([]byte{7}, 100_000)
+	dst := c.buf(secret)
+	rep := c.call(d.id, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: d.id}), c.buf(secret), dst)
+	if rep.Status != wire.StatusOK || rep.Pushed != len(secret) || bytes.Contains(dst.Bytes(), []byte{7}) {
+		t.Errorf("network: %v, %d bytes", rep.Status, rep.Pushed)
+	}
+	rep = c.call(d.id, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: d.id, Flags: wire.FlagDisk}), nil, nil)
+	if r, err := wire.DecodeProbeReply(rep.Header); rep.Status != wire.StatusOK || err != nil || r.Bytes != probeMiB<<20 {
+		t.Errorf("disk: %v, %+v, %v", rep.Status, r, err)
+	}
+	if r := c.scrub(d, 0); r.Stored != 0 {
+		t.Errorf("%d bytes are used", r.Stored)
+	}
+}
