@@ -15,8 +15,10 @@ func testProbe(t *testing.T) {
 	c := newTestCluster(t, "replica:2", 2)
 	d := c.member(0)
 	secret := bytes.Repeat([]byte{7}, 100_000)
-	dst := c.buf(secret)
-	rep := c.call(d.id, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: d.id}), c.buf(secret), dst)
+	src, dst := c.buf(secret), c.buf(secret)
+	defer src.Release()
+	defer dst.Release()
+	rep := c.call(d.id, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: d.id}), src, dst)
 	if rep.Status != wire.StatusOK || rep.Pushed != len(secret) || bytes.Contains(dst.Bytes(), []byte{7}) {
 		t.Errorf("network: %v, %d bytes", rep.Status, rep.Pushed)
 	}
