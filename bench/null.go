@@ -1,18 +1,21 @@
 package bench
 
 import (
+	"bytes"
 	"context"
 	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
 // null is a FUSE file system with one directory and no bytes. It shows the cost of a mount with nothing
-// behind it. Its mount has the options of rfs: direct I/O, requests of up to 1 MiB, no cached names.
+// behind it. It bounds rfs, and so has all that rfs saves the kernel: direct I/O, requests of up to 1 MiB, names and
+// attributes in the kernel's cache, attributes with listings, and O_TRUNC with the open.
 type null struct {
 	fuse.RawFileSystem
 	point string
@@ -40,7 +43,8 @@ func (n *null) close() error          { return n.unmount() }
 // mount gives all clients the same mount: nothing is behind it that they could share.
 func (n *null) mount(_ context.Context, clients int) (_ []string, err error) {
 	n.srv, err = fuse.NewServer(n, n.point, &fuse.MountOptions{FsName: "null", Name: "null", MaxWrite: 1 << 20, MaxBackground: 64,
-		DisableSplice: true, DisableReadDirPlus: true, EnableLocks: true, DirectMount: os.Geteuid() == 0})
+		DisableSplice: true, EnableLocks: true, DirectMount: os.Geteuid() == 0,
+		ExtraCapabilities: fuse.CAP_ASYNC_DIO | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_HANDLE_KILLPRIV_V2})
 	if err != nil {
 		return nil, err
 	}
@@ -74,18 +78,27 @@ func (f *nullFile) attr(out *fuse.Attr) {
 	}
 }
 
+// nullKept is how long the kernel keeps names and attributes. They change only through the one mount.
+const nullKept = time.Hour
+
+func (f *nullFile) entry(out *fuse.EntryOut) {
+	out.NodeId, out.Generation = f.id, 1
+	out.SetEntryTimeout(nullKept)
+	out.SetAttrTimeout(nullKept)
+	f.attr(&out.Attr)
+}
+
 func (n *null) Lookup(_ <-chan struct{}, _ *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	f, ok := n.names.Load(name)
-	if !ok {
-		return fuse.ENOENT
+	out.SetEntryTimeout(nullKept) // without a node id, the entry says that the name does not exist
+	if f, ok := n.names.Load(name); ok {
+		f.(*nullFile).entry(out)
 	}
-	out.NodeId, out.Generation = f.(*nullFile).id, 1
-	f.(*nullFile).attr(&out.Attr)
 	return fuse.OK
 }
 
 func (n *null) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n.file(in.NodeId).attr(&out.Attr)
+	out.SetTimeout(nullKept)
 	return fuse.OK
 }
 
@@ -95,6 +108,7 @@ func (n *null) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut)
 		f.size.Store(size)
 	}
 	f.attr(&out.Attr)
+	out.SetTimeout(nullKept)
 	return fuse.OK
 }
 
@@ -102,12 +116,14 @@ func (n *null) Create(_ <-chan struct{}, _ *fuse.CreateIn, name string, out *fus
 	f := &nullFile{id: n.last.Add(1)}
 	n.names.Store(name, f)
 	n.files.Store(f.id, f)
-	out.NodeId, out.Generation = f.id, 1
-	f.attr(&out.Attr)
-	return n.Open(nil, nil, &out.OpenOut)
+	f.entry(&out.EntryOut)
+	return n.Open(nil, &fuse.OpenIn{}, &out.OpenOut)
 }
 
-func (n *null) Open(_ <-chan struct{}, _ *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+func (n *null) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if in.Flags&syscall.O_TRUNC != 0 {
+		n.file(in.NodeId).size.Store(0)
+	}
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
 	return fuse.OK
 }
@@ -139,11 +155,14 @@ func (n *null) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, 
 	return uint32(len(data)), fuse.OK
 }
 
-// Read returns the bytes that happen to be in the buffer.
+// nullBytes are the payload of all reads. They begin 64 bytes into a page, as the answers of rfs do (mount/worker.go): from the start of
+// a page, Zen 3 copies them several times slower. Go gives an allocation of this size pages of its own.
+var nullBytes = sync.OnceValue(func() []byte { return bytes.Repeat([]byte{1}, 64+1<<20)[64:] })
+
 func (n *null) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	left := n.file(in.NodeId).size.Load()
 	left -= min(left, in.Offset)
-	return fuse.ReadResultData(buf[:min(uint64(len(buf)), left)]), fuse.OK
+	return fuse.ReadResultData(nullBytes()[:min(uint64(len(buf)), left)]), fuse.OK
 }
 
 // SetLk grants each lock.
@@ -160,12 +179,14 @@ func (n *null) OpenDir(_ <-chan struct{}, _ *fuse.OpenIn, out *fuse.OpenOut) fus
 	return fuse.OK
 }
 
-func (n *null) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
+func (n *null) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	list, _ := n.lists.Load(in.Fh)
 	for _, e := range list.([]fuse.DirEntry)[in.Offset:] {
-		if !out.AddDirEntry(e) {
+		entry := out.AddDirLookupEntry(e)
+		if entry == nil {
 			break
 		}
+		n.file(e.Ino).entry(entry)
 	}
 	return fuse.OK
 }
