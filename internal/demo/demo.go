@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -28,6 +29,9 @@ type Options struct {
 	Workers int    // files that are copied at once
 	JSON    bool
 }
+
+// maxWaiting bounds the processors that Go gets for workers.
+const maxWaiting = 256
 
 // Run runs the demo. It removes everything that it made, even if a step fails.
 func (o *Options) Run(ctx context.Context, out io.Writer, verbose bool) (err error) {
@@ -47,9 +51,13 @@ func (o *Options) Run(ctx context.Context, out io.Writer, verbose bool) (err err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 
+	// A worker that waits in a system call on the mount keeps its processor until Go's monitor thread takes it away, a millisecond or more
+	// later. This process also answers the call, and so needs processors beside those of the workers.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + min(max(o.Workers, 1), maxWaiting)))
+
 	run := bench.NewRun(os.Stderr)
 	var d *node.DevCluster
-	err = run.Do(ctx, "start 3 replicas, 7 targets", 0, 0, func(ctx context.Context, _ bench.Progress) (err error) {
+	err = do(ctx, run, "start 3 replicas, 7 targets", 0, 0, func(ctx context.Context, _ bench.Progress) (err error) {
 		d, err = node.Dev(ctx, node.DevOptions{Dir: filepath.Join(tmp, "c"), Log: mountd.DevLog(verbose)})
 		return err
 	})
@@ -110,7 +118,7 @@ func (o *Options) phases(ctx context.Context, run *bench.Run, d *node.DevCluster
 		}},
 		{"verify the source tree", n, tree.Bytes, verify},
 		{"verify the big file", 1, big, verifyBig},
-		{"stop two targets", 0, 0, func(ctx context.Context, _ bench.Progress) error { return stopTwo(ctx, d) }},
+		{"stop two targets, until noticed", 0, 0, func(ctx context.Context, _ bench.Progress) error { return stopTwo(ctx, d) }},
 		{"verify the tree, two of seven lost", n, tree.Bytes, verify},
 		{"verify the big file, two lost", 1, big, verifyBig},
 		{"write more, two lost", 1, big / 4, func(ctx context.Context, p bench.Progress) (err error) {
@@ -122,7 +130,7 @@ func (o *Options) phases(ctx context.Context, run *bench.Run, d *node.DevCluster
 		}},
 		{"start them again, until in sync", 0, 0, func(ctx context.Context, _ bench.Progress) error { return startAgain(ctx, d) }},
 	} {
-		if err := run.Do(ctx, s.name, s.files, s.bytes, s.do); err != nil {
+		if err := do(ctx, run, s.name, s.files, s.bytes, s.do); err != nil {
 			return err
 		}
 	}
