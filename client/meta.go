@@ -55,6 +55,9 @@ type Meta interface {
 	TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error)
 }
 
+// Meta returns Config.Meta.
+func (fs *FS) Meta() Meta { return fs.cfg.Meta }
+
 // service is all that the client asks of the metadata service. Meta cannot grow, because programs implement it.
 type service interface {
 	Meta

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/door"
 )
 
 // A fate says whether the thread that waits for an answer lives on, exits or is being killed.
@@ -81,7 +83,7 @@ const (
 
 // fateOf looks a thread up in /proc.
 func fateOf(tid uint32) fate {
-	if tid == 0 || !ownProc() {
+	if tid == 0 || !door.OwnProc() {
 		return unknown
 	}
 	// SIGKILL is pending when it was sent, and the kernel adds it to every signal that ends a process.
@@ -111,7 +113,7 @@ func fateOf(tid uint32) fate {
 
 // isBlocked reports whether a thread sleeps without taking signals, as it does for the lock of a directory.
 func isBlocked(tid uint32) bool {
-	if tid == 0 || !ownProc() {
+	if tid == 0 || !door.OwnProc() {
 		return false
 	}
 	state, _ := threadStatus(tid, "State")
@@ -152,7 +154,7 @@ var lookingCalls = func() []int {
 
 // onlyLooks reports whether a thread that waits for an answer is known to be in one of lookingCalls. It takes the right to trace the thread.
 func onlyLooks(tid uint32) bool {
-	if tid == 0 || !ownProc() {
+	if tid == 0 || !door.OwnProc() {
 		return false
 	}
 	for range 100 {
@@ -176,9 +178,3 @@ func threadStatus(tid uint32, name string) (string, error) {
 	}
 	return "", err
 }
-
-// ownProc reports whether /proc shows this process's pid namespace, as the kernel's requests do, and not one around it.
-var ownProc = sync.OnceValue(func() bool {
-	self, err := os.Readlink("/proc/self")
-	return err == nil && self == strconv.Itoa(os.Getpid())
-})

@@ -2,7 +2,6 @@ package mount
 
 import (
 	"errors"
-	"slices"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -10,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/door"
 	"rfs/raftmeta/attr"
 )
 
@@ -102,23 +102,11 @@ func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 	if err != nil || dir.Mode&syscall.S_ISVTX != 0 && a.UID != in.Uid && a.UID != dir.UID {
 		return errors.Join(err, rfs.ErrAccess)
 	}
-	want := map[uint32]uint32{unix.O_RDONLY: 4, unix.O_WRONLY: 2, unix.O_RDWR: 6}[in.Flags&unix.O_ACCMODE]
+	want := map[uint32]uint32{unix.O_RDONLY: door.Read, unix.O_WRONLY: door.Write, unix.O_RDWR: door.Read | door.Write}[in.Flags&unix.O_ACCMODE]
 	if in.Flags&unix.O_TRUNC != 0 {
-		want |= 2
+		want |= door.Write
 	}
-	has := a.Mode
-	switch {
-	case isRoot(in.Pid):
-		return nil
-	case in.Uid == a.UID:
-		has >>= 6
-	case a.ACL: // only the kernel evaluates ACLs
-		return rfs.ErrAccess
-	case in.Gid == a.GID || slices.Contains(threadIDs(in.Pid, "Groups"), a.GID):
-		has >>= 3
-	}
-	if has&want != want {
-		return rfs.ErrAccess
-	}
-	return nil
+	caller, _ := door.Identify(in.Pid)
+	caller.UID, caller.GID = in.Uid, in.Gid // a CREATE has them, also as an idmapped mount maps them
+	return caller.May(c, fs.c, a, want)
 }

@@ -38,4 +38,5 @@
 //
 // The kernel checks permissions (default_permissions). Clearing set-user-ID,
 // set-group-ID and capabilities upon write, truncate and chown is done here (FUSE_HANDLE_KILLPRIV_V2).
+// Package door has the checks for the few cases that the kernel cannot decide, and answers the commands of users without a key (door.go).
 package mount

@@ -296,8 +296,3 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	_, version := f.Versions()
 	fs.kept.close(f.Inode(), version)
 }
-
-// Ioctl refuses all commands.
-func (fs *fileSystem) Ioctl(<-chan struct{}, *fuse.IoctlIn, []byte, *fuse.IoctlOut, []byte) fuse.Status {
-	return fuse.Status(syscall.ENOTTY)
-}

@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/door"
 	"rfs/internal/pause"
 )
 
@@ -21,6 +22,7 @@ type fileSystem struct {
 	fuse.RawFileSystem // answers ENOSYS to what is not here
 
 	c     *resume.FS
+	door  *door.Door
 	times client.KernelTimes
 	opts  Options
 	log   *slog.Logger

@@ -19,6 +19,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/door"
 	"rfs/internal/hostfuse"
 	"rfs/internal/pause"
 )
@@ -68,6 +69,8 @@ func Mount(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, point: point, ended: make(chan struct{})}
 	s.fs = newFileSystem(context.Background(), cfg)
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
+	meta, _ := cfg.FS.Meta().(door.Meta)
+	s.fs.door = door.New(s.fs.c, meta)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))
@@ -147,6 +150,7 @@ func (s *Server) tune() {
 		return
 	}
 	s.conn = strconv.Itoa(int(st.Dev_minor)) // the major of what has no device is 0
+	s.fs.door.SetDevice(unix.Mkdev(st.Dev_major, st.Dev_minor))
 	bdi := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", st.Dev_major, st.Dev_minor)
 	if s.cfg.Options.Cache == CachePage {
 		if err := os.WriteFile(bdi, []byte("4096"), 0); err != nil {

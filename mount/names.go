@@ -3,12 +3,14 @@ package mount
 import (
 	"context"
 	"errors"
+	"math"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/door"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )
@@ -192,7 +194,7 @@ func (fs *fileSystem) removable(c *call, in uint64, name string) (rfs.InodeID, e
 	if dir.Mode&syscall.S_ISVTX == 0 {
 		return a.Inode, nil
 	}
-	if uid, ok := fileUser(c.pid); !ok || uid != 0 && uid != a.UID && uid != dir.UID {
+	if caller, ok := door.Identify(c.pid); !ok || !caller.PassesSticky(&dir, &a) {
 		return 0, rfs.ErrPermission
 	}
 	return a.Inode, nil
@@ -218,25 +220,33 @@ func (fs *fileSystem) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse
 	if err != nil {
 		return c.pathStatus(err)
 	}
+	quotas, err := fs.door.Limits(c, h.Pid, node(h.NodeId), quota)
+	if err != nil {
+		return c.pathStatus(err)
+	}
 	const inodes = 1 << 48 // the numbers of one metadata shard
 	*out = fuse.StatfsOut{
 		Blocks: uint64(s.Usable) / statBlock, Bfree: uint64(s.Free) / statBlock, Bavail: uint64(s.Avail) / statBlock,
 		Files: inodes, Ffree: inodes - min(s.Inodes, inodes),
 		Bsize: statBlock, Frsize: statBlock, NameLen: rfs.MaxName,
 	}
-	if quota != nil {
-		showQuota(out, quota)
-	}
+	showQuotas(out, quotas)
 	return fuse.OK
 }
 
-// showQuota has statfs show a quota as the size of the file system, where there is a limit.
-func showQuota(out *fuse.StatfsOut, a *attr.Account) {
-	if a.Limit.Bytes > 0 {
-		free := uint64(max(a.Limit.Bytes-a.Used.Bytes, 0)) / statBlock
-		out.Blocks, out.Bfree, out.Bavail = uint64(a.Limit.Bytes)/statBlock, free, min(free, out.Bavail)
-	}
-	if a.Limit.Files > 0 {
-		out.Files, out.Ffree = uint64(a.Limit.Files), uint64(max(a.Limit.Files-a.Used.Files, 0))
+// showQuotas has statfs show the quota with the least room left as the size of the file system. Bytes and files may come from different ones.
+func showQuotas(out *fuse.StatfsOut, quotas []attr.Account) {
+	least := attr.Quota{Bytes: math.MaxInt64, Files: math.MaxInt64}
+	for _, a := range quotas {
+		left := a.Limit.Sub(a.Used)
+		if a.Limit.Bytes > 0 && left.Bytes <= least.Bytes {
+			least.Bytes = left.Bytes
+			free := uint64(max(left.Bytes, 0)) / statBlock
+			out.Blocks, out.Bfree, out.Bavail = uint64(a.Limit.Bytes)/statBlock, free, min(free, out.Bavail)
+		}
+		if a.Limit.Files > 0 && left.Files <= least.Files {
+			least.Files = left.Files
+			out.Files, out.Ffree = uint64(a.Limit.Files), uint64(max(left.Files, 0))
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"rfs/internal/door"
 	"rfs/raftmeta/attr"
 )
 
@@ -97,7 +98,7 @@ func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
 		return u.uid
 	}
 	u := &threadUser{tid: tid, uid: otherUsers, until: now.Add(userTime)}
-	if ownProc() {
+	if door.OwnProc() {
 		if found, ok := fileUser(tid); ok {
 			u.uid = found
 		}

@@ -25,7 +25,7 @@ func newJob(o *options) *cobra.Command {
 		Long: `A job's space is a directory of its own, with an owner and a time to live. A batch system creates it
 before the job, and ends it afterwards. "rfs mount --job" mounts it alone.
 
-These commands need a key with the role "member" or "scheduler" (rfsd cluster key --help).`,
+These commands need a key with the role "member" or "scheduler" (rfsd cluster key --help). "rfs job show" also works on a mount without one.`,
 		Example: `  rfs job create 4711 --owner alice --ttl 3d
   rfs mount --job 4711 /scratch
   rfs job end 4711`,
@@ -102,29 +102,62 @@ func newJobLs(o *options) *cobra.Command {
 }
 
 func newJobShow(o *options) *cobra.Command {
-	return &cobra.Command{
+	c := &cobra.Command{
 		Use: "show JOB", Short: "Show the space of a job, and those that were kept",
-		Example: "  rfs job show 4711\n  rfs job show 4711 --json", Args: cli.Args(cobra.ExactArgs(1)),
+		Long: `Show the space of a job, and those that were kept.
+
+Without a readable cluster key, or with --local, the mounts of this node answer. They show the spaces that you may enter, with local
+paths. A mount of one job shows that job only.`,
+		Example: "  rfs job show 4711\n  rfs job show --local $SLURM_JOB_ID\n  rfs job show 4711 --json", Args: cli.Args(cobra.ExactArgs(1)),
 		ValidArgsFunction: o.complete(jobNames),
-		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
-			all, err := cl.Meta.Jobs(ctx, args[0])
-			if err == nil && len(all) == 0 {
-				err = fmt.Errorf("job %s has no space: %w: `rfs job ls` lists those that there are", args[0], rfs.ErrNotFound)
+		RunE: func(c *cobra.Command, args []string) error {
+			if !o.asksMount() {
+				return o.withCluster(o.showJob)(c, args)
 			}
-			if err != nil {
-				return err
-			}
-			m, err := cl.Meta.RefreshMap(ctx)
-			if err != nil {
-				return err
-			}
-			return o.print(c.OutOrStdout(), all, func(w io.Writer) {
+			var pools []string
+			show := func(w io.Writer, all []attr.JobSpace) {
 				for i := range all {
-					admin.ShowJob(w, &all[i], m)
+					admin.ShowJob(w, &all[i], pools[i])
 				}
+			}
+			return askMounts(o, c, show, func(m *admin.Mounts) (all []attr.JobSpace, err error) {
+				found, err := m.Jobs(args[0])
+				for _, j := range found {
+					all, pools = append(all, j.JobSpace), append(pools, j.PoolName)
+				}
+				return all, err
 			})
-		}),
+		},
 	}
+	o.localFlag(c)
+	return c
+}
+
+// showJob is `rfs job show` with a key.
+func (o *options) showJob(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
+	all, err := cl.Meta.Jobs(ctx, args[0])
+	if errors.Is(err, rfs.ErrPermission) {
+		err = fmt.Errorf("%w; --local asks a mount instead", err)
+	}
+	if err == nil && len(all) == 0 {
+		err = fmt.Errorf("job %s has no space: %w: `rfs job ls` lists those that there are", args[0], rfs.ErrNotFound)
+	}
+	if err != nil {
+		return err
+	}
+	m, err := cl.Meta.RefreshMap(ctx)
+	if err != nil {
+		return err
+	}
+	return o.print(c.OutOrStdout(), all, func(w io.Writer) {
+		for i := range all {
+			pool := ""
+			if p := m.Pool(all[i].Pool); p != nil {
+				pool = p.Name
+			}
+			admin.ShowJob(w, &all[i], pool)
+		}
+	})
 }
 
 func newJobExtend(o *options) *cobra.Command {

@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
-	"rfs/internal/config"
 	"rfs/internal/mountd"
 )
 
@@ -41,6 +40,8 @@ It finds the cluster through a configuration file: --config, else $RFS_CONFIG, e
 /etc/rfs/client.toml. The file lists the metadata replicas and names the cluster's key file.
 Paths in the cluster begin at the root of its file system, not at a mount point or the working directory.
 
+Without a key, "quota ls", "du", "stat" and "job show" ask a mount. They take local paths then, and show what your permissions allow.
+
 ` + cli.ExitHelp,
 		Example: `  rfs dev --mount /mnt/rfs       # a whole cluster in one process, to try rfs
   rfs status
@@ -61,7 +62,7 @@ Paths in the cluster begin at the root of its file system, not at a mount point 
 	}
 	// remote has a command that needs the cluster say why it waits.
 	remote := func(c *cobra.Command) *cobra.Command {
-		explainWaits(c, func(*cobra.Command, []string) (config.Client, error) { return o.client() })
+		explainWaits(c, o.configOf)
 		return c
 	}
 	mount := newMount(o)

@@ -94,10 +94,15 @@ func newStat(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "stat PATH...",
 		Short: "Show a file's attributes, its layout and the target of each shard",
+		Long:  "Show a file's attributes, its layout and the target of each shard. A symbolic link is not followed.\n\n" + localHelp,
 		Example: `  rfs stat /jobs/4711/result.h5
+  rfs stat --local result.h5
   rfs stat --stripes 100 --json /jobs/4711/result.h5`,
 		Args: cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
+			if o.asksMount() {
+				return askMounts(o, c, admin.ShowFiles, func(m *admin.Mounts) ([]admin.FileStatus, error) { return m.Stat(args, stripes) })
+			}
 			return listPaths(o, c, args, admin.ShowFiles, func(ctx context.Context, fs *admin.Files, p string) ([]admin.FileStatus, error) {
 				s, err := admin.StatFile(ctx, fs, p, stripes)
 				return []admin.FileStatus{s}, err
@@ -105,19 +110,40 @@ func newStat(o *options) *cobra.Command {
 		},
 	}
 	c.Flags().IntVar(&stripes, "stripes", 4, "show the targets of the first `N` stripes (-1: all)")
+	o.localFlag(c)
 	return c
 }
 
 func newDu(o *options) *cobra.Command {
-	return &cobra.Command{
+	c := &cobra.Command{
 		Use: "du [PATH...]", Short: "Sum up the files below directories",
 		Long: `Print the sum of the sizes of all files below each PATH, and how many files and directories there are.
 
 The answer for a directory with a quota comes at once, from the counters of its quota. Other directories are read. To have a
-directory counted without a limit, give it a quota of 0 ("rfs quota set DIR").`,
-		Example: "  rfs du /jobs/4711\n  rfs du --json /home/ada | jq '.[0].bytes'",
+directory counted without a limit, give it a quota of 0 ("rfs quota set DIR").
+
+` + localHelp + `
+The default is the working directory then, and only its owner gets the counters of a directory. Directories that you may not
+read are named and left out, and the exit code is 1.`,
+		Example: "  rfs du /jobs/4711\n  rfs du --local /scratch/run7\n  rfs du --json /home/ada | jq '.[0].bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
-			return listPaths(o, c, args, admin.ShowTreeSizes, admin.SizeOfTree)
+			if !o.asksMount() {
+				return listPaths(o, c, args, admin.ShowTreeSizes, admin.SizeOfTree)
+			}
+			closed := 0
+			err := askMounts(o, c, admin.ShowTreeSizes, func(m *admin.Mounts) ([]admin.TreeSize, error) {
+				sums, err := m.Sizes(args)
+				for _, s := range sums {
+					closed += s.Closed
+				}
+				return sums, err
+			})
+			if err == nil && closed > 0 {
+				err = errors.New("du: the sums lack the files of directories that you may not read")
+			}
+			return err
 		},
 	}
+	o.localFlag(c)
+	return c
 }

@@ -28,6 +28,7 @@ type options struct {
 	timeout time.Duration
 	json    bool
 	verbose bool
+	local   bool // only the commands that a mount answers have the flag
 }
 
 func (o *options) flags(root *cobra.Command) {
@@ -46,11 +47,7 @@ func (o *options) client() (config.Client, error) {
 	if o.timeout < 0 {
 		return cfg, cli.Usage("--timeout %v: want a time above 0", o.timeout)
 	}
-	path := cmp.Or(o.config, os.Getenv("RFS_CONFIG"))
-	if _, err := os.Stat(config.ClientPath); path == "" && (len(o.meta) == 0 || err == nil) {
-		path = config.ClientPath
-	}
-	if path != "" {
+	if path := o.configPath(); path != "" {
 		var err error
 		if cfg, err = config.LoadClient(path); err != nil {
 			return cfg, cli.Usage("%w", err)
@@ -69,6 +66,15 @@ func (o *options) client() (config.Client, error) {
 		return cfg, cli.Usage("%w", err)
 	}
 	return cfg, nil
+}
+
+// configPath returns the configuration file, or "" if the flags do without one.
+func (o *options) configPath() string {
+	path := cmp.Or(o.config, os.Getenv("RFS_CONFIG"))
+	if _, err := os.Stat(config.ClientPath); path == "" && (len(o.meta) == 0 || err == nil) {
+		return config.ClientPath
+	}
+	return path
 }
 
 // connect returns the cluster for a command that shows or changes it, with a context

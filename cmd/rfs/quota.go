@@ -19,8 +19,8 @@ func newQuota(o *options) *cobra.Command {
 		Long: `A quota counts all files below a directory, or those that belong to a user or group. It limits how many they are, and the sum
 of their sizes.
 
-At the limit programs get the error EDQUOT ("Disk quota exceeded"). In the directory, df shows the quota. A directory
-below it may have a quota of its own; its files do not count for the outer one.
+At the limit programs get the error EDQUOT ("Disk quota exceeded"). df shows the tightest quota that applies. A directory
+below one with a quota may have a quota of its own; its files do not count for the outer one.
 
 Hard links between directories with different quotas fail with EXDEV. So do renames of directories that have files: mv
 then copies them. A file that is renamed counts where it goes. One that gets another owner counts for that.`,
@@ -45,20 +45,9 @@ func (q *quotaOwners) each(o *options, c *cobra.Command, dirs []string, do func(
 	if len(dirs) == 0 && q.none() {
 		return cli.Usage("quota %s: name a directory, or --user or --group", c.Name())
 	}
-	names, accounts := slices.Clone(dirs), slices.Repeat([]rfs.InodeID{0}, len(dirs)) // 0: a directory, which is looked up later
-	for _, name := range q.users {
-		id, err := admin.UserID(name)
-		if err != nil {
-			return cli.Usage("--user %s: %w", name, err)
-		}
-		names, accounts = append(names, "user "+name), append(accounts, attr.UserAccount(id))
-	}
-	for _, name := range q.groups {
-		id, err := admin.GroupID(name)
-		if err != nil {
-			return cli.Usage("--group %s: %w", name, err)
-		}
-		names, accounts = append(names, "group "+name), append(accounts, attr.GroupAccount(id))
+	names, accounts, err := q.accounts(dirs)
+	if err != nil {
+		return err
 	}
 	return o.withFiles(c, names, func(ctx context.Context, fs *admin.Files, name string) error {
 		account := accounts[0]
@@ -72,6 +61,26 @@ func (q *quotaOwners) each(o *options, c *cobra.Command, dirs []string, do func(
 		}
 		return do(ctx, fs.Cluster, account, name)
 	})
+}
+
+// accounts returns the names and accounts of the directories, users and groups. That of a directory is 0: it is looked up later.
+func (q *quotaOwners) accounts(dirs []string) (names []string, accounts []rfs.InodeID, err error) {
+	names, accounts = slices.Clone(dirs), make([]rfs.InodeID, len(dirs))
+	for _, name := range q.users {
+		id, err := admin.UserID(name)
+		if err != nil {
+			return nil, nil, cli.Usage("--user %s: %w", name, err)
+		}
+		names, accounts = append(names, "user "+name), append(accounts, attr.UserAccount(id))
+	}
+	for _, name := range q.groups {
+		id, err := admin.GroupID(name)
+		if err != nil {
+			return nil, nil, cli.Usage("--group %s: %w", name, err)
+		}
+		names, accounts = append(names, "group "+name), append(accounts, attr.GroupAccount(id))
+	}
+	return names, accounts, nil
 }
 
 func newQuotaSet(o *options) *cobra.Command {
@@ -125,9 +134,19 @@ func newQuotaLs(o *options) *cobra.Command {
 		Long: `List the quotas of the directories, users and groups, or all. What a client has written in the last seconds may be missing.
 While files that were there before the quota are counted, a + stands behind the numbers.
 
-Once a user or group has had a quota, all users and groups are counted, and the list of all has them, too.`,
-		Example: "  rfs quota ls\n  rfs quota ls --user ada\n  rfs quota ls --json /jobs/4711 | jq '.[0].used.bytes'",
+Once a user or group has had a quota, all users and groups are counted, and the list of all has them, too.
+
+` + localHelp + `
+The list has your own user and groups then, and the directories that you can enter. For a DIR it has the quota that counts it.`,
+		Example: "  rfs quota ls\n  rfs quota ls --local .\n  rfs quota ls --user ada\n  rfs quota ls --json /jobs/4711 | jq '.[0].used.bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
+			if o.asksMount() {
+				names, accounts, err := owners.accounts(args)
+				if err != nil {
+					return err
+				}
+				return askMounts(o, c, admin.ShowQuotas, func(m *admin.Mounts) ([]admin.QuotaLine, error) { return m.Quotas(names, accounts) })
+			}
 			lines := []admin.QuotaLine{}
 			var err error
 			if len(args) > 0 || !owners.none() {
@@ -146,6 +165,7 @@ Once a user or group has had a quota, all users and groups are counted, and the 
 			return answer(o, c, lines, err, admin.ShowQuotas)
 		},
 	}
+	o.localFlag(c)
 	owners.addFlags(c)
 	return c
 }

@@ -39,12 +39,20 @@ func explainWaits(c *cobra.Command, find func(c *cobra.Command, args []string) (
 	}
 }
 
-// jobConfigOf returns the configuration of a command about jobs, or an error for one that copies files and needs no cluster for it.
-func (o *options) jobConfigOf(c *cobra.Command, _ []string) (config.Client, error) {
-	if (c.Name() == "stage-in" || c.Name() == "stage-out") && staging.InJob() {
+// configOf returns the configuration of a command, or an error for one that asks a mount.
+func (o *options) configOf(c *cobra.Command, _ []string) (config.Client, error) {
+	if c.Flags().Lookup("local") != nil && o.asksMount() {
 		return config.Client{}, errors.ErrUnsupported
 	}
 	return o.client()
+}
+
+// jobConfigOf returns the configuration of a command about jobs, or an error for one that copies files and needs no cluster for it.
+func (o *options) jobConfigOf(c *cobra.Command, args []string) (config.Client, error) {
+	if (c.Name() == "stage-in" || c.Name() == "stage-out") && staging.InJob() {
+		return config.Client{}, errors.ErrUnsupported
+	}
+	return o.configOf(c, args)
 }
 
 // mountConfigOf returns the configuration of `rfs mount`.

@@ -10,7 +10,6 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/overview"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -36,11 +35,7 @@ func usedOf(format func(int64) string, used, limit int64) string {
 func formatCount(n int64) string { return strconv.FormatInt(n, 10) }
 
 // ShowJob prints all that is known of a space.
-func ShowJob(w io.Writer, j *attr.JobSpace, m *placement.Map) {
-	pool := ""
-	if p := m.Pool(j.Pool); p != nil {
-		pool = p.Name
-	}
+func ShowJob(w io.Writer, j *attr.JobSpace, pool string) {
 	fmt.Fprintf(w, "%s: %s, of %s:%s, in pool %s, created %s\n", j.Name, j.State, UserName(j.UID), groupName(j.GID), pool, j.Created.Format(time.DateTime))
 	switch {
 	case j.State == attr.JobRemoving:
@@ -52,7 +47,7 @@ func ShowJob(w io.Writer, j *attr.JobSpace, m *placement.Map) {
 		fmt.Fprintf(w, "  it ends %s, in %s\n", j.Expires.Local().Format(time.DateTime), jobEnds(j, time.Now()))
 	}
 	fmt.Fprintf(w, "  %s in %s files and directories\n", usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files))
-	fmt.Fprintf(w, "  path %s, mounted by %d clients\n", j.Path, j.Mounts)
+	fmt.Fprintf(w, "  path %s, mounted by %d clients\n", cli.Name(j.Path), j.Mounts)
 }
 
 // jobEnds returns how long a space still lasts.

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/internal/door"
 	"rfs/raftmeta/attr"
 	"rfs/transfer"
 )
@@ -102,55 +103,7 @@ func removeTree(ctx context.Context, fs *Files, parent rfs.InodeID, name string,
 	return err
 }
 
-// names has the questions to the metadata service that pathsOf asks.
-type names interface {
-	GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
-	Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
-}
-
-// pathsOf returns the paths of inodes. Removed files have none, and files with several hard links are not found.
-func pathsOf(ctx context.Context, meta names, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
-	paths := map[rfs.InodeID]string{}
-	if len(inodes) == 0 {
-		return paths
-	}
-	inDir, dirs := map[rfs.InodeID]map[rfs.InodeID]bool{}, map[rfs.InodeID]bool{}
-	for ino := range inodes {
-		if ino == rfs.RootInode {
-			paths[ino] = "/"
-			continue
-		}
-		a, err := meta.GetattrLazy(ctx, ino)
-		if err != nil || a.Parent == 0 {
-			continue
-		}
-		if dirs[a.Parent] = true; inDir[a.Parent] == nil {
-			inDir[a.Parent] = map[rfs.InodeID]bool{}
-		}
-		inDir[a.Parent][ino] = true
-	}
-	for dir, p := range pathsOf(ctx, meta, dirs) {
-		for ino, name := range namesIn(ctx, meta, dir, inDir[dir]) {
-			paths[ino] = path.Join(p, name)
-		}
-	}
-	return paths
-}
-
-// namesIn returns the names of some inodes in a directory.
-func namesIn(ctx context.Context, meta names, dir rfs.InodeID, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
-	found := map[rfs.InodeID]string{}
-	for cookie, end := uint64(0), false; !end && len(found) < len(inodes); {
-		var entries []attr.DirEntry
-		var err error
-		if entries, end, err = meta.Readdir(ctx, dir, cookie, 0, false); err != nil || len(entries) == 0 {
-			break
-		}
-		for _, e := range entries {
-			if cookie = e.Cookie; inodes[e.Inode] {
-				found[e.Inode] = e.Name
-			}
-		}
-	}
-	return found
+// pathsOf returns the paths of inodes in the cluster.
+func pathsOf(ctx context.Context, meta door.Names, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
+	return door.Paths(ctx, meta, rfs.RootInode, inodes)
 }

@@ -139,6 +139,7 @@ func ShowQuotas(w io.Writer, lines []QuotaLine) {
 type TreeSize struct {
 	Path string `json:"path"`
 	attr.Quota
+	Closed int `json:"closed,omitempty"` // directories that the user may not read, whose files are missing
 }
 
 // SizeOfTree sums up the files below a path. It takes the counters of quotas where there are some. The list has one sum.
@@ -157,7 +158,7 @@ func SizeOfTree(ctx context.Context, fs *Files, p string) ([]TreeSize, error) {
 		s.below[as[i].Around] = append(s.below[as[i].Around], as[i].Dir)
 	}
 	err = s.add(ctx, a)
-	return []TreeSize{{p, s.sum}}, err
+	return []TreeSize{{Path: p, Quota: s.sum}}, err
 }
 
 // ShowTreeSizes prints a table of sums.

@@ -11,7 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/placement"
+	"rfs/internal/door"
 	"rfs/raftmeta/attr"
 	"rfs/transfer"
 )
@@ -19,31 +19,8 @@ import (
 // FileStatus is what `rfs stat` shows.
 type FileStatus struct {
 	Entry
-	Path    string        `json:"path"`
-	Pool    string        `json:"pool,omitempty"`
-	Scheme  string        `json:"scheme,omitempty"`
-	Unit    uint32        `json:"unit,omitempty"`
-	Cell    uint32        `json:"cell,omitempty"`
-	Start   rfs.SlotID    `json:"start_slot"`
-	Pack    string        `json:"pack,omitempty"`        // that has the bytes of a small file
-	Offset  int64         `json:"pack_offset,omitempty"` // of the file's bytes in the pack
-	Count   int64         `json:"stripe_count"`
-	Stripes []stripePlace `json:"stripes,omitempty"`
-}
-
-type stripePlace struct {
-	Stripe uint32       `json:"stripe"`
-	Slot   rfs.SlotID   `json:"slot"`
-	Epoch  rfs.Epoch    `json:"epoch"`
-	Shards []shardPlace `json:"shards"`
-}
-
-type shardPlace struct {
-	Shard  int          `json:"shard"`
-	Parity bool         `json:"parity"`
-	Target string       `json:"target"`
-	ID     rfs.TargetID `json:"id"`
-	State  string       `json:"state"`
+	Path string `json:"path"`
+	door.Layout
 }
 
 // StatFile describes a file, with the places of its first stripes, or of all if stripes is negative.
@@ -54,45 +31,10 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 	}
 	s.Path = path.Clean("/" + p)
 	s.Entry, err = newEntry(ctx, fs, path.Base(s.Path), a)
-	if !a.IsRegular() || err != nil {
-		return s, err
+	if err == nil {
+		s.Layout, err = door.LayoutOf(fs.Map(), &a, stripes)
 	}
-	m, l := fs.Map(), a.Layout
-	if a.Place.Pack != 0 {
-		l, s.Pack, s.Offset = a.Place.Layout(l), a.Place.Pack.String(), a.Place.Off
-	}
-	s.Scheme, s.Unit, s.Cell, s.Start = placement.Scheme{K: l.K, M: l.M}.String(), l.Unit, l.Cell, l.Start
-	s.Count = (a.Size + l.StripeSize() - 1) / l.StripeSize()
-	label := targetLabels(m)
-	for i := range uint32(s.Count) {
-		if stripes >= 0 && int(i) >= stripes {
-			break
-		}
-		_, slot, err := m.Slot(l, i)
-		if err != nil {
-			return s, err
-		}
-		s.Stripes = append(s.Stripes, place(m, label, i, slot, int(l.K)))
-	}
-	if p := m.Pool(l.Pool); p != nil {
-		s.Pool = p.Name
-	}
-	return s, nil
-}
-
-func place(m *placement.Map, label func(rfs.TargetID) string, stripe uint32, slot *placement.Slot, k int) stripePlace {
-	out := stripePlace{Stripe: stripe, Slot: slot.ID, Epoch: slot.Epoch}
-	for i, id := range slot.Members {
-		sh := shardPlace{Shard: i, Parity: i >= k, ID: id, Target: label(id), State: "unknown"}
-		if t := m.Target(id); t != nil {
-			sh.State = t.State.String()
-			if t.State == placement.Up && slot.Syncing.Has(uint8(i)) {
-				sh.State = "syncing"
-			}
-		}
-		out.Shards = append(out.Shards, sh)
-	}
-	return out
+	return s, err
 }
 
 // ShowFiles prints the descriptions of files.
@@ -154,12 +96,17 @@ type Entry struct {
 }
 
 func newEntry(ctx context.Context, fs *Files, name string, a attr.Attr) (e Entry, err error) {
-	e = Entry{Name: name, Inode: a.Inode, Type: typeName(a.Type()), Mode: transfer.FileMode(a.Mode).String(), Links: a.Nlink, UID: a.UID, GID: a.GID,
-		Size: a.Size, Mtime: time.Unix(0, a.Mtime)}
+	e = entryOf(name, &a)
 	if a.Type() == attr.TypeLink {
 		e.Link, err = fs.Readlink(ctx, a.Inode)
 	}
 	return e, err
+}
+
+// entryOf describes a file, without the target of a symbolic link.
+func entryOf(name string, a *attr.Attr) Entry {
+	return Entry{Name: name, Inode: a.Inode, Type: typeName(a.Type()), Mode: transfer.FileMode(a.Mode).String(), Links: a.Nlink, UID: a.UID, GID: a.GID,
+		Size: a.Size, Mtime: time.Unix(0, a.Mtime)}
 }
 
 func typeName(t uint32) string {

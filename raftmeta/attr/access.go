@@ -101,6 +101,9 @@ func PermitMessage(role rfs.KeyRole, m proto.Message) error {
 		case *metapb.Request_Command:
 			return permitCommand(role, k.Command, k.Command.GetSession() != 0)
 		case *metapb.Request_Query:
+			if role == rfs.KeyClient && k.Query.GetSession() != 0 && k.Query.GetListJobs().GetName() != "" {
+				return nil // a mount asks for a user. It could learn as much by mounting that job
+			}
 			return permit(role, operation(k.Query), k.Query.GetSession() != 0)
 		}
 		return permit(role, operation(m), m.GetWait().GetSession() != 0)

@@ -92,6 +92,8 @@ func TestWhatAClientsKeyAllows(t *testing.T) {
 		{command(&metapb.Command{Session: 1, Op: &metapb.Command_Create{Create: &metapb.Create{Then: []*metapb.Command{pool}}}}), false},
 		{command(batch(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{}}})), false},
 		{createJob, false}, {endJob, false}, {extendJob, false}, {listJobs, false}, {topJobs, false},
+		{query(&metapb.Query{Session: 1, Op: &metapb.Query_ListJobs{ListJobs: &metapb.ListJobs{Name: "1"}}}), true},
+		{query(&metapb.Query{Session: 1, Op: &metapb.Query_ListJobs{ListJobs: &metapb.ListJobs{}}}), false},
 		{command(&metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}}), false},
 		{command(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{}}}), true},
 		{command(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Expired: true}}}), false},

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/admin"
+	"rfs/internal/cli"
+	"rfs/internal/config"
+	"rfs/internal/door"
+	"rfs/mount"
+)
+
+const localHelp = `With a readable cluster key, paths are those of the cluster. Without one, or with --local, they are local paths on a mount
+of rfs, and the mount shows what your permissions allow.`
+
+// localFlag marks a command that a mount can answer.
+func (o *options) localFlag(c *cobra.Command) {
+	c.Flags().BoolVar(&o.local, "local", false, "ask a mount, with local paths and your own permissions (default without a readable cluster key)")
+}
+
+// asksMount reports whether such a command asks a mount, and not the cluster.
+func (o *options) asksMount() bool { return o.local || o.lacksKey() != nil }
+
+// lacksKey returns why the user has no key: the configuration or its key is missing, or closed to the user. Other faults, and those of
+// what a flag names, are left to the connection, which reports them.
+func (o *options) lacksKey() error {
+	unreadable := func(path string) bool {
+		err := unix.Faccessat(unix.AT_FDCWD, path, unix.R_OK, unix.AT_EACCESS)
+		return errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission)
+	}
+	cfg, err := o.client()
+	switch {
+	case o.keyFile != "" || len(o.meta) > 0:
+		return nil
+	case err != nil && o.config == "" && unreadable(o.configPath()):
+		return err
+	case err == nil && unreadable(cfg.KeyFile):
+		_, err = config.ReadKey(cfg.KeyFile)
+		return err
+	}
+	return nil
+}
+
+// askMounts prints what ask learns from the mounts of this node.
+func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), ask func(*admin.Mounts) ([]T, error)) error {
+	if o.timeout < 0 {
+		return cli.Usage("--timeout %v: want a time above 0", o.timeout)
+	}
+	points, err := mount.Mounts()
+	if err != nil {
+		return err
+	}
+	if len(points) == 0 && !o.local {
+		return fmt.Errorf("%w (without a key the command asks a mount of rfs, but this node has none)", o.lacksKey())
+	}
+	all, err := admin.AskMounts(c.Context(), points, cmp.Or(o.timeout, admin.AskTimeout), c.ErrOrStderr(), ask)
+	if !o.local && (errors.Is(err, door.ErrNotMounted) || errors.Is(err, os.ErrNotExist)) {
+		err = fmt.Errorf("%w (paths are local, since you have no readable cluster key; rfs is mounted on %s)", err, cli.Name(points[0]))
+	}
+	return answer(o, c, append([]T{}, all...), err, show)
+}

@@ -1,0 +1,112 @@
+package door
+
+import (
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// A Caller has the ids by which a thread accesses files, as the mount's user namespace numbers them.
+type Caller struct {
+	UID, GID uint32
+	Groups   []uint32
+
+	caps uint64 // effective, in the thread's own user namespace
+	// Capabilities count only for files whose user and group that namespace has. nil: it has all.
+	uids, gids idMap
+}
+
+// Identify looks a thread up in /proc. It reports false for one in a pid namespace that this process does not see.
+//
+// The thread must be waiting for the answer to a request: until then it cannot end, not even by SIGKILL, so that its number is not used again.
+func Identify(tid uint32) (c Caller, ok bool) {
+	if tid == 0 || !OwnProc() {
+		return c, false
+	}
+	status, _ := os.ReadFile(procFile(tid, "status"))
+	var uids, gids []uint32
+	for line := range strings.Lines(string(status)) {
+		switch name, value, _ := strings.Cut(line, ":"); name {
+		case "Uid":
+			uids = numbers(value)
+		case "Gid":
+			gids = numbers(value)
+		case "Groups":
+			c.Groups = numbers(value)
+		case "CapEff":
+			c.caps, _ = strconv.ParseUint(strings.TrimSpace(value), 16, 64)
+		}
+	}
+	if len(uids) != 4 || len(gids) != 4 { // real, effective, saved, and that for files
+		return Caller{}, false
+	}
+	c.UID, c.GID = uids[3], gids[3]
+	if c.caps != 0 {
+		c.uids, c.gids = readIDMap(tid, "uid_map"), readIDMap(tid, "gid_map")
+	}
+	return c, true
+}
+
+// OwnProc reports whether /proc shows this process's pid namespace, as the kernel's requests do, and not one around it.
+var OwnProc = sync.OnceValue(func() bool {
+	self, err := os.Readlink("/proc/self")
+	return err == nil && self == strconv.Itoa(os.Getpid())
+})
+
+func procFile(tid uint32, name string) string { return "/proc/" + strconv.Itoa(int(tid)) + "/" + name }
+
+func numbers(text string) []uint32 {
+	all := []uint32{}
+	for s := range strings.FieldsSeq(text) {
+		if n, err := strconv.ParseUint(s, 10, 32); err == nil {
+			all = append(all, uint32(n))
+		}
+	}
+	return all
+}
+
+// An idMap has three numbers for each range of ids of a user namespace: the first inside, the first outside, and how many.
+type idMap []uint32
+
+// readIDMap returns nil for a thread in this process's namespace, whose map speaks of the namespace around both.
+func readIDMap(tid uint32, name string) idMap {
+	theirs, _ := os.ReadFile(procFile(tid, name))
+	ours, _ := os.ReadFile("/proc/self/" + name) // a kernel without user namespaces has neither
+	if string(theirs) == string(ours) {
+		return nil
+	}
+	return numbers(string(theirs))
+}
+
+func (m idMap) has(id uint32) bool {
+	for r := m; len(r) >= 3; r = r[3:] {
+		if id >= r[1] && id-r[1] < r[2] {
+			return true
+		}
+	}
+	return m == nil
+}
+
+// A view says how a process sees a file system.
+type view struct {
+	fsType   string // empty: it has no mount of it
+	idmapped bool   // one of its mounts maps ids
+}
+
+// viewOf reads a mountinfo file (proc_pid_mountinfo(5)).
+func viewOf(mountinfo string, dev uint64) (v view, err error) {
+	text, err := os.ReadFile(mountinfo)
+	device := strconv.Itoa(int(unix.Major(dev))) + ":" + strconv.Itoa(int(unix.Minor(dev)))
+	for line := range strings.Lines(string(text)) {
+		// 36 35 98:0 /root /point options optional... - type source superoptions
+		left, right, _ := strings.Cut(line, " - ")
+		if f := strings.Split(left, " "); len(f) >= 6 && f[2] == device {
+			v.fsType, _, _ = strings.Cut(right, " ")
+			v.idmapped = v.idmapped || strings.Contains(f[5], "idmapped")
+		}
+	}
+	return v, err
+}

@@ -1,0 +1,201 @@
+package door
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+)
+
+const (
+	// Command is the number of the ioctl, _IOWR(0xf7, 'r', char[bufferSize]). The buffer has a message and a NUL. The
+	// answer replaces it, and the result of the call is the answer's length. A failure is an errno alone.
+	Command = 3<<30 | bufferSize<<16 | 0xf7<<8 | 'r'
+
+	bufferSize = 16<<10 - 8 // the number has 14 bits for it
+)
+
+// A message is a request on its way.
+type message struct {
+	Request string
+	Below   [][]byte // the names that lead from the open directory to what the request is about
+	Args    json.RawMessage
+}
+
+// A request is a kind of question, with arguments A and an answer R.
+type request[A, R any] string
+
+// handlers has the requests by their names.
+var handlers = map[string]func(*visit, json.RawMessage) (any, error){}
+
+// define adds a request.
+func define[A, R any](name string, answer func(*visit, A) (R, error)) request[A, R] {
+	handlers[name] = func(v *visit, text json.RawMessage) (any, error) {
+		var args A
+		if json.Unmarshal(text, &args) != nil {
+			return nil, rfs.ErrInvalid
+		}
+		return answer(v, args)
+	}
+	return request[A, R](name)
+}
+
+// A page counts the bytes of the items of an answer.
+type page struct{ used int }
+
+// fits adds an item, and reports whether the answer has room for it. 1 KiB is left for the other fields. The first item
+// always fits, so that a cursor moves on.
+func (p *page) fits(item any) bool {
+	b, _ := json.Marshal(item) // Answer reports the error
+	first := p.used == 0
+	p.used += len(b) + 1
+	return first || p.used <= bufferSize-1<<10
+}
+
+// pageWork is how many entries or quotas a request looks at, at most.
+const pageWork = 1024
+
+// Files is the client of a mount.
+type Files interface {
+	Xattrs
+	Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
+	Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
+	ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
+	Map() *placement.Map
+}
+
+// Meta is the metadata service of a mount, as session.Client has it.
+type Meta interface {
+	Names
+	Usage(ctx context.Context, account rfs.InodeID) (attr.Account, error)
+	Accounts(ctx context.Context) ([]attr.Account, error)
+	Limited(of attr.Accounts) attr.Accounts
+	Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
+}
+
+// A Door is the mount's end. Its methods may be called from any goroutine.
+type Door struct {
+	files Files
+	meta  Meta // nil: the mount's client has none, and the door stays shut
+	dev   atomic.Uint64
+	lists chan struct{} // bounds how many requests hold the list of all quotas
+}
+
+// New returns the door of a mount.
+func New(files Files, meta Meta) *Door {
+	return &Door{files: files, meta: meta, lists: make(chan struct{}, 4)}
+}
+
+// SetDevice tells the door the device number of the mount. Until then it refuses all callers.
+func (d *Door) SetDevice(dev uint64) { d.dev.Store(dev) }
+
+// Answer carries out the ioctl of a thread that has an inode open. It returns the length of the answer in out.
+func (d *Door) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out []byte) (int, error) {
+	clear(out) // the kernel copies all of it, and it has the bytes of earlier requests
+	if d.meta == nil {
+		return 0, unix.ENOTTY
+	}
+	var m message
+	if in, _, _ = bytes.Cut(in, []byte{0}); json.Unmarshal(in, &m) != nil {
+		return 0, rfs.ErrInvalid
+	}
+	handle := handlers[m.Request]
+	if handle == nil {
+		return 0, rfs.ErrUnsupported
+	}
+	v, err := d.begin(ctx, tid, ino)
+	if err == nil {
+		v.opened = ino
+		v.at, err = v.walk(m.Below)
+	}
+	if err != nil {
+		return 0, err
+	}
+	answer, err := handle(v, m.Args)
+	if err != nil {
+		return 0, err
+	}
+	b, err := json.Marshal(answer)
+	if len(b) > len(out) {
+		return 0, fmt.Errorf("the answer to %q has %d bytes: %w", m.Request, len(b), unix.EMSGSIZE)
+	}
+	return copy(out, b), err
+}
+
+// A visit is a request under way.
+type visit struct {
+	*Door
+	ctx context.Context
+	// caller is nil if the mount cannot tell the ids: the thread is outside the mount's pid namespace, or may have come through
+	// an idmapped mount. The kernel tells neither the mount nor the map.
+	caller *Caller
+	opened rfs.InodeID // the caller has it open for reading
+	at     attr.Attr   // the inode that the request is about
+}
+
+func (d *Door) begin(ctx context.Context, tid uint32, ino rfs.InodeID) (v *visit, err error) {
+	v = &visit{Door: d, ctx: ctx}
+	if c, ok := Identify(tid); ok {
+		sees, _ := viewOf(procFile(tid, "mountinfo"), d.dev.Load())
+		if sees.fsType == "" { // chroot(2) can hide a mount that maps ids
+			return nil, rfs.ErrAccess
+		}
+		if !sees.idmapped {
+			v.caller = &c
+		}
+	}
+	v.at, err = d.files.Getattr(ctx, ino)
+	return v, err
+}
+
+// may is Caller.May. An unknown caller gets what everybody gets, and for the open inode what all get who can open it.
+func (v *visit) may(a *attr.Attr, want uint32) error {
+	switch {
+	case v.caller != nil:
+		return v.caller.May(v.ctx, v.files, a, want)
+	case a.Inode == v.opened:
+		return anyoneMay(v.ctx, v.files, a, Read, want)
+	}
+	return anyoneMay(v.ctx, v.files, a, 0, want)
+}
+
+func (v *visit) owns(a *attr.Attr) bool { return v.caller != nil && v.caller.owns(a) }
+
+// walk goes down from at, as far as the caller may. It follows no symbolic link.
+func (v *visit) walk(names [][]byte) (at attr.Attr, err error) {
+	at = v.at
+	for _, b := range names {
+		name := string(b)
+		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
+			return at, rfs.ErrInvalid
+		}
+		if !at.IsDir() {
+			return at, rfs.ErrNotDir
+		}
+		if err = v.may(&at, Search); err != nil {
+			return at, err
+		}
+		if at, err = v.files.Lookup(v.ctx, at.Inode, name); err != nil {
+			return at, err
+		}
+	}
+	return at, nil
+}
+
+// fresh returns a with the newest size of a file that is being written: Getattr asks its writers.
+func (v *visit) fresh(a *attr.Attr) *attr.Attr {
+	if a.Writers {
+		if fresh, err := v.files.Getattr(v.ctx, a.Inode); err == nil {
+			return &fresh
+		}
+	}
+	return a
+}

@@ -1,0 +1,62 @@
+package door
+
+import (
+	"context"
+	"path"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// Names has the questions to the metadata service that Paths asks.
+type Names interface {
+	GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
+	Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
+}
+
+// Paths returns the paths of inodes below top, which is "/". Removed files have none, and files with several hard links are not found.
+func Paths(ctx context.Context, meta Names, top rfs.InodeID, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
+	paths := map[rfs.InodeID]string{}
+	if len(inodes) == 0 {
+		return paths
+	}
+	inDir, dirs := map[rfs.InodeID]map[rfs.InodeID]bool{}, map[rfs.InodeID]bool{}
+	for ino := range inodes {
+		if ino == top {
+			paths[ino] = "/"
+			continue
+		}
+		a, err := meta.GetattrLazy(ctx, ino)
+		if err != nil || a.Parent == 0 || ino == rfs.RootInode {
+			continue
+		}
+		if dirs[a.Parent] = true; inDir[a.Parent] == nil {
+			inDir[a.Parent] = map[rfs.InodeID]bool{}
+		}
+		inDir[a.Parent][ino] = true
+	}
+	for dir, p := range Paths(ctx, meta, top, dirs) {
+		for ino, name := range namesIn(ctx, meta, dir, inDir[dir]) {
+			paths[ino] = path.Join(p, name)
+		}
+	}
+	return paths
+}
+
+// namesIn returns the names of some inodes in a directory.
+func namesIn(ctx context.Context, meta Names, dir rfs.InodeID, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
+	found := map[rfs.InodeID]string{}
+	for cookie, end := uint64(0), false; !end && len(found) < len(inodes); {
+		var entries []attr.DirEntry
+		var err error
+		if entries, end, err = meta.Readdir(ctx, dir, cookie, 0, false); err != nil || len(entries) == 0 {
+			break
+		}
+		for _, e := range entries {
+			if cookie = e.Cookie; inodes[e.Inode] {
+				found[e.Inode] = e.Name
+			}
+		}
+	}
+	return found
+}
