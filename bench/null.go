@@ -14,8 +14,9 @@ import (
 )
 
 // null is a FUSE file system with one directory and no bytes. It shows the cost of a mount with nothing
-// behind it. It bounds rfs, and so has all that rfs saves the kernel: direct I/O, requests of up to 1 MiB, names and
-// attributes in the kernel's cache, attributes with listings, and O_TRUNC with the open.
+// behind it. It bounds rfs, and so has all that rfs saves the kernel: direct I/O, requests of up to 1 MiB, names,
+// attributes and small files in the kernel's cache, attributes with listings, and O_TRUNC with the open.
+// The kernel also keeps its locks: the workers of rfs answer a lock as fast as the server of go-fuse answers anything.
 type null struct {
 	fuse.RawFileSystem
 	point string
@@ -43,7 +44,7 @@ func (n *null) close() error          { return n.unmount() }
 // mount gives all clients the same mount: nothing is behind it that they could share.
 func (n *null) mount(_ context.Context, clients int) (_ []string, err error) {
 	n.srv, err = fuse.NewServer(n, n.point, &fuse.MountOptions{FsName: "null", Name: "null", MaxWrite: 1 << 20, MaxBackground: 64,
-		DisableSplice: true, EnableLocks: true, DirectMount: os.Geteuid() == 0,
+		DisableSplice: true, DirectMount: os.Geteuid() == 0,
 		ExtraCapabilities: fuse.CAP_ASYNC_DIO | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_HANDLE_KILLPRIV_V2})
 	if err != nil {
 		return nil, err
@@ -112,19 +113,24 @@ func (n *null) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut)
 	return fuse.OK
 }
 
-func (n *null) Create(_ <-chan struct{}, _ *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+func (n *null) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
 	f := &nullFile{id: n.last.Add(1)}
 	n.names.Store(name, f)
 	n.files.Store(f.id, f)
 	f.entry(&out.EntryOut)
-	return n.Open(nil, &fuse.OpenIn{}, &out.OpenOut)
+	return n.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: f.id}, Flags: in.Flags}, &out.OpenOut)
 }
 
 func (n *null) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	const smallFile = 128 << 10 // as in mount/file.go
+	f := n.file(in.NodeId)
 	if in.Flags&syscall.O_TRUNC != 0 {
-		n.file(in.NodeId).size.Store(0)
+		f.size.Store(0)
 	}
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+	if in.Flags&(syscall.O_ACCMODE|syscall.O_DIRECT) == syscall.O_RDONLY && f.size.Load() <= smallFile {
+		out.OpenFlags = fuse.FOPEN_KEEP_CACHE
+	}
 	return fuse.OK
 }
 
@@ -164,9 +170,6 @@ func (n *null) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRe
 	left -= min(left, in.Offset)
 	return fuse.ReadResultData(nullBytes()[:min(uint64(len(buf)), left)]), fuse.OK
 }
-
-// SetLk grants each lock.
-func (n *null) SetLk(<-chan struct{}, *fuse.LkIn) fuse.Status { return fuse.OK }
 
 func (n *null) OpenDir(_ <-chan struct{}, _ *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	var list []fuse.DirEntry
