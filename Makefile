@@ -36,7 +36,7 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-monitoring fuzz vet lint api fmt formats man clean
+.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
@@ -76,7 +76,7 @@ bench-heal: ## a lost target: the time until its data is rebuilt, and what that 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench heal
 
-test: ## the gate for each change: lint, the exported API, all Go tests, with the race detector where there are goroutines, fixed seeds of the simulator, RDMA in software
+test: ## the gate for each change: lint, the exported API, all Go tests (with Chromium and Prometheus, and with the race detector where there are goroutines), fixed seeds of the simulator, RDMA in software
 	@scripts/deps.sh test
 	@$(MAKE) --no-print-directory vet lint api
 	CGO_ENABLED=0 go build ./...
@@ -85,7 +85,7 @@ test: ## the gate for each change: lint, the exported API, all Go tests, with th
 	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
 
 test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
-	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-monitoring' \
+	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' \
 		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
 
 test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED
@@ -96,10 +96,6 @@ test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quo
 	@scripts/deps.sh slurm
 	@$(MAKE) --no-print-directory build
 	slurm/test.sh
-
-test-monitoring: ## the status page in Chromium, the dashboard's queries in Prometheus, and the alerts; `make test` has them, too, once these are installed
-	@scripts/deps.sh monitoring
-	go test -count 1 -run 'TestPageInABrowser|TestDashboard|TestAlertsFire' -json ./internal/overview ./cmd/rfs ./internal/metrics | go run ./scripts/testsum
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
 	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
@@ -159,7 +155,7 @@ install: man ## install below DESTDIR and PREFIX (/usr/local), and /sbin/mount.r
 	for p in rfs rfsd rfs-bench; do install -D -m 644 bin/completion/$$p.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/$$p || exit 1; done
 	install -D -m 755 -t $(DESTDIR)$(PREFIX)/share/rfs/slurm slurm/*log*.sh
 	install -m 644 slurm/burst_buffer.* slurm/slurm.conf.example $(DESTDIR)$(PREFIX)/share/rfs/slurm/
-	for f in README.md CONTRIBUTING.md LICENSE docs/*.md docs/*/*.md examples/*/*; do [ ! -f $$f ] || install -D -m 644 $$f $(DESTDIR)$(PREFIX)/share/doc/rfs/$$f || exit 1; done
+	for f in README.md CONTRIBUTING.md LICENSE docs/*.md docs/*/* examples/*/*; do [ ! -f $$f ] || install -D -m 644 $$f $(DESTDIR)$(PREFIX)/share/doc/rfs/$$f || exit 1; done
 	sed 's,/usr/local/,$(PREFIX)/,' examples/systemd/rfsd.service | install -D -m 644 /dev/stdin $(DESTDIR)$(UNITDIR)/rfsd.service
 
 packages: $(NFPM) ## .deb, .rpm and a tarball of the programs, always with RDMA and DPDK and for glibc 2.28 and later, into bin/packages

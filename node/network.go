@@ -151,10 +151,7 @@ func measureRoCE(emit metrics.Emit, node string, devices map[string]roce.Stats) 
 		emitEach(emit, "rfs_roce_packets_total", map[string]int64{"sent": st.Sent, "resent": st.Again, "received": st.Received, "duplicate": st.Duplicate,
 			"marked": st.Marked, "strange": st.Strange, "damaged": st.Damaged, "unsent": st.Unsent, "missed": st.Missed}, node, name)
 		emit("rfs_roce_window_bytes", float64(st.Window), node, name)
-		if st.Lent+st.Copied > 0 {
-			emit("rfs_roce_payload_bytes_total", float64(st.Lent), node, name, "in place")
-			emit("rfs_roce_payload_bytes_total", float64(st.Copied), node, name, "copied")
-		}
+		emitEach(emit, "rfs_roce_payload_bytes_total", map[string]int64{"in place": st.Lent, "copied": st.Copied}, node, name)
 	}
 }
 

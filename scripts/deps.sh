@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|test|slurm|monitoring|packages]
-# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm`, `make test-monitoring` or `make packages`, with apt
+# usage: scripts/deps.sh [demo|bench|test|slurm|packages]
+# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 set -euo pipefail
 
@@ -11,7 +11,6 @@ case $for_what in
 demo) ;;
 bench) need+=("fio:fio:fio") ;;
 slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge") ;;
-monitoring) need+=("chromium:chromium fonts-dejavu-core:chromium" "prometheus:prometheus:golang-github-prometheus") ;;
 packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
 		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
@@ -22,9 +21,11 @@ test)
 		"fio:fio:fio" "sqlite3:sqlite3:sqlite" "setfattr:attr:attr" "setfacl:acl:acl" "lua5.1:lua5.1:compat-lua" "make:make:make"
 		"ip:iproute2:iproute" "nsenter:util-linux:util-linux" "mkfs.ext4:e2fsprogs:e2fsprogs"
 		"py.scipy:python3-scipy:python3-scipy" "py.pandas:python3-pandas:python3-pandas" "py.sympy:python3-sympy:python3-sympy")
+	# The status page is tested in a browser, the dashboard and the alerts in Prometheus.
+	need+=("chromium:chromium fonts-dejavu-core:chromium" "prometheus:prometheus:golang-github-prometheus")
 	;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|test|slurm|monitoring|packages]" >&2
+	echo "usage: scripts/deps.sh [demo|bench|test|slurm|packages]" >&2
 	exit 2
 	;;
 esac
@@ -66,6 +67,8 @@ if [ ${#debs[@]} -gt 0 ]; then
 		export DEBIAN_FRONTEND=noninteractive
 		$sudo apt-get -qq update </dev/null
 		$sudo apt-get -qq -y --no-install-recommends install "${debs[@]}" </dev/null >/dev/null
+		# The package starts a server on port 9090, which nobody has asked for: the tests start their own.
+		if [[ " ${debs[*]} " == *" prometheus "* ]]; then $sudo systemctl disable --now prometheus >/dev/null 2>&1 || true; fi
 	else
 		echo "deps: packages are missing: install them and run this again: dnf install ${rpms[*]}" >&2
 		exit 1

@@ -2,9 +2,12 @@ package main
 
 import (
 	"compress/gzip"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -20,6 +23,8 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/doctor"
 	"rfs/internal/overview"
+	"rfs/node"
+	"rfs/verbs/roce/rocetest"
 )
 
 func fetch(t *testing.T, address string) (string, error) {
@@ -111,27 +116,26 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-// absent matches the metrics that only a fault or an RDMA device brings about. Their queries must be right, but find nothing here.
-var absent = regexp.MustCompile(`rfs_(rdma_|roce_|crc_failures|retries|client_reads_around)`)
-
 // A real Prometheus scrapes a cluster, and answers the query of each panel of the dashboard with data.
 func TestDashboard(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("prometheus"); err != nil {
-		t.Skip("prometheus is missing: make test-monitoring installs it")
+		t.Skip("prometheus is missing: scripts/deps.sh test installs it")
 	}
 	o := smallCluster
 	o.HTTP = "127.0.0.1:0"
 	s, d := newStory(t, o)
+	server := startPrometheus(t, d.HTTPAddr())
 	s.putAndGet()
 	s.must("mkdir", "/full")
 	s.must("quota", "set", "/full", "--files", "1")
-	server := startPrometheus(t, d.HTTPAddr())
+	putByRoCE(s, d)
 	dashboard, err := os.ReadFile("../../examples/grafana/rfs.json")
 	queries := regexp.MustCompile(`"expr": (".*")`).FindAllSubmatch(dashboard, -1)
 	if err != nil || len(queries) < 50 {
 		t.Fatal(len(queries), err)
 	}
+	queries = append(queries, [][]byte{nil, []byte(`"sum(rfs_rdma_bytes_total) > 0"`)})
 	for _, quoted := range queries {
 		var query string
 		if err := json.Unmarshal(quoted[1], &query); err != nil {
@@ -139,9 +143,40 @@ func TestDashboard(t *testing.T) {
 		}
 		s.until("Prometheus has data for "+query, func() bool {
 			text, err := fetch(t, server+"/api/v1/query?query="+url.QueryEscape(strings.ReplaceAll(query, "$__rate_interval", "5m")))
-			return err == nil && strings.Contains(text, `"status":"success"`) && (strings.Contains(text, `"value"`) || absent.MatchString(query))
+			return err == nil && strings.Contains(text, `"status":"success"`) && strings.Contains(text, `"value"`)
 		})
 	}
+}
+
+// putByRoCE adds a node with RoCE in software to the cluster, until the test ends, and writes a file to it by RDMA.
+func putByRoCE(s *story, d *node.DevCluster) {
+	t, dir, addr, client := s.t, s.t.TempDir(), rocetest.Loopback(6).String(), d.ClientConfig()
+	c := config.DefaultDaemon()
+	c.Cluster, c.HTTP.Listen = config.Cluster{KeyFile: client.KeyFile, Meta: client.Meta}, ""
+	c.Node.Roles, c.Node.FailureDomain, c.Node.StateDir, c.Node.Socket = []string{config.RoleStorage}, "roce", filepath.Join(dir, "state"), filepath.Join(dir, "sock")
+	c.Node.Listen, c.Node.Advertise = addr+":7440", addr+":7440"
+	c.Transport.Mode, c.Transport.Devices = config.ModeRoCE, []string{addr}
+	c.Transport.Arena, c.Transport.Window = config.Size{Bytes: 96 << 20}, config.Size{Bytes: 32 << 20}
+	c.Storage.Targets = []config.Target{{Dir: t.TempDir(), Capacity: config.Size{Bytes: 256 << 20}}}
+	daemon, err := node.Start(t.Context(), c, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := daemon.Stop(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+	client.Transport.Mode, client.Transport.Devices = config.ModeRoCE, []string{rocetest.Loopback(7).String()}
+	file, err := config.WriteClient(dir, client)
+	// Without its Unix socket the node is as far away as one on another host.
+	if err = errors.Join(err, os.Remove(c.Node.Socket), d.WaitUp(t.Context(), smallCluster.Targets+1)); err != nil {
+		t.Fatal(err)
+	}
+	s.must("pool", "create", "all", "ec:3+1", "--slots", "4")
+	s.must("mkdir", "--pool", "all", "/roce")
+	randomFile(t, filepath.Join(dir, "f"), 1<<20)
+	s.must("put", "--config", file, filepath.Join(dir, "f"), "/roce/f")
 }
 
 // startPrometheus has Prometheus scrape an address until the test ends, and returns its URL.

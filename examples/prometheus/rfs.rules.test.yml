@@ -54,6 +54,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rfs, instance: "node2:7441"}
             exp_annotations: {summary: "rfsd on node2:7441 does not answer"}
+      - {eval_time: 3m, alertname: RfsRestartsOften}
       - eval_time: 10m
         alertname: RfsRestartsOften
         exp_alerts:
