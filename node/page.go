@@ -42,7 +42,7 @@ func (s *statusPage) ask() overview.Page {
 	page := overview.Page{Node: d.node.Name, Links: d.links(), Names: d.cfg.HTTP.Names}
 	ctx, cancel := context.WithTimeout(d.ctx, pageWait)
 	defer cancel()
-	page.Overview, page.Err = overview.Ask(ctx, s.meta, d.ownPicture())
+	page.Overview, page.Err = new(overview.Watch).Ask(ctx, s.meta, d.ownPicture())
 	return page
 }
 

@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os/signal"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/gdamore/tcell/v2"
@@ -21,12 +23,12 @@ func newTop(o *options) *cobra.Command {
 	var by string
 	var every time.Duration
 	c := &cobra.Command{
-		Use: "top", Short: "Show live what the cluster does, and which jobs load it",
-		Long: `Show the problems, the history of all mounts, the users of the 20 heaviest jobs with their most frequent requests, and each
-target by state and fill. A character of the history stands for 10 s, and its figure is that of the last whole 10 s.
+		Use: "top", Short: "Show live what the cluster does, and which users and jobs load it",
+		Long: `Show the problems, the activity of all mounts, the 20 heaviest users with their jobs and most frequent requests, and each
+target by state and fill. A character of the history stands for 10 s.
 
-The table of jobs has averages over the last five seconds or so. The load of a job is the number of its requests that are under
-way, and its clients are all its mounts. Mounts without --job, put and get count as the job "-".
+The first screen has averages over the last five seconds or so, and each further one the rates since the screen before. The load
+is the number of requests that are under way. The clients of a job are all its mounts. Mounts without --job, put and get count as the job "-".
 
 In a terminal the screen stays, also while the cluster does not answer: s sorts, the arrows scroll, and q, Esc or Ctrl-C quits.
 Otherwise, and with --once or --json, the command prints once. The status page on the HTTP port of rfsd shows the same.`,
@@ -45,10 +47,13 @@ Otherwise, and with --once or --json, the command prints once. The status page o
 				return err
 			}
 			defer done()
+			var watch overview.Watch
 			if once || o.json || cli.Terminal(c.OutOrStdout()) == nil {
-				v, err := admin.AskTop(ctx, cluster)
+				v, err := admin.AskTop(ctx, cluster, &watch)
 				return answer(o, c, v, err, func(w io.Writer, v overview.Overview) { admin.ShowOverview(w, &v, order, 120) })
 			}
+			live, stop := signal.NotifyContext(c.Context(), syscall.SIGQUIT) // Go would end the process with the terminal raw
+			defer stop()
 			screen, err := tcell.NewScreen()
 			if err == nil {
 				err = screen.Init()
@@ -57,16 +62,16 @@ Otherwise, and with --once or --json, the command prints once. The status page o
 				return fmt.Errorf("the terminal: %w: set TERM, or use --once", err)
 			}
 			defer screen.Fini()
-			admin.RunTop(c.Context(), screen, order, every, func(ctx context.Context) (overview.Overview, error) {
+			admin.RunTop(live, screen, order, every, func(ctx context.Context) (overview.Overview, error) {
 				ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.timeout, admin.AskTimeout))
 				defer cancel()
-				return admin.AskTop(ctx, cluster)
+				return admin.AskTop(ctx, cluster, &watch)
 			})
 			return nil
 		},
 	}
 	c.Flags().BoolVar(&once, "once", false, "print once, also in a terminal")
-	c.Flags().StringVar(&by, "sort", "load", "sort the jobs by `COLUMN`: load, requests, read or written")
+	c.Flags().StringVar(&by, "sort", "load", "sort users and jobs by `COLUMN`: load, requests, read or written")
 	c.Flags().DurationVar(&every, "every", time.Second, "pause for `TIME` between two screens")
 	_ = c.RegisterFlagCompletionFunc("sort", cobra.FixedCompletions([]string{"load", "requests", "read", "written"}, cobra.ShellCompDirectiveNoFileComp))
 	return c

@@ -79,16 +79,12 @@ func EndsAt(j *attr.JobSpace) string {
 
 // ShowTop prints a table of the load of jobs, or of each of their users.
 func ShowTop(w io.Writer, all []attr.JobLoad, users bool) {
-	showJobs(w, overview.Jobs(all, users), users)
-}
-
-func showJobs(w io.Writer, jobs []overview.Job, users bool) {
 	header := []any{"job", "clients", "load", "requests/s", "read/s", "written/s", "most requests"}
 	if users {
 		header = slices.Insert(header, 1, any("user"))
 	}
 	t := cli.Table(w, header...)
-	for _, l := range jobs {
+	for _, l := range overview.Jobs(all, users) {
 		row := []any{
 			cmp.Or(cli.Name(l.Name), "-"), l.Clients, fmt.Sprintf("%.1f", l.Load), fmt.Sprintf("%.0f", l.Calls),
 			cli.Bytes(int64(l.Read)), cli.Bytes(int64(l.Written)), cli.Name(l.Busiest()),

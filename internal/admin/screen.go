@@ -75,7 +75,7 @@ func RunTop(ctx context.Context, screen tcell.Screen, by TopOrder, every time.Du
 func (s *topScreen) press(key *tcell.EventKey) bool {
 	_, height := s.Size()
 	switch k, r := key.Key(), key.Rune(); {
-	case k == tcell.KeyCtrlC || k == tcell.KeyEscape || k == tcell.KeyRune && r == 'q':
+	case k == tcell.KeyCtrlC || k == tcell.KeyCtrlBackslash || k == tcell.KeyEscape || k == tcell.KeyRune && r == 'q':
 		return false
 	case k == tcell.KeyRune && r == 's':
 		s.by = TopOrders[(slices.Index(TopOrders, s.by)+1)%len(TopOrders)]

@@ -19,7 +19,8 @@ func TestTopInATerminal(t *testing.T) { synctest.Test(t, testTopInATerminal) }
 
 func testTopInATerminal(t *testing.T) {
 	o := overview.Overview{
-		Jobs:    []overview.Job{{Name: "heavy" + strings.Repeat("_", 200) + "42", Load: 9, Ops: map[string]float64{"lookup": 500}}, {Name: "busy\x1b[2J", Load: 1, Calls: 900}},
+		Jobs:    []overview.Job{{Name: "heavy" + strings.Repeat("_", 200) + "42", UID: 1, Rates: overview.Rates{Load: 9, Ops: map[string]float64{"lookup": 500}}}, {Name: "busy\x1b[2J", Rates: overview.Rates{Load: 1, Calls: 900}}},
+		Now:     overview.Rates{Read: 3 << 20},
 		History: []attr.Period{{Read: 0}, {Read: 10 << 20}},
 	}
 	for i := range 300 {
@@ -59,7 +60,7 @@ func testTopInATerminal(t *testing.T) {
 			}
 		}
 	}
-	shows("600 targets, 300 down", "1.00 MiB/s  ▁█", "heavy__.._____42", "lookup 500/s", `busy\u001b[2J`, "node0   █X", "by load")
+	shows("600 targets, 300 down", "3.00 MiB/s  ▁█", "heavy__.._____42", "lookup 500/s", `busy\u001b[2J`, "node0   █X", "by load")
 	screen.InjectKey(tcell.KeyRune, 's', 0)
 	shows("busy", "heavy", "by requests")
 	for range 5 {

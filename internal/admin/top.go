@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/jedib0t/go-pretty/v6/table"
 
 	"rfs/internal/cli"
 	"rfs/internal/overview"
@@ -16,23 +19,24 @@ import (
 )
 
 // AskTop asks for what `rfs top` shows. With an error it returns the parts that it got.
-func AskTop(ctx context.Context, c *node.Cluster) (overview.Overview, error) {
-	return overview.Ask(ctx, c.Meta, &health.Picture{Now: time.Now()})
+func AskTop(ctx context.Context, c *node.Cluster, w *overview.Watch) (overview.Overview, error) {
+	return w.Ask(ctx, c.Meta, &health.Picture{Now: time.Now()})
 }
 
-// A TopOrder is the column by which `rfs top` sorts the jobs.
+// A TopOrder is the column by which `rfs top` sorts users and jobs.
 type TopOrder string
 
 // TopOrders has all orders, the default first.
 var TopOrders = []TopOrder{"load", "requests", "read", "written"}
 
-func (by TopOrder) of(j overview.Job) float64 {
+func (by TopOrder) of(j overview.Rates) float64 {
 	return [...]float64{j.Load, j.Calls, j.Read, j.Written}[slices.Index(TopOrders, by)]
 }
 
 const (
-	topProblems = 3  // that stand above the jobs
-	topName     = 16 // characters of a job's name
+	topProblems = 3   // that stand above the jobs
+	topName     = 16  // characters of the name of a user or job
+	topWide     = 110 // columns from which the table has room for the clients
 )
 
 // ShowOverview prints the screen of `rfs top`. The history and the targets fit a width.
@@ -54,19 +58,43 @@ func ShowOverview(w io.Writer, o *overview.Overview, by TopOrder, width int) {
 	}
 	fmt.Fprintln(w)
 	for _, s := range o.Series() {
-		fmt.Fprintf(w, "%-12s %11s  %s\n", s.Name, s.Last(), sparkline(s, width-26))
+		fmt.Fprintf(w, "%-12s %11s  %s\n", s.Name, s.Format(s.Now), sparkline(s, width-26))
 	}
 	fmt.Fprintln(w)
-	jobs := slices.Clone(o.Jobs)
-	slices.SortStableFunc(jobs, func(a, b overview.Job) int { return cmp.Compare(by.of(b), by.of(a)) })
-	for i := range jobs {
-		if name := jobs[i].Name; len(name) > topName { // the end of a name tells similar jobs apart
-			jobs[i].Name = name[:topName/2-1] + ".." + name[len(name)-topName/2+1:]
-		}
-	}
-	showJobs(w, jobs, true)
+	showUsers(w, overview.ByUser(o.Jobs, by.of), width)
 	fmt.Fprintln(w)
 	showTargetMap(w, o.Nodes, width)
+}
+
+// showUsers prints the table of users. In 80 columns it still shows each one's most frequent request.
+func showUsers(w io.Writer, lines []overview.Line, width int) {
+	if len(lines) == 0 {
+		fmt.Fprintln(w, "no program uses a mount now")
+		return
+	}
+	t := cli.Table(w, "user", "job", "clients", "load", "requests/s", "read/s", "written/s", "most requests")
+	t.SetColumnConfigs([]table.ColumnConfig{{Name: "clients", Hidden: width < topWide}})
+	for _, l := range lines {
+		user, job, clients := shortName(l.User), cmp.Or(shortName(l.Name), "-"), "-"
+		if l.Jobs == 0 {
+			user = ""
+		} else if l.Jobs > 1 {
+			job = fmt.Sprintf("(%d jobs)", l.Jobs)
+		}
+		if l.Clients > 0 {
+			clients = strconv.Itoa(l.Clients)
+		}
+		t.AppendRow([]any{user, job, clients, fmt.Sprintf("%.1f", l.Load), fmt.Sprintf("%.0f", l.Calls), cli.Bytes(int64(l.Read)), cli.Bytes(int64(l.Written)), cli.Name(l.Busiest())})
+	}
+	t.Render()
+}
+
+// shortName keeps both ends of a long name, since the end tells similar jobs apart.
+func shortName(name string) string {
+	if r := []rune(name); len(r) > topName {
+		name = string(r[:topName/2-1]) + ".." + string(r[len(r)-topName/2+1:])
+	}
+	return cli.Name(name)
 }
 
 var bars = []rune("▁▂▃▄▅▆▇█")

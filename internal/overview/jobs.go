@@ -10,12 +10,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A Job is what the programs of a job do, or those of one of its users. The rates are for a second.
-type Job struct {
-	Name    string             `json:"job"` // empty: of mounts that are for no job
-	UID     uint32             `json:"uid"`
-	User    string             `json:"user"` // the name on this host, or else the number
-	Clients int                `json:"clients"`
+// Rates are what some programs do in a second.
+type Rates struct {
 	Load    float64            `json:"load"` // requests under way
 	Calls   float64            `json:"calls_per_second"`
 	Read    float64            `json:"read_per_second"`
@@ -23,34 +19,99 @@ type Job struct {
 	Ops     map[string]float64 `json:"calls_by_op"`
 }
 
+func ratesOf(x attr.JobLoad) Rates {
+	r := Rates{Load: x.Load, Calls: x.CallRate}
+	switch x.Op {
+	case "read":
+		r.Read = x.ByteRate
+	case "write":
+		r.Written = x.ByteRate
+	}
+	if x.CallRate >= 0.5 {
+		r.Ops = map[string]float64{x.Op: x.CallRate}
+	}
+	return r
+}
+
+func (r *Rates) add(x Rates) {
+	r.Load, r.Calls, r.Read, r.Written = r.Load+x.Load, r.Calls+x.Calls, r.Read+x.Read, r.Written+x.Written
+	if r.Ops == nil {
+		r.Ops = map[string]float64{}
+	}
+	for op, calls := range x.Ops {
+		r.Ops[op] += calls
+	}
+}
+
+// Busiest names the three operations with the most requests.
+func (r Rates) Busiest() string {
+	names := slices.SortedFunc(maps.Keys(r.Ops), func(a, b string) int { return cmp.Or(cmp.Compare(r.Ops[b], r.Ops[a]), cmp.Compare(a, b)) })
+	for i, n := range names {
+		names[i] = fmt.Sprintf("%s %.0f/s", n, r.Ops[n])
+	}
+	return strings.Join(names[:min(len(names), 3)], ", ")
+}
+
+// A Job is what the programs of a job do, or those of one of its users.
+type Job struct {
+	Name    string `json:"job"` // empty: of mounts that are for no job
+	UID     uint32 `json:"uid"`
+	User    string `json:"user"`    // the name on this host, or else the number
+	Clients int    `json:"clients"` // all of the job, whichever user they work for
+	Rates
+}
+
 // Jobs adds the loads up by job, or by job and user. The lines keep the order of the jobs.
 func Jobs(all []attr.JobLoad, users bool) (lines []Job) {
+	at := map[loadKey]int{}
 	for _, x := range all {
-		i := slices.IndexFunc(lines, func(l Job) bool { return l.Name == x.Job && (!users || l.UID == x.UID) })
-		if i < 0 {
-			i = len(lines)
-			lines = append(lines, Job{Name: x.Job, UID: x.UID, Clients: x.Clients, Ops: map[string]float64{}})
+		k := loadKey{job: x.Job}
+		if users {
+			k.uid = x.UID
 		}
-		l := &lines[i]
-		l.Load, l.Calls = l.Load+x.Load, l.Calls+x.CallRate
-		switch x.Op {
-		case "read":
-			l.Read += x.ByteRate
-		case "write":
-			l.Written += x.ByteRate
+		if _, ok := at[k]; !ok {
+			at[k], lines = len(lines), append(lines, Job{Name: x.Job, UID: x.UID, Clients: x.Clients})
 		}
-		if x.CallRate >= 0.5 {
-			l.Ops[x.Op] += x.CallRate
-		}
+		lines[at[k]].add(ratesOf(x))
 	}
 	return lines
 }
 
-// Busiest names the three operations with the most requests.
-func (j Job) Busiest() string {
-	names := slices.SortedFunc(maps.Keys(j.Ops), func(a, b string) int { return cmp.Or(cmp.Compare(j.Ops[b], j.Ops[a]), cmp.Compare(a, b)) })
-	for i, n := range names {
-		names[i] = fmt.Sprintf("%s %.0f/s", n, j.Ops[n])
+// A Line is a line of the table of users: all that a user does, or one of several jobs below that.
+type Line struct {
+	Job      // Clients leaves out the mounts for no job, since nobody knows how many of these a user has
+	Jobs int // that the line adds up; 0 in a line below
+}
+
+// maxUsers and maxBelow bound the users of the table, and the jobs below each.
+const maxUsers, maxBelow = 20, 3
+
+// ByUser returns the table of the heaviest users. A user with a thousand small jobs weighs as much as they do together.
+func ByUser(jobs []Job, weight func(Rates) float64) (lines []Line) {
+	heaviest := func(a, b Line) int { return cmp.Compare(weight(b.Rates), weight(a.Rates)) }
+	var users []Line
+	below := map[uint32][]Line{}
+	for _, j := range jobs {
+		if j.Name == "" {
+			j.Clients = 0
+		}
+		if below[j.UID] = append(below[j.UID], Line{Job: j}); len(below[j.UID]) == 1 {
+			users = append(users, Line{Job: Job{Name: j.Name, UID: j.UID, User: j.User}})
+		}
 	}
-	return strings.Join(names[:min(len(names), 3)], ", ")
+	for i := range users {
+		u := &users[i]
+		for _, j := range below[u.UID] {
+			u.add(j.Rates)
+			u.Clients, u.Jobs = u.Clients+j.Clients, u.Jobs+1
+		}
+	}
+	slices.SortStableFunc(users, heaviest)
+	for _, u := range users[:min(len(users), maxUsers)] {
+		if lines = append(lines, u); u.Jobs > 1 {
+			slices.SortStableFunc(below[u.UID], heaviest)
+			lines = append(lines, below[u.UID][:min(u.Jobs, maxBelow)]...)
+		}
+	}
+	return lines
 }

@@ -1,7 +1,7 @@
 // Package overview has what an admin sees of a whole cluster at one look, and draws the status page. `rfs top` shows the same in a terminal.
 //
-//	Ask ---> Overview ---+--> Page     HTML for the HTTP port of rfsd: no script, and nothing from elsewhere
-//	                     +--> package admin: text for a terminal
+//	Watch.Ask ---> Overview ---+--> Page     HTML for the HTTP port of rfsd: no script, and nothing from elsewhere
+//	                           +--> package admin: text for a terminal
 //
 // Ask needs the metadata replicas only, so that it costs the same in a cluster of 1 000 targets, and does not wait for a node that hangs.
 package overview
@@ -32,37 +32,49 @@ type Overview struct {
 	Balance  attr.Balance         `json:"balance"`
 	Clients  uint64               `json:"clients"`
 	Inodes   uint64               `json:"inodes"`
+	Now      Rates                `json:"now"`     // the sum of the jobs
 	Jobs     []Job                `json:"jobs"`    // a line for each user of a job, the heaviest first
 	History  []attr.Period        `json:"history"` // of the last hour, as far as the metadata leader has led
 }
 
-// idleRate is the rate of requests, and the load, below which a job is left out.
-const idleRate = 0.01
-
-// maxJobs bounds the jobs of an Overview, which has twice as many lines for their users.
-const maxJobs = 20
+// maxJobs bounds the jobs of an Overview. The lighter ones are missing from its sums.
+const maxJobs = 500
 
 // Ask asks the metadata service, and adds its answers to what p has. With an error it returns the parts that it got.
-func Ask(ctx context.Context, meta *session.Client, p *health.Picture) (Overview, error) {
+func (w *Watch) Ask(ctx context.Context, meta *session.Client, p *health.Picture) (Overview, error) {
 	leader, err := Survey(ctx, meta, p)
+	o := overviewOf(p, &leader)
+	if err != nil || p.Versions.Cluster < placement.Version2 { // the first version counts nothing by job
+		return o, err
+	}
+	loads, history, err := meta.Activity(ctx, maxJobs)
+	if err != nil {
+		return o, err
+	}
+	o.History = append(o.History, history...)
+	o.addJobs(w.recent(loads, o.Clients, time.Now()))
+	o.nameUsers(ctx)
+	return o, nil
+}
+
+func overviewOf(p *health.Picture, leader *attr.ReplicaStatus) Overview {
 	o := Overview{
 		Time: p.Now, Problems: health.Find(p), Replicas: p.Replicas, Nodes: []Node{}, Jobs: []Job{}, History: []attr.Period{},
 		Cluster: leader.Cluster, Rebuild: leader.Rebuild, Balance: leader.Balance, Clients: leader.Sessions, Inodes: leader.Inodes,
 	}
-	if err != nil {
-		return o, err
+	if p.Leads && p.Map != nil { // without a leader a daemon's map may be old
+		o.Nodes = nodesOf(p.Map, p.Down)
 	}
-	o.Nodes = nodesOf(p.Map, p.Down)
-	if p.Versions.Cluster < placement.Version2 { // the first version counts nothing by job
-		return o, nil
+	return o
+}
+
+func (o *Overview) addJobs(loads []attr.JobLoad) {
+	for _, j := range Jobs(loads, true) {
+		if o.Now.add(j.Rates); j.Calls >= 0.5 || j.Load >= 0.05 || j.Read+j.Written >= 1<<10 { // else its line would show only zeros
+			o.Jobs = append(o.Jobs, j)
+		}
 	}
-	loads, history, err := meta.Activity(ctx, maxJobs)
-	o.Jobs, o.History = append(o.Jobs, Jobs(loads, true)...), append(o.History, history...)
-	o.Jobs = slices.DeleteFunc(o.Jobs, func(j Job) bool { return j.Calls < idleRate && j.Load < idleRate })
 	slices.SortStableFunc(o.Jobs, func(a, b Job) int { return cmp.Compare(b.Load, a.Load) })
-	o.Jobs = o.Jobs[:min(len(o.Jobs), 2*maxJobs)]
-	o.nameUsers(ctx)
-	return o, err
 }
 
 // nameWait bounds the wait for the names of users.
@@ -117,14 +129,16 @@ func Moves(r attr.Rebuild, b attr.Balance) (lines []string) {
 // hideNames takes the names of jobs, users and files out.
 func (o *Overview) hideNames() {
 	o.Jobs, o.Problems = slices.Clone(o.Jobs), slices.Clone(o.Problems)
-	numbers := map[string]int{}
-	for i := range o.Jobs {
-		if j := &o.Jobs[i]; j.Name != "" {
-			if numbers[j.Name] == 0 {
-				numbers[j.Name] = len(numbers) + 1
-			}
-			j.Name = fmt.Sprint("job ", numbers[j.Name])
+	jobs, users := map[string]string{"": ""}, map[string]string{}
+	number := func(known map[string]string, kind, name string, first int) string {
+		if _, ok := known[name]; !ok {
+			known[name] = fmt.Sprint(kind, " ", len(known)+first)
 		}
+		return known[name]
+	}
+	for i := range o.Jobs {
+		j := &o.Jobs[i]
+		j.Name, j.User = number(jobs, "job", j.Name, 0), number(users, "user", j.User, 1)
 	}
 	for i := range o.Problems {
 		p := &o.Problems[i]

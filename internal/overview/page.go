@@ -44,7 +44,8 @@ var (
 var page = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("page").Funcs(template.FuncMap{
 		"style": func() template.CSS { return template.CSS(style) }, //nolint:gosec // it is a part of the program
-		"bytes": cli.Bytes, "rate": ByteRate, "text": cli.Name, "percent": percent, "moves": Moves, "line": line,
+		"bytes": cli.Bytes, "rate": ByteRate, "text": cli.Name, "percent": percent, "line": line,
+		"calls": CallRate, "count": count, "roughly": roughly,
 	}).Parse(pageText))
 })
 
@@ -90,18 +91,46 @@ func (p *Page) ProblemParts() [2][]health.Problem {
 
 func percent(part, whole int64) int64 { return min(100*part/max(whole, 1), 100) }
 
-// line returns the points of a series in a box that has a unit for each period of an hour, and is 100 high. The newest is at the right edge.
-func line(s Series) string {
-	const width = int(time.Hour / attr.PeriodTime)
+// Users returns the table of users and their jobs.
+func (p *Page) Users() []Line { return ByUser(p.Jobs, func(r Rates) float64 { return r.Load }) }
+
+// Span returns the time that the charts cover: the shortest of three that holds the history.
+func (p *Page) Span() time.Duration {
+	for _, span := range []time.Duration{5 * time.Minute, 20 * time.Minute} {
+		if len(p.History) <= int(span/attr.PeriodTime) {
+			return span
+		}
+	}
+	return time.Hour
+}
+
+// roughly prints a duration in the largest unit of which it has two.
+func roughly(d time.Duration) string {
+	switch d = max(d, 0); {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", d/time.Second)
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return fmt.Sprintf("%d days", d/(24*time.Hour))
+}
+
+// line returns the points of a series in a box of 360 by 100 that covers a span. The newest is at the right edge.
+func line(s Series, span time.Duration) string {
+	const width = 360
 	var b strings.Builder
-	peak, first := s.Peak(), width-len(s.Values)
-	fmt.Fprintf(&b, "%d,100", first)
-	for i, v := range s.Values {
+	step := width / int(span/attr.PeriodTime)
+	peak, x := s.Peak(), width-step*len(s.Values)
+	fmt.Fprintf(&b, "%d,100", x)
+	for _, v := range s.Values {
 		y := 100.0
 		if peak > 0 {
 			y -= 96 * v / peak
 		}
-		fmt.Fprintf(&b, " %d,%.1f %d,%.1f", first+i, y, first+i+1, y)
+		fmt.Fprintf(&b, " %d,%.1f %d,%.1f", x, y, x+step, y)
+		x += step
 	}
 	fmt.Fprintf(&b, " %d,100", width)
 	return b.String()

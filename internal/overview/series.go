@@ -2,6 +2,8 @@ package overview
 
 import (
 	"fmt"
+	"math"
+	"strconv"
 	"time"
 
 	"rfs/internal/cli"
@@ -12,33 +14,27 @@ import (
 type Series struct {
 	Name   string
 	Values []float64
+	Now    float64 // from the rates of the jobs, which are newer than the last period
 	Format func(float64) string
 }
 
 // Series returns the rates and the latency of the history.
 func (o *Overview) Series() []Series {
+	seconds := attr.PeriodTime.Seconds()
+	now := attr.Period{Calls: o.Now.Calls * seconds, Read: o.Now.Read * seconds, Written: o.Now.Written * seconds, Seconds: o.Now.Load * seconds}
 	of := func(name string, format func(float64) string, value func(attr.Period) float64) Series {
-		s := Series{Name: name, Format: format}
+		s := Series{Name: name, Format: format, Now: value(now)}
 		for _, p := range o.History {
 			s.Values = append(s.Values, value(p))
 		}
 		return s
 	}
-	seconds := attr.PeriodTime.Seconds()
 	return []Series{
 		of("read", ByteRate, func(p attr.Period) float64 { return p.Read / seconds }),
 		of("written", ByteRate, func(p attr.Period) float64 { return p.Written / seconds }),
-		of("requests", func(v float64) string { return fmt.Sprintf("%.0f/s", v) }, func(p attr.Period) float64 { return p.Calls / seconds }),
+		of("requests", CallRate, func(p attr.Period) float64 { return p.Calls / seconds }),
 		of("mean latency", latency, func(p attr.Period) float64 { return p.Seconds / max(p.Calls, 1) }),
 	}
-}
-
-// Last returns the newest value as text.
-func (s Series) Last() string {
-	if len(s.Values) == 0 {
-		return "-"
-	}
-	return s.Format(s.Values[len(s.Values)-1])
 }
 
 // Peak returns the highest value.
@@ -51,6 +47,18 @@ func (s Series) Peak() (top float64) {
 
 // ByteRate prints bytes a second.
 func ByteRate(v float64) string { return cli.Bytes(int64(v)) + "/s" }
+
+// CallRate prints requests a second.
+func CallRate(v float64) string { return count(uint64(math.Round(v))) + "/s" }
+
+// count prints a number of more than four digits in groups of three.
+func count(n uint64) string {
+	s := strconv.FormatUint(n, 10)
+	for i := len(s) - 3; i > 0 && n >= 10_000; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
 
 func latency(seconds float64) string {
 	switch d := time.Duration(seconds * float64(time.Second)); {

@@ -22,14 +22,14 @@ type Target struct {
 	Why      string       `json:"why,omitempty"` // reason why it is down, if known
 }
 
-// Condition returns the one word that matters most: down, draining, syncing, full (from 90% on) or up.
+// Condition returns the one word that matters most: down, draining, syncing, full (above 85%, where it is a problem) or up.
 func (t Target) Condition() string {
 	switch state, draining := strings.CutSuffix(t.State, ", draining"); {
 	case state != "up" && state != "syncing":
 		return "down"
 	case draining:
 		return "draining"
-	case state == "up" && percent(t.Used, t.Capacity) >= 90:
+	case state == "up" && t.Capacity > 0 && t.Used*100 > t.Capacity*85:
 		return "full"
 	default:
 		return state
