@@ -55,7 +55,7 @@ type Meta interface {
 	TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error)
 }
 
-// Meta returns Config.Meta.
+// Meta returns the metadata service of the client's Config.
 func (fs *FS) Meta() Meta { return fs.cfg.Meta }
 
 // service is all that the client asks of the metadata service. Meta cannot grow, because programs implement it.

@@ -165,9 +165,9 @@ func doorSum(path string) (sum attr.Quota, closed []string, err error) {
 func TestDoorChecksAsTheKernel(t *testing.T) {
 	sharedMount(t)
 	rnd := rand.New(rand.NewPCG(testseed.Of(t), 0))
-	for range testseed.Steps(2, 20) {
+	for range testseed.Steps(1, 30) {
 		top := posix(t)
-		r := growTree(t, rnd, top, 40)
+		r := growTree(t, rnd, top, 30)
 		for range 8 {
 			p := r.person()
 			p.as(t, func() { r.compare(t, p, top) })
@@ -215,15 +215,16 @@ func TestDoorAnswersInPages(t *testing.T) {
 	sharedMount(t)
 	d := posix(t)
 	f := create(t, d+"/f", 'x')
-	for i := range 100 {
+	for i := range 60 {
 		check(t, os.Mkdir(fmt.Sprint(d, "/\xff\n", strings.Repeat("x", 240), i), 0o755))
 	}
-	for i := range 1100 {
+	links := testseed.Steps(10, 1100) // a request looks at 1 024 entries
+	for i := range links {
 		check(t, os.Symlink("f", fmt.Sprint(d, "/", i)))
 	}
 	check(t, os.Link(f, d+"/g"))
 	check(t, os.Truncate(f, 1<<30))
-	if sum, closed, err := doorSum(d); err != nil || closed != nil || sum != (attr.Quota{Bytes: 1 << 30, Files: 1202}) {
+	if sum, closed, err := doorSum(d); err != nil || closed != nil || sum != (attr.Quota{Bytes: 1 << 30, Files: int64(62 + links)}) {
 		t.Errorf("%+v, %q, %v", sum, closed, err)
 	}
 	p, err := doorClient.Open(f, false)

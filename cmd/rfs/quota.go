@@ -65,7 +65,7 @@ func (q *quotaOwners) each(o *options, c *cobra.Command, dirs []string, do func(
 
 // accounts returns the names and accounts of the directories, users and groups. That of a directory is 0: it is looked up later.
 func (q *quotaOwners) accounts(dirs []string) (names []string, accounts []rfs.InodeID, err error) {
-	names, accounts = slices.Clone(dirs), make([]rfs.InodeID, len(dirs))
+	names, accounts = slices.Clone(dirs), slices.Repeat([]rfs.InodeID{0}, len(dirs))
 	for _, name := range q.users {
 		id, err := admin.UserID(name)
 		if err != nil {

@@ -69,7 +69,7 @@ func (p *Place) openNearest() (fd int, below [][]byte, err error) {
 		return -1, nil, err
 	}
 	for path := filepath.Join(dir, name); p.shares(unix.AT_FDCWD, path); path = filepath.Dir(path) {
-		if fd, err = open(unix.AT_FDCWD, path, unix.O_DIRECTORY|unix.O_NOFOLLOW); err != unix.EACCES && err != unix.ENOTDIR {
+		if fd, err = open(unix.AT_FDCWD, path, unix.O_DIRECTORY|unix.O_NOFOLLOW); !errors.Is(err, unix.EACCES) && !errors.Is(err, unix.ENOTDIR) {
 			return fd, below, err
 		}
 		if name := filepath.Base(path); name == "." || name == ".." {
@@ -113,12 +113,12 @@ func (r request[A, R]) ask(p *Place, args A) (answer R, err error) {
 	copy(buffer, text)
 	n, err := again(func() (int, error) { return ioctl(p.fd, buffer) })
 	p.client.Answered()
-	switch err {
-	case nil:
+	switch {
+	case err == nil:
 		return answer, json.Unmarshal(buffer[:min(n, len(buffer))], &answer)
-	case unix.ENOTTY, unix.EOPNOTSUPP:
+	case errors.Is(err, unix.ENOTTY), errors.Is(err, unix.EOPNOTSUPP):
 		return answer, ErrOldMount
-	case unix.EIO:
+	case errors.Is(err, unix.EIO):
 		return answer, fmt.Errorf("%w: the mount's log has the reason", rfs.ErrUnavailable)
 	}
 	return answer, err
@@ -146,7 +146,7 @@ func statx(dir int, path string, flags int) (unix.Statx_t, error) {
 // again repeats a call that a signal has ended. A mount that does not see its caller takes the signals of Go's runtime for a kill.
 func again[T any](call func() (T, error)) (T, error) {
 	for {
-		if v, err := call(); err != unix.EINTR {
+		if v, err := call(); !errors.Is(err, unix.EINTR) {
 			return v, err
 		}
 	}

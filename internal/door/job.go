@@ -2,6 +2,7 @@ package door
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"path/filepath"
 
@@ -82,7 +83,7 @@ func (v *visit) pathOfSpace(j *attr.JobSpace) (path string, err error) {
 func (p *Place) Jobs(name string) (all []Job, err error) {
 	for {
 		list, err := jobsPage.ask(p, jobArgs{name, len(all)})
-		if err == unix.EPERM {
+		if errors.Is(err, unix.EPERM) {
 			err = fmt.Errorf("%w: servers of an older release do not describe jobs to a mount with a client's key", rfs.ErrPermission)
 		}
 		if len(list) == 0 {

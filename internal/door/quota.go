@@ -72,12 +72,12 @@ var ErrUnknownCaller = errors.New("the mount cannot tell your user and groups, b
 // Quota returns the quota of a user or group, or for 0 the one that counts the place.
 func (p *Place) Quota(account rfs.InodeID) (Quota, error) {
 	q, err := quotaOf.ask(p, account)
-	switch err {
-	case unix.ENODATA:
+	switch {
+	case errors.Is(err, unix.ENODATA):
 		err = fmt.Errorf("it has no quota: %w", rfs.ErrNotFound)
-	case unix.EPERM:
+	case errors.Is(err, unix.EPERM):
 		err = fmt.Errorf("%w: without a cluster key you see only the quotas of your own user and groups", rfs.ErrPermission)
-	case unix.ESRCH:
+	case errors.Is(err, unix.ESRCH):
 		err = ErrUnknownCaller
 	}
 	if err == nil && account == 0 {
@@ -109,6 +109,9 @@ func (p *Place) pathOf(dir rfs.InodeID) string {
 
 var quotasPage = define("quotas", (*visit).quotas)
 
+// pageQuotas is about how many quotas fit a page. The next page would have to check any further ones again.
+const pageQuotas = 64
+
 type quotaList struct {
 	Quotas  []Quota
 	Next    rfs.InodeID // 0: this is the last page
@@ -126,11 +129,13 @@ func (v *visit) quotas(from rfs.InodeID) (list quotaList, err error) {
 		_, group := a.Owner()
 		return a.Dir < from || a.Dir == v.at.Account || attr.IsOwner(a.Dir) && !v.isOwn(a.Dir) || group != nil && a.Limit == attr.Quota{}
 	})
-	if list.Unknown = v.caller == nil; len(all) > pageWork {
-		all, list.Next = all[:pageWork], all[pageWork].Dir
-	}
+	list.Unknown = v.caller == nil
 	found, listable := map[rfs.InodeID]bool{}, map[rfs.InodeID]bool{}
-	for _, a := range all {
+	for i, a := range all {
+		if i == pageWork || len(found) == pageQuotas {
+			all, list.Next = all[:i], a.Dir
+			break
+		}
 		if attr.IsOwner(a.Dir) {
 			continue
 		}

@@ -164,11 +164,11 @@ func (s *summer) addDir(in *Place, name string) error {
 
 // skip passes over a directory that is closed, or that was removed or replaced since it was listed.
 func (s *summer) skip(path string, err error) error {
-	switch err {
-	case unix.EACCES:
+	switch {
+	case errors.Is(err, unix.EACCES):
 		s.sum.Files++
 		s.closed(path)
-	case unix.ENOENT, unix.ESTALE, unix.ENOTDIR:
+	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ESTALE), errors.Is(err, unix.ENOTDIR):
 	default:
 		return err
 	}
