@@ -31,7 +31,8 @@ func testTopInATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer screen.Fini()
-	screen.SetSize(100, 24)
+	const width, height = 100, 24
+	screen.SetSize(width, height)
 	failures, ended := make(chan error, 1), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -48,9 +49,9 @@ func testTopInATerminal(t *testing.T) {
 		t.Helper()
 		synctest.Wait()
 		var text strings.Builder
-		cells, _, _ := screen.GetContents()
-		for _, c := range cells {
-			text.WriteString(string(c.Runes))
+		for i := range width * height {
+			cell, _, _ := screen.Get(i%width, i/width) // GetContents would share its cells with the next drawing
+			text.WriteString(cell)
 		}
 		var found bool
 		rest := text.String()
