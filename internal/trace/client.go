@@ -1,0 +1,118 @@
+package trace
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/internal/random"
+)
+
+// An Op is what a mount knows of an operation, besides its Report. It travels as JSON, which replicas do not read.
+type Op struct {
+	Name  string      `json:"name"`
+	Inode rfs.InodeID `json:"inode"`
+	UID   uint32      `json:"uid"`
+	PID   uint32      `json:"pid"`
+	Bytes int         `json:"bytes,omitempty"`
+	Error string      `json:"error,omitempty"` // that the mount has logged
+	Steps []Step      `json:"steps,omitempty"`
+}
+
+// A Report is an operation as replicas know it.
+type Report struct {
+	ID     uint64
+	Began  time.Duration // by Now of the process that has the report
+	Took   time.Duration
+	Failed bool
+	Op     []byte // an Op, of MaxOp bytes at most
+}
+
+const (
+	// MaxOp bounds an encoded Op in bytes.
+	MaxOp = 5 << 10
+	// MaxReports bounds the operations of one heartbeat.
+	MaxReports = 8
+	maxError   = 200 // bytes
+)
+
+// A Client has the background work of one client, and its operations that are not reported yet. Its methods may be called from any goroutine.
+type Client struct {
+	// WriteBack has the calls that write buffered bytes, of all files. Names has those that report changes of names.
+	WriteBack, Names Work
+
+	mu    sync.Mutex
+	fresh []ended // by rank
+	sent  []ended // in a heartbeat that is not answered
+}
+
+type ended struct {
+	Report
+	op Op
+}
+
+// byRank puts failed operations first, since the log names their ids, and then the slowest.
+func byRank(a, b ended) int {
+	if a.Failed == b.Failed {
+		return cmp.Compare(b.Took, a.Took)
+	}
+	if a.Failed {
+		return -1
+	}
+	return 1
+}
+
+// NewClient returns a client. All its background work has one trace id.
+func NewClient() *Client {
+	id := random.Uint64() | 1
+	return &Client{WriteBack: Work{ID: id, background: true}, Names: Work{ID: id, background: true}}
+}
+
+// Ended notes an operation that has just ended, if it was slow or has an Error.
+func (c *Client) Ended(w *Work, took time.Duration, op Op) {
+	if took < SlowOp && op.Error == "" {
+		return
+	}
+	x := ended{Report{ID: w.ID, Began: Now() - took, Took: took, Failed: op.Error != ""}, op}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at, _ := slices.BinarySearchFunc(c.fresh, x, byRank)
+	if at == MaxReports {
+		return
+	}
+	x.op.Error = strings.ToValidUTF8(op.Error[:min(len(op.Error), maxError)], "")
+	x.op.Steps = w.between(x.Began, x.Began+took, nil)
+	for i := range x.op.Steps {
+		x.op.Steps[i].From -= x.Began
+		x.op.Steps[i].To -= x.Began
+	}
+	c.fresh = slices.Insert(c.fresh[:min(len(c.fresh), MaxReports-1)], at, x)
+}
+
+// Reports returns the operations for a heartbeat with room for so many bytes. It returns them again until Answered is called, and drops those that do not fit.
+func (c *Client) Reports(room int) (out []Report) {
+	const overhead = 48 // the other fields of a report
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent, c.fresh = append(c.sent, c.fresh...), c.fresh[:0]
+	slices.SortFunc(c.sent, byRank)
+	c.sent = c.sent[:min(len(c.sent), MaxReports)]
+	for _, x := range c.sent {
+		x.Op, _ = json.Marshal(x.op) // all its types encode
+		if len(x.Op) <= min(room-overhead, MaxOp) {
+			out, room = append(out, x.Report), room-overhead-len(x.Op)
+		}
+	}
+	return out
+}
+
+// Answered notes that a replica has the last reports.
+func (c *Client) Answered() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent = nil
+}

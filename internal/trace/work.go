@@ -1,0 +1,187 @@
+package trace
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+)
+
+// A Step is a time in which work waited: for a call, or on the client.
+type Step struct {
+	// From and To are by Now in a Work, and since the begin of the operation in an Op.
+	From time.Duration `json:"from"`
+	To   time.Duration `json:"to"`
+	// Part is where the time of a step without a call went.
+	Part Part   `json:"part,omitempty"`
+	Addr string `json:"addr,omitempty"` // of the daemon that it waited for
+	Call Call   `json:"call,omitzero"`
+}
+
+// A Call is a request as its client saw it.
+type Call struct {
+	Name
+	Target rfs.TargetID  `json:"target,omitzero"`
+	Took   time.Duration `json:"took"`
+	Failed bool          `json:"failed,omitempty"` // the client gave it up
+}
+
+// A Name is what client and daemon both know of a request.
+type Name struct {
+	ID      uint64 `json:"id"`
+	Request uint64 `json:"request"` // a wire.RequestID
+	Op      uint16 `json:"op"`      // a wire.Op
+}
+
+// maxSteps bounds the steps of a Work.
+const maxSteps = 15
+
+// A Work is an operation of a program, or background work that operations wait for. It keeps the steps that may have
+// decided its duration: none lies within another one, and both their begins and their ends are in order.
+type Work struct {
+	ID uint64 // that its calls carry
+
+	background bool
+	whole      *Work // hears of its calls, too; or nil
+
+	mu    sync.Mutex
+	steps []Step
+}
+
+// Of returns the work of a context, or nil.
+func Of(ctx context.Context) *Work { return valueOf[Work](ctx) }
+
+// In returns a context whose calls belong to w.
+func (w *Work) In(ctx context.Context) context.Context { return context.WithValue(ctx, Key{}, w) }
+
+// Note notes a step of a call to a daemon.
+func (w *Work) Note(s Step) {
+	for ; w != nil; w = w.whole {
+		w.add(s)
+	}
+}
+
+// add adds a step, unless that is short or lies within another one.
+func (w *Work) add(s Step) {
+	if s.To-s.From < SlowCall {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if slices.ContainsFunc(w.steps, func(x Step) bool { return x.From <= s.From && s.To <= x.To }) {
+		return
+	}
+	w.steps = slices.DeleteFunc(w.steps, func(x Step) bool { return s.From <= x.From && x.To <= s.To })
+	at, _ := slices.BinarySearchFunc(w.steps, s, func(a, b Step) int { return cmp.Compare(a.From, b.From) })
+	if w.steps = slices.Insert(w.steps, at, s); len(w.steps) > maxSteps {
+		w.join()
+	}
+}
+
+// join makes one step of the two neighbours that matter least. The longer one stands for both.
+func (w *Work) join() {
+	weight := func(i int) float64 {
+		length := float64(w.steps[i+1].To - w.steps[i].From)
+		if w.background { // it goes on for ever, and few operations have waited since its old steps
+			return length / float64(w.steps[len(w.steps)-1].To-w.steps[i].From)
+		}
+		return length
+	}
+	least := 0
+	for i := range len(w.steps) - 1 {
+		if weight(i) < weight(least) {
+			least = i
+		}
+	}
+	a, b := w.steps[least], w.steps[least+1]
+	both := a
+	if b.length() > a.length() {
+		both = b
+	}
+	both.From, both.To = a.From, b.To
+	w.steps = slices.Replace(w.steps, least, least+2, both)
+}
+
+// length returns the duration of the step's call, or else its own.
+func (s *Step) length() time.Duration { return cmp.Or(s.Call.Took, s.To-s.From) }
+
+// between returns the steps that filled a time, without overlaps. Where several were under way, the work waited for the one that ended last.
+func (w *Work) between(from, to time.Duration, out []Step) []Step {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range slices.Backward(w.steps) {
+		if s.From, s.To = max(s.From, from), min(s.To, to); s.From < s.To {
+			out, to = append(out, s), s.From
+		}
+	}
+	slices.Reverse(out)
+	return out
+}
+
+// A Task is a piece of background work, and the context of its calls. Its owner embeds it, so that it costs no allocation.
+type Task struct {
+	context.Context
+	Work
+}
+
+// Begin makes t a context that ends with ctx. Its calls carry the trace id.
+func (t *Task) Begin(ctx context.Context, id uint64) { t.Context, t.ID, t.background = ctx, id, true }
+
+// BeginIn is Begin for a task whose calls are those of a larger work, too.
+func (t *Task) BeginIn(ctx context.Context, whole *Work) {
+	t.Begin(ctx, whole.ID)
+	t.whole = whole
+}
+
+// Value implements context.Context.
+func (t *Task) Value(key any) any {
+	if _, ok := key.(Key); ok {
+		return &t.Work
+	}
+	return t.Context.Value(key)
+}
+
+// A Wait is a wait under way. The zero value does nothing.
+type Wait struct {
+	work  *Work
+	other *Work // that it waits for, or nil
+	from  time.Duration
+	part  Part
+	addr  string
+}
+
+// WaitIn begins a wait whose time goes to a part. addr is that of the daemon which is the cause, or empty.
+func WaitIn(ctx context.Context, p Part, addr string) Wait {
+	w := Of(ctx)
+	if w == nil {
+		return Wait{}
+	}
+	return Wait{work: w, from: Now(), part: p, addr: addr}
+}
+
+// WaitFor begins a wait for background work. The steps of that work become those of ctx, and the time between them goes to Queue.
+func WaitFor(ctx context.Context, other *Work) Wait {
+	w := WaitIn(ctx, Queue, "")
+	w.other = other
+	return w
+}
+
+// End ends the wait.
+func (w Wait) End() {
+	if w.work == nil {
+		return
+	}
+	at, now := w.from, Now()
+	if w.other != nil && now-at >= SlowCall {
+		var room [maxSteps]Step
+		for _, s := range w.other.between(at, now, room[:0]) {
+			w.work.add(Step{From: at, To: s.From, Part: w.part})
+			w.work.add(s)
+			at = s.To
+		}
+	}
+	w.work.add(Step{From: at, To: now, Part: w.part, Addr: w.addr})
+}
