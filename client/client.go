@@ -19,6 +19,7 @@ import (
 	"rfs/client/internal/pack"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
@@ -132,7 +133,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.targets = stripeio.New(stripeio.Config{
 		Maps: cfg.Meta, Transport: cfg.Transport, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger,
 		CallTimeout: cfg.CallTimeout, SlowRead: cfg.SlowRead, Clock: cfg.Clock, Awaited: fs.noteAwaited,
-		Memory: mem.Memory,
+		Memory: mem.Memory, Trace: fs.Trace(),
 	})
 	fs.cache = cache.New(cache.Config{
 		Memory: mem, Targets: fs.targets, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger, WriteBehind: cfg.WriteBehind, ReadAhead: cfg.ReadAhead,
@@ -198,6 +199,9 @@ func (fs *FS) OnRecall(f func(rfs.InodeID)) { fs.onRecall.Store(&f) }
 
 // Session returns the id of the client's session.
 func (fs *FS) Session() rfs.SessionID { return fs.targets.Session() }
+
+// Trace returns the record of slow operations that `rfs trace` shows, for the packages of rfs. The successors of fs have the same.
+func (fs *FS) Trace() *trace.Client { return fs.meta.Trace() }
 
 // Map returns the newest cluster map that the client has.
 func (fs *FS) Map() *placement.Map { return fs.meta.CachedMap() }

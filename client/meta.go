@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
@@ -87,6 +88,9 @@ type service interface {
 	// successors (renew.go)
 	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
 	Unreported() []rfs.InodeID
+
+	// slow operations
+	Trace() *trace.Client
 }
 
 var _ service = (*session.Client)(nil)
@@ -96,11 +100,16 @@ func serviceOf(m Meta) (s service, complete bool) {
 	if s, ok := m.(service); ok {
 		return s, true
 	}
-	return onlyMeta{m}, false
+	return onlyMeta{m, trace.NewClient()}, false
 }
 
 // onlyMeta is the service of a Meta without further methods. It keeps no name back, knows no limit, and grants nothing.
-type onlyMeta struct{ Meta }
+type onlyMeta struct {
+	Meta
+	unreported *trace.Client
+}
+
+func (m onlyMeta) Trace() *trace.Client { return m.unreported }
 
 func (onlyMeta) HoldName(rfs.InodeID) bool                                    { return false }
 func (onlyMeta) ReleaseName(rfs.InodeID)                                      {}

@@ -62,7 +62,7 @@ func (ino *inode) plan(b *cache.Buffer) plan {
 // writeStripe writes the bytes of b, which do not change any more, and returns when they are committed.
 func (ino *inode) writeStripe(b *cache.Buffer, p plan) error {
 	fs := ino.fs
-	ctx, done := fs.work.Call(fs.ctx)
+	ctx, done := fs.work.Call(&ino.stripes.WriteBack)
 	defer done()
 	if err := ino.awaitOverwrite(ctx); err != nil {
 		return err

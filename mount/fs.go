@@ -15,6 +15,7 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/door"
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 )
 
 // A fileSystem answers the kernel. Its methods are called by the workers of the device, several at once.
@@ -33,7 +34,8 @@ type fileSystem struct {
 	calls    *pause.Wide // of calls that a program waits for; ends when the mount does
 	endCalls context.CancelFunc
 	trace    atomic.Uint64 // numbers requests; the high bits are random, so that those of several clients differ
-	relieve  func()        // device.relieve
+	slow     *trace.Client
+	relieve  func() // device.relieve
 
 	recent  recent
 	files   handles[*file]
@@ -60,7 +62,7 @@ type fileSystem struct {
 func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	fs := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
-		times:         keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log,
+		times:         keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log, slow: trace.NewClient(),
 		logs:    limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
 		locks:   lockOwners{files: map[lockOwner]map[*file]struct{}{}, ending: map[lockOwner]chan struct{}{}},
 		closing: closingFiles{files: map[rfs.InodeID][]*closingFile{}},

@@ -68,6 +68,7 @@ func Mount(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, point: point, ended: make(chan struct{})}
 	s.fs = newFileSystem(context.Background(), cfg)
+	s.fs.slow = cfg.FS.Trace()
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(door.Meta)
 	s.fs.door = door.New(s.fs.c, meta)

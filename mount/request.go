@@ -14,6 +14,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/transport"
 )
 
@@ -34,8 +35,9 @@ type call struct {
 	pid       uint32
 	uid       uint32
 	began     time.Time
-	bytes     int // of file data that it moved
-	trace     uint64
+	bytes     int        // of file data that it moved
+	work      trace.Work // has the trace id
+	logged    error      // the fault that the log has with that id
 	interrupt <-chan struct{}
 	anySignal bool // any signal ends it
 	isFlush   bool
@@ -71,7 +73,7 @@ func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHead
 	if interrupt == nil {
 		base = fs.base
 	}
-	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, began: time.Now(), trace: id, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
+	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, began: time.Now(), work: trace.Work{ID: id}, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
 }
 
 func (c *call) end() {
@@ -105,7 +107,7 @@ func (c *call) Err() error                  { return c.context().Err() }
 
 func (c *call) Value(key any) any {
 	if transport.IsTraceKey(key) {
-		return &c.trace
+		return &c.work
 	}
 	return c.context().Value(key)
 }
@@ -115,7 +117,16 @@ func (c *call) count(now time.Time) {
 	if c.anySignal {
 		took = 0 // it waited for a lock, which is no load
 	}
-	c.fs.usage.Add(c.user(), c.op, c.bytes, took)
+	uid := c.user()
+	c.fs.usage.Add(uid, c.op, c.bytes, took)
+	if c.interrupt == nil {
+		took = 0 // no program has waited
+	}
+	op := trace.Op{Name: c.op, Inode: node(c.node), UID: uid, PID: c.pid, Bytes: c.bytes}
+	if c.logged != nil {
+		op.Error = c.logged.Error()
+	}
+	c.fs.slow.Ended(&c.work, took, op)
 }
 
 // watchAfter is the age at which a call begins to watch its caller: most calls have ended by then.
@@ -217,8 +228,8 @@ func (l *limitedLog) warn(c *call, errno syscall.Errno, err error) {
 		return
 	}
 	l.to.Warn("request failed", "op", c.op, "inode", rfs.InodeID(c.node).String(), "errno", errno.Error(), "err", err,
-		"trace", fmt.Sprintf("%016x", c.trace), "pid", c.pid, "more_like_it", l.skipped[c.op])
-	l.last[c.op], l.skipped[c.op] = now, 0
+		"trace", fmt.Sprintf("%016x", c.work.ID), "pid", c.pid, "more_like_it", l.skipped[c.op])
+	l.last[c.op], l.skipped[c.op], c.logged = now, 0, err
 }
 
 // panicked answers a request whose handler panicked: the mount and all other requests go on.

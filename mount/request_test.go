@@ -16,6 +16,7 @@ import (
 
 	"rfs"
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 )
@@ -126,8 +127,8 @@ func TestCallsOfTheClientSeeTheInterrupt(t *testing.T) {
 	defer c.end()
 	ctx, cancel := context.WithTimeout(c, time.Hour)
 	defer cancel()
-	if transport.TraceID(ctx) != c.trace || c.trace == 0 {
-		t.Errorf("trace id %x, want %x", transport.TraceID(ctx), c.trace)
+	if transport.TraceID(ctx) != c.work.ID || c.work.ID == 0 {
+		t.Errorf("trace id %x, want %x", transport.TraceID(ctx), c.work.ID)
 	}
 	close(signal)
 	<-ctx.Done()
@@ -257,4 +258,29 @@ func TestDisarmed(t *testing.T) {
 			t.Errorf("%o: %o, %v, want %o", mode, got, had, want)
 		}
 	}
+}
+
+func TestSlowAndFailedCallsAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		fs := testFS(&log)
+		defer fs.cutOff()
+		do := func(op string, took time.Duration, err error) {
+			c := fs.begin(op, make(chan struct{}), &fuse.InHeader{NodeId: 5, Caller: fuse.Caller{Owner: fuse.Owner{Uid: 7}, Pid: 8}})
+			defer c.end()
+			c.anySignal = op == "setlkw"
+			time.Sleep(took)
+			c.status(err)
+		}
+		do("read", trace.SlowOp/2, nil)
+		do("lookup", 0, rfs.ErrNotFound)
+		do("setlkw", time.Hour, nil)
+		do("fsync", time.Second, nil)
+		do("write", 0, rfs.ErrCorrupt)
+		got := fs.slow.Reports(8000)
+		if len(got) != 2 || !strings.Contains(log.String(), fmt.Sprintf("trace=%016x", got[0].ID)) ||
+			got[1].Took != time.Second || string(got[1].Op) != `{"name":"fsync","inode":5,"uid":7,"pid":8}` {
+			t.Errorf("got %+v beside the log %s", got, &log)
+		}
+	})
 }

@@ -40,6 +40,7 @@ import (
 	"rfs/internal/hostid"
 	"rfs/internal/metrics"
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -59,6 +60,7 @@ type Daemon struct {
 	network    *Network
 	metaMem    *arena.Budget // for metadata, so that data cannot use up all memory
 	frames     frameInfo
+	slow       *trace.Requests
 	replica    atomic.Pointer[replica.Replica] // nil without the role "meta", and while meta.dir cannot be opened
 	metaErr    atomic.Pointer[error]           // reason why meta.dir cannot be opened
 	ownReplica *session.Client                 // a client that asks only replica; nil without the role "meta"
@@ -104,7 +106,7 @@ func Start(ctx context.Context, cfg config.Daemon, log *slog.Logger) (*Daemon, e
 
 // start is Start with the cluster's identity. Tests can change the daemon before it does anything.
 func start(ctx context.Context, cfg config.Daemon, id config.Identity, log *slog.Logger, change ...func(*Daemon)) (d *Daemon, err error) {
-	d = &Daemon{cfg: cfg, identity: id, log: log, disk: vfs.OS}
+	d = &Daemon{cfg: cfg, identity: id, log: log, disk: vfs.OS, slow: trace.NewRequests()}
 	d.failed, d.fail = context.WithCancelCause(context.Background())
 	d.ctx, d.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	for _, f := range change {
@@ -213,7 +215,7 @@ func listenUnix(path string) (net.Listener, error) {
 
 func (d *Daemon) serve(l net.Listener) {
 	d.wg.Go(func() {
-		if err := d.network.Transport.Serve(d.ctx, l, observedHandler{d}); err != nil {
+		if err := d.network.Transport.Serve(d.ctx, l, tracedHandler{observedHandler{d}, d.slow}); err != nil {
 			d.fail(fmt.Errorf("listener %v: %w", l.Addr(), err))
 		}
 	})
@@ -223,6 +225,8 @@ func (d *Daemon) serve(l net.Listener) {
 func (d *Daemon) ServeRPC(ctx context.Context, r transport.Request) {
 	isMeta := r.Op() >= wire.OpMeta && r.Op() < wire.OpTest
 	switch {
+	case r.Op() == wire.OpTrace:
+		d.serveTrace(ctx, r)
 	case isMeta && d.ownReplica != nil:
 		if replica := d.replica.Load(); replica != nil {
 			replica.ServeRPC(ctx, r)

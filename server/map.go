@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 )
@@ -12,6 +13,7 @@ import (
 // refreshMap fetches the map of epoch min or a later one from the metadata service.
 // Concurrent callers share one fetch. If there is no such map yet, the old one stays.
 func (s *Server) refreshMap(ctx context.Context, min rfs.Epoch) {
+	defer trace.TimerOf(ctx).Enter(trace.Queue).Leave()
 	select {
 	case s.fetch <- struct{}{}:
 	case <-ctx.Done():

@@ -21,6 +21,7 @@
 //	release.go           frees overwritten versions
 //	background.go, throttle.go   background work waits for the target's clients
 //	probe.go             measures the network and the disk for rfs-bench
+//	trace.go             says where the time of a slow request went
 //	pages.go             knows the pages in clients' page caches, for which writers wait
 //
 // The packages under internal own the work that involves other members. They see the server only as a chore.Host:
@@ -66,6 +67,7 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/hlc"
 	"rfs/internal/metrics"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/server/internal/chore"
@@ -296,6 +298,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 	start := time.Now()
 	q := requests.Get().(*request)
 	defer requests.Put(q)
+	q.ctx = ctx
 	q.Request, q.s, q.t, q.op, q.c, q.others, q.bytes = r, s, nil, r.Op(), wire.Common{}, nil, 0
 	c, err := wire.DecodeCommon(r.Header())
 	if err != nil {
@@ -341,6 +344,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 		q.reply(wire.StatusUnknownOp, nil)
 		return
 	}
+	trace.TimerOf(ctx).Enter(partOf(q.op))
 	handlers[q.op](s, ctx, q)
 }
 
@@ -376,6 +380,7 @@ var requests = sync.Pool{New: func() any { return new(request) }}
 // A request is a request under way at a target. It is used again for later ones, so that nothing may keep a pointer to it.
 type request struct {
 	transport.Request
+	ctx    context.Context // for the log, which shows its trace id
 	s      *Server
 	t      *target
 	op     wire.Op
@@ -404,7 +409,7 @@ func (q *request) fail(st wire.Status, err error) {
 	if st == wire.StatusInternal || st == wire.StatusIO || st == wire.StatusBadRequest || st == wire.StatusCorrupt {
 		level = slog.LevelWarn
 	}
-	q.s.log.Log(context.Background(), level, "request refused", "op", q.op, "target", q.c.Target, "key", q.c.Key,
+	q.s.log.Log(q.ctx, level, "request refused", "op", q.op, "target", q.c.Target, "key", q.c.Key,
 		"peer", q.Peer().Addr, "status", st, "err", err)
 	q.reply(st, nil)
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"rfs/internal/carrier"
+	"rfs/internal/trace"
 )
 
 // A Line is a connection to one peer that many callers share. It is dialled when one of
@@ -45,6 +46,7 @@ func (l *Line) Conn(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 	if conn := l.usable(addr); conn != nil {
 		return conn, nil
 	}
+	defer trace.WaitIn(ctx, trace.Network, addr.Address).End()
 	for {
 		conn, wait, err := l.claim(addr)
 		switch {

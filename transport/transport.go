@@ -22,6 +22,7 @@ import (
 	"net"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/transport/wire"
 )
 
@@ -163,7 +164,7 @@ func (e *StatusError) Error() string {
 
 func (e *StatusError) Unwrap() error { return e.Status.Err() }
 
-type traceKey struct{}
+type traceKey = trace.Key
 
 // WithTrace returns a context whose calls carry the trace id.
 func WithTrace(ctx context.Context, id uint64) context.Context {
@@ -177,6 +178,10 @@ func TraceID(ctx context.Context) uint64 {
 		return id
 	case *uint64: // from the context of an implementation, see IsTraceKey
 		return *id
+	case *trace.Work:
+		return id.ID
+	case *trace.Timer:
+		return id.ID()
 	}
 	return 0
 }

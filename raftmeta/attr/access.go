@@ -33,6 +33,9 @@ var rights = map[string]right{
 	// Replicas. The message decides further.
 	"meta": clients | schedulers, "admin": clients | schedulers, "events": clients, "raft": members, "snapshot": members,
 
+	// All daemons.
+	"trace": clients,
+
 	// Commands. A replica also checks that a session is the client's own.
 	"OpenSession": clients, "EndSession": clients,
 	"Create": sessions, "Mknod": sessions, "Link": sessions, "Unlink": sessions, "Rename": sessions, "Setattr": sessions,
@@ -54,8 +57,8 @@ var rights = map[string]right{
 	"Heartbeat": members, "ListOwners": members,
 
 	// Administration.
-	"Status": clients | schedulers,
-	"Init":   members, "AddMember": members, "RemoveMember": members, "Transfer": members, "Backup": members, "Upgrade": members,
+	"Status": clients | schedulers, "ListSlowOps": clients,
+	"Init": members, "AddMember": members, "RemoveMember": members, "Transfer": members, "Backup": members, "Upgrade": members,
 }
 
 // clientFlags reports whether a client may send a data request with these flags.

@@ -4,6 +4,7 @@
 //	OpMeta    Request{Command | Query | LockWait}  -> Response
 //	OpEvents  EventsRequest                        -> Response{events}
 //	OpAdmin   AdminRequest                         -> Response
+//	OpTrace   FindRequests                         -> Response{value}
 //	OpRaft, OpSnapshot   RaftBatch, SnapshotChunk  -> Response
 //
 // A Command is also the data of an entry of the Raft log.

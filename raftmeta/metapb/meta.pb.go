@@ -6679,17 +6679,18 @@ type Response struct {
 	OwnersLimited uint64         `protobuf:"varint,37,opt,name=owners_limited,json=ownersLimited,proto3" json:"owners_limited,omitempty"` // to an EventsRequest: Raft index of the last change of a user's or group's quota; 0: there was none
 	Jobs          []*Job         `protobuf:"bytes,50,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	Loads         []*JobLoad     `protobuf:"bytes,51,rep,name=loads,proto3" json:"loads,omitempty"`
-	History       []*Period      `protobuf:"bytes,81,rep,name=history,proto3" json:"history,omitempty"`        // to TopJobs: the last hour, as far as this leader has led
-	Home          *HeldLocks     `protobuf:"bytes,60,opt,name=home,proto3" json:"home,omitempty"`              // to Lock: from now on the session answers for the locks of the file, of which it holds these
-	Ranges        *RangeLease    `protobuf:"bytes,61,opt,name=ranges,proto3" json:"ranges,omitempty"`          // to UseRange
-	Untouched     uint32         `protobuf:"varint,70,opt,name=untouched,proto3" json:"untouched,omitempty"`   // to Untouched: the attr.Uses that surely did not happen
-	Evicted       bool           `protobuf:"varint,71,opt,name=evicted,proto3" json:"evicted,omitempty"`       // to an EventsRequest, with StatusSessionLost: an administrator ended the session
-	Owners        []uint64       `protobuf:"fixed64,75,rep,packed,name=owners,proto3" json:"owners,omitempty"` // to ListOwners: for each number from first on; 0: the session has ended. Empty: first has not begun
-	Holder        uint32         `protobuf:"varint,76,opt,name=holder,proto3" json:"holder,omitempty"`         // with delegated: only this session must give the directory back
-	Joint         bool           `protobuf:"varint,77,opt,name=joint,proto3" json:"joint,omitempty"`           // to Delegate: the session has the directory jointly. To a Lookup with a claim: other sessions have it, too
-	Claim         uint64         `protobuf:"varint,78,opt,name=claim,proto3" json:"claim,omitempty"`           // to a Lookup: the number of the claim, and open.grant is the applied index; 0: none
-	Tree          uint64         `protobuf:"varint,79,opt,name=tree,proto3" json:"tree,omitempty"`             // to a Getattr with cover: the tree, and open.grant is the applied index; 0: none
-	Busy          bool           `protobuf:"varint,80,opt,name=busy,proto3" json:"busy,omitempty"`             // to a query that followers can answer: the client should send the next ones to a follower
+	History       []*Period      `protobuf:"bytes,81,rep,name=history,proto3" json:"history,omitempty"`                // to TopJobs: the last hour, as far as this leader has led
+	SlowOps       []*SlowOp      `protobuf:"bytes,90,rep,name=slow_ops,json=slowOps,proto3" json:"slow_ops,omitempty"` // to ListSlowOps
+	Home          *HeldLocks     `protobuf:"bytes,60,opt,name=home,proto3" json:"home,omitempty"`                      // to Lock: from now on the session answers for the locks of the file, of which it holds these
+	Ranges        *RangeLease    `protobuf:"bytes,61,opt,name=ranges,proto3" json:"ranges,omitempty"`                  // to UseRange
+	Untouched     uint32         `protobuf:"varint,70,opt,name=untouched,proto3" json:"untouched,omitempty"`           // to Untouched: the attr.Uses that surely did not happen
+	Evicted       bool           `protobuf:"varint,71,opt,name=evicted,proto3" json:"evicted,omitempty"`               // to an EventsRequest, with StatusSessionLost: an administrator ended the session
+	Owners        []uint64       `protobuf:"fixed64,75,rep,packed,name=owners,proto3" json:"owners,omitempty"`         // to ListOwners: for each number from first on; 0: the session has ended. Empty: first has not begun
+	Holder        uint32         `protobuf:"varint,76,opt,name=holder,proto3" json:"holder,omitempty"`                 // with delegated: only this session must give the directory back
+	Joint         bool           `protobuf:"varint,77,opt,name=joint,proto3" json:"joint,omitempty"`                   // to Delegate: the session has the directory jointly. To a Lookup with a claim: other sessions have it, too
+	Claim         uint64         `protobuf:"varint,78,opt,name=claim,proto3" json:"claim,omitempty"`                   // to a Lookup: the number of the claim, and open.grant is the applied index; 0: none
+	Tree          uint64         `protobuf:"varint,79,opt,name=tree,proto3" json:"tree,omitempty"`                     // to a Getattr with cover: the tree, and open.grant is the applied index; 0: none
+	Busy          bool           `protobuf:"varint,80,opt,name=busy,proto3" json:"busy,omitempty"`                     // to a query that followers can answer: the client should send the next ones to a follower
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7007,6 +7008,13 @@ func (x *Response) GetLoads() []*JobLoad {
 func (x *Response) GetHistory() []*Period {
 	if x != nil {
 		return x.History
+	}
+	return nil
+}
+
+func (x *Response) GetSlowOps() []*SlowOp {
+	if x != nil {
+		return x.SlowOps
 	}
 	return nil
 }
@@ -8240,13 +8248,15 @@ type EventsRequest struct {
 	Session       uint32                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
 	Seen          uint64                 `protobuf:"varint,3,opt,name=seen,proto3" json:"seen,omitempty"` // events up to this number were received
 	MapEpoch      uint32                 `protobuf:"varint,4,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
-	Wait          int64                  `protobuf:"varint,5,opt,name=wait,proto3" json:"wait,omitempty"`       // ns
-	Version       uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"` // as in Request
-	Ranges        bool                   `protobuf:"varint,8,opt,name=ranges,proto3" json:"ranges,omitempty"`   // the session asks before it uses a shared file, and gives range leases back
-	Trust         int64                  `protobuf:"varint,7,opt,name=trust,proto3" json:"trust,omitempty"`     // ns; for so long the session uses what it caches after an answer; 0: for the lease
-	Counts        []*OpCount             `protobuf:"bytes,16,rep,name=counts,proto3" json:"counts,omitempty"`   // since the last report that was answered; a leader of version 1 is not told
-	Report        uint64                 `protobuf:"varint,17,opt,name=report,proto3" json:"report,omitempty"`  // number of the counts: a leader adds them up once
-	Nonce         uint64                 `protobuf:"varint,24,opt,name=nonce,proto3" json:"nonce,omitempty"`    // as in Query
+	Wait          int64                  `protobuf:"varint,5,opt,name=wait,proto3" json:"wait,omitempty"`                      // ns
+	Version       uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`                // as in Request
+	Ranges        bool                   `protobuf:"varint,8,opt,name=ranges,proto3" json:"ranges,omitempty"`                  // the session asks before it uses a shared file, and gives range leases back
+	Trust         int64                  `protobuf:"varint,7,opt,name=trust,proto3" json:"trust,omitempty"`                    // ns; for so long the session uses what it caches after an answer; 0: for the lease
+	Counts        []*OpCount             `protobuf:"bytes,16,rep,name=counts,proto3" json:"counts,omitempty"`                  // since the last report that was answered; a leader of version 1 is not told
+	Report        uint64                 `protobuf:"varint,17,opt,name=report,proto3" json:"report,omitempty"`                 // number of the counts: a leader adds them up once
+	Nonce         uint64                 `protobuf:"varint,24,opt,name=nonce,proto3" json:"nonce,omitempty"`                   // as in Query
+	SlowOps       []*SlowOp              `protobuf:"bytes,25,rep,name=slow_ops,json=slowOps,proto3" json:"slow_ops,omitempty"` // since the last poll that was answered
+	Delayed       int64                  `protobuf:"varint,26,opt,name=delayed,proto3" json:"delayed,omitempty"`               // ns since their ages were taken: the client has tried other replicas
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8354,6 +8364,20 @@ func (x *EventsRequest) GetReport() uint64 {
 func (x *EventsRequest) GetNonce() uint64 {
 	if x != nil {
 		return x.Nonce
+	}
+	return 0
+}
+
+func (x *EventsRequest) GetSlowOps() []*SlowOp {
+	if x != nil {
+		return x.SlowOps
+	}
+	return nil
+}
+
+func (x *EventsRequest) GetDelayed() int64 {
+	if x != nil {
+		return x.Delayed
 	}
 	return 0
 }
@@ -8788,6 +8812,7 @@ type AdminRequest struct {
 	//	*AdminRequest_Transfer
 	//	*AdminRequest_Backup
 	//	*AdminRequest_Upgrade
+	//	*AdminRequest_ListSlowOps
 	Kind          isAdminRequest_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8900,6 +8925,15 @@ func (x *AdminRequest) GetUpgrade() *Upgrade {
 	return nil
 }
 
+func (x *AdminRequest) GetListSlowOps() *ListSlowOps {
+	if x != nil {
+		if x, ok := x.Kind.(*AdminRequest_ListSlowOps); ok {
+			return x.ListSlowOps
+		}
+	}
+	return nil
+}
+
 type isAdminRequest_Kind interface {
 	isAdminRequest_Kind()
 }
@@ -8932,6 +8966,10 @@ type AdminRequest_Upgrade struct {
 	Upgrade *Upgrade `protobuf:"bytes,7,opt,name=upgrade,proto3,oneof"`
 }
 
+type AdminRequest_ListSlowOps struct {
+	ListSlowOps *ListSlowOps `protobuf:"bytes,10,opt,name=list_slow_ops,json=listSlowOps,proto3,oneof"`
+}
+
 func (*AdminRequest_Status) isAdminRequest_Kind() {}
 
 func (*AdminRequest_Init) isAdminRequest_Kind() {}
@@ -8945,6 +8983,8 @@ func (*AdminRequest_Transfer) isAdminRequest_Kind() {}
 func (*AdminRequest_Backup) isAdminRequest_Kind() {}
 
 func (*AdminRequest_Upgrade) isAdminRequest_Kind() {}
+
+func (*AdminRequest_ListSlowOps) isAdminRequest_Kind() {}
 
 type Status struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10049,7 +10089,7 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
@@ -10540,7 +10580,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05clock\x18\x06 \x01(\x04R\x05clock\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xc0\r\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xef\r\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -10584,7 +10624,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x0eowners_limited\x18% \x01(\x04R\rownersLimited\x12#\n" +
 	"\x04jobs\x182 \x03(\v2\x0f.rfs.metapb.JobR\x04jobs\x12)\n" +
 	"\x05loads\x183 \x03(\v2\x13.rfs.metapb.JobLoadR\x05loads\x12,\n" +
-	"\ahistory\x18Q \x03(\v2\x12.rfs.metapb.PeriodR\ahistory\x12)\n" +
+	"\ahistory\x18Q \x03(\v2\x12.rfs.metapb.PeriodR\ahistory\x12-\n" +
+	"\bslow_ops\x18Z \x03(\v2\x12.rfs.metapb.SlowOpR\aslowOps\x12)\n" +
 	"\x04home\x18< \x01(\v2\x15.rfs.metapb.HeldLocksR\x04home\x12.\n" +
 	"\x06ranges\x18= \x01(\v2\x16.rfs.metapb.RangeLeaseR\x06ranges\x12\x1c\n" +
 	"\tuntouched\x18F \x01(\rR\tuntouched\x12\x18\n" +
@@ -10697,7 +10738,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04down\x18\x05 \x03(\fR\x04down\x12\x1f\n" +
 	"\vended_below\x18\b \x01(\rR\n" +
 	"endedBelow\x12\x12\n" +
-	"\x04open\x18\t \x03(\rR\x04open\"\xab\x02\n" +
+	"\x04open\x18\t \x03(\rR\x04open\"\xf4\x02\n" +
 	"\rEventsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\x12\x12\n" +
@@ -10709,7 +10750,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05trust\x18\a \x01(\x03R\x05trust\x12+\n" +
 	"\x06counts\x18\x10 \x03(\v2\x13.rfs.metapb.OpCountR\x06counts\x12\x16\n" +
 	"\x06report\x18\x11 \x01(\x04R\x06report\x12\x14\n" +
-	"\x05nonce\x18\x18 \x01(\x04R\x05nonce\"\x90\x01\n" +
+	"\x05nonce\x18\x18 \x01(\x04R\x05nonce\x12-\n" +
+	"\bslow_ops\x18\x19 \x03(\v2\x12.rfs.metapb.SlowOpR\aslowOps\x12\x18\n" +
+	"\adelayed\x18\x1a \x01(\x03R\adelayed\"\x90\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\x06recall\x18\x02 \x01(\v2\x12.rfs.metapb.RecallH\x00R\x06recall\x129\n" +
@@ -10743,7 +10786,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\amessage\x18\x06 \x01(\fR\amessage\x12\x10\n" +
 	"\x03crc\x18\a \x01(\rR\x03crc\x12\x12\n" +
 	"\x04keys\x18\b \x01(\x04R\x04keys\x12-\n" +
-	"\tfrom_addr\x18\t \x01(\v2\x10.rfs.metapb.AddrR\bfromAddr\"\x92\x03\n" +
+	"\tfrom_addr\x18\t \x01(\v2\x10.rfs.metapb.AddrR\bfromAddr\"\xd1\x03\n" +
 	"\fAdminRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12,\n" +
 	"\x06status\x18\x02 \x01(\v2\x12.rfs.metapb.StatusH\x00R\x06status\x12&\n" +
@@ -10753,7 +10796,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\rremove_member\x18\x05 \x01(\v2\x18.rfs.metapb.RemoveMemberH\x00R\fremoveMember\x122\n" +
 	"\btransfer\x18\x06 \x01(\v2\x14.rfs.metapb.TransferH\x00R\btransfer\x12,\n" +
 	"\x06backup\x18\t \x01(\v2\x12.rfs.metapb.BackupH\x00R\x06backup\x12/\n" +
-	"\aupgrade\x18\a \x01(\v2\x13.rfs.metapb.UpgradeH\x00R\aupgradeB\x06\n" +
+	"\aupgrade\x18\a \x01(\v2\x13.rfs.metapb.UpgradeH\x00R\aupgrade\x12=\n" +
+	"\rlist_slow_ops\x18\n" +
+	" \x01(\v2\x17.rfs.metapb.ListSlowOpsH\x00R\vlistSlowOpsB\x06\n" +
 	"\x04kind\" \n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\"\x8c\x01\n" +
@@ -10988,7 +11033,9 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Job)(nil),            // 127: rfs.metapb.Job
 	(*JobLoad)(nil),        // 128: rfs.metapb.JobLoad
 	(*Period)(nil),         // 129: rfs.metapb.Period
-	(*OpCount)(nil),        // 130: rfs.metapb.OpCount
+	(*SlowOp)(nil),         // 130: rfs.metapb.SlowOp
+	(*OpCount)(nil),        // 131: rfs.metapb.OpCount
+	(*ListSlowOps)(nil),    // 132: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11115,47 +11162,50 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	127, // 121: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
 	128, // 122: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
 	129, // 123: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	28,  // 124: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	86,  // 125: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	67,  // 126: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	35,  // 127: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	35,  // 128: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	90,  // 129: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	91,  // 130: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	22,  // 131: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	19,  // 132: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	39,  // 133: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	89,  // 134: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	94,  // 135: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	130, // 136: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	101, // 137: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	102, // 138: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	40,  // 139: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	40,  // 140: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	106, // 141: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	107, // 142: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	108, // 143: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	109, // 144: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	111, // 145: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	110, // 146: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	112, // 147: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	115, // 148: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	40,  // 149: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	114, // 150: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	40,  // 151: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	115, // 152: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	120, // 153: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	83,  // 154: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	118, // 155: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	119, // 156: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	117, // 157: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	127, // 158: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	87,  // 159: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	160, // [160:160] is the sub-list for method output_type
-	160, // [160:160] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	130, // 124: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	28,  // 125: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	86,  // 126: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	67,  // 127: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	35,  // 128: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	35,  // 129: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	90,  // 130: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	91,  // 131: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	22,  // 132: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	19,  // 133: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	39,  // 134: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	89,  // 135: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	94,  // 136: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	131, // 137: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	130, // 138: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	101, // 139: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	102, // 140: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	40,  // 141: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	40,  // 142: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	106, // 143: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	107, // 144: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	108, // 145: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	109, // 146: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	111, // 147: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	110, // 148: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	112, // 149: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	132, // 150: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	115, // 151: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	40,  // 152: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	114, // 153: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	40,  // 154: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	115, // 155: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	120, // 156: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	83,  // 157: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	118, // 158: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	119, // 159: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	117, // 160: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	127, // 161: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	87,  // 162: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	163, // [163:163] is the sub-list for method output_type
+	163, // [163:163] is the sub-list for method input_type
+	163, // [163:163] is the sub-list for extension type_name
+	163, // [163:163] is the sub-list for extension extendee
+	0,   // [0:163] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11164,6 +11214,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		return
 	}
 	file_raftmeta_metapb_job_proto_init()
+	file_raftmeta_metapb_trace_proto_init()
 	file_raftmeta_metapb_meta_proto_msgTypes[0].OneofWrappers = []any{
 		(*Request_Command)(nil),
 		(*Request_Query)(nil),
@@ -11256,6 +11307,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*AdminRequest_Transfer)(nil),
 		(*AdminRequest_Backup)(nil),
 		(*AdminRequest_Upgrade)(nil),
+		(*AdminRequest_ListSlowOps)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -29,6 +29,9 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 	if rep := r.group.OtherCluster(m.GetCluster()); rep != nil {
 		return rep
 	}
+	if op := m.GetListSlowOps(); op != nil {
+		return r.listSlowOps(ctx, op)
+	}
 	if l == nil {
 		return r.group.NotLeader()
 	}

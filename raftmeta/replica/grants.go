@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -143,6 +144,7 @@ func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeI
 		change := l.opens.on(ino)
 		held, at := l.r.st.Delegations(id, ino)
 		held = slices.DeleteFunc(held, func(g state.Grant) bool { return only != 0 && g.Session != only })
+		l.blame(ctx, held)
 		l.grants.recall(grant.Names, ino, held, at)
 		letAnswer(ctx, held)
 		return change, len(held) == 0
@@ -156,6 +158,7 @@ func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) bool {
 		change := l.opens.on(ino)
 		held, at, recovering := l.r.st.PendingRecalls(ino)
 		over := len(held) == 0 && !(recovering && l.keeper.Sizes.Await(ino))
+		l.blame(ctx, held)
 		l.grants.recall(grant.File, ino, held, at)
 		letAnswer(ctx, held)
 		return change, over
@@ -192,7 +195,12 @@ func (l *lead) awaitAnswers(ctx context.Context, recalls []grant.Recall) bool {
 				answer = l.grants.answers.on(r.Number)
 			}
 		})
-		if answer != nil && !l.sleep(ctx, answer) {
+		if answer == nil {
+			continue
+		}
+		recall := trace.TimerOf(ctx).Recall(l.r.st.SessionName(r.Holder))
+		answered := l.sleep(ctx, answer)
+		if recall.Leave(); !answered {
 			return false
 		}
 	}

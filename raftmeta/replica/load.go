@@ -164,14 +164,19 @@ func (l *loads) mayAsk(sessions int, now time.Time) bool {
 	return true
 }
 
+// askReports answers all polls, so that the clients report what is new. It does nothing if they were just asked.
+func (l *lead) askReports() {
+	if l.loads.mayAsk(l.r.st.Summary().Sessions, time.Now()) {
+		l.reports.wake(struct{}{})
+	}
+}
+
 // topJobs answers what the clients of the heaviest jobs do.
 func (l *lead) topJobs(ctx context.Context, op *metapb.TopJobs) *metapb.Response {
 	if no := l.r.lacks(placement.Version2); no != nil {
 		return no
 	}
-	if l.loads.mayAsk(l.r.st.Summary().Sessions, time.Now()) {
-		l.reports.wake(struct{}{})
-	}
+	l.askReports()
 	pause.For(ctx, askTime)
 	clients, rep := l.r.st.JobClients(), &metapb.Response{}
 	for _, x := range l.loads.top(int(op.GetMost()), time.Now()) {

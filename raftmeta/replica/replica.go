@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs/internal/random"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
@@ -115,6 +116,7 @@ type Replica struct {
 	st      *state.Machine
 	applies applyCounts
 	reads   readRate
+	slowOps trace.Ops
 
 	lead      atomic.Pointer[lead] // nil while the replica does not lead
 	evictions evictions
@@ -184,6 +186,7 @@ func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Resp
 		}
 		entries = append(entries, data)
 	}
+	defer trace.TimerOf(ctx).Enter(trace.Raft).Leave()
 	return r.group.Propose(ctx, requestID(cmd), entries...)
 }
 

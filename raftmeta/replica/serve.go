@@ -346,6 +346,7 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 		l.loads.add(r.st.JobOf(id), m.GetCounts(), since, time.Now())
 		l.history.add(m.GetCounts(), since, time.Now())
 	}
+	r.keepSlowOps(m)
 	wait, cancel := context.WithTimeout(ctx, min(max(time.Duration(m.GetWait()), 0), r.opts.SessionLease/3))
 	defer cancel()
 	events, epoch, alive := l.poll(wait, m)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/internal/dircache"
 	"rfs/raftmeta/internal/remote"
@@ -75,6 +76,7 @@ type Client struct {
 	backlog *dircache.Backlog
 	home    homeLocks
 	counted counted
+	trace   *trace.Client
 
 	sess atomic.Pointer[session] // the last one that was opened, until CloseSession; nil: none
 }
@@ -84,9 +86,9 @@ func NewClient(cfg Config) (*Client, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	c := &Client{cfg: cfg, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))}
+	c := &Client{cfg: cfg, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), trace: trace.NewClient()}
 	c.service = remote.New(remote.Config{Replicas: cfg.Replicas, Transport: cfg.Transport, Arena: cfg.Arena, Log: c.log, Timeout: cfg.Timeout})
-	c.names, c.backlog = dircache.New(c.service, dircache.Config{Log: c.log, SyncNames: cfg.SyncNames, Names: cfg.Names})
+	c.names, c.backlog = dircache.New(c.service, dircache.Config{Log: c.log, SyncNames: cfg.SyncNames, Names: cfg.Names, Trace: c.trace})
 	c.home.service, c.home.backlog = c.service, c.backlog
 	c.home.begin()
 	return c, nil

@@ -84,12 +84,14 @@ func (c *Client) addCounts(req *metapb.EventsRequest) {
 // lastCounts reports what the session did since its last poll. Nobody waits for statistics: without an answer they are lost.
 func (c *Client) lastCounts(ctx context.Context, id rfs.SessionID) {
 	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(id), Version: uint32(placement.Newest)}
-	if c.addCounts(req); len(req.GetCounts()) == 0 {
+	c.addCounts(req)
+	if c.addSlowOps(req); len(req.GetCounts())+len(req.GetSlowOps()) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if c.service.Do(ctx, wire.OpEvents, req, new(metapb.Response), 0) == nil {
 		c.counted.answered(req.GetReport())
+		c.trace.Answered()
 	}
 }

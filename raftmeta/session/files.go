@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"
@@ -28,6 +29,7 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 	}
 	done := make(chan dircache.Closed, 1)
 	c.names.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, done)
+	defer trace.WaitFor(ctx, &c.trace.Names).End()
 	select {
 	case r := <-done:
 		return r.Attr, inode("close", ino, r.Err)

@@ -128,6 +128,7 @@ func (c *Client) poll(ctx context.Context, s *session) {
 		sent := time.Now()
 		req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(s.id), Seen: seen, MapEpoch: told, Wait: int64(pollTime(s.lease)), Trust: int64(attr.TrustTime(s.lease)), Ranges: s.events.RangesWanted != nil, Version: uint32(placement.Newest)}
 		c.addCounts(req)
+		c.addSlowOps(req)
 		rep := new(metapb.Response)
 		err := c.service.Do(ctx, wire.OpEvents, req, rep, 0)
 		switch {
@@ -147,6 +148,7 @@ func (c *Client) poll(ctx context.Context, s *session) {
 			continue
 		}
 		c.counted.answered(req.GetReport())
+		c.trace.Answered()
 		c.names.SetOwnersLimited(rep.GetOwnersLimited())
 		c.service.RenewLease(s.id, s.renewed(sent, rep))
 		if rep.GetMapEpoch() > told {

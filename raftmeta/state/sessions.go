@@ -98,6 +98,16 @@ func (ss *sessions) HasSession(id rfs.SessionID) bool {
 	return ss.live[id] != nil
 }
 
+// SessionName returns the name of a session, or "" if it has ended.
+func (ss *sessions) SessionName(id rfs.SessionID) string {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	if l := ss.live[id]; l != nil {
+		return l.name
+	}
+	return ""
+}
+
 // SessionNames returns the names of all sessions.
 func (ss *sessions) SessionNames() map[rfs.SessionID]string {
 	ss.mu.RLock()

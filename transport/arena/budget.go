@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"rfs/internal/invariants"
+	"rfs/internal/trace"
 	"rfs/transport"
 )
 
@@ -54,6 +55,7 @@ func (b *Budget) GetOr(ctx context.Context, n int, allowed func() bool) (transpo
 	}
 	b.a.mu.Unlock()
 
+	defer trace.TimerOf(ctx).Enter(trace.Queue).Leave()
 	select {
 	case <-w.ready:
 	case <-ctx.Done():

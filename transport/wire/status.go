@@ -142,6 +142,7 @@ const (
 	OpRaft                    // Raft messages between replicas
 	OpSnapshot                // a chunk of a Raft snapshot
 	OpAdmin                   // cluster administration
+	OpTrace                   // where the time of slow requests went; every daemon serves it
 )
 
 // OpTest is the first of 16 operations that tests may use.
@@ -153,7 +154,7 @@ var opNames = map[Op]string{
 	OpDelete: "delete", OpList: "list", OpExtent: "extent", OpTargetStat: "target-stat",
 	OpDropped: "dropped", OpAwait: "await", OpScrub: "scrub",
 	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
-	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin",
+	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin", OpTrace: "trace",
 }
 
 func (o Op) String() string {

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs/client/internal/stripeio"
+	"rfs/internal/pause"
+	"rfs/internal/trace"
 )
 
 // A Stream is the read-ahead of one handle. Its methods may be called from any goroutine, after Init.
@@ -43,6 +45,7 @@ type ahead struct {
 	users  int             // the stream, the fetch itself, and readers that copy from it; the last one frees it
 	apart  bool            // r has memory of Memory.Streams
 	urge   urge
+	task   trace.Task // the fetch
 }
 
 // An urge says how much a stream gains by a stripe.
@@ -150,6 +153,7 @@ func (s *Stream) begin(stripe uint32, size int64, u urge) bool {
 		return false
 	}
 	a := &ahead{of: s, stripe: stripe, ready: make(chan struct{}), users: 2, urge: u}
+	a.task.Begin(c.cfg.Work.Ctx, c.cfg.Targets.WriteBack().ID)
 	s.stripe = append(s.stripe, a)
 	idle := max(leastIdle, s.took)
 	c.cfg.Work.Go(func() { s.fetch(a, int(n), idle) })
@@ -169,7 +173,7 @@ func (a *ahead) failed() bool {
 // fetch gets the bytes of a. For their memory it evicts stripes that their streams have passed, and as a last resort those of streams that are idle for so long.
 func (s *Stream) fetch(a *ahead, n int, idle time.Duration) {
 	c := s.file.cache
-	ctx, done := c.cfg.Work.Call(c.cfg.Work.Ctx)
+	ctx, done := c.cfg.Work.Call(&a.task)
 	defer done()
 	r := s.file.stripes.ReadAhead(ctx, a.stripe, n, func(need int64) *semaphore.Weighted {
 		for mem := &c.cfg.Memory; ; {
@@ -206,19 +210,27 @@ func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, ch
 	}
 	a.users++
 	s.mu.Unlock()
-	select {
-	case <-a.ready:
+	if err = a.await(ctx); err == nil {
 		must, ok := check()
 		if hit = ok && a.r != nil && gen == s.file.gen.Load() && a.r.Read(in, p, must); hit {
 			s.file.cache.cfg.Counts.Hits.Inc()
 		}
-	case <-ctx.Done():
-		err = context.Cause(ctx)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a.leave()
 	return hit, err
+}
+
+// await waits for the end of the fetch.
+func (a *ahead) await(ctx context.Context) error {
+	select {
+	case <-a.ready:
+		return nil
+	default:
+	}
+	defer trace.WaitFor(ctx, &a.task.Work).End()
+	return pause.Await(ctx, a.ready)
 }
 
 // Drop frees the stream's stripes.

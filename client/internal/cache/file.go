@@ -9,6 +9,7 @@ import (
 
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/trace"
 )
 
 // An Owner knows a file's lease. A File calls it with the lock held.
@@ -160,6 +161,7 @@ func (f *File) wait(ctx context.Context, ok func() bool) error {
 	if ok() {
 		return nil
 	}
+	defer trace.WaitFor(ctx, &f.stripes.WriteBack.Work).End()
 	stop := context.AfterFunc(ctx, func() {
 		f.mu.Lock()
 		f.change.Broadcast()

@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/arena"
 )
@@ -57,6 +58,7 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 			return buf, nil
 		}
 	}
+	defer trace.WaitFor(ctx, c.cfg.Targets.WriteBack()).End()
 	c.waiters.Add(1)
 	defer c.waiters.Add(-1)
 	for {

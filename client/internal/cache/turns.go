@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"rfs/internal/trace"
 )
 
 // Streams that Memory.Streams has no room for take turns in 2/3 of Memory.Dirty. A turn lasts for one stripe, which nobody evicts meanwhile.
@@ -42,6 +44,7 @@ func (c *Cache) awaitTurn(ctx context.Context, n int64, hurry func() bool) bool 
 	if n > ts.all {
 		return false
 	}
+	defer trace.WaitFor(ctx, c.cfg.Targets.WriteBack()).End()
 	ts.mu.Lock()
 	ts.queue = append(ts.queue, x)
 	for {

@@ -144,7 +144,7 @@ func (w *Writer) write() bool {
 	if len(files) == 0 {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(w.Work.Ctx, writeTime)
+	ctx, cancel := context.WithTimeout(w.Targets.WriteBack().In(w.Work.Ctx), writeTime)
 	defer cancel()
 	order := slices.SortedFunc(maps.Values(files), func(a, b waiter) int { return cmp.Compare(a.file.Number(), b.file.Number()) })
 	packs := w.divide(order)

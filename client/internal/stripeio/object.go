@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -22,6 +23,9 @@ type Object struct {
 	// Owed says that close(2) has returned before the targets had the bytes. Targets then take them from their reserves (wire.FlagOwed).
 	Owed atomic.Bool
 
+	// WriteBack is the context in which buffered bytes are written. It ends with the client.
+	WriteBack trace.Task
+
 	stripes atomic.Uint32 // see Stripes; stored with mu held
 
 	mu      sync.Mutex
@@ -34,7 +38,9 @@ type Object struct {
 
 // Object returns a new object, to which nothing was sent.
 func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
-	return &Object{ts: ts, ID: id, Layout: l, touched: Changes{}}
+	o := &Object{ts: ts, ID: id, Layout: l, touched: Changes{}}
+	o.WriteBack.BeginIn(ts.work.Ctx, ts.WriteBack())
+	return o
 }
 
 // Stripes returns how many stripes, from the first on, targets may have got bytes of.

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -188,6 +189,7 @@ type flush struct {
 
 // syncTarget has a target make durable what it has taken so far.
 func (ts *Targets) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
+	defer trace.WaitFor(ctx, &ts.target(t).flushes.Work).End()
 	f := ts.nextFlush(t)
 	for {
 		news := ts.nextMap()
@@ -229,7 +231,7 @@ func (ts *Targets) flush(id rfs.TargetID, s *target) {
 		if f == nil {
 			return
 		}
-		f.rep, f.err = ts.sendSync(ts.work.Ctx, id)
+		f.rep, f.err = ts.sendSync(&s.flushes, id)
 		close(f.done)
 	}
 }

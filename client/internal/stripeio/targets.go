@@ -17,6 +17,7 @@ import (
 	"rfs/client/internal/work"
 	"rfs/internal/hlc"
 	"rfs/internal/metrics"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/arena"
@@ -40,7 +41,7 @@ type Memory struct {
 	Copies    int64 // bytes on the heap for copies of recent writes
 }
 
-// Config configures Targets. All fields but Clock must be set.
+// Config configures Targets. All fields but Clock and Trace must be set.
 type Config struct {
 	Maps      Maps
 	Transport transport.Transport
@@ -48,6 +49,7 @@ type Config struct {
 	Work      *work.Group
 	Counts    *counts.Counts
 	Logger    *slog.Logger
+	Trace     *trace.Client
 
 	CallTimeout, SlowRead time.Duration     // as in client.Config
 	Clock                 func() time.Time  // as in client.Config
@@ -86,6 +88,9 @@ type Targets struct {
 
 // New returns Targets that can be used after SetSession and Start.
 func New(cfg Config) *Targets {
+	if cfg.Trace == nil {
+		cfg.Trace = trace.NewClient()
+	}
 	ts := &Targets{
 		cfg: cfg, work: cfg.Work, counts: cfg.Counts, log: cfg.Logger, Clock: hlc.New(cfg.Clock),
 		awaits: semaphore.NewWeighted(maxAwaits),
@@ -119,6 +124,9 @@ func (ts *Targets) Follow(old *Targets) {
 		ts.copies.add(c)
 	}
 }
+
+// WriteBack returns the work that writes the buffered bytes of all files.
+func (ts *Targets) WriteBack() *trace.Work { return &ts.cfg.Trace.WriteBack }
 
 // Session returns the id of the client's session.
 func (ts *Targets) Session() rfs.SessionID { return rfs.SessionID(ts.session.Load()) }
@@ -223,6 +231,7 @@ type target struct {
 	around              prometheus.Counter
 	answered            atomic.Int64 // when the last answer came, in ns since 1970
 	paces               [2]pace      // by size class
+	flushes             trace.Task   // sends the SYNCs
 
 	mu       sync.Mutex // guards all below
 	reported time.Time
@@ -255,12 +264,14 @@ func (ts *Targets) target(id rfs.TargetID) *target {
 	s, ok := ts.byID.Load(id)
 	if !ok {
 		name := id.String()
-		s, _ = ts.byID.LoadOrStore(id, &target{
+		t := &target{
 			prepare: requestSeconds.WithLabelValues(wire.OpPrepare.String(), name),
 			read:    requestSeconds.WithLabelValues(wire.OpRead.String(), name),
 			sync:    requestSeconds.WithLabelValues(wire.OpSync.String(), name),
 			around:  readsAround.WithLabelValues(name),
-		})
+		}
+		t.flushes.Begin(ts.work.Ctx, ts.WriteBack().ID)
+		s, _ = ts.byID.LoadOrStore(id, t)
 	}
 	return s.(*target)
 }

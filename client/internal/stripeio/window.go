@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/transport/arena"
 )
 
@@ -31,7 +32,9 @@ func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() erro
 			for _, l := range w.legs {
 				w.pending = append(w.pending, l.target)
 			}
+			turn := trace.WaitFor(ctx, w.ts.WriteBack())
 			begun, err = w.ts.window.begin(ctx, w.pending, w.cost, news)
+			turn.End()
 		}
 		if err != nil {
 			w.pending = w.pending[:0]

@@ -15,6 +15,7 @@ import (
 
 	"rfs"
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 )
 
 // A Group is the work of one client. Its methods may be called from any goroutine.
@@ -84,6 +85,7 @@ func Acquire(ctx context.Context, s *semaphore.Weighted, n int64) error {
 	if ctx.Err() == nil && s.TryAcquire(n) {
 		return nil
 	}
+	defer trace.WaitIn(ctx, trace.Queue, "").End()
 	if s.Acquire(ctx, n) != nil {
 		return context.Cause(ctx)
 	}
@@ -92,6 +94,7 @@ func Acquire(ctx context.Context, s *semaphore.Weighted, n int64) error {
 
 // Pause waits for d, for news, or for the end of ctx, whose cause it returns. news may be nil.
 func Pause(ctx context.Context, d time.Duration, news <-chan struct{}) error {
+	defer trace.WaitIn(ctx, trace.Queue, "").End()
 	if pause.Until(ctx, d, news) {
 		return nil
 	}

@@ -7,7 +7,6 @@ import (
 	"maps"
 
 	"rfs"
-	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -51,7 +50,7 @@ func (c *Cache) awaitCount(ctx context.Context, dir rfs.InodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if d := c.dirs[dir]; d != nil && d.counting != nil {
-		_ = pause.Unlocked(ctx, &c.mu, d.counting)
+		c.await(ctx, d.counting)
 	}
 }
 

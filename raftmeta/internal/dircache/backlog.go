@@ -14,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -25,7 +26,8 @@ import (
 type Backlog struct {
 	kick   chan struct{} // capacity 1: there are changes to report
 	hurry  chan struct{} // capacity 1: a caller waits for the report
-	delays atomic.Int64  // how many callers of DelayNames want fewer reports
+	trace  *trace.Client
+	delays atomic.Int64 // how many callers of DelayNames want fewer reports
 
 	mu    sync.Mutex // guards all below
 	open  bool       // there is a session
@@ -79,9 +81,10 @@ const (
 	longDelay = time.Second
 )
 
-func newBacklog() *Backlog {
+func newBacklog(t *trace.Client) *Backlog {
 	return &Backlog{
-		kick: make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
+		trace: t,
+		kick:  make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
 		last: map[rfs.InodeID]uint64{}, lost: map[rfs.InodeID]struct{}{}, made: map[rfs.InodeID]*madeFile{},
 		vacated: map[spot]uint64{}, touched: map[rfs.InodeID]*metapb.Command{}, overwrites: map[rfs.InodeID]uint64{},
 	}
@@ -169,7 +172,7 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 			return rfs.ErrSessionLost
 		}
 		pause.Signal(q.hurry)
-		if err := pause.Unlocked(ctx, &q.mu, q.news); err != nil {
+		if err := q.awaitNews(ctx); err != nil {
 			return err
 		}
 	}
@@ -183,6 +186,12 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 		}
 	}
 	return nil
+}
+
+// awaitNews waits without mu for the answer to the next report, or for the end of ctx.
+func (q *Backlog) awaitNews(ctx context.Context) error {
+	defer trace.WaitFor(ctx, &q.trace.Names).End()
+	return pause.Unlocked(ctx, &q.mu, q.news)
 }
 
 // Precede is Flush of all changes that other clients can see, unless the service has not heard of the file: its name follows these changes.
@@ -316,13 +325,16 @@ func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger
 			log.Error("the session ended before it had reported all changes of names: they are lost", "session", id, "changes", len(refused), "first", refused[0])
 		}
 	}()
+	ctx = q.trace.Names.In(ctx)
 	for pause.Await(ctx, q.kick) == nil {
 		calm := q.pause(ctx, backlogDelay)
 		if calm && q.isWithholding() {
 			calm = q.pause(ctx, packDelay)
 		}
 		if pack != nil {
+			packs := trace.WaitFor(ctx, &q.trace.WriteBack)
 			pack()
+			packs.End()
 		}
 		if calm && q.isDelayed() {
 			pause.Signal(q.kick)

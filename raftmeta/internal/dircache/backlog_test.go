@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/internal/trace"
 	"rfs/raftmeta/metapb"
 )
 
 // A change that was not reported because the session is lost gives that error, not a stale file's.
 func TestSettleOfALostSession(t *testing.T) {
-	q := newBacklog()
+	q := newBacklog(trace.NewClient())
 	q.begin()
 	q.add(deferred{on: concerns{1, 1, 2}})
 	q.answered(q.next(), nil, rfs.ErrSessionLost)
@@ -22,7 +23,7 @@ func TestSettleOfALostSession(t *testing.T) {
 
 // A refused change fails the calls about its own inodes only, though both name inode 0 for "none".
 func TestARefusalConcernsItsOwnInodes(t *testing.T) {
-	q := newBacklog()
+	q := newBacklog(trace.NewClient())
 	q.begin()
 	q.add(deferred{on: concerns{1, 0, 2}})
 	q.answered(q.next(), nil, rfs.ErrStale)
@@ -33,7 +34,7 @@ func TestARefusalConcernsItsOwnInodes(t *testing.T) {
 
 // The backlog forgets inodes whose changes are reported, also if new changes always come.
 func TestLaterForgets(t *testing.T) {
-	q := newBacklog()
+	q := newBacklog(trace.NewClient())
 	q.begin()
 	for ino := range rfs.InodeID(100) {
 		q.add(deferred{on: concerns{1, 0, 10 + ino}})
@@ -78,7 +79,7 @@ func TestChangesMerge(t *testing.T) {
 		{"a name that was free", []deferred{unlink(b, "b"), create(a, "1"), rename(a, "1", "b")}, []int{0, 1, 0}},
 		{"a name that another new file had", []deferred{create(a, "1"), create(b, "b"), rename(b, "b", "c"), rename(a, "1", "b")}, []int{0, 1, 0, 0}},
 	} {
-		q := newBacklog()
+		q := newBacklog(trace.NewClient())
 		q.begin()
 		for _, d := range x.ops {
 			q.add(d)

@@ -11,7 +11,9 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/pause"
 	"rfs/internal/random"
+	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -38,6 +40,7 @@ type Config struct {
 	Log       *slog.Logger
 	SyncNames bool
 	Names     int
+	Trace     *trace.Client // default: one that nobody asks
 }
 
 // A Cache has the directories that are delegated to the session. The client looks names up in them, and changes
@@ -142,9 +145,18 @@ const (
 // New returns a cache without a session, and its backlog.
 func New(service Service, cfg Config) (*Cache, *Backlog) {
 	cfg.Names = cmp.Or(cfg.Names, maxLocalNames)
-	c := &Cache{service: service, cfg: cfg, backlog: newBacklog(), changing: map[spot]int{}, changed: map[spot]struct{}{}, asked: map[spot]int{}}
+	if cfg.Trace == nil {
+		cfg.Trace = trace.NewClient()
+	}
+	c := &Cache{service: service, cfg: cfg, backlog: newBacklog(cfg.Trace), changing: map[spot]int{}, changed: map[spot]struct{}{}, asked: map[spot]int{}}
 	c.reset(0)
 	return c, c.backlog
+}
+
+// await waits without mu for the answer to another caller's request, or for the end of ctx.
+func (c *Cache) await(ctx context.Context, answered <-chan struct{}) {
+	defer trace.WaitIn(ctx, trace.Queue, "").End()
+	_ = pause.Unlocked(ctx, &c.mu, answered)
 }
 
 // Begin forgets all that the last session knew. The caller then runs Backlog.Report for the new one.

@@ -8,7 +8,6 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -136,7 +135,7 @@ func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answer
 	c.mu.Lock()
 	t := c.try(dir)
 	for ; t.UnderWay() && ctx.Err() == nil; t = c.try(dir) { // the recall has overtaken the answer to Delegate
-		_ = pause.Unlocked(ctx, &c.mu, t.Arrived())
+		c.await(ctx, t.Arrived())
 	}
 	c.leaveTree(ctx, dir)
 	if c.awaitKernel(ctx, dir); ctx.Err() != nil {

@@ -10,7 +10,6 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 )
@@ -42,7 +41,7 @@ func (c *Cache) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 	t.looks++
 	switch {
 	case t.UnderWay():
-		_ = pause.Unlocked(ctx, &c.mu, t.Arrived())
+		c.await(ctx, t.Arrived())
 	case t.looks >= firstLooks && t.mayAsk():
 		cmd := c.askFor(t, dir, grant.Read)
 		c.mu.Unlock()
@@ -62,7 +61,7 @@ func (c *Cache) awaitList(ctx context.Context, dir rfs.InodeID) bool {
 	if d == nil || !d.shared || d.listing == nil || d.attr.Size > maxKept {
 		return false
 	}
-	_ = pause.Unlocked(ctx, &c.mu, d.listing)
+	c.await(ctx, d.listing)
 	return true
 }
 

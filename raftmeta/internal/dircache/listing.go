@@ -8,7 +8,6 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 
@@ -54,7 +53,7 @@ func (c *Cache) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint64,
 	d := c.dirs[dir]
 	if d != nil && d.joint == nil && d.list == nil && (cookie == 0 || d.listing != nil) && d.attr.Size <= maxKept {
 		c.beginList(d)
-		_ = pause.Unlocked(ctx, &c.mu, d.listing)
+		c.await(ctx, d.listing)
 	}
 	if d == nil || c.dirs[dir] != d || d.list == nil || c.isChanging(dir) || !c.service.LeaseHolds() {
 		return nil, false, false

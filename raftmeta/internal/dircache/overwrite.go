@@ -103,7 +103,7 @@ func (q *Backlog) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
 			return fmt.Errorf("the metadata service refused to overwrite %v: %w", ino, rfs.ErrStale)
 		}
 		pause.Signal(q.hurry)
-		if err := pause.Unlocked(ctx, &q.mu, q.news); err != nil {
+		if err := q.awaitNews(ctx); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,6 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -87,7 +86,7 @@ func (c *Cache) isInTree(dir rfs.InodeID) bool {
 // awaitTree waits for the delegation of the tree that an answer relies on, if the answer has overtaken it. mu is held, and released meanwhile.
 func (c *Cache) awaitTree(ctx context.Context, rep *metapb.Response) {
 	if t := c.tries[rfs.InodeID(rep.GetTree())]; t != nil && t.UnderWay() {
-		_ = pause.Unlocked(ctx, &c.mu, t.Arrived())
+		c.await(ctx, t.Arrived())
 	}
 }
 

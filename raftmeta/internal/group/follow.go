@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -72,6 +73,7 @@ type indexRound struct {
 
 // FollowRead is ConfirmRead for a follower. It reports false if the replica knows no leader, or lags.
 func (g *Group) FollowRead(ctx context.Context) bool {
+	defer trace.TimerOf(ctx).Enter(trace.Raft).Leave()
 	ctx, cancel := context.WithTimeout(ctx, leaseTicks*g.cfg.Tick)
 	defer cancel()
 	q := &g.rounds

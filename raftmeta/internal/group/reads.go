@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"rfs/internal/trace"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -17,6 +18,7 @@ import (
 // ConfirmRead returns nil when the applied state includes everything that was acknowledged to any client before the call. Else it
 // returns the refusal of the read.
 func (g *Group) ConfirmRead(ctx context.Context) *metapb.Response {
+	defer trace.TimerOf(ctx).Enter(trace.Raft).Leave()
 	if g.HasLease() {
 		if !g.progress.await(ctx, g.progress.told.Load()) {
 			return metapb.Refused(wire.StatusCancelled)

@@ -14,6 +14,7 @@ import (
 	"rfs"
 	"rfs/internal/pause"
 	"rfs/internal/random"
+	"rfs/internal/trace"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
@@ -62,16 +63,20 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 
 	said := map[*Peer]error{}
 	wait, most := FirstAttempt, lastAttempt
-	if m, ok := req.(*metapb.EventsRequest); ok { // it is answered when there are any
-		wait += time.Duration(m.GetWait())
-		m.Nonce = s.nonce
+	poll, _ := req.(*metapb.EventsRequest)
+	if poll != nil { // it is answered when there are any
+		wait += time.Duration(poll.GetWait())
+		poll.Nonce = s.nonce
 	}
 	if end, ok := ctx.Deadline(); ok { // a heartbeat has one: the client asks each replica in that time, also when some are dead
 		most = min(most, max(time.Until(end)/time.Duration(s.peerCount()), leastAttempt))
 		wait = min(wait, most)
 	}
-	gap, fails := firstPause, 0
+	gap, fails, began := firstPause, 0, trace.Now()
 	for ctx.Err() == nil {
+		if len(poll.GetSlowOps()) > 0 {
+			poll.Delayed = int64(trace.Now() - began)
+		}
 		endTurn := s.takeTurn(ctx, req)
 		p := s.leader()
 		attempt, done := context.WithTimeout(ctx, wait)
@@ -115,7 +120,9 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 			if err := s.refused(op, said); err != nil {
 				return err
 			}
+			election := trace.WaitIn(ctx, trace.Raft, "")
 			pause.For(ctx, gap/2+random.Duration(gap))
+			election.End()
 			gap = min(2*gap, LastPause)
 		}
 	}

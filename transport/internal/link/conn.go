@@ -75,9 +75,11 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 		return transport.Reply{}, fmt.Errorf("%v to %v: %w", op, c.addr, err)
 	}
 	cost := uint64(len(from) + len(to))
+	watch := c.watch(ctx)
 	ch, waited, ok := c.window.acquire(ctx, cost, c.closed)
 	if waited {
 		c.t.stats.creditWaits.Add(1)
+		watch.waited()
 	}
 	if !ok {
 		return transport.Reply{}, fmt.Errorf("%v to %v: wait for credits: %w", op, c.addr, c.closeReason(ctx))
@@ -87,7 +89,9 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 	k.begin(ctx, op, hdr, from, to, into)
 	k.dispatch(tryWrite)
 	r, err := k.wait(ctx)
+	id := k.id
 	c.window.release(ch, cost)
+	watch.ended(id, op, hdr, err)
 	if err != nil {
 		err = fmt.Errorf("%v to %v: %w", op, c.addr, err)
 	}

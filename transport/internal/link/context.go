@@ -5,13 +5,14 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/trace"
 	"rfs/transport"
 )
 
 // handlerCtx is the context of a handler. The next request uses it again. Its Done channel
 // is made on first use, and again only after it was closed.
 type handlerCtx struct {
-	trace uint64
+	parts trace.Timer
 
 	mu       sync.Mutex
 	deadline time.Time
@@ -23,11 +24,12 @@ type handlerCtx struct {
 	running  sync.WaitGroup // functions of after, which look at err: the context is not used again before they have
 }
 
-func (c *handlerCtx) begin(timeoutMS uint32, trace uint64) {
+func (c *handlerCtx) begin(timeoutMS uint32, name trace.Name, slow *trace.Requests) {
 	c.running.Wait()
+	c.parts.Begin(name, slow)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.trace, c.deadline, c.ended = trace, time.Time{}, false
+	c.deadline, c.ended = time.Time{}, false
 	if c.err != nil {
 		c.err, c.done = nil, nil
 	}
@@ -63,6 +65,7 @@ func (c *handlerCtx) cancel(err error) {
 
 // finish ends the context with err, and calls the functions that wait for that. mu is held.
 func (c *handlerCtx) finish(err error) {
+	c.parts.End() // the handler may hang, and the client waits no longer
 	c.err = err
 	if c.done != nil {
 		close(c.done)
@@ -112,7 +115,7 @@ func (c *handlerCtx) Err() error {
 
 func (c *handlerCtx) Value(key any) any {
 	if transport.IsTraceKey(key) {
-		return &c.trace
+		return &c.parts
 	}
 	return nil
 }

@@ -6,12 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/trace"
 	"rfs/transport"
 )
 
 func TestHandlerContext(t *testing.T) {
 	var c handlerCtx
-	c.begin(0, 5)
+	c.begin(0, trace.Name{ID: 5}, nil)
 	child, cancel := context.WithCancel(&c)
 	defer cancel()
 	if c.Err() != nil || transport.TraceID(child) != 5 {
@@ -21,7 +22,7 @@ func TestHandlerContext(t *testing.T) {
 	<-c.Done()
 	<-child.Done()
 	c.end()
-	c.begin(3_600_000, 6) // the next request's
+	c.begin(3_600_000, trace.Name{ID: 6}, nil) // the next request's
 	if c.Err() != nil {
 		t.Error("ended before it began")
 	}
@@ -38,7 +39,7 @@ func TestHandlerContext(t *testing.T) {
 	defer cancel()
 	c.end()
 	<-forgotten.Done()
-	c.begin(0, 0)
+	c.begin(0, trace.Name{ID: 0}, nil)
 	c.cancel(context.Canceled)
 	if c.Err() == nil {
 		t.Error("cancel did nothing")
@@ -51,7 +52,7 @@ func TestContextUsedAgain(t *testing.T) {
 	var c handlerCtx
 	var derived sync.WaitGroup
 	for i := range 5000 {
-		c.begin(0, 0)
+		c.begin(0, trace.Name{ID: 0}, nil)
 		for range 4 {
 			ctx, cancel := context.WithCancel(&c)
 			derived.Go(func() {

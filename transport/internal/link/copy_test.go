@@ -96,6 +96,7 @@ func TestAnswerGoesOnByALinkThatTakesNothing(t *testing.T) {
 		for i := range links {
 			near, _ := pipeEnd(t)
 			links[i] = tr.newLink(near, nil, nil)
+			links[i].server = new(server)
 		}
 		r := newRequest(&session{t: tr})
 		r.begin(links[0], &wire.FrameHeader{}, &wire.ReqHeader{Attempt: 1, DstLen: longPayload}, nil, wire.Lent{Takes: true})

@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/internal/invariants"
+	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -31,7 +32,7 @@ func TestCallsAllocateNothing(t *testing.T) {
 			l, addr := listen(t, network)
 			serve(t, tr, l, pullPush(t, a))
 			c := dial(t, tr, addr)
-			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+			ctx, cancel := context.WithTimeout((&trace.Work{ID: 1}).In(context.Background()), time.Minute)
 			defer cancel()
 			src, dst := mustGet(t, a, n), mustGet(t, a, n)
 			hdr, into := make([]byte, 100), make([]byte, 0, 100)

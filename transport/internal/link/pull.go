@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -56,6 +57,7 @@ func (r *request) Pull(ctx context.Context, dst transport.Buf, off, n int) error
 	if err := r.reachable(b); err != nil {
 		return err
 	}
+	defer r.ctx.parts.Enter(trace.Network).Leave()
 	p := r.newPull(b[:n], off)
 	defer r.endPull(p)
 	var err error

@@ -28,6 +28,7 @@ func (r *request) reply(st wire.Status, hdr []byte, push transport.Buf, n int, m
 	if err := r.reachable(b[:n]); err != nil {
 		return err
 	}
+	r.ctx.parts.End()
 	r.mu.Lock()
 	if r.replied {
 		r.mu.Unlock()

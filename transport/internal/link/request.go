@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -86,7 +87,7 @@ func (r *request) begin(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, rest [
 	r.peer = transport.Peer{Node: r.s.name, Role: r.s.role, Session: uint32(h.Session), Addr: l.peer, Carrier: l.carrier()}
 	r.link, r.attempt, r.lent = l, rh.Attempt, lent
 	r.isCancelled, r.replied, r.replying, r.pushed, r.replyLink, r.sending, r.copying, r.arrived = false, false, false, false, nil, false, false, false
-	r.ctx.begin(h.Timeout, rh.Trace)
+	r.ctx.begin(h.Timeout, trace.Name{ID: rh.Trace, Request: uint64(h.ID), Op: uint16(rh.Op)}, l.server.slow)
 }
 
 func (r *request) unref() {
@@ -103,14 +104,14 @@ func (r *request) run(h transport.Handler) {
 		p := recover()
 		if p != nil {
 			r.s.t.stats.panics.Add(1)
-			r.s.t.cfg.Log.Error("transport: handler panicked", "op", r.op, "peer", r.peer.Addr, "trace", r.ctx.trace, "panic", p, "stack", string(debug.Stack()))
+			r.s.t.cfg.Log.Error("transport: handler panicked", "op", r.op, "peer", r.peer.Addr, "trace", r.ctx.parts.ID(), "panic", p, "stack", string(debug.Stack()))
 		}
 		r.mu.Lock()
 		silent := !r.replied
 		r.mu.Unlock()
 		if silent {
 			if p == nil {
-				r.s.t.cfg.Log.Error("transport: handler did not reply", "op", r.op, "peer", r.peer.Addr, "trace", r.ctx.trace)
+				r.s.t.cfg.Log.Error("transport: handler did not reply", "op", r.op, "peer", r.peer.Addr, "trace", r.ctx.parts.ID())
 			}
 			_ = r.Reply(wire.StatusInternal, nil, nil, 0)
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"rfs/internal/pause"
+	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -19,6 +20,7 @@ import (
 type server struct {
 	t    *Transport
 	h    transport.Handler
+	slow *trace.Requests // nil: the handler keeps none
 	ctx  context.Context // ends when Serve must return
 	stop context.CancelFunc
 
@@ -45,6 +47,9 @@ type worker chan *request
 // handlers, waits for them, and closes the links.
 func (t *Transport) Serve(ctx context.Context, l net.Listener, h transport.Handler) error {
 	s := &server{t: t, h: h, links: map[*link]int{}, drained: make(chan struct{})}
+	if k, ok := h.(trace.Keeper); ok {
+		s.slow = k.SlowRequests()
+	}
 	s.ctx, s.stop = context.WithCancel(ctx)
 	defer s.stop()
 	defer context.AfterFunc(s.ctx, func() { _ = l.Close() })()

@@ -1,0 +1,32 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+
+	"rfs/internal/trace"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// tracedHandler is the handler of a daemon's listeners. It has the transport record slow requests.
+type tracedHandler struct {
+	transport.Handler
+	slow *trace.Requests
+}
+
+// SlowRequests implements trace.Keeper.
+func (h tracedHandler) SlowRequests() *trace.Requests { return h.slow }
+
+// serveTrace tells `rfs trace` where the time of some requests went.
+func (d *Daemon) serveTrace(ctx context.Context, r transport.Request) {
+	var m metapb.FindRequests
+	var names []trace.Name
+	if metapb.Receive(ctx, r, d.metaMem, &m) != nil || json.Unmarshal(m.GetNames(), &names) != nil {
+		_ = r.Reply(wire.StatusBadRequest, nil, nil, 0)
+		return
+	}
+	answer, _ := json.Marshal(d.slow.Find(names)) // all its types encode
+	_ = metapb.Reply(ctx, r, d.metaMem, wire.StatusOK, &metapb.Response{Value: answer})
+}

@@ -1,0 +1,17 @@
+package server
+
+import (
+	"rfs/internal/trace"
+	"rfs/transport/wire"
+)
+
+// partOf returns where `rfs trace` counts the time of a request that was admitted. Waits for memory, for the map and for the payload are counted apart.
+func partOf(op wire.Op) trace.Part {
+	switch op {
+	case wire.OpAwait: // other clients drop their pages
+		return trace.Recall
+	case wire.OpResolve, wire.OpOrder, wire.OpGather: // the slot's leader waits for other members or writers
+		return trace.Queue
+	}
+	return trace.Disk
+}

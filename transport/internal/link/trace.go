@@ -1,0 +1,49 @@
+package link
+
+import (
+	"context"
+	"time"
+
+	"rfs/internal/trace"
+	"rfs/transport/wire"
+)
+
+// A stopwatch tells the work of a context about a call that is slow. It does nothing for a context without one.
+type stopwatch struct {
+	work  *trace.Work
+	addr  string
+	began time.Duration
+}
+
+func (c *Conn) watch(ctx context.Context) stopwatch {
+	w := trace.Of(ctx)
+	if w == nil {
+		return stopwatch{}
+	}
+	return stopwatch{w, c.addr.Address, trace.Now()}
+}
+
+// waited ends a wait for credits. The call begins now.
+func (s *stopwatch) waited() {
+	if s.work != nil {
+		from := s.began
+		s.began = trace.Now()
+		s.work.Note(trace.Step{From: from, To: s.began, Part: trace.Queue, Addr: s.addr})
+	}
+}
+
+func (s *stopwatch) ended(id wire.RequestID, op wire.Op, hdr []byte, err error) {
+	if s.work == nil {
+		return
+	}
+	now := trace.Now()
+	if now-s.began < trace.SlowCall {
+		return
+	}
+	call := trace.Call{Name: trace.Name{ID: s.work.ID, Request: uint64(id), Op: uint16(op)}, Took: now - s.began, Failed: err != nil}
+	if op < wire.OpMeta {
+		c, _ := wire.DecodeCommon(hdr) // without it the step names no target
+		call.Target = c.Target
+	}
+	s.work.Note(trace.Step{From: s.began, To: now, Addr: s.addr, Call: call})
+}
