@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/hostuser"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 	"rfs/transfer"
@@ -75,9 +76,9 @@ type QuotaLine struct {
 func NewQuotaLine(a attr.Account, path string) QuotaLine {
 	l := QuotaLine{Used: a.Used, Limit: a.Limit, Counting: a.Counting}
 	if l.UID, l.GID = a.Owner(); l.UID != nil {
-		l.User = UserName(*l.UID)
+		l.User = hostuser.Name(*l.UID)
 	} else if l.GID != nil {
-		l.Group = groupName(*l.GID)
+		l.Group = hostuser.GroupName(*l.GID)
 	} else {
 		l.Path, l.Inode = path, a.Dir
 	}

@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/door"
+	"rfs/internal/hostuser"
 	"rfs/raftmeta/attr"
 	"rfs/transfer"
 )
@@ -45,7 +46,7 @@ func ShowFiles(w io.Writer, all []FileStatus) {
 }
 
 func (s FileStatus) show(w io.Writer) {
-	fmt.Fprintf(w, "%s: %s, %s, inode %v, %d links, %s:%s\n", cli.Name(s.Path), s.Type, s.Mode, s.Inode, s.Links, UserName(s.UID), groupName(s.GID))
+	fmt.Fprintf(w, "%s: %s, %s, inode %v, %d links, %s:%s\n", cli.Name(s.Path), s.Type, s.Mode, s.Inode, s.Links, hostuser.Name(s.UID), hostuser.GroupName(s.GID))
 	if s.Link != "" {
 		fmt.Fprintf(w, "  points to %s\n", cli.Name(s.Link))
 	}
@@ -155,7 +156,7 @@ func ShowEntries(w io.Writer, es []Entry, long bool) {
 		if e.Link != "" {
 			name += " -> " + cli.Name(e.Link)
 		}
-		t.AppendRow([]any{e.Mode, e.Links, UserName(e.UID), groupName(e.GID), e.Size, e.Mtime.Format(time.DateTime), name})
+		t.AppendRow([]any{e.Mode, e.Links, hostuser.Name(e.UID), hostuser.GroupName(e.GID), e.Size, e.Mtime.Format(time.DateTime), name})
 	}
 	if len(es) > 0 {
 		t.Render()

@@ -11,11 +11,6 @@ import (
 	"rfs/internal/hostuser"
 )
 
-// UserName returns the name of a user on this host, or else the number.
-func UserName(uid uint32) string { return hostuser.Name(uid) }
-
-func groupName(gid uint32) string { return hostuser.GroupName(gid) }
-
 // ParseOwner reads USER[:GROUP].
 func ParseOwner(s string) (uid, gid uint32, err error) {
 	if s == "" {
