@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/cputime"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/transport"
@@ -109,11 +110,11 @@ func (p *peer) ServeRPC(ctx context.Context, r transport.Request) {
 			return
 		}
 	case askCPU:
-		cpu, err = ownCPU()
+		cpu, err = cputime.Own()
 		hdr = appendCPU(cpu)
 	case askMachine:
 		if text != vfs.OS.BootID() {
-			cpu, err = machineCPU()
+			cpu, err = cputime.Machine()
 		}
 		hdr = appendCPU(cpu)
 	case askStream:

@@ -18,6 +18,7 @@ import (
 	"rfs/internal/carrier"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/cputime"
 	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/internal/vfs"
@@ -303,9 +304,9 @@ func quantile(h *hdrhistogram.Histogram, q float64) time.Duration {
 // cpu returns the CPU time of both ends so far. With RDMA it is the time of their
 // machines, because soft-RoCE works in the kernel, where no process is charged.
 func (c *peerClient) cpu(ctx context.Context, by string) (time.Duration, error) {
-	r, mine := request{kind: askCPU}, ownCPU
+	r, mine := request{kind: askCPU}, cputime.Own
 	if by == "rdma" && !c.software {
-		r, mine = request{askMachine, vfs.OS.BootID()}, machineCPU
+		r, mine = request{askMachine, vfs.OS.BootID()}, cputime.Machine
 	}
 	hdr, err := call(ctx, c.conns[0], r, nil, nil)
 	if err != nil {

@@ -3,10 +3,11 @@ package bench
 import (
 	"errors"
 	"runtime/metrics"
-	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
+
+	"rfs/internal/cputime"
 )
 
 // Usage counts the resources that processes have used so far.
@@ -32,30 +33,12 @@ func OwnUsage() (Usage, error) {
 		return Usage{}, err
 	}
 	out, err1 := ioUsage(p)
-	cpu, err2 := ownCPU()
+	cpu, err2 := cputime.Own()
 	out.CPU = cpu
 	s := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}}
 	metrics.Read(s)
 	out.Allocs = int64(s[0].Value.Uint64())
 	return out, errors.Join(err1, err2)
-}
-
-// ownCPU returns the CPU time of this process. Unlike the I/O counts, every kernel has it.
-func ownCPU() (time.Duration, error) {
-	var u syscall.Rusage
-	err := syscall.Getrusage(syscall.RUSAGE_SELF, &u)
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano()), err
-}
-
-// machineCPU returns the time for which the machine's processors were busy so far, in ticks of 10 ms.
-func machineCPU() (time.Duration, error) {
-	fs, err := procfs.NewDefaultFS()
-	if err != nil {
-		return 0, err
-	}
-	s, err := fs.Stat()
-	c := s.CPUTotal
-	return time.Duration((c.User + c.Nice + c.System + c.IRQ + c.SoftIRQ) * float64(time.Second)), err
 }
 
 // usageOf returns the usage of other processes together. Their CPU time is in ticks of 10 ms.

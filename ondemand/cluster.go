@@ -42,21 +42,6 @@ func (s *Cluster) nodeDir(node string) string {
 // MountOn returns the mount point on a node.
 func (s *Cluster) MountOn(node string) string { return strings.ReplaceAll(s.Mount, "{node}", node) }
 
-// commands returns the commands that start the nodes: one of srun, or one a node. The node's name takes the place of {node}.
-func (s *Cluster) commands(exe string) (cmds [][]string) {
-	if s.Launch == "" {
-		n := fmt.Sprint(len(s.Nodes))
-		// The step shares the nodes with the job's others, and outlives the death of a node.
-		return [][]string{{"srun", "--overlap", "--nodes=" + n, "--ntasks=" + n, "--ntasks-per-node=1", "--nodelist=" + strings.Join(s.Nodes, ","),
-			"--mem=0", "--cpu-bind=none", "--mpi=none", "--no-kill", "--kill-on-bad-exit=0", "--wait=0", exe, "ondemand", "node"}}
-	}
-	for _, n := range s.Nodes {
-		words := strings.Fields(strings.ReplaceAll(s.Launch, "{node}", n))
-		cmds = append(cmds, append(words, exe, "ondemand", "node", "--", n))
-	}
-	return cmds
-}
-
 // replicas returns how many nodes have a metadata replica, so that the cluster outlasts the loss of m nodes.
 func (s *Cluster) replicas(m int) int {
 	n := min(2*m+1, len(s.Nodes))

@@ -18,6 +18,7 @@ import (
 
 	"rfs"
 	"rfs/internal/config"
+	"rfs/internal/launch"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -92,7 +93,7 @@ func (k *keeper) launch(ctx context.Context) error {
 			close(k.ended)
 		}()
 	}()
-	for _, args := range k.commands(exe) {
+	for _, args := range launch.Commands(k.Nodes, k.Launch, exe, "ondemand", "node") {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		cmd.Stderr = log
 		in, err := cmd.StdinPipe()

@@ -3,12 +3,10 @@ package admin
 import (
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 
 	"rfs/internal/cli"
+	"rfs/internal/launch"
 	"rfs/ondemand"
 	"rfs/placement"
 )
@@ -20,10 +18,8 @@ func CheckOndemand(s *ondemand.Cluster) error {
 			return cli.Usage("--%s %q: want a path that begins with /, as all nodes use it", dir.flag, dir.path)
 		}
 	}
-	for _, name := range s.Nodes {
-		if strings.HasPrefix(name, "-") { // ssh would take it for a flag
-			return cli.Usage("--nodes: %q begins with \"-\": want names of hosts", name)
-		}
+	if err := launch.Check(s.Nodes, s.Launch); err != nil {
+		return err
 	}
 	n := len(s.Nodes)
 	if n < 2 {
@@ -39,10 +35,7 @@ func CheckOndemand(s *ondemand.Cluster) error {
 	if scheme.Width() > n {
 		return cli.Usage("--scheme %s needs %d nodes, and there are %d: %s would fit", s.Scheme, scheme.Width(), n, ondemand.SchemeFor(n))
 	}
-	if s.Launch != "" && !strings.Contains(s.Launch, "{node}") {
-		return cli.Usage("--launch %q: want {node} where the name of the node belongs, like \"ssh {node}\"", s.Launch)
-	}
-	if _, err := exec.LookPath("srun"); s.Launch == "" && (err != nil || os.Getenv("SLURM_JOB_ID") == "") {
+	if s.Launch == "" && !launch.InSlurm() {
 		return cli.Usage("this is not a Slurm job: say with --launch which command runs another one on a node, like \"ssh {node}\"")
 	}
 	return nil
