@@ -23,7 +23,7 @@ func ParseNodes(s string) (names []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		s = string(b)
+		s = string(textfile.Plain(b))
 	}
 	depth := 0
 	for _, part := range strings.FieldsFunc(s, func(r rune) bool {

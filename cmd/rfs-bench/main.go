@@ -1,4 +1,4 @@
-// Rfs-bench measures rfs on one machine: a mount beside other file systems, the
+// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems, the
 // transports, a cluster as it fills, and one that loses a target.
 package main
 
@@ -17,15 +17,16 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends a clean-up that hangs
 	os.Exit(cli.Execute(ctx, newRoot()))
 }
 
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:     "rfs-bench",
-		Short:   "Measure rfs beside other file systems and the limits of the machine",
-		Long:    "rfs-bench measures rfs on this machine. It removes everything that it made, also after Ctrl-C.\n\n" + cli.ExitHelp,
-		Example: "  rfs-bench mount\n  rfs-bench mount --json > today.json",
+		Short:   "Measure a cluster of rfs, beside its ceilings and other file systems",
+		Long:    "rfs-bench cluster measures the cluster of a site. The other commands start one of their own on this machine.\nEach removes everything that it made, also after Ctrl-C.\n\n" + cli.ExitHelp,
+		Example: "  rfs-bench cluster --nodes 'node[01-32]' --dir /scratch/bench\n  rfs-bench mount\n  rfs-bench mount --json > today.json",
 	}
 	root.PersistentFlags().Bool("json", false, "print the results as JSON")
 	markdown := root.PersistentFlags().Bool("markdown", false, "print the table of results in Markdown")
@@ -34,7 +35,7 @@ func newRoot() *cobra.Command {
 			c.SetOut(cli.Markdown{Writer: c.OutOrStdout()})
 		}
 	}
-	root.AddCommand(newMount(), newTransport(), newGrowth(), newHeal(), newNamesWorker(), cli.ManCommand("1"))
+	root.AddCommand(newCluster(), newCompare(), newMount(), newTransport(), newGrowth(), newHeal(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
 	return root
 }
 

@@ -15,12 +15,13 @@ import (
 	"rfs/bench"
 	"rfs/cgo/dpdk"
 	"rfs/internal/cli"
+	"rfs/internal/clusterbench"
 	"rfs/internal/config"
 )
 
-// TestMain lets the test binary be rfs-bench: it starts itself as the peer.
+// TestMain lets the test binary be rfs-bench: it starts itself as the peer, and as a worker.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "transport" {
+	if len(os.Args) > 1 && (os.Args[1] == "transport" || os.Args[1] == clusterbench.WorkerCommand) {
 		main()
 	}
 	os.Exit(m.Run())

@@ -2,46 +2,23 @@ package config
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"rfs/internal/textfile"
 )
 
-// normalize returns a file's text in the form of TOML: UTF-8, with lines that end in "\n" or "\r\n". The editor may
-// have saved it with a byte order mark, as UTF-16, or with "\r" as line end. Lines keep their numbers.
+// normalize returns a file's text in the form of TOML: UTF-8, with lines that end in "\n" or "\r\n".
 func normalize(b []byte) ([]byte, error) {
-	switch {
-	case bytes.HasPrefix(b, []byte("\xef\xbb\xbf")):
-		b = b[3:]
-	case bytes.HasPrefix(b, []byte("\xff\xfe")):
-		b = fromUTF16(b[2:], binary.LittleEndian)
-	case bytes.HasPrefix(b, []byte("\xfe\xff")):
-		b = fromUTF16(b[2:], binary.BigEndian)
-	case len(b) > 1 && b[0] != 0 && b[1] == 0: // a configuration begins with an ASCII character
-		b = fromUTF16(b, binary.LittleEndian)
-	case len(b) > 1 && b[0] == 0 && b[1] != 0:
-		b = fromUTF16(b, binary.BigEndian)
-	}
-	if !bytes.Contains(b, []byte("\n")) {
-		b = bytes.ReplaceAll(b, []byte("\r"), []byte("\n"))
-	}
+	b = textfile.Plain(b)
 	for i, line := range bytes.Split(b, []byte("\n")) {
 		if !utf8.Valid(line) {
 			return nil, unread{fmt.Errorf("line %d: not UTF-8 text: save the file as UTF-8", i+1)}
 		}
 	}
 	return b, nil
-}
-
-func fromUTF16(b []byte, order binary.ByteOrder) []byte {
-	u := make([]uint16, len(b)/2)
-	for i := range u {
-		u[i] = order.Uint16(b[2*i:])
-	}
-	return []byte(string(utf16.Decode(u)))
 }
 
 var (

@@ -1,0 +1,263 @@
+package crew
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"rfs/internal/cli"
+	"rfs/internal/pause"
+)
+
+const (
+	startLimit   = 2 * time.Minute  // for a worker's first beat
+	silenceLimit = 30 * time.Second // between two beats
+	endLimit     = 3 * time.Second  // for the end of a process whose workers are gone
+)
+
+// ErrGone is wrapped by the error of a worker that takes no more orders.
+var ErrGone = errors.New("its worker is gone")
+
+// A Watcher is shown the sum of the workers' progress, and the nodes that the run waits for.
+type Watcher func(done Progress, waiting []string)
+
+// A Crew has a worker on each node. One goroutine at a time may give it orders.
+type Crew struct {
+	log     func(line string)
+	inputs  []*io.PipeWriter
+	kill    chan struct{}
+	changed chan struct{}
+	running sync.WaitGroup
+
+	mu      sync.Mutex // guards the fields of the workers
+	workers []*worker
+	byName  map[string]*worker
+}
+
+type worker struct {
+	node     string
+	deadline time.Time // for its next message
+	pieces   []byte    // of a message that is not whole yet
+	progress Progress
+	answer   *message // to the order under way
+	farewell *message
+	gone     error
+}
+
+// Start starts the processes. log gets what they print beside their messages, from any goroutine.
+func Start(processes []Process, log func(line string)) *Crew {
+	c := &Crew{log: log, kill: make(chan struct{}), changed: make(chan struct{}, 1), byName: map[string]*worker{}}
+	for _, p := range processes {
+		for _, node := range p.Nodes {
+			c.byName[node] = &worker{node: node, deadline: time.Now().Add(startLimit)}
+			c.workers = append(c.workers, c.byName[node])
+		}
+	}
+	for _, p := range processes {
+		in, input := io.Pipe()
+		c.inputs = append(c.inputs, input)
+		c.running.Go(func() {
+			defer in.Close()
+			c.run(p, in)
+		})
+	}
+	return c
+}
+
+// run runs a process, and takes its workers for gone when it has ended.
+func (c *Crew) run(p Process, in io.Reader) {
+	var readers sync.WaitGroup
+	lines := func() *io.PipeWriter {
+		r, w := io.Pipe()
+		readers.Go(func() {
+			defer r.Close()
+			for s := bufio.NewScanner(r); s.Scan(); {
+				c.take(p, s.Text())
+			}
+		})
+		return w
+	}
+	out, log := lines(), lines()
+	err := p.Run(in, out, log, c.kill)
+	out.Close()
+	log.Close()
+	readers.Wait()
+	if err == nil {
+		err = errors.New("it has ended")
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, node := range p.Nodes {
+		c.lose(c.byName[node], err)
+	}
+}
+
+// taskEnd matches the line by which srun reports the end of one task.
+var taskEnd = regexp.MustCompile(`^srun: error: (\S+): task \d+: (.+)`)
+
+// take handles a line that a process has printed.
+func (c *Crew) take(p Process, line string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	node, piece, last, _ := parseLine(line)
+	if w := c.byName[node]; w != nil {
+		c.takePiece(w, piece, last)
+	} else if m := taskEnd.FindStringSubmatch(line); m != nil && c.byName[m[1]] != nil {
+		c.lose(c.byName[m[1]], errors.New(m[2]))
+	} else if len(p.Nodes) == 1 {
+		c.log(p.Nodes[0] + ": " + strings.TrimSpace(line))
+	} else {
+		c.log(line)
+	}
+}
+
+func (c *Crew) takePiece(w *worker, piece string, last bool) {
+	w.deadline, w.pieces = time.Now().Add(silenceLimit), append(w.pieces, piece...)
+	if !last {
+		return
+	}
+	m := new(message)
+	err := json.Unmarshal(w.pieces, m)
+	w.pieces = nil
+	switch {
+	case err != nil:
+		c.lose(w, fmt.Errorf("its output is garbled: %w", err))
+	case m.Kind == beat:
+		w.progress = m.Progress
+	case m.Kind == answer:
+		w.answer = m
+		pause.Signal(c.changed)
+	default:
+		w.farewell = m
+		c.lose(w, errors.New("a signal has ended it"))
+	}
+}
+
+func (c *Crew) lose(w *worker, why error) {
+	if w.gone == nil {
+		w.gone = fmt.Errorf("%s: %w: %w", w.node, ErrGone, why)
+	}
+	pause.Signal(c.changed)
+}
+
+// Ask gives all workers an order, and returns their answers in the order of the nodes. It waits for all, unless one is gone.
+func Ask[T any](ctx context.Context, c *Crew, order any, watch Watcher) ([]T, error) {
+	b, err := json.Marshal(order)
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	for _, w := range c.workers {
+		w.answer, w.progress = nil, Progress{}
+	}
+	c.mu.Unlock()
+	b = append(b, '\n')
+	for _, in := range c.inputs {
+		go func() { _, _ = in.Write(b) }() // a worker that does not read falls silent
+	}
+	err = c.await(ctx, watch, func(w *worker) (bool, error) { return w.answer != nil, w.gone })
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	out := make([]T, len(c.workers))
+	var errs []error
+	for i, w := range c.workers {
+		if err := w.answer.decode(w.node, &out[i]); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	return out, first(errs)
+}
+
+func (m *message) decode(node string, into any) error {
+	if m.Error != "" {
+		return cli.WithCode(fmt.Errorf("%s: %s", node, m.Error), m.Code)
+	}
+	if m.Answer == nil {
+		return nil
+	}
+	return json.Unmarshal(m.Answer, into)
+}
+
+// first returns the first error with the number of the others, since a thousand nodes tend to fail alike.
+func first(errs []error) error {
+	switch len(errs) {
+	case 0:
+		return nil
+	case 1:
+		return errs[0]
+	}
+	return fmt.Errorf("%w (%d nodes have failed)", errs[0], len(errs))
+}
+
+// await returns when done holds for all workers, or returns an error for one.
+func (c *Crew) await(ctx context.Context, watch Watcher, done func(*worker) (bool, error)) error {
+	for shown := time.Now(); ; {
+		var sum Progress
+		var waiting []string
+		var errs []error
+		now := time.Now()
+		c.mu.Lock()
+		for _, w := range c.workers {
+			if w.gone == nil && now.After(w.deadline) {
+				c.lose(w, errors.New("it does not answer: is the node up?"))
+			}
+			if ok, err := done(w); err != nil {
+				errs = append(errs, err)
+			} else if !ok {
+				waiting = append(waiting, w.node)
+			}
+			sum = Progress{sum.Ops + w.progress.Ops, sum.Bytes + w.progress.Bytes}
+		}
+		c.mu.Unlock()
+		if len(errs) > 0 || len(waiting) == 0 {
+			return first(errs)
+		}
+		if now.Sub(shown) >= beatEvery {
+			watch(sum, waiting)
+			shown = now
+		}
+		if pause.Until(ctx, beatEvery, c.changed); ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+}
+
+// End has all workers clean up and end. It reports whether one of them has done so, and returns their errors.
+func (c *Crew) End(watch Watcher) (cleaned bool, err error) {
+	for _, in := range c.inputs {
+		in.Close()
+	}
+	c.mu.Lock()
+	for _, w := range c.workers { // one that has not started yet has made nothing
+		if limit := time.Now().Add(silenceLimit); w.deadline.After(limit) {
+			w.deadline = time.Now().Add(endLimit)
+		}
+	}
+	c.mu.Unlock()
+	_ = c.await(context.Background(), watch, func(w *worker) (bool, error) { return w.gone != nil, nil })
+	kill := time.AfterFunc(endLimit, func() { close(c.kill) })
+	defer kill.Stop()
+	c.running.Wait()
+	var errs []error
+	for _, w := range c.workers {
+		if w.farewell == nil {
+			continue
+		}
+		if err := w.farewell.decode(w.node, nil); err != nil {
+			errs = append(errs, err)
+		} else {
+			cleaned = true
+		}
+	}
+	return cleaned, first(errs)
+}

@@ -1,0 +1,65 @@
+package load
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math/bits"
+	"math/rand/v2"
+)
+
+// Each piece that a rank writes is the start of one random pattern, so that nothing compresses it. Each block of a
+// piece begins with a stamp of its file and offset, so that nothing deduplicates it, and a block in the wrong place is noticed.
+const (
+	block    = 4096
+	stampLen = 8
+)
+
+func pattern(n int64) []byte {
+	b := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
+	return b
+}
+
+func mix(x uint64) uint64 {
+	hi, lo := bits.Mul64(x^0x2d358dccaa6c78a5, 0x9e3779b97f4a7c15)
+	return hi ^ lo
+}
+
+// stamp makes b, a copy of the pattern, the piece at offset off of the file with this key.
+func stamp(b []byte, key uint64, off int64) {
+	for i := 0; i+stampLen <= len(b); i += block {
+		binary.LittleEndian.PutUint64(b[i:], key+uint64(off)+uint64(i))
+	}
+}
+
+// firstWrong returns the offset of the first block of b that stamp would not have made of want, or -1.
+func firstWrong(b, want []byte, key uint64, off int64) int64 {
+	for i := 0; i < len(b); i += block {
+		from, end := i, min(i+block, len(b))
+		if i+stampLen <= end {
+			from += stampLen
+			if binary.LittleEndian.Uint64(b[i:]) != key+uint64(off)+uint64(i) {
+				return off + int64(i)
+			}
+		}
+		if !bytes.Equal(b[from:end], want[from:end]) {
+			return off + int64(i)
+		}
+	}
+	return -1
+}
+
+// shuffled returns the place of i in a fixed random order of the numbers below n.
+func shuffled(i, n int64) int64 {
+	width := max(bits.Len64(uint64(n-1)), 2)
+	mask := uint64(1)<<width - 1
+	for x := uint64(i); ; { // each round is a permutation of the numbers of that width
+		for range 3 {
+			x = (x*0x9e3779b97f4a7c15 + 0x2d358dccaa6c78a5) & mask
+			x ^= x >> (width / 2)
+		}
+		if x < uint64(n) {
+			return int64(x)
+		}
+	}
+}

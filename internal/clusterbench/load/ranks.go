@@ -1,0 +1,66 @@
+package load
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strconv"
+)
+
+// fileTasks has the task of a rank for each kind of phase that works on files.
+var fileTasks = map[Kind]func(*fileRank) task{
+	Write: (*fileRank).write, Read: (*fileRank).read, Random: (*fileRank).random,
+	Create: (*fileRank).create, Stat: (*fileRank).stat, Load: (*fileRank).load, Unlink: (*fileRank).unlink, Find: (*fileRank).find,
+	Epoch: (*fileRank).epoch, Tree: (*fileRank).tree, Import: (*fileRank).imports, Remove: (*fileRank).remove,
+}
+
+// A fileRank is a rank that works on a set. Ranks are numbered node by node.
+type fileRank struct {
+	*Phase
+	run  string // directory
+	me   int
+	file file
+	buf  []byte // begins as a copy of the pattern
+	want []byte // the pattern; nil if reads are not compared
+}
+
+// fileRanks returns the tasks of the node's ranks. For a phase that makes a set, it makes the set's directories.
+func (w *Worker) fileRanks(p *Phase, taskOf func(*fileRank) task) (tasks []task, err error) {
+	content := pattern(max(min(p.Set.Size, p.Set.Transfer), p.Set.Header, block))
+	for i := range p.Ranks {
+		r := &fileRank{Phase: p, run: w.runs[p.Set.Dir], me: w.index*p.Ranks + i, buf: bytes.Clone(content)}
+		if p.Set.Check {
+			r.want = content
+		}
+		if (p.Kind == Write || p.Kind == Create || p.Kind == Tree) && r.ownsDir() {
+			if err := os.Mkdir(r.dir(r.me), 0o700); err != nil {
+				return nil, err
+			}
+		}
+		t := taskOf(r)
+		t.release = func() { _ = r.file.close() }
+		tasks = append(tasks, t)
+	}
+	return tasks, nil
+}
+
+func (r *fileRank) ownsDir() bool { return !r.Set.Shared || r.me == 0 }
+
+// dir returns the directory that has the files of a rank.
+func (r *fileRank) dir(rank int) string {
+	if r.Set.Shared {
+		return r.run + "/" + r.Set.Name
+	}
+	return fmt.Sprintf("%s/%s/%s.%d", r.run, nodeDir(rank/r.Ranks), r.Set.Name, rank%r.Ranks)
+}
+
+// next returns the rank whose files this one reads: that in the same place on the next node.
+func (r *fileRank) next() int { return (r.me + r.Ranks) % (r.Nodes * r.Ranks) }
+
+// names returns the paths of a rank's small files, and the keys of their stamps.
+func (r *fileRank) names(rank int) func(i int64) (path string, key uint64) {
+	prefix := fmt.Sprintf("%s/file.%d.", r.dir(rank), rank)
+	return func(i int64) (string, uint64) {
+		return prefix + strconv.FormatInt(i, 10), mix(uint64(rank)<<32 + uint64(i))
+	}
+}

@@ -1,0 +1,132 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"rfs/internal/cli"
+)
+
+// A plot has a line for each file system. Places are in percent of its width and height.
+type plot struct {
+	Title  string
+	Top    string // the rate at its upper edge
+	Lines  []line
+	Labels []label // of the x axis
+
+	unit Unit
+}
+
+type line struct {
+	Name   string
+	Color  int // the number of its file system; -1: it is no measurement
+	Dots   bool
+	Points []point
+}
+
+type point struct{ X, Y float64 }
+
+type label struct {
+	At   float64
+	Text string
+}
+
+// Path returns the points for a polyline.
+func (l line) Path() string {
+	var b strings.Builder
+	for _, p := range l.Points {
+		fmt.Fprintf(&b, "%.1f,%.1f ", p.X, p.Y)
+	}
+	return b.String()
+}
+
+// lineFor returns the line of a result in the plot of its name. It adds what is missing.
+func (r *Report) lineFor(plots *[]plot, res *Result) *line {
+	i := slices.IndexFunc(*plots, func(p plot) bool { return p.Title == res.Name })
+	if i < 0 {
+		i, *plots = len(*plots), append(*plots, plot{Title: res.Name, unit: res.Unit})
+	}
+	p := &(*plots)[i]
+	j := slices.IndexFunc(p.Lines, func(l line) bool { return l.Name == res.System })
+	if j < 0 {
+		j, p.Lines = len(p.Lines), append(p.Lines, line{Name: res.System, Color: slices.IndexFunc(r.Systems, func(s System) bool { return s.Name == res.System }) % 4})
+	}
+	return &p.Lines[j]
+}
+
+// scale turns the values of the points into places, and returns the value at the right edge.
+func (p *plot) scale() (right float64) {
+	var top float64
+	for _, l := range p.Lines {
+		for _, pt := range l.Points {
+			right, top = max(right, pt.X), max(top, pt.Y)
+		}
+	}
+	p.Top = p.unit.Format(top)
+	for _, l := range p.Lines {
+		for i, pt := range l.Points {
+			l.Points[i] = point{100 * pt.X / right, 100 - 100*pt.Y/max(top, 1e-9)}
+		}
+	}
+	return right
+}
+
+// mostPoints is how many a line of a timeline has, at most.
+const mostPoints = 300
+
+// timelines plots the rate of each phase on files over its time.
+func (r *Report) timelines() (plots []plot) {
+	for i := range r.Results {
+		res := &r.Results[i]
+		if res.Layer != Files || len(res.Timeline) < 3 || res.Ops < 100 {
+			continue
+		}
+		l, at := r.lineFor(&plots, res), 0.0
+		for part := range slices.Chunk(res.Timeline, len(res.Timeline)/mostPoints+1) {
+			var mean float64
+			for _, rate := range part {
+				mean += rate / float64(len(part))
+			}
+			end := at + float64(len(part))*res.Tick.Seconds()
+			l.Points, at = append(l.Points, point{at, mean}, point{end, mean}), end
+		}
+	}
+	for i := range plots {
+		right := plots[i].scale()
+		plots[i].Labels = []label{{0, "0"}, {100, fmt.Sprintf("%.1f s", right)}}
+	}
+	return plots
+}
+
+// scalings plots rates over the number of nodes, beside the multiples of what one node reaches in the first file system.
+func (r *Report) scalings() (plots []plot) {
+	for i := range r.Results {
+		if res := &r.Results[i]; res.Layer == Scaling {
+			l := r.lineFor(&plots, res)
+			l.Points, l.Dots = append(l.Points, point{float64(res.Nodes), res.Rate}), true
+		}
+	}
+	for i := range plots {
+		p := &plots[i]
+		first := p.Lines[0].Points
+		nodes := first[len(first)-1].X
+		for _, pt := range first {
+			if at := 100 * pt.X / nodes; at == 100 {
+				p.Labels = append(p.Labels, label{at, cli.Count(int(nodes), "node")})
+			} else if at > 10 && at < 80 {
+				p.Labels = append(p.Labels, label{at, fmt.Sprint(pt.X)})
+			}
+		}
+		var top float64
+		for _, l := range p.Lines {
+			for _, pt := range l.Points {
+				top = max(top, pt.Y)
+			}
+		}
+		reach := min(nodes, 1.25*top/max(first[0].Y, 1e-9)) // further up it would flatten the other lines
+		p.Lines = append(p.Lines, line{Name: "linear", Color: -1, Points: []point{{0, 0}, {reach, reach * first[0].Y}}})
+		p.scale()
+	}
+	return plots
+}

@@ -1,0 +1,173 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// slowFactor is how many times slower than the median of its peers a part is when the verdict names it.
+const slowFactor = 2
+
+// Kinds of parts.
+const (
+	Node       = "node"
+	Server     = "server"
+	NodeLink   = "link of node"
+	ServerLink = "link of server"
+	Disk       = "disk"
+)
+
+// Directions of data.
+const (
+	Write = "write"
+	Read  = "read"
+)
+
+// Peers are parts that should be equally fast.
+type Peers struct {
+	Kind      string `json:"kind"`
+	In        string `json:"in"` // what they did
+	Direction string `json:"direction,omitempty"`
+	// Payload is the share of a file's own bytes in those that the parts move. It is 0 unless all files are spread evenly over them.
+	Payload float64 `json:"payload,omitempty"`
+	Parts   []Part  `json:"parts"`
+}
+
+// A Part is a node, a link or a disk.
+type Part struct {
+	Name  string  `json:"name"`
+	Rate  float64 `json:"rate"` // its best, in bytes a second; 0: it was not measured
+	Error string  `json:"error,omitempty"`
+}
+
+// PartsOf returns parts with these names.
+func PartsOf(names []string) []Part {
+	parts := make([]Part, len(names))
+	for i, name := range names {
+		parts[i].Name = name
+	}
+	return parts
+}
+
+// Reached takes note of one measurement.
+func (p *Part) Reached(rate float64) { p.Rate = max(p.Rate, rate) }
+
+func (p *Peers) median() float64 {
+	var rates []float64
+	for _, part := range p.Parts {
+		if part.Rate > 0 {
+			rates = append(rates, part.Rate)
+		}
+	}
+	return Median(rates)
+}
+
+// A Fallback is a node or server that uses TCP while others use RDMA.
+type Fallback struct {
+	Kind string `json:"kind"`
+	Name string `json:"name"`
+	Why  string `json:"why"`
+}
+
+// A Finding is a sentence of the verdict.
+type Finding struct {
+	Kind string `json:"kind,omitempty"` // of the part that it blames, if any
+	Part string `json:"part,omitempty"`
+	Text string `json:"text"`
+}
+
+// judge says how far the streams of the first file system come, and names the parts that stand out.
+func (r *Report) judge() {
+	r.Verdict = []Finding{}
+	streams := map[string]*Result{Write: r.Find(EasyWrite), Read: r.Find(EasyRead)}
+	for _, direction := range []string{Write, Read} {
+		res := streams[direction]
+		if res == nil {
+			continue
+		}
+		text := fmt.Sprintf("%ss reach %s", capital(direction), res.Unit.Format(res.Rate))
+		if c := res.Ceiling; c != nil {
+			text += fmt.Sprintf(", %.0f%% of what %s can give", 100*res.Rate/c.Rate, c.Name)
+		}
+		r.Verdict = append(r.Verdict, Finding{Text: text + "."})
+	}
+	faults := r.slowParts(streams)
+	for _, f := range r.Fallbacks {
+		faults = append(faults, Finding{f.Kind, f.Name, fmt.Sprintf("%s %s falls back to TCP while others use RDMA: %s.", capital(f.Kind), f.Name, cmp.Or(f.Why, "see `rfs net route`"))})
+	}
+	for _, text := range r.Failures {
+		faults = append(faults, Finding{Text: text})
+	}
+	if kinds := r.comparedKinds(); len(faults) == 0 && len(kinds) > 0 {
+		faults = []Finding{{Text: fmt.Sprintf("No %s is slower than half the median.", alternatives(kinds))}}
+	}
+	r.Verdict = append(r.Verdict, faults...)
+}
+
+// comparedKinds returns the kinds of parts of which the run has measured several.
+func (r *Report) comparedKinds() (kinds []string) {
+	for _, p := range r.Peers {
+		if kind, _, _ := strings.Cut(p.Kind, " "); len(p.Parts) > 1 && !slices.Contains(kinds, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	return kinds
+}
+
+// slowParts names each slow part once, by the first layer in which it is slow, the slowest first.
+func (r *Report) slowParts(streams map[string]*Result) []Finding {
+	type slow struct {
+		Finding
+		factor float64
+	}
+	var list []slow
+	named := map[string]bool{}
+	for _, p := range r.Peers {
+		median := p.median()
+		for _, part := range p.Parts {
+			key := strings.TrimPrefix(p.Kind, "link of ") + " " + part.Name
+			s := slow{Finding{Kind: p.Kind, Part: part.Name}, median / max(part.Rate, 1)}
+			switch {
+			case named[key]:
+				continue
+			case part.Error != "":
+				s.Text = fmt.Sprintf("%s could not be measured: %s.", subject(p.Kind, part.Name), part.Error)
+			case part.Rate > 0 && s.factor >= slowFactor:
+				s.Text = fmt.Sprintf("%s is %.1f times slower than the median in %s (%s, not %s)", subject(p.Kind, part.Name), s.factor, p.In, ByteRate.Format(part.Rate), ByteRate.Format(median))
+				// Files are spread evenly, so all parts together give as much as if each were this one.
+				if res := streams[p.Direction]; res != nil && p.Payload > 0 && res.Rate >= part.Rate*float64(len(p.Parts))*p.Payload/2 {
+					s.Text += ", and limits them"
+				}
+				s.Text += "."
+			default:
+				continue
+			}
+			named[key], list = true, append(list, s)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b slow) int { return cmp.Compare(b.factor, a.factor) })
+	findings := make([]Finding, len(list))
+	for i, s := range list {
+		findings[i] = s.Finding
+	}
+	return findings
+}
+
+func subject(kind, name string) string {
+	if strings.Contains(kind, " ") {
+		return "The " + kind + " " + name
+	}
+	return capital(kind) + " " + name
+}
+
+func alternatives(words []string) string {
+	last := len(words) - 1
+	if last == 0 {
+		return words[0]
+	}
+	return strings.Join(words[:last], ", ") + " or " + words[last]
+}
+
+func capital(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
