@@ -176,6 +176,11 @@ func testTraceNamesWhatWasSlow(t *testing.T) {
 
 	c.expect("the mount's own time", c.do(c.a, "read", func(context.Context) error { time.Sleep(delay); return nil }), trace.InClient, "")
 
+	c.a.Trace().Ended(&trace.Work{ID: 1000}, time.Microsecond, trace.Op{Name: "write", Error: "no space"})
+	if got := c.ask(TraceQuery{ID: 1000}).Operations; len(got) != 1 || got[0].Error != "no space" {
+		t.Errorf("the id of a fast operation that failed has %+v", got)
+	}
+
 	ids := func(q TraceQuery) (all []TraceID) {
 		for _, x := range c.ask(q).Operations {
 			all = append(all, x.ID)

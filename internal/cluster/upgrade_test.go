@@ -137,9 +137,9 @@ func (m *machines) exchangeDaemons(a *aged, release string) {
 		m.do("kill", n, "TERM")
 		m.do("start", n)
 		mounttest.Eventually(m.t, n+" has caught up", m.caughtUp)
-		if n == "meta2" { // all daemons are asked for an id that no replica knows
+		if n == "meta2" { // all daemons are asked for an id that no replica knows, and eight are of the release
 			out, _ := exec.Command("rfs", "trace", "1").CombinedOutput()
-			if s := string(out); !strings.Contains(s, "no daemon knows") || !strings.Contains(s, "store1 did not answer") || strings.Count(s, "; replica") != 1 {
+			if s := string(out); !strings.Contains(s, "no daemon knows") || strings.Count(s, "did not answer") != 8 || strings.Count(s, "; replica") != 1 {
 				m.t.Errorf("rfs trace beside daemons of the %s release: %s", release, out)
 			}
 		}
