@@ -39,6 +39,8 @@ type Config struct {
 	Source  string
 	Options Options
 	Log     *slog.Logger
+	// Links counts the links of FS, for rfs-bench, as node.Network.Links does. It may be nil.
+	Links func() (rdma, tcp int64, whyTCP string)
 }
 
 // A Server is a mount. It serves until it is unmounted, by Unmount or by umount(8).
@@ -71,7 +73,7 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.slow = cfg.FS.Trace()
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(door.Meta)
-	s.fs.door = door.New(s.fs.c, meta)
+	s.fs.door = door.New(s.fs.c, meta, cfg.Links)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))

@@ -12,7 +12,6 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/metrics"
 	"rfs/rdma"
-	"rfs/transport"
 	"rfs/transport/arena"
 	"rfs/transport/tcp"
 	"rfs/transport/wire"
@@ -260,8 +259,14 @@ func (n *Network) Close() error {
 	return errors.Join(err, n.Arena.Close())
 }
 
-// reason returns the reason why the connection has this carrier.
-func (n *Network) reason(c transport.Conn, carrier string) string {
+// Links counts the links that are up by carrier, but for those within the host, and says why one of them uses TCP.
+func (n *Network) Links() (rdma, tcp int64, whyTCP string) {
+	st := n.Transport.Stats()
+	return st.LinksRDMA, st.LinksTCP, n.reason(n.Transport, "tcp")
+}
+
+// reason returns the reason why a connection, or the transport, has this carrier.
+func (n *Network) reason(c any, carrier string) string {
 	switch carrier {
 	case "unix":
 		return "same host"

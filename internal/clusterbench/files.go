@@ -114,7 +114,8 @@ func (r *run) runTurn(ctx context.Context, t turn, dir int, seen func(*measureme
 		if p.kind == load.Tree {
 			lap = load.Lap{}
 		}
-		m, err := r.measure(ctx, res, load.Phase{Kind: p.kind, Nodes: t.nodes, Ranks: r.Ranks, Steps: steps, Set: set}, lap)
+		flush := p.name == "" && (p.kind == load.Create || p.kind == load.Tree) // else the next phase would wait for their bytes
+		m, err := r.measure(ctx, res, load.Phase{Kind: p.kind, Nodes: t.nodes, Ranks: r.Ranks, Steps: steps, Set: set, Flush: flush}, lap)
 		if err != nil {
 			return err
 		}

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
-	"time"
 
 	"rfs/internal/clusterbench/crew"
 	"rfs/internal/clusterbench/load"
@@ -52,11 +50,11 @@ func (r *run) layers(ctx context.Context) error {
 	if err != nil {
 		return r.forgive(ctx, "network, disks and metadata", err)
 	}
-	r.findFallbacks(links)
+	r.links = links
 	if err := r.layer(ctx, diskLayer, r.disks); err != nil {
 		return err
 	}
-	if err := r.layer(ctx, networkLayer, func(ctx context.Context) error { return r.network(ctx, links) }); err != nil {
+	if err := r.layer(ctx, networkLayer, r.network); err != nil {
 		return err
 	}
 	return r.layer(ctx, metadataLayer, r.metadata)
@@ -133,34 +131,4 @@ func (r *run) metadata(ctx context.Context) error {
 	}
 	_, err := r.repeat(ctx, report.Result{Layer: metadataLayer, Name: commands, Unit: report.OpRate}, load.Phase{Kind: load.Command})
 	return err
-}
-
-// disks probes all targets at once, so that what they share on a server counts. The rate of all is the sum of theirs.
-func (r *run) disks(ctx context.Context) error {
-	var names []string
-	for _, t := range r.cluster.Targets {
-		names = append(names, t.Name)
-	}
-	var peers []report.Peers
-	for _, direction := range directions {
-		peers = append(peers, report.Peers{Kind: report.Disk, In: direction + "s", Direction: direction, Payload: r.payload(direction), Parts: report.PartsOf(names)})
-	}
-	for range rounds {
-		m, err := r.round(ctx, report.Result{Layer: diskLayer, Name: "disks", Unit: report.ByteRate}, load.Phase{Kind: load.Disk})
-		if err != nil {
-			return err
-		}
-		for i, p := range peers {
-			res := report.Result{Layer: diskLayer, Name: "disks " + p.Direction, Nodes: m.Nodes, Unit: m.Unit, Time: m.Time}
-			for _, d := range m.disks {
-				rate := float64(d.Bytes) / max([...]time.Duration{d.Write, d.Read}[i].Seconds(), 1e-9)
-				p.Parts[d.Target].Reached(rate)
-				p.Parts[d.Target].Error = cmp.Or(d.Error, p.Parts[d.Target].Error)
-				res.Rate, res.Bytes = res.Rate+rate, res.Bytes+d.Bytes
-			}
-			r.keep(res)
-		}
-	}
-	r.report.Peers = slices.Concat(r.report.Peers, peers)
-	return nil
 }

@@ -27,7 +27,8 @@ type run struct {
 	made    bool   // these may exist
 	hosts   []load.Host
 	cluster load.Cluster
-	sets    int // made so far
+	links   []load.Links // of each worker; nil if they have not reached the cluster
+	sets    int          // made so far
 }
 
 // Run measures. It leaves no file and no process behind, also when ctx ends.
@@ -49,7 +50,7 @@ func runOn(ctx context.Context, o Options, processes []crew.Process) (_ *report.
 		return nil, err
 	}
 	r.crew = crew.Start(processes, r.screen.say)
-	for _, step := range []func(context.Context) error{r.join, r.checkSpace, r.enter, r.layers, r.files, r.scaling} {
+	for _, step := range []func(context.Context) error{r.join, r.checkSpace, r.enter, r.layers, r.files, r.scaling, r.fallbacks} {
 		if err = step(ctx); err != nil {
 			break
 		}

@@ -16,6 +16,7 @@ import (
 	"rfs/internal/clusterbench/crew"
 	"rfs/internal/clusterbench/load"
 	"rfs/internal/clusterbench/report"
+	"rfs/internal/door"
 	"rfs/internal/pause"
 )
 
@@ -75,6 +76,10 @@ func (w *siteWorker) Do(ctx context.Context, o load.Order) (any, error) {
 			}
 		}
 		return l, nil
+	case o.Mount && w.tcp == nodeName(w.index):
+		return door.Links{TCP: 32, WhyTCP: "memlock is 64 KiB"}, nil
+	case o.Mount:
+		return door.Links{RDMA: 32}, nil
 	case o.Prepare != nil:
 		w.phase = *o.Prepare
 	case o.Go != nil:
@@ -82,7 +87,8 @@ func (w *siteWorker) Do(ctx context.Context, o load.Order) (any, error) {
 		return load.Done{Steps: 1, Ops: 1, Bytes: int64(w.bytes()), Time: time.Second}, nil
 	case o.Collect:
 		s := load.Sample{Latencies: noLatencies}
-		for i := w.index; i < siteDisks && w.phase.Kind == load.Disk; i += siteNodes {
+		for n := w.index; n < len(w.phase.Targets); n += siteNodes {
+			i := w.phase.Targets[n]
 			s.Disks = append(s.Disks, load.DiskSample{Target: i, Bytes: int64(w.rate(diskRate, diskName(i))), Write: time.Second, Read: time.Second})
 		}
 		return s, nil

@@ -35,7 +35,6 @@ type cluster struct {
 	dir, name string // the run's first directory, and the node's directory in it
 
 	conn     *node.Cluster
-	note     string
 	run, own rfs.InodeID // of dir and name
 	pool     rfs.PoolID
 	session  *client.FS
@@ -60,8 +59,8 @@ func (c *cluster) open(ctx context.Context, path string) error {
 	}
 	cfg.DirSync, cfg.Transport.Streams = true, max(cfg.Transport.Streams, 2*len(cfg.Transport.Devices), 4)
 	cfg.Transport.Arena.Bytes = max(cfg.Transport.Arena.Bytes, 2*allDepth*probeLen)
-	if cfg.Transport.DPDK != nil {
-		cfg.Transport.DPDK, cfg.Transport.Mode, c.note = nil, config.ModeTCP, "The ports of DPDK belong to the mounts, so the network is measured over TCP."
+	if cfg.Transport.DPDK != nil { // its ports belong to the mount
+		cfg.Transport.DPDK, cfg.Transport.Mode = nil, config.ModeTCP
 	}
 	run, err1 := stat(c.dir)
 	own, err2 := stat(filepath.Join(c.dir, c.name))
@@ -139,7 +138,7 @@ func (c *cluster) connect(ctx context.Context, path string, to Cluster) (l Links
 		return l, err
 	}
 	c.carriers = make([]string, len(c.lines))
-	l = Links{Carriers: c.carriers, WhyTCP: make([]string, len(c.lines)), Note: c.note}
+	l = Links{Carriers: c.carriers, WhyTCP: make([]string, len(c.lines))}
 	if d := c.conn.Config.Transport.Devices; len(d) > 1 {
 		l.Rails = d
 	}

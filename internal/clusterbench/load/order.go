@@ -5,6 +5,7 @@
 //	Join, Make, Enter, Connect         once
 //	Dial                               before the phases of a transport or rail
 //	Prepare, Go, (Go,) Collect         for each phase; all have answered Prepare before the first Go, which is the barrier
+//	Mount                              last, when the mounts have reached all servers
 //
 // In each measured directory a run has these files:
 //
@@ -30,6 +31,7 @@ type Order struct {
 	Prepare *Phase   `json:",omitempty"`
 	Go      *Lap     `json:",omitempty"` // Done
 	Collect bool     `json:",omitempty"` // Sample
+	Mount   bool     `json:",omitempty"` // door.Links of the first directory; zeros if its mount does not tell
 }
 
 // Join tells a worker about its run.
@@ -77,7 +79,6 @@ type Links struct {
 	WhyTCP   []string // by server
 	Rails    []string // their devices, if there are several
 	Speed    float64  // of a rail, in bytes a second; 0: unknown
-	Note     string
 }
 
 // A Way is a choice of the connections to the servers. The zero value is the node's configuration.
@@ -125,7 +126,9 @@ type Phase struct {
 
 	K, M     int   `json:",omitempty"` // of Encode
 	Partners []int `json:",omitempty"` // the one server of each node, or -1; nil: all servers
+	Targets  []int `json:",omitempty"` // of Disk
 	Set      Set
+	Flush    bool // Create and Tree end when the servers have the files
 }
 
 // A Set is the files of a job.

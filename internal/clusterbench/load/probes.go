@@ -19,7 +19,7 @@ const (
 func (c *cluster) tasks(ctx context.Context, p *Phase, node int) (tasks []task, err error) {
 	switch p.Kind {
 	case Disk:
-		return c.diskTasks(node, p.Nodes), nil
+		return c.diskTasks(p, node), nil
 	case Lookup, Command:
 		return c.metaTasks(ctx, p)
 	}
@@ -70,10 +70,10 @@ func (c *cluster) networkTask(ctx context.Context, kind Kind, targets []int, see
 }
 
 // diskTasks returns a task for each target in the node's share. A disk that fails ends only its own.
-func (c *cluster) diskTasks(node, nodes int) (tasks []task) {
+func (c *cluster) diskTasks(p *Phase, node int) (tasks []task) {
 	c.disks = nil
-	for i := node; i < len(c.Targets); i += nodes {
-		c.disks = append(c.disks, DiskSample{Target: i})
+	for i := node; i < len(p.Targets); i += p.Nodes {
+		c.disks = append(c.disks, DiskSample{Target: p.Targets[i]})
 	}
 	for i := range c.disks {
 		d := &c.disks[i]

@@ -2,6 +2,7 @@ package load
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -38,10 +39,20 @@ func (w *Worker) fileRanks(p *Phase, taskOf func(*fileRank) task) (tasks []task,
 			}
 		}
 		t := taskOf(r)
+		if p.Flush {
+			t.finish = r.syncDir
+		}
 		t.release = func() { _ = r.file.close() }
 		tasks = append(tasks, t)
 	}
 	return tasks, nil
+}
+
+func (r *fileRank) syncDir() error {
+	if err := r.file.open(r.dir(r.me), os.O_RDONLY, 0); err != nil {
+		return err
+	}
+	return errors.Join(r.file.sync(), r.file.close())
 }
 
 func (r *fileRank) ownsDir() bool { return !r.Set.Shared || r.me == 0 }

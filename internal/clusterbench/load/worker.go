@@ -16,6 +16,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/clusterbench/crew"
+	"rfs/internal/door"
 	"rfs/internal/parallel"
 	"rfs/internal/version"
 	"rfs/internal/vfs"
@@ -55,6 +56,12 @@ func (w *Worker) Do(ctx context.Context, o Order) (any, error) {
 		s, err := w.team.Swap(nil).collect()
 		s.Disks, w.cluster.disks = w.cluster.disks, nil
 		return s, err
+	case o.Mount:
+		if p, err := (&door.Client{Answered: func() {}}).Open(w.runs[0], true); err == nil {
+			defer p.Close()
+			l, _ := p.Links()
+			return l, nil
+		}
 	}
 	return nil, nil
 }

@@ -99,7 +99,7 @@ type heatCell struct {
 const mostNamed = 8
 
 func heatMapOf(p Peers) heatMap {
-	median := p.median()
+	median := p.Median()
 	m := heatMap{Title: capital(strings.Replace(p.Kind+" ", " ", "s ", 1)), Median: ByteRate.Format(median)}
 	if m.Title = strings.TrimSpace(m.Title); strings.Contains(p.Kind, " ") {
 		m.Title += "s"

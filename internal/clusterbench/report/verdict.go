@@ -54,7 +54,11 @@ func PartsOf(names []string) []Part {
 // Reached takes note of one measurement.
 func (p *Part) Reached(rate float64) { p.Rate = max(p.Rate, rate) }
 
-func (p *Peers) median() float64 {
+// IsSlow reports whether the verdict would name the part for its rate.
+func (p *Part) IsSlow(median float64) bool { return p.Rate > 0 && p.Rate*slowFactor <= median }
+
+// Median returns the median rate of the parts that were measured.
+func (p *Peers) Median() float64 {
 	var rates []float64
 	for _, part := range p.Parts {
 		if part.Rate > 0 {
@@ -125,7 +129,7 @@ func (r *Report) slowParts(streams map[string]*Result) []Finding {
 	var list []slow
 	named := map[string]bool{}
 	for _, p := range r.Peers {
-		median := p.median()
+		median := p.Median()
 		for _, part := range p.Parts {
 			key := strings.TrimPrefix(p.Kind, "link of ") + " " + part.Name
 			s := slow{Finding{Kind: p.Kind, Part: part.Name}, median / max(part.Rate, 1)}
@@ -134,7 +138,7 @@ func (r *Report) slowParts(streams map[string]*Result) []Finding {
 				continue
 			case part.Error != "":
 				s.Text = fmt.Sprintf("%s could not be measured: %s.", subject(p.Kind, part.Name), part.Error)
-			case part.Rate > 0 && s.factor >= slowFactor:
+			case part.IsSlow(median):
 				s.Text = fmt.Sprintf("%s is %.1f times slower than the median in %s (%s, not %s)", subject(p.Kind, part.Name), s.factor, p.In, ByteRate.Format(part.Rate), ByteRate.Format(median))
 				// Files are spread evenly, so all parts together give as much as if each were this one.
 				if res := streams[p.Direction]; res != nil && p.Payload > 0 && res.Rate >= part.Rate*float64(len(p.Parts))*p.Payload/2 {

@@ -184,6 +184,7 @@ func (c *Conn) firstHangup(l *link) bool {
 func (c *Conn) setNoQPair(why error) error {
 	if why != nil {
 		why = fmt.Errorf("%w: %w", errNoQPair, why)
+		c.t.stats.noQPair.Store(&why)
 	}
 	c.noQPair.Store(&why)
 	return why

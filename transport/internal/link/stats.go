@@ -26,6 +26,16 @@ type Stats struct {
 type counters struct {
 	linksTCP, linksUnix, linksRDMA, framesIn, framesOut, bytesIn, bytesOut, calls, served, resent, duplicates,
 	executed, cancels, creditWaits, linkErrors, badFrames, refused, panics atomic.Int64
+
+	noQPair atomic.Pointer[error] // the latest of all connections
+}
+
+// Why returns why a link that this side dialed last got no queue pair, or "" if all that wanted one got one.
+func (t *Transport) Why() string {
+	if why := t.stats.noQPair.Load(); why != nil {
+		return (*why).Error()
+	}
+	return ""
 }
 
 // Stats returns the counts so far.

@@ -1,0 +1,38 @@
+package clusterbench
+
+import (
+	"context"
+	"slices"
+
+	"rfs/internal/clusterbench/load"
+	"rfs/internal/clusterbench/report"
+	"rfs/internal/door"
+)
+
+func hasRDMA(l load.Links) bool { return slices.Contains(l.Carriers, "rdma") }
+
+// fallbacks records the nodes and servers that have only TCP, where others have RDMA. For a node its mount counts, which may have
+// other limits and devices than the worker. For a server the workers count, which know each link.
+func (r *run) fallbacks(ctx context.Context) error {
+	mounts, err := ask[door.Links](ctx, r, "asking the mounts", load.Order{Mount: true})
+	if err != nil {
+		return err
+	}
+	someRDMA, noted := slices.ContainsFunc(mounts, func(m door.Links) bool { return m.RDMA > 0 }), false
+	for n, m := range mounts {
+		if someRDMA && m.RDMA == 0 && m.TCP > 0 {
+			r.report.Fallbacks = append(r.report.Fallbacks, report.Fallback{Kind: report.Node, Name: r.Nodes[n], Why: m.WhyTCP})
+		}
+		if !noted && m.RDMA > 0 && r.links != nil && !hasRDMA(r.links[n]) {
+			r.note("The worker of %s has measured the network over TCP, although the mount there uses RDMA: %s", r.Nodes[n], slices.Max(r.links[n].WhyTCP))
+			noted = true
+		}
+	}
+	for s, name := range r.cluster.Servers {
+		n := slices.IndexFunc(r.links, func(l load.Links) bool { return l.Carriers[s] == "tcp" && hasRDMA(l) })
+		if n >= 0 && !slices.ContainsFunc(r.links, func(l load.Links) bool { return l.Carriers[s] == "rdma" }) {
+			r.report.Fallbacks = append(r.report.Fallbacks, report.Fallback{Kind: report.Server, Name: name, Why: r.links[n].WhyTCP[s]})
+		}
+	}
+	return nil
+}
