@@ -36,7 +36,7 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm fuzz vet lint api fmt formats man clean
+.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site fuzz vet lint api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
@@ -84,8 +84,8 @@ test: ## the gate for each change: lint, the exported API, all Go tests (with Ch
 	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
 	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
 
-test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
-	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' \
+test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, a site, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
+	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-site' \
 		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
 
 test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED
@@ -96,6 +96,11 @@ test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quo
 	@scripts/deps.sh slurm
 	@$(MAKE) --no-print-directory build
 	slurm/test.sh
+
+test-site: ## rfs-bench cluster on 8 nodes and 24 disks in namespaces, by ssh and srun: healthy, with three faults, and ended early; takes root
+	@scripts/deps.sh site
+	@$(MAKE) --no-print-directory build
+	scripts/site/test.sh
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
 	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum

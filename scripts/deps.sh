@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|test|slurm|packages]
-# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm` or `make packages`, with apt
+# usage: scripts/deps.sh [demo|bench|test|slurm|site|packages]
+# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm`, `make test-site` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 set -euo pipefail
 
@@ -10,6 +10,7 @@ need=("fusermount3:fuse3:fuse3")
 case $for_what in
 demo) ;;
 bench) need+=("fio:fio:fio") ;;
+site) need+=("sshd:openssh-server:openssh-server" "ssh:openssh-client:openssh-clients" "tc:iproute2:iproute iproute-tc" "mkfs.ext4:e2fsprogs:e2fsprogs" "pgrep:procps:procps-ng" "jq:jq:jq") ;&
 slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge") ;;
 packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
@@ -25,7 +26,7 @@ test)
 	need+=("chromium:chromium fonts-dejavu-core:chromium" "prometheus:prometheus:golang-github-prometheus")
 	;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|test|slurm|packages]" >&2
+	echo "usage: scripts/deps.sh [demo|bench|test|slurm|site|packages]" >&2
 	exit 2
 	;;
 esac
@@ -67,8 +68,9 @@ if [ ${#debs[@]} -gt 0 ]; then
 		export DEBIAN_FRONTEND=noninteractive
 		$sudo apt-get -qq update </dev/null
 		$sudo apt-get -qq -y --no-install-recommends install "${debs[@]}" </dev/null >/dev/null
-		# The package starts a server on port 9090, which nobody has asked for: the tests start their own.
-		if [[ " ${debs[*]} " == *" prometheus "* ]]; then $sudo systemctl disable --now prometheus >/dev/null 2>&1 || true; fi
+		for pair in prometheus:prometheus openssh-server:ssh; do # these packages start a server that nobody has asked for: the tests start their own
+			if [[ " ${debs[*]} " == *" ${pair%:*} "* ]]; then $sudo systemctl disable --now "${pair#*:}" >/dev/null 2>&1 || true; fi
+		done
 	else
 		echo "deps: packages are missing: install them and run this again: dnf install ${rpms[*]}" >&2
 		exit 1
