@@ -5,9 +5,14 @@
 set -euo pipefail
 [ -n "${SITE:-}" ] || MODE=roce exec "$(dirname "$0")/site.sh" "$0"
 
-fail() { echo "site: FAILED: $*" >&2; tail -n 20 "$SITE/out" "$SITE/err" >&2; exit 1; }
+fail() {
+	grep -E 'WARN|ERROR' "$SITE"/log/[sc]? | tail -n 40 >&2 || true
+	tail -n 20 "$SITE/err" >&2
+	echo "site: FAILED: $*" >&2
+	exit 1
+}
 bench=(rfs-bench cluster --nodes 'c[1-8]' --dir /mnt -N2 -b16m -s50 -n50 -D2)
-named() { python3 -c 'import json, sys; print(*sorted(f["kind"] + " " + f["part"] for f in json.load(sys.stdin)["verdict"] if "part" in f), sep=", ")' <"$SITE/out"; }
+named() { jq -r '[.verdict[] | select(.part) | .kind + " " + .part] | sort | join(", ")' "$SITE/out"; }
 nothing_left() {
 	for _ in $(seq 300); do
 		pgrep -f cluster-worker >/dev/null || break

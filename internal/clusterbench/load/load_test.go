@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -103,9 +102,7 @@ func TestReadersCompare(t *testing.T) {
 		if _, err2 := w.phase(t, p); err1 != nil || err2 != nil {
 			t.Fatalf("%+v: %v, %v", tt, err1, err2)
 		}
-		inOwn, _ := filepath.Glob(w.runs[0] + "/n0/set.1/*")
-		inShared, _ := filepath.Glob(w.runs[0] + "/set/*")
-		path := append(inOwn, inShared...)[0]
+		path := w.runs[0] + "/set/0/file.0.0"
 		b, _ := os.ReadFile(path)
 		for _, at := range []int{0, 9, len(b) / 2, len(b) - 1} {
 			b[at] ^= 1

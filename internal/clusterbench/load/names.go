@@ -20,14 +20,18 @@ func (r *fileRank) eachFile(rank int, bytes int64, do func(path string, key uint
 }
 
 func (r *fileRank) create() task { return r.eachFile(r.me, r.Set.Size, r.writeFile) }
-func (r *fileRank) load() task   { return r.eachFile(r.next(), r.Set.Size, r.readFile) }
+
+// load opens the files for writing, too, because mdtest does.
+func (r *fileRank) load() task {
+	return r.eachFile(r.neighbour(2), r.Set.Size, func(path string, key uint64) error { return r.readFile(path, unix.O_RDWR, key) })
+}
 
 func (r *fileRank) stat() task {
-	return r.eachFile(r.next(), 0, func(path string, _ uint64) error { return r.statFile(path) })
+	return r.eachFile(r.neighbour(1), 0, func(path string, _ uint64) error { return r.statFile(path) })
 }
 
 func (r *fileRank) unlink() task {
-	return r.eachFile(r.next(), 0, func(path string, _ uint64) error {
+	return r.eachFile(r.neighbour(3), 0, func(path string, _ uint64) error {
 		return again("unlink", path, func() error { return unix.Unlink(path) })
 	})
 }
@@ -47,8 +51,8 @@ func (r *fileRank) writeFile(path string, key uint64) error {
 	return r.pieces(r.file.write)
 }
 
-func (r *fileRank) readFile(path string, key uint64) error {
-	if err := r.file.open(path, unix.O_RDONLY, key); err != nil {
+func (r *fileRank) readFile(path string, flags int, key uint64) error {
+	if err := r.file.open(path, flags, key); err != nil {
 		return err
 	}
 	return r.pieces(r.readPiece)
@@ -66,9 +70,9 @@ func (r *fileRank) pieces(move func(b []byte, off int64) error) error {
 	return r.file.close()
 }
 
-// find lists the directory of the next rank, and looks at the files with "01" in their names, as the IO500 does.
+// find lists the directory of another rank, and looks at the files with "01" in their names, as the IO500 does.
 func (r *fileRank) find() task {
-	path := r.dir(r.next())
+	path := r.dir(r.neighbour(2))
 	var dir *os.File
 	var seen int64
 	return task{

@@ -10,8 +10,8 @@
 // In each measured directory a run has these files:
 //
 //	rfs-bench-ID/                      the run
-//	  n3/ior-easy.1.17/                a set of rank 17 of node 3
-//	  ior-hard.2/                      a set that all ranks share
+//	  n3/                              of node 3, which looks it up and changes it
+//	  ior-easy.1/17/                   the files of rank 17 in the first set; those of a shared set are all in 0/
 package load
 
 import (
@@ -104,7 +104,7 @@ const (
 	Command   Kind = "command"
 
 	Write  Kind = "write"  // a record of a file
-	Read   Kind = "read"   // a record of a file of the next node
+	Read   Kind = "read"   // a record of a file of another node
 	Random Kind = "random" // 4 KiB of it
 	Create Kind = "create" // a file with its bytes
 	Stat   Kind = "stat"

@@ -63,5 +63,5 @@ func (r *fileRank) importModule(i int64) error {
 			return err
 		}
 	}
-	return r.readFile(compiled, mix(uint64(i)))
+	return r.readFile(compiled, os.O_RDONLY, mix(uint64(i)))
 }

@@ -28,12 +28,20 @@ type fileRank struct {
 // fileRanks returns the tasks of the node's ranks. For a phase that makes a set, it makes the set's directories.
 func (w *Worker) fileRanks(p *Phase, taskOf func(*fileRank) task) (tasks []task, err error) {
 	content := pattern(max(min(p.Set.Size, p.Set.Transfer), p.Set.Header, block))
+	makes := p.Kind == Write || p.Kind == Create || p.Kind == Tree
+	if makes {
+		w.own = nil
+		if err := os.Mkdir(w.runs[p.Set.Dir]+"/"+p.Set.Name, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+			return nil, err
+		}
+	}
 	for i := range p.Ranks {
 		r := &fileRank{Phase: p, run: w.runs[p.Set.Dir], me: w.index*p.Ranks + i, buf: bytes.Clone(content)}
 		if p.Set.Check {
 			r.want = content
 		}
-		if (p.Kind == Write || p.Kind == Create || p.Kind == Tree) && r.ownsDir() {
+		if makes && r.ownsDir() {
+			w.own = append(w.own, r.dir(r.me))
 			if err := os.Mkdir(r.dir(r.me), 0o700); err != nil {
 				return nil, err
 			}
@@ -60,13 +68,16 @@ func (r *fileRank) ownsDir() bool { return !r.Set.Shared || r.me == 0 }
 // dir returns the directory that has the files of a rank.
 func (r *fileRank) dir(rank int) string {
 	if r.Set.Shared {
-		return r.run + "/" + r.Set.Name
+		rank = 0
 	}
-	return fmt.Sprintf("%s/%s/%s.%d", r.run, nodeDir(rank/r.Ranks), r.Set.Name, rank%r.Ranks)
+	return fmt.Sprintf("%s/%s/%d", r.run, r.Set.Name, rank)
 }
 
-// next returns the rank whose files this one reads: that in the same place on the next node.
-func (r *fileRank) next() int { return (r.me + r.Ranks) % (r.Nodes * r.Ranks) }
+// neighbour returns the rank in the same place n nodes further on, or on the next node if that would be this one. Each phase
+// that uses a set takes another n, as in mdtest, so that it finds nothing in a cache.
+func (r *fileRank) neighbour(n int) int {
+	return (r.me + max(n%r.Nodes, 1)*r.Ranks) % (r.Nodes * r.Ranks)
+}
 
 // names returns the paths of a rank's small files, and the keys of their stamps.
 func (r *fileRank) names(rank int) func(i int64) (path string, key uint64) {

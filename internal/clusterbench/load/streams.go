@@ -55,7 +55,7 @@ func (r *fileRank) openCold(path string, key uint64) error {
 }
 
 func (r *fileRank) read() task {
-	path, key, offset := r.stream(r.next())
+	path, key, offset := r.stream(r.neighbour(1))
 	return task{
 		begin: func() error {
 			if err := r.openCold(path, key); err != nil {
@@ -72,11 +72,7 @@ func (r *fileRank) read() task {
 
 // random reads each block once at most. With three nodes or more, it reads on a node that has neither written nor read the file.
 func (r *fileRank) random() task {
-	rank := r.next()
-	if r.Nodes > 2 {
-		rank = (rank + r.Ranks) % (r.Nodes * r.Ranks)
-	}
-	path, key, offset := r.stream(rank)
+	path, key, offset := r.stream(r.neighbour(2))
 	blocks := r.Set.Size / block
 	return task{
 		begin: func() error {

@@ -29,6 +29,7 @@ type Worker struct {
 	index   int // of the node
 	join    Join
 	runs    []string // the run's directory in each measured one
+	own     []string // the directories of its ranks in the newest set
 	cluster cluster
 	team    atomic.Pointer[team] // of the phase under way
 }
@@ -165,10 +166,8 @@ func (w *Worker) Close() error {
 		t.end()
 	}
 	errs := []error{w.cluster.close()}
+	_ = parallel.Each(w.own, 16, os.RemoveAll)
 	for _, run := range w.runs {
-		own := filepath.Join(run, nodeDir(w.index))
-		sets, _ := os.ReadDir(own)
-		_ = parallel.Each(sets, 16, func(e os.DirEntry) error { return os.RemoveAll(filepath.Join(own, e.Name())) })
 		var err error
 		for range 3 {
 			if err = os.RemoveAll(run); err == nil {
