@@ -35,6 +35,7 @@ type Crew struct {
 	kill    chan struct{}
 	changed chan struct{}
 	running sync.WaitGroup
+	looked  time.Time // when await last looked at the deadlines
 
 	mu      sync.Mutex // guards the fields of the workers
 	workers []*worker
@@ -53,7 +54,7 @@ type worker struct {
 
 // Start starts the processes. log gets what they print beside their messages, from any goroutine.
 func Start(processes []Process, log func(line string)) *Crew {
-	c := &Crew{log: log, kill: make(chan struct{}), changed: make(chan struct{}, 1), byName: map[string]*worker{}}
+	c := &Crew{log: log, looked: time.Now(), kill: make(chan struct{}), changed: make(chan struct{}, 1), byName: map[string]*worker{}}
 	for _, p := range processes {
 		for _, node := range p.Nodes {
 			c.byName[node] = &worker{node: node, deadline: time.Now().Add(startLimit)}
@@ -206,8 +207,13 @@ func (c *Crew) await(ctx context.Context, watch Watcher, done func(*worker) (boo
 		var waiting []string
 		var errs []error
 		now := time.Now()
+		stopped := now.Sub(c.looked) > silenceLimit/2 // after Ctrl-Z, say, the workers' beats are still in the pipes
+		c.looked = now
 		c.mu.Lock()
 		for _, w := range c.workers {
+			if stopped {
+				w.deadline = now.Add(silenceLimit)
+			}
 			if w.gone == nil && now.After(w.deadline) {
 				c.lose(w, errors.New("it does not answer: is the node up?"))
 			}

@@ -26,8 +26,10 @@ func memoryTasks(p *Phase) ([]task, error) {
 	rows := min(int64(max(coldRank, coldBytes/len(tasks)))/row+1, p.Steps)
 	for i := range tasks {
 		source, shards := make([]byte, rows*row), make([][]byte, p.K+p.M)
-		for n := copy(source, pattern(row)); n < len(source); n *= 2 { // untouched pages would all be the same page of zeros
-			copy(source[n:], source[:n])
+		tasks[i].prepare = func() { // a page lies on the NUMA node of the thread that touches it first
+			for n := copy(source, pattern(row)); n < len(source); n *= 2 {
+				copy(source[n:], source[:n])
+			}
 		}
 		for j := range shards {
 			shards[j] = make([]byte, erasure.Piece)

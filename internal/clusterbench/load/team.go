@@ -18,6 +18,7 @@ import (
 
 // A task is the work of one rank in one phase. Only step is never nil.
 type task struct {
+	prepare func() // runs on the rank's thread, outside the measured time
 	begin   func() error
 	step    func(ctx context.Context, i int64) (ops, bytes int64, err error)
 	finish  func() error
@@ -52,7 +53,7 @@ type rank struct {
 	_          [64]byte // the next rank counts in another cache line
 }
 
-// newTeam starts the ranks. Those that make system calls get a thread and a processor each, as the processes of IOR have.
+// newTeam starts the ranks. With threads each gets a thread and a processor of its own, as the processes of IOR have.
 func newTeam(tasks []task, steps int64, threads bool) *team {
 	t := &team{steps: steps}
 	if threads {
@@ -68,6 +69,9 @@ func newTeam(tasks []task, steps int64, threads bool) *team {
 		t.ended.Go(func() {
 			if threads {
 				ownThread()
+			}
+			if r.prepare != nil {
+				r.prepare()
 			}
 			started.Done()
 			for lap := range r.laps {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -29,6 +30,7 @@ type Worker struct {
 	index   int // of the node
 	join    Join
 	runs    []string // the run's directory in each measured one
+	onRFS   bool     // the first of them
 	own     []string // the directories of its ranks in the newest set
 	cluster cluster
 	team    atomic.Pointer[team] // of the phase under way
@@ -84,6 +86,7 @@ func (w *Worker) joinRun(j Join) (h Host, err error) {
 		w.runs = append(w.runs, filepath.Join(strings.ReplaceAll(dir, "{node}", w.Node), j.Name))
 	}
 	list, err := w.fileSystems()
+	w.onRFS = err == nil && list[0].Type == "rfs"
 	return Host{runtime.NumCPU(), vfs.OS.BootID(), list}, err
 }
 
@@ -130,7 +133,7 @@ func (w *Worker) enter(ctx context.Context) (c Cluster, err error) {
 		return c, err
 	}
 	w.cluster.dir, w.cluster.name = w.runs[0], nodeDir(w.index)
-	if w.index == 0 {
+	if w.index == 0 && w.onRFS {
 		if c, err = w.cluster.describe(ctx, w.join.Config); err != nil {
 			c = Cluster{Why: err.Error()}
 		}
@@ -146,16 +149,18 @@ func (w *Worker) prepare(ctx context.Context, p *Phase) error {
 	var tasks []task
 	var err error
 	f, onFiles := fileTasks[p.Kind]
+	inMemory := p.Kind == Copy || p.Kind == Checksum || p.Kind == Encode
 	switch {
 	case w.index >= p.Nodes:
 	case onFiles:
 		tasks, err = w.fileRanks(p, f)
-	case p.Kind == Copy || p.Kind == Checksum || p.Kind == Encode:
+	case inMemory:
+		debug.FreeOSMemory() // so that the ranks get new pages
 		tasks, err = memoryTasks(p)
 	default:
 		tasks, err = w.cluster.tasks(ctx, p, w.index)
 	}
-	w.team.Store(newTeam(tasks, p.Steps, onFiles))
+	w.team.Store(newTeam(tasks, p.Steps, onFiles || inMemory))
 	return err
 }
 
