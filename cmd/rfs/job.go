@@ -121,7 +121,7 @@ paths. A mount of one job shows that job only.`,
 				}
 			}
 			return askMounts(o, c, show, func(m *admin.Mounts) (all []attr.JobSpace, err error) {
-				found, err := m.Jobs(args[0])
+				found, err := m.Jobs(c.Context(), args[0])
 				for _, j := range found {
 					all, pools = append(all, j.JobSpace), append(pools, j.PoolName)
 				}

@@ -48,7 +48,7 @@ func (o *options) lacksKey() error {
 	return nil
 }
 
-// askMounts prints what ask learns from the mounts of this node.
+// askMounts prints what ask learns from the mounts of this node, also if it has failed for some paths.
 func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), ask func(*admin.Mounts) ([]T, error)) error {
 	if o.timeout < 0 {
 		return cli.Usage("--timeout %v: want a time above 0", o.timeout)
@@ -60,9 +60,12 @@ func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), a
 	if len(points) == 0 && !o.local {
 		return fmt.Errorf("%w (without a key the command asks a mount of rfs, but this node has none)", o.lacksKey())
 	}
-	all, err := admin.AskMounts(c.Context(), points, cmp.Or(o.timeout, admin.AskTimeout), c.ErrOrStderr(), ask)
+	all, err := ask(&admin.Mounts{Points: points, Timeout: cmp.Or(o.timeout, admin.AskTimeout), Notes: c.ErrOrStderr()})
 	if !o.local && (errors.Is(err, door.ErrNotMounted) || errors.Is(err, os.ErrNotExist)) {
 		err = fmt.Errorf("%w (paths are local, since you have no readable cluster key; rfs is mounted on %s)", err, cli.Name(points[0]))
 	}
-	return answer(o, c, append([]T{}, all...), err, show)
+	if err != nil && len(all) == 0 {
+		return err
+	}
+	return errors.Join(answer(o, c, append([]T{}, all...), nil, show), err)
 }

@@ -41,7 +41,9 @@ while [[ $(admin quota ls) == *+* ]]; do :; done
 
 says 0 'quota of used limit files limit /mnt/all/jobs/1 0 B 10.0 MiB 1 50 /mnt/all/p * user 1234 1000 B 5.00 MiB 3 - group 5050 0 B - 0 30' user quota ls
 says 0 '!(*closed*|*passage*|*jobs/2*|*4321*|*group 77*)' user quota ls
-says 0 '* /mnt/all/p 2.93 KiB 1.00 GiB * passage/in 1000 B *' user quota ls link passage/in
+says 0 '* /mnt/all/p 2.93 KiB 1.00 GiB * passage/in 1000 B * user 1234 *' user quota ls link passage/in
+says 0 'quota of used limit files limit user 1234 1000 B 5.00 MiB 3 -' user quota ls ..
+says 4 '* 1000 B 2 open rfs: du nope: no such file*' user du nope open
 says 1 '*permission denied' user quota ls ../jobs/2
 says 1 '*only the quotas of your own*' user quota ls --user 4321
 says 0 '*"closed": 4*' eval 'user du --json || true'
@@ -68,9 +70,10 @@ says 0 '!(5120 *)' as "${df[@]}" ../jobs/2
 
 cd /mnt; mount --bind all/p/open bound
 admin --key-file "$CLIENT_KEY" mount -o log=/mnt/job.log --job 1 --background job; umount all
-says 0 '* /mnt/bound 2.93 KiB * /mnt/job 0 B 10.0 MiB 2 50 user *' user quota ls
+says 0 '* above /mnt/bound 2.93 KiB * /mnt/job 0 B 10.0 MiB 2 50 user *' user quota ls
 says 0 '1: active, * path /mnt/job, mounted by 1 clients' user job show 1
 says 4 '*no space that you may enter*' admin job show --local 2
+admin quota set --user 1234 --files 4; says 0 '* user 1234 * 4 4 full' user quota ls --user 1234
 `
 
 func TestUsersSeeTheirOwn(t *testing.T) {

@@ -101,7 +101,7 @@ func newStat(o *options) *cobra.Command {
 		Args: cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
 			if o.asksMount() {
-				return askMounts(o, c, admin.ShowFiles, func(m *admin.Mounts) ([]admin.FileStatus, error) { return m.Stat(args, stripes) })
+				return askMounts(o, c, admin.ShowFiles, func(m *admin.Mounts) ([]admin.FileStatus, error) { return m.Stat(c.Context(), args, stripes) })
 			}
 			return listPaths(o, c, args, admin.ShowFiles, func(ctx context.Context, fs *admin.Files, p string) ([]admin.FileStatus, error) {
 				s, err := admin.StatFile(ctx, fs, p, stripes)
@@ -130,18 +130,7 @@ read are named and left out, and the exit code is 1.`,
 			if !o.asksMount() {
 				return listPaths(o, c, args, admin.ShowTreeSizes, admin.SizeOfTree)
 			}
-			closed := 0
-			err := askMounts(o, c, admin.ShowTreeSizes, func(m *admin.Mounts) ([]admin.TreeSize, error) {
-				sums, err := m.Sizes(args)
-				for _, s := range sums {
-					closed += s.Closed
-				}
-				return sums, err
-			})
-			if err == nil && closed > 0 {
-				err = errors.New("du: the sums lack the files of directories that you may not read")
-			}
-			return err
+			return askMounts(o, c, admin.ShowTreeSizes, func(m *admin.Mounts) ([]admin.TreeSize, error) { return m.Sizes(c.Context(), args) })
 		},
 	}
 	o.localFlag(c)

@@ -137,7 +137,7 @@ While files that were there before the quota are counted, a + stands behind the 
 Once a user or group has had a quota, all users and groups are counted, and the list of all has them, too.
 
 ` + localHelp + `
-The list has your own user and groups then, and the directories that you can enter. For a DIR it has the quota that counts it.`,
+The list has your own user and groups then, and the directories that you can enter. For a DIR it has the quotas that apply to you there.`,
 		Example: "  rfs quota ls\n  rfs quota ls --local .\n  rfs quota ls --user ada\n  rfs quota ls --json /jobs/4711 | jq '.[0].used.bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
 			if o.asksMount() {
@@ -145,7 +145,7 @@ The list has your own user and groups then, and the directories that you can ent
 				if err != nil {
 					return err
 				}
-				return askMounts(o, c, admin.ShowQuotas, func(m *admin.Mounts) ([]admin.QuotaLine, error) { return m.Quotas(names, accounts) })
+				return askMounts(o, c, admin.ShowQuotas, func(m *admin.Mounts) ([]admin.QuotaLine, error) { return m.Quotas(c.Context(), names, accounts) })
 			}
 			lines := []admin.QuotaLine{}
 			var err error

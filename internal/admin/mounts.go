@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -15,225 +17,186 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/door"
+	"rfs/internal/parallel"
 	"rfs/raftmeta/attr"
 )
 
-// Mounts answers the commands of a user without a key, through the mounts of this node. Paths are local.
+// Mounts answers the commands of a user without a key, through the mounts of this node. Paths are local. Its methods
+// go on after a path that fails, and return the answers of the others with the errors.
 type Mounts struct {
-	client door.Client
-	points []string
-	notes  io.Writer // for what is missing from an answer
+	Points  []string
+	Timeout time.Duration // for each answer of a mount
+	Notes   io.Writer     // for what is missing from an answer
 }
 
-// AskMounts returns what ask does. It gives up when ctx ends, or when no mount has answered for timeout. ask is left
+// askAt returns what ask learns at the place of a path. It gives up when ctx ends or the mount is silent. ask is left
 // behind then, since only the end of the process ends its system call.
-func AskMounts[T any](ctx context.Context, points []string, timeout time.Duration, notes io.Writer, ask func(*Mounts) ([]T, error)) ([]T, error) {
-	silence := time.NewTimer(timeout)
+func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask func(*door.Place) ([]T, error)) (list []T, err error) {
+	silence := time.NewTimer(m.Timeout)
 	defer silence.Stop()
-	m := &Mounts{door.Client{Answered: func() { silence.Reset(timeout) }}, points, notes}
-	var all []T
+	var answer []T
 	done := make(chan error, 1)
 	go func() {
-		var err error
-		all, err = ask(m)
+		p, err := (&door.Client{Answered: func() { silence.Reset(m.Timeout) }}).Open(path, follow)
+		if err == nil {
+			answer, err = ask(p)
+			p.Close()
+		}
 		done <- err
 	}()
 	select {
-	case err := <-done:
-		return all, err
+	case err = <-done:
+		list = answer
 	case <-silence.C:
-		return nil, fmt.Errorf("the mount has not answered for %v: %w; --timeout waits longer", timeout, rfs.ErrUnavailable)
+		err = fmt.Errorf("its mount has not answered for %v: %w; --timeout waits longer", m.Timeout, rfs.ErrUnavailable)
 	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
-// at runs do with the place of a path.
-func (m *Mounts) at(path string, follow bool, do func(*door.Place) error) error {
-	p, err := m.client.Open(path, follow)
-	if err == nil {
-		defer p.Close()
-		err = do(p)
+		err = ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", cli.Name(path), err)
+		err = fmt.Errorf("%s: %w", cli.Name(path), err)
 	}
-	return nil
+	return list, err
 }
 
-// everywhere runs do with each mount that the user may open, and then with the working directory if that is on one. A mount that fails
-// is named, and left out. It is an error if none answers.
-func (m *Mounts) everywhere(do func(*door.Place) error) error {
-	answered := false
-	var failures []error
-	for i, path := range append(slices.Clone(m.points), ".") {
-		switch err := m.at(path, true, do); {
-		case err == nil:
-			answered = true
-		case i < len(m.points) && !errors.Is(err, unix.EACCES) && !errors.Is(err, door.ErrNotMounted) && !errors.Is(err, os.ErrNotExist):
-			failures = append(failures, err)
+// askEach is askAt for several paths, whose symbolic links it does not follow.
+func askEach[T any](ctx context.Context, m *Mounts, command string, paths []string, ask func(*door.Place) (T, error)) (all []T, err error) {
+	var errs []error
+	for _, path := range paths {
+		one, err := askAt(ctx, m, path, false, func(p *door.Place) ([]T, error) {
+			v, err := ask(p)
+			return []T{v}, err
+		})
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		} else if err != nil {
+			errs = append(errs, fmt.Errorf("%s %w", command, err))
+		} else {
+			all = append(all, one...)
 		}
 	}
-	if !answered && len(failures) == 0 {
-		return fmt.Errorf("this node has no mount of rfs that you may read: %w", rfs.ErrNotFound)
+	return all, errors.Join(errs...)
+}
+
+// askAll asks all mounts that the user may open at once, and the working directory if that is on one. The mount of the working directory
+// comes first in the answer. A mount that fails is named. It is an error if none answers.
+func askAll[T any](ctx context.Context, m *Mounts, ask func(*door.Place) ([]T, error)) ([]T, error) {
+	paths := slices.Clone(m.Points)
+	cwd, _ := unix.Getwd()
+	if i := slices.IndexFunc(paths, func(point string) bool { return strings.HasPrefix(cwd+"/", point+"/") }); i > 0 {
+		paths[0], paths[i] = paths[i], paths[0]
 	}
-	if !answered {
-		return failures[0]
+	paths = append(paths, ".")
+	lists, errs := make([][]T, len(paths)), make([]error, len(paths))
+	_ = parallel.For(len(paths), len(paths), func(i int) error {
+		lists[i], errs[i] = askAt(ctx, m, paths[i], true, ask)
+		return nil
+	})
+	all := slices.Concat(lists...)
+	answered := len(all) > 0 || slices.Contains(errs, nil)
+	failures := slices.DeleteFunc(errs[:len(m.Points)], func(err error) bool {
+		return err == nil || errors.Is(err, unix.EACCES) || errors.Is(err, door.ErrNotMounted) || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ENOTDIR)
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case !answered:
+		return nil, append(failures, notFound("this node has no mount of rfs that you may read"))[0]
 	}
 	for _, err := range failures {
-		fmt.Fprintln(m.notes, "rfs:", err)
+		fmt.Fprintln(m.Notes, "rfs:", err)
 	}
-	return nil
+	return all, nil
+}
+
+func notFound(format string, args ...any) error {
+	return cli.WithCode(fmt.Errorf(format, args...), cli.ExitNotFound)
 }
 
 // Stat is StatFile for local paths. The kernel gives the attributes, so that owners are those of the user's namespace.
-func (m *Mounts) Stat(paths []string, stripes int) (all []FileStatus, err error) {
-	for _, path := range paths {
-		err := m.at(path, false, func(p *door.Place) (err error) {
-			st := &p.Stat
-			s := FileStatus{Path: path, Entry: entryOf(filepath.Base(path), &attr.Attr{Inode: rfs.InodeID(st.Ino), Mode: uint32(st.Mode), Nlink: st.Nlink,
-				UID: st.Uid, GID: st.Gid, Size: int64(st.Size), Mtime: time.Unix(st.Mtime.Sec, int64(st.Mtime.Nsec)).UnixNano()})}
-			if s.Layout, err = p.Layout(stripes); err == nil && st.Mode&attr.TypeMask == attr.TypeLink {
-				s.Link, err = os.Readlink(path)
-			}
-			all = append(all, s)
-			return err
-		})
-		if err != nil {
-			return nil, fmt.Errorf("stat %w", err)
+func (m *Mounts) Stat(ctx context.Context, paths []string, stripes int) ([]FileStatus, error) {
+	return askEach(ctx, m, "stat", paths, func(p *door.Place) (s FileStatus, err error) {
+		st := &p.Stat
+		s = FileStatus{Path: p.Path, Entry: entryOf(filepath.Base(p.Path), &attr.Attr{Inode: rfs.InodeID(st.Ino), Mode: uint32(st.Mode), Nlink: st.Nlink,
+			UID: st.Uid, GID: st.Gid, Size: int64(st.Size), Mtime: time.Unix(st.Mtime.Sec, int64(st.Mtime.Nsec)).UnixNano()})}
+		if s.Layout, err = p.Layout(stripes); err == nil && st.Mode&attr.TypeMask == attr.TypeLink {
+			s.Link, err = os.Readlink(p.Path)
 		}
-	}
-	return all, nil
+		return s, err
+	})
 }
 
 // Sizes is SizeOfTree for local paths, or for the working directory if there is none.
-func (m *Mounts) Sizes(paths []string) (all []TreeSize, err error) {
+func (m *Mounts) Sizes(ctx context.Context, paths []string) ([]TreeSize, error) {
 	if len(paths) == 0 {
 		paths = []string{"."}
 	}
-	for _, path := range paths {
-		s := TreeSize{Path: path}
-		err := m.at(path, false, func(p *door.Place) (err error) {
-			s.Quota, err = p.Sum(func(dir string) {
-				s.Closed++
-				fmt.Fprintf(m.notes, "rfs: du %s: permission denied\n", cli.Name(dir))
-			})
-			return err
+	sums, err := askEach(ctx, m, "du", paths, func(p *door.Place) (s TreeSize, err error) {
+		s.Path = p.Path
+		s.Quota, err = p.Sum(func(dir string) {
+			s.Closed++
+			fmt.Fprintf(m.Notes, "rfs: du %s: permission denied\n", cli.Name(dir))
 		})
-		if err != nil {
-			return nil, fmt.Errorf("du %w", err)
-		}
-		all = append(all, s)
+		return s, err
+	})
+	if err == nil && slices.ContainsFunc(sums, func(s TreeSize) bool { return s.Closed > 0 }) {
+		err = errors.New("du: the sums lack the files of directories that you may not read")
 	}
-	return all, nil
+	return sums, err
 }
 
-// Quotas returns the quotas of some accounts, or all that the user sees if there is none. The account 0 is that of the path in names.
-func (m *Mounts) Quotas(names []string, accounts []rfs.InodeID) (lines []QuotaLine, err error) {
+// Quotas returns the quotas of some accounts, or all that the user sees if there is none. The account 0 stands for those that apply at the path in names.
+func (m *Mounts) Quotas(ctx context.Context, names []string, accounts []rfs.InodeID) (lines []QuotaLine, err error) {
 	var all []door.Quota
 	if len(names) == 0 {
-		all, err = m.allQuotas()
+		all, err = askAll(ctx, m, (*door.Place).Quotas)
 	}
-	for i := 0; i < len(names) && err == nil; i++ {
-		var some []door.Quota
-		some, err = m.quotasOf(names[i], accounts[i])
-		all = append(all, some...)
+	for i, name := range names {
+		some, failed := m.quotasOf(ctx, name, accounts[i])
+		if failed == nil && len(some) == 0 {
+			failed = notFound("%s: it has no quota that you may see", cli.Name(name))
+		}
+		all, err = append(all, some...), errors.Join(err, failed)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("quota ls: %w", err)
-	}
+	seen := map[string]bool{} // several mounts may show one quota
 	for _, q := range all {
-		lines = append(lines, NewQuotaLine(q.Account, string(q.Local)))
+		if key := fmt.Sprint(q.Cluster, " ", q.Dir); !seen[key] {
+			l := NewQuotaLine(q.Account, string(q.Local))
+			l.Above, seen[key] = q.Above, true
+			lines = append(lines, l)
+		}
 	}
 	slices.SortStableFunc(lines, QuotaLine.Compare)
-	return lines, nil
+	if err != nil {
+		err = fmt.Errorf("quota ls: %w", err)
+	}
+	return lines, err
 }
 
-// quotasOf returns the quota of a path, or those of a user or group in the clusters that are mounted.
-func (m *Mounts) quotasOf(name string, account rfs.InodeID) ([]door.Quota, error) {
-	var found quotaSet
+// quotasOf returns the quotas that apply at a path, or those of a user or group in the clusters that are mounted.
+func (m *Mounts) quotasOf(ctx context.Context, name string, account rfs.InodeID) ([]door.Quota, error) {
 	if account == 0 {
-		err := m.at(name, true, func(p *door.Place) error { return found.add(p, 0) })
-		return found.all, err
+		return askAt(ctx, m, name, true, (*door.Place).Limits)
 	}
-	var refusal error
-	err := m.everywhere(func(p *door.Place) error {
-		err := found.add(p, account)
-		if errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrPermission) {
-			refusal, err = fmt.Errorf("%s: %w", name, err), nil
-		}
-		return err
-	})
-	if err == nil && len(found.all) == 0 {
-		err = refusal
+	list, err := askAll(ctx, m, func(p *door.Place) ([]door.Quota, error) { return p.Quota(account) })
+	if err != nil {
+		err = fmt.Errorf("%s: %w", name, err)
 	}
-	return found.all, err
-}
-
-func (m *Mounts) allQuotas() ([]door.Quota, error) {
-	var found quotaSet
-	err := m.everywhere(func(p *door.Place) error {
-		if err := found.add(p, 0); err != nil && !errors.Is(err, rfs.ErrNotFound) {
-			return err
-		}
-		list, err := p.Quotas()
-		found.keep(list...)
-		if errors.Is(err, door.ErrUnknownCaller) {
-			fmt.Fprintf(m.notes, "rfs: %s: %v\n", cli.Name(p.Path), err)
-			return nil
-		}
-		return err
-	})
-	return found.all, err
+	return list, err
 }
 
 // Jobs returns the spaces of a job that the user may enter.
-func (m *Mounts) Jobs(name string) (all []door.Job, err error) {
+func (m *Mounts) Jobs(ctx context.Context, name string) (all []door.Job, err error) {
 	if name == "" {
 		return nil, cli.Usage("job show: name a job")
 	}
-	err = m.everywhere(func(p *door.Place) error {
-		found, err := p.Jobs(name)
-		for _, j := range found {
-			if !slices.ContainsFunc(all, func(k door.Job) bool { return k.Inode == j.Inode && k.Created.Equal(j.Created) }) {
-				all = append(all, j)
-			}
+	found, err := askAll(ctx, m, func(p *door.Place) ([]door.Job, error) { return p.Jobs(name) })
+	for _, j := range found {
+		if !slices.ContainsFunc(all, func(k door.Job) bool { return k.Inode == j.Inode && k.Created.Equal(j.Created) }) {
+			all = append(all, j)
 		}
-		return err
-	})
-	if err == nil && len(all) == 0 {
-		err = fmt.Errorf("job %s has no space that you may enter on a mount of this node: %w", cli.Name(name), rfs.ErrNotFound)
+	}
+	if len(all) == 0 {
+		err = cmp.Or(err, notFound("job %s has no space that you may enter on a mount of this node", cli.Name(name)))
 	}
 	return all, err
-}
-
-// A quotaSet has each quota once, though several mounts show it.
-type quotaSet struct {
-	all  []door.Quota
-	seen map[quotaKey]bool
-}
-
-type quotaKey struct {
-	cluster string
-	account rfs.InodeID
-}
-
-// add asks a place for a quota.
-func (s *quotaSet) add(p *door.Place, account rfs.InodeID) error {
-	q, err := p.Quota(account)
-	if err == nil {
-		s.keep(q)
-	}
-	return err
-}
-
-func (s *quotaSet) keep(list ...door.Quota) {
-	if s.seen == nil {
-		s.seen = map[quotaKey]bool{}
-	}
-	for _, q := range list {
-		if k := (quotaKey{q.Cluster, q.Dir}); !s.seen[k] {
-			s.seen[k], s.all = true, append(s.all, q)
-		}
-	}
 }

@@ -62,6 +62,7 @@ func SetQuota(ctx context.Context, cl *node.Cluster, account rfs.InodeID, limit 
 // QuotaLine is a directory, user or group with a quota, as `rfs quota ls` shows it.
 type QuotaLine struct {
 	Path     string      `json:"path,omitempty"`
+	Above    bool        `json:"above,omitempty"` // the directory is somewhere above Path
 	Inode    rfs.InodeID `json:"inode,omitempty"`
 	User     string      `json:"user,omitempty"`
 	UID      *uint32     `json:"uid,omitempty"`
@@ -113,13 +114,15 @@ func (l QuotaLine) of() string {
 		return "user " + l.User
 	case l.Group != "":
 		return "group " + l.Group
+	case l.Above:
+		return "above " + l.Path
 	}
 	return cmp.Or(l.Path, "inode "+l.Inode.String())
 }
 
 // ShowQuotas prints a table of quotas.
 func ShowQuotas(w io.Writer, lines []QuotaLine) {
-	t := cli.Table(w, "quota of", "used", "limit", "files", "limit")
+	t := cli.Table(w, "quota of", "used", "limit", "files", "limit", "")
 	for _, l := range lines {
 		more, limit, files := "", "-", "-"
 		if l.Counting {
@@ -131,7 +134,11 @@ func ShowQuotas(w io.Writer, lines []QuotaLine) {
 		if l.Limit.Files > 0 {
 			files = strconv.FormatInt(l.Limit.Files, 10)
 		}
-		t.AppendRow([]any{cli.Name(l.of()), cli.Bytes(l.Used.Bytes) + more, limit, strconv.FormatInt(l.Used.Files, 10) + more, files})
+		var full string
+		if l.Limit.Bytes > 0 && l.Used.Bytes >= l.Limit.Bytes || l.Limit.Files > 0 && l.Used.Files >= l.Limit.Files {
+			full = "full"
+		}
+		t.AppendRow([]any{cli.Name(l.of()), cli.Bytes(l.Used.Bytes) + more, limit, strconv.FormatInt(l.Used.Files, 10) + more, files, full})
 	}
 	t.Render()
 }

@@ -91,7 +91,7 @@ func (p *Place) Jobs(name string) (all []Job, err error) {
 		}
 		for _, j := range list {
 			if j.Path == "/" {
-				j.Path = p.pathOf(j.Inode)
+				j.Path, _ = p.pathOf(j.Inode)
 			} else if j.Path != "" {
 				j.Path = filepath.Join(p.Path, j.Path)
 			}

@@ -20,6 +20,7 @@ type Quota struct {
 	attr.Account
 	Cluster string
 	Local   []byte `json:",omitempty"` // the mount gives it from the place on
+	Above   bool   `json:"-"`          // the directory is somewhere above Local, where the user cannot look
 }
 
 var quotaOf = define("quota", (*visit).quota)
@@ -57,7 +58,7 @@ func (v *visit) maySeeQuota(a *attr.Attr) error {
 // show returns an account without what it says of directories above.
 func (v *visit) show(a attr.Account, path string) Quota {
 	a.Around, a.Path = 0, ""
-	return Quota{a, v.files.Map().ClusterID.String(), []byte(path)}
+	return Quota{Account: a, Cluster: v.files.Map().ClusterID.String(), Local: []byte(path)}
 }
 
 // isOwn reports whether an account is that of the caller's user, or of one of its groups.
@@ -69,42 +70,61 @@ func (v *visit) isOwn(id rfs.InodeID) bool {
 // ErrUnknownCaller says that the mount does not know whose quotas to show.
 var ErrUnknownCaller = errors.New("the mount cannot tell your user and groups, because it runs in another pid namespace or is mounted with mapped ids")
 
-// Quota returns the quota of a user or group, or for 0 the one that counts the place.
-func (p *Place) Quota(account rfs.InodeID) (Quota, error) {
+// Quota returns the quota of a user or group, or for 0 the one that counts the place. The list is empty if there is none.
+func (p *Place) Quota(account rfs.InodeID) ([]Quota, error) {
 	q, err := quotaOf.ask(p, account)
 	switch {
 	case errors.Is(err, unix.ENODATA):
-		err = fmt.Errorf("it has no quota: %w", rfs.ErrNotFound)
+		return nil, nil
 	case errors.Is(err, unix.EPERM):
-		err = fmt.Errorf("%w: without a cluster key you see only the quotas of your own user and groups", rfs.ErrPermission)
+		return nil, fmt.Errorf("%w: without a cluster key you see only the quotas of your own user and groups", rfs.ErrPermission)
 	case errors.Is(err, unix.ESRCH):
-		err = ErrUnknownCaller
+		return nil, ErrUnknownCaller
+	case err != nil:
+		return nil, err
+	case account == 0:
+		path, found := p.pathOf(q.Dir)
+		q.Local, q.Above = []byte(path), !found
 	}
-	if err == nil && account == 0 {
-		q.Local = []byte(p.pathOf(q.Dir))
-	}
-	return q, err
+	return []Quota{q}, nil
 }
 
-// pathOf returns the path of a directory at or above the place. If the mount does not show it, that is the path of the mount.
-func (p *Place) pathOf(dir rfs.InodeID) string {
+// pathOf returns the path of a directory at or above the place. If the user cannot find it, that is the highest one that they can.
+func (p *Place) pathOf(dir rfs.InodeID) (path string, found bool) {
 	if p.Stat.Ino == uint64(dir) {
-		return p.Path
+		return p.Path, true
 	}
 	path, err := filepath.EvalSymlinks(p.Path)
 	if cwd, _ := unix.Getwd(); !filepath.IsAbs(path) {
 		path = filepath.Join(cwd, path)
 	}
 	if err != nil {
-		return p.Path
+		return p.Path, false
 	}
-	for path != filepath.Dir(path) && p.shares(unix.AT_FDCWD, filepath.Dir(path)) {
+	for !found && path != filepath.Dir(path) && p.shares(unix.AT_FDCWD, filepath.Dir(path)) {
 		path = filepath.Dir(path)
-		if st, _ := statx(unix.AT_FDCWD, path, 0); st.Ino == uint64(dir) {
-			break
-		}
+		st, _ := statx(unix.AT_FDCWD, path, 0)
+		found = st.Ino == uint64(dir)
 	}
-	return path
+	return path, found
+}
+
+var ownLimits = define("limits", func(v *visit, _ struct{}) (list []Quota, err error) {
+	all, err := v.ownLimits()
+	for _, a := range all {
+		list = append(list, v.show(a, ""))
+	}
+	return list, err
+})
+
+// Limits returns the quotas that apply to the user at the place: the one that counts it, and those that df compares it with.
+func (p *Place) Limits() ([]Quota, error) {
+	list, err := p.Quota(0)
+	if err != nil {
+		return nil, err
+	}
+	own, err := ownLimits.ask(p, struct{}{})
+	return append(list, own...), err
 }
 
 var quotasPage = define("quotas", (*visit).quotas)
@@ -192,8 +212,12 @@ func (v *visit) mayListDownTo(ino rfs.InodeID, listable map[rfs.InodeID]bool) er
 	return err
 }
 
-// Quotas returns the quotas of the directories below the place that the user can find, and the user's own. With ErrUnknownCaller it returns the former.
+// Quotas returns the quota that counts the place, those of the directories below that the user can find, and the user's own. With ErrUnknownCaller
+// it returns the others.
 func (p *Place) Quotas() (all []Quota, err error) {
+	if all, err = p.Quota(0); err != nil {
+		return nil, err
+	}
 	for from := rfs.InodeID(0); ; {
 		list, err := quotasPage.ask(p, from)
 		for _, q := range list.Quotas {
@@ -256,21 +280,30 @@ func (d *Door) Limits(ctx context.Context, tid uint32, ino rfs.InodeID, ofDir *a
 	if err != nil {
 		return nil, unlessHidden(err)
 	}
+	own, err := v.ownLimits()
+	if err != nil {
+		return nil, unlessHidden(err)
+	}
+	return append(all, own...), nil
+}
+
+// ownLimits returns the quotas of the caller's user, and of the group that its new files get at the place, if it is in that group.
+func (v *visit) ownLimits() (all []attr.Account, err error) {
 	if v.caller == nil {
-		return all, nil
+		return nil, nil
 	}
 	if err := v.maySeeQuota(&v.at); err != nil {
-		return nil, unlessHidden(err)
+		return nil, err
 	}
 	gid := v.caller.GID
 	if v.at.IsDir() && v.at.Mode&unix.S_ISGID != 0 {
 		gid = v.at.GID
 	}
-	for _, id := range d.meta.Limited(attr.Accounts{attr.UserAccount(v.caller.UID), attr.GroupAccount(gid)}) {
+	for _, id := range v.meta.Limited(attr.Accounts{attr.UserAccount(v.caller.UID), attr.GroupAccount(gid)}) {
 		if !v.isOwn(id) {
 			continue
 		}
-		if a, err := d.meta.Usage(ctx, id); err == nil {
+		if a, err := v.meta.Usage(v.ctx, id); err == nil {
 			all = append(all, a)
 		} else if unlessHidden(err) != nil {
 			return nil, err

@@ -3,7 +3,9 @@ package load
 import (
 	"context"
 	"fmt"
+	"time"
 
+	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -96,9 +98,14 @@ func (c *cluster) diskTasks(p *Phase, node int) (tasks []task) {
 	return tasks
 }
 
+// probe calls a target. Like a client it waits while the target is fenced, as during an election, but only until ctx ends.
 func (c *cluster) probe(ctx context.Context, target int, flags uint8, src, dst transport.Buf) ([]byte, error) {
 	t := &c.Targets[target]
-	rep, err := c.lines[t.Server].Call(ctx, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: t.ID, Flags: flags}), src, dst)
+	hdr := wire.AppendCommon(nil, &wire.Common{Target: t.ID, Flags: flags})
+	rep, err := c.lines[t.Server].Call(ctx, wire.OpProbe, hdr, src, dst)
+	for err == nil && rep.Status == wire.StatusUnavailable && pause.For(ctx, 100*time.Millisecond) {
+		rep, err = c.lines[t.Server].Call(ctx, wire.OpProbe, hdr, src, dst)
+	}
 	switch {
 	case err != nil:
 	case rep.Status == wire.StatusOK:
