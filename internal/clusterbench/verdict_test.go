@@ -149,7 +149,7 @@ func TestVerdictNamesEachFault(t *testing.T) {
 	}
 	var text strings.Builder
 	r.Table(&text)
-	for _, want := range []string{"of what the network can give", "and limits them", "c5 falls back to TCP while others use RDMA: memlock is 64 KiB", "% of the links", "all to all, tcp"} {
+	for _, want := range []string{"of what the network can give", "and limits them. It is also slow in reads.", "c5 falls back to TCP while others use RDMA: memlock is 64 KiB", "% of the links", "all to all, tcp"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("no %q in\n%s", want, &text)
 		}

@@ -120,43 +120,49 @@ func (r *Report) comparedKinds() (kinds []string) {
 	return kinds
 }
 
-// slowParts names each slow part once, by the first layer in which it is slow, the slowest first.
-func (r *Report) slowParts(streams map[string]*Result) []Finding {
+// slowParts names each slow part once, by the first measurement in which it is slow. The slowest comes first.
+func (r *Report) slowParts(streams map[string]*Result) (findings []Finding) {
 	type slow struct {
 		Finding
 		factor float64
+		also   []string
 	}
-	var list []slow
-	named := map[string]bool{}
+	var list []*slow
+	named := map[string]*slow{}
 	for _, p := range r.Peers {
 		median := p.Median()
 		for _, part := range p.Parts {
-			key := strings.TrimPrefix(p.Kind, "link of ") + " " + part.Name
-			s := slow{Finding{Kind: p.Kind, Part: part.Name}, median / max(part.Rate, 1)}
-			switch {
-			case named[key]:
-				continue
-			case part.Error != "":
-				s.Text = fmt.Sprintf("%s could not be measured: %s.", subject(p.Kind, part.Name), part.Error)
-			case part.IsSlow(median):
-				s.Text = fmt.Sprintf("%s is %.1f times slower than the median in %s (%s, not %s)", subject(p.Kind, part.Name), s.factor, p.In, ByteRate.Format(part.Rate), ByteRate.Format(median))
-				// Files are spread evenly, so all parts together give as much as if each were this one.
-				if res := streams[p.Direction]; res != nil && p.Payload > 0 && res.Rate >= part.Rate*float64(len(p.Parts))*p.Payload/2 {
-					s.Text += ", and limits them"
-				}
-				s.Text += "."
-			default:
-				continue
+			key, isSlow := strings.TrimPrefix(p.Kind, "link of ")+" "+part.Name, part.IsSlow(median)
+			if s := named[key]; s != nil && isSlow {
+				s.also = append(s.also, p.In)
+			} else if s == nil && (isSlow || part.Error != "") {
+				named[key] = &slow{Finding{p.Kind, part.Name, p.blame(part, median, streams[p.Direction])}, median / max(part.Rate, 1), nil}
+				list = append(list, named[key])
 			}
-			named[key], list = true, append(list, s)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b slow) int { return cmp.Compare(b.factor, a.factor) })
-	findings := make([]Finding, len(list))
-	for i, s := range list {
-		findings[i] = s.Finding
+	slices.SortStableFunc(list, func(a, b *slow) int { return cmp.Compare(b.factor, a.factor) })
+	for _, s := range list {
+		if len(s.also) > 0 {
+			s.Text += " It is also slow in " + strings.Join(s.also, "; ") + "."
+		}
+		findings = append(findings, s.Finding)
 	}
 	return findings
+}
+
+// blame returns the sentence on a slow part. files is the result on files that it may limit, or nil.
+func (p *Peers) blame(part Part, median float64, files *Result) string {
+	if part.Error != "" {
+		return fmt.Sprintf("%s could not be measured: %s.", subject(p.Kind, part.Name), part.Error)
+	}
+	text := fmt.Sprintf("%s is %.1f times slower than the median in %s (%s, not %s)",
+		subject(p.Kind, part.Name), median/part.Rate, p.In, ByteRate.Format(part.Rate), ByteRate.Format(median))
+	// Files are spread evenly, so all parts together give as much as if each were this one.
+	if files != nil && p.Payload > 0 && files.Rate >= part.Rate*float64(len(p.Parts))*p.Payload/2 {
+		text += ", and limits them"
+	}
+	return text + "."
 }
 
 func subject(kind, name string) string {

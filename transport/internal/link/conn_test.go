@@ -26,3 +26,22 @@ func TestShortCallsShareAStream(t *testing.T) {
 		t.Errorf("with the first stream gone: %+v", l)
 	}
 }
+
+// A connection that is restricted to a rail uses both of its links, and waits rather than take another.
+func TestUseRail(t *testing.T) {
+	c := &Conn{t: &Transport{cfg: Config{Streams: 4}}}
+	for i := range 4 {
+		c.links[i].Store(new(link))
+	}
+	if c.UseRail(2) || !c.UseRail(1) {
+		t.Fatal("four links are two rails")
+	}
+	if c.pickLink(0, 0) != c.links[2].Load() || c.pickLink(7, longPayload) != c.links[3].Load() {
+		t.Error("calls use other links than the rail's")
+	}
+	c.links[2].Store(nil)
+	c.links[3].Store(nil)
+	if c.pickLink(0, 0) != nil {
+		t.Error("a call takes another rail")
+	}
+}
