@@ -1,6 +1,7 @@
 package chunkstore
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -27,13 +28,15 @@ func (s *Store) Probe(ctx context.Context, buf []byte, mib int) (write, read tim
 	each := func(move func(g *segment, off int64, p []byte) error) error {
 		return parallel.For(depth, depth, func(lane int) (err error) {
 			for i := lane; i < mib && err == nil; i += depth {
-				err = move(s.segment(extents[i].seg), extents[i].offset(), buf[lane*probeShard:][:probeShard])
+				err = cmp.Or(move(s.segment(extents[i].seg), extents[i].offset(), buf[lane*probeShard:][:probeShard]), ctx.Err())
 			}
 			return err
 		})
 	}
 	start := time.Now()
-	if err := each((*segment).write); err != nil {
+	if err := each((*segment).write); ctx.Err() != nil {
+		return 0, 0, ctx.Err()
+	} else if err != nil {
 		return 0, 0, s.writeFailed("probe", err)
 	}
 	for _, e := range extents {

@@ -2,6 +2,7 @@ package ondemand
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,9 @@ const maxNodes = 1 << 16
 // maxNodeFile limits the bytes of a file with names.
 const maxNodeFile = 16 << 20
 
+// remarks matches the comments of a file with names, and settings like the "slots=4" of MPI's host files.
+var remarks = regexp.MustCompile(`#.*|[ \t][\w-]+=\S*`)
+
 // ParseNodes returns the names in a list of nodes, each once. The list is written as Slurm does, like "n[01-03,07],gpu1", or is the
 // path of a file with a name on each line, which may repeat as in PBS_NODEFILE.
 func ParseNodes(s string) (names []string, err error) {
@@ -23,7 +27,7 @@ func ParseNodes(s string) (names []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		s = string(textfile.Plain(b))
+		s = remarks.ReplaceAllString(string(textfile.Plain(b)), "")
 	}
 	depth := 0
 	for _, part := range strings.FieldsFunc(s, func(r rune) bool {

@@ -10,7 +10,7 @@ import (
 
 func TestNodeLists(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes")
-	if err := os.WriteFile(file, []byte("n1\r\nn1\nn2\n\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("\ufeff# rack 1\r\nn1\r\nn1 # again\nn2 slots=4 max-slots=8\n\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for list, want := range map[string]string{

@@ -4,14 +4,19 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"time"
 
 	"rfs"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// probeMiB is what one probe of the disk writes and reads. The target's clients wait behind that much.
-const probeMiB = 32
+// A probe of the disk writes and reads probeMiB, or as much as the disk does in probeTime. The target's clients wait
+// behind it, and a disk that does not answer for its timeout leaves the cluster.
+const (
+	probeMiB  = 32
+	probeTime = time.Second
+)
 
 // probe serves rfs-bench: it moves payload without the disk, or measures the disk without the network.
 func (s *Server) probe(ctx context.Context, q *request) {
@@ -45,14 +50,24 @@ func (s *Server) probe(ctx context.Context, q *request) {
 }
 
 func (q *request) probeDisk(ctx context.Context, buf []byte) {
+	if !q.t.probing.TryLock() {
+		q.fail(wire.StatusUnavailable, errors.New("another probe is under way"))
+		return
+	}
+	defer q.t.probing.Unlock()
 	_, _ = rand.NewChaCha8([32]byte{}).Read(buf) // a disk may compress zeros
-	write, read, err := q.t.store.Probe(ctx, buf, probeMiB)
+	mib := 1
+	write, read, err := q.t.store.Probe(ctx, buf, mib)
+	if fit := int(probeTime / max(write+read, 1)); err == nil && fit > mib {
+		mib = min(fit, probeMiB)
+		write, read, err = q.t.store.Probe(ctx, buf, mib)
+	}
 	switch {
 	case ctx.Err() != nil:
 		q.fail(wire.StatusCancelled, ctx.Err())
 	case errors.Is(err, rfs.ErrNoSpace): // no write waits for this space, so the target stays in the cluster
 		q.fail(wire.StatusNoSpace, err)
 	default:
-		q.answer(wire.AppendProbeReply(q.head[:0], wire.ProbeReply{Bytes: probeMiB << 20, Write: write, Read: read}), err)
+		q.answer(wire.AppendProbeReply(q.head[:0], wire.ProbeReply{Bytes: int64(mib) << 20, Write: write, Read: read}), err)
 	}
 }

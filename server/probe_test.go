@@ -2,9 +2,12 @@ package server
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"rfs/internal/vfs"
 	"rfs/transport/wire"
 )
 
@@ -28,5 +31,26 @@ func testProbe(t *testing.T) {
 	}
 	if r := c.scrub(d, 0); r.Stored != 0 {
 		t.Errorf("%d bytes are used", r.Stored)
+	}
+}
+
+// A disk that needs a second for each MiB gets only one, and no second probe meanwhile: 32 would outlast its timeout.
+func TestProbeOfASlowDisk(t *testing.T) { synctest.Test(t, testProbeOfASlowDisk) }
+
+func testProbeOfASlowDisk(t *testing.T) {
+	c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "replica:2", 2)
+	d := c.member(0)
+	hdr := wire.AppendCommon(nil, &wire.Common{Target: d.id, Flags: wire.FlagDisk})
+	d.disk.OnOp(func(op vfs.Op, name string) {
+		if op == vfs.OpWrite && strings.HasSuffix(name, ".data") {
+			if rep := c.call(d.id, wire.OpProbe, hdr, nil, nil); rep.Status != wire.StatusUnavailable {
+				t.Errorf("a second probe: %v", rep.Status)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+	r, err := wire.DecodeProbeReply(c.call(d.id, wire.OpProbe, hdr, nil, nil).Header)
+	if err != nil || r.Bytes != 1<<20 {
+		t.Errorf("%+v, %v", r, err)
 	}
 }

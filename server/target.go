@@ -48,6 +48,8 @@ type target struct {
 	purged     atomic.Uint64 // rises with each deletion (dropShards)
 	purgedSafe atomic.Uint64 // purged, before the last flush for a PURGE
 
+	probing sync.Mutex // held by the one probe of the disk
+
 	traffic traffic
 	stripes [1024]sync.Mutex // see Server's Locks
 

@@ -56,24 +56,27 @@ when the run ends, also by Ctrl-C or a crash. The run loads the whole cluster, s
 				if o.Nodes, err = ondemand.ParseNodes(nodes); err != nil {
 					return cli.Usage("--nodes: %w", err)
 				}
+				if info, err := os.Stat(nodes); err == nil && info.Mode().IsRegular() && o.Nodes[0] == nodes {
+					return cli.Usage("--nodes %s could be a file or a host: write ./%[1]s for the file, or %[1]s, with the comma for the host", nodes)
+				}
 			}
 			if err := checkWritable(page); err != nil {
 				return cli.Usage("--html: %w", err)
 			}
 			o.Progress = c.ErrOrStderr()
 			r, err := clusterbench.Run(c.Context(), o)
-			if err != nil {
+			if r == nil {
 				return err
 			}
 			if asCSV {
-				return errors.Join(r.CSV(c.OutOrStdout()), writePage(page, r))
+				return errors.Join(err, r.CSV(c.OutOrStdout()), writePage(page, r))
 			}
-			return errors.Join(report(c, r, nil, func(w io.Writer, r *results.Report) { r.Table(w) }), writePage(page, r))
+			return errors.Join(err, report(c, r, nil, func(w io.Writer, r *results.Report) { r.Table(w) }), writePage(page, r))
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&nodes, "nodes", "", "`LIST` of nodes, like node[01-32], or the path of a file with a name on each line (default: this machine)")
-	f.StringVar(&o.Dir, "dir", "", "`DIR` that all nodes have; {node} in it stands for the node's name")
+	f.StringVar(&o.Dir, "dir", "", "`DIR` that all nodes share; {node} in it stands for the node's name")
 	f.StringArrayVar(&o.Against, "against", nil, "run the phases on files in `DIR=NAME`, too, in turns with --dir")
 	f.StringSliceVar(&o.Only, "only", nil, "run only layers and phases whose names contain one of these `WORDS`")
 	f.StringVar(&o.Launch, "launch", "", "`COMMAND` that runs another command on {node}, like \"ssh -l root {node}\" (default: srun in a Slurm job, else ssh)")

@@ -31,7 +31,7 @@ type run struct {
 	sets    int          // made so far
 }
 
-// Run measures. It leaves no file and no process behind, also when ctx ends.
+// Run measures. It leaves no file and no process behind, also when ctx ends. After a failure it returns the phases that have finished, if any.
 func Run(ctx context.Context, o Options) (*report.Report, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -50,17 +50,24 @@ func runOn(ctx context.Context, o Options, processes []crew.Process) (_ *report.
 		return nil, err
 	}
 	r.crew = crew.Start(processes, r.screen.say)
-	for _, step := range []func(context.Context) error{r.join, r.checkSpace, r.enter, r.layers, r.files, r.scaling, r.fallbacks} {
+	for _, step := range []func(context.Context) error{r.join, r.checkSpace, r.enter, r.layers, r.files, r.scaling, r.fallbacks, r.outages} {
 		if err = step(ctx); err != nil {
 			break
 		}
 	}
-	if err = errors.Join(err, r.end()); err != nil {
-		return nil, err
+	if ctx.Err() != nil {
+		r.screen.say("The workers remove their files. Another Ctrl-C does not wait for that.")
+	}
+	ended := r.end()
+	if err != nil && (len(r.report.Results) == 0 || ctx.Err() != nil) {
+		return nil, errors.Join(err, ended)
+	}
+	if err != nil {
+		r.report.Failures = append(r.report.Failures, fmt.Sprintf("The run has ended early: %v", err))
 	}
 	r.setCeilings()
 	r.report.Finish()
-	return r.report, nil
+	return r.report, errors.Join(err, ended)
 }
 
 // ask gives all workers an order, and shows what they do meanwhile.
@@ -116,7 +123,10 @@ func (r *run) enter(ctx context.Context) error {
 	if _, err := ask[struct{}](ctx, r, "making directories", load.Order{Make: true}); err != nil {
 		return err
 	}
-	clusters, err := ask[load.Cluster](ctx, r, "making directories", load.Order{Enter: true})
+	if _, err := ask[struct{}](ctx, r, "making directories", load.Order{Enter: true}); err != nil {
+		return err
+	}
+	clusters, err := ask[load.Cluster](ctx, r, "asking the cluster", load.Order{Describe: true})
 	if err != nil {
 		return err
 	}

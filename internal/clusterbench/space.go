@@ -57,14 +57,18 @@ func (r *run) fits(t turn, fs load.FileSystem) error {
 	if bytes <= room {
 		return nil
 	}
-	remedy := fmt.Sprintf("--block-size %dm", int64(room/bytes*float64(r.Block))>>20)
+	option, now := "--block-size %dm", r.Block>>20
 	switch t.set.Size {
 	case hardRecord:
-		remedy = fmt.Sprintf("--segments %d", int64(room/bytes*float64(r.Segments)))
+		option, now = "--segments %d", r.Segments
 	case hardFile, module:
-		remedy = fmt.Sprintf("--items %d", int64(room/bytes*float64(t.set.Count)))
+		option, now = "--items %d", t.set.Count
 	}
-	return fmt.Errorf("%s would write %s, and may take %.0f%% of the %s that are free: use fewer ranks, or %s at most", t.set.Name, size(bytes), 100*fillLimit, cli.Bytes(fs.Bytes), remedy)
+	remedy := "free some space"
+	if most := int64(room / bytes * float64(now)); most > 0 {
+		remedy = "use fewer ranks, or at most " + fmt.Sprintf(option, most)
+	}
+	return fmt.Errorf("%s would write %s, and may take %.0f%% of the %s that are free: %s", t.set.Name, size(bytes), 100*fillLimit, cli.Bytes(fs.Bytes), remedy)
 }
 
 // awaitSpace waits until a turn fits. File systems free the space of removed files in the background.

@@ -23,8 +23,9 @@ import (
 // A site models 8 nodes and 8 servers with 3 disks each. Its measurements scatter by 30%, and one in 50 meets a disturbance.
 // scripts/site/test.sh has the same faults on a real one.
 type site struct {
-	slow map[string]float64 // by which factor a node's link, a server's link or a disk is slower
-	tcp  string             // the node or server without RDMA
+	slow    map[string]float64 // by which factor a node's link, a server's link or a disk is slower
+	tcp     string             // the node or server without RDMA
+	outages bool               // s9 is down, and a disk of s2 goes down
 }
 
 const (
@@ -34,9 +35,10 @@ const (
 
 type siteWorker struct {
 	site
-	index int
-	rand  *rand.Rand
-	phase load.Phase
+	index     int
+	rand      *rand.Rand
+	phase     load.Phase
+	described int
 }
 
 func nodeName(i int) string   { return fmt.Sprint("c", i+1) }
@@ -60,8 +62,11 @@ func (w *siteWorker) Do(ctx context.Context, o load.Order) (any, error) {
 		return load.Host{CPUs: 4, Boot: nodeName(w.index), FileSystems: []load.FileSystem{{Type: report.RFS, Bytes: 1 << 50, Files: -1}}}, nil
 	case o.Space:
 		return []load.FileSystem{{Bytes: 1 << 50, Files: -1}}, nil
-	case o.Enter:
+	case o.Describe:
 		c := load.Cluster{K: 4, M: 2}
+		if w.described++; w.outages {
+			c.Down = []string{"s9/nvme0", "s9/nvme1", "s2/nvme1"}[:1+w.described]
+		}
 		for i := range siteDisks {
 			if c.Targets = append(c.Targets, load.Target{Name: diskName(i), Server: i / 3}); i%3 == 0 {
 				c.Servers = append(c.Servers, serverName(i/3))
@@ -156,6 +161,9 @@ func TestVerdictNamesEachFault(t *testing.T) {
 	}
 	if got := named(site{tcp: "s4"}.measure(t, 1)); !slices.Equal(got, []string{"server s4"}) {
 		t.Errorf("a server without RDMA: named %q", got)
+	}
+	if r := (site{outages: true}).measure(t, 1); !slices.Equal(named(r), []string{"server s2", "server s9"}) || !slices.Equal(r.WentDown, []string{"s2/nvme1"}) {
+		t.Errorf("outages: %+v", r.Verdict)
 	}
 }
 

@@ -43,7 +43,7 @@ func (f *Facts) Checks() (all []Check) {
 		name  string
 		check func() *Check
 	}{
-		{"fuse", f.fuse}, {"configuration", f.configuration}, {"keys", f.keys}, {"rdma", f.rdma}, {"memlock", f.memlock},
+		{"fuse", f.fuse}, {"mounts", f.mounts}, {"configuration", f.configuration}, {"keys", f.keys}, {"rdma", f.rdma}, {"memlock", f.memlock},
 		{"metadata", f.metadata}, {"clocks", f.clocks}, {"versions", f.versions}, {"links", f.links}, {"mtu", f.mtu}, {"cluster", f.cluster},
 	} {
 		if c := x.check(); c != nil {
@@ -59,6 +59,20 @@ func (f *Facts) fuse() *Check {
 		return found(health.Critical, "", "%s", f.FUSEError)
 	}
 	return fine("/dev/fuse opens, on Linux %s", f.Kernel)
+}
+
+func (f *Facts) mounts() *Check {
+	var dead []string
+	for point, why := range f.DeadMounts {
+		dead = append(dead, cli.Name(point)+": "+why)
+	}
+	switch slices.Sort(dead); {
+	case len(dead) > 0:
+		return found(health.Critical, "if the cluster answers, `rfs umount` the directory and mount it again", "%s", strings.Join(dead, "; "))
+	case len(f.Mounts) > 0:
+		return fine("%d of %[1]d answer", len(f.Mounts))
+	}
+	return nil
 }
 
 func (f *Facts) configuration() *Check {

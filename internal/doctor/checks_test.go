@@ -33,6 +33,7 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 	for want, fault := range map[string]func(*Facts){
 		"":                                       func(*Facts) {},
 		"critical fuse: no such file":            func(f *Facts) { f.FUSEError = "no such file" },
+		"critical mounts: /a: not connected":     func(f *Facts) { f.DeadMounts = map[string]string{"/a": "not connected"} },
 		"critical configuration: missing":        func(f *Facts) { f.Config, f.Status, f.ConfigError = nil, nil, "missing" },
 		"critical keys: denied":                  func(f *Facts) { f.Keys, f.Status, f.KeyError = nil, nil, "denied" },
 		"critical keys: only a scheduler's":      func(f *Facts) { f.Keys[0].Role = rfs.KeyScheduler },

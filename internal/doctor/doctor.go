@@ -8,10 +8,13 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -28,12 +31,13 @@ import (
 
 // Facts are what Examine has found. A text that ends in Error is empty if there was none.
 type Facts struct {
-	Version    version.Info `json:"version"`
-	Transports string       `json:"transports"` // of this build
-	Kernel     string       `json:"kernel"`
-	Root       bool         `json:"root"`
-	Mounts     []string     `json:"mounts"` // the mount points of rfs
-	FUSEError  string       `json:"fuse_error,omitempty"`
+	Version    version.Info      `json:"version"`
+	Transports string            `json:"transports"` // of this build
+	Kernel     string            `json:"kernel"`
+	Root       bool              `json:"root"`
+	Mounts     []string          `json:"mounts"`                // the mount points of rfs
+	DeadMounts map[string]string `json:"dead_mounts,omitempty"` // those that fail or do not answer, with the reason
+	FUSEError  string            `json:"fuse_error,omitempty"`
 
 	Config      *config.Client `json:"config"` // nil after ConfigError
 	ConfigError string         `json:"config_error,omitempty"`
@@ -60,6 +64,7 @@ type Key struct {
 func Examine(ctx context.Context, cfg config.Client, cfgErr error, log *slog.Logger) *Facts {
 	f := &Facts{Version: version.Get(), Transports: node.Transports(), Root: os.Geteuid() == 0, Lockable: hostmem.Lockable(), MTUs: map[string]int{}}
 	f.examineHost()
+	f.examineMounts()
 	if f.ConfigError = textOf(cfgErr); cfgErr != nil {
 		cfg = config.DefaultClient()
 	}
@@ -97,6 +102,39 @@ func (f *Facts) examineHost() {
 	devices, _ := filepath.Glob("/sys/class/infiniband/*") // the pattern is right
 	for _, d := range devices {
 		f.Devices = append(f.Devices, filepath.Base(d))
+	}
+}
+
+// mountTimeout is how long the mounts have to answer.
+const mountTimeout = 5 * time.Second
+
+// examineMounts asks all mounts at once for their free space. A call that hangs is left behind.
+func (f *Facts) examineMounts() {
+	f.DeadMounts = map[string]string{}
+	answers := make(chan [2]string, len(f.Mounts))
+	for _, point := range f.Mounts {
+		f.DeadMounts[point] = fmt.Sprint("it has not answered for ", mountTimeout)
+		go func() {
+			var err error = unix.EINTR
+			for errors.Is(err, unix.EINTR) {
+				err = unix.Statfs(point, new(unix.Statfs_t))
+			}
+			if errors.Is(err, unix.EACCES) { // the mount of another user
+				err = nil
+			}
+			answers <- [2]string{point, textOf(err)}
+		}()
+	}
+	timeout := time.After(mountTimeout)
+	for range f.Mounts {
+		select {
+		case a := <-answers:
+			if f.DeadMounts[a[0]] = a[1]; a[1] == "" {
+				delete(f.DeadMounts, a[0])
+			}
+		case <-timeout:
+			return
+		}
 	}
 }
 

@@ -103,13 +103,16 @@ func (c *cluster) describe(ctx context.Context, path string) (out Cluster, err e
 	targets := slices.SortedFunc(slices.Values(m.Targets), func(a, b placement.Target) int { return cmp.Compare(names[a.ID], names[b.ID]) })
 	servers := map[rfs.NodeID]int{}
 	for _, t := range targets {
+		if t.State != placement.Up {
+			out.Down = append(out.Down, names[t.ID])
+		}
 		if !member[t.ID] || t.State != placement.Up {
 			continue
 		}
 		if _, ok := servers[t.Node]; !ok {
 			servers[t.Node], out.Servers = len(out.Servers), append(out.Servers, m.Node(t.Node).Name)
 		}
-		out.Targets = append(out.Targets, Target{t.ID, names[t.ID], servers[t.Node]})
+		out.Targets = append(out.Targets, Target{t.ID, names[t.ID], servers[t.Node], t.Since})
 	}
 	if len(out.Targets) == 0 {
 		return out, fmt.Errorf("no target of pool %s is up", p.Name)

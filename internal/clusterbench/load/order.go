@@ -2,10 +2,10 @@
 //
 // The orders of a run come in this sequence:
 //
-//	Join, Make, Enter, Connect         once
-//	Dial                               before the phases of a transport or rail
-//	Prepare, Go, (Go,) Collect         for each phase; all have answered Prepare before the first Go, which is the barrier
-//	Mount                              last, when the mounts have reached all servers
+//	Join, Make, Enter, Describe, Connect   first
+//	Dial                                   before the phases of a transport or rail
+//	Prepare, Go, (Go,) Collect             for each phase; all have answered Prepare before the first Go, which is the barrier
+//	Mount, Describe                        last, when the mounts have reached all servers
 //
 // In each measured directory a run has these files:
 //
@@ -22,16 +22,17 @@ import (
 
 // An Order has one field set. The comments name the type of the answer.
 type Order struct {
-	Join    *Join    `json:",omitempty"` // Host
-	Make    bool     `json:",omitempty"` // the first node makes the run's directories
-	Enter   bool     `json:",omitempty"` // all make their own inside; Cluster, from the first node
-	Space   bool     `json:",omitempty"` // []FileSystem, from the first node
-	Connect *Cluster `json:",omitempty"` // Links
-	Dial    *Way     `json:",omitempty"`
-	Prepare *Phase   `json:",omitempty"`
-	Go      *Lap     `json:",omitempty"` // Done
-	Collect bool     `json:",omitempty"` // Sample
-	Mount   bool     `json:",omitempty"` // door.Links of the first directory; zeros if its mount does not tell
+	Join     *Join    `json:",omitempty"` // Host
+	Make     bool     `json:",omitempty"` // the first node makes the run's directories
+	Enter    bool     `json:",omitempty"` // all make their own inside
+	Describe bool     `json:",omitempty"` // Cluster, from the first node
+	Space    bool     `json:",omitempty"` // []FileSystem, from the first node
+	Connect  *Cluster `json:",omitempty"` // Links
+	Dial     *Way     `json:",omitempty"`
+	Prepare  *Phase   `json:",omitempty"`
+	Go       *Lap     `json:",omitempty"` // Done
+	Collect  bool     `json:",omitempty"` // Sample
+	Mount    bool     `json:",omitempty"` // door.Links of the first directory; zeros if its mount does not tell
 }
 
 // Join tells a worker about its run.
@@ -64,6 +65,7 @@ type Cluster struct {
 	K, M    int
 	Servers []string
 	Targets []Target // that are up
+	Down    []string // the names of all targets that are not, of any pool
 }
 
 // A Target is a disk of a Cluster.
@@ -71,6 +73,7 @@ type Target struct {
 	ID     rfs.TargetID
 	Name   string
 	Server int
+	Since  rfs.Epoch // it last came up
 }
 
 // Links are the connections of a node to the servers.

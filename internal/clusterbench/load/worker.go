@@ -44,7 +44,14 @@ func (w *Worker) Do(ctx context.Context, o Order) (any, error) {
 	case o.Make && w.index == 0:
 		return nil, makeDirs(w.runs, "", "is it yours to write?")
 	case o.Enter:
-		return w.enter(ctx)
+		w.cluster.dir, w.cluster.name = w.runs[0], nodeDir(w.index)
+		return nil, makeDirs(w.runs, w.cluster.name, "all nodes must share the file system; to measure a node's own disk, run there without --nodes")
+	case o.Describe && w.index == 0 && w.onRFS:
+		c, err := w.cluster.describe(ctx, w.join.Config)
+		if err != nil {
+			c = Cluster{Why: err.Error()}
+		}
+		return c, nil
 	case o.Space && w.index == 0:
 		return w.fileSystems()
 	case o.Connect != nil:
@@ -116,30 +123,16 @@ func (w *Worker) fileSystems() (list []FileSystem, err error) {
 	return list, nil
 }
 
-func makeDirs(parents []string, name, question string) error {
+func makeDirs(parents []string, name, hint string) error {
 	for _, dir := range parents {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
-			return fmt.Errorf("%w: %s", err, question)
+			return fmt.Errorf("%w: %s", err, hint)
 		}
 	}
 	return nil
 }
 
 func nodeDir(node int) string { return fmt.Sprint("n", node) }
-
-// enter makes the node's directories. The first node also looks for the cluster.
-func (w *Worker) enter(ctx context.Context) (c Cluster, err error) {
-	if err := makeDirs(w.runs, nodeDir(w.index), "do all nodes have the same file system there?"); err != nil {
-		return c, err
-	}
-	w.cluster.dir, w.cluster.name = w.runs[0], nodeDir(w.index)
-	if w.index == 0 && w.onRFS {
-		if c, err = w.cluster.describe(ctx, w.join.Config); err != nil {
-			c = Cluster{Why: err.Error()}
-		}
-	}
-	return c, nil
-}
 
 // prepare makes the tasks of a phase and their directories, outside the measured time.
 func (w *Worker) prepare(ctx context.Context, p *Phase) error {

@@ -103,7 +103,10 @@ func (c Comparison) Table(w io.Writer) {
 	t := newTable(w, []string{"phase", "before", "after", "change", "noise", ""})
 	var slower, faster int
 	for _, x := range c.Changes {
-		change, word := "", ""
+		change, word, noise := "", "", x.Noise
+		if x.After < x.Before { // as a share of the rate before, like the change
+			noise /= 1 + noise
+		}
 		if x.Before > 0 {
 			change = fmt.Sprintf("%+.0f%%", 100*(x.After/x.Before-1))
 		}
@@ -112,7 +115,7 @@ func (c Comparison) Table(w io.Writer) {
 		} else if x.Beyond {
 			word, faster = "faster", faster+1
 		}
-		t.AppendRow([]any{x.Phase, x.Unit.Format(x.Before), x.Unit.Format(x.After), change, fmt.Sprintf("%.0f%%", 100*x.Noise), word})
+		t.AppendRow([]any{x.Phase, x.Unit.Format(x.Before), x.Unit.Format(x.After), change, fmt.Sprintf("%.0f%%", 100*noise), word})
 	}
 	t.Render()
 	fmt.Fprintln(w)

@@ -95,8 +95,8 @@ type heatCell struct {
 	Heat int // from 0, a quarter of the median or less, by 4, the median, to 5; -1: not measured
 }
 
-// mostNamed is how many slow parts a heat map names.
-const mostNamed = 8
+// A heat map names up to mostNamed slow parts. It labels all if there are no more than mostLabelled.
+const mostNamed, mostLabelled = 8, 32
 
 func heatMapOf(p Peers) heatMap {
 	median := p.Median()
@@ -116,6 +116,8 @@ func heatMapOf(p Peers) heatMap {
 		var group string
 		if p.Kind == Disk {
 			group, _, _ = strings.Cut(part.Name, "/")
+		} else if len(p.Parts) <= mostLabelled {
+			group = part.Name
 		}
 		if n := len(m.Groups); n == 0 || m.Groups[n-1].Name != group {
 			m.Groups = append(m.Groups, heatGroup{Name: group})

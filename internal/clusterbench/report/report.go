@@ -25,7 +25,9 @@ type Report struct {
 	Results   []Result   `json:"results"`
 	Peers     []Peers    `json:"peers"`
 	Fallbacks []Fallback `json:"fallbacks,omitempty"`
-	Failures  []string   `json:"failures,omitempty"` // of layers
+	Down      []string   `json:"down,omitempty"`      // targets, when the run began
+	WentDown  []string   `json:"went_down,omitempty"` // during the run
+	Failures  []string   `json:"failures,omitempty"`  // of layers, or of the run
 	Notes     []string   `json:"notes,omitempty"`
 }
 

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -97,7 +98,7 @@ func (r *Report) judge() {
 		}
 		r.Verdict = append(r.Verdict, Finding{Text: text + "."})
 	}
-	faults := r.slowParts(streams)
+	faults := slices.Concat(byServer(r.Down, "were down, and are not measured"), byServer(r.WentDown, "went down during the run"), r.slowParts(streams))
 	for _, f := range r.Fallbacks {
 		faults = append(faults, Finding{f.Kind, f.Name, fmt.Sprintf("%s %s falls back to TCP while others use RDMA: %s.", capital(f.Kind), f.Name, cmp.Or(f.Why, "see `rfs net route`"))})
 	}
@@ -108,6 +109,19 @@ func (r *Report) judge() {
 		faults = []Finding{{Text: fmt.Sprintf("No %s is slower than half the median.", alternatives(kinds))}}
 	}
 	r.Verdict = append(r.Verdict, faults...)
+}
+
+// byServer returns a finding for each server that has some of the targets.
+func byServer(targets []string, what string) (findings []Finding) {
+	disks := map[string][]string{}
+	for _, name := range targets {
+		server, disk, _ := strings.Cut(name, "/")
+		disks[server] = append(disks[server], disk)
+	}
+	for _, server := range slices.Sorted(maps.Keys(disks)) {
+		findings = append(findings, Finding{Server, server, fmt.Sprintf("Server %s has disks that %s: %s. See `rfs status`.", server, what, strings.Join(disks[server], ", "))})
+	}
+	return findings
 }
 
 // comparedKinds returns the kinds of parts of which the run has measured several.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"rfs"
 	"rfs/internal/clusterbench/load"
 	"rfs/internal/clusterbench/report"
 	"rfs/internal/door"
@@ -34,5 +35,25 @@ func (r *run) fallbacks(ctx context.Context) error {
 			r.report.Fallbacks = append(r.report.Fallbacks, report.Fallback{Kind: report.Server, Name: name, Why: r.links[n].WhyTCP[s]})
 		}
 	}
+	return nil
+}
+
+// outages records the targets that were down before the run or during it. Nothing else would name them, since only the others are probed.
+func (r *run) outages(ctx context.Context) error {
+	clusters, err := ask[load.Cluster](ctx, r, "asking the cluster", load.Order{Describe: true})
+	if err != nil {
+		return err
+	}
+	after, since := clusters[0], map[string]rfs.Epoch{}
+	for _, t := range after.Targets {
+		since[t.Name] = t.Since
+	}
+	var during []string
+	for _, t := range r.cluster.Targets {
+		if epoch, up := since[t.Name]; up && epoch != t.Since || slices.Contains(after.Down, t.Name) {
+			during = append(during, t.Name)
+		}
+	}
+	r.report.Down, r.report.WentDown = r.cluster.Down, during
 	return nil
 }
