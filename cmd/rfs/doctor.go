@@ -19,7 +19,7 @@ func newDoctor(o *options) *cobra.Command {
 	var bundle string
 	c := &cobra.Command{
 		Use: "doctor", Short: "Check this node, and write a bundle for a bug report",
-		Long: `Check what a mount on this node needs: FUSE, the configuration, the keys, RDMA ports and locked memory, the metadata replicas,
+		Long: `Check what a mount on this node needs, and whether those that are there answer: FUSE, the configuration, the keys, RDMA ports and locked memory, the metadata replicas,
 clocks, versions, the link to each node, and MTUs. Each finding comes with its remedy. The command exits with 1 if one is critical.
 Run it as the user that mounts, and in the same limits: in a job, if jobs mount.
 
@@ -31,7 +31,8 @@ It does have the names of hosts, the mounts of rfs on this node, and the jobs an
 			ctx, cancel := context.WithTimeout(c.Context(), cmp.Or(o.timeout, admin.AskTimeout))
 			defer cancel()
 			cfg, err := o.client()
-			facts := doctor.Examine(ctx, cfg, err, o.logger())
+			mounts, _ := mountPoints() // the other checks do without them
+			facts := doctor.Examine(ctx, mounts, cfg, err, o.logger())
 			checks := facts.Checks()
 			if err = answer(o, c, checks, c.Context().Err(), doctor.Show); err == nil && bundle != "" {
 				if err = facts.Bundle(bundle); err == nil {

@@ -20,6 +20,9 @@ import (
 const localHelp = `With a readable cluster key, paths are those of the cluster. Without one, or with --local, they are local paths on a mount
 of rfs, and the mount shows what your permissions allow.`
 
+// mountPoints lists the mounts that commands ask. Tests replace it, so that they leave those of other tests alone.
+var mountPoints = mount.Mounts
+
 // localFlag marks a command that a mount can answer.
 func (o *options) localFlag(c *cobra.Command) {
 	c.Flags().BoolVar(&o.local, "local", false, "ask a mount, with local paths and your own permissions (default without a readable cluster key)")
@@ -53,7 +56,7 @@ func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), a
 	if o.timeout < 0 {
 		return cli.Usage("--timeout %v: want a time above 0", o.timeout)
 	}
-	points, err := mount.Mounts()
+	points, err := mountPoints()
 	if err != nil {
 		return err
 	}

@@ -103,6 +103,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("RFS_TEST_IS_RFS") == "1" {
 		main()
 	}
+	mountPoints = func() ([]string, error) { return nil, nil }
 	var err error
 	testBinary, err = os.Executable()
 	err = errors.Join(err, os.Setenv("RFS_TEST_IS_RFS", "1"),

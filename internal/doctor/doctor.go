@@ -24,7 +24,6 @@ import (
 	"rfs/internal/hostfuse"
 	"rfs/internal/hostmem"
 	"rfs/internal/version"
-	"rfs/mount"
 	"rfs/node"
 	"rfs/verbs/discover"
 )
@@ -61,8 +60,8 @@ type Key struct {
 }
 
 // Examine looks at this node, and asks the cluster until ctx ends. cfgErr says why there is no configuration.
-func Examine(ctx context.Context, cfg config.Client, cfgErr error, log *slog.Logger) *Facts {
-	f := &Facts{Version: version.Get(), Transports: node.Transports(), Root: os.Geteuid() == 0, Lockable: hostmem.Lockable(), MTUs: map[string]int{}}
+func Examine(ctx context.Context, mounts []string, cfg config.Client, cfgErr error, log *slog.Logger) *Facts {
+	f := &Facts{Version: version.Get(), Transports: node.Transports(), Root: os.Geteuid() == 0, Mounts: mounts, Lockable: hostmem.Lockable(), MTUs: map[string]int{}}
 	f.examineHost()
 	f.examineMounts()
 	if f.ConfigError = textOf(cfgErr); cfgErr != nil {
@@ -98,7 +97,6 @@ func (f *Facts) examineHost() {
 	_ = unix.Uname(&u) // it fails only for a bad pointer
 	f.Kernel = unix.ByteSliceToString(u.Release[:])
 	f.FUSEError = textOf(hostfuse.Check(f.Root, false))
-	f.Mounts, _ = mount.Mounts()                           // the bundle does without them
 	devices, _ := filepath.Glob("/sys/class/infiniband/*") // the pattern is right
 	for _, d := range devices {
 		f.Devices = append(f.Devices, filepath.Base(d))
