@@ -79,6 +79,7 @@ type cluster struct {
 	mountMu       sync.Mutex
 	mounts        map[*mount]bool
 	clients       atomic.Int64   // that there were
+	unreserved    atomic.Int64   // the sum of the ends of writes that failed for want of space, and were given up
 	zombies       sync.WaitGroup // code of killed processes that has not ended yet
 	metaBack      atomic.Int64   // when all replicas last started after an outage, in ns
 	calmAt        time.Time      // no fault begins after it

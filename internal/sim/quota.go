@@ -43,13 +43,14 @@ func (c *cluster) setQuotas(ctx context.Context) error {
 }
 
 // limited returns an error if the files pass a limit by more than attr.Slack for each client that there was, until ctx ends.
+// A write that has failed holds no reservation, but targets may have its bytes. These count once a writer of the file has died.
 func (c *cluster) limited(ctx context.Context) error {
 	for pause.For(ctx, 100*time.Millisecond) {
 		for _, q := range quotas {
 			is, err := c.admin.Usage(ctx, q.Dir)
 			n := c.clients.Load()
 			over := is.Used.Sub(q.Limit)
-			if err == nil && (over.Bytes > n*attr.Slack.Bytes || over.Files > n*attr.Slack.Files) {
+			if err == nil && (over.Bytes > n*attr.Slack.Bytes+c.unreserved.Load() || over.Files > n*attr.Slack.Files) {
 				return fmt.Errorf("%d clients use %+v of the quota of %s, which is %+v", n, is.Used, attr.NameAccount(q.Dir), q.Limit)
 			}
 		}

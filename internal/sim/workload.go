@@ -291,6 +291,9 @@ func (w *worker) endUnlessOver(o *op, err error) error {
 	case err == nil:
 		w.end(o)
 	case errors.Is(err, rfs.ErrQuota):
+		if o.refused > 0 && o.id != 0 {
+			w.c.unreserved.Add(int64(o.off+o.n) * grain)
+		}
 		w.dirty = w.dirty[:len(w.dirty)-1]
 		w.h.forget(o)
 		return nil
