@@ -6,7 +6,7 @@ set -euo pipefail
 [ -n "${SITE:-}" ] || MODE=roce exec "$(dirname "$0")/site.sh" "$0"
 
 fail() {
-	grep -E 'WARN|ERROR' "$SITE"/log/[sc]? | tail -n 40 >&2 || true
+	grep -E 'WARN|ERROR' "$SITE"/log/[sc]? | sort -t= -k2 | tail -n 20 >&2 || true
 	tail -n 20 "$SITE/err" >&2
 	echo "site: FAILED: $*" >&2
 	exit 1
@@ -47,7 +47,7 @@ end_early() {
 		sleep 0.1
 	done
 	pid=$(cat "$SITE/run.pid") eval "$2"
-	! wait $! 2>/dev/null || fail "$1: exit code 0"
+	if wait $! 2>/dev/null && [ "$2" != 'kill -KILL $pid' ]; then fail "$1: exit code 0"; fi # salloc hides a death by a signal
 	nothing_left "$1"
 }
 for prefix in env "salloc --quiet -N8"; do
