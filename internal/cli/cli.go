@@ -96,7 +96,7 @@ func ExitCode(err error) int {
 // Execute runs the command and returns the exit code. An error is printed to standard
 // error as one line; a configuration gets a line for each of its errors.
 func Execute(ctx context.Context, root *cobra.Command) int {
-	_ = restMonitor() // a failure costs only CPU time
+	_ = RestMonitor(MonitorSlack) // a failure costs only CPU time
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetOut(shown{root.OutOrStdout()})
 	root.SetErr(shown{root.ErrOrStderr()})

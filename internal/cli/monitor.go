@@ -5,17 +5,18 @@ import (
 	"math"
 	"os"
 	"strconv"
+	"time"
 )
 
-// monitorSlack is the time by which the kernel may delay the wake-ups of Go's monitor thread. The
+// MonitorSlack is the usual time by which the kernel may delay the wake-ups of Go's monitor thread. The
 // monitor sleeps for 20 us at a time after the process was idle, as a process is that waits for its
 // peers. With the kernel's default slack of 50 us, these wake-ups are a third to a half of the
 // context switches of a round trip.
-const monitorSlack = "1000000" // ns
+const MonitorSlack = time.Millisecond
 
-// restMonitor sets the timer slack of the monitor, which is the first thread that the runtime starts.
+// RestMonitor sets the timer slack of the monitor, which is the first thread that the runtime starts.
 // It needs CAP_SYS_NICE; without it the monitor keeps the default.
-func restMonitor() error {
+func RestMonitor(slack time.Duration) error {
 	threads, err := os.ReadDir("/proc/self/task")
 	if err != nil {
 		return err
@@ -26,5 +27,5 @@ func restMonitor() error {
 			first = min(first, id)
 		}
 	}
-	return os.WriteFile(fmt.Sprintf("/proc/%d/timerslack_ns", first), []byte(monitorSlack), 0)
+	return os.WriteFile(fmt.Sprintf("/proc/%d/timerslack_ns", first), fmt.Append(nil, slack.Nanoseconds()), 0)
 }

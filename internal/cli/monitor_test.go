@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"os"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,12 +19,12 @@ func TestMonitorRests(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, th := range threads {
-		if b, err := os.ReadFile("/proc/" + th.Name() + "/timerslack_ns"); err == nil && strings.TrimSpace(string(b)) == monitorSlack {
+		if b, err := os.ReadFile("/proc/" + th.Name() + "/timerslack_ns"); err == nil && strings.TrimSpace(string(b)) == strconv.Itoa(int(MonitorSlack)) {
 			return
 		}
 	}
-	if err := restMonitor(); errors.Is(err, syscall.EPERM) {
+	if err := RestMonitor(MonitorSlack); errors.Is(err, syscall.EPERM) {
 		t.Skip("needs CAP_SYS_NICE: ", err)
 	}
-	t.Errorf("none of %d threads has a slack of %s ns", len(threads), monitorSlack)
+	t.Errorf("none of %d threads has a slack of %v", len(threads), MonitorSlack)
 }

@@ -53,7 +53,7 @@ func (c *cluster) open(ctx context.Context, path string) error {
 	if c.conn != nil {
 		return nil
 	}
-	cfg, err := config.LoadClient(cmp.Or(path, os.Getenv("RFS_CONFIG"), config.ClientPath))
+	cfg, err := config.LoadClient(path)
 	if err != nil {
 		return err
 	}

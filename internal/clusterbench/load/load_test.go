@@ -78,6 +78,7 @@ func TestMemory(t *testing.T) {
 
 // Each phase that reads notices one wrong bit, wherever it is.
 func TestReadersCompare(t *testing.T) {
+	t.Chdir("/") // the worker changes it
 	for _, tt := range []struct {
 		make, read Kind
 		set        Set

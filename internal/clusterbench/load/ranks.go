@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 )
 
@@ -18,7 +19,7 @@ var fileTasks = map[Kind]func(*fileRank) task{
 // A fileRank is a rank that works on a set. Ranks are numbered node by node.
 type fileRank struct {
 	*Phase
-	run  string // directory
+	run  string // its directory, in the working directory
 	me   int
 	file file
 	buf  []byte // begins as a copy of the pattern
@@ -28,20 +29,24 @@ type fileRank struct {
 // fileRanks returns the tasks of the node's ranks. For a phase that makes a set, it makes the set's directories.
 func (w *Worker) fileRanks(p *Phase, taskOf func(*fileRank) task) (tasks []task, err error) {
 	content := pattern(max(min(p.Set.Size, p.Set.Transfer), p.Set.Header, block))
+	parent := filepath.Dir(w.runs[p.Set.Dir])
+	if err := os.Chdir(parent); err != nil { // the depth of the measured directory does not count then
+		return nil, err
+	}
 	makes := p.Kind == Write || p.Kind == Create || p.Kind == Tree
 	if makes {
 		w.own = nil
-		if err := os.Mkdir(w.runs[p.Set.Dir]+"/"+p.Set.Name, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+		if err := os.Mkdir(w.join.Name+"/"+p.Set.Name, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 			return nil, err
 		}
 	}
 	for i := range p.Ranks {
-		r := &fileRank{Phase: p, run: w.runs[p.Set.Dir], me: w.index*p.Ranks + i, buf: bytes.Clone(content)}
+		r := &fileRank{Phase: p, run: w.join.Name, me: w.index*p.Ranks + i, buf: bytes.Clone(content)}
 		if p.Set.Check {
 			r.want = content
 		}
 		if makes && r.ownsDir() {
-			w.own = append(w.own, r.dir(r.me))
+			w.own = append(w.own, filepath.Join(parent, r.dir(r.me)))
 			if err := os.Mkdir(r.dir(r.me), 0o700); err != nil {
 				return nil, err
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/cli"
 	"rfs/internal/clusterbench/crew"
 	"rfs/internal/cputime"
 )
@@ -58,8 +59,10 @@ func newTeam(tasks []task, steps int64, threads bool) *team {
 	t := &team{steps: steps}
 	if threads {
 		runtime.GOMAXPROCS(len(tasks) + 2)
+		_ = cli.RestMonitor(Tick) // no goroutine waits for the processor of a rank
 	} else {
 		runtime.SetDefaultGOMAXPROCS()
+		_ = cli.RestMonitor(cli.MonitorSlack)
 	}
 	var started sync.WaitGroup
 	for _, task := range tasks {

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/clusterbench/crew"
+	"rfs/internal/config"
 	"rfs/internal/door"
 	"rfs/internal/parallel"
 	"rfs/internal/version"
@@ -87,6 +89,9 @@ func (w *Worker) Progress() crew.Progress {
 func (w *Worker) joinRun(j Join) (h Host, err error) {
 	if v := version.Get().String(); v != j.Version {
 		return h, cli.Usage("it has rfs-bench %s, and the run %s: install the same on all nodes, or name one on a shared file system with --program", v, j.Version)
+	}
+	if j.Config, err = filepath.Abs(cmp.Or(j.Config, os.Getenv("RFS_CONFIG"), config.ClientPath)); err != nil {
+		return h, err
 	}
 	w.index, w.join = slices.Index(j.Nodes, w.Node), j
 	for _, dir := range j.Dirs {
