@@ -39,8 +39,10 @@ type Config struct {
 	Source  string
 	Options Options
 	Log     *slog.Logger
-	// Links counts the links of FS, for rfs-bench, as node.Network.Links does. It may be nil.
-	Links func() (rdma, tcp int64, whyTCP string)
+	// Network is the node.Network of FS, whose links rfs-bench asks for. It may be nil.
+	Network interface {
+		Links() (rdma, tcp int64, whyTCP string)
+	}
 }
 
 // A Server is a mount. It serves until it is unmounted, by Unmount or by umount(8).
@@ -73,7 +75,7 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.slow = cfg.FS.Trace()
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(door.Meta)
-	s.fs.door = door.New(s.fs.c, meta, cfg.Links)
+	s.fs.door = door.New(s.fs.c, meta, cfg.Network)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))

@@ -227,7 +227,7 @@ func (n *member) mountSpace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.mount, err = mount.Mount(mount.Config{FS: fs, Alone: true, Root: space.Inode, Point: point, Source: "rfs:" + n.spec.Name, Options: mount.DefaultOptions(os.Geteuid() == 0), Log: n.log, Links: cluster.Links})
+	n.mount, err = mount.Mount(mount.Config{FS: fs, Alone: true, Root: space.Inode, Point: point, Source: "rfs:" + n.spec.Name, Options: mount.DefaultOptions(os.Geteuid() == 0), Log: n.log, Network: cluster})
 	if err == nil {
 		cluster.Meta.CountBy(n.mount.Usage)
 	}

@@ -84,15 +84,15 @@ type Meta interface {
 // A Door is the mount's end. Its methods may be called from any goroutine.
 type Door struct {
 	files Files
-	meta  Meta                                    // nil: the mount's client has none, and the door stays shut
-	links func() (rdma, tcp int64, whyTCP string) // may be nil
+	meta  Meta    // nil: the mount's client has none, and the door stays shut
+	net   Network // may be nil
 	dev   atomic.Uint64
 	lists chan struct{} // bounds how many requests hold the list of all quotas
 }
 
 // New returns the door of a mount.
-func New(files Files, meta Meta, links func() (rdma, tcp int64, whyTCP string)) *Door {
-	return &Door{files: files, meta: meta, links: links, lists: make(chan struct{}, 4)}
+func New(files Files, meta Meta, net Network) *Door {
+	return &Door{files: files, meta: meta, net: net, lists: make(chan struct{}, 4)}
 }
 
 // SetDevice tells the door the device number of the mount. Until then it refuses all callers.

@@ -2,6 +2,11 @@ package door
 
 import "rfs"
 
+// A Network counts its links.
+type Network interface {
+	Links() (rdma, tcp int64, whyTCP string)
+}
+
 // Links counts the links of a mount to the servers.
 type Links struct {
 	RDMA, TCP int64
@@ -9,10 +14,10 @@ type Links struct {
 }
 
 var linksRequest = define("links", func(v *visit, _ struct{}) (l Links, err error) {
-	if v.links == nil {
+	if v.net == nil {
 		return l, rfs.ErrUnsupported
 	}
-	l.RDMA, l.TCP, l.WhyTCP = v.links()
+	l.RDMA, l.TCP, l.WhyTCP = v.net.Links()
 	return l, nil
 })
 

@@ -71,7 +71,7 @@ func Serve(ctx context.Context, r Request) (err error) {
 	}
 	fs.IgnoreInterrupt() // a signal unmounts, and unwritten data is still written
 	source := cmp.Or(r.Source, "rfs:"+fs.Map().ClusterID.String()[:8])
-	m, err := mount.Mount(mount.Config{FS: fs.FS, Alone: true, Root: root, Point: dir, Source: source, Options: mo, Log: log, Links: fs.Cluster.Links})
+	m, err := mount.Mount(mount.Config{FS: fs.FS, Alone: true, Root: root, Point: dir, Source: source, Options: mo, Log: log, Network: fs.Cluster})
 	if err != nil {
 		return errors.Join(err, fs.End())
 	}
