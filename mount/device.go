@@ -75,7 +75,7 @@ func (d *device) invalidate(ino uint64, off, n int64) {
 	const size = unsafe.Sizeof(m)
 	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_INVAL_INODE
 	m.body = fuse.NotifyInvalInodeOut{Ino: ino, Off: off, Length: n}
-	_, _ = d.file.Write(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has no such pages
+	d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size))
 }
 
 // store puts one byte into the kernel's page cache, and makes the inode that long at least. It may wait as invalidate does.
@@ -88,7 +88,12 @@ func (d *device) store(ino uint64, off int64, b byte) {
 	const size = unsafe.Offsetof(m.b) + 1
 	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_STORE_CACHE
 	m.body, m.b = fuse.NotifyStoreOut{Nodeid: ino, Offset: uint64(off), Size: 1}, b
-	_, _ = d.file.Write(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
+	d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size))
+}
+
+// notify sends the kernel a message that is no answer, unless the device is closed. The writes of an os.File would wait for each other.
+func (d *device) notify(m []byte) {
+	_ = d.wait.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), m) }) // ENOENT: the kernel has forgotten the inode
 }
 
 // neverPoll makes the kernel ask once whether files can be polled. go-fuse says no for a file of this name. Otherwise the kernel

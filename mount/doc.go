@@ -32,11 +32,11 @@
 // through the page cache. The kernel writes and drops a file's pages when another client opens it and one of them writes.
 // From then on it drops each page 0.2 ms after reading it, and the writes of other clients wait for that. The mount writes only the changed
 // bytes of a dirty page (pages.go). A WRITE's bytes are copied once, from FUSE's buffer into the stripe's; a READ's are
-// put by the client into the reply.
+// put by the client into the reply. Programs that use a ring send their reads and writes past the kernel (ring.go).
 //
 // # Privileges
 //
 // The kernel checks permissions (default_permissions). Clearing set-user-ID,
 // set-group-ID and capabilities upon write, truncate and chown is done here (FUSE_HANDLE_KILLPRIV_V2).
-// Package door has the checks for the few cases that the kernel cannot decide, and answers the commands of users without a key (door.go).
+// Package door has the checks for the few cases that the kernel cannot decide, and answers the commands of users without a key (ioctl.go).
 package mount

@@ -13,19 +13,23 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/ring/hub"
 	"rfs/raftmeta/attr"
 )
 
 // A file is an open file as the kernel holds it.
 type file struct {
 	*resume.File
+	hub.Bindings
+	access uint32 // O_RDONLY, O_WRONLY or O_RDWR; a ring obeys it as the kernel does
+	kept   *keptFile
 	// noCaps and noIDs are fileSystem.privileged+1 at the last check that found no capabilities, and no set-ID bits,
 	// for a write to take away; 0: no check yet.
 	noCaps, noIDs atomic.Uint64
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
 	direct        bool        // it was opened with FOPEN_DIRECT_IO
-	oldAtime      bool        // it was read from kept pages, so that the kernel does not expect a new access time
+	oldAtime      atomic.Bool // it was read from kept pages or by a ring, so that the kernel does not expect a new access time
 	flocked       atomic.Bool // flock(2) was called for it
 	interrupted   atomic.Bool // a READ has failed for a drop of pages (pages.read)
 	opener        uint32      // the user, since the kernel names none in a RELEASE
@@ -67,7 +71,11 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 		f.noIDs.Store(now)
 	}
 	version, _ := f.Versions()
-	keep := fs.kept.open(f.Inode(), version)
+	f.access = flags & unix.O_ACCMODE
+	keep := fs.kept.open(f, version)
+	if fs.opts.Cache == CachePage { // writes leave pages, too
+		f.kept.paged.Store(true)
+	}
 	// The kernel drops the pages of a file each time that it maps a handle for direct I/O. Programs and libraries are mapped by many processes,
 	// and small files are often read again.
 	cached := flags&(unix.O_ACCMODE|unix.O_DIRECT) == unix.O_RDONLY && (f.Program() || f.Size() <= smallFile) && !f.Shared()
@@ -81,7 +89,7 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 		if cached {
 			f.NoteRead()
-			f.oldAtime = f.ReadUnreported()
+			f.oldAtime.Store(f.ReadUnreported())
 		}
 	}
 }
@@ -133,6 +141,9 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 	}
 	var n int
 	forCache, writable := in.ReadFlags&fuse.READ_LOCKOWNER == 0, in.Flags&unix.O_ACCMODE == unix.O_RDWR
+	if forCache {
+		f.kept.paged.Store(true)
+	}
 	if forCache && writable {
 		fs.sizes.noteMapped(f.Inode())
 	}
@@ -249,14 +260,17 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return fs.withFile("flush", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
 		c.isFlush, c.owner = true, in.LockOwner
-		if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) { // a process that closes a file loses its locks of it
+		_ = f.Unbind(c) // if the caller is gone, Flush fails for the same reason
+		// A process that closes a file loses its locks of it.
+		if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) {
+			_ = fs.rings.fence(c)
 			fs.unlock(c, o)
 		}
 		if f.flocked.Load() || fs.locks.heldThrough(f) {
 			defer fs.closing.add(f)
 		}
 		err := f.Flush(c)
-		if f.oldAtime {
+		if f.oldAtime.Load() {
 			fs.pages.drop(in.NodeId, -1, 0) // only the attributes
 		}
 		if c.Err() == nil {
@@ -284,6 +298,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	if c.uid = f.opener; f.closed != nil {
 		f.closed()
 	}
+	_ = f.Unbind(c) // it fails only when the mount is cut off
 	unlocked := fs.closing.release(f)
 	for _, o := range fs.locks.endFile(f) {
 		fs.unlock(c, o)
@@ -294,5 +309,5 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	unlocked()
 	c.status(f.Close(c)) // for the log
 	_, version := f.Versions()
-	fs.kept.close(f.Inode(), version)
+	fs.kept.close(f, version)
 }

@@ -46,6 +46,7 @@ type fileSystem struct {
 	kept    keptPages
 	sizes   sizes
 	noACL   withoutACL
+	rings   rings
 
 	// privileged counts the calls through this mount that could give a file set-ID bits or capabilities. While it stays the same,
 	// a handle that found none need not look again before each write. Bits that another client sets meanwhile go unnoticed.
@@ -88,6 +89,7 @@ const closeTime = 10 * time.Second
 // close ends the files that the kernel did not: after a connection is cut there is no RELEASE.
 func (fs *fileSystem) close() {
 	fs.cutOff()
+	fs.rings.close()
 	ctx, done := context.WithTimeout(context.Background(), closeTime)
 	defer done()
 	for _, f := range fs.files.removeAll() {

@@ -2,6 +2,9 @@ package mount
 
 import (
 	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
 
 	"rfs"
 )
@@ -20,10 +23,16 @@ type keptFile struct {
 	opens     int
 	version   uint64 // when the file was closed; 0: not known
 	forgotten bool   // the kernel has dropped the inode, with its pages
+
+	paged    atomic.Bool  // the kernel may have pages
+	mappable atomic.Int32 // handles through which a mapping can store into them
 }
 
+func (f *keptFile) mayBeDirty() bool { return f.paged.Load() && f.mappable.Load() > 0 }
+
 // open notes that a file is open once more, and reports whether the kernel may keep its pages.
-func (k *keptPages) open(ino rfs.InodeID, version uint64) bool {
+func (k *keptPages) open(h *file, version uint64) bool {
+	ino := h.Inode()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	f := k.files[ino]
@@ -32,16 +41,25 @@ func (k *keptPages) open(ino rfs.InodeID, version uint64) bool {
 		k.files[ino] = f
 	}
 	good := f.opens > 0 || version != 0 && f.version == version
+	if !good {
+		f.paged.Store(false)
+	}
+	if h.kept = f; h.access == unix.O_RDWR {
+		f.mappable.Add(1)
+	}
 	f.opens++
 	f.version, f.forgotten = 0, false
 	return good
 }
 
 // close notes that a handle was closed, and which version of the file it left.
-func (k *keptPages) close(ino rfs.InodeID, version uint64) {
+func (k *keptPages) close(h *file, version uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	f := k.files[ino]
+	ino, f := h.Inode(), h.kept
+	if h.access == unix.O_RDWR {
+		f.mappable.Add(-1)
+	}
 	f.version = max(f.version, version)
 	if f.opens--; f.opens == 0 && (f.version == 0 || f.forgotten) {
 		delete(k.files, ino)

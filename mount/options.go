@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/config"
 )
 
 // Cache says which cache keeps the bytes of files that programs read and write.
@@ -57,6 +59,14 @@ type Options struct {
 	MaxRead       int // bytes of a read request, default MaxIO
 	MaxBackground int // requests that the kernel sends without waiting for their answers (read-ahead, AIO), default 64
 
+	// NoRing refuses the programs that want to send their reads and writes past the kernel.
+	NoRing bool
+	// RingMemory and Rings bound what one user shares with the mount: bytes (0: an eighth of the node's memory), and rings, buffers and connections (0: 4096).
+	RingMemory int64
+	Rings      int
+	// RingPoll is how long the mount watches a ring for the next request, which keeps a processor busy.
+	RingPoll time.Duration
+
 	Debug bool // log each FUSE request
 
 	// Remount changes a mount that is there; see the function Remount.
@@ -96,6 +106,8 @@ var setters = map[string]func(*Options){
 	"noallow_other": func(o *Options) { o.AllowOther = false },
 	"soft":          func(o *Options) { o.Soft = true },
 	"dirsync":       func(o *Options) { o.DirSync = true },
+	"noring":        func(o *Options) { o.NoRing = true },
+	"ring":          func(o *Options) { o.NoRing = false },
 	"debug":         func(o *Options) { o.Debug = true },
 	"rw":            func(o *Options) { o.ReadOnly = false },
 	"hard":          func(o *Options) { o.Soft = false },
@@ -114,6 +126,9 @@ var valued = map[string]func(o *Options, v string) error{
 	"attr_timeout":   func(o *Options, v string) (err error) { o.AttrTimeout, err = duration(v, time.Second); return },
 	"max_read":       func(o *Options, v string) (err error) { o.MaxRead, err = number(v, 4096, MaxIO); return },
 	"max_background": func(o *Options, v string) (err error) { o.MaxBackground, err = number(v, 1, 65535); return },
+	"rings":          func(o *Options, v string) (err error) { o.Rings, err = number(v, 3, 32768); return },
+	"ring_memory":    setRingMemory,
+	"ring_poll":      func(o *Options, v string) (err error) { o.RingPoll, err = duration(v, time.Microsecond); return },
 	"config":         func(o *Options, v string) error { return setText(&o.Config, v) },
 	"key":            func(o *Options, v string) error { return setText(&o.KeyFile, v) },
 	"transport":      func(o *Options, v string) error { return setText(&o.Transport, v) },
@@ -173,6 +188,14 @@ func setCache(o *Options, v string) error {
 		return errors.New("want none (each request goes to the client) or page (the kernel caches what was read)")
 	}
 	return nil
+}
+
+func setRingMemory(o *Options, v string) error {
+	size, err := config.ParseSize(v)
+	if o.RingMemory = size.Bytes; err == nil && size.Bytes < 1<<20 {
+		return errors.New("want at least 1MiB; the option noring turns rings off")
+	}
+	return err
 }
 
 func setText(dst *string, v string) error {

@@ -41,6 +41,7 @@ type call struct {
 	interrupt <-chan struct{}
 	anySignal bool // any signal ends it
 	isFlush   bool
+	byRing    bool                    // a program waits for it, but not in the kernel
 	retry     *retry                  // of the thread, paused; or nil
 	owner     uint64                  // the process's number as an owner of locks; 0: not known
 	waits     atomic.Pointer[waiting] // nil until the call first waits or ends
@@ -82,7 +83,7 @@ func (c *call) end() {
 	if c.retry != nil {
 		c.retry.resume(now.Sub(c.began))
 	}
-	if c.waits.CompareAndSwap(nil, neverWaited) {
+	if c.byRing || c.waits.CompareAndSwap(nil, neverWaited) {
 		return
 	}
 	w := c.waits.Load()
@@ -119,7 +120,7 @@ func (c *call) count(now time.Time) {
 	}
 	uid := c.user()
 	c.fs.usage.Add(uid, c.op, c.bytes, took)
-	if c.interrupt == nil {
+	if c.interrupt == nil && !c.byRing {
 		took = 0 // no program has waited
 	}
 	op := trace.Op{Name: c.op, Inode: node(c.node), UID: uid, PID: c.pid, Bytes: c.bytes}
@@ -134,6 +135,9 @@ const watchAfter = 20 * time.Millisecond
 
 // Done says that the call is about to wait: another worker takes the next requests, and a watcher looks after the caller.
 func (c *call) Done() <-chan struct{} {
+	if c.byRing { // it keeps no worker, and its context ends with the program
+		return c.base.Done()
+	}
 	if c.waits.Load() == nil {
 		if w := newWaiting(c.base); !c.waits.CompareAndSwap(nil, w) {
 			w.cancel()

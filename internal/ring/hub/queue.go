@@ -1,0 +1,206 @@
+package hub
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/ring"
+)
+
+// An Op is a request that has passed the checks.
+type Op struct {
+	File   File
+	Offset int64
+	Bytes  []byte // a part of Region
+	Region *Region
+
+	queue   *queue
+	tag     uint64
+	binding *binding // nil after Done
+	write   bool
+}
+
+// Done completes the request with a count of bytes, a negative errno, or a reason of package ring. Bytes and File must not be used after it.
+func (op *Op) Done(result int64) {
+	if result == -int64(unix.EINTR) { // the ring or the mount ends
+		result = ring.Unbound
+	}
+	op.Region.release()
+	op.binding.release()
+	op.binding = nil
+	op.queue.complete(op.tag, result)
+}
+
+// A queue is the mount's end of a ring.
+type queue struct {
+	ring.Shared
+	of     *session
+	memory *Region
+	bell   *os.File // the eventfd
+	stop   context.CancelFunc
+	ended  chan struct{}
+	tasks  sync.WaitGroup
+	taken  uint32 // only run uses it
+
+	mu        sync.Mutex
+	completed uint32
+}
+
+// shortRead is the longest read that is carried out together with others.
+const shortRead = 64 << 10
+
+func newQueue(s *session, memory *Region, entries, bell int) *queue {
+	memory.keep = true // the program reads the last completions, and Ended
+	return &queue{Shared: ring.Lay(memory.memory, entries), of: s, memory: memory, bell: os.NewFile(uintptr(bell), "eventfd"), ended: make(chan struct{})}
+}
+
+func (q *queue) start(ctx context.Context) {
+	ctx, q.stop = context.WithCancel(ctx)
+	context.AfterFunc(ctx, func() { _ = q.bell.Close() })
+	go func() {
+		defer close(q.ended)
+		if q.run(ctx); ctx.Err() == nil {
+			q.of.end()
+		}
+		q.tasks.Wait()
+		q.Ended.Store(1)
+		q.Wake()
+		q.memory.release()
+	}()
+}
+
+// run takes requests until ctx ends, or the program breaks the ring's rules.
+func (q *queue) run(ctx context.Context) {
+	bell, err := q.bell.SyscallConn()
+	ready := func(uintptr) bool { // the poller reports each write to the eventfd, also if nobody reads it
+		if q.hasRequests() {
+			return true
+		}
+		q.Asleep.Store(1)
+		return q.hasRequests()
+	}
+	for err == nil && ctx.Err() == nil {
+		q.poll(ctx)
+		if err = bell.Read(ready); err == nil && !q.take(ctx) {
+			q.of.hub.cfg.Log.Debug("a program has more requests than its ring has entries; its session ends", "pid", q.of.by.PID)
+			return
+		}
+	}
+}
+
+func (q *queue) hasRequests() bool { return q.Submitted.Load() != q.taken }
+
+// poll watches for a request, for as long as the mount is told to.
+func (q *queue) poll(ctx context.Context) {
+	if limit := q.of.hub.cfg.Poll; limit > 0 {
+		for began := time.Now(); !q.hasRequests() && time.Since(began) < limit && ctx.Err() == nil; {
+			runtime.Gosched()
+		}
+	}
+}
+
+// take begins the submitted requests, and reports whether the ring had room for them. A batch costs one allocation, and one for each task.
+func (q *queue) take(ctx context.Context) bool {
+	n := q.Submitted.Load() - q.taken
+	q.mu.Lock()
+	room := uint32(len(q.Requests)) - (q.taken - q.completed)
+	q.mu.Unlock()
+	if n > room {
+		return false
+	}
+	ops, last := q.admit(int(n))
+	// Short reads stand first. All else keeps its order, so that reads and writes in sequence begin so.
+	slices.SortStableFunc(ops, func(a, b Op) int { return a.rank() - b.rank() })
+	for len(ops) > 0 {
+		n := 1
+		for ops[0].rank() == 0 && n < len(ops) && ops[n].rank() == 0 {
+			n++
+		}
+		task := ops[:n]
+		if ops = ops[n:]; len(ops) == 0 && last {
+			q.carryOut(ctx, task)
+		} else {
+			q.spawn(ctx, task)
+		}
+	}
+	return true
+}
+
+func (op *Op) rank() int {
+	if op.write || len(op.Bytes) > shortRead {
+		return 1
+	}
+	return 0
+}
+
+// admit copies n requests from the ring, completes those that it refuses, and returns the others. It reports whether the program waits for them all.
+func (q *queue) admit(n int) (ops []Op, last bool) {
+	ops = make([]Op, 0, n)
+	q.of.mu.RLock()
+	defer q.of.mu.RUnlock()
+	for range n {
+		r := q.Requests[q.taken%uint32(len(q.Requests))]
+		q.taken++
+		last = r.Flags&ring.Last != 0
+		var op Op
+		if refusal := q.of.admit(&r, &op); refusal != 0 {
+			q.complete(r.Tag, refusal)
+			continue
+		}
+		op.queue, op.write = q, r.Op == ring.Write
+		ops = append(ops, op)
+	}
+	return ops, last
+}
+
+// spawn carries requests out in a goroutine of their own or, if the user has too many, in the ring's.
+func (q *queue) spawn(ctx context.Context, ops []Op) {
+	tasks := q.of.user.tasks
+	select {
+	case tasks <- struct{}{}:
+		q.tasks.Go(func() {
+			q.carryOut(ctx, ops)
+			<-tasks
+		})
+	default:
+		q.carryOut(ctx, ops)
+	}
+}
+
+func (q *queue) carryOut(ctx context.Context, ops []Op) {
+	defer func() {
+		if v := recover(); v != nil {
+			q.of.hub.cfg.Log.Error("bug: a request of a ring panicked, and is answered with EIO", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+			for i := range ops {
+				if ops[i].binding != nil {
+					ops[i].Done(-int64(unix.EIO))
+				}
+			}
+		}
+	}()
+	if files := q.of.hub.cfg.Files; ops[0].write {
+		files.Write(ctx, q.of.by, &ops[0])
+	} else {
+		files.Read(ctx, q.of.by, ops)
+	}
+}
+
+func (q *queue) complete(tag uint64, result int64) {
+	q.mu.Lock()
+	q.Completions[q.completed%uint32(len(q.Completions))] = ring.Completion{Tag: tag, Result: result}
+	q.completed++
+	n := q.completed
+	q.Completed.Store(n)
+	q.mu.Unlock()
+	if q.Waiting.Load() != 0 && int32(n-q.WakeAt.Load()) >= 0 && q.Waiting.Swap(0) != 0 {
+		q.Wake()
+	}
+}

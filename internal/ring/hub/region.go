@@ -1,0 +1,65 @@
+package hub
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+)
+
+// A Region is memory that the mount shares with a program.
+type Region struct {
+	of     *session
+	id     uint32
+	memory []byte
+	users  atomic.Int32 // the session or the ring, and requests
+	keep   bool         // the pages stay for the program when the last user has left
+}
+
+// share makes a region within the user's limits, and returns its memfd.
+func (s *session) share(name string, size int) (r *Region, fd int, err error) {
+	r = &Region{of: s}
+	r.users.Store(1)
+	s.mu.Lock()
+	r.id, err = s.number()
+	s.mu.Unlock()
+	if err == nil {
+		_, err = s.hub.limits.take(s.by.UID, int64(size))
+	}
+	if err != nil {
+		return nil, -1, err
+	}
+	if r.memory, fd, err = sealedMemory(name, size); err != nil {
+		s.hub.limits.give(s.user, int64(size))
+	}
+	return r, fd, err
+}
+
+// sealedMemory maps a new memfd whose size nobody can change. It touches no page.
+func sealedMemory(name string, size int) (memory []byte, fd int, err error) {
+	if fd, err = unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING); err != nil {
+		return nil, -1, err
+	}
+	if err = unix.Ftruncate(fd, int64(size)); err == nil {
+		_, err = unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
+	}
+	if err == nil {
+		memory, err = unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	}
+	if err != nil {
+		return nil, -1, errors.Join(err, unix.Close(fd))
+	}
+	return memory, fd, nil
+}
+
+// release ends one use. The last one discards the pages: those that the mount touched first count for its cgroup, and the program could keep them beyond its limit.
+func (r *Region) release() {
+	if r.users.Add(-1) > 0 {
+		return
+	}
+	if !r.keep {
+		_ = unix.Madvise(r.memory, unix.MADV_REMOVE) // no seal forbids it
+	}
+	_ = unix.Munmap(r.memory) // it fails for bad arguments only
+	r.of.hub.limits.give(r.of.user, int64(len(r.memory)))
+}

@@ -1,0 +1,145 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/hostmem"
+	"rfs/internal/ring"
+	"rfs/internal/ring/hub"
+	"rfs/internal/trace"
+)
+
+// rings carries out the reads and writes that programs send past the kernel (package hub), and keeps the kernel's view of their files right:
+//
+//	the kernel may have dirty pages    the program is told to use the system call
+//	a write would clear set-ID bits    the same: only the kernel knows the writer's capabilities
+//	a write has ended                  the kernel gets the size, and drops its attributes and these pages, before the program hears of the end
+type rings struct {
+	fs  *fileSystem
+	hub *hub.Hub // nil: the mount has no rings
+}
+
+// start lets programs connect, unless the options forbid it.
+func (rs *rings) start(fs *fileSystem) {
+	rs.fs = fs
+	o := fs.opts
+	if o.NoRing {
+		return
+	}
+	cfg := hub.Config{Files: rs, AllowOther: o.AllowOther, Memory: hostmem.Total() / 8, Objects: 4096, Poll: o.RingPoll, Log: fs.log}
+	if o.RingMemory > 0 {
+		cfg.Memory = o.RingMemory
+	}
+	if o.Rings > 0 {
+		cfg.Objects = o.Rings
+	}
+	var err error
+	if rs.hub, err = hub.Start(fs.calls.Any(), cfg); err != nil {
+		fs.log.Warn("the mount has no rings: programs that use librfs take the way through FUSE", "err", err)
+	}
+}
+
+func (rs *rings) close() {
+	if rs.hub != nil {
+		rs.hub.Close()
+	}
+}
+
+// ioctl answers the two commands of package ring.
+func (rs *rings) ioctl(c *call, in *fuse.IoctlIn, request, answer []byte) (result int, err error) {
+	switch {
+	case rs.hub == nil:
+		return 0, syscall.EOPNOTSUPP
+	case in.Cmd == ring.HelloCommand:
+		copy(answer, ring.Bytes(rs.hub.Hello()))
+		return 0, nil
+	case in.Flags&fuse.IOCTL_DIR != 0:
+		return 0, syscall.EISDIR
+	case len(request) != len(ring.Token{}):
+		return 0, syscall.EINVAL
+	}
+	f, err := rs.fs.file(in.Fh)
+	if err != nil {
+		return 0, err
+	}
+	f.oldAtime.Store(true)
+	n, err := rs.hub.Bind(ring.Token(request), c.pid, f)
+	return int(n), err
+}
+
+// fence is hub.Hub.Fence.
+func (rs *rings) fence(c *call) error {
+	if rs.hub == nil {
+		return nil
+	}
+	return rs.hub.Fence(c, c.pid)
+}
+
+// begin is fileSystem.begin for a request of a ring. It ends with ctx, and so with the program.
+func (rs *rings) begin(ctx context.Context, op string, by hub.Program, f *file) *call {
+	return &call{base: ctx, fs: rs.fs, op: op, node: uint64(f.Inode()), pid: by.PID, uid: by.UID, began: time.Now(), work: trace.Work{ID: rs.fs.trace.Add(1)}, byRing: true}
+}
+
+// refusal returns the result of a request that the file's mode of opening forbids, or that has to go through the kernel; else 0.
+func (f *file) refusal(access uint32) int64 {
+	switch {
+	case f.access != access && f.access != unix.O_RDWR:
+		return -int64(syscall.EBADF)
+	case f.kept.mayBeDirty():
+		return ring.Mapped
+	}
+	return 0
+}
+
+func (rs *rings) Write(ctx context.Context, by hub.Program, op *hub.Op) {
+	f := op.File.(*file) //nolint:forcetypeassert // ioctl binds nothing else
+	if result := f.refusal(unix.O_WRONLY); result != 0 || len(op.Bytes) == 0 {
+		op.Done(result)
+		return
+	}
+	c := rs.begin(ctx, "write", by, f)
+	result := rs.write(c, f, op.Bytes, op.Offset)
+	c.end()
+	op.Done(result)
+}
+
+func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
+	if privileged, err := rs.isPrivileged(c, f); err != nil {
+		return -int64(c.status(err))
+	} else if privileged {
+		return ring.Privileged
+	}
+	n, err := f.WriteAt(c, p, off)
+	rs.fs.recent.noteChange(c.node)
+	if c.bytes = n; n == 0 {
+		return -int64(c.status(err))
+	}
+	// Mappings and sendfile(2) end at the kernel's size, without a question. Only a byte in its page cache raises that.
+	rs.fs.sizes.store(c.node, off+int64(n)-1, p[n-1])
+	rs.fs.pages.dropAll(f.Inode(), off, int64(n))
+	return int64(n) // the program hears of an error when it writes the rest
+}
+
+// isPrivileged reports whether a file has set-ID bits or capabilities. The handle remembers that it has none, as in beforeWrite.
+func (rs *rings) isPrivileged(c *call, f *file) (bool, error) {
+	now := rs.fs.privileged.Load() + 1
+	if f.noCaps.Load() == now && f.noIDs.Load() == now {
+		return false, nil
+	}
+	if _, err := rs.fs.c.Getxattr(c, f.Inode(), capName); !errors.Is(err, rfs.ErrNoAttr) {
+		return true, err
+	}
+	if a, err := rs.fs.c.Getattr(c, f.Inode()); err != nil || a.Mode&(setUID|setGID) != 0 {
+		return true, err
+	}
+	f.noCaps.Store(now)
+	f.noIDs.Store(now)
+	return false, nil
+}
