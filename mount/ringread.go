@@ -2,11 +2,7 @@ package mount
 
 import (
 	"context"
-	"errors"
-	"io"
 	"sync"
-
-	"golang.org/x/sys/unix"
 
 	"rfs/internal/ring/hub"
 )
@@ -18,21 +14,4 @@ func (rs *rings) Read(ctx context.Context, by hub.Program, ops []hub.Op) {
 		others.Go(func() { rs.read(ctx, by, &ops[i+1]) })
 	}
 	rs.read(ctx, by, &ops[0])
-}
-
-// read carries out one read.
-func (rs *rings) read(ctx context.Context, by hub.Program, op *hub.Op) {
-	f := op.File.(*file) //nolint:forcetypeassert // ioctl binds nothing else
-	if result := f.refusal(unix.O_RDONLY); result != 0 || len(op.Bytes) == 0 {
-		op.Done(result)
-		return
-	}
-	c := rs.begin(ctx, "read", by, f)
-	n, err := f.ReadAt(c, op.Bytes, op.Offset)
-	result := int64(n)
-	if c.bytes = n; err != nil && !errors.Is(err, io.EOF) {
-		c.bytes, result = 0, -int64(c.status(err))
-	}
-	c.end()
-	op.Done(result)
 }
