@@ -1,0 +1,34 @@
+# Builds librfs.so.1 and librfs-preload.so. Targets: all, lint, install.
+OUT ?= ../bin
+PREFIX ?= /usr/local
+LIBDIR ?= $(PREFIX)/lib
+CFLAGS ?= -O2 -g
+
+# The preload library defines functions that _FORTIFY_SOURCE and _FILE_OFFSET_BITS would rename.
+flags = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wshadow -Werror -fPIC $(CPPFLAGS) $(CFLAGS) -U_FORTIFY_SOURCE -U_FILE_OFFSET_BITS -U_TIME_BITS
+# The libraries stay after dlclose, since threads that end call them. Signal handlers cannot bind symbols lazily.
+link = -shared -pthread -Wl,-z,defs,-z,now,-z,nodelete,-soname,$(@F) $(LDFLAGS)
+core =
+headers = $(wildcard *.h)
+
+.PHONY: all lint install
+all: $(OUT)/librfs.so.1 $(OUT)/librfs-preload.so
+
+$(OUT)/librfs.so.1: librfs.c $(core) $(headers) librfs.map
+	@mkdir -p $(OUT)
+	$(CC) $(flags) -o $@ $(filter %.c,$^) $(link) -Wl,--version-script,librfs.map
+	ln -sf librfs.so.1 $(OUT)/librfs.so
+
+$(OUT)/librfs-preload.so: preload.c $(core) $(headers)
+	@mkdir -p $(OUT)
+	$(CC) $(flags) -o $@ $(filter %.c,$^) $(link) -ldl
+
+lint:
+	for f in *.c; do gcc $(flags) -fanalyzer -c -o /dev/null $$f || exit; done
+
+install: all
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/include rfs.h
+	install -D -m 644 -t $(DESTDIR)$(LIBDIR) $(OUT)/librfs.so.1 $(OUT)/librfs-preload.so
+	ln -sf librfs.so.1 $(DESTDIR)$(LIBDIR)/librfs.so
+	install -d $(DESTDIR)$(LIBDIR)/pkgconfig
+	sed 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|' rfs.pc.in >$(DESTDIR)$(LIBDIR)/pkgconfig/rfs.pc

@@ -1,0 +1,2 @@
+/* The calls that librfs-preload.so takes. */
+#include "rfs.h"
