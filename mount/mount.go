@@ -21,6 +21,7 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/door"
 	"rfs/internal/hostfuse"
+	"rfs/internal/metrics"
 	"rfs/internal/pause"
 )
 
@@ -86,6 +87,7 @@ func Mount(cfg Config) (*Server, error) {
 	watchdog := make(chan func(), 1)
 	go func() {
 		defer close(s.ended)
+		defer metrics.AddSource(s.fs.usage.measure)()
 		if err := s.dev.serve(s.fs.endCalls); err != nil {
 			cfg.Log.Warn("the mount's device could not be closed", "err", err)
 		}

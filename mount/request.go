@@ -119,7 +119,11 @@ func (c *call) count(now time.Time) {
 		took = 0 // it waited for a lock, which is no load
 	}
 	uid := c.user()
-	c.fs.usage.Add(uid, c.op, c.bytes, took)
+	if n := c.fs.usage.of(uid, c.op); c.byRing {
+		n.byRing.add(1, c.bytes, took)
+	} else {
+		n.byFUSE.add(1, c.bytes, took)
+	}
 	if c.interrupt == nil && !c.byRing {
 		took = 0 // no program has waited
 	}

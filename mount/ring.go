@@ -106,7 +106,9 @@ func (rs *rings) Write(ctx context.Context, by hub.Program, op *hub.Op) {
 	}
 	c := rs.begin(ctx, "write", by, f)
 	result := rs.write(c, f, op.Bytes, op.Offset)
-	c.end()
+	if result != ring.Privileged { // else it counts when it comes through the kernel
+		c.end()
+	}
 	op.Done(result)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs/internal/door"
+	"rfs/internal/metrics"
 	"rfs/raftmeta/attr"
 )
 
@@ -16,7 +17,15 @@ type Usage struct{ users table[uint32, userUsage] }
 
 type userUsage struct{ ops table[string, opUsage] }
 
-type opUsage struct{ calls, bytes, time atomic.Int64 }
+type opUsage struct{ byFUSE, byRing opSums }
+
+type opSums struct{ calls, bytes, time atomic.Int64 }
+
+func (n *opSums) add(calls, bytes int, took time.Duration) {
+	n.calls.Add(int64(calls))
+	n.bytes.Add(int64(bytes))
+	n.time.Add(int64(took))
+}
 
 const (
 	// maxUsers is how many users have counts of their own. The others share those of the user id otherUsers.
@@ -26,6 +35,11 @@ const (
 
 // Add counts a request that moved some bytes of files.
 func (u *Usage) Add(uid uint32, op string, bytes int, took time.Duration) {
+	u.of(uid, op).byFUSE.add(1, bytes, took)
+}
+
+// of returns the sums of a user's operation.
+func (u *Usage) of(uid uint32, op string) *opUsage {
 	x := u.users.get(uid)
 	if x == nil && u.users.size() >= maxUsers {
 		uid = otherUsers
@@ -38,9 +52,7 @@ func (u *Usage) Add(uid uint32, op string, bytes int, took time.Duration) {
 	if n == nil {
 		n = x.ops.insert(op)
 	}
-	n.calls.Add(1)
-	n.bytes.Add(int64(bytes))
-	n.time.Add(int64(took))
+	return n
 }
 
 // table is a map that grows seldom and is read often. Each change makes a copy.
@@ -110,15 +122,33 @@ func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
 	return u.uid
 }
 
-// Counts returns the sums since the beginning.
+// Counts returns the sums since the beginning. An operation has one for each way that it took.
 func (u *Usage) Counts() (out []attr.OpCount) {
 	for uid, u := range u.users.all() {
 		for op, n := range u.ops.all() {
-			out = append(out, attr.OpCount{UID: uid, Op: op, Calls: uint64(n.calls.Load()), Bytes: uint64(n.bytes.Load()), Time: time.Duration(n.time.Load())})
+			for way, n := range map[string]*opSums{"": &n.byFUSE, "ring": &n.byRing} {
+				if calls := n.calls.Load(); calls > 0 {
+					out = append(out, attr.OpCount{UID: uid, Op: op, Way: way, Calls: uint64(calls), Bytes: uint64(n.bytes.Load()), Time: time.Duration(n.time.Load())})
+				}
+			}
 		}
 	}
 	return out
 }
 
-// Usage returns what the mount did since it began, by user and operation. Waits for locks have no time.
+// measure emits how many bytes took which way.
+func (u *Usage) measure(emit metrics.Emit) {
+	for _, op := range []string{"read", "write"} {
+		var byFUSE, byRing int64
+		for _, x := range u.users.all() {
+			if n := x.ops.get(op); n != nil {
+				byFUSE, byRing = byFUSE+n.byFUSE.bytes.Load(), byRing+n.byRing.bytes.Load()
+			}
+		}
+		emit("rfs_mount_bytes_total", float64(byFUSE), "fuse", op)
+		emit("rfs_mount_bytes_total", float64(byRing), "ring", op)
+	}
+}
+
+// Usage returns what the mount did since it began, by user, operation and way. Waits for locks have no time.
 func (s *Server) Usage() []attr.OpCount { return s.fs.usage.Counts() }

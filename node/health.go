@@ -188,6 +188,10 @@ func (d *Daemon) measureReplica(emit metrics.Emit, st *attr.ReplicaStatus) bool 
 		b := st.Balance
 		emit("rfs_balance_seconds_left", b.TimeLeft.Seconds(), r)
 		emitEach(emit, "rfs_balance_shards", map[string]int{"left": b.Left, "moving": b.Moving, "stuck": b.Stuck}, r)
+		for _, w := range st.Ways {
+			emit("rfs_way_bytes_total", float64(w.Read), w.Name, "read")
+			emit("rfs_way_bytes_total", float64(w.Written), w.Name, "write")
+		}
 	}
 	for name, v := range map[string]uint64{"rfs_raft_term": st.Term, "rfs_raft_commit_index": st.Commit, "rfs_raft_applied_index": st.Applied,
 		"rfs_raft_lag": st.Lag(), "rfs_meta_sessions": st.Sessions, "rfs_meta_inodes": st.Inodes, "rfs_meta_purge_queue": st.PurgeQueue} {

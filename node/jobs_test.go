@@ -8,7 +8,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The metrics of the metadata leader have the counts of a mount once.
+// The metrics of the metadata leader have the counts of a mount once, whichever way its calls took.
 func TestMetricsHaveJobs(t *testing.T) { synctest.Test(t, testMetricsHaveJobs) }
 
 func testMetricsHaveJobs(t *testing.T) {
@@ -30,7 +30,7 @@ func testMetricsHaveJobs(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Meta.CountBy(func() []attr.OpCount {
-		return []attr.OpCount{{UID: 7, Op: "read", Calls: 3, Bytes: 300, Time: 2 * time.Second}}
+		return []attr.OpCount{{UID: 7, Op: "read", Calls: 2, Bytes: 100, Time: time.Second}, {UID: 7, Op: "read", Way: "ring", Calls: 1, Bytes: 200, Time: time.Second}}
 	})
 	leader := leading(t, d)
 	waitFor(t, "the leader has heard of it", func() bool { return measured(leader)["rfs_job_requests_total 4711 7 read"] > 0 })
@@ -40,6 +40,9 @@ func testMetricsHaveJobs(t *testing.T) {
 	m := measured(leader)
 	if m["rfs_job_requests_total 4711 7 read"] != 3 || m["rfs_job_bytes_total 4711 7 read"] != 300 || m["rfs_job_seconds_total 4711 7 read"] != 2 {
 		t.Errorf("metrics: %v", m)
+	}
+	if m["rfs_way_bytes_total fuse read"] != 100 || m["rfs_way_bytes_total ring read"] != 200 || m["rfs_way_bytes_total ring write"] != 0 {
+		t.Errorf("ways: %v", m)
 	}
 	for _, r := range d.replicas {
 		if m := measured(r); r != leader && m["rfs_job_requests_total 4711 7 read"] != 0 {

@@ -145,6 +145,9 @@ func newStatus(o *options) *cobra.Command {
 		Long: `Show the whole cluster: the metadata replicas, the nodes and the transport from this host to
 each, the targets, the pools, and at the end all problems with their remedies.
 
+It also shows how many bytes took which way since the metadata leader was elected: through FUSE, past it
+through a ring (rfs run, librfs), or without a mount as a copy (rfs put and get). Clients report them every few seconds.
+
 If no metadata replica leads, the command shows the answer of each replica and exits with 3.`,
 		Example: "  rfs status\n  rfs status --json | jq '.targets[] | select(.state != \"up\")'",
 		Args:    cli.Args(cobra.NoArgs),

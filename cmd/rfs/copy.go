@@ -13,6 +13,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/mount"
+	"rfs/raftmeta/attr"
 	"rfs/transfer"
 )
 
@@ -92,7 +93,13 @@ func (f *copyFlags) run(c *cobra.Command, o *options, do func(*transfer.Copier) 
 	}
 	p := admin.NewProgress(c.ErrOrStderr(), "files", f.quiet || o.json)
 	start, uid, usage := time.Now(), uint32(os.Geteuid()), new(mount.Usage)
-	fs.Cluster.Meta.CountBy(usage.Counts)
+	fs.Cluster.Meta.CountBy(func() []attr.OpCount {
+		all := usage.Counts()
+		for i := range all {
+			all[i].Way = "copy"
+		}
+		return all
+	})
 	r, err := do(&transfer.Copier{FS: fs.FS, Jobs: f.jobs, Verify: f.verify, Planned: p.Planned, Moved: p.Moved, Skipped: p.Skipped,
 		Did: func(op string, bytes int, took time.Duration) { usage.Add(uid, op, bytes, took) }})
 	p.End(err)

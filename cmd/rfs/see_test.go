@@ -60,6 +60,9 @@ func TestTopAndStatusPage(t *testing.T) {
 	if err := json.Unmarshal([]byte(s.must("top", "--json")), &top); err != nil || len(top.Nodes) != 3 || len(top.Jobs) != 1 || top.Jobs[0].Written == 0 {
 		t.Errorf("top: %+v, %v", top, err)
 	}
+	if out := s.must("status"); !regexp.MustCompile(`fuse +0 B +0 B *\nring +0 B +0 B *\ncopy +3.00 MiB +3.00 MiB`).MatchString(out) {
+		t.Errorf("status prints %s", out)
+	}
 	s.fails(cli.ExitUsage, "want load, requests", "top", "--sort", "size")
 	other := filepath.Join(t.TempDir(), "other.key")
 	if err := config.NewIdentity().Write(other); err != nil {

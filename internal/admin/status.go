@@ -31,6 +31,7 @@ type Status struct {
 	Pools    []poolStatus         `json:"pools"`
 	Rebuild  attr.Rebuild         `json:"rebuild"` // of the data of lost targets
 	Balance  attr.Balance         `json:"balance"` // moves between the other targets
+	Ways     []attr.Way           `json:"ways"`    // bytes read and written since the leader leads
 }
 
 // NodeStatus is a node, with the link to it.
@@ -67,7 +68,7 @@ type poolStatus struct {
 
 // AskStatus asks the cluster for its status. With an error it returns the parts that it got.
 func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
-	s = Status{Cluster: c.Identity.ID, Versions: attr.Versions{Behind: []attr.Participant{}}, Health: []string{}, Nodes: []NodeStatus{}, Targets: []TargetStatus{}, Pools: []poolStatus{}}
+	s = Status{Cluster: c.Identity.ID, Versions: attr.Versions{Behind: []attr.Participant{}}, Health: []string{}, Nodes: []NodeStatus{}, Targets: []TargetStatus{}, Pools: []poolStatus{}, Ways: []attr.Way{}}
 	p := health.Picture{Now: time.Now()}
 	defer func() {
 		s.Problems = health.Find(&p)
@@ -80,7 +81,7 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 		return s, fmt.Errorf("status: %w", err)
 	}
 	m := p.Map
-	s.MapEpoch, s.Versions = m.Epoch, p.Versions
+	s.MapEpoch, s.Versions, s.Ways = m.Epoch, p.Versions, append(s.Ways, leader.Ways...)
 	s.Nodes = nodesOf(ctx, c, m)
 	p.Cut = map[rfs.NodeID]string{}
 	for _, n := range s.Nodes {
@@ -202,8 +203,22 @@ func (s Status) Show(w io.Writer) {
 		fmt.Fprintln(w)
 		ShowPools(w, s.Pools)
 	}
+	showWays(w, s.Ways)
 	showRebuild(w, s)
 	showProblems(w, s.Problems, time.Now())
+}
+
+// showWays prints how many bytes took which way, once there are any.
+func showWays(w io.Writer, ways []attr.Way) {
+	if !slices.ContainsFunc(ways, func(x attr.Way) bool { return x.Read+x.Written > 0 }) {
+		return
+	}
+	fmt.Fprintln(w, "\nbytes of all clients since the leader was elected:")
+	t := cli.Table(w, "way", "read", "written")
+	for _, x := range ways {
+		t.AppendRow([]any{x.Name, cli.Bytes(int64(x.Read)), cli.Bytes(int64(x.Written))})
+	}
+	t.Render()
 }
 
 // showProblems prints the problems with their remedies. Each command has a line of its own, so that it is easily copied.

@@ -124,7 +124,14 @@ var families = []family{
 	{"rfs_job_requests_total", "Requests of programs to mounts, by job (empty: mounts for no job), user id and operation. From the metadata leader, as the next two: of the 100 jobs with the highest load, and 1000 series of each metric at most.", counter, []string{"job", "uid", "op"}},
 	{"rfs_job_bytes_total", "Bytes that these requests read and wrote.", counter, []string{"job", "uid", "op"}},
 	{"rfs_job_seconds_total", "Time that these requests took. Its rate is the number of requests under way.", counter, []string{"job", "uid", "op"}},
+	{"rfs_way_bytes_total", "Bytes that all clients read and wrote, by their way: fuse, ring, or copy (rfs put and rfs get). From the metadata leader.", counter, []string{"way", "op"}},
 	{"rfs_quota_used", "Part of a quota that is used, of its bytes or its files, whichever is more. From the metadata leader: of the 100 fullest.", gauge, []string{"quota"}},
+
+	{"rfs_mount_bytes_total", "Bytes that programs read and wrote through this mount, by their way: fuse or ring. From mounts, as the next four.", counter, []string{"way", "op"}},
+	{"rfs_ring_fallbacks_total", "Requests that a ring sent back, by reason: mapped (a program may have stored into a mapping of the file), privileged (a write to a file with set-ID bits or capabilities), unbound (a descriptor of the file was closed; the program binds it again). The first two then go through FUSE.", counter, []string{"reason"}},
+	{"rfs_ring_refusals_total", "Sessions, rings and buffers that programs did not get, by the mount option that limits them: rings or ring_memory.", counter, []string{"limit"}},
+	{"rfs_ring_objects", "What programs hold of this mount: sessions (one for each process), rings, buffers.", gauge, []string{"kind"}},
+	{"rfs_ring_memory_bytes", "Memory of these rings and buffers.", gauge, nil},
 
 	{"rfs_roce_packets_total", "Packets of RoCE in software, by event: sent, resent (after a loss), received, duplicate (received again), marked (by a congested switch), strange and damaged (dropped: no connection has the sender; wrong checksum).", counter, []string{"node", "device", "event"}},
 	{"rfs_roce_payload_bytes_total", "Payload that a port of DPDK sent: read by the device from where it was (in place), or copied into packets first.", counter, []string{"node", "device", "sent"}},

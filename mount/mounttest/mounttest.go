@@ -26,8 +26,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/metrics"
 	"rfs/mount"
 )
 
@@ -66,6 +68,7 @@ func Play(role string, args ...string) *exec.Cmd {
 //	stop, start Target    a storage daemon, numbered from 0
 //	stop-meta, start-meta Target
 //	expire                all sessions of an Expiring server
+//	metrics Dir           writes the metrics of all its mounts to the file Dir
 type Request struct {
 	Op, Dir, Options string
 	Target           int
@@ -160,6 +163,8 @@ func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error)
 		return c.dev.StartTarget(ctx, r.Target)
 	case "expire":
 		return c.expire(ctx)
+	case "metrics":
+		return prometheus.WriteToTextfile(r.Dir, metrics.Registry)
 	case "stop-meta":
 		return c.dev.StopMeta(r.Target)
 	case "start-meta":

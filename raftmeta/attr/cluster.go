@@ -115,6 +115,8 @@ type ReplicaStatus struct {
 	EndingJobs []JobSpace `json:"ending_jobs,omitempty"`
 	// FullQuotas are the quotas of which most is used, if that is 90% or more, as the leader sees it.
 	FullQuotas []Account `json:"-"`
+	// Ways come from the leader. Older ones send none.
+	Ways []Way `json:"-"`
 }
 
 // HoldUp is a client that has not given back files or directories that other clients wait for.

@@ -160,6 +160,9 @@ func ReplicaFromPB(p *metapb.ReplicaStatus) ReplicaStatus {
 	for _, x := range p.GetFullQuotas() {
 		s.FullQuotas = append(s.FullQuotas, AccountFromPB(x))
 	}
+	for _, x := range p.GetWays() {
+		s.Ways = append(s.Ways, Way{Name: x.GetName(), Read: x.GetRead(), Written: x.GetWritten()})
+	}
 	for _, x := range p.GetProgress() {
 		s.Progress = append(s.Progress, Progress{ID: x.GetId(), Match: x.GetMatch(), State: x.GetState(), Active: x.GetActive(), Refuses: x.GetRefuses()})
 	}

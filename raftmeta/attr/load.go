@@ -9,6 +9,15 @@ type OpCount struct {
 	Calls uint64        `json:"calls"`
 	Bytes uint64        `json:"bytes"`
 	Time  time.Duration `json:"time_ns"` // of all calls
+	// Way is the name of the calls' Way, or empty for FUSE. A JobLoad has the sum of all ways.
+	Way string `json:"-"`
+}
+
+// A Way has the bytes that all clients have read and written in one way, since the leader leads.
+type Way struct {
+	Name    string `json:"name"` // fuse, ring, or copy for `rfs put` and `rfs get`
+	Read    uint64 `json:"read"`
+	Written uint64 `json:"written"`
 }
 
 // JobLoad is what all clients of a job did for a user by one operation, since the leader leads.

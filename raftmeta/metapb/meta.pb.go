@@ -9554,6 +9554,7 @@ type ReplicaStatus struct {
 	HoldUps        []*HoldUp              `protobuf:"bytes,25,rep,name=hold_ups,json=holdUps,proto3" json:"hold_ups,omitempty"`          // on the leader
 	EndingJobs     []*Job                 `protobuf:"bytes,26,rep,name=ending_jobs,json=endingJobs,proto3" json:"ending_jobs,omitempty"` // on the leader: spaces that end within a day
 	FullQuotas     []*Quota               `protobuf:"bytes,27,rep,name=full_quotas,json=fullQuotas,proto3" json:"full_quotas,omitempty"` // on the leader: those that are nearly used up
+	Ways           []*Way                 `protobuf:"bytes,28,rep,name=ways,proto3" json:"ways,omitempty"`                               // on the leader
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -9777,6 +9778,74 @@ func (x *ReplicaStatus) GetFullQuotas() []*Quota {
 	return nil
 }
 
+func (x *ReplicaStatus) GetWays() []*Way {
+	if x != nil {
+		return x.Ways
+	}
+	return nil
+}
+
+// Way has the bytes that clients have reported for one way of OpCount, since the leader leads.
+type Way struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "fuse", "ring", "copy"
+	Read          uint64                 `protobuf:"varint,2,opt,name=read,proto3" json:"read,omitempty"`
+	Written       uint64                 `protobuf:"varint,3,opt,name=written,proto3" json:"written,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Way) Reset() {
+	*x = Way{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Way) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Way) ProtoMessage() {}
+
+func (x *Way) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Way.ProtoReflect.Descriptor instead.
+func (*Way) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+}
+
+func (x *Way) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Way) GetRead() uint64 {
+	if x != nil {
+		return x.Read
+	}
+	return 0
+}
+
+func (x *Way) GetWritten() uint64 {
+	if x != nil {
+		return x.Written
+	}
+	return 0
+}
+
 // HoldUp is a client that others wait for, because it has not given back what was recalled from it.
 type HoldUp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9791,7 +9860,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9803,7 +9872,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9816,7 +9885,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -9869,7 +9938,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9881,7 +9950,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9894,7 +9963,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -9952,7 +10021,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9964,7 +10033,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9977,7 +10046,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -10021,7 +10090,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10033,7 +10102,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10046,7 +10115,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -10831,7 +10900,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\xe7\x06\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\x8c\a\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -10863,7 +10932,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vending_jobs\x18\x1a \x03(\v2\x0f.rfs.metapb.JobR\n" +
 	"endingJobs\x122\n" +
 	"\vfull_quotas\x18\x1b \x03(\v2\x11.rfs.metapb.QuotaR\n" +
-	"fullQuotas\"\x82\x01\n" +
+	"fullQuotas\x12#\n" +
+	"\x04ways\x18\x1c \x03(\v2\x0f.rfs.metapb.WayR\x04ways\"G\n" +
+	"\x03Way\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04read\x18\x02 \x01(\x04R\x04read\x12\x18\n" +
+	"\awritten\x18\x03 \x01(\x04R\awritten\"\x82\x01\n" +
 	"\x06HoldUp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\x14\n" +
@@ -10901,7 +10975,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),        // 0: rfs.metapb.Request
 	(*LockWait)(nil),       // 1: rfs.metapb.LockWait
@@ -11020,22 +11094,23 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Participant)(nil),    // 114: rfs.metapb.Participant
 	(*Member)(nil),         // 115: rfs.metapb.Member
 	(*ReplicaStatus)(nil),  // 116: rfs.metapb.ReplicaStatus
-	(*HoldUp)(nil),         // 117: rfs.metapb.HoldUp
-	(*Rebuild)(nil),        // 118: rfs.metapb.Rebuild
-	(*Balance)(nil),        // 119: rfs.metapb.Balance
-	(*Progress)(nil),       // 120: rfs.metapb.Progress
-	(*CreateJob)(nil),      // 121: rfs.metapb.CreateJob
-	(*EndJob)(nil),         // 122: rfs.metapb.EndJob
-	(*ExtendJob)(nil),      // 123: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),    // 124: rfs.metapb.RemoveFiles
-	(*ListJobs)(nil),       // 125: rfs.metapb.ListJobs
-	(*TopJobs)(nil),        // 126: rfs.metapb.TopJobs
-	(*Job)(nil),            // 127: rfs.metapb.Job
-	(*JobLoad)(nil),        // 128: rfs.metapb.JobLoad
-	(*Period)(nil),         // 129: rfs.metapb.Period
-	(*SlowOp)(nil),         // 130: rfs.metapb.SlowOp
-	(*OpCount)(nil),        // 131: rfs.metapb.OpCount
-	(*ListSlowOps)(nil),    // 132: rfs.metapb.ListSlowOps
+	(*Way)(nil),            // 117: rfs.metapb.Way
+	(*HoldUp)(nil),         // 118: rfs.metapb.HoldUp
+	(*Rebuild)(nil),        // 119: rfs.metapb.Rebuild
+	(*Balance)(nil),        // 120: rfs.metapb.Balance
+	(*Progress)(nil),       // 121: rfs.metapb.Progress
+	(*CreateJob)(nil),      // 122: rfs.metapb.CreateJob
+	(*EndJob)(nil),         // 123: rfs.metapb.EndJob
+	(*ExtendJob)(nil),      // 124: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),    // 125: rfs.metapb.RemoveFiles
+	(*ListJobs)(nil),       // 126: rfs.metapb.ListJobs
+	(*TopJobs)(nil),        // 127: rfs.metapb.TopJobs
+	(*Job)(nil),            // 128: rfs.metapb.Job
+	(*JobLoad)(nil),        // 129: rfs.metapb.JobLoad
+	(*Period)(nil),         // 130: rfs.metapb.Period
+	(*SlowOp)(nil),         // 131: rfs.metapb.SlowOp
+	(*OpCount)(nil),        // 132: rfs.metapb.OpCount
+	(*ListSlowOps)(nil),    // 133: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11085,10 +11160,10 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	4,   // 44: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
 	37,  // 45: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
 	20,  // 46: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	121, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	122, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	123, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	124, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	122, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	123, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	124, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	125, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
 	8,   // 51: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
 	17,  // 52: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
 	2,   // 53: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
@@ -11130,8 +11205,8 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	80,  // 89: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
 	81,  // 90: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
 	68,  // 91: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	125, // 92: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	126, // 93: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	126, // 92: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	127, // 93: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
 	66,  // 94: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
 	65,  // 95: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
 	64,  // 96: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
@@ -11159,10 +11234,10 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	88,  // 118: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
 	87,  // 119: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
 	35,  // 120: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	127, // 121: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	128, // 122: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	129, // 123: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	130, // 124: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	128, // 121: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	129, // 122: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	130, // 123: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	131, // 124: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
 	28,  // 125: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
 	86,  // 126: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
 	67,  // 127: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
@@ -11175,8 +11250,8 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	39,  // 134: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
 	89,  // 135: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
 	94,  // 136: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	131, // 137: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	130, // 138: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	132, // 137: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	131, // 138: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
 	101, // 139: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
 	102, // 140: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
 	40,  // 141: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
@@ -11188,24 +11263,25 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	111, // 147: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
 	110, // 148: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
 	112, // 149: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	132, // 150: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	133, // 150: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
 	115, // 151: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
 	40,  // 152: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
 	114, // 153: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
 	40,  // 154: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
 	115, // 155: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	120, // 156: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	121, // 156: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
 	83,  // 157: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	118, // 158: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	119, // 159: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	117, // 160: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	127, // 161: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	119, // 158: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	120, // 159: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	118, // 160: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	128, // 161: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
 	87,  // 162: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	163, // [163:163] is the sub-list for method output_type
-	163, // [163:163] is the sub-list for method input_type
-	163, // [163:163] is the sub-list for extension type_name
-	163, // [163:163] is the sub-list for extension extendee
-	0,   // [0:163] is the sub-list for field type_name
+	117, // 163: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	164, // [164:164] is the sub-list for method output_type
+	164, // [164:164] is the sub-list for method input_type
+	164, // [164:164] is the sub-list for extension type_name
+	164, // [164:164] is the sub-list for extension extendee
+	0,   // [0:164] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11315,7 +11391,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   121,
+			NumMessages:   122,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -68,7 +68,7 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 		out.Inodes, out.PurgeQueue, out.Made = now.Counters.Inodes, now.Purges, now.Counters.Made
 	}
 	if l := r.lead.Load(); l != nil {
-		out.HoldUps = l.holdUps(r.st.SessionNames())
+		out.HoldUps, out.Ways = l.holdUps(r.st.SessionNames()), l.ways.sums()
 		out.EndingJobs = r.st.EndingJobs(time.Now().UnixNano())
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
 			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))

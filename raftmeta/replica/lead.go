@@ -39,6 +39,7 @@ type lead struct {
 	news    mapNews
 	loads   loads
 	history history
+	ways    ways
 	grants  grants
 	bars    bars
 	leases  leases

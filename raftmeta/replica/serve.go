@@ -345,6 +345,7 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 	if since, newCounts := l.leases.polled(x, req, m); newCounts {
 		l.loads.add(r.st.JobOf(id), m.GetCounts(), since, time.Now())
 		l.history.add(m.GetCounts(), since, time.Now())
+		l.ways.add(m.GetCounts())
 	}
 	r.keepSlowOps(m)
 	wait, cancel := context.WithTimeout(ctx, min(max(time.Duration(m.GetWait()), 0), r.opts.SessionLease/3))

@@ -33,8 +33,8 @@ type counted struct {
 }
 
 type countKey struct {
-	uid uint32
-	op  string
+	uid     uint32
+	op, way string
 }
 
 // next returns the report that is to be sent, and its number.
@@ -48,13 +48,13 @@ func (n *counted) next() ([]*metapb.OpCount, uint64) {
 		n.told = map[countKey]attr.OpCount{}
 	}
 	for _, x := range n.sums() {
-		k := countKey{x.UID, x.Op}
+		k := countKey{x.UID, x.Op, x.Way}
 		old := n.told[k]
 		if x.Calls == old.Calls {
 			continue
 		}
 		n.told[k] = x
-		n.report = append(n.report, &metapb.OpCount{Uid: x.UID, Op: x.Op, Calls: x.Calls - old.Calls, Bytes: x.Bytes - old.Bytes, Time: int64(x.Time - old.Time)})
+		n.report = append(n.report, &metapb.OpCount{Uid: x.UID, Op: x.Op, Way: x.Way, Calls: x.Calls - old.Calls, Bytes: x.Bytes - old.Bytes, Time: int64(x.Time - old.Time)})
 		if len(n.report) == maxCounts {
 			break
 		}

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/metrics"
 	"rfs/internal/pause"
 	"rfs/internal/ring"
 )
@@ -49,6 +50,7 @@ type Hub struct {
 	limits limits
 	stop   context.CancelFunc
 	serves sync.WaitGroup
+	counts counts
 
 	mu       sync.Mutex
 	sessions map[ring.Token]*session
@@ -66,6 +68,7 @@ func Start(ctx context.Context, cfg Config) (*Hub, error) {
 	h.hello.Version, h.hello.NameLen = ring.Version, uint32(copy(h.hello.Name[:], name))
 	ctx, h.stop = context.WithCancel(ctx)
 	context.AfterFunc(ctx, func() { _ = l.Close() })
+	context.AfterFunc(ctx, metrics.AddSource(h.measure))
 	h.serves.Go(func() { h.accept(ctx, l) })
 	return h, nil
 }

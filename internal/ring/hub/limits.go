@@ -13,6 +13,8 @@ type limits struct {
 	mu    sync.Mutex
 	used  amount
 	users map[uint32]*user
+	// refused counts the objects that did not fit, by the limit that they met.
+	refused struct{ bytes, objects int }
 }
 
 // An amount has the bytes of some objects: sessions, rings and regions.
@@ -50,6 +52,11 @@ func (l *limits) take(uid uint32, bytes int64) (*user, error) {
 		u = &user{uid: uid, tasks: make(chan struct{}, maxTasks)}
 	}
 	if !u.used.fits(bytes, l.each) || !l.used.fits(bytes, l.all) {
+		if u.used.fits(0, l.each) && l.used.fits(0, l.all) {
+			l.refused.bytes++
+		} else {
+			l.refused.objects++
+		}
 		return nil, unix.EDQUOT
 	}
 	l.users[uid] = u

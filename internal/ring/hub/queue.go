@@ -65,8 +65,10 @@ func newQueue(s *session, memory *Region, entries, bell int) *queue {
 func (q *queue) start(ctx context.Context) {
 	ctx, q.stop = context.WithCancel(ctx)
 	context.AfterFunc(ctx, func() { _ = q.bell.Close() })
+	q.of.hub.counts.rings.Add(1)
 	go func() {
 		defer close(q.ended)
+		defer q.of.hub.counts.rings.Add(-1)
 		if q.run(ctx); ctx.Err() == nil {
 			q.of.end()
 		}
@@ -194,6 +196,7 @@ func (q *queue) carryOut(ctx context.Context, ops []Op) {
 }
 
 func (q *queue) complete(tag uint64, result int64) {
+	q.of.hub.counts.note(result)
 	q.mu.Lock()
 	q.Completions[q.completed%uint32(len(q.Completions))] = ring.Completion{Tag: tag, Result: result}
 	q.completed++
