@@ -405,3 +405,6 @@ func (s *Store) Recovery() Recovery { return s.recovery }
 
 // Identity returns the contents of the file rfs-target.
 func (s *Store) Identity() Identity { return s.id }
+
+// OnDisk reports whether a read may have to wait for a device. On tmpfs none does.
+func (s *Store) OnDisk() bool { return !s.sparse }

@@ -25,7 +25,7 @@ func (ino *inode) beginRead() readStart {
 // overtaken reports whether a truncation has come since a read began.
 func (ino *inode) overtaken(ctx context.Context, since readStart) (bool, error) {
 	ino.mu.Lock()
-	known := ino.cached() && ino.lease.Number == since.grant // no other client could truncate the file
+	known := ino.cachedSince(since)
 	ino.mu.Unlock()
 	if !known {
 		if _, err := ino.refresh(ctx); err != nil {
@@ -33,6 +33,11 @@ func (ino *inode) overtaken(ctx context.Context, since readStart) (bool, error) 
 		}
 	}
 	return ino.shrankSince(since), nil
+}
+
+// cachedSince reports whether no other client could change the file since a read began. mu is held.
+func (ino *inode) cachedSince(since readStart) bool {
+	return ino.cached() && ino.lease.Number == since.grant
 }
 
 // shrankSince is overtaken by what the client has heard so far.

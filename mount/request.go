@@ -79,7 +79,7 @@ func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHead
 
 func (c *call) end() {
 	now := time.Now()
-	c.count(now)
+	c.count(now, c.node, c.bytes)
 	if c.retry != nil {
 		c.retry.resume(now.Sub(c.began))
 	}
@@ -113,21 +113,22 @@ func (c *call) Value(key any) any {
 	return c.context().Value(key)
 }
 
-func (c *call) count(now time.Time) {
+// count counts a request that has moved some bytes of a node. A call for a batch of reads counts each.
+func (c *call) count(now time.Time, id uint64, bytes int) {
 	took := now.Sub(c.began)
 	if c.anySignal {
 		took = 0 // it waited for a lock, which is no load
 	}
 	uid := c.user()
 	if n := c.fs.usage.of(uid, c.op); c.byRing {
-		n.byRing.add(1, c.bytes, took)
+		n.byRing.add(1, bytes, took)
 	} else {
-		n.byFUSE.add(1, c.bytes, took)
+		n.byFUSE.add(1, bytes, took)
 	}
 	if c.interrupt == nil && !c.byRing {
 		took = 0 // no program has waited
 	}
-	op := trace.Op{Name: c.op, Inode: node(c.node), UID: uid, PID: c.pid, Bytes: c.bytes}
+	op := trace.Op{Name: c.op, Inode: node(id), UID: uid, PID: c.pid, Bytes: bytes}
 	if c.logged != nil {
 		op.Error = c.logged.Error()
 	}

@@ -3,15 +3,35 @@ package mount
 import (
 	"context"
 	"sync"
+	"time"
 
+	"golang.org/x/sys/unix"
+
+	"rfs/client/resume"
 	"rfs/internal/ring/hub"
 )
 
+// Read tries reads that came together as one batch. Each that the batch leaves gets a goroutine of its own.
 func (rs *rings) Read(ctx context.Context, by hub.Program, ops []hub.Op) {
+	if len(ops) == 1 {
+		rs.read(ctx, by, &ops[0])
+		return
+	}
 	var others sync.WaitGroup
 	defer others.Wait()
-	for i := range ops[1:] {
-		others.Go(func() { rs.read(ctx, by, &ops[i+1]) })
-	}
-	rs.read(ctx, by, &ops[0])
+	fileOf := func(i int) *file { return ops[i].File.(*file) } //nolint:forcetypeassert // ioctl binds nothing else
+	c := rs.begin(ctx, "read", by, fileOf(0))
+	rs.fs.c.TryReads(c, len(ops), func(i int) (*resume.File, []byte, int64) {
+		if f := fileOf(i); f.refusal(unix.O_RDONLY) == 0 {
+			return f.File, ops[i].Bytes, ops[i].Offset
+		}
+		return nil, nil, 0
+	}, func(i, got int, ok bool) {
+		if !ok {
+			others.Go(func() { rs.read(ctx, by, &ops[i]) })
+			return
+		}
+		c.count(time.Now(), uint64(fileOf(i).Inode()), got)
+		ops[i].Done(int64(got))
+	})
 }

@@ -14,14 +14,12 @@ import (
 
 // read reads a range of a shard and pushes it.
 func (s *Server) read(ctx context.Context, q *request) {
-	r, err := wire.DecodeRead(q.Header())
-	sl, ok := s.admit(ctx, q, err, inSlot)
-	if !ok {
+	if q.c.Flags&wire.FlagRanges != 0 {
+		s.readRanges(ctx, q)
 		return
 	}
-	// Clients read only from members that are in sync. Servers (session 0) ask for exact versions, on any member.
-	if q.c.Session != 0 && (sl.Members[sl.pos] != q.c.Target || !sl.Map.Readable(sl.Slot.Slot, sl.pos)) {
-		q.reply(wire.StatusUnavailable, nil)
+	r, err := wire.DecodeRead(q.Header())
+	if !s.admitRead(ctx, q, err) {
 		return
 	}
 	if int(r.N) > q.CapLen() {
@@ -55,6 +53,16 @@ func (s *Server) read(ctx context.Context, q *request) {
 	default:
 		s.readMerged(q, &r, w, buf, dst)
 	}
+}
+
+// admitRead is admit for a READ. Clients read only from members that are in sync. Servers (session 0) ask for exact versions, on any member.
+func (s *Server) admitRead(ctx context.Context, q *request, malformed error) bool {
+	sl, ok := s.admit(ctx, q, malformed, inSlot)
+	if ok && q.c.Session != 0 && (sl.Members[sl.pos] != q.c.Target || !sl.Map.Readable(sl.Slot.Slot, sl.pos)) {
+		q.reply(wire.StatusUnavailable, nil)
+		return false
+	}
+	return ok
 }
 
 func (s *Server) readMerged(q *request, r *wire.Read, w *scratch, buf transport.Buf, dst []byte) {

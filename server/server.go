@@ -15,6 +15,7 @@
 //	access.go            refuses what the peer's key does not allow
 //	owners.go            refuses requests that name the session of another client
 //	commit.go, read.go, query.go   the other requests
+//	ranges.go            a READ of many short ranges
 //	leader.go            the requests to a slot's leader
 //	agent.go             registration, heartbeats, fencing
 //	fail.go, space.go    a target whose disk fails or is full of other files leaves the cluster

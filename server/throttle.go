@@ -62,13 +62,15 @@ func newThrottle() throttle {
 // A class has the requests of one operation and of similar size.
 const (
 	sizes   = 16
-	classes = 2*sizes + 1
+	classes = 3*sizes + 1
 )
 
 // classOf returns the class of a client's request of n bytes. ok is false if its latency depends on more than the target.
 func classOf(op wire.Op, flags uint8, n int) (class int, ok bool) {
 	size := min(bits.Len(uint(n)>>12), sizes-1)
 	switch {
+	case op == wire.OpRead && flags&wire.FlagRanges != 0:
+		return 2*sizes + 1 + size, true
 	case op == wire.OpRead:
 		return size, true
 	case op == wire.OpPrepare:

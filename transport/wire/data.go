@@ -35,6 +35,7 @@ import (
 //	COMMIT    80 n 2 | reserved 6 | 88 entry 32 x n             (ABORT: the same; a server sets the slot's epoch)
 //	RETAG     80 old tag 16 | new tag 16 | 112
 //	READ      80 tag 16 | off 4 | n 4 | want 1 | reserved 7 | 112
+//	          with flag 16, since version 3: 112 range 32 x 1..64   of the fields before, only nonce, target, flags and session count
 //	RESOLVE   80 tag 16 | 96                                    (ORDER: the same)
 //	QUERY     80 floor 16 | 96
 //	TRIM      80 tag 16 | 96                                    stripe: the first one to drop
@@ -51,10 +52,12 @@ import (
 //
 //	segment   shard 1 | flags 1 (1: zeros, without payload; 2: the mask of the segment before, since version 3) | reserved 2 | off 4 | len 4
 //	entry     inode 8 | stripe 4 | shard 1 | kind 1 | reserved 2 | tag 16
+//	range     inode 8 | stripe 4 | shard 1 | reserved 1 | pool 2 | slot 4 | slot epoch 4 | off 4 | n 4      whole blocks, 1 MiB in all
 //
 // Replies with StatusOK carry
 //
 //	READ        tag 16 | base tag 16 | unresolved tag 16 | base W 32 | length 4 | nseg 2 | ncrc 2 | 88 segments | CRCs
+//	            with flag 16: (status 2 | length 2 | bytes read 4 | the reply to a READ of that range) x ranges   payload: n bytes for each
 //	COMMIT      n 2 | reserved 2 | 4 index 2 x n                the entries whose version is not stored (ABORT: the same)
 //	RESOLVE     newest complete tag 16 | forward 2 | back 2 | reserved 4 | 24
 //	ORDER       highest tag 16 | turn ms 4 | reserved 4 | 24

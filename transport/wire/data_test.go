@@ -51,20 +51,23 @@ func samples() map[string][]byte {
 		"retag":           AppendRetag(nil, &Retag{Common: c, Old: tag(1), New: tag(2)}),
 		"read":            AppendRead(nil, &Read{Common: c, Tag: tag(5), Off: 4096, N: 8192, Want: 2}),
 		"read reply":      AppendReadReply(nil, &ReadReply{Tag: tag(6), Base: tag(5), Unresolved: tag(7), BaseW: set(0, 5), Length: 9000}, sampleSegments, []uint32{7, 8}),
-		"tag request":     AppendTagRequest(nil, &TagRequest{Common: c, Tag: tag(8)}),
-		"resolve reply":   AppendResolveReply(nil, &ResolveReply{Newest: tag(8), Forward: 2, Back: 1}),
-		"order reply":     AppendOrderReply(nil, &OrderReply{Highest: tag(9), Millis: 1000}),
-		"version":         AppendVersion(nil, &v, sampleSegments),
-		"query reply":     AppendQueryReply(nil, &QueryReply{Floor: tag(1), Highest: tag(2), Trimmed: tag(3), Epoch: 3, Count: 4, Bytes: 5}),
-		"list":            AppendList(nil, &List{Common: c, Max: 100}),
-		"list reply":      AppendListReply(nil, &ListReply{NextInode: 1, NextStripe: 2, More: true, Count: 3, Bytes: 4}),
-		"listed":          AppendListed(nil, c.Key, 2),
-		"extent":          AppendExtent(nil, &Extent{Common: c, K: 4, M: 2, Unit: 1 << 20, Cell: 128 << 10}),
-		"extent reply":    AppendExtentReply(nil, 1<<33),
-		"target stat":     AppendTargetStat(nil, &TargetStat{Capacity: 1 << 40, Used: 1 << 30, Shards: 77, State: 1, MapEpoch: 9}),
-		"stale epoch":     AppendStaleEpoch(nil, 4, 5),
-		"stale tag":       AppendTagReply(nil, tag(10)),
-		"not leader":      AppendNotLeader(nil, c.Target),
+		"read ranges": appendRanges(Common{Target: c.Target, Session: c.Session},
+			[]Read{{Common: c, Off: 4096, N: 8192}, {Common: Common{Key: rfs.ShardKey{Inode: 9}}, N: 4096}}),
+		"read answer":   AppendRangeAnswer(nil, RangeAnswer{StatusStaleEpoch, AppendStaleEpoch(nil, 4, 5), 0x123}),
+		"tag request":   AppendTagRequest(nil, &TagRequest{Common: c, Tag: tag(8)}),
+		"resolve reply": AppendResolveReply(nil, &ResolveReply{Newest: tag(8), Forward: 2, Back: 1}),
+		"order reply":   AppendOrderReply(nil, &OrderReply{Highest: tag(9), Millis: 1000}),
+		"version":       AppendVersion(nil, &v, sampleSegments),
+		"query reply":   AppendQueryReply(nil, &QueryReply{Floor: tag(1), Highest: tag(2), Trimmed: tag(3), Epoch: 3, Count: 4, Bytes: 5}),
+		"list":          AppendList(nil, &List{Common: c, Max: 100}),
+		"list reply":    AppendListReply(nil, &ListReply{NextInode: 1, NextStripe: 2, More: true, Count: 3, Bytes: 4}),
+		"listed":        AppendListed(nil, c.Key, 2),
+		"extent":        AppendExtent(nil, &Extent{Common: c, K: 4, M: 2, Unit: 1 << 20, Cell: 128 << 10}),
+		"extent reply":  AppendExtentReply(nil, 1<<33),
+		"target stat":   AppendTargetStat(nil, &TargetStat{Capacity: 1 << 40, Used: 1 << 30, Shards: 77, State: 1, MapEpoch: 9}),
+		"stale epoch":   AppendStaleEpoch(nil, 4, 5),
+		"stale tag":     AppendTagReply(nil, tag(10)),
+		"not leader":    AppendNotLeader(nil, c.Target),
 		"scrub reply": AppendScrubReply(nil, &ScrubReply{Asked: true, Every: 3, Stored: 4, Pass: ScrubPass{Begun: time.Unix(5, 6), Blocks: 7, Space: 8, Bad: 9, Repaired: 10},
 			Late: true, Found: []ScrubFinding{{Key: c.Key, At: time.Unix(11, 12), Repaired: true}}}),
 		"await":      AppendAwait(nil, &c, 0x44),
@@ -135,6 +138,15 @@ func redo(name string, b []byte) ([]byte, error) {
 	case "read reply":
 		r, s, c, err := DecodeReadReply(b)
 		return AppendReadReply(nil, &r, segments(s), c.Append(nil)), err
+	case "read ranges":
+		reads, _, err := DecodeReadRanges(b, nil)
+		if err != nil {
+			return nil, err
+		}
+		return appendRanges(Common{Target: reads[0].Target, Session: reads[0].Session}, reads), nil
+	case "read answer":
+		a, _, err := DecodeRangeAnswer(b, MaxRangeBytes)
+		return AppendRangeAnswer(nil, a), err
 	case "tag request":
 		r, err := DecodeTagRequest(b)
 		return AppendTagRequest(nil, &r), err

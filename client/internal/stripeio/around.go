@@ -105,11 +105,16 @@ type readers struct {
 
 // read sends a READ for a range of a shard, and notes how long the answer takes.
 func (ts *Targets) read(ctx context.Context, id rfs.TargetID, hdr []byte, dst transport.Buf, into []byte) (transport.Reply, error) {
+	return ts.readAs(ctx, sizeClass(uint32(len(dst.Bytes()))), id, hdr, dst, into)
+}
+
+// readAs is read for a READ that counts in a size class.
+func (ts *Targets) readAs(ctx context.Context, class int, id rfs.TargetID, hdr []byte, dst transport.Buf, into []byte) (transport.Reply, error) {
 	conn, err := ts.conn(ctx, id)
 	if err != nil {
 		return transport.Reply{}, err
 	}
-	seen, class := ts.target(id), sizeClass(uint32(len(dst.Bytes())))
+	seen := ts.target(id)
 	p := &seen.paces[class]
 	begin := time.Now()
 	p.begin(begin)

@@ -1,0 +1,106 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"rfs/client/internal/stripeio"
+)
+
+// TryReads is a quick first try of n reads of up to 64 KiB, of any files of fs. It sends one message to each target.
+//
+// read(i) returns the file and the arguments of File.ReadAt, or a nil file. TryReads calls done once for each read, from any goroutine, as soon as
+// the targets of that read have answered. With ok the read has had the effect of ReadAt, and got is short only at the end of the file. Without ok p is unchanged, and the
+// caller has to use ReadAt: TryReads waits for no lease, no rebuild and no slow target, and reports no error. done must not wait for that ReadAt.
+func (fs *FS) TryReads(ctx context.Context, n int, read func(i int) (f *File, p []byte, off int64), done func(i, got int, ok bool)) {
+	b := readBatches.Get().(*readBatch)
+	b.stripes, b.reads, b.done = fs.targets.NewBatch(), slices.Grow(b.reads, n)[:n], done
+	ctx, end := fs.work.Call(ctx)
+	defer end()
+	for i := range n {
+		r := &b.reads[i]
+		if r.file, r.p, r.off = read(i); b.stripes == nil || r.file == nil || r.file.ino.fs != fs || !b.begin(ctx, i) {
+			done(i, 0, false)
+		}
+	}
+	if b.stripes != nil {
+		b.stripes.Run(ctx, b)
+	}
+	clear(b.reads)
+	clear(b.streams)
+	*b = readBatch{reads: b.reads[:0], streams: b.streams[:0]}
+	readBatches.Put(b)
+}
+
+// A readBatch is the memory of a call of TryReads, used again by later ones.
+type readBatch struct {
+	stripes *stripeio.Batch
+	reads   []batchRead
+	done    func(i, got int, ok bool)
+	streams []*File // handles that read in sequence
+}
+
+var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
+
+type batchRead struct {
+	file   *File
+	p      []byte // up to the file's size
+	off    int64
+	stripe uint32
+	since  readStart
+}
+
+// begin adds read i to the batch, if File.read would do no more for it than one fetch.
+func (b *readBatch) begin(ctx context.Context, i int) bool {
+	r := &b.reads[i]
+	f, ino := r.file, r.file.ino
+	r.since = ino.beginRead()
+	size := r.since.size
+	if r.off < 0 || r.off >= size || len(r.p) == 0 || size > ino.cuts.from.Load() || slices.Contains(b.streams, f) {
+		return false
+	}
+	r.p = r.p[:min(int64(len(r.p)), size-r.off)]
+	stripe, in := ino.layout.Stripe(r.off)
+	if r.stripe = stripe; int64(len(r.p)) > ino.layout.StripeSize()-in || !r.isPlain() {
+		return false
+	}
+	ahead := f.flags&OpenDirect == 0
+	if ahead && f.ahead.Continues(r.off, len(r.p)) { // read-ahead serves it better, and the handle's next reads, too
+		b.streams = append(b.streams, f)
+		return false
+	}
+	if !b.stripes.Add(ctx, i, ino.stripes, stripe, in, r.p, ino.mustHave(stripe)) {
+		return false
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	ino.lease.BeginUse()
+	f.ahead.Advance(r.off, len(r.p), size, false)
+	return true
+}
+
+// isPlain reports whether the targets alone have the bytes of the read, and the client has known the file's size all the time since the read began.
+// Each step of File.read that would ask, wait or begin again has its condition here.
+func (r *batchRead) isPlain() bool {
+	f, ino := r.file, r.file.ino
+	if last, _ := ino.doubtfulEnd(); last != 0 || f.usable(OpenRead) != nil || ino.shrankSince(r.since) || !ino.fs.leaseHolds() {
+		return false
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.cachedSince(r.since) && !ino.lease.GivenUp && !ino.isTorn() && ino.size.place.Pack == 0 && !ino.buffers.Has(r.stripe)
+}
+
+func (b *readBatch) Wants(i int) bool { return b.reads[i].isPlain() }
+
+func (b *readBatch) Done(i int, ok bool) {
+	r, got := &b.reads[i], 0
+	if ok {
+		got = len(r.p)
+		r.file.ino.fs.counts.Read.Add(int64(got))
+		r.file.NoteRead()
+	}
+	r.file.ino.endUse()
+	b.done(i, got, ok)
+}

@@ -1,0 +1,107 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// readRanges answers a READ of many ranges. Each range is a request of its own, which meets the checks of a READ, and whose answer goes into the common reply.
+func (s *Server) readRanges(ctx context.Context, q *request) {
+	b := rangeReads.Get().(*rangeRead)
+	defer rangeReads.Put(b)
+	var n int
+	var err error
+	if b.reads, n, err = wire.DecodeReadRanges(q.Header(), b.reads[:0]); err == nil && n > q.CapLen() {
+		err = fmt.Errorf("READ of %d bytes into %d", n, q.CapLen())
+	}
+	if _, ok := s.admit(ctx, q, err, 0); !ok {
+		return
+	}
+	buf, err := s.opts.Arena.Get(ctx, n)
+	if err != nil {
+		q.fail(wire.StatusUnavailable, err)
+		return
+	}
+	defer buf.Release()
+	b.run(q, buf.Bytes())
+	b.head = b.head[:0]
+	for i := range b.reads {
+		p := &b.parts[i]
+		clear(p.dst[p.answer.Pushed:]) // the arena has other files' bytes
+		b.head = wire.AppendRangeAnswer(b.head, p.answer)
+		p.Request, p.dst = nil, nil
+	}
+	q.push(wire.StatusOK, b.head, buf, n)
+}
+
+// A rangeRead is the memory of a READ of ranges, used again by later ones.
+type rangeRead struct {
+	reads   []wire.Read
+	parts   [wire.MaxRanges]rangePart
+	head    []byte
+	taken   atomic.Int32 // ranges that a reader has begun
+	readers sync.WaitGroup
+}
+
+var rangeReads = sync.Pool{New: func() any { return new(rangeRead) }}
+
+// A rangePart stands for the transport's request while one range is read, and keeps the answer.
+type rangePart struct {
+	transport.Request
+	dst    []byte
+	answer wire.RangeAnswer
+}
+
+func (p *rangePart) Reply(st wire.Status, hdr []byte, _ transport.Buf, n int) error {
+	p.answer = wire.RangeAnswer{Status: st, Header: append(p.answer.Header[:0], hdr...), Pushed: n}
+	return nil
+}
+
+// run reads all ranges into dst.
+func (b *rangeRead) run(q *request, dst []byte) {
+	for i := range b.reads {
+		p, n := &b.parts[i], b.reads[i].N
+		p.Request, p.dst, dst = q.Request, dst[:n], dst[n:]
+		_ = p.Reply(wire.StatusInternal, nil, nil, 0)
+	}
+	b.taken.Store(0)
+	b.readers.Add(1)
+	b.read(q)
+	b.readers.Wait()
+}
+
+// read reads ranges until none is left. A reader of a disk first starts the next reader. So all ranges wait for the
+// disk side by side, while those in the page cache are done before many readers have started.
+func (b *rangeRead) read(whole *request) {
+	defer b.readers.Done()
+	s := whole.s
+	defer func() { // the transport recovers only the handler's own goroutine
+		if v := recover(); v != nil {
+			s.log.Error("bug: the read of a range panicked", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+		}
+	}()
+	q, w := requests.Get().(*request), scratches.Get().(*scratch)
+	defer requests.Put(q)
+	defer scratches.Put(w)
+	q.ctx, q.s, q.t, q.op, q.others = whole.ctx, s, whole.t, whole.op, nil
+	for last := !whole.t.store.OnDisk(); ; last = true {
+		i := int(b.taken.Add(1)) - 1
+		if i >= len(b.reads) {
+			return
+		}
+		if !last && i+1 < len(b.reads) {
+			b.readers.Add(1)
+			go b.read(whole)
+		}
+		r, p := &b.reads[i], &b.parts[i]
+		if q.Request, q.c = p, r.Common; s.admitRead(q.ctx, q, nil) {
+			s.readMerged(q, r, w, nil, p.dst)
+		}
+	}
+}
