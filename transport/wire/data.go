@@ -34,8 +34,8 @@ import (
 //	PREPARE   80 tag 16 | W 32 | length 4 | nseg 2 | ncrc 2 | 136 segment 12 x nseg | CRC 4 x ncrc | session 4 x others
 //	COMMIT    80 n 2 | reserved 6 | 88 entry 32 x n             (ABORT: the same; a server sets the slot's epoch)
 //	RETAG     80 old tag 16 | new tag 16 | 112
-//	READ      80 tag 16 | off 4 | n 4 | want 1 | reserved 7 | 112
-//	          with flag 16, since version 3: 112 range 32 x 1..64   of the fields before, only nonce, target, flags and session count
+//	READ      80 tag 16 | off 4 | n 4 | want 1 | ranges 1 | reserved 6 | 112 range 32 x ranges
+//	          1 to 64 ranges come with flag 16, since version 3; of the other fields only nonce, target and session count then
 //	RESOLVE   80 tag 16 | 96                                    (ORDER: the same)
 //	QUERY     80 floor 16 | 96
 //	TRIM      80 tag 16 | 96                                    stripe: the first one to drop

@@ -15,12 +15,14 @@ const (
 	MaxRanges     = 64
 	MaxRangeBytes = 1 << 20 // of all ranges together
 
+	rangeCountAt    = 105
 	readRangeSize   = 32
 	rangeAnswerSize = 8
 )
 
-// AppendReadRange encodes the shard, the slot and the range of r behind a READ with FlagRanges. The range must be whole blocks.
+// AppendReadRange adds the shard, the slot and the range of r to b, which is a READ with FlagRanges. The range must be whole blocks.
 func AppendReadRange(b []byte, r *Read) []byte {
+	b[rangeCountAt]++
 	b = le.AppendUint16(append(appendKey(b, r.Key), 0), uint16(r.Pool))
 	b = le.AppendUint32(le.AppendUint32(b, uint32(r.Slot)), uint32(r.Epoch))
 	return le.AppendUint32(le.AppendUint32(b, r.Off), r.N)
@@ -32,8 +34,9 @@ func DecodeReadRanges(b []byte, reads []Read) (_ []Read, bytes int, err error) {
 	if err != nil {
 		return reads, 0, err
 	}
-	if b = b[readSize:]; c.Flags != FlagRanges || len(b)%readRangeSize != 0 || len(b) > MaxRanges*readRangeSize {
-		return reads, 0, fmt.Errorf("%w: READ with the flags %#x and %d bytes of ranges", ErrHeader, c.Flags, len(b))
+	count, b := int(b[rangeCountAt]), b[readSize:]
+	if c.Flags != FlagRanges || len(b) != count*readRangeSize || count > MaxRanges {
+		return reads, 0, fmt.Errorf("%w: READ with the flags %#x and %d ranges in %d bytes", ErrHeader, c.Flags, count, len(b))
 	}
 	for c.Flags = 0; len(b) > 0; b = b[readRangeSize:] {
 		c.Key, c.Pool, c.Slot, c.Epoch = keyAt(b), rfs.PoolID(le.Uint16(b[14:])), rfs.SlotID(le.Uint32(b[16:])), rfs.Epoch(le.Uint32(b[20:]))
