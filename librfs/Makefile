@@ -5,21 +5,21 @@ LIBDIR ?= $(PREFIX)/lib
 CFLAGS ?= -O2 -g
 
 # The preload library defines functions that _FORTIFY_SOURCE and _FILE_OFFSET_BITS would rename.
-flags = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wshadow -Werror -fPIC $(CPPFLAGS) $(CFLAGS) -U_FORTIFY_SOURCE -U_FILE_OFFSET_BITS -U_TIME_BITS
+flags = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wshadow -Werror -fPIC -fvisibility=hidden $(CPPFLAGS) $(CFLAGS) -U_FORTIFY_SOURCE -U_FILE_OFFSET_BITS -U_TIME_BITS
 # The libraries stay after dlclose, since threads that end call them. Signal handlers cannot bind symbols lazily.
 link = -shared -pthread -Wl,-z,defs,-z,now,-z,nodelete,-soname,$(@F) $(LDFLAGS)
-core =
+core = binding.c call.c file.c own.c process.c ring.c session.c transfer.c
 headers = $(wildcard *.h)
 
 .PHONY: all lint install
 all: $(OUT)/librfs.so.1 $(OUT)/librfs-preload.so
 
-$(OUT)/librfs.so.1: librfs.c $(core) $(headers) librfs.map
+$(OUT)/librfs.so.1: librfs.c batch.c buffer.c $(core) $(headers) librfs.map
 	@mkdir -p $(OUT)
 	$(CC) $(flags) -o $@ $(filter %.c,$^) $(link) -Wl,--version-script,librfs.map
 	ln -sf librfs.so.1 $(OUT)/librfs.so
 
-$(OUT)/librfs-preload.so: preload.c $(core) $(headers)
+$(OUT)/librfs-preload.so: preload.c debug.c $(core) $(headers)
 	@mkdir -p $(OUT)
 	$(CC) $(flags) -o $@ $(filter %.c,$^) $(link) -ldl
 
@@ -32,3 +32,6 @@ install: all
 	ln -sf librfs.so.1 $(DESTDIR)$(LIBDIR)/librfs.so
 	install -d $(DESTDIR)$(LIBDIR)/pkgconfig
 	sed 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|' rfs.pc.in >$(DESTDIR)$(LIBDIR)/pkgconfig/rfs.pc
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/man/man3 man/rfs_pread.3
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/man/man7 man/librfs.7
+	for name in pwrite batch alloc free why; do echo .so man3/rfs_pread.3 >$(DESTDIR)$(PREFIX)/share/man/man3/rfs_$$name.3; done

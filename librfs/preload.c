@@ -1,2 +1,297 @@
-/* The calls that librfs-preload.so takes. */
-#include "rfs.h"
+/* The functions of libc that librfs-preload.so takes.
+ *
+ * A table has a hint for each descriptor. It only saves work: a wrong hint sends a call through FUSE, or makes the library look at
+ * the descriptor in vain.
+ *
+ *   0 ... WARM-1   the effort of the calls so far, which went to libc without a look; close and dup2 start it again
+ *   WARM           each call looks at the descriptor, and takes the ring if it can
+ *   TO_LIBC        the file is not for the ring */
+#include "preload.h"
+
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+
+const struct library library = {.mark = 32, .entries = 1, .bounce = 2 * PIECE};
+
+/* A call is an effort of 1, and 1 more for each 64 KiB. A binding pays after WARM, and a session after WARM_PROCESS. */
+enum { WARM = 16, WARM_PROCESS = 128, TO_LIBC = 255 };
+enum { SMALL_FILE = 128 << 10 }; /* as in mount/file.go */
+
+static _Atomic uint8_t hints[BINDINGS];
+static bool eager;
+
+#define FUNCTIONS(X) X(read) X(write) X(pread) X(pwrite) X(readv) X(writev) X(preadv) X(pwritev) X(preadv2) X(pwritev2) \
+	X(close) X(dup2) X(dup3) X(fopen) X(fdopen) X(fclose) X(_exit)
+#define DECLARE(name) __typeof__(name) *name;
+#define RESOLVE(name) libc.name = (__typeof__(name) *)dlsym(RTLD_NEXT, #name);
+
+static struct {
+	FUNCTIONS(DECLARE)
+} libc;
+
+static bool is_set(const char *name)
+{
+	const char *value = secure_getenv(name);
+	return value && *value && strcmp(value, "0") != 0;
+}
+
+/* The constructors of other libraries may call us before ours has run. */
+__attribute__((constructor)) static void start(void)
+{
+	static _Atomic bool started;
+	if (started)
+		return;
+	int saved = errno;
+	FUNCTIONS(RESOLVE)
+	debug = is_set("RFS_PRELOAD_DEBUG");
+	eager = is_set("RFS_PRELOAD_EAGER");
+	started = true;
+	errno = saved;
+}
+
+static unsigned hint(int fd) { return (unsigned)fd < BINDINGS ? atomic_load_explicit(&hints[fd], memory_order_relaxed) : 0; }
+
+static void set_hint(int fd, unsigned value)
+{
+	if ((unsigned)fd < BINDINGS && hint(fd) != value)
+		atomic_store_explicit(&hints[fd], (uint8_t)value, memory_order_relaxed);
+}
+
+static unsigned effort(size_t len) { return 1 + (unsigned)MIN(len >> 16, WARM_PROCESS); }
+
+bool file_is_on_rfs(const struct file *f)
+{
+	struct call c;
+	if (!may_be_rfs(f))
+		return false;
+	call_begin(&c);
+	bool is_rfs = mount_is_rfs(f->dev);
+	call_end(&c);
+	return is_rfs;
+}
+
+/* lasting_refusal says why the calls of a file are better left to the kernel until it is closed. */
+static const char *lasting_refusal(const struct file *f)
+{
+	if (!S_ISREG(f->mode) || !may_be_rfs(f))
+		return why_foreign;
+	if (eager || (f->flags & (O_ACCMODE | O_DIRECT)) != O_RDONLY)
+		return NULL;
+	if (f->size <= SMALL_FILE)
+		return "the kernel caches files of up to 128 KiB";
+	return f->mode & 0111 ? "the kernel caches executable files" : NULL;
+}
+
+/* measure sums the lengths of a vector. It returns false if the kernel would cut the call short, or refuse it. */
+static bool measure(struct transfer *t, bool is_vector)
+{
+	if (is_vector && (t->count < 1 || t->count > IOV_MAX || !is_accessible(t->iov, (size_t)t->count * sizeof *t->iov, false)))
+		return false;
+	for (int i = 0; i < t->count; i++)
+		if (t->iov[i].iov_len > MAX_CALL || (t->len += t->iov[i].iov_len) > MAX_CALL)
+			return false;
+	return is_range(t->len, t->offset == AT_POSITION ? 0 : t->offset);
+}
+
+static const char why_cold[] = "its first calls do, since the ring pays only after some";
+
+/* warm_up counts a call of a file that may be on rfs, and reports whether the file and the process have made enough. */
+static bool warm_up(const struct transfer *t)
+{
+	struct process *p = process();
+	unsigned more = effort(t->op == RFS_READ ? MIN(t->len, t->file.size) : t->len), sum = MIN(hint(t->file.fd) + more, WARM);
+	set_hint(t->file.fd, sum);
+	if (p && p->effort < WARM_PROCESS)
+		p->effort += more;
+	return eager || (sum == WARM && p && p->effort >= WARM_PROCESS);
+}
+
+/* try_ring returns false if libc has to make the call. */
+static bool try_ring(int fd, struct transfer *t, bool is_vector)
+{
+	if ((t->why = file_look(&t->file, fd)) || (t->why = lasting_refusal(&t->file))) {
+		set_hint(fd, debug ? 0 : TO_LIBC); /* the counts need each call */
+		return false;
+	}
+	if ((t->why = file_refusal(&t->file, t->op))) {
+		set_hint(fd, 0);
+		return false;
+	}
+	if (!measure(t, is_vector))
+		return false;
+	if (!warm_up(t)) {
+		t->why = why_cold;
+		return false;
+	}
+	pthread_testcancel();
+	bool done = transfer(t);
+	if (t->why == why_foreign && !debug)
+		set_hint(fd, TO_LIBC);
+	return done;
+}
+
+/* take returns true if it has carried out a call, with its result and errno. Only a vector's address may be bad. */
+static bool take(int fd, int op, const struct iovec *iov, int count, bool is_vector, int64_t offset, ssize_t *result)
+{
+	start();
+	unsigned sum = hint(fd) + (is_vector ? WARM / 4 : effort(iov->iov_len));
+	if (sum < WARM && !eager && !debug) {
+		set_hint(fd, sum);
+		return false;
+	}
+	int saved = errno;
+	struct transfer t = {.op = op, .iov = iov, .count = count, .offset = offset};
+	bool done = try_ring(fd, &t, is_vector);
+	if (t.why)
+		debug_explain(fd, t.why);
+	debug_count(fd, op, BY_RING, (ssize_t)t.by_ring);
+	debug_count(fd, op, BY_FUSE, t.result - (ssize_t)t.by_ring);
+	errno = t.result < 0 ? (int)-t.result : saved;
+	*result = MAX(t.result, -1);
+	return done;
+}
+
+static ssize_t counted(int fd, int op, ssize_t result)
+{
+	if (debug) {
+		int saved = errno;
+		debug_count(fd, op, BY_FUSE, result);
+		errno = saved;
+	}
+	return result;
+}
+
+/* TAKE defines a function that moves bytes. For most descriptors it is a look-up and a jump. */
+#define TAKE(name, parameters, arguments, op, buffers, offset) \
+	static __attribute__((noinline)) ssize_t try_##name parameters \
+	{ \
+		ssize_t result; \
+		return take(fd, op, buffers, offset, &result) ? result : counted(fd, op, libc.name arguments); \
+	} \
+	EXPORT ssize_t name parameters { return __builtin_expect(hint(fd) == TO_LIBC, 1) ? libc.name arguments : try_##name arguments; }
+#define BUFFER (&(struct iovec){(void *)buf, len}), 1, false
+#define VECTOR iov, count, true
+
+/* These give an offset that is_range refuses for what only the kernel can answer. */
+#define AT(offset) ((offset) < 0 ? INT64_MIN : (offset))
+#define AT2(offset, flags) ((flags) ? INT64_MIN : (offset))
+
+TAKE(read, (int fd, void *buf, size_t len), (fd, buf, len), RFS_READ, BUFFER, AT_POSITION)
+TAKE(write, (int fd, const void *buf, size_t len), (fd, buf, len), RFS_WRITE, BUFFER, AT_POSITION)
+TAKE(pread, (int fd, void *buf, size_t len, off_t at), (fd, buf, len, at), RFS_READ, BUFFER, AT(at))
+TAKE(pwrite, (int fd, const void *buf, size_t len, off_t at), (fd, buf, len, at), RFS_WRITE, BUFFER, AT(at))
+TAKE(readv, (int fd, const struct iovec *iov, int count), (fd, iov, count), RFS_READ, VECTOR, AT_POSITION)
+TAKE(writev, (int fd, const struct iovec *iov, int count), (fd, iov, count), RFS_WRITE, VECTOR, AT_POSITION)
+TAKE(preadv, (int fd, const struct iovec *iov, int count, off_t at), (fd, iov, count, at), RFS_READ, VECTOR, AT(at))
+TAKE(pwritev, (int fd, const struct iovec *iov, int count, off_t at), (fd, iov, count, at), RFS_WRITE, VECTOR, AT(at))
+TAKE(preadv2, (int fd, const struct iovec *iov, int count, off_t at, int flags), (fd, iov, count, at, flags), RFS_READ, VECTOR, AT2(at, flags))
+TAKE(pwritev2, (int fd, const struct iovec *iov, int count, off_t at, int flags), (fd, iov, count, at, flags), RFS_WRITE, VECTOR, AT2(at, flags))
+
+/* Programs that were built with _FORTIFY_SOURCE call these. */
+_Noreturn void __chk_fail(void);
+
+EXPORT ssize_t __read_chk(int fd, void *buf, size_t len, size_t room)
+{
+	if (len > room)
+		__chk_fail();
+	return read(fd, buf, len);
+}
+
+EXPORT ssize_t __pread_chk(int fd, void *buf, size_t len, off_t at, size_t room)
+{
+	if (len > room)
+		__chk_fail();
+	return pread(fd, buf, len, at);
+}
+
+/* forget precedes the end of a descriptor. */
+static void forget(int fd)
+{
+	start();
+	if (debug && fd == STDERR_FILENO) /* the GNU tools close it before they exit */
+		debug_report();
+	set_hint(fd, 0);
+	own_yield(fd);
+}
+
+EXPORT int close(int fd)
+{
+	forget(fd);
+	return libc.close(fd);
+}
+
+EXPORT int dup2(int from, int to)
+{
+	forget(from == to ? -1 : to);
+	return libc.dup2(from, to);
+}
+
+EXPORT int dup3(int from, int to, int flags)
+{
+	forget(from == to ? -1 : to);
+	return libc.dup3(from, to, flags);
+}
+
+EXPORT int fclose(FILE *stream)
+{
+	int saved = errno;
+	forget(fileno(stream));
+	errno = saved;
+	return libc.fclose(stream);
+}
+
+/* Shells and the children of forks end without destructors. */
+EXPORT void _exit(int status)
+{
+	start();
+	debug_report();
+	libc._exit(status);
+	__builtin_unreachable();
+}
+
+/* enlarge gives a new stream on rfs a larger buffer. The calls of stdio stay inside glibc, and so go through FUSE, 8 KiB at a time whatever
+ * st_blksize says. A stream that reads gets less, since it fills its buffer after each seek. */
+static FILE *enlarge(FILE *stream)
+{
+	enum { USER_BUFFER = 1 }; /* _IO_USER_BUF: glibc does not free the buffer */
+	struct file f;
+	int saved = errno;
+	if (stream && !file_look(&f, fileno(stream)) && S_ISREG(f.mode) && ((f.flags & O_ACCMODE) != O_RDONLY || f.size > BUFSIZ) && file_is_on_rfs(&f)) {
+		size_t size = (f.flags & O_ACCMODE) == O_WRONLY ? 256 << 10 : 64 << 10;
+		char *buffer = malloc(size);
+		if (buffer && setvbuf(stream, buffer, _IOFBF, size) == 0)
+			stream->_flags &= ~USER_BUFFER;
+		else
+			free(buffer);
+	}
+	errno = saved;
+	return stream;
+}
+
+EXPORT FILE *fopen(const char *path, const char *mode)
+{
+	start();
+	return enlarge(libc.fopen(path, mode));
+}
+
+EXPORT FILE *fdopen(int fd, const char *mode)
+{
+	start();
+	return enlarge(libc.fdopen(fd, mode));
+}
+
+/* Offsets have 64 bits anyway. */
+#define ALIAS(name, of) EXPORT __typeof__(of) name __attribute__((alias(#of)));
+ALIAS(pread64, pread)
+ALIAS(pwrite64, pwrite)
+ALIAS(preadv64, preadv)
+ALIAS(pwritev64, pwritev)
+ALIAS(preadv64v2, preadv2)
+ALIAS(pwritev64v2, pwritev2)
+ALIAS(__pread64_chk, __pread_chk)
+ALIAS(fopen64, fopen)

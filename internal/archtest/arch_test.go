@@ -48,7 +48,7 @@ var layers = [][]string{
 	{"rfs/node/..."},
 	{"rfs/internal/door/..."},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
-	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/..."},
+	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/librfs/test"},
 	{"rfs/internal/admin"},
 	{"rfs/internal/mountd", "rfs/internal/doctor"},
 	{"rfs/internal/staging", "rfs/internal/demo"},
