@@ -18,7 +18,7 @@ var (
 
 // A Session is a process's connection to one mount. Its methods may be called from any goroutine, but not after Close.
 type Session struct {
-	token Token
+	Token Token
 
 	mu   sync.Mutex // one order at a time
 	sock int
@@ -37,6 +37,11 @@ func Connect(fd int) (*Session, error) {
 	if _, err := ioctl(fd, HelloCommand, unsafe.Pointer(&h)); err != nil || h.Version < Version || int(h.NameLen) > len(h.Name) {
 		return nil, ErrNoRing
 	}
+	return Dial(&h)
+}
+
+// Dial begins a session with the mount that has said hello.
+func Dial(h *Hello) (*Session, error) {
 	sock, err := unix.Socket(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -49,7 +54,7 @@ func Connect(fd int) (*Session, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to the mount: %w", err), s.Close())
 	}
-	s.token = a.Token
+	s.Token = a.Token
 	return s, nil
 }
 
@@ -58,7 +63,7 @@ func (s *Session) Close() error { return unix.Close(s.sock) }
 
 // Bind returns the number by which requests name an open file of the session's mount.
 func (s *Session) Bind(fd int) (uint32, error) {
-	n, err := ioctl(fd, BindCommand, unsafe.Pointer(&s.token))
+	n, err := ioctl(fd, BindCommand, unsafe.Pointer(&s.Token))
 	return uint32(n), err
 }
 

@@ -86,7 +86,7 @@ func (q *queue) run(ctx context.Context) {
 		if q.hasRequests() {
 			return true
 		}
-		q.Asleep.Store(1)
+		q.Asleep.Swap(1) // under the race detector a Store would let the next load pass it
 		return q.hasRequests()
 	}
 	for err == nil && ctx.Err() == nil {
@@ -200,10 +200,15 @@ func (q *queue) complete(tag uint64, result int64) {
 	q.mu.Lock()
 	q.Completions[q.completed%uint32(len(q.Completions))] = ring.Completion{Tag: tag, Result: result}
 	q.completed++
-	n := q.completed
-	q.Completed.Store(n)
+	q.Completed.Swap(q.completed)
+	due := func() bool { return int32(q.completed-q.WakeAt.Load()) >= 0 }
+	wake := q.Waiting.Load() != 0 && due() && q.Waiting.Swap(0) != 0
+	if wake && !due() { // the program has seen this completion by itself, and waits for a later one
+		wake = false
+		q.Waiting.Store(1)
+	}
 	q.mu.Unlock()
-	if q.Waiting.Load() != 0 && int32(n-q.WakeAt.Load()) >= 0 && q.Waiting.Swap(0) != 0 {
+	if wake {
 		q.Wake()
 	}
 }
