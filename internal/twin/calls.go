@@ -25,6 +25,7 @@ type caller struct {
 	local     bool
 	ids       ids
 	handles   map[string]*handle
+	way       *shortWay  // nil until it is used
 	requested chan error // has the result of a request for a lock
 }
 
@@ -262,8 +263,16 @@ func writeAll(fd int, b []byte) error {
 
 func (c *caller) put(flags int, sync bool) error {
 	return withFile(c.Args[0], flags|unix.O_WRONLY|unix.O_CREAT, func(fd int) error {
-		if err := writeAll(fd, data(c.num(1), c.num(2))); err != nil || !sync {
-			return err
+		b := data(c.num(1), c.num(2))
+		for off := 0; off < len(b); { // O_APPEND overrides the offset
+			n, err := c.writeAt(fd, b[off:], int64(off))
+			if err != nil {
+				return err
+			}
+			off += n
+		}
+		if !sync {
+			return nil
 		}
 		return unix.Fsync(fd)
 	})
@@ -274,9 +283,17 @@ func (c *caller) reserve() error {
 }
 
 func (c *caller) get() error {
-	b, err := os.ReadFile(c.Args[0])
-	c.Text = describe(b)
-	return err
+	return withFile(c.Args[0], unix.O_RDONLY, func(fd int) error {
+		size, err := sizeOf(fd)
+		var b []byte
+		for n, room := -1, max(size+1, 512); n != 0 && err == nil; {
+			b = slices.Grow(b, room)
+			n, err = c.readAt(fd, b[len(b):len(b)+room], int64(len(b)))
+			b = b[:len(b)+max(n, 0)]
+		}
+		c.Text = describe(b)
+		return err
+	})
 }
 
 var openFlags = map[string]int{
@@ -364,7 +381,7 @@ func (c *caller) write() error {
 }
 
 func (c *caller) pwrite() error {
-	return c.moved(unix.Pwrite(c.fd(0), data(c.num(2), c.num(3)), int64(c.num(1))))
+	return c.moved(c.writeAt(c.fd(0), data(c.num(2), c.num(3)), int64(c.num(1))))
 }
 
 func (c *caller) read() error {
@@ -376,7 +393,7 @@ func (c *caller) read() error {
 
 func (c *caller) pread() error {
 	b := make([]byte, c.num(2))
-	n, err := unix.Pread(c.fd(0), b, int64(c.num(1)))
+	n, err := c.readAt(c.fd(0), b, int64(c.num(1)))
 	c.Text = describe(b[:max(n, 0)])
 	return err
 }

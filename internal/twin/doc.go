@@ -3,7 +3,7 @@
 //	seed ─► script ─┬─► programs a A, b B, c ─► mounts a, b, c ─► rfsd ─► a disk that can lose its power
 //	                └─► programs a A, b B, c ─► ext4
 //
-// A program is a process. Those with capital letters run as an ordinary user, the others as root. The twin knows rfs only by its commands, so it
+// A program is a process. Those with capital letters run as an ordinary user, the others as root. The twin knows rfs only by its commands and rings, so it
 // judges any release. Each kind of script has its own judge:
 //
 //	turns     one step after the other: each result, each change of a time, and the last tree equal the twin's (turns.go)
@@ -20,6 +20,8 @@
 //	a put f 3000 1
 //	a setxattr f user.x 20 7 0
 //	b getxattr f user.x
+//
+// Half of the reads and writes go by a ring (ring.go).
 //
 // Only differences that docs/posix.md lists are exempt. The code says so at each of them.
 package twin

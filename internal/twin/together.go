@@ -280,7 +280,7 @@ func (c *caller) publish() error {
 func (c *caller) fetch() error {
 	return withFile(c.Args[0], unix.O_RDONLY, func(fd int) error {
 		b, head := make([]byte, 8*stripe), make([]byte, headSize)
-		n, err := unix.Pread(fd, b, 0)
+		n, err := c.readAt(fd, b, 0)
 		if err != nil {
 			return err
 		}
@@ -310,7 +310,7 @@ func (c *caller) paint() error {
 	b := painted(off, c.num(3), c.num(4))
 	return withFile(c.Args[0], unix.O_RDWR, func(fd int) error {
 		if c.Args[1] != "map" {
-			_, err := unix.Pwrite(fd, b, int64(off))
+			_, err := c.writeAt(fd, b, int64(off))
 			return err
 		}
 		m, err := unix.Mmap(fd, 0, canvas, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
@@ -326,7 +326,7 @@ func (c *caller) view() error {
 	want := painted(c.num(1), c.num(2), 0)
 	return withFile(c.Args[0], unix.O_RDONLY, func(fd int) error {
 		b := make([]byte, len(want))
-		if _, err := unix.Pread(fd, b, int64(c.num(1))); err != nil {
+		if _, err := c.readAt(fd, b, int64(c.num(1))); err != nil {
 			return err
 		}
 		for i := range b {
@@ -350,11 +350,11 @@ func (c *caller) count() error {
 		}
 		b := make([]byte, binary.MaxVarintLen64)
 		if err == nil {
-			_, err = unix.Pread(fd, b, 0)
+			_, err = c.readAt(fd, b, 0)
 		}
 		if err == nil {
 			n, _ := binary.Uvarint(b)
-			_, err = unix.Pwrite(fd, binary.AppendUvarint(nil, n+1), 0)
+			_, err = c.writeAt(fd, binary.AppendUvarint(nil, n+1), 0)
 		}
 		return err
 	})
