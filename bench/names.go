@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"rfs/internal/cputime"
 )
 
 // workers are processes that carry out steps on many files, or on parts of one, as mdtest does. They take the mount points by turns.
@@ -31,6 +33,7 @@ const NamesWorker = "names-worker"
 type workDone struct {
 	Done       int
 	Start, End time.Time
+	CPU        time.Duration // of the process, between the two
 }
 
 // A task is what one process does in a step: do for each part, and end, if there is one, after the last.
@@ -77,6 +80,15 @@ var steps = map[string]func(place) (task, error){
 	"hard remove":    removeHard,
 	"tree make":      makeTree,
 	"log":            writeLog,
+	"floor write":    writeFloor,
+	"floor read":     readFloor,
+	"stream write":   streamStep(os.O_WRONLY|os.O_CREATE, false, (*stream).write),
+	"stream read":    streamStep(os.O_RDONLY, false, (*stream).read),
+	"random read":    streamStep(os.O_RDONLY, false, (*stream).lone),
+	"ring write":     streamStep(os.O_WRONLY|os.O_CREATE, true, (*stream).write),
+	"ring read":      streamStep(os.O_RDONLY, true, (*stream).read),
+	"ring random":    streamStep(os.O_RDONLY, true, (*stream).lone),
+	"ring deep":      streamStep(os.O_RDONLY, true, (*stream).deep),
 	"lock":           lockFile,
 	"write 4 KiB":    writeBlocks,
 	"strided":        writeRecords(func(p place, i int) (string, int) { return "shared", 2*i + p.worker }),
@@ -157,6 +169,7 @@ func WorkNames(args []string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	before, _ := cputime.Own() // the second call reports the error
 	w := workDone{Start: time.Now()}
 	for w.Done < n && time.Since(w.Start) < limit {
 		if err := t.do(w.Done); err != nil {
@@ -167,6 +180,7 @@ func WorkNames(args []string) (any, error) {
 	if t.end != nil {
 		err = t.end()
 	}
-	w.End = time.Now()
-	return w, err
+	after, cpuErr := cputime.Own()
+	w.End, w.CPU = time.Now(), after-before
+	return w, errors.Join(err, cpuErr)
 }

@@ -1,4 +1,4 @@
-// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems, the
+// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems, its ring, the
 // transports, a cluster as it fills, and one that loses a target.
 package main
 
@@ -35,7 +35,7 @@ func newRoot() *cobra.Command {
 			c.SetOut(cli.Markdown{Writer: c.OutOrStdout()})
 		}
 	}
-	root.AddCommand(newCluster(), newCompare(), newMount(), newTransport(), newGrowth(), newHeal(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
+	root.AddCommand(newCluster(), newCompare(), newMount(), newRing(), newTransport(), newGrowth(), newHeal(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
 	return root
 }
 

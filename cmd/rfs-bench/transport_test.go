@@ -21,7 +21,7 @@ import (
 
 // TestMain lets the test binary be rfs-bench: it starts itself as the peer, and as a worker.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && (os.Args[1] == "transport" || os.Args[1] == clusterbench.WorkerCommand) {
+	if len(os.Args) > 1 && (os.Args[1] == "transport" || os.Args[1] == bench.NamesWorker || os.Args[1] == clusterbench.WorkerCommand) {
 		main()
 	}
 	os.Exit(m.Run())

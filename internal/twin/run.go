@@ -236,7 +236,7 @@ func (r *run) compareTrees() error {
 	return got.compare(want)
 }
 
-var eventLine = regexp.MustCompile(`^rfs_(?:client|session)_events_total\{event="(\w+)"\} (\S+)$`)
+var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{event|ring_fallbacks_total\{reason|mount_bytes_total\{op="write",way)="(\w+)"\} (\S+)$`)
 
 // noteMechanisms adds the counts of a mount, unless it is dead.
 func (r *run) noteMechanisms(m *mount) {

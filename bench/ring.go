@@ -1,0 +1,171 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/cli"
+)
+
+// RingOptions say how much Measure measures of a mount's ring.
+type RingOptions struct {
+	Rounds   int           // number of times that all jobs run
+	MiB      int           // data that the sequential jobs write and read
+	Limit    time.Duration // of each random job
+	Progress io.Writer     // gets a line for each measurement
+}
+
+// A ringJob is one step of one process.
+type ringJob struct {
+	job, way string
+	step     string
+	ops      int // that a part of the step has; 0: it has a MiB
+}
+
+const (
+	writeJob, readJob, loneJob, deepJob = "write 1 MiB", "read 1 MiB", "4 KiB at random, alone", "4 KiB at random, 128 under way"
+	floorWay, fuseWay, ringWay          = "floor", "FUSE", "ring"
+	ringDepth                           = 128
+)
+
+// Measure runs the same jobs through FUSE and through a ring, and their floors. The usage is that of all processes, the program's too.
+func (o RingOptions) Measure(ctx context.Context) (out []Measurement, err error) {
+	if o.Rounds < 1 || o.MiB < 1 || o.Limit <= 0 {
+		return nil, fmt.Errorf("%d rounds of %d MiB and %v: want more than 0 of each: %w", o.Rounds, o.MiB, o.Limit, rfs.ErrInvalid)
+	}
+	tmp, err := os.MkdirTemp("/dev/shm", "rfs-bench-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+	for round := range o.Rounds {
+		for _, s := range []struct {
+			start func(context.Context, string) (system, error)
+			jobs  []ringJob
+		}{
+			{newBare, []ringJob{{writeJob, floorWay, "floor write", 0}, {readJob, floorWay, "floor read", 0}}},
+			{newNull, []ringJob{{"", "", "stream write", 0}, {loneJob, floorWay, "random read", 1}}},
+			{newCluster, []ringJob{{writeJob, fuseWay, "stream write", 0}, {readJob, fuseWay, "stream read", 0}, {loneJob, fuseWay, "random read", 1}}},
+			{newCluster, []ringJob{{writeJob, ringWay, "ring write", 0}, {readJob, ringWay, "ring read", 0}, {loneJob, ringWay, "ring random", 1}, {deepJob, ringWay, "ring deep", ringDepth / 2}}},
+		} {
+			err := starter{start: s.start}.use(ctx, tmp, func(sys system, dir string) error {
+				for _, j := range s.jobs {
+					m, err := o.run(ctx, sys, dir, j)
+					if err != nil {
+						return fmt.Errorf("%s: %w", j.step, err)
+					}
+					if m.Round = round + 1; j.job != "" {
+						fmt.Fprintf(o.Progress, "%-6s %-31s %s\n", m.System, m.Job, m.text())
+						out = append(out, m)
+					}
+				}
+				return nil
+			})
+			if err != nil {
+				return out, err
+			}
+		}
+	}
+	return out, nil
+}
+
+// run runs a job on a new mount.
+func (o RingOptions) run(ctx context.Context, s system, dir string, j ringJob) (m Measurement, err error) {
+	if err = s.unmount(); err == nil && j.job == writeJob {
+		err = warm(dir, 2*o.MiB)
+	}
+	if err != nil {
+		return m, err
+	}
+	dirs, err := s.mount(ctx, 1)
+	if err != nil {
+		return m, err
+	}
+	before, err := waitIdle(ctx, s, 0)
+	if err != nil {
+		return m, err
+	}
+	n := workers{limit: time.Hour, made: []int{o.MiB}}
+	if j.ops > 0 {
+		n = workers{limit: o.Limit, made: []int{1 << 30}}
+	}
+	if _, lone := s.(*null); lone { // a request that wakes another processor costs three times as much
+		undo, err := oneProcessor()
+		if err != nil {
+			return m, err
+		}
+		defer undo()
+	}
+	done, err := n.worker(ctx, j.step, dirs[0], 0)
+	if err != nil {
+		return m, err
+	}
+	after, err := waitIdle(ctx, s, 0)
+	m = Measurement{System: j.way, Job: j.job, Work: Work{Ops: int64(done.Done * max(j.ops, 1)), Time: done.End.Sub(done.Start)}, Usage: after.minus(before)}
+	if m.CPU += done.CPU; j.ops == 0 {
+		m.Bytes = m.Ops << 20
+	}
+	return m, err
+}
+
+// oneProcessor keeps this process, and those that it starts, on one processor until undo is called.
+func oneProcessor() (undo func(), err error) {
+	var all, one unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &all); err != nil {
+		return nil, err
+	}
+	for cpu := 0; one.Count() == 0; cpu++ {
+		if all.IsSet(cpu) {
+			one.Set(cpu)
+		}
+	}
+	move := func(to *unix.CPUSet) {
+		threads, _ := procfs.AllThreads(os.Getpid()) // OwnUsage fails without /proc
+		for _, t := range threads {
+			_ = unix.SchedSetaffinity(t.PID, to) // it has ended
+		}
+	}
+	move(&one)
+	return func() { move(&all) }, nil
+}
+
+// warm uses memory and frees it. In a virtual machine the first use of a page costs several times as much as a copy into it.
+func warm(dir string, mib int) error {
+	f, err := os.CreateTemp(dir, "")
+	for b := make([]byte, 1<<20); mib > 0 && err == nil; mib-- {
+		_, err = f.Write(b)
+	}
+	if f == nil {
+		return err
+	}
+	return errors.Join(err, f.Close(), os.Remove(f.Name()))
+}
+
+// RingTable prints the round of each job and way that took the median CPU time.
+func RingTable(w io.Writer, list []Measurement) {
+	cost := func(m Measurement) float64 { return m.CPU.Seconds() / float64(m.Ops) }
+	median := func(job, way string) Measurement {
+		own := slices.DeleteFunc(slices.Clone(list), func(m Measurement) bool { return m.Job != job || m.System != way })
+		if slices.SortFunc(own, func(a, b Measurement) int { return cmp.Compare(cost(a), cost(b)) }); len(own) == 0 {
+			return Measurement{}
+		}
+		return own[len(own)/2]
+	}
+	t := cli.Table(w, "job", floorWay, fuseWay, ringWay, "ring / floor")
+	for _, job := range []string{writeJob, readJob, loneJob, deepJob} {
+		floor, ring := cmp.Or(median(job, floorWay), median(loneJob, floorWay)), median(job, ringWay)
+		t.AppendRow([]any{job, floor.text(), median(job, fuseWay).text(), ring.text(), fmt.Sprintf("%.2f", cost(ring)/cost(floor))})
+	}
+	t.Render()
+	fmt.Fprintln(w, "Beside each rate: CPU time of the program, the mount and the cluster. The floor of 1 MiB is the copies, checksums, parity and\nstore that the design needs; that of 4 KiB is one request of a FUSE file system that stores nothing, on one processor.")
+}

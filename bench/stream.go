@@ -1,0 +1,108 @@
+package bench
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"syscall"
+
+	"rfs"
+	"rfs/internal/ring"
+)
+
+// A stream is the file of the ring's jobs, and the program's buffer. With a ring, that is a region.
+type stream struct {
+	*os.File
+	buffer []byte
+	blocks int64 // of 4 KiB
+	ring   *ring.Ring
+	to     ring.Request // names the file and the region
+}
+
+// streamStep returns a step that does something with the stream for each part, and syncs it at the end.
+func streamStep(flags int, byRing bool, do func(s *stream, i int) error) func(place) (task, error) {
+	return func(p place) (task, error) {
+		f, err := os.OpenFile(p.named("stream", 0), flags, 0o644)
+		if err != nil {
+			return task{}, err
+		}
+		s := &stream{File: f, buffer: touched(1 << 20)}
+		size, err := f.Seek(0, io.SeekEnd)
+		if s.blocks = size / rfs.BlockSize; err == nil && byRing {
+			err = s.connect()
+		}
+		return task{do: func(i int) error { return do(s, i) }, end: func() error { return errors.Join(f.Sync(), f.Close()) }}, err
+	}
+}
+
+// connect gives the stream a ring, until the process ends.
+func (s *stream) connect() error {
+	session, err := ring.Connect(int(s.Fd()))
+	if err != nil {
+		return err
+	}
+	region, err := session.NewRegion(len(s.buffer))
+	if err != nil {
+		return err
+	}
+	s.buffer, s.to.Region = withoutZeros(region.Bytes), region.ID
+	if s.ring, err = session.NewRing(ringDepth); err == nil {
+		s.to.File, err = session.Bind(int(s.Fd()))
+	}
+	return err
+}
+
+func (s *stream) request(op uint8, n int, off int64) ring.Request {
+	q := s.to
+	q.Op, q.Length, q.Offset = op, uint32(n), uint64(off)
+	return q
+}
+
+// move reads or writes the first n bytes of the buffer.
+func (s *stream) move(op uint8, n int, off int64) (err error) {
+	switch {
+	case s.ring != nil:
+		result, err := s.ring.Do(s.request(op, n, off))
+		return cmp.Or(err, moved(result, n))
+	case op == ring.Write:
+		_, err = s.WriteAt(s.buffer[:n], off)
+	default:
+		_, err = s.ReadAt(s.buffer[:n], off)
+	}
+	return err
+}
+
+func moved(result int64, want int) error {
+	switch {
+	case result == int64(want):
+		return nil
+	case result < 0 && result > ring.Unbound:
+		return syscall.Errno(-result)
+	}
+	return fmt.Errorf("a request of %d bytes has the result %d", want, result)
+}
+
+func (s *stream) anyBlock() int64 { return rand.Int64N(s.blocks) * rfs.BlockSize }
+
+func (s *stream) write(i int) error { return s.move(ring.Write, 1<<20, int64(i)<<20) }
+func (s *stream) read(i int) error  { return s.move(ring.Read, 1<<20, int64(i)<<20) }
+func (s *stream) lone(int) error    { return s.move(ring.Read, rfs.BlockSize, s.anyBlock()) }
+
+// deep fills the ring with reads, and waits for half of them.
+func (s *stream) deep(i int) error {
+	for n := i * ringDepth / 2; s.ring.Pending() < ringDepth; n++ {
+		q := s.request(ring.Read, rfs.BlockSize, s.anyBlock())
+		q.At = uint64(n * rfs.BlockSize % len(s.buffer))
+		s.ring.Add(q)
+	}
+	s.ring.Submit()
+	err := s.ring.Wait(ringDepth / 2)
+	for n := 0; n < ringDepth/2 && err == nil; n++ {
+		c, _ := s.ring.Next()
+		err = moved(c.Result, rfs.BlockSize)
+	}
+	return err
+}
