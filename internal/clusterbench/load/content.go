@@ -7,10 +7,11 @@ import (
 	"math/rand/v2"
 )
 
-// Each piece that a rank writes is the start of one random pattern, so that nothing compresses it. Each block of a
-// piece begins with a stamp of its file and offset, so that nothing deduplicates it, and a block in the wrong place is noticed.
+// Each piece that a rank writes is the start of one random pattern, so that nothing compresses it. Stamps of its file and offset
+// make it unlike all others. Where readers compare, each block has one, so that a block in the wrong place is noticed.
 const (
 	block    = 4096
+	sparse   = 64 << 10 // the distance of the stamps elsewhere: each costs a miss of the processor's cache
 	stampLen = 8
 )
 
@@ -26,8 +27,8 @@ func mix(x uint64) uint64 {
 }
 
 // stamp makes b, a copy of the pattern, the piece at offset off of the file with this key.
-func stamp(b []byte, key uint64, off int64) {
-	for i := 0; i+stampLen <= len(b); i += block {
+func stamp(b []byte, key uint64, off int64, distance int) {
+	for i := 0; i+stampLen <= len(b); i += distance {
 		binary.LittleEndian.PutUint64(b[i:], key+uint64(off)+uint64(i))
 	}
 }

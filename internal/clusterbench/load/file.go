@@ -55,9 +55,9 @@ func (f *file) sync() error { return again("fsync", f.path, func() error { retur
 // forget drops the file from the node's page cache.
 func (f *file) forget() { _ = unix.Fadvise(f.fd, 0, 0, unix.FADV_DONTNEED) }
 
-// write stamps b, and writes it.
-func (f *file) write(b []byte, off int64) error {
-	stamp(b, f.key, off)
+// write stamps b at a distance of so many bytes, and writes it.
+func (f *file) write(b []byte, off int64, distance int) error {
+	stamp(b, f.key, off, distance)
 	return f.move("write", unix.Pwrite, b, off)
 }
 

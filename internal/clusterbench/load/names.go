@@ -48,7 +48,7 @@ func (r *fileRank) writeFile(path string, key uint64) error {
 	if err := r.file.open(path, unix.O_RDWR|unix.O_CREAT, key); err != nil {
 		return err
 	}
-	return r.pieces(r.file.write)
+	return r.pieces(r.writePiece)
 }
 
 func (r *fileRank) readFile(path string, flags int, key uint64) error {
@@ -56,6 +56,13 @@ func (r *fileRank) readFile(path string, flags int, key uint64) error {
 		return err
 	}
 	return r.pieces(r.readPiece)
+}
+
+func (r *fileRank) writePiece(b []byte, off int64) error {
+	if r.Set.Check {
+		return r.file.write(b, off, block)
+	}
+	return r.file.write(b, off, sparse)
 }
 
 func (r *fileRank) readPiece(b []byte, off int64) error { return r.file.read(b, off, r.want) }

@@ -28,10 +28,10 @@ func (r *fileRank) write() task {
 			if err := r.file.open(first, unix.O_RDWR|unix.O_CREAT, key); err != nil {
 				return err
 			}
-			return r.file.write(r.buf[:r.Set.Header], 0)
+			return r.writePiece(r.buf[:r.Set.Header], 0)
 		},
 		step: func(_ context.Context, i int64) (ops, bytes int64, err error) {
-			return 1, r.Set.Size, r.file.write(r.buf[:r.Set.Size], offset(i))
+			return 1, r.Set.Size, r.writePiece(r.buf[:r.Set.Size], offset(i))
 		},
 		finish: func() error {
 			if err := r.file.sync(); err != nil {
