@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"testing"
 
 	"rfs"
@@ -131,6 +132,21 @@ func TestBudget(t *testing.T) {
 	if f, err = fs.CreatePath(ctx, "/f", attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite); err != nil {
 		t.Fatal(err)
 	}
+	const batches = 50
+	batch := func(n int) error { // one message for each of the six targets
+		var left atomic.Int32
+		fs.TryReads(ctx, 128, func(i int) (*client.File, []byte, int64) {
+			return f, buf[i<<12:][:4096], int64((n+i)*29%mib)<<20 + int64(i%8)<<17
+		}, func(_, _ int, ok bool) {
+			if !ok {
+				left.Add(1)
+			}
+		})
+		if left.Load() == 128 {
+			return errors.New("the batch has read nothing")
+		}
+		return nil
+	}
 	type step struct {
 		what   string
 		n      int
@@ -141,6 +157,7 @@ func TestBudget(t *testing.T) {
 		{"MiB written and synced", mib, synced, Usage{Syscalls: 40, Copied: 2 << 20, Allocs: 200}},
 		{"MiB read", mib, each(mib, func(i int) error { _, err := f.ReadAt(ctx, buf, int64(i)<<20); return err }), Usage{Syscalls: 25, Copied: 3 << 19, Allocs: 150}},
 		{"4 KiB read at random", small, each(small, func(i int) error { _, err := f.ReadAt(ctx, buf[:4096], int64(i*29%mib)<<20); return err }), Usage{Syscalls: 12, Copied: 14 << 10, Allocs: 50}},
+		{"batch of 128 such reads", batches, each(batches, batch), Usage{Syscalls: 100, Copied: 128 * 14 << 10, Allocs: 80}},
 		// The directory is delegated to the client, which reports all changes to the metadata service at the end.
 		{"file created and closed", names, reported(func(i int) error {
 			f, _, err := fs.Create(ctx, rfs.RootInode, fmt.Sprint("n", i), attr.CreateSpec{Excl: true}, client.OpenWrite)

@@ -20,7 +20,7 @@ func (fs *FS) TryReads(ctx context.Context, n int, read func(i int) (f *File, p 
 	defer end()
 	for i := range n {
 		r := &b.reads[i]
-		if r.file, r.p, r.off = read(i); b.stripes == nil || r.file == nil || r.file.ino.fs != fs || !b.begin(ctx, i) {
+		if r.file, r.p, r.off = read(i); b.stripes == nil || r.file == nil || r.file.ino.fs != fs || !b.begin(i) {
 			done(i, 0, false)
 		}
 	}
@@ -52,7 +52,7 @@ type batchRead struct {
 }
 
 // begin adds read i to the batch, if File.read would do no more for it than one fetch.
-func (b *readBatch) begin(ctx context.Context, i int) bool {
+func (b *readBatch) begin(i int) bool {
 	r := &b.reads[i]
 	f, ino := r.file, r.file.ino
 	r.since = ino.beginRead()
@@ -70,7 +70,7 @@ func (b *readBatch) begin(ctx context.Context, i int) bool {
 		b.streams = append(b.streams, f)
 		return false
 	}
-	if !b.stripes.Add(ctx, i, ino.stripes, stripe, in, r.p, ino.mustHave(stripe)) {
+	if !b.stripes.Add(i, ino.stripes, stripe, in, r.p, ino.mustHave(stripe)) {
 		return false
 	}
 	ino.mu.Lock()

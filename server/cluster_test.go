@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -137,6 +138,7 @@ type daemon struct {
 	node   placement.Node
 	dir    string
 	disk   *vfs.Disk // nil: dir is a real one
+	over   vfs.FS    // wraps disk, or nil
 	id     rfs.TargetID
 	s      *Server
 	cancel context.CancelFunc
@@ -231,7 +233,7 @@ func newClusterOn(t testing.TB, disk func() *vfs.Disk, scheme string, targets in
 func (c *cluster) storeOptions(d *daemon) chunkstore.Options {
 	o := chunkstore.Options{Dir: d.dir, ClusterID: c.id, TargetID: d.id, MinAvail: -1, NoDirect: true, Hold: true, Log: c.opts.Log}
 	if d.disk != nil { // only what a test syncs is durable
-		o.FS, o.FlushInterval = d.disk, -1
+		o.FS, o.FlushInterval = cmp.Or[vfs.FS](d.over, d.disk), -1
 	}
 	return o
 }

@@ -439,3 +439,30 @@ func testALostTruncationFailsTheHandle(t *testing.T) {
 	_, err = f.WriteAt(s.ctx, []byte("new"), 0)
 	s.lost("a write", err)
 }
+
+// A batch counts no answer that comes after the session's end, and works again with the next session.
+func TestBatchOverTheEndOfASession(t *testing.T) { synctest.Test(t, testBatchOverTheEndOfASession) }
+
+func testBatchOverTheEndOfASession(t *testing.T) {
+	s := newScene(t)
+	f := s.create("f", strings.Repeat("x", 40<<10))
+	try := func() (text string) {
+		p := make([]byte, 3)
+		s.here.TryReads(s.ctx, 1, func(int) (*resume.File, []byte, int64) { return f, p, 100 }, func(_, got int, _ bool) { text = string(p[:got]) })
+		return text
+	}
+	s.has(f, strings.Repeat("x", 40<<10))
+	h := s.cable.cut(all)
+	done := make(chan string)
+	go func() { done <- try() }()
+	<-h.hit
+	s.expire()
+	close(h.over)
+	if text := <-done; text != "" {
+		t.Errorf("a batch of an ended session reads %q", text)
+	}
+	s.has(f, strings.Repeat("x", 40<<10))
+	if text := try(); text != "xxx" {
+		t.Errorf("a batch of the next session reads %q", text)
+	}
+}

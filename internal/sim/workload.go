@@ -341,7 +341,13 @@ func (w *worker) truncate(ctx context.Context, i int, f file, off int) error {
 func (w *worker) read(ctx context.Context, i int, f file, off, n int) error {
 	o := w.begin(op{file: i, read: true, off: off, n: n})
 	p := make([]byte, n*grain)
-	m, err := f.ReadAt(ctx, p, int64(off)*grain)
+	var m int
+	var err error
+	if blocks := (off + n + w.number) % 4; blocks > 0 {
+		m, err = w.readInBatch(ctx, f, p, int64(off)*grain, blocks)
+	} else {
+		m, err = f.ReadAt(ctx, p, int64(off)*grain)
+	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}

@@ -3,6 +3,7 @@ package stripeio
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -13,88 +14,118 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Batch is the first try of many short reads, with one READ for each target. It is the first round of their fetches and no more:
+// A Batch is the first try of many short reads, with one READ for each target. It is the first round of a Fetch and no more:
 // Object.Read has to repeat a read that needs a rebuild, a new map, the slot's leader, or patience. One goroutine uses a Batch, once.
 type Batch struct {
 	ts       *Targets
+	m        *placement.Map
 	reads    []batchRead
-	messages []*message // beyond its length are those of earlier batches
-	open     map[rfs.TargetID]*message
+	parts    []batchPart
+	messages []*message                // beyond its length are those of earlier batches
+	open     map[rfs.TargetID]*message // the last one to each target
+	fast     map[rfs.TargetID]bool
 	sending  sync.WaitGroup
 }
 
-// A batchRead is the arguments of Object.Read, and the fetch.
+// A batchRead is the arguments of Object.Read.
 type batchRead struct {
-	id    int
-	fetch *Fetch
-	in    int64
-	p     []byte
-	must  Expected
-	left  atomic.Int32 // pieces without an answer
+	id       int
+	obj      *Object
+	stripe   uint32
+	in       int64
+	p        []byte
+	must     Expected
+	from, to int          // its parts
+	left     atomic.Int32 // parts without an answer
 }
 
-// A message is a READ of ranges.
+// A batchPart is what a read wants of one cell.
+type batchPart struct {
+	read   int
+	shard  uint8
+	off, n uint32 // in the shard
+	got    []byte // in a message's buffer; nil: it has not come
+}
+
+// A message is a READ with a range for each of its parts.
 type message struct {
 	to       rfs.TargetID
-	ranges   []messageRange
+	parts    []int
 	bytes    uint32
 	hdr, rep []byte
-	buf      transport.Buf // it lasts as long as the batch: a read may wait for its piece from another target
+	buf      transport.Buf // it lasts as long as the batch: a read may wait for a part from another target
+
+	// One answer at a time is checked as a fetch of one piece.
+	fetch Fetch
+	piece [1]piece
+	place place
 }
 
-// A messageRange is a piece of a read. It is that piece's buffer, which the message owns.
-type messageRange struct {
-	read, shard int
-	place       []byte
-}
+// A place is the part of a message's buffer for one range.
+type place []byte
 
-func (r *messageRange) Bytes() []byte { return r.place }
-func (*messageRange) Retain()         {}
-func (*messageRange) Release()        {}
+func (p *place) Bytes() []byte { return *p }
+func (*place) Retain()         {}
+func (*place) Release()        {}
 
-var batches = sync.Pool{New: func() any { return &Batch{open: map[rfs.TargetID]*message{}} }}
+var batches = sync.Pool{New: func() any { return &Batch{open: map[rfs.TargetID]*message{}, fast: map[rfs.TargetID]bool{}} }}
 
 // NewBatch returns an empty batch, of which the caller must call Run. It returns nil if a target may not know READs of ranges.
 func (ts *Targets) NewBatch() *Batch {
-	if !ts.Map().Has(placement.Version3) {
+	m := ts.Map()
+	if !m.Has(placement.Version3) {
 		return nil
 	}
 	b := batches.Get().(*Batch)
-	b.ts = ts
+	b.ts, b.m = ts, m
 	return b
 }
 
 // Add takes a read with the arguments of Object.Read, if it is short, and its targets are up and fast.
-func (b *Batch) Add(ctx context.Context, id int, o *Object, stripe uint32, in int64, p []byte, must Expected) bool {
-	if len(p) > smallRead {
+func (b *Batch) Add(id int, o *Object, stripe uint32, in int64, p []byte, must Expected) bool {
+	_, slot, err := b.m.Slot(o.Layout, stripe)
+	if err != nil || len(p) > smallRead {
 		return false
 	}
-	r, _ := o.newFetch(stripe, in, len(p))
-	ok := r.remap(ctx) == nil && r.slowAfter() <= b.ts.cfg.SlowRead
-	for i := 0; i < len(r.pieces) && ok; i++ {
-		ok = r.pieces[i].state != pieceIdle || r.m.Readable(r.slot, i) && !r.slow.Has(uint8(i))
-	}
+	read, from, ok := len(b.reads), len(b.parts), true
+	stripebuf.EachPiece(o.Layout, in, len(p), func(shard uint8, off uint32, _, n int) {
+		ok = ok && b.m.Readable(slot, int(shard)) && b.isFast(o, slot, shard)
+		b.parts = append(b.parts, batchPart{read: read, shard: shard, off: off, n: uint32(n)})
+	})
 	if !ok {
-		r.Free()
+		b.parts = b.parts[:from]
 		return false
 	}
-	n := len(b.reads)
-	b.reads = append(b.reads, batchRead{id: id, fetch: r, in: in, p: p, must: must})
-	for i := range r.pieces {
-		if pc := &r.pieces[i]; pc.state == pieceIdle {
-			req := wire.Read{Common: r.common(uint8(i)), Off: pc.off, N: pc.end - pc.off}
-			m := b.messageFor(&req)
-			m.hdr, m.ranges, m.bytes = wire.AppendReadRange(m.hdr, &req), append(m.ranges, messageRange{read: n, shard: i}), m.bytes+req.N
-			b.reads[n].left.Add(1)
-		}
+	b.reads = append(b.reads, batchRead{id: id, obj: o, stripe: stripe, in: in, p: p, must: must, from: from, to: len(b.parts)})
+	b.reads[read].left.Store(int32(len(b.parts) - from))
+	for i := from; i < len(b.parts); i++ {
+		x := &b.parts[i]
+		off, end := blocksAround(x.off, x.off+x.n)
+		req := wire.Read{Common: o.common(slot, stripe, x.shard), Off: off, N: end - off}
+		m := b.messageFor(&req)
+		m.hdr, m.parts, m.bytes = wire.AppendReadRange(m.hdr, &req), append(m.parts, i), m.bytes+req.N
 	}
 	return true
+}
+
+// isFast reports whether a Fetch would ask a member of a slot, and wait no longer for it than a batch does. A target's first read in the batch decides.
+func (b *Batch) isFast(o *Object, slot *placement.Slot, shard uint8) bool {
+	fast, known := b.fast[slot.Members[shard]]
+	if !known {
+		r, _ := o.newFetch(0, 0, 1)
+		defer r.Free()
+		r.m, r.slot = b.m, slot
+		r.forecast()
+		fast = !r.slow.Has(shard) && r.slowAfter() <= b.ts.cfg.SlowRead
+		b.fast[slot.Members[shard]] = fast
+	}
+	return fast
 }
 
 // messageFor returns a message to the target of a READ that has room for its range.
 func (b *Batch) messageFor(req *wire.Read) *message {
 	m := b.open[req.Target]
-	if m != nil && len(m.ranges) < wire.MaxRanges && m.bytes+req.N <= wire.MaxRangeBytes {
+	if m != nil && len(m.parts) < wire.MaxRanges && m.bytes+req.N <= wire.MaxRangeBytes {
 		return m
 	}
 	if n := len(b.messages); n < cap(b.messages) && b.messages[:n+1][n] != nil {
@@ -102,8 +133,8 @@ func (b *Batch) messageFor(req *wire.Read) *message {
 	} else {
 		m = new(message)
 	}
-	hdr := wire.AppendRead(m.hdr[:0], &wire.Read{Common: wire.Common{Target: req.Target, Flags: wire.FlagRanges, Session: req.Session}})
-	*m = message{to: req.Target, ranges: m.ranges[:0], hdr: hdr, rep: m.rep[:0]}
+	m.to, m.parts, m.bytes = req.Target, m.parts[:0], 0
+	m.hdr = wire.AppendRead(m.hdr[:0], &wire.Read{Common: wire.Common{Target: m.to, Flags: wire.FlagRanges, Session: req.Session}})
 	b.messages, b.open[m.to] = append(b.messages, m), m
 	return m
 }
@@ -129,32 +160,32 @@ func (b *Batch) Run(ctx context.Context, to Reader) {
 		b.sending.Add(1)
 		go func() {
 			defer b.sending.Done()
+			growStack()
 			b.exchange(ctx, m, to)
 		}()
 	}
 	b.exchange(ctx, b.messages[0], to)
 }
 
-// exchange sends a message, and ends each read whose last piece it brings.
+// growStack gives a new goroutine the stack that a call needs, while that has few frames to move. Step by step it took a tenth of a batch's time.
+//
+//go:noinline
+func growStack() {
+	var room [4 << 10]byte
+	runtime.KeepAlive(&room)
+}
+
+// exchange sends a message, and ends each read whose last part it brings.
 func (b *Batch) exchange(ctx context.Context, m *message, to Reader) {
 	answers, payload := b.send(ctx, m)
-	for i := range m.ranges {
-		x := &m.ranges[i]
-		read := &b.reads[x.read]
-		r, pc := read.fetch, &read.fetch.pieces[x.shard]
+	for _, i := range m.parts {
+		read := &b.reads[b.parts[i].read]
 		if len(answers) > 0 {
-			x.place, payload = payload[:pc.end-pc.off], payload[pc.end-pc.off:]
-			pc.buf = x
-			answers = r.takeAnswer(pc, m.to, answers)
+			answers, payload = m.take(b, i, answers, payload)
 		}
-		if read.left.Add(-1) > 0 {
-			continue
+		if read.left.Add(-1) == 0 {
+			to.Done(read.id, b.deliver(read, to))
 		}
-		ok := !r.any(pieceIdle) && !r.absent(read.in, len(read.p), read.must) && to.Wants(read.id)
-		if ok {
-			r.copyTo(read.p, read.in)
-		}
-		to.Done(read.id, ok)
 	}
 }
 
@@ -185,28 +216,50 @@ func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) 
 	return rep.Header, buf.Bytes()
 }
 
-// takeAnswer marks a piece as read if the first of the answers brings its bytes, and returns the other answers.
-func (r *Fetch) takeAnswer(pc *piece, from rfs.TargetID, answers []byte) (rest []byte) {
-	a, rest, err := wire.DecodeRangeAnswer(answers, pc.end-pc.off)
-	if err == nil && a.Status == wire.StatusOK && r.check(pc, from, transport.Reply{Header: a.Header, Pushed: a.Pushed}) == nil {
+// take gives part i its bytes if the first of the answers passes the checks of a fetch. It returns the other answers, and their payload.
+func (m *message) take(b *Batch, i int, answers, payload []byte) (_, _ []byte) {
+	x, r, pc := &b.parts[i], &m.fetch, &m.piece[0]
+	read := &b.reads[x.read]
+	r.ts, r.obj, r.stripe, r.pieces, r.class = b.ts, read.obj, read.stripe, m.piece[:], sizeClass(smallRead)
+	pc.shard, pc.buf = x.shard, &m.place
+	pc.off, pc.end = blocksAround(x.off, x.off+x.n)
+	m.place = payload[:pc.end-pc.off]
+	a, answers, err := wire.DecodeRangeAnswer(answers, pc.end-pc.off)
+	if err == nil && a.Status == wire.StatusOK && r.check(pc, m.to, transport.Reply{Header: a.Header, Pushed: a.Pushed}) == nil && !r.absent(read.in, len(read.p), read.must) {
 		r.earn()
-		pc.state = pieceRead
+		x.got = m.place[x.off-pc.off:][:x.n]
 	}
-	return rest
+	return answers, payload[len(m.place):]
+}
+
+// deliver copies the bytes of a read to its buffer, if all have come and may be used.
+func (b *Batch) deliver(read *batchRead, to Reader) bool {
+	parts := b.parts[read.from:read.to]
+	for i := range parts {
+		if parts[i].got == nil {
+			return false
+		}
+	}
+	if !to.Wants(read.id) {
+		return false
+	}
+	for i, p := 0, read.p; i < len(parts); i++ {
+		p = p[copy(p, parts[i].got):]
+	}
+	return true
 }
 
 func (b *Batch) free() {
-	for i := range b.reads {
-		b.reads[i].fetch.Free()
-	}
 	for _, m := range b.messages {
 		if m.buf != nil {
 			m.buf.Release()
 			b.ts.cfg.Memory.ReadShare.Release(stripebuf.ClassSize(m.bytes))
 		}
+		m.buf, m.fetch.ts, m.fetch.obj = nil, nil, nil
 	}
 	clear(b.reads)
 	clear(b.open)
-	b.ts, b.reads, b.messages = nil, b.reads[:0], b.messages[:0]
+	clear(b.fast)
+	b.ts, b.m, b.reads, b.parts, b.messages = nil, nil, b.reads[:0], b.parts[:0], b.messages[:0]
 	batches.Put(b)
 }

@@ -1,0 +1,46 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"rfs"
+	"rfs/client"
+)
+
+// readInBatch is ReadAt as a ring does it: in pieces of some blocks, which it tries together, and reads by themselves if that fails.
+// The client of an earlier release has no batches.
+func (w *worker) readInBatch(ctx context.Context, f file, p []byte, off int64, blocks int) (n int, err error) {
+	h, ok := f.(*client.File)
+	if !ok {
+		return f.ReadAt(ctx, p, off)
+	}
+	type piece struct {
+		p   []byte
+		off int64
+		got int
+		ok  bool
+	}
+	var pieces []piece
+	for at, size := 0, blocks*rfs.BlockSize; at < len(p); {
+		end := min(at+size-(int(off)+at)%size, len(p))
+		pieces, at = append(pieces, piece{p: p[at:end], off: off + int64(at)}), end
+	}
+	w.m.fileSystem.(todays).TryReads(ctx, len(pieces), //nolint:forcetypeassert // it has opened h
+		func(i int) (*client.File, []byte, int64) { return h, pieces[i].p, pieces[i].off },
+		func(i, got int, ok bool) { pieces[i].got, pieces[i].ok = got, ok })
+	for _, x := range pieces {
+		w.c.log.Debug("sim: read in a batch", "at", w.name, "off", x.off, "ok", x.ok)
+		if !x.ok {
+			if x.got, err = h.ReadAt(ctx, x.p, x.off); err != nil && !errors.Is(err, io.EOF) {
+				return 0, err
+			}
+		}
+		if n += x.got; x.got < len(x.p) {
+			clear(p[n:])
+			return n, io.EOF
+		}
+	}
+	return n, nil
+}
