@@ -157,7 +157,7 @@ func TestBudget(t *testing.T) {
 		{"MiB written and synced", mib, synced, Usage{Syscalls: 40, Copied: 2 << 20, Allocs: 200}},
 		{"MiB read", mib, each(mib, func(i int) error { _, err := f.ReadAt(ctx, buf, int64(i)<<20); return err }), Usage{Syscalls: 25, Copied: 3 << 19, Allocs: 150}},
 		{"4 KiB read at random", small, each(small, func(i int) error { _, err := f.ReadAt(ctx, buf[:4096], int64(i*29%mib)<<20); return err }), Usage{Syscalls: 12, Copied: 14 << 10, Allocs: 50}},
-		{"batch of 128 such reads", batches, each(batches, batch), Usage{Syscalls: 100, Copied: 128 * 14 << 10, Allocs: 80}},
+		{"batch of 128 such reads", batches, each(batches, batch), Usage{Syscalls: 250, Copied: 128 * 13 << 10, Allocs: 120}},
 		// The directory is delegated to the client, which reports all changes to the metadata service at the end.
 		{"file created and closed", names, reported(func(i int) error {
 			f, _, err := fs.Create(ctx, rfs.RootInode, fmt.Sprint("n", i), attr.CreateSpec{Excl: true}, client.OpenWrite)

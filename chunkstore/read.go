@@ -90,8 +90,8 @@ func (s *Store) readOptimistic(w *scratch, key rfs.ShardKey, read func() error) 
 	}
 	for {
 		err := read()
-		var bad *CorruptError
-		if !errors.As(err, &bad) {
+		bad, corrupt := errors.AsType[*CorruptError](err)
+		if !corrupt {
 			return err
 		}
 		seq := find(w.all, bad.Tag, bad.Kind).seq()

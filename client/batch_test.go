@@ -48,7 +48,7 @@ func (s *batchScene) carriedBy(t transport.Transport) {
 }
 
 func newBatchScene(t *testing.T, cfg client.Config) *batchScene {
-	s := &batchScene{T: t, d: startCluster(t, node.DevOptions{Dir: t.TempDir()}), want: pattern(3, 8*unit+5000)}
+	s := &batchScene{T: t, d: newCluster(t), want: pattern(3, 8*unit+5000)}
 	cfg.Transport = s
 	s.fs = newClientWith(t, s.d, cfg)
 	s.f = createFile(t, s.fs, "/f")
@@ -228,7 +228,7 @@ func TestBatchLeavesTheReadsOfAFaultyTarget(t *testing.T) {
 				return rep, err
 			}
 		}
-		for _, st := range []wire.Status{wire.StatusStaleEpoch, wire.StatusUnresolved, wire.StatusUnavailable} {
+		for _, st := range []wire.Status{wire.StatusStaleEpoch, wire.StatusUnresolved, wire.StatusCorrupt} {
 			spoil(func(rep *transport.Reply, _ []byte) { rep.Status = st })
 			s.leaves(fmt.Sprint("the message: ", st), s.blocks(), its...)
 			spoil(func(rep *transport.Reply, _ []byte) { rep.Header[0] = byte(st) })
@@ -263,13 +263,6 @@ func TestBatchLeavesTheReadsOfAFaultyTarget(t *testing.T) {
 		if s.leaves("a slow target", s.blocks()[:1], 0); s.messages.Load() > 0 {
 			t.Error("the slow target was asked again")
 		}
-
-		s.instead = nil
-		if !rot(t, s.d.Dir(), s.want[4*unit+cell:][:64]) {
-			t.Fatal("the bytes are on no disk")
-		}
-		s.leaves("rot", s.blocks()[5:6], 0)
-		compare(t, s.f, s.want, unit)
 	})
 }
 

@@ -79,7 +79,7 @@ func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHead
 
 func (c *call) end() {
 	now := time.Now()
-	c.count(now, c.node, c.bytes)
+	c.count(now)
 	if c.retry != nil {
 		c.retry.resume(now.Sub(c.began))
 	}
@@ -113,8 +113,10 @@ func (c *call) Value(key any) any {
 	return c.context().Value(key)
 }
 
-// count counts a request that has moved some bytes of a node. A call for a batch of reads counts each.
-func (c *call) count(now time.Time, id uint64, bytes int) {
+func (c *call) count(now time.Time) { c.countOne(now, c.node, c.bytes) }
+
+// countOne counts a request that has moved some bytes of a node. A call for a batch of reads counts each.
+func (c *call) countOne(now time.Time, id uint64, bytes int) {
 	took := now.Sub(c.began)
 	if c.anySignal {
 		took = 0 // it waited for a lock, which is no load

@@ -31,7 +31,7 @@ func (rs *rings) Read(ctx context.Context, by hub.Program, ops []hub.Op) {
 			others.Go(func() { rs.read(ctx, by, &ops[i]) })
 			return
 		}
-		c.count(time.Now(), uint64(fileOf(i).Inode()), got)
+		c.countOne(time.Now(), uint64(fileOf(i).Inode()), got)
 		ops[i].Done(int64(got))
 	})
 }
