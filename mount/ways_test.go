@@ -65,7 +65,7 @@ func TestMetricsShowTheWays(t *testing.T) {
 		`rfs_ring_objects{kind="sessions"}`:             1,
 		`rfs_ring_objects{kind="rings"}`:                1,
 		`rfs_ring_objects{kind="buffers"}`:              2,
-		`rfs_ring_memory_bytes`:                         ring.Size(64) + len(w.region.Bytes) + len(last.Bytes),
+		`rfs_ring_memory_bytes{kind="used"}`:            ring.Size(64) + len(w.region.Bytes) + len(last.Bytes),
 	} {
 		if have, ok := got[name]; !ok || have != float64(n) {
 			t.Errorf("%s is %v, want %d", name, have, n)

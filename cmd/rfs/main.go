@@ -70,7 +70,7 @@ Without a key, "quota ls", "du", "stat" and "job show" ask a mount. They take lo
 	job := newJob(o)
 	explainWaits(job, o.jobConfigOf)
 	group("files", mount, newUmount(o), remote(newPut(o)), remote(newGet(o)), remote(newLs(o)), remote(newStat(o)), remote(newMkdir(o)), remote(newRm(o)), remote(newQuota(o)), remote(newDu(o)))
-	group("jobs", job, newOndemand(o))
+	group("jobs", job, newOndemand(o), newRun())
 	group("cluster", remote(newStatus(o)), newTop(o), remote(newTrace(o)), remote(newPool(o)), remote(newTarget(o)), remote(newNode(o)), remote(newMeta(o)), remote(newClients(o)), remote(newCluster(o)), remote(newFsck(o)), newConfig(o), newNet(o), newDoctor(o))
 	group("play", newDev(), newDemo())
 	root.AddCommand(newVersion(), cli.ManCommand("1"))

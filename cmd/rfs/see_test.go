@@ -22,6 +22,8 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/doctor"
+	"rfs/internal/hostfuse"
+	"rfs/internal/mountd"
 	"rfs/internal/overview"
 	"rfs/node"
 	"rfs/verbs/roce/rocetest"
@@ -133,6 +135,7 @@ func TestDashboard(t *testing.T) {
 	s.must("mkdir", "/full")
 	s.must("quota", "set", "/full", "--files", "1")
 	putByRoCE(s, d)
+	mountBeside(t, d)
 	dashboard, err := os.ReadFile("../../examples/grafana/rfs.json")
 	queries := regexp.MustCompile(`"expr": (".*")`).FindAllSubmatch(dashboard, -1)
 	if err != nil || len(queries) < 50 {
@@ -149,6 +152,22 @@ func TestDashboard(t *testing.T) {
 			return err == nil && strings.Contains(text, `"status":"success"`) && strings.Contains(text, `"value"`)
 		})
 	}
+}
+
+// mountBeside gives the process the metrics of a mount, until the test ends.
+func mountBeside(t *testing.T, d *node.DevCluster) {
+	if err := hostfuse.Check(os.Geteuid() == 0, false); err != nil {
+		t.Skip(err)
+	}
+	m, err := mountd.MountDev(t.Context(), d, t.TempDir(), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(m.Unmount(context.Background()), m.Files.End()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // putByRoCE adds a node with RoCE in software to the cluster, until the test ends, and writes a file to it by RDMA.

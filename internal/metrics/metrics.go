@@ -131,7 +131,7 @@ var families = []family{
 	{"rfs_ring_fallbacks_total", "Requests that a ring sent back, by reason: mapped (a program may have stored into a mapping of the file), privileged (a write to a file with set-ID bits or capabilities), unbound (a descriptor of the file was closed; the program binds it again). The first two then go through FUSE.", counter, []string{"reason"}},
 	{"rfs_ring_refusals_total", "Sessions, rings and buffers that programs did not get, by the mount option that limits them: rings or ring_memory.", counter, []string{"limit"}},
 	{"rfs_ring_objects", "What programs hold of this mount: sessions (one for each process), rings, buffers.", gauge, []string{"kind"}},
-	{"rfs_ring_memory_bytes", "Memory of these rings and buffers.", gauge, nil},
+	{"rfs_ring_memory_bytes", "Memory of the rings and buffers: used by all users, and the limit of one.", gauge, []string{"kind"}},
 
 	{"rfs_roce_packets_total", "Packets of RoCE in software, by event: sent, resent (after a loss), received, duplicate (received again), marked (by a congested switch), strange and damaged (dropped: no connection has the sender; wrong checksum).", counter, []string{"node", "device", "event"}},
 	{"rfs_roce_payload_bytes_total", "Payload that a port of DPDK sent: read by the device from where it was (in place), or copied into packets first.", counter, []string{"node", "device", "sent"}},

@@ -31,13 +31,13 @@ var firstRow = []graph{
 
 // rows has the title of each further row, and the beginnings of its metrics' names.
 var rows = [][2]string{
-	{"Jobs and quotas", "job|quota"},
+	{"Jobs and quotas", "job|way|quota"},
 	{"Protection", "problem|pool|degraded|rebuild|balance|resync|repair|scrub|crc|stripe"},
 	{"Targets", "target"},
 	{"Metadata", "raft|meta"},
 	{"Requests and transport", "request|retries|transport|arena"},
 	{"RDMA", "rdma|roce"},
-	{"Mounts with the option metrics", "client|session"},
+	{"Mounts with the option metrics", "client|session|mount|ring"},
 }
 
 // graphOf returns the panel of a metric: its 20 highest series.

@@ -36,7 +36,8 @@ func (h *Hub) measure(emit metrics.Emit) {
 	emit("rfs_ring_objects", float64(sessions), "sessions")
 	emit("rfs_ring_objects", float64(rings), "rings")
 	emit("rfs_ring_objects", float64(max(used.objects-sessions-rings, 0)), "buffers")
-	emit("rfs_ring_memory_bytes", float64(used.bytes))
+	emit("rfs_ring_memory_bytes", float64(used.bytes), "used")
+	emit("rfs_ring_memory_bytes", float64(h.cfg.Memory), "limit")
 	emit("rfs_ring_refusals_total", float64(refused.objects), "rings")
 	emit("rfs_ring_refusals_total", float64(refused.bytes), "ring_memory")
 }
