@@ -6,6 +6,9 @@
 //
 // A Client is a client of the cluster as a mount is: every reader on every node sees a write that has returned.
 //
+// A Ring is for programs that have a mount. It needs no Client and no key, and takes the bytes of an *os.File past FUSE.
+// The sections below are about a Client.
+//
 // # Paths and symbolic links
 //
 // Paths start at the root of the rfs file system, with or without a leading slash. Symbolic links are followed as after

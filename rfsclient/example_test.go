@@ -97,3 +97,37 @@ func ExampleClient_FS() {
 	// images/train
 	// stat images/labels: no such file or directory true
 }
+
+// One call reads records from many places of a file on a mount.
+func ExampleRing() {
+	dir, err := os.MkdirTemp(os.Getenv("SCRATCH"), "records") // on a mount of rfs; elsewhere the same calls use pread and pwrite
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	r, err := rfsclient.OpenRing(dir)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer r.Close()
+	f, err := os.Create(dir + "/fruit")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := r.WriteAt(f, []byte("apple lemon mango peach "), 0); err != nil {
+		log.Fatal(err)
+	}
+
+	const record = 6
+	picks := []int64{3, 0, 2}
+	buf, batch := r.Alloc(len(picks)*record), make([]rfsclient.IO, len(picks))
+	for i, n := range picks {
+		batch[i] = rfsclient.IO{File: f, Buf: buf[i*record:][:record], Offset: n * record}
+	}
+	if err := r.Batch(batch); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%s\n", buf)
+	// Output: peach apple mango
+}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"rfs/mount/mounttest"
 	"rfs/node"
 	"rfs/rfsclient"
 )
@@ -18,6 +19,9 @@ import (
 var shared *node.DevCluster
 
 func TestMain(m *testing.M) {
+	if os.Getenv("RFS_TEST_ROLE") != "" { // the process that serves the mounts of TestRing
+		mounttest.Main(m, nil)
+	}
 	var err error
 	if shared, err = node.Dev(context.Background(), small()); err != nil {
 		log.Fatal(err)
