@@ -35,6 +35,7 @@ func TestC(t *testing.T) {
 	t.Run("example", b.example)
 	t.Run("debug", b.debug)
 	t.Run("programs", b.programs)
+	t.Run("python", b.python)
 	t.Run("dead mount", b.deadMount)
 }
 
