@@ -7,6 +7,10 @@ DESTDIR ?=
 # The directories for mount.rfs, which mount(8) calls, and for the daemon's unit.
 MOUNTDIR ?= /sbin
 UNITDIR  ?= /etc/systemd/system
+# The directory for the C libraries, and the one in which the system's Python looks for modules below PREFIX.
+LIBDIR    ?= $(PREFIX)/lib
+PYTHON    ?= /usr/bin/python3
+PYTHONDIR ?= $(shell $(PYTHON) -c 'import site; print(*site.getsitepackages(), sep="\n")' 2>/dev/null | grep -m 1 '^$(PREFIX)/lib')
 TAGS    ?=
 # The oldest glibc with which the packages run: RHEL 8's.
 GLIBC := 2.28
@@ -18,6 +22,10 @@ SHELL := /bin/bash
 # thinks of the owner of the tree. With -trimpath all builds, and all checkouts, share the compiled packages.
 export GOFLAGS := $(GOFLAGS) -buildvcs=false -trimpath
 LDFLAGS := -s -w -X rfs/internal/version.version=$(VERSION) -X rfs/internal/version.commit=$(COMMIT)
+
+# The C libraries are built if a compiler and the headers of libc are installed.
+CLIBS  := $(shell $(CC) -E -include stdio.h -x c /dev/null >/dev/null 2>&1 && echo yes)
+LIBRFS  = $(MAKE) -s -C librfs OUT='$(or $(CLIBS_OUT),../bin)' LDFLAGS='$(CLIBS_LINK)'
 
 # How long `go test` may take a package, and how many inputs each fuzz target gets.
 TIMEOUT  ?= 15m
@@ -36,14 +44,15 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site fuzz vet lint api fmt formats man clean
+.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site fuzz vet lint lint-python api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-build: ## build bin/: with RDMA and DPDK where their headers are (RDMA= for without both), else static; it says what it left out
+build: ## build bin/: with RDMA and DPDK where their headers are (RDMA= for without both), else static; with the C libraries where a compiler is; it says what it left out
 	CGO_ENABLED=$(if $(RDMA),1,0) go build -tags '$(strip $(RDMA) $(DPDK) $(TAGS))' -ldflags '$(strip $(LDFLAGS) $(LINK))' -o bin/ ./cmd/...
+	$(if $(CLIBS),$(LIBRFS),@echo 'build: librfs and the library of `rfs run` are left out. They take gcc and libc6-dev (RHEL: glibc-devel)')
 	@[ -n '$(RDMA)' ] || echo 'build: RDMA is left out. It takes gcc and libibverbs-dev (RHEL: rdma-core-devel): scripts/deps.sh packages'
 	@[ -n '$(DPDK)' ] || echo 'build: DPDK is left out. It takes RDMA, pkg-config and libdpdk-dev (RHEL: dpdk-devel): scripts/deps.sh packages'
 
@@ -124,8 +133,15 @@ fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s)
 vet: ## go vet
 	CGO_ENABLED=0 go vet ./...
 
-lint: $(LINT) ## golangci-lint, tests too, built once at its pinned version
+lint: $(LINT) lint-python ## golangci-lint (tests too, built once at its pinned version), gcc's analyzer for librfs, and lint-python
 	$(LINT) run ./...
+	$(LIBRFS) lint
+
+lint-python: ## mypy, and ruff where it is installed
+	@scripts/deps.sh lint
+	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy librfs/python examples/python
+	@if ! command -v ruff >/dev/null; then echo 'lint: ruff is left out: pipx install ruff'; else for do in check 'format --diff'; do \
+		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python || exit 1; done; fi
 
 $(LINT):
 	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
@@ -147,7 +163,7 @@ man: build ## the man pages and shell completions, into bin/
 	mkdir -p bin/completion
 	for s in bash zsh fish; do for p in rfs rfsd rfs-bench; do bin/$$p completion $$s > bin/completion/$$p.$$s || exit 1; done; done
 
-install: man ## install below DESTDIR and PREFIX (/usr/local), and /sbin/mount.rfs; make /etc/rfs
+install: man ## install programs, libraries (LIBDIR) and the Python module below DESTDIR and PREFIX (/usr/local), and /sbin/mount.rfs; make /etc/rfs
 	install -D -m 755 bin/rfs $(DESTDIR)$(PREFIX)/bin/rfs
 	install -D -m 755 bin/rfs-bench $(DESTDIR)$(PREFIX)/bin/rfs-bench
 	install -D -m 755 bin/rfsd $(DESTDIR)$(PREFIX)/sbin/rfsd
@@ -160,15 +176,23 @@ install: man ## install below DESTDIR and PREFIX (/usr/local), and /sbin/mount.r
 	for p in rfs rfsd rfs-bench; do install -D -m 644 bin/completion/$$p.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/$$p || exit 1; done
 	install -D -m 755 -t $(DESTDIR)$(PREFIX)/share/rfs/slurm slurm/*log*.sh
 	install -m 644 slurm/burst_buffer.* slurm/slurm.conf.example $(DESTDIR)$(PREFIX)/share/rfs/slurm/
-	for f in README.md CONTRIBUTING.md LICENSE docs/*.md docs/*/* examples/*/*; do [ ! -f $$f ] || install -D -m 644 $$f $(DESTDIR)$(PREFIX)/share/doc/rfs/$$f || exit 1; done
+	for f in README.md CONTRIBUTING.md LICENSE librfs/python/README.md docs/*.md docs/*/* examples/*/*; do [ ! -f $$f ] || install -D -m 644 $$f $(DESTDIR)$(PREFIX)/share/doc/rfs/$$f || exit 1; done
 	sed 's,/usr/local/,$(PREFIX)/,' examples/systemd/rfsd.service | install -D -m 644 /dev/stdin $(DESTDIR)$(UNITDIR)/rfsd.service
+ifneq ($(CLIBS),)
+	$(LIBRFS) install DESTDIR='$(abspath $(DESTDIR))' PREFIX='$(PREFIX)' LIBDIR='$(LIBDIR)'
+	[ -n '$(DESTDIR)' ] || [ "$$(id -u)" != 0 ] || /sbin/ldconfig
+	cd librfs && for f in python/{README.md,pyproject.toml,rfs/*.py,rfs/py.typed}; do install -D -m 644 $$f $(abspath $(DESTDIR)$(PREFIX))/share/rfs/$$f || exit 1; done
+	$(if $(PYTHONDIR),install -d $(DESTDIR)$(PYTHONDIR) && ln -sfT $(PREFIX)/share/rfs/python/rfs $(DESTDIR)$(PYTHONDIR)/rfs)
+	@[ -n '$(PYTHONDIR)$(DESTDIR)' ] || echo 'install: Python finds the module rfs after: pip install $(PREFIX)/share/rfs/python'
+endif
 
-packages: $(NFPM) ## .deb, .rpm and a tarball of the programs, always with RDMA and DPDK and for glibc 2.28 and later, into bin/packages
+packages: $(NFPM) ## .deb, .rpm and a tarball of the programs and libraries, always with RDMA and DPDK and for glibc 2.28 and later, into bin/packages
 	@scripts/deps.sh packages
 	rm -rf bin/packages
 	packaging/oldlibc.sh $(GLIBC) bin/packages/libc
 	@$(MAKE) --no-print-directory install DESTDIR=bin/packages/tree PREFIX=/usr MOUNTDIR=/usr/sbin UNITDIR=/usr/lib/systemd/system \
-		RDMA=rdma DPDK=dpdk LINK='-extldflags "-L$(CURDIR)/bin/packages/libc"'
+		RDMA=rdma DPDK=dpdk LINK='-extldflags "-L$(CURDIR)/bin/packages/libc"' \
+		LIBDIR=/usr/lib PYTHONDIR= CLIBS_OUT=../bin/packages/lib CLIBS_LINK='-s -L../bin/packages/libc'
 	packaging/build.sh $(NFPM) $(VERSION) $(GLIBC)
 
 $(NFPM):

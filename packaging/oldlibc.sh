@@ -44,4 +44,9 @@ int res_search(const char *name, int class, int type, unsigned char *b, int n) {
 ar rcs renamed.a renamed.o
 rm libresolv.so
 echo "GROUP($PWD/renamed.a $PWD/libresolv.so.2)" >libresolv.so
-echo "GROUP($PWD/libc.so.6 $(gcc -print-file-name=libc_nonshared.a) AS_NEEDED($PWD/libpthread.so.0))" >libc.so
+# Since glibc 2.38 its headers give strtol, which librfs calls, another name.
+echo 'long strtol(const char *, char **, int);
+long __isoc23_strtol(const char *text, char **end, int base) { return strtol(text, end, base); }' |
+	gcc -O2 -fPIC -fvisibility=hidden -c -x c -o isoc23.o -
+ar rcs isoc23.a isoc23.o
+echo "GROUP($PWD/isoc23.a $PWD/libc.so.6 $(gcc -print-file-name=libc_nonshared.a) AS_NEEDED($PWD/libpthread.so.0))" >libc.so

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # usage: packaging/test.sh
 # Installs the packages into a new Debian (scripts/fresh.sh), where the first release has stored files, reads these files,
-# removes the packages, and looks for anything left behind. Then it does the same with `git clone` and `make install`.
+# uses the libraries, removes the packages, and looks for anything left behind. Then it does the same with `git clone` and `make install`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ "${1:-}" = inside ] || exec scripts/fresh.sh packaging/test.sh inside
@@ -28,22 +28,38 @@ cluster() {
 # installed is the list of files that a system without rfs has.
 installed() { find /etc /opt /usr /var/lib $(ls -d /var/log/rfs 2>/dev/null) /root -xdev \( -path /var/lib/apt -o -path /var/lib/dpkg -o -path "$HOME/.cache" \) -prune -o -print | sort; }
 
+# libraries uses librfs, the preload library and the Python module on the mount. Each has to take the ring.
+libraries() {
+	local examples
+	examples=$(dirname "$(command -v rfs)")/../share/doc/rfs/examples
+	# shellcheck disable=SC2046 # several flags
+	cc -o /tmp/sample "$examples/librfs/sample.c" $(pkg-config --cflags --libs rfs) "$@"
+	/tmp/sample /mnt/rfs/big 2>&1 | tee /tmp/log | grep -c . | grep -qx 1 && grep -q '^read 1048576 bytes' /tmp/log &&
+		rfs run --debug -- dd if=/mnt/rfs/big of=/tmp/big bs=1M 2>/tmp/log && grep -q 'by ring: read [1-9]' /tmp/log && cmp /mnt/rfs/big /tmp/big &&
+		python3 "$examples/python/loader.py" /mnt/rfs/images >/tmp/log 2>&1 && grep -q 'way: the ring' /tmp/log ||
+		{ cat /tmp/log >&2; echo "packages: a library of $(command -v rfs) fails, or takes no ring" >&2; exit 1; }
+	rm -r /mnt/rfs/images /tmp/sample /tmp/big
+}
+export -f libraries
+
 # try reads the old files with the installed programs, outside of the checkout, and writes new ones.
 try() {
 	cd /
 	cluster "$(command -v rfs)" 'cd /mnt/rfs; sha256sum --quiet -c /srv/sums; cp -r /etc/apt "$0"; diff -r /etc/apt "$0"; rm -r "$0"
-		mkdir -p /mnt/again; RFS_CONFIG=/srv/rfs/client.toml rfs mount --background /mnt/again; rfs umount /mnt/again' new
+		mkdir -p /mnt/again; RFS_CONFIG=/srv/rfs/client.toml rfs mount --background /mnt/again; rfs umount /mnt/again; libraries' new
 	for p in 'rfs version' 'rfsd version' 'rfs-bench --help'; do quiet $p; done
 	[ "$(readlink -f /sbin/mount.rfs)" = "$(command -v rfs)" ]
+	ldconfig -p | grep librfs.so.1 >/dev/null
 	local docs
 	docs=$(dirname "$(command -v rfs)")/../share/doc/rfs
+	ls "$docs"/../../man/{man1/rfs-run.1,man3/rfs_batch.3,man7/librfs.7} >/dev/null
 	diff -r "$source/docs" "$docs/docs"
 	quiet systemd-analyze verify --man=no rfsd.service
 	cd "$source"
 }
 
 released=$(scripts/released.sh build)
-quiet apt-get -qq -y --no-install-recommends install fuse3
+quiet apt-get -qq -y --no-install-recommends install fuse3 python3-numpy
 cluster "$released/rfs" 'cd /mnt/rfs; cp -r /usr/share/doc docs; head -c 30M /dev/urandom >big; find . -type f -exec sha256sum {} + >/srv/sums'
 say "the first release stored $(wc -l </srv/sums) files"
 
@@ -60,12 +76,20 @@ quiet apt-get -qq -y purge rfs rfsd
 installed | diff /tmp/before - || { echo "packages: these files appeared or are gone after the removal" >&2; exit 1; }
 say "the .deb files install, read the files of the first release, and leave nothing but data"
 
+mkdir /tmp/tarball
+tar -C /tmp/tarball --strip-components 1 -xf bin/packages/*.tar.gz
+PATH=/tmp/tarball/bin:$PATH PKG_CONFIG_PATH=/tmp/tarball/lib/pkgconfig PYTHONPATH=/tmp/tarball/share/rfs/python \
+	cluster /tmp/tarball/bin/rfs 'libraries -Wl,-rpath,/tmp/tarball/lib'
+say "the tarball's libraries work where it is unpacked"
+
 quiet apt-get -qq -y --no-install-recommends install rpm
 mkdir /tmp/rpm
 quiet rpm --root /tmp/rpm --nodeps --noscripts -i bin/packages/*.rpm
 (cd /tmp/rpm && chroot . /usr/sbin/rfsd version >/dev/null 2>&1) || (cd /tmp/rpm && usr/sbin/rfsd version >/dev/null)
+[ "$(/tmp/rpm/usr/bin/rfs run printenv LD_PRELOAD)" = /tmp/rpm/usr/lib64/librfs-preload.so ]
 for p in rfs rfsd; do
-	diff <(dpkg -c bin/packages/$p[_-]*.deb | awk '$1 !~ /^d/ { print substr($6, 2) }' | sort) <(rpm -qplv bin/packages/$p-*.rpm | awk '$1 !~ /^d/ { print $9 }' | sort) ||
+	diff <(dpkg -c bin/packages/$p[_-]*.deb | awk '$1 !~ /^d/ && $6 !~ /dist-packages/ { print substr($6, 2) }' | sort) \
+		<(rpm -qplv bin/packages/$p-*.rpm | awk '$1 !~ /^d/ { sub("/lib64/", "/lib/", $9); print $9 }' | sort) ||
 		{ echo "packages: $p has other files as .rpm than as .deb" >&2; exit 1; }
 done
 say "the .rpm files have the same content"

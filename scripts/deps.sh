@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|test|slurm|site|packages]
-# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make test-slurm`, `make test-site` or `make packages`, with apt
+# usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|packages]
+# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make lint`, `make test-slurm`, `make test-site` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 set -euo pipefail
 
 for_what=${1:-test}
 # command (or py.MODULE, or pc.LIBRARY of pkg-config):Debian package:Fedora/RHEL package
 need=("fusermount3:fuse3:fuse3")
+lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy" "py.mypy:python3-mypy:python3-mypy")
 case $for_what in
 demo) ;;
 bench) need+=("fio:fio:fio") ;;
@@ -17,16 +18,19 @@ packages)
 		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
 	;;
 test)
-	# The race detector needs a C compiler, and scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
-	need+=("gcc:gcc libc6-dev:gcc glibc-devel" "git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
+	# scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
+	need+=("git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
 		"fio:fio:fio" "sqlite3:sqlite3:sqlite" "setfattr:attr:attr" "setfacl:acl:acl" "lua5.1:lua5.1:compat-lua" "make:make:make"
 		"ip:iproute2:iproute" "nsenter:util-linux:util-linux" "mkfs.ext4:e2fsprogs:e2fsprogs"
 		"py.scipy:python3-scipy:python3-scipy" "py.pandas:python3-pandas:python3-pandas" "py.sympy:python3-sympy:python3-sympy")
 	# The status page is tested in a browser, the dashboard and the alerts in Prometheus.
 	need+=("chromium:chromium fonts-dejavu-core:chromium" "prometheus:prometheus:golang-github-prometheus")
+	# The race detector and librfs need a C compiler, and the Python module needs NumPy.
+	need+=("pkg-config:pkg-config:pkgconf-pkg-config" "${lint[@]}")
 	;;
+lint) need=("${lint[@]}") ;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|test|slurm|site|packages]" >&2
+	echo "usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|packages]" >&2
 	exit 2
 	;;
 esac
@@ -77,7 +81,7 @@ if [ ${#debs[@]} -gt 0 ]; then
 	fi
 fi
 
-if [ "$for_what" != packages ] && [ ! -e /dev/fuse ]; then
+if [ "$for_what" != packages ] && [ "$for_what" != lint ] && [ ! -e /dev/fuse ]; then
 	modprobe fuse 2>/dev/null || true
 	[ -e /dev/fuse ] || {
 		echo "deps: /dev/fuse is missing: run 'modprobe fuse' as root; in a container start it with --device /dev/fuse --cap-add SYS_ADMIN" >&2

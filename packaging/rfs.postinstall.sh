@@ -1,0 +1,3 @@
+#!/bin/sh
+# For rpm. The .deb has a trigger instead.
+/sbin/ldconfig
