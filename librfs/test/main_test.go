@@ -67,7 +67,7 @@ func (b *bench) command(t *testing.T, root string, env []string, args ...string)
 	mounttest.Check(t, err)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Dir = dir
-	cmd.Env = append(append(os.Environ(), "OTHER="+other, "LOCAL="+t.TempDir(), "ASAN_OPTIONS=verify_asan_link_order=0:detect_leaks=0"), env...)
+	cmd.Env = append(append(os.Environ(), "OTHER="+other, "LOCAL="+t.TempDir(), "ASAN_OPTIONS=verify_asan_link_order=0:detect_leaks=0:use_sigaltstack=0"), env...)
 	return cmd
 }
 
