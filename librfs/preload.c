@@ -12,6 +12,7 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
+#include <stdio_ext.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -24,6 +25,8 @@ enum { SMALL_FILE = 128 << 10 }; /* as in mount/file.go */
 
 static _Atomic uint8_t hints[BINDINGS];
 static bool eager;
+static _Atomic bool started;
+static _Atomic unsigned unseen_below; /* calls pass without a look until a hint has reached this; 0 before the start */
 
 #define FUNCTIONS(X) X(read) X(write) X(pread) X(pwrite) X(readv) X(writev) X(preadv) X(pwritev) X(preadv2) X(pwritev2) \
 	X(close) X(dup2) X(dup3) X(fopen) X(fdopen) X(fclose) X(_exit)
@@ -40,18 +43,22 @@ static bool is_set(const char *name)
 	return value && *value && strcmp(value, "0") != 0;
 }
 
-/* The constructors of other libraries may call us before ours has run. */
-__attribute__((constructor)) static void start(void)
+static __attribute__((noinline)) void set_up(void)
 {
-	static _Atomic bool started;
-	if (started)
-		return;
 	int saved = errno;
 	FUNCTIONS(RESOLVE)
 	debug = is_set("RFS_PRELOAD_DEBUG");
 	eager = is_set("RFS_PRELOAD_EAGER");
+	unseen_below = eager || debug ? 0 : WARM;
 	started = true;
 	errno = saved;
+}
+
+/* The constructors of other libraries may call us before ours has run. */
+__attribute__((constructor)) static void start(void)
+{
+	if (!started)
+		set_up();
 }
 
 static unsigned hint(int fd) { return (unsigned)fd < BINDINGS ? atomic_load_explicit(&hints[fd], memory_order_relaxed) : 0; }
@@ -135,15 +142,10 @@ static bool try_ring(int fd, struct transfer *t, bool is_vector)
 	return done;
 }
 
-/* take returns true if it has carried out a call, with its result and errno. Only a vector's address may be bad. */
+/* take returns true if it has carried out a call, with its result and errno. */
 static bool take(int fd, int op, const struct iovec *iov, int count, bool is_vector, int64_t offset, ssize_t *result)
 {
 	start();
-	unsigned sum = hint(fd) + (is_vector ? WARM / 4 : effort(iov->iov_len));
-	if (sum < WARM && !eager && !debug) {
-		set_hint(fd, sum);
-		return false;
-	}
 	int saved = errno;
 	struct transfer t = {.op = op, .iov = iov, .count = count, .offset = offset};
 	bool done = try_ring(fd, &t, is_vector);
@@ -166,16 +168,30 @@ static ssize_t counted(int fd, int op, ssize_t result)
 	return result;
 }
 
+/* passes reports whether a call goes to libc without a look at its descriptor. */
+static inline bool passes(int fd, unsigned more)
+{
+	unsigned now = hint(fd);
+	if (now == TO_LIBC)
+		return true;
+	if (now + more >= unseen_below)
+		return false;
+	set_hint(fd, now + more);
+	return true;
+}
+
 /* TAKE defines a function that moves bytes. For most descriptors it is a look-up and a jump. */
-#define TAKE(name, parameters, arguments, op, buffers, offset) \
+#define TAKE(name, parameters, arguments, op, kind, offset) \
 	static __attribute__((noinline)) ssize_t try_##name parameters \
 	{ \
 		ssize_t result; \
-		return take(fd, op, buffers, offset, &result) ? result : counted(fd, op, libc.name arguments); \
+		return take(fd, op, kind##_BYTES, offset, &result) ? result : counted(fd, op, libc.name arguments); \
 	} \
-	EXPORT ssize_t name parameters { return __builtin_expect(hint(fd) == TO_LIBC, 1) ? libc.name arguments : try_##name arguments; }
-#define BUFFER (&(struct iovec){(void *)buf, len}), 1, false
-#define VECTOR iov, count, true
+	EXPORT ssize_t name parameters { return passes(fd, kind##_EFFORT) ? libc.name arguments : try_##name arguments; }
+#define BUFFER_BYTES &(struct iovec){(void *)buf, len}, 1, false
+#define BUFFER_EFFORT effort(len)
+#define VECTOR_BYTES iov, count, true
+#define VECTOR_EFFORT (WARM / 4) /* its address may be bad */
 
 /* These give an offset that is_range refuses for what only the kernel can answer. */
 #define AT(offset) ((offset) < 0 ? INT64_MIN : (offset))
@@ -210,7 +226,7 @@ EXPORT ssize_t __pread_chk(int fd, void *buf, size_t len, off_t at, size_t room)
 }
 
 /* forget precedes the end of a descriptor. */
-static void forget(int fd)
+static inline void forget(int fd)
 {
 	start();
 	if (debug && fd == STDERR_FILENO) /* the GNU tools close it before they exit */
@@ -254,15 +270,16 @@ EXPORT void _exit(int status)
 	__builtin_unreachable();
 }
 
-/* enlarge gives a new stream on rfs a larger buffer. The calls of stdio stay inside glibc, and so go through FUSE, 8 KiB at a time whatever
- * st_blksize says. A stream that reads gets less, since it fills its buffer after each seek. */
-static FILE *enlarge(FILE *stream)
+/* enlarge gives a new stream on rfs a larger buffer, and reports whether it is on rfs. The calls of stdio stay inside glibc, and so go
+ * through FUSE, 8 KiB at a time whatever st_blksize says. A stream that reads gets less, since it fills its buffer after each seek. */
+static bool enlarge(FILE *stream)
 {
 	enum { USER_BUFFER = 1 }; /* _IO_USER_BUF: glibc does not free the buffer */
 	struct file f;
 	int saved = errno;
-	if (stream && !file_look(&f, fileno(stream)) && S_ISREG(f.mode) && ((f.flags & O_ACCMODE) != O_RDONLY || f.size > BUFSIZ) && file_is_on_rfs(&f)) {
-		size_t size = (f.flags & O_ACCMODE) == O_WRONLY ? 256 << 10 : 64 << 10;
+	bool on_rfs = !file_look(&f, fileno(stream)) && file_is_on_rfs(&f);
+	if (on_rfs && S_ISREG(f.mode)) {
+		size_t size = __freadable(stream) ? 64 << 10 : 256 << 10;
 		char *buffer = malloc(size);
 		if (buffer && setvbuf(stream, buffer, _IOFBF, size) == 0)
 			stream->_flags &= ~USER_BUFFER;
@@ -270,19 +287,36 @@ static FILE *enlarge(FILE *stream)
 			free(buffer);
 	}
 	errno = saved;
-	return stream;
+	return on_rfs;
 }
+
+/* streak counts the streams in a row that were in one directory, and not on rfs. A look costs a tenth of the whole use of a small
+ * local file, so a long streak gets few looks. Threads may disturb each other's counts. */
+static _Atomic unsigned streak, streak_directory;
 
 EXPORT FILE *fopen(const char *path, const char *mode)
 {
 	start();
-	return enlarge(libc.fopen(path, mode));
+	FILE *stream = libc.fopen(path, mode);
+	if (!stream)
+		return NULL;
+	unsigned directory = 0;
+	for (const char *p = path, *end = strrchr(path, '/'); end && p <= end; p++)
+		directory = directory * 31 + (unsigned char)*p;
+	unsigned n = directory == streak_directory ? streak : 0;
+	bool on_rfs = (n < 16 || n % 32 == 0) && enlarge(stream);
+	atomic_store_explicit(&streak, on_rfs ? 0 : n + 1, memory_order_relaxed);
+	atomic_store_explicit(&streak_directory, directory, memory_order_relaxed);
+	return stream;
 }
 
 EXPORT FILE *fdopen(int fd, const char *mode)
 {
 	start();
-	return enlarge(libc.fdopen(fd, mode));
+	FILE *stream = libc.fdopen(fd, mode);
+	if (stream)
+		enlarge(stream);
+	return stream;
 }
 
 /* Offsets have 64 bits anyway. */
