@@ -80,6 +80,7 @@ struct file {
 
 extern const char why_foreign[];
 
+const char *file_identify(struct file *f, int fd);
 const char *file_look(struct file *f, int fd);
 const char *file_refusal(const struct file *f, int op);
 bool file_is_unchanged(const struct file *f);

@@ -25,7 +25,7 @@ void debug_explain(int fd, const char *why)
 	static _Atomic uint64_t said[251];
 	char link[32], path[400];
 	struct file f;
-	if (!debug || file_look(&f, fd) || !file_is_on_rfs(&f))
+	if (!debug || file_identify(&f, fd) || !file_is_on_rfs(&f))
 		return;
 	uint64_t key = (f.ino * 31 + f.dev) * 1000003 + (uintptr_t)why;
 	if (atomic_exchange(&said[key % 251], key) == key)
@@ -38,7 +38,7 @@ void debug_explain(int fd, const char *why)
 void debug_count(int fd, int op, int way, ssize_t bytes)
 {
 	struct file f;
-	if (debug && bytes > 0 && (way == BY_RING || (!file_look(&f, fd) && file_is_on_rfs(&f))))
+	if (debug && bytes > 0 && (way == BY_RING || (!file_identify(&f, fd) && file_is_on_rfs(&f))))
 		process()->moved[way][op == RFS_WRITE] += (uint64_t)bytes;
 }
 

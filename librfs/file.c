@@ -8,8 +8,9 @@
 
 const char why_foreign[] = "the file is not on a mount of rfs that /proc/self/mountinfo lists";
 
-/* file_look fills f for a file or directory that may be on rfs. Each call looks again, since a number can be closed and reused unseen. */
-const char *file_look(struct file *f, int fd)
+/* file_identify fills f but its flags, for a file or directory that may be on rfs.
+ * Each call looks again, since a number can be closed and reused unseen. */
+const char *file_identify(struct file *f, int fd)
 {
 	struct statx st;
 	long result = fd < 0 ? -EBADF : sys(statx, fd, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_TYPE | STATX_MODE | STATX_INO | STATX_SIZE, &st);
@@ -18,6 +19,15 @@ const char *file_look(struct file *f, int fd)
 	if (st.stx_dev_major != 0 || !(S_ISREG(st.stx_mode) || S_ISDIR(st.stx_mode)))
 		return why_foreign;
 	*f = (struct file){.fd = fd, .mode = st.stx_mode, .block_size = st.stx_blksize, .dev = st.stx_dev_minor, .ino = st.stx_ino, .size = st.stx_size};
+	return NULL;
+}
+
+/* file_look fills all of f. */
+const char *file_look(struct file *f, int fd)
+{
+	const char *why = file_identify(f, fd);
+	if (why)
+		return why;
 	f->flags = (int)sys(fcntl, fd, F_GETFL);
 	return f->flags < 0 || f->flags & O_PATH ? "the descriptor is not open for reading or writing" : NULL;
 }
@@ -44,7 +54,7 @@ const char *file_refusal(const struct file *f, int op)
 bool file_is_unchanged(const struct file *f)
 {
 	struct file now;
-	return !file_look(&now, f->fd) && now.dev == f->dev && now.ino == f->ino;
+	return !file_identify(&now, f->fd) && now.dev == f->dev && now.ino == f->ino;
 }
 
 /* A scan reads lines such as "36 35 0:52 / /mnt rw shared:1 - fuse.rfs rfs rw", which have no bound on their length. */

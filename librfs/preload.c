@@ -1,7 +1,7 @@
 /* The functions of libc that librfs-preload.so takes.
  *
- * A table has a hint for each descriptor. It only saves work: a wrong hint sends a call through FUSE, or makes the library look at
- * the descriptor in vain.
+ * Short calls go straight to libc. For the others, a table has a hint for each descriptor. It only saves work:
+ * a wrong hint sends a call through FUSE, or makes the library look at the descriptor in vain.
  *
  *   0 ... WARM-1   the effort of the calls so far, which went to libc without a look; close and dup2 start it again
  *   WARM           each call looks at the descriptor, and takes the ring if it can
@@ -22,11 +22,12 @@ const struct library library = {.mark = 32, .entries = 1, .bounce = 2 * PIECE};
 /* A call is an effort of 1, and 1 more for each 64 KiB. A binding pays after WARM, and a session after WARM_PROCESS. */
 enum { WARM = 16, WARM_PROCESS = 128, TO_LIBC = 255 };
 enum { SMALL_FILE = 128 << 10 }; /* as in mount/file.go */
+enum { SHORT_CALL = 16 << 10 }; /* below it, the checks of a call cost more than the ring saves */
 
 static _Atomic uint8_t hints[BINDINGS];
 static bool eager;
 static _Atomic bool started;
-static _Atomic unsigned unseen_below; /* calls pass without a look until a hint has reached this; 0 before the start */
+static _Atomic bool looks_late; /* short calls and the first ones pass without a look; false before the start */
 
 #define FUNCTIONS(X) X(read) X(write) X(pread) X(pwrite) X(readv) X(writev) X(preadv) X(pwritev) X(preadv2) X(pwritev2) \
 	X(close) X(dup2) X(dup3) X(fopen) X(fdopen) X(fclose) X(_exit)
@@ -49,7 +50,7 @@ static __attribute__((noinline)) void set_up(void)
 	FUNCTIONS(RESOLVE)
 	debug = is_set("RFS_PRELOAD_DEBUG");
 	eager = is_set("RFS_PRELOAD_EAGER");
-	unseen_below = eager || debug ? 0 : WARM;
+	looks_late = !eager && !debug;
 	started = true;
 	errno = saved;
 }
@@ -105,17 +106,17 @@ static bool measure(struct transfer *t, bool is_vector)
 	return is_range(t->len, t->offset == AT_POSITION ? 0 : t->offset);
 }
 
-static const char why_cold[] = "its first calls do, since the ring pays only after some";
-
-/* warm_up counts a call of a file that may be on rfs, and reports whether the file and the process have made enough. */
-static bool warm_up(const struct transfer *t)
+/* warm_up counts a call of a file that may be on rfs. It returns NULL if the ring pays for it. */
+static const char *warm_up(const struct transfer *t)
 {
+	if (t->len < SHORT_CALL)
+		return "calls of less than 16 KiB are no faster by ring";
 	struct process *p = process();
 	unsigned more = effort(t->op == RFS_READ ? MIN(t->len, t->file.size) : t->len), sum = MIN(hint(t->file.fd) + more, WARM);
 	set_hint(t->file.fd, sum);
 	if (p && p->effort < WARM_PROCESS)
 		p->effort += more;
-	return eager || (sum == WARM && p && p->effort >= WARM_PROCESS);
+	return sum == WARM && p && p->effort >= WARM_PROCESS ? NULL : "the ring pays only after the first calls";
 }
 
 /* try_ring returns false if libc has to make the call. */
@@ -131,10 +132,8 @@ static bool try_ring(int fd, struct transfer *t, bool is_vector)
 	}
 	if (!measure(t, is_vector))
 		return false;
-	if (!warm_up(t)) {
-		t->why = why_cold;
+	if (!eager && (t->why = warm_up(t)))
 		return false;
-	}
 	pthread_testcancel();
 	bool done = transfer(t);
 	if (t->why == why_foreign && !debug)
@@ -169,14 +168,16 @@ static ssize_t counted(int fd, int op, ssize_t result)
 }
 
 /* passes reports whether a call goes to libc without a look at its descriptor. */
-static inline bool passes(int fd, unsigned more)
+static inline bool passes(int fd, size_t len)
 {
-	unsigned now = hint(fd);
+	if (len < SHORT_CALL)
+		return looks_late;
+	unsigned now = hint(fd), sum = now + effort(len);
 	if (now == TO_LIBC)
 		return true;
-	if (now + more >= unseen_below)
+	if (sum >= WARM || !looks_late)
 		return false;
-	set_hint(fd, now + more);
+	set_hint(fd, sum);
 	return true;
 }
 
@@ -187,11 +188,11 @@ static inline bool passes(int fd, unsigned more)
 		ssize_t result; \
 		return take(fd, op, kind##_BYTES, offset, &result) ? result : counted(fd, op, libc.name arguments); \
 	} \
-	EXPORT ssize_t name parameters { return passes(fd, kind##_EFFORT) ? libc.name arguments : try_##name arguments; }
+	EXPORT ssize_t name parameters { return passes(fd, kind##_LENGTH) ? libc.name arguments : try_##name arguments; }
 #define BUFFER_BYTES &(struct iovec){(void *)buf, len}, 1, false
-#define BUFFER_EFFORT effort(len)
+#define BUFFER_LENGTH len
 #define VECTOR_BYTES iov, count, true
-#define VECTOR_EFFORT (WARM / 4) /* its address may be bad */
+#define VECTOR_LENGTH (4 * SHORT_CALL) /* a guess, since its address may be bad */
 
 /* These give an offset that is_range refuses for what only the kernel can answer. */
 #define AT(offset) ((offset) < 0 ? INT64_MIN : (offset))
@@ -270,15 +271,15 @@ EXPORT void _exit(int status)
 	__builtin_unreachable();
 }
 
-/* enlarge gives a new stream on rfs a larger buffer, and reports whether it is on rfs. The calls of stdio stay inside glibc, and so go
+/* enlarge gives a new stream on rfs a larger buffer, and reports whether it may be on rfs. The calls of stdio stay inside glibc, and so go
  * through FUSE, 8 KiB at a time whatever st_blksize says. A stream that reads gets less, since it fills its buffer after each seek. */
 static bool enlarge(FILE *stream)
 {
 	enum { USER_BUFFER = 1 }; /* _IO_USER_BUF: glibc does not free the buffer */
 	struct file f;
 	int saved = errno;
-	bool on_rfs = !file_look(&f, fileno(stream)) && file_is_on_rfs(&f);
-	if (on_rfs && S_ISREG(f.mode)) {
+	bool on_rfs = !file_identify(&f, fileno(stream)) && may_be_rfs(&f);
+	if (on_rfs && S_ISREG(f.mode) && (__fwritable(stream) || f.size > SMALL_FILE) && (on_rfs = file_is_on_rfs(&f))) {
 		size_t size = __freadable(stream) ? 64 << 10 : 256 << 10;
 		char *buffer = malloc(size);
 		if (buffer && setvbuf(stream, buffer, _IOFBF, size) == 0)

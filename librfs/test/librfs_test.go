@@ -68,10 +68,10 @@ func (b *bench) debug(t *testing.T) {
 	out := run(t, b.command(t, b.a, b.preload(debug), "sh", "-ec", `
 		dd if=/dev/zero of=f bs=1M count=10 status=none; echo a >>f; echo b >>f; dd if=f of=/dev/null bs=1M status=none; echo c >"$LOCAL/f"`))
 	got := regexp.MustCompile(`rfs-preload: |\[\d+\]|/.*/`).ReplaceAllString(out, "")
-	want := `dd: f goes through FUSE: its first calls do, since the ring pays only after some
+	want := `dd: f goes through FUSE: the ring pays only after the first calls
 dd: by ring: read 0 bytes, wrote 3145728; through FUSE: read 0 bytes, wrote 7340032
 sh: f goes through FUSE: the file is open for appending
-dd: f goes through FUSE: its first calls do, since the ring pays only after some
+dd: f goes through FUSE: the ring pays only after the first calls
 dd: by ring: read 3145732 bytes, wrote 0; through FUSE: read 7340032 bytes, wrote 0
 sh: by ring: read 0 bytes, wrote 0; through FUSE: read 0 bytes, wrote 4
 `

@@ -234,9 +234,9 @@ static void streams(void)
 	size_t before = 0;
 	for (int i = 0; i < 10; i++) {
 		FILE *f = i % 2 ? fopen("f", "w") : fdopen(open("f", O_WRONLY | O_CREAT, 0644), "w");
-		CHECK(f && fwrite(data, 1, 100 * K, f) == 100 * K && __fbufsize(f) == 256 * K && fclose(f) == 0);
-		CHECK((f = fopen64("f", "r")) && fseek(f, 3, SEEK_SET) == 0 && fread(got, 1, M, f) == 100 * K - 3 && __fbufsize(f) == 64 * K);
-		CHECK(memcmp(got, data + 3, 100 * K - 3) == 0 && freopen("g", "w", f) && setvbuf(f, NULL, _IONBF, 0) == 0 && fclose(f) == 0);
+		CHECK(f && fwrite(data, 1, 200 * K, f) == 200 * K && __fbufsize(f) == 256 * K && fclose(f) == 0);
+		CHECK((f = fopen64("f", "r")) && fseek(f, 3, SEEK_SET) == 0 && fread(got, 1, M, f) == 200 * K - 3 && __fbufsize(f) == 64 * K);
+		CHECK(memcmp(got, data + 3, 200 * K - 3) == 0 && freopen("g", "w", f) && setvbuf(f, NULL, _IONBF, 0) == 0 && fclose(f) == 0);
 		size_t used = (size_t)(mallinfo().uordblks + mallinfo().hblkhd);
 		CHECK(i == 0 || used < before + 64 * K);
 		before = used;
@@ -245,7 +245,7 @@ static void streams(void)
 	CHECK(f && fgetc(f) == 'N' && __fbufsize(f) <= BUFSIZ && !fopen("none", "r") && errno == ENOENT);
 }
 
-/* warm_up wants no session for small files or a few calls, and the ring for a stream. */
+/* warm_up wants no session for small files or short calls, and the ring for a stream. */
 static void warm_up(void)
 {
 	int own[64];
@@ -254,10 +254,12 @@ static void warm_up(void)
 		CHECK(write(fd, data, 9000) == 9000 && close(fd) == 0 && (fd = open("small", O_RDONLY)) >= 0);
 		CHECK(read(fd, got, M) == 9000 && read(fd, got, M) == 0 && close(fd) == 0);
 	}
-	CHECK(own_descriptors(own) == 0);
 	int fd = create("f");
 	for (int i = 0; i < 200; i++)
 		CHECK(write(fd, data, K) == K);
+	CHECK(own_descriptors(own) == 0);
+	for (int i = 0; i < 150; i++)
+		CHECK(write(fd, data, 16 * K) == 16 * K);
 	BY_RING(write(fd, data, MANY) == MANY);
 }
 
