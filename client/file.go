@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/internal/invariants"
+	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 )
 
@@ -73,14 +74,7 @@ func (f *File) Attr(ctx context.Context) (attr.Attr, error) {
 // ReadAt reads into p from off. It returns io.EOF with fewer bytes than len(p)
 // at the end of the file. Holes read as zeros.
 func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
-	if off < 0 {
-		return 0, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
-	}
-	if err := f.begin(ctx, OpenRead); err != nil {
-		return 0, err
-	}
-	defer f.ino.endUse()
-	return f.read(ctx, p, off)
+	return f.ReadZeroCopy(ctx, p, off, zerocopy.Dest{})
 }
 
 // WriteAt writes p at off, or at the end with OpenAppend. Unless the file is

@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/zerocopy"
 )
 
 // Pages are bytes that a kernel keeps while other clients may write them.
@@ -36,7 +37,7 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 		return 0, nil, err
 	}
 	if !f.Shared() {
-		n, err = f.read(ctx, p, off)
+		n, err = f.read(ctx, p, off, zerocopy.Dest{})
 		if !f.Shared() { // else a recall may have come before the kernel had the bytes
 			f.ino.endUse()
 			return n, nil, err
@@ -88,7 +89,7 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 	ino, end := f.ino, off+int64(len(p))
 	for {
 		since := ino.beginRead()
-		failed := f.readStripes(ctx, p, off, pages)
+		failed := f.readStripes(ctx, p, off, pages, zerocopy.Dest{})
 		if failed != nil && !errors.Is(failed, stripeio.ErrAbsent) {
 			return 0, failed
 		}

@@ -6,10 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
+	"rfs"
+	"rfs/client/internal/cache"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/zerocopy"
 )
 
 // The way of a read:
@@ -18,16 +22,34 @@ import (
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	fetchInto     from the targets (package stripeio)
 
-func (f *File) read(ctx context.Context, p []byte, off int64) (n int, err error) {
+// ReadZeroCopy is ReadAt for rfs's own mount, which knows how to do without the copy to p. The caller returns the loan, also after an error.
+func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocopy.Dest) (n int, err error) {
+	if off < 0 {
+		return 0, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
+	}
+	if err := f.begin(ctx, OpenRead); err != nil {
+		return 0, err
+	}
+	defer f.ino.endUse()
+	if to.Region != nil {
+		f.ahead.Enter(len(p))
+		defer f.ahead.Leave(len(p))
+	}
+	return f.read(ctx, p, off, to)
+}
+
+func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) (n int, err error) {
 	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	for range 2 { // a read that waited for its targets may have learned only then that they lost their power
+	filled := 0
+	defer func() { clear(p[n:max(n, filled)]) }() // a truncation may have removed what an earlier try has left there
+	for range 2 {                                 // a read that waited for its targets may have learned only then that they lost their power
 		if err := ino.checkEnd(ctx, false); err != nil {
 			return 0, err
 		}
 		err = ino.fs.untilPresent(ctx, func() (err error) {
-			n, err = f.tryRead(ctx, p, off)
+			n, err = f.tryRead(ctx, p, off, to, &filled)
 			return err
 		})
 		if last, _ := ino.doubtfulEnd(); last == 0 || n == 0 {
@@ -42,11 +64,12 @@ func (f *File) read(ctx context.Context, p []byte, off int64) (n int, err error)
 	return n, err
 }
 
-func (f *File) tryRead(ctx context.Context, p []byte, off int64) (n int, err error) {
+// tryRead reads until no truncation has come between. It raises filled to the count of bytes in p that it may have changed.
+func (f *File) tryRead(ctx context.Context, p []byte, off int64, to zerocopy.Dest, filled *int) (n int, err error) {
 	for {
 		since := f.ino.beginRead()
-		n, err = f.readUpToSize(ctx, p, off)
-		if !f.ino.looksCut(p[:n], off, err) {
+		n, err = f.readUpToSize(ctx, p, off, to, filled)
+		if !f.ino.resultLooksCut(p[:n], off, to.Loan, err) {
 			return n, err
 		}
 		again, failed := f.ino.overtaken(ctx, since)
@@ -59,8 +82,17 @@ func (f *File) tryRead(ctx context.Context, p []byte, off int64) (n int, err err
 	}
 }
 
-func (f *File) readUpToSize(ctx context.Context, p []byte, off int64) (n int, err error) {
+// resultLooksCut is looksCut for bytes that may be in a loan.
+func (ino *inode) resultLooksCut(p []byte, off int64, loan *zerocopy.Loan, failed error) bool {
+	if failed != nil && len(p) == 0 || !loan.Has() {
+		return ino.looksCut(p, off, failed)
+	}
+	return slices.ContainsFunc(loan.Cells, func(cell []byte) bool { return cell[len(cell)-1] == 0 })
+}
+
+func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocopy.Dest, filled *int) (n int, err error) {
 	ino := f.ino
+	to.Loan.Return()
 	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
 	if err == nil && size > ino.cuts.from.Load() { // the file grew past a truncation whose client, and the writer's, are gone
 		err = ino.finishTruncations(ctx)
@@ -78,10 +110,12 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64) (n int, er
 	}
 	eof := int64(len(p)) > size-off
 	p = p[:min(int64(len(p)), size-off)]
+	*filled = max(*filled, len(p))
+	ahead := !ino.stripes.Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
 	ino.mu.Lock()
-	f.ahead.Advance(off, len(p), size, ino.cached() && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0)
+	f.ahead.Advance(off, len(p), size, ahead && ino.cached() && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0)
 	ino.mu.Unlock()
-	if err := f.readStripes(ctx, p, off, nil); err != nil {
+	if err := f.readStripes(ctx, p, off, nil, to); err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
 	}
 	if err := f.Confirm(ctx); err != nil {
@@ -96,7 +130,7 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64) (n int, er
 }
 
 // readStripes reads p, all its stripes at once, for a kernel's page cache if there are pages.
-func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) error {
+func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stripeio.Pages, to zerocopy.Dest) error {
 	ino := f.ino
 	for at := ino.placeNow(); at.Pack != 0; at = ino.placeNow() {
 		if pages != nil { // other clients' writes have to find them
@@ -111,14 +145,15 @@ func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stri
 	}
 	stripe, in := ino.layout.Stripe(off)
 	if int64(len(p)) <= ino.layout.StripeSize()-in {
-		return f.readStripe(ctx, stripe, in, p, pages)
+		return f.readStripe(ctx, stripe, in, p, pages, to)
 	}
+	region := zerocopy.Dest{Region: to.Region} // a loan is of one stripe
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(4)
 	for len(p) > 0 {
 		n := min(int64(len(p)), ino.layout.StripeSize()-in)
 		s, o, piece := stripe, in, p[:n]
-		g.Go(func() error { return f.readStripe(ctx, s, o, piece, pages) })
+		g.Go(func() error { return f.readStripe(ctx, s, o, piece, pages, region) })
 		p, stripe, in = p[n:], stripe+1, 0
 	}
 	return g.Wait()
@@ -132,20 +167,21 @@ func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stri
 //
 // If another client took the file over meanwhile, it may have written after a pinned buffer had landed. That buffer is then older
 // than the bytes from the targets, so readStripe begins again.
-func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte, pages *stripeio.Pages) error {
+func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte, pages *stripeio.Pages, to zerocopy.Dest) error {
 	if pages != nil { // only the targets know what others have written since
 		return f.ino.fetchInto(ctx, stripe, in, p, pages)
 	}
 	for {
-		if done, err := f.tryStripe(ctx, stripe, in, p); done || err != nil {
+		if done, err := f.tryStripe(ctx, stripe, in, p, to); done || err != nil {
 			return err
 		}
 	}
 }
 
 // tryStripe is one try of readStripe. It reports whether p has the bytes.
-func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte) (done bool, err error) {
+func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte, to zerocopy.Dest) (done bool, err error) {
 	ino := f.ino
+	to.Loan.Return()
 	ino.mu.Lock()
 	grant := ino.lease.Number
 	pins, done := ino.buffers.Pin(stripe, in, p)
@@ -153,12 +189,15 @@ func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte)
 	if done {
 		return true, nil
 	}
-	hit, err := f.ahead.Read(ctx, stripe, in, p, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
+	hit, err := f.ahead.Read(ctx, stripe, in, p, to.Loan, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
 	if err == nil && !hit {
-		err = ino.fetchInto(ctx, stripe, in, p, nil)
+		err = ino.stripes.ReadZeroCopy(ctx, stripe, in, p, ino.mustHave(stripe), to)
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
+	if to.Loan.Has() && (pins != cache.Pins{} || ino.buffers.Has(stripe)) { // others read the same cells, so dirty bytes go over a copy
+		ino.fs.counts.Copied.Add(int64(to.Loan.MoveTo(p)))
+	}
 	landed := ino.buffers.Overlay(pins, stripe, in, p)
 	return !landed || ino.lease.Number == grant && ino.Alone(), cmp.Or(err, ino.buffers.Err())
 }

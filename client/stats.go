@@ -3,6 +3,7 @@ package client
 // Stats are counts since the client was made.
 type Stats struct {
 	BytesWritten, BytesRead int64 // of file bytes, by callers
+	BytesCopied             int64 // that reads have fetched into the arena, and copied from there
 	FullWrites              int64 // versions of whole stripes
 	PartialWrites           int64 // overlays
 	GatheredWrites          int64 // parts of stripes that were written with those of other clients
@@ -24,7 +25,7 @@ type Stats struct {
 func (fs *FS) Stats() Stats {
 	s := fs.counts
 	return Stats{
-		BytesWritten: s.Written.Load(), BytesRead: s.Read.Load(), FullWrites: s.Full.Load(),
+		BytesWritten: s.Written.Load(), BytesRead: s.Read.Load(), BytesCopied: s.Copied.Load(), FullWrites: s.Full.Load(),
 		PartialWrites: s.Partial.Load(), GatheredWrites: s.Gathered.Load(), LostWrites: s.Lost.Load(), Retags: s.Retags.Load(),
 		Orders: s.Orders.Load(), Retries: s.Retries.Load(), DegradedReads: s.Degraded.Load(),
 		HedgedReads: s.Hedged.Load(), ReadsAround: s.Around.Load(), CRCFailures: s.CRCFailures.Load(), Repairs: s.Repairs.Load(),

@@ -14,6 +14,7 @@ import (
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/ring/hub"
+	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 )
 
@@ -132,6 +133,22 @@ func (fs *fileSystem) withFile(op string, cancel <-chan struct{}, h *fuse.InHead
 }
 
 func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
+	if fs.opts.Debug || !worthLoan(in) { // the log would lack the answer
+		return fs.read(cancel, in, buf, nil)
+	}
+	a := lentAnswers.Get().(*lentAnswer)
+	defer lentAnswers.Put(a)
+	defer a.loan.Return()
+	result, st := fs.read(cancel, in, buf, &a.loan)
+	if !st.Ok() || !a.loan.Has() {
+		return result, st
+	}
+	fs.answerLent(in.Unique, a)
+	return nil, answered
+}
+
+// read carries out a READ. If there is a loan, that may get the bytes instead of buf.
+func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, loan *zerocopy.Loan) (fuse.ReadResult, fuse.Status) {
 	c := fs.begin("read", cancel, &in.InHeader)
 	c.owner = in.LockOwner
 	defer c.end()
@@ -150,7 +167,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 	if forCache && fs.opts.Cache == CacheNone {
 		n, err = fs.pages.read(c, &fs.sizes, f, writable, buf, int64(in.Offset))
 	} else {
-		n, err = f.ReadAt(c, buf, int64(in.Offset))
+		n, err = f.ReadZeroCopy(c, buf, int64(in.Offset), zerocopy.Dest{Loan: loan})
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, c.status(err)

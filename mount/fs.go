@@ -29,13 +29,14 @@ type fileSystem struct {
 	log   *slog.Logger
 	logs  limitedLog
 
-	base     context.Context // of all calls; ends when the mount is cut off
-	cutOff   context.CancelFunc
-	calls    *pause.Wide // of calls that a program waits for; ends when the mount does
-	endCalls context.CancelFunc
-	trace    atomic.Uint64 // numbers requests; the high bits are random, so that those of several clients differ
-	slow     *trace.Client
-	relieve  func() // device.relieve
+	base       context.Context // of all calls; ends when the mount is cut off
+	cutOff     context.CancelFunc
+	calls      *pause.Wide // of calls that a program waits for; ends when the mount does
+	endCalls   context.CancelFunc
+	trace      atomic.Uint64 // numbers requests; the high bits are random, so that those of several clients differ
+	slow       *trace.Client
+	relieve    func()                             // device.relieve
+	answerLent func(unique uint64, a *lentAnswer) // of the device
 
 	recent  recent
 	files   handles[*file]

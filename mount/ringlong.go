@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/ring/hub"
+	"rfs/internal/zerocopy"
 )
 
 // read carries out one read.
@@ -18,7 +19,7 @@ func (rs *rings) read(ctx context.Context, by hub.Program, op *hub.Op) {
 		return
 	}
 	c := rs.begin(ctx, "read", by, f)
-	n, err := f.ReadAt(c, op.Bytes, op.Offset)
+	n, err := f.ReadZeroCopy(c, op.Bytes, op.Offset, zerocopy.Dest{Region: &op.Region.InPlace})
 	result := int64(n)
 	if c.bytes = n; err != nil && !errors.Is(err, io.EOF) {
 		c.bytes, result = 0, -int64(c.status(err))

@@ -213,11 +213,16 @@ func (w *worker) answer() {
 	invariants.Spoil(w.in)
 	defer invariants.Spoil(out[:n])
 	w.release()
-	if n == 0 { // the kernel wants no answer
+	if n == 0 || (*fuse.OutHeader)(unsafe.Pointer(&out[0])).Status == -int32(answered) { // the kernel wants no answer, or has it
 		return
 	}
-	if _, err := unix.Write(w.d.fd, out[:n]); err != nil && err != unix.ENOENT { // the program has given it up
-		w.d.log.Error("the kernel refused an answer", "err", err)
+	_, err := unix.Write(w.d.fd, out[:n])
+	w.d.checkAnswer(err)
+}
+
+func (d *device) checkAnswer(err error) {
+	if err != nil && !errors.Is(err, unix.ENOENT) { // the program has given it up
+		d.log.Error("the kernel refused an answer", "err", err)
 	}
 }
 

@@ -1,7 +1,6 @@
 package rdma
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,14 +30,18 @@ type device struct {
 	retired bool
 
 	regions atomic.Pointer[[]region] // by address
-	mu      sync.Mutex               // held while a region is registered
+	mu      sync.Mutex               // held while the regions change
 }
 
-// region is a chunk of an arena that is registered with the device.
+// region is a chunk of an arena, or a program's buffer (expose.go), that is registered with the device.
 type region struct {
 	base, end  uint64
 	lkey, rkey uint32
 	mr         *verbs.MR
+}
+
+func newRegion(mr *verbs.MR) region {
+	return region{mr.Addr(0), mr.Addr(len(mr.Bytes())), mr.LKey(), mr.RKey(), mr}
 }
 
 var errNotArena = errors.New("rdma: the memory of a call must come from the arena")
@@ -80,14 +83,13 @@ func (d *device) register() error {
 		}
 		var mr *verbs.MR
 		if mr, err = d.pd.RegMR(mem, verbs.LocalWrite|verbs.RemoteRead|verbs.RemoteWrite); err == nil {
-			regions = append(regions, region{addrOf(mem), addrOf(mem) + uint64(len(mem)), mr.LKey(), mr.RKey(), mr})
+			regions = append(regions, newRegion(mr))
 			d.f.stats.regions.Add(1)
 		}
 	}
 	d.f.cfg.Memory.Chunks(add)
 	d.f.messages.Chunks(add)
-	slices.SortFunc(regions, func(a, b region) int { return cmp.Compare(a.base, b.base) })
-	d.regions.Store(&regions)
+	d.setRegions(regions)
 	return err
 }
 
@@ -165,8 +167,10 @@ func (d *device) release(q *qpair) {
 }
 
 func (d *device) close() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	var errs []error
-	for _, r := range *d.regions.Load() {
+	for _, r := range *d.regions.Swap(&[]region{}) {
 		errs = append(errs, r.mr.Close())
 		d.f.stats.regions.Add(-1)
 	}

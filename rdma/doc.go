@@ -2,7 +2,7 @@
 // tcp.Fabric with verbs. Sessions, credits, retries and cancels are the same on all links
 // and belong to transport/tcp. This package manages devices, memory regions and queue pairs.
 //
-//	Fabric -- device -- regions: each chunk of the arena, registered once
+//	Fabric -- device -- regions: each chunk of the arena, registered once; the buffers of programs that read
 //	             |
 //	             +----- qpair: one for each link, two for each rail
 //	                      send:    Post -> queue -> work requests, all that there is room for in one call

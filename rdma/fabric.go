@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"reflect"
@@ -57,6 +58,7 @@ type Fabric struct {
 	cfg      Config
 	messages *arena.Arena // the buffers for messages of all queue pairs
 	epoch    atomic.Uint32
+	lockable atomic.Int64 // bytes that the regions of programs may still lock
 	stats    counters
 	ctx      context.Context // ends with the Fabric
 	cancel   context.CancelFunc
@@ -98,12 +100,13 @@ func Open(cfg Config) (*Fabric, error) {
 		return nil, fmt.Errorf("rdma: %w", err)
 	}
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
+	lockable := int64(math.MaxInt64) // other providers lock nothing
 	if cfg.Provider == nil {
 		p, err := verbs.Library()
 		if err != nil {
 			return nil, fmt.Errorf("rdma: %w", err)
 		}
-		cfg.Provider = p
+		cfg.Provider, lockable = p, spareMemlock(&cfg)
 	}
 	if cfg.Busy && runtime.GOMAXPROCS(0) == 1 {
 		cfg.Log.Warn("rdma: busy polling takes a processor for itself, and there is only one: pollers wait for events instead")
@@ -114,6 +117,7 @@ func Open(cfg Config) (*Fabric, error) {
 		return nil, fmt.Errorf("rdma: memory for messages: %w", err)
 	}
 	f := &Fabric{cfg: cfg, messages: mem, devices: map[string]*device{}, narrow: map[netip.Addr]narrowing{}, added: make(chan struct{})}
+	f.lockable.Store(lockable)
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.wg.Go(f.watch)
 	return f, nil

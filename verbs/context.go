@@ -276,14 +276,19 @@ func (m *MR) Bytes() []byte { return m.mem }
 
 // Close ends the registration. It fails with ErrBusy while the domain has queue
 // pairs, whose requests could still name the region.
-func (m *MR) Close() error {
+func (m *MR) Close() error { return m.end(false) }
+
+// Revoke is Close for a region that no request of this side names, while queue pairs exist. A peer that still uses its key breaks its queue pair.
+func (m *MR) Revoke() error { return m.end(true) }
+
+func (m *MR) end(underQPs bool) error {
 	c := m.pd.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m.closed {
 		return nil
 	}
-	if err := busy("protection domain of a memory region", m.pd.qps, "queue pairs"); err != nil {
+	if err := busy("protection domain of a memory region", m.pd.qps, "queue pairs"); err != nil && !underQPs {
 		return err
 	}
 	if err := m.mr.Dereg(); err != nil {

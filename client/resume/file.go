@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 )
 
@@ -191,6 +192,10 @@ func (f *File) Sync(ctx context.Context) error {
 
 func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	return use(ctx, f, func(ctx context.Context, h *client.File) (int, error) { return h.ReadAt(ctx, p, off) })
+}
+
+func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocopy.Dest) (int, error) {
+	return use(ctx, f, func(ctx context.Context, h *client.File) (int, error) { return h.ReadZeroCopy(ctx, p, off, to) })
 }
 
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *client.Pages, err error) {

@@ -339,14 +339,19 @@ func (w *worker) truncate(ctx context.Context, i int, f file, off int) error {
 // read reads a range. Bytes past the end of the file do not count: the client learns the size before it reads, and the
 // size that a dead writer left may be found later.
 func (w *worker) read(ctx context.Context, i int, f file, off, n int) error {
+	const block = rfs.BlockSize / grain
+	blocks := (off + n + w.number) % 4
+	if blocks == 0 && n*grain >= cell && n%2 == 0 { // such a read can go to its place
+		off, n = off/block*block, n/block*block
+	}
 	o := w.begin(op{file: i, read: true, off: off, n: n})
 	p := make([]byte, n*grain)
 	var m int
 	var err error
-	if blocks := (off + n + w.number) % 4; blocks > 0 {
+	if blocks > 0 {
 		m, err = w.readInBatch(ctx, f, p, int64(off)*grain, blocks)
 	} else {
-		m, err = f.ReadAt(ctx, p, int64(off)*grain)
+		m, err = readWithoutCopy(ctx, f, p, int64(off)*grain)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err

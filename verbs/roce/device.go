@@ -274,10 +274,31 @@ func (p *domain) RegMR(mem []byte, access verbs.Access) (verbs.MRProvider, error
 	if err != nil {
 		return nil, err
 	}
+	if access&(verbs.RemoteRead|verbs.RemoteWrite) == verbs.RemoteWrite {
+		return &sink{r, p.h.device}, nil
+	}
 	if l, ok := p.h.carrier.(Lender); ok {
 		l.Lend(mem)
 	}
 	return r, nil
+}
+
+// A sink is a region that peers only write to. It may be unmapped while the device works, so the carrier does not get to know it.
+type sink struct {
+	*soft.Region
+	d *device
+}
+
+// Dereg returns after the packets that are being copied to the region.
+func (s *sink) Dereg() error {
+	err := s.Region.Dereg()
+	s.d.mu.RLock()
+	defer s.d.mu.RUnlock()
+	for _, q := range s.d.qps {
+		q.mu.Lock()
+		q.mu.Unlock() //nolint:gocritic,staticcheck // a queue pair is locked while it executes a packet
+	}
+	return err
 }
 
 func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QPProvider, error) {

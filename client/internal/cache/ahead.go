@@ -13,6 +13,7 @@ import (
 	"rfs/client/internal/stripeio"
 	"rfs/internal/pause"
 	"rfs/internal/trace"
+	"rfs/internal/zerocopy"
 )
 
 // A Stream is the read-ahead of one handle. Its methods may be called from any goroutine, after Init.
@@ -26,10 +27,14 @@ type Stream struct {
 	at     atomic.Uint32 // the stripe that the stream is in; math.MaxUint32 at the end of the file
 	usedAt atomic.Int64  // the time of the last read, as Cache.now gives it
 
+	open   atomic.Int64 // bytes of the reads between Enter and Leave
+	others atomic.Int64 // the most of them that a read has found under way. Such reads come in any order
+
 	mu     sync.Mutex // guards all below, and each ahead
 	next   int64      // offset of the next read in sequence
 	run    int        // bytes read in sequence
 	long   bool       // one of these reads was long. The kernel cuts a short rest off such reads
+	late   bool       // the last read lay behind the stream, and was ignored
 	gen    uint64     // of the file, when the stripes were fetched
 	stripe []*ahead   // in order
 
@@ -85,15 +90,8 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 		s.dropBelow(math.MaxUint32)
 		s.gen = gen
 	}
-	if d := off - s.next; d < -jump || d > jump {
-		s.dropBelow(math.MaxUint32)
-		s.run, s.next, s.long = 0, off, false
-	}
-	s.run += n
-	s.long = s.long || n >= longRead
-	s.next = max(off+int64(n), s.next)
-	depth := f.cache.cfg.ReadAhead
-	if depth < 0 || !allowed || s.run < streamRun {
+	depth, others := f.cache.cfg.ReadAhead, s.others.Load()
+	if !s.follow(off, n, others) || depth < 0 || !allowed {
 		return
 	}
 	first, in := l.Stripe(off)
@@ -101,7 +99,7 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 		first++ // a first read in the middle: its own fetch is enough
 	}
 	last, _ := l.Stripe(size - 1)
-	back, _ := l.Stripe(max(s.next-jump, 0))
+	back, _ := l.Stripe(max(s.next-jump-others, 0))
 	s.dropBelow(back)
 	s.enter(first, off+int64(n) >= size)
 	u := needed
@@ -113,6 +111,39 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 			s.begin(stripe, size, u)
 		}
 	}
+}
+
+// follow moves the stream to a read, and reports whether its reads are in sequence. mu is held.
+func (s *Stream) follow(off int64, n int, others int64) bool {
+	d, reach, jumped := off-s.next, jump+2*others, false
+	if s.late = d < -reach && others > 0 && !s.late; s.late { // its goroutine may have waited for a processor
+		return false
+	}
+	if d < -reach || d > reach {
+		s.dropBelow(math.MaxUint32)
+		jumped = s.run > 0 // one long read in a new place makes no stream: the program may read at random
+		s.run, s.next, s.long = 0, off, false
+	}
+	s.run += n
+	s.long = s.long || n >= longRead
+	s.next = max(off+int64(n), s.next)
+	return !jumped && int64(s.run) >= streamRun+2*others
+}
+
+// Enter begins a read of n bytes by a program that may have many under way. Leave ends it.
+func (s *Stream) Enter(n int) {
+	if others := s.open.Add(int64(n)) - int64(n); others > s.others.Load() {
+		s.others.Store(others) // of two at once one may be lost
+	}
+}
+
+func (s *Stream) Leave(n int) { s.open.Add(-int64(n)) }
+
+// Waits reports whether a read is worth read-ahead although that costs a copy: its program reads less than a stripe at a time, in sequence, and waits for each read.
+func (s *Stream) Waits(off int64, n int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.others.Load() == 0 && s.run > 0 && off == s.next && int64(n) < s.file.stripes.Layout.StripeSize()
 }
 
 // enter notes a read in a stripe. mu is held.
@@ -201,7 +232,8 @@ func (s *Stream) fetch(a *ahead, n int, idle time.Duration) {
 
 // Read copies p, which begins at offset in of the stripe, from the read-ahead, and reports whether that had valid bytes. It waits for a fetch under way.
 // After that it calls check, which returns what the targets must have, and whether cached bytes may be used. The file's lock is not held.
-func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, check func() (stripeio.Expected, bool)) (hit bool, err error) {
+// If there is a loan, that gets the bytes instead of p.
+func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, loan *zerocopy.Loan, check func() (stripeio.Expected, bool)) (hit bool, err error) {
 	s.mu.Lock()
 	a, gen := s.find(stripe), s.gen
 	if a == nil || gen != s.file.gen.Load() {
@@ -212,7 +244,7 @@ func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, ch
 	s.mu.Unlock()
 	if err = a.await(ctx); err == nil {
 		must, ok := check()
-		if hit = ok && a.r != nil && gen == s.file.gen.Load() && a.r.Read(in, p, must); hit {
+		if hit = ok && a.r != nil && gen == s.file.gen.Load() && a.r.Read(in, p, must, loan); hit {
 			s.file.cache.cfg.Counts.Hits.Inc()
 		}
 	}

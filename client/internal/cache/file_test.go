@@ -253,7 +253,7 @@ func TestStream(t *testing.T) {
 		s.Init(o.File)
 		valid := true
 		hits := func(stripe uint32) bool {
-			hit, _ := s.Read(t.Context(), stripe, 0, make([]byte, 100), func() (stripeio.Expected, bool) { return stripeio.Expected{}, valid })
+			hit, _ := s.Read(t.Context(), stripe, 0, make([]byte, 100), nil, func() (stripeio.Expected, bool) { return stripeio.Expected{}, valid })
 			return hit
 		}
 		if s.Advance(0, streamRun/2, 100*stripeSize, true); hits(0) {

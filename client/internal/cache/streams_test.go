@@ -154,7 +154,7 @@ func (r *reader) read() bool {
 	synctest.Wait()
 	stripe, in := r.file.stripes.Layout.Stripe(r.off)
 	r.off += stripeSize / 4
-	hit, _ := r.Read(r.t.Context(), stripe, in, make([]byte, stripeSize/4), func() (stripeio.Expected, bool) { return stripeio.Expected{}, true })
+	hit, _ := r.Read(r.t.Context(), stripe, in, make([]byte, stripeSize/4), nil, func() (stripeio.Expected, bool) { return stripeio.Expected{}, true })
 	return hit
 }
 

@@ -30,7 +30,7 @@ func (c *Count) Load() int64 { return c.n.Load() }
 
 // Counts are the counters that client.Stats describes.
 type Counts struct {
-	Written, Read, Full, Partial, Gathered, Lost, Retags, Orders, Retries, Degraded,
+	Written, Read, Copied, Full, Partial, Gathered, Lost, Retags, Orders, Retries, Degraded,
 	Hedged, Around, CRCFailures, Repairs, Resolves, Hits, Recalls, Ranges Count
 }
 
@@ -46,7 +46,7 @@ func New() *Counts {
 	for name, c := range map[string]*Count{
 		"bytes_written": &s.Written, "bytes_read": &s.Read, "full_write": &s.Full, "partial_write": &s.Partial, "gathered_write": &s.Gathered,
 		"lost_write": &s.Lost, "crc_failure": &s.CRCFailures, "repair": &s.Repairs,
-		"read_ahead_hit": &s.Hits, "recall": &s.Recalls, "range_lease": &s.Ranges, "read_around": &s.Around,
+		"read_ahead_hit": &s.Hits, "recall": &s.Recalls, "range_lease": &s.Ranges, "read_around": &s.Around, "bytes_copied": &s.Copied,
 	} {
 		c.process = clientEvents.WithLabelValues(name)
 	}

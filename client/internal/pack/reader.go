@@ -49,7 +49,7 @@ var whole = stripeio.Expected{Unsure: attr.MaxFileSize, End: attr.MaxFileSize}
 // Read reads p from an offset of a file that lies at a place. The caller then checks that the file is still there: a pack that all files have left loses its bytes.
 func (r *Reader) Read(ctx context.Context, file *stripeio.Object, at attr.Place, p []byte, off int64) error {
 	pk := r.visit(file, at)
-	hit, err := pk.ahead.Read(ctx, 0, at.Off+off, p, func() (stripeio.Expected, bool) { return whole, r.Valid() })
+	hit, err := pk.ahead.Read(ctx, 0, at.Off+off, p, nil, func() (stripeio.Expected, bool) { return whole, r.Valid() })
 	if hit || err != nil {
 		return err
 	}

@@ -246,6 +246,7 @@ func (b *Batch) deliver(read *batchRead, to Reader) bool {
 	for i, p := 0, read.p; i < len(parts); i++ {
 		p = p[copy(p, parts[i].got):]
 	}
+	b.ts.counts.Copied.Add(int64(len(read.p)))
 	return true
 }
 

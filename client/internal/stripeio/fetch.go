@@ -13,6 +13,7 @@ import (
 	"rfs/client/internal/work"
 	"rfs/internal/crc"
 	"rfs/internal/metrics"
+	"rfs/internal/zerocopy"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -42,6 +43,8 @@ type Fetch struct {
 	paces         []*pace       // by member
 	times, sorted []int64       // in ns
 	direct        bool          // slow targets are asked, too: reading around them failed
+
+	placing
 }
 
 // A piece is the range of one data shard.
@@ -129,16 +132,26 @@ func (r *Fetch) Free() {
 			r.pieces[i].buf = nil
 		}
 	}
+	for i := range r.cells {
+		r.cells[i].dst = nil
+	}
 	r.budget.Release(r.reserved)
 	r.obj, r.pages, r.m, r.slot = nil, nil, nil, nil
 	r.ts.fetches.Put(r)
 }
 
-// copyTo copies the fetched bytes to p, which begins at offset in of the stripe.
-func (r *Fetch) copyTo(p []byte, in int64) {
+// copyTo copies the fetched bytes to p, which begins at offset in of the stripe. If there is a loan, that gets them instead.
+func (r *Fetch) copyTo(p []byte, in int64, loan *zerocopy.Loan) {
+	if loan == nil {
+		r.ts.counts.Copied.Add(int64(len(p)))
+	}
 	stripebuf.EachPiece(r.obj.Layout, in, len(p), func(shard uint8, off uint32, at, n int) {
 		pc := &r.pieces[shard]
-		copy(p[at:at+n], pc.buf.Bytes()[off-pc.off:])
+		if cell := pc.buf.Bytes()[off-pc.off:][:n]; loan != nil {
+			loan.Add(cell, pc.buf)
+		} else {
+			copy(p[at:], cell)
+		}
 	})
 }
 

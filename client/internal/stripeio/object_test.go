@@ -17,6 +17,7 @@ import (
 	"rfs/client/internal/targettest"
 	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
+	"rfs/transport"
 	"rfs/transport/arena"
 	"rfs/transport/wire"
 )
@@ -25,14 +26,24 @@ const stripeSize = 4 * 64 << 10
 
 // start returns an object with a layout of 4+2 on seven targets.
 func start(t *testing.T) (*targettest.Cluster, *Object) {
+	return startOver(t, func(c *targettest.Cluster, _ *arena.Arena) transport.Transport { return c })
+}
+
+// startOver is start with another transport. It ends before the arena.
+func startOver(t *testing.T, carrier func(*targettest.Cluster, *arena.Arena) transport.Transport) (*targettest.Cluster, *Object) {
 	c := targettest.New(t, 4, 2, 64<<10, 16<<10, 7)
 	a, err := arena.New(arena.Config{Bytes: 64 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() {
+		if err := a.Close(); err != nil { // fails if a buffer was not released
+			t.Error(err)
+		}
+	})
 	g := work.New(0)
 	ts := New(Config{
-		Maps: c, Transport: c, Work: g, Counts: counts.New(), Logger: slog.New(slog.DiscardHandler), CallTimeout: time.Minute, SlowRead: time.Minute,
+		Maps: c, Transport: carrier(c, a), Work: g, Counts: counts.New(), Logger: slog.New(slog.DiscardHandler), CallTimeout: time.Minute, SlowRead: time.Minute,
 		Memory: Memory{Send: a.Budget(8 << 20), Read: a.Budget(8 << 20), ReadShare: semaphore.NewWeighted(4 << 20), Spare: a.Budget(8 << 20).Spare(0), Copies: 8 << 20},
 	})
 	c.Watchers = append(c.Watchers, ts.MapChanged)
@@ -42,9 +53,6 @@ func start(t *testing.T) (*targettest.Cluster, *Object) {
 		g.Stop(nil)
 		g.Wait()
 		ts.Close()
-		if err := a.Close(); err != nil { // fails if a buffer was not released
-			t.Error(err)
-		}
 	})
 	return c, ts.Object(100, c.Layout)
 }
@@ -201,7 +209,7 @@ func TestReadAheadDoesNotWait(t *testing.T) {
 	first.Free()
 	r := o.ReadAhead(t.Context(), 0, 4096, take)
 	defer r.Free()
-	if !r.Read(100, got, Expected{}) || !bytes.Equal(got, want[100:1100]) || r.Read(4000, got, Expected{}) {
+	if !r.Read(100, got, Expected{}, nil) || !bytes.Equal(got, want[100:1100]) || r.Read(4000, got, Expected{}, nil) {
 		t.Error("the fetch has other bytes than its first 4096")
 	}
 }
@@ -235,7 +243,7 @@ func TestRebuiltShardIsNoBase(t *testing.T) {
 	copy(want[100:], "overlay")
 	read(0, 1)
 	got := make([]byte, len(want))
-	if r.copyTo(got, 0); !bytes.Equal(got, want) {
+	if r.copyTo(got, 0, nil); !bytes.Equal(got, want) {
 		t.Errorf("the first wrong byte is %d", firstWrong(got, want))
 	}
 }

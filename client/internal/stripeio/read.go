@@ -11,10 +11,12 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
+	"rfs/internal/zerocopy"
 )
 
 // The way of a read:
 //
+//	readInPlace   one READ for each cell, into a program's buffer (inplace.go); else
 //	Fetch.run     one READ to each data target, in parallel, into arena memory; checksums (fetch.go)
 //	  goAround    leaves out targets that have become slow (around.go)
 //	  rebuild     shards that are missing, slow or corrupt, from the others (rebuild.go)
@@ -28,6 +30,18 @@ type Expected struct{ Unsure, End int64 }
 
 // Read reads p from offset in of a stripe. Bytes that were never written are zeros, unless they are expected. pages may be nil.
 func (o *Object) Read(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, pages *Pages) error {
+	return o.readByArena(ctx, stripe, in, p, must, pages, nil)
+}
+
+// ReadZeroCopy is Read without pages, and without a copy where to allows that.
+func (o *Object) ReadZeroCopy(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, to zerocopy.Dest) error {
+	if o.fitsInPlace(to.Region, in, len(p)) && o.readInPlace(ctx, stripe, in, p, must, to.Region) {
+		return nil
+	}
+	return o.readByArena(ctx, stripe, in, p, must, nil, to.Loan)
+}
+
+func (o *Object) readByArena(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, pages *Pages, loan *zerocopy.Loan) error {
 	r, err := o.waitFetch(ctx, stripe, in, len(p))
 	if err != nil {
 		return err
@@ -40,7 +54,7 @@ func (o *Object) Read(ctx context.Context, stripe uint32, in int64, p []byte, mu
 	if r.absent(in, len(p), must) {
 		return ErrAbsent
 	}
-	r.copyTo(p, in)
+	r.copyTo(p, in, loan)
 	return nil
 }
 
@@ -65,8 +79,8 @@ func (o *Object) ReadAhead(ctx context.Context, stripe uint32, n int, take func(
 	return r
 }
 
-// Read is Object.Read from the fetched bytes. It returns false if it lacks some.
-func (r *Fetch) Read(in int64, p []byte, must Expected) bool {
+// Read is Object.Read from the fetched bytes. It returns false if it lacks some. loan may be nil.
+func (r *Fetch) Read(in int64, p []byte, must Expected, loan *zerocopy.Loan) bool {
 	for i := range r.pieces {
 		pc := &r.pieces[i]
 		if off, end := stripebuf.ShardRange(r.obj.Layout, in, len(p), uint8(i)); off < end && (off < pc.off || end > pc.end) {
@@ -76,7 +90,7 @@ func (r *Fetch) Read(in int64, p []byte, must Expected) bool {
 	if r.absent(in, len(p), must) {
 		return false
 	}
-	r.copyTo(p, in)
+	r.copyTo(p, in, loan)
 	return true
 }
 

@@ -76,6 +76,9 @@ type Targets struct {
 	awaits            *semaphore.Weighted // AWAITs under way
 	pageReads         atomic.Uint32       // numbers Pages
 
+	noRDMA        atomic.Bool // the last read in place found only sockets
+	refusedRegion sync.Once   // for the log
+
 	news     mapNews
 	window   window
 	commits  commits

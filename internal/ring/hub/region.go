@@ -5,10 +5,15 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/zerocopy"
 )
 
 // A Region is memory that the mount shares with a program.
 type Region struct {
+	// InPlace is the memory as reads and RDMA devices know it.
+	InPlace zerocopy.Region
+
 	of     *session
 	id     uint32
 	memory []byte
@@ -32,6 +37,7 @@ func (s *session) share(name string, size int) (r *Region, fd int, err error) {
 	if r.memory, fd, err = sealedMemory(name, size); err != nil {
 		s.hub.limits.give(s.user, int64(size))
 	}
+	r.InPlace.Bytes = r.memory
 	return r, fd, err
 }
 
@@ -57,6 +63,7 @@ func (r *Region) release() {
 	if r.users.Add(-1) > 0 {
 		return
 	}
+	r.InPlace.Close()
 	if !r.keep {
 		_ = unix.Madvise(r.memory, unix.MADV_REMOVE) // no seal forbids it
 	}

@@ -1,0 +1,147 @@
+package stripeio
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/work"
+	"rfs/internal/crc"
+	"rfs/internal/zerocopy"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// A read in place has the targets write to a program's buffer. The cells of a shard are not adjacent there, so each has a READ of its own.
+//
+// The program can change the buffer, so nothing is concluded from its bytes but that all is well. After a wrong checksum, a slow or missing target, a
+// refusal or a doubt, and when all READs have ended, the whole range is read again through the arena. Only that read blames a target, rebuilds or repairs.
+// Targets check each block before they send it, so that the buffer never has bytes of another file.
+
+// A cellRead is the READ of a cell, or of a part of one. It is its own transport.Buf: the region outlives the call.
+type cellRead struct {
+	shard    uint8
+	off      uint32 // in the shard
+	dst      []byte
+	expected bool // the target must have some of these bytes
+	hdr, rep []byte
+}
+
+func (c *cellRead) Bytes() []byte { return c.dst }
+func (*cellRead) Retain()         {}
+func (*cellRead) Release()        {}
+
+var _ transport.Buf = (*cellRead)(nil)
+
+// placing is the part of a Fetch that reads in place.
+type placing struct {
+	cells  []cellRead
+	open   sync.WaitGroup
+	failed atomic.Bool
+}
+
+// Places reports whether RDMA is likely to carry a read of n bytes at off to the region.
+func (o *Object) Places(to *zerocopy.Region, off int64, n int) bool {
+	return o.fitsInPlace(to, off, n) && !o.ts.noRDMA.Load()
+}
+
+// fitsInPlace reports whether a range is as long as a cell, and whole blocks: checksums are of blocks.
+func (o *Object) fitsInPlace(to *zerocopy.Region, off int64, n int) bool {
+	return to.Usable() && n >= int(o.Layout.Cell) && off%rfs.BlockSize == 0 && n%rfs.BlockSize == 0
+}
+
+// readInPlace reports whether it has read p, which lies in the region. If not, p may have any bytes of that range.
+func (o *Object) readInPlace(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, to *zerocopy.Region) bool {
+	r, need := o.newFetch(stripe, in, len(p))
+	defer r.Free()
+	if work.Acquire(ctx, r.budget, need) != nil { // it takes no memory, but the share also bounds the queues at the targets
+		return false
+	}
+	r.reserved = need
+	if r.remap(ctx) != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(r.slowAfter(), r.ts.cfg.CallTimeout))
+	defer cancel()
+	r.cut(in, p, must)
+	rdma, shards := r.expose(ctx, to)
+	if shards == 0 || !rdma && len(r.cells) > shards { // on a socket one more READ costs more than the copy
+		return false
+	}
+	r.failed.Store(false)
+	for i := range r.cells[1:] {
+		r.open.Go(func() { r.readCell(ctx, &r.cells[i+1], to) })
+	}
+	r.readCell(ctx, &r.cells[0], to)
+	r.open.Wait()
+	return !r.failed.Load()
+}
+
+// cut lays out the READs for p.
+func (r *Fetch) cut(in int64, p []byte, must Expected) {
+	r.cells = r.cells[:0]
+	stripebuf.EachPiece(r.obj.Layout, in, len(p), func(shard uint8, off uint32, at, n int) {
+		if len(r.cells) == cap(r.cells) {
+			r.cells = append(r.cells, cellRead{})[:len(r.cells)]
+		}
+		r.cells = r.cells[:len(r.cells)+1]
+		c := &r.cells[len(r.cells)-1] // it keeps the memory of its headers
+		c.shard, c.off, c.dst, c.expected = shard, off, p[at:at+n], in+int64(at) < must.End
+	})
+}
+
+// expose makes the region known to the connections of the fetch's targets, and reports whether RDMA carries one of them.
+// It returns the number of these targets, or 0 if one of them cannot write to the region now.
+func (r *Fetch) expose(ctx context.Context, to *zerocopy.Region) (rdma bool, shards int) {
+	for i := range r.pieces {
+		if r.pieces[i].state != pieceIdle {
+			continue
+		}
+		if !r.m.Readable(r.slot, i) || r.slow.Has(uint8(i)) {
+			return false, 0
+		}
+		conn, err := r.ts.conn(ctx, r.slot.Members[i])
+		if err != nil {
+			return false, 0
+		}
+		shards++
+		if c, ok := conn.(zerocopy.Conn); ok {
+			placed, err := c.Expose(to)
+			if err != nil {
+				r.ts.refusedRegion.Do(func() { r.ts.log.Warn("reads of a program are copied from the arena", "err", err) })
+				to.Fail()
+				return false, 0
+			}
+			rdma = rdma || placed
+		}
+	}
+	r.ts.noRDMA.Store(!rdma)
+	return rdma, shards
+}
+
+// readCell reads a cell, and checks it in its place.
+func (r *Fetch) readCell(ctx context.Context, c *cellRead, to *zerocopy.Region) {
+	n := uint32(len(c.dst))
+	c.hdr = wire.AppendRead(c.hdr[:0], &wire.Read{Common: r.common(c.shard), Off: c.off, N: n})
+	rep, err := r.ts.read(ctx, r.slot.Members[c.shard], c.hdr, c, c.rep)
+	c.rep = rep.Header
+	if err != nil || rep.Status != wire.StatusOK {
+		r.failed.Store(true)
+		return
+	}
+	r.earn()
+	reply, _, crcs, err := wire.DecodeReadReply(rep.Header)
+	if err != nil || c.expected && (reply.Tag.IsZero() || reply.Length < c.off+n) {
+		r.failed.Store(true)
+		return
+	}
+	if _, bad := crc.Of(r.obj.ID, r.stripe, c.shard).Mismatch(c.off, c.dst[:rep.Pushed], crcs.Len(), crcs.At); bad {
+		if !r.failed.Swap(true) {
+			to.Fail()
+		}
+		return
+	}
+	clear(c.dst[rep.Pushed:])
+}
