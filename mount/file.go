@@ -30,6 +30,7 @@ type file struct {
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
 	direct        bool        // it was opened with FOPEN_DIRECT_IO
+	noFlush       bool        // it was opened with FOPEN_NOFLUSH
 	oldAtime      atomic.Bool // it was read from kept pages or by a ring, so that the kernel does not expect a new access time
 	flocked       atomic.Bool // flock(2) was called for it
 	interrupted   atomic.Bool // a READ has failed for a drop of pages (pages.read)
@@ -84,6 +85,11 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	if fs.opts.Cache == CacheNone && !cached || flags&unix.O_APPEND != 0 {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
 		f.direct = true
+	}
+	// Only a FLUSH tells the mount that a process has closed the file, which ends the locks that it took through any descriptor.
+	// The kernel reports no unlock for that: it has no record of locks that the mount keeps.
+	if f.noFlush = fs.opts.LocalLocks && f.access == unix.O_RDONLY && flags&unix.O_TRUNC == 0 && f.Size() <= smallFile; f.noFlush {
+		out.OpenFlags |= fuse.FOPEN_NOFLUSH
 	}
 	out.Fh = fs.files.add(f)
 	if keep {
@@ -325,6 +331,9 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	}
 	unlocked()
 	c.status(f.Close(c)) // for the log
+	if f.noFlush && f.oldAtime.Load() {
+		fs.pages.drop(in.NodeId, -1, 0) // as Flush does
+	}
 	_, version := f.Versions()
 	fs.kept.close(f, version)
 }

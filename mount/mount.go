@@ -137,7 +137,7 @@ func (s *Server) protocol() *fuse.MountOptions {
 		MaxWrite:      o.MaxRead,
 		MaxReadAhead:  MaxIO,
 		MaxBackground: o.MaxBackground,
-		EnableLocks:   true,
+		EnableLocks:   !o.LocalLocks,
 		IDMappedMount: true, // for pods with a user namespace; the kernel checks permissions
 		// The kernel may map files shared that are open for direct I/O, does not serialise AIO, sends O_TRUNC with the
 		// open, leaves the clearing of privileges to the mount (instead of a GETXATTR before each write), and

@@ -51,6 +51,9 @@ type Options struct {
 	// DirSync has each change of names on the metadata service before the call returns (dirsync of mount(8)).
 	DirSync bool
 
+	// LocalLocks leaves flock(2) and fcntl(2) locks to the kernel, so that other nodes do not see them. The close of a small file that was only read then needs no request.
+	LocalLocks bool
+
 	// EntryTimeout and AttrTimeout are how long the kernel may answer from names and attributes that it has seen
 	// before. 0, the default, makes names and attributes linearizable across clients.
 	// Above 0, programs see the changes of other clients that much later.
@@ -106,6 +109,8 @@ var setters = map[string]func(*Options){
 	"noallow_other": func(o *Options) { o.AllowOther = false },
 	"soft":          func(o *Options) { o.Soft = true },
 	"dirsync":       func(o *Options) { o.DirSync = true },
+	"localflock":    func(o *Options) { o.LocalLocks = true },
+	"flock":         func(o *Options) { o.LocalLocks = false },
 	"noring":        func(o *Options) { o.NoRing = true },
 	"ring":          func(o *Options) { o.NoRing = false },
 	"debug":         func(o *Options) { o.Debug = true },

@@ -69,6 +69,10 @@ func (rs *rings) ioctl(c *call, in *fuse.IoctlIn, request, answer []byte) (resul
 	if err != nil {
 		return 0, err
 	}
+	// A close without FLUSH would not end the binding. And a write could come after the end of a lock that only the kernel knows of (fence).
+	if f.noFlush || rs.fs.opts.LocalLocks && f.access != unix.O_RDONLY {
+		return 0, syscall.EOPNOTSUPP
+	}
 	f.oldAtime.Store(true)
 	n, err := rs.hub.Bind(ring.Token(request), c.pid, f)
 	return int(n), err

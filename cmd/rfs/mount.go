@@ -27,6 +27,8 @@ Options for -o and /etc/fstab:
     dirsync                    tell the cluster of each new, removed or renamed file before the call returns.
                                By default changes in a directory that no other client uses may reach it some
                                milliseconds later, or at fsync
+    flock, localflock          locks of flock and fcntl hold on all nodes (default), or only on this one.
+                               localflock makes reading small files cheaper, and has all writes use FUSE
     cache=none                 send each read and write to the rfs client, so that all nodes see the same
                                bytes (default)
     cache=page                 let the kernel cache the bytes that it has read
