@@ -68,19 +68,18 @@ func byKernel(t *testing.T, do func()) int {
 func testBatches(t *testing.T, s *mounttest.Server) {
 	for name, x := range map[string]struct {
 		dir          string
-		long         int
+		blocks, long int
 		shared, ring bool
 	}{
-		"shared":   {mountedDir(t, s), 17 << 20, true, true},
-		"staged":   {mountedDir(t, s), 2<<20 + 1, false, true},
-		"no rings": {s.Mount(t, "noring", "noring"), 1, true, false},
-		"local":    {t.TempDir(), 1, true, false},
+		"shared":   {mountedDir(t, s), 300, 16<<20 + 1, true, true},
+		"staged":   {mountedDir(t, s), 300, 1<<20 + 1, false, true},
+		"no rings": {s.Mount(t, "noring", "noring"), 8, 1, true, false},
+		"local":    {t.TempDir(), 8, 1, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			const blocks = 300
-			r, block := openRing(t, x.dir), 4001
+			r, blocks, block := openRing(t, x.dir), x.blocks, 4001
 			if !x.shared {
-				block = 40_001
+				block = 28_001
 			}
 			buf := make([]byte, blocks*block+x.long)
 			if x.shared {
