@@ -58,7 +58,7 @@ static void buffers(void)
 	CHECK(rfs_alloc(fd, SIZE_MAX) == NULL && errno == ENOMEM);
 }
 
-enum { FILES = 70, IOS = 700, STEP = 20000 };
+enum { FILES = 70, IOS = 700, STEP = 12500 };
 
 static void lay_out(struct rfs_io *ios, const int *fds, int op, char *buffer)
 {

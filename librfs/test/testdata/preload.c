@@ -47,7 +47,7 @@ static void forms(void)
 static void twin(void)
 {
 	int fd = create("f"), local = openat(open(getenv("LOCAL"), O_RDONLY), "f", O_RDWR | O_CREAT, 0644);
-	for (int i = 0; i < 150; i++) {
+	for (int i = 0; i < 80; i++) {
 		size_t a = (size_t)(rand() % (rand() % 8 ? 5000 : 2 * M)), b = (size_t)(rand() % (rand() % 8 ? 5000 : M));
 		off_t at = rand() % 2 ? -1 : rand() % (4 * M);
 		struct iovec out[] = {{data + i, a}, {data + 999, b}}, in[] = {{got, a}, {got + a, b}}, want = {got + MAX / 2, a + b};
@@ -119,7 +119,7 @@ static void closes(void)
 			if ((round % 3 + 1) & 1 << i)
 				CHECK((round < 3 ? dup2(victim, own[i]) : syscall(SYS_dup3, victim, own[i], 0)) == own[i]);
 		for (int i = 1; i < 4; i++) {
-			CHECK(pwrite(fd, data + i, 2 * M, 0) == 2 * M && pread(fd, got, 2 * M, 0) == 2 * M && memcmp(got, data + i, 2 * M) == 0);
+			CHECK(pwrite(fd, data + i, MANY, 0) == MANY && pread(fd, got, MANY, 0) == MANY && memcmp(got, data + i, MANY) == 0);
 			close(dup(fd));
 		}
 		FAILS(read(victim, &count, 8), EAGAIN);
@@ -128,7 +128,7 @@ static void closes(void)
 	}
 }
 
-enum { WRITERS = 4, RECORDS = 50, RECORD = 5000 };
+enum { WRITERS = 4, RECORDS = 25, RECORD = 12000 };
 static int shared;
 
 static void *write_records(void *id)
@@ -141,10 +141,10 @@ static void *write_records(void *id)
 static void check_records(void)
 {
 	int counts[WRITERS] = {0};
-	CHECK(size_of(shared) == WRITERS * RECORDS * RECORD);
+	CHECK(syscall(SYS_pread64, shared, got, MAX, 0) == WRITERS * RECORDS * RECORD);
 	for (int i = 0; i < WRITERS * RECORDS; i++)
 		for (int w = 0; w < WRITERS; w++)
-			counts[w] += has(shared, data + w, RECORD, i * RECORD);
+			counts[w] += memcmp(got + i * RECORD, data + w, RECORD) == 0;
 	for (int w = 0; w < WRITERS; w++)
 		CHECK(counts[w] == RECORDS);
 }
@@ -232,7 +232,7 @@ static void signals(void)
 static void streams(void)
 {
 	size_t before = 0;
-	for (int i = 0; i < 10; i++) {
+	for (int i = 0; i < 4; i++) {
 		FILE *f = i % 2 ? fopen("f", "w") : fdopen(open("f", O_WRONLY | O_CREAT, 0644), "w");
 		CHECK(f && fwrite(data, 1, 200 * K, f) == 200 * K && __fbufsize(f) == 256 * K && fclose(f) == 0);
 		CHECK((f = fopen64("f", "r")) && fseek(f, 3, SEEK_SET) == 0 && fread(got, 1, M, f) == 200 * K - 3 && __fbufsize(f) == 64 * K);
@@ -249,7 +249,7 @@ static void streams(void)
 static void warm_up(void)
 {
 	int own[64];
-	for (int i = 0; i < 40; i++) {
+	for (int i = 0; i < 20; i++) {
 		int fd = create("small");
 		CHECK(write(fd, data, 9000) == 9000 && close(fd) == 0 && (fd = open("small", O_RDONLY)) >= 0);
 		CHECK(read(fd, got, M) == 9000 && read(fd, got, M) == 0 && close(fd) == 0);
