@@ -21,6 +21,8 @@ import (
 //	read          clip to the size, cut at stripes; again if a truncation came between (overtaken.go)
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	fetchInto     from the targets (package stripeio)
+//
+// Batches of short reads skip these steps where none has anything to do. So a new step needs its condition in batchRead.isPlain (batch.go).
 
 // ReadZeroCopy is ReadAt for rfs's own mount, which knows how to do without the copy to p. The caller returns the loan, also after an error.
 func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocopy.Dest) (n int, err error) {

@@ -130,6 +130,14 @@ func (s *Stream) follow(off int64, n int, others int64) bool {
 	return !jumped && int64(s.run) >= streamRun+2*others
 }
 
+// Continues reports whether follow would find a read of n bytes at off in sequence, and changes nothing.
+func (s *Stream) Continues(off int64, n int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	slack := 2 * s.others.Load()
+	return s.file.cache.cfg.ReadAhead >= 0 && max(off-s.next, s.next-off) <= jump+slack && int64(s.run+n) >= streamRun+slack
+}
+
 // Enter begins a read of n bytes by a program that may have many under way. Leave ends it.
 func (s *Stream) Enter(n int) {
 	if others := s.open.Add(int64(n)) - int64(n); others > s.others.Load() {
