@@ -110,7 +110,7 @@ func (b *bench) deadMount(t *testing.T) {
 		programs[i], inputs[i] = cmd, in
 	}
 	mounttest.Check(t, syscall.Kill(server.Pid(), syscall.SIGSTOP))
-	defer syscall.Kill(server.Pid(), syscall.SIGKILL) //nolint:errcheck // it is dead already, unless the test has failed
+	defer syscall.Kill(server.Pid(), syscall.SIGKILL) // it is dead already, unless the test has failed
 	mounttest.Eventually(t, "the mount stops", func() bool { return isStopped(server.Pid()) })
 	for i, cmd := range programs {
 		mounttest.Check(t, inputs[i].Close())
