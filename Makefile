@@ -35,8 +35,8 @@ SEED     ?= $(shell date +%s)
 # Packages tested at once: one more than a small machine has cores, since those with real daemons and mounts often wait. They start first.
 PARALLEL ?= 3
 PKG      ?= ./internal/cluster ./internal/twin ./client ./mount $(filter-out $(SERIAL),$(shell go list ./...))
-# Packages without goroutines. The race detector has nothing to find there, and makes their tests ten times slower.
-SERIAL   := rfs/placement rfs/raftmeta/state rfs/raftmeta/codec rfs/client/internal/stripebuf rfs/internal/archtest
+# Packages without goroutines, or that test C. The race detector has nothing to find there, and makes their tests ten times slower.
+SERIAL   := rfs/placement rfs/raftmeta/state rfs/raftmeta/codec rfs/client/internal/stripebuf rfs/internal/archtest rfs/librfs/test
 
 LINT_VERSION := v2.15.0
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rfs
