@@ -192,7 +192,7 @@ func TestLimits(t *testing.T) {
 			t.Errorf("%+v: %v, want %v", o, err, want)
 		}
 	}
-	for range 3 { // what is freed counts no more
+	for range 3 { // a freed region counts no more
 		r, err := p.NewRegion(512 << 10)
 		check(t, err)
 		if _, err := ring.Dial(h.Hello()); !errors.Is(err, unix.EDQUOT) {
