@@ -6,6 +6,7 @@
 //	    Write          encode.go: parity and a CRC32C per 4 KiB block; version.go: a tagged PREPARE to each target of the write set
 //	    Read           fetch.go: a READ to each data target; around.go and rebuild.go replace slow, lost and corrupt shards
 //	    Trim, Find     trim.go, seek.go
+//	  Batch            batch.go: the first try of many short reads, with one READ for each target
 //	  Sync             sync.go: a SYNC to each target that took bytes
 //
 // All methods may be called from any goroutine. The package calls nobody while it holds a lock, so callers may hold theirs in methods that take no context.
