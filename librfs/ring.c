@@ -73,13 +73,14 @@ const char *ring_get(const struct call *c, struct session *s, struct ring **out)
 	} else {
 		for (r = s->rings; r < s->rings + MAX_RINGS && r->session;)
 			r++;
-		if (r < s->rings + MAX_RINGS)
+		r = r < s->rings + MAX_RINGS ? r : NULL;
+		if (r)
 			r->session = s;
 		else
 			why = "the process has more than 128 calls under way";
 	}
 	pthread_mutex_unlock(&process()->mu);
-	if (!why && !r->header) {
+	if (r && !r->header) {
 		call_admit_interrupts(c);
 		if ((why = create(r))) {
 			s->why_full = why;
