@@ -5,7 +5,7 @@ LIBDIR ?= $(PREFIX)/lib
 CFLAGS ?= -O2 -g
 
 # The preload library defines functions that _FORTIFY_SOURCE and _FILE_OFFSET_BITS would rename.
-flags = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wshadow -Werror -fPIC -fvisibility=hidden $(CPPFLAGS) $(CFLAGS) -U_FORTIFY_SOURCE -U_FILE_OFFSET_BITS -U_TIME_BITS
+flags = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wshadow -fPIC -fvisibility=hidden $(CPPFLAGS) $(CFLAGS) -U_FORTIFY_SOURCE -U_FILE_OFFSET_BITS -U_TIME_BITS
 # The libraries stay after dlclose, since threads that end call them. Signal handlers cannot bind symbols lazily.
 link = -shared -pthread -Wl,-z,defs,-z,now,-z,nodelete,-soname,$(@F) $(LDFLAGS)
 core = binding.c call.c file.c own.c process.c ring.c session.c transfer.c
@@ -25,7 +25,7 @@ $(OUT)/librfs-preload.so: preload.c debug.c $(core) $(headers)
 
 # The one malloc is a buffer that glibc takes over, which the analyzer cannot see.
 lint:
-	for f in *.c; do gcc $(flags) -fanalyzer -Wno-analyzer-malloc-leak -c -o /dev/null $$f || exit; done
+	for f in *.c; do gcc $(flags) -Werror -fanalyzer -Wno-analyzer-malloc-leak -c -o /dev/null $$f || exit; done
 
 install: all
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/include rfs.h
