@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# usage: scripts/ior.sh [ROUNDS]
+# usage: scripts/ior.sh [ROUNDS [bench|preload]]
 # Runs the phases of rfs-bench cluster in turns with IOR and mdtest, on four mounts of `rfs dev` with one rank each, and prints the medians
 # of the rounds (default 7) in Markdown. It needs root, jq, Open MPI, and ior, mdtest, rfs and rfs-bench in PATH.
+# With `preload` it runs IOR without and with the preload library instead.
 set -euo pipefail
 dir=$(mktemp -d /dev/shm/rfs-ior.XXXXXX)
 rfs dev --dir "$dir/cluster" >"$dir/log" 2>&1 </dev/null &
@@ -17,7 +18,7 @@ mpi() {
 		sh -c 'cd "$0/m$OMPI_COMM_WORLD_RANK" && exec "$@"' "$dir" "$@"
 }
 # These print lines of a phase, a tool and a rate in MiB/s or 1/s.
-run_ior() { mpi ior -w -r -e -C -Q 1 -o ./data "${@:2}" | awk -v p="$1" '/^(write|read) .*POSIX/ { print p "-" $1, "peer", $4 }'; }
+run_ior() { mpi "${prefix[@]}" ior -w -r -e -C -Q 1 -o ./data "${@:2}" | awk -v p="$1" '/^(write|read) .*POSIX/ { print p "-" $1, "peer", $4 }'; }
 run_mdtest() {
 	mpi mdtest -F -N 1 -d ./tree "${@:2}" | awk -v p="$1" 'BEGIN { n["creation"] = "write"; n["stat"] = "stat"; n["read"] = "read"; n["removal"] = "delete" }
 		$1 == "File" && $2 in n { print p "-" n[$2], "peer", $(NF - 1) }'
@@ -27,7 +28,7 @@ run_own() {
 		jq -r '.results[] | "\(.name) own \(if .unit == "B/s" then .rate / 1048576 else .rate end)"'
 }
 
-for _ in $(seq "${1:-7}"); do
+bench() {
 	run_ior ior-easy -F -t 1m -b 256m
 	run_own ior-easy -b 256m
 	run_ior ior-hard -t 47008 -b 47008 -s 2000
@@ -36,8 +37,21 @@ for _ in $(seq "${1:-7}"); do
 	run_own mdtest-easy -n 8000
 	run_mdtest mdtest-hard -w 3901 -e 3901 -n 800
 	run_own mdtest-hard -n 800
-done | jq -Rrn '
+}
+preload() {
+	for options in "1MiB -F -t 1m -b 256m" "47008 -t 47008 -b 47008 -s 2000"; do
+		read -ra words <<<"$options"
+		prefix=() && run_ior "${words[@]}"
+		prefix=(rfs run --) && run_ior "${words[@]}" | sed 's/ peer / own /'
+	done
+}
+
+prefix=() mode=${2:-bench} columns="IOR, mdtest | rfs-bench"
+[ "$mode" = bench ] || columns="IOR through FUSE | with \`rfs run\`"
+for _ in $(seq "${1:-7}"); do
+	if [ "$mode" = bench ]; then bench; else preload; fi
+done | jq -Rrn --arg columns "$columns" '
 	def median: sort | .[length / 2 | floor];
-	"| phase | IOR, mdtest | rfs-bench | ratio |", "| --- | --- | --- | --- |",
+	"| phase | \($columns) | ratio |", "| --- | --- | --- | --- |",
 	([inputs | split(" ")] | group_by(.[0])[] | . as $rows | [("peer", "own") as $tool | $rows | map(select(.[1] == $tool) | .[2] | tonumber) | median] |
 		select(min > 0) | "| \($rows[0][0]) | \(.[0] | round) | \(.[1] | round) | \(.[1] / .[0] * 100 | round / 100) |")'

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# usage: scripts/rig/cluster.sh BIN     (in the rig, as root; BIN holds rfs and rfsd, built with the tag rdma)
+# usage: scripts/rig/cluster.sh BIN     (in the rig, as root; BIN holds rfs and rfsd, built with the tag rdma, and the preload library)
 # Tests a cluster of separate daemons whose payload goes over RDMA, also while RDMA fails:
 #
 #	client 10.0.0.1 --- rxe0 ======= rxe1 --- 10.0.0.2: 3 metadata replicas, 6 targets, ec:4+2
 #
-# 1. A tree is copied into the cluster and compared.
+# 1. A tree is copied into the cluster and compared. A ring reads it without a copy. RIG_PROGRAMS names parts of librfs/programs.sh to run then.
 # 2. A target is killed, and the tree is read again.
 # 3. The client's device is removed while a file is written, and TCP takes over.
 # 4. The device comes back, and RDMA takes over again.
@@ -91,7 +91,7 @@ carried() {
 	say "$1: $((after - before)) packets over RDMA"
 }
 
-mount_it() { rfs mount --background -o "transport=$mode,log=$dir/log/client" "$dir/mnt"; }
+mount_it() { rfs mount --background -o "transport=$mode,log=$dir/log/client,metrics=127.0.0.1:7499" "$dir/mnt"; }
 remount() { # drops the client's cached data
 	rfs umount "$dir/mnt"
 	mount_it
@@ -148,6 +148,16 @@ cp -r "$(dirname "$0")/.." "$tree/scripts"
 head -c 12M /dev/urandom >"$tree/big"
 carried "a tree is copied in" 18 copy # 12 MiB in 4+2
 carried "and read back" 12 compare
+copied() { (exec 3<>/dev/tcp/127.0.0.1/7499 && printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3 && grep bytes_copied <&3); }
+by_ring() { RFS_PRELOAD_EAGER=1 rfs run -- dd if="$dir/mnt/tree/big" iflag=direct bs=1M status=none | cmp - "$tree/big"; }
+in_place() { # a read that takes too long is repeated through the arena
+	local before
+	before=$(copied) && by_ring && [ "$(copied)" = "$before" ]
+}
+carried "a ring reads it" 12 by_ring
+until_ok 200 in_place
+# shellcheck disable=SC2086 # a word each
+[ -z "${RIG_PROGRAMS:-}" ] || "$(dirname "$0")/../../librfs/programs.sh" "$bin/librfs-preload.so" "$dir/mnt" "$dir/mnt" $RIG_PROGRAMS
 
 say "a target is killed"
 kill -KILL "${pids[store3]}"

@@ -44,6 +44,7 @@ trap 'rm -rf "$dir"' EXIT
 if [ $# = 0 ]; then
 	set -- ./cgo/ibverbs ./verbs ./rdma
 	go build -tags rdma,dpdk -o "$dir/" ./cmd/rfs ./cmd/rfsd ./cmd/rfs-bench ./scripts/rig/lend
+	make -s -C librfs OUT="$dir"
 fi
 go build -o "$dir/test2json" cmd/test2json
 go list -tags rdma -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Dir}}{{end}}' "$@" >"$dir/packages"
