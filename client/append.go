@@ -64,12 +64,11 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 		if err = ino.buffers.Admit(ctx); err != nil {
 			return 0, off, err
 		}
-		grown, err := ino.mayAdd(ctx, func() int64 {
-			if placed {
-				return off + int64(len(p)) - ino.size.now
-			}
-			return int64(len(p))
-		})
+		g := growth{appended: int64(len(p))}
+		if placed {
+			g = growth{end: off + int64(len(p))}
+		}
+		grown, err := ino.mayAdd(ctx, g)
 		if err != nil {
 			return 0, off, err
 		}

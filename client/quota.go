@@ -13,10 +13,24 @@ import (
 
 // quota is what the quotas know of a file.
 type quota struct {
-	account atomic.Uint64   // of a directory, whose quota counts the file; 0: none
-	owner   atomic.Uint64   // its user, and its group in the lower half
-	growing atomic.Int64    // bytes that changes under way add to the file
-	changes *sync.WaitGroup // those under way that asked for room with the size that this client knows; guarded by the inode's mu
+	account atomic.Uint64 // of a directory, whose quota counts the file; 0: none
+	owner   atomic.Uint64 // its user, and its group in the lower half
+
+	// guarded by the inode's mu
+	growing []growth        // of the changes under way
+	changes *sync.WaitGroup // those under way that asked for room with the size that this client knows
+}
+
+// A growth makes a file reach to an end, or appends bytes wherever that is by then.
+type growth struct{ end, appended int64 }
+
+// added returns how many bytes some changes add together to a file of a size.
+func added(size int64, changes ...growth) (n int64) {
+	end := size
+	for _, g := range changes {
+		end, n = max(end, g.end), n+g.appended
+	}
+	return n + end - size
 }
 
 func (q *quota) learn(a *attr.Attr) {
@@ -36,22 +50,26 @@ func (ino *inode) accounts() attr.Accounts {
 // reports the size if the file is shared, and then calls done. It fails with rfs.ErrQuota if there is too little room, so that nothing is
 // refused later that write has taken.
 func (ino *inode) mayGrow(ctx context.Context, end int64) (done func(), err error) {
-	return ino.mayAdd(ctx, func() int64 { return end - ino.size.now })
+	return ino.mayAdd(ctx, growth{end: end})
 }
 
-// mayAdd is mayGrow for a number of bytes, which it asks for with mu held.
-func (ino *inode) mayAdd(ctx context.Context, bytes func() int64) (done func(), err error) {
+// mayAdd is mayGrow for any growth.
+func (ino *inode) mayAdd(ctx context.Context, g growth) (done func(), err error) {
 	of := ino.accounts()
 	if of == (attr.Accounts{}) {
 		return func() {}, nil
 	}
 	ino.mu.Lock()
-	more, changes := max(bytes(), 0), ino.quota.changes
+	q := &ino.quota
+	more, changes := added(ino.size.now, g), q.changes
 	changes.Add(1)
+	q.growing = append(q.growing, g)
 	ino.mu.Unlock()
-	ino.quota.growing.Add(more)
 	done = func() {
-		ino.quota.growing.Add(-more)
+		ino.mu.Lock()
+		i := slices.Index(q.growing, g)
+		q.growing = slices.Delete(q.growing, i, i+1)
+		ino.mu.Unlock()
 		changes.Done()
 	}
 	if more == 0 {
@@ -115,12 +133,12 @@ func (fs *FS) unreportedIn(account rfs.InodeID, each func(*inode)) (sum int64) {
 			continue
 		}
 		ino.mu.Lock()
-		grown := ino.size.ownEnd() - ino.size.reported
+		grown, growing := ino.size.ownEnd()-ino.size.reported, added(ino.size.now, ino.quota.growing...)
 		ino.mu.Unlock()
 		if grown > 0 && each != nil {
 			each(ino)
 		}
-		sum += max(grown, 0) + ino.quota.growing.Load()
+		sum += max(grown, 0) + growing
 	}
 	return sum
 }

@@ -310,3 +310,26 @@ func testWritersHearOfCutOffRoom(t *testing.T) {
 		t.Errorf("%d bytes are used, the limit is %d", n, int64(limit))
 	}
 }
+
+// Writes that are under way at once make the file as long as the last of them, and not by the sum of their distances from its end.
+func TestWritesAtOnceShareTheirRoom(t *testing.T) { synctest.Test(t, testWritesAtOnceShareTheirRoom) }
+
+func testWritesAtOnceShareTheirRoom(t *testing.T) {
+	d := newCluster(t)
+	fs := newClient(t, d)
+	const limit, writes = 10 << 20, 16
+	limited(t, d, fs, "quota", attr.Quota{Bytes: limit, Files: 100})
+	f := createFile(t, fs, "/quota/f")
+	var all sync.WaitGroup
+	for i := range int64(writes) {
+		all.Go(func() {
+			if _, err := f.WriteAt(t.Context(), []byte("x"), limit/2-i); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	if _, err := f.WriteAt(t.Context(), []byte("x"), limit); !errors.Is(err, rfs.ErrQuota) {
+		t.Errorf("a write past the limit: %v", err)
+	}
+}
