@@ -30,6 +30,8 @@ static const char *bind_file(const struct call *c, struct session *s, const stru
 		mount_refuse(f->dev, why);
 		return why;
 	}
+	if (n == -EOPNOTSUPP)
+		return "with the mount option localflock, only files above 128 KiB that are open for reading take the ring";
 	if (n == -ENOKEY || n == -EOVERFLOW)
 		session_retire(s);
 	if (n <= 0 || !file_is_unchanged(f))

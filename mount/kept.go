@@ -24,7 +24,7 @@ type keptFile struct {
 	version   uint64 // when the file was closed; 0: not known
 	forgotten bool   // the kernel has dropped the inode, with its pages
 
-	paged    atomic.Bool  // the kernel may have pages
+	paged    atomic.Bool  // the kernel may have pages that a mapping can reach
 	mappable atomic.Int32 // handles through which a mapping can store into them
 }
 
@@ -41,11 +41,8 @@ func (k *keptPages) open(h *file, version uint64) bool {
 		k.files[ino] = f
 	}
 	good := f.opens > 0 || version != 0 && f.version == version
-	if !good {
-		f.paged.Store(false)
-	}
-	if h.kept = f; h.access == unix.O_RDWR {
-		f.mappable.Add(1)
+	if h.kept = f; h.access == unix.O_RDWR && f.mappable.Add(1) == 1 {
+		f.paged.Store(false) // the kernel drops all pages when it maps a handle for direct I/O
 	}
 	f.opens++
 	f.version, f.forgotten = 0, false

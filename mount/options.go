@@ -133,7 +133,7 @@ var valued = map[string]func(o *Options, v string) error{
 	"max_background": func(o *Options, v string) (err error) { o.MaxBackground, err = number(v, 1, 65535); return },
 	"rings":          func(o *Options, v string) (err error) { o.Rings, err = number(v, 3, 32768); return },
 	"ring_memory":    setRingMemory,
-	"ring_poll":      func(o *Options, v string) (err error) { o.RingPoll, err = duration(v, time.Microsecond); return },
+	"ring_poll":      setRingPoll,
 	"config":         func(o *Options, v string) error { return setText(&o.Config, v) },
 	"key":            func(o *Options, v string) error { return setText(&o.KeyFile, v) },
 	"transport":      func(o *Options, v string) error { return setText(&o.Transport, v) },
@@ -201,6 +201,13 @@ func setRingMemory(o *Options, v string) error {
 		return errors.New("want at least 1MiB; the option noring turns rings off")
 	}
 	return err
+}
+
+func setRingPoll(o *Options, v string) (err error) {
+	if o.RingPoll, err = duration(v, time.Microsecond); err != nil || o.RingPoll > 250*time.Millisecond {
+		return errors.New("want a time of up to 250ms, such as 50us")
+	}
+	return nil
 }
 
 func setText(dst *string, v string) error {

@@ -37,8 +37,8 @@ func TestParseOptions(t *testing.T) {
 }
 
 func TestParseOptionsReportsAllThatIsWrong(t *testing.T) {
-	_, err := ParseOptions(DefaultOptions(false), "cache=much,bogus,timeo=never,max_read=5,ro=yes,key=,soft", false)
-	for _, want := range []string{"cache=much", "none", `"bogus" is not known`, "allow_other", "timeo=never", "max_read=5", "4096", "ro takes no value", "key="} {
+	_, err := ParseOptions(DefaultOptions(false), "cache=much,bogus,timeo=never,max_read=5,ro=yes,key=,soft,ring_poll=1h,ring_memory=5KiB", false)
+	for _, want := range []string{"cache=much", "none", `"bogus" is not known`, "allow_other", "timeo=never", "max_read=5", "4096", "ro takes no value", "key=", "up to 250ms", "at least 1MiB"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not name %s: %v", want, err)
 		}

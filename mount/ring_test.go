@@ -103,7 +103,8 @@ func TestKernelLearnsOfWritesByRing(t *testing.T) {
 func TestRingLeavesDoubtfulFilesToTheKernel(t *testing.T) {
 	dir, _ := two(t)
 	w := connect(t, dir)
-	fd := open(t, create(t, dir+"/mapped", 'a'), unix.O_RDWR)
+	fd, err := unix.Open(create(t, dir+"/mapped", 'a'), unix.O_RDWR|unix.O_CLOEXEC, 0)
+	check(t, err)
 	file := w.bind(fd)
 	m, err := unix.Mmap(fd, 0, 1, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	check(t, err)
@@ -112,7 +113,14 @@ func TestRingLeavesDoubtfulFilesToTheKernel(t *testing.T) {
 		t.Errorf("a read of a dirty page has the result %d", got)
 	}
 	w.write(file, []byte("c"), 0, ring.Mapped)
-	check(t, unix.Munmap(m))
+	open(t, dir+"/mapped", unix.O_RDONLY) // the kernel keeps the pages
+	check(t, errors.Join(unix.Munmap(m), unix.Close(fd)))
+	eventually(t, "read by ring after the end of the mapping", func() bool { // its RELEASE may be on its way
+		fd, err := unix.Open(dir+"/mapped", unix.O_RDWR|unix.O_CLOEXEC, 0)
+		check(t, err)
+		defer unix.Close(fd)
+		return w.do(ring.Read, w.bind(fd), 1, 0) == 1 && w.region.Bytes[0] == 'b'
+	})
 
 	fd = open(t, create(t, dir+"/program", 'a'), unix.O_WRONLY)
 	file = w.bind(fd)
