@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/internal/carrier"
 	"rfs/internal/metrics"
+	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -75,6 +76,15 @@ func (o *observedConn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src
 
 // Carrier tells transport.Line whether the peer has hung up.
 func (o *observedConn) Carrier() string { return carrier.Of(o.Conn) }
+
+var _ zerocopy.Conn = (*observedConn)(nil) // else each read of a ring would be copied
+
+func (o *observedConn) Expose(region *zerocopy.Region) (rdma bool, err error) {
+	if conn, ok := o.Conn.(zerocopy.Conn); ok {
+		return conn.Expose(region)
+	}
+	return false, nil
+}
 
 type observedHandler struct{ h transport.Handler }
 

@@ -77,7 +77,7 @@ daemon() { # NAME PORT ROLE
 }
 
 packets() {
-	[ "$mode" != roce ] || { awk '$1 == "Udp:" {n = $4 + $5} END {print n}' /proc/net/snmp; return; }
+	[ "$mode" != roce ] || { awk '$1 == "Udp:" {n = $2 + $5} END {print n}' /proc/net/snmp; return; }
 	cat /sys/class/infiniband/*/ports/1/hw_counters/sent_pkts | awk '{n += $1} END {print n + 0}'
 }
 
@@ -149,10 +149,10 @@ head -c 12M /dev/urandom >"$tree/big"
 carried "a tree is copied in" 18 copy # 12 MiB in 4+2
 carried "and read back" 12 compare
 copied() { (exec 3<>/dev/tcp/127.0.0.1/7499 && printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3 && grep bytes_copied <&3); }
-by_ring() { RFS_PRELOAD_EAGER=1 rfs run -- dd if="$dir/mnt/tree/big" iflag=direct bs=1M status=none | cmp - "$tree/big"; }
+by_ring() { RFS_PRELOAD_EAGER=1 rfs run --debug -- dd if="$dir/mnt/tree/big" iflag=direct bs=1M status=none | cmp - "$tree/big"; }
 in_place() { # a read that takes too long is repeated through the arena
-	local before
-	before=$(copied) && by_ring && [ "$(copied)" = "$before" ]
+	local before after
+	before=$(copied) && by_ring && after=$(copied) && echo "$before, then $after" && [ "$after" = "$before" ]
 }
 carried "a ring reads it" 12 by_ring
 until_ok 200 in_place
