@@ -2,6 +2,8 @@ package mount
 
 import (
 	"context"
+	"errors"
+	"io"
 	"sync"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 
 	"rfs/client/resume"
 	"rfs/internal/ring/hub"
+	"rfs/internal/zerocopy"
 )
 
 // Read tries reads that came together as one batch. Each that the batch leaves gets a goroutine of its own.
@@ -34,4 +37,21 @@ func (rs *rings) Read(ctx context.Context, by hub.Program, ops []hub.Op) {
 		c.countOne(time.Now(), uint64(fileOf(i).Inode()), got)
 		ops[i].Done(int64(got))
 	})
+}
+
+// read carries out one read.
+func (rs *rings) read(ctx context.Context, by hub.Program, op *hub.Op) {
+	f := op.File.(*file) //nolint:forcetypeassert // ioctl binds nothing else
+	if result := f.refusal(unix.O_RDONLY); result != 0 || len(op.Bytes) == 0 {
+		op.Done(result)
+		return
+	}
+	c := rs.begin(ctx, "read", by, f)
+	n, err := f.ReadZeroCopy(c, op.Bytes, op.Offset, zerocopy.Dest{Region: &op.Region.InPlace})
+	result := int64(n)
+	if c.bytes = n; err != nil && !errors.Is(err, io.EOF) {
+		c.bytes, result = 0, -int64(c.status(err))
+	}
+	c.end()
+	op.Done(result)
 }

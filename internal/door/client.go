@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/syscalls"
 )
 
 var (
@@ -111,7 +112,11 @@ func (r request[A, R]) ask(p *Place, args A) (answer R, err error) {
 	}
 	buffer := make([]byte, bufferSize)
 	copy(buffer, text)
-	n, err := again(func() (int, error) { return ioctl(p.fd, buffer) })
+	var n int
+	err = syscalls.Again(func() (err error) {
+		n, err = ioctl(p.fd, buffer)
+		return err
+	})
 	p.client.Answered()
 	switch {
 	case err == nil:
@@ -132,22 +137,15 @@ func ioctl(fd int, buffer []byte) (int, error) {
 	return int(n), nil
 }
 
-func open(dir int, path string, flags int) (int, error) {
-	return again(func() (int, error) { return unix.Openat(dir, path, flags|unix.O_RDONLY|unix.O_CLOEXEC, 0) })
-}
-
-func statx(dir int, path string, flags int) (unix.Statx_t, error) {
-	return again(func() (st unix.Statx_t, err error) {
-		err = unix.Statx(dir, path, flags, unix.STATX_BASIC_STATS|unix.STATX_MNT_ID, &st)
-		return st, err
+func open(dir int, path string, flags int) (fd int, err error) {
+	err = syscalls.Again(func() (err error) {
+		fd, err = unix.Openat(dir, path, flags|unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		return err
 	})
+	return fd, err
 }
 
-// again repeats a call that a signal has ended. A mount that does not see its caller takes the signals of Go's runtime for a kill.
-func again[T any](call func() (T, error)) (T, error) {
-	for {
-		if v, err := call(); !errors.Is(err, unix.EINTR) {
-			return v, err
-		}
-	}
+func statx(dir int, path string, flags int) (st unix.Statx_t, err error) {
+	err = syscalls.Again(func() error { return unix.Statx(dir, path, flags, unix.STATX_BASIC_STATS|unix.STATX_MNT_ID, &st) })
+	return st, err
 }

@@ -22,6 +22,9 @@ const (
 	MaxLength  = 16 << 20
 )
 
+// ShortRead is the length up to which reads that are submitted together also travel to the targets together.
+const ShortRead = 64 << 10
+
 // Hello is the answer to HelloCommand.
 type Hello struct {
 	Version, NameLen uint32

@@ -7,6 +7,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/syscalls"
 )
 
 var (
@@ -48,7 +50,7 @@ func Dial(h *Hello) (*Session, error) {
 	}
 	s := &Session{sock: sock}
 	var a Answer
-	if err = again(func() error { return unix.Connect(sock, &unix.SockaddrUnix{Name: "@" + string(h.Name[:h.NameLen])}) }); err == nil {
+	if err = syscalls.Again(func() error { return unix.Connect(sock, &unix.SockaddrUnix{Name: "@" + string(h.Name[:h.NameLen])}) }); err == nil {
 		a, _, err = s.answer()
 	}
 	if err != nil {
@@ -120,7 +122,7 @@ func (s *Session) free(id uint32, memory []byte) error {
 func (s *Session) Order(o Order) (Answer, []int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if again(func() error { return unix.Send(s.sock, Bytes(&o), unix.MSG_NOSIGNAL) }) != nil {
+	if syscalls.Again(func() error { return unix.Send(s.sock, Bytes(&o), unix.MSG_NOSIGNAL) }) != nil {
 		return Answer{}, nil, ErrEnded
 	}
 	return s.answer()
@@ -129,7 +131,7 @@ func (s *Session) Order(o Order) (Answer, []int, error) {
 func (s *Session) answer() (a Answer, fds []int, err error) {
 	var n, controls int
 	control := make([]byte, unix.CmsgSpace(8))
-	err = again(func() (err error) {
+	err = syscalls.Again(func() (err error) {
 		n, controls, _, _, err = unix.Recvmsg(s.sock, Bytes(&a), control, unix.MSG_CMSG_CLOEXEC)
 		return err
 	})
@@ -152,7 +154,7 @@ func (s *Session) hungUp() bool {
 }
 
 func ioctl(fd int, command uint32, arg unsafe.Pointer) (n uintptr, err error) {
-	err = again(func() error {
+	err = syscalls.Again(func() error {
 		var errno unix.Errno
 		if n, _, errno = unix.Syscall(unix.SYS_IOCTL, uintptr(fd), uintptr(command), uintptr(arg)); errno != 0 {
 			return errno
@@ -160,13 +162,4 @@ func ioctl(fd int, command uint32, arg unsafe.Pointer) (n uintptr, err error) {
 		return nil
 	})
 	return n, err
-}
-
-// again repeats a call that a signal has ended.
-func again(call func() error) error {
-	for {
-		if err := call(); !errors.Is(err, unix.EINTR) {
-			return err
-		}
-	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
+	"rfs/internal/ring"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -84,7 +85,7 @@ func (ts *Targets) NewBatch() *Batch {
 // Add takes a read with the arguments of Object.Read, if it is short, and its targets are up and fast.
 func (b *Batch) Add(id int, o *Object, stripe uint32, in int64, p []byte, must Expected) bool {
 	_, slot, err := b.m.Slot(o.Layout, stripe)
-	if err != nil || len(p) > smallRead {
+	if err != nil || len(p) > ring.ShortRead {
 		return false
 	}
 	read, from, ok := len(b.reads), len(b.parts), true
@@ -201,7 +202,7 @@ func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) 
 		return nil, nil
 	}
 	m.buf = buf
-	rep, err := ts.readAs(ctx, sizeClass(smallRead), m.to, m.hdr, buf, m.rep)
+	rep, err := ts.readAs(ctx, sizeClass(ring.ShortRead), m.to, m.hdr, buf, m.rep)
 	switch {
 	case err == nil:
 		m.rep = rep.Header
@@ -220,7 +221,7 @@ func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) 
 func (m *message) take(b *Batch, i int, answers, payload []byte) (_, _ []byte) {
 	x, r, pc := &b.parts[i], &m.fetch, &m.piece[0]
 	read := &b.reads[x.read]
-	r.ts, r.obj, r.stripe, r.pieces, r.class = b.ts, read.obj, read.stripe, m.piece[:], sizeClass(smallRead)
+	r.ts, r.obj, r.stripe, r.pieces, r.class = b.ts, read.obj, read.stripe, m.piece[:], sizeClass(ring.ShortRead)
 	pc.shard, pc.buf = x.shard, &m.place
 	pc.off, pc.end = blocksAround(x.off, x.off+x.n)
 	m.place = payload[:pc.end-pc.off]

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/syscalls"
 )
 
 // A file makes exactly the system calls that IOR and mdtest make. An os.File would add some for Go's poller.
@@ -18,19 +19,16 @@ type file struct {
 	key  uint64 // of its stamps
 }
 
-// again repeats a call that a signal has interrupted.
-func again(op, path string, call func() error) error {
-	for {
-		if err := call(); err == nil {
-			return nil
-		} else if !errors.Is(err, unix.EINTR) {
-			return &os.PathError{Op: op, Path: path, Err: err}
-		}
+// sys makes a system call, and gives its error the operation and the path.
+func sys(op, path string, call func() error) error {
+	if err := syscalls.Again(call); err != nil {
+		return &os.PathError{Op: op, Path: path, Err: err}
 	}
+	return nil
 }
 
 func (f *file) open(path string, flags int, key uint64) error {
-	return again("open", path, func() error {
+	return sys("open", path, func() error {
 		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o644)
 		if err == nil {
 			*f = file{fd, path, key}
@@ -50,7 +48,7 @@ func (f *file) close() error {
 	return nil
 }
 
-func (f *file) sync() error { return again("fsync", f.path, func() error { return unix.Fsync(f.fd) }) }
+func (f *file) sync() error { return sys("fsync", f.path, func() error { return unix.Fsync(f.fd) }) }
 
 // forget drops the file from the node's page cache.
 func (f *file) forget() { _ = unix.Fadvise(f.fd, 0, 0, unix.FADV_DONTNEED) }
@@ -90,6 +88,6 @@ func (f *file) move(op string, call func(int, []byte, int64) (int, error), b []b
 }
 
 func stat(path string) (st unix.Stat_t, err error) {
-	err = again("stat", path, func() error { return unix.Stat(path, &st) })
+	err = sys("stat", path, func() error { return unix.Stat(path, &st) })
 	return st, err
 }

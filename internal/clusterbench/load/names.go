@@ -32,7 +32,7 @@ func (r *fileRank) stat() task {
 
 func (r *fileRank) unlink() task {
 	return r.eachFile(r.neighbour(3), 0, func(path string, _ uint64) error {
-		return again("unlink", path, func() error { return unix.Unlink(path) })
+		return sys("unlink", path, func() error { return unix.Unlink(path) })
 	})
 }
 

@@ -17,6 +17,7 @@ import (
 	"rfs/internal/metrics"
 	"rfs/internal/pause"
 	"rfs/internal/ring"
+	"rfs/internal/syscalls"
 )
 
 // Files carries out requests. Its methods are called from many goroutines, and call Done of each Op before they return.
@@ -97,11 +98,12 @@ func (h *Hub) accept(ctx context.Context, l *net.UnixListener) {
 func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
 	defer conn.Close() // last, since it tells the program that no request is under way
 	s := &session{hub: h, conn: conn, queues: map[uint32]*queue{}, regions: map[uint32]*Region{}, files: map[uint32]*binding{}}
-	var err error
-	if s.by, err = peer(conn); err == nil && !h.cfg.AllowOther && int(s.by.UID) != os.Geteuid() {
+	peer, err := syscalls.Peer(conn)
+	if err == nil && !h.cfg.AllowOther && int(peer.Uid) != os.Geteuid() {
 		err = unix.EACCES
 	}
 	if err == nil {
+		s.by = Program{UID: peer.Uid, PID: uint32(peer.Pid)}
 		s.user, err = h.limits.take(s.by.UID, 0)
 	}
 	if err != nil {
@@ -119,28 +121,16 @@ func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
 	h.mu.Unlock()
 }
 
-func peer(conn *net.UnixConn) (Program, error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return Program{}, err
-	}
-	var cred *unix.Ucred
-	if err := errors.Join(raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }), err); err != nil {
-		return Program{}, err
-	}
-	return Program{UID: cred.Uid, PID: uint32(cred.Pid)}, nil
-}
-
 // hasThread reports whether a thread belongs to the program. It does not if either is outside the mount's pid namespace.
 func (p Program) hasThread(tid uint32) bool {
 	err := unix.Tgkill(int(p.PID), int(tid), 0)
 	return err == nil || errors.Is(err, unix.EPERM)
 }
 
-// Bind carries out ring.BindCommand of a thread for an open file.
+// Bind answers ring.BindCommand: it returns the number of the open file f in the session that has this token.
 //
-// The thread must belong to the session's process. Otherwise a stranger who holds the socket's name in another network namespace could
-// hand a program his own session, and use the files that it binds.
+// The calling thread must belong to the process that opened the session. Without that check, another user could listen on the socket's name
+// in the program's network namespace, and pass on the token of their own session. The program would then bind its files for that user.
 func (h *Hub) Bind(token ring.Token, tid uint32, f File) (uint32, error) {
 	h.mu.Lock()
 	s := h.sessions[token]

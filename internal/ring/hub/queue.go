@@ -54,9 +54,6 @@ type queue struct {
 	completed uint32
 }
 
-// shortRead is the longest read that is carried out together with others.
-const shortRead = 64 << 10
-
 func newQueue(s *session, memory *Region, entries, bell int) *queue {
 	memory.keep = true // the program reads the last completions, and Ended
 	return &queue{Shared: ring.Lay(memory.memory, entries), of: s, memory: memory, bell: os.NewFile(uintptr(bell), "eventfd"), ended: make(chan struct{})}
@@ -137,7 +134,7 @@ func (q *queue) take(ctx context.Context) bool {
 }
 
 func (op *Op) rank() int {
-	if op.write || len(op.Bytes) > shortRead {
+	if op.write || len(op.Bytes) > ring.ShortRead {
 		return 1
 	}
 	return 0
