@@ -35,7 +35,7 @@ struct pass {
 	bool used[BLOCKS];
 };
 
-static size_t blocks(const struct rfs_io *io) { return howmany(io->len, BLOCK); }
+static size_t blocks(const struct rfs_io *io) { return howmany(skew(io->buf) + io->len, BLOCK); }
 
 /* reserve returns the first of n free blocks in a row, or NO_BOUNCE. The lowest ones are most likely in the processor's cache. */
 static int reserve(struct pass *p, size_t n)
@@ -64,7 +64,7 @@ static void complete(struct pass *p, const struct completion *c)
 		result = result == UNBOUND && p->takes == WAITING ? STALE : LEFT;
 	} else if (io->op == RFS_READ && result > 0) {
 		if (s.block != NO_BOUNCE && is_accessible(io->buf, (size_t)result, true))
-			memcpy(io->buf, p->ring->bounce.base + s.block * BLOCK, (size_t)result);
+			memcpy(io->buf, p->ring->bounce.base + s.block * BLOCK + skew(io->buf), (size_t)result);
 		else if (s.block != NO_BOUNCE)
 			result = LEFT;
 		if (!ring_is_intact(p->ring))
@@ -126,7 +126,7 @@ static void add(struct pass *p, struct rfs_io *io)
 		if (r->broken)
 			return;
 		q.region = r->bounce.id;
-		q.at = (uint64_t)s.block * BLOCK;
+		q.at = (uint64_t)s.block * BLOCK + skew(io->buf);
 		char *bounce = ring_bounce(r, q.at, io->len);
 		if (io->op == RFS_WRITE)
 			memcpy(bounce, io->buf, io->len);

@@ -51,7 +51,7 @@ enum {
 extern const struct library {
 	int mark; /* of its own descriptors */
 	uint32_t entries; /* of a ring */
-	size_t bounce; /* bytes of a bounce region; at least two pieces */
+	size_t bounce; /* bytes of a bounce region; more than two pieces and a skew */
 } library;
 
 /* call.c: what a call needs from the kernel */
@@ -92,6 +92,8 @@ struct own {
 	_Atomic int fd; /* 0: the slot is free; -1: the program has closed the descriptor */
 	_Atomic int users;
 };
+
+extern _Atomic int own_lowest; /* no own descriptor has a lower number */
 
 struct own *own_adopt(int fd);
 int own_hold(struct own *o);
@@ -202,6 +204,11 @@ void ring_submit(struct ring *r, bool last);
 void ring_wait(struct call *c, struct ring *r, uint32_t n, int fd);
 bool ring_next(struct ring *r, struct completion *out);
 bool ring_is_intact(struct ring *r);
+
+/* skew returns how far into a page of the bounce region the bytes of a buffer begin. AMD's Zen 3 copies 15 times slower to an address that
+ * lies 1 to 31 bytes further into its page than the source, and the large buffers of malloc begin 16 bytes into one.
+ * The skew avoids that distance for the library's copy, and for the mount's copy from whole pages. */
+static inline size_t skew(const void *buf) { return (uintptr_t)buf % 64 ? 64 + (uintptr_t)buf % 64 : 0; }
 
 /* transfer.c: one read or write */
 

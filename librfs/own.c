@@ -10,7 +10,8 @@
 #include <sys/select.h>
 
 /* All own descriptors lie between these. A child inherits the two. */
-static _Atomic int lowest = INT_MAX, highest;
+_Atomic int own_lowest = INT_MAX;
+static _Atomic int own_highest;
 
 static bool is_marked(int fd) { return sys(fcntl, fd, F_GETSIG) == library.mark; }
 
@@ -39,8 +40,8 @@ struct own *own_adopt(int fd)
 			slot = o;
 	}
 	if (slot && sys(fcntl, high, F_SETSIG, library.mark) == 0) {
-		lowest = MIN(lowest, high);
-		highest = MAX(highest, high);
+		own_lowest = MIN(own_lowest, high);
+		own_highest = MAX(own_highest, high);
 		slot->fd = high;
 	} else {
 		slot = NULL;
@@ -75,7 +76,7 @@ void own_close(struct own *o)
 /* own_yield precedes the program's close or dup2 of a number. It waits for threads that have checked the mark and not yet used the descriptor. */
 void own_yield(int fd)
 {
-	if (fd < lowest || fd > highest || !process_is_ours())
+	if (fd < own_lowest || fd > own_highest || !process_is_ours())
 		return;
 	struct process *p = process();
 	for (struct own *o = p->own; o < p->own + MAX_OWN; o++) {
@@ -90,7 +91,7 @@ void own_yield(int fd)
 static void close_inherited(void)
 {
 	int saved = errno;
-	for (int fd = lowest; fd <= highest; fd++)
+	for (int fd = own_lowest; fd <= own_highest; fd++)
 		if (is_marked(fd))
 			sys(close, fd);
 	errno = saved;

@@ -17,7 +17,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
-const struct library library = {.mark = 32, .entries = 1, .bounce = 2 * PIECE};
+const struct library library = {.mark = 32, .entries = 1, .bounce = 2 * PIECE + (64 << 10)}; /* whole pages, also where they have 64 KiB */
 
 /* A call is an effort of 1, and 1 more for each 64 KiB. A binding pays after WARM, and a session after WARM_PROCESS. */
 enum { WARM = 16, WARM_PROCESS = 128, TO_LIBC = 255 };
@@ -226,14 +226,20 @@ EXPORT ssize_t __pread_chk(int fd, void *buf, size_t len, off_t at, size_t room)
 	return pread(fd, buf, len, at);
 }
 
-/* forget precedes the end of a descriptor. */
-static inline void forget(int fd)
+static __attribute__((noinline)) void yield_number(int fd)
 {
 	start();
 	if (debug && fd == STDERR_FILENO) /* the GNU tools close it before they exit */
 		debug_report();
-	set_hint(fd, 0);
 	own_yield(fd);
+}
+
+/* forget precedes the end of a descriptor. */
+static inline void forget(int fd)
+{
+	set_hint(fd, 0);
+	if (!looks_late || fd >= own_lowest)
+		yield_number(fd);
 }
 
 EXPORT int close(int fd)
@@ -256,9 +262,7 @@ EXPORT int dup3(int from, int to, int flags)
 
 EXPORT int fclose(FILE *stream)
 {
-	int saved = errno;
-	forget(fileno(stream));
-	errno = saved;
+	forget(stream->_fileno); /* fileno would set errno for a stream in memory */
 	return libc.fclose(stream);
 }
 
@@ -273,7 +277,7 @@ EXPORT void _exit(int status)
 
 /* enlarge gives a new stream on rfs a larger buffer, and reports whether it may be on rfs. The calls of stdio stay inside glibc, and so go
  * through FUSE, 8 KiB at a time whatever st_blksize says. A stream that reads gets less, since it fills its buffer after each seek. */
-static bool enlarge(FILE *stream)
+static __attribute__((noinline)) bool enlarge(FILE *stream)
 {
 	enum { USER_BUFFER = 1 }; /* _IO_USER_BUF: glibc does not free the buffer */
 	struct file f;
@@ -291,9 +295,30 @@ static bool enlarge(FILE *stream)
 	return on_rfs;
 }
 
-/* streak counts the streams in a row that were in one directory, and not on rfs. A look costs a tenth of the whole use of a small
- * local file, so a long streak gets few looks. Threads may disturb each other's counts. */
-static _Atomic unsigned streak, streak_directory;
+/* directory_of returns a hash of a path up to its last slash. It takes eight bytes at a time. */
+static uint64_t directory_of(const char *path)
+{
+	const char *end = strrchr(path, '/');
+	uint64_t hash = 0, word;
+	if (!end)
+		return 0;
+	if (end - path < 8) {
+		while (path <= end)
+			hash = hash << 8 | (unsigned char)*path++;
+		return hash;
+	}
+	for (end -= 8; path < end; path += 8) {
+		memcpy(&word, path, 8);
+		hash = (hash + word) * 1000003;
+	}
+	memcpy(&word, end, 8);
+	return hash + word;
+}
+
+/* A look at a stream costs a tenth of the whole use of a small local file. So after PATIENCE streams in a row that were in one
+ * directory and not on rfs, only one in SAMPLE gets a look. Threads may disturb each other's counts. */
+enum { PATIENCE = 16, SAMPLE = 256 };
+static _Atomic uint64_t streak, streak_directory;
 
 EXPORT FILE *fopen(const char *path, const char *mode)
 {
@@ -301,11 +326,8 @@ EXPORT FILE *fopen(const char *path, const char *mode)
 	FILE *stream = libc.fopen(path, mode);
 	if (!stream)
 		return NULL;
-	unsigned directory = 0;
-	for (const char *p = path, *end = strrchr(path, '/'); end && p <= end; p++)
-		directory = directory * 31 + (unsigned char)*p;
-	unsigned n = directory == streak_directory ? streak : 0;
-	bool on_rfs = (n < 16 || n % 32 == 0) && enlarge(stream);
+	uint64_t directory = directory_of(path), n = directory == streak_directory ? streak : 0;
+	bool on_rfs = (n < PATIENCE || n % SAMPLE == 0) && enlarge(stream);
 	atomic_store_explicit(&streak, on_rfs ? 0 : n + 1, memory_order_relaxed);
 	atomic_store_explicit(&streak_directory, directory, memory_order_relaxed);
 	return stream;

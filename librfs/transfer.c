@@ -28,7 +28,7 @@ static const struct iovec *seek(const struct iovec *iov, size_t *skip)
 	return iov;
 }
 
-static size_t place(size_t start) { return start / PIECE % 2 * PIECE; }
+static size_t place(const struct run *r, size_t start) { return start / PIECE % 2 * PIECE + skew(r->t->iov->iov_base); }
 
 /* copy moves len bytes of the piece that begins at start between the program's buffers and the bounce region. */
 static bool copy(struct run *r, size_t start, size_t len)
@@ -36,7 +36,7 @@ static bool copy(struct run *r, size_t start, size_t len)
 	if (r->direct || len == 0)
 		return true;
 	bool reads = r->t->op == RFS_READ;
-	char *bounce = ring_bounce(r->ring, place(start), len);
+	char *bounce = ring_bounce(r->ring, place(r, start), len);
 	for (const struct iovec *v = seek(r->t->iov, &start); len > 0; v++, start = 0) {
 		size_t n = MIN(len, v->iov_len - start);
 		if (n == 0)
@@ -60,7 +60,7 @@ static void send_piece(struct run *r, size_t start)
 	struct request *q = &r->request;
 	q->offset = (uint64_t)r->t->offset + start;
 	q->length = (uint32_t)piece_len(r, start);
-	q->at = r->direct ? r->base + start : place(start);
+	q->at = r->direct ? r->base + start : place(r, start);
 	if (!r->direct)
 		ring_bounce(r->ring, q->at, q->length);
 	ring_add(r->ring, q);
