@@ -3,7 +3,7 @@
  * Short calls go straight to libc. For the others, a table has a hint for each descriptor. It only saves work:
  * a wrong hint sends a call through FUSE, or makes the library look at the descriptor in vain.
  *
- *   0 ... WARM-1   the effort of the calls so far, which went to libc without a look; close and dup2 start it again
+ *   0 ... WARM-1   the effort of the calls so far, which went to libc without a look; close, dup2 and a short vector start it again
  *   WARM           each call looks at the descriptor, and takes the ring if it can
  *   TO_LIBC        the file is not for the ring */
 #include "preload.h"
@@ -19,10 +19,12 @@
 
 const struct library library = {.mark = 32, .entries = 1, .bounce = 2 * PIECE + (64 << 10)}; /* whole pages, also where they have 64 KiB */
 
-/* A call is an effort of 1, and 1 more for each 64 KiB. A binding pays after WARM, and a session after WARM_PROCESS. */
+/* A call that is not short is an effort of 1 for each 64 KiB. A binding pays after WARM, and a session after WARM_PROCESS. */
 enum { WARM = 16, WARM_PROCESS = 128, TO_LIBC = 255 };
 enum { SMALL_FILE = 128 << 10 }; /* as in mount/file.go */
-enum { SHORT_CALL = 16 << 10 }; /* below it, the checks of a call cost more than the ring saves */
+/* The ring saves the kernel's work on each page of a buffer. It costs a copy that another processor then has to fetch, and for a write
+ * two messages to the kernel. Below SHORT_CALL that is a loss. */
+enum { SHORT_CALL = 512 << 10 };
 
 static _Atomic uint8_t hints[BINDINGS];
 static bool eager;
@@ -70,7 +72,7 @@ static void set_hint(int fd, unsigned value)
 		atomic_store_explicit(&hints[fd], (uint8_t)value, memory_order_relaxed);
 }
 
-static unsigned effort(size_t len) { return 1 + (unsigned)MIN(len >> 16, WARM_PROCESS); }
+static unsigned effort(size_t len) { return len < SHORT_CALL ? 0 : (unsigned)MIN(len >> 16, WARM_PROCESS); }
 
 bool file_is_on_rfs(const struct file *f)
 {
@@ -109,11 +111,11 @@ static bool measure(struct transfer *t, bool is_vector)
 /* warm_up counts a call of a file that may be on rfs. It returns NULL if the ring pays for it. */
 static const char *warm_up(const struct transfer *t)
 {
-	if (t->len < SHORT_CALL)
-		return "calls of less than 16 KiB are no faster by ring";
-	struct process *p = process();
-	unsigned more = effort(t->op == RFS_READ ? MIN(t->len, t->file.size) : t->len), sum = MIN(hint(t->file.fd) + more, WARM);
+	unsigned more = effort(t->op == RFS_READ ? MIN(t->len, t->file.size) : t->len), sum = more ? MIN(hint(t->file.fd) + more, WARM) : 0;
 	set_hint(t->file.fd, sum);
+	if (!more)
+		return "calls that move less than 512 KiB are no faster by ring";
+	struct process *p = process();
 	if (p && p->effort < WARM_PROCESS)
 		p->effort += more;
 	return sum == WARM && p && p->effort >= WARM_PROCESS ? NULL : "the ring pays only after the first calls";
@@ -168,11 +170,11 @@ static ssize_t counted(int fd, int op, ssize_t result)
 }
 
 /* passes reports whether a call goes to libc without a look at its descriptor. */
-static inline bool passes(int fd, size_t len)
+static inline bool passes(int fd, unsigned more)
 {
-	if (len < SHORT_CALL)
+	if (!more)
 		return looks_late;
-	unsigned now = hint(fd), sum = now + effort(len);
+	unsigned now = hint(fd), sum = now + more;
 	if (now == TO_LIBC)
 		return true;
 	if (sum >= WARM || !looks_late)
@@ -188,11 +190,11 @@ static inline bool passes(int fd, size_t len)
 		ssize_t result; \
 		return take(fd, op, kind##_BYTES, offset, &result) ? result : counted(fd, op, libc.name arguments); \
 	} \
-	EXPORT ssize_t name parameters { return passes(fd, kind##_LENGTH) ? libc.name arguments : try_##name arguments; }
+	EXPORT ssize_t name parameters { return passes(fd, kind##_EFFORT) ? libc.name arguments : try_##name arguments; }
 #define BUFFER_BYTES &(struct iovec){(void *)buf, len}, 1, false
-#define BUFFER_LENGTH len
+#define BUFFER_EFFORT effort(len)
 #define VECTOR_BYTES iov, count, true
-#define VECTOR_LENGTH (4 * SHORT_CALL) /* a guess, since its address may be bad */
+#define VECTOR_EFFORT 1 /* a guess, since its address may be bad */
 
 /* These give an offset that is_range refuses for what only the kernel can answer. */
 #define AT(offset) ((offset) < 0 ? INT64_MIN : (offset))

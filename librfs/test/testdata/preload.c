@@ -255,12 +255,14 @@ static void warm_up(void)
 		CHECK(read(fd, got, M) == 9000 && read(fd, got, M) == 0 && close(fd) == 0);
 	}
 	int fd = create("f");
+	struct iovec record = {data, 47008}, piece = {data, M};
 	for (int i = 0; i < 200; i++)
-		CHECK(write(fd, data, K) == K);
+		CHECK(write(fd, data, 47008) == 47008 && writev(fd, &record, 1) == 47008);
 	CHECK(own_descriptors(own) == 0);
-	for (int i = 0; i < 150; i++)
-		CHECK(write(fd, data, 16 * K) == 16 * K);
-	BY_RING(write(fd, data, MANY) == MANY);
+	for (int i = 0; i < 24; i++)
+		CHECK(pwritev(fd, &piece, 1, 0) == M);
+	BY_RING(pwritev(fd, &piece, 1, 0) == M && write(fd, data, 512 * K) == 512 * K);
+	BY_KERNEL(write(fd, data, 512 * K - 1) == 512 * K - 1);
 }
 
 int main(int argc, char **argv)
