@@ -4,8 +4,8 @@ PREFIX ?= /usr/local
 LIBDIR ?= $(PREFIX)/lib
 CFLAGS ?= -O2 -g
 
-# The preload library defines functions that _FORTIFY_SOURCE and _FILE_OFFSET_BITS would rename.
-flags = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wshadow -fPIC -fvisibility=hidden $(CPPFLAGS) $(CFLAGS) -U_FORTIFY_SOURCE -U_FILE_OFFSET_BITS -U_TIME_BITS
+# The preload library defines functions that _FORTIFY_SOURCE and _FILE_OFFSET_BITS would rename. It gets null pointers that their prototypes forbid.
+flags = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wshadow -fPIC -fvisibility=hidden -fno-plt -fno-delete-null-pointer-checks $(CPPFLAGS) $(CFLAGS) -U_FORTIFY_SOURCE -U_FILE_OFFSET_BITS -U_TIME_BITS
 # The libraries stay after dlclose, since threads that end call them. Signal handlers cannot bind symbols lazily.
 link = -shared -pthread -Wl,-z,defs,-z,now,-z,nodelete,-soname,$(@F) $(LDFLAGS)
 core = binding.c call.c file.c own.c process.c ring.c session.c transfer.c

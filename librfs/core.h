@@ -93,7 +93,7 @@ struct own {
 	_Atomic int users;
 };
 
-extern _Atomic int own_lowest; /* no own descriptor has a lower number */
+extern __attribute__((visibility("hidden"))) _Atomic int own_lowest; /* no own descriptor has a lower number */
 
 struct own *own_adopt(int fd);
 int own_hold(struct own *o);

@@ -279,7 +279,7 @@ EXPORT void _exit(int status)
 
 /* enlarge gives a new stream on rfs a larger buffer, and reports whether it may be on rfs. The calls of stdio stay inside glibc, and so go
  * through FUSE, 8 KiB at a time whatever st_blksize says. A stream that reads gets less, since it fills its buffer after each seek. */
-static __attribute__((noinline)) bool enlarge(FILE *stream)
+static bool enlarge(FILE *stream)
 {
 	enum { USER_BUFFER = 1 }; /* _IO_USER_BUF: glibc does not free the buffer */
 	struct file f;
@@ -298,7 +298,7 @@ static __attribute__((noinline)) bool enlarge(FILE *stream)
 }
 
 /* directory_of returns a hash of a path up to its last slash. It takes eight bytes at a time. */
-static uint64_t directory_of(const char *path)
+static inline uint64_t directory_of(const char *path)
 {
 	const char *end = strrchr(path, '/');
 	uint64_t hash = 0, word;
@@ -322,17 +322,26 @@ static uint64_t directory_of(const char *path)
 enum { PATIENCE = 16, SAMPLE = 256 };
 static _Atomic uint64_t streak, streak_directory;
 
-EXPORT FILE *fopen(const char *path, const char *mode)
+static __attribute__((noinline)) FILE *open_and_look(const char *path, const char *mode)
 {
 	start();
 	FILE *stream = libc.fopen(path, mode);
-	if (!stream)
-		return NULL;
-	uint64_t directory = directory_of(path), n = directory == streak_directory ? streak : 0;
-	bool on_rfs = (n < PATIENCE || n % SAMPLE == 0) && enlarge(stream);
-	atomic_store_explicit(&streak, on_rfs ? 0 : n + 1, memory_order_relaxed);
-	atomic_store_explicit(&streak_directory, directory, memory_order_relaxed);
+	if (stream) {
+		uint64_t directory = directory_of(path), n = directory == streak_directory ? streak : 0;
+		atomic_store_explicit(&streak, enlarge(stream) ? 0 : n + 1, memory_order_release);
+		atomic_store_explicit(&streak_directory, directory, memory_order_relaxed);
+	}
 	return stream;
+}
+
+/* fopen ends with a jump: a return to it after libc's system call would cost more than all its instructions. */
+EXPORT FILE *fopen(const char *path, const char *mode)
+{
+	uint64_t n = streak;
+	if (n < PATIENCE || n % SAMPLE == 0 || !path || directory_of(path) != streak_directory)
+		return open_and_look(path, mode);
+	atomic_store_explicit(&streak, n + 1, memory_order_release);
+	return libc.fopen(path, mode);
 }
 
 EXPORT FILE *fdopen(int fd, const char *mode)

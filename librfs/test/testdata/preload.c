@@ -243,6 +243,14 @@ static void streams(void)
 	}
 	FILE *f = fopen("/proc/self/status", "r");
 	CHECK(f && fgetc(f) == 'N' && __fbufsize(f) <= BUFSIZ && !fopen("none", "r") && errno == ENOENT);
+
+	/* Many local streams do not hide one on rfs whose path differs in a single letter of the directory. */
+	const char *volatile nowhere = NULL;
+	CHECK(mkdir("directory-a", 0755) == 0 && symlink(getenv("LOCAL"), "directory-b") == 0);
+	for (int i = 0; i < 40; i++)
+		CHECK((f = fopen("directory-b/f", "w")) && fputc('x', f) == 'x' && __fbufsize(f) <= BUFSIZ && fclose(f) == 0);
+	CHECK(!fopen(nowhere, "r") && errno == EFAULT);
+	CHECK((f = fopen("directory-a/f", "w")) && __fbufsize(f) == 256 * K);
 }
 
 /* warm_up wants no session for small files or short calls, and the ring for a stream. */
