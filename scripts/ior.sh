@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# usage: scripts/ior.sh [ROUNDS [bench|preload]]
+# usage: scripts/ior.sh [ROUNDS [bench | preload [RANKS]]]
 # Runs the phases of rfs-bench cluster in turns with IOR and mdtest, on four mounts of `rfs dev` with one rank each, and prints the medians
 # of the rounds (default 7) in Markdown. It needs root, jq, Open MPI, and ior, mdtest, rfs and rfs-bench in PATH.
-# With `preload` it runs IOR without and with the preload library instead.
+# With `preload` it runs IOR without and with the preload library instead, with 1 to 4 ranks (default 4).
 set -euo pipefail
 dir=$(mktemp -d /dev/shm/rfs-ior.XXXXXX)
 rfs dev --dir "$dir/cluster" >"$dir/log" 2>&1 </dev/null &
@@ -14,7 +14,7 @@ for m in m{0..3}; do mkdir "$dir/$m" && rfs mount --background "$dir/$m" >>"$dir
 # mpi COMMAND... runs a rank in each mount. A rank that waits at a barrier leaves its processor to the mounts.
 mpi() {
 	# shellcheck disable=SC2016 # the rank's shell expands it
-	mpirun --allow-run-as-root --oversubscribe --bind-to none --mca mpi_yield_when_idle 1 --mca btl self,vader --mca oob_tcp_if_include lo -np 4 \
+	mpirun --allow-run-as-root --oversubscribe --bind-to none --mca mpi_yield_when_idle 1 --mca btl self,vader --mca oob_tcp_if_include lo -np "$ranks" \
 		sh -c 'cd "$0/m$OMPI_COMM_WORLD_RANK" && exec "$@"' "$dir" "$@"
 }
 # These print lines of a phase, a tool and a rate in MiB/s or 1/s.
@@ -46,8 +46,8 @@ preload() {
 	done
 }
 
-prefix=() mode=${2:-bench} columns="IOR, mdtest | rfs-bench"
-[ "$mode" = bench ] || columns="IOR through FUSE | with \`rfs run\`"
+prefix=() mode=${2:-bench} ranks=4 columns="IOR, mdtest | rfs-bench"
+[ "$mode" = bench ] || ranks=${3:-4} columns="IOR through FUSE | with \`rfs run\`"
 for _ in $(seq "${1:-7}"); do
 	if [ "$mode" = bench ]; then bench; else preload; fi
 done | jq -Rrn --arg columns "$columns" '
