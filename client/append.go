@@ -6,11 +6,13 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/grant"
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -21,7 +23,8 @@ import (
 //
 //	in one client         they hold appends.turn
 //	a file of its own     the end is the size known here; a recall waits for the append
-//	a shared file         the client holds the file's lock for appends (attr.Appender) until the metadata service has the new size
+//	others only read it   the same, with a range lease of all bytes from the end on
+//	others write it       the client holds the file's lock for appends (attr.Appender) until the metadata service has the new size
 //
 // Before the cluster has version 3, older clients take no such lock. The service then makes the file longer first.
 
@@ -30,8 +33,19 @@ type appends struct {
 	turn *semaphore.Weighted // held during an append
 
 	// The inode's mu guards these.
-	placing bool          // an append relies on the file's lease
+	placing bool          // an append relies on a lease
 	placed  chan struct{} // closed when placing ends; nil if no recall waits for that
+	leased  bool          // no other client had the file open for writing when this one last got a lease of the end
+	crowded bool          // other clients had it open for writing at the last append
+	yield   grant.Pause   // begins when a lease of the end is recalled
+}
+
+// recalled notes that the client gives its range leases back.
+func (a *appends) recalled(now time.Time) {
+	if a.leased {
+		a.yield.Adapt(now)
+		a.yield.Begin(now)
+	}
 }
 
 // append writes p at the end of the file.
@@ -44,20 +58,34 @@ func (f *File) append(ctx context.Context, p []byte) (off int64, n int, err erro
 		return 0, 0, err
 	}
 	off, n, err = f.appendAt(ctx, p, ino.ownEnd)
+	if errors.Is(err, errShared) {
+		if err = ino.leaseEnd(ctx); err == nil {
+			off, n, err = f.appendAt(ctx, p, ino.ownEnd)
+		}
+	}
 	switch {
 	case !errors.Is(err, errShared):
 		ino.endPlacing()
 	case ino.fs.Map().Has(placement.Version3):
 		return f.appendShared(ctx, p)
 	default:
-		off, n, err = f.appendAt(ctx, p, func(ctx context.Context) (int64, error) { return ino.reserveEnd(ctx, int64(len(p))) })
+		off, n, err = f.appendAt(ctx, p, func(ctx context.Context) (fileEnd, error) {
+			off, err := ino.reserveEnd(ctx, int64(len(p)))
+			return fileEnd{off, noLease}, err
+		})
 	}
 	ino.appends.turn.Release(1)
 	return off, n, err
 }
 
-// appendAt writes p at the offset that end returns.
-func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context) (int64, error)) (off int64, n int, err error) {
+// A fileEnd is the place of an append.
+type fileEnd struct {
+	off     int64
+	returns uint64 // grant.Holder.Returns when a lease covered it, or noLease
+}
+
+// appendAt writes p at the place that end returns.
+func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context) (fileEnd, error)) (off int64, n int, err error) {
 	ino := f.ino
 	placed := false
 	n, err = ino.betweenTruncations(ctx, func(from int64) (n int, _ int64, err error) {
@@ -74,16 +102,17 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 		}
 		defer grown()
 		defer ino.endPlacing()
+		at := fileEnd{off, noLease}
 		if placed {
 			_, err = ino.useRange(ctx, nil, off, off+int64(len(p)))
 		} else {
-			off, err = end(ctx)
+			at, err = end(ctx)
 		}
-		if err != nil {
+		if off = at.off; err != nil {
 			return 0, off, err
 		}
 		w := f.writer()
-		placed, w.returns, w.of = true, noLease, &appending
+		placed, w.returns, w.of = true, at.returns, &appending
 		return w.writeFrom(ctx, p, off, from)
 	})
 	return off, n, err
@@ -94,15 +123,52 @@ const noLease = math.MaxUint64
 
 var errShared = errors.New("other clients use the file")
 
-// ownEnd returns the end of a file that only this client uses. It stays so until endPlacing.
-func (ino *inode) ownEnd(context.Context) (int64, error) {
+// ownEnd returns the end of a file whose size no other client can change without a recall. It stays so until endPlacing.
+func (ino *inode) ownEnd(context.Context) (fileEnd, error) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if !ino.Alone() {
-		return 0, errShared
+	if !ino.Alone() && !(ino.appends.leased && ino.ranges.Covers(ino.size.now, math.MaxInt64)) {
+		return fileEnd{}, errShared
 	}
 	ino.appends.placing = true
-	return ino.size.now, nil
+	return fileEnd{ino.size.now, ino.lease.Returns}, nil
+}
+
+// leaseEnd asks for a lease of all bytes from the end of a shared file on, if that may serve ownEnd. The caller has the turn.
+//
+// A lease does not stop the writes that other clients have begun without one. So it counts only if no other client has the file open for
+// writing after the grant.
+func (ino *inode) leaseEnd(ctx context.Context) error {
+	fs := ino.fs
+	ino.mu.Lock()
+	ino.appends.leased = false
+	ask := ino.sharesRanges() && !fs.cfg.NoCache && fs.Map().Has(placement.Version3) && !ino.appends.crowded && !ino.lease.WritesThrough(time.Now())
+	use := attr.RangeUse{Range: attr.Range{From: ino.size.now, To: math.MaxInt64}, Write: true, Returned: ino.lease.Returned}
+	yield := ino.appends.yield
+	ino.mu.Unlock()
+	if !ask {
+		return nil
+	}
+	ctx, done := fs.work.Call(ctx)
+	defer done()
+	// The last lease ends first. Else the leader would join the two, and a reader that waits for the old one would recall the new one, too.
+	if err := cmp.Or(ino.flushAll(ctx), ino.commitAttr(ctx)); err != nil {
+		return err
+	}
+	if err := work.Pause(ctx, yield.Left(time.Now()), nil); err != nil {
+		return err
+	}
+	if _, err := ino.askRange(ctx, use); err != nil {
+		return err
+	}
+	a, err := ino.refresh(ctx)
+	if err != nil {
+		return err
+	}
+	ino.mu.Lock()
+	ino.appends.leased, ino.appends.crowded = !a.Writers, a.Writers
+	ino.mu.Unlock()
+	return ino.mayBeTorn()
 }
 
 func (ino *inode) endPlacing() {
@@ -173,16 +239,20 @@ func (ino *inode) unlockAppends() {
 }
 
 // sharedEnd returns the end of a shared file, after all clients have written what they keep of it.
-func (ino *inode) sharedEnd(ctx context.Context) (int64, error) {
-	if off, err := ino.ownEnd(ctx); err == nil { // the lease has come back
-		return off, ino.mayBeTorn()
+func (ino *inode) sharedEnd(ctx context.Context) (fileEnd, error) {
+	if at, err := ino.ownEnd(ctx); err == nil { // the lease has come back
+		return at, ino.mayBeTorn()
 	}
 	if !ino.fs.complete {
 		a, err := ino.fs.Getattr(ctx, ino.id)
-		return a.Size, err
+		return fileEnd{a.Size, noLease}, err
 	}
 	a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
-	return a.Size, cmp.Or(err, ino.mayBeTorn())
+	ino.mu.Lock()
+	at := fileEnd{ino.size.now, noLease}
+	ino.appends.crowded = a.Writers
+	ino.mu.Unlock()
+	return at, cmp.Or(err, ino.mayBeTorn())
 }
 
 // reserveEnd has the metadata service make the file n bytes longer, and returns where they begin.

@@ -72,7 +72,7 @@ func newInode(fs *FS, a *attr.Attr, o origin) *inode {
 		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},
 		size:    sizes{now: a.Size, reported: a.Size, place: a.Place, change: a.Change},
 		quota:   quota{changes: new(sync.WaitGroup)},
-		appends: appends{turn: semaphore.NewWeighted(1)},
+		appends: appends{turn: semaphore.NewWeighted(1), yield: grant.NewPause(grant.ForEnd)},
 		syncs:   syncs{turn: semaphore.NewWeighted(1)},
 		filled:  filled{Filled: a.Filled},
 	}

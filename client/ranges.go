@@ -86,7 +86,7 @@ func (ino *inode) useRange(ctx context.Context, p *pattern, off, end int64) (ret
 	return ino.lease.Returns, nil
 }
 
-// askRange asks the service for the use of a range, and takes over its answer.
+// askRange asks the service for the use of a range, and takes over its answer. It returns the attributes as the service had them.
 func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, error) {
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
@@ -95,7 +95,7 @@ func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 	if err != nil {
 		return a, err
 	}
-	ino.merge(&a)
+	ino.merge(new(a))
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	if ino.lease.Leased(lease.Number, lease.Through, sent) {
@@ -157,6 +157,7 @@ func (fs *FS) rangesWanted(id rfs.InodeID, number uint64) (pages bool) {
 	pages = ino.lease.Pages
 	if len(ino.ranges) > 0 {
 		fs.counts.Recalls.Inc()
+		ino.appends.recalled(time.Now())
 	}
 	ino.ranges = nil
 	ino.lease.Return(number)

@@ -139,7 +139,7 @@ func (ino *inode) adopt(a *attr.Attr) {
 // sizeNow returns the file's size as a read from off to end must see it. No other client keeps bytes there then.
 func (ino *inode) sizeNow(ctx context.Context, off, end int64) (int64, error) {
 	ino.mu.Lock()
-	size, shares := ino.size.now, ino.sharesRanges()
+	size, own, shares := ino.size.now, ino.size.ownEnd(), ino.sharesRanges()
 	cached := ino.cached() || end <= size && ino.ranges.Covers(off, end)
 	ino.mu.Unlock()
 	if cached && ino.fs.leaseHolds() {
@@ -147,7 +147,10 @@ func (ino *inode) sizeNow(ctx context.Context, off, end int64) (int64, error) {
 	}
 	if shares {
 		a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{From: off, To: end}})
-		return a.Size, err
+		ino.mu.Lock()
+		defer ino.mu.Unlock()
+		// A later answer may have overtaken this one, with the size of bytes that another client keeps under a new lease.
+		return min(ino.size.now, max(a.Size, own)), err
 	}
 	// The others write through: the metadata service knows the size of every write that returned.
 	a, err := ino.refresh(ctx)

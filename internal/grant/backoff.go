@@ -25,6 +25,9 @@ var (
 	ForFile = &Rule[time.Duration]{first: 100 * time.Millisecond, last: 100 * time.Millisecond, recalled: 1}
 	// ForIdle is the time without use after which a client gives a shared file up. It grows if the file is needed again sooner than that.
 	ForIdle = &Rule[time.Duration]{first: 250 * time.Millisecond, last: 8 * time.Second, recalled: 2, pays: 1}
+	// ForEnd is the pause after a recall before a writer asks for the end of a file again. A reader that follows the file reads on for as
+	// long as it grows, and recalls each new lease. So the pause grows until the reader has caught up.
+	ForEnd = &Rule[time.Duration]{first: 2 * time.Millisecond, last: 32 * time.Millisecond, recalled: 2, pays: 250, enough: 500 * time.Millisecond}
 	// ForAlone is the pause between the questions of a client with range leases whether it is alone with the file.
 	ForAlone = &Rule[time.Duration]{first: time.Second, last: time.Second}
 )
@@ -93,5 +96,8 @@ func (p *Pause) Begin(now time.Time) { p.began = now }
 // Adapt chooses the next length by the time since the last pause began.
 func (p *Pause) Adapt(now time.Time) { p.Lasted(now.Sub(p.began)) }
 
+// Left returns how long the last pause still lasts.
+func (p *Pause) Left(now time.Time) time.Duration { return max(p.began.Add(p.length).Sub(now), 0) }
+
 // Over reports whether the last pause has ended.
-func (p *Pause) Over(now time.Time) bool { return now.Sub(p.began) >= p.length }
+func (p *Pause) Over(now time.Time) bool { return p.Left(now) == 0 }
