@@ -39,7 +39,7 @@ type proposal struct {
 	done chan *metapb.Response // capacity 1
 }
 
-// delivery has the messages of one request from another replica. The answer takes this turn's messages for that replica back.
+// delivery has the messages of one request from another replica. The answer takes the messages for that replica back.
 type delivery struct {
 	from uint64
 	msgs []*raftpb.Message
@@ -121,7 +121,7 @@ func (g *Group) stepDelivery(d *delivery) {
 	}
 }
 
-// willAnswer reports whether another replica's request gets its answer at the end of this turn.
+// willAnswer reports whether another replica's request still gets its answer in this turn.
 func (g *Group) willAnswer(id uint64) bool {
 	return slices.ContainsFunc(g.unanswered, func(d *delivery) bool { return d.from == id })
 }
@@ -216,7 +216,7 @@ func (g *Group) canWait(m *raftpb.Message) bool {
 //
 //  1. send appends and heartbeats (a leader may do so before its own disk has the entries: Raft thesis, 10.2.1)
 //  2. write entries and hard state, and sync them, all in one Pebble batch
-//  3. send the messages that promise durability: append and vote responses
+//  3. send the messages that promise durability: append and vote responses. The leader need not wait for step 4 of a follower
 //  4. apply committed entries, and answer their proposals. The state is not synced: after a crash the log is applied again
 //  5. answer the reads that the applied index covers
 //
@@ -243,6 +243,7 @@ func (g *Group) ready() error {
 			g.send(m)
 		}
 	}
+	g.answerDeliveries()
 	g.closeSnapshots()
 	if err := g.apply(rd.CommittedEntries); err != nil {
 		return err

@@ -20,7 +20,7 @@ import (
 )
 
 // peers are the connections to the other replicas. Each has a queue, and a goroutine that sends the queued messages, one
-// request at a time. The answer to a request comes at the end of the turn that handled it, and brings the messages for
+// request at a time. The answer to a request comes when its entries are synced, and brings the messages for
 // its sender, so that followers seldom need requests of their own.
 //
 // Raft makes up for lost messages: it hears of messages that did not leave, and an append after the answer to each
