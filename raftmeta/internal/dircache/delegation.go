@@ -23,6 +23,7 @@ type tries struct {
 	counted bool                  // for the tree above it, which a directory that is recalled again and again must not bring about
 	listed  bool                  // by a program
 	ahead   [grant.Write + 1]bool // the modes in which the session got it before a program used it (walk.go)
+	lost    bool                  // it was recalled while the session had it for reading
 	crowded bool                  // the session had it jointly with others the last time
 	moving  time.Time             // the kernel gets no names to keep before
 }
@@ -147,6 +148,7 @@ func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answer
 	if done := c.giveBack(dir); answered {
 		c.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 		t.stayAway()
+		t.lost = true
 	} else {
 		t.changes.Lasted(int64(done))
 	}
@@ -262,6 +264,9 @@ func (c *Cache) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Resp
 		return nil
 	}
 	a := attr.FromPB(rep.GetAttr())
+	if shared && t.lost {
+		t.noteBusy(&a)
+	}
 	d := c.dirs[a.Inode]
 	if d == nil { // else the session has had it for reading all the while
 		d = &localDir{names: map[string]*localFile{}, complete: a.Size == 0}

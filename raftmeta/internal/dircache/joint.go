@@ -13,8 +13,8 @@ import (
 //
 // The kernel keeps none of these names. The size and times of the directory are those of the service at the last review, with this session's changes.
 const (
-	// crowdedAfter is the back-off from which a session asks for a directory jointly: others have twice taken it away at once.
-	crowdedAfter = 32
+	// crowdedAfter is the back-off from which a session asks for a directory jointly: others have taken it away before it paid.
+	crowdedAfter = 8
 	// reviewTime is the time between two reviews. It is longer than the kernel keeps the attributes of a new file.
 	reviewTime = 200 * time.Millisecond
 	// maxReturned bounds the claims that one look-up gives back.

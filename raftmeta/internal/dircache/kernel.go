@@ -31,6 +31,8 @@ const (
 	quietAnswers = 16
 	// movingTime is how long the kernel gets no names to keep of a directory that a name has left. Others often follow.
 	movingTime = 2 * time.Second
+	// busyTime is how long it gets none of a directory that another session keeps changing. Its next change would wait for them.
+	busyTime = 100 * time.Millisecond
 )
 
 // keptDir says what the kernel may keep of a directory. Cache.mu guards it.
@@ -161,6 +163,14 @@ func (c *Cache) keep(d *localDir, brief bool) time.Duration {
 		keptByKernel.Inc()
 	}
 	return life
+}
+
+// noteBusy keeps the kernel from the names of a directory that was changed just before the session got it for reading again. The time of
+// the change is by another clock, so that this is only a guess.
+func (t *tries) noteBusy(dir *attr.Attr) {
+	if now := time.Now(); now.Sub(time.Unix(0, dir.Ctime)).Abs() < busyTime && t.moving.Before(now.Add(busyTime)) {
+		t.moving = now.Add(busyTime)
+	}
 }
 
 // KeepNew lets the kernel keep the attributes of a file that it has just made and opened for attr.KernelTime, but not its name. The caller
