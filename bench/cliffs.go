@@ -15,7 +15,7 @@ func (o MountOptions) cliffJobs() []job {
 	args := fio{"--bs=1M", fmt.Sprintf("--size=%dM", max(o.MiB/ranks, 1)), fmt.Sprintf("--numjobs=%d", ranks), "--end_fsync=1", "--filename_format=rank.$jobnum"}
 	again := &workers{count: o.Files, procs: 4, limit: o.Limit}
 	crowd := &workers{count: o.Files, procs: 4, limit: o.Limit}
-	return []job{
+	list := []job{
 		{name: "checkpoints: write x64", run: append(args, "--rw=write").bytes},
 		{name: "checkpoints: read x64", run: append(args, "--rw=read").bytes, remount: true, needs: "checkpoints: write"},
 		{name: first, run: again.step("result new"), remount: true},
@@ -23,6 +23,25 @@ func (o MountOptions) cliffJobs() []job {
 		{name: "rerun: rename x4", run: again.step("result replace"), remount: true, needs: first},
 		{name: made, run: crowd.step("hard make"), clients: 2},
 		{name: "one directory: remove x4", run: crowd.step("hard remove"), clients: 2, needs: made},
+	}
+	for _, n := range o.Clients {
+		for _, where := range [][2]string{{"one directory", "hard"}, {"a directory each", "easy"}} {
+			ranks, made := &workers{count: o.Files, procs: n, limit: o.Limit}, fmt.Sprintf("%d clients in %s: make", n, where[0])
+			list = append(list, job{name: made, run: ranks.step(where[1] + " make"), clients: n, remount: true, dirs: true},
+				job{name: fmt.Sprintf("%d clients in %s: remove", n, where[0]), run: ranks.step(where[1] + " remove"), clients: n, dirs: true, needs: made})
+		}
+	}
+	return list
+}
+
+// apart runs a step in a directory of the process's own.
+func apart(start func(place) (task, error)) func(place) (task, error) {
+	return func(p place) (task, error) {
+		p.dir = p.named("rank", 0)
+		if err := os.MkdirAll(p.dir, 0o755); err != nil {
+			return task{}, err
+		}
+		return start(p)
 	}
 }
 

@@ -78,6 +78,8 @@ var steps = map[string]func(place) (task, error){
 	"result replace": writeResults(".new"),
 	"hard make":      makeHard,
 	"hard remove":    removeHard,
+	"easy make":      apart(makeHard),
+	"easy remove":    apart(removeHard),
 	"tree make":      makeTree,
 	"log":            writeLog,
 	"floor write":    writeFloor,
@@ -102,7 +104,7 @@ func eachFile(do func(path string) error) func(place) (task, error) {
 
 // makes says which steps make the parts. The others work on these.
 func makes(step string) bool {
-	return !slices.Contains([]string{"stat", "unlink", "small read", "small random", "small stat", "small all", "result over", "result replace", "hard remove"}, step)
+	return !slices.Contains([]string{"stat", "unlink", "small read", "small random", "small stat", "small all", "result over", "result replace", "hard remove", "easy remove"}, step)
 }
 
 // step returns the job in which all processes carry out a step.
