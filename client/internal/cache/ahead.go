@@ -58,8 +58,8 @@ type urge uint8
 
 const (
 	early  urge = iota // the stream is not there yet
-	useful             // it is there, with long reads and near the end of the file
-	needed             // it is there, with short reads or a long way to go
+	useful             // it is there, with long reads of a short file
+	needed             // it is there, with short reads or in a long file
 )
 
 const (
@@ -68,9 +68,9 @@ const (
 	// jump is how far from the expected offset a read of a stream may be: several
 	// requests of one read(2) arrive in any order.
 	jump = 2 << 20
-	// longRead is the size from which reads are worth memory of Memory.Streams only if the file has longWay more stripes. A stripe
-	// that comes whole saves a third of the CPU time, but new memory costs that of several stripes.
-	longRead, longWay = 512 << 10, 8
+	// longRead is the size from which reads are worth memory of Memory.Streams only if the file has more than longWay stripes. A stripe
+	// that comes whole saves a third of the CPU time, but new memory costs what up to three stripes save.
+	longRead, longWay = 512 << 10, 2
 	// leastIdle is how long a stream must have stood still before others take its stripes. A slow stream waits as long as it took for its own last stripe,
 	// and one that has not finished a stripe waits for firstIdle.
 	leastIdle, firstIdle = 100 * time.Millisecond, 5 * time.Second
@@ -103,7 +103,7 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 	s.dropBelow(back)
 	s.enter(first, off+int64(n) >= size)
 	u := needed
-	if s.long && last < first+longWay {
+	if s.long && last < longWay {
 		u = useful
 	}
 	for stripe := first; stripe <= min(last, first+uint32(depth)); stripe, u = stripe+1, early {
