@@ -22,6 +22,7 @@ import (
 	"rfs/internal/simnet"
 	"rfs/node"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -104,6 +105,20 @@ func newClientWith(t testing.TB, d *node.DevCluster, cfg client.Config) *client.
 		}
 	})
 	return fs
+}
+
+// A tap is a transport for newClientWith. Each call of its connections goes to call, which passes it on by send.
+type tap struct {
+	transport.Transport
+	call func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error)
+}
+
+func (p *tap) carriedBy(t transport.Transport) {
+	p.Transport = metatest.Tap(t, func(_ transport.Addr, send metatest.Call) metatest.Call {
+		return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+			return p.call(ctx, op, hdr, src, dst, send)
+		}
+	})
 }
 
 // createFile makes a file, which is closed when the test ends.
@@ -274,17 +289,8 @@ func extend(p []byte, n int) []byte {
 // A gate carries all requests of one client to the targets. A test lets the client die
 // there: after a given PREPARE nothing leaves the gate any more.
 type gate struct {
-	transport.Transport
 	left atomic.Int64 // PREPAREs until it dies; negative: it lives on
 	dead atomic.Bool
-}
-
-func (g *gate) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := g.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &gated{c, g}, nil
 }
 
 // waitDead waits until the last PREPARE that was to leave has.
@@ -297,20 +303,15 @@ func (g *gate) waitDead(t *testing.T) {
 	}
 }
 
-type gated struct {
-	transport.Conn
-	g *gate
-}
-
-func (c *gated) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	if op == wire.OpPrepare && c.g.left.Load() >= 0 && c.g.left.Add(-1) < 0 {
-		c.g.dead.Store(true)
+func (g *gate) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+	if op == wire.OpPrepare && g.left.Load() >= 0 && g.left.Add(-1) < 0 {
+		g.dead.Store(true)
 	}
-	if c.g.dead.Load() {
+	if g.dead.Load() {
 		<-ctx.Done()
 		return transport.Reply{}, transport.ErrBroken
 	}
-	return c.Conn.Call(ctx, op, hdr, src, dst)
+	return send(ctx, op, hdr, src, dst)
 }
 
 // mortal returns a client that can die, and its gate.
@@ -320,17 +321,19 @@ func mortal(t *testing.T, d *node.DevCluster) (*client.FS, *gate) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &gate{Transport: c.Transport}
+	g := new(gate)
+	gated := &tap{call: g.call}
+	gated.carriedBy(c.Transport)
 	g.left.Store(-1)
 	var addrs []transport.Addr
 	for _, a := range c.Config.Meta {
 		addrs = append(addrs, transport.Addr{Network: "unix", Address: strings.TrimPrefix(a, "unix:")})
 	}
-	meta, err := session.NewClient(session.Config{Cluster: c.Identity.ID, Replicas: addrs, Transport: g, Arena: c.Arena})
+	meta, err := session.NewClient(session.Config{Cluster: c.Identity.ID, Replicas: addrs, Transport: gated, Arena: c.Arena})
 	if err != nil {
 		t.Fatal(err)
 	}
-	fs, err := client.New(t.Context(), client.Config{Meta: meta, Transport: g, Arena: c.Arena})
+	fs, err := client.New(t.Context(), client.Config{Meta: meta, Transport: gated, Arena: c.Arena})
 	if err != nil {
 		t.Fatal(err)
 	}

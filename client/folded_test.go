@@ -10,42 +10,27 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/node"
+	"rfs/raftmeta/metatest"
 	"rfs/server"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// lateTrims is a transport that holds TRIMs back.
+// lateTrims holds TRIMs back.
 type lateTrims struct {
-	transport.Transport
 	goOn chan struct{}
 }
 
-func (l *lateTrims) carriedBy(t transport.Transport) { l.Transport = t }
-
-func (l *lateTrims) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := l.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &lateTrim{c, l}, nil
-}
-
-type lateTrim struct {
-	transport.Conn
-	l *lateTrims
-}
-
-func (c *lateTrim) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+func (l *lateTrims) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
 	if op == wire.OpTrim {
 		select {
-		case <-c.l.goOn:
+		case <-l.goOn:
 		case <-ctx.Done():
 			return transport.Reply{}, ctx.Err()
 		}
 	}
-	return c.Conn.Call(ctx, op, hdr, src, dst)
+	return send(ctx, op, hdr, src, dst)
 }
 
 // awaitFold returns when all members of a stripe have nothing but a fold.
@@ -108,7 +93,7 @@ func testATruncationThatAFoldOvertook(t *testing.T) {
 	const size = 4 * unit
 	l := &lateTrims{goOn: make(chan struct{})}
 	recorded, over := make(chan struct{}), make(chan error, 1)
-	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: l}), "/folded")
+	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: &tap{call: l.call}}), "/folded")
 	writeAt(t, f, pattern(1, 2*size), 0)
 	a, err := f.Attr(t.Context())
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 
 	"rfs/client"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// fullTargets is a transport on which targets refuse bytes for want of space once full is closed. They take no bytes of closed files from
+// fullTargets has targets refuse bytes for want of space once full is closed. They take no bytes of closed files from
 // the time when filling is set.
 type fullTargets struct {
-	transport.Transport
 	filling atomic.Bool
 	full    chan struct{}
 	emptied atomic.Bool
@@ -29,41 +29,26 @@ type fullTargets struct {
 	owed    atomic.Int64
 }
 
-func (t *fullTargets) carriedBy(tr transport.Transport) { t.Transport = tr }
-
-func (t *fullTargets) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := t.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &fullConn{c, t}, nil
-}
-
-type fullConn struct {
-	transport.Conn
-	t *fullTargets
-}
-
-func (c *fullConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	if op == wire.OpPrepare && src != nil && !c.t.emptied.Load() {
+func (t *fullTargets) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+	if op == wire.OpPrepare && src != nil && !t.emptied.Load() {
 		if p, _, _, err := wire.DecodePrepare(hdr); err == nil && p.Flags&wire.FlagOwed != 0 {
-			c.t.owed.Add(1)
-			if c.t.filling.Load() {
+			t.owed.Add(1)
+			if t.filling.Load() {
 				select {
-				case <-c.t.full:
+				case <-t.full:
 				case <-ctx.Done():
 					return transport.Reply{}, ctx.Err()
 				}
 			}
 		}
 		select {
-		case <-c.t.full:
-			c.t.refused.Add(1)
+		case <-t.full:
+			t.refused.Add(1)
 			return transport.Reply{Status: wire.StatusNoSpace}, nil
 		default:
 		}
 	}
-	return c.Conn.Call(ctx, op, hdr, src, dst)
+	return send(ctx, op, hdr, src, dst)
 }
 
 // The targets fill up after close(2) has returned. The client keeps the bytes, and nobody sees the file without them.
@@ -74,7 +59,7 @@ func TestClosedFilesOutlastAFullCluster(t *testing.T) {
 func testClosedFilesOutlastAFullCluster(t *testing.T) {
 	d := newCluster(t)
 	tr := &fullTargets{full: make(chan struct{})}
-	a, b := newClientWith(t, d, client.Config{Transport: tr}), newClient(t, d)
+	a, b := newClientWith(t, d, client.Config{Transport: &tap{call: tr.call}}), newClient(t, d)
 	makeSmall(t, a, "before", 20) // by then the client knows that there is room
 	dir, err := a.Walk(t.Context(), "/before")
 	if err == nil {

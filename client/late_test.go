@@ -8,13 +8,13 @@ import (
 
 	"rfs/client"
 	"rfs/internal/simnet"
+	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// lateLegs is a transport that holds the PREPAREs of some shards back until a slot's leader has answered a RESOLVE.
+// lateLegs holds the PREPAREs of some shards back until a slot's leader has answered a RESOLVE.
 type lateLegs struct {
-	transport.Transport
 	late     func(shard uint8) bool
 	on       atomic.Bool
 	taken    chan struct{} // one for each PREPARE that was answered since
@@ -22,25 +22,9 @@ type lateLegs struct {
 	once     sync.Once
 }
 
-func (l *lateLegs) carriedBy(t transport.Transport) { l.Transport = t }
-
-func (l *lateLegs) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := l.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &lateConn{c, l}, nil
-}
-
 func (l *lateLegs) release() { l.once.Do(func() { close(l.resolved) }) }
 
-type lateConn struct {
-	transport.Conn
-	l *lateLegs
-}
-
-func (c *lateConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	l := c.l
+func (l *lateLegs) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
 	if h, err := wire.DecodeCommon(hdr); err == nil && op == wire.OpPrepare && l.on.Load() && l.late(h.Key.Shard) {
 		select {
 		case <-l.resolved:
@@ -48,7 +32,7 @@ func (c *lateConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 			return transport.Reply{}, ctx.Err()
 		}
 	}
-	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
+	rep, err := send(ctx, op, hdr, src, dst)
 	switch {
 	case op == wire.OpPrepare && l.on.Load():
 		l.taken <- struct{}{}
@@ -73,7 +57,7 @@ func TestReadDecidesAWriteUnderWay(t *testing.T) {
 		simnet.Run(t, x.name, func(t *testing.T) {
 			d := newCluster(t)
 			l := &lateLegs{late: x.late, taken: make(chan struct{}, 100), resolved: make(chan struct{})}
-			fs := newClientWith(t, d, client.Config{Transport: l})
+			fs := newClientWith(t, d, client.Config{Transport: &tap{call: l.call}})
 			f := createFile(t, fs, "/late "+x.name)
 			want := pattern(1, 4*unit)
 			writeAt(t, f, want, 0)

@@ -12,36 +12,21 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// countedReads is a transport that counts READs.
+// countedReads counts READs.
 type countedReads struct {
-	transport.Transport
 	n atomic.Int64
 }
 
-func (r *countedReads) carriedBy(tr transport.Transport) { r.Transport = tr }
-
-func (r *countedReads) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := r.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &countedConn{c, r}, nil
-}
-
-type countedConn struct {
-	transport.Conn
-	r *countedReads
-}
-
-func (c *countedConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+func (r *countedReads) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
 	if op == wire.OpRead {
-		c.r.n.Add(1)
+		r.n.Add(1)
 	}
-	return c.Conn.Call(ctx, op, hdr, src, dst)
+	return send(ctx, op, hdr, src, dst)
 }
 
 // Most files of a pack come with a few requests if a program reads one after the other. A program that reads one here and there asks for no more than that.
@@ -67,7 +52,7 @@ func testNeighboursComeAlong(t *testing.T) {
 	}
 	for _, x := range []struct{ files, most int }{{2, 4}, {len(names), len(names) / 2 * 2}} { // a file may lie in two shards
 		reads := &countedReads{}
-		fs := newClientWith(t, d, client.Config{Transport: reads})
+		fs := newClientWith(t, d, client.Config{Transport: &tap{call: reads.call}})
 		for _, name := range names[:x.files] {
 			f := openPath(t, fs, name, client.OpenRead)
 			i, _ := strconv.Atoi(path.Base(name))

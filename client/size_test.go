@@ -282,7 +282,7 @@ func testATruncationIsCarriedOutTwice(t *testing.T) {
 	d := newCluster(t)
 	recorded, over := make(chan struct{}), make(chan error)
 	l := &lateLegs{late: func(uint8) bool { return true }, taken: make(chan struct{}, 100), resolved: make(chan struct{})}
-	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: l}), "/twice")
+	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: &tap{call: l.call}}), "/twice")
 	writeAt(t, f, pattern(5, 10_000), 0)
 	mustSync(t, f)
 	l.on.Store(true) // the truncation waits for its zeros

@@ -8,38 +8,23 @@ import (
 	"testing/synctest"
 
 	"rfs/client"
+	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// lateReads is a transport that holds READs back until hold is closed.
+// lateReads holds READs back until hold is closed.
 type lateReads struct {
-	transport.Transport
 	once        sync.Once
 	taken, hold chan struct{}
 }
 
-func (l *lateReads) carriedBy(t transport.Transport) { l.Transport = t }
-
-func (l *lateReads) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := l.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &lateRead{c, l}, nil
-}
-
-type lateRead struct {
-	transport.Conn
-	l *lateReads
-}
-
-func (c *lateRead) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+func (l *lateReads) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
 	if op == wire.OpRead {
-		c.l.once.Do(func() { close(c.l.taken) })
-		<-c.l.hold
+		l.once.Do(func() { close(l.taken) })
+		<-l.hold
 	}
-	return c.Conn.Call(ctx, op, hdr, src, dst)
+	return send(ctx, op, hdr, src, dst)
 }
 
 // A client has bytes that the targets do not have yet, and reads them with others around them. Before the READ arrives, another client
@@ -51,7 +36,7 @@ func TestReadWhileAnotherTakesTheFileOver(t *testing.T) {
 func testReadWhileAnotherTakesTheFileOver(t *testing.T) {
 	d := newCluster(t)
 	l := &lateReads{taken: make(chan struct{}), hold: make(chan struct{})}
-	f := createFile(t, newClientWith(t, d, client.Config{Transport: l}), "/taken over")
+	f := createFile(t, newClientWith(t, d, client.Config{Transport: &tap{call: l.call}}), "/taken over")
 	writeAt(t, f, bytes.Repeat([]byte("a"), 4096), 0)
 	mustSync(t, f)
 	writeAt(t, f, bytes.Repeat([]byte("b"), 1000), 0)

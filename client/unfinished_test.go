@@ -14,6 +14,7 @@ import (
 
 	"rfs/client"
 	"rfs/internal/simnet"
+	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -137,36 +138,20 @@ func testReadPastATruncationThatWasGivenUp(t *testing.T) {
 	}
 }
 
-// lateAnswers is a transport that holds the answers to PREPAREs back.
+// lateAnswers holds the answers to PREPAREs back.
 type lateAnswers struct {
-	transport.Transport
 	hold  chan struct{}
 	taken chan struct{} // gets one for each
 }
 
-func (l *lateAnswers) carriedBy(t transport.Transport) { l.Transport = t }
-
-func (l *lateAnswers) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := l.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &lateAnswer{c, l}, nil
-}
-
-type lateAnswer struct {
-	transport.Conn
-	l *lateAnswers
-}
-
-func (c *lateAnswer) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
+func (l *lateAnswers) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+	rep, err := send(ctx, op, hdr, src, dst)
 	if op == wire.OpPrepare {
 		select {
-		case <-c.l.hold:
+		case <-l.hold:
 		default:
-			c.l.taken <- struct{}{}
-			<-c.l.hold
+			l.taken <- struct{}{}
+			<-l.hold
 		}
 	}
 	return rep, err
@@ -179,7 +164,7 @@ func writeUnderWay(t *testing.T, path string) (f *client.File, end func() error)
 	f = createFile(t, newClient(t, d), path)
 	writeAt(t, f, pattern(1, 10_000), 0)
 	l := &lateAnswers{hold: make(chan struct{}), taken: make(chan struct{}, 100)}
-	g := openFile(t, newClientWith(t, d, client.Config{Transport: l, NoCache: true}), f.Inode())
+	g := openFile(t, newClientWith(t, d, client.Config{Transport: &tap{call: l.call}, NoCache: true}), f.Inode())
 	written := make(chan error)
 	go func() {
 		_, err := g.WriteAt(t.Context(), pattern(2, 3000), 5000)
@@ -232,7 +217,7 @@ func testATruncationThatAnotherTookOver(t *testing.T) {
 	d := newCluster(t)
 	recorded, over := make(chan struct{}), make(chan error)
 	l := &lateLegs{late: func(uint8) bool { return true }, taken: make(chan struct{}, 100), resolved: make(chan struct{})}
-	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: l}), "/taken over")
+	f := createFile(t, newClientWith(t, d, client.Config{Meta: &slowOpens{truncated: func() { close(recorded) }}, Transport: &tap{call: l.call}}), "/taken over")
 	writeAt(t, f, pattern(1, 10_000), 0)
 	g := openFile(t, newClient(t, d), f.Inode())
 	mustSync(t, f)
@@ -251,40 +236,24 @@ func testATruncationThatAnotherTookOver(t *testing.T) {
 	compare(t, g, want, len(want))
 }
 
-// trimFirst is a transport that holds PREPAREs back until a target has answered a TRIM.
+// trimFirst holds PREPAREs back until a target has answered a TRIM.
 type trimFirst struct {
-	transport.Transport
 	on      atomic.Bool
 	once    sync.Once
 	trimmed chan struct{}
 }
 
-func (l *trimFirst) carriedBy(t transport.Transport) { l.Transport = t }
-
-func (l *trimFirst) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error) {
-	c, err := l.Transport.Dial(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	return &trimFirstConn{c, l}, nil
-}
-
-type trimFirstConn struct {
-	transport.Conn
-	l *trimFirst
-}
-
-func (c *trimFirstConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	if op == wire.OpPrepare && c.l.on.Load() {
+func (l *trimFirst) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+	if op == wire.OpPrepare && l.on.Load() {
 		select {
-		case <-c.l.trimmed:
+		case <-l.trimmed:
 		case <-ctx.Done():
 			return transport.Reply{}, ctx.Err()
 		}
 	}
-	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
+	rep, err := send(ctx, op, hdr, src, dst)
 	if op == wire.OpTrim {
-		c.l.once.Do(func() { close(c.l.trimmed) })
+		l.once.Do(func() { close(l.trimmed) })
 	}
 	return rep, err
 }
@@ -296,7 +265,7 @@ func TestLaterStripesAreCutOffAtOnce(t *testing.T) { synctest.Test(t, testLaterS
 func testLaterStripesAreCutOffAtOnce(t *testing.T) {
 	d := newCluster(t)
 	l := &trimFirst{trimmed: make(chan struct{})}
-	f := createFile(t, newClientWith(t, d, client.Config{Transport: l}), "/later stripes")
+	f := createFile(t, newClientWith(t, d, client.Config{Transport: &tap{call: l.call}}), "/later stripes")
 	writeAt(t, f, pattern(1, 8*unit+1000), 0)
 	mustSync(t, f)
 	l.on.Store(true)
