@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -42,7 +43,7 @@ func (a actor) expectNoZeros(name string, want []byte) {
 }
 
 func TestClosedFilesGetNoZerosByAPowerCut(t *testing.T) {
-	for name, write := range map[string]func(a, b actor) (want []byte){
+	writes := map[string]func(a, b actor) (want []byte){
 		"behind a hole": func(a, _ actor) []byte {
 			a.putAt("f", letters(stripeSize), stripeSize+5)
 			return slices.Concat(make([]byte, stripeSize+5), letters(stripeSize))
@@ -82,11 +83,12 @@ func TestClosedFilesGetNoZerosByAPowerCut(t *testing.T) {
 			a.putAt("f", letters(10), 0)
 			return letters(2*cell + 101)
 		},
-	} {
+	}
+	for _, name := range variants(slices.Sorted(maps.Keys(writes))...) {
 		t.Run(name, func(t *testing.T) {
 			tell(t, func(s *story) {
 				a, b := s.actor("a"), s.actor("b")
-				want := write(a, b)
+				want := writes[name](a, b)
 				s.must(errors.Join(a.SyncDir(s.ctx, s.dir), b.SyncDir(s.ctx, s.dir)))
 				s.powerCut(a, b)
 				s.actor("c").expectNoZeros("f", want)
@@ -96,7 +98,7 @@ func TestClosedFilesGetNoZerosByAPowerCut(t *testing.T) {
 }
 
 func TestALostAppendIsNoZerosWhileATargetIsDown(t *testing.T) {
-	for down := range targets {
+	for _, down := range eachTarget() {
 		tell(t, func(s *story) {
 			a := s.actor("a")
 			a.put("f", letters(cell+1))
@@ -127,7 +129,7 @@ func (a actor) tear(reached int) rfs.InodeID {
 
 func TestTheFileOfADeadWriterEndsBeforeItsFirstGap(t *testing.T) {
 	torn := 0
-	for reached := range targets {
+	for _, reached := range eachTarget() {
 		tell(t, func(s *story) {
 			a, b := s.actor("a"), s.actor("b")
 			id := a.tear(reached)
@@ -148,13 +150,13 @@ func TestTheFileOfADeadWriterEndsBeforeItsFirstGap(t *testing.T) {
 			s.actor("c").expect("f", append(got, "more"...))
 		})
 	}
-	if torn <= targets/2 {
-		t.Errorf("only %d files were torn, and the stat tears %d", torn, targets/2)
+	if half := len(eachTarget()) / 2; torn <= half {
+		t.Errorf("only %d files were torn, and the stat tears %d", torn, half)
 	}
 }
 
 func TestATornLogBesideItsReaderTakesLines(t *testing.T) {
-	for reached := range targets {
+	for _, reached := range eachTarget() {
 		tell(t, func(s *story) {
 			a, reader, next := s.actor("a"), s.actor("reader"), s.actor("next")
 			reader.open("f", client.OpenRead)
@@ -229,7 +231,7 @@ func TestNoChangeMakesZerosOfADeadWritersGaps(t *testing.T) {
 		_, err = f.WriteMapped(s.ctx, make([]byte, 10), 0)
 		return err
 	}
-	for _, c := range []struct {
+	for _, c := range variants([]struct {
 		name   string
 		shared bool
 		clear  func(*story, *client.File) error // the first 10 bytes
@@ -244,7 +246,7 @@ func TestNoChangeMakesZerosOfADeadWritersGaps(t *testing.T) {
 			_, err := f.WriteMapped(s.ctx, make([]byte, 10), 0)
 			return err
 		}},
-	} {
+	}...) {
 		t.Run(c.name, func(t *testing.T) {
 			tell(t, func(s *story) {
 				a, b := s.actor("a"), s.actor("b")

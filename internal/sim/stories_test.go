@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/invariants"
 	"rfs/raftmeta/attr"
 )
 
@@ -46,6 +47,24 @@ func tellSeed(t *testing.T, seed uint64, script func(s *story)) {
 		s.dir = dir.Inode
 		script(s)
 	})
+}
+
+// variants returns the variants of a story that run. Under the race detector, where each takes seconds, that is the first one.
+// `make sim`, a part of `make test`, runs all.
+func variants[T any](all ...T) []T {
+	if invariants.Enabled {
+		return all[:1]
+	}
+	return all
+}
+
+// eachTarget returns the variants of a story that has one for each target.
+func eachTarget() []int {
+	all := make([]int, targets)
+	for i := range all {
+		all[i] = i
+	}
+	return variants(all...)
 }
 
 func (s *story) must(err error) {
