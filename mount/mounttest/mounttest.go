@@ -339,11 +339,11 @@ func Own(t testing.TB) *Server {
 // unmountTime bounds how long a test's mount waits for its users.
 const unmountTime = 10 * time.Second
 
-// Eventually waits until cond holds. It is for conditions without an event to wait for.
+// Eventually waits until cond holds. It is for conditions without an event to wait for. Its pauses grow, since cond may start a program.
 func Eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(3 * time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
+	for began := time.Now(); !cond(); time.Sleep(5*time.Millisecond + time.Since(began)/16) {
+		if time.Since(began) > 3*time.Minute {
 			t.Fatalf("%s: not within three minutes", what)
 		}
 	}
