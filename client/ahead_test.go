@@ -14,7 +14,7 @@ import (
 // A program reads long pieces of more files than there is memory to read ahead. No read waits for memory that the other files hold.
 func TestReadAheadWithLittleMemory(t *testing.T) {
 	const size, piece = 4 << 20, 1 << 20
-	for seed := range testseed.Steps[uint64](2, 20) {
+	for seed := range testseed.Steps[uint64](1, 20) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newModel(t, 4, 2, 64<<10, 16<<10, 12)
 			for _, s := range c.Stores {
@@ -30,7 +30,7 @@ func TestReadAheadWithLittleMemory(t *testing.T) {
 				files = append(files, f)
 			}
 			random, p := rand.New(rand.NewPCG(seed, 0)), make([]byte, piece)
-			for range 300 {
+			for range testseed.Steps(150, 300) {
 				off := random.Int64N(size - piece)
 				if _, err := files[random.IntN(len(files))].ReadAt(t.Context(), p, off); err != nil || !bytes.Equal(p, data[off:off+piece]) {
 					t.Errorf("seed %d: a read at %d: %v", seed, off, err)

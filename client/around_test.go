@@ -115,6 +115,13 @@ func (j *jobs) run(t *testing.T, d time.Duration) result {
 	return r
 }
 
+// settle has the jobs read for a time, so that the client notices a change. Without -seed they rest between their reads.
+func (j *jobs) settle(t *testing.T, d time.Duration) {
+	j.rest = testseed.Steps(2*time.Millisecond, 0)
+	j.run(t, d)
+	j.rest = 0
+}
+
 // One of six targets becomes slow, and fast again. Its reads go around it, at a bounded cost for the others, and come back soon.
 func TestReadsGoAroundASlowTarget(t *testing.T) {
 	for _, x := range []struct {
@@ -128,16 +135,15 @@ func TestReadsGoAroundASlowTarget(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newModel(t, x.k, x.m, 64<<10, 16<<10, 6)
 				j := startJobs(t, c, x.jobs, x.size)
-				even := j.run(t, 100*time.Millisecond)
+				span := 100 * time.Millisecond / time.Duration(testseed.Steps(min(x.jobs, 4), 1))
+				even := j.run(t, span)
 				one := c.Stores[c.Map.Targets[0].ID]
 				one.Take(wire.OpRead, lame)
-				j.run(t, 400*time.Millisecond)
-				slow := j.run(t, 400*time.Millisecond)
+				j.settle(t, 400*time.Millisecond)
+				slow := j.run(t, 4*span)
 				one.Take(wire.OpRead, fast)
-				j.rest = testseed.Steps(2*time.Millisecond, 0)
-				j.run(t, time.Second)
-				j.rest = 0
-				again := j.run(t, 100*time.Millisecond)
+				j.settle(t, time.Second)
+				again := j.run(t, span)
 				t.Logf("| %s | %v | %v | %.1f, %.1f |", x.name, even, slow, float64(sum(even.reads))/float64(even.n), float64(sum(slow.reads))/float64(slow.n))
 				if even.around > even.n/50 || again.around > again.n/50 {
 					t.Errorf("%d of %d reads go around even targets, then %d of %d", even.around, even.n, again.around, again.n)

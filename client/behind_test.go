@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
@@ -80,9 +81,9 @@ func TestWritersBesideASlowTarget(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := startNeighbours(t, 64<<20, 4)
 				first := b.c.Stores[b.c.Map.Targets[0].ID]
-				even, _ := b.run(t, 100*time.Millisecond)
+				even, _ := b.run(t, testseed.Steps(50*time.Millisecond, 100*time.Millisecond))
 				first.Take(wire.OpPrepare, x.takes)
-				slow, longest := b.run(t, 250*time.Millisecond)
+				slow, longest := b.run(t, testseed.Steps(100*time.Millisecond, 250*time.Millisecond))
 				t.Logf("| %v | %.0f, %.0f | %.0f, %.0f | %v |", x.takes, even[0], slow[0], even[1], slow[1], longest.Round(time.Millisecond))
 				if slow[1] < even[1]*3/4 || longest > 10*lame {
 					t.Errorf("%.0f MiB/s beside the target, %.0f before it was slow; the longest write took %v", slow[1], even[1], longest)

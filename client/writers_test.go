@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs/internal/testseed"
 	"rfs/transport/wire"
 )
 
@@ -48,7 +49,7 @@ func (w *writers) run(t *testing.T, n int) (wrote []int, synced time.Duration) {
 	return wrote, synced
 }
 
-// 64 files are written through one slow target, by one client or by as many. All get their share of its time, and of a memory that
+// 64 files are written through one slow target, by one client or by many. All get their share of its time, and of a memory that
 // holds a quarter of their stripes.
 func TestWritersOnASlowTarget(t *testing.T) {
 	for _, x := range []struct {
@@ -58,8 +59,8 @@ func TestWritersOnASlowTarget(t *testing.T) {
 		timeout time.Duration
 	}{
 		{"little memory", 1, 8 << 20, time.Minute},
-		{"a queue longer than the timeout", 1, 128 << 20, 100 * time.Millisecond},
-		{"clients", 64, 8 << 20, time.Minute},
+		{"a queue longer than the timeout", 1, testseed.Steps[int64](64<<20, 128<<20), 100 * time.Millisecond},
+		{"clients", testseed.Steps(8, 64), 8 << 20, time.Minute},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

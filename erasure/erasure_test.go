@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/internal/testseed"
 )
 
 // mul multiplies in GF(2^8) by the definition: as polynomials modulo 0x11d.
@@ -197,7 +198,7 @@ func TestReconstructEveryPattern(t *testing.T) {
 func TestReconstructRandomPatterns(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	for _, c := range []struct{ k, m, n int }{{4, 2, 200_003}, {8, 2, Piece}, {8, 3, 2*Piece + 1}, {17, 3, 1000}, {60, 40, 65}, {250, 5, 130}, {5, 250, 70}, {200, 55, 100}} {
-		for range 12 {
+		for range testseed.Steps(3, 12) {
 			full := encoded(t, rng, c.k, c.m, c.n, true)
 			left := rng.IntN(c.m + 1)
 			lost := map[int]bool{}

@@ -65,7 +65,7 @@ func TestKeptPagesAgainstWriters(t *testing.T) {
 	}
 	check(t, os.Chmod(a+names[0], 0o755)) // read through the kernel's page cache
 	check(t, os.Chmod(a+names[1], 0o755))
-	for step := uint64(1); step < testseed.Steps[uint64](300, 1500); step++ {
+	for step := uint64(1); step < testseed.Steps[uint64](150, 1500); step++ {
 		who, i := rng.IntN(2), rng.IntN(len(words))
 		path, hold := []string{a, b}[who]+names[i], &held[who][i]
 		switch dice := rng.IntN(10); {

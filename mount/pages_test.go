@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/testseed"
 )
 
 // When a client's write has returned, no other client finds old bytes, whichever way they go: also by the pages that kernels
@@ -54,7 +56,7 @@ func TestPagesAreNeverOld(t *testing.T) {
 	}
 	writer := open(t, b+"/f", unix.O_RDWR)
 	old := map[string]int{}
-	const rounds = 100
+	rounds := testseed.Steps[uint64](30, 100)
 	for n := uint64(1); n <= rounds; n++ {
 		off := int64(n%3) * 4096
 		for _, get := range ways { // the kernel has the page

@@ -15,7 +15,7 @@ func Of(t testing.TB) uint64 {
 	return *seed
 }
 
-// Steps returns the length of a random test: fixed without -seed, and searching with it.
+// Steps returns the size of a random or long test: fixed without -seed, as in `make test`, and searching with it, as in `make test-all`.
 func Steps[N any](fixed, searching N) N {
 	flag.Visit(func(f *flag.Flag) {
 		if f.Name == "seed" {

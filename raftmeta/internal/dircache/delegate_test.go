@@ -153,7 +153,7 @@ func testWhatIsDoneHereIsDoneThere(t *testing.T) {
 	a, top := c.delegated()
 	dirs, files := []rfs.InodeID{top}, []rfs.InodeID{}
 	b := c.session(attr.Events{})
-	for round := range testseed.Steps(8, 20) {
+	for round := range testseed.Steps(4, 20) {
 		for range 150 {
 			someChange(c.Ctx(), a, rnd, &dirs, &files)
 		}

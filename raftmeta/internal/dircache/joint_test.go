@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/testseed"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 )
@@ -27,7 +28,7 @@ type jointDir struct {
 
 // crowded returns a directory that n clients have jointly.
 func crowded(t *testing.T, n int) *jointDir {
-	j := &jointDir{cluster: began(t, 3, nil)}
+	j := &jointDir{cluster: began(t, testseed.Steps(1, 3), nil)}
 	j.dir = j.tree()
 	for range n {
 		cl, asked := j.reader(attr.Events{})
@@ -94,16 +95,17 @@ func (j *jointDir) requests() (n int64) {
 func TestManyChangeOneDirectory(t *testing.T) { synctest.Test(t, testManyChangeOneDirectory) }
 
 func testManyChangeOneDirectory(t *testing.T) {
-	const clients, each = 4, 1000
+	const each = 1000
+	clients, removed := testseed.Steps(2, 4), testseed.Steps(200, each)
 	j := crowded(t, clients)
-	within := func(what string, do func()) {
+	within := func(what string, files int, do func()) {
 		commands, requests := j.proposals(), j.requests()
 		do()
-		if c, r := j.proposals()-commands, j.requests()-requests; c > clients*each/8 || r > clients*each*5/4 {
-			t.Errorf("%d files %s with %d commands and %d requests", clients*each, what, c, r)
+		if c, r := j.proposals()-commands, j.requests()-requests; c > uint64(files/8) || r > int64(files*5/4) {
+			t.Errorf("%d files %s with %d commands and %d requests", files, what, c, r)
 		}
 	}
-	within("made", func() { j.makeFiles(each) })
+	within("made", clients*each, func() { j.makeFiles(each) })
 	if n := j.clients[0].names.Claims(j.dir); n > each*2/3 {
 		t.Errorf("a client keeps %d claims", n)
 	}
@@ -111,8 +113,8 @@ func testManyChangeOneDirectory(t *testing.T) {
 	if j.clients[0].names.Has(j.dir) {
 		t.Error("a client keeps the directory although it changes nothing")
 	}
-	within("removed", func() {
-		j.inStep(each, func(n, i int) error {
+	within("removed", clients*removed, func() {
+		j.inStep(removed, func(n, i int) error {
 			name := fileOf((n+1)%clients, i)
 			_, err := j.clients[n].Lookup(t.Context(), j.dir, name)
 			if err == nil {
@@ -121,7 +123,7 @@ func testManyChangeOneDirectory(t *testing.T) {
 			return err
 		})
 	})
-	want := lentFiles + 1 + clients*(j.made-each)
+	want := lentFiles + 1 + clients*(j.made-removed)
 	list, _, err := j.clients[0].Readdir(t.Context(), j.dir, 0, 0, false)
 	if a := metatest.Must[attr.Attr](t)(j.clients[0].Getattr(t.Context(), j.dir)); err != nil || len(list) != want || a.Size != int64(want) {
 		t.Errorf("%d entries, and a size of %d, want %d: %v", len(list), a.Size, want, err)
@@ -133,7 +135,7 @@ func TestOneClaimWins(t *testing.T) { synctest.Test(t, testOneClaimWins) }
 
 func testOneClaimWins(t *testing.T) {
 	j := crowded(t, 3)
-	for round := range 8 {
+	for round := range testseed.Steps(3, 8) {
 		var winners atomic.Int64
 		j.inStep(1, func(n, _ int) error {
 			_, err := j.make(j.clients[n], fmt.Sprint("lock", round))
