@@ -7,19 +7,32 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"rfs/internal/testseed"
 )
 
-// science is a program that imports some 1 500 modules, and prints results that need their libraries.
-const science = `
+// A pythonProgram prints results that need the libraries of its packages, and then the directories of these packages.
+type pythonProgram struct{ source, results string }
+
+// arrays imports some 100 modules.
+var arrays = pythonProgram{`
+import numpy
+print(numpy.convolve([1, 2], [1, 1]), numpy.linalg.det(numpy.eye(2)))
+print(numpy.__path__[0])
+`, "[1 3 2] 1.0"}
+
+// science imports some 1 500 modules, from packages with 10^4 files.
+var science = pythonProgram{`
 import numpy, pandas, scipy.signal, scipy.stats, sympy
 x = sympy.Symbol("x")
 print(sympy.diff(x**3, x), pandas.Series([1, 2, 3]).sum(), scipy.stats.norm.cdf(0), scipy.signal.convolve([1, 2], [1, 1]))
 print(*(m.__path__[0] for m in (numpy, pandas, scipy, sympy)))
-`
+`, "3*x**2 6 0.5 [1 3 2]"}
 
-// python installs an environment of 10^4 files on one client as conda does: it copies the packages, and links their files into the
+// python installs an environment on one client as conda does: it copies the packages, and links their files into the
 // environment. Then four other clients start a program from it at once.
 func python(t *testing.T, dir string) {
+	program := testseed.Steps(arrays, science)
 	took := func(what string, f func()) {
 		begin := time.Now()
 		f()
@@ -27,7 +40,7 @@ func python(t *testing.T, dir string) {
 	}
 	// start returns the results of the program, and the directories of its packages.
 	start := func(env string) (results string, packages []string) {
-		out, err := try(t, "/", "env", "PYTHONPATH="+env, "/usr/bin/python3", "-B", "-c", science)
+		out, err := try(t, "/", "env", "PYTHONPATH="+env, "/usr/bin/python3", "-B", "-c", program.source)
 		results, paths, _ := strings.Cut(out, "\n")
 		if err != nil {
 			t.Errorf("python3: %v; scripts/deps.sh test installs its packages\n%s", err, out)
@@ -35,7 +48,7 @@ func python(t *testing.T, dir string) {
 		return results, strings.Fields(paths)
 	}
 	want, packages := start("")
-	if want != "3*x**2 6 0.5 [1 3 2]" {
+	if want != program.results {
 		t.Fatalf("from the local disk: %s", want)
 	}
 	took("`cp -a` of the packages", func() { quiet(t, dir, "cp", append([]string{"-a", "-t", mkdir(t, dir, "pkgs")}, packages...)...) })
@@ -67,7 +80,7 @@ func python(t *testing.T, dir string) {
 	startAll("second start", envs)
 
 	// The readers see a change through the file's other name at once.
-	quiet(t, dir, "sh", "-c", "echo 'print(end=\"changed \")' >>pkgs/sympy/__init__.py")
+	quiet(t, dir, "sh", "-c", "echo 'print(end=\"changed \")' >>pkgs/numpy/__init__.py")
 	if got, _ := start(envs[0]); got != "changed "+want {
 		t.Errorf("after a change the program prints %s", got)
 	}
