@@ -65,8 +65,8 @@ func (s *stream) request(op uint8, n int, off int64) ring.Request {
 func (s *stream) move(op uint8, n int, off int64) (err error) {
 	switch {
 	case s.ring != nil:
-		result, err := s.ring.Do(s.request(op, n, off))
-		return cmp.Or(err, moved(result, n))
+		c, err := s.ring.Do(s.request(op, n, off))
+		return cmp.Or(err, moved(c, n))
 	case op == ring.Write:
 		_, err = s.WriteAt(s.buffer[:n], off)
 	default:
@@ -75,14 +75,14 @@ func (s *stream) move(op uint8, n int, off int64) (err error) {
 	return err
 }
 
-func moved(result int64, want int) error {
+func moved(c ring.Completion, want int) error {
 	switch {
-	case result == int64(want):
+	case c.Result == int64(want):
 		return nil
-	case result < 0 && result > ring.Unbound:
-		return syscall.Errno(-result)
+	case c.Result < 0 && !c.SentBack():
+		return syscall.Errno(-c.Result)
 	}
-	return fmt.Errorf("a request of %d bytes has the result %d", want, result)
+	return fmt.Errorf("a request of %d bytes has the result %d", want, c.Result)
 }
 
 func (s *stream) anyBlock() int64 { return rand.Int64N(s.blocks) * rfs.BlockSize }
@@ -102,7 +102,7 @@ func (s *stream) deep(i int) error {
 	err := s.ring.Wait(ringDepth / 2)
 	for n := 0; n < ringDepth/2 && err == nil; n++ {
 		c, _ := s.ring.Next()
-		err = moved(c.Result, rfs.BlockSize)
+		err = moved(c, rfs.BlockSize)
 	}
 	return err
 }

@@ -18,11 +18,17 @@ const (
 
 // beforeWrite is dropPrivileges for an open file, which remembers that it has none. Writes of root leave the set-ID bits (ids is false).
 func (fs *fileSystem) beforeWrite(c *call, f *file, ids bool) error {
+	return fs.ensureUnprivileged(f, ids, func() error { return fs.dropPrivileges(c, ids) })
+}
+
+// ensureUnprivileged calls check, unless the handle remembers that its file has no capabilities and, with ids, no set-ID bits.
+// If check returns nil, the handle remembers that from then on.
+func (fs *fileSystem) ensureUnprivileged(f *file, ids bool, check func() error) error {
 	now := fs.privileged.Load() + 1
 	if f.noCaps.Load() == now && (!ids || f.noIDs.Load() == now) {
 		return nil
 	}
-	if err := fs.dropPrivileges(c, ids); err != nil {
+	if err := check(); err != nil {
 		return err
 	}
 	f.noCaps.Store(now)

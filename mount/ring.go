@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"syscall"
@@ -117,10 +118,10 @@ func (rs *rings) Write(ctx context.Context, by hub.Program, op *hub.Op) {
 }
 
 func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
-	if privileged, err := rs.isPrivileged(c, f); err != nil {
-		return -int64(c.status(err))
-	} else if privileged {
+	if err := rs.fs.ensureUnprivileged(f, true, func() error { return rs.refusePrivileged(c) }); errors.Is(err, errPrivileged) {
 		return ring.Privileged
+	} else if err != nil {
+		return -int64(c.status(err))
 	}
 	n, err := f.WriteAt(c, p, off)
 	rs.fs.recent.noteChange(c.node)
@@ -133,19 +134,16 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 	return int64(n) // the program hears of an error when it writes the rest
 }
 
-// isPrivileged reports whether a file has set-ID bits or capabilities. The handle remembers that it has none, as in beforeWrite.
-func (rs *rings) isPrivileged(c *call, f *file) (bool, error) {
-	now := rs.fs.privileged.Load() + 1
-	if f.noCaps.Load() == now && f.noIDs.Load() == now {
-		return false, nil
+var errPrivileged = errors.New("the file has set-ID bits or capabilities")
+
+// refusePrivileged returns errPrivileged if that is true of the call's file.
+func (rs *rings) refusePrivileged(c *call) error {
+	if _, err := rs.fs.c.Getxattr(c, node(c.node), capName); !errors.Is(err, rfs.ErrNoAttr) {
+		return cmp.Or(err, errPrivileged)
 	}
-	if _, err := rs.fs.c.Getxattr(c, f.Inode(), capName); !errors.Is(err, rfs.ErrNoAttr) {
-		return true, err
+	a, err := rs.fs.c.Getattr(c, node(c.node))
+	if err == nil && a.Mode&(setUID|setGID) != 0 {
+		return errPrivileged
 	}
-	if a, err := rs.fs.c.Getattr(c, f.Inode()); err != nil || a.Mode&(setUID|setGID) != 0 {
-		return true, err
-	}
-	f.noCaps.Store(now)
-	f.noIDs.Store(now)
-	return false, nil
+	return err
 }

@@ -42,9 +42,9 @@ func (w *shortWay) bind(fd int) uint32 {
 
 func (w *shortWay) do(op uint8, file uint32, n int, off int64) int64 {
 	w.t.Helper()
-	result, err := w.ring.Do(ring.Request{Op: op, File: file, Region: w.region.ID, Length: uint32(n), Offset: uint64(off)})
+	done, err := w.ring.Do(ring.Request{Op: op, File: file, Region: w.region.ID, Length: uint32(n), Offset: uint64(off)})
 	check(w.t, err)
-	return result
+	return done.Result
 }
 
 // write wants a write to have a result.

@@ -73,7 +73,7 @@ func (l *lane) run(ios []IO) []IO {
 		l.Submit()
 		err := l.Wait(n)
 		for c, ok := l.Next(); ok; c, ok = l.Next() {
-			l.complete(&ios[l.slots[c.Tag].io], c.Tag, c.Result)
+			l.complete(&ios[l.slots[c.Tag].io], c)
 		}
 		if err != nil {
 			l.abandon(ios)
@@ -154,27 +154,27 @@ func (l *lane) add(x *IO, s *slot) {
 }
 
 // complete takes the result of a request, and adds the next one of its IO or ends that.
-func (l *lane) complete(x *IO, tag uint64, result int64) {
-	s := &l.slots[tag]
-	if l.advance(x, s, result) {
+func (l *lane) complete(x *IO, c ring.Completion) {
+	s := &l.slots[c.Tag]
+	if l.advance(x, s, c) {
 		s.request.Flags = 0
 		l.add(x, s)
 		return
 	}
-	if s.busy, l.free = false, append(l.free, tag); s.window != nil {
+	if s.busy, l.free = false, append(l.free, c.Tag); s.window != nil {
 		l.staged--
 	}
 }
 
 // advance reports whether the IO needs another request.
-func (l *lane) advance(x *IO, s *slot, result int64) bool {
-	switch {
+func (l *lane) advance(x *IO, s *slot, c ring.Completion) bool {
+	switch result := c.Result; {
 	case result == ring.Unbound && !s.rebound:
 		if s.request.File, s.rebound = l.of.bindingOf(x.File, s.request.File).number, true; s.request.File != 0 {
 			return true
 		}
 		x.byKernel()
-	case result <= ring.Unbound || result == 0 && x.Write:
+	case c.SentBack() || result == 0 && x.Write:
 		x.byKernel()
 	case result < 0:
 		x.fail(syscall.Errno(-result))

@@ -23,6 +23,7 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/hostfuse"
 	"rfs/internal/hostmem"
+	"rfs/internal/syscalls"
 	"rfs/internal/version"
 	"rfs/node"
 	"rfs/verbs/discover"
@@ -113,10 +114,7 @@ func (f *Facts) examineMounts() {
 	for _, point := range f.Mounts {
 		f.DeadMounts[point] = fmt.Sprint("it has not answered for ", mountTimeout)
 		go func() {
-			var err error = unix.EINTR
-			for errors.Is(err, unix.EINTR) {
-				err = unix.Statfs(point, new(unix.Statfs_t))
-			}
+			err := syscalls.Again(func() error { return unix.Statfs(point, new(unix.Statfs_t)) })
 			if errors.Is(err, unix.EACCES) { // the mount of another user
 				err = nil
 			}

@@ -80,6 +80,9 @@ const (
 	Privileged                // the file has set-ID bits or capabilities, and the kernel knows whether this write clears them
 )
 
+// SentBack reports whether the result tells the program to use the system call.
+func (c Completion) SentBack() bool { return c.Result <= Unbound }
+
 // Header is the first part of a ring. Each side writes a cache line of its own, but for the flags by which they wake each other.
 type Header struct {
 	Submitted, WakeAt, Waiting atomic.Uint32

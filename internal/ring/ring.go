@@ -72,12 +72,12 @@ func (r *Ring) Next() (c Completion, ok bool) {
 	return c, ok
 }
 
-// Do submits one request to a ring that has no others, and returns its result.
-func (r *Ring) Do(q Request) (int64, error) {
+// Do submits one request to a ring that has no others, and returns its completion.
+func (r *Ring) Do(q Request) (Completion, error) {
 	q.Flags |= Last
 	r.Add(q)
 	r.Submit()
 	err := r.Wait(1)
 	c, _ := r.Next()
-	return c.Result, err
+	return c, err
 }

@@ -49,9 +49,9 @@ func (c *caller) bind(fd, length int) (file uint32, ok bool) {
 func (c *caller) writeAt(fd int, b []byte, off int64) (int, error) {
 	if file, ok := c.bind(fd, len(b)); ok {
 		w := c.way
-		result, err := w.ring.Do(ring.Request{Op: ring.Write, File: file, Region: w.region.ID, Offset: uint64(off), Length: uint32(copy(w.region.Bytes, b))})
-		if err == nil && result > ring.Unbound {
-			return outcomeOf(result)
+		done, err := w.ring.Do(ring.Request{Op: ring.Write, File: file, Region: w.region.ID, Offset: uint64(off), Length: uint32(copy(w.region.Bytes, b))})
+		if err == nil && !done.SentBack() {
+			return outcomeOf(done.Result)
 		}
 	}
 	return unix.Pwrite(fd, b, off)
@@ -74,12 +74,14 @@ func (c *caller) readAt(fd int, b []byte, off int64) (int, error) {
 		c.way = nil
 		return unix.Pread(fd, b, off)
 	}
+	sentBack := false
 	for done, ok := w.ring.Next(); ok; done, ok = w.ring.Next() {
-		results[done.Tag] = done.Result
+		results[done.Tag], sentBack = done.Result, sentBack || done.SentBack()
 	}
-	if worst := slices.Min(results); worst <= ring.Unbound {
+	if sentBack {
 		return unix.Pread(fd, b, off)
-	} else if worst < 0 {
+	}
+	if worst := slices.Min(results); worst < 0 {
 		return outcomeOf(worst)
 	}
 	n := 0

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/ring"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -32,12 +33,9 @@ const (
 	probeMin, probeMax = 50 * time.Millisecond, time.Second
 )
 
-// READs of up to smallRead bytes are measured apart from longer ones.
-const smallRead = 64 << 10
-
-// sizeClass returns the index of a pace for READs of n bytes.
+// sizeClass returns the index of a pace for READs of n bytes: short ones are measured apart from longer ones.
 func sizeClass(n uint32) int {
-	if n > smallRead {
+	if n > ring.ShortRead {
 		return 1
 	}
 	return 0

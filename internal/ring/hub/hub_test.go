@@ -110,7 +110,7 @@ func newProgram(t testing.TB, h *Hub, f File) *program {
 
 func (p *program) want(t testing.TB, q ring.Request, want int64) {
 	t.Helper()
-	if got, err := p.ring.Do(q); got != want || err != nil {
+	if got, err := p.ring.Do(q); got.Result != want || err != nil {
 		t.Fatalf("%+v: result %d, %v; want %d", q, got, err, want)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"rfs/internal/syscalls"
 )
 
 // A gate bounds how many peers are unauthenticated at once. While it is full, a newcomer
@@ -65,7 +65,7 @@ func (g *gate) leave(n *newcomer) {
 // source returns the key by which the gate counts a peer.
 func source(nc net.Conn) string {
 	if uc, ok := nc.(*net.UnixConn); ok {
-		if c := peerCred(uc); c != nil {
+		if c, err := syscalls.Peer(uc); err == nil {
 			return strconv.Itoa(int(c.Uid))
 		}
 		return "unix"
@@ -81,18 +81,4 @@ func source(nc net.Conn) string {
 		}
 	}
 	return at.String()
-}
-
-// peerCred returns the process and the user that connected, as the kernel knows them, or nil.
-func peerCred(uc *net.UnixConn) (cred *unix.Ucred) {
-	raw, err := uc.SyscallConn()
-	if err != nil {
-		return nil
-	}
-	_ = raw.Control(func(fd uintptr) {
-		if c, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			cred = c
-		}
-	})
-	return cred
 }

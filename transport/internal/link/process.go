@@ -8,6 +8,8 @@ import (
 	"runtime"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/syscalls"
 )
 
 // A process is the peer on a Unix socket, whose memory this process may read.
@@ -25,8 +27,8 @@ type process struct {
 
 // peerProcess returns the peer on uc, or nil if this process must not or cannot read its memory.
 func peerProcess(uc *net.UnixConn) *process {
-	cred := peerCred(uc)
-	if cred == nil || cred.Pid <= 0 || int(cred.Uid) != os.Geteuid() {
+	cred, err := syscalls.Peer(uc)
+	if err != nil || cred.Pid <= 0 || int(cred.Uid) != os.Geteuid() {
 		return nil
 	}
 	pin, err := peerPIDFD(uc)
