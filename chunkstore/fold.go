@@ -2,10 +2,10 @@ package chunkstore
 
 import (
 	"fmt"
-	"sync"
 	"unsafe"
 
 	"rfs"
+	"rfs/internal/invariants"
 	"rfs/internal/vfs"
 )
 
@@ -48,7 +48,7 @@ func (s *Store) FoldLocal(key rfs.ShardKey, v Version) error {
 }
 
 // payloads has aligned buffers of MaxPayload bytes, for folds, checks and recovery.
-var payloads = sync.Pool{New: func() any { b := alignedBytes(MaxPayload); return &b }}
+var payloads = invariants.Pool{New: func() any { b := alignedBytes(MaxPayload); return &b }}
 
 // alignedBytes returns n bytes of memory aligned for O_DIRECT.
 func alignedBytes(n int) []byte {

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"sync"
 	"syscall"
 	"unsafe"
 
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/invariants"
 )
 
 // A device is the kernel's end of a mount, /dev/fuse: the workers read requests from it and write answers to it.
@@ -34,7 +34,7 @@ type device struct {
 	caps uint64 // abilities of the kernel, fuse.CAP_...
 
 	crew
-	large sync.Pool // *[largeSize]byte
+	large invariants.Pool // *[largeSize]byte
 }
 
 const (

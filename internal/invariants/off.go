@@ -5,5 +5,10 @@
 // the checks cost nothing in other builds.
 package invariants
 
+import "sync"
+
 // Enabled is false: the costly checks are compiled out.
 const Enabled = false
+
+// A Pool is a sync.Pool for large buffers.
+type Pool = sync.Pool
