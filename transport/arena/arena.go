@@ -347,8 +347,6 @@ func (x *buf) Release() {
 	x.a.mu.Unlock()
 }
 
-var poisoned = bytes.Repeat([]byte{poison}, MinClass)
-
 func fill(b []byte, v byte) {
 	b[0] = v
 	for n := 1; n < len(b); n *= 2 {
@@ -364,7 +362,7 @@ func (x *buf) checkPoison() {
 		return
 	}
 	for off := 0; off < len(x.mem); off += MinClass {
-		if !bytes.Equal(x.mem[off:off+MinClass], poisoned) {
+		if bytes.Count(x.mem[off:off+MinClass], []byte{poison}) != MinClass {
 			panic(fmt.Sprintf("arena: a free buffer of %d bytes was written after its release, near byte %d", len(x.mem), off))
 		}
 	}

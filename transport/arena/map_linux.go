@@ -38,6 +38,9 @@ func mapMemory(n int, huge bool) (mem []byte, isHuge bool, err error) {
 	}
 	base := trim(whole, n)
 	mem = unsafe.Slice((*byte)(base), n)
+	if invariants.Enabled { // tests make thousands of arenas, and touch little of each
+		return mem, false, nil
+	}
 	advice := unix.MADV_NOHUGEPAGE
 	if huge {
 		advice = unix.MADV_HUGEPAGE
