@@ -38,10 +38,10 @@ type inode struct {
 }
 
 const (
-	isOpen    = 1 << iota
-	isWritten // there may be shards of it
-	isCut     // truncations are under way
-	isSeen    // a target has a shard of it
+	isOpen    = 1 << iota // or in the trash: it needs no name
+	isWritten             // there may be shards of it
+	isCut                 // truncations are under way
+	isSeen                // a target has a shard of it
 )
 
 func (n *inode) typ() uint32       { return atomic.LoadUint32(&n.flags) & attr.TypeMask }
@@ -204,6 +204,9 @@ func (n *names) pairs() *state.Pairs {
 				n.addPacked(&i)
 			} else if x.Written() {
 				i.flags |= isWritten
+			}
+			if x.Trashed() {
+				i.flags |= isOpen
 			}
 			if len(x.Trims) > 0 {
 				i.flags |= isCut

@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/client/resume"
 	"rfs/internal/door"
+	"rfs/internal/permit"
 	"rfs/raftmeta/attr"
 )
 
@@ -102,9 +103,9 @@ func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 	if err != nil || dir.Mode&syscall.S_ISVTX != 0 && a.UID != in.Uid && a.UID != dir.UID {
 		return errors.Join(err, rfs.ErrAccess)
 	}
-	want := map[uint32]uint32{unix.O_RDONLY: door.Read, unix.O_WRONLY: door.Write, unix.O_RDWR: door.Read | door.Write}[in.Flags&unix.O_ACCMODE]
+	want := map[uint32]uint32{unix.O_RDONLY: permit.Read, unix.O_WRONLY: permit.Write, unix.O_RDWR: permit.Read | permit.Write}[in.Flags&unix.O_ACCMODE]
 	if in.Flags&unix.O_TRUNC != 0 {
-		want |= door.Write
+		want |= permit.Write
 	}
 	caller, _ := door.Identify(in.Pid)
 	caller.UID, caller.GID = in.Uid, in.Gid // a CREATE has them, also as an idmapped mount maps them

@@ -19,7 +19,7 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, request []
 	var n int
 	var err error
 	if in.Cmd == door.Command {
-		n, err = fs.door.Answer(c, in.Pid, node(in.NodeId), request, answer)
+		n, err = fs.door.Answer(c, in.Pid, node(in.NodeId), request, answer, func() { c.idle = true })
 	} else {
 		n, err = fs.rings.ioctl(c, in, request, answer)
 	}

@@ -40,6 +40,7 @@ type call struct {
 	logged    error      // the fault that the log has with that id
 	interrupt <-chan struct{}
 	anySignal bool // any signal ends it
+	idle      bool // it waits for a change that it watches
 	isFlush   bool
 	byRing    bool                    // a program waits for it, but not in the kernel
 	retry     *retry                  // of the thread, paused; or nil
@@ -118,8 +119,8 @@ func (c *call) count(now time.Time) { c.countOne(now, c.node, c.bytes) }
 // countOne counts a request that has moved some bytes of a node. A call for a batch of reads counts each.
 func (c *call) countOne(now time.Time, id uint64, bytes int) {
 	took := now.Sub(c.began)
-	if c.anySignal {
-		took = 0 // it waited for a lock, which is no load
+	if c.anySignal || c.idle {
+		took = 0 // it waited for a lock or a change, which is no load
 	}
 	uid := c.user()
 	if n := c.fs.usage.of(uid, c.op); c.byRing {

@@ -204,6 +204,8 @@ func (d *Daemon) measureReplica(emit metrics.Emit, st *attr.ReplicaStatus) bool 
 		stats := own.Stats()
 		emit("rfs_meta_long_applies_total", float64(stats.ApplyLong), r)
 		emit("rfs_meta_sparse_packs", float64(stats.Sparse), r)
+		emit("rfs_meta_trash_files", float64(stats.Trash.Files), r)
+		emit("rfs_meta_trash_bytes", float64(stats.Trash.Bytes), r)
 		measureJobs(emit, own.JobLoads())
 		for _, a := range own.FullestQuotas() {
 			emit("rfs_quota_used", a.Full(), a.Name())

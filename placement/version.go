@@ -20,8 +20,10 @@ const (
 	Version2 Version = 2
 	// Version3 adds the state and the messages that are new in the third release.
 	Version3 Version = 3
+	// Version4 adds the names of inodes, the trash, the purge of old files and the streams of changes.
+	Version4 Version = 4
 	// Newest is the highest version that this program understands.
-	Newest = Version3
+	Newest = Version4
 )
 
 // Has reports whether the cluster has reached version v.

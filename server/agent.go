@@ -26,9 +26,10 @@ const (
 //	                                        ended sessions: refuse them
 //	                                        declared down:  fence the target, register it again, and sync it }
 type agent struct {
-	beat   chan struct{} // sends a heartbeat now: a target has failed
-	cursor uint32        // of the last reply: ended sessions up to there are known
-	lease  atomic.Int64
+	beat    chan struct{} // sends a heartbeat now: a target has failed
+	cursor  uint32        // of the last reply: ended sessions up to there are known
+	lease   atomic.Int64
+	freeing atomic.Bool // the last reply said that the trash will give space back
 }
 
 // Start registers the node and its targets, and returns when they serve. The node's
@@ -119,6 +120,7 @@ func (s *Server) heartbeat(ctx context.Context) error {
 		return err
 	}
 	s.agent.cursor = rep.Cursor
+	s.agent.freeing.Store(rep.Freeing)
 	if rep.EndedBelow != 0 {
 		s.ended.reset(rep.EndedBelow, rep.Open)
 	}
@@ -155,7 +157,7 @@ func (s *Server) heartbeat(ctx context.Context) error {
 
 // reportOf returns the state of a target for the heartbeat. A target whose store returns an error fails.
 func (s *Server) reportOf(t *target) attr.TargetReport {
-	r := attr.TargetReport{Target: t.id, Clock: t.newest.Get()}
+	r := attr.TargetReport{Target: t.id, Clock: t.newest.Get(), Starved: t.space.starved.Swap(false)}
 	if t.failed.Load() == nil {
 		var err error
 		if r.Capacity, r.Used, err = t.measureSpace(); err != nil {

@@ -43,6 +43,7 @@ type space struct {
 	usage        atomic.Pointer[chunkstore.Usage] // as of the last heartbeat
 	crowdedSince atomic.Int64                     // other files fill the file system since then; 0: they do not
 	refusedWrite atomic.Bool                      // a write found no space, and waits
+	starved      atomic.Bool                      // a write waits for the trash since the last heartbeat
 	neededUntil  atomic.Int64                     // the other targets cannot spare this one until then
 }
 
@@ -73,11 +74,15 @@ func crowded(u chunkstore.Usage) bool {
 }
 
 // noSpace returns the status of a request for which the target had no space. It is NO-SPACE;
-// or, if other files are the reason and the target may leave, UNAVAILABLE, so that the client waits.
+// or UNAVAILABLE, so that the client waits: if the trash will give space back, or other files are the reason and the target may leave.
 func (s *Server) noSpace(t *target) wire.Status {
 	u, err := t.store.Stat()
 	if err != nil { // the index found no space, which ends the store
 		s.fail(t, err)
+		return wire.StatusUnavailable
+	}
+	if s.agent.freeing.Load() {
+		t.space.starved.Store(true)
 		return wire.StatusUnavailable
 	}
 	if !crowded(u) || t.age() < t.space.neededUntil.Load() {

@@ -32,7 +32,7 @@ var layers = [][]string{
 	{"rfs/transport/tcp"},
 	{"rfs/rdma/..."},
 	{"rfs/erasure/...", "rfs/placement/..."},
-	{"rfs/raftmeta/...", "rfs/chunkstore/..."},
+	{"rfs/raftmeta/...", "rfs/internal/permit", "rfs/chunkstore/..."},
 	{"rfs/client/internal/work", "rfs/client/internal/counts", "rfs/client/internal/stripebuf"},
 	{"rfs/client/internal/stripeio", "rfs/client/internal/targettest"},
 	{"rfs/client/internal/cache"},
@@ -46,9 +46,9 @@ var layers = [][]string{
 	{"rfs/node/health"},
 	{"rfs/internal/overview"},
 	{"rfs/node/..."},
-	{"rfs/internal/door/..."},
+	{"rfs/internal/door/...", "rfs/internal/subtree"},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
-	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/librfs/test"},
+	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/librfs/test"},
 	{"rfs/internal/admin"},
 	{"rfs/internal/mountd", "rfs/internal/doctor"},
 	{"rfs/internal/staging", "rfs/internal/demo"},
@@ -57,7 +57,7 @@ var layers = [][]string{
 
 // rooms are the packages of raftmeta, lowest first: each may import those before it.
 var rooms = []string{
-	"rfs/raftmeta/metapb", "rfs/raftmeta/attr", "rfs/raftmeta/codec", "rfs/raftmeta/locks", "rfs/raftmeta/metatest",
+	"rfs/raftmeta/metapb", "rfs/raftmeta/attr", "rfs/internal/permit", "rfs/raftmeta/codec", "rfs/raftmeta/locks", "rfs/raftmeta/metatest",
 	"rfs/raftmeta/internal/group", "rfs/raftmeta/state", "rfs/raftmeta/internal/keeper", "rfs/raftmeta/replica",
 	"rfs/raftmeta/internal/remote", "rfs/raftmeta/internal/dircache", "rfs/raftmeta/session", "rfs/raftmeta",
 }

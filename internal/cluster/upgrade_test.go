@@ -29,7 +29,7 @@ var releases = filepath.SplitList(os.Getenv("RFS_RELEASED"))
 
 // buildReleases returns what becomes releases.
 func buildReleases() (folders []string, err error) {
-	for v := placement.Version1; v < placement.Newest; v++ {
+	for v := placement.Version1; v <= placement.Version2; v++ {
 		cmd := exec.Command("../../scripts/released.sh", "build", fmt.Sprint(v))
 		cmd.Stderr = os.Stderr
 		out, err := cmd.Output()

@@ -7,22 +7,14 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/permit"
 )
-
-// A Caller has the ids by which a thread accesses files, as the mount's user namespace numbers them.
-type Caller struct {
-	UID, GID uint32
-	Groups   []uint32
-
-	caps uint64 // effective, in the thread's own user namespace
-	// Capabilities count only for files whose user and group that namespace has. nil: it has all.
-	uids, gids idMap
-}
 
 // Identify looks a thread up in /proc. It reports false for one in a pid namespace that this process does not see.
 //
 // The thread must be waiting for the answer to a request: until then it cannot end, not even by SIGKILL, so that its number is not used again.
-func Identify(tid uint32) (c Caller, ok bool) {
+func Identify(tid uint32) (c permit.Caller, ok bool) {
 	if tid == 0 || !OwnProc() {
 		return c, false
 	}
@@ -37,15 +29,15 @@ func Identify(tid uint32) (c Caller, ok bool) {
 		case "Groups":
 			c.Groups = numbers(value)
 		case "CapEff":
-			c.caps, _ = strconv.ParseUint(strings.TrimSpace(value), 16, 64)
+			c.Caps, _ = strconv.ParseUint(strings.TrimSpace(value), 16, 64)
 		}
 	}
 	if len(uids) != 4 || len(gids) != 4 { // real, effective, saved, and that for files
-		return Caller{}, false
+		return permit.Caller{}, false
 	}
 	c.UID, c.GID = uids[3], gids[3]
-	if c.caps != 0 {
-		c.uids, c.gids = readIDMap(tid, "uid_map"), readIDMap(tid, "gid_map")
+	if c.Caps != 0 {
+		c.UIDs, c.GIDs = readIDMap(tid, "uid_map"), readIDMap(tid, "gid_map")
 	}
 	return c, true
 }
@@ -68,11 +60,8 @@ func numbers(text string) []uint32 {
 	return all
 }
 
-// An idMap has three numbers for each range of ids of a user namespace: the first inside, the first outside, and how many.
-type idMap []uint32
-
 // readIDMap returns nil for a thread in this process's namespace, whose map speaks of the namespace around both.
-func readIDMap(tid uint32, name string) idMap {
+func readIDMap(tid uint32, name string) permit.IDMap {
 	theirs, _ := os.ReadFile(procFile(tid, name))
 	ours, _ := os.ReadFile("/proc/self/" + name) // a kernel without user namespaces has neither
 	if string(theirs) == string(ours) {
@@ -81,19 +70,11 @@ func readIDMap(tid uint32, name string) idMap {
 	return numbers(string(theirs))
 }
 
-func (m idMap) has(id uint32) bool {
-	for r := m; len(r) >= 3; r = r[3:] {
-		if id >= r[1] && id-r[1] < r[2] {
-			return true
-		}
-	}
-	return m == nil
-}
-
 // A view says how a process sees a file system.
 type view struct {
 	fsType   string // empty: it has no mount of it
 	idmapped bool   // one of its mounts maps ids
+	readOnly bool   // one of its mounts is read-only
 }
 
 // viewOf reads a mountinfo file (proc_pid_mountinfo(5)).
@@ -106,6 +87,7 @@ func viewOf(mountinfo string, dev uint64) (v view, err error) {
 		if f := strings.Split(left, " "); len(f) >= 6 && f[2] == device {
 			v.fsType, _, _ = strings.Cut(right, " ")
 			v.idmapped = v.idmapped || strings.Contains(f[5], "idmapped")
+			v.readOnly = v.readOnly || strings.HasPrefix(f[5]+",", "ro,")
 		}
 	}
 	return v, err

@@ -1,5 +1,5 @@
-// Package door lets users without a cluster key question their mount. It owns both ends of that exchange, the identity
-// of a caller (caller.go), and the check of modes, ACLs and sticky bits (permit.go).
+// Package door lets users without a cluster key question their mount. It owns both ends of that exchange, and the identity
+// of a caller (caller.go).
 //
 //	rfs du DIR                        kernel                        mount
 //	Client.Open(DIR) ---- open(2) --> resolves the path, and

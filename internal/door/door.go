@@ -11,8 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/permit"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 )
 
 const (
@@ -65,7 +67,7 @@ const pageWork = 1024
 
 // Files is the client of a mount.
 type Files interface {
-	Xattrs
+	permit.Xattrs
 	Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
 	Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
 	ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
@@ -79,6 +81,8 @@ type Meta interface {
 	Accounts(ctx context.Context) ([]attr.Account, error)
 	Limited(of attr.Accounts) attr.Accounts
 	Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
+	AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error)
+	ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
 }
 
 // A Door is the mount's end. Its methods may be called from any goroutine.
@@ -98,8 +102,9 @@ func New(files Files, meta Meta, net Network) *Door {
 // SetDevice tells the door the device number of the mount. Until then it refuses all callers.
 func (d *Door) SetDevice(dev uint64) { d.dev.Store(dev) }
 
-// Answer carries out the ioctl of a thread that has an inode open. It returns the length of the answer in out.
-func (d *Door) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out []byte) (int, error) {
+// Answer carries out the ioctl of a thread that has an inode open. It returns the length of the answer in out. It calls idles if the
+// request waits for something to happen, so that its time is no sign of a slow cluster.
+func (d *Door) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out []byte, idles func()) (int, error) {
 	clear(out) // the kernel copies all of it, and it has the bytes of earlier requests
 	if d.meta == nil {
 		return 0, unix.ENOTTY
@@ -114,7 +119,7 @@ func (d *Door) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out 
 	}
 	v, err := d.begin(ctx, tid, ino)
 	if err == nil {
-		v.opened = ino
+		v.opened, v.idles = ino, idles
 		v.at, err = v.walk(m.Below)
 	}
 	if err != nil {
@@ -137,9 +142,11 @@ type visit struct {
 	ctx context.Context
 	// caller is nil if the mount cannot tell the ids: the thread is outside the mount's pid namespace, or may have come through
 	// an idmapped mount. The kernel tells neither the mount nor the map.
-	caller *Caller
-	opened rfs.InodeID // the caller has it open for reading
-	at     attr.Attr   // the inode that the request is about
+	caller   *permit.Caller
+	readOnly bool // the caller has a read-only mount of the file system
+	idles    func()
+	opened   rfs.InodeID // the caller has it open for reading
+	at       attr.Attr   // the inode that the request is about
 }
 
 func (d *Door) begin(ctx context.Context, tid uint32, ino rfs.InodeID) (v *visit, err error) {
@@ -149,7 +156,7 @@ func (d *Door) begin(ctx context.Context, tid uint32, ino rfs.InodeID) (v *visit
 		if sees.fsType == "" { // chroot(2) can hide a mount that maps ids
 			return nil, rfs.ErrAccess
 		}
-		if !sees.idmapped {
+		if v.readOnly = sees.readOnly; !sees.idmapped {
 			v.caller = &c
 		}
 	}
@@ -163,12 +170,12 @@ func (v *visit) may(a *attr.Attr, want uint32) error {
 	case v.caller != nil:
 		return v.caller.May(v.ctx, v.files, a, want)
 	case a.Inode == v.opened:
-		return anyoneMay(v.ctx, v.files, a, Read, want)
+		return permit.AnyoneMay(v.ctx, v.files, a, permit.Read, want)
 	}
-	return anyoneMay(v.ctx, v.files, a, 0, want)
+	return permit.AnyoneMay(v.ctx, v.files, a, 0, want)
 }
 
-func (v *visit) owns(a *attr.Attr) bool { return v.caller != nil && v.caller.owns(a) }
+func (v *visit) owns(a *attr.Attr) bool { return v.caller != nil && v.caller.Owns(a) }
 
 // walk goes down from at, as far as the caller may. It follows no symbolic link.
 func (v *visit) walk(names [][]byte) (at attr.Attr, err error) {
@@ -181,7 +188,7 @@ func (v *visit) walk(names [][]byte) (at attr.Attr, err error) {
 		if !at.IsDir() {
 			return at, rfs.ErrNotDir
 		}
-		if err = v.may(&at, Search); err != nil {
+		if err = v.may(&at, permit.Search); err != nil {
 			return at, err
 		}
 		if at, err = v.files.Lookup(v.ctx, at.Inode, name); err != nil {

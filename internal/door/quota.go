@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/permit"
 	"rfs/raftmeta/attr"
 )
 
@@ -52,7 +53,7 @@ func (v *visit) maySeeQuota(a *attr.Attr) error {
 	if !a.IsDir() || v.owns(a) {
 		return nil
 	}
-	return v.may(a, Search)
+	return v.may(a, permit.Search)
 }
 
 // show returns an account without what it says of directories above.

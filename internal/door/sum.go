@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/permit"
 	"rfs/raftmeta/attr"
 )
 
@@ -75,10 +76,10 @@ func (v *visit) sum(args sumArgs) (s partialSum, err error) {
 
 // mayList checks what `ls -l` needs. The kernel checks the two apart, and different entries of an ACL may grant them.
 func (v *visit) mayList(dir *attr.Attr) error {
-	if err := v.may(dir, Read); err != nil {
+	if err := v.may(dir, permit.Read); err != nil {
 		return err
 	}
-	return v.may(dir, Search)
+	return v.may(dir, permit.Search)
 }
 
 // counted returns what the quota of the place and those below it count. It reports false unless all of them are the caller's, and complete.

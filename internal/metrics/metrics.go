@@ -99,6 +99,8 @@ var families = []family{
 	{"rfs_meta_inodes", "Files, directories, links.", gauge, []string{"replica"}},
 	{"rfs_meta_purge_queue", "Removed files whose shards are still to be deleted.", gauge, []string{"replica"}},
 	{"rfs_meta_sparse_packs", "Packs of small files that are under half full. They are rewritten after a minute.", gauge, []string{"replica"}},
+	{"rfs_meta_trash_files", "Removed names that can be restored.", gauge, []string{"replica"}},
+	{"rfs_meta_trash_bytes", "Sizes of their files when they were removed. A file counts for each of its names.", gauge, []string{"replica"}},
 	{"rfs_meta_long_applies_total", "Times that metadata commands kept all others waiting for more than 20 ms.", counter, []string{"replica"}},
 	{"rfs_degraded_slots", "Slots with a member that is down or syncing. From the metadata leader, as the next two.", gauge, []string{"replica"}},
 	{"rfs_rebuild_shards", "Shards of slots that were on lost targets: left, of which moving, stuck (no target can take them) or short (too few members are up).", gauge, []string{"replica", "state"}},

@@ -64,17 +64,18 @@ func (o *op) String() string {
 
 // A history has the calls of all clients, in one order of all beginnings and returns.
 type history struct {
-	mu    sync.Mutex
-	began time.Time
-	seq   int64
-	ids   uint32
-	ops   []*op
-	names []*nameOp
-	made  []*madeOp
-	holds []*holdOp
-	small []rfs.InodeID // small files that must be there (small.go)
-	links sync.Map      // how many names each of them was given, if several
-	sizes sync.Map      // by inode, the bytes that a file was last filled with
+	mu           sync.Mutex
+	began        time.Time
+	seq          int64
+	ids          uint32
+	ops          []*op
+	names        []*nameOp
+	made         []*madeOp
+	holds        []*holdOp
+	small        []rfs.InodeID        // small files that must be there (small.go)
+	removedSmall map[rfs.InodeID]bool // that were among them
+	links        sync.Map             // how many names each of them was given, if several
+	sizes        sync.Map             // by inode, the bytes that a file was last filled with
 
 	deaths map[string]int64 // when each client was killed last
 }

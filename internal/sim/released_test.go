@@ -15,7 +15,7 @@ import (
 
 // addReleases adds the code of the earlier releases to the binary of the seeds. It reports false if git does not have them.
 func addReleases(t *testing.T, dir string, overlay map[string]string) bool {
-	for v := placement.Version1; v < placement.Newest; v++ {
+	for v := placement.Version1; v <= placement.Version2; v++ {
 		out, err := exec.CommandContext(t.Context(), "../../scripts/released.sh", "source", fmt.Sprint(v)).Output()
 		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 3 {
 			t.Logf("clusters cannot begin with an earlier release: %s", exit.Stderr)

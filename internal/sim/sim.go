@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"rfs"
 	"rfs/placement"
 )
 
@@ -18,7 +19,7 @@ import (
 func run(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.Version, log *slog.Logger) uint64 {
 	c := newCluster(ctx, t, seed, b, born, log)
 	defer c.close()
-	h := &history{began: time.Now(), deaths: map[string]int64{}}
+	h := &history{began: time.Now(), deaths: map[string]int64{}, removedSmall: map[rfs.InodeID]bool{}}
 	if err := c.run(ctx, h); err != nil {
 		t.Error(err)
 	} else if err := h.check(); err != nil {
@@ -41,6 +42,10 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 			return err
 		}
 	}
+	past, err := c.beginPast(ctx)
+	if err != nil {
+		return err
+	}
 	newWorker := func(name string, i int, noCache bool) *worker {
 		return &worker{c: c, h: h, name: name, rng: c.rand(100 + i), ids: ids, number: i, noCache: noCache}
 	}
@@ -62,6 +67,9 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	h.endUnsure()
 	before, err := newWorker("reader", clients, false).readAll(ctx)
 	if err != nil {
+		return err
+	}
+	if err := c.endPast(ctx, past, newWorker("restorer", clients, false)); err != nil {
 		return err
 	}
 	if err := c.deleted(ctx); err != nil {

@@ -60,7 +60,7 @@ func TestSeeds(t *testing.T) {
 	}
 	testAll(t, bin, *seedsFlag)
 	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
-	for v := placement.Version1; v < placement.Newest; v++ {
+	for v := placement.Version1; v <= placement.Version2; v++ {
 		t.Run(fmt.Sprint("release ", v), func(t *testing.T) { testMixed(t, bin, v, hasReleased) })
 	}
 	if testing.Short() { // the search for a planted bug takes up to 200 seeds

@@ -29,6 +29,9 @@ func (w *worker) makeSmall(ctx context.Context) error {
 	h, dir := w.h, w.c.dirs[2]
 	h.mu.Lock()
 	keep := slices.DeleteFunc(slices.Clone(h.small), func(rfs.InodeID) bool { return w.rng.IntN(5) < 3 })
+	for _, ino := range h.small {
+		h.removedSmall[ino] = !slices.Contains(keep, ino)
+	}
 	h.small = keep
 	h.mu.Unlock()
 	all, _, err := w.m.ReadDir(ctx, dir, 0, 0, false)

@@ -25,6 +25,8 @@ type TargetReport struct {
 	Detail string
 	// Clock is the highest reading in a tag that the target has stored since it started.
 	Clock uint64
+	// Starved says that a write has waited for HeartbeatReply.Freeing since the last report.
+	Starved bool
 }
 
 // HeartbeatReply is the answer to a daemon's heartbeat.
@@ -43,6 +45,8 @@ type HeartbeatReply struct {
 	// Down are targets of the node that are down in the map, or not in it.
 	// RegisterTarget brings them back.
 	Down []rfs.TargetID
+	// Freeing says that the trash will give space back. A write that finds none is to wait.
+	Freeing bool
 }
 
 // PoolSpec is what CreatePool makes. Zero fields take the defaults.

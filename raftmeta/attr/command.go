@@ -60,6 +60,8 @@ func IsPlainRead(q *metapb.Query) bool {
 		return !op.Lookup.GetClaim()
 	case *metapb.Query_Queries:
 		return !slices.ContainsFunc(op.Queries.GetAll(), func(q *metapb.Query) bool { return q.GetQueries() != nil || !IsPlainRead(q) })
+	case *metapb.Query_Subtree:
+		return op.Subtree.GetScan() != nil
 	case *metapb.Query_Getattr, *metapb.Query_Readdir, *metapb.Query_Readlink, *metapb.Query_Getxattr, *metapb.Query_Listxattr:
 		return true
 	}

@@ -213,6 +213,7 @@ type Command struct {
 	Time    int64    `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`       // ns since 1970, the asker's clock
 	Pick    uint64   `protobuf:"varint,6,opt,name=pick,proto3" json:"pick,omitempty"`       // random, drawn by the leader, for the start slot of a file
 	Cleared *Cleared `protobuf:"bytes,7,opt,name=cleared,proto3" json:"cleared,omitempty"`  // the leader fills it in; since version 3
+	Served  int64    `protobuf:"varint,8,opt,name=served,proto3" json:"served,omitempty"`   // ns since 1970, the leader's clock; since version 4
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Command_OpenSession
@@ -262,6 +263,12 @@ type Command struct {
 	//	*Command_EndJob
 	//	*Command_ExtendJob
 	//	*Command_RemoveFiles
+	//	*Command_Subtree
+	//	*Command_AgeRule
+	//	*Command_Expire
+	//	*Command_FreeTrash
+	//	*Command_Tick
+	//	*Command_NoteNames
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -344,6 +351,13 @@ func (x *Command) GetCleared() *Cleared {
 		return x.Cleared
 	}
 	return nil
+}
+
+func (x *Command) GetServed() int64 {
+	if x != nil {
+		return x.Served
+	}
+	return 0
 }
 
 func (x *Command) GetOp() isCommand_Op {
@@ -776,6 +790,60 @@ func (x *Command) GetRemoveFiles() *RemoveFiles {
 	return nil
 }
 
+func (x *Command) GetSubtree() *SubtreeCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Subtree); ok {
+			return x.Subtree
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetAgeRule() *AgeRule {
+	if x != nil {
+		if x, ok := x.Op.(*Command_AgeRule); ok {
+			return x.AgeRule
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetExpire() *Expire {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Expire); ok {
+			return x.Expire
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetFreeTrash() *FreeTrash {
+	if x != nil {
+		if x, ok := x.Op.(*Command_FreeTrash); ok {
+			return x.FreeTrash
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetTick() *Tick {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Tick); ok {
+			return x.Tick
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetNoteNames() *NoteNames {
+	if x != nil {
+		if x, ok := x.Op.(*Command_NoteNames); ok {
+			return x.NoteNames
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -968,6 +1036,30 @@ type Command_RemoveFiles struct {
 	RemoveFiles *RemoveFiles `protobuf:"bytes,75,opt,name=remove_files,json=removeFiles,proto3,oneof"`
 }
 
+type Command_Subtree struct {
+	Subtree *SubtreeCommand `protobuf:"bytes,80,opt,name=subtree,proto3,oneof"`
+}
+
+type Command_AgeRule struct {
+	AgeRule *AgeRule `protobuf:"bytes,81,opt,name=age_rule,json=ageRule,proto3,oneof"`
+}
+
+type Command_Expire struct {
+	Expire *Expire `protobuf:"bytes,82,opt,name=expire,proto3,oneof"`
+}
+
+type Command_FreeTrash struct {
+	FreeTrash *FreeTrash `protobuf:"bytes,83,opt,name=free_trash,json=freeTrash,proto3,oneof"`
+}
+
+type Command_Tick struct {
+	Tick *Tick `protobuf:"bytes,84,opt,name=tick,proto3,oneof"`
+}
+
+type Command_NoteNames struct {
+	NoteNames *NoteNames `protobuf:"bytes,85,opt,name=note_names,json=noteNames,proto3,oneof"`
+}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_EndSession) isCommand_Op() {}
@@ -1061,6 +1153,18 @@ func (*Command_EndJob) isCommand_Op() {}
 func (*Command_ExtendJob) isCommand_Op() {}
 
 func (*Command_RemoveFiles) isCommand_Op() {}
+
+func (*Command_Subtree) isCommand_Op() {}
+
+func (*Command_AgeRule) isCommand_Op() {}
+
+func (*Command_Expire) isCommand_Op() {}
+
+func (*Command_FreeTrash) isCommand_Op() {}
+
+func (*Command_Tick) isCommand_Op() {}
+
+func (*Command_NoteNames) isCommand_Op() {}
 
 // Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
 type Cleared struct {
@@ -1160,6 +1264,43 @@ func (x *ResetClock) GetClock() uint64 {
 	return 0
 }
 
+// NoteNames tells some more of the inodes that are older than version 4 their names.
+type NoteNames struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NoteNames) Reset() {
+	*x = NoteNames{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NoteNames) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NoteNames) ProtoMessage() {}
+
+func (x *NoteNames) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NoteNames.ProtoReflect.Descriptor instead.
+func (*NoteNames) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{5}
+}
+
 type OpenSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1170,7 +1311,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1182,7 +1323,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1195,7 +1336,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *OpenSession) GetName() string {
@@ -1223,7 +1364,7 @@ type EndSession struct {
 
 func (x *EndSession) Reset() {
 	*x = EndSession{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1376,7 @@ func (x *EndSession) String() string {
 func (*EndSession) ProtoMessage() {}
 
 func (x *EndSession) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1389,7 @@ func (x *EndSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSession.ProtoReflect.Descriptor instead.
 func (*EndSession) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EndSession) GetSessions() []uint32 {
@@ -1296,7 +1437,7 @@ type Create struct {
 
 func (x *Create) Reset() {
 	*x = Create{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1308,7 +1449,7 @@ func (x *Create) String() string {
 func (*Create) ProtoMessage() {}
 
 func (x *Create) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1321,7 +1462,7 @@ func (x *Create) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Create.ProtoReflect.Descriptor instead.
 func (*Create) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Create) GetParent() uint64 {
@@ -1427,7 +1568,7 @@ type Made struct {
 
 func (x *Made) Reset() {
 	*x = Made{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1580,7 @@ func (x *Made) String() string {
 func (*Made) ProtoMessage() {}
 
 func (x *Made) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1593,7 @@ func (x *Made) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Made.ProtoReflect.Descriptor instead.
 func (*Made) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Made) GetInode() uint64 {
@@ -1493,7 +1634,7 @@ type Mknod struct {
 
 func (x *Mknod) Reset() {
 	*x = Mknod{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1646,7 @@ func (x *Mknod) String() string {
 func (*Mknod) ProtoMessage() {}
 
 func (x *Mknod) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1659,7 @@ func (x *Mknod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mknod.ProtoReflect.Descriptor instead.
 func (*Mknod) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Mknod) GetParent() uint64 {
@@ -1595,7 +1736,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1748,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1761,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Link) GetInode() uint64 {
@@ -1656,7 +1797,7 @@ type Unlink struct {
 
 func (x *Unlink) Reset() {
 	*x = Unlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1809,7 @@ func (x *Unlink) String() string {
 func (*Unlink) ProtoMessage() {}
 
 func (x *Unlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1822,7 @@ func (x *Unlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unlink.ProtoReflect.Descriptor instead.
 func (*Unlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Unlink) GetParent() uint64 {
@@ -1727,7 +1868,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +1880,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +1893,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Rename) GetParent() uint64 {
@@ -1823,7 +1964,7 @@ type Setattr struct {
 
 func (x *Setattr) Reset() {
 	*x = Setattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +1976,7 @@ func (x *Setattr) String() string {
 func (*Setattr) ProtoMessage() {}
 
 func (x *Setattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +1989,7 @@ func (x *Setattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setattr.ProtoReflect.Descriptor instead.
 func (*Setattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Setattr) GetInode() uint64 {
@@ -1938,7 +2079,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2091,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2104,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Open) GetInode() uint64 {
@@ -1989,7 +2130,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2142,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2155,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Close) GetFiles() []*CloseOne {
@@ -2036,7 +2177,7 @@ type CloseOne struct {
 
 func (x *CloseOne) Reset() {
 	*x = CloseOne{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2189,7 @@ func (x *CloseOne) String() string {
 func (*CloseOne) ProtoMessage() {}
 
 func (x *CloseOne) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2202,7 @@ func (x *CloseOne) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseOne.ProtoReflect.Descriptor instead.
 func (*CloseOne) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CloseOne) GetInode() uint64 {
@@ -2113,7 +2254,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2125,7 +2266,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2138,7 +2279,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Commit) GetInode() uint64 {
@@ -2244,7 +2385,7 @@ type Run struct {
 
 func (x *Run) Reset() {
 	*x = Run{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2256,7 +2397,7 @@ func (x *Run) String() string {
 func (*Run) ProtoMessage() {}
 
 func (x *Run) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2269,7 +2410,7 @@ func (x *Run) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Run.ProtoReflect.Descriptor instead.
 func (*Run) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Run) GetFrom() int64 {
@@ -2307,7 +2448,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2460,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2473,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Filled) GetEnd() int64 {
@@ -2382,7 +2523,7 @@ type Repack struct {
 
 func (x *Repack) Reset() {
 	*x = Repack{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2535,7 @@ func (x *Repack) String() string {
 func (*Repack) ProtoMessage() {}
 
 func (x *Repack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2548,7 @@ func (x *Repack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repack.ProtoReflect.Descriptor instead.
 func (*Repack) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Repack) GetPack() uint64 {
@@ -2442,7 +2583,7 @@ type Moved struct {
 
 func (x *Moved) Reset() {
 	*x = Moved{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2595,7 @@ func (x *Moved) String() string {
 func (*Moved) ProtoMessage() {}
 
 func (x *Moved) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2608,7 @@ func (x *Moved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moved.ProtoReflect.Descriptor instead.
 func (*Moved) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Moved) GetInode() uint64 {
@@ -2503,7 +2644,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2656,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2669,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Place) GetPack() uint64 {
@@ -2562,7 +2703,7 @@ type ReserveAppend struct {
 
 func (x *ReserveAppend) Reset() {
 	*x = ReserveAppend{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2715,7 @@ func (x *ReserveAppend) String() string {
 func (*ReserveAppend) ProtoMessage() {}
 
 func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2728,7 @@ func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveAppend.ProtoReflect.Descriptor instead.
 func (*ReserveAppend) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReserveAppend) GetInode() uint64 {
@@ -2614,7 +2755,7 @@ type TrimDone struct {
 
 func (x *TrimDone) Reset() {
 	*x = TrimDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2626,7 +2767,7 @@ func (x *TrimDone) String() string {
 func (*TrimDone) ProtoMessage() {}
 
 func (x *TrimDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2639,7 +2780,7 @@ func (x *TrimDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimDone.ProtoReflect.Descriptor instead.
 func (*TrimDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TrimDone) GetInode() uint64 {
@@ -2668,7 +2809,7 @@ type Setxattr struct {
 
 func (x *Setxattr) Reset() {
 	*x = Setxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +2821,7 @@ func (x *Setxattr) String() string {
 func (*Setxattr) ProtoMessage() {}
 
 func (x *Setxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +2834,7 @@ func (x *Setxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setxattr.ProtoReflect.Descriptor instead.
 func (*Setxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Setxattr) GetInode() uint64 {
@@ -2734,7 +2875,7 @@ type Removexattr struct {
 
 func (x *Removexattr) Reset() {
 	*x = Removexattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2746,7 +2887,7 @@ func (x *Removexattr) String() string {
 func (*Removexattr) ProtoMessage() {}
 
 func (x *Removexattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2759,7 +2900,7 @@ func (x *Removexattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Removexattr.ProtoReflect.Descriptor instead.
 func (*Removexattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Removexattr) GetInode() uint64 {
@@ -2789,7 +2930,7 @@ type RecallDone struct {
 
 func (x *RecallDone) Reset() {
 	*x = RecallDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2801,7 +2942,7 @@ func (x *RecallDone) String() string {
 func (*RecallDone) ProtoMessage() {}
 
 func (x *RecallDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2814,7 +2955,7 @@ func (x *RecallDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallDone.ProtoReflect.Descriptor instead.
 func (*RecallDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RecallDone) GetInode() uint64 {
@@ -2855,7 +2996,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +3008,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +3021,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HeldLocks) GetHeld() []*LockSpec {
@@ -2903,7 +3044,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2915,7 +3056,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2928,7 +3069,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -2973,7 +3114,7 @@ type Settle struct {
 
 func (x *Settle) Reset() {
 	*x = Settle{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2985,7 +3126,7 @@ func (x *Settle) String() string {
 func (*Settle) ProtoMessage() {}
 
 func (x *Settle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2998,7 +3139,7 @@ func (x *Settle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settle.ProtoReflect.Descriptor instead.
 func (*Settle) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Settle) GetWaitSeq() uint64 {
@@ -3032,7 +3173,7 @@ type SetLayout struct {
 
 func (x *SetLayout) Reset() {
 	*x = SetLayout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3044,7 +3185,7 @@ func (x *SetLayout) String() string {
 func (*SetLayout) ProtoMessage() {}
 
 func (x *SetLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3057,7 +3198,7 @@ func (x *SetLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLayout.ProtoReflect.Descriptor instead.
 func (*SetLayout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetLayout) GetInode() uint64 {
@@ -3089,7 +3230,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3101,7 +3242,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3114,7 +3255,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Delegate) GetInode() uint64 {
@@ -3165,7 +3306,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +3318,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +3331,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Batch) GetCommands() []*Command {
@@ -3227,7 +3368,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3380,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3252,7 +3393,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetQuota) GetInode() uint64 {
@@ -3287,7 +3428,7 @@ type Amount struct {
 
 func (x *Amount) Reset() {
 	*x = Amount{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3440,7 @@ func (x *Amount) String() string {
 func (*Amount) ProtoMessage() {}
 
 func (x *Amount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3453,7 @@ func (x *Amount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Amount.ProtoReflect.Descriptor instead.
 func (*Amount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Amount) GetBytes() int64 {
@@ -3341,7 +3482,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3353,7 +3494,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3366,7 +3507,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Reserve) GetAccount() uint64 {
@@ -3394,7 +3535,7 @@ type CountStep struct {
 
 func (x *CountStep) Reset() {
 	*x = CountStep{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3406,7 +3547,7 @@ func (x *CountStep) String() string {
 func (*CountStep) ProtoMessage() {}
 
 func (x *CountStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3419,7 +3560,7 @@ func (x *CountStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountStep.ProtoReflect.Descriptor instead.
 func (*CountStep) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CountStep) GetInodes() []uint64 {
@@ -3444,7 +3585,7 @@ type LockSpec struct {
 
 func (x *LockSpec) Reset() {
 	*x = LockSpec{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3597,7 @@ func (x *LockSpec) String() string {
 func (*LockSpec) ProtoMessage() {}
 
 func (x *LockSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3610,7 @@ func (x *LockSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSpec.ProtoReflect.Descriptor instead.
 func (*LockSpec) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LockSpec) GetOwner() uint64 {
@@ -3532,7 +3673,7 @@ type Tag struct {
 
 func (x *Tag) Reset() {
 	*x = Tag{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3544,7 +3685,7 @@ func (x *Tag) String() string {
 func (*Tag) ProtoMessage() {}
 
 func (x *Tag) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3557,7 +3698,7 @@ func (x *Tag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tag.ProtoReflect.Descriptor instead.
 func (*Tag) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Tag) GetHlc() uint64 {
@@ -3593,7 +3734,7 @@ type Addr struct {
 
 func (x *Addr) Reset() {
 	*x = Addr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3605,7 +3746,7 @@ func (x *Addr) String() string {
 func (*Addr) ProtoMessage() {}
 
 func (x *Addr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3618,7 +3759,7 @@ func (x *Addr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addr.ProtoReflect.Descriptor instead.
 func (*Addr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Addr) GetNetwork() string {
@@ -3661,7 +3802,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +3814,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +3827,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RegisterNode) GetId() []byte {
@@ -3732,7 +3873,7 @@ type RegisterTarget struct {
 
 func (x *RegisterTarget) Reset() {
 	*x = RegisterTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3744,7 +3885,7 @@ func (x *RegisterTarget) String() string {
 func (*RegisterTarget) ProtoMessage() {}
 
 func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3757,7 +3898,7 @@ func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterTarget.ProtoReflect.Descriptor instead.
 func (*RegisterTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RegisterTarget) GetId() []byte {
@@ -3820,7 +3961,7 @@ type TargetState struct {
 
 func (x *TargetState) Reset() {
 	*x = TargetState{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3832,7 +3973,7 @@ func (x *TargetState) String() string {
 func (*TargetState) ProtoMessage() {}
 
 func (x *TargetState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3845,7 +3986,7 @@ func (x *TargetState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetState.ProtoReflect.Descriptor instead.
 func (*TargetState) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TargetState) GetTargets() [][]byte {
@@ -3878,7 +4019,7 @@ type TargetSpace struct {
 
 func (x *TargetSpace) Reset() {
 	*x = TargetSpace{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +4031,7 @@ func (x *TargetSpace) String() string {
 func (*TargetSpace) ProtoMessage() {}
 
 func (x *TargetSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4044,7 @@ func (x *TargetSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetSpace.ProtoReflect.Descriptor instead.
 func (*TargetSpace) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TargetSpace) GetSpaces() []*Space {
@@ -3924,7 +4065,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +4077,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3949,7 +4090,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Space) GetTarget() []byte {
@@ -3984,7 +4125,7 @@ type SlotSynced struct {
 
 func (x *SlotSynced) Reset() {
 	*x = SlotSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3996,7 +4137,7 @@ func (x *SlotSynced) String() string {
 func (*SlotSynced) ProtoMessage() {}
 
 func (x *SlotSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4009,7 +4150,7 @@ func (x *SlotSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotSynced.ProtoReflect.Descriptor instead.
 func (*SlotSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SlotSynced) GetTarget() []byte {
@@ -4036,7 +4177,7 @@ type TargetsSynced struct {
 
 func (x *TargetsSynced) Reset() {
 	*x = TargetsSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4048,7 +4189,7 @@ func (x *TargetsSynced) String() string {
 func (*TargetsSynced) ProtoMessage() {}
 
 func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4061,7 +4202,7 @@ func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetsSynced.ProtoReflect.Descriptor instead.
 func (*TargetsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TargetsSynced) GetReports() []*SlotSynced {
@@ -4084,7 +4225,7 @@ type SlotEpoch struct {
 
 func (x *SlotEpoch) Reset() {
 	*x = SlotEpoch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4096,7 +4237,7 @@ func (x *SlotEpoch) String() string {
 func (*SlotEpoch) ProtoMessage() {}
 
 func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4109,7 +4250,7 @@ func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotEpoch.ProtoReflect.Descriptor instead.
 func (*SlotEpoch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SlotEpoch) GetSlot() uint32 {
@@ -4162,7 +4303,7 @@ type CreatePool struct {
 
 func (x *CreatePool) Reset() {
 	*x = CreatePool{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4174,7 +4315,7 @@ func (x *CreatePool) String() string {
 func (*CreatePool) ProtoMessage() {}
 
 func (x *CreatePool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4187,7 +4328,7 @@ func (x *CreatePool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePool.ProtoReflect.Descriptor instead.
 func (*CreatePool) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CreatePool) GetName() string {
@@ -4249,7 +4390,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4402,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4274,7 +4415,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DrainTarget) GetTarget() []byte {
@@ -4301,7 +4442,7 @@ type RemoveTarget struct {
 
 func (x *RemoveTarget) Reset() {
 	*x = RemoveTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4313,7 +4454,7 @@ func (x *RemoveTarget) String() string {
 func (*RemoveTarget) ProtoMessage() {}
 
 func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4326,7 +4467,7 @@ func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTarget.ProtoReflect.Descriptor instead.
 func (*RemoveTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RemoveTarget) GetTarget() []byte {
@@ -4352,7 +4493,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4364,7 +4505,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4377,7 +4518,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RemoveNode) GetNode() []byte {
@@ -4397,7 +4538,7 @@ type MoveSlots struct {
 
 func (x *MoveSlots) Reset() {
 	*x = MoveSlots{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4550,7 @@ func (x *MoveSlots) String() string {
 func (*MoveSlots) ProtoMessage() {}
 
 func (x *MoveSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4422,7 +4563,7 @@ func (x *MoveSlots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlots.ProtoReflect.Descriptor instead.
 func (*MoveSlots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *MoveSlots) GetMoves() []*Move {
@@ -4445,7 +4586,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4457,7 +4598,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4470,7 +4611,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Move) GetPool() uint32 {
@@ -4520,7 +4661,7 @@ type Maintenance struct {
 
 func (x *Maintenance) Reset() {
 	*x = Maintenance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4532,7 +4673,7 @@ func (x *Maintenance) String() string {
 func (*Maintenance) ProtoMessage() {}
 
 func (x *Maintenance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4545,7 +4686,7 @@ func (x *Maintenance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
 func (*Maintenance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Maintenance) GetNode() []byte {
@@ -4582,7 +4723,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4594,7 +4735,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4607,7 +4748,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -4661,7 +4802,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4673,7 +4814,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4686,7 +4827,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -4762,7 +4903,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4774,7 +4915,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4787,7 +4928,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -4808,7 +4949,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4820,7 +4961,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4833,7 +4974,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -4867,7 +5008,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4879,7 +5020,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4892,7 +5033,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -4921,7 +5062,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4933,7 +5074,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4946,7 +5087,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -4998,6 +5139,7 @@ type Query struct {
 	//	*Query_Untouched
 	//	*Query_ListOwners
 	//	*Query_Queries
+	//	*Query_Subtree
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5005,7 +5147,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5017,7 +5159,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5030,7 +5172,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -5250,6 +5392,15 @@ func (x *Query) GetQueries() *Queries {
 	return nil
 }
 
+func (x *Query) GetSubtree() *SubtreeQuery {
+	if x != nil {
+		if x, ok := x.Op.(*Query_Subtree); ok {
+			return x.Subtree
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5338,6 +5489,10 @@ type Query_Queries struct {
 	Queries *Queries `protobuf:"bytes,76,opt,name=queries,proto3,oneof"` // since version 3
 }
 
+type Query_Subtree struct {
+	Subtree *SubtreeQuery `protobuf:"bytes,80,opt,name=subtree,proto3,oneof"`
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5380,6 +5535,8 @@ func (*Query_ListOwners) isQuery_Op() {}
 
 func (*Query_Queries) isQuery_Op() {}
 
+func (*Query_Subtree) isQuery_Op() {}
+
 // Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
 // The last ones are missing if the listings before them have used up the bytes of one.
 type Queries struct {
@@ -5391,7 +5548,7 @@ type Queries struct {
 
 func (x *Queries) Reset() {
 	*x = Queries{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5403,7 +5560,7 @@ func (x *Queries) String() string {
 func (*Queries) ProtoMessage() {}
 
 func (x *Queries) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5416,7 +5573,7 @@ func (x *Queries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queries.ProtoReflect.Descriptor instead.
 func (*Queries) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Queries) GetAll() []*Query {
@@ -5436,7 +5593,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5448,7 +5605,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5461,7 +5618,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -5482,7 +5639,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5494,7 +5651,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5507,7 +5664,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -5541,7 +5698,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5553,7 +5710,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5566,7 +5723,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -5628,7 +5785,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5640,7 +5797,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5653,7 +5810,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -5680,7 +5837,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5692,7 +5849,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5705,7 +5862,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -5729,7 +5886,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5741,7 +5898,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5754,7 +5911,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -5802,7 +5959,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +5971,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +5984,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Claim) GetName() []byte {
@@ -5855,7 +6012,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5867,7 +6024,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5880,7 +6037,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -5918,7 +6075,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5930,7 +6087,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5943,7 +6100,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -5997,7 +6154,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6009,7 +6166,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6022,7 +6179,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -6042,7 +6199,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6054,7 +6211,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6067,7 +6224,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -6093,7 +6250,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6262,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6275,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -6138,7 +6295,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6150,7 +6307,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6163,7 +6320,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -6188,7 +6345,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6200,7 +6357,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6213,7 +6370,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 type GetMap struct {
@@ -6228,7 +6385,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6240,7 +6397,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6253,7 +6410,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -6294,7 +6451,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6306,7 +6463,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6319,7 +6476,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -6345,7 +6502,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6357,7 +6514,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6370,7 +6527,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -6389,7 +6546,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6401,7 +6558,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6414,7 +6571,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -6437,7 +6594,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6449,7 +6606,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6462,7 +6619,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -6507,14 +6664,15 @@ type TargetReport struct {
 	Used          int64                  `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
 	Failed        bool                   `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
-	Clock         uint64                 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"` // the highest in a tag that the target has stored since it started
+	Clock         uint64                 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"`     // the highest in a tag that the target has stored since it started
+	Starved       bool                   `protobuf:"varint,7,opt,name=starved,proto3" json:"starved,omitempty"` // since the last heartbeat a write has waited for HeartbeatReply.freeing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6526,7 +6684,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6539,7 +6697,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -6584,6 +6742,13 @@ func (x *TargetReport) GetClock() uint64 {
 	return 0
 }
 
+func (x *TargetReport) GetStarved() bool {
+	if x != nil {
+		return x.Starved
+	}
+	return false
+}
+
 type ReportTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        []byte                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
@@ -6594,7 +6759,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6606,7 +6771,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6619,7 +6784,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -6691,13 +6856,15 @@ type Response struct {
 	Claim         uint64         `protobuf:"varint,78,opt,name=claim,proto3" json:"claim,omitempty"`                   // to a Lookup: the number of the claim, and open.grant is the applied index; 0: none
 	Tree          uint64         `protobuf:"varint,79,opt,name=tree,proto3" json:"tree,omitempty"`                     // to a Getattr with cover: the tree, and open.grant is the applied index; 0: none
 	Busy          bool           `protobuf:"varint,80,opt,name=busy,proto3" json:"busy,omitempty"`                     // to a query that followers can answer: the client should send the next ones to a follower
+	Subtree       *SubtreeReply  `protobuf:"bytes,91,opt,name=subtree,proto3" json:"subtree,omitempty"`
+	PurgeAge      int64          `protobuf:"varint,92,opt,name=purge_age,json=purgeAge,proto3" json:"purge_age,omitempty"` // to OpenSession and an EventsRequest: ns; the least age at which files are purged; 0: none are
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +6876,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6889,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -7089,6 +7256,20 @@ func (x *Response) GetBusy() bool {
 	return false
 }
 
+func (x *Response) GetSubtree() *SubtreeReply {
+	if x != nil {
+		return x.Subtree
+	}
+	return nil
+}
+
+func (x *Response) GetPurgeAge() int64 {
+	if x != nil {
+		return x.PurgeAge
+	}
+	return 0
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7101,7 +7282,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7113,7 +7294,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7126,7 +7307,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -7165,7 +7346,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7177,7 +7358,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7190,7 +7371,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -7252,7 +7433,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7264,7 +7445,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7277,7 +7458,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -7368,7 +7549,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7380,7 +7561,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7393,7 +7574,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -7578,7 +7759,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7590,7 +7771,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7603,7 +7784,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -7659,7 +7840,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7852,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7865,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -7719,7 +7900,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7731,7 +7912,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7744,7 +7925,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -7782,7 +7963,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7794,7 +7975,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7807,7 +7988,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -7863,7 +8044,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7875,7 +8056,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7888,7 +8069,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -7918,7 +8099,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7930,7 +8111,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7943,7 +8124,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -7995,7 +8176,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8007,7 +8188,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8020,7 +8201,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -8079,7 +8260,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8091,7 +8272,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8104,7 +8285,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -8159,13 +8340,14 @@ type HeartbeatReply struct {
 	// If ended lacks sessions that the service no longer lists: all sessions below ended_below have ended, except those in open.
 	EndedBelow    uint32   `protobuf:"varint,8,opt,name=ended_below,json=endedBelow,proto3" json:"ended_below,omitempty"`
 	Open          []uint32 `protobuf:"varint,9,rep,packed,name=open,proto3" json:"open,omitempty"`
+	Freeing       bool     `protobuf:"varint,10,opt,name=freeing,proto3" json:"freeing,omitempty"` // the trash will give space back: a write that finds none is to wait
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8177,7 +8359,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8190,7 +8372,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -8242,6 +8424,13 @@ func (x *HeartbeatReply) GetOpen() []uint32 {
 	return nil
 }
 
+func (x *HeartbeatReply) GetFreeing() bool {
+	if x != nil {
+		return x.Freeing
+	}
+	return false
+}
+
 type EventsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -8263,7 +8452,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8275,7 +8464,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8288,7 +8477,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -8396,7 +8585,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8408,7 +8597,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8421,7 +8610,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -8485,7 +8674,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8497,7 +8686,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8510,7 +8699,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -8558,7 +8747,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8570,7 +8759,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8583,7 +8772,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -8615,7 +8804,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8627,7 +8816,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8640,7 +8829,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -8709,7 +8898,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8721,7 +8910,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8734,7 +8923,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -8820,7 +9009,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8832,7 +9021,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8845,7 +9034,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -8995,7 +9184,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9007,7 +9196,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9020,7 +9209,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Status) GetLeader() bool {
@@ -9043,7 +9232,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9055,7 +9244,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9068,7 +9257,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -9115,7 +9304,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9127,7 +9316,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9140,7 +9329,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -9159,7 +9348,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9171,7 +9360,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9184,7 +9373,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -9205,7 +9394,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9217,7 +9406,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9230,7 +9419,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -9256,7 +9445,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9268,7 +9457,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9281,7 +9470,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -9301,7 +9490,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9313,7 +9502,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9326,7 +9515,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -9348,7 +9537,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9360,7 +9549,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9373,7 +9562,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -9409,7 +9598,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9421,7 +9610,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9434,7 +9623,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Participant) GetKind() string {
@@ -9476,7 +9665,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9488,7 +9677,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9501,7 +9690,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Member) GetId() uint64 {
@@ -9561,7 +9750,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9573,7 +9762,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9586,7 +9775,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -9797,7 +9986,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9809,7 +9998,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9822,7 +10011,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Way) GetName() string {
@@ -9860,7 +10049,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9872,7 +10061,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9885,7 +10074,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -9938,7 +10127,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9950,7 +10139,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9963,7 +10152,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -10021,7 +10210,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10033,7 +10222,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10046,7 +10235,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -10090,7 +10279,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10102,7 +10291,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10115,7 +10304,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -10158,7 +10347,7 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
@@ -10169,7 +10358,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xb1\x15\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xf9\x17\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10177,7 +10366,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\asession\x18\x04 \x01(\rR\asession\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04pick\x18\x06 \x01(\x04R\x04pick\x12-\n" +
-	"\acleared\x18\a \x01(\v2\x13.rfs.metapb.ClearedR\acleared\x12<\n" +
+	"\acleared\x18\a \x01(\v2\x13.rfs.metapb.ClearedR\acleared\x12\x16\n" +
+	"\x06served\x18\b \x01(\x03R\x06served\x12<\n" +
 	"\fopen_session\x18\x10 \x01(\v2\x17.rfs.metapb.OpenSessionH\x00R\vopenSession\x129\n" +
 	"\vend_session\x18\x11 \x01(\v2\x16.rfs.metapb.EndSessionH\x00R\n" +
 	"endSession\x12,\n" +
@@ -10236,14 +10426,23 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aend_job\x18I \x01(\v2\x12.rfs.metapb.EndJobH\x00R\x06endJob\x126\n" +
 	"\n" +
 	"extend_job\x18J \x01(\v2\x15.rfs.metapb.ExtendJobH\x00R\textendJob\x12<\n" +
-	"\fremove_files\x18K \x01(\v2\x17.rfs.metapb.RemoveFilesH\x00R\vremoveFilesB\x04\n" +
+	"\fremove_files\x18K \x01(\v2\x17.rfs.metapb.RemoveFilesH\x00R\vremoveFiles\x126\n" +
+	"\asubtree\x18P \x01(\v2\x1a.rfs.metapb.SubtreeCommandH\x00R\asubtree\x120\n" +
+	"\bage_rule\x18Q \x01(\v2\x13.rfs.metapb.AgeRuleH\x00R\aageRule\x12,\n" +
+	"\x06expire\x18R \x01(\v2\x12.rfs.metapb.ExpireH\x00R\x06expire\x126\n" +
+	"\n" +
+	"free_trash\x18S \x01(\v2\x15.rfs.metapb.FreeTrashH\x00R\tfreeTrash\x12&\n" +
+	"\x04tick\x18T \x01(\v2\x10.rfs.metapb.TickH\x00R\x04tick\x126\n" +
+	"\n" +
+	"note_names\x18U \x01(\v2\x15.rfs.metapb.NoteNamesH\x00R\tnoteNamesB\x04\n" +
 	"\x02op\"3\n" +
 	"\aCleared\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\"\"\n" +
 	"\n" +
 	"ResetClock\x12\x14\n" +
-	"\x05clock\x18\x01 \x01(\x04R\x05clock\"3\n" +
+	"\x05clock\x18\x01 \x01(\x04R\x05clock\"\v\n" +
+	"\tNoteNames\"3\n" +
 	"\vOpenSession\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\"Z\n" +
@@ -10537,7 +10736,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xbb\t\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xf1\t\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -10565,7 +10764,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouched\x129\n" +
 	"\vlist_owners\x18K \x01(\v2\x16.rfs.metapb.ListOwnersH\x00R\n" +
 	"listOwners\x12/\n" +
-	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueriesB\x04\n" +
+	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueries\x124\n" +
+	"\asubtree\x18P \x01(\v2\x18.rfs.metapb.SubtreeQueryH\x00R\asubtreeB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
 	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"\"\n" +
@@ -10639,17 +10839,18 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vended_since\x18\x04 \x01(\rR\n" +
 	"endedSince\x12\x1d\n" +
 	"\n" +
-	"takes_open\x18\b \x01(\bR\ttakesOpen\"\x9c\x01\n" +
+	"takes_open\x18\b \x01(\bR\ttakesOpen\"\xb6\x01\n" +
 	"\fTargetReport\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x03R\bcapacity\x12\x12\n" +
 	"\x04used\x18\x03 \x01(\x03R\x04used\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x14\n" +
-	"\x05clock\x18\x06 \x01(\x04R\x05clock\">\n" +
+	"\x05clock\x18\x06 \x01(\x04R\x05clock\x12\x18\n" +
+	"\astarved\x18\a \x01(\bR\astarved\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xef\r\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xc0\x0e\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -10704,7 +10905,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05joint\x18M \x01(\bR\x05joint\x12\x14\n" +
 	"\x05claim\x18N \x01(\x04R\x05claim\x12\x12\n" +
 	"\x04tree\x18O \x01(\x04R\x04tree\x12\x12\n" +
-	"\x04busy\x18P \x01(\bR\x04busy\"e\n" +
+	"\x04busy\x18P \x01(\bR\x04busy\x122\n" +
+	"\asubtree\x18[ \x01(\v2\x18.rfs.metapb.SubtreeReplyR\asubtree\x12\x1b\n" +
+	"\tpurge_age\x18\\ \x01(\x03R\bpurgeAge\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -10798,7 +11001,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x04 \x01(\fR\x04data\x12\x10\n" +
 	"\x03sum\x18\x05 \x01(\rR\x03sum\x12\x12\n" +
-	"\x04from\x18\x06 \x01(\rR\x04from\"\xc5\x01\n" +
+	"\x04from\x18\x06 \x01(\rR\x04from\"\xdf\x01\n" +
 	"\x0eHeartbeatReply\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12!\n" +
 	"\fended_cursor\x18\x02 \x01(\rR\vendedCursor\x12\x14\n" +
@@ -10807,7 +11010,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04down\x18\x05 \x03(\fR\x04down\x12\x1f\n" +
 	"\vended_below\x18\b \x01(\rR\n" +
 	"endedBelow\x12\x12\n" +
-	"\x04open\x18\t \x03(\rR\x04open\"\xf4\x02\n" +
+	"\x04open\x18\t \x03(\rR\x04open\x12\x18\n" +
+	"\afreeing\x18\n" +
+	" \x01(\bR\afreeing\"\xf4\x02\n" +
 	"\rEventsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\x12\x12\n" +
@@ -10975,313 +11180,329 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),        // 0: rfs.metapb.Request
 	(*LockWait)(nil),       // 1: rfs.metapb.LockWait
 	(*Command)(nil),        // 2: rfs.metapb.Command
 	(*Cleared)(nil),        // 3: rfs.metapb.Cleared
 	(*ResetClock)(nil),     // 4: rfs.metapb.ResetClock
-	(*OpenSession)(nil),    // 5: rfs.metapb.OpenSession
-	(*EndSession)(nil),     // 6: rfs.metapb.EndSession
-	(*Create)(nil),         // 7: rfs.metapb.Create
-	(*Made)(nil),           // 8: rfs.metapb.Made
-	(*Mknod)(nil),          // 9: rfs.metapb.Mknod
-	(*Link)(nil),           // 10: rfs.metapb.Link
-	(*Unlink)(nil),         // 11: rfs.metapb.Unlink
-	(*Rename)(nil),         // 12: rfs.metapb.Rename
-	(*Setattr)(nil),        // 13: rfs.metapb.Setattr
-	(*Open)(nil),           // 14: rfs.metapb.Open
-	(*Close)(nil),          // 15: rfs.metapb.Close
-	(*CloseOne)(nil),       // 16: rfs.metapb.CloseOne
-	(*Commit)(nil),         // 17: rfs.metapb.Commit
-	(*Run)(nil),            // 18: rfs.metapb.Run
-	(*Filled)(nil),         // 19: rfs.metapb.Filled
-	(*Repack)(nil),         // 20: rfs.metapb.Repack
-	(*Moved)(nil),          // 21: rfs.metapb.Moved
-	(*Place)(nil),          // 22: rfs.metapb.Place
-	(*ReserveAppend)(nil),  // 23: rfs.metapb.ReserveAppend
-	(*TrimDone)(nil),       // 24: rfs.metapb.TrimDone
-	(*Setxattr)(nil),       // 25: rfs.metapb.Setxattr
-	(*Removexattr)(nil),    // 26: rfs.metapb.Removexattr
-	(*RecallDone)(nil),     // 27: rfs.metapb.RecallDone
-	(*HeldLocks)(nil),      // 28: rfs.metapb.HeldLocks
-	(*Lock)(nil),           // 29: rfs.metapb.Lock
-	(*Settle)(nil),         // 30: rfs.metapb.Settle
-	(*SetLayout)(nil),      // 31: rfs.metapb.SetLayout
-	(*Delegate)(nil),       // 32: rfs.metapb.Delegate
-	(*Batch)(nil),          // 33: rfs.metapb.Batch
-	(*SetQuota)(nil),       // 34: rfs.metapb.SetQuota
-	(*Amount)(nil),         // 35: rfs.metapb.Amount
-	(*Reserve)(nil),        // 36: rfs.metapb.Reserve
-	(*CountStep)(nil),      // 37: rfs.metapb.CountStep
-	(*LockSpec)(nil),       // 38: rfs.metapb.LockSpec
-	(*Tag)(nil),            // 39: rfs.metapb.Tag
-	(*Addr)(nil),           // 40: rfs.metapb.Addr
-	(*RegisterNode)(nil),   // 41: rfs.metapb.RegisterNode
-	(*RegisterTarget)(nil), // 42: rfs.metapb.RegisterTarget
-	(*TargetState)(nil),    // 43: rfs.metapb.TargetState
-	(*TargetSpace)(nil),    // 44: rfs.metapb.TargetSpace
-	(*Space)(nil),          // 45: rfs.metapb.Space
-	(*SlotSynced)(nil),     // 46: rfs.metapb.SlotSynced
-	(*TargetsSynced)(nil),  // 47: rfs.metapb.TargetsSynced
-	(*SlotEpoch)(nil),      // 48: rfs.metapb.SlotEpoch
-	(*CreatePool)(nil),     // 49: rfs.metapb.CreatePool
-	(*DrainTarget)(nil),    // 50: rfs.metapb.DrainTarget
-	(*RemoveTarget)(nil),   // 51: rfs.metapb.RemoveTarget
-	(*RemoveNode)(nil),     // 52: rfs.metapb.RemoveNode
-	(*MoveSlots)(nil),      // 53: rfs.metapb.MoveSlots
-	(*Move)(nil),           // 54: rfs.metapb.Move
-	(*Maintenance)(nil),    // 55: rfs.metapb.Maintenance
-	(*RaiseVersion)(nil),   // 56: rfs.metapb.RaiseVersion
-	(*Repair)(nil),         // 57: rfs.metapb.Repair
-	(*Purged)(nil),         // 58: rfs.metapb.Purged
-	(*Cursor)(nil),         // 59: rfs.metapb.Cursor
-	(*TrimSwept)(nil),      // 60: rfs.metapb.TrimSwept
-	(*Recovered)(nil),      // 61: rfs.metapb.Recovered
-	(*Query)(nil),          // 62: rfs.metapb.Query
-	(*Queries)(nil),        // 63: rfs.metapb.Queries
-	(*ListOwners)(nil),     // 64: rfs.metapb.ListOwners
-	(*Untouched)(nil),      // 65: rfs.metapb.Untouched
-	(*UseRange)(nil),       // 66: rfs.metapb.UseRange
-	(*Range)(nil),          // 67: rfs.metapb.Range
-	(*ListQuotas)(nil),     // 68: rfs.metapb.ListQuotas
-	(*Lookup)(nil),         // 69: rfs.metapb.Lookup
-	(*Claim)(nil),          // 70: rfs.metapb.Claim
-	(*Getattr)(nil),        // 71: rfs.metapb.Getattr
-	(*Readdir)(nil),        // 72: rfs.metapb.Readdir
-	(*Readlink)(nil),       // 73: rfs.metapb.Readlink
-	(*Getxattr)(nil),       // 74: rfs.metapb.Getxattr
-	(*Listxattr)(nil),      // 75: rfs.metapb.Listxattr
-	(*TestLock)(nil),       // 76: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),    // 77: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),         // 78: rfs.metapb.GetMap
-	(*EventDone)(nil),      // 79: rfs.metapb.EventDone
-	(*Openers)(nil),        // 80: rfs.metapb.Openers
-	(*ListSessions)(nil),   // 81: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),      // 82: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),   // 83: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),   // 84: rfs.metapb.ReportTarget
-	(*Response)(nil),       // 85: rfs.metapb.Response
-	(*RangeLease)(nil),     // 86: rfs.metapb.RangeLease
-	(*Quota)(nil),          // 87: rfs.metapb.Quota
-	(*SessionInfo)(nil),    // 88: rfs.metapb.SessionInfo
-	(*Attr)(nil),           // 89: rfs.metapb.Attr
-	(*Layout)(nil),         // 90: rfs.metapb.Layout
-	(*Trim)(nil),           // 91: rfs.metapb.Trim
-	(*OpenResult)(nil),     // 92: rfs.metapb.OpenResult
-	(*DirEntry)(nil),       // 93: rfs.metapb.DirEntry
-	(*Xattrs)(nil),         // 94: rfs.metapb.Xattrs
-	(*Opener)(nil),         // 95: rfs.metapb.Opener
-	(*Statfs)(nil),         // 96: rfs.metapb.Statfs
-	(*MapChunk)(nil),       // 97: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil), // 98: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),  // 99: rfs.metapb.EventsRequest
-	(*Event)(nil),          // 100: rfs.metapb.Event
-	(*Recall)(nil),         // 101: rfs.metapb.Recall
-	(*SizeWanted)(nil),     // 102: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),      // 103: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),  // 104: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),   // 105: rfs.metapb.AdminRequest
-	(*Status)(nil),         // 106: rfs.metapb.Status
-	(*Init)(nil),           // 107: rfs.metapb.Init
-	(*AddMember)(nil),      // 108: rfs.metapb.AddMember
-	(*RemoveMember)(nil),   // 109: rfs.metapb.RemoveMember
-	(*Backup)(nil),         // 110: rfs.metapb.Backup
-	(*Transfer)(nil),       // 111: rfs.metapb.Transfer
-	(*Upgrade)(nil),        // 112: rfs.metapb.Upgrade
-	(*Versions)(nil),       // 113: rfs.metapb.Versions
-	(*Participant)(nil),    // 114: rfs.metapb.Participant
-	(*Member)(nil),         // 115: rfs.metapb.Member
-	(*ReplicaStatus)(nil),  // 116: rfs.metapb.ReplicaStatus
-	(*Way)(nil),            // 117: rfs.metapb.Way
-	(*HoldUp)(nil),         // 118: rfs.metapb.HoldUp
-	(*Rebuild)(nil),        // 119: rfs.metapb.Rebuild
-	(*Balance)(nil),        // 120: rfs.metapb.Balance
-	(*Progress)(nil),       // 121: rfs.metapb.Progress
-	(*CreateJob)(nil),      // 122: rfs.metapb.CreateJob
-	(*EndJob)(nil),         // 123: rfs.metapb.EndJob
-	(*ExtendJob)(nil),      // 124: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),    // 125: rfs.metapb.RemoveFiles
-	(*ListJobs)(nil),       // 126: rfs.metapb.ListJobs
-	(*TopJobs)(nil),        // 127: rfs.metapb.TopJobs
-	(*Job)(nil),            // 128: rfs.metapb.Job
-	(*JobLoad)(nil),        // 129: rfs.metapb.JobLoad
-	(*Period)(nil),         // 130: rfs.metapb.Period
-	(*SlowOp)(nil),         // 131: rfs.metapb.SlowOp
-	(*OpCount)(nil),        // 132: rfs.metapb.OpCount
-	(*ListSlowOps)(nil),    // 133: rfs.metapb.ListSlowOps
+	(*NoteNames)(nil),      // 5: rfs.metapb.NoteNames
+	(*OpenSession)(nil),    // 6: rfs.metapb.OpenSession
+	(*EndSession)(nil),     // 7: rfs.metapb.EndSession
+	(*Create)(nil),         // 8: rfs.metapb.Create
+	(*Made)(nil),           // 9: rfs.metapb.Made
+	(*Mknod)(nil),          // 10: rfs.metapb.Mknod
+	(*Link)(nil),           // 11: rfs.metapb.Link
+	(*Unlink)(nil),         // 12: rfs.metapb.Unlink
+	(*Rename)(nil),         // 13: rfs.metapb.Rename
+	(*Setattr)(nil),        // 14: rfs.metapb.Setattr
+	(*Open)(nil),           // 15: rfs.metapb.Open
+	(*Close)(nil),          // 16: rfs.metapb.Close
+	(*CloseOne)(nil),       // 17: rfs.metapb.CloseOne
+	(*Commit)(nil),         // 18: rfs.metapb.Commit
+	(*Run)(nil),            // 19: rfs.metapb.Run
+	(*Filled)(nil),         // 20: rfs.metapb.Filled
+	(*Repack)(nil),         // 21: rfs.metapb.Repack
+	(*Moved)(nil),          // 22: rfs.metapb.Moved
+	(*Place)(nil),          // 23: rfs.metapb.Place
+	(*ReserveAppend)(nil),  // 24: rfs.metapb.ReserveAppend
+	(*TrimDone)(nil),       // 25: rfs.metapb.TrimDone
+	(*Setxattr)(nil),       // 26: rfs.metapb.Setxattr
+	(*Removexattr)(nil),    // 27: rfs.metapb.Removexattr
+	(*RecallDone)(nil),     // 28: rfs.metapb.RecallDone
+	(*HeldLocks)(nil),      // 29: rfs.metapb.HeldLocks
+	(*Lock)(nil),           // 30: rfs.metapb.Lock
+	(*Settle)(nil),         // 31: rfs.metapb.Settle
+	(*SetLayout)(nil),      // 32: rfs.metapb.SetLayout
+	(*Delegate)(nil),       // 33: rfs.metapb.Delegate
+	(*Batch)(nil),          // 34: rfs.metapb.Batch
+	(*SetQuota)(nil),       // 35: rfs.metapb.SetQuota
+	(*Amount)(nil),         // 36: rfs.metapb.Amount
+	(*Reserve)(nil),        // 37: rfs.metapb.Reserve
+	(*CountStep)(nil),      // 38: rfs.metapb.CountStep
+	(*LockSpec)(nil),       // 39: rfs.metapb.LockSpec
+	(*Tag)(nil),            // 40: rfs.metapb.Tag
+	(*Addr)(nil),           // 41: rfs.metapb.Addr
+	(*RegisterNode)(nil),   // 42: rfs.metapb.RegisterNode
+	(*RegisterTarget)(nil), // 43: rfs.metapb.RegisterTarget
+	(*TargetState)(nil),    // 44: rfs.metapb.TargetState
+	(*TargetSpace)(nil),    // 45: rfs.metapb.TargetSpace
+	(*Space)(nil),          // 46: rfs.metapb.Space
+	(*SlotSynced)(nil),     // 47: rfs.metapb.SlotSynced
+	(*TargetsSynced)(nil),  // 48: rfs.metapb.TargetsSynced
+	(*SlotEpoch)(nil),      // 49: rfs.metapb.SlotEpoch
+	(*CreatePool)(nil),     // 50: rfs.metapb.CreatePool
+	(*DrainTarget)(nil),    // 51: rfs.metapb.DrainTarget
+	(*RemoveTarget)(nil),   // 52: rfs.metapb.RemoveTarget
+	(*RemoveNode)(nil),     // 53: rfs.metapb.RemoveNode
+	(*MoveSlots)(nil),      // 54: rfs.metapb.MoveSlots
+	(*Move)(nil),           // 55: rfs.metapb.Move
+	(*Maintenance)(nil),    // 56: rfs.metapb.Maintenance
+	(*RaiseVersion)(nil),   // 57: rfs.metapb.RaiseVersion
+	(*Repair)(nil),         // 58: rfs.metapb.Repair
+	(*Purged)(nil),         // 59: rfs.metapb.Purged
+	(*Cursor)(nil),         // 60: rfs.metapb.Cursor
+	(*TrimSwept)(nil),      // 61: rfs.metapb.TrimSwept
+	(*Recovered)(nil),      // 62: rfs.metapb.Recovered
+	(*Query)(nil),          // 63: rfs.metapb.Query
+	(*Queries)(nil),        // 64: rfs.metapb.Queries
+	(*ListOwners)(nil),     // 65: rfs.metapb.ListOwners
+	(*Untouched)(nil),      // 66: rfs.metapb.Untouched
+	(*UseRange)(nil),       // 67: rfs.metapb.UseRange
+	(*Range)(nil),          // 68: rfs.metapb.Range
+	(*ListQuotas)(nil),     // 69: rfs.metapb.ListQuotas
+	(*Lookup)(nil),         // 70: rfs.metapb.Lookup
+	(*Claim)(nil),          // 71: rfs.metapb.Claim
+	(*Getattr)(nil),        // 72: rfs.metapb.Getattr
+	(*Readdir)(nil),        // 73: rfs.metapb.Readdir
+	(*Readlink)(nil),       // 74: rfs.metapb.Readlink
+	(*Getxattr)(nil),       // 75: rfs.metapb.Getxattr
+	(*Listxattr)(nil),      // 76: rfs.metapb.Listxattr
+	(*TestLock)(nil),       // 77: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),    // 78: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),         // 79: rfs.metapb.GetMap
+	(*EventDone)(nil),      // 80: rfs.metapb.EventDone
+	(*Openers)(nil),        // 81: rfs.metapb.Openers
+	(*ListSessions)(nil),   // 82: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),      // 83: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),   // 84: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),   // 85: rfs.metapb.ReportTarget
+	(*Response)(nil),       // 86: rfs.metapb.Response
+	(*RangeLease)(nil),     // 87: rfs.metapb.RangeLease
+	(*Quota)(nil),          // 88: rfs.metapb.Quota
+	(*SessionInfo)(nil),    // 89: rfs.metapb.SessionInfo
+	(*Attr)(nil),           // 90: rfs.metapb.Attr
+	(*Layout)(nil),         // 91: rfs.metapb.Layout
+	(*Trim)(nil),           // 92: rfs.metapb.Trim
+	(*OpenResult)(nil),     // 93: rfs.metapb.OpenResult
+	(*DirEntry)(nil),       // 94: rfs.metapb.DirEntry
+	(*Xattrs)(nil),         // 95: rfs.metapb.Xattrs
+	(*Opener)(nil),         // 96: rfs.metapb.Opener
+	(*Statfs)(nil),         // 97: rfs.metapb.Statfs
+	(*MapChunk)(nil),       // 98: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil), // 99: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),  // 100: rfs.metapb.EventsRequest
+	(*Event)(nil),          // 101: rfs.metapb.Event
+	(*Recall)(nil),         // 102: rfs.metapb.Recall
+	(*SizeWanted)(nil),     // 103: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),      // 104: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),  // 105: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),   // 106: rfs.metapb.AdminRequest
+	(*Status)(nil),         // 107: rfs.metapb.Status
+	(*Init)(nil),           // 108: rfs.metapb.Init
+	(*AddMember)(nil),      // 109: rfs.metapb.AddMember
+	(*RemoveMember)(nil),   // 110: rfs.metapb.RemoveMember
+	(*Backup)(nil),         // 111: rfs.metapb.Backup
+	(*Transfer)(nil),       // 112: rfs.metapb.Transfer
+	(*Upgrade)(nil),        // 113: rfs.metapb.Upgrade
+	(*Versions)(nil),       // 114: rfs.metapb.Versions
+	(*Participant)(nil),    // 115: rfs.metapb.Participant
+	(*Member)(nil),         // 116: rfs.metapb.Member
+	(*ReplicaStatus)(nil),  // 117: rfs.metapb.ReplicaStatus
+	(*Way)(nil),            // 118: rfs.metapb.Way
+	(*HoldUp)(nil),         // 119: rfs.metapb.HoldUp
+	(*Rebuild)(nil),        // 120: rfs.metapb.Rebuild
+	(*Balance)(nil),        // 121: rfs.metapb.Balance
+	(*Progress)(nil),       // 122: rfs.metapb.Progress
+	(*CreateJob)(nil),      // 123: rfs.metapb.CreateJob
+	(*EndJob)(nil),         // 124: rfs.metapb.EndJob
+	(*ExtendJob)(nil),      // 125: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),    // 126: rfs.metapb.RemoveFiles
+	(*SubtreeCommand)(nil), // 127: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),        // 128: rfs.metapb.AgeRule
+	(*Expire)(nil),         // 129: rfs.metapb.Expire
+	(*FreeTrash)(nil),      // 130: rfs.metapb.FreeTrash
+	(*Tick)(nil),           // 131: rfs.metapb.Tick
+	(*ListJobs)(nil),       // 132: rfs.metapb.ListJobs
+	(*TopJobs)(nil),        // 133: rfs.metapb.TopJobs
+	(*SubtreeQuery)(nil),   // 134: rfs.metapb.SubtreeQuery
+	(*Job)(nil),            // 135: rfs.metapb.Job
+	(*JobLoad)(nil),        // 136: rfs.metapb.JobLoad
+	(*Period)(nil),         // 137: rfs.metapb.Period
+	(*SlowOp)(nil),         // 138: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),   // 139: rfs.metapb.SubtreeReply
+	(*OpCount)(nil),        // 140: rfs.metapb.OpCount
+	(*ListSlowOps)(nil),    // 141: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	62,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	63,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
 	3,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
-	5,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
-	6,   // 5: rfs.metapb.Command.end_session:type_name -> rfs.metapb.EndSession
-	7,   // 6: rfs.metapb.Command.create:type_name -> rfs.metapb.Create
-	9,   // 7: rfs.metapb.Command.mknod:type_name -> rfs.metapb.Mknod
-	10,  // 8: rfs.metapb.Command.link:type_name -> rfs.metapb.Link
-	11,  // 9: rfs.metapb.Command.unlink:type_name -> rfs.metapb.Unlink
-	12,  // 10: rfs.metapb.Command.rename:type_name -> rfs.metapb.Rename
-	13,  // 11: rfs.metapb.Command.setattr:type_name -> rfs.metapb.Setattr
-	14,  // 12: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
-	15,  // 13: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
-	17,  // 14: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
-	23,  // 15: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
-	24,  // 16: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
-	25,  // 17: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
-	26,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
-	27,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
-	29,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
-	30,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
-	31,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
-	32,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
-	33,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
-	34,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
-	36,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
-	41,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
-	42,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
-	43,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
-	44,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
-	46,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
-	49,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
-	50,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
-	51,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
-	52,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	56,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
-	53,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
-	55,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
-	47,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	57,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	58,  // 41: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	60,  // 42: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	61,  // 43: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	6,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
+	7,   // 5: rfs.metapb.Command.end_session:type_name -> rfs.metapb.EndSession
+	8,   // 6: rfs.metapb.Command.create:type_name -> rfs.metapb.Create
+	10,  // 7: rfs.metapb.Command.mknod:type_name -> rfs.metapb.Mknod
+	11,  // 8: rfs.metapb.Command.link:type_name -> rfs.metapb.Link
+	12,  // 9: rfs.metapb.Command.unlink:type_name -> rfs.metapb.Unlink
+	13,  // 10: rfs.metapb.Command.rename:type_name -> rfs.metapb.Rename
+	14,  // 11: rfs.metapb.Command.setattr:type_name -> rfs.metapb.Setattr
+	15,  // 12: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
+	16,  // 13: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
+	18,  // 14: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
+	24,  // 15: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
+	25,  // 16: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
+	26,  // 17: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
+	27,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
+	28,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
+	30,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
+	31,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
+	32,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
+	33,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
+	34,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
+	35,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
+	37,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
+	42,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
+	43,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
+	44,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
+	45,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
+	47,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
+	50,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
+	51,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
+	52,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
+	53,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
+	57,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	54,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
+	56,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
+	48,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
+	58,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	59,  // 41: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	61,  // 42: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	62,  // 43: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
 	4,   // 44: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	37,  // 45: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	20,  // 46: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	122, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	123, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	124, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	125, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	8,   // 51: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	17,  // 52: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 53: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	8,   // 54: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	39,  // 55: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	17,  // 56: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	16,  // 57: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	17,  // 58: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	22,  // 59: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	18,  // 60: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	21,  // 61: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	39,  // 62: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	28,  // 63: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	38,  // 64: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	38,  // 65: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 66: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	35,  // 67: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	35,  // 68: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	40,  // 69: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	45,  // 70: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	48,  // 71: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	46,  // 72: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	54,  // 73: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	90,  // 74: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	59,  // 75: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	39,  // 76: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	69,  // 77: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	71,  // 78: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	72,  // 79: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	73,  // 80: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	74,  // 81: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	75,  // 82: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	76,  // 83: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	77,  // 84: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	78,  // 85: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	79,  // 86: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	82,  // 87: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	84,  // 88: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	80,  // 89: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	81,  // 90: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	68,  // 91: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	126, // 92: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	127, // 93: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	66,  // 94: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	65,  // 95: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	64,  // 96: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	63,  // 97: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	62,  // 98: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	67,  // 99: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	67,  // 100: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	70,  // 101: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	38,  // 102: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	83,  // 103: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	89,  // 104: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	92,  // 105: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	93,  // 106: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	38,  // 107: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	96,  // 108: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	97,  // 109: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	98,  // 110: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	40,  // 111: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	95,  // 112: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	100, // 113: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	116, // 114: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	89,  // 115: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	85,  // 116: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	113, // 117: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	88,  // 118: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	87,  // 119: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	35,  // 120: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	128, // 121: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	129, // 122: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	130, // 123: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	131, // 124: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	28,  // 125: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	86,  // 126: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	67,  // 127: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	35,  // 128: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	35,  // 129: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	90,  // 130: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	91,  // 131: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	22,  // 132: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	19,  // 133: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	39,  // 134: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	89,  // 135: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	94,  // 136: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	132, // 137: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	131, // 138: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	101, // 139: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	102, // 140: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	40,  // 141: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	40,  // 142: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	106, // 143: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	107, // 144: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	108, // 145: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	109, // 146: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	111, // 147: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	110, // 148: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	112, // 149: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	133, // 150: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	115, // 151: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	40,  // 152: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	114, // 153: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	40,  // 154: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	115, // 155: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	121, // 156: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	83,  // 157: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	119, // 158: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	120, // 159: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	118, // 160: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	128, // 161: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	87,  // 162: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	117, // 163: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	164, // [164:164] is the sub-list for method output_type
-	164, // [164:164] is the sub-list for method input_type
-	164, // [164:164] is the sub-list for extension type_name
-	164, // [164:164] is the sub-list for extension extendee
-	0,   // [0:164] is the sub-list for field type_name
+	38,  // 45: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	21,  // 46: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	123, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	124, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	125, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	126, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	127, // 51: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	128, // 52: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	129, // 53: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	130, // 54: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	131, // 55: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	5,   // 56: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
+	9,   // 57: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 58: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 59: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 60: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	40,  // 61: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 62: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 63: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 64: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 65: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 66: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 67: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 68: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 69: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 70: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 71: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 72: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 73: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 74: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 75: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 76: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 77: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 78: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 79: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	91,  // 80: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	60,  // 81: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 82: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	70,  // 83: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	72,  // 84: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	73,  // 85: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	74,  // 86: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	75,  // 87: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	76,  // 88: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	77,  // 89: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	78,  // 90: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	79,  // 91: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	80,  // 92: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	83,  // 93: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	85,  // 94: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	81,  // 95: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	82,  // 96: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	69,  // 97: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	132, // 98: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	133, // 99: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	67,  // 100: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	66,  // 101: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	65,  // 102: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	64,  // 103: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	134, // 104: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	63,  // 105: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	68,  // 106: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	68,  // 107: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	71,  // 108: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 109: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	84,  // 110: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	90,  // 111: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	93,  // 112: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	94,  // 113: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 114: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	97,  // 115: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	98,  // 116: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	99,  // 117: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 118: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	96,  // 119: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	101, // 120: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	117, // 121: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	90,  // 122: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	86,  // 123: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	114, // 124: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	89,  // 125: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	88,  // 126: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 127: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	135, // 128: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	136, // 129: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	137, // 130: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	138, // 131: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 132: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	87,  // 133: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	139, // 134: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	68,  // 135: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 136: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 137: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	91,  // 138: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	92,  // 139: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 140: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 141: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	40,  // 142: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	90,  // 143: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	95,  // 144: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	140, // 145: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	138, // 146: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	102, // 147: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	103, // 148: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 149: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 150: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	107, // 151: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	108, // 152: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	109, // 153: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	110, // 154: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	112, // 155: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	111, // 156: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	113, // 157: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	141, // 158: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	116, // 159: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 160: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	115, // 161: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 162: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	116, // 163: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	122, // 164: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	84,  // 165: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	120, // 166: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	121, // 167: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	119, // 168: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	135, // 169: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	88,  // 170: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	118, // 171: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	172, // [172:172] is the sub-list for method output_type
+	172, // [172:172] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11290,6 +11511,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		return
 	}
 	file_raftmeta_metapb_job_proto_init()
+	file_raftmeta_metapb_subtree_proto_init()
 	file_raftmeta_metapb_trace_proto_init()
 	file_raftmeta_metapb_meta_proto_msgTypes[0].OneofWrappers = []any{
 		(*Request_Command)(nil),
@@ -11344,10 +11566,16 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_EndJob)(nil),
 		(*Command_ExtendJob)(nil),
 		(*Command_RemoveFiles)(nil),
+		(*Command_Subtree)(nil),
+		(*Command_AgeRule)(nil),
+		(*Command_Expire)(nil),
+		(*Command_FreeTrash)(nil),
+		(*Command_Tick)(nil),
+		(*Command_NoteNames)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[13].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[17].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[62].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[63].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -11369,13 +11597,14 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_Untouched)(nil),
 		(*Query_ListOwners)(nil),
 		(*Query_Queries)(nil),
+		(*Query_Subtree)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[96].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[105].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[106].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -11391,7 +11620,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   122,
+			NumMessages:   123,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

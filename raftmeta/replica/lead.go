@@ -30,7 +30,8 @@ type lead struct {
 	maps  watch[struct{}]        // the map changed
 	fence watch[struct{}]        // a storage daemon has heard of sessions that ended, or the map changed
 
-	reports watch[struct{}] // clients are to report what they did
+	streams watch[rfs.InodeID] // the stream of an account has new changes
+	reports watch[struct{}]    // clients are to report what they did
 
 	clientVersions heardVersions[rfs.SessionID] // versions that clients understand
 	targetVersions heardVersions[rfs.TargetID]  // versions that the targets' daemons understand
@@ -57,7 +58,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	l.grants.core = grant.NewLeader(r.st, term, sessions)
 	o := &r.opts
 	l.keeper = keeper.New(l.ctx, keeper.Config{
-		State: r.st, Leader: l, Transport: o.Transport, Log: r.log,
+		State: r.st, Leader: l, Transport: o.Transport, Log: r.log, Crowded: func() bool { return r.group.Disk().Crowded() != nil },
 		TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
 	})
 	r.group.Go(l.watchLeases)
@@ -96,6 +97,9 @@ func (l *lead) changed(e *state.Effects) {
 	}
 	for _, k := range e.Waits {
 		l.waits.wake(k)
+	}
+	for _, account := range e.Streams {
+		l.streams.wake(account)
 	}
 	if e.Mapped {
 		l.maps.wake(struct{}{})

@@ -176,6 +176,9 @@ func (r *Replica) Close() error { return r.group.Close() }
 func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	var entries [][]byte
 	for _, step := range r.stepsOf(cmd) {
+		if r.st.Version() >= placement.Version4 {
+			step.Served = time.Now().UnixNano()
+		}
 		data, err := proto.Marshal(step)
 		if err != nil {
 			return metapb.Refuse(wire.StatusInvalid, "%v", err)

@@ -142,7 +142,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	case *metapb.Command_OpenSession:
 		l.leases.renew(rfs.SessionID(rep.GetSession()))
 		rep = proto.CloneOf(rep)
-		rep.Lease, rep.OwnersLimited = int64(r.opts.SessionLease), r.st.OwnersLimited()
+		rep.Lease, rep.OwnersLimited, rep.PurgeAge = int64(r.opts.SessionLease), r.st.OwnersLimited(), r.st.PurgeAge()
 	case *metapb.Command_RegisterTarget:
 		l.keeper.Targets.Heard(attr.UUIDFrom(op.RegisterTarget.GetId()), op.RegisterTarget.GetCapacity(), op.RegisterTarget.GetUsed())
 	case *metapb.Command_RecallDone:
@@ -196,6 +196,8 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 		return err == nil && rep.GetStatus() == uint32(wire.StatusNotFound)
 	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate:
 		return true
+	case *metapb.Command_Subtree:
+		return op.Subtree.GetOpenStream() != nil
 	case *metapb.Command_Batch:
 		return slices.ContainsFunc(op.Batch.GetCommands(), func(c *metapb.Command) bool { return c.GetDelegate() != nil })
 	}
@@ -243,7 +245,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 		if l.keeper.Heartbeat(ctx, op.Heartbeat) {
 			l.fence.wake(struct{}{})
 		}
-		return &metapb.Response{Heartbeat: r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)}
+		rep := r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)
+		rep.Freeing = l.keeper.Trash.Freeing()
+		return &metapb.Response{Heartbeat: rep}
 	case *metapb.Query_Statfs:
 		return r.st.StatfsWith(l.keeper.Targets.Spaces())
 	case *metapb.Query_ReportTarget:
@@ -255,6 +259,10 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 		return l.topJobs(ctx, op.TopJobs)
 	case *metapb.Query_UseRange:
 		return l.useRange(ctx, id, op.UseRange)
+	case *metapb.Query_Subtree:
+		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && r.st.IsAtEnd(c) { // after the wait, the answer may be empty
+			l.await(ctx, func() (<-chan struct{}, bool) { return l.streams.on(rfs.InodeID(c.GetAccount())), !r.st.IsAtEnd(c) })
+		}
 	}
 	rep := l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })
 	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1)
@@ -357,5 +365,5 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 	case !alive:
 		return r.evictions.refuse(m.GetSession())
 	}
-	return &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease), OwnersLimited: r.st.OwnersLimited()}
+	return &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease), OwnersLimited: r.st.OwnersLimited(), PurgeAge: r.st.PurgeAge()}
 }

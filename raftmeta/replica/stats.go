@@ -28,8 +28,9 @@ type Stats struct {
 	LogLast   uint64
 	Sessions  int
 	Inodes    uint64
-	Purges    uint64 // removed inodes whose shards are still to be deleted
-	Sparse    int    // packs of small files that are under half full
+	Purges    uint64     // removed inodes whose shards are still to be deleted
+	Sparse    int        // packs of small files that are under half full
+	Trash     attr.Quota // names in all trashes, and the bytes of their files
 	DiskBytes uint64
 }
 
@@ -65,6 +66,7 @@ func (r *Replica) Stats() Stats {
 	if g.LogFirst != 0 {
 		now := r.st.Summary()
 		s.Applied, s.Sessions, s.Inodes, s.Purges, s.Sparse = now.Index, now.Sessions, now.Counters.Inodes, now.Purges, now.Sparse
+		s.Trash = r.st.InTrash()
 	}
 	return s
 }

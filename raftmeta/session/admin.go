@@ -51,7 +51,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 	h := &metapb.Heartbeat{Node: node[:], EndedSince: cursor, TakesOpen: true}
 	for _, t := range targets {
 		h.Targets = append(h.Targets, &metapb.TargetReport{
-			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail, Clock: t.Clock,
+			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail, Clock: t.Clock, Starved: t.Starved,
 		})
 	}
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Heartbeat{Heartbeat: h}}, 0)
@@ -59,7 +59,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 		return attr.HeartbeatReply{}, fmt.Errorf("heartbeat of node %v: %w", node, err)
 	}
 	r := rep.GetHeartbeat()
-	out := attr.HeartbeatReply{MapEpoch: rfs.Epoch(r.GetMapEpoch()), Cursor: r.GetEndedCursor(), Lease: time.Duration(r.GetLease())}
+	out := attr.HeartbeatReply{MapEpoch: rfs.Epoch(r.GetMapEpoch()), Cursor: r.GetEndedCursor(), Lease: time.Duration(r.GetLease()), Freeing: r.GetFreeing()}
 	for _, s := range r.GetEnded() {
 		out.Ended = append(out.Ended, rfs.SessionID(s))
 	}

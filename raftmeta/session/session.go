@@ -68,6 +68,7 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	c.sess.Store(s)
 	c.service.BeginLease(s.id, s.renewed(sent, rep))
 	c.names.SetOwnersLimited(rep.GetOwnersLimited())
+	c.names.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
 	c.names.Begin(s.id)
 	c.home.begin()
 	c.service.Go(func() { defer close(s.pollsDone); c.poll(ctx, s) })
@@ -150,6 +151,7 @@ func (c *Client) poll(ctx context.Context, s *session) {
 		c.counted.answered(req.GetReport())
 		c.trace.Answered()
 		c.names.SetOwnersLimited(rep.GetOwnersLimited())
+		c.names.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
 		c.service.RenewLease(s.id, s.renewed(sent, rep))
 		if rep.GetMapEpoch() > told {
 			told = rep.GetMapEpoch()

@@ -3,6 +3,8 @@ package state
 import (
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -43,6 +45,7 @@ func (ns *names) setattr(t *Tx, id rfs.SessionID, op *metapb.Setattr) *metapb.Re
 		t.chmodACL(n)
 	}
 	t.putNode(n)
+	ns.streams.noteInode(t, changeOf(op), n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
@@ -99,7 +102,7 @@ func (ns *names) trimDone(t *Tx, op *metapb.TrimDone) *metapb.Response {
 
 // trimSwept notes that the cleaner has sent the TRIM. The punch remains.
 func (ns *names) trimSwept(t *Tx, op *metapb.TrimSwept) *metapb.Response {
-	n, tag := t.readNode(rfs.InodeID(op.GetInode())), attr.TagFromPB(op.GetTag())
+	n, tag := t.readAnyNode(rfs.InodeID(op.GetInode())), attr.TagFromPB(op.GetTag())
 	t.del(keyOf(t.half, kTrim).ino(rfs.InodeID(op.GetInode())).tag(tag))
 	if n == nil {
 		return &metapb.Response{}
@@ -121,8 +124,12 @@ func (ns *names) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 	case !n.IsRegular() || op.GetSize() < 0:
 		return metapb.Refused(wire.StatusInvalid)
 	}
+	size, mtime := n.Size, n.Mtime
 	ns.commitTo(t, n, op)
 	t.putNode(n)
+	if n.Size != size || n.Mtime != mtime {
+		ns.streams.noteInode(t, unix.IN_MODIFY, n)
+	}
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
@@ -187,6 +194,7 @@ func (ns *names) setxattr(t *Tx, op *metapb.Setxattr) *metapb.Response {
 	}
 	n.Ctime = t.now
 	t.putNode(n)
+	ns.streams.noteInode(t, unix.IN_ATTRIB, n)
 	return &metapb.Response{}
 }
 
@@ -208,6 +216,7 @@ func (ns *names) removexattr(t *Tx, op *metapb.Removexattr) *metapb.Response {
 	}
 	n.Ctime = t.now
 	t.putNode(n)
+	ns.streams.noteInode(t, unix.IN_ATTRIB, n)
 	return &metapb.Response{}
 }
 

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"cmp"
+
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/placement"
@@ -19,6 +21,9 @@ import (
 // were applied, so that a later leader can send all of them again, and the rest is applied. Apply returns nil until the answer is whole.
 func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Response {
 	t.index, t.now, t.session = index, cmd.GetTime(), rfs.SessionID(cmd.GetSession())
+	if s.cluster.has(placement.Version4) {
+		t.lineage, t.served = &s.lineage, cmp.Or(cmd.GetServed(), t.now)
+	}
 	if cmd.GetNonce() == 0 {
 		return s.step(t, cmd)
 	}
@@ -37,7 +42,7 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 		return &metapb.Response{Delegated: uint64(dir)}
 	}
 	rep := s.step(t, cmd)
-	if attr.ReservedIn(rfs.InodeID(rep.GetDelegated())) != 0 { // the command comes again after the recall
+	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && cmd.GetSubtree() != nil { // the command comes again after the recall
 		return rep
 	}
 	s.answers.remember(t, cmd, rep)
@@ -235,6 +240,18 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.jobs.endJob(t, op.EndJob)
 	case *metapb.Command_RemoveFiles:
 		return s.jobs.removeFiles(t, op.RemoveFiles)
+	case *metapb.Command_Subtree:
+		return s.changeSubtree(t, op.Subtree)
+	case *metapb.Command_FreeTrash:
+		return s.undelete.free(t, op.FreeTrash)
+	case *metapb.Command_AgeRule:
+		return s.aging.setRule(t, op.AgeRule)
+	case *metapb.Command_Expire:
+		return s.aging.expire(t, op.Expire)
+	case *metapb.Command_Tick:
+		return s.tick(t, op.Tick)
+	case *metapb.Command_NoteNames:
+		return s.lineage.noteNames(t)
 	}
 	return s.stepMap(t, cmd)
 }
@@ -344,6 +361,9 @@ func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return metapb.Refuse(wire.StatusUnknownOp, "a command that this version does not know: upgrade this replica")
 	case next != old:
 		s.queue.followMap(t, s.cluster.setMap(t, next))
+	}
+	if next.Has(placement.Version4) && !old.Has(placement.Version4) {
+		s.lineage.putNaming(t, &naming{})
 	}
 	switch id := attr.UUIDFrom(cmd.GetRegisterTarget().GetId()); {
 	case !next.Has(placement.Version2):

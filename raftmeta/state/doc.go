@@ -41,6 +41,15 @@
 //	j directory 8             space of a job
 //	k session 4               session that uses the space of a job
 //	z space 8 | directory 8   directory of an ended space that has names left: cookie of the last one that was removed 8
+//	N                         inodes from before version 4 are being told their names: directory 8 and cookie 8 of the next entry
+//	B inode 8                 trash of an account
+//	T origin 8 | hash 8 | ^number 8  ghost: a removed name in a directory, the newest of each hash first
+//	E inode 8 | number 8      the ghosts of an account's trash by their age: origin 8 | hash 8
+//	D                         number of the next ghost 8
+//	A inode 8                 rule that purges the old files of an account
+//	K                         clock by which files get old: its last reading 8 | time for which it holds the purge and the trash up 8
+//	S inode 8                 stream of an account: number of its first change 8 | of its next 8 | when it ends 8
+//	y inode 8 | place 4       change; its place is its number modulo 262 144
 //	M                         cluster map, as it is also fetched (package codec)
 //	C                         counters
 //	F                         applied index 8 | its term 8
@@ -48,7 +57,7 @@
 //
 // # Values of the state
 //
-// Integers are little-endian. Each value begins with a version, 1 today:
+// Integers are little-endian. Each value begins with a version, which is 1 for all but some inodes:
 //
 //	inode     version 1 | flags 1 (1: was opened for writing, 2: made without a name, 4: never had an extended attribute, 8: has a POSIX ACL) | k 1 | m 1 | mode 4 | nlink 4 | uid 4 | gid 4 | rdev 4 |
 //	          size 8 | atime 8 | mtime 8 | ctime 8 | btime 8 | parent 8 | change 8 |
@@ -56,11 +65,17 @@
 //	          1 + stripes of which targets may have had bytes 1, with flag 64 | place: pack 8, start 4, offset 8, with flag 128 | target of a symbolic link,
 //	          or of a regular file, if one is not 0: end of its beginning without holes 8, end of a byte there that is not zero 8,
 //	          flags 1 (1: the writer of the unsure bytes has died, 2: holes may be unreported), unsure bytes at that end 8, if not 0
+//	          since cluster version 4: version 2 | flags 1 (32: only ghosts name it) | cookie of its last name 8, with flag 1 | directory of that name 8, with flag 2
+//	          (else it is the parent) | last use by the leader's clock, in seconds 4, with flag 4 | ghosts 4, with flag 8 | origin 8, with flag 16 | all that follows version 1
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2
 //	entry     version 1 | type 1 (st_mode >> 12; 128: and others of the same hash follow) | inode 8 | name; of type 0: a place held for others of the same hash
 //	session   version 1 | nonce 8 | name
 //	account   version 1 | limit: bytes 8, files 8 | used: bytes 8, files 8
 //	job       version 1 | metapb.Job
+//	trash     version 1 | metapb.Trash
+//	ghost     version 1 | flags 1 (1: purged) | inode 8 | account 8 | time 8 | bytes 8 | name
+//	rule      version 1 | metapb.AgeRule
+//	change    version 1 | kind 4 | time 8 | inode 8 | owner of its directory 4 | depth 4 | depth x directory 8, below the account's | path
 //	job use   version 1 | directory of the space 8 | label
 //	leftover  version 1 | flags 1 (1: the session did not end itself)
 //	open      version 1 | cache 1 (and 128: the session asks before it uses the file) | readers 4 | writers 4 | grant 8

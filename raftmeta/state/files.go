@@ -55,6 +55,7 @@ func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Respon
 			if mode&attr.Unwritten == 0 {
 				t.markWritten(ino, false)
 			}
+			ns.streams.noteClose(t, ino)
 		}
 		if mode&attr.Idle != 0 && ns.cluster.has(placement.Version2) {
 			o.idle, o.cache = true, attr.CacheNone
@@ -76,8 +77,15 @@ func (ns *names) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 
 // accessed notes that a file was read. A report may be late: times that were set after the read stay.
 func (t *Tx) accessed(ino rfs.InodeID) {
-	if n := t.readNode(ino); n != nil && n.Atime < t.now && n.Ctime <= t.now {
+	n := t.readNode(ino)
+	if n == nil {
+		return
+	}
+	newer := n.Atime < t.now && n.Ctime <= t.now
+	if newer {
 		n.Atime = t.now
+	}
+	if t.noteUse(n) || newer {
 		t.putQuietly(n)
 	}
 }
@@ -93,7 +101,7 @@ func (t *Tx) markWritten(ino rfs.InodeID, ended bool) {
 
 // recovered stores the size that the targets found for a file whose writer died.
 func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
-	n := t.readNode(rfs.InodeID(op.GetInode()))
+	n := t.readAnyNode(rfs.InodeID(op.GetInode()))
 	ns.grants.dropRecover(t, rfs.InodeID(op.GetInode()))
 	ns.cluster.seeClock(op.GetClock())
 	if n == nil || op.GetSize() <= n.Size && !ns.cluster.has(placement.Version3) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
@@ -71,10 +72,7 @@ func (js *jobs) load(r reader) error {
 func (js *jobs) find(name string) *metapb.Job { return js.spaces[js.byName[name]] }
 
 func (js *jobs) putJob(t *Tx, x *metapb.Job) {
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(x)
-	t.fail(err)
-	e := codec.NewEncoder(len(b))
-	t.set(keyOf(t.half, kJob).u64(x.GetInode()), append(e, b...))
+	t.setMessage(keyOf(t.half, kJob).u64(x.GetInode()), x)
 	js.spaces[rfs.InodeID(x.GetInode())] = x
 }
 
@@ -88,9 +86,9 @@ func (js *jobs) dropJob(t *Tx, x *metapb.Job) {
 }
 
 func (js *jobs) loadJob(_, v []byte) error {
-	d, x := codec.NewDecoder(v), new(metapb.Job)
-	if err := proto.Unmarshal(d.Rest(), x); err != nil || !d.OK() {
-		return fmt.Errorf("%w: space of a job", codec.ErrValue)
+	x := new(metapb.Job)
+	if err := decodeMessage(v, x); err != nil {
+		return err
 	}
 	js.spaces[rfs.InodeID(x.GetInode())] = x
 	if !x.GetEnded() {
@@ -262,6 +260,8 @@ func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 		t.putEntry(parent.Inode, free, []byte(name), n)
 		t.delEntry(parent.Inode, p)
 		t.touchDir(parent, 0)
+		js.names.streams.note(t, unix.IN_MOVED_FROM, parent, p.ent.name, n)
+		js.names.streams.note(t, unix.IN_MOVED_TO, parent, []byte(name), n)
 		delete(js.byName, old.GetName())
 		js.byName[name] = n.Inode
 		x.Name, x.Kept, x.Until, x.Force = name, true, op.GetUntil(), false
@@ -272,6 +272,7 @@ func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 	t.delEntry(parent.Inode, p)
 	parent.Nlink--
 	t.touchDir(parent, -1)
+	js.names.streams.note(t, unix.IN_DELETE, parent, p.ent.name, n)
 	delete(js.byName, old.GetName())
 	x.Ended = true
 	js.putJob(t, x)
@@ -297,6 +298,7 @@ func (js *jobs) detach(t *Tx, space rfs.InodeID, n *Inode) {
 		n.Nlink = 0
 	}
 	n.Parent, n.Mode, n.Ctime = 0, attr.TypeDir, t.now
+	t.lineage.named(n, 0, 0)
 	t.putNode(n)
 	t.set(keyOf(t.half, kRemoved).ino(space).ino(n.Inode), binary.BigEndian.AppendUint64(nil, 0))
 	js.from[space] = min(js.from[space], n.Inode)

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"fmt"
 
+	"golang.org/x/sys/unix"
+
 	"rfs"
 	"rfs/internal/invariants"
 	"rfs/placement"
@@ -24,6 +26,8 @@ type names struct {
 	accounts  *accounts
 	packs     *packs
 	shrunk    *shrunk
+	streams   *streams
+	trash     *trash
 }
 
 // readDir returns a directory, or why the inode is not one.
@@ -64,7 +68,7 @@ func (t *Tx) vacant(dir uint64, name []byte) (*Inode, place, wire.Status) {
 	return d, p, wire.StatusOK
 }
 
-// putEntry writes an entry into its place, or into the placeholder before it.
+// putEntry writes an entry into its place, or into the placeholder before it. The caller stores n.
 func (t *Tx) putEntry(dir rfs.InodeID, p place, name []byte, n *Inode) {
 	x := dirent{typ: uint8(n.Type() >> 12), more: p.ent.more, inode: n.Inode, name: name}
 	switch {
@@ -78,6 +82,7 @@ func (t *Tx) putEntry(dir rfs.InodeID, p place, name []byte, n *Inode) {
 		t.set(t.entryKey(dir, p.cookie-1), last.encode())
 	}
 	t.set(t.entryKey(dir, p.cookie), x.encode())
+	t.lineage.named(n, dir, p.cookie)
 	if t.grants != nil {
 		t.grants.claims.Load().named(dir, name, n)
 	}
@@ -184,6 +189,7 @@ func (ns *names) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64)
 	}
 	t.touchDir(d, 1)
 	t.putEntry(d.Inode, p, name, n)
+	ns.streams.noteMade(t, d, op, n)
 	return ns.fillNew(t, id, n, op)
 }
 
@@ -198,6 +204,7 @@ func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.R
 	n.Resize(empty, t.now)
 	n.Set(empty, t.now)
 	ns.packs.count(t, n)
+	ns.streams.noteInode(t, unix.IN_MODIFY|changesOf(op), n)
 	return ns.fillNew(t, id, n, op)
 }
 
@@ -342,9 +349,10 @@ func (ns *names) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *
 	case attr.TypeDir:
 		d.Nlink++
 	}
-	t.putNode(n)
 	t.putEntry(d.Inode, p, op.GetName(), n)
+	t.putNode(n)
 	t.touchDir(d, 1)
+	ns.streams.note(t, unix.IN_CREATE, d, op.GetName(), n)
 	if op.GetMade().GetDelegated() && n.IsDir() && id != 0 {
 		ns.grants.grantNames(t, id, n.Inode, attr.OpenWrite)
 	}
@@ -375,9 +383,10 @@ func (ns *names) link(t *Tx, op *metapb.Link) *metapb.Response {
 		n.Parent, n.unnamed = d.Inode, false
 	}
 	n.Ctime = t.now
-	t.putNode(n)
 	t.putEntry(d.Inode, p, op.GetName(), n)
+	t.putNode(n)
 	t.touchDir(d, 1)
+	ns.streams.note(t, unix.IN_CREATE, d, op.GetName(), n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
@@ -404,13 +413,20 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	case n.IsDir() && n.Size > 0:
 		return metapb.Refused(wire.StatusNotEmpty)
 	}
+	ns.trash.keep(t, d, op.GetName(), n, false)
+	ns.remove(t, d, p, n)
+	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+}
+
+// remove takes the name at p from n.
+func (ns *names) remove(t *Tx, d *Inode, p place, n *Inode) {
 	if n.IsDir() {
 		d.Nlink--
 	}
 	t.delEntry(d.Inode, p)
 	t.touchDir(d, -1)
+	ns.streams.note(t, unix.IN_DELETE, d, p.ent.name, n)
 	ns.dropLink(t, n)
-	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
 // dangling refuses a command on an entry whose inode is missing.
@@ -434,9 +450,17 @@ func (ns *names) dropLink(t *Tx, n *Inode) {
 }
 
 // dropNode removes an inode that has no name and is not open, and queues its
-// shards for deletion, if there can be any.
+// shards for deletion, if there can be any. While the trash has a name of it, the inode only gets out of reach.
 func (ns *names) dropNode(t *Tx, n *Inode) {
 	ino := n.Inode
+	ns.fileLocks.drop(t, ino)
+	ns.accounts.dropUncounted(t, ino)
+	ns.accounts.dropCut(t, ino)
+	if n.past.ghosts > 0 {
+		n.past.trashed = true
+		t.putNode(n)
+		return
+	}
 	t.del(keyOf(t.half, kInode).ino(ino))
 	ns.accounts.recount(t, n, counted{})
 	ns.cluster.counters.Inodes--
@@ -452,9 +476,6 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 	n.Place = attr.Place{}
 	ns.packs.count(t, n)
 	ns.grants.dropRecover(t, ino)
-	ns.fileLocks.drop(t, ino)
-	ns.accounts.dropUncounted(t, ino)
-	ns.accounts.dropCut(t, ino)
 	if n.IsRegular() && n.written {
 		p := &Purge{Inode: ino, Layout: n.Layout}
 		if n.reach > 0 {
@@ -532,11 +553,15 @@ func (ns *names) exchange(t *Tx, d, nd, n, old *Inode, from, to place) *metapb.R
 	ns.reparent(t, n, d, nd)
 	ns.reparent(t, old, nd, d)
 	n.Ctime, old.Ctime = t.now, t.now
-	t.putNode(n)
-	t.putNode(old)
 	t.putEntry(d.Inode, from, from.ent.name, old)
 	t.putEntry(nd.Inode, to, to.ent.name, n)
+	t.putNode(n)
+	t.putNode(old)
 	t.touchBoth(d, nd, 0, 0)
+	ns.streams.note(t, unix.IN_MOVED_FROM, d, from.ent.name, n)
+	ns.streams.note(t, unix.IN_MOVED_FROM, nd, to.ent.name, old)
+	ns.streams.note(t, unix.IN_MOVED_TO, nd, to.ent.name, n)
+	ns.streams.note(t, unix.IN_MOVED_TO, d, from.ent.name, old)
 	return &metapb.Response{Entries: append(movedDir(n), movedDir(old)...)}
 }
 
@@ -594,11 +619,16 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 	if no := ns.accounts.mayMove(t, n, d, nd); no != nil {
 		return no
 	}
+	if old != nil {
+		ns.trash.keep(t, nd, op.GetNewName(), old, false)
+	}
 	ns.reparent(t, n, d, nd)
 	n.Ctime = t.now
-	t.putNode(n)
 	t.putEntry(nd.Inode, to, op.GetNewName(), n)
+	t.putNode(n)
 	t.delEntry(d.Inode, from)
+	ns.streams.note(t, unix.IN_MOVED_FROM, d, op.GetName(), n)
+	ns.streams.note(t, unix.IN_MOVED_TO, nd, op.GetNewName(), n)
 	come, rep := int64(1), &metapb.Response{Entries: movedDir(n)}
 	if old != nil {
 		come = 0

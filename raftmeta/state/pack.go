@@ -193,7 +193,7 @@ func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 func (ps *packs) movePacked(t *Tx, op *metapb.Repack, l rfs.Layout) {
 	next := rfs.InodeID(op.GetNext())
 	for _, f := range op.GetFiles() {
-		n := t.readNode(rfs.InodeID(f.GetInode()))
+		n := t.readAnyNode(rfs.InodeID(f.GetInode()))
 		if n == nil || n.Place.Pack != rfs.InodeID(op.GetPack()) || n.Place.Off != f.GetFrom() || ps.grants.isCached(n.Inode) {
 			continue
 		}

@@ -32,6 +32,9 @@ type Entry struct {
 // Written reports whether a client may have sent bytes of the file to targets.
 func (n *Inode) Written() bool { return n.written }
 
+// Trashed reports whether only the trash has names of the inode.
+func (n *Inode) Trashed() bool { return n.past.trashed }
+
 // Decode decodes a pair.
 func (p *Pairs) Decode(k, v []byte) error {
 	if len(k) == 0 {

@@ -109,7 +109,7 @@ func (ac *accounts) recount(t *Tx, n *Inode, is counted) {
 
 // Counts returns what the inode adds to its accounts.
 func (n *Inode) Counts() attr.Quota {
-	if n.replaced {
+	if n.replaced || n.past.trashed {
 		return attr.Quota{}
 	}
 	return n.Attr.Counts()

@@ -35,6 +35,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.accounts.listQuotas(op.ListQuotas)
 	case *metapb.Query_ListJobs:
 		return s.jobs.listJobs(op.ListJobs), nil
+	case *metapb.Query_Subtree:
+		return s.askSubtree(op.Subtree)
 	case *metapb.Query_Lookup:
 		if op.Lookup.GetClaim() {
 			return s.claim(id, q)

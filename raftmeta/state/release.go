@@ -62,11 +62,12 @@ func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID
 	if n := t.readNode(ino); o.writers > 0 && !o.idle && n != nil && n.IsRegular() && ns.cluster.has(placement.Version2) {
 		t.putNode(n) // its bytes may have changed, and clients that have some of them go by Attr.Change
 	}
-	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink > 0 && n.IsRegular() {
+	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink+n.past.ghosts > 0 && n.IsRegular() {
 		ns.grants.addRecover(t, n)
 	}
 	if o.writers > 0 {
 		t.markWritten(ino, true)
+		ns.streams.noteClose(t, ino)
 	}
 	o.readers, o.writers = 0, 0
 	ns.closed(t, id, ino, o)

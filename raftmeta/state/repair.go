@@ -1,6 +1,8 @@
 package state
 
 import (
+	"golang.org/x/sys/unix"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -14,11 +16,11 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	if op.GetInode() == 0 {
 		return &metapb.Response{}
 	}
-	n := t.readNode(rfs.InodeID(op.GetInode()))
+	n := t.readAnyNode(rfs.InodeID(op.GetInode()))
 	switch {
 	case n == nil && op.GetDir() != 0:
 		return ns.repairName(t, op)
-	case n == nil:
+	case n == nil || n.past.trashed:
 		return metapb.Refused(wire.StatusStale)
 	case n.Change != op.GetChange():
 		return metapb.Refuse(wire.StatusInvalid, "it has changed since the check: check again")
@@ -35,6 +37,7 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 		t.touchDir(d, 1)
 		n.Parent, n.unnamed = d.Inode, false
 		ns.accounts.adopt(t, n, d)
+		ns.streams.note(t, unix.IN_CREATE, d, op.GetName(), n)
 	}
 	n.Nlink = op.GetLinks()
 	if n.IsDir() {
@@ -58,8 +61,8 @@ func (ns *names) repairName(t *Tx, op *metapb.Repair) *metapb.Response {
 	if l := attr.FromPB(&metapb.Attr{Layout: op.GetLayout()}).Layout; l.K > 0 {
 		n := &Inode{written: true, plain: true, Attr: attr.New(&d.Attr, p.ent.inode, attr.TypeFile|0o600, d.UID, d.GID, t.now)}
 		n.Layout, n.Size = l, op.GetSize()
-		t.putNode(n)
 		t.putEntry(d.Inode, p, op.GetName(), n)
+		t.putNode(n)
 		ns.cluster.counters.Inodes++
 		return &metapb.Response{}
 	}

@@ -16,8 +16,13 @@ import (
 // Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and calls only parts on lines
 // below its own. They share the store and its lock, since one batch changes them together.
 //
+//	aging      A K        rules that purge old files, and the clock by which these get old
+//	undelete              takes names out of the trash
 //	jobs       j k z      spaces of jobs
 //	names      i d x t    inodes, entries, extended attributes, truncations
+//	trash      B T E D    removed names
+//	streams    S y        changes for programs that watch
+//	lineage    N          the name of each inode, and the directories above it
 //	packs      p b        which packs have files, and how full they are
 //	accounts   u U w g h  quotas and reservations
 //	answers    a r        each command takes effect once
@@ -42,8 +47,13 @@ type Machine struct {
 	answers
 	accounts
 	packs
+	lineage
+	streams
+	trash
 	names
 	jobs
+	undelete undelete
+	aging
 }
 
 // New returns a state machine on a store. It is empty until OpenHalf.
@@ -60,8 +70,16 @@ func New(db *pebble.DB) *Machine {
 	s.answers = answers{store: st, sessions: ss, fileLocks: &s.fileLocks}
 	s.accounts = accounts{store: st, cluster: c, sessions: ss, grants: g}
 	s.packs = packs{store: st, cluster: c, queue: q, grants: g}
-	s.names = names{cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk}
+	s.lineage = lineage{store: st}
+	s.streams = streams{store: st, lineage: &s.lineage}
+	s.trash = trash{store: st, lineage: &s.lineage}
+	s.names = names{
+		cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk,
+		streams: &s.streams, trash: &s.trash,
+	}
 	s.jobs = jobs{store: st, cluster: c, sessions: ss, grants: g, accounts: &s.accounts, names: &s.names}
+	s.undelete = undelete{cluster: c, grants: g, accounts: &s.accounts, streams: &s.streams, trash: &s.trash, names: &s.names}
+	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}
 	return s
 }
 
@@ -73,7 +91,7 @@ func (s *Machine) OpenHalf(half byte) error {
 	r := reader{r: s.db, half: half}
 	for _, load := range []func(reader) error{
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
-		s.answers.load, s.accounts.load, s.packs.load, s.jobs.load,
+		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
 	} {
 		if err := load(r); err != nil {
 			return err
@@ -139,6 +157,8 @@ func (s *Machine) commit(t *Tx, index, term uint64) error {
 	defer t.Batch.Close()
 	s.answers.flush(t)
 	s.accounts.flush(t)
+	s.streams.flush(t)
+	s.trash.flush(t)
 	s.cluster.flush(t)
 	t.putApplied(index, term)
 	if t.end() == nil {

@@ -38,6 +38,8 @@ type machine struct {
 	last  Effects
 	// touched is how many keys the last command wrote or deleted.
 	touched int
+	clock   int64 // is added to the times of commands
+	log     []*metapb.Command
 }
 
 const testNonce = 77
@@ -84,6 +86,7 @@ func (m *machine) pool() *machine {
 func (m *machine) apply(cmd *metapb.Command) *metapb.Response {
 	m.t.Helper()
 	m.index++
+	m.log = append(m.log, cmd)
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()
 	t := m.s.begin()
@@ -98,7 +101,7 @@ func (m *machine) do(id rfs.SessionID, cmd *metapb.Command) *metapb.Response {
 	m.t.Helper()
 	m.seq++
 	cmd.Nonce, cmd.Seq, cmd.Ack, cmd.Session = testNonce, m.seq, m.seq, uint32(id)
-	cmd.Time = int64(m.seq) * 1000
+	cmd.Time = m.clock + int64(m.seq)*1000
 	return m.apply(cmd)
 }
 
@@ -139,7 +142,8 @@ func (m *machine) check() {
 		{"askers", m.s.answers.askers, again.answers.askers}, {"ended", m.s.sessions.ended, again.sessions.ended}, {"cursors", m.s.queue.cursors, again.queue.cursors},
 		{"accounts", m.s.accounts.byID, again.accounts.byID}, {"uncounted", m.s.accounts.uncounted, again.accounts.uncounted}, {"users and groups", m.s.accounts.owners, again.accounts.owners},
 		{"recover", m.s.grants.recover, again.grants.recover}, {"purges", m.s.queue.length, again.queue.length}, {"map", m.s.cluster.mapBytes, again.cluster.mapBytes},
-		{"members", m.s.cluster.members, again.cluster.members},
+		{"members", m.s.cluster.members, again.cluster.members}, {"naming", m.s.lineage.naming, again.lineage.naming},
+		{"streams", m.s.streams.byAccount, again.streams.byAccount}, {"upkeep", fmt.Sprint(m.s.Upkeep(), m.s.trash.next), fmt.Sprint(again.Upkeep(), again.trash.next)},
 	} {
 		if !reflect.DeepEqual(x.a, x.b) {
 			m.t.Fatalf("the mirror of %s is\n%+v\nits keys say\n%+v", x.what, x.a, x.b)

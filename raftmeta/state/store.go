@@ -136,8 +136,17 @@ func (r reader) entryKey(dir rfs.InodeID, cookie uint64) key {
 	return keyOf(r.half, kEntry).ino(dir).u64(cookie)
 }
 
-// node returns an inode, or nil if there is none.
+// node returns an inode, or nil if there is none. One in the trash counts as none.
 func (r reader) node(ino rfs.InodeID) (*Inode, error) {
+	n, err := r.anyNode(ino)
+	if n == nil || n.past.trashed {
+		return nil, err
+	}
+	return n, err
+}
+
+// anyNode is node that also finds an inode in the trash.
+func (r reader) anyNode(ino rfs.InodeID) (*Inode, error) {
 	v, err := r.get(keyOf(r.half, kInode).ino(ino))
 	if v == nil || err != nil {
 		return nil, err
@@ -191,23 +200,26 @@ type Tx struct {
 	changes  changes
 	accounts *accounts // putNode counts each inode there; nil outside an Update
 	grants   *grants   // changes of entries look at joint delegations; nil outside an Update
+	lineage  *lineage  // inodes get their names from it; nil outside an Update, and before version 4
 	effects  Effects
 
 	// The command that is being applied:
 	index   uint64
-	now     int64
+	now     int64 // by the clock of its asker
+	served  int64 // by that of the leader, since version 4
 	session rfs.SessionID
 	told    bool // the session has already made the change, which must not be refused for a quota
 }
 
 // Effects are the changes for which requests may wait on the leader.
 type Effects struct {
-	Opens  []rfs.InodeID // opens or caches changed
-	Left   []Opener      // do not use their files any more
-	Waits  []RequestID   // lock waits granted or gone
-	Ended  []rfs.SessionID
-	Mapped bool // the cluster map changed
-	Queued bool // something for the cleaner
+	Opens   []rfs.InodeID // opens or caches changed
+	Left    []Opener      // do not use their files any more
+	Waits   []RequestID   // lock waits granted or gone
+	Ended   []rfs.SessionID
+	Streams []rfs.InodeID // accounts whose streams have new changes
+	Mapped  bool          // the cluster map changed
+	Queued  bool          // something for the cleaner
 }
 
 func (t *Tx) fail(err error) {
@@ -258,6 +270,12 @@ func (t *Tx) readNode(ino rfs.InodeID) *Inode {
 	return n
 }
 
+func (t *Tx) readAnyNode(ino rfs.InodeID) *Inode {
+	n, err := t.anyNode(ino)
+	t.fail(err)
+	return n
+}
+
 func (t *Tx) findEntry(dir rfs.InodeID, name []byte) place {
 	p, err := t.find(dir, name)
 	t.fail(err)
@@ -271,6 +289,9 @@ func (t *Tx) putNode(n *Inode) {
 	}
 	if t.accounts != nil {
 		t.accounts.count(t, n)
+	}
+	if t.session != 0 {
+		t.noteUse(n)
 	}
 	t.putQuietly(n)
 }

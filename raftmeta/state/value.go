@@ -2,6 +2,10 @@ package state
 
 import (
 	"encoding/binary"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
 
 	"rfs"
 	"rfs/placement"
@@ -18,6 +22,36 @@ func encodeNumbers[T ~int64 | ~uint64](numbers ...T) []byte {
 	return e
 }
 
+// setMessage stores a value that is a message.
+func (t *Tx) setMessage(k key, m proto.Message) {
+	b, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(codec.NewEncoder(64), m)
+	t.fail(err)
+	t.set(k, b)
+}
+
+func decodeMessage(v []byte, m proto.Message) error {
+	d := codec.NewDecoder(v)
+	d.Check(proto.Unmarshal(d.Rest(), m) == nil)
+	return d.End(string(proto.MessageName(m)))
+}
+
+// message reads the value of a key into m, and reports whether there is one.
+func (r reader) message(k key, m proto.Message) (bool, error) {
+	v, err := r.get(k)
+	if v == nil || err != nil {
+		return false, err
+	}
+	return true, decodeMessage(v, m)
+}
+
+// clonesOf returns copies of the messages of a mirror, in the order of their keys.
+func clonesOf[M proto.Message](mirror map[rfs.InodeID]M) (all []M) {
+	for _, id := range slices.Sorted(maps.Keys(mirror)) {
+		all = append(all, proto.CloneOf(mirror[id]))
+	}
+	return all
+}
+
 // Inode is an inode as it is stored: its attributes, and facts that only the state machine needs.
 type Inode struct {
 	attr.Attr
@@ -32,6 +66,7 @@ type Inode struct {
 	reach uint8
 	// replaced says that a rename has replaced the file, which is only kept for programs that are about to open it. It counts for no quota.
 	replaced bool
+	past     past
 }
 
 // nearStripes is how many stripes a file may have had so that only the targets of their slots hear of its removal. All targets
@@ -53,7 +88,7 @@ func (n *Inode) hasNoShards() bool { return n.IsRegular() && n.reach == 1 }
 const inodeFixed, filledSize = 96, 17
 
 func (n *Inode) encode() []byte {
-	e := codec.NewEncoder(inodeFixed + filledSize + 40*len(n.Trims) + len(n.target))
+	e := n.past.begin(n.Parent, inodeFixed+filledSize+40*len(n.Trims)+len(n.target))
 	e.U8(codec.Bit(n.written) | codec.Bit(n.unnamed)<<1 | codec.Bit(n.plain)<<2 | codec.Bit(n.ACL)<<3 | codec.Bit(n.Holes > 0)<<4 | codec.Bit(n.Account > 0)<<5 | codec.Bit(n.reach > 0 || n.replaced)<<6 | codec.Bit(n.Place.Pack > 0)<<7)
 	e.U8(n.Layout.K)
 	e.U8(n.Layout.M)
@@ -102,7 +137,15 @@ func (n *Inode) encode() []byte {
 }
 
 func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
-	d, n := codec.NewDecoder(b), &Inode{Attr: attr.Attr{Inode: ino}}
+	n := new(Inode)
+	return n, n.decode(ino, b)
+}
+
+// decode replaces all that n has.
+func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
+	*n = Inode{Attr: attr.Attr{Inode: ino}}
+	d := codec.BareDecoder(b)
+	n.past.decode(d)
 	f := d.U8()
 	n.written, n.unnamed, n.plain, n.ACL = f&1 != 0, f&2 != 0, f&4 != 0, f&8 != 0
 	n.Layout.K, n.Layout.M = d.U8(), d.U8()
@@ -155,9 +198,9 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 		n.target = string(rest)
 	}
 	if d.End("") != nil { // most calls need no name
-		return n, d.End("inode " + ino.String())
+		return d.End("inode " + ino.String())
 	}
-	return n, nil
+	return nil
 }
 
 // dirent is the value of an entry.

@@ -181,8 +181,12 @@ func TestGoldenValues(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, v.value) {
 			t.Errorf("%s decodes to\n%+v, %v; want\n%+v", name, got, err, v.value)
 		}
-		if _, err := v.decode(append([]byte{2}, want[1:]...)); err == nil {
-			t.Errorf("%s of version 2 is taken", name)
+		unknown := byte(2)
+		if _, isInode := v.value.(*Inode); isInode {
+			unknown = pastVersion + 1
+		}
+		if _, err := v.decode(append([]byte{unknown}, want[1:]...)); err == nil {
+			t.Errorf("%s of version %d is taken", name, unknown)
 		}
 		if _, err := v.decode(nil); err == nil {
 			t.Errorf("an empty %s is taken", name)

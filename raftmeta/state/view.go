@@ -32,7 +32,7 @@ func ViewOf(snap *pebble.Snapshot, half byte) View {
 // Close closes the snapshot of the store.
 func (v View) Close() { v.snap.Close() }
 
-// Attr returns the attributes of an inode, nil if there is none.
+// Attr returns the attributes of an inode, also of one in the trash; nil if there is none.
 func (st *store) Attr(ino rfs.InodeID) (*attr.Attr, error) {
 	n, err := st.node(ino)
 	if n == nil || err != nil {
@@ -41,17 +41,17 @@ func (st *store) Attr(ino rfs.InodeID) (*attr.Attr, error) {
 	return &n.Attr, nil
 }
 
-// node returns an inode, nil if there is none. It waits for the disk without the lock.
+// node returns an inode, also one in the trash; nil if there is none. It waits for the disk without the lock.
 func (st *store) node(ino rfs.InodeID) (*Inode, error) {
 	st.mu.RLock()
-	n, err := reader{memoryOnly{}, st.half, st.cache}.node(ino)
+	n, err := reader{memoryOnly{}, st.half, st.cache}.anyNode(ino)
 	st.mu.RUnlock()
 	if !errors.Is(err, errNotCached) {
 		return n, err
 	}
 	v := st.View()
 	defer v.Close()
-	return v.node(ino)
+	return v.anyNode(ino)
 }
 
 // First returns the key with which the first chunk begins.

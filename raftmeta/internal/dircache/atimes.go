@@ -41,6 +41,10 @@ func (c *Cache) addRead(a *attr.Attr) {
 	}
 }
 
+// SetPurgeAge notes the least age at which the service purges files; 0: it purges none. The read of a file that nears this age is not
+// reported late, so that the recall before its removal brings it.
+func (c *Cache) SetPurgeAge(age time.Duration) { c.purgeAge.Store(int64(age)) }
+
 // readHere notes a close that has nothing to report but a read. It returns false if the report cannot be late. mu is held.
 func (c *Cache) readHere(f *metapb.CloseOne) bool {
 	a, d := c.attr(rfs.InodeID(f.GetInode()))
@@ -48,6 +52,9 @@ func (c *Cache) readHere(f *metapb.CloseOne) bool {
 		return false
 	}
 	now := time.Now().UnixNano()
+	if age := c.purgeAge.Load(); age > 0 && now-max(a.Atime, a.Ctime) > age/2-int64(4*atimeDelay) {
+		return false
+	}
 	a.Atime, *c.sentReads.of(a.Inode) = max(a.Atime, now), lateRead{a.Inode, now}
 	switch c.reads = append(c.reads, lateRead{a.Inode, now}); len(c.reads) {
 	case 1:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -81,6 +82,7 @@ type Cache struct {
 	reads     []lateRead
 	readsDue  *time.Timer // reports them
 	sentReads sentReads
+	purgeAge  atomic.Int64 // see SetPurgeAge
 }
 
 // spot is a name in a directory or, without a name, an inode.

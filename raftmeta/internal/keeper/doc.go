@@ -10,10 +10,12 @@
 //	Reach     declares targets down that clients cannot reach
 //	Moves     rebuilds the data of lost targets, and balances the others
 //	Sizes     recovers the sizes of files whose writers died
+//	Trash     frees removed files when their time is over or space is short, and moves the clock by which files get old
+//	ager      scans for old files, and has them removed
 //	purger    has the targets delete the bytes of removed files
 //
 // The other chores need no memory: they release the files of ended sessions, finish their truncations, count files for a new quota,
-// remove the spaces of ended jobs, and rewrite sparse packs.
+// tell old inodes their names, remove the spaces of ended jobs, and rewrite sparse packs.
 //
 // A Keeper lasts for one leadership. What is left to do is part of the replicated state, so that the next leader goes on. Each chore
 // has a goroutine of its own, and none waits for another.

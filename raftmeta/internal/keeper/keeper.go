@@ -30,6 +30,7 @@ type Config struct {
 	Leader    Leader
 	Transport transport.Transport
 	Log       *slog.Logger
+	Crowded   func() bool // reports whether the disks of the replicas are nearly full
 
 	TargetLease, RebuildAfter, PackRest time.Duration
 	NoBalance                           bool
@@ -42,6 +43,7 @@ type Keeper struct {
 	Reach   *Reach
 	Moves   *Moves
 	Sizes   *Sizes
+	Trash   *Trash
 
 	term   *term
 	chores []chore
@@ -61,8 +63,13 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	k := &Keeper{term: t, Targets: newTargets(t), Moves: &Moves{term: t}}
 	k.Reach = newReach(t, k.Targets)
 	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
+	k.Trash = &Trash{term: t, targets: k.Targets}
+	age := &ager{term: t}
 	purge := &purger{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
-	for _, pass := range []func() rest{t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, purge.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead} {
+	for _, pass := range []func() rest{
+		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, t.noteNames,
+		purge.pass, age.pass, k.Trash.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead,
+	} {
 		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
 	}
 	return k
@@ -88,7 +95,8 @@ func (k *Keeper) Wake() {
 func (k *Keeper) Heartbeat(ctx context.Context, h *metapb.Heartbeat) (fenced bool) {
 	k.Reach.noteFailures(h)
 	k.Sizes.noteClocks(h) // before the fences, which let sizes be recovered
-	if fenced = k.Targets.noteFences(h); fenced {
+	starved := k.Trash.heartbeat(h)
+	if fenced = k.Targets.noteFences(h); fenced || starved {
 		k.Wake()
 	}
 	k.Targets.heartbeat(ctx, h)

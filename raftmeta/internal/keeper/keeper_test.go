@@ -58,6 +58,7 @@ func newRig(t *testing.T) *rig {
 	r.must(&metapb.Command{Op: &metapb.Command_CreatePool{CreatePool: &metapb.CreatePool{Name: "p", Scheme: placement.Scheme{K: 4, M: 2}.String(), Slots: 16}}})
 	r.Keeper = New(t.Context(), Config{
 		State: r.st, Leader: r, Transport: r, Log: slog.New(slog.DiscardHandler), TargetLease: lease, RebuildAfter: 10 * time.Minute, PackRest: time.Minute,
+		Crowded: func() bool { return false },
 	})
 	var run sync.WaitGroup
 	run.Go(r.Run)

@@ -24,17 +24,28 @@ const (
 
 // note takes in an answer.
 func (f *followers) note(rep *metapb.Response) {
-	if !rep.GetBusy() {
-		return
-	}
-	if failed := f.failed.Load(); failed == nil || time.Since(*failed) > followPause {
+	if rep.GetBusy() && f.areWell() {
 		f.until.Store(new(time.Now().Add(followTime)))
 	}
 }
 
-// askFollower sends a query to a follower once, if the leader is busy. It returns nil if the leader has to answer.
+func (f *followers) areWell() bool {
+	failed := f.failed.Load()
+	return failed == nil || time.Since(*failed) > followPause
+}
+
+// take reports whether a query goes to a follower. A scan always does.
+func (f *followers) take(q *metapb.Query) bool {
+	if q.GetSubtree() != nil {
+		return f.areWell()
+	}
+	until := f.until.Load()
+	return until != nil && !time.Now().After(*until)
+}
+
+// askFollower sends a query to a follower once, if they take it. It returns nil if the leader has to answer.
 func (s *Service) askFollower(ctx context.Context, req *metapb.Request, room int) *metapb.Response {
-	if until := s.followers.until.Load(); until == nil || time.Now().After(*until) {
+	if !s.followers.take(req.GetQuery()) {
 		return nil
 	}
 	p := s.follower()

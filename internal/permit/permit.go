@@ -1,4 +1,4 @@
-package door
+package permit
 
 import (
 	"context"
@@ -10,8 +10,6 @@ import (
 	"rfs"
 	"rfs/raftmeta/attr"
 )
-
-// The checks follow generic_permission, posix_acl_permission and check_sticky of Linux.
 
 // Permissions, as in a digit of a mode.
 const (
@@ -98,24 +96,29 @@ func (c *Caller) overrides(a *attr.Attr, want uint32) bool {
 }
 
 func (c *Caller) capable(capability int, a *attr.Attr) bool {
-	return c.caps&(1<<capability) != 0 && c.uids.has(a.UID) && c.gids.has(a.GID)
+	return c.Caps&(1<<capability) != 0 && c.UIDs.has(a.UID) && c.GIDs.has(a.GID)
 }
 
 // PassesSticky reports whether the sticky bit of a directory, if it has one, lets the caller remove or rename an inode in it.
 func (c *Caller) PassesSticky(dir, a *attr.Attr) bool {
-	return dir.Mode&unix.S_ISVTX == 0 || c.UID == a.UID || c.UID == dir.UID || c.capable(unix.CAP_FOWNER, a)
+	return dir.Mode&unix.S_ISVTX == 0 || c.UID == dir.UID || c.ActsAsOwner(a)
+}
+
+// ActsAsOwner reports whether the caller may do what the owner of an inode may, such as to change its mode.
+func (c *Caller) ActsAsOwner(a *attr.Attr) bool {
+	return c.UID == a.UID || c.capable(unix.CAP_FOWNER, a)
 }
 
 // InGroup reports whether the caller belongs to a group.
 func (c *Caller) InGroup(gid uint32) bool { return c.GID == gid || slices.Contains(c.Groups, gid) }
 
-// owns reports whether an inode is the caller's, or the caller may read whatever its owner has.
-func (c *Caller) owns(a *attr.Attr) bool {
-	return c.UID == a.UID || c.uids == nil && c.gids == nil && c.overrides(a, Read)
+// Owns reports whether an inode is the caller's, or the caller may read whatever its owner has.
+func (c *Caller) Owns(a *attr.Attr) bool {
+	return c.UID == a.UID || c.UIDs == nil && c.GIDs == nil && c.overrides(a, Read)
 }
 
-// anyoneMay is May for a caller of whom nothing is known but that it has the permissions in had.
-func anyoneMay(ctx context.Context, x Xattrs, a *attr.Attr, had, want uint32) error {
+// AnyoneMay is May for a caller of whom nothing is known but that it has the permissions in had.
+func AnyoneMay(ctx context.Context, x Xattrs, a *attr.Attr, had, want uint32) error {
 	acl, err := aclOf(ctx, x, a)
 	if err != nil {
 		return err

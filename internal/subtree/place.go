@@ -1,0 +1,162 @@
+// Package subtree is the asker's end of the requests about all that is below a directory: scans, the trash and the stream of changes. It
+// holds the cursors, so that neither a mount nor a replica keeps anything between two requests.
+//
+//	rfs find, du --by, trash, purge, watch, wait         rfsclient
+//	                        Opener: path -> Place <---------'
+//	                            |
+//	   with a key: session.Client ----------------------+--> metadata service, which checks the permissions
+//	   without: door.Place -> the mount adds the ids ---'
+package subtree
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// Service carries requests to the metadata service.
+type Service interface {
+	AskSubtree(context.Context, *metapb.SubtreeQuery) (*metapb.SubtreeReply, error)
+	ChangeSubtree(context.Context, *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
+}
+
+// A Place is a path, as a directory and the names that lead from there to it.
+type Place struct {
+	Service Service
+	Path    string // as the user gave it
+	Dir     rfs.InodeID
+	Below   [][]byte
+	IsDir   bool   // the path names a directory
+	Mount   uint64 // tells the mounts of this host apart
+	Close   func()
+}
+
+// An Opener returns the place of a path that exists. With follow it follows a symbolic link at the path's end.
+type Opener func(ctx context.Context, path string, follow bool) (*Place, error)
+
+// ByNames returns the Opener of a client that has a key, and looks paths up with walk.
+func ByNames(s Service, walk func(ctx context.Context, path string, follow bool) (attr.Attr, error)) Opener {
+	return func(ctx context.Context, name string, follow bool) (*Place, error) {
+		p := &Place{Service: s, Path: name, Close: func() {}}
+		a, err := walk(ctx, name, follow)
+		if p.IsDir = a.IsDir(); err == nil && !p.IsDir {
+			dir, last := split(name)
+			p.Below = [][]byte{[]byte(last)}
+			a, err = walk(ctx, dir, true)
+		}
+		p.Dir = a.Inode
+		return p, err
+	}
+}
+
+// split returns the last name of a path, and the path of its directory. The name is empty if the path does not tell it.
+func split(name string) (dir, last string) {
+	dir, last = path.Split(strings.TrimRight(name, "/"))
+	if last == "." || last == ".." {
+		return name, ""
+	}
+	if dir == "" {
+		dir = "."
+	}
+	return dir, last
+}
+
+func isMissing(err error) bool {
+	return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, fs.ErrNotExist)
+}
+
+// Nearest returns the place of a path that need not exist. Its directory is the nearest one on the way that does.
+func (open Opener) Nearest(ctx context.Context, name string, follow bool) (*Place, error) {
+	p, err := open(ctx, name, follow)
+	if _, last := split(name); !isMissing(err) || last == "" {
+		return p, err
+	}
+	return open.inParent(ctx, name)
+}
+
+func (open Opener) inParent(ctx context.Context, name string) (*Place, error) {
+	dir, last := split(name)
+	p, err := open.Nearest(ctx, dir, true)
+	if err == nil {
+		p.Path, p.Below, p.IsDir = name, append(p.Below, []byte(last)), false
+	}
+	return p, err
+}
+
+// Removed is Nearest for the trash. An earlier directory of the same name is in the trash of the parent, so the place begins there.
+func (open Opener) Removed(ctx context.Context, name string) (*Place, error) {
+	p, err := open.Nearest(ctx, name, false)
+	if _, last := split(name); err != nil || len(p.Below) > 0 || last == "" {
+		return p, err
+	}
+	up, err := open.inParent(ctx, name)
+	if err == nil && up.Mount == p.Mount {
+		p.Close()
+		return up, nil
+	} else if err == nil {
+		up.Close()
+	}
+	return p, nil // it is a mount point, or its parent is closed
+}
+
+// below returns the path from the directory to the place.
+func (p *Place) below() string { return string(bytes.Join(p.Below, []byte("/"))) }
+
+// Name returns a path from the directory as the user would write it.
+func (p *Place) Name(found string) string {
+	rest, ok := strings.CutPrefix(found, p.below())
+	if rest = strings.TrimPrefix(rest, "/"); !ok || rest == "" {
+		return p.Path
+	}
+	return strings.TrimSuffix(p.Path, "/") + "/" + rest
+}
+
+// pageBytes is the size of an answer. A mount asks for less.
+const pageBytes = 256 << 10
+
+func (p *Place) ask(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+	q.Dir, q.Bytes = uint64(p.Dir), pageBytes
+	return p.Service.AskSubtree(ctx, q)
+}
+
+func (p *Place) change(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+	cmd.Dir = uint64(p.Dir)
+	return p.Service.ChangeSubtree(ctx, cmd)
+}
+
+// Scan calls page with each page of a scan of the place. A name that stays where it is all the while is found once.
+func (p *Place) Scan(ctx context.Context, scan *metapb.Scan, page func(*metapb.SubtreeReply) error) error {
+	for scan.Below, scan.Cursor = slices.Clone(p.Below), nil; ; {
+		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Scan{Scan: scan}})
+		if err == nil {
+			err = page(rep)
+		}
+		if scan.Cursor = rep.GetCursor(); err != nil || scan.Cursor == nil {
+			return err
+		}
+	}
+}
+
+// Rules returns the trash and the rules of the purge that apply at the place.
+func (p *Place) Rules(ctx context.Context) (*metapb.SubtreeReply, error) {
+	return p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: p.Below}}})
+}
+
+// Itself returns an error unless the place is the directory about which requests ask.
+func (p *Place) Itself() error {
+	switch {
+	case !p.IsDir:
+		return rfs.ErrNotDir
+	case len(p.Below) > 0: // the user may not read it
+		return rfs.ErrAccess
+	}
+	return nil
+}

@@ -1,0 +1,78 @@
+package subtree
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// SetTrash says how long the trash of the place keeps removed files; 0: it takes no more.
+func (p *Place) SetTrash(ctx context.Context, keep time.Duration) error {
+	if err := p.Itself(); err != nil {
+		return err
+	}
+	_, err := p.change(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SetTrash{SetTrash: &metapb.SetTrash{Keep: int64(keep)}}})
+	return err
+}
+
+// A Hit is what a scan has found.
+type Hit struct {
+	Path string // from the directory of the place
+	*metapb.Found
+}
+
+// SortGhosts orders removed names by their paths, and those of one path from the newest to the oldest. A directory comes before its files.
+func SortGhosts(all []Hit) {
+	number := func(h Hit) uint64 { return h.GetNumbers()[len(h.GetNumbers())-1] }
+	slices.SortFunc(all, func(a, b Hit) int { return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(number(b), number(a))) })
+}
+
+// Newest keeps the newest of each path among sorted ghosts.
+func Newest(sorted []Hit) []Hit {
+	return slices.CompactFunc(sorted, func(a, b Hit) bool { return a.Path == b.Path })
+}
+
+// Restore gives sorted ghosts their names back, and calls done with the outcome of each. StatusIsDir says that the directory has been made anew.
+func (p *Place) Restore(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
+	return p.route(ctx, sorted, done, func(r *metapb.Routes) *metapb.SubtreeCommand {
+		return &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_Restore{Restore: r}}
+	})
+}
+
+// Forget frees sorted ghosts for good, and calls done with the outcome of each.
+func (p *Place) Forget(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
+	filesFirst := slices.Clone(sorted)
+	slices.Reverse(filesFirst)
+	return p.route(ctx, filesFirst, done, func(r *metapb.Routes) *metapb.SubtreeCommand {
+		return &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_Forget{Forget: r}}
+	})
+}
+
+// A command has up to maxRoutes routes, and ends with the one that passes routeBytes, so that it fits through a mount.
+const maxRoutes, routeBytes = 128, 6 << 10
+
+func (p *Place) route(ctx context.Context, all []Hit, done func(Hit, wire.Status), command func(*metapb.Routes) *metapb.SubtreeCommand) error {
+	for len(all) > 0 {
+		routes := &metapb.Routes{}
+		for size := 0; size < routeBytes && len(routes.All) < min(len(all), maxRoutes); {
+			h := all[len(routes.All)]
+			r := &metapb.Route{Path: []byte(h.Path), Numbers: h.GetNumbers()}
+			routes.All, size = append(routes.All, r), size+proto.Size(r)+2
+		}
+		rep, err := p.change(ctx, command(routes))
+		if err != nil {
+			return err
+		}
+		for _, st := range rep.GetOutcomes() {
+			done(all[0], wire.Status(st))
+			all = all[1:]
+		}
+	}
+	return nil
+}

@@ -1,0 +1,171 @@
+package subtree
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/pause"
+	"rfs/raftmeta/metapb"
+)
+
+var (
+	// ErrBehind is the error of a cursor whose changes are gone.
+	ErrBehind = errors.New("changes are missing: the stream keeps the last 262 144 of its account, for 7 days after the last watch; watch anew, and then scan")
+	// ErrGone is the error of a directory that was removed.
+	ErrGone = errors.New("the directory was removed")
+	// ErrCursor is the error of a text that is no cursor.
+	ErrCursor = errors.New("not a cursor, like 0.1f.2a0000")
+)
+
+// A Change is what has happened to a name.
+type Change struct {
+	Kind   uint32 // a bit of inotify(7), and IN_ISDIR
+	Path   string // from the directory of the place
+	Inode  rfs.InodeID
+	Time   time.Time
+	Cursor string // goes on after it
+}
+
+// A Watcher reads the changes at or below a place. One goroutine uses it at a time.
+type Watcher struct {
+	place     *Place
+	recursive bool
+	at        *metapb.StreamCursor
+	opened    time.Time
+	next      time.Time // of the next request
+}
+
+const (
+	// renewEvery is how often a watcher tells the service that the stream is still wanted.
+	renewEvery = time.Hour
+	// gather is the least time between two requests at the end of a stream, so that a busy job causes few.
+	gather = 20 * time.Millisecond
+)
+
+// Watch begins with the next change, or with the one at a cursor. A place that is a file has only its own changes.
+func (p *Place) Watch(ctx context.Context, recursive bool, since string) (w *Watcher, err error) {
+	w = &Watcher{place: p, recursive: recursive}
+	if since != "" {
+		w.at = new(metapb.StreamCursor)
+		if _, err := fmt.Sscanf(strings.TrimSpace(since), "%x.%x.%x\n", &w.at.Group, &w.at.Account, &w.at.Number); err != nil || w.at.Account == 0 {
+			return nil, fmt.Errorf("%q: %w", since, ErrCursor)
+		}
+	}
+	if p.IsDir && len(p.Below) > 0 {
+		return nil, p.Itself()
+	}
+	return w, w.open(ctx)
+}
+
+func (w *Watcher) open(ctx context.Context) error {
+	rep, err := w.place.change(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_OpenStream{OpenStream: &metapb.OpenStream{Cursor: w.at}}})
+	if w.opened = time.Now(); w.at == nil {
+		w.at = rep.GetStream()
+	}
+	return streamError(rep, err)
+}
+
+func streamError(rep *metapb.SubtreeReply, err error) error {
+	switch {
+	case errors.Is(err, rfs.ErrStale), errors.Is(err, unix.ESTALE), isMissing(err):
+		return ErrGone
+	case rep.GetBehind():
+		return ErrBehind
+	}
+	return err
+}
+
+// Cursor returns the cursor after all changes that Next has returned.
+func (w *Watcher) Cursor() string { return w.cursorAt(w.at.GetNumber()) }
+
+func (w *Watcher) cursorAt(number uint64) string {
+	return fmt.Sprintf("%x.%x.%x", w.at.GetGroup(), w.at.GetAccount(), number)
+}
+
+// Next waits for changes, and returns them in their order. After an error it goes on at the same cursor.
+func (w *Watcher) Next(ctx context.Context) (changes []Change, _ error) {
+	file := w.place.below()
+	for len(changes) == 0 {
+		if wait := time.Until(w.next); wait > 0 && !pause.For(ctx, wait) || ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if time.Since(w.opened) > renewEvery {
+			if err := w.open(ctx); err != nil {
+				return nil, err
+			}
+		}
+		w.next = time.Now().Add(gather)
+		op := &metapb.ReadStream{Cursor: w.at, Recursive: w.recursive || len(w.place.Below) > 1}
+		rep, err := w.place.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ReadStream{ReadStream: op}})
+		if err = streamError(rep, err); err != nil {
+			return nil, err
+		}
+		if w.at = rep.GetStream(); rep.GetMore() {
+			w.next = time.Time{}
+		}
+		for _, c := range rep.GetChanges() {
+			if path := string(c.GetPath()); file == "" || strings.HasPrefix(file+"/", path+"/") {
+				changes = append(changes, Change{c.GetKind(), path, rfs.InodeID(c.GetInode()), time.Unix(0, c.GetTime()), w.cursorAt(c.GetNumber() + 1)})
+			}
+		}
+	}
+	return changes, nil
+}
+
+// Wait returns when a path exists, and no program has it open for writing.
+func (open Opener) Wait(ctx context.Context, path string) error {
+	for {
+		p, err := open.Nearest(ctx, path, true)
+		if err != nil {
+			return err
+		}
+		done, err := p.await(ctx)
+		if p.Close(); done || err != nil && !errors.Is(err, ErrBehind) && !errors.Is(err, ErrGone) {
+			return err
+		}
+	}
+}
+
+// await reports whether the place is there and closed. If it is not, await returns when the path has to be looked up anew.
+func (p *Place) await(ctx context.Context) (done bool, err error) {
+	if done, err = p.isClosed(ctx); done || err != nil { // that needs no stream
+		return done, err
+	}
+	w, err := p.Watch(ctx, false, "")
+	for look := true; err == nil; {
+		if look {
+			if done, err = p.isClosed(ctx); done || err != nil {
+				break
+			}
+		}
+		var changes []Change
+		changes, err = w.Next(ctx)
+		look = false
+		for _, c := range changes {
+			if c.Path != p.below() && c.Kind&(unix.IN_CREATE|unix.IN_MOVED_TO) != 0 { // it may be a symbolic link
+				return false, nil
+			}
+			look = look || c.Kind&(unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_CLOSE_WRITE) != 0
+		}
+	}
+	return done, err
+}
+
+func (p *Place) isClosed(ctx context.Context) (closed bool, _ error) {
+	err := p.Scan(ctx, &metapb.Scan{Depth: new(uint32(0)), Attrs: true}, func(rep *metapb.SubtreeReply) error {
+		for _, f := range rep.GetFound() {
+			if f.GetClosed() {
+				return rfs.ErrAccess
+			}
+			closed = !f.GetFacts().GetWriters()
+		}
+		return nil
+	})
+	return closed, streamError(nil, err)
+}

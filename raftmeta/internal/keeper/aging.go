@@ -1,0 +1,103 @@
+package keeper
+
+import (
+	"time"
+
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// An ager purges old files. For each rule it scans the tree now and then, page by page, and has the files of each page removed.
+type ager struct {
+	*term
+	scans map[ruleID]*ageScan
+}
+
+// ruleID tells a rule from one that replaces it.
+type ruleID struct {
+	account uint64
+	from    int64
+}
+
+// An ageScan is the scan of one rule.
+type ageScan struct {
+	next    time.Time          // when it begins
+	cursor  *metapb.ScanCursor // nil: it has not begun
+	removed int
+}
+
+const (
+	// scansPerAge is how often a tree is scanned in the time that files may stay. The pause between two scans has bounds.
+	scansPerAge           = 32
+	leastPause, mostPause = 10 * time.Second, 6 * time.Hour
+	// expireStep is how many files a command removes.
+	expireStep = 128
+)
+
+func (a *ager) pass() rest {
+	u, began, more := a.State.Upkeep(), time.Now(), false
+	scans := make(map[ruleID]*ageScan, len(u.Rules))
+	for _, rule := range u.Rules {
+		id := ruleID{rule.GetAccount(), rule.GetFrom()}
+		s := a.scans[id]
+		if s == nil {
+			s = new(ageScan)
+		}
+		if scans[id] = s; u.Paused > 0 || u.Now < rule.GetFrom() || began.Before(s.next) {
+			continue
+		}
+		if err := a.page(rule, s, u.Now); err != nil {
+			a.Log.Warn("the purge of old files has stopped until its next scan", "account", rule.GetAccount(), "err", err)
+			s.cursor = nil
+		}
+		if s.cursor != nil {
+			more = true
+			continue
+		}
+		if s.removed > 0 {
+			a.Log.Info("old files purged", "account", rule.GetAccount(), "files", s.removed)
+		}
+		*s = ageScan{next: time.Now().Add(min(max(time.Duration(rule.GetOlder())/scansPerAge, leastPause), mostPause))}
+	}
+	a.scans = scans
+	return goOnIf(more).after(began)
+}
+
+// page removes the files of the next page of a scan that are due.
+func (a *ager) page(rule *metapb.AgeRule, s *ageScan, now int64) error {
+	scan := &metapb.Scan{Cursor: s.cursor, Kind: &metapb.Scan_Due{Due: &metapb.Due{Now: now, Within: new(int64(0)), Only: rule}}}
+	rep, err := a.State.Read(0, &metapb.Query{Op: &metapb.Query_Subtree{Subtree: &metapb.SubtreeQuery{Dir: rule.GetAccount(), Op: &metapb.SubtreeQuery_Scan{Scan: scan}}}})
+	if err == nil {
+		err = errorOf(rep)
+	}
+	if err != nil {
+		return err
+	}
+	s.cursor = rep.GetSubtree().GetCursor()
+	var files []*metapb.Route
+	for path, f := range rep.GetSubtree().Paths() {
+		files = append(files, &metapb.Route{Path: []byte(path), Inode: f.GetFacts().GetInode()})
+	}
+	for len(files) > 0 {
+		op := &metapb.Expire{Account: rule.GetAccount(), From: rule.GetFrom(), Files: &metapb.Routes{All: files[:min(len(files), expireStep)]}}
+		rep := a.Leader.RecallAndExecute(a.ctx, &metapb.Command{Op: &metapb.Command_Expire{Expire: op}})
+		if err := errorOf(rep); err != nil || rep.GetPending() { // a client is slow to answer: the next scan finds these files again
+			return err
+		}
+		for _, st := range rep.GetSubtree().GetOutcomes() {
+			if files = files[1:]; wire.Status(st) == wire.StatusOK {
+				s.removed++
+			}
+		}
+	}
+	return nil
+}
+
+// noteNames tells some of the inodes their names that are older than version 4.
+func (t *term) noteNames() rest {
+	if !t.State.IsNaming() {
+		return idle
+	}
+	began := time.Now()
+	return goOnIf(t.execute(&metapb.Command{Op: &metapb.Command_NoteNames{NoteNames: &metapb.NoteNames{}}}) == nil).after(began)
+}

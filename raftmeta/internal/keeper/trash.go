@@ -1,0 +1,159 @@
+package keeper
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+)
+
+// Trash frees removed files when their time is over, and earlier when space is short. A target that is full lets writes wait meanwhile:
+//
+//	a target has under 10% free, or a write waits -> the oldest files go, up to 12% -> all targets have deleted them -> heartbeats tell the new space
+//
+// Trash also moves the clock by which files get old.
+type Trash struct {
+	*term
+	targets *Targets
+
+	ticked  time.Time // zero: not in this leadership, or not since there was nothing to get old
+	mark    uint64    // the targets are to pass this number in the queue of removed inodes
+	settled time.Time // their heartbeats have told of that by then; zero: they have not passed it
+
+	freeing atomic.Bool // from the first file that goes for space until settled
+	starved atomic.Bool // a write waits for space
+}
+
+const (
+	// shortBelow is the free part of a target below which the trash is freed, and freeMore how much more it gets than that.
+	shortBelow, freeMore = 0.10, 0.02
+	// tickEvery is the longest time between two Ticks. Short times to keep get shorter ones.
+	tickEvery = time.Minute
+)
+
+// Freeing reports whether the trash will give space back.
+func (tr *Trash) Freeing() bool { return tr.State.InTrash().Files > 0 || tr.freeing.Load() }
+
+func (tr *Trash) heartbeat(h *metapb.Heartbeat) (news bool) {
+	return slices.ContainsFunc(h.GetTargets(), (*metapb.TargetReport).GetStarved) && !tr.starved.Swap(true)
+}
+
+func (tr *Trash) pass() rest {
+	if tr.freeing.Load() && !tr.hasSettled() {
+		return rest{least: linger}
+	}
+	u := tr.State.Upkeep()
+	if len(u.Trash)+len(u.Rules)+u.Streams == 0 {
+		tr.ticked = time.Time{}
+		return idle
+	}
+	began := time.Now()
+	if err := tr.tick(&u); err != nil {
+		return idle
+	}
+	if need := tr.shortage(); need > 0 && tr.State.InTrash().Files > 0 {
+		tr.makeRoom(need)
+		return rest{least: linger}
+	}
+	more := false
+	for _, bin := range u.Trash {
+		if until := u.Now - bin.GetKeep(); u.Paused == 0 && bin.GetFiles() > 0 && bin.GetOldest() <= until {
+			_, err := tr.free(&metapb.FreeTrash{Account: bin.GetAccount(), Until: until})
+			more = more || err == nil
+		}
+	}
+	return goOnIf(more).after(began)
+}
+
+// tick moves the clock if that is due, and renews u.
+func (tr *Trash) tick(u *state.Upkeep) error {
+	every := tickEvery
+	for _, bin := range u.Trash {
+		every = min(every, time.Duration(bin.GetKeep()/8))
+	}
+	for _, rule := range u.Rules {
+		every = min(every, time.Duration(rule.GetOlder()/8))
+	}
+	now, op := time.Now(), &metapb.Tick{}
+	if !tr.ticked.IsZero() {
+		if op.Elapsed = int64(now.Sub(tr.ticked)); time.Duration(op.Elapsed) < max(every, time.Second) {
+			return nil
+		}
+	}
+	if err := tr.execute(&metapb.Command{Op: &metapb.Command_Tick{Tick: op}}); err != nil {
+		return err
+	}
+	was := u.Paused
+	if tr.ticked, *u = now, tr.State.Upkeep(); u.Paused > was && len(u.Trash)+len(u.Rules) > 0 {
+		tr.Log.Warn("the cluster was down, or the leader's clock has jumped: the purge and the expiry of the trash pause for as long", "pause", u.Paused.Round(time.Second))
+	}
+	return nil
+}
+
+// shortage returns how many bytes of files the trash has to give up. Files use all slots, so the fullest target decides.
+func (tr *Trash) shortage() int64 {
+	m, least, capacity := tr.State.Map(), 1.0, int64(0)
+	for id, s := range tr.targets.Spaces() {
+		if m.IsUp(id) {
+			least, capacity = min(least, 1-float64(s.Used)/float64(s.Capacity)), capacity+s.Capacity
+		}
+	}
+	if starved := tr.starved.Swap(false); least >= shortBelow && !starved && !tr.Crowded() {
+		return 0
+	}
+	return int64((max(shortBelow-least, 0) + freeMore) * float64(capacity))
+}
+
+// makeRoom frees the oldest files of all trashes, until they make so many bytes.
+func (tr *Trash) makeRoom(need int64) {
+	tr.freeing.Store(true)
+	tr.Log.Warn("space is short: the oldest files in the trash go before their time", "bytes", need)
+	for need > 0 {
+		bins := slices.DeleteFunc(tr.State.Upkeep().Trash, func(bin *metapb.Trash) bool { return bin.GetFiles() == 0 })
+		if len(bins) == 0 {
+			break
+		}
+		slices.SortFunc(bins, func(a, b *metapb.Trash) int { return cmp.Compare(a.GetOldest(), b.GetOldest()) })
+		op := &metapb.FreeTrash{Account: bins[0].GetAccount(), Until: math.MaxInt64, Bytes: need}
+		if len(bins) > 1 { // a second more spares a command for each file where two are filled at the same time
+			op.Until = bins[1].GetOldest() + int64(time.Second)
+		}
+		freed, err := tr.free(op)
+		if err != nil {
+			break
+		}
+		need -= freed
+	}
+	tr.mark, tr.settled = tr.State.Summary().Counters.NextPurge-1, time.Time{}
+}
+
+func (tr *Trash) free(op *metapb.FreeTrash) (bytes int64, err error) {
+	rep := tr.Leader.Execute(tr.ctx, &metapb.Command{Op: &metapb.Command_FreeTrash{FreeTrash: op}})
+	if err = errorOf(rep); err != nil && tr.ctx.Err() == nil {
+		tr.Log.Warn("trash not freed yet", "account", op.GetAccount(), "err", err)
+	}
+	return rep.GetOffset(), err
+}
+
+// hasSettled reports whether the space of the targets shows what makeRoom has freed. It ends freeing then.
+func (tr *Trash) hasSettled() bool {
+	if tr.settled.IsZero() {
+		m := tr.State.Map()
+		for id, c := range tr.State.PurgeCursors() {
+			if m.IsUp(id) && c.At < tr.mark {
+				return false
+			}
+		}
+		tr.settled = time.Now().Add(tr.TargetLease / 2)
+	}
+	if time.Now().Before(tr.settled) {
+		return false
+	}
+	tr.starved.Store(false)
+	tr.freeing.Store(false)
+	return true
+}

@@ -1,0 +1,38 @@
+package session
+
+import (
+	"context"
+
+	"rfs"
+	"rfs/raftmeta/metapb"
+)
+
+// AskSubtree sends a query about a directory and what is below it. It recalls nothing: the changes of other clients show when these have
+// reported them, usually within 50 ms. A follower answers a scan.
+func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+	if scan := q.GetScan(); scan != nil && scan.GetCursor() == nil {
+		if err := c.backlog.Flush(ctx); err != nil {
+			return nil, err
+		}
+	}
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Subtree{Subtree: q}}, int(q.GetBytes())+32<<10)
+	return rep.GetSubtree(), err
+}
+
+// ChangeSubtree sends a command about a directory and what is below it.
+func (c *Client) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+	if err := c.backlog.Flush(ctx); err != nil {
+		return nil, err
+	}
+	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}})
+	return rep.GetSubtree(), err
+}
+
+// SetAgeRule has the old files below a directory purged, and returns the rule as it is stored. It takes a member's key.
+func (c *Client) SetAgeRule(ctx context.Context, rule *metapb.AgeRule) (*metapb.AgeRule, error) {
+	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_AgeRule{AgeRule: rule}})
+	if stored := rep.GetSubtree().GetRules(); len(stored) > 0 {
+		rule = stored[0]
+	}
+	return rule, inode("set the purge of", rfs.InodeID(rule.GetAccount()), err)
+}

@@ -1,0 +1,250 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"path"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// aging owns the rules by which old files are purged. The leader scans for such files (keeper/aging.go), and Expire checks each again when it
+// removes it. A rule covers all below its directory, also other accounts, so that a rule further in cannot weaken it.
+//
+// Clients report reads up to a minute late, but not those of files that are half as old as any rule allows (PurgeAge). These are known once the
+// directory is recalled. A new rule removes nothing until all clients know of it, and their earlier reads have arrived.
+type aging struct {
+	*store
+	grants *grants
+	trash  *trash
+	names  *names
+	jobs   *jobs
+
+	rules map[rfs.InodeID]*metapb.AgeRule // by account
+	clock clock
+}
+
+// clock is the time by which files and ghosts get old. The leader reads its own clock into it once a minute. A jump ahead may be an outage, in
+// which nobody could use a file, or a wrong clock. Both hold the purge and the trash up for as long as the jump was, or until the clock jumps back.
+type clock struct{ last, owed int64 }
+
+const (
+	// clockSlack is by how much two clocks may differ, or one may jump, and still count as right.
+	clockSlack = int64(10 * time.Minute)
+	// leastWarning is the least time from a new rule to its first removal.
+	leastWarning = int64(2 * time.Minute)
+)
+
+func (ag *aging) load(r reader) (err error) {
+	ag.rules = map[rfs.InodeID]*metapb.AgeRule{}
+	if ag.clock, err = r.clock(); err != nil {
+		return err
+	}
+	return r.loadAll(loader{kAgeRule, func(k, v []byte) error {
+		ag.rules[inoAt(k)] = new(metapb.AgeRule)
+		return decodeMessage(v, ag.rules[inoAt(k)])
+	}})
+}
+
+func (r reader) clock() (clock, error) {
+	v, err := r.get(keyOf(r.half, kClock))
+	if v == nil || err != nil {
+		return clock{}, err
+	}
+	d := codec.NewDecoder(v)
+	c := clock{d.I64(), d.I64()}
+	return c, d.End("clock")
+}
+
+func (ag *aging) putClock(t *Tx, c clock) {
+	ag.clock = c
+	t.set(keyOf(t.half, kClock), encodeNumbers(c.last, c.owed))
+}
+
+// startClock precedes a new trash or rule. The clock has stood still if there was none.
+func (ag *aging) startClock(t *Tx) {
+	for _, bin := range ag.trash.bins {
+		if !bin.GetOff() || bin.GetFiles() > 0 {
+			return
+		}
+	}
+	if len(ag.rules) == 0 {
+		ag.putClock(t, clock{last: t.served})
+	}
+}
+
+// tick reads the leader's clock, and ends the rules whose directories are gone.
+func (ag *aging) tick(t *Tx, elapsed int64) {
+	owed := ag.clock.owed - elapsed
+	if jump := t.served - ag.clock.last - elapsed; max(jump, -jump) > clockSlack {
+		owed = max(owed, 0) + jump
+	}
+	ag.putClock(t, clock{t.served, max(owed, 0)})
+	for account := range ag.rules {
+		if t.readNode(account) == nil {
+			ag.dropRule(t, account)
+		}
+	}
+}
+
+// wrongClock refuses a command whose asker and whose leader differ about the time.
+func (*aging) wrongClock(t *Tx) *metapb.Response {
+	if by := max(t.now-t.served, t.served-t.now); by > clockSlack {
+		return metapb.Refuse(wire.StatusInvalid, "the clocks of this host and of the metadata leader differ by %v: set the wrong one (chrony, NTP)", time.Duration(by).Round(time.Second))
+	}
+	return nil
+}
+
+// setRule sets or ends a rule. An admin whose clock agrees with the leader's also ends a pause that way.
+func (ag *aging) setRule(t *Tx, rule *metapb.AgeRule) *metapb.Response {
+	account := rfs.InodeID(rule.GetAccount())
+	dir, st := t.readDir(account)
+	old := ag.rules[account]
+	switch {
+	case st != wire.StatusOK:
+		return metapb.Refused(st)
+	case rule.GetOlder() == 0 && old == nil:
+		return metapb.Refuse(wire.StatusNotFound, "it has no rule of its own")
+	case rule.GetOlder() == 0:
+		ag.dropRule(t, account)
+		return &metapb.Response{}
+	}
+	if no := cmp.Or(noAccount(dir), badTime(rule.GetOlder()), badTime(rule.GetWarn()), badPatterns(rule.GetExempt()), ag.wrongClock(t)); no != nil {
+		return no
+	}
+	if !rule.GetNoTrash() && ag.trash.around(t, account, 0) == nil {
+		return metapb.Refuse(wire.StatusInvalid, "purged files go to the trash, and there is none: set one (rfs trash set DIR --keep 7d), or say --no-trash")
+	}
+	rule = proto.CloneOf(rule)
+	if rule.From = old.GetFrom(); !proto.Equal(rule, old) { // users get their warning anew
+		rule.From = t.served + max(rule.GetWarn(), leastWarning)
+	}
+	ag.putClock(t, clock{last: t.served})
+	ag.rules[account] = rule
+	t.setMessage(keyOf(t.half, kAgeRule).ino(account), rule)
+	t.effects.Queued = true
+	return &metapb.Response{Subtree: &metapb.SubtreeReply{Rules: []*metapb.AgeRule{rule}}}
+}
+
+func (ag *aging) dropRule(t *Tx, account rfs.InodeID) {
+	delete(ag.rules, account)
+	t.del(keyOf(t.half, kAgeRule).ino(account))
+}
+
+// needsTrash reports whether a rule would have no trash without that of an account.
+func (ag *aging) needsTrash(t *Tx, account rfs.InodeID) bool {
+	for dir, rule := range ag.rules {
+		if !rule.GetNoTrash() && ag.trash.around(t, dir, 0) != nil && ag.trash.around(t, dir, account) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// PurgeAge returns the least age at which a rule removes files; 0: there is no rule.
+func (ag *aging) PurgeAge() (least int64) {
+	ag.mu.RLock()
+	defer ag.mu.RUnlock()
+	for _, rule := range ag.rules {
+		least = min(cmp.Or(least, rule.GetOlder()), rule.GetOlder())
+	}
+	return least
+}
+
+// expire removes the files of a list that are still due. The scan has matched their paths with the exemptions. A new owner is a change, so
+// the age covers those of users and groups.
+func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
+	rule := ag.rules[rfs.InodeID(op.GetAccount())]
+	if rule == nil || rule.GetFrom() != op.GetFrom() || ag.clock.owed > 0 {
+		return metapb.Refused(wire.StatusStale)
+	}
+	return eachRoute(op.GetFiles(), func(r *metapb.Route) *metapb.Response {
+		dir, p := ag.follow(t, rule, r)
+		n := t.readNode(p.ent.inode)
+		switch {
+		case n == nil || n.IsDir() || uint64(n.Inode) != r.GetInode() || dueTime(rule, n) > ag.clock.last:
+			return metapb.Refused(wire.StatusStale)
+		case len(ag.grants.opens[n.Inode]) > 0 || ag.grants.recovers(n.Inode):
+			return metapb.Refused(wire.StatusWouldBlock)
+		case !rule.GetNoTrash() && ag.trash.around(t, dir.Inode, 0) == nil: // the directory has been moved
+			return metapb.Refused(wire.StatusInvalid)
+		}
+		if no := ag.grants.recallFirst(t, dir, n); no != nil {
+			return no
+		}
+		if !rule.GetNoTrash() {
+			ag.trash.keep(t, dir, p.ent.name, n, true)
+		}
+		ag.names.remove(t, dir, p, n)
+		return nil
+	})
+}
+
+// follow returns the entry at the end of a route, and its directory. It returns none in the space of a live job.
+func (ag *aging) follow(t *Tx, rule *metapb.AgeRule, r *metapb.Route) (dir *Inode, p place) {
+	p.ent.inode = rfs.InodeID(rule.GetAccount())
+	for _, name := range namesOf(r) {
+		if dir, _ = t.readDir(p.ent.inode); dir == nil || isLive(ag.jobs.spaces[dir.Inode]) {
+			return nil, place{}
+		}
+		p = t.findEntry(dir.Inode, name)
+	}
+	return dir, p
+}
+
+// isLive reports whether the job of a space has not ended. nil is no space.
+func isLive(x *metapb.Job) bool { return x != nil && !x.GetKept() }
+
+// dueTime returns when a rule removes a file, unless somebody uses it before.
+func dueTime(rule *metapb.AgeRule, n *Inode) int64 {
+	const latest = 1<<63 - 1 - 2*longestTime // programs can set the access time
+	return max(min(n.lastUse(), latest)+rule.GetOlder(), rule.GetFrom())
+}
+
+// A scope is a rule during a scan.
+type scope struct {
+	*metapb.AgeRule
+	from int // where the paths from its directory begin in the scan's
+}
+
+// spares reports whether a rule exempts a name, at the end of the scan's path.
+func (s scope) spares(whole, name []byte) bool {
+	return slices.ContainsFunc(s.GetExempt(), func(pattern []byte) bool {
+		if bytes.IndexByte(pattern, '/') < 0 {
+			return matches(pattern, name)
+		}
+		return matches(bytes.TrimPrefix(pattern, []byte("/")), whole[s.from:])
+	})
+}
+
+func (s scope) sparesOwner(n *Inode) bool {
+	return slices.Contains(s.GetExemptUids(), n.UID) || slices.Contains(s.GetExemptGids(), n.GID)
+}
+
+func matches(pattern, name []byte) bool {
+	ok, _ := path.Match(string(pattern), string(name)) // badPatterns has checked it
+	return ok
+}
+
+// maxPatterns bounds the bytes of the patterns in a request.
+const maxPatterns = 4096
+
+func badPatterns(patterns [][]byte) *metapb.Response {
+	size := 0
+	for _, p := range patterns {
+		if size += len(p) + 1; size > maxPatterns {
+			return metapb.Refuse(wire.StatusInvalid, "the patterns have more than %d bytes together", maxPatterns)
+		}
+		if _, err := path.Match(string(p), ""); err != nil {
+			return metapb.Refuse(wire.StatusInvalid, `%q is no pattern: write \[ for a bracket, and \\ for a backslash`, p)
+		}
+	}
+	return nil
+}

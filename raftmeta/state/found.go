@@ -1,0 +1,176 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	"rfs"
+	"rfs/raftmeta/metapb"
+)
+
+// What a scan does with the names that it meets: the filter, the sums, and the rules of the purge.
+
+// wantsName is the part of the filter that needs no inode. The type 0 is not known yet.
+func (s *scanner) wantsName(name []byte, typ uint32) bool {
+	f := s.op.GetFilter()
+	return (typ == 0 || holds(f.GetTypes(), typ)) &&
+		(len(f.GetNames()) == 0 || slices.ContainsFunc(f.GetNames(), func(pattern []byte) bool { return matches(pattern, name) }))
+}
+
+func holds(list []uint32, v uint32) bool { return len(list) == 0 || slices.Contains(list, v) }
+
+// wantsNode is the rest of the filter.
+func (s *scanner) wantsNode(x *item) bool {
+	f, n := s.op.GetFilter(), x.node
+	if f == nil || n == nil {
+		return true
+	}
+	at, size := cmp.Or(x.time, n.lastUse()), n.Attr.Counts().Bytes
+	return holds(f.GetTypes(), n.Type()) && holds(f.GetUids(), n.UID) && holds(f.GetGids(), n.GID) &&
+		size >= f.GetLeastSize() && (f.MostSize == nil || size <= f.GetMostSize()) && (f.GetBefore() == 0 || at < f.GetBefore()) && (f.GetAfter() == 0 || at >= f.GetAfter())
+}
+
+// visit finds the name at the end of the path, or adds it to its sum, if it passes the filter.
+func (s *scanner) visit(x *item, rules []scope) {
+	if !s.wantsNode(x) {
+		return
+	}
+	n, when, key := x.node, x.time, uint32(0)
+	switch kind := s.op.GetKind().(type) {
+	case *metapb.Scan_Due:
+		if when = s.due(kind.Due, n, rules); when == 0 {
+			return
+		}
+	case *metapb.Scan_Sums:
+		if key = keyOfSum(kind.Sums, n); n.IsDir() || n.Nlink == 1 {
+			s.add(key, n)
+			return
+		}
+	}
+	f := s.find()
+	f.Time, f.Purged, f.Key = when, x.purged, key
+	if s.op.GetAttrs() || s.op.GetKind() != nil {
+		f.Facts = &metapb.Facts{Inode: uint64(n.Inode), Mode: n.Mode, Uid: n.UID, Gid: n.GID, Size: n.Attr.Counts().Bytes, Mtime: n.Mtime, Used: n.lastUse()}
+		s.room -= 64
+	}
+	for _, l := range s.levels {
+		if x.number == 0 {
+			break
+		}
+		f.Numbers = append(f.Numbers, l.at.number)
+		if s.room -= 5; l.at == x {
+			break
+		}
+	}
+}
+
+// find adds the path to the page.
+func (s *scanner) find() *metapb.Found {
+	path, shared := s.path[s.top:], 0
+	for shared < min(len(path), len(s.last)) && path[shared] == s.last[shared] {
+		shared++
+	}
+	f := &metapb.Found{Shared: uint32(shared), Path: slices.Clone(path[shared:])}
+	s.rep.Found, s.last = append(s.rep.Found, f), append(s.last[:shared], f.Path...)
+	s.room -= len(f.Path) + 10
+	return f
+}
+
+func keyOfSum(by *metapb.Sums, n *Inode) (key uint32) {
+	if len(by.GetTimes()) == 0 {
+		return n.UID
+	}
+	for _, t := range by.GetTimes() {
+		if t > n.lastUse() {
+			key++
+		}
+	}
+	return key
+}
+
+func (s *scanner) add(key uint32, n *Inode) {
+	sum := s.sums[key]
+	if sum == nil {
+		sum = &metapb.Sum{Key: key}
+		s.sums[key], s.rep.Sums = sum, append(s.rep.Sums, sum)
+		s.room -= 24
+	}
+	sum.Bytes += n.Attr.Counts().Bytes
+	sum.Files++
+}
+
+// due returns when the first of some rules removes a file, if that is within the time that the scan asks for. Else it returns 0.
+func (s *scanner) due(op *metapb.Due, n *Inode, rules []scope) (first int64) {
+	for _, rule := range rules {
+		when, within := max(dueTime(rule.AgeRule, n), s.resumes), rule.GetWarn()
+		if op.Within != nil {
+			within = op.GetWithin()
+		}
+		if !n.IsDir() && !rule.sparesOwner(n) && when-op.GetNow() <= within {
+			first = min(cmp.Or(first, when), when)
+		}
+	}
+	return first
+}
+
+// notSparing returns the rules that do not exempt the name at the end of the path.
+func (s *scanner) notSparing(rules []scope, name []byte) []scope {
+	spares := func(rule scope) bool { return rule.spares(s.path, name) }
+	if slices.ContainsFunc(rules, spares) {
+		return slices.DeleteFunc(slices.Clone(rules), spares)
+	}
+	return rules
+}
+
+// rulesIn returns the rules inside the directory at the end of the path, and whether the scan can find anything there.
+func (s *scanner) rulesIn(dir rfs.InodeID, around []scope) (rules []scope, goOn bool, err error) {
+	due := s.op.GetDue()
+	if due == nil {
+		return nil, true, nil
+	}
+	space, rule := new(metapb.Job), new(metapb.AgeRule)
+	has, err := s.message(keyOf(s.half, kJob).ino(dir), space)
+	if has && isLive(space) || err != nil {
+		around = nil
+	}
+	if due.GetOnly() != nil || err != nil {
+		return around, len(around) > 0, err
+	}
+	if own, err := s.message(keyOf(s.half, kAgeRule).ino(dir), rule); !own || has && isLive(space) {
+		return around, true, err
+	}
+	return append(slices.Clip(around), scope{rule, len(s.path)}), true, nil
+}
+
+// rulesAbove returns the rules inside the directory of the query. For those above it, it puts the way from the root into the path.
+func (s *scanner) rulesAbove(top *Inode) (rules []scope, no *metapb.Response, err error) {
+	due := s.op.GetDue()
+	if due == nil {
+		return nil, nil, nil
+	}
+	if only := due.GetOnly(); only != nil {
+		rules, _, err = s.rulesIn(top.Inode, []scope{{only, 0}})
+		return rules, cmp.Or(badTime(only.GetOlder()), noAccount(top)), err
+	}
+	c, err := s.clock()
+	if err != nil {
+		return nil, nil, err
+	}
+	if c.owed > 0 {
+		s.resumes = c.last + c.owed
+	}
+	at, err := s.spot(top.Inode, map[rfs.InodeID]*spot{})
+	for _, dir := range at.fromRoot() {
+		if dir.up != nil && dir.name == nil && len(rules) > 0 {
+			return nil, stillNaming(), nil
+		}
+		s.path = append(s.path, dir.name...)
+		rules = s.notSparing(rules, dir.name)
+		s.path = append(s.path, '/')
+		if rules, _, err = s.rulesIn(dir.dir, rules); err != nil {
+			break
+		}
+	}
+	s.top = len(s.path)
+	return rules, nil, err
+}

@@ -1,0 +1,291 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A scanner makes one page of a Scan. It goes depth first: in each directory through the ghosts, if it is to find these, and then through
+// the entries, both by their hashes. The cursor has the position in each directory on the way down. The next page checks each step of it again,
+// so a scan keeps nothing on a replica, and goes on at any.
+type scanner struct {
+	visitor
+	op    *metapb.Scan
+	rep   *metapb.SubtreeReply
+	room  int  // bytes that the page has left
+	attrs bool // the inodes of all names are needed, not only of directories
+
+	keys, inodes *pebble.Iterator
+	levels       []*level
+	path         []byte // of the name that is looked at
+	top          int    // path has the directory of the query before this offset
+	last         []byte // the path that was found last
+	sums         map[uint32]*metapb.Sum
+	resumes      int64 // when a pause of the purge ends
+}
+
+// A level is a directory on the way down.
+type level struct {
+	batch []item // the next names
+	at    *item  // the one that is looked at
+	names []byte // their memory
+	nodes []Inode
+	order []int32 // of those whose inodes are read
+}
+
+// An item is an entry or a ghost.
+type item struct {
+	cookie, number uint64 // as in metapb.Position
+	ino            rfs.InodeID
+	typ            uint32 // 0: a ghost, whose type only its inode has
+	name           []byte
+	node           *Inode // nil: not read
+	wanted         bool   // as far as the name and the type tell
+	time           int64  // of a ghost
+	purged         bool
+}
+
+const (
+	// scanStep is how many names a page looks at. They take some 20 ms.
+	scanStep = 1 << 14
+	// scanBatch is how many names are read before their inodes. The store finds these fastest in the order of their numbers.
+	scanBatch = 2048
+	// maxTimes bounds Sums.times.
+	maxTimes = 64
+)
+
+// errPageFull ends the walk when the reply has its cursor.
+var errPageFull = errors.New("the page is full")
+
+func scanTree(v visitor, top *Inode, op *metapb.Scan, room int) (_ *metapb.Response, err error) {
+	f := op.GetFilter()
+	switch no := cmp.Or(badPatterns(f.GetNames()), badPatterns(op.GetDue().GetOnly().GetExempt())); {
+	case no != nil:
+		return no, nil
+	case op.GetCursor().GetGroup() != 0:
+		return otherGroup(op.GetCursor().GetGroup()), nil
+	case len(op.GetSums().GetTimes()) > maxTimes:
+		return metapb.Refused(wire.StatusInvalid), nil
+	}
+	s := &scanner{visitor: v, op: op, rep: &metapb.SubtreeReply{}, room: room, sums: map[uint32]*metapb.Sum{}}
+	s.attrs = op.GetAttrs() || op.GetKind() != nil || len(f.GetUids())+len(f.GetGids()) > 0 || f.GetLeastSize() > 0 || f != nil && f.MostSize != nil || f.GetBefore()|f.GetAfter() != 0
+	rules, no, err := s.rulesAbove(top)
+	if no != nil || err != nil {
+		return no, err
+	}
+	if s.keys, err = v.r.NewIter(nil); err != nil {
+		return nil, err
+	}
+	defer s.keys.Close()
+	inodes := keyOf(v.half, kInode)
+	if s.inodes, err = v.r.NewIter(&pebble.IterOptions{LowerBound: inodes, UpperBound: inodes.after()}); err != nil {
+		return nil, err
+	}
+	defer s.inodes.Close()
+	_, name, err := v.nameOf(top)
+	if op.GetCursor() == nil && len(op.GetBelow()) == 0 && !op.GetTrash() && s.wantsName(name, top.Type()) {
+		s.visit(&item{node: top}, nil)
+	}
+	if err == nil && s.enters(top, 0, op.GetCursor() == nil) {
+		err = s.walk(top, 0, op.GetCursor().GetPath(), rules)
+	}
+	if err != nil && !errors.Is(err, errPageFull) {
+		return nil, err
+	}
+	return &metapb.Response{Subtree: s.rep}, nil
+}
+
+// walk goes through a directory, after the first position of resume. With more positions it first goes on in the directory at that one.
+func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules []scope) error {
+	if depth == len(s.levels) {
+		s.levels = append(s.levels, new(level))
+	}
+	l, base := s.levels[depth], len(s.path)
+	var from item
+	if len(resume) > 0 {
+		from = item{cookie: resume[0].GetCookie(), number: resume[0].GetNumber(), ino: rfs.InodeID(resume[0].GetInode())}
+		resume = resume[1:]
+	}
+	for more := true; more; resume = nil {
+		var err error
+		if more, err = s.read(l, dir, depth, from, len(resume) > 0); err != nil {
+			return err
+		}
+		for i := range l.batch {
+			x := &l.batch[i]
+			if x.cookie != from.cookie || x.number != from.number || x.ino != from.ino {
+				resume = nil
+			}
+			if l.at = x; x.wanted || x.node != nil {
+				s.path = append(s.path[:base], x.name...)
+				if err := s.step(dir, x, depth, resume, rules); err != nil {
+					return err
+				}
+			}
+			if s.rep.Scanned++; s.isFull() {
+				return s.stop(depth, false)
+			}
+		}
+		if more {
+			from = *l.at
+		}
+	}
+	return nil
+}
+
+// step looks at a name, unless an earlier page has, and goes into it if it is a directory.
+func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position, rules []scope) error {
+	rules = s.notSparing(rules, x.name)
+	if x.wanted && len(resume) == 0 && (x.number == 0 || s.seesGhost(dir, x.node)) {
+		s.visit(x, rules)
+	}
+	if x.node == nil || !x.node.IsDir() || !s.enters(x.node, depth+1, len(resume) == 0) {
+		return nil
+	}
+	if len(resume) == 0 && s.isFull() {
+		return s.stop(depth, true)
+	}
+	s.path = append(s.path, '/')
+	rules, goOn, err := s.rulesIn(x.node.Inode, rules)
+	if !goOn || err != nil {
+		return err
+	}
+	return s.walk(x.node, depth+1, resume, rules)
+}
+
+// enters reports whether the scan goes into a directory. One that the caller may not read is found as closed, the first time.
+func (s *scanner) enters(dir *Inode, depth int, first bool) bool {
+	depth -= len(s.op.GetBelow())
+	switch {
+	case s.op.Depth != nil && depth >= int(s.op.GetDepth()):
+		return false
+	case depth < 0 && s.may(dir, permit.Search) || s.mayList(dir):
+		return true
+	case first:
+		s.find().Closed = true
+	}
+	return false
+}
+
+func (s *scanner) isFull() bool { return s.room <= 0 || s.rep.Scanned >= scanStep }
+
+// stop ends the page after the name at a depth, or at the beginning of the directory that it names.
+func (s *scanner) stop(depth int, inside bool) error {
+	c := &metapb.ScanCursor{}
+	for _, l := range s.levels[:depth+1] {
+		c.Path = append(c.Path, &metapb.Position{Cookie: l.at.cookie, Number: l.at.number, Inode: uint64(l.at.ino)})
+	}
+	if inside {
+		c.Path = append(c.Path, &metapb.Position{})
+	}
+	s.rep.Cursor = c
+	return errPageFull
+}
+
+// read fills a level with the names after from, or from that one on, and reads the inodes that are needed. It reports whether more may follow.
+func (s *scanner) read(l *level, dir *Inode, depth int, from item, including bool) (more bool, err error) {
+	l.batch, l.names = l.batch[:0], l.names[:0]
+	most := min(max(s.room/32, 64), scanBatch)
+	first, end := uint64(0), ^uint64(0)
+	var only []byte // the name that leads to the top of the tree
+	if below := s.op.GetBelow(); depth < len(below) {
+		only, first = below[depth], cookieOf(below[depth])
+		end = first + cookieNumbers
+	}
+	add := func(x item) bool {
+		if (only == nil || bytes.Equal(x.name, only)) && (including || x.cookie != from.cookie || x.number != from.number) {
+			l.names = append(l.names, x.name...)
+			x.name = l.names[len(l.names)-len(x.name):]
+			x.wanted = depth+1 >= len(s.op.GetBelow()) && (x.number != 0) == s.op.GetTrash() && s.wantsName(x.name, x.typ)
+			l.batch = append(l.batch, x)
+		}
+		return len(l.batch) < most
+	}
+	if s.op.GetTrash() && (from.number != 0 || from.cookie == 0) {
+		start := ghostKey{dir.origin(), first, ^uint64(0)}
+		if from.number != 0 {
+			start.hash, start.number = from.cookie, from.number
+		}
+		err = s.each(start.key(s.half), ghostKey{dir.origin(), end, ^uint64(0)}.key(s.half), func(k, v []byte) (bool, error) {
+			g, err := decodeGhost(ghostKeyAt(k), v)
+			return add(item{cookie: g.hash, number: g.number, ino: g.inode, name: g.name, time: g.time, purged: g.purged}), err
+		})
+	} else {
+		first = max(first, from.cookie)
+	}
+	if err == nil && len(l.batch) < most && (!s.op.GetTrash() || dir.Nlink > 2) { // else no entry leads to ghosts
+		err = s.each(s.entryKey(dir.Inode, first), s.entryKey(dir.Inode, end), func(k, v []byte) (bool, error) {
+			x, err := decodeDirent(v)
+			return x.typ == 0 || add(item{cookie: binary.BigEndian.Uint64(k[8:]), ino: x.inode, typ: uint32(x.typ) << 12, name: x.name}), err
+		})
+	}
+	if err != nil {
+		return false, err
+	}
+	return len(l.batch) == most, s.readNodes(l)
+}
+
+// each is reader.scan for the keys from one on and below another, with the scanner's iterator.
+func (s *scanner) each(from, end key, f func(k, v []byte) (bool, error)) error {
+	if bytes.Compare(from, end) >= 0 {
+		return nil
+	}
+	s.keys.SetBounds(from, end)
+	for ok := s.keys.First(); ok; ok = s.keys.Next() {
+		v, err := s.keys.ValueAndErr()
+		if err != nil {
+			return err
+		}
+		if more, err := f(s.keys.Key()[2:], v); err != nil || !more {
+			return err
+		}
+	}
+	return s.keys.Error()
+}
+
+// readNodes reads the inodes of a batch that are needed. A name without an inode is passed over: fsck reports it.
+func (s *scanner) readNodes(l *level) error {
+	l.order = l.order[:0]
+	for i := range l.batch {
+		if x := &l.batch[i]; x.wanted && s.attrs || x.typ == attr.TypeDir || x.number != 0 {
+			l.order = append(l.order, int32(i))
+		}
+	}
+	slices.SortFunc(l.order, func(a, b int32) int { return cmp.Compare(l.batch[a].ino, l.batch[b].ino) })
+	l.nodes = slices.Grow(l.nodes[:0], len(l.order))[:len(l.order)]
+	k, last := keyOf(s.half, kInode), rfs.InodeID(0)
+	for j, i := range l.order {
+		x := &l.batch[i]
+		k = k[:2].ino(x.ino)
+		var found bool
+		if last != 0 && x.ino == last+1 { // files that were made together
+			found = s.inodes.Next()
+		} else {
+			found = s.inodes.SeekGE(k)
+		}
+		if last = 0; !found || !bytes.Equal(s.inodes.Key(), k) {
+			x.wanted = false
+			continue
+		}
+		v, err := s.inodes.ValueAndErr()
+		if err == nil {
+			err = l.nodes[j].decode(x.ino, v)
+		}
+		if err != nil {
+			return err
+		}
+		x.node, last = &l.nodes[j], x.ino
+	}
+	return s.inodes.Error()
+}

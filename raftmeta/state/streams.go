@@ -1,0 +1,342 @@
+package state
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// streams owns the changes that programs watch. An account has a stream from the time that somebody asks for it until streamLife after the last
+// such request. Each change goes to the streams of all accounts around it, with the path that it has at that moment.
+//
+// A stream is a ring of the last ringSize changes. Readers keep their own cursors, so the state knows nothing of them.
+type streams struct {
+	*store
+	lineage *lineage
+
+	byAccount map[rfs.InodeID]*stream
+	changed   map[rfs.InodeID]struct{} // by the batch
+}
+
+type stream struct {
+	first, next uint64 // numbers of changes. Those of an earlier stream of the account are lower
+	until       int64
+}
+
+// has reports whether a reader can go on at a number. nil is no stream.
+func (s *stream) has(number uint64) bool {
+	return s != nil && number >= s.first && number <= s.next && s.next-number <= ringSize
+}
+
+const (
+	ringSize   = 1 << 18
+	streamLife = int64(7 * 24 * time.Hour)
+	// readStep is how many changes a page looks at.
+	readStep = 8192
+)
+
+// A change is a record of a stream.
+type change struct {
+	kind  uint32 // as in metapb.Change
+	time  int64
+	inode rfs.InodeID
+	owner uint32        // of its directory
+	dirs  []rfs.InodeID // on the path
+	path  []byte        // from the account's directory
+}
+
+func (c *change) encode() []byte {
+	e := codec.NewEncoder(29 + 8*len(c.dirs) + len(c.path))
+	e.U32(c.kind)
+	e.I64(c.time)
+	e.U64(uint64(c.inode))
+	e.U32(c.owner)
+	e.U32(uint32(len(c.dirs)))
+	for _, dir := range c.dirs {
+		e.U64(uint64(dir))
+	}
+	return append(e, c.path...)
+}
+
+func decodeChange(v []byte) (change, error) {
+	d := codec.NewDecoder(v)
+	c := change{kind: d.U32(), time: d.I64(), inode: rfs.InodeID(d.U64()), owner: d.U32()}
+	for n := d.U32(); n > 0 && d.OK(); n-- {
+		c.dirs = append(c.dirs, rfs.InodeID(d.U64()))
+	}
+	c.path = d.Rest()
+	d.Check(bytes.Count(c.path, []byte("/")) == len(c.dirs))
+	return c, d.End("change")
+}
+
+func changeKey(half byte, account rfs.InodeID, number uint64) key {
+	return keyOf(half, kChange).ino(account).u32(uint32(number % ringSize))
+}
+
+func decodeStream(v []byte) (*stream, error) {
+	d := codec.NewDecoder(v)
+	s := &stream{d.U64(), d.U64(), d.I64()}
+	return s, d.End("stream")
+}
+
+func (ss *streams) load(r reader) error {
+	ss.byAccount, ss.changed = map[rfs.InodeID]*stream{}, map[rfs.InodeID]struct{}{}
+	return r.loadAll(loader{kStream, func(k, v []byte) (err error) {
+		ss.byAccount[inoAt(k)], err = decodeStream(v)
+		return err
+	}})
+}
+
+func (ss *streams) flush(t *Tx) {
+	for account := range ss.changed {
+		if s := ss.byAccount[account]; s != nil {
+			t.set(keyOf(t.half, kStream).ino(account), encodeNumbers(s.first, s.next, uint64(s.until)))
+		}
+		t.effects.Streams = append(t.effects.Streams, account)
+	}
+	clear(ss.changed)
+}
+
+// open begins or prolongs the stream of an account around a directory.
+func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream) *metapb.Response {
+	at, account := ss.lineage.spotOf(t, dir.Inode), rfs.InodeID(op.GetCursor().GetAccount())
+	switch {
+	case !v.mayList(dir):
+		return metapb.Refused(wire.StatusAccess)
+	case ss.lineage.naming != nil:
+		return stillNaming()
+	case at == nil:
+		return metapb.Refused(wire.StatusNotFound)
+	case account == 0:
+		for noAccount(dir) != nil {
+			dir = t.readNode(dir.Parent)
+		}
+		account = dir.Inode
+	case op.GetCursor().GetGroup() != 0:
+		return otherGroup(op.GetCursor().GetGroup())
+	case !ss.byAccount[account].has(op.GetCursor().GetNumber()) || !at.isWithin(account):
+		return &metapb.Response{Subtree: &metapb.SubtreeReply{Behind: true}}
+	}
+	s := ss.byAccount[account]
+	if s == nil {
+		first := t.index << 16 // no entry of the log has that many changes
+		s = &stream{first: first, next: first}
+		ss.byAccount[account] = s
+	}
+	s.until, ss.changed[account] = t.served+streamLife, struct{}{}
+	return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: &metapb.StreamCursor{Account: uint64(account), Number: s.next}}}
+}
+
+// dropEnded ends the streams whose time is over, or whose directories are gone.
+func (ss *streams) dropEnded(t *Tx) {
+	for account, s := range ss.byAccount {
+		if s.until > t.served && t.readNode(account) != nil {
+			continue
+		}
+		delete(ss.byAccount, account)
+		t.del(keyOf(t.half, kStream).ino(account))
+		ring := keyOf(t.half, kChange).ino(account)
+		t.fail(t.changes.flush())
+		t.fail(t.Batch.DeleteRange(ring, ring.after(), nil))
+	}
+}
+
+// inOrder has the kinds of changes in the order in which they happen to a new file.
+var inOrder = [...]uint32{unix.IN_CREATE, unix.IN_MODIFY, unix.IN_ATTRIB, unix.IN_CLOSE_WRITE, unix.IN_MOVED_FROM, unix.IN_MOVED_TO, unix.IN_DELETE}
+
+// note records some kinds of changes of n, which has or had a name in dir.
+func (ss *streams) note(t *Tx, kinds uint32, dir *Inode, name []byte, n *Inode) {
+	if len(ss.byAccount) == 0 {
+		return
+	}
+	at := ss.lineage.spotOf(t, dir.Inode)
+	for top := at; top != nil; top = top.up {
+		s := ss.byAccount[top.dir]
+		if s == nil {
+			continue
+		}
+		c := change{time: t.served, inode: n.Inode, owner: dir.UID}
+		c.descend(top, at)
+		c.path = append(c.path, name...)
+		for _, c.kind = range inOrder {
+			if kinds&c.kind == 0 {
+				continue
+			}
+			if n.IsDir() {
+				c.kind |= unix.IN_ISDIR
+			}
+			t.set(changeKey(t.half, top.dir, s.next), c.encode())
+			s.next++
+			ss.changed[top.dir] = struct{}{}
+		}
+	}
+}
+
+// descend adds the directories below top to the path of a change, down to at.
+func (c *change) descend(top, at *spot) {
+	if at != top {
+		c.descend(top, at.up)
+		c.dirs, c.path = append(c.dirs, at.dir), append(append(c.path, at.name...), '/')
+	}
+}
+
+// noteInode is note under the name that n knows.
+func (ss *streams) noteInode(t *Tx, kinds uint32, n *Inode) {
+	if len(ss.byAccount) == 0 || kinds == 0 {
+		return
+	}
+	dir, name, err := t.nameOf(n)
+	t.fail(err)
+	if d := t.readNode(dir); name != nil && d != nil {
+		ss.note(t, kinds, d, name, n)
+	}
+}
+
+// noteClose records that a writer has closed a file, or has died. The end of a delegation is no such close.
+func (ss *streams) noteClose(t *Tx, ino rfs.InodeID) {
+	if len(ss.byAccount) == 0 {
+		return
+	}
+	if n := t.readNode(ino); n != nil && n.IsRegular() {
+		ss.noteInode(t, unix.IN_CLOSE_WRITE, n)
+	}
+}
+
+// noteMade records all that a Create says of a new file. Programs wait for the rename of a finished file, so that one is told apart.
+func (ss *streams) noteMade(t *Tx, dir *Inode, op *metapb.Create, n *Inode) {
+	if len(ss.byAccount) == 0 {
+		return
+	}
+	name := op.GetName()
+	ss.note(t, unix.IN_CREATE|changesOf(op), dir, name, n)
+	for _, next := range op.GetThen() {
+		if to := next.GetRename(); to != nil {
+			ss.note(t, unix.IN_MOVED_FROM, dir, name, n)
+			name = to.GetNewName()
+			ss.note(t, unix.IN_MOVED_TO, dir, name, n)
+		}
+	}
+}
+
+// changesOf returns what has happened to a file after the open that a Create stands for.
+func changesOf(op *metapb.Create) (kinds uint32) {
+	if op.GetCommit() != nil {
+		kinds |= unix.IN_MODIFY
+	}
+	if slices.ContainsFunc(op.GetThen(), func(c *metapb.Command) bool { return c.GetSetxattr() != nil || changeOf(c.GetSetattr()) != 0 }) {
+		kinds |= unix.IN_ATTRIB
+	}
+	if op.GetOpen() == 0 {
+		kinds |= unix.IN_CLOSE_WRITE
+	}
+	return kinds
+}
+
+// changeOf returns the kind of change that a Setattr is, apart from its Commit; 0: none.
+func changeOf(op *metapb.Setattr) uint32 {
+	switch {
+	case op == nil:
+	case op.Size != nil:
+		return unix.IN_MODIFY
+	case op.Mode != nil || op.Uid != nil || op.Gid != nil || op.Atime != nil || op.Mtime != nil:
+		return unix.IN_ATTRIB
+	}
+	return 0
+}
+
+// IsAtEnd reports whether a stream has no change at a cursor yet.
+func (ss *streams) IsAtEnd(c *metapb.StreamCursor) bool {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	s := ss.byAccount[rfs.InodeID(c.GetAccount())]
+	return s != nil && s.next == c.GetNumber()
+}
+
+// readStream returns the changes in or below a directory that the caller may see.
+func readStream(v visitor, top *Inode, op *metapb.ReadStream, room int) (*metapb.Response, error) {
+	account, number := rfs.InodeID(op.GetCursor().GetAccount()), op.GetCursor().GetNumber()
+	switch group := op.GetCursor().GetGroup(); {
+	case group != 0:
+		return otherGroup(group), nil
+	case top.Nlink == 0:
+		return metapb.Refused(wire.StatusStale), nil
+	case !v.mayList(top):
+		return metapb.Refused(wire.StatusAccess), nil
+	}
+	s, err := v.streamAround(top, account)
+	if !s.has(number) {
+		return &metapb.Response{Subtree: &metapb.SubtreeReply{Behind: true}}, err
+	}
+	rep, seen := &metapb.SubtreeReply{}, sieve{v, map[rfs.InodeID]*Inode{}}
+	end := min(s.next, number+readStep, number/ringSize*ringSize+ringSize)
+	err = v.scan(keyOf(v.half, kChange).ino(account), changeKey(v.half, account, number), func(_, value []byte) (bool, error) {
+		if number == end || room <= 0 {
+			return false, nil
+		}
+		c, err := decodeChange(value)
+		if err == nil && (top.Inode == account || c.cutAt(top.Inode)) && (op.GetRecursive() || len(c.dirs) == 0) && seen.shows(&c) {
+			rep.Changes = append(rep.Changes, &metapb.Change{Number: number, Kind: c.kind, Path: slices.Clone(c.path), Inode: uint64(c.inode), Time: c.time})
+			room -= len(c.path) + 40
+		}
+		number++
+		return true, err
+	})
+	rep.Stream, rep.More = &metapb.StreamCursor{Account: uint64(account), Number: number}, number < s.next
+	return &metapb.Response{Subtree: rep}, err
+}
+
+// streamAround returns the stream of an account, or nil if there is none or the account does not have the directory.
+func (r reader) streamAround(dir *Inode, account rfs.InodeID) (*stream, error) {
+	at, err := r.spot(dir.Inode, map[rfs.InodeID]*spot{})
+	if err != nil || !at.isWithin(account) {
+		return nil, err
+	}
+	v, err := r.get(keyOf(r.half, kStream).ino(account))
+	if v == nil || err != nil {
+		return nil, err
+	}
+	return decodeStream(v)
+}
+
+// cutAt makes the path begin below a directory, and reports whether it led through that.
+func (c *change) cutAt(dir rfs.InodeID) bool {
+	n := slices.Index(c.dirs, dir) + 1
+	for range n {
+		_, c.path, _ = bytes.Cut(c.path, []byte("/"))
+	}
+	c.dirs = c.dirs[n:]
+	return n > 0
+}
+
+// A sieve says which changes a caller may see.
+type sieve struct {
+	visitor
+	dirs map[rfs.InodeID]*Inode // nil: it is gone
+}
+
+// shows reports whether the caller may list all directories on the path of a change. Where one is gone, only the owner of the last one may.
+func (s sieve) shows(c *change) bool {
+	for _, ino := range c.dirs {
+		d, known := s.dirs[ino]
+		if !known {
+			d, _ = s.anyNode(ino) // one that cannot be read counts as gone
+			s.dirs[ino] = d
+		}
+		if d == nil {
+			d = new(Inode)
+			d.Mode, d.UID = unix.S_IFDIR|(permit.Read|permit.Search)<<6, c.owner
+		}
+		if !s.mayList(d) {
+			return false
+		}
+	}
+	return true
+}

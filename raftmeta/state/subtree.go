@@ -1,0 +1,254 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"time"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// The requests about a directory and all below it (subtree.proto). A user may have written all of such a request but its directory and its
+// caller. So each reaches files only by names from that directory down, and checks the caller's permissions on the way.
+
+// maxRoutes is how many routes of a command are applied. They take some milliseconds.
+const maxRoutes = 128
+
+// A visitor reads the state with the permissions of a caller.
+type visitor struct {
+	reader
+	*permit.Caller
+}
+
+// Getxattr implements permit.Xattrs.
+func (v visitor) Getxattr(_ context.Context, ino rfs.InodeID, name string) ([]byte, error) {
+	return v.get(keyOf(v.half, kXattr).ino(ino).bytes([]byte(name)))
+}
+
+// may reports whether the caller has each of some permissions. An ACL that cannot be read allows nothing.
+func (v visitor) may(n *Inode, each ...uint32) bool {
+	for _, want := range each {
+		if v.May(context.Background(), v, &n.Attr, want) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+func (v visitor) mayList(dir *Inode) bool { return v.may(dir, permit.Read, permit.Search) }
+
+// seesGhost reports whether the trash shows the caller a removed name of n. The permissions of today do not tell who could read the
+// file before its removal, so only the owners count.
+func (v visitor) seesGhost(dir, n *Inode) bool {
+	return v.ActsAsOwner(&n.Attr) || v.ActsAsOwner(&dir.Attr)
+}
+
+// askSubtree answers a SubtreeQuery from a snapshot, without the lock.
+func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
+	view := s.View()
+	defer view.Close()
+	v := visitor{view.reader, permit.FromPB(q.GetCaller())}
+	top, no, err := v.dir(rfs.InodeID(q.GetDir()))
+	if top == nil {
+		return no, err
+	}
+	room := int(min(cmp.Or(q.GetBytes(), readdirDefault), maxPage))
+	switch op := q.GetOp().(type) {
+	case *metapb.SubtreeQuery_Scan:
+		rep, err := scanTree(v, top, op.Scan, room)
+		s.markWriters(rep.GetSubtree().GetFound())
+		return rep, err
+	case *metapb.SubtreeQuery_ReadStream:
+		return readStream(v, top, op.ReadStream, room)
+	case *metapb.SubtreeQuery_GetRules:
+		return rulesAt(v, top, op.GetRules)
+	}
+	return unknownSubtreeOp(), nil
+}
+
+// maxPage bounds SubtreeQuery.bytes.
+const maxPage = 512 << 10
+
+func unknownSubtreeOp() *metapb.Response {
+	return metapb.Refuse(wire.StatusUnknownOp, "a request that this metadata replica does not know: upgrade rfsd on its host")
+}
+
+// otherGroup refuses the cursor of another Raft group.
+func otherGroup(group uint32) *metapb.Response {
+	return metapb.Refuse(wire.StatusInvalid, "the cursor is of metadata group %d, and the cluster has only group 0", group)
+}
+
+// markWriters says which of the files that a scan has found are open for writing.
+func (s *Machine) markWriters(found []*metapb.Found) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, f := range found {
+		if x := f.GetFacts(); x.GetMode()&attr.TypeMask == attr.TypeFile {
+			ino := rfs.InodeID(x.GetInode())
+			x.Writers = s.grants.recovers(ino)
+			for _, o := range s.grants.opens[ino] { // idle ones, too
+				x.Writers = x.Writers || o.writers > 0
+			}
+		}
+	}
+}
+
+// rulesAt returns the trash and the rules of the purge that apply in a directory.
+func rulesAt(r visitor, dir *Inode, op *metapb.GetRules) (*metapb.Response, error) {
+	for _, name := range op.GetBelow() {
+		p, err := r.find(dir.Inode, name)
+		if err != nil {
+			return nil, err
+		}
+		next, _, err := r.dir(p.ent.inode)
+		if err != nil {
+			return nil, err
+		} else if next == nil || !r.may(dir, permit.Search) {
+			break
+		}
+		dir = next
+	}
+	c, err := r.clock()
+	if err != nil {
+		return nil, err
+	}
+	rep := &metapb.SubtreeReply{Paused: c.owed}
+	at, err := r.spot(dir.Inode, map[rfs.InodeID]*spot{})
+	for ; at != nil && err == nil; at = at.up {
+		bin, rule := new(metapb.Trash), new(metapb.AgeRule)
+		var has bool
+		if has, err = r.message(keyOf(r.half, kBin).ino(at.dir), bin); has && (rep.Trash == nil || rep.Trash.GetOff() && !bin.GetOff()) {
+			rep.Trash = bin
+		}
+		if err != nil {
+			break
+		}
+		if has, err = r.message(keyOf(r.half, kAgeRule).ino(at.dir), rule); has {
+			rep.Rules = append(rep.Rules, rule)
+		}
+	}
+	return &metapb.Response{Subtree: rep}, err
+}
+
+// changeSubtree carries a SubtreeCommand out.
+func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Response {
+	top, st := t.readDir(rfs.InodeID(cmd.GetDir()))
+	if st != wire.StatusOK {
+		return metapb.Refused(st)
+	}
+	v := visitor{t.reader, permit.FromPB(cmd.GetCaller())}
+	switch op := cmd.GetOp().(type) {
+	case *metapb.SubtreeCommand_SetTrash:
+		return s.setTrash(t, v, top, op.SetTrash)
+	case *metapb.SubtreeCommand_Restore:
+		return eachRoute(op.Restore, func(r *metapb.Route) *metapb.Response { return s.undelete.restore(t, v, top.Inode, r) })
+	case *metapb.SubtreeCommand_Forget:
+		return eachRoute(op.Forget, func(r *metapb.Route) *metapb.Response { return s.undelete.forget(t, v, top, r) })
+	case *metapb.SubtreeCommand_OpenStream:
+		return s.streams.open(t, v, top, op.OpenStream)
+	}
+	return unknownSubtreeOp()
+}
+
+// eachRoute has do take one route after the other. do returns nil if it has done its work. A delegation ends the command, and is its answer
+// if it is in the way of the first route.
+func eachRoute(routes *metapb.Routes, do func(*metapb.Route) *metapb.Response) *metapb.Response {
+	rep := &metapb.SubtreeReply{}
+	for i, r := range routes.GetAll()[:min(len(routes.GetAll()), maxRoutes)] {
+		no := do(r)
+		if no.GetDelegated() != 0 && i == 0 {
+			return no
+		} else if no.GetDelegated() != 0 {
+			break
+		}
+		rep.Outcomes = append(rep.Outcomes, no.GetStatus())
+	}
+	return &metapb.Response{Subtree: rep}
+}
+
+func namesOf(r *metapb.Route) [][]byte { return bytes.Split(r.GetPath(), []byte("/")) }
+
+// recallFirst returns the answer to a command that changes a name of n in dir, if a session must give something back first. Else it returns nil.
+func (g *grants) recallFirst(t *Tx, dir, n *Inode) *metapb.Response {
+	held := g.inTheWay(t, 0, dir.Inode)
+	if held == 0 && !n.IsDir() && n.Nlink > 0 {
+		held = g.inTheWay(t, 0, n.CoveredBy())
+	}
+	if held == 0 {
+		return nil
+	}
+	return &metapb.Response{Delegated: uint64(held)}
+}
+
+// noAccount refuses a directory for a trash or a rule, unless it has an account of its own. The root stands for all files without one.
+func noAccount(dir *Inode) *metapb.Response {
+	if dir.Account == dir.Inode || dir.Inode == rfs.RootInode {
+		return nil
+	}
+	return metapb.Refuse(wire.StatusInvalid, "it has no quota of its own: an admin gives it one, without limits, by `rfs quota set DIR`")
+}
+
+// longestTime bounds the lengths of time in settings, so that no sum of times overflows.
+const longestTime = int64(20 * 365 * 24 * time.Hour)
+
+func badTime(length int64) *metapb.Response {
+	if length >= 0 && length <= longestTime {
+		return nil
+	}
+	return metapb.Refuse(wire.StatusInvalid, "a time of %v: want 0 to 20 years", time.Duration(length))
+}
+
+func (s *Machine) setTrash(t *Tx, v visitor, dir *Inode, op *metapb.SetTrash) *metapb.Response {
+	if !v.ActsAsOwner(&dir.Attr) {
+		return metapb.Refuse(wire.StatusPermission, "only the owner of the directory, or an admin, sets its trash")
+	}
+	if no := cmp.Or(badTime(op.GetKeep()), s.aging.wrongClock(t)); no != nil {
+		return no
+	}
+	if op.GetKeep() > 0 {
+		if no := noAccount(dir); no != nil {
+			return no
+		}
+		s.aging.startClock(t)
+		s.trash.set(t, dir.Inode, op.GetKeep())
+		return &metapb.Response{}
+	}
+	bin := s.trash.bins[dir.Inode]
+	switch {
+	case bin == nil || bin.GetOff():
+		return metapb.Refuse(wire.StatusNotFound, "it has no trash of its own")
+	case s.aging.needsTrash(t, dir.Inode):
+		return metapb.Refuse(wire.StatusInvalid, "a purge puts old files into this trash: end that first (rfs purge set DIR --older 0)")
+	}
+	s.trash.set(t, dir.Inode, 0)
+	return &metapb.Response{}
+}
+
+// tick moves the clock, and ends what nobody needs any more.
+func (s *Machine) tick(t *Tx, op *metapb.Tick) *metapb.Response {
+	s.aging.tick(t, op.GetElapsed())
+	s.trash.dropIdle(t)
+	s.streams.dropEnded(t)
+	return &metapb.Response{}
+}
+
+// Upkeep is what the leader needs to free the trash, purge old files and end streams.
+type Upkeep struct {
+	Now     int64         // the last reading of the clock by which files get old
+	Paused  time.Duration // after a jump of that clock
+	Trash   []*metapb.Trash
+	Rules   []*metapb.AgeRule
+	Streams int
+}
+
+// Upkeep returns the present Upkeep. The caller may keep all of it.
+func (s *Machine) Upkeep() Upkeep {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return Upkeep{s.aging.clock.last, time.Duration(s.aging.clock.owed), clonesOf(s.trash.bins), clonesOf(s.aging.rules), len(s.streams.byAccount)}
+}

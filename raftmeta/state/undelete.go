@@ -1,0 +1,194 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// undelete takes ghosts out of the trash: it makes names of them again, or frees them.
+type undelete struct {
+	cluster  *cluster
+	grants   *grants
+	accounts *accounts
+	streams  *streams
+	trash    *trash
+	names    *names
+}
+
+// restore makes a name of the ghost at the end of a route, and of those on the way. It replaces nothing. Where a removed directory was made
+// anew by the same owner, its ghosts come back in the new one, and a route that ends there gets StatusIsDir.
+//
+// A route can be sent again after it has got stuck: a ghost on the way that has come back stands for its name.
+func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *metapb.Response {
+	dir := t.readNode(top) // where the name goes
+	from := dir            // where its ghost is
+	names := namesOf(r)
+	for i, name := range names {
+		if !dir.IsDir() || !v.may(dir, permit.Search) || !v.may(from, permit.Search) {
+			return metapb.Refused(wire.StatusAccess)
+		}
+		last := i == len(names)-1
+		g, n := t.ghostOn(from, r, i, name)
+		there := t.readNode(t.findEntry(dir.Inode, name).ent.inode)
+		switch {
+		case g == nil && (last || there == nil), g != nil && last && !v.seesGhost(from, n):
+			return metapb.Refused(wire.StatusNotFound)
+		case g == nil:
+			from, dir = there, there
+		case there == nil:
+			if no := u.revive(t, v, from, dir, g, n); no != nil {
+				return no
+			}
+			from, dir = n, n
+		case !there.IsDir() || !n.IsDir() || there.UID != n.UID:
+			return metapb.Refused(wire.StatusExist)
+		case last:
+			return metapb.Refused(wire.StatusIsDir)
+		default:
+			from, dir = n, there
+		}
+	}
+	return nil
+}
+
+// revive gives n the name of a ghost in dir, unless it returns a refusal.
+func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode) *metapb.Response {
+	if !v.may(from, permit.Write) || !v.may(dir, permit.Write) {
+		return metapb.Refused(wire.StatusAccess)
+	}
+	_, p, st := t.vacant(uint64(dir.Inode), g.name)
+	if st == wire.StatusOK && n.IsDir() {
+		st = attr.MayMake(&dir.Attr, attr.TypeDir, nil)
+	}
+	if st != wire.StatusOK {
+		return metapb.Refused(st)
+	}
+	if no := cmp.Or(u.grants.recallFirst(t, dir, n), u.mayCount(t, dir, n)); no != nil {
+		return no
+	}
+	u.trash.take(t, g, n)
+	switch {
+	case n.IsDir():
+		u.renumber(t, n)
+		n.Nlink, n.Parent = 2, dir.Inode
+		dir.Nlink++
+	case n.Nlink == 0:
+		n.Nlink, n.Parent = 1, dir.Inode
+	default:
+		n.Nlink, n.Parent = n.Nlink+1, 0
+	}
+	if !n.IsDir() && !v.ActsAsOwner(&n.Attr) { // its owner may have removed it for these
+		n.Mode &^= unix.S_ISUID | unix.S_ISGID
+	}
+	n.Account, n.Ctime, n.replaced, n.past.trashed = dir.Account, t.now, false, false
+	t.noteUse(n)
+	t.putEntry(dir.Inode, p, g.name, n)
+	t.putNode(n)
+	t.touchDir(dir, 1)
+	u.streams.note(t, unix.IN_CREATE, dir, g.name, n)
+	return nil
+}
+
+// mayCount checks whether the quotas have room for n with a name in dir.
+func (u *undelete) mayCount(t *Tx, dir, n *Inode) *metapb.Response {
+	if n.Nlink > 0 {
+		return u.accounts.mayLink(t, n, dir)
+	}
+	all := n.Accounts()
+	all[0] = dir.Account
+	for i, id := range all {
+		if n.counted.amount.Files > 0 && id == n.counted.by[i] { // it is still open
+			continue
+		}
+		if no := u.accounts.allows(t, id, n.Attr.Counts()); no != nil {
+			return no
+		}
+	}
+	return nil
+}
+
+// renumber gives a trashed directory a new inode number (past.origin). The caller stores it.
+func (u *undelete) renumber(t *Tx, n *Inode) {
+	old := *n
+	n.Inode, n.past = rfs.InodeID(u.cluster.newInodes(1)), past{origin: n.origin()}
+	u.cluster.counters.Inodes++
+	if !n.plain {
+		t.fail(t.scan(keyOf(t.half, kXattr).ino(old.Inode), nil, func(k, v []byte) (bool, error) {
+			t.set(keyOf(t.half, kXattr).ino(n.Inode).bytes(k[8:]), slices.Clone(v))
+			return true, nil
+		}))
+	}
+	u.names.dropNode(t, &old)
+}
+
+// forget frees the ghost at the end of a route. A directory stays while it has ghosts, which may be of other users.
+func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route) *metapb.Response {
+	names := namesOf(r)
+	for i, name := range names {
+		if !dir.IsDir() || !v.may(dir, permit.Search) {
+			return metapb.Refused(wire.StatusAccess)
+		}
+		g, n := t.ghostOn(dir, r, i, name)
+		if i < len(names)-1 {
+			if dir = cmp.Or(n, t.readNode(t.findEntry(dir.Inode, name).ent.inode)); dir == nil {
+				break
+			}
+			continue
+		}
+		switch {
+		case g == nil || !v.seesGhost(dir, n):
+		case n.IsDir() && t.hasGhosts(n):
+			return metapb.Refused(wire.StatusNotEmpty)
+		default:
+			u.drop(t, g, n)
+			return nil
+		}
+	}
+	return metapb.Refused(wire.StatusNotFound)
+}
+
+// drop frees a ghost, and returns how many bytes go with it.
+func (u *undelete) drop(t *Tx, g *ghost, n *Inode) int64 {
+	switch u.trash.take(t, g, n); {
+	case n == nil: // fsck reports that
+	case n.past.trashed && n.past.ghosts == 0:
+		bytes := n.Attr.Counts().Bytes - n.Holes
+		u.names.dropNode(t, n)
+		return bytes
+	default:
+		t.putQuietly(n)
+	}
+	return 0
+}
+
+// freeStep is how many ghosts a FreeTrash frees. They take some milliseconds.
+const freeStep = 256
+
+// free frees the oldest ghosts of a trash. Those in a directory are older than the directory's own.
+func (u *undelete) free(t *Tx, op *metapb.FreeTrash) *metapb.Response {
+	rep, bin := &metapb.Response{}, u.trash.bins[rfs.InodeID(op.GetAccount())]
+	if bin.GetFiles() == 0 {
+		return rep
+	}
+	u.trash.changed[rfs.InodeID(op.GetAccount())] = struct{}{}
+	for i, k := range t.oldest(bin, freeStep+1) {
+		g := t.readGhost(k)
+		if g == nil {
+			return metapb.Refuse(wire.StatusInternal, "the trash of %v lists name %d, which is not there", op.GetAccount(), k.number)
+		}
+		bin.Oldest, bin.First = g.time, g.number
+		if i == freeStep || g.time > op.GetUntil() || op.GetBytes() > 0 && rep.Offset >= op.GetBytes() {
+			break
+		}
+		rep.Offset += u.drop(t, g, t.readAnyNode(g.inode))
+	}
+	return rep
+}
