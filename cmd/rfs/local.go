@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -53,6 +54,19 @@ func (o *options) lacksKey() error {
 
 // askMounts prints what ask learns from the mounts of this node, also if it has failed for some paths.
 func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), ask func(*admin.Mounts) ([]T, error)) error {
+	var all []T
+	err := o.withMounts(c, cmp.Or(o.timeout, admin.AskTimeout), func(m *admin.Mounts) (err error) {
+		all, err = ask(m)
+		return err
+	})
+	if err != nil && len(all) == 0 {
+		return err
+	}
+	return errors.Join(answer(o, c, append([]T{}, all...), nil, show), err)
+}
+
+// withMounts runs do with the mounts of this node, and explains the errors of paths that were meant for the cluster.
+func (o *options) withMounts(c *cobra.Command, timeout time.Duration, do func(*admin.Mounts) error) error {
 	if o.timeout < 0 {
 		return cli.Usage("--timeout %v: want a time above 0", o.timeout)
 	}
@@ -63,12 +77,9 @@ func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), a
 	if len(points) == 0 && !o.local {
 		return fmt.Errorf("%w (without a key the command asks a mount of rfs, but this node has none)", o.lacksKey())
 	}
-	all, err := ask(&admin.Mounts{Points: points, Timeout: cmp.Or(o.timeout, admin.AskTimeout), Notes: c.ErrOrStderr()})
+	err = do(&admin.Mounts{Points: points, Timeout: timeout, Notes: c.ErrOrStderr()})
 	if !o.local && (errors.Is(err, door.ErrNotMounted) || errors.Is(err, os.ErrNotExist)) {
 		err = fmt.Errorf("%w (paths are local, since you have no readable cluster key; rfs is mounted on %s)", err, cli.Name(points[0]))
 	}
-	if err != nil && len(all) == 0 {
-		return err
-	}
-	return errors.Join(answer(o, c, append([]T{}, all...), nil, show), err)
+	return err
 }

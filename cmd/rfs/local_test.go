@@ -11,8 +11,8 @@ import (
 	"rfs/internal/config"
 )
 
-// usersScript has the user 1234, without key or configuration, ask mounts that have a client's key.
-const usersScript = `set -eu
+// usersPrelude begins a script in which the user 1234, without key or configuration, asks mounts that have a client's key.
+const usersPrelude = `set -eu
 mount --make-rprivate /
 for others in $(awk '$3 == "fuse.rfs" { print $2 }' /proc/mounts); do umount -l "$others"; done
 mount -t tmpfs tmp /mnt; cd /mnt; mkdir all job bound; touch rfs; mount --bind "$EXE" rfs
@@ -26,7 +26,9 @@ says() {
 	out=$(tr -s ' \n' ' ' <<< "$out")
 	[[ $code == "$1" && ${out% } == $2 ]] || { echo "${*:3}: exit $code: $out; want $1: $2"; exit 1; }
 }
-says 2 '*none does not exist*this node has none*' user du /
+`
+
+const usersScript = `says 2 '*none does not exist*this node has none*' user du /
 admin job create 1 --owner 1234:1234 --size 10MiB --files 50
 admin job create 2 --owner 4321:4321 --size 20MiB
 admin quota set --user 1234 --user 4321 --size 5MiB
@@ -76,7 +78,9 @@ says 4 '*no space that you may enter*' admin job show --local 2
 admin quota set --user 1234 --files 4; says 0 '* user 1234 * 4 4 full' user quota ls --user 1234
 `
 
-func TestUsersSeeTheirOwn(t *testing.T) {
+func TestUsersSeeTheirOwn(t *testing.T) { runAsUsers(t, usersScript) }
+
+func runAsUsers(t *testing.T, script string) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
 		t.Skip("mounting needs root and /dev/fuse")
 	}
@@ -94,7 +98,7 @@ func TestUsersSeeTheirOwn(t *testing.T) {
 		}
 	}
 	s, _ := newStory(t, o)
-	c := exec.CommandContext(t.Context(), "unshare", "--mount", "bash", "-O", "extglob", "-c", usersScript)
+	c := exec.CommandContext(t.Context(), "unshare", "--mount", "bash", "-O", "extglob", "-c", usersPrelude+script)
 	c.Env = append(os.Environ(), "EXE="+testBinary, "CONFIG="+s.config, "CLIENT_KEY="+key)
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)

@@ -115,6 +115,7 @@ func newStat(o *options) *cobra.Command {
 }
 
 func newDu(o *options) *cobra.Command {
+	var by string
 	c := &cobra.Command{
 		Use: "du [PATH...]", Short: "Sum up the files below directories",
 		Long: `Print the sum of the sizes of all files below each PATH, and how many files and directories there are.
@@ -122,17 +123,24 @@ func newDu(o *options) *cobra.Command {
 The answer for a directory with a quota comes at once, from the counters of its quota. Other directories are read. To have a
 directory counted without a limit, give it a quota of 0 ("rfs quota set DIR").
 
+With --by the sums are split by user, or by the time since the last read or change. The metadata service scans the files then, as for "rfs find".
+
 ` + localHelp + `
 The default is the working directory then, and only its owner gets the counters of a directory. Directories that you may not
 read are named and left out, and the exit code is 1.`,
-		Example: "  rfs du /jobs/4711\n  rfs du --local /scratch/run7\n  rfs du --json /home/ada | jq '.[0].bytes'",
+		Example: "  rfs du /jobs/4711\n  rfs du --local /scratch/run7\n  rfs du --by age /scratch\n  rfs du --json /home/ada | jq '.[0].bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
+			if c.Flags().Changed("by") {
+				return o.duBy(c, args, by)
+			}
 			if !o.asksMount() {
 				return listPaths(o, c, args, admin.ShowTreeSizes, admin.SizeOfTree)
 			}
 			return askMounts(o, c, admin.ShowTreeSizes, func(m *admin.Mounts) ([]admin.TreeSize, error) { return m.Sizes(c.Context(), args) })
 		},
 	}
+	c.Flags().StringVar(&by, "by", "", "split the sums by `user` or age")
+	_ = c.RegisterFlagCompletionFunc("by", cobra.FixedCompletions([]string{"user", "age"}, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	o.localFlag(c)
 	return c
 }

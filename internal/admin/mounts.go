@@ -48,7 +48,7 @@ func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask 
 	case err = <-done:
 		list = answer
 	case <-silence.C:
-		err = fmt.Errorf("its mount has not answered for %v: %w; --timeout waits longer", m.Timeout, rfs.ErrUnavailable)
+		err = silentFor(m.Timeout)
 	case <-ctx.Done():
 		err = ctx.Err()
 	}

@@ -93,3 +93,48 @@ func (p *Progress) setDone(done, total int64) {
 		p.bar.SetCurrent(done)
 	}
 }
+
+// A Counter shows a number that grows, if the output is a terminal. It leaves no line behind.
+type Counter struct {
+	bars *mpb.Progress
+	bar  *mpb.Bar
+}
+
+// NewCounter returns a Counter of things, such as "names scanned".
+func NewCounter(out io.Writer, things string, quiet bool) *Counter {
+	c := &Counter{bars: newBars(out, quiet)}
+	c.Begin(things, 0)
+	return c
+}
+
+// Begin counts other things from 0, up to a total if that is known.
+func (c *Counter) Begin(things string, total int64) {
+	if c.bars == nil {
+		return
+	}
+	if c.bar != nil {
+		c.bar.Abort(true)
+	}
+	c.bar = c.bars.AddSpinner(0, mpb.BarWidth(1), mpb.AppendDecorators(decor.Any(func(s decor.Statistics) string {
+		if total > 0 {
+			return fmt.Sprintf("%d/%d %s", s.Current, total, things)
+		}
+		return fmt.Sprintf("%d %s", s.Current, things)
+	})))
+}
+
+// Add counts n more.
+func (c *Counter) Add(n int64) {
+	if c.bar != nil {
+		c.bar.IncrInt64(n)
+	}
+}
+
+// End removes the line. Further calls do nothing.
+func (c *Counter) End() {
+	if c.bar != nil {
+		c.bar.Abort(true)
+		c.bars.Wait()
+	}
+	*c = Counter{}
+}

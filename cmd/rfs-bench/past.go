@@ -1,0 +1,39 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"rfs/internal/cli"
+	"rfs/internal/pastbench"
+)
+
+func newPast() *cobra.Command {
+	o := pastbench.Options{Progress: os.Stderr}
+	c := &cobra.Command{
+		Use:   "past",
+		Short: "Measure rfs find, the trash and the stream of changes",
+		Long: `Run a cluster with two mounts, and fill it with empty files, 1 000 in each directory. The table compares "rfs find" with find(1), a
+client's queries with and without scans, and a job with and without a watch and a trash. It also shows how soon an event arrives.`,
+		Example: "  rfs-bench past\n  rfs-bench past --files 1000000",
+		Args:    cli.Args(cobra.NoArgs),
+		RunE: func(c *cobra.Command, _ []string) (err error) {
+			if o.Files < 1 || o.Rounds < 1 {
+				return cli.Usage("past: --files and --rounds are at least 1")
+			}
+			if o.Command, err = filepath.Abs(o.Command); err != nil {
+				return err
+			}
+			r, err := o.Measure(c.Context())
+			return report(c, r, err, pastbench.Table)
+		},
+	}
+	self, _ := os.Executable()
+	c.Flags().IntVar(&o.Files, "files", 100_000, "number of files to scan; the job has a hundredth of them")
+	c.Flags().IntVar(&o.Rounds, "rounds", 5, "how often each comparison runs")
+	c.Flags().StringVar(&o.Command, "rfs", filepath.Join(filepath.Dir(self), "rfs"), "`PATH` of rfs")
+	c.Flags().StringVar(&o.Dir, "dir", "/dev/shm", "keep the cluster's data in `DIR`")
+	return c
+}

@@ -1,0 +1,247 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"rfs/internal/admin"
+	"rfs/internal/cli"
+	"rfs/internal/config"
+	"rfs/internal/subtree"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+const ageHelp = `The age of a file counts from its last read or change, whichever is later. So an unpacked archive is not old.`
+
+func newFind(o *options) *cobra.Command {
+	var filter filterFlags
+	var list admin.FileList
+	var older, newer ttlFlag
+	var depth uint32
+	c := &cobra.Command{
+		Use: "find [PATH...]", Short: "Find files by owner, age, size and name",
+		Long: `List the files and directories at and below each PATH that meet all conditions. The metadata service scans them, which is much
+faster than find(1), and disturbs no job. What other clients have changed in the last 50 ms may be missing, and files that are being
+written have the size of their last fsync or close. Symbolic links are not followed.
+
+` + ageHelp + `
+
+` + localHelp + `
+The default is the working directory then. Directories that you may not read are named and left out, and the exit code is 1.`,
+		Example: "  rfs find /scratch --user ada --older 30d --size +1G --name '*.tmp'\n  rfs find --local . --type f --older 7d -0 | xargs -0 rm --\n  rfs find -l /jobs/4711 --newer 10m",
+		RunE: func(c *cobra.Command, args []string) error {
+			f, err := filter.parse(older, newer)
+			if err != nil {
+				return err
+			}
+			scan := &metapb.Scan{Filter: f}
+			if c.Flags().Changed("max-depth") {
+				scan.Depth = &depth
+			}
+			list.Out, list.JSON = c.OutOrStdout(), o.json
+			return errors.Join(o.search(c, args, true, exact, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+				if cli.Terminal(list.Out) != nil { // the lines show the progress
+					s.Counter.End()
+				}
+				return s.Find(ctx, p, scan, &list)
+			}), list.End())
+		},
+	}
+	o.localFlag(c)
+	filter.add(c)
+	c.Flags().Var(&older, "older", "only what nobody has read or changed for `TIME`, like 30d")
+	c.Flags().Var(&newer, "newer", "only what was read or changed in the last `TIME`")
+	c.Flags().Uint32Var(&depth, "max-depth", 0, "go down at most `NUMBER` directories (default no limit)")
+	c.Flags().BoolVarP(&list.Long, "long", "l", false, "also print the time of the last use, the mode, the owner and the size")
+	zeroFlag(c, &list.Zero)
+	return c
+}
+
+func zeroFlag(c *cobra.Command, zero *bool) {
+	c.Flags().BoolVarP(zero, "null", "0", false, "print only paths, each with a zero byte behind it, for xargs -0")
+}
+
+// filterFlags are the conditions that all scans have.
+type filterFlags struct {
+	owners              quotaOwners
+	names, types, sizes []string
+}
+
+// fileTypes has the letters of find(1).
+var fileTypes = map[string]uint32{"f": attr.TypeFile, "d": attr.TypeDir, "l": attr.TypeLink, "p": attr.TypeFIFO, "s": attr.TypeSocket, "b": attr.TypeBlock, "c": attr.TypeChar}
+
+func (f *filterFlags) add(c *cobra.Command) {
+	c.Flags().StringArrayVar(&f.owners.users, "user", nil, "only what belongs to the user `NAME`, or to a number; can be repeated")
+	c.Flags().StringArrayVar(&f.owners.groups, "group", nil, "only what belongs to the group `NAME`, or to a number; can be repeated")
+	c.Flags().StringArrayVar(&f.names, "name", nil, "only names that match `PATTERN`, like '*.tmp'; can be repeated")
+	c.Flags().StringSliceVar(&f.types, "type", nil, "only files (f), directories (d), symbolic links (l), or other `LETTERS` of find(1), with commas")
+	c.Flags().StringArrayVar(&f.sizes, "size", nil, "only files of more than +`SIZE`, less than -SIZE, or exactly SIZE, like +1G; can be repeated")
+	_ = c.RegisterFlagCompletionFunc("type", cobra.FixedCompletions([]string{"f", "d", "l"}, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+}
+
+// parse returns the filter, for times that are at least older and at most newer ago.
+func (f *filterFlags) parse(older, newer ttlFlag) (out *metapb.Filter, err error) {
+	out = &metapb.Filter{Before: older.ago(), After: newer.ago()}
+	if out.Uids, out.Gids, err = f.owners.ids(); err != nil {
+		return nil, err
+	}
+	for _, name := range f.names {
+		if strings.Contains(name, "/") {
+			return nil, cli.Usage("--name %s: a name has no slash: give the directory as PATH", cli.Name(name))
+		}
+		out.Names = append(out.Names, pattern(name))
+	}
+	for _, letter := range f.types {
+		if out.Types = append(out.Types, fileTypes[letter]); fileTypes[letter] == 0 {
+			return nil, cli.Usage("--type %s: want f, d, l, p, s, b or c", cli.Name(letter))
+		}
+	}
+	for _, text := range f.sizes {
+		if err := limitSize(out, strings.TrimSpace(text)); err != nil {
+			return nil, cli.Usage("--size %s: %w", cli.Name(text), err)
+		}
+	}
+	if len(f.sizes) > 0 && len(out.Types) == 0 {
+		out.Types = []uint32{attr.TypeFile}
+	}
+	return out, nil
+}
+
+// ago returns the time in ns since 1970 that is so long ago, or 0 if the flag was not given.
+func (t ttlFlag) ago() int64 {
+	if t.Duration.Duration == 0 {
+		return 0
+	}
+	return time.Now().Add(-t.Duration.Duration).UnixNano()
+}
+
+func limitSize(f *metapb.Filter, text string) error {
+	number := strings.TrimLeft(text, "+-")
+	if _, err := strconv.ParseUint(strings.TrimSuffix(number, "c"), 10, 63); err == nil { // c is find's letter for bytes
+		number = strings.TrimSuffix(number, "c") + "B"
+	}
+	size, err := config.ParseSize(number)
+	if err != nil {
+		return err
+	}
+	least, most := size.Bytes, size.Bytes
+	switch text[0] {
+	case '+':
+		least, most = least+1, attr.MaxFileSize
+	case '-':
+		least, most = 0, most-1
+	}
+	if f.LeastSize = max(f.LeastSize, least); f.MostSize == nil || most < *f.MostSize {
+		f.MostSize = &most
+	}
+	return nil
+}
+
+// pattern returns a pattern of the shell as one of path.Match.
+func pattern(s string) []byte { return []byte(strings.NewReplacer(`\[`, `\[`, "[!", "[^").Replace(s)) }
+
+// ids returns the numbers of the users and of the groups.
+func (q *quotaOwners) ids() (uids, gids []uint32, _ error) {
+	_, accounts, err := q.accounts(nil)
+	for i, id := range accounts {
+		if i < len(q.users) {
+			uids = append(uids, uint32(id))
+		} else {
+			gids = append(gids, uint32(id))
+		}
+	}
+	return uids, gids, err
+}
+
+// withPlaces runs do with the Opener of the command's paths. With patient it waits for the cluster for ever, unless --timeout says otherwise.
+func (o *options) withPlaces(c *cobra.Command, patient bool, do func(subtree.Opener) error) (err error) {
+	if !patient {
+		o.timeout = cmp.Or(o.timeout, admin.AskTimeout)
+	}
+	if o.asksMount() {
+		return o.withMounts(c, o.timeout, func(m *admin.Mounts) error { return do(m.Places()) })
+	}
+	fs, err := o.files(c.Context())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, fs.End()) }()
+	return do(fs.Places())
+}
+
+// A locator finds the place of a path.
+type locator func(open subtree.Opener, ctx context.Context, path string) (*subtree.Place, error)
+
+func exact(open subtree.Opener, ctx context.Context, path string) (*subtree.Place, error) { //nolint:revive // as a method of Opener has it
+	return open(ctx, path, false)
+}
+
+func followed(open subtree.Opener, ctx context.Context, path string) (*subtree.Place, error) { //nolint:revive // as a method of Opener has it
+	return open(ctx, path, true)
+}
+
+// search runs do for the place of each path, also after one has failed. With strict, a directory that the user may not read is named, and is an error.
+func (o *options) search(c *cobra.Command, paths []string, strict bool, locate locator, do func(context.Context, *admin.Search, *subtree.Place) error) error {
+	if len(paths) == 0 {
+		paths = []string{map[bool]string{true: ".", false: "/"}[o.asksMount()]}
+	}
+	command, closed := strings.TrimPrefix(c.CommandPath(), "rfs "), 0
+	err := o.withPlaces(c, false, func(open subtree.Opener) (failed error) {
+		for _, path := range paths {
+			p, err := locate(open, c.Context(), path)
+			if err == nil {
+				s := &admin.Search{Counter: admin.NewCounter(c.ErrOrStderr(), "names scanned", false), Closed: func(dir string) {
+					if closed++; strict {
+						fmt.Fprintf(c.ErrOrStderr(), "rfs: %s %s: permission denied\n", command, cli.Name(dir))
+					}
+				}}
+				err = do(c.Context(), s, p)
+				s.Counter.End()
+				p.Close()
+			}
+			if c.Context().Err() != nil {
+				return c.Context().Err()
+			} else if err != nil {
+				failed = errors.Join(failed, fmt.Errorf("%s %s: %w", command, cli.Name(path), admin.Plain(err)))
+			}
+		}
+		return failed
+	})
+	if closed > 0 && strict {
+		return cmp.Or(err, fmt.Errorf("%s: the files of %s that you may not read are missing", command, directories(closed)))
+	} else if closed > 0 {
+		fmt.Fprintf(c.ErrOrStderr(), "rfs: %s has left out %s that you may not read\n", command, directories(closed))
+	}
+	return err
+}
+
+func directories(n int) string {
+	return strings.Replace(cli.Count(n, "directory"), "ys", "ies", 1)
+}
+
+// duBy is `rfs du --by`.
+func (o *options) duBy(c *cobra.Command, paths []string, by string) error {
+	if by != "user" && by != "age" {
+		return cli.Usage("--by %s: want user or age", cli.Name(by))
+	}
+	all := []admin.Share{}
+	err := o.search(c, paths, true, exact, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+		shares, err := s.Shares(ctx, p, by == "age")
+		if err == nil {
+			all = append(all, shares...)
+		}
+		return err
+	})
+	if err != nil && len(all) == 0 {
+		return err
+	}
+	return errors.Join(answer(o, c, all, nil, admin.ShowShares), err)
+}

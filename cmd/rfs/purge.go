@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"rfs/internal/admin"
+	"rfs/internal/cli"
+	"rfs/internal/subtree"
+	"rfs/raftmeta/metapb"
+)
+
+func newPurge(o *options) *cobra.Command {
+	c := &cobra.Command{
+		Use: "purge", Short: "Remove old files automatically",
+		Long: `A purge removes the files below a directory that nobody has read or changed for some time. It leaves directories, open files and
+the spaces of live jobs alone. Reading through a mount with noatime or ro does not keep a file young.`,
+		Example: "  rfs purge set /scratch --older 60d --warn 7d\n  rfs purge ls",
+	}
+	c.AddCommand(newPurgeSet(o), newPurgeLs(o))
+	return c
+}
+
+func newPurgeSet(o *options) *cobra.Command {
+	var older ttlFlag
+	warn := ttlFlag{}
+	warn.Duration.Duration = 7 * 24 * time.Hour
+	var exempt []string
+	var owners quotaOwners
+	var noTrash, dryRun bool
+	c := &cobra.Command{
+		Use: "set DIR --older TIME", Short: "Set or end the purge of a directory",
+		Long: `Purge the old files below DIR, which is the root, the space of a job, or a directory with a quota. The rule replaces the one that DIR
+had, and covers all below it, also directories with rules of their own. The command takes a member's cluster key.
+
+` + ageHelp + `
+
+A new or changed rule removes nothing for the time of --warn, and for 2 minutes at least. Purged files go to the trash, so DIR needs one.`,
+		Example: "  rfs purge set /scratch --older 60d --exempt /software --exempt '*.keep' --dry-run\n  rfs purge set /scratch --older 0    # ends the purge",
+		Args:    cli.Args(cobra.ExactArgs(1)),
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			if !c.Flags().Changed("older") {
+				return cli.Usage("purge set: say how old files may get, like --older 60d")
+			}
+			if err := o.lacksKey(); err != nil {
+				return cli.Usage("purge set: only an admin with a cluster key sets a purge (%w)", err)
+			}
+			rule := &metapb.AgeRule{Older: int64(older.Duration.Duration), Warn: int64(warn.Duration.Duration), NoTrash: noTrash}
+			if rule.ExemptUids, rule.ExemptGids, err = owners.ids(); err != nil {
+				return err
+			}
+			for _, p := range exempt {
+				if strings.HasPrefix(p, "./") {
+					p = p[1:]
+				}
+				rule.Exempt = append(rule.Exempt, pattern(strings.TrimRight(p, "/")))
+			}
+			if rule.Older > 0 && older.Duration.Duration < 2*24*time.Hour {
+				fmt.Fprintln(c.ErrOrStderr(), "rfs: warning: mounts without strictatime report the reads of a file once a day, so this rule also removes files that are in use")
+			}
+			if dryRun && rule.Older > 0 {
+				return o.tryPurge(c, args, rule)
+			} else if dryRun {
+				return cli.Usage("purge set: --older 0 removes no file, so there is nothing to try")
+			}
+			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, path string) error {
+				dir, err := fs.Walk(ctx, path)
+				if err != nil {
+					return err
+				}
+				rules, err := admin.SetPurge(ctx, fs, dir.Inode, rule)
+				return answer(o, c, []admin.Settings{admin.SettingsOf(path, rules)}, err, func(w io.Writer, _ []admin.Settings) { admin.ShowRules(w, rules) })
+			})
+		},
+	}
+	c.Flags().Var(&older, "older", "remove files that nobody has read or changed for `TIME`, like 60d; 0 ends the purge")
+	c.Flags().Var(&warn, "warn", "show files in \"rfs purge ls\" for `TIME` before they go")
+	c.Flags().StringArrayVar(&exempt, "exempt", nil, "spare the files and directories whose names match `PATTERN` or, if it has a slash, their paths from DIR; can be repeated")
+	c.Flags().StringArrayVar(&owners.users, "exempt-user", nil, "spare the files of the user `NAME`, or of a number; can be repeated")
+	c.Flags().StringArrayVar(&owners.groups, "exempt-group", nil, "spare the files of the group `NAME`, or of a number; can be repeated")
+	c.Flags().BoolVar(&noTrash, "no-trash", false, "remove files for good")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "set nothing, and list the files that would go at the end of the warning")
+	return c
+}
+
+// tryPurge lists the files that a rule would remove first.
+func (o *options) tryPurge(c *cobra.Command, dirs []string, rule *metapb.AgeRule) error {
+	return o.listFound(c, dirs, &admin.FileList{Long: true}, followed, "would be purged", func(io.Writer, *metapb.SubtreeReply) {},
+		func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+			if err := p.Itself(); err != nil {
+				return nil, err
+			}
+			rule.From = time.Now().UnixNano() + rule.GetWarn()
+			return s.Due(ctx, p, nil, &metapb.Due{Only: rule})
+		})
+}
+
+func newPurgeLs(o *options) *cobra.Command {
+	var filter filterFlags
+	var within ttlFlag
+	list := admin.FileList{Long: true}
+	c := &cobra.Command{
+		Use: "ls [PATH...]", Short: "List the files that a purge will remove, and when",
+		Long: `List the files at and below each PATH that will be purged soon, unless somebody reads or changes them. Each line begins with the time
+from which the file may go.
+
+` + localHelp,
+		Example: "  rfs purge ls\n  rfs purge ls /scratch --user ada --within 30d",
+		RunE: func(c *cobra.Command, args []string) error {
+			f, err := filter.parse(ttlFlag{}, ttlFlag{})
+			if err != nil {
+				return err
+			}
+			due := &metapb.Due{}
+			if c.Flags().Changed("within") {
+				due.Within = new(int64(within.Duration.Duration))
+			}
+			return o.listFound(c, args, &list, exact, "to be purged", admin.ShowRules, func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+				return s.Due(ctx, p, f, due)
+			})
+		},
+	}
+	o.localFlag(c)
+	filter.add(c)
+	c.Flags().Var(&within, "within", "list what goes in the next `TIME` (default the time of warning of each rule)")
+	zeroFlag(c, &list.Zero)
+	return c
+}

@@ -1,0 +1,224 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"rfs/internal/admin"
+	"rfs/internal/cli"
+	"rfs/internal/subtree"
+	"rfs/raftmeta/metapb"
+)
+
+func newTrash(o *options) *cobra.Command {
+	c := &cobra.Command{
+		Use: "trash", Short: "Get removed files back",
+		Long: `A trash keeps the files that are removed below a directory, or replaced by a rename, for some time. It is off until it is set. It
+counts for no quota, and its oldest files go early when space is short. A file that is overwritten or truncated in place does not go there.
+
+` + localHelp + `
+You see and restore what you own, and what was in a directory that you own.`,
+		Example: "  rfs trash set /scratch --keep 3d\n  rfs trash ls run7\n  rfs trash restore run7 --since 10m",
+	}
+	c.AddCommand(newTrashSet(o), newTrashShow(o), newTrashLs(o), newUndelete(o, false), newUndelete(o, true))
+	for _, sub := range c.Commands() {
+		o.localFlag(sub)
+	}
+	return c
+}
+
+func newTrashSet(o *options) *cobra.Command {
+	var keep ttlFlag
+	c := &cobra.Command{
+		Use: "set DIR... --keep TIME", Short: "Keep removed files for some time",
+		Long: `Keep the files that are removed below DIR. DIR is the root, the space of a job, or a directory with a quota. Its trash also takes the
+files of such directories below it, unless they have their own. The owner of DIR or an admin sets it.
+
+With --keep 0 the trash takes no more files, and keeps those that it has as before.`,
+		Example: "  rfs trash set /scratch --keep 3d\n  rfs trash set /scratch --keep 0", Args: cli.Args(cobra.MinimumNArgs(1)),
+		RunE: func(c *cobra.Command, args []string) error {
+			if !c.Flags().Changed("keep") {
+				return cli.Usage("trash set: say how long files are kept, like --keep 3d")
+			}
+			return o.showSettings(c, args, admin.ShowTrash, func(ctx context.Context, p *subtree.Place) error { return p.SetTrash(ctx, keep.Duration.Duration) })
+		},
+	}
+	c.Flags().Var(&keep, "keep", "keep removed files for `TIME`, like 3d; 0: take no more")
+	return c
+}
+
+func newTrashShow(o *options) *cobra.Command {
+	return &cobra.Command{
+		Use: "show [DIR...]", Short: "Say which trash and which purge apply in a directory", Example: "  rfs trash show /scratch/physics\n  rfs trash show --json /scratch | jq '.[0].trash.bytes'",
+		RunE: func(c *cobra.Command, args []string) error {
+			return o.showSettings(c, args, func(w io.Writer, rules *metapb.SubtreeReply) {
+				admin.ShowTrash(w, rules)
+				if t := rules.GetTrash(); t != nil {
+					fmt.Fprintf(w, "It has %v in all.\n", admin.Tally{Names: int(t.GetFiles()), Bytes: t.GetBytes()})
+				}
+				admin.ShowRules(w, &metapb.SubtreeReply{Rules: rules.GetRules()})
+			}, func(_ context.Context, p *subtree.Place) error { return p.Itself() })
+		},
+	}
+}
+
+// showSettings prints the settings of each directory, after a step.
+func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Writer, *metapb.SubtreeReply), step func(context.Context, *subtree.Place) error) error {
+	all := []admin.Settings{}
+	err := o.search(c, dirs, true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+		s.Counter.End()
+		if err := step(ctx, p); err != nil {
+			return err
+		}
+		rules, err := p.Rules(ctx)
+		if err == nil && !o.json {
+			show(c.OutOrStdout(), rules)
+		} else if err == nil {
+			all = append(all, admin.SettingsOf(p.Path, rules))
+		}
+		return err
+	})
+	if len(all) > 0 {
+		return errors.Join(cli.JSON(c.OutOrStdout(), all), err)
+	}
+	return err
+}
+
+// ghostFlags choose among removed files.
+type ghostFlags struct {
+	filterFlags
+	since, before ttlFlag
+}
+
+func (g *ghostFlags) add(c *cobra.Command) {
+	g.filterFlags.add(c)
+	c.Flags().Var(&g.since, "since", "only what was removed in the last `TIME`, like 10m")
+	c.Flags().Var(&g.before, "before", "only what was removed at least `TIME` ago")
+}
+
+func newTrashLs(o *options) *cobra.Command {
+	var flags ghostFlags
+	list := admin.FileList{Long: true}
+	c := &cobra.Command{
+		Use: "ls [PATH...]", Short: "List removed files",
+		Long:    `List what was removed at and below each PATH, with the time of its removal. PATH need not exist any more. Of several files with one path the newest comes first.`,
+		Example: "  rfs trash ls\n  rfs trash ls run7 --since 1h --name '*.h5'",
+		RunE: func(c *cobra.Command, args []string) error {
+			f, err := flags.parse(flags.before, flags.since)
+			if err != nil {
+				return err
+			}
+			return o.listFound(c, args, &list, subtree.Opener.Removed, "in the trash", admin.ShowTrash, func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+				return s.Ghosts(ctx, p, f)
+			})
+		},
+	}
+	flags.add(c)
+	zeroFlag(c, &list.Zero)
+	return c
+}
+
+// listFound lists what find finds for each path. Its sum, and the settings that apply, go to standard error.
+func (o *options) listFound(c *cobra.Command, paths []string, list *admin.FileList, locate locator, what string, show func(io.Writer, *metapb.SubtreeReply),
+	find func(context.Context, *admin.Search, *subtree.Place) ([]subtree.Hit, error),
+) error {
+	list.Out, list.JSON = c.OutOrStdout(), o.json
+	var notes []func()
+	err := o.search(c, paths, false, locate, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+		all, err := find(ctx, s, p)
+		if s.Counter.End(); err != nil {
+			return err
+		}
+		rules, err := p.Rules(ctx)
+		if err != nil {
+			return err
+		}
+		sum, err := list.AddAll(p, all)
+		notes = append(notes, func() {
+			fmt.Fprintf(c.ErrOrStderr(), "%s: %v %s.\n", cli.Name(p.Path), sum, what)
+			show(c.ErrOrStderr(), rules)
+		})
+		return err
+	})
+	err = errors.Join(err, list.End())
+	for _, note := range notes {
+		if !o.json && !list.Zero {
+			note()
+		}
+	}
+	return err
+}
+
+// newUndelete returns `rfs trash restore` or, with forget, `rfs trash empty`.
+func newUndelete(o *options, forget bool) *cobra.Command {
+	var flags ghostFlags
+	var dryRun bool
+	c, done := &cobra.Command{
+		Use: "restore PATH...", Short: "Give removed files their names back",
+		Long: `Restore what was removed at and below each PATH, with owner, mode, times and attributes, and the directories that lead to it. Of several
+files with one path the newest comes back; --before reaches older ones. Without --since, a directory also gets back what was removed from it
+days ago. Nothing is replaced: move a file away to get its predecessor back. The quotas must have room.
+
+The exit code is 4 if the trash has nothing there, and 1 if nothing came back, or if a file has stayed for another reason than that its name is taken.`,
+		Example: "  rfs trash restore run7 --since 10m\n  mv input.nml input.new; rfs trash restore input.nml",
+	}, "restored"
+	if forget {
+		c, done = &cobra.Command{
+			Use: "empty PATH...", Short: "Free removed files for good",
+			Long:    `Free what the trash has at and below each PATH. These files cannot come back.`,
+			Example: "  rfs trash empty run7\n  rfs trash empty /scratch --before 1d --size +100G",
+		}, "freed"
+	}
+	c.Args = cli.Args(cobra.MinimumNArgs(1))
+	c.RunE = func(c *cobra.Command, args []string) error {
+		f, err := flags.parse(flags.before, flags.since)
+		if err != nil {
+			return err
+		}
+		find := func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+			all, err := s.Ghosts(ctx, p, f)
+			if forget {
+				return all, err
+			}
+			return subtree.Newest(all), err
+		}
+		if dryRun {
+			return o.listFound(c, args, &admin.FileList{Long: true}, subtree.Opener.Removed, "to be "+done, admin.ShowTrash, find)
+		}
+		return o.undelete(c, args, forget, done, find)
+	}
+	flags.add(c)
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list these files")
+	return c
+}
+
+func (o *options) undelete(c *cobra.Command, paths []string, forget bool, done string, find func(context.Context, *admin.Search, *subtree.Place) ([]subtree.Hit, error)) error {
+	results := []admin.Undeleted{}
+	err := o.search(c, paths, false, subtree.Opener.Removed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+		all, err := find(ctx, s, p)
+		if err == nil && len(all) == 0 && !forget {
+			var rules *metapb.SubtreeReply
+			if rules, err = p.Rules(ctx); err == nil {
+				err = admin.NoGhosts(rules)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		u, err := s.Undelete(ctx, p, all, forget)
+		results = append(results, u)
+		return errors.Join(err, u.Err())
+	})
+	return errors.Join(o.print(c.OutOrStdout(), results, func(w io.Writer) {
+		for _, u := range results {
+			for _, l := range u.Left {
+				fmt.Fprintf(c.ErrOrStderr(), "rfs: %s: %s\n", cli.Name(l.Path), l.Why)
+			}
+			fmt.Fprintf(w, "%s: %v %s\n", cli.Name(u.Path), u.Tally, done)
+		}
+	}), err)
+}
