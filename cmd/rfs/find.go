@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
@@ -174,7 +175,10 @@ func (o *options) withPlaces(c *cobra.Command, patient bool, do func(subtree.Ope
 		return err
 	}
 	defer func() { err = errors.Join(err, fs.End()) }()
-	return do(fs.Places())
+	if err = do(fs.Places()); errors.Is(err, rfs.ErrNotFound) {
+		err = fmt.Errorf("%w (paths begin at the root of the file system; --local takes those on a mount)", err)
+	}
+	return err
 }
 
 // A locator finds the place of a path.

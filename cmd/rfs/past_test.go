@@ -39,7 +39,7 @@ says 0 '' user find run --older 1h
 says 1 '*find ./closed: permission denied*1 directory that you may not read*' user find --name secret
 says 0 '/p/closed/secret' admin find /p --name secret
 says 0 '*"path":"/p/run/big"*"size":288894*' admin find /p/run/big --json
-says 4 '*find /nope: not found' admin find /nope
+says 4 '*find /nope: not found*--local*' admin find /nope
 says 0 'user size files path 1234 282 KiB 6 run' user du --by user run
 says 0 'last used size files path 0 to 1 day 282 KiB 9 /p' admin du --by age /p
 
@@ -59,7 +59,9 @@ as mv 'run/a b/done' new; user trash restore 'run/a b/done'; says 0 '1 2' cat 'r
 as rm run/hard run/big new; says 0 'checked *' admin fsck
 says 0 '*left out 1 directory*.: 3 names, * freed' user trash empty .
 
-says 1 '*there is none: set one*' admin purge set / --older 60d
+says 2 '*write /run, or ./p/run if*' admin purge set /p --older 60d --exempt /p/run
+says 0 '*/p: 4 names, * would be purged.' admin purge set /p --older 1m --warn 0 --dry-run
+says 1 'rfs: set /: purged files go to the trash, and there is none*' admin purge set / --older 60d
 says 0 '*/p/run/link /p: 3 names, * would be purged.' admin purge set /p --older 3d --exempt /closed --dry-run
 says 0 '*for 3 days go to the trash, from *; exempt: /closed, link.' admin purge set /p --older 3d --exempt ./closed/ --exempt link
 says 0 '*run/a b/done run: 2 names, * to be purged. Files that nobody*' user purge ls run

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 	"strings"
 	"time"
 
@@ -55,6 +56,9 @@ A new or changed rule removes nothing for the time of --warn, and for 2 minutes 
 				return err
 			}
 			for _, p := range exempt {
+				if rest, ok := strings.CutPrefix(p, path.Join("/", args[0])+"/"); ok {
+					return cli.Usage("--exempt %s: paths begin at %s: write /%s, or .%[1]s if it has such a path", cli.Name(p), cli.Name(args[0]), cli.Name(rest))
+				}
 				if strings.HasPrefix(p, "./") {
 					p = p[1:]
 				}
@@ -68,13 +72,13 @@ A new or changed rule removes nothing for the time of --warn, and for 2 minutes 
 			} else if dryRun {
 				return cli.Usage("purge set: --older 0 removes no file, so there is nothing to try")
 			}
-			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, path string) error {
-				dir, err := fs.Walk(ctx, path)
+			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, name string) error {
+				dir, err := fs.Walk(ctx, name)
 				if err != nil {
 					return err
 				}
 				rules, err := admin.SetPurge(ctx, fs, dir.Inode, rule)
-				return answer(o, c, []admin.Settings{admin.SettingsOf(path, rules)}, err, func(w io.Writer, _ []admin.Settings) { admin.ShowRules(w, rules) })
+				return answer(o, c, []admin.Settings{admin.SettingsOf(name, rules)}, admin.Plain(err), func(w io.Writer, _ []admin.Settings) { admin.ShowRules(w, rules) })
 			})
 		},
 	}

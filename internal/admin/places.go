@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/cli"
 	"rfs/internal/door"
 	"rfs/internal/subtree"
 	"rfs/raftmeta/attr"
@@ -41,13 +40,18 @@ func (m *Mounts) Places() subtree.Opener {
 	}
 }
 
-// Plain returns an error of the metadata service in its own words alone. It keeps its exit code.
+// Plain returns an error of the metadata service in its own words alone.
 func Plain(err error) error {
 	if refusal, ok := errors.AsType[*transport.StatusError](err); ok {
-		return cli.WithCode(errors.New(cmp.Or(refusal.Detail, refusal.Status.String())), cli.ExitCode(err))
+		return plain{refusal}
 	}
 	return err
 }
+
+type plain struct{ *transport.StatusError }
+
+func (p plain) Error() string { return cmp.Or(p.Detail, p.Status.String()) }
+func (p plain) Unwrap() error { return p.StatusError }
 
 // throughMount is a subtree.Service whose calls end with their contexts.
 type throughMount struct {

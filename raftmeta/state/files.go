@@ -102,6 +102,9 @@ func (t *Tx) markWritten(ino rfs.InodeID, ended bool) {
 // recovered stores the size that the targets found for a file whose writer died.
 func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	n := t.readAnyNode(rfs.InodeID(op.GetInode()))
+	if _, waits := ns.grants.recover[rfs.InodeID(op.GetInode())]; waits {
+		ns.streams.noteClose(t, rfs.InodeID(op.GetInode()))
+	}
 	ns.grants.dropRecover(t, rfs.InodeID(op.GetInode()))
 	ns.cluster.seeClock(op.GetClock())
 	if n == nil || op.GetSize() <= n.Size && !ns.cluster.has(placement.Version3) {

@@ -102,7 +102,7 @@ func (s *scanner) add(key uint32, n *Inode) {
 // due returns when the first of some rules removes a file, if that is within the time that the scan asks for. Else it returns 0.
 func (s *scanner) due(op *metapb.Due, n *Inode, rules []scope) (first int64) {
 	for _, rule := range rules {
-		when, within := max(dueTime(rule.AgeRule, n), s.resumes), rule.GetWarn()
+		when, within := max(dueTime(rule.AgeRule, n), s.resumes), max(rule.GetWarn(), leastWarning)
 		if op.Within != nil {
 			within = op.GetWithin()
 		}

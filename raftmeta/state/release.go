@@ -67,7 +67,9 @@ func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID
 	}
 	if o.writers > 0 {
 		t.markWritten(ino, true)
-		ns.streams.noteClose(t, ino)
+		if _, later := ns.grants.recover[ino]; !later { // else the file counts as closed when its size is known
+			ns.streams.noteClose(t, ino)
+		}
 	}
 	o.readers, o.writers = 0, 0
 	ns.closed(t, id, ino, o)

@@ -319,7 +319,7 @@ func TestTrashOfUsers(t *testing.T) {
 	u := f.admin()
 	u.setTrash(day)
 	f.play("mkdir t; chmod t 1777; touch t/7; chown t/7 7; touch t/8; chown t/8 8; unlink t/7; unlink t/8")
-	f.play("mkdir h; chown h 7; touch h/root; chmod h/root 4755; unlink h/root")
+	f.play("mkdir h; chown h 7; touch h/root; chmod h/root 4755; unlink h/root; chmod h 555")
 	all := u.wantScan(theTrash, "h/root t/7 t/8")
 	u.as(7).wantScan(theTrash, "h/root t/7")
 	f.wantOutcomes(u.as(8).forget(all[:2]...), "not found, not found")
@@ -495,7 +495,12 @@ func TestStreams(t *testing.T) {
 	f.do(f.id, &metapb.Command{Op: &metapb.Command_Create{Create: &metapb.Create{Parent: q.dir, Name: []byte("tmp"), Commit: &metapb.Commit{Size: 1}, Then: []*metapb.Command{rename}}}})
 	f.play("openw p/q/done")
 	f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(f.id)}, Expired: true}}})
-	q.wantChanges(false, "+tmp ~tmp !tmp <tmp >done !done")
+	q.wantChanges(false, "+tmp ~tmp !tmp <tmp >done")
+	f.do(0, &metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: f.ino("p/q/done"), Size: 1}}})
+	q.wantChanges(false, "!done")
+	if done := q.scan(&metapb.Scan{Below: [][]byte{[]byte("done")}, Attrs: true}); done[0].GetFacts().GetWriters() {
+		t.Error("the file has writers after its last event")
+	}
 	f.check()
 
 	// A stream that nobody asks for ends, and a new one does not take old cursors.

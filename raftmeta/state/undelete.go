@@ -61,8 +61,10 @@ func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *
 
 // revive gives n the name of a ghost in dir, unless it returns a refusal.
 func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode) *metapb.Response {
-	if !v.may(from, permit.Write) || !v.may(dir, permit.Write) {
-		return metapb.Refused(wire.StatusAccess)
+	for _, d := range [...]*Inode{from, dir} {
+		if !v.ActsAsOwner(&d.Attr) && !v.may(d, permit.Write) { // the owner could change the mode
+			return metapb.Refused(wire.StatusAccess)
+		}
 	}
 	_, p, st := t.vacant(uint64(dir.Inode), g.name)
 	if st == wire.StatusOK && n.IsDir() {
