@@ -199,7 +199,11 @@ func (s store) edit(ino rfs.InodeID, f func(v []byte)) {
 	}
 	v = bytes.Clone(v)
 	_ = closer.Close()
-	f(v)
+	past := 1 // its flags and fields stand between the version and the rest (docs/formats.md)
+	for bit, size := range []int{8, 8, 4, 4, 8} {
+		past += size * int(v[1]>>bit&1)
+	}
+	f(v[past:])
 	if err := s.db.Set(inodeKey(ino), v, pebble.Sync); err != nil {
 		s.t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 
@@ -23,17 +24,17 @@ client's queries with and without scans, and a job with and without a watch and 
 			if o.Files < 1 || o.Rounds < 1 {
 				return cli.Usage("past: --files and --rounds are at least 1")
 			}
-			if o.Command, err = filepath.Abs(o.Command); err != nil {
+			self, _ := os.Executable()
+			if o.Command, err = filepath.Abs(cmp.Or(o.Command, filepath.Join(filepath.Dir(self), "rfs"))); err != nil {
 				return err
 			}
 			r, err := o.Measure(c.Context())
 			return report(c, r, err, pastbench.Table)
 		},
 	}
-	self, _ := os.Executable()
 	c.Flags().IntVar(&o.Files, "files", 100_000, "number of files to scan; the job has a hundredth of them")
 	c.Flags().IntVar(&o.Rounds, "rounds", 5, "how often each comparison runs")
-	c.Flags().StringVar(&o.Command, "rfs", filepath.Join(filepath.Dir(self), "rfs"), "`PATH` of rfs")
+	c.Flags().StringVar(&o.Command, "rfs", "", "`PATH` of rfs (default the one beside this program)")
 	c.Flags().StringVar(&o.Dir, "dir", "/dev/shm", "keep the cluster's data in `DIR`")
 	return c
 }
