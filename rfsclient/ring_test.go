@@ -169,9 +169,45 @@ func testBindsAgain(t *testing.T, s *mounttest.Server) {
 		check(t, err)
 		check(t, syscall.Close(twin))
 	}
-	if n := testing.AllocsPerRun(100, func() { r.ReadAt(f, p, 0) }); n > 0 {
+	if n := allocsOf(func() { r.ReadAt(f, p, 0) }); n > 0 {
 		t.Errorf("a read allocates %v times", n)
 	}
+	if n := allocsOf(func() { p = make([]byte, len(p)) }); n != 1 {
+		t.Errorf("one allocation counts as %v", n)
+	}
+}
+
+// allocsOf is testing.AllocsPerRun for the calling goroutine alone. The cluster in this process allocates all the time.
+func allocsOf(do func()) int64 {
+	const runs = 100
+	do()
+	before, rate := allocsInRepeat(), runtime.MemProfileRate
+	runtime.MemProfileRate = 1
+	repeat(runs, do)
+	runtime.MemProfileRate = rate
+	return (allocsInRepeat() - before) / runs
+}
+
+func repeat(n int, do func()) {
+	for range n {
+		do()
+	}
+}
+
+func allocsInRepeat() (sum int64) {
+	runtime.GC() // it publishes the profile
+	n, _ := runtime.MemProfile(nil, true)
+	records := make([]runtime.MemProfileRecord, 2*n+1000)
+	n, _ = runtime.MemProfile(records, true)
+	for _, r := range records[:n] {
+		for frames, more := runtime.CallersFrames(r.Stack()), true; more; {
+			var f runtime.Frame
+			if f, more = frames.Next(); f.Function == "rfs/rfsclient_test.repeat" {
+				sum += r.AllocObjects
+			}
+		}
+	}
+	return sum
 }
 
 // The mount gives out two rings at most, and then dies.
