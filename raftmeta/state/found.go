@@ -8,7 +8,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// What a scan does with the names that it meets: the filter, the sums, and the rules of the purge.
+// A scan passes the names that it meets through its filter, and then to the sums or the rules of the purge.
 
 // wantsName is the part of the filter that needs no inode. The type 0 is not known yet.
 func (s *scanner) wantsName(name []byte, typ uint32) bool {
