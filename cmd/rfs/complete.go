@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -14,7 +15,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// complete returns the completion of an argument or a flag with names that the cluster knows.
+// complete returns the completion of an argument or a flag with names that the cluster knows. It waits 2 s for them, or for --timeout.
 func (o *options) complete(list func(context.Context, *node.Cluster) []string) cobra.CompletionFunc {
 	return func(c *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		const none = cobra.ShellCompDirectiveNoFileComp
@@ -23,7 +24,7 @@ func (o *options) complete(list func(context.Context, *node.Cluster) []string) c
 			return nil, none
 		}
 		defer done()
-		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.timeout, 2*time.Second))
 		defer cancel()
 		names := list(ctx, cluster)
 		slices.Sort(names)

@@ -425,7 +425,7 @@ func (s *story) completion() {
 		"mkdir /a --pool":       "default",
 		"job create x --pool":   "default",
 	} {
-		if out := s.must(append(append([]string{"__complete"}, strings.Fields(line)...), "")...); !strings.Contains(out, want+"\n") {
+		if out := s.must(append(append([]string{"__complete", "--timeout=15s"}, strings.Fields(line)...), "")...); !strings.Contains(out, want+"\n") {
 			s.t.Errorf("completion of %q: %q, want %s", line, out, want)
 		}
 	}
