@@ -13,7 +13,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// writers write a file each for a second, and sync it.
+// writers write a file each for some time, and sync it.
 type writers struct {
 	c    *model
 	fs   []*FS // the writers' clients, in turn
@@ -21,7 +21,7 @@ type writers struct {
 }
 
 // run returns how many bytes each writer wrote, in order, and how long the last sync took.
-func (w *writers) run(t *testing.T, n int) (wrote []int, synced time.Duration) {
+func (w *writers) run(t *testing.T, n int, span time.Duration) (wrote []int, synced time.Duration) {
 	t.Helper()
 	began := time.Now()
 	var mu sync.Mutex
@@ -30,7 +30,7 @@ func (w *writers) run(t *testing.T, n int) (wrote []int, synced time.Duration) {
 		f := create(t, w.fs[i%len(w.fs)], fmt.Sprint(i))
 		wg.Go(func() {
 			p, off := randomBytes(uint64(i), w.size), 0
-			for ; time.Since(began) < time.Second; off += w.size {
+			for ; time.Since(began) < span; off += w.size {
 				if _, err := f.WriteAt(t.Context(), p, int64(off)); err != nil {
 					t.Error(err)
 					return
@@ -57,10 +57,11 @@ func TestWritersOnASlowTarget(t *testing.T) {
 		clients int
 		memory  int64 // of each
 		timeout time.Duration
+		span    time.Duration // in which each writer gets several turns
 	}{
-		{"little memory", 1, 8 << 20, time.Minute},
-		{"a queue longer than the timeout", 1, testseed.Steps[int64](64<<20, 128<<20), 100 * time.Millisecond},
-		{"clients", testseed.Steps(8, 64), 8 << 20, time.Minute},
+		{"little memory", 1, 8 << 20, time.Minute, 3 * time.Second},
+		{"a queue longer than the timeout", 1, testseed.Steps[int64](64<<20, 128<<20), 100 * time.Millisecond, time.Second},
+		{"clients", testseed.Steps(8, 64), 8 << 20, time.Minute, time.Second},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -76,7 +77,7 @@ func TestWritersOnASlowTarget(t *testing.T) {
 					}
 					c.Stores[target.ID].Take(wire.OpPrepare, d)
 				}
-				wrote, synced := w.run(t, 64)
+				wrote, synced := w.run(t, 64, x.span)
 				all, st := sum(wrote), Stats{}
 				for _, fs := range w.fs {
 					one := fs.Stats()
