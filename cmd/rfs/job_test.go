@@ -117,8 +117,10 @@ cat result; cd /`
 	}
 	c := exec.CommandContext(s.t.Context(), "bash", "-c", script)
 	c.Env = append(os.Environ(), "EXE="+testBinary, "CONFIG="+s.config, "POINT="+point)
-	if out, err := c.CombinedOutput(); err != nil || string(out) != "1\n" {
-		s.t.Errorf("%v: %s", err, out)
+	var notices strings.Builder // umount has one when it has waited for 2 s
+	c.Stderr = &notices
+	if out, err := c.Output(); err != nil || string(out) != "1\n" {
+		s.t.Errorf("%v: %s%s", err, out, &notices)
 	}
 }
 

@@ -59,7 +59,7 @@ func python(t *testing.T, dir string) {
 	for _, name := range []string{"a", "b", "c", "d"} {
 		point := mkdir(t, t.TempDir(), name)
 		run(t, ".", rfs, "mount", "--background", "--config", filepath.Join(dir, "../../client.toml"), point)
-		defer quiet(t, ".", rfs, "umount", point)
+		defer run(t, ".", rfs, "umount", point)
 		envs = append(envs, filepath.Join(point, filepath.Base(dir), "env"))
 	}
 	startAll := func(when string, envs []string) {
