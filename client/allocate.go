@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-
-	"rfs/client/internal/work"
 )
 
 // allocate makes the file reach to off+n, and counts the n bytes as written. No space is set aside for them, but programs check the
@@ -47,7 +45,7 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := work.Acquire(ctx, ino.io, alone); err != nil {
+	if err := ino.acquire(ctx, alone); err != nil {
 		return err
 	}
 	defer ino.io.Release(alone)
@@ -74,7 +72,10 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 	for end := min(off+n, size); off < end; {
 		stripe, in := ino.layout.Stripe(off)
 		m := min(end-off, ino.layout.StripeSize()-in)
-		if err := ino.stripes.Zero(ctx, stripe, in, m); err != nil {
+		if err := ino.unshare(ctx, stripe); err != nil {
+			return err
+		}
+		if err := ino.stripes().Zero(ctx, stripe, in, m); err != nil {
 			return fmt.Errorf("punch %v: %w", ino.id, err)
 		}
 		ino.cut(off, off+m)

@@ -70,7 +70,7 @@ func (b *readBatch) begin(i int) bool {
 		b.streams = append(b.streams, f)
 		return false
 	}
-	if !b.stripes.Add(i, ino.stripes, stripe, in, r.p, ino.mustHave(stripe)) {
+	if !b.stripes.Add(i, r.since.own, stripe, in, r.p, ino.mustHave(stripe)) {
 		return false
 	}
 	ino.mu.Lock()
@@ -89,7 +89,7 @@ func (r *batchRead) isPlain() bool {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.cachedSince(r.since) && !ino.lease.GivenUp && !ino.isTorn() && ino.size.place.Pack == 0 && !ino.buffers.Has(r.stripe)
+	return ino.cachedSince(r.since) && !ino.lease.GivenUp && !ino.isTorn() && ino.size.place.Pack == 0 && ino.shares.Bytes == 0 && !ino.buffers.Has(r.stripe)
 }
 
 func (b *readBatch) Wants(i int) bool { return b.reads[i].isPlain() }

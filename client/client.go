@@ -16,6 +16,7 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/counts"
+	"rfs/client/internal/extent"
 	"rfs/client/internal/pack"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
@@ -99,6 +100,7 @@ type FS struct {
 
 	packs     pack.Writer
 	readPacks pack.Reader
+	copier    *extent.Copier
 	renewal   renewal
 	patience  patience
 
@@ -140,11 +142,13 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	})
 	fs.readPacks = pack.Reader{Targets: fs.targets, Cache: fs.cache, Valid: fs.leaseHolds}
 	fs.packs = pack.Writer{Names: fs.meta, Targets: fs.targets, Cache: fs.cache, Work: fs.work, End: fs.endPacked, Turn: semaphore.NewWeighted(1)}
+	fs.copier = extent.NewCopier(fs.targets, fs.cache, cfg.Memory/4)
 	fs.shared.kick = make(chan struct{}, 1)
 	events := attr.Events{
 		Opening:    func(nonce uint64) { fs.targets.Nonce = nonce },
 		MapChanged: fs.targets.MapChanged,
 		Recall:     fs.recall,
+		Yield:      fs.yield,
 		SizeWanted: fs.sizeWanted,
 		Reporting:  fs.packs.TryWrite,
 		Lost:       fs.sessionLost,

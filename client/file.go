@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/cache"
+	"rfs/client/internal/extent"
 	"rfs/internal/invariants"
 	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
@@ -19,11 +20,12 @@ import (
 // unwritten bytes. Its methods may be called from any goroutine; a method that
 // waits for targets or metadata ends early with ctx's error.
 type File struct {
-	ino   *inode
-	flags OpenFlags
-	once  sync.Once // of Close
-	ahead cache.Stream
-	wrote pattern // guarded by ino.mu
+	ino    *inode
+	flags  OpenFlags
+	once   sync.Once // of Close
+	ahead  cache.Stream
+	sealed extent.Reader
+	wrote  pattern // guarded by ino.mu
 
 	// guarded by ino.mu
 	seen   uint64 // the inode's count of write errors when this handle last reported
@@ -131,7 +133,7 @@ func (f *File) Flush(ctx context.Context) error {
 	if f.waitForPack(false) {
 		return nil
 	}
-	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.stripes.AwaitPages(ctx))
+	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
 }
 
 // Sync makes all bytes of the file durable that any client has written, and reports its size and mtime to the metadata service.
@@ -142,7 +144,7 @@ func (f *File) Sync(ctx context.Context) error {
 	}
 	err := f.report(f.ino.sync(ctx, true))
 	if err == nil {
-		err = f.ino.stripes.AwaitPages(ctx)
+		err = f.ino.stripes().AwaitPages(ctx)
 	}
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
@@ -247,7 +249,8 @@ func (f *File) close(ctx context.Context) error {
 	f.closed = true
 	f.ahead.Drop()
 	ino.mu.Unlock()
-	if err != nil && ino.stripes.Owed.Load() {
+	f.sealed.Drop()
+	if err != nil && ino.stripes().Owed.Load() {
 		ino.fs.finish(f)
 		return err
 	}

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -122,6 +124,7 @@ func (ino *inode) checkEnd(ctx context.Context, write bool) error {
 		return err
 	})
 	switch {
+	case errors.Is(err, stripeio.ErrAbsent) && end > 0 && attr.IsSnapshot(ino.id): // it cannot be cut
 	case errors.Is(err, stripeio.ErrAbsent) && end > 0:
 		err = ino.cutBack(ctx, end, func() bool { now, _ := ino.doubtfulEnd(); return now == last })
 	case errors.Is(err, stripeio.ErrAbsent) && !write: // a read fails where it meets the loss
@@ -141,8 +144,11 @@ func (ino *inode) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	f := &ino.filled
-	if f.Last == 0 || f.Doubt || f.End != ino.size.now || ino.size.place.Pack != 0 || ino.stripes.Stripes() > 0 { // a writer hears of its losses from fsync
+	if f.Last == 0 || f.Doubt || f.End != ino.size.now || ino.size.place.Pack != 0 || ino.stripes().Stripes() > 0 { // a writer hears of its losses from fsync
 		return 0, 0
+	}
+	if ino.shares.Bytes > 0 {
+		return ino.doubtfulSharedEnd()
 	}
 	stripe, _ := ino.layout.Stripe(f.Last - 1)
 	_, slot, err := ino.fs.Map().Slot(ino.layout, stripe)
@@ -152,24 +158,51 @@ func (ino *inode) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	return f.Last, slot.Lost.End + 1
 }
 
-// storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have none. Where a
-// shard cannot be asked for its length, the last byte tells whether the end is there, but not how much is left.
-func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err error) {
-	l := ino.layout
-	stripe, in := l.Stripe(last - 1)
+// doubtfulSharedEnd is doubtfulEnd for a file whose end may lie in any slot. Its marks are epochs of the map. mu is held.
+func (ino *inode) doubtfulSharedEnd() (last int64, mark rfs.Epoch) {
+	f, m := &ino.filled, ino.fs.Map()
+	pool := m.Pool(ino.layout.Pool)
+	if f.checked > m.Epoch || pool == nil || !slices.ContainsFunc(pool.Slots, func(s placement.Slot) bool { return s.Lost.End > 0 }) {
+		f.checked = m.Epoch + 1
+		return 0, 0
+	}
+	return f.Last, m.Epoch + 1
+}
+
+// storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have none.
+func (ino *inode) storedEnd(ctx context.Context, last int64) (int64, error) {
+	_, in := ino.layout.Stripe(last - 1)
 	if _, err := ino.sizeNow(ctx, last-1-in, last); err != nil { // other clients write what they keep there
 		return 0, err
 	}
+	all, err := ino.locate(ctx, nil, last-1, last)
+	if err != nil {
+		return 0, err
+	} else if len(all) == 0 {
+		return storedEndOf(ctx, ino.stripes(), last)
+	}
+	x := all[0]
+	end, err := storedEndOf(ctx, ino.objectOf(x), last-x.Off+x.At)
+	if end <= x.At {
+		return 0, err
+	}
+	return end - x.At + x.Off, err
+}
+
+// storedEndOf is storedEnd in one object. Where a shard cannot be asked for its length, the last byte tells whether the end is there, but not how much is left.
+func storedEndOf(ctx context.Context, o *stripeio.Object, last int64) (end int64, err error) {
+	l := o.Layout
+	stripe, in := l.Stripe(last - 1)
 	for i := range l.K {
 		if l.ShardLen(i, in+1) == 0 {
 			break
 		}
-		length, known, err := ino.stripes.ShardLength(ctx, stripe, i)
+		length, known, err := o.ShardLength(ctx, stripe, i)
 		switch {
 		case err != nil:
 			return 0, err
 		case !known:
-			return last, ino.checkLast(ctx, stripe, in)
+			return last, checkLast(ctx, o, stripe, in)
 		case length > 0:
 			end = max(end, last-in+l.StripeOffset(i, length-1))
 		}
@@ -181,9 +214,9 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (end int64, err err
 var errEndLost = fmt.Errorf("the last bytes were lost before they were durable, and a target that has the bytes before them does not answer: try again when it is back or rebuilt: %w", rfs.ErrCorrupt)
 
 // checkLast fails if a byte that was not written as zero reads as zero.
-func (ino *inode) checkLast(ctx context.Context, stripe uint32, in int64) error {
+func checkLast(ctx context.Context, o *stripeio.Object, stripe uint32, in int64) error {
 	var p [1]byte
-	err := ino.fetchInto(ctx, stripe, in, p[:], nil)
+	err := o.Read(ctx, stripe, in, p[:], stripeio.Expected{}, nil)
 	if errors.Is(err, stripeio.ErrAbsent) || err == nil && p[0] == 0 {
 		return errEndLost
 	}
@@ -223,10 +256,10 @@ func (fs *FS) stillNeeded(ctx context.Context, c *stripeio.Copy, written time.Ti
 	if c.Files != nil {
 		return false, nil
 	}
-	a, err := fs.meta.GetattrLazy(ctx, c.ID)
+	a, err := fs.meta.GetattrLazy(ctx, c.File)
 	if errors.Is(err, rfs.ErrStale) {
 		return false, nil
 	}
-	changed := a.Writers || a.Mtime > written.UnixNano() || len(a.Trims) > 0 || fs.lookupOpen(c.ID) == nil && a.Filled.End < c.End()
+	changed := a.Object() != c.ID || a.Writers || a.Mtime > written.UnixNano() || len(a.Trims) > 0 || fs.lookupOpen(c.File) == nil && a.Filled.End < c.End()
 	return !changed, err
 }

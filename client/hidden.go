@@ -32,7 +32,7 @@ func (ino *inode) noteHidden(off, end, size int64) bool {
 	case h.gaps || ino.filled.End < ino.size.reported:
 		return true
 	case in == 0 && off == size && off != h.whole && stripe > 0:
-		ino.stripes.TouchStripe(stripe - 1) // another client may have completed that stripe
+		ino.stripes().TouchStripe(stripe - 1) // another client may have completed that stripe
 		return true
 	}
 	return false

@@ -14,7 +14,6 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/stripebuf"
-	"rfs/client/internal/stripeio"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 )
@@ -24,12 +23,11 @@ const alone = math.MaxInt64
 
 // An inode is the state that all opens of a file in one FS share. Each of its parts has one job.
 type inode struct {
-	fs      *FS
-	id      rfs.InodeID
-	layout  rfs.Layout
-	made    int64            // when the file was made, in ns
-	origin  origin           // of its content
-	stripes *stripeio.Object // its Owed is set with mu held
+	fs     *FS
+	id     rfs.InodeID
+	layout rfs.Layout
+	made   int64  // when the file was made, in ns
+	origin origin // of its content
 
 	// Both semaphores are held while their holder waits for targets or the service, so callers wait for them with a context.
 	//
@@ -52,7 +50,8 @@ type inode struct {
 	ranges  stripebuf.Extents[int64] // the bytes of which the client has range leases
 	watched bool                     // the file is in sharedFiles
 
-	buffers *cache.File // dirty and refused bytes
+	buffers *cache.File // dirty and refused bytes, and the file's own object, whose Owed is set with mu held
+	shares  shares      // the bytes in sealed objects
 	blank   blank       // the part in which a write may fill a stripe with zeros
 	size    sizes       // size, mtime and place
 	access  accessTime  // atime
@@ -66,7 +65,7 @@ type inode struct {
 
 func newInode(fs *FS, a *attr.Attr, o origin) *inode {
 	ino := &inode{
-		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, origin: o, stripes: fs.targets.Object(a.Inode, a.Layout),
+		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, origin: o,
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1),
 		lease:   grant.NewHolder(),
 		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},
@@ -76,7 +75,8 @@ func newInode(fs *FS, a *attr.Attr, o origin) *inode {
 		syncs:   syncs{turn: semaphore.NewWeighted(1)},
 		filled:  filled{Filled: a.Filled},
 	}
-	ino.buffers = fs.cache.NewFile(ino.stripes, ino, &ino.mu)
+	ino.buffers = fs.cache.NewFile(fs.targets.Object(a.Inode, a.Layout), ino, &ino.mu)
+	ino.adoptShared(a.Shared)
 	ino.cuts.from.Store(noCut)
 	ino.quota.learn(a)
 	return ino

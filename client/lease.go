@@ -132,7 +132,7 @@ func (ino *inode) claim(ctx context.Context) error {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	ino.lease.EndRequest(err == nil, time.Now())
+	ino.lease.EndRequest(res.Grant, time.Now())
 	if err == nil {
 		ino.adopt(&res.Attr)
 		ino.setCache(res.Cache, res.Grant) // also puts the inode back into sharedFiles
@@ -153,7 +153,7 @@ func (ino *inode) regain() {
 		err := ino.claim(fs.ctx)
 		fs.log.Debug("claimed a file that no other client uses any more", "inode", ino.id, "err", err)
 		ino.mu.Lock()
-		ino.lease.EndRequest(false, time.Now())
+		ino.lease.EndRequest(0, time.Now())
 		ino.mu.Unlock()
 	})
 }
@@ -181,8 +181,7 @@ func (ino *inode) giveUp() bool {
 		ino.watched = false
 		return false
 	}
-	clean := ino.buffers.Clean() && !ino.size.edited() && ino.stripes.UnreportedClock() == 0
-	if !ino.lease.Unused(time.Now()) || !clean {
+	if !ino.lease.Unused(time.Now()) || !ino.isClean() {
 		return true
 	}
 	// mu is held, so that this message reaches the service before any later claim.
@@ -191,6 +190,11 @@ func (ino *inode) giveUp() bool {
 	ino.lease.GiveUp(time.Now())
 	ino.dropRanges()
 	return false
+}
+
+// isClean reports whether the targets and the service have all changes of the file. mu is held.
+func (ino *inode) isClean() bool {
+	return ino.buffers.Clean() && !ino.size.edited() && ino.stripes().UnreportedClock() == 0
 }
 
 // sharedFiles are the files that this client uses without a cache, because other clients have them open.

@@ -14,7 +14,7 @@ import (
 // Meta is the part of the metadata service that a client needs. *raftmeta.Client implements and documents it.
 //
 // A wrapper should embed the *raftmeta.Client. With no more than these methods the client works without packs, quotas, range leases and
-// successors, and logs a warning.
+// successors, cannot read files that share bytes, and logs a warning.
 type Meta interface {
 	OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error)
 	CloseSession(ctx context.Context) error
@@ -85,6 +85,11 @@ type service interface {
 	// range leases (ranges.go)
 	UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUse) (attr.Attr, attr.RangeLease, error)
 
+	// bytes in sealed objects (shared.go)
+	Extents(ctx context.Context, ino rfs.InodeID, from int64) (all []attr.Extent, upTo int64, of attr.Shared, err error)
+	Unshare(ctx context.Context, ino, object rfs.InodeID, stripe uint32) (attr.Attr, error)
+	Clone(ctx context.Context, ino rfs.InodeID, at int64, source rfs.InodeID, of attr.Range) (attr.Attr, int64, error)
+
 	// successors (renew.go)
 	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
 	Unreported() []rfs.InodeID
@@ -138,4 +143,16 @@ func (onlyMeta) UseRange(context.Context, rfs.InodeID, attr.RangeUse) (attr.Attr
 
 func (onlyMeta) Untouched(context.Context, rfs.InodeID, rfs.SessionID) (attr.Uses, error) {
 	return 0, nil
+}
+
+func (onlyMeta) Extents(context.Context, rfs.InodeID, int64) ([]attr.Extent, int64, attr.Shared, error) {
+	return nil, 0, attr.Shared{}, rfs.ErrUnsupported
+}
+
+func (onlyMeta) Unshare(context.Context, rfs.InodeID, rfs.InodeID, uint32) (attr.Attr, error) {
+	return attr.Attr{}, rfs.ErrUnsupported
+}
+
+func (onlyMeta) Clone(context.Context, rfs.InodeID, int64, rfs.InodeID, attr.Range) (attr.Attr, int64, error) {
+	return attr.Attr{}, 0, rfs.ErrUnsupported
 }

@@ -80,7 +80,7 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 // resize is Setattr with a size: the file is opened for writing, unless it is.
 func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a attr.Attr, err error) {
 	// A closed file that waits for its pack needs an open of its own. Else it may go into the pack meanwhile, and grow over its neighbours there.
-	if ino := fs.lookupOpen(id); ino != nil && !ino.stripes.Owed.Load() {
+	if ino := fs.lookupOpen(id); ino != nil && !ino.stripes().Owed.Load() {
 		if a, err = ino.truncate(ctx, set); !errors.Is(err, ErrClosed) {
 			return a, err
 		}

@@ -77,7 +77,7 @@ func (fs *FS) forget(id rfs.InodeID) {
 			return
 		}
 		delete(fs.inodes, id)
-		if touched := ino.stripes.TakeTouched(); len(touched) > 0 || ino.buffers.Lost.Unsynced != nil {
+		if touched := ino.stripes().TakeTouched(); len(touched) > 0 || ino.buffers.Lost.Unsynced != nil {
 			fs.unsynced[id] = unsynced{ino.layout, touched, ino.buffers.Lost.Unsynced, time.Now()}
 		}
 	}
@@ -105,7 +105,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		ino = newInode(fs, &res.Attr, origin{})
 		fs.inodes[ino.id] = ino
 		if u, ok := fs.unsynced[ino.id]; ok {
-			ino.stripes.Touch(u.touched)
+			ino.stripes().Touch(u.touched)
 			ino.buffers.Lost.Unsynced = u.lost
 			delete(fs.unsynced, ino.id)
 		}
@@ -202,7 +202,7 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 		ino.dropRanges()
 	}
 	gone, left := ino.buffers.Err(), uint64(0)
-	written := ino.stripes.Stripes() > 0 || ino.cuts.any() // targets keep a record of each TRIM, also without shards
+	written := ino.stripes().Stripes() > 0 || ino.cuts.any() // targets keep a record of each TRIM, also without shards
 	if ino.opens == 0 && ino.cached() && gone == nil {
 		left = ino.size.change // nobody has written since
 	}

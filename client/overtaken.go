@@ -14,18 +14,20 @@ import (
 type readStart struct {
 	change, grant uint64
 	size          int64
+	version       uint64 // of the extents
+	own           *stripeio.Object
 }
 
 func (ino *inode) beginRead() readStart {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return readStart{ino.size.change, ino.lease.Number, ino.size.now}
+	return readStart{ino.size.change, ino.lease.Number, ino.size.now, ino.shares.Version, ino.stripes()}
 }
 
 // overtaken reports whether a truncation has come since a read began.
 func (ino *inode) overtaken(ctx context.Context, since readStart) (bool, error) {
 	ino.mu.Lock()
-	known := ino.cachedSince(since)
+	known := ino.cachedSince(since) && !ino.shares.cloning
 	ino.mu.Unlock()
 	if !known {
 		if _, err := ino.refresh(ctx); err != nil {
@@ -44,7 +46,7 @@ func (ino *inode) cachedSince(since readStart) bool {
 func (ino *inode) shrankSince(since readStart) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.size.shrunk > since.change
+	return ino.size.shrunk > since.change || ino.stripes() != since.own // the old object may be gone
 }
 
 // looksCut reports whether a truncation could explain the result of a read: its error, or a zero at the end of p, which begins at off, or at

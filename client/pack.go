@@ -34,7 +34,7 @@ func (f *File) waitForPack(closed bool) bool {
 	if f.closed || ino.packContent().Buffer == nil || !ino.fs.packs.Add((*smallFile)(f), ino.size.now, closed) {
 		return false
 	}
-	if !ino.stripes.Owed.Swap(true) {
+	if !ino.stripes().Owed.Swap(true) {
 		ino.packSince = time.Now()
 	}
 	if closed {
@@ -48,9 +48,9 @@ func (f *File) waitForPack(closed bool) bool {
 func (ino *inode) packContent() pack.Content {
 	b := ino.buffers.Dirty(0)
 	dirty, inFlight := ino.buffers.Count()
-	tight, refused := ino.stripes.Refusal()
+	tight, refused := ino.stripes().Refusal()
 	switch {
-	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes.Sent():
+	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes().Sent():
 	case ino.opens != 1 || ino.writers != 1 || ino.buffers.Err() != nil || !ino.Alone() || ino.blank.emptyFrom > 0 || ino.cuts.unfinished():
 	case ino.size.now > int64(ino.layout.Cell) || !b.Shards[0].Dirty.Covers(0, uint32(ino.size.now)) || refused != nil || tight || !ino.fs.Map().Has(placement.Version2):
 	default:
@@ -59,7 +59,7 @@ func (ino *inode) packContent() pack.Content {
 	return pack.Content{}
 }
 
-func (f *smallFile) Stripes() *stripeio.Object { return f.ino.stripes }
+func (f *smallFile) Stripes() *stripeio.Object { return f.ino.stripes() }
 
 func (f *smallFile) Content(do func(pack.Content)) {
 	f.ino.mu.Lock()
@@ -91,7 +91,7 @@ func (f *smallFile) writeAlone(ctx context.Context, closed bool) error {
 	if closed {
 		fs.finish((*File)(f))
 	} else if err == nil {
-		ino.stripes.Owed.Store(false)
+		ino.stripes().Owed.Store(false)
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func (fs *FS) finish(f *File) {
 			err = ino.flushAll(fs.ctx)
 		}
 		if err == nil {
-			ino.stripes.Owed.Store(false)
+			ino.stripes().Owed.Store(false)
 		}
 		if err = errors.Join(err, fs.release(fs.ctx, f)); err != nil && !errors.Is(err, ErrClosed) { // FS.Close tells of that
 			fs.log.Error("could not write a file that was closed", "inode", ino.id, "err", err)
@@ -150,8 +150,8 @@ func (fs *FS) endPacked(p *pack.Pack) {
 func (f *smallFile) closeAt(in *stripeio.Object, at attr.Place) {
 	ino := f.ino
 	ino.buffers.Discard()
-	ino.stripes.MovedTo(in)
-	ino.stripes.Owed.Store(false)
+	ino.stripes().MovedTo(in)
+	ino.stripes().Owed.Store(false)
 	ino.size.packed(at)
 	ino.opens, ino.writers, ino.filled.run, f.left = 0, 0, attr.Run{}, ino.size.change
 }

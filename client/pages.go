@@ -43,8 +43,15 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 			return n, nil, err
 		}
 	}
-	pages = &Pages{ino: f.ino, notes: f.ino.stripes.NewPages()}
-	if n, err = f.readPages(ctx, p, off, pages.notes); err != nil && !errors.Is(err, io.EOF) {
+	pages = &Pages{ino: f.ino}
+	for {
+		pages.notes = f.ino.stripes().NewPages()
+		if n, err = f.readPages(ctx, p, off, pages.notes); !errors.Is(err, errMoved) {
+			break
+		}
+		pages.notes.Dropped()
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
 		go pages.Dropped() // the target may be out of reach
 		pages = nil
 	}
@@ -85,6 +92,7 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 }
 
 // readThenSize reads p and returns the file's size after that. It reads again if zeros in p may be from a time when the file ended before them.
+// It fails with errMoved if the file's object or extents have changed.
 func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) (int64, error) {
 	ino, end := f.ino, off+int64(len(p))
 	for {
@@ -96,6 +104,9 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 		size, err := ino.sizeNow(ctx, off, end)
 		if err != nil {
 			return 0, err
+		}
+		if now := ino.beginRead(); now.version != since.version || now.own != pages.Object() {
+			return 0, errMoved
 		}
 		changed := ino.shrankSince(since) || since.size < min(size, end)
 		if !changed || !ino.looksCut(p[:min(max(size-off, 0), end-off)], off, failed) {
@@ -124,7 +135,7 @@ func (fs *FS) noteAwaited(id rfs.InodeID) {
 // awaitVisible ends a write of n bytes: from now on other clients see them also in mapped pages.
 func (ino *inode) awaitVisible(ctx context.Context, n int, err error) (int, error) {
 	if n > 0 {
-		if err := ino.stripes.AwaitPages(ctx); err != nil {
+		if err := ino.stripes().AwaitPages(ctx); err != nil {
 			return 0, err // a caller that got a count would pass over the error
 		}
 	}
@@ -139,5 +150,5 @@ const cutTime = time.Second
 func (ino *inode) awaitCut(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cutTime)
 	defer cancel()
-	_ = ino.stripes.AwaitPages(ctx) // the truncation itself is done, even if a client still has pages
+	_ = ino.stripes().AwaitPages(ctx) // the truncation itself is done, even if a client still has pages
 }

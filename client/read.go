@@ -19,8 +19,9 @@ import (
 // The way of a read:
 //
 //	read          clip to the size, cut at stripes; again if a truncation came between (overtaken.go)
+//	readShared    the bytes that lie in sealed objects (shared.go)
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
-//	fetchInto     from the targets (package stripeio)
+//	Object.Read   from the targets (package stripeio)
 //
 // Batches of short reads skip these steps where none has anything to do. So a new step needs its condition in batchRead.isPlain (batch.go).
 
@@ -113,10 +114,14 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	eof := int64(len(p)) > size-off
 	p = p[:min(int64(len(p)), size-off)]
 	*filled = max(*filled, len(p))
-	ahead := !ino.stripes.Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
+	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
 	ino.mu.Lock()
-	f.ahead.Advance(off, len(p), size, ahead && ino.cached() && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0)
+	ahead, shared := ahead && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0, ino.shares.Bytes > 0
+	inOrder := f.ahead.Advance(off, len(p), size, ahead && ino.cached() && ino.shares.IsOwn(off, off+1))
 	ino.mu.Unlock()
+	if inOrder && ahead && shared {
+		f.readAheadShared(ctx, off, size)
+	}
 	if err := f.readStripes(ctx, p, off, nil, to); err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
 	}
@@ -145,6 +150,24 @@ func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stri
 			return err
 		}
 	}
+	for {
+		ino.mu.Lock()
+		own, read := ino.stripes(), (*File).readOwn
+		if !ino.shares.IsOwn(off, off+int64(len(p))) {
+			read = (*File).readShared
+		}
+		ino.mu.Unlock()
+		err := read(f, ctx, p, off, pages, to)
+		if ino.stripes() == own && !errors.Is(err, errMoved) || pages != nil { // readThenSize begins again by itself
+			return err
+		}
+		to.Loan.Return()
+	}
+}
+
+// readOwn reads p from the file's own object.
+func (f *File) readOwn(ctx context.Context, p []byte, off int64, pages *stripeio.Pages, to zerocopy.Dest) error {
+	ino := f.ino
 	stripe, in := ino.layout.Stripe(off)
 	if int64(len(p)) <= ino.layout.StripeSize()-in {
 		return f.readStripe(ctx, stripe, in, p, pages, to)
@@ -171,7 +194,7 @@ func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stri
 // than the bytes from the targets, so readStripe begins again.
 func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte, pages *stripeio.Pages, to zerocopy.Dest) error {
 	if pages != nil { // only the targets know what others have written since
-		return f.ino.fetchInto(ctx, stripe, in, p, pages)
+		return pages.Object().Read(ctx, stripe, in, p, f.ino.mustHave(stripe), pages)
 	}
 	for {
 		if done, err := f.tryStripe(ctx, stripe, in, p, to); done || err != nil {
@@ -193,7 +216,7 @@ func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte,
 	}
 	hit, err := f.ahead.Read(ctx, stripe, in, p, to.Loan, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
 	if err == nil && !hit {
-		err = ino.stripes.ReadZeroCopy(ctx, stripe, in, p, ino.mustHave(stripe), to)
+		err = ino.stripes().ReadZeroCopy(ctx, stripe, in, p, ino.mustHave(stripe), to)
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
@@ -202,9 +225,4 @@ func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte,
 	}
 	landed := ino.buffers.Overlay(pins, stripe, in, p)
 	return !landed || ino.lease.Number == grant && ino.Alone(), cmp.Or(err, ino.buffers.Err())
-}
-
-// fetchInto reads p from the targets.
-func (ino *inode) fetchInto(ctx context.Context, stripe uint32, in int64, p []byte, pages *stripeio.Pages) error {
-	return ino.stripes.Read(ctx, stripe, in, p, ino.mustHave(stripe), pages)
 }

@@ -54,11 +54,11 @@ func (ino *inode) commitAttr(ctx context.Context) error {
 func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	clock := ino.stripes.UnreportedClock()
+	clock := ino.stripes().UnreportedClock()
 	if !ino.size.edited() && clock == 0 || ino.buffers.Err() != nil {
 		return nil, func(attr.Attr) {}
 	}
-	spec = &attr.CommitSpec{Clock: clock, Stripes: new(ino.stripes.Stripes()), Unsent: ino.buffers.FirstUnsent(ino.filled.Sure())}
+	spec = &attr.CommitSpec{Clock: clock, Stripes: new(ino.stripes().Stripes()), Unsent: ino.buffers.FirstUnsent(ino.filled.Sure())}
 	if ino.size.edited() {
 		spec.Run, ino.filled.run = ino.filled.run, attr.Run{}
 	}
@@ -68,7 +68,7 @@ func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
 		defer ino.mu.Unlock()
 		ino.size.endReport(r)
 		if spec.Unsent == 0 { // else a later report says that the targets have all
-			ino.stripes.Reported(clock)
+			ino.stripes().Reported(clock)
 		}
 		ino.adopt(&a)
 	}
@@ -127,6 +127,10 @@ func (ino *inode) merge(a *attr.Attr) {
 
 // adopt takes over attributes from the metadata service, unless the client has newer ones. mu is held.
 func (ino *inode) adopt(a *attr.Attr) {
+	ino.adoptShared(a.Shared)
+	if a.Shared.Object != ino.shares.Object { // the truncations of an earlier object have ended
+		a.Trims = nil
+	}
 	if ino.cuts.hear(a) {
 		ino.filled.run = attr.Run{}
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 	"math"
+
+	"rfs/client/internal/stripeio"
 )
 
 // seek returns the first offset from off on that may have data, or that surely has none.
@@ -30,7 +32,11 @@ func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
 			return 0, err
 		}
 		if ino.refusal() == nil { // else the targets do not know of all bytes
-			return ino.stripes.Find(ctx, off, size, data)
+			at, err := ino.search(ctx, off, size, data, func(o *stripeio.Object, off, end int64) (int64, error) { return o.Find(ctx, off, end, data) })
+			if err == nil && data && at == size {
+				return 0, io.EOF
+			}
+			return at, err
 		}
 	}
 	if data {

@@ -47,7 +47,7 @@ func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	}
 	defer ino.syncs.turn.Release(1)
 	ino.mu.Lock()
-	touched, foreign := ino.stripes.TakeTouched(), ino.syncs.foreign || !ino.cached()
+	touched, foreign := ino.stripes().TakeTouched(), ino.syncs.foreign || !ino.cached()
 	ino.syncs.foreign = !ino.cached() || foreign && !whole
 	ino.mu.Unlock()
 	ino.fs.targets.PushCommits(ctx)
@@ -61,7 +61,7 @@ func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	if err != nil {
-		ino.stripes.Touch(touched)
+		ino.stripes().Touch(touched)
 		ino.syncs.foreign = ino.syncs.foreign || foreign
 		return fmt.Errorf("sync %v: %w", ino.id, err)
 	}
@@ -80,11 +80,17 @@ func (ino *inode) touchForeign(ctx context.Context, touched stripeio.Changes) er
 		return err
 	}
 	l, m := ino.layout, ino.fs.Map()
-	if at := ino.placeNow(); at.Pack != 0 {
+	ino.mu.Lock()
+	at, shared := ino.size.place, ino.shares.Bytes > 0
+	ino.mu.Unlock()
+	if at.Pack != 0 {
 		l = at.Layout(l)
 	}
 	if pool := m.Pool(l.Pool); pool != nil && size > 0 {
 		touched.Add(pool.SlotsOf(l, 0, size)...)
+		if shared { // its extents may lie anywhere
+			touched.Add(pool.Slots...)
+		}
 	}
 	return nil
 }

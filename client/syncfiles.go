@@ -71,7 +71,7 @@ func (fs *FS) takeUnsynced(id rfs.InodeID) (u unsynced, ok bool) {
 	if ino.opens > 0 || ino.buffers.Lost.Unsynced != nil {
 		return u, false
 	}
-	return unsynced{layout: ino.layout, touched: ino.stripes.TakeTouched(), since: time.Now()}, true
+	return unsynced{layout: ino.layout, touched: ino.stripes().TakeTouched(), since: time.Now()}, true
 }
 
 // syncFile syncs a file through a handle of its own.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
 )
 
@@ -38,7 +39,7 @@ func (ino *inode) untorn(ctx context.Context, size int64) (int64, error) {
 		return size, nil
 	}
 	if known.of != f {
-		end, err := ino.stripes.FirstGap(ctx, f.Sure(), f.End)
+		end, err := ino.search(ctx, f.Sure(), f.End, false, func(o *stripeio.Object, off, end int64) (int64, error) { return o.FirstGap(ctx, off, end) })
 		if err != nil {
 			return 0, fmt.Errorf("the end of %v, whose writer has died: %w", ino.id, err)
 		}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,7 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := work.Acquire(ctx, ino.io, alone); err != nil {
+	if err := ino.acquire(ctx, alone); err != nil {
 		return a, err
 	}
 	defer ino.io.Release(alone)
@@ -46,7 +47,7 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 			return a, ErrClosed
 		}
 		if size > 0 {
-			if err := ino.unpack(ctx); err != nil {
+			if err := cmp.Or(ino.unpack(ctx), ino.unshareEnd(ctx, size)); err != nil {
 				return a, err
 			}
 		}
@@ -99,7 +100,7 @@ func (ino *inode) cutTo(ctx context.Context, size int64, set attr.SetAttr) (a at
 
 // cut drops what this client has of the bytes from off to end, which are about to be zeros. io is held alone.
 func (ino *inode) cut(off, end int64) {
-	ino.stripes.DropCopies()
+	ino.stripes().DropCopies()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	if run := &ino.filled.run; off < run.Last && run.Last <= end {

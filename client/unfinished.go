@@ -114,16 +114,38 @@ func written(off int64, n int, from int64) int { return int(min(max(from-off, 0)
 
 // enter takes io for a write. It first finishes the truncations that this client knows of: otherwise truncated bytes would come back
 // between the new end and the written bytes past it.
-func (ino *inode) enter(ctx context.Context) error {
+func (ino *inode) enter(ctx context.Context) error { return ino.enterAs(ctx, 1) }
+
+// enterAs is enter for a share of io.
+func (ino *inode) enterAs(ctx context.Context, share int64) error {
 	for {
-		if err := work.Acquire(ctx, ino.io, 1); err != nil {
+		if err := ino.acquire(ctx, share); err != nil {
 			return err
 		}
 		if !ino.cuts.unfinished() {
 			return nil
 		}
-		ino.io.Release(1)
+		ino.io.Release(share)
 		if err := ino.finishTruncations(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// acquire takes a share of io for a change, within a use of the file. If the client has yielded the file meanwhile, it first claims it again.
+func (ino *inode) acquire(ctx context.Context, share int64) error {
+	for {
+		if err := work.Acquire(ctx, ino.io, share); err != nil {
+			return err
+		}
+		ino.mu.Lock()
+		yielded := ino.lease.GivenUp
+		ino.mu.Unlock()
+		if !yielded {
+			return nil
+		}
+		ino.io.Release(share)
+		if err := ino.claim(ctx); err != nil {
 			return err
 		}
 	}
@@ -144,7 +166,7 @@ func (ino *inode) writing() bool {
 func (ino *inode) finishTruncations(ctx context.Context) error {
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := work.Acquire(ctx, ino.io, alone); err != nil {
+	if err := ino.acquire(ctx, alone); err != nil {
 		return err
 	}
 	defer ino.io.Release(alone)
@@ -167,7 +189,7 @@ func (ino *inode) finishTruncations(ctx context.Context) error {
 func (ino *inode) carryOut(ctx context.Context, a *attr.Attr, reach int64) error {
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := ino.stripes.Trim(ctx, a.Trims, reach, ino.recorded); err != nil {
+	if err := ino.stripes().Trim(ctx, a.Trims, reach, ino.recorded); err != nil {
 		return err
 	}
 	if err := ino.forget(ctx, a.Trims); err != nil {

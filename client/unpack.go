@@ -9,7 +9,7 @@ import (
 
 // readPacked reads p from the file's pack. It returns false if the file has left it.
 func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.Place) (bool, error) {
-	failed := ino.fs.readPacks.Read(ctx, ino.stripes, at, p, off)
+	failed := ino.fs.readPacks.Read(ctx, ino.stripes(), at, p, off)
 	there, err := ino.stillIn(ctx, at)
 	if there && err == nil { // else the targets may have deleted the pack meanwhile
 		err = failed
@@ -62,7 +62,7 @@ func (ino *inode) unpack(ctx context.Context) error {
 		p := make([]byte, size)
 		there, err := ino.readPacked(ctx, p, 0, at)
 		if err == nil && there {
-			err = ino.fs.readPacks.CopyOut(ctx, ino.stripes, ino.made, p, func() error { return ino.checkPlace(ctx, at) })
+			err = ino.fs.readPacks.CopyOut(ctx, ino.stripes(), ino.made, p, func() error { return ino.checkPlace(ctx, at) })
 		}
 		if err != nil && !errors.Is(err, errUnpacked) {
 			return err
@@ -73,7 +73,7 @@ func (ino *inode) unpack(ctx context.Context) error {
 			}
 			continue
 		}
-		stripes, touched := ino.stripes.Stripes(), ino.stripes.Touched()
+		stripes, touched := ino.stripes().Stripes(), ino.stripes().Touched()
 		if err := ino.syncSlots(ctx, touched); err != nil { // the place in the pack is the only durable copy until then
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 //
 //	enter        io shared                 finish the truncations that were given up, here or elsewhere (unfinished.go)
 //	begin        io shared                 try refused bytes again; ask for the range, and for room in quotas
-//	fillAll      io shared                 cut the bytes at stripes
+//	fillAll      io shared                 cut the bytes at stripes; copy those that the file shares (unshare.go)
 //	fill         mu                        copy them into the stripe's buffer; a long copy releases mu
 //	Launch       mu                        the buffer is full, or flush, age or memory ask for it (package cache)
 //	writeStripe  none, a goroutine         encode and send it; the buffer does not change any more (writeback.go)
@@ -93,6 +93,9 @@ func (w *writer) fillAll(ctx context.Context, p []byte, off int64) (n int, err e
 	for n < len(p) && err == nil {
 		stripe, in := l.Stripe(off + int64(n))
 		m := int(min(int64(len(p)-n), l.StripeSize()-in))
+		if err = w.ino.unshare(ctx, stripe); err != nil {
+			break
+		}
 		if err = w.fill(ctx, stripe, in, p[n:n+m], len(p) >= longWrite); err == nil {
 			n += m
 		}
@@ -147,7 +150,7 @@ func (w *writer) mustWait(off, end int64) bool {
 	if w.mapped {
 		return shared
 	}
-	tight, refused := ino.stripes.Refusal()
+	tight, refused := ino.stripes().Refusal()
 	w.tight = tight
 	return shared || w.sync || refused != nil
 }

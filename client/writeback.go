@@ -52,8 +52,8 @@ func (ino *inode) plan(b *cache.Buffer) plan {
 	case ino.Alone() && start >= ino.blank.zerosFrom && stripeio.CheaperFull(&b.Buffer):
 		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < ino.blank.emptyFrom}
 	}
-	p.changes = ino.size.reported > 0 && !ino.stripes.Owed.Load() // the report of a closed small file waits for its bytes
-	p.gaps = ino.hidden.gaps && !ino.filled.Gaps && !ino.stripes.Owed.Load()
+	p.changes = ino.size.reported > 0 && !ino.stripes().Owed.Load() // the report of a closed small file waits for its bytes
+	p.gaps = ino.hidden.gaps && !ino.filled.Gaps && !ino.stripes().Owed.Load()
 	end := start + b.End()
 	ino.blank = blank{max(ino.blank.zerosFrom, end), max(ino.blank.emptyFrom, end)}
 	return p
@@ -62,7 +62,7 @@ func (ino *inode) plan(b *cache.Buffer) plan {
 // writeStripe writes the bytes of b, which do not change any more, and returns when they are committed.
 func (ino *inode) writeStripe(b *cache.Buffer, p plan) error {
 	fs := ino.fs
-	ctx, done := fs.work.Call(&ino.stripes.WriteBack)
+	ctx, done := fs.work.Call(&ino.stripes().WriteBack)
 	defer done()
 	if err := ino.awaitOverwrite(ctx); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (ino *inode) writeStripe(b *cache.Buffer, p plan) error {
 			return err
 		}
 	}
-	return ino.stripes.Write(ctx, &b.Buffer, p.Plan)
+	return ino.stripes().Write(ctx, &b.Buffer, p.Plan)
 }
 
 // launchPassed launches the stripes of a program's last write when its next one, a step further, begins behind them. Of such a stripe the client has
@@ -85,7 +85,7 @@ func (ino *inode) writeStripe(b *cache.Buffer, p plan) error {
 func (ino *inode) launchPassed(last pattern, next int64) {
 	size := ino.layout.StripeSize()
 	for at := last.off / size; at < next/size && at*size < last.end; at++ {
-		if b := ino.buffers.Dirty(uint32(at)); b != nil && !ino.stripes.Apart() && ino.hasAllHeld(b) {
+		if b := ino.buffers.Dirty(uint32(at)); b != nil && !ino.stripes().Apart() && ino.hasAllHeld(b) {
 			b.Passed = true
 			ino.buffers.Launch(b)
 		}

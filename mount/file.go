@@ -259,6 +259,9 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fu
 // copyChunk bounds what one request copies, so that the program sees its signals.
 const copyChunk = 16 << 20
 
+// cloneChunk bounds what one request shares. The answer has 32 bits.
+const cloneChunk = 1<<32 - 4096
+
 func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32, fuse.Status) {
 	defer fs.recent.noteChange(in.NodeIdOut)
 	var n int64
@@ -271,7 +274,10 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 		if err := fs.beforeWrite(c, dst, !isRoot(in.Pid)); err != nil {
 			return err
 		}
-		if n, err = src.CopyRange(c, int64(in.OffIn), dst.File, int64(in.OffOut), int64(min(in.Len, copyChunk))); n > 0 {
+		if n, err = src.CloneRange(c, int64(in.OffIn), dst.File, int64(in.OffOut), int64(min(in.Len, cloneChunk))); errors.Is(err, rfs.ErrUnsupported) {
+			n, err = src.CopyRange(c, int64(in.OffIn), dst.File, int64(in.OffOut), int64(min(in.Len, copyChunk)))
+		}
+		if n > 0 {
 			return nil
 		}
 		return err

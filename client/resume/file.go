@@ -180,6 +180,17 @@ func (f *File) CopyRange(ctx context.Context, off int64, dst *File, dstOff, n in
 	return done, err
 }
 
+// CloneRange is client.File.CloneRange.
+func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n int64) (done int64, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		if err = dst.err(); err == nil {
+			done, err = h.CloneRange(ctx, off, dst.handle.Load(), dstOff, n)
+		}
+		return err
+	})
+	return done, err
+}
+
 // Sync is client.File.Sync. It also reports changes of the file that were lost with a session.
 func (f *File) Sync(ctx context.Context) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error {

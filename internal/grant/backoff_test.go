@@ -82,7 +82,11 @@ func (w *world) handleHolder(a args) {
 	case "request":
 		h.BeginRequest()
 	case "granted", "failed":
-		h.EndRequest(a.has("granted"), w.now)
+		granted := uint64(0)
+		if a.has("granted") {
+			granted = h.Number + 1
+		}
+		h.EndRequest(granted, w.now)
 	case "give-up":
 		h.GiveUp(w.now)
 	case "leased":

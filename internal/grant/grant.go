@@ -32,11 +32,12 @@ var Whole = Span{To: math.MaxInt64}
 type Kind uint8
 
 const (
-	File  Kind = iota // the bytes of a file, which the holder caches
-	Range             // some bytes of a file that several sessions use
-	Size              // the size and mtime of a file, which a writer reports late
-	Names             // the names of a directory, tree or link group, and the attributes of its files
-	Locks             // the locks of a file, for which the holder answers itself
+	File   Kind = iota // the bytes of a file, which the holder caches
+	Range              // some bytes of a file that several sessions use
+	Size               // the size and mtime of a file, which a writer reports late
+	Names              // the names of a directory, tree or link group, and the attributes of its files
+	Locks              // the locks of a file, for which the holder answers itself
+	Writes             // the changes of a file, which each session that has it open for writing may begin at any time
 )
 
 // Mode is what a session may do within a scope. Its values are those of attr.CacheMode.
@@ -61,6 +62,8 @@ var kinds = [...]struct {
 	Size:  {endedBy: [...]Mode{Write: Read}},
 	Names: {endedBy: [...]Mode{Read: Write, Write: Read}, replicated: true},
 	Locks: {endedBy: [...]Mode{Write: Read}, replicated: true},
+	// Only a snapshot or a clone uses this scope.
+	Writes: {endedBy: [...]Mode{Write: Write}, replicated: true},
 }
 
 // Conflicts reports whether a grant of this kind and mode must be recalled before another session uses its scope.
@@ -82,7 +85,10 @@ type Recall struct {
 	Number uint64 // from the leader's counter, which rises across leaders
 }
 
-// includes reports whether the answer to r also answers next, a recall of the same object. Locks go back together with a file's lease.
+// includes reports whether the answer to r also answers next, a recall of the same object. Locks go back together with a file's lease, and that with its writes.
 func (r *Recall) includes(next *Recall) bool {
+	if next.Kind == Writes {
+		return r.Kind == Writes
+	}
 	return next.Kind == Locks || r.Kind != Locks && r.Keep <= next.Keep
 }

@@ -16,6 +16,7 @@ type Holder struct {
 	Number  uint64 // of the grant or recall that set Mode
 	GivenUp bool   // the other sessions may cache the file until this one asks again
 
+	yielded  uint64    // the number of the last recall of Writes
 	users    int       // operations on the file's bytes that are under way
 	requests int       // for the file's lease, under way
 	lastUse  time.Time // while the file was shared
@@ -74,9 +75,9 @@ func (h *Holder) Touch(now time.Time) { h.lastUse = now }
 // BeginRequest counts a request for the file's lease until EndRequest.
 func (h *Holder) BeginRequest() { h.requests++ }
 
-// EndRequest ends a request. A file that is granted again soon after GiveUp is kept longer the next time.
-func (h *Holder) EndRequest(granted bool, now time.Time) {
-	if h.requests--; granted && h.GivenUp {
+// EndRequest ends a request, with the number of its grant or with 0. A file that is granted again soon after GiveUp is kept longer the next time.
+func (h *Holder) EndRequest(granted uint64, now time.Time) {
+	if h.requests--; granted > h.yielded && h.GivenUp {
 		h.GivenUp = false
 		h.idle.Adapt(now)
 	}
@@ -101,6 +102,9 @@ func (h *Holder) GiveUp(now time.Time) {
 	h.GivenUp = true
 	h.idle.Begin(now)
 }
+
+// Yield is GiveUp for a recall of Writes with a number. Only a later grant ends that, and not one that is still on its way here.
+func (h *Holder) Yield(number uint64) { h.GivenUp, h.yielded = true, max(h.yielded, number) }
 
 // Leased takes over the answer to a question about a range, as in Lease. It reports whether the session holds the answer's ranges: a
 // recall, or a lease of the whole file, may have overtaken them.

@@ -260,7 +260,7 @@ func (w *world) sayConflicts() {
 }
 
 var (
-	kindNames = []string{File: "file", Range: "range", Size: "size", Names: "names", Locks: "locks"}
+	kindNames = []string{File: "file", Range: "range", Size: "size", Names: "names", Locks: "locks", Writes: "writes"}
 	modeNames = []string{None: "none", Read: "read", Write: "write"}
 )
 

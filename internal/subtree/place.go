@@ -1,4 +1,4 @@
-// Package subtree is the asker's end of the requests about all that is below a directory: scans, the trash and the stream of changes. It
+// Package subtree is the asker's end of the requests about all that is below a directory: scans, the trash, snapshots and the stream of changes. It
 // holds the cursors, so that neither a mount nor a replica keeps anything between two requests.
 //
 //	rfs find, du --by, trash, purge, watch, wait         rfsclient

@@ -41,8 +41,9 @@ var rights = map[string]right{
 	"Create": sessions, "Mknod": sessions, "Link": sessions, "Unlink": sessions, "Rename": sessions, "Setattr": sessions,
 	"Open": sessions, "Close": sessions, "Commit": sessions, "ReserveAppend": sessions, "TrimDone": sessions,
 	"Setxattr": sessions, "Removexattr": sessions, "SetLayout": sessions, "Lock": sessions, "Settle": sessions,
-	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions,
+	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions,
 	"SubtreeCommand": clients, "AgeRule": members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
+	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,
 	"Maintenance": members, "Repair": members, "ResetClock": members,
@@ -53,8 +54,8 @@ var rights = map[string]right{
 	// Queries.
 	"Lookup": clients, "Getattr": clients, "Readdir": clients, "Readlink": clients, "Getxattr": clients, "Listxattr": clients, "Queries": clients,
 	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
-	"SubtreeQuery": clients,
-	"EventDone":    sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
+	"SubtreeQuery": clients, "GetExtents": clients,
+	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,
 	"Heartbeat": members, "ListOwners": members,
 

@@ -75,6 +75,8 @@ type Attr struct {
 	Overwritable bool
 	// Filled is the beginning of a regular file that has no holes.
 	Filled Filled
+	// Shared says which bytes of a regular file lie in sealed objects.
+	Shared Shared
 }
 
 // KernelTime is how long a kernel keeps the attributes of directories, against which it checks each step of a path, and the least time for which it keeps a name.

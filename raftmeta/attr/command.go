@@ -43,6 +43,12 @@ func Subjects(cmd *metapb.Command) (p [2]Subject) {
 		p[0].Inode = op.ReserveAppend.GetInode()
 	case *metapb.Command_TrimDone:
 		p[0].Inode = op.TrimDone.GetInode()
+	case *metapb.Command_Unshare:
+		p[0].Inode = op.Unshare.GetInode()
+	case *metapb.Command_Clone:
+		if p[0].Inode = op.Clone.GetInode(); op.Clone.GetSnapshot() == 0 {
+			p[1].Inode = op.Clone.GetSource()
+		}
 	case *metapb.Command_Lock:
 		p[0].Inode = op.Lock.GetInode()
 	case *metapb.Command_Repair:
@@ -61,8 +67,8 @@ func IsPlainRead(q *metapb.Query) bool {
 	case *metapb.Query_Queries:
 		return !slices.ContainsFunc(op.Queries.GetAll(), func(q *metapb.Query) bool { return q.GetQueries() != nil || !IsPlainRead(q) })
 	case *metapb.Query_Subtree:
-		return op.Subtree.GetScan() != nil
-	case *metapb.Query_Getattr, *metapb.Query_Readdir, *metapb.Query_Readlink, *metapb.Query_Getxattr, *metapb.Query_Listxattr:
+		return op.Subtree.GetScan() != nil || op.Subtree.GetDiff() != nil
+	case *metapb.Query_Getattr, *metapb.Query_Readdir, *metapb.Query_Readlink, *metapb.Query_Getxattr, *metapb.Query_Listxattr, *metapb.Query_GetExtents:
 		return true
 	}
 	return false

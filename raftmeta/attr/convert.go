@@ -49,6 +49,9 @@ func ToPB(a *Attr) *metapb.Attr {
 	if f := a.Filled; f != (Filled{}) {
 		p.Filled = &metapb.Filled{End: f.End, Last: f.Last, Doubt: f.Doubt, Gaps: f.Gaps, Unsure: f.Unsure}
 	}
+	if a.Shared != (Shared{}) {
+		p.Shared = SharedToPB(a.Shared)
+	}
 	for _, t := range a.Trims {
 		p.Trims = append(p.Trims, &metapb.Trim{Size: t.Size, Tag: TagToPB(t.Tag), Swept: t.Swept})
 	}
@@ -61,7 +64,7 @@ func FromPB(p *metapb.Attr) Attr {
 		Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), UID: p.GetUid(), GID: p.GetGid(), Rdev: p.GetRdev(),
 		Size: p.GetSize(), Atime: p.GetAtime(), Mtime: p.GetMtime(), Ctime: p.GetCtime(), Btime: p.GetBtime(),
 		Parent: rfs.InodeID(p.GetParent()), Layout: layoutFromPB(p.GetLayout()), Change: p.GetChange(), Writers: p.GetWriters(), ACL: p.GetAcl(), Plain: p.GetPlain(), Holes: p.GetHoles(), Account: rfs.InodeID(p.GetAccount()),
-		Place: placeFromPB(p.GetPlace()), Filled: filledFromPB(p.GetFilled()), Overwritable: p.GetOverwritable(), Shrunk: p.GetShrunk(),
+		Place: placeFromPB(p.GetPlace()), Filled: filledFromPB(p.GetFilled()), Overwritable: p.GetOverwritable(), Shrunk: p.GetShrunk(), Shared: SharedFromPB(p.GetShared()),
 	}
 	for _, t := range p.GetTrims() {
 		a.Trims = append(a.Trims, Trim{Size: t.GetSize(), Tag: TagFromPB(t.GetTag()), Swept: t.GetSwept()})

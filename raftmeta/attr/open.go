@@ -91,6 +91,9 @@ type Events struct {
 	// Recall writes and commits what is dirty, uses r.Mode from then on, and returns.
 	// The client then acknowledges the recall.
 	Recall func(r Recall)
+	// Yield is Recall for a snapshot or a clone. It also waits for the changes of the file under way. It reports whether the targets and the service have
+	// all of them, and the client will open the file again before the next.
+	Yield func(r Recall) bool
 	// SizeWanted commits the size and mtime of the file, if they are not committed, and returns.
 	SizeWanted func(rfs.InodeID)
 	// RangesWanted writes and commits what is dirty of the file, and gives back all range leases of it with numbers below the one given. It

@@ -269,6 +269,11 @@ type Command struct {
 	//	*Command_FreeTrash
 	//	*Command_Tick
 	//	*Command_NoteNames
+	//	*Command_Clone
+	//	*Command_Unshare
+	//	*Command_EndPause
+	//	*Command_SnapshotsSynced
+	//	*Command_DropVersions
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -844,6 +849,51 @@ func (x *Command) GetNoteNames() *NoteNames {
 	return nil
 }
 
+func (x *Command) GetClone() *Clone {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Clone); ok {
+			return x.Clone
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUnshare() *Unshare {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Unshare); ok {
+			return x.Unshare
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEndPause() *EndPause {
+	if x != nil {
+		if x, ok := x.Op.(*Command_EndPause); ok {
+			return x.EndPause
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSnapshotsSynced() *SnapshotsSynced {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SnapshotsSynced); ok {
+			return x.SnapshotsSynced
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDropVersions() *DropVersions {
+	if x != nil {
+		if x, ok := x.Op.(*Command_DropVersions); ok {
+			return x.DropVersions
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1060,6 +1110,26 @@ type Command_NoteNames struct {
 	NoteNames *NoteNames `protobuf:"bytes,85,opt,name=note_names,json=noteNames,proto3,oneof"`
 }
 
+type Command_Clone struct {
+	Clone *Clone `protobuf:"bytes,86,opt,name=clone,proto3,oneof"`
+}
+
+type Command_Unshare struct {
+	Unshare *Unshare `protobuf:"bytes,87,opt,name=unshare,proto3,oneof"`
+}
+
+type Command_EndPause struct {
+	EndPause *EndPause `protobuf:"bytes,88,opt,name=end_pause,json=endPause,proto3,oneof"`
+}
+
+type Command_SnapshotsSynced struct {
+	SnapshotsSynced *SnapshotsSynced `protobuf:"bytes,89,opt,name=snapshots_synced,json=snapshotsSynced,proto3,oneof"`
+}
+
+type Command_DropVersions struct {
+	DropVersions *DropVersions `protobuf:"bytes,90,opt,name=drop_versions,json=dropVersions,proto3,oneof"`
+}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_EndSession) isCommand_Op() {}
@@ -1165,6 +1235,16 @@ func (*Command_FreeTrash) isCommand_Op() {}
 func (*Command_Tick) isCommand_Op() {}
 
 func (*Command_NoteNames) isCommand_Op() {}
+
+func (*Command_Clone) isCommand_Op() {}
+
+func (*Command_Unshare) isCommand_Op() {}
+
+func (*Command_EndPause) isCommand_Op() {}
+
+func (*Command_SnapshotsSynced) isCommand_Op() {}
+
+func (*Command_DropVersions) isCommand_Op() {}
 
 // Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
 type Cleared struct {
@@ -2924,6 +3004,7 @@ type RecallDone struct {
 	At    uint64                 `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`     // of the recall: later grants stand
 	// The session answered for the locks of the file, and these are held. From now on the service answers for them.
 	Home          *HeldLocks `protobuf:"bytes,4,opt,name=home,proto3" json:"home,omitempty"`
+	Yielded       bool       `protobuf:"varint,5,opt,name=yielded,proto3" json:"yielded,omitempty"` // the session has given the file up, as by a close with Idle; since version 4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2984,6 +3065,13 @@ func (x *RecallDone) GetHome() *HeldLocks {
 		return x.Home
 	}
 	return nil
+}
+
+func (x *RecallDone) GetYielded() bool {
+	if x != nil {
+		return x.Yielded
+	}
+	return false
 }
 
 // HeldLocks are locks of one session on a file.
@@ -5114,8 +5202,9 @@ func (x *Recovered) GetClock() uint64 {
 type Query struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Session  uint32                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Nonce    uint64                 `protobuf:"varint,8,opt,name=nonce,proto3" json:"nonce,omitempty"`       // of the command that opened the session: it proves that the session is the asker's
-	Anywhere bool                   `protobuf:"varint,9,opt,name=anywhere,proto3" json:"anywhere,omitempty"` // a follower may answer; since version 3
+	Nonce    uint64                 `protobuf:"varint,8,opt,name=nonce,proto3" json:"nonce,omitempty"`        // of the command that opened the session: it proves that the session is the asker's
+	Anywhere bool                   `protobuf:"varint,9,opt,name=anywhere,proto3" json:"anywhere,omitempty"`  // a follower may answer; since version 3
+	Snapshot uint32                 `protobuf:"varint,10,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // the tag of the snapshot in which to look; since version 4
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Query_Lookup
@@ -5139,6 +5228,7 @@ type Query struct {
 	//	*Query_Untouched
 	//	*Query_ListOwners
 	//	*Query_Queries
+	//	*Query_GetExtents
 	//	*Query_Subtree
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
@@ -5194,6 +5284,13 @@ func (x *Query) GetAnywhere() bool {
 		return x.Anywhere
 	}
 	return false
+}
+
+func (x *Query) GetSnapshot() uint32 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
 }
 
 func (x *Query) GetOp() isQuery_Op {
@@ -5392,6 +5489,15 @@ func (x *Query) GetQueries() *Queries {
 	return nil
 }
 
+func (x *Query) GetGetExtents() *GetExtents {
+	if x != nil {
+		if x, ok := x.Op.(*Query_GetExtents); ok {
+			return x.GetExtents
+		}
+	}
+	return nil
+}
+
 func (x *Query) GetSubtree() *SubtreeQuery {
 	if x != nil {
 		if x, ok := x.Op.(*Query_Subtree); ok {
@@ -5489,6 +5595,10 @@ type Query_Queries struct {
 	Queries *Queries `protobuf:"bytes,76,opt,name=queries,proto3,oneof"` // since version 3
 }
 
+type Query_GetExtents struct {
+	GetExtents *GetExtents `protobuf:"bytes,81,opt,name=get_extents,json=getExtents,proto3,oneof"` // since version 4
+}
+
 type Query_Subtree struct {
 	Subtree *SubtreeQuery `protobuf:"bytes,80,opt,name=subtree,proto3,oneof"`
 }
@@ -5534,6 +5644,8 @@ func (*Query_Untouched) isQuery_Op() {}
 func (*Query_ListOwners) isQuery_Op() {}
 
 func (*Query_Queries) isQuery_Op() {}
+
+func (*Query_GetExtents) isQuery_Op() {}
 
 func (*Query_Subtree) isQuery_Op() {}
 
@@ -6858,6 +6970,8 @@ type Response struct {
 	Busy          bool           `protobuf:"varint,80,opt,name=busy,proto3" json:"busy,omitempty"`                     // to a query that followers can answer: the client should send the next ones to a follower
 	Subtree       *SubtreeReply  `protobuf:"bytes,91,opt,name=subtree,proto3" json:"subtree,omitempty"`
 	PurgeAge      int64          `protobuf:"varint,92,opt,name=purge_age,json=purgeAge,proto3" json:"purge_age,omitempty"` // to OpenSession and an EventsRequest: ns; the least age at which files are purged; 0: none are
+	Extents       *Extents       `protobuf:"bytes,93,opt,name=extents,proto3" json:"extents,omitempty"`
+	Paused        uint64         `protobuf:"varint,94,opt,name=paused,proto3" json:"paused,omitempty"` // nothing was done: the command waits for the pause of this file or account
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7270,6 +7384,20 @@ func (x *Response) GetPurgeAge() int64 {
 	return 0
 }
 
+func (x *Response) GetExtents() *Extents {
+	if x != nil {
+		return x.Extents
+	}
+	return nil
+}
+
+func (x *Response) GetPaused() uint64 {
+	if x != nil {
+		return x.Paused
+	}
+	return 0
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7543,6 +7671,7 @@ type Attr struct {
 	Filled        *Filled                `protobuf:"bytes,22,opt,name=filled,proto3" json:"filled,omitempty"`
 	Overwritable  bool                   `protobuf:"varint,23,opt,name=overwritable,proto3" json:"overwritable,omitempty"` // see attr.Attr (in answers to queries)
 	Shrunk        uint64                 `protobuf:"varint,24,opt,name=shrunk,proto3" json:"shrunk,omitempty"`             // see attr.Attr (in answers to queries)
+	Shared        *Shared                `protobuf:"bytes,25,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7743,6 +7872,13 @@ func (x *Attr) GetShrunk() uint64 {
 		return x.Shrunk
 	}
 	return 0
+}
+
+func (x *Attr) GetShared() *Shared {
+	if x != nil {
+		return x.Shared
+	}
+	return nil
 }
 
 type Layout struct {
@@ -8668,6 +8804,7 @@ type Recall struct {
 	At            uint64                 `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`
 	Names         bool                   `protobuf:"varint,4,opt,name=names,proto3" json:"names,omitempty"` // of a directory: its delegation ends
 	Locks         bool                   `protobuf:"varint,5,opt,name=locks,proto3" json:"locks,omitempty"` // of a file: the session no longer answers for its locks; its cache stays
+	Yield         bool                   `protobuf:"varint,6,opt,name=yield,proto3" json:"yield,omitempty"` // of a file: the session ends its changes under way, and gives the file up
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8733,6 +8870,13 @@ func (x *Recall) GetNames() bool {
 func (x *Recall) GetLocks() bool {
 	if x != nil {
 		return x.Locks
+	}
+	return false
+}
+
+func (x *Recall) GetYield() bool {
+	if x != nil {
+		return x.Yield
 	}
 	return false
 }
@@ -10347,7 +10491,7 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
@@ -10358,7 +10502,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xf9\x17\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x95\x1a\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10434,7 +10578,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"free_trash\x18S \x01(\v2\x15.rfs.metapb.FreeTrashH\x00R\tfreeTrash\x12&\n" +
 	"\x04tick\x18T \x01(\v2\x10.rfs.metapb.TickH\x00R\x04tick\x126\n" +
 	"\n" +
-	"note_names\x18U \x01(\v2\x15.rfs.metapb.NoteNamesH\x00R\tnoteNamesB\x04\n" +
+	"note_names\x18U \x01(\v2\x15.rfs.metapb.NoteNamesH\x00R\tnoteNames\x12)\n" +
+	"\x05clone\x18V \x01(\v2\x11.rfs.metapb.CloneH\x00R\x05clone\x12/\n" +
+	"\aunshare\x18W \x01(\v2\x13.rfs.metapb.UnshareH\x00R\aunshare\x123\n" +
+	"\tend_pause\x18X \x01(\v2\x14.rfs.metapb.EndPauseH\x00R\bendPause\x12H\n" +
+	"\x10snapshots_synced\x18Y \x01(\v2\x1b.rfs.metapb.SnapshotsSyncedH\x00R\x0fsnapshotsSynced\x12?\n" +
+	"\rdrop_versions\x18Z \x01(\v2\x18.rfs.metapb.DropVersionsH\x00R\fdropVersionsB\x04\n" +
 	"\x02op\"3\n" +
 	"\aCleared\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
@@ -10582,13 +10731,14 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05flags\x18\x04 \x01(\rR\x05flags\"7\n" +
 	"\vRemovexattr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\"q\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\"\x8b\x01\n" +
 	"\n" +
 	"RecallDone\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x04R\x02at\x12)\n" +
-	"\x04home\x18\x04 \x01(\v2\x15.rfs.metapb.HeldLocksR\x04home\"5\n" +
+	"\x04home\x18\x04 \x01(\v2\x15.rfs.metapb.HeldLocksR\x04home\x12\x18\n" +
+	"\ayielded\x18\x05 \x01(\bR\ayielded\"5\n" +
 	"\tHeldLocks\x12(\n" +
 	"\x04held\x18\x01 \x03(\v2\x14.rfs.metapb.LockSpecR\x04held\"n\n" +
 	"\x04Lock\x12\x14\n" +
@@ -10736,11 +10886,14 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xf1\t\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xc8\n" +
+	"\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
-	"\banywhere\x18\t \x01(\bR\banywhere\x12,\n" +
+	"\banywhere\x18\t \x01(\bR\banywhere\x12\x1a\n" +
+	"\bsnapshot\x18\n" +
+	" \x01(\rR\bsnapshot\x12,\n" +
 	"\x06lookup\x18\x10 \x01(\v2\x12.rfs.metapb.LookupH\x00R\x06lookup\x12/\n" +
 	"\agetattr\x18\x11 \x01(\v2\x13.rfs.metapb.GetattrH\x00R\agetattr\x12/\n" +
 	"\areaddir\x18\x12 \x01(\v2\x13.rfs.metapb.ReaddirH\x00R\areaddir\x122\n" +
@@ -10764,7 +10917,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouched\x129\n" +
 	"\vlist_owners\x18K \x01(\v2\x16.rfs.metapb.ListOwnersH\x00R\n" +
 	"listOwners\x12/\n" +
-	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueries\x124\n" +
+	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueries\x129\n" +
+	"\vget_extents\x18Q \x01(\v2\x16.rfs.metapb.GetExtentsH\x00R\n" +
+	"getExtents\x124\n" +
 	"\asubtree\x18P \x01(\v2\x18.rfs.metapb.SubtreeQueryH\x00R\asubtreeB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
@@ -10850,7 +11005,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\astarved\x18\a \x01(\bR\astarved\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xc0\x0e\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x87\x0f\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -10907,7 +11062,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04tree\x18O \x01(\x04R\x04tree\x12\x12\n" +
 	"\x04busy\x18P \x01(\bR\x04busy\x122\n" +
 	"\asubtree\x18[ \x01(\v2\x18.rfs.metapb.SubtreeReplyR\asubtree\x12\x1b\n" +
-	"\tpurge_age\x18\\ \x01(\x03R\bpurgeAge\"e\n" +
+	"\tpurge_age\x18\\ \x01(\x03R\bpurgeAge\x12-\n" +
+	"\aextents\x18] \x01(\v2\x13.rfs.metapb.ExtentsR\aextents\x12\x16\n" +
+	"\x06paused\x18^ \x01(\x04R\x06paused\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -10928,7 +11085,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\rR\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
-	"\x05locks\x18\b \x01(\rR\x05locks\"\xf1\x04\n" +
+	"\x05locks\x18\b \x01(\rR\x05locks\"\x9d\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -10954,7 +11111,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05plain\x18\x15 \x01(\bR\x05plain\x12*\n" +
 	"\x06filled\x18\x16 \x01(\v2\x12.rfs.metapb.FilledR\x06filled\x12\"\n" +
 	"\foverwritable\x18\x17 \x01(\bR\foverwritable\x12\x16\n" +
-	"\x06shrunk\x18\x18 \x01(\x04R\x06shrunk\"v\n" +
+	"\x06shrunk\x18\x18 \x01(\x04R\x06shrunk\x12*\n" +
+	"\x06shared\x18\x19 \x01(\v2\x12.rfs.metapb.SharedR\x06shared\"v\n" +
 	"\x06Layout\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\f\n" +
@@ -11032,13 +11190,14 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06recall\x18\x02 \x01(\v2\x12.rfs.metapb.RecallH\x00R\x06recall\x129\n" +
 	"\vsize_wanted\x18\x03 \x01(\v2\x16.rfs.metapb.SizeWantedH\x00R\n" +
 	"sizeWantedB\x06\n" +
-	"\x04kind\"n\n" +
+	"\x04kind\"\x84\x01\n" +
 	"\x06Recall\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x04R\x02at\x12\x14\n" +
 	"\x05names\x18\x04 \x01(\bR\x05names\x12\x14\n" +
-	"\x05locks\x18\x05 \x01(\bR\x05locks\":\n" +
+	"\x05locks\x18\x05 \x01(\bR\x05locks\x12\x14\n" +
+	"\x05yield\x18\x06 \x01(\bR\x05yield\":\n" +
 	"\n" +
 	"SizeWanted\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
@@ -11182,148 +11341,156 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 
 var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
-	(*Request)(nil),        // 0: rfs.metapb.Request
-	(*LockWait)(nil),       // 1: rfs.metapb.LockWait
-	(*Command)(nil),        // 2: rfs.metapb.Command
-	(*Cleared)(nil),        // 3: rfs.metapb.Cleared
-	(*ResetClock)(nil),     // 4: rfs.metapb.ResetClock
-	(*NoteNames)(nil),      // 5: rfs.metapb.NoteNames
-	(*OpenSession)(nil),    // 6: rfs.metapb.OpenSession
-	(*EndSession)(nil),     // 7: rfs.metapb.EndSession
-	(*Create)(nil),         // 8: rfs.metapb.Create
-	(*Made)(nil),           // 9: rfs.metapb.Made
-	(*Mknod)(nil),          // 10: rfs.metapb.Mknod
-	(*Link)(nil),           // 11: rfs.metapb.Link
-	(*Unlink)(nil),         // 12: rfs.metapb.Unlink
-	(*Rename)(nil),         // 13: rfs.metapb.Rename
-	(*Setattr)(nil),        // 14: rfs.metapb.Setattr
-	(*Open)(nil),           // 15: rfs.metapb.Open
-	(*Close)(nil),          // 16: rfs.metapb.Close
-	(*CloseOne)(nil),       // 17: rfs.metapb.CloseOne
-	(*Commit)(nil),         // 18: rfs.metapb.Commit
-	(*Run)(nil),            // 19: rfs.metapb.Run
-	(*Filled)(nil),         // 20: rfs.metapb.Filled
-	(*Repack)(nil),         // 21: rfs.metapb.Repack
-	(*Moved)(nil),          // 22: rfs.metapb.Moved
-	(*Place)(nil),          // 23: rfs.metapb.Place
-	(*ReserveAppend)(nil),  // 24: rfs.metapb.ReserveAppend
-	(*TrimDone)(nil),       // 25: rfs.metapb.TrimDone
-	(*Setxattr)(nil),       // 26: rfs.metapb.Setxattr
-	(*Removexattr)(nil),    // 27: rfs.metapb.Removexattr
-	(*RecallDone)(nil),     // 28: rfs.metapb.RecallDone
-	(*HeldLocks)(nil),      // 29: rfs.metapb.HeldLocks
-	(*Lock)(nil),           // 30: rfs.metapb.Lock
-	(*Settle)(nil),         // 31: rfs.metapb.Settle
-	(*SetLayout)(nil),      // 32: rfs.metapb.SetLayout
-	(*Delegate)(nil),       // 33: rfs.metapb.Delegate
-	(*Batch)(nil),          // 34: rfs.metapb.Batch
-	(*SetQuota)(nil),       // 35: rfs.metapb.SetQuota
-	(*Amount)(nil),         // 36: rfs.metapb.Amount
-	(*Reserve)(nil),        // 37: rfs.metapb.Reserve
-	(*CountStep)(nil),      // 38: rfs.metapb.CountStep
-	(*LockSpec)(nil),       // 39: rfs.metapb.LockSpec
-	(*Tag)(nil),            // 40: rfs.metapb.Tag
-	(*Addr)(nil),           // 41: rfs.metapb.Addr
-	(*RegisterNode)(nil),   // 42: rfs.metapb.RegisterNode
-	(*RegisterTarget)(nil), // 43: rfs.metapb.RegisterTarget
-	(*TargetState)(nil),    // 44: rfs.metapb.TargetState
-	(*TargetSpace)(nil),    // 45: rfs.metapb.TargetSpace
-	(*Space)(nil),          // 46: rfs.metapb.Space
-	(*SlotSynced)(nil),     // 47: rfs.metapb.SlotSynced
-	(*TargetsSynced)(nil),  // 48: rfs.metapb.TargetsSynced
-	(*SlotEpoch)(nil),      // 49: rfs.metapb.SlotEpoch
-	(*CreatePool)(nil),     // 50: rfs.metapb.CreatePool
-	(*DrainTarget)(nil),    // 51: rfs.metapb.DrainTarget
-	(*RemoveTarget)(nil),   // 52: rfs.metapb.RemoveTarget
-	(*RemoveNode)(nil),     // 53: rfs.metapb.RemoveNode
-	(*MoveSlots)(nil),      // 54: rfs.metapb.MoveSlots
-	(*Move)(nil),           // 55: rfs.metapb.Move
-	(*Maintenance)(nil),    // 56: rfs.metapb.Maintenance
-	(*RaiseVersion)(nil),   // 57: rfs.metapb.RaiseVersion
-	(*Repair)(nil),         // 58: rfs.metapb.Repair
-	(*Purged)(nil),         // 59: rfs.metapb.Purged
-	(*Cursor)(nil),         // 60: rfs.metapb.Cursor
-	(*TrimSwept)(nil),      // 61: rfs.metapb.TrimSwept
-	(*Recovered)(nil),      // 62: rfs.metapb.Recovered
-	(*Query)(nil),          // 63: rfs.metapb.Query
-	(*Queries)(nil),        // 64: rfs.metapb.Queries
-	(*ListOwners)(nil),     // 65: rfs.metapb.ListOwners
-	(*Untouched)(nil),      // 66: rfs.metapb.Untouched
-	(*UseRange)(nil),       // 67: rfs.metapb.UseRange
-	(*Range)(nil),          // 68: rfs.metapb.Range
-	(*ListQuotas)(nil),     // 69: rfs.metapb.ListQuotas
-	(*Lookup)(nil),         // 70: rfs.metapb.Lookup
-	(*Claim)(nil),          // 71: rfs.metapb.Claim
-	(*Getattr)(nil),        // 72: rfs.metapb.Getattr
-	(*Readdir)(nil),        // 73: rfs.metapb.Readdir
-	(*Readlink)(nil),       // 74: rfs.metapb.Readlink
-	(*Getxattr)(nil),       // 75: rfs.metapb.Getxattr
-	(*Listxattr)(nil),      // 76: rfs.metapb.Listxattr
-	(*TestLock)(nil),       // 77: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),    // 78: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),         // 79: rfs.metapb.GetMap
-	(*EventDone)(nil),      // 80: rfs.metapb.EventDone
-	(*Openers)(nil),        // 81: rfs.metapb.Openers
-	(*ListSessions)(nil),   // 82: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),      // 83: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),   // 84: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),   // 85: rfs.metapb.ReportTarget
-	(*Response)(nil),       // 86: rfs.metapb.Response
-	(*RangeLease)(nil),     // 87: rfs.metapb.RangeLease
-	(*Quota)(nil),          // 88: rfs.metapb.Quota
-	(*SessionInfo)(nil),    // 89: rfs.metapb.SessionInfo
-	(*Attr)(nil),           // 90: rfs.metapb.Attr
-	(*Layout)(nil),         // 91: rfs.metapb.Layout
-	(*Trim)(nil),           // 92: rfs.metapb.Trim
-	(*OpenResult)(nil),     // 93: rfs.metapb.OpenResult
-	(*DirEntry)(nil),       // 94: rfs.metapb.DirEntry
-	(*Xattrs)(nil),         // 95: rfs.metapb.Xattrs
-	(*Opener)(nil),         // 96: rfs.metapb.Opener
-	(*Statfs)(nil),         // 97: rfs.metapb.Statfs
-	(*MapChunk)(nil),       // 98: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil), // 99: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),  // 100: rfs.metapb.EventsRequest
-	(*Event)(nil),          // 101: rfs.metapb.Event
-	(*Recall)(nil),         // 102: rfs.metapb.Recall
-	(*SizeWanted)(nil),     // 103: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),      // 104: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),  // 105: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),   // 106: rfs.metapb.AdminRequest
-	(*Status)(nil),         // 107: rfs.metapb.Status
-	(*Init)(nil),           // 108: rfs.metapb.Init
-	(*AddMember)(nil),      // 109: rfs.metapb.AddMember
-	(*RemoveMember)(nil),   // 110: rfs.metapb.RemoveMember
-	(*Backup)(nil),         // 111: rfs.metapb.Backup
-	(*Transfer)(nil),       // 112: rfs.metapb.Transfer
-	(*Upgrade)(nil),        // 113: rfs.metapb.Upgrade
-	(*Versions)(nil),       // 114: rfs.metapb.Versions
-	(*Participant)(nil),    // 115: rfs.metapb.Participant
-	(*Member)(nil),         // 116: rfs.metapb.Member
-	(*ReplicaStatus)(nil),  // 117: rfs.metapb.ReplicaStatus
-	(*Way)(nil),            // 118: rfs.metapb.Way
-	(*HoldUp)(nil),         // 119: rfs.metapb.HoldUp
-	(*Rebuild)(nil),        // 120: rfs.metapb.Rebuild
-	(*Balance)(nil),        // 121: rfs.metapb.Balance
-	(*Progress)(nil),       // 122: rfs.metapb.Progress
-	(*CreateJob)(nil),      // 123: rfs.metapb.CreateJob
-	(*EndJob)(nil),         // 124: rfs.metapb.EndJob
-	(*ExtendJob)(nil),      // 125: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),    // 126: rfs.metapb.RemoveFiles
-	(*SubtreeCommand)(nil), // 127: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),        // 128: rfs.metapb.AgeRule
-	(*Expire)(nil),         // 129: rfs.metapb.Expire
-	(*FreeTrash)(nil),      // 130: rfs.metapb.FreeTrash
-	(*Tick)(nil),           // 131: rfs.metapb.Tick
-	(*ListJobs)(nil),       // 132: rfs.metapb.ListJobs
-	(*TopJobs)(nil),        // 133: rfs.metapb.TopJobs
-	(*SubtreeQuery)(nil),   // 134: rfs.metapb.SubtreeQuery
-	(*Job)(nil),            // 135: rfs.metapb.Job
-	(*JobLoad)(nil),        // 136: rfs.metapb.JobLoad
-	(*Period)(nil),         // 137: rfs.metapb.Period
-	(*SlowOp)(nil),         // 138: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),   // 139: rfs.metapb.SubtreeReply
-	(*OpCount)(nil),        // 140: rfs.metapb.OpCount
-	(*ListSlowOps)(nil),    // 141: rfs.metapb.ListSlowOps
+	(*Request)(nil),         // 0: rfs.metapb.Request
+	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
+	(*Command)(nil),         // 2: rfs.metapb.Command
+	(*Cleared)(nil),         // 3: rfs.metapb.Cleared
+	(*ResetClock)(nil),      // 4: rfs.metapb.ResetClock
+	(*NoteNames)(nil),       // 5: rfs.metapb.NoteNames
+	(*OpenSession)(nil),     // 6: rfs.metapb.OpenSession
+	(*EndSession)(nil),      // 7: rfs.metapb.EndSession
+	(*Create)(nil),          // 8: rfs.metapb.Create
+	(*Made)(nil),            // 9: rfs.metapb.Made
+	(*Mknod)(nil),           // 10: rfs.metapb.Mknod
+	(*Link)(nil),            // 11: rfs.metapb.Link
+	(*Unlink)(nil),          // 12: rfs.metapb.Unlink
+	(*Rename)(nil),          // 13: rfs.metapb.Rename
+	(*Setattr)(nil),         // 14: rfs.metapb.Setattr
+	(*Open)(nil),            // 15: rfs.metapb.Open
+	(*Close)(nil),           // 16: rfs.metapb.Close
+	(*CloseOne)(nil),        // 17: rfs.metapb.CloseOne
+	(*Commit)(nil),          // 18: rfs.metapb.Commit
+	(*Run)(nil),             // 19: rfs.metapb.Run
+	(*Filled)(nil),          // 20: rfs.metapb.Filled
+	(*Repack)(nil),          // 21: rfs.metapb.Repack
+	(*Moved)(nil),           // 22: rfs.metapb.Moved
+	(*Place)(nil),           // 23: rfs.metapb.Place
+	(*ReserveAppend)(nil),   // 24: rfs.metapb.ReserveAppend
+	(*TrimDone)(nil),        // 25: rfs.metapb.TrimDone
+	(*Setxattr)(nil),        // 26: rfs.metapb.Setxattr
+	(*Removexattr)(nil),     // 27: rfs.metapb.Removexattr
+	(*RecallDone)(nil),      // 28: rfs.metapb.RecallDone
+	(*HeldLocks)(nil),       // 29: rfs.metapb.HeldLocks
+	(*Lock)(nil),            // 30: rfs.metapb.Lock
+	(*Settle)(nil),          // 31: rfs.metapb.Settle
+	(*SetLayout)(nil),       // 32: rfs.metapb.SetLayout
+	(*Delegate)(nil),        // 33: rfs.metapb.Delegate
+	(*Batch)(nil),           // 34: rfs.metapb.Batch
+	(*SetQuota)(nil),        // 35: rfs.metapb.SetQuota
+	(*Amount)(nil),          // 36: rfs.metapb.Amount
+	(*Reserve)(nil),         // 37: rfs.metapb.Reserve
+	(*CountStep)(nil),       // 38: rfs.metapb.CountStep
+	(*LockSpec)(nil),        // 39: rfs.metapb.LockSpec
+	(*Tag)(nil),             // 40: rfs.metapb.Tag
+	(*Addr)(nil),            // 41: rfs.metapb.Addr
+	(*RegisterNode)(nil),    // 42: rfs.metapb.RegisterNode
+	(*RegisterTarget)(nil),  // 43: rfs.metapb.RegisterTarget
+	(*TargetState)(nil),     // 44: rfs.metapb.TargetState
+	(*TargetSpace)(nil),     // 45: rfs.metapb.TargetSpace
+	(*Space)(nil),           // 46: rfs.metapb.Space
+	(*SlotSynced)(nil),      // 47: rfs.metapb.SlotSynced
+	(*TargetsSynced)(nil),   // 48: rfs.metapb.TargetsSynced
+	(*SlotEpoch)(nil),       // 49: rfs.metapb.SlotEpoch
+	(*CreatePool)(nil),      // 50: rfs.metapb.CreatePool
+	(*DrainTarget)(nil),     // 51: rfs.metapb.DrainTarget
+	(*RemoveTarget)(nil),    // 52: rfs.metapb.RemoveTarget
+	(*RemoveNode)(nil),      // 53: rfs.metapb.RemoveNode
+	(*MoveSlots)(nil),       // 54: rfs.metapb.MoveSlots
+	(*Move)(nil),            // 55: rfs.metapb.Move
+	(*Maintenance)(nil),     // 56: rfs.metapb.Maintenance
+	(*RaiseVersion)(nil),    // 57: rfs.metapb.RaiseVersion
+	(*Repair)(nil),          // 58: rfs.metapb.Repair
+	(*Purged)(nil),          // 59: rfs.metapb.Purged
+	(*Cursor)(nil),          // 60: rfs.metapb.Cursor
+	(*TrimSwept)(nil),       // 61: rfs.metapb.TrimSwept
+	(*Recovered)(nil),       // 62: rfs.metapb.Recovered
+	(*Query)(nil),           // 63: rfs.metapb.Query
+	(*Queries)(nil),         // 64: rfs.metapb.Queries
+	(*ListOwners)(nil),      // 65: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 66: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 67: rfs.metapb.UseRange
+	(*Range)(nil),           // 68: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 69: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 70: rfs.metapb.Lookup
+	(*Claim)(nil),           // 71: rfs.metapb.Claim
+	(*Getattr)(nil),         // 72: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 73: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 74: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 75: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 76: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 77: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 78: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 79: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 80: rfs.metapb.EventDone
+	(*Openers)(nil),         // 81: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 82: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 83: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 84: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 85: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 86: rfs.metapb.Response
+	(*RangeLease)(nil),      // 87: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 88: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 89: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 90: rfs.metapb.Attr
+	(*Layout)(nil),          // 91: rfs.metapb.Layout
+	(*Trim)(nil),            // 92: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 93: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 94: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 95: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 96: rfs.metapb.Opener
+	(*Statfs)(nil),          // 97: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 98: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 99: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 100: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 101: rfs.metapb.Event
+	(*Recall)(nil),          // 102: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 103: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 104: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 105: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 106: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 107: rfs.metapb.Status
+	(*Init)(nil),            // 108: rfs.metapb.Init
+	(*AddMember)(nil),       // 109: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 110: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 111: rfs.metapb.Backup
+	(*Transfer)(nil),        // 112: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 113: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 114: rfs.metapb.Versions
+	(*Participant)(nil),     // 115: rfs.metapb.Participant
+	(*Member)(nil),          // 116: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 117: rfs.metapb.ReplicaStatus
+	(*Way)(nil),             // 118: rfs.metapb.Way
+	(*HoldUp)(nil),          // 119: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 120: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 121: rfs.metapb.Balance
+	(*Progress)(nil),        // 122: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 123: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 124: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 125: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 126: rfs.metapb.RemoveFiles
+	(*SubtreeCommand)(nil),  // 127: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 128: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 129: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 130: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 131: rfs.metapb.Tick
+	(*Clone)(nil),           // 132: rfs.metapb.Clone
+	(*Unshare)(nil),         // 133: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 134: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 135: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 136: rfs.metapb.DropVersions
+	(*ListJobs)(nil),        // 137: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 138: rfs.metapb.TopJobs
+	(*GetExtents)(nil),      // 139: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 140: rfs.metapb.SubtreeQuery
+	(*Job)(nil),             // 141: rfs.metapb.Job
+	(*JobLoad)(nil),         // 142: rfs.metapb.JobLoad
+	(*Period)(nil),          // 143: rfs.metapb.Period
+	(*SlowOp)(nil),          // 144: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 145: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 146: rfs.metapb.Extents
+	(*Shared)(nil),          // 147: rfs.metapb.Shared
+	(*OpCount)(nil),         // 148: rfs.metapb.OpCount
+	(*ListSlowOps)(nil),     // 149: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11383,126 +11550,134 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	130, // 54: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
 	131, // 55: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
 	5,   // 56: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	9,   // 57: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 58: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 59: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 60: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	40,  // 61: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 62: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 63: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 64: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 65: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 66: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 67: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 68: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 69: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 70: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 71: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 72: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 73: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 74: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 75: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 76: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 77: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 78: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 79: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	91,  // 80: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	60,  // 81: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 82: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	70,  // 83: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	72,  // 84: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	73,  // 85: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	74,  // 86: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	75,  // 87: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	76,  // 88: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	77,  // 89: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	78,  // 90: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	79,  // 91: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	80,  // 92: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	83,  // 93: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	85,  // 94: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	81,  // 95: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	82,  // 96: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	69,  // 97: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	132, // 98: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	133, // 99: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	67,  // 100: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	66,  // 101: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	65,  // 102: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	64,  // 103: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	134, // 104: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	63,  // 105: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	68,  // 106: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	68,  // 107: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	71,  // 108: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 109: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	84,  // 110: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	90,  // 111: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	93,  // 112: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	94,  // 113: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 114: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	97,  // 115: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	98,  // 116: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	99,  // 117: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 118: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	96,  // 119: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	101, // 120: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	117, // 121: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	90,  // 122: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	86,  // 123: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	114, // 124: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	89,  // 125: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	88,  // 126: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 127: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	135, // 128: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	136, // 129: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	137, // 130: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	138, // 131: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 132: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	87,  // 133: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	139, // 134: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	68,  // 135: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 136: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 137: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	91,  // 138: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	92,  // 139: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 140: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 141: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	40,  // 142: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	90,  // 143: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	95,  // 144: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	140, // 145: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	138, // 146: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	102, // 147: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	103, // 148: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 149: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 150: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	107, // 151: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	108, // 152: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	109, // 153: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	110, // 154: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	112, // 155: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	111, // 156: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	113, // 157: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	141, // 158: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	116, // 159: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 160: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	115, // 161: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 162: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	116, // 163: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	122, // 164: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	84,  // 165: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	120, // 166: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	121, // 167: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	119, // 168: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	135, // 169: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	88,  // 170: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	118, // 171: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	172, // [172:172] is the sub-list for method output_type
-	172, // [172:172] is the sub-list for method input_type
-	172, // [172:172] is the sub-list for extension type_name
-	172, // [172:172] is the sub-list for extension extendee
-	0,   // [0:172] is the sub-list for field type_name
+	132, // 57: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	133, // 58: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	134, // 59: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	135, // 60: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	136, // 61: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	9,   // 62: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 63: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 64: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 65: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	40,  // 66: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 67: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 68: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 69: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 70: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 71: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 72: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 73: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 74: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 75: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 76: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 77: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 78: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 79: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 80: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 81: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 82: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 83: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 84: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	91,  // 85: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	60,  // 86: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 87: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	70,  // 88: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	72,  // 89: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	73,  // 90: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	74,  // 91: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	75,  // 92: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	76,  // 93: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	77,  // 94: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	78,  // 95: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	79,  // 96: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	80,  // 97: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	83,  // 98: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	85,  // 99: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	81,  // 100: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	82,  // 101: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	69,  // 102: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	137, // 103: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	138, // 104: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	67,  // 105: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	66,  // 106: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	65,  // 107: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	64,  // 108: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	139, // 109: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	140, // 110: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	63,  // 111: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	68,  // 112: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	68,  // 113: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	71,  // 114: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 115: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	84,  // 116: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	90,  // 117: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	93,  // 118: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	94,  // 119: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 120: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	97,  // 121: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	98,  // 122: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	99,  // 123: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 124: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	96,  // 125: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	101, // 126: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	117, // 127: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	90,  // 128: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	86,  // 129: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	114, // 130: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	89,  // 131: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	88,  // 132: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 133: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	141, // 134: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	142, // 135: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	143, // 136: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	144, // 137: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 138: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	87,  // 139: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	145, // 140: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	146, // 141: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	68,  // 142: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 143: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 144: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	91,  // 145: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	92,  // 146: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 147: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 148: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	147, // 149: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 150: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	90,  // 151: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	95,  // 152: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	148, // 153: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	144, // 154: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	102, // 155: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	103, // 156: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 157: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 158: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	107, // 159: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	108, // 160: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	109, // 161: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	110, // 162: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	112, // 163: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	111, // 164: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	113, // 165: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	149, // 166: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	116, // 167: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 168: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	115, // 169: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 170: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	116, // 171: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	122, // 172: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	84,  // 173: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	120, // 174: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	121, // 175: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	119, // 176: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	141, // 177: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	88,  // 178: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	118, // 179: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	180, // [180:180] is the sub-list for method output_type
+	180, // [180:180] is the sub-list for method input_type
+	180, // [180:180] is the sub-list for extension type_name
+	180, // [180:180] is the sub-list for extension extendee
+	0,   // [0:180] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11511,6 +11686,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		return
 	}
 	file_raftmeta_metapb_job_proto_init()
+	file_raftmeta_metapb_share_proto_init()
 	file_raftmeta_metapb_subtree_proto_init()
 	file_raftmeta_metapb_trace_proto_init()
 	file_raftmeta_metapb_meta_proto_msgTypes[0].OneofWrappers = []any{
@@ -11572,6 +11748,11 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_FreeTrash)(nil),
 		(*Command_Tick)(nil),
 		(*Command_NoteNames)(nil),
+		(*Command_Clone)(nil),
+		(*Command_Unshare)(nil),
+		(*Command_EndPause)(nil),
+		(*Command_SnapshotsSynced)(nil),
+		(*Command_DropVersions)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
@@ -11597,6 +11778,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_Untouched)(nil),
 		(*Query_ListOwners)(nil),
 		(*Query_Queries)(nil),
+		(*Query_GetExtents)(nil),
 		(*Query_Subtree)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{}

@@ -165,6 +165,8 @@ type SubtreeQuery struct {
 	//	*SubtreeQuery_Scan
 	//	*SubtreeQuery_ReadStream
 	//	*SubtreeQuery_GetRules
+	//	*SubtreeQuery_ListSnapshots
+	//	*SubtreeQuery_Diff
 	Op            isSubtreeQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -255,6 +257,24 @@ func (x *SubtreeQuery) GetGetRules() *GetRules {
 	return nil
 }
 
+func (x *SubtreeQuery) GetListSnapshots() *ListSnapshots {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeQuery_ListSnapshots); ok {
+			return x.ListSnapshots
+		}
+	}
+	return nil
+}
+
+func (x *SubtreeQuery) GetDiff() *Diff {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeQuery_Diff); ok {
+			return x.Diff
+		}
+	}
+	return nil
+}
+
 type isSubtreeQuery_Op interface {
 	isSubtreeQuery_Op()
 }
@@ -271,11 +291,23 @@ type SubtreeQuery_GetRules struct {
 	GetRules *GetRules `protobuf:"bytes,10,opt,name=get_rules,json=getRules,proto3,oneof"`
 }
 
+type SubtreeQuery_ListSnapshots struct {
+	ListSnapshots *ListSnapshots `protobuf:"bytes,11,opt,name=list_snapshots,json=listSnapshots,proto3,oneof"`
+}
+
+type SubtreeQuery_Diff struct {
+	Diff *Diff `protobuf:"bytes,12,opt,name=diff,proto3,oneof"`
+}
+
 func (*SubtreeQuery_Scan) isSubtreeQuery_Op() {}
 
 func (*SubtreeQuery_ReadStream) isSubtreeQuery_Op() {}
 
 func (*SubtreeQuery_GetRules) isSubtreeQuery_Op() {}
+
+func (*SubtreeQuery_ListSnapshots) isSubtreeQuery_Op() {}
+
+func (*SubtreeQuery_Diff) isSubtreeQuery_Op() {}
 
 // SubtreeCommand is SubtreeQuery for changes. It is of no session, so that the leader also recalls what its asker holds.
 type SubtreeCommand struct {
@@ -288,6 +320,9 @@ type SubtreeCommand struct {
 	//	*SubtreeCommand_Restore
 	//	*SubtreeCommand_Forget
 	//	*SubtreeCommand_OpenStream
+	//	*SubtreeCommand_CreateSnapshot
+	//	*SubtreeCommand_RemoveSnapshot
+	//	*SubtreeCommand_SnapshotRule
 	Op            isSubtreeCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -380,6 +415,33 @@ func (x *SubtreeCommand) GetOpenStream() *OpenStream {
 	return nil
 }
 
+func (x *SubtreeCommand) GetCreateSnapshot() *CreateSnapshot {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_CreateSnapshot); ok {
+			return x.CreateSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *SubtreeCommand) GetRemoveSnapshot() *RemoveSnapshot {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_RemoveSnapshot); ok {
+			return x.RemoveSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *SubtreeCommand) GetSnapshotRule() *SnapshotRule {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_SnapshotRule); ok {
+			return x.SnapshotRule
+		}
+	}
+	return nil
+}
+
 type isSubtreeCommand_Op interface {
 	isSubtreeCommand_Op()
 }
@@ -400,6 +462,18 @@ type SubtreeCommand_OpenStream struct {
 	OpenStream *OpenStream `protobuf:"bytes,11,opt,name=open_stream,json=openStream,proto3,oneof"`
 }
 
+type SubtreeCommand_CreateSnapshot struct {
+	CreateSnapshot *CreateSnapshot `protobuf:"bytes,12,opt,name=create_snapshot,json=createSnapshot,proto3,oneof"`
+}
+
+type SubtreeCommand_RemoveSnapshot struct {
+	RemoveSnapshot *RemoveSnapshot `protobuf:"bytes,13,opt,name=remove_snapshot,json=removeSnapshot,proto3,oneof"`
+}
+
+type SubtreeCommand_SnapshotRule struct {
+	SnapshotRule *SnapshotRule `protobuf:"bytes,14,opt,name=snapshot_rule,json=snapshotRule,proto3,oneof"`
+}
+
 func (*SubtreeCommand_SetTrash) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_Restore) isSubtreeCommand_Op() {}
@@ -407,6 +481,12 @@ func (*SubtreeCommand_Restore) isSubtreeCommand_Op() {}
 func (*SubtreeCommand_Forget) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_OpenStream) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_CreateSnapshot) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_RemoveSnapshot) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_SnapshotRule) isSubtreeCommand_Op() {}
 
 type SubtreeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -422,6 +502,11 @@ type SubtreeReply struct {
 	Trash         *Trash                 `protobuf:"bytes,10,opt,name=trash,proto3" json:"trash,omitempty"`
 	Rules         []*AgeRule             `protobuf:"bytes,11,rep,name=rules,proto3" json:"rules,omitempty"`
 	Paused        int64                  `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"` // ns for which a jump of the clock holds the purge and the trash up
+	Snapshots     *SnapshotSet           `protobuf:"bytes,13,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	Way           [][]byte               `protobuf:"bytes,14,rep,name=way,proto3" json:"way,omitempty"`           // to ListSnapshots: the names that lead from the top of the account to the directory
+	Snapshot      *Snapshot              `protobuf:"bytes,15,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // to CreateSnapshot
+	Differences   []*Difference          `protobuf:"bytes,16,rep,name=differences,proto3" json:"differences,omitempty"`
+	Next          []byte                 `protobuf:"bytes,17,opt,name=next,proto3" json:"next,omitempty"` // to Diff; none: this is the last page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,6 +623,41 @@ func (x *SubtreeReply) GetPaused() int64 {
 		return x.Paused
 	}
 	return 0
+}
+
+func (x *SubtreeReply) GetSnapshots() *SnapshotSet {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *SubtreeReply) GetWay() [][]byte {
+	if x != nil {
+		return x.Way
+	}
+	return nil
+}
+
+func (x *SubtreeReply) GetSnapshot() *Snapshot {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+func (x *SubtreeReply) GetDifferences() []*Difference {
+	if x != nil {
+		return x.Differences
+	}
+	return nil
+}
+
+func (x *SubtreeReply) GetNext() []byte {
+	if x != nil {
+		return x.Next
+	}
+	return nil
 }
 
 // Scan walks a tree, depth first. Each page is of one moment.
@@ -2050,7 +2170,7 @@ var File_raftmeta_metapb_subtree_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\n" +
 	"\x1draftmeta/metapb/subtree.proto\x12\n" +
-	"rfs.metapb\"\xa6\x01\n" +
+	"rfs.metapb\x1a\x1braftmeta/metapb/share.proto\"\xa6\x01\n" +
 	"\x06Caller\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
@@ -2059,7 +2179,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x04uids\x18\x05 \x01(\v2\x11.rfs.metapb.IDMapR\x04uids\x12%\n" +
 	"\x04gids\x18\x06 \x01(\v2\x11.rfs.metapb.IDMapR\x04gids\"\x1f\n" +
 	"\x05IDMap\x12\x16\n" +
-	"\x06ranges\x18\x01 \x03(\rR\x06ranges\"\x80\x02\n" +
+	"\x06ranges\x18\x01 \x03(\rR\x06ranges\"\xec\x02\n" +
 	"\fSubtreeQuery\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
 	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x12\x14\n" +
@@ -2068,8 +2188,10 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\vread_stream\x18\t \x01(\v2\x16.rfs.metapb.ReadStreamH\x00R\n" +
 	"readStream\x123\n" +
 	"\tget_rules\x18\n" +
-	" \x01(\v2\x14.rfs.metapb.GetRulesH\x00R\bgetRulesB\x04\n" +
-	"\x02op\"\xa2\x02\n" +
+	" \x01(\v2\x14.rfs.metapb.GetRulesH\x00R\bgetRules\x12B\n" +
+	"\x0elist_snapshots\x18\v \x01(\v2\x19.rfs.metapb.ListSnapshotsH\x00R\rlistSnapshots\x12&\n" +
+	"\x04diff\x18\f \x01(\v2\x10.rfs.metapb.DiffH\x00R\x04diffB\x04\n" +
+	"\x02op\"\xf1\x03\n" +
 	"\x0eSubtreeCommand\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
 	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x123\n" +
@@ -2078,8 +2200,11 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x06forget\x18\n" +
 	" \x01(\v2\x12.rfs.metapb.RoutesH\x00R\x06forget\x129\n" +
 	"\vopen_stream\x18\v \x01(\v2\x16.rfs.metapb.OpenStreamH\x00R\n" +
-	"openStreamB\x04\n" +
-	"\x02op\"\xba\x03\n" +
+	"openStream\x12E\n" +
+	"\x0fcreate_snapshot\x18\f \x01(\v2\x1a.rfs.metapb.CreateSnapshotH\x00R\x0ecreateSnapshot\x12E\n" +
+	"\x0fremove_snapshot\x18\r \x01(\v2\x1a.rfs.metapb.RemoveSnapshotH\x00R\x0eremoveSnapshot\x12?\n" +
+	"\rsnapshot_rule\x18\x0e \x01(\v2\x18.rfs.metapb.SnapshotRuleH\x00R\fsnapshotRuleB\x04\n" +
+	"\x02op\"\x83\x05\n" +
 	"\fSubtreeReply\x12'\n" +
 	"\x05found\x18\x01 \x03(\v2\x11.rfs.metapb.FoundR\x05found\x12.\n" +
 	"\x06cursor\x18\x02 \x01(\v2\x16.rfs.metapb.ScanCursorR\x06cursor\x12\x18\n" +
@@ -2093,7 +2218,12 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x05trash\x18\n" +
 	" \x01(\v2\x11.rfs.metapb.TrashR\x05trash\x12)\n" +
 	"\x05rules\x18\v \x03(\v2\x13.rfs.metapb.AgeRuleR\x05rules\x12\x16\n" +
-	"\x06paused\x18\f \x01(\x03R\x06paused\"\xa0\x02\n" +
+	"\x06paused\x18\f \x01(\x03R\x06paused\x125\n" +
+	"\tsnapshots\x18\r \x01(\v2\x17.rfs.metapb.SnapshotSetR\tsnapshots\x12\x10\n" +
+	"\x03way\x18\x0e \x03(\fR\x03way\x120\n" +
+	"\bsnapshot\x18\x0f \x01(\v2\x14.rfs.metapb.SnapshotR\bsnapshot\x128\n" +
+	"\vdifferences\x18\x10 \x03(\v2\x16.rfs.metapb.DifferenceR\vdifferences\x12\x12\n" +
+	"\x04next\x18\x11 \x01(\fR\x04next\"\xa0\x02\n" +
 	"\x04Scan\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12*\n" +
 	"\x06filter\x18\x02 \x01(\v2\x12.rfs.metapb.FilterR\x06filter\x12\x19\n" +
@@ -2253,6 +2383,14 @@ var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*StreamCursor)(nil),   // 24: rfs.metapb.StreamCursor
 	(*ReadStream)(nil),     // 25: rfs.metapb.ReadStream
 	(*Change)(nil),         // 26: rfs.metapb.Change
+	(*ListSnapshots)(nil),  // 27: rfs.metapb.ListSnapshots
+	(*Diff)(nil),           // 28: rfs.metapb.Diff
+	(*CreateSnapshot)(nil), // 29: rfs.metapb.CreateSnapshot
+	(*RemoveSnapshot)(nil), // 30: rfs.metapb.RemoveSnapshot
+	(*SnapshotRule)(nil),   // 31: rfs.metapb.SnapshotRule
+	(*SnapshotSet)(nil),    // 32: rfs.metapb.SnapshotSet
+	(*Snapshot)(nil),       // 33: rfs.metapb.Snapshot
+	(*Difference)(nil),     // 34: rfs.metapb.Difference
 }
 var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	1,  // 0: rfs.metapb.Caller.uids:type_name -> rfs.metapb.IDMap
@@ -2261,34 +2399,42 @@ var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	5,  // 3: rfs.metapb.SubtreeQuery.scan:type_name -> rfs.metapb.Scan
 	25, // 4: rfs.metapb.SubtreeQuery.read_stream:type_name -> rfs.metapb.ReadStream
 	16, // 5: rfs.metapb.SubtreeQuery.get_rules:type_name -> rfs.metapb.GetRules
-	0,  // 6: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
-	17, // 7: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
-	15, // 8: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
-	15, // 9: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
-	23, // 10: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
-	12, // 11: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
-	10, // 12: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
-	9,  // 13: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
-	26, // 14: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
-	24, // 15: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
-	18, // 16: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
-	20, // 17: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
-	6,  // 18: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
-	10, // 19: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
-	7,  // 20: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
-	8,  // 21: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
-	20, // 22: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
-	11, // 23: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
-	13, // 24: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
-	14, // 25: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	15, // 26: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	24, // 27: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	24, // 28: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	27, // 6: rfs.metapb.SubtreeQuery.list_snapshots:type_name -> rfs.metapb.ListSnapshots
+	28, // 7: rfs.metapb.SubtreeQuery.diff:type_name -> rfs.metapb.Diff
+	0,  // 8: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
+	17, // 9: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
+	15, // 10: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
+	15, // 11: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
+	23, // 12: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
+	29, // 13: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
+	30, // 14: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
+	31, // 15: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
+	12, // 16: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
+	10, // 17: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
+	9,  // 18: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
+	26, // 19: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
+	24, // 20: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
+	18, // 21: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
+	20, // 22: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
+	32, // 23: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
+	33, // 24: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
+	34, // 25: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
+	6,  // 26: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
+	10, // 27: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
+	7,  // 28: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
+	8,  // 29: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
+	20, // 30: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
+	11, // 31: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
+	13, // 32: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
+	14, // 33: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
+	15, // 34: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	24, // 35: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	24, // 36: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
@@ -2296,16 +2442,22 @@ func file_raftmeta_metapb_subtree_proto_init() {
 	if File_raftmeta_metapb_subtree_proto != nil {
 		return
 	}
+	file_raftmeta_metapb_share_proto_init()
 	file_raftmeta_metapb_subtree_proto_msgTypes[2].OneofWrappers = []any{
 		(*SubtreeQuery_Scan)(nil),
 		(*SubtreeQuery_ReadStream)(nil),
 		(*SubtreeQuery_GetRules)(nil),
+		(*SubtreeQuery_ListSnapshots)(nil),
+		(*SubtreeQuery_Diff)(nil),
 	}
 	file_raftmeta_metapb_subtree_proto_msgTypes[3].OneofWrappers = []any{
 		(*SubtreeCommand_SetTrash)(nil),
 		(*SubtreeCommand_Restore)(nil),
 		(*SubtreeCommand_Forget)(nil),
 		(*SubtreeCommand_OpenStream)(nil),
+		(*SubtreeCommand_CreateSnapshot)(nil),
+		(*SubtreeCommand_RemoveSnapshot)(nil),
+		(*SubtreeCommand_SnapshotRule)(nil),
 	}
 	file_raftmeta_metapb_subtree_proto_msgTypes[5].OneofWrappers = []any{
 		(*Scan_Trash)(nil),

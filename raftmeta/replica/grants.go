@@ -68,7 +68,7 @@ func eventOf(r grant.Recall) *metapb.Event {
 		wanted := &metapb.SizeWanted{Inode: uint64(r.Object), Ranges: r.Kind == grant.Range}
 		return &metapb.Event{Number: r.Number, Kind: &metapb.Event_SizeWanted{SizeWanted: wanted}}
 	}
-	e := &metapb.Recall{Inode: uint64(r.Object), Mode: uint32(r.Keep), At: r.At, Names: r.Kind == grant.Names, Locks: r.Kind == grant.Locks}
+	e := &metapb.Recall{Inode: uint64(r.Object), Mode: uint32(r.Keep), At: r.At, Names: r.Kind == grant.Names, Locks: r.Kind == grant.Locks, Yield: r.Kind == grant.Writes}
 	if e.Locks {
 		e.Mode = uint32(attr.CacheNames) // the highest mode: the session keeps its cache of the file
 	}

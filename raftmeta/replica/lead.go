@@ -59,7 +59,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	o := &r.opts
 	l.keeper = keeper.New(l.ctx, keeper.Config{
 		State: r.st, Leader: l, Transport: o.Transport, Log: r.log, Crowded: func() bool { return r.group.Disk().Crowded() != nil },
-		TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
+		SessionLease: o.SessionLease, TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
 	})
 	r.group.Go(l.watchLeases)
 	r.group.Go(l.keeper.Run)
@@ -74,6 +74,11 @@ func (l *lead) Execute(ctx context.Context, cmd *metapb.Command) *metapb.Respons
 // RecallAndExecute implements keeper.Leader.
 func (l *lead) RecallAndExecute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	return l.withNames(ctx, 0, func() *metapb.Response { return l.r.executeOwn(ctx, cmd) })
+}
+
+// Recall implements keeper.Leader.
+func (l *lead) Recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64) {
+	l.grants.recall(kind, ino, held, at)
 }
 
 // end ends the leadership, and wakes all requests that wait for it.

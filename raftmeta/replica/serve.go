@@ -127,7 +127,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		if no := r.group.Disk().Crowded(); no != nil && r.grows(cmd) {
 			return proto.CloneOf(no)
 		}
-		return l.clearAndExecute(ctx, cmd)
+		return l.afterPauses(ctx, cmd)
 	}
 	rep := l.withNames(ctx, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
 		if ino := resized(cmd); ino != 0 && r.st.Map().Has(placement.Version2) {
@@ -169,6 +169,20 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	return rep
 }
 
+// afterPauses executes a command again until it meets no pause (raftmeta/state/pauses.go). The answer is "pending" if that takes long.
+func (l *lead) afterPauses(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	for {
+		rep := l.clearAndExecute(ctx, cmd)
+		object := rfs.InodeID(rep.GetPaused())
+		if object == 0 {
+			return rep
+		}
+		if !l.await(ctx, func() (<-chan struct{}, bool) { return l.opens.on(object), !l.r.st.Waits(cmd, object) }) {
+			return l.pending()
+		}
+	}
+}
+
 // clearAndExecute is execute while no other session can claim what the command uses.
 func (l *lead) clearAndExecute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	end, no := l.r.st.Clear(cmd)
@@ -194,10 +208,10 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	case *metapb.Command_Create: // may also open an existing file
 		rep, err := r.st.Read(0, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: op.Create.GetParent(), Name: op.Create.GetName()}}})
 		return err == nil && rep.GetStatus() == uint32(wire.StatusNotFound)
-	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate:
+	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate, *metapb.Command_Clone:
 		return true
 	case *metapb.Command_Subtree:
-		return op.Subtree.GetOpenStream() != nil
+		return op.Subtree.GetOpenStream() != nil || op.Subtree.GetCreateSnapshot() != nil
 	case *metapb.Command_Batch:
 		return slices.ContainsFunc(op.Batch.GetCommands(), func(c *metapb.Command) bool { return c.GetDelegate() != nil })
 	}

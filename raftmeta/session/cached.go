@@ -66,11 +66,22 @@ func (c *Client) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
 // KeepName returns how long the kernel may keep the answer to a Lookup: the name and its attributes or, if a is nil, that the name does not
 // exist. Other sessions cannot change them meanwhile. All changes of this session must pass through that kernel.
 func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Duration {
+	switch {
+	case isList(dir) || isSnapshotsDir(name):
+		return 0
+	case attr.IsSnapshot(dir):
+		return snapshotTime
+	}
 	return c.names.KeepName(dir, name, a)
 }
 
 // KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always short.
-func (c *Client) KeepAttr(a *attr.Attr) time.Duration { return c.names.KeepAttr(a) }
+func (c *Client) KeepAttr(a *attr.Attr) time.Duration {
+	if attr.IsSnapshot(a.Inode) && !isList(a.Inode) {
+		return snapshotTime
+	}
+	return c.names.KeepAttr(a)
+}
 
 // LookupKept is Lookup and KeepName for a listing. It asks nobody: the time is 0 if the client does not know the name.
 func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Duration) {

@@ -15,7 +15,7 @@ import (
 // Open records that the session has the file open, and says what it may cache.
 // It returns when the sessions that must cache less have flushed.
 func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error) {
-	res, err := c.names.Open(ctx, ino, mode)
+	res, err := c.readerOf(ino).Open(ctx, ino, mode)
 	return res, inode("open", ino, err)
 }
 
@@ -42,7 +42,7 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 
 // Release is CloseFile without a commit. It does not wait for the service.
 func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
-	if c.Session() != 0 {
+	if c.Session() != 0 && !attr.IsSnapshot(ino) {
 		c.names.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode)}, nil)
 	}
 }
@@ -114,6 +114,9 @@ func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit
 // or locked it. There are none if the service does not know: the session was evicted, the leader has restarted since, or
 // the cluster is below version 3.
 func (c *Client) Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
+	if attr.IsSnapshot(ino) {
+		return attr.AllUses, nil
+	}
 	m, err := c.Map(ctx, 0)
 	if err != nil || !m.Has(placement.Version3) {
 		return 0, err

@@ -24,9 +24,9 @@ const undoTime = time.Second
 // owner holds it by another request. While no replica answers, Lock returns, and the client goes on trying for as long
 // as the session lasts.
 //
-// A session that alone uses the file needs no service for that (homeLocks).
+// A session that alone uses the file needs no service for that (homeLocks). A file in a snapshot has no writers, and grants all locks.
 func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, wait bool) error {
-	for {
+	for !attr.IsSnapshot(ino) {
 		l, ok := locks.FromPB(c.Session(), attr.LockToPB(spec))
 		if !ok {
 			return inode("lock", ino, rfs.ErrInvalid)
@@ -39,6 +39,7 @@ func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, 
 			return inode("lock", ino, err)
 		}
 	}
+	return nil
 }
 
 // lockThere has the service carry a request out. If the service hands the locks of the file over instead, lockThere

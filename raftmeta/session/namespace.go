@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -63,20 +64,23 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 		}
 		return a, entry("lookup", dir, n, err)
 	}
-	a, err := c.names.Lookup(ctx, dir, n)
+	a, err := c.readerOf(dir).Lookup(ctx, dir, n)
+	if isSnapshotsDir(n) && errors.Is(err, rfs.ErrNotFound) {
+		a, err = (*snapshots)(c).enter(ctx, dir)
+	}
 	return a, entry("lookup", dir, n, err)
 }
 
 // Getattr returns the attributes of an inode. If other sessions have the file
 // open for writing they are asked for its size first.
 func (c *Client) Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error) {
-	a, err := c.names.Getattr(ctx, ino, true)
+	a, err := c.readerOf(ino).Getattr(ctx, ino, true)
 	return a, inode("getattr", ino, err)
 }
 
 // GetattrLazy is Getattr that asks no writers: Size and Mtime lag if Attr.Writers is set.
 func (c *Client) GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error) {
-	a, err := c.names.Getattr(ctx, ino, false)
+	a, err := c.readerOf(ino).Getattr(ctx, ino, false)
 	return a, inode("getattr", ino, err)
 }
 
@@ -142,7 +146,7 @@ func (c *Client) Symlink(ctx context.Context, dir rfs.InodeID, n, target string,
 
 // Readlink returns the target of a symbolic link.
 func (c *Client) Readlink(ctx context.Context, ino rfs.InodeID) (string, error) {
-	target, err := c.names.Readlink(ctx, ino)
+	target, err := c.readerOf(ino).Readlink(ctx, ino)
 	return target, inode("readlink", ino, err)
 }
 
@@ -204,7 +208,7 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 //
 // An entry that exists all the while is returned exactly once, whatever else changes.
 func (c *Client) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
-	list, last, err := c.names.Readdir(ctx, dir, cookie, limit, plus)
+	list, last, err := c.readerOf(dir).Readdir(ctx, dir, cookie, limit, plus)
 	return list, last, inode("readdir", dir, err)
 }
 
@@ -216,7 +220,7 @@ func (c *Client) SetPool(ctx context.Context, dir rfs.InodeID, pool rfs.PoolID) 
 
 // Getxattr returns an extended attribute.
 func (c *Client) Getxattr(ctx context.Context, ino rfs.InodeID, n string) ([]byte, error) {
-	v, err := c.names.Getxattr(ctx, ino, n)
+	v, err := c.readerOf(ino).Getxattr(ctx, ino, n)
 	return v, inode("getxattr "+n+" of", ino, err)
 }
 
@@ -234,7 +238,7 @@ func (c *Client) Setxattr(ctx context.Context, ino rfs.InodeID, n string, value 
 
 // Listxattr returns the names of the extended attributes, in order.
 func (c *Client) Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, error) {
-	names, err := c.names.Listxattr(ctx, ino)
+	names, err := c.readerOf(ino).Listxattr(ctx, ino)
 	return names, inode("listxattr", ino, err)
 }
 

@@ -23,6 +23,8 @@ func recallOf(id rfs.SessionID, e *metapb.Event) (grant.Recall, bool) {
 	switch {
 	case p.GetNames():
 		r.Kind = grant.Names
+	case p.GetYield():
+		r.Kind = grant.Writes
 	case p.GetLocks():
 		r.Kind = grant.Locks
 	default:
@@ -60,9 +62,11 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 		if c.names.Recalled(ctx, done) {
 			return nil
 		}
-	case grant.File:
-		if ev.Recall != nil {
-			ev.Recall(attr.Recall{Inode: r.Object, Mode: attr.CacheMode(r.Keep), At: r.At})
+	case grant.File, grant.Writes:
+		if recall := (attr.Recall{Inode: r.Object, Mode: attr.CacheMode(r.Keep), At: r.At}); r.Kind == grant.Writes && ev.Yield != nil {
+			done.Yielded = c.names.Publish(ctx, r.Object) == nil && ev.Yield(recall) && c.backlog.Flush(ctx, r.Object) == nil
+		} else if ev.Recall != nil {
+			ev.Recall(recall)
 		}
 		defer c.home.recall(ctx, done, false)()
 	case grant.Locks:

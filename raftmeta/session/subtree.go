@@ -10,7 +10,7 @@ import (
 // AskSubtree sends a query about a directory and what is below it. It recalls nothing: the changes of other clients show when these have
 // reported them, usually within 50 ms. A follower answers a scan.
 func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
-	if scan := q.GetScan(); scan != nil && scan.GetCursor() == nil {
+	if q.GetScan() != nil && q.GetScan().GetCursor() == nil || q.GetDiff() != nil && q.GetDiff().GetCursor() == nil {
 		if err := c.backlog.Flush(ctx); err != nil {
 			return nil, err
 		}

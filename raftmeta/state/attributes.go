@@ -57,6 +57,9 @@ const maxTrims = 256
 // replaces recorded truncations to larger sizes.
 func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, tag rfs.Tag) {
 	size, end := op.GetSize(), ns.grants.writtenEnd(id, n)
+	ns.extents.thaw(t, n)
+	ns.extents.cut(t, n, size, attr.MaxFileSize)
+	t.noteContent(n)
 	if !tag.IsZero() && size < n.Size {
 		ns.accounts.noteCut(t, n)
 	}
@@ -136,6 +139,9 @@ func (ns *names) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 // commitTo gives an inode the size and the times that its writer reports.
 func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	ns.cluster.seeClock(op.GetClock())
+	if op.GetMtime() != 0 {
+		t.noteContent(n)
+	}
 	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && ns.grants.hasWriters(n.Inode)
 	if shared && !n.Filled.Doubt { // they may be another client's
 		n.Filled.DropUnsure()

@@ -24,6 +24,9 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	if s.cluster.has(placement.Version4) {
 		t.lineage, t.served = &s.lineage, cmp.Or(cmd.GetServed(), t.now)
 	}
+	if len(s.catalog.sets) > 0 {
+		t.versions = &s.versions
+	}
 	if cmd.GetNonce() == 0 {
 		return s.step(t, cmd)
 	}
@@ -38,11 +41,17 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	if id := rfs.SessionID(cmd.GetSession()); id != 0 && s.sessions.live[id] == nil {
 		return sessionLost(id)
 	}
+	if at := attr.Subjects(cmd); t.lineage != nil && (attr.IsSnapshot(rfs.InodeID(at[0].Inode)) || attr.IsSnapshot(rfs.InodeID(at[1].Inode))) {
+		return metapb.Refused(wire.StatusReadOnly)
+	}
+	if p := s.pauses.inTheWay(t, cmd); p != nil {
+		return &metapb.Response{Paused: p.GetObject()}
+	}
 	if dir := s.delegatedCommand(t, cmd, false); dir != 0 {
 		return &metapb.Response{Delegated: uint64(dir)}
 	}
 	rep := s.step(t, cmd)
-	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && cmd.GetSubtree() != nil { // the command comes again after the recall
+	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && cmd.GetSubtree() != nil || rep.GetPaused() != 0 { // the command comes again
 		return rep
 	}
 	s.answers.remember(t, cmd, rep)
@@ -93,7 +102,7 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 // needsNames reports whether a delegation may cover the subjects of a command. Nobody caches the attributes of a file that others have open for writing.
 func needsNames(cmd *metapb.Command) bool {
 	switch cmd.GetOp().(type) {
-	case *metapb.Command_Commit, *metapb.Command_ReserveAppend, *metapb.Command_TrimDone, *metapb.Command_Lock, *metapb.Command_Delegate:
+	case *metapb.Command_Commit, *metapb.Command_ReserveAppend, *metapb.Command_TrimDone, *metapb.Command_Unshare, *metapb.Command_Lock, *metapb.Command_Delegate:
 		return false
 	}
 	at := attr.Subjects(cmd)
@@ -146,7 +155,7 @@ func (s *Machine) delegatedNames(t *Tx, cmd *metapb.Command, batched bool) (grou
 // sessions have not read a directory that is delegated for changes.
 func (s *Machine) delegatedSubject(t *Tx, cmd *metapb.Command, at attr.Subject, batched bool) rfs.InodeID {
 	g, id, dir, use := &s.grants, rfs.SessionID(cmd.GetSession()), rfs.InodeID(at.Inode), grant.Write
-	if op := cmd.GetOpen(); op != nil && g.reads(id, op) {
+	if op := cmd.GetOpen(); op != nil && g.reads(id, op) || at.Inode == cmd.GetClone().GetSource() {
 		use = grant.Read
 	}
 	claimable := len(at.Name) > 0
@@ -206,7 +215,7 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case *metapb.Command_SetLayout:
 		return s.names.setLayout(t, op.SetLayout)
 	case *metapb.Command_SetQuota:
-		return s.accounts.setQuota(t, op.SetQuota)
+		return s.setQuota(t, op.SetQuota)
 	case *metapb.Command_Reserve:
 		return s.accounts.reserve(t, id, op.Reserve)
 	case *metapb.Command_CountStep:
@@ -218,6 +227,9 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case *metapb.Command_Settle:
 		return s.endRequest(t, RequestID{cmd.GetNonce(), op.Settle.GetWaitSeq()}, id, op.Settle)
 	case *metapb.Command_Delegate:
+		if s.pauses.refuses(t, op.Delegate) {
+			return metapb.Refused(wire.StatusWouldBlock)
+		}
 		return s.grants.delegate(t, id, cmd)
 	case *metapb.Command_Batch:
 		return s.batch(t, id, op.Batch)
@@ -252,6 +264,16 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.tick(t, op.Tick)
 	case *metapb.Command_NoteNames:
 		return s.lineage.noteNames(t)
+	case *metapb.Command_Clone:
+		return s.clones.clone(t, id, op.Clone)
+	case *metapb.Command_Unshare:
+		return s.clones.unshare(t, id, op.Unshare)
+	case *metapb.Command_EndPause:
+		return s.snapshots.endPause(t, op.EndPause)
+	case *metapb.Command_SnapshotsSynced:
+		return s.snapshots.synced(t, op.SnapshotsSynced)
+	case *metapb.Command_DropVersions:
+		return s.versions.drop(t, rfs.InodeID(op.DropVersions.GetAccount()))
 	}
 	return s.stepMap(t, cmd)
 }
@@ -325,6 +347,24 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 	return &metapb.Response{}
 }
 
+// setQuota sets or removes a quota, unless that would move what a snapshot has to another account.
+func (s *Machine) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
+	d := t.readNode(rfs.InodeID(op.GetInode()))
+	moves := d != nil && d.Inode != rfs.RootInode && op.GetRemove() == (d.Account == d.Inode)
+	switch {
+	case !moves || !s.catalog.hasSnapshots(d.Account):
+	case op.GetRemove():
+		return metapb.Refuse(wire.StatusNotEmpty, "it has snapshots: remove these first (rfs snapshot rm)")
+	case d.Size > 0 || t.inSnapshot(d):
+		return metapb.Refuse(wire.StatusInvalid, "the snapshots of a directory above have it: remove these first (rfs snapshot rm), or give a new, empty directory the quota")
+	}
+	rep := s.accounts.setQuota(t, op)
+	if moves && op.GetRemove() && rep.GetStatus() == 0 {
+		s.catalog.end(t, d.Inode)
+	}
+	return rep
+}
+
 // recallDone takes back what a session returns after a recall: reserved files, the locks for which it answered, a part of its cache mode.
 func (s *Machine) recallDone(t *Tx, id rfs.SessionID, op *metapb.RecallDone) *metapb.Response {
 	ino := rfs.InodeID(op.GetInode())
@@ -334,7 +374,9 @@ func (s *Machine) recallDone(t *Tx, id rfs.SessionID, op *metapb.RecallDone) *me
 	if op.GetHome() != nil {
 		s.fileLocks.fromHome(t, id, ino, op.GetHome())
 	}
-	s.grants.lower(t, id, op)
+	if s.grants.lower(t, id, op); op.GetYielded() {
+		s.pauses.yielded(t, id, op)
+	}
 	return &metapb.Response{}
 }
 

@@ -50,6 +50,13 @@
 //	K                         clock by which files get old: its last reading 8 | time for which it holds the purge and the trash up 8
 //	S inode 8                 stream of an account: number of its first change 8 | of its next 8 | when it ends 8
 //	y inode 8 | place 4       change; its place is its number modulo 262 144
+//	X inode 8 | end 8         extent of a file
+//	O object 8                sealed object, or pack to which extents or versions refer
+//	Q                         how many of these there are 8
+//	H inode 8                 snapshots of an account
+//	V account 8 | key | 0 | index 8  version: the value that a key i, d, x or X had at the snapshot with a Raft index
+//	W index 8 | key           the keys of a snapshot's versions
+//	P inode 8                 pause of a file or account
 //	M                         cluster map, as it is also fetched (package codec)
 //	C                         counters
 //	F                         applied index 8 | its term 8
@@ -66,7 +73,8 @@
 //	          or of a regular file, if one is not 0: end of its beginning without holes 8, end of a byte there that is not zero 8,
 //	          flags 1 (1: the writer of the unsure bytes has died, 2: holes may be unreported), unsure bytes at that end 8, if not 0
 //	          since cluster version 4: version 2 | flags 1 (32: only ghosts name it) | cookie of its last name 8, with flag 1 | directory of that name 8, with flag 2
-//	          (else it is the parent) | last use by the leader's clock, in seconds 4, with flag 4 | ghosts 4, with flag 8 | origin 8, with flag 16 | all that follows version 1
+//	          (else it is the parent) | last use by the leader's clock, in seconds 4, with flag 4 | ghosts 4, with flag 8 | origin 8, with flag 16 |
+//	          Raft index of the last change of its bytes 8, with flag 64 | own object 8, bytes in extents 8, their version 8, with flag 128 | all that follows version 1
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2
 //	entry     version 1 | type 1 (st_mode >> 12; 128: and others of the same hash follow) | inode 8 | name; of type 0: a place held for others of the same hash
 //	session   version 1 | nonce 8 | name
@@ -76,6 +84,11 @@
 //	ghost     version 1 | flags 1 (1: purged) | inode 8 | account 8 | time 8 | bytes 8 | name
 //	rule      version 1 | metapb.AgeRule
 //	change    version 1 | kind 4 | time 8 | inode 8 | owner of its directory 4 | depth 4 | depth x directory 8, below the account's | path
+//	extent    version 1 | length 8 | object 8 | start 4 | offset in the object 8 | flags 1 (1: it has no holes)
+//	object    version 1 | references 4 | bytes 8 | bytes that files refer to 8 | layout 16 | stripes that may have shards 1 | n x (account 8 | references of its versions 4)
+//	snapshots version 1 | metapb.SnapshotSet
+//	version   1 | the value; or 0, if there was none
+//	pause     version 1 | metapb.Pause
 //	job use   version 1 | directory of the space 8 | label
 //	leftover  version 1 | flags 1 (1: the session did not end itself)
 //	open      version 1 | cache 1 (and 128: the session asks before it uses the file) | readers 4 | writers 4 | grant 8

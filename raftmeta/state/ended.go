@@ -81,11 +81,11 @@ func (ss *sessions) HeartbeatReply(h *metapb.Heartbeat, lease time.Duration) *me
 
 // OrphanTrim is a truncation whose session ended before it was done.
 type OrphanTrim struct {
-	Inode  rfs.InodeID
-	Tag    rfs.Tag
-	Size   int64
-	End    int64 // attr.Trim.End
-	Layout rfs.Layout
+	Inode, Object rfs.InodeID
+	Tag           rfs.Tag
+	Size          int64
+	End           int64 // attr.Trim.End
+	Layout        rfs.Layout
 }
 
 // OrphanTrims returns the first truncations whose sessions ended, about as many as asked for. It leaves out those that
@@ -99,8 +99,12 @@ func (ss *sessions) OrphanTrims(most int) (out []OrphanTrim, err error) {
 			return false, err
 		}
 		if !ss.HasSession(t.session) {
+			n, err := v.anyNode(inoAt(k))
+			if n == nil || err != nil {
+				return true, err
+			}
 			out = append(out, OrphanTrim{
-				Inode: inoAt(k), Size: t.size, End: t.end, Layout: t.layout,
+				Inode: n.Inode, Object: n.Object(), Size: t.size, End: t.end, Layout: t.layout,
 				Tag: rfs.Tag{HLC: binary.BigEndian.Uint64(k[8:]), Session: sessionAt(k[16:]), Seq: binary.BigEndian.Uint32(k[20:])},
 			})
 		}

@@ -22,6 +22,9 @@ func (ns *names) open(t *Tx, id rfs.SessionID, op *metapb.Open) *metapb.Response
 		return metapb.Refused(wire.StatusInvalid)
 	}
 	ns.accounts.countAgain(t, n)
+	if !ns.grants.reads(id, op) && ns.extents.thaw(t, n) {
+		t.putNode(n)
+	}
 	rep := &metapb.Response{Open: &metapb.OpenResult{}}
 	ns.grants.addOpener(t, id, n.Inode, mode, rep.Open)
 	rep.Attr = attr.ToPB(&n.Attr)
@@ -112,6 +115,7 @@ func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	}
 	if ns.cluster.has(placement.Version3) {
 		n.Recover(op.GetSize(), t.now)
+		t.noteContent(n)
 	} else {
 		n.Size = op.GetSize()
 	}

@@ -299,6 +299,7 @@ func (js *jobs) detach(t *Tx, space rfs.InodeID, n *Inode) {
 	}
 	n.Parent, n.Mode, n.Ctime = 0, attr.TypeDir, t.now
 	t.lineage.named(n, 0, 0)
+	js.names.catalog.end(t, n.Inode)
 	t.putNode(n)
 	t.set(keyOf(t.half, kRemoved).ino(space).ino(n.Inode), binary.BigEndian.AppendUint64(nil, 0))
 	js.from[space] = min(js.from[space], n.Inode)
@@ -452,7 +453,7 @@ func (js *jobs) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
 	js.mu.RLock()
 	rep, snap := js.recordedJobs(op), js.db.NewSnapshot()
-	r := reader{snap, js.half, new(cache)}
+	r := reader{r: snap, half: js.half, cache: new(cache)}
 	js.mu.RUnlock() // the disk may take its time
 	defer snap.Close()
 	parent, err := r.find(rfs.RootInode, []byte(JobsDir))

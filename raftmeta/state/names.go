@@ -28,6 +28,8 @@ type names struct {
 	shrunk    *shrunk
 	streams   *streams
 	trash     *trash
+	catalog   *catalog
+	extents   *extents
 }
 
 // readDir returns a directory, or why the inode is not one.
@@ -200,6 +202,7 @@ func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.R
 		return metapb.Refused(wire.StatusStale)
 	}
 	ns.accounts.countAgain(t, n)
+	t.noteContent(n)
 	empty := &metapb.Setattr{Size: new(int64(0))}
 	n.Resize(empty, t.now)
 	n.Set(empty, t.now)
@@ -410,12 +413,17 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 		return metapb.Refused(wire.StatusIsDir)
 	case !n.IsDir() && op.GetDir():
 		return metapb.Refused(wire.StatusNotDir)
-	case n.IsDir() && n.Size > 0:
+	case n.IsDir() && !ns.isEmpty(t, n):
 		return metapb.Refused(wire.StatusNotEmpty)
 	}
 	ns.trash.keep(t, d, op.GetName(), n, false)
 	ns.remove(t, d, p, n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+}
+
+// isEmpty reports whether a directory can be removed. Snapshots count like entries.
+func (ns *names) isEmpty(t *Tx, dir *Inode) bool {
+	return dir.Size <= 0 && (t.told || !ns.catalog.hasSnapshots(dir.Inode))
 }
 
 // remove takes the name at p from n.
@@ -440,6 +448,7 @@ func (ns *names) dropLink(t *Tx, n *Inode) {
 	if n.IsDir() {
 		n.Nlink = 0
 		ns.grants.revokeNames(t, n.Inode)
+		ns.catalog.end(t, n.Inode)
 	}
 	n.Ctime = t.now
 	if n.Nlink == 0 && len(ns.grants.opens[n.Inode]) == 0 {
@@ -461,28 +470,30 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 		t.putNode(n)
 		return
 	}
-	t.del(keyOf(t.half, kInode).ino(ino))
-	ns.accounts.recount(t, n, counted{})
-	ns.cluster.counters.Inodes--
+	t.keep(n)
 	if !n.plain {
 		t.fail(t.scan(keyOf(t.half, kXattr).ino(ino), nil, func(k, _ []byte) (bool, error) {
 			t.del(keyOf(t.half, kXattr).bytes(k))
 			return true, nil
 		}))
 	}
-	for _, tr := range n.Trims {
-		t.del(keyOf(t.half, kTrim).ino(ino).tag(tr.Tag))
-	}
+	t.dropTrims(n)
 	n.Place = attr.Place{}
 	ns.packs.count(t, n)
+	ns.extents.cut(t, n, 0, attr.MaxFileSize)
+	ns.extents.leave(t, n)
 	ns.grants.dropRecover(t, ino)
-	if n.IsRegular() && n.written {
-		p := &Purge{Inode: ino, Layout: n.Layout}
-		if n.reach > 0 {
-			p.Stripes = max(n.reach-1, 1)
-		}
-		ns.queue.add(t, p)
+	t.del(keyOf(t.half, kInode).ino(ino)) // last: the versions of its other keys go by its account
+	ns.accounts.recount(t, n, counted{})
+	ns.cluster.counters.Inodes--
+}
+
+// dropTrims ends the truncations of a file. The caller stores n.
+func (t *Tx) dropTrims(n *Inode) {
+	for _, tr := range n.Trims {
+		t.del(keyOf(t.half, kTrim).ino(n.Inode).tag(tr.Tag))
 	}
+	n.Trims = nil
 }
 
 // within reports whether dir is the directory ino or below it.
@@ -613,7 +624,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 		return metapb.Refused(wire.StatusNotDir)
 	case !n.IsDir() && old.IsDir():
 		return metapb.Refused(wire.StatusIsDir)
-	case old.IsDir() && old.Size > 0:
+	case old.IsDir() && !ns.isEmpty(t, old):
 		return metapb.Refused(wire.StatusNotEmpty)
 	}
 	if no := ns.accounts.mayMove(t, n, d, nd); no != nil {

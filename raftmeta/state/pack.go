@@ -31,6 +31,7 @@ type packs struct {
 	cluster *cluster
 	queue   *queue
 	grants  *grants
+	objects *objects
 
 	sparse int // packs that are under half full
 }
@@ -113,20 +114,20 @@ func sparseKey(half byte, x *pack, id rfs.InodeID) key {
 	return keyOf(half, kSparse).u64(uint64(x.since)).ino(id)
 }
 
-// putPack stores a pack, or drops it if it has no files. since is when it becomes sparse, if it does.
+// putPack stores a pack, or drops it if nothing refers to it. since is when it becomes sparse, if it does. One that extents or versions refer to is not rewritten.
 func (ps *packs) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
-	was := x.since != 0
+	was, pinned := x.since != 0, ps.objects.read(t, id) != nil
 	if was {
 		t.del(sparseKey(t.half, x, id))
 		ps.sparse--
 	}
-	if x.since = 0; x.files > 0 && x.isSparse() {
+	if x.since = 0; x.files > 0 && x.isSparse() && !pinned {
 		x.since = max(since, 1)
 		t.set(sparseKey(t.half, x, id), nil)
 		ps.sparse++
 		t.effects.Queued = t.effects.Queued || !was
 	}
-	if x.files > 0 {
+	if x.files > 0 || pinned {
 		t.set(keyOf(t.half, kPack).ino(id), x.encode())
 		return
 	}
@@ -141,6 +142,9 @@ func (ps *packs) count(t *Tx, n *Inode) {
 	if n.packed = is; was == is {
 		return
 	}
+	t.keep(n)
+	ps.objects.addLive(t, is.Pack, is.size)
+	ps.objects.addLive(t, was.Pack, -was.size)
 	if is.Pack != 0 {
 		x := cmp.Or(t.readPack(is.Pack), &pack{first: n.Inode, layout: is.Layout(n.Layout)})
 		x.files++

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 )
 
@@ -21,6 +22,8 @@ type past struct {
 	// origin is the first number of a directory that came back from the trash. Each return gives it a new one, since kernels keep a
 	// removed directory dead while a process is in it.
 	origin rfs.InodeID
+	// content is the version of a file's bytes: the Raft index at which the service last heard that they changed; 0: not since the file was made.
+	content uint64
 }
 
 // Flags of a past.
@@ -31,15 +34,18 @@ const (
 	hasGhosts
 	hasOrigin
 	isTrashed
+	hasContent
+	hasShared
 )
 
 // pastVersion begins the value of an inode that has a past.
 const pastVersion = 2
 
 // begin begins the value of an inode, which has about size bytes more.
-func (p *past) begin(parent rfs.InodeID, size int) codec.Encoder {
+func (n *Inode) begin(size int) codec.Encoder {
+	p := &n.past
 	var flags uint8
-	for i, has := range [...]bool{p.cookie != 0, p.dir != 0 && p.dir != parent, p.used != 0, p.ghosts != 0, p.origin != 0, p.trashed} {
+	for i, has := range [...]bool{p.cookie != 0, p.dir != 0 && p.dir != n.Parent, p.used != 0, p.ghosts != 0, p.origin != 0, p.trashed, p.content != 0, n.Shared.Version != 0} {
 		flags |= codec.Bit(has) << i
 	}
 	if flags == 0 {
@@ -61,17 +67,26 @@ func (p *past) begin(parent rfs.InodeID, size int) codec.Encoder {
 	if flags&hasOrigin != 0 {
 		e.U64(uint64(p.origin))
 	}
+	if flags&hasContent != 0 {
+		e.U64(p.content)
+	}
+	if flags&hasShared != 0 {
+		e.U64(uint64(n.Shared.Object))
+		e.I64(n.Shared.Bytes)
+		e.U64(n.Shared.Version)
+	}
 	return e
 }
 
-// decode reads what begin wrote.
-func (p *past) decode(d *codec.Decoder) {
+// decodePast reads what begin wrote.
+func (n *Inode) decodePast(d *codec.Decoder) {
+	p := &n.past
 	if version := d.U8(); version != pastVersion {
 		d.Check(version == 1)
 		return
 	}
 	flags := d.U8()
-	d.Check(flags != 0 && flags < isTrashed<<1)
+	d.Check(flags != 0)
 	if flags&hasCookie != 0 {
 		p.cookie = d.U64()
 	}
@@ -86,6 +101,13 @@ func (p *past) decode(d *codec.Decoder) {
 	}
 	if flags&hasOrigin != 0 {
 		p.origin = rfs.InodeID(d.U64())
+	}
+	if flags&hasContent != 0 {
+		p.content = d.U64()
+	}
+	if flags&hasShared != 0 {
+		n.Shared = attr.Shared{Object: rfs.InodeID(d.U64()), Bytes: d.I64(), Version: d.U64()}
+		d.Check(n.Shared.Version != 0)
 	}
 	p.trashed = flags&isTrashed != 0
 }
@@ -106,4 +128,11 @@ func (t *Tx) noteUse(n *Inode) bool {
 	}
 	n.past.used = now
 	return true
+}
+
+// noteContent notes that the command changes the bytes of a file. The caller stores n.
+func (t *Tx) noteContent(n *Inode) {
+	if t.lineage != nil { // since version 4
+		n.past.content = t.index
+	}
 }

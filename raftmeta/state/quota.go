@@ -200,6 +200,8 @@ func (ac *accounts) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
 	switch {
 	case n.keepsAccount(to) || t.told:
 		return nil
+	case home(n.Account) != home(to.Account) && t.inSnapshot(n):
+		return keptAccount(n)
 	case n.IsDir() && n.Size > 0 && ac.rootOf(t, from) == ac.rootOf(t, to): // one of the directories is still to be counted
 		return nil
 	case n.IsDir() && n.Size > 0:
@@ -209,6 +211,15 @@ func (ac *accounts) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
 	}
 	return ac.allows(t, to.Account, n.Counts())
 }
+
+// keptAccount refuses to take an inode out of the account whose snapshots have it.
+func keptAccount(n *Inode) *metapb.Response {
+	return metapb.Refuse(wire.StatusCrossDevice, "%v is in a snapshot, and the new place has another quota: copy it", n.Inode)
+}
+
+// limitOf and usedBy return zeros for a directory without an account.
+func (ac *accounts) limitOf(id rfs.InodeID) attr.Quota { return cmp.Or(ac.byID[id], &account{}).limit }
+func (ac *accounts) usedBy(id rfs.InodeID) attr.Quota  { return cmp.Or(ac.byID[id], &account{}).used }
 
 // mayLink checks whether a file can get one more name, in a directory that may have another account.
 func (ac *accounts) mayLink(t *Tx, n, dir *Inode) *metapb.Response {
@@ -340,6 +351,9 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 				return true, nil
 			}
 			if n := t.readNode(x.inode); n != nil && !n.keepsAccount(d) {
+				if t.versions != nil && t.versions.catalog.hasSnapshots(d.Account) && home(n.Account) != home(d.Account) { // these do not have it
+					n.Change = t.index
+				}
 				ac.adopt(t, n, d)
 				ac.count(t, n)
 				t.putQuietly(n)

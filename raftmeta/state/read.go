@@ -20,6 +20,9 @@ import (
 
 // Read answers a query that needs nothing but the state. An error is the disk's.
 func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
+	if q.GetSnapshot() != 0 {
+		return s.readSnapshot(q)
+	}
 	switch op := q.GetOp().(type) {
 	case *metapb.Query_TestLock:
 		return s.fileLocks.testLock(id, op.TestLock), nil
@@ -90,10 +93,10 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 			return rep, nil
 		}
 		returned := s.grants.endedDelegations
-		rep, err := answerFrom(reader{memoryOnly{}, s.half, s.cache}, q)
+		rep, err := answerFrom(reader{r: memoryOnly{}, half: s.half, cache: s.cache}, q)
 		if errors.Is(err, errNotCached) {
 			index, found, snap := s.index, new(cache), s.db.NewSnapshot()
-			r := reader{snap, s.half, found}
+			r := reader{r: snap, half: s.half, cache: found}
 			s.mu.RUnlock() // the disk may take its time
 			rep, err = answerFrom(r, q)
 			snap.Close()
@@ -126,7 +129,7 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 // and then nothing marks the old attributes as old. mu is held.
 func (st *store) renew(rep *metapb.Response) {
 	newest := func(a *metapb.Attr) *metapb.Attr {
-		n, err := reader{memoryOnly{}, st.half, st.cache}.node(rfs.InodeID(a.GetInode())) // recent changes are in the cache
+		n, err := reader{r: memoryOnly{}, half: st.half, cache: st.cache}.node(rfs.InodeID(a.GetInode())) // recent changes are in the cache
 		if n == nil || err != nil {
 			return a
 		}
@@ -162,6 +165,8 @@ func answerFrom(r reader, q *metapb.Query) (*metapb.Response, error) {
 		return readlink(r, rfs.InodeID(op.Readlink.GetInode()))
 	case *metapb.Query_Getxattr:
 		return getxattr(r, op.Getxattr)
+	case *metapb.Query_GetExtents:
+		return getExtents(r, op.GetExtents)
 	case *metapb.Query_Listxattr:
 		return listxattr(r, rfs.InodeID(op.Listxattr.GetInode()))
 	}

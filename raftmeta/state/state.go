@@ -17,13 +17,20 @@ import (
 // below its own. They share the store and its lock, since one batch changes them together.
 //
 //	aging      A K        rules that purge old files, and the clock by which these get old
+//	snapshots             makes and removes snapshots
+//	clones                shares bytes between files
 //	undelete              takes names out of the trash
 //	jobs       j k z      spaces of jobs
 //	names      i d x t    inodes, entries, extended attributes, truncations
 //	trash      B T E D    removed names
 //	streams    S y        changes for programs that watch
 //	lineage    N          the name of each inode, and the directories above it
+//	pauses     P          keeps writers from what is to be snapshotted or cloned
+//	versions   V W        old values of keys, for snapshots; each change of a key passes here
+//	extents    X          the bytes of files that lie in sealed objects
 //	packs      p b        which packs have files, and how full they are
+//	objects    O Q        references to sealed objects
+//	catalog    H          the snapshots of each account
 //	accounts   u U w g h  quotas and reservations
 //	answers    a r        each command takes effect once
 //	fileLocks  l          flock and POSIX locks
@@ -46,13 +53,20 @@ type Machine struct {
 	fileLocks
 	answers
 	accounts
+	catalog catalog
+	objects objects
 	packs
+	extents  extents
+	versions versions
+	pauses
 	lineage
 	streams
 	trash
 	names
 	jobs
-	undelete undelete
+	undelete  undelete
+	clones    clones
+	snapshots snapshots
 	aging
 }
 
@@ -69,16 +83,23 @@ func New(db *pebble.DB) *Machine {
 	s.fileLocks = fileLocks{store: st, cluster: c, sessions: ss, lapses: &s.lapses, grants: g}
 	s.answers = answers{store: st, sessions: ss, fileLocks: &s.fileLocks}
 	s.accounts = accounts{store: st, cluster: c, sessions: ss, grants: g}
-	s.packs = packs{store: st, cluster: c, queue: q, grants: g}
+	s.catalog.store = st
+	s.objects = objects{store: st, catalog: &s.catalog}
+	s.packs = packs{store: st, cluster: c, queue: q, grants: g, objects: &s.objects}
+	s.extents = extents{cluster: c, queue: q, objects: &s.objects, packs: &s.packs}
+	s.versions = versions{catalog: &s.catalog, extents: &s.extents}
+	s.pauses = pauses{store: st, grants: g}
 	s.lineage = lineage{store: st}
 	s.streams = streams{store: st, lineage: &s.lineage}
 	s.trash = trash{store: st, lineage: &s.lineage}
 	s.names = names{
 		cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk,
-		streams: &s.streams, trash: &s.trash,
+		streams: &s.streams, trash: &s.trash, catalog: &s.catalog, extents: &s.extents,
 	}
 	s.jobs = jobs{store: st, cluster: c, sessions: ss, grants: g, accounts: &s.accounts, names: &s.names}
 	s.undelete = undelete{cluster: c, grants: g, accounts: &s.accounts, streams: &s.streams, trash: &s.trash, names: &s.names}
+	s.clones = clones{grants: g, catalog: &s.catalog, extents: &s.extents, pauses: &s.pauses, streams: &s.streams}
+	s.snapshots = snapshots{cluster: c, accounts: &s.accounts, lineage: &s.lineage, catalog: &s.catalog, pauses: &s.pauses}
 	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}
 	return s
 }
@@ -92,6 +113,7 @@ func (s *Machine) OpenHalf(half byte) error {
 	for _, load := range []func(reader) error{
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
+		s.catalog.load, s.objects.load, s.pauses.load,
 	} {
 		if err := load(r); err != nil {
 			return err
@@ -159,6 +181,7 @@ func (s *Machine) commit(t *Tx, index, term uint64) error {
 	s.accounts.flush(t)
 	s.streams.flush(t)
 	s.trash.flush(t)
+	s.catalog.flush(t)
 	s.cluster.flush(t)
 	t.putApplied(index, term)
 	if t.end() == nil {

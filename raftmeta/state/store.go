@@ -42,13 +42,17 @@ func (st *store) load(r reader) error {
 
 // reader reads keys of one half: of the database, a snapshot or a batch.
 type reader struct {
-	r     pebble.Reader
-	half  byte
-	cache *cache // nil: none, as of a snapshot, which may be older
+	r      pebble.Reader
+	half   byte
+	cache  *cache  // nil: none, as of a snapshot, which may be older
+	moment *moment // nil: the present
 }
 
 // get returns the value, which must not be changed, or nil if there is none.
 func (r reader) get(k key) ([]byte, error) {
+	if r.moment != nil {
+		return r.getAt(k)
+	}
 	if v, ok := r.cache.get(k); ok {
 		return v, nil
 	}
@@ -69,14 +73,17 @@ func (r reader) get(k key) ([]byte, error) {
 // scan calls f with each key under the prefix, from the one at start on, until
 // f returns false. The slices are valid during the call; k is without half and kind.
 func (r reader) scan(prefix, start key, f func(k, v []byte) (bool, error)) error {
+	if start == nil {
+		start = prefix
+	}
+	if r.moment != nil {
+		return r.scanAt(prefix, start, f)
+	}
 	it, err := r.r.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefix.after()})
 	if err != nil {
 		return fmt.Errorf("metadata state: %w", err)
 	}
 	defer it.Close()
-	if start == nil {
-		start = prefix
-	}
 	for ok := it.SeekGE(start); ok; ok = it.Next() {
 		v, err := it.ValueAndErr()
 		if err != nil {
@@ -201,6 +208,7 @@ type Tx struct {
 	accounts *accounts // putNode counts each inode there; nil outside an Update
 	grants   *grants   // changes of entries look at joint delegations; nil outside an Update
 	lineage  *lineage  // inodes get their names from it; nil outside an Update, and before version 4
+	versions *versions // keeps old values; nil while there are no snapshots
 	effects  Effects
 
 	// The command that is being applied:
@@ -231,7 +239,7 @@ func (t *Tx) fail(err error) {
 // newTx returns a Tx that writes to a half of the store through b.
 func newTx(b *pebble.Batch, half byte, h *cache) *Tx {
 	t := &Tx{Batch: b, changes: changes{b, map[string][]byte{}}}
-	t.reader = reader{&t.changes, half, h}
+	t.reader = reader{r: &t.changes, half: half, cache: h}
 	return t
 }
 
@@ -252,6 +260,9 @@ func (t *Tx) set(k key, v []byte) {
 func (t *Tx) del(k key) { t.change(k, nil) }
 
 func (t *Tx) change(k key, v []byte) {
+	if t.versions != nil && hasVersions(k[1]) {
+		t.versions.keepKey(t, k, v)
+	}
 	if t.Err == nil {
 		t.changes.values[string(k)] = v
 		t.cache.put(k, v)
@@ -284,6 +295,7 @@ func (t *Tx) findEntry(dir rfs.InodeID, name []byte) place {
 
 // putNode stores n as changed by this command.
 func (t *Tx) putNode(n *Inode) {
+	t.keep(n)
 	if t.index > 0 {
 		n.Change = t.index
 	}

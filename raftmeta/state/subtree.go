@@ -67,6 +67,10 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		return readStream(v, top, op.ReadStream, room)
 	case *metapb.SubtreeQuery_GetRules:
 		return rulesAt(v, top, op.GetRules)
+	case *metapb.SubtreeQuery_ListSnapshots:
+		return s.listSnapshots(v, top, op.ListSnapshots, room)
+	case *metapb.SubtreeQuery_Diff:
+		return diff(v, top, op.Diff, room)
 	}
 	return unknownSubtreeOp(), nil
 }
@@ -151,6 +155,12 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 		return eachRoute(op.Forget, func(r *metapb.Route) *metapb.Response { return s.undelete.forget(t, v, top, r) })
 	case *metapb.SubtreeCommand_OpenStream:
 		return s.streams.open(t, v, top, op.OpenStream)
+	case *metapb.SubtreeCommand_CreateSnapshot:
+		return s.snapshots.create(t, v, top, op.CreateSnapshot)
+	case *metapb.SubtreeCommand_RemoveSnapshot:
+		return s.snapshots.remove(t, v, top, op.RemoveSnapshot)
+	case *metapb.SubtreeCommand_SnapshotRule:
+		return s.snapshots.setRule(t, v, top, op.SnapshotRule)
 	}
 	return unknownSubtreeOp()
 }
@@ -185,7 +195,7 @@ func (g *grants) recallFirst(t *Tx, dir, n *Inode) *metapb.Response {
 	return &metapb.Response{Delegated: uint64(held)}
 }
 
-// noAccount refuses a directory for a trash or a rule, unless it has an account of its own. The root stands for all files without one.
+// noAccount refuses a directory for a trash, a rule or a snapshot, unless it has an account of its own. The root stands for all files without one.
 func noAccount(dir *Inode) *metapb.Response {
 	if dir.Account == dir.Inode || dir.Inode == rfs.RootInode {
 		return nil

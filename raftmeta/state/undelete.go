@@ -104,6 +104,9 @@ func (u *undelete) mayCount(t *Tx, dir, n *Inode) *metapb.Response {
 	if n.Nlink > 0 {
 		return u.accounts.mayLink(t, n, dir)
 	}
+	if home(n.Account) != home(dir.Account) && !n.IsDir() && t.inSnapshot(n) {
+		return keptAccount(n)
+	}
 	all := n.Accounts()
 	all[0] = dir.Account
 	for i, id := range all {

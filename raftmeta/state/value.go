@@ -83,12 +83,12 @@ func (n *Inode) reaches(stripes *uint32) {
 }
 
 // hasNoShards reports whether n is a file of which no writer has reported shards under its own number.
-func (n *Inode) hasNoShards() bool { return n.IsRegular() && n.reach == 1 }
+func (n *Inode) hasNoShards() bool { return n.IsRegular() && n.reach == 1 && n.Shared.Version == 0 }
 
 const inodeFixed, filledSize = 96, 17
 
 func (n *Inode) encode() []byte {
-	e := n.past.begin(n.Parent, inodeFixed+filledSize+40*len(n.Trims)+len(n.target))
+	e := n.begin(inodeFixed + filledSize + 40*len(n.Trims) + len(n.target))
 	e.U8(codec.Bit(n.written) | codec.Bit(n.unnamed)<<1 | codec.Bit(n.plain)<<2 | codec.Bit(n.ACL)<<3 | codec.Bit(n.Holes > 0)<<4 | codec.Bit(n.Account > 0)<<5 | codec.Bit(n.reach > 0 || n.replaced)<<6 | codec.Bit(n.Place.Pack > 0)<<7)
 	e.U8(n.Layout.K)
 	e.U8(n.Layout.M)
@@ -145,7 +145,7 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 	*n = Inode{Attr: attr.Attr{Inode: ino}}
 	d := codec.BareDecoder(b)
-	n.past.decode(d)
+	n.decodePast(d)
 	f := d.U8()
 	n.written, n.unnamed, n.plain, n.ACL = f&1 != 0, f&2 != 0, f&4 != 0, f&8 != 0
 	n.Layout.K, n.Layout.M = d.U8(), d.U8()

@@ -44,7 +44,7 @@ func (st *store) Attr(ino rfs.InodeID) (*attr.Attr, error) {
 // node returns an inode, also one in the trash; nil if there is none. It waits for the disk without the lock.
 func (st *store) node(ino rfs.InodeID) (*Inode, error) {
 	st.mu.RLock()
-	n, err := reader{memoryOnly{}, st.half, st.cache}.anyNode(ino)
+	n, err := reader{r: memoryOnly{}, half: st.half, cache: st.cache}.anyNode(ino)
 	st.mu.RUnlock()
 	if !errors.Is(err, errNotCached) {
 		return n, err

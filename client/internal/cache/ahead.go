@@ -81,9 +81,10 @@ const (
 // Init makes s a stream of the file.
 func (s *Stream) Init(f *File) { s.file = f }
 
-// Advance notes a read of n bytes at off, in a file of a size. If allowed is set, it fetches the stripes that it predicts. The file's lock is held.
-func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
-	f, l := s.file, s.file.stripes.Layout
+// Advance notes a read of n bytes at off, in a file of a size. If allowed is set, it fetches the stripes that it predicts.
+// It reports whether the reads are worth that. The file's lock is held.
+func (s *Stream) Advance(off int64, n int, size int64, allowed bool) (inOrder bool) {
+	f, l := s.file, s.file.layout
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if gen := f.gen.Load(); s.gen != gen {
@@ -91,8 +92,8 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 		s.gen = gen
 	}
 	depth, others := f.cache.cfg.ReadAhead, s.others.Load()
-	if !s.follow(off, n, others) || depth < 0 || !allowed {
-		return
+	if inOrder = s.follow(off, n, others) && depth >= 0; !inOrder || !allowed {
+		return inOrder
 	}
 	first, in := l.Stripe(off)
 	if in > 0 && s.find(first) == nil && s.run == n {
@@ -108,8 +109,24 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) {
 	}
 	for stripe := first; stripe <= min(last, first+uint32(depth)); stripe, u = stripe+1, early {
 		if !f.Has(stripe) { // else its write would make the fetched bytes void
-			s.begin(stripe, size, u)
+			s.begin(stripe, 0, size, u)
 		}
+	}
+	return true
+}
+
+// Cover is Advance for a caller that predicts the reads itself, of a file that never changes. It fetches the stripes with bytes from off to end,
+// but no bytes outside first to last. It drops the stripes before back.
+func (s *Stream) Cover(first, last, back, off, end int64) {
+	l := s.file.layout
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	passed, _ := l.Stripe(back)
+	s.dropBelow(passed)
+	stripe, _ := l.Stripe(off)
+	s.enter(stripe, false)
+	for u := needed; int64(stripe)*l.StripeSize() < end; stripe, u = stripe+1, early {
+		s.begin(stripe, first, last, u)
 	}
 }
 
@@ -151,7 +168,7 @@ func (s *Stream) Leave(n int) { s.open.Add(-int64(n)) }
 func (s *Stream) Waits(off int64, n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.others.Load() == 0 && s.run > 0 && off == s.next && int64(n) < s.file.stripes.Layout.StripeSize()
+	return s.others.Load() == 0 && s.run > 0 && off == s.next && int64(n) < s.file.layout.StripeSize()
 }
 
 // enter notes a read in a stripe. mu is held.
@@ -178,13 +195,15 @@ func (s *Stream) Fetch(size int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.enter(0, false)
-	return s.file.cache.cfg.ReadAhead >= 0 && s.begin(0, size, needed)
+	return s.file.cache.cfg.ReadAhead >= 0 && s.begin(0, 0, size, needed)
 }
 
-// begin fetches a stripe up to the file's size, unless the stream has it. A fetch that got nothing is tried again only with a higher urge. mu is held.
-func (s *Stream) begin(stripe uint32, size int64, u urge) bool {
-	c, l := s.file.cache, s.file.stripes.Layout
-	n := min(l.StripeSize(), size-int64(stripe)*l.StripeSize())
+// begin fetches a stripe's bytes from the file's offset first up to its size, unless the stream has it. A fetch that got nothing is tried again only with a higher urge. mu is held.
+func (s *Stream) begin(stripe uint32, first, size int64, u urge) bool {
+	c, l := s.file.cache, s.file.layout
+	start := int64(stripe) * l.StripeSize()
+	in := max(first-start, 0)
+	n := min(l.StripeSize(), size-start) - in
 	if a := s.find(stripe); a != nil && a.urge < u && a.failed() {
 		s.remove(a)
 	}
@@ -195,7 +214,7 @@ func (s *Stream) begin(stripe uint32, size int64, u urge) bool {
 	a.task.Begin(c.cfg.Work.Ctx, c.cfg.Targets.WriteBack().ID)
 	s.stripe = append(s.stripe, a)
 	idle := max(leastIdle, s.took)
-	c.cfg.Work.Go(func() { s.fetch(a, int(n), idle) })
+	c.cfg.Work.Go(func() { s.fetch(a, in, int(n), idle) })
 	return true
 }
 
@@ -210,11 +229,11 @@ func (a *ahead) failed() bool {
 }
 
 // fetch gets the bytes of a. For their memory it evicts stripes that their streams have passed, and as a last resort those of streams that are idle for so long.
-func (s *Stream) fetch(a *ahead, n int, idle time.Duration) {
+func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 	c := s.file.cache
 	ctx, done := c.cfg.Work.Call(&a.task)
 	defer done()
-	r := s.file.stripes.ReadAhead(ctx, a.stripe, n, func(need int64) *semaphore.Weighted {
+	r := s.file.Stripes().ReadAhead(ctx, a.stripe, in, n, func(need int64) *semaphore.Weighted {
 		for mem := &c.cfg.Memory; ; {
 			switch {
 			case mem.AheadShare.TryAcquire(need):

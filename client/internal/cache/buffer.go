@@ -48,7 +48,7 @@ func (f *File) newBuffer(stripe uint32) *Buffer {
 	b := buffers.Get().(*Buffer)
 	f.lastSerial++
 	*b = Buffer{file: f, Buffer: b.Buffer, serial: f.lastSerial}
-	b.Reuse(f.stripes.Layout, stripe)
+	b.Reuse(f.layout, stripe)
 	return b
 }
 

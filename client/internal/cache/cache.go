@@ -90,7 +90,7 @@ func (c *Cache) retryOldest() {
 
 // dropOldestRefused drops the stripe that was refused first of those that no program relies on and that are not apart, and reports whether there was one.
 func (c *Cache) dropOldestRefused() bool {
-	return c.withOldest(func(b *Buffer) bool { return !b.file.stripes.Owed.Load() && !b.apart.Load() }, func(f *File, b *Buffer) {
+	return c.withOldest(func(b *Buffer) bool { return !b.file.Stripes().Owed.Load() && !b.apart.Load() }, func(f *File, b *Buffer) {
 		if b.resting {
 			f.dropRefused(b)
 		}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/internal/trace"
@@ -27,7 +28,8 @@ type Owner interface {
 // The callers of all other methods hold it. Put and Await release it while they wait.
 type File struct {
 	cache   *Cache
-	stripes *stripeio.Object
+	stripes atomic.Pointer[stripeio.Object]
+	layout  rfs.Layout
 	owner   Owner
 	gen     atomic.Uint64 // raised when the bytes that were read ahead become void
 
@@ -49,8 +51,16 @@ type File struct {
 
 // NewFile returns the empty cache of a file. mu is the owner's lock.
 func (c *Cache) NewFile(stripes *stripeio.Object, owner Owner, mu *sync.Mutex) *File {
-	return &File{cache: c, stripes: stripes, owner: owner, mu: mu, change: sync.Cond{L: mu}, dirty: map[uint32]*Buffer{}, inFlight: map[uint32]*Buffer{}}
+	f := &File{cache: c, layout: stripes.Layout, owner: owner, mu: mu, change: sync.Cond{L: mu}, dirty: map[uint32]*Buffer{}, inFlight: map[uint32]*Buffer{}}
+	f.stripes.Store(stripes)
+	return f
 }
+
+// Stripes returns the object to which the file's bytes go. It needs no lock.
+func (f *File) Stripes() *stripeio.Object { return f.stripes.Load() }
+
+// SetStripes replaces the object of a file that has no buffer.
+func (f *File) SetStripes(o *stripeio.Object) { f.stripes.Store(o) }
 
 // Err returns why the file takes no more bytes, or nil.
 func (f *File) Err() error { return f.err }
@@ -58,7 +68,7 @@ func (f *File) Err() error { return f.err }
 // Fail sets Err, unless it is set, and ends all waits.
 func (f *File) Fail(err error) {
 	if f.err == nil {
-		f.err = fmt.Errorf("file %v: %w", f.stripes.ID, err)
+		f.err = fmt.Errorf("file %v: %w", f.Stripes().File, err)
 	}
 	f.change.Broadcast()
 }
@@ -161,7 +171,7 @@ func (f *File) wait(ctx context.Context, ok func() bool) error {
 	if ok() {
 		return nil
 	}
-	defer trace.WaitFor(ctx, &f.stripes.WriteBack.Work).End()
+	defer trace.WaitFor(ctx, &f.Stripes().WriteBack.Work).End()
 	stop := context.AfterFunc(ctx, func() {
 		f.mu.Lock()
 		f.change.Broadcast()

@@ -209,7 +209,7 @@ func TestRecallOfRefusedBytes(t *testing.T) {
 	for _, owed := range []bool{false, true} {
 		story(t, func(t *testing.T, _ *Cache, o *owner) {
 			o.put(0, 0, "refused")
-			o.stripes.Owed.Store(owed)
+			o.Stripes().Owed.Store(owed)
 			o.do(func() { o.shared = true; o.Recalled(true) })
 			given := o.run(o.GiveAway)
 			for _, wait := range []time.Duration{4 * time.Second, 2 * time.Second} {

@@ -101,7 +101,7 @@ func (c *Cache) makeRoom() bool {
 	if c.trying.Load() > 0 && c.cfg.Targets.WindowFull() {
 		return true
 	}
-	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.apart.Load() || b.file.stripes.Delayed(b.Stripe, &b.delayed) }) > 0
+	return c.launchOlder(time.Now().Add(time.Hour), 1, func(b *Buffer) bool { return b.apart.Load() || b.file.Stripes().Delayed(b.Stripe, &b.delayed) }) > 0
 }
 
 // A stall wakes the writers that wait for memory when no try is under way that could free some.

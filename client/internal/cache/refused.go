@@ -66,7 +66,7 @@ func (f *File) refused() (first *Buffer) {
 // Refusal returns why the targets do not have bytes that the file took, or nil.
 func (f *File) Refusal() error {
 	if b := f.refused(); b != nil {
-		return fmt.Errorf("write stripe %d of %v: %w", b.Stripe, f.stripes.ID, b.err)
+		return fmt.Errorf("write stripe %d of %v: %w", b.Stripe, f.Stripes().File, b.err)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (f *File) Refusal() error {
 func (f *File) keepRefused(b *Buffer) {
 	if b.lastRefused == 0 {
 		f.refusedCount++
-		f.cache.cfg.Logger.Warn("bytes of a file were refused: they are kept, and tried again", "inode", f.stripes.ID, "stripe", b.Stripe, "err", b.err)
+		f.cache.cfg.Logger.Warn("bytes of a file were refused: they are kept, and tried again", "inode", f.Stripes().File, "stripe", b.Stripe, "err", b.err)
 	}
 	b.lastRefused, b.resting = b.lastTry, true
 	f.cache.setApart(b, b.Memory()) // else the stripes of all streams would have to fit the fixed budget, or be dropped
@@ -101,10 +101,10 @@ func (f *File) unlistRefused(b *Buffer) bool {
 
 // dropRefused drops the refused bytes of b. All handles of the file report it.
 func (f *File) dropRefused(b *Buffer) {
-	f.Lost.Note(fmt.Errorf("bytes of stripe %d of %v are lost: %w", b.Stripe, f.stripes.ID, b.err))
+	f.Lost.Note(fmt.Errorf("bytes of stripe %d of %v are lost: %w", b.Stripe, f.Stripes().File, b.err))
 	f.Lost.Unsynced = f.Lost.Last
 	f.cache.cfg.Counts.Lost.Inc()
-	f.cache.cfg.Logger.Error("write-back failed: the bytes are lost", "inode", f.stripes.ID, "stripe", b.Stripe, "err", b.err)
+	f.cache.cfg.Logger.Error("write-back failed: the bytes are lost", "inode", f.Stripes().File, "stripe", b.Stripe, "err", b.err)
 	f.unlistRefused(b)
 	f.endFlight(b)
 	f.change.Broadcast()
@@ -141,7 +141,7 @@ func (f *File) GiveAway(ctx context.Context) error {
 func (f *File) mustWait() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	over := !time.Now().Before(f.keepUntil) && !f.stripes.Owed.Load()
+	over := !time.Now().Before(f.keepUntil) && !f.Stripes().Owed.Load()
 	if f.refused() == nil || over && f.owner.Alone() {
 		return false
 	}

@@ -21,7 +21,7 @@ func (f *File) beginStripe(ctx context.Context, stripe uint32) {
 	if !raised {
 		f.mu.Unlock()
 		ctx, done := c.cfg.Work.Call(ctx)
-		turn = c.awaitTurn(ctx, whole, f.stripes.Beside(stripe))
+		turn = c.awaitTurn(ctx, whole, f.Stripes().Beside(stripe))
 		done()
 		f.mu.Lock()
 	}
@@ -43,7 +43,7 @@ func (f *File) beginStripe(ctx context.Context, stripe uint32) {
 
 // stripeMemory returns the memory of a full buffer.
 func (f *File) stripeMemory() int64 {
-	return int64(f.stripes.Layout.K) * stripebuf.ClassSize(f.stripes.Layout.Unit)
+	return int64(f.layout.K) * stripebuf.ClassSize(f.layout.Unit)
 }
 
 // raise adds n bytes of Memory.Streams to the limit of Memory.Dirty, and reports whether these were free. A negative n gives them back.

@@ -81,7 +81,7 @@ func TestRefusedStreamsStayApart(t *testing.T) {
 		for range 16 {
 			o.land(rfs.ErrNoSpace)
 		}
-		other := open(t, c, o.stripes.Layout)
+		other := open(t, c, o.layout)
 		if wrote := other.put(0, 0, half); len(wrote) == 0 || <-wrote != nil || o.Lost.Count > 0 {
 			t.Fatalf("another file got no memory, or %d stripes were dropped for it", o.Lost.Count)
 		}
@@ -152,7 +152,7 @@ func newReaders(t *testing.T, o *owner, n int) (all []*reader) {
 func (r *reader) read() bool {
 	r.Advance(r.off, stripeSize/4, 100*stripeSize, true)
 	synctest.Wait()
-	stripe, in := r.file.stripes.Layout.Stripe(r.off)
+	stripe, in := r.file.layout.Stripe(r.off)
 	r.off += stripeSize / 4
 	hit, _ := r.Read(r.t.Context(), stripe, in, make([]byte, stripeSize/4), nil, func() (stripeio.Expected, bool) { return stripeio.Expected{}, true })
 	return hit

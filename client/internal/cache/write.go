@@ -16,7 +16,7 @@ type Manner struct {
 // Put copies the part of p that belongs to shard i into the stripe's buffer, and returns that, or nil if p has no such part. p begins at offset in of the
 // stripe. The caller then calls Keep of the buffer, or adds it to its Waits.
 func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int64, how Manner) (*Buffer, error) {
-	off, end := stripebuf.ShardRange(f.stripes.Layout, in, len(p), i)
+	off, end := stripebuf.ShardRange(f.layout, in, len(p), i)
 	if off == end {
 		return nil, nil
 	}
@@ -40,7 +40,7 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 		}
 		if !b.listed {
 			b.listed, b.pins, b.dirtySince = true, 1, time.Now()
-			f.stripes.WillSend(stripe)
+			f.Stripes().WillSend(stripe)
 			f.cache.dirty.push(b)
 		}
 		if b.queued && f.inFlight[stripe] == nil { // it was launched during the copy
@@ -93,18 +93,18 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 		if s.Has(off, end) {
 			return b, nil
 		}
-		base, size := s.Room(off, end, f.stripes.Layout.Unit, how.Long)
+		base, size := s.Room(off, end, f.layout.Unit, how.Long)
 		f.cache.setApart(b, min(b.Memory()+int64(size), f.stripeMemory()))
 		buf, ok := f.cache.TryMemory(int(size))
 		var err error
 		if !ok {
 			f.mu.Unlock()
-			buf, err = f.cache.Memory(ctx, f.stripes, stripe, int(size))
+			buf, err = f.cache.Memory(ctx, f.Stripes(), stripe, int(size))
 			f.mu.Lock()
 			// Another goroutine may have launched the buffer meanwhile, or given it memory.
 			if ok = err == nil && f.dirty[stripe] == b && !b.copying && f.err == nil; ok {
 				s = &b.Shards[i]
-				base2, size2 := s.Room(off, end, f.stripes.Layout.Unit, how.Long)
+				base2, size2 := s.Room(off, end, f.layout.Unit, how.Long)
 				ok = base2 == base && size2 == size
 			}
 		}

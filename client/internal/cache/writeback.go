@@ -45,7 +45,7 @@ func (f *File) fly(b *Buffer) {
 // Land ends a try to write b.
 func (f *File) Land(b *Buffer, err error) {
 	c := f.cache
-	f.stripes.NoteWriteBack(err)
+	f.Stripes().NoteWriteBack(err)
 	f.mu.Lock()
 	f.Invalidate() // bytes that were read ahead are older than these
 	again := b.err != nil && err == nil
@@ -57,7 +57,7 @@ func (f *File) Land(b *Buffer, err error) {
 		f.endFlight(b)
 	case errors.Is(err, rfs.ErrSessionLost): // the client is about to hear of that, and then saves the bytes for its next session
 		f.keepRefused(b)
-	case !f.owner.Keeps(b) && !f.stripes.Owed.Load() && (f.recallsWaiting == 0 || !time.Now().Before(f.keepUntil)): // other clients may have written there since
+	case !f.owner.Keeps(b) && !f.Stripes().Owed.Load() && (f.recallsWaiting == 0 || !time.Now().Before(f.keepUntil)): // other clients may have written there since
 		f.dropRefused(b)
 	default:
 		f.keepRefused(b)

@@ -18,6 +18,7 @@ import (
 type Object struct {
 	ts     *Targets
 	ID     rfs.InodeID
+	File   rfs.InodeID // whose own object it is, if that is known; else ID
 	Layout rfs.Layout
 
 	// Owed says that close(2) has returned before the targets had the bytes. Targets then take them from their reserves (wire.FlagOwed).
@@ -38,9 +39,16 @@ type Object struct {
 
 // Object returns a new object, to which nothing was sent.
 func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
-	o := &Object{ts: ts, ID: id, Layout: l, touched: Changes{}}
+	o := &Object{ts: ts, ID: id, File: id, Layout: l, touched: Changes{}}
 	o.WriteBack.BeginIn(ts.work.Ctx, ts.WriteBack())
 	return o
+}
+
+// Successor returns the object that takes the place of o in its file. The next SYNC covers both.
+func (o *Object) Successor(id rfs.InodeID) *Object {
+	next := o.ts.Object(id, o.Layout)
+	next.File, next.touched = o.File, o.TakeTouched()
+	return next
 }
 
 // Stripes returns how many stripes, from the first on, targets may have got bytes of.

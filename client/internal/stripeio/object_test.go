@@ -202,12 +202,12 @@ func TestReadAheadDoesNotWait(t *testing.T) {
 		}
 		return nil
 	}
-	first := o.ReadAhead(t.Context(), 0, stripeSize, take)
-	if o.ReadAhead(t.Context(), 0, 4096, take) != nil {
+	first := o.ReadAhead(t.Context(), 0, 0, stripeSize, take)
+	if o.ReadAhead(t.Context(), 0, 0, 4096, take) != nil {
 		t.Fatal("a fetch got more memory than the share has")
 	}
 	first.Free()
-	r := o.ReadAhead(t.Context(), 0, 4096, take)
+	r := o.ReadAhead(t.Context(), 0, 0, 4096, take)
 	defer r.Free()
 	if !r.Read(100, got, Expected{}, nil) || !bytes.Equal(got, want[100:1100]) || r.Read(4000, got, Expected{}, nil) {
 		t.Error("the fetch has other bytes than its first 4096")

@@ -44,6 +44,9 @@ func (o *Object) NewPages() *Pages {
 	return pg
 }
 
+// Object returns the object whose targets keep the notes.
+func (pg *Pages) Object() *Object { return pg.obj }
+
 // mark makes r one of the READs for the pages. pg may be nil.
 func (pg *Pages) mark(r *wire.Read) {
 	if pg == nil {

@@ -58,10 +58,10 @@ func (o *Object) readByArena(ctx context.Context, stripe uint32, in int64, p []b
 	return nil
 }
 
-// ReadAhead fetches the first n bytes of a stripe, or returns nil. take acquires their memory and returns the share that gave it, or nil.
+// ReadAhead fetches n bytes from offset in of a stripe, or returns nil. take acquires their memory and returns the share that gave it, or nil.
 // ReadAhead never waits for memory: the readers that could free some may be waiting for this fetch.
-func (o *Object) ReadAhead(ctx context.Context, stripe uint32, n int, take func(bytes int64) *semaphore.Weighted) *Fetch {
-	r, need := o.newFetch(stripe, 0, n)
+func (o *Object) ReadAhead(ctx context.Context, stripe uint32, in int64, n int, take func(bytes int64) *semaphore.Weighted) *Fetch {
+	r, need := o.newFetch(stripe, in, n)
 	share := take(need)
 	ok := share != nil
 	if ok {

@@ -32,17 +32,17 @@ const (
 
 // A Copy is a committed version that the targets may not have flushed.
 type Copy struct {
-	ID      rfs.InodeID
-	Files   []rfs.InodeID // of a pack
-	layout  rfs.Layout
-	stripe  uint32
-	kind    wire.Kind
-	w       rfs.ShardSet
-	tag     rfs.Tag
-	change  change
-	at      time.Time
-	segs    []wire.Segment // of a Full version: one for each data shard with bytes
-	payload []byte
+	ID, File rfs.InodeID   // as in Object
+	Files    []rfs.InodeID // of a pack
+	layout   rfs.Layout
+	stripe   uint32
+	kind     wire.Kind
+	w        rfs.ShardSet
+	tag      rfs.Tag
+	change   change
+	at       time.Time
+	segs     []wire.Segment // of a Full version: one for each data shard with bytes
+	payload  []byte
 }
 
 func (c *Copy) size() int64 { return int64(len(c.payload)) + copyOverhead }
@@ -80,7 +80,7 @@ func (w *version) keepCopy(files []rfs.InodeID) {
 	if crowded && n > int(l.K)*int(l.Cell) {
 		return
 	}
-	c := &Copy{ID: w.obj.ID, Files: files, layout: l, stripe: w.stripe, kind: w.kind, w: w.w, tag: w.core.tag, change: w.change, at: time.Now(), payload: make([]byte, 0, n)}
+	c := &Copy{ID: w.obj.ID, File: w.obj.File, Files: files, layout: l, stripe: w.stripe, kind: w.kind, w: w.w, tag: w.core.tag, change: w.change, at: time.Now(), payload: make([]byte, 0, n)}
 	for i := range parts {
 		if p := &parts[i]; p.view.n > 0 {
 			c.payload = append(c.payload, p.view.Bytes()...)

@@ -44,6 +44,22 @@ func (o *Object) WriteAs(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, 
 	return w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) })
 }
 
+// WriteDurably is WriteAs that returns when the stripe has a durable version. It fails with ErrLost or ErrAbsent if the targets have lost this one.
+func (o *Object) WriteDurably(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, above func() error) error {
+	o.tagged(b.Stripe, o.ts.Tag())
+	apart := o.ts.Object(o.ID, o.Layout) // the losses of the file's other writes do not count
+	err := apart.WriteAs(ctx, b, tag, above)
+	if o.tagged(b.Stripe, rfs.Tag{HLC: apart.UnreportedClock()}); err != nil {
+		return err
+	}
+	o.ts.PushCommits(ctx)
+	apart.TouchStripe(b.Stripe)
+	if err := o.ts.Sync(ctx, o.Layout, apart.TakeTouched()); err != nil {
+		return err
+	}
+	return o.Read(ctx, b.Stripe, 0, make([]byte, 1), Expected{Unsure: 1, End: 1}, nil) // another client may have written it, before a loss
+}
+
 // sendFull waits for the send window, makes w the Full version of b, and calls send.
 func (w *version) sendFull(ctx context.Context, b *stripebuf.Buffer, all bool, send func() error) error {
 	return w.inTurn(ctx, writeSet(b, all), func() error {

@@ -432,6 +432,7 @@ func (c *Cache) makeHere(cmd *metapb.Command, op attr.Creation) (res attr.OpenRe
 
 // removeHere carries out an Unlink in a delegated directory. It removes linked files whose groups are delegated, too, and empty directories that
 // the session has for itself. The report must not wait for a recall from other readers: their answers may stand behind reports that wait for this session.
+// The top of an account may have snapshots, of which only the service knows.
 func (c *Cache) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	op := cmd.GetUnlink()
 	c.mu.Lock()
@@ -441,7 +442,7 @@ func (c *Cache) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 		return a, false
 	}
 	at, in := c.attr(f.attr.Inode)
-	if at == nil || in.shared || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() || at.IsDir() && (at.Size > 0 || in.joint != nil) {
+	if at == nil || in.shared || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() || at.IsDir() && (at.Size > 0 || in.joint != nil || at.Account == at.Inode) {
 		return a, false
 	}
 	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })

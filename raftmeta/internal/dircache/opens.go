@@ -87,4 +87,13 @@ func (c *Cache) endOpen(ino rfs.InodeID, rep *metapb.Response, err error) {
 	if err != nil {
 		uncount(c.opens.told, ino)
 	}
+	if a := rep.GetAttr(); a.GetShared() != nil { // the open may have given the file a new object
+		p := spot{inode: rfs.InodeID(a.GetInode())}
+		if f := c.files[p.inode]; f != nil && f.attr.Shared != attr.SharedFromPB(a.GetShared()) {
+			c.forget(p)
+		}
+		if c.asking > 0 {
+			c.changed[p] = struct{}{}
+		}
+	}
 }

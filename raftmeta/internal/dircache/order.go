@@ -36,6 +36,25 @@ func (c *Cache) commandOnce(ctx context.Context, cmd *metapb.Command) (*metapb.R
 	})
 }
 
+// Insist is Command that ends only with an answer or with ctx, which must last as long as the session.
+func (c *Cache) Insist(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
+	defer c.change(cmd)()
+	if err := c.Bind(ctx, cmd); err != nil {
+		return nil, err
+	}
+	return c.service.Retry(ctx, cmd)
+}
+
+// Publish returns when the service knows all changes of a file. Its opens and commits go there from now on, also if this session made it.
+func (c *Cache) Publish(ctx context.Context, ino rfs.InodeID) error {
+	c.mu.Lock()
+	if f := c.files[ino]; f != nil {
+		f.private = false
+	}
+	c.mu.Unlock()
+	return c.backlog.Flush(ctx, ino)
+}
+
 // Bind gives cmd the session's number, and waits until the service knows the earlier changes that cmd depends
 // on.
 func (c *Cache) Bind(ctx context.Context, cmd *metapb.Command) error {
@@ -61,7 +80,7 @@ func (c *Cache) Bind(ctx context.Context, cmd *metapb.Command) error {
 func isVisible(cmd *metapb.Command) bool {
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_Create, *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Unlink, *metapb.Command_Rename,
-		*metapb.Command_Setattr, *metapb.Command_Setxattr, *metapb.Command_Removexattr, *metapb.Command_ReserveAppend:
+		*metapb.Command_Setattr, *metapb.Command_Setxattr, *metapb.Command_Removexattr, *metapb.Command_ReserveAppend, *metapb.Command_Clone:
 		return true
 	case *metapb.Command_Open: // a file whose writer dies gets a new mtime
 		return attr.OpenMode(op.Open.GetMode())&attr.OpenWrite != 0

@@ -80,7 +80,7 @@ func (t *term) sweep(o state.OrphanTrim) error {
 	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(o.Layout, from, cut.Reach()) }
 	err := t.each(o.Layout.Pool, slots, func(m *placement.Map, id rfs.TargetID) error {
 		hdr := wire.AppendTagRequest(nil, &wire.TagRequest{
-			Common: wire.Common{Target: id, Key: rfs.ShardKey{Inode: o.Inode, Stripe: from}, Pool: o.Layout.Pool}, Tag: o.Tag,
+			Common: wire.Common{Target: id, Key: rfs.ShardKey{Inode: o.Object, Stripe: from}, Pool: o.Layout.Pool}, Tag: o.Tag,
 		})
 		if _, err := t.call(m, id, wire.OpTrim, hdr); err != nil {
 			return err

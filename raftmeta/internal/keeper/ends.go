@@ -102,7 +102,7 @@ func (s *Sizes) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, er
 	if !missing {
 		return 0, err
 	}
-	to, err := toLeader(m, p, sl, a.Inode, last, wire.FlagMissing)
+	to, err := toLeader(m, p, sl, a.Object(), last, wire.FlagMissing)
 	if err != nil {
 		return 0, err
 	}
@@ -127,7 +127,7 @@ func (s *Sizes) settleTail(m *placement.Map, a *attr.Attr, end, n int64) (last u
 	first, _ := a.Layout.Stripe(a.Size)
 	last, _ = a.Layout.Stripe(end - 1)
 	for at := max(int64(first), int64(last)+1-n); at <= int64(last) && err == nil; at++ {
-		err = s.settle(m, a.Inode, a.Layout, uint32(at))
+		err = s.settle(m, a.Object(), a.Layout, uint32(at))
 	}
 	return last, err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
@@ -22,6 +23,8 @@ type Leader interface {
 	Execute(context.Context, *metapb.Command) *metapb.Response
 	// RecallAndExecute first recalls the delegations that are in the command's way. The answer is "pending" if their clients are slow.
 	RecallAndExecute(context.Context, *metapb.Command) *metapb.Response
+	// Recall asks for grants of an inode that the state had at an index. It does not wait.
+	Recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64)
 }
 
 // Config is what a Keeper needs. It has no defaults: replica.Options documents the fields of the same names.
@@ -32,9 +35,9 @@ type Config struct {
 	Log       *slog.Logger
 	Crowded   func() bool // reports whether the disks of the replicas are nearly full
 
-	TargetLease, RebuildAfter, PackRest time.Duration
-	NoBalance                           bool
-	CleanRate                           int
+	SessionLease, TargetLease, RebuildAfter, PackRest time.Duration
+	NoBalance                                         bool
+	CleanRate                                         int
 }
 
 // Keeper has the chores of one leadership. Any goroutine may call its methods and those of its parts.
@@ -64,11 +67,12 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	k.Reach = newReach(t, k.Targets)
 	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
 	k.Trash = &Trash{term: t, targets: k.Targets}
-	age := &ager{term: t}
+	age, drain := &ager{term: t}, &drainer{term: t}
 	purge := &purger{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
 	for _, pass := range []func() rest{
 		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, t.noteNames,
 		purge.pass, age.pass, k.Trash.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead,
+		drain.pass, t.syncSnapshots, t.tendSnapshots,
 	} {
 		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
 	}

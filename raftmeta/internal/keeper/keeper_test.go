@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -87,6 +88,8 @@ func (r *rig) Execute(_ context.Context, cmd *metapb.Command) (rep *metapb.Respo
 func (r *rig) RecallAndExecute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	return r.Execute(ctx, cmd)
 }
+
+func (*rig) Recall(grant.Kind, rfs.InodeID, []state.Grant, uint64) {} // no test here has a session that writes
 
 func (r *rig) must(cmd *metapb.Command) *metapb.Response {
 	r.t.Helper()

@@ -92,14 +92,14 @@ func (s *Sizes) pass() rest {
 // recoverAlike recovers the sizes of files of one layout, in ascending order. While a truncation is not finished, the targets
 // may have bytes beyond the size that do not count. Such a file keeps its size, as does one that became shorter meanwhile.
 func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
-	before := map[rfs.InodeID]*attr.Attr{}
+	before, objects := map[rfs.InodeID]*attr.Attr{}, map[rfs.InodeID]rfs.InodeID{} // the targets know the files by their objects
 	for _, ino := range inodes {
 		a, err := s.certainAttr(ino)
 		if err != nil {
 			return err
 		}
 		if a != nil {
-			before[ino] = a
+			before[a.Object()], objects[ino] = a, a.Object()
 		}
 	}
 	ends, unsettled, err := s.longer(layout, before)
@@ -107,12 +107,13 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 		return err
 	}
 	return parallel.Each(inodes, sizesParallel, func(ino rfs.InodeID) error {
-		if err := unsettled[ino]; err != nil {
+		object := objects[ino]
+		if err := unsettled[object]; err != nil {
 			return err
 		}
-		end := ends[ino]
+		end := ends[object]
 		if end > 0 {
-			if a, err := s.certainAttr(ino); err != nil || a == nil || a.Size < before[ino].Size {
+			if a, err := s.certainAttr(ino); err != nil || a == nil || a.Size < before[object].Size {
 				end = 0
 			}
 		}

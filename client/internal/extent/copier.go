@@ -1,0 +1,91 @@
+package extent
+
+import (
+	"context"
+	"errors"
+
+	"golang.org/x/sync/semaphore"
+
+	"rfs"
+	"rfs/client/internal/cache"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
+)
+
+// A Copier copies the stripes that a client is about to change. Its methods may be called from any goroutine that holds no file's lock.
+//
+// Several clients may copy a stripe at once, and one may be late. All write the same bytes with the same tag, which is below those of all
+// changes. So the copy takes effect once, and covers no change.
+type Copier struct {
+	targets *stripeio.Targets
+	cache   *cache.Cache
+	memory  *semaphore.Weighted // bounds the copies under way, so that each gets the buffers of all its shards
+	room    int64
+}
+
+// NewCopier returns a Copier whose copies take so many bytes of the cache's memory at most, or one stripe.
+func NewCopier(ts *stripeio.Targets, c *cache.Cache, memory int64) *Copier {
+	return &Copier{ts, c, semaphore.NewWeighted(memory), memory}
+}
+
+// Copy writes the first n bytes of a stripe to a file's own object, and returns when they are durable there. read gives the bytes, and whether they have to
+// be stored. still fails if the stripe does not need the copy any more, and that ends it.
+func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, n int64, read func(p []byte) (bool, error), still func() error) error {
+	share := min(own.Layout.StripeSize(), c.room)
+	if err := work.Acquire(ctx, c.memory, share); err != nil {
+		return err
+	}
+	defer c.memory.Release(share)
+	p := make([]byte, n) // once for each stripe and snapshot
+	if needed, err := read(p); !needed || err != nil {
+		return err
+	}
+	b, err := c.buffer(ctx, own, stripe, p)
+	defer b.Release()
+	if err != nil {
+		return err
+	}
+	for try := uint64(0); ; try++ { // targets that have lost a copy may still remember its tag
+		err := own.WriteDurably(ctx, b, copyTag(own.ID, stripe, try), still)
+		if !errors.Is(err, stripeio.ErrLost) && !errors.Is(err, stripeio.ErrAbsent) {
+			return err
+		}
+		if err := still(); err != nil {
+			return err
+		}
+	}
+}
+
+// buffer returns a stripe's buffer with the bytes p. The caller releases it, also after an error.
+func (c *Copier) buffer(ctx context.Context, own *stripeio.Object, stripe uint32, p []byte) (b *stripebuf.Buffer, err error) {
+	b = stripebuf.New(own.Layout, stripe)
+	for i := range own.Layout.K {
+		n := own.Layout.ShardLen(i, int64(len(p)))
+		if n == 0 {
+			break
+		}
+		buf, ok := c.cache.TryMemory(int(n))
+		if !ok {
+			if buf, err = c.cache.Memory(ctx, own, stripe, int(n)); err != nil {
+				return b, err
+			}
+		}
+		stripebuf.CopyShard(own.Layout, buf.Bytes(), i, p, 0)
+		b.Shards[i].Fill(buf, n)
+	}
+	return b, nil
+}
+
+// copyTag returns the tag of a try to copy a stripe. Targets tell writes apart by session and Seq alone. These are a hash here, and no session or
+// copy from a pack has both upper bits.
+func copyTag(object rfs.InodeID, stripe uint32, try uint64) rfs.Tag {
+	h := uint64(0)
+	for _, v := range [...]uint64{uint64(object), uint64(stripe), try} { // splitmix64
+		h += v + 0x9e3779b97f4a7c15
+		h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
+		h = (h ^ h>>27) * 0x94d049bb133111eb
+		h ^= h >> 31
+	}
+	return rfs.Tag{HLC: 1 + try, Session: rfs.SessionID(3<<30 | h>>34), Seq: uint32(h)}
+}

@@ -1,0 +1,100 @@
+package extent
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"rfs"
+	"rfs/client/internal/cache"
+	"rfs/client/internal/stripeio"
+	"rfs/internal/zerocopy"
+	"rfs/raftmeta/attr"
+)
+
+// maxAhead is how many extents a handle reads ahead.
+const maxAhead = 64
+
+// A Reader reads the extents of one handle. Its methods may be called from any goroutine that holds no file's lock.
+//
+// Sealed bytes never change, so that they need no lease. But an object goes with its last reference, and then reads as zeros or as absent.
+// After such a result the caller checks that the file still has the extent.
+type Reader struct {
+	mu      sync.Mutex
+	streams []*stream // in the order of the file
+}
+
+// A stream is the read-ahead in one extent.
+type stream struct {
+	attr.Extent
+	stripes *stripeio.Object
+	ahead   cache.Stream
+}
+
+// Object returns the stripes that have an extent, of a file with the layout l.
+func Object(ts *stripeio.Targets, l rfs.Layout, x attr.Extent) *stripeio.Object {
+	return ts.Object(x.Object, x.Layout(l))
+}
+
+// Ahead begins to fetch the bytes from off to end of the extents, for a handle that reads in order. It drops the bytes of those that end before back.
+func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all []attr.Extent, back, off, end int64) {
+	all = all[:min(len(all), maxAhead)]
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.streams = slices.DeleteFunc(r.streams, func(s *stream) bool {
+		stays := s.End() > back && s.End() <= off || slices.Contains(all, s.Extent)
+		if !stays {
+			s.ahead.Drop()
+		}
+		return !stays
+	})
+	for _, x := range all {
+		i := slices.IndexFunc(r.streams, func(s *stream) bool { return s.Extent == x })
+		if i < 0 {
+			s := &stream{Extent: x, stripes: Object(ts, l, x)}
+			s.ahead.Init(c.NewFile(s.stripes, nil, new(sync.Mutex))) // nobody writes it, so that it needs no owner
+			i, r.streams = len(r.streams), append(r.streams, s)
+		}
+		want := x.Clip(off, end)
+		r.streams[i].ahead.Cover(x.At, x.At+x.Len, x.Clip(back, end).At, want.At, want.At+want.Len)
+	}
+}
+
+// Drop frees all that was read ahead.
+func (r *Reader) Drop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.streams {
+		s.ahead.Drop()
+	}
+	r.streams = nil
+}
+
+// find returns the stream that has a piece, or nil.
+func (r *Reader) find(x attr.Extent) *stream {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.streams {
+		if s.Clip(x.Off, x.End()) == x {
+			return s
+		}
+	}
+	return nil
+}
+
+// Read reads a piece of an extent that lies in one stripe of its object. p has its length.
+func (r *Reader) Read(ctx context.Context, ts *stripeio.Targets, l rfs.Layout, x attr.Extent, p []byte, to zerocopy.Dest) error {
+	stripe, in := l.Stripe(x.At)
+	var must stripeio.Expected
+	if x.Whole {
+		must = stripeio.Expected{Unsure: attr.MaxFileSize, End: attr.MaxFileSize}
+	}
+	s := r.find(x)
+	if s == nil {
+		return Object(ts, l, x).ReadZeroCopy(ctx, stripe, in, p, must, to)
+	}
+	if hit, err := s.ahead.Read(ctx, stripe, in, p, to.Loan, func() (stripeio.Expected, bool) { return must, true }); hit || err != nil {
+		return err
+	}
+	return s.stripes.ReadZeroCopy(ctx, stripe, in, p, must, to)
+}

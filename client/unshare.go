@@ -1,0 +1,111 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"rfs/client/internal/extent"
+	"rfs/internal/pause"
+	"rfs/internal/zerocopy"
+	"rfs/raftmeta/attr"
+)
+
+// unshare precedes each change of a stripe. If extents have bytes there, it copies the stripe to the file's own object, makes the copy durable, and has
+// the service drop the extents. io is held.
+func (ino *inode) unshare(ctx context.Context, stripe uint32) error {
+	size := ino.layout.StripeSize()
+	off := int64(stripe) * size
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	for s := &ino.shares; !s.IsOwn(off, off+size); {
+		if other := s.copying[stripe]; other != nil {
+			if err := pause.Unlocked(ctx, &ino.mu, other); err != nil {
+				return err
+			}
+			continue
+		}
+		if s.copying == nil {
+			s.copying = map[uint32]chan struct{}{}
+		}
+		done := make(chan struct{})
+		s.copying[stripe] = done
+		ino.mu.Unlock()
+		err := ino.copyStripe(ctx, stripe, off, off+size)
+		ino.mu.Lock()
+		delete(s.copying, stripe)
+		if close(done); err != nil && !errors.Is(err, errMoved) {
+			return fmt.Errorf("copy stripe %d of %v, which it shares: %w", stripe, ino.id, err)
+		}
+	}
+	return nil
+}
+
+// copyStripe is one try of unshare. It fails with errMoved if another client has been faster.
+func (ino *inode) copyStripe(ctx context.Context, stripe uint32, off, end int64) error {
+	fs, own := ino.fs, ino.stripes()
+	ctx, done := fs.work.Call(ctx)
+	defer done()
+	var all []attr.Extent
+	find := func() (err error) {
+		if all, err = ino.locate(ctx, nil, off, end); err == nil && len(all) == 0 {
+			ino.mu.Lock()
+			defer ino.mu.Unlock()
+			ino.shares.Cut(ino.shares.Shared, off, end) // also if the answer was of an older version
+			return errMoved
+		}
+		return err
+	}
+	still := func() error {
+		if _, err := ino.refresh(ctx); err != nil {
+			return err
+		}
+		return find()
+	}
+	if err := find(); err != nil {
+		return err
+	}
+	n := min(all[len(all)-1].End(), end) - off
+	if err := fs.copier.Copy(ctx, own, stripe, n, func(p []byte) (bool, error) { return ino.readToCopy(ctx, all, p, off) }, still); err != nil {
+		return err
+	}
+	a, err := fs.meta.Unshare(ctx, ino.id, own.ID, stripe)
+	if err != nil {
+		return err
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	ino.shares.Cut(a.Shared, off, end)
+	ino.buffers.Invalidate()
+	ino.adopt(&a)
+	return nil
+}
+
+// readToCopy reads the extents of a stripe that begins at off, and reports whether the targets must store the bytes. A hole stays one.
+func (ino *inode) readToCopy(ctx context.Context, all []attr.Extent, p []byte, off int64) (bool, error) {
+	err := ino.fs.untilPresent(ctx, func() error {
+		return ino.eachPiece(ctx, all, off, off+int64(len(p)), func(ctx context.Context, x attr.Extent) error {
+			if x.Object == 0 {
+				return nil
+			}
+			return ino.readExtent(ctx, new(extent.Reader), x, p[x.Off-off:x.End()-off], zerocopy.Dest{})
+		})
+	})
+	ino.mu.Lock()
+	filled := ino.filled.End
+	ino.mu.Unlock()
+	return off < filled || lastOf(p, 0) > 0, err
+}
+
+// unshareEnd precedes a truncation. All clients must copy the same bytes of a stripe, so that no truncation may take only some of its extents.
+func (ino *inode) unshareEnd(ctx context.Context, size int64) error {
+	stripe, in := ino.layout.Stripe(size)
+	if in == 0 {
+		return nil
+	}
+	all, err := ino.locate(ctx, nil, size, size-in+ino.layout.StripeSize())
+	if len(all) == 0 {
+		return err
+	}
+	return ino.unshare(ctx, stripe)
+}

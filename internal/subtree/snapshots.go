@@ -1,0 +1,104 @@
+package subtree
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"rfs"
+	"rfs/internal/pause"
+	"rfs/raftmeta/metapb"
+)
+
+// Snapshots returns the snapshots of the account that has the place, and the names that lead from the top of that account to the place's directory.
+func (p *Place) Snapshots(ctx context.Context) (set *metapb.SnapshotSet, way [][]byte, _ error) {
+	var all []*metapb.Snapshot
+	for op := (&metapb.ListSnapshots{}); ; op.After = all[len(all)-1].GetIndex() {
+		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: op}})
+		if err != nil {
+			return nil, nil, err
+		}
+		if set, all = rep.GetSnapshots(), append(all, rep.GetSnapshots().GetAll()...); !rep.GetMore() {
+			set.All = all
+			return set, rep.GetWay(), nil
+		}
+	}
+}
+
+// CreateSnapshot makes a snapshot of the account that begins at the place, and returns when it is durable. Without a name it gets that of its time.
+// It waits while the files of a new quota are counted. If ctx ends, the snapshot may still come.
+func (p *Place) CreateSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
+	var s *metapb.Snapshot
+	for wait := 2 * time.Millisecond; ; wait = min(wait*3/2, 250*time.Millisecond) {
+		var err error
+		if s == nil {
+			s, err = p.beginSnapshot(ctx, name)
+		} else {
+			s, err = p.progressOf(ctx, s)
+		}
+		if s.GetReady() || err != nil && !errors.Is(err, rfs.ErrWouldBlock) {
+			return s, err
+		}
+		if pause.For(ctx, wait); ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+func (p *Place) beginSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
+	rep, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_CreateSnapshot{CreateSnapshot: &metapb.CreateSnapshot{Name: []byte(name)}}})
+	return rep.GetSnapshot(), err
+}
+
+// ErrSnapshotFailed is wrapped by the error of a snapshot that had begun.
+var ErrSnapshotFailed = errors.New("the snapshot has failed")
+
+// progressOf returns a snapshot that has begun as it is now.
+func (p *Place) progressOf(ctx context.Context, s *metapb.Snapshot) (*metapb.Snapshot, error) {
+	set, _, err := p.Snapshots(ctx)
+	switch i := slices.IndexFunc(set.GetAll(), func(x *metapb.Snapshot) bool { return x.GetTag() == s.GetTag() }); {
+	case err != nil:
+		return nil, err
+	case i >= 0:
+		return set.GetAll()[i], nil
+	case bytes.Equal(set.GetFailed(), s.GetName()):
+		return nil, fmt.Errorf("%w: %s", ErrSnapshotFailed, set.GetFailure())
+	}
+	return nil, fmt.Errorf("%w: it was removed meanwhile", ErrSnapshotFailed)
+}
+
+// RemoveSnapshot removes a snapshot of the account that begins at the place. Its space comes back in the background.
+func (p *Place) RemoveSnapshot(ctx context.Context, name string) error {
+	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_RemoveSnapshot{RemoveSnapshot: &metapb.RemoveSnapshot{Name: []byte(name)}}})
+	return err
+}
+
+// SetSnapshotRule replaces the rule of the account that begins at the place.
+func (p *Place) SetSnapshotRule(ctx context.Context, rule *metapb.SnapshotRule) error {
+	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SnapshotRule{SnapshotRule: rule}})
+	return err
+}
+
+func (p *Place) changeItself(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+	if err := p.Itself(); err != nil {
+		return nil, err
+	}
+	return p.change(ctx, cmd)
+}
+
+// Diff calls page with each page of the differences below the place's directory between two snapshots. Without the second it compares with the present.
+// The differences come in no order.
+func (p *Place) Diff(ctx context.Context, from, to string, page func(*metapb.SubtreeReply) error) error {
+	for op := (&metapb.Diff{From: []byte(from), To: []byte(to)}); ; {
+		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Diff{Diff: op}})
+		if err == nil {
+			err = page(rep)
+		}
+		if op.Cursor = rep.GetNext(); err != nil || len(op.Cursor) == 0 {
+			return err
+		}
+	}
+}

@@ -1,0 +1,71 @@
+package attr
+
+import (
+	"cmp"
+
+	"rfs"
+	"rfs/raftmeta/metapb"
+)
+
+// An object is the stripes that targets keep under one number. A file writes to its own object, which at first has the number of its inode.
+// A snapshot or a clone seals that object: its bytes never change again, and it goes with its last reference. The file's next writer
+// gets a new object, and extents say which bytes still lie in sealed ones:
+//
+//	file         |   extent    |    own     |  extent   |  own  |
+//	sealed 17    |-------------|############|-----------|
+//	own 52                     |------------|           |-------|
+//
+// A stripe with extents has no bytes of its own. A client that changes it first copies it to the file's object, makes the copy durable, and has the
+// service drop these extents (metapb.Unshare). So a file never gains extents while its object stays the same.
+
+// Shared is the part of a file's attributes that says where its bytes lie. It is zero for a file that has always had the object of its own number.
+type Shared struct {
+	Object  rfs.InodeID // the file's own
+	Bytes   int64       // in extents
+	Version uint64      // counts the changes of the object and the extents
+}
+
+// Object returns the number under which targets keep the file's own stripes.
+func (a *Attr) Object() rfs.InodeID { return cmp.Or(a.Shared.Object, a.Inode) }
+
+// An Extent is bytes of a file that lie in a sealed object or in a pack.
+type Extent struct {
+	Off, Len int64 // in the file
+	Object   rfs.InodeID
+	Start    rfs.SlotID // of the object's layout, which is like the file's in all else
+	At       int64      // the offset in the object
+	Whole    bool       // the bytes have no holes, so that the targets must have them (Filled)
+}
+
+// End returns the offset in the file after the extent.
+func (x Extent) End() int64 { return x.Off + x.Len }
+
+// Clip returns the part of x from off to end. Its Len is not above 0 if there is none.
+func (x Extent) Clip(off, end int64) Extent {
+	off, end = max(off, x.Off), min(end, x.End())
+	x.Off, x.Len, x.At = off, end-off, x.At+off-x.Off
+	return x
+}
+
+// Layout returns the layout of the object, for a file with the layout l.
+func (x Extent) Layout(l rfs.Layout) rfs.Layout {
+	l.Start = x.Start
+	return l
+}
+
+// SharedToPB, SharedFromPB, ExtentToPB and ExtentFromPB convert to and from messages.
+func SharedToPB(s Shared) *metapb.Shared {
+	return &metapb.Shared{Object: uint64(s.Object), Bytes: s.Bytes, Version: s.Version}
+}
+
+func SharedFromPB(p *metapb.Shared) Shared {
+	return Shared{rfs.InodeID(p.GetObject()), p.GetBytes(), p.GetVersion()}
+}
+
+func ExtentToPB(x Extent) *metapb.Extent {
+	return &metapb.Extent{Offset: x.Off, Length: x.Len, Object: uint64(x.Object), Start: uint32(x.Start), At: x.At, Whole: x.Whole}
+}
+
+func ExtentFromPB(p *metapb.Extent) Extent {
+	return Extent{p.GetOffset(), p.GetLength(), rfs.InodeID(p.GetObject()), rfs.SlotID(p.GetStart()), p.GetAt(), p.GetWhole()}
+}

@@ -1,0 +1,217 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// The inodes in snapshots have numbers of their own (attr.InSnapshot), and never change. So the calls for them pass the delegations by, and the service
+// does not hear of their opens and locks. It refuses all commands on them.
+//
+//	DIR                  the top of an account
+//	DIR/.snapshots       DIR with attr.SnapshotsTag; it lists the snapshots
+//	DIR/.snapshots/NAME  DIR with the tag of that snapshot
+
+// snapshotTime is how long the kernel keeps names and attributes in a snapshot. It may show a removed one for so long.
+const snapshotTime = time.Second
+
+// reader answers the questions about names and inodes: dircache.Cache for the present, and snapshots.
+type reader interface {
+	Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
+	Getattr(ctx context.Context, ino rfs.InodeID, fresh bool) (attr.Attr, error)
+	Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
+	Readlink(ctx context.Context, ino rfs.InodeID) (string, error)
+	Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]byte, error)
+	Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, error)
+	Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error)
+	Query(ctx context.Context, ino rfs.InodeID, q *metapb.Query) (*metapb.Response, error)
+}
+
+func (c *Client) readerOf(ino rfs.InodeID) reader {
+	if attr.IsSnapshot(ino) {
+		return (*snapshots)(c)
+	}
+	return c.names
+}
+
+// snapshots is the client as a reader of snapshots.
+type snapshots Client
+
+func refused(st wire.Status) error { return metapb.Error(wire.OpMeta, st, nil) }
+
+// isSnapshotsDir reports whether a name may lead to snapshots.
+func isSnapshotsDir(name string) bool {
+	return name == attr.SnapshotsDir || name == attr.OtherSnapshotsDir
+}
+
+// enter looks up the directory of an account's snapshots. It exists while there are some.
+func (s *snapshots) enter(ctx context.Context, dir rfs.InodeID) (attr.Attr, error) {
+	if s.service.Has(placement.Version4) && !attr.IsSnapshot(dir) {
+		if a, err := s.Getattr(ctx, attr.InSnapshot(attr.SnapshotsTag, dir), false); a.Size > 0 || err != nil && !errors.Is(err, rfs.ErrStale) {
+			return a, err
+		}
+	}
+	return attr.Attr{}, refused(wire.StatusNotFound)
+}
+
+// list returns the snapshots that can be read of the account that begins at a directory.
+func (s *snapshots) list(ctx context.Context, top rfs.InodeID) ([]*metapb.Snapshot, error) {
+	rep, err := (*Client)(s).AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(top), Bytes: listingBytes, Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: &metapb.ListSnapshots{}}})
+	if set := rep.GetSnapshots(); set.GetAccount() == uint64(top) {
+		return slices.DeleteFunc(set.GetAll(), func(x *metapb.Snapshot) bool { return !x.GetReady() }), err
+	}
+	return nil, err
+}
+
+// Query sends a query, which has the inode's number in the present.
+func (s *snapshots) Query(ctx context.Context, id rfs.InodeID, q *metapb.Query) (*metapb.Response, error) {
+	q.Snapshot, _ = attr.SnapshotOf(id)
+	return s.service.Query(ctx, q, int(q.GetReaddir().GetBytes())*5/4)
+}
+
+// present returns the number that an inode has outside snapshots.
+func present(id rfs.InodeID) uint64 {
+	_, ino := attr.SnapshotOf(id)
+	return uint64(ino)
+}
+
+func isList(id rfs.InodeID) bool { return uint32(id.Shard()) == attr.SnapshotsTag }
+
+// attrIn returns the attributes in an answer about the snapshot that has an inode.
+func attrIn(id rfs.InodeID, p *metapb.Attr) attr.Attr {
+	a := attr.FromPB(p)
+	tag, _ := attr.SnapshotOf(id)
+	if a.Inode == cmp.Or(a.Account, rfs.RootInode) {
+		a.Parent = attr.InSnapshot(attr.SnapshotsTag, a.Inode)
+	} else if a.Parent != 0 {
+		a.Parent = attr.InSnapshot(tag, a.Parent)
+	}
+	a.Inode = attr.InSnapshot(tag, a.Inode)
+	return a
+}
+
+func (s *snapshots) Getattr(ctx context.Context, id rfs.InodeID, _ bool) (attr.Attr, error) {
+	if !isList(id) {
+		rep, err := s.Query(ctx, id, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: present(id)}}})
+		return attrIn(id, rep.GetAttr()), err
+	}
+	top, err := s.names.Getattr(ctx, rfs.InodeID(present(id)), false)
+	if err != nil || top.Inode != cmp.Or(top.Account, rfs.RootInode) {
+		return attr.Attr{}, cmp.Or(err, refused(wire.StatusStale))
+	}
+	all, err := s.list(ctx, top.Inode)
+	// Those who have come through the top may list it: the permissions of each snapshot decide further.
+	a := attr.Attr{
+		Inode: id, Parent: top.Inode, Account: top.Account, Mode: attr.TypeDir | 0o555, UID: top.UID, GID: top.GID,
+		Nlink: 2 + uint32(len(all)), Size: int64(len(all)), Plain: true, Btime: top.Btime,
+	}
+	for _, x := range all {
+		a.Atime, a.Mtime, a.Ctime = x.GetTime(), x.GetTime(), x.GetTime()
+	}
+	return a, err
+}
+
+func (s *snapshots) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
+	if !isList(dir) {
+		rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: present(dir), Name: []byte(name)}}})
+		return attrIn(dir, rep.GetAttr()), err
+	}
+	top := rfs.InodeID(present(dir))
+	all, err := s.list(ctx, top)
+	if i := slices.IndexFunc(all, func(x *metapb.Snapshot) bool { return string(x.GetName()) == name }); i >= 0 {
+		return s.Getattr(ctx, attr.InSnapshot(all[i].GetTag(), top), false)
+	}
+	return attr.Attr{}, cmp.Or(err, refused(wire.StatusNotFound))
+}
+
+// listingBytes bounds the entries of an answer. All snapshots of an account fit.
+const listingBytes = 128 << 10
+
+func (s *snapshots) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
+	if isList(dir) {
+		return s.readList(ctx, rfs.InodeID(present(dir)), cookie, limit, plus)
+	}
+	op := &metapb.Readdir{Inode: present(dir), Cookie: cookie, Limit: uint32(max(limit, 0)), Bytes: listingBytes}
+	rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Readdir{Readdir: op}})
+	out := make([]attr.DirEntry, len(rep.GetEntries()))
+	for i, e := range rep.GetEntries() {
+		a := attrIn(dir, e.GetAttr())
+		if out[i] = (attr.DirEntry{Name: string(e.GetName()), Inode: a.Inode, Type: e.GetType(), Cookie: e.GetCookie()}); plus {
+			out[i].Attr = &a
+		}
+	}
+	return out, rep.GetEof(), err
+}
+
+// readList lists snapshots, the oldest first. Their cookies follow from their Raft indexes.
+func (s *snapshots) readList(ctx context.Context, top rfs.InodeID, cookie uint64, limit int, plus bool) (out []attr.DirEntry, last bool, err error) {
+	const firstCookie = 16
+	all, err := s.list(ctx, top)
+	for _, x := range all {
+		e := attr.DirEntry{Name: string(x.GetName()), Inode: attr.InSnapshot(x.GetTag(), top), Type: attr.TypeDir, Cookie: firstCookie + x.GetIndex()}
+		if e.Cookie <= cookie {
+			continue
+		}
+		if limit > 0 && len(out) == limit {
+			return out, false, nil
+		}
+		if plus {
+			a, err := s.Getattr(ctx, e.Inode, false)
+			if errors.Is(err, rfs.ErrStale) { // it has just been removed
+				continue
+			} else if err != nil {
+				return nil, false, err
+			}
+			e.Attr = &a
+		}
+		out = append(out, e)
+	}
+	return out, true, err
+}
+
+func (s *snapshots) Readlink(ctx context.Context, id rfs.InodeID) (string, error) {
+	rep, err := s.Query(ctx, id, &metapb.Query{Op: &metapb.Query_Readlink{Readlink: &metapb.Readlink{Inode: present(id)}}})
+	return string(rep.GetValue()), err
+}
+
+func (s *snapshots) Getxattr(ctx context.Context, id rfs.InodeID, name string) ([]byte, error) {
+	if isList(id) {
+		return nil, refused(wire.StatusNoAttr)
+	}
+	rep, err := s.Query(ctx, id, &metapb.Query{Op: &metapb.Query_Getxattr{Getxattr: &metapb.Getxattr{Inode: present(id), Name: []byte(name)}}})
+	return rep.GetValue(), err
+}
+
+func (s *snapshots) Listxattr(ctx context.Context, id rfs.InodeID) (names []string, _ error) {
+	if isList(id) {
+		return nil, nil
+	}
+	rep, err := s.Query(ctx, id, &metapb.Query{Op: &metapb.Query_Listxattr{Listxattr: &metapb.Listxattr{Inode: present(id)}}})
+	for _, n := range rep.GetNames() {
+		names = append(names, string(n))
+	}
+	return names, err
+}
+
+func (s *snapshots) Open(ctx context.Context, id rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error) {
+	a, err := s.Getattr(ctx, id, false)
+	switch {
+	case err != nil:
+	case a.IsDir():
+		err = refused(wire.StatusIsDir)
+	case !a.IsRegular():
+		err = refused(wire.StatusInvalid)
+	case mode != attr.OpenRead:
+		err = refused(wire.StatusReadOnly)
+	}
+	return attr.OpenResult{Attr: a, Cache: attr.CacheRead}, err
+}

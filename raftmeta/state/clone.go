@@ -1,0 +1,112 @@
+package state
+
+import (
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// clones has the commands by which a client gives a file extents, and takes them away.
+type clones struct {
+	grants  *grants
+	catalog *catalog
+	extents *extents
+	pauses  *pauses
+	streams *streams
+}
+
+// cloneStep is how many extents a Clone takes from its source. They take some milliseconds.
+const cloneStep = 512
+
+// clone has a file share bytes of another. Where that cannot be, the answer is StatusUnsupported, and the client copies them.
+func (c *clones) clone(t *Tx, id rfs.SessionID, op *metapb.Clone) *metapb.Response {
+	from := t.reader
+	if tag := op.GetSnapshot(); tag != 0 {
+		m := c.catalog.momentOf(tag)
+		if m == nil {
+			return metapb.Refused(wire.StatusStale)
+		}
+		from = from.at(m)
+	}
+	src, err := from.node(rfs.InodeID(op.GetSource()))
+	t.fail(err)
+	n := t.readNode(rfs.InodeID(op.GetInode()))
+	switch {
+	case n == nil || src == nil:
+		return metapb.Refused(wire.StatusStale)
+	case !n.IsRegular() || !src.IsRegular() || op.GetFrom() < 0 || op.GetTo() < 0 || op.GetLength() < 0 || op.GetLength() > attr.MaxFileSize-op.GetTo():
+		return metapb.Refused(wire.StatusInvalid)
+	case !c.takesExtents(id, n) || src.Layout.Pool != n.Layout.Pool || from.moment == nil && src.Inode == n.Inode:
+		return metapb.Refused(wire.StatusUnsupported)
+	}
+	if from.moment == nil {
+		if no := c.pauses.awaitFile(t, src.Inode); no != nil {
+			return no
+		}
+	}
+	if src.Filled.Doubt { // only a reader finds its end
+		return metapb.Refused(wire.StatusUnsupported)
+	}
+	length := min(op.GetLength(), src.Size-op.GetFrom())
+	if length <= 0 {
+		return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+	}
+	all, upTo, err := from.content(src, op.GetFrom(), op.GetFrom()+length, cloneStep)
+	t.fail(err)
+	c.extents.seal(t, src)
+	c.share(t, n, src, all, attr.Range{From: op.GetFrom(), To: upTo}, op.GetTo())
+	return &metapb.Response{Attr: attr.ToPB(&n.Attr), Offset: upTo - op.GetFrom()}
+}
+
+// takesExtents reports whether a session alone knows where the bytes of a file lie, and the service knows their end.
+func (c *clones) takesExtents(id rfs.SessionID, n *Inode) bool {
+	only, _ := c.grants.users(n.Inode)
+	o := c.grants.opens[n.Inode][id]
+	return only == id && o != nil && o.cache == attr.CacheReadWrite && !c.grants.recovers(n.Inode) && n.Place.Pack == 0 && len(n.Trims) == 0 && n.Filled.Unsure == 0
+}
+
+// share puts the extents of a range of src into n, at an offset. n gets a new object, in which the copies of these stripes find no older bytes.
+func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, at int64) {
+	shift := at - of.From
+	end, whole := of.To+shift, at
+	c.extents.renew(t, n)
+	c.extents.cut(t, n, at, end)
+	for _, x := range all {
+		if x.Off += shift; x.Whole && x.Off == whole {
+			whole = x.End()
+		}
+		c.extents.add(t, n, x)
+	}
+	filled := n.Filled
+	n.Commit(&metapb.Commit{Size: end, Written: new(min(end-at, src.Size-src.Holes))})
+	if n.Filled = filled; at <= filled.End {
+		n.Filled.Last = 0
+		if whole < end || whole > filled.End {
+			n.Filled.End = whole
+		}
+		if last := src.Filled.Last; of.From < last && last+shift <= whole {
+			n.Filled.Last = last + shift
+		}
+	}
+	n.Mtime, n.Ctime = t.now, t.now
+	t.noteContent(n)
+	t.putNode(n)
+	c.streams.noteInode(t, unix.IN_MODIFY, n)
+}
+
+// unshare drops the extents of a stripe that a writer has copied.
+func (c *clones) unshare(t *Tx, id rfs.SessionID, op *metapb.Unshare) *metapb.Response {
+	n := t.readNode(rfs.InodeID(op.GetInode()))
+	if n == nil || n.Object() != rfs.InodeID(op.GetObject()) || !c.grants.opens[n.Inode][id].writes() {
+		return metapb.Refused(wire.StatusStale)
+	}
+	size := n.Layout.StripeSize()
+	c.extents.cut(t, n, int64(op.GetStripe())*size, (int64(op.GetStripe())+1)*size)
+	n.reaches(new(min(op.GetStripe(), nearStripes) + 1))
+	n.written = true
+	t.putNode(n)
+	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+}

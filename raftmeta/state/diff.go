@@ -1,0 +1,216 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"maps"
+	"slices"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A differ makes one page of a Diff. It goes through the lists of versions from the older snapshot up to the newer one, so that its cost follows
+// from the changes, and not from the files. Its cursor is a key of these lists.
+type differ struct {
+	was, is side
+	top     rfs.InodeID
+	rep     *metapb.SubtreeReply
+	room    int
+}
+
+// A side is a tree at one of the two moments.
+type side struct {
+	visitor
+	paths map[rfs.InodeID]*dirPath // of the directories that were met
+}
+
+// A dirPath leads from the top of the diff to a directory that the caller can reach.
+type dirPath struct {
+	prefix []byte // empty, or with a slash at its end
+	listed bool   // the caller may read its names
+}
+
+// diffStep is how many versions a page looks at. They take some 20 ms.
+const diffStep = 1024
+
+func diff(v visitor, top *Inode, op *metapb.Diff, room int) (*metapb.Response, error) {
+	set, account := new(metapb.SnapshotSet), home(top.Account)
+	if _, err := v.message(keyOf(v.half, kSnapshots).ino(account), set); err != nil {
+		return nil, err
+	}
+	from, to := named(set, op.GetFrom()), named(set, op.GetTo())
+	d := &differ{top: top.Inode, rep: &metapb.SubtreeReply{}, room: room}
+	d.is = side{v, map[rfs.InodeID]*dirPath{}}
+	switch {
+	case !v.mayList(top):
+		return metapb.Refused(wire.StatusAccess), nil
+	case !isReadable(from):
+		return noSnapshot(op.GetFrom()), nil
+	case len(op.GetTo()) == 0:
+	case !isReadable(to):
+		return noSnapshot(op.GetTo()), nil
+	case to.GetIndex() < from.GetIndex():
+		return metapb.Refuse(wire.StatusInvalid, "the snapshot %q is older than %q: name the older one first", op.GetTo(), op.GetFrom()), nil
+	default:
+		d.is.reader = v.at(&moment{account, to.GetIndex()})
+	}
+	d.was = side{visitor{v.at(&moment{account, from.GetIndex()}), v.Caller}, map[rfs.InodeID]*dirPath{}}
+	if c := op.GetCursor(); len(c) > 0 && !slices.ContainsFunc(set.GetAll(), func(s *metapb.Snapshot) bool { return bytes.HasPrefix(c, indexBytes(s)) }) ||
+		slices.ContainsFunc(set.GetAll(), func(s *metapb.Snapshot) bool { return s.GetRemoved() && d.spans(s) }) {
+		return metapb.Refuse(wire.StatusWouldBlock, "a snapshot between the two is being removed: begin again"), nil
+	}
+	for _, s := range set.GetAll() {
+		if d.spans(s) && d.rep.Next == nil {
+			if err := d.list(v.reader, s, op.GetCursor()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return &metapb.Response{Subtree: d.rep}, nil
+}
+
+func indexBytes(s *metapb.Snapshot) []byte { return binary.BigEndian.AppendUint64(nil, s.GetIndex()) }
+
+// spans reports whether the versions of a snapshot are of changes between the two moments.
+func (d *differ) spans(s *metapb.Snapshot) bool {
+	return s.GetIndex() >= d.was.moment.index && (d.is.moment == nil || s.GetIndex() < d.is.moment.index)
+}
+
+// list looks at the versions of one snapshot, from the cursor on.
+func (d *differ) list(r reader, s *metapb.Snapshot, cursor []byte) error {
+	prefix := listOf(r.half, s.GetIndex())
+	start := slices.MaxFunc([]key{prefix, keyOf(r.half, kVersionList).bytes(cursor)}, func(a, b key) int { return bytes.Compare(a, b) })
+	return r.scan(prefix, start, func(k, _ []byte) (bool, error) {
+		if d.room <= 0 || d.rep.Scanned >= diffStep {
+			d.rep.Next = slices.Clone(k)
+			return false, nil
+		}
+		d.rep.Scanned++
+		subject := k[8:]
+		if subject[0] != kEntry && subject[0] != kInode {
+			return true, nil
+		}
+		if first, err := r.firstVersion(*d.was.moment, subject); first.index != s.GetIndex() || err != nil { // an earlier list has it
+			return true, err
+		}
+		if subject[0] == kEntry {
+			return true, d.entry(inoAt(subject[1:]), binary.BigEndian.Uint64(subject[9:]))
+		}
+		return true, d.inode(inoAt(subject[1:]))
+	})
+}
+
+// entry compares one place of a directory.
+func (d *differ) entry(dir rfs.InodeID, cookie uint64) error {
+	was, err := d.was.entry(dir, cookie)
+	if err != nil {
+		return err
+	}
+	is, err := d.is.entry(dir, cookie)
+	if err != nil || was.inode == is.inode && bytes.Equal(was.name, is.name) {
+		return err
+	}
+	return cmp.Or(d.name(&d.was, metapb.Difference_REMOVED, dir, was), d.name(&d.is, metapb.Difference_ADDED, dir, is))
+}
+
+func (s *side) entry(dir rfs.InodeID, cookie uint64) (dirent, error) {
+	v, err := s.get(s.entryKey(dir, cookie))
+	if v == nil || err != nil {
+		return dirent{}, err
+	}
+	return decodeDirent(v)
+}
+
+// name adds an entry of one side, if there is one.
+func (d *differ) name(s *side, kind metapb.Difference_Kind, dir rfs.InodeID, x dirent) error {
+	n, err := s.node(x.inode)
+	if n == nil || home(n.Account) != d.was.moment.account || err != nil {
+		return err
+	}
+	in, err := s.path(d.top, dir)
+	if in != nil && in.listed {
+		d.add(kind, slices.Concat(in.prefix, x.name), n)
+	}
+	return err
+}
+
+// inode compares an inode that both sides have.
+func (d *differ) inode(ino rfs.InodeID) error {
+	was, err := d.was.node(ino)
+	if was == nil || err != nil {
+		return err
+	}
+	is, err := d.is.node(ino)
+	if is == nil || is.Nlink == 0 || err != nil {
+		return err
+	}
+	kind := metapb.Difference_MODIFIED
+	if is.IsDir() || was.past.content == is.past.content && was.Mtime == is.Mtime {
+		if same, err := d.sameAttributes(was, is); same || err != nil {
+			return err
+		}
+		kind = metapb.Difference_ATTRIBUTES
+	}
+	if ino == d.top {
+		d.add(kind, []byte("."), is)
+		return nil
+	}
+	dir, name, err := d.is.nameOf(is)
+	if name == nil || err != nil {
+		if d.is.ActsAsOwner(&is.Attr) {
+			d.add(kind, nil, is)
+		}
+		return err
+	}
+	return d.name(&d.is, kind, dir, dirent{inode: ino, name: name})
+}
+
+func (d *differ) sameAttributes(was, is *Inode) (bool, error) {
+	if was.Mode != is.Mode || was.UID != is.UID || was.GID != is.GID || was.plain && is.plain {
+		return was.Mode == is.Mode && was.UID == is.UID && was.GID == is.GID, nil
+	}
+	a, err := d.was.allXattrs(was.Inode)
+	if err != nil {
+		return false, err
+	}
+	b, err := d.is.allXattrs(is.Inode)
+	return maps.Equal(a, b), err
+}
+
+func (s *side) allXattrs(ino rfs.InodeID) (map[string]string, error) {
+	all := map[string]string{}
+	return all, s.scan(keyOf(s.half, kXattr).ino(ino), nil, func(k, v []byte) (bool, error) {
+		all[string(k[8:])] = string(v)
+		return true, nil
+	})
+}
+
+func (d *differ) add(kind metapb.Difference_Kind, path []byte, n *Inode) {
+	d.rep.Differences = append(d.rep.Differences, &metapb.Difference{Kind: kind, Path: path, Inode: uint64(n.Inode), Mode: n.Mode, Size: n.Attr.Counts().Bytes})
+	d.room -= len(path) + 32
+}
+
+// path returns the way from top to a directory, or nil if that is not below it, or the caller may not go there.
+func (s *side) path(top, dir rfs.InodeID) (p *dirPath, err error) {
+	if p, known := s.paths[dir]; known {
+		return p, nil
+	}
+	defer func() { s.paths[dir] = p }()
+	n, err := s.node(dir)
+	if n == nil || err != nil || !s.may(n, permit.Search) || dir == rfs.RootInode && dir != top {
+		return nil, err
+	}
+	if dir == top {
+		return &dirPath{listed: s.mayList(n)}, nil
+	}
+	up, err := s.path(top, n.Parent)
+	if up == nil || !up.listed || err != nil {
+		return nil, err
+	}
+	_, name, err := s.nameOf(n)
+	return &dirPath{slices.Concat(up.prefix, name, []byte("/")), s.mayList(n)}, err
+}
