@@ -175,7 +175,7 @@ func noSnapshot(name []byte) *metapb.Response {
 }
 
 // setRule replaces the rule of an account. Only an admin lets snapshots hold more than the quota.
-func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, op *metapb.SnapshotRule) *metapb.Response {
+func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, op *metapb.SnapshotRule, admin bool) *metapb.Response {
 	if no := cmp.Or(mayManage(v, dir), badTime(op.GetEvery())); no != nil {
 		return no
 	}
@@ -183,7 +183,7 @@ func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, op *metapb.SnapshotRu
 	switch every := time.Duration(op.GetEvery()); {
 	case every > 0 && (every < leastEvery || op.GetKeep() == 0 || op.GetKeep() >= maxSnapshots) || op.GetMost() < 0:
 		return metapb.Refuse(wire.StatusInvalid, "a snapshot every %v, of which %d are kept: want at least %v, and 1 to %d", every, op.GetKeep(), leastEvery, maxSnapshots-1)
-	case limit > 0 && op.GetMost() > max(limit, had) && v.Caller != nil:
+	case limit > 0 && op.GetMost() > max(limit, had) && !admin:
 		return metapb.Refuse(wire.StatusPermission, "only an admin lets snapshots hold more than the quota of %d bytes", limit)
 	}
 	set := ss.catalog.setOf(t, dir.Inode)

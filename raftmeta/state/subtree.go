@@ -160,7 +160,7 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 	case *metapb.SubtreeCommand_RemoveSnapshot:
 		return s.snapshots.remove(t, v, top, op.RemoveSnapshot)
 	case *metapb.SubtreeCommand_SnapshotRule:
-		return s.snapshots.setRule(t, v, top, op.SnapshotRule)
+		return s.snapshots.setRule(t, v, top, op.SnapshotRule, cmd.GetCaller() == nil)
 	}
 	return unknownSubtreeOp()
 }
