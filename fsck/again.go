@@ -24,7 +24,7 @@ type suspect struct {
 	ref slotRef
 	at  time.Time
 
-	orphan bool      // its inode does not exist
+	orphan bool      // nothing refers to its object
 	gone   []part    // versions that members lack
 	stuck  stripe.ID // a version of which too few parts are left
 	end    int64     // of its bytes in the file, if that is above the file's size
@@ -47,16 +47,19 @@ func (c *checker) lookAgain(ctx context.Context, s *suspect) {
 }
 
 func (c *checker) judge(ctx context.Context, s *suspect) error {
-	a, err := c.attrOf(ctx, s.Inode)
-	exists := !errors.Is(err, rfs.ErrStale)
-	if err != nil && exists {
-		return err
-	}
-	if exists == s.orphan { // removed since the first look; or else there is no telling
-		return nil
-	}
 	m := c.newest()
 	pool, sl := s.ref.find(m)
+	a, owned, err := c.askOwner(ctx, s.Inode)
+	used := owned
+	if !used && err == nil {
+		used, err = c.isInUse(ctx, s.Inode)
+	}
+	if !used && err == nil {
+		used, err = c.isShared(ctx, s.Inode, s.bytes(pool))
+	}
+	if used == s.orphan || err != nil { // removed since the first look; or else there is no telling
+		return err
+	}
 	h, err := server.AskStripe(ctx, c.ask(m, answerTime), m, pool, sl, s.Stripe)
 	if err != nil {
 		return err
@@ -71,14 +74,55 @@ func (c *checker) judge(ctx context.Context, s *suspect) error {
 	for i, vs := range h.Held { // a target that missed a truncation may still have what it cut off
 		h.Held[i] = slices.DeleteFunc(vs, func(v stripe.Version) bool { return v.Tag.Less(h.Trimmed) })
 	}
-	if s.end == 0 || a.Writers || len(a.Trims) > 0 || endOf(pool, s.Stripe, h) <= a.Size {
+	if s.end == 0 || !owned || a.Writers || len(a.Trims) > 0 || endOf(pool, s.Stripe, h) <= a.Size {
 		return nil
 	}
 	end, err := c.lastByte(ctx, s, m, h, a.Size)
 	if err == nil && end > a.Size {
-		c.report.add(&Finding{Kind: WrongSize, Inode: s.Inode, Offset: a.Size, Have: a.Size, Want: end, Stripes: 1})
+		c.report.add(&Finding{Kind: WrongSize, Inode: a.Inode, Offset: a.Size, Have: a.Size, Want: end, Stripes: 1})
 	}
 	return err
+}
+
+// bytes returns the bytes of its object that the stripe has.
+func (s *suspect) bytes(pool *placement.Pool) attr.Range {
+	size := pool.Layout(0).StripeSize()
+	return attr.Range{From: int64(s.Stripe.Stripe) * size, To: (int64(s.Stripe.Stripe) + 1) * size}
+}
+
+// askOwner returns the attributes of the file whose own object has a number, and whether there still is one.
+func (c *checker) askOwner(ctx context.Context, object rfs.InodeID) (attr.Attr, bool, error) {
+	id := object
+	if x := c.names.ownerOf(object); x != nil {
+		id = x.id
+	}
+	a, err := c.cfg.Meta.GetattrLazy(ctx, id)
+	if errors.Is(err, rfs.ErrStale) {
+		return a, false, nil
+	}
+	return a, err == nil && a.Object() == object, err
+}
+
+// found reports damage of some bytes of an object, for each file that has some of them.
+func (c *checker) found(f Finding, object rfs.InodeID, in attr.Range) {
+	add := func(file rfs.InodeID, off int64) {
+		g := f
+		g.Inode, g.Offset, g.Targets = file, off, slices.Clone(f.Targets)
+		c.report.add(&g)
+	}
+	named := map[rfs.InodeID]bool{} // a stripe counts once for a file with several extents in it
+	if x := c.names.ownerOf(object); x != nil {
+		add(x.id, in.From)
+	}
+	for x := range c.names.filesOf(object) {
+		add(x.id, 0)
+	}
+	for r := range c.names.sharersOf(object, in) {
+		if !named[r.File] {
+			named[r.File] = true
+			add(r.File, r.Off+max(in.From-r.At, 0))
+		}
+	}
 }
 
 func (c *checker) judgeOrphan(s *suspect, h *server.Holding) {
@@ -97,23 +141,22 @@ func (c *checker) judgeOrphan(s *suspect, h *server.Holding) {
 // leader of the slot to settle the stripe, as readers do.
 func (c *checker) judgeParts(ctx context.Context, s *suspect, m *placement.Map, h *server.Holding) error {
 	pool, _ := s.ref.find(m)
-	off := int64(s.Stripe.Stripe) * pool.Layout(0).StripeSize()
 	gone, stuck := damageOf(h)
 	if stuck != (stripe.ID{}) && stuck == s.stuck {
-		f := &Finding{Kind: Lost, Inode: s.Inode, Stripes: 1, Offset: off}
+		f := Finding{Kind: Lost, Stripes: 1}
 		for i, vs := range h.Held {
 			if h.View.Members[i].Readable && !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.ID == stuck }) {
 				f.Targets = append(f.Targets, h.Targets[i])
 			}
 		}
-		c.found(f)
+		c.found(f, s.Inode, s.bytes(pool))
 		return nil
 	}
 	gone = slices.DeleteFunc(gone, func(p part) bool { return !slices.Contains(s.gone, p) })
 	if len(gone) == 0 {
 		return nil
 	}
-	f := &Finding{Kind: Degraded, Inode: s.Inode, Stripes: 1, Offset: off}
+	f := Finding{Kind: Degraded, Stripes: 1}
 	for _, p := range gone {
 		if !slices.Contains(f.Targets, p.target) {
 			f.Targets = append(f.Targets, p.target)
@@ -128,7 +171,7 @@ func (c *checker) judgeParts(ctx context.Context, s *suspect, m *placement.Map, 
 			f.Problem = err.Error()
 		}
 	}
-	c.found(f)
+	c.found(f, s.Inode, s.bytes(pool))
 	return nil
 }
 
@@ -195,10 +238,11 @@ func (c *checker) findEmpty(ctx context.Context, part rfs.InodeRange) {
 	if part.End == math.MaxUint64 {
 		c.findEmptyPacks(ctx)
 	}
+	c.findEmptyObjects(ctx, part)
 	all := c.names.inodes.all[c.names.below(part.First):c.names.below(part.End)]
 	for i := range all {
 		x := &all[i]
-		if x.typ() != attr.TypeFile || !x.has(isWritten) || x.has(isSeen) || x.size <= x.holes || x.has(isCut) {
+		if x.typ() != attr.TypeFile || !x.has(isWritten) || x.has(isSeen) || x.size <= x.holes || x.has(isCut|isMoved) {
 			continue
 		}
 		a, err := c.cfg.Meta.GetattrLazy(ctx, x.id)

@@ -3,6 +3,7 @@
 //	metadata leader --backup, as of one moment--> inodes, entries       in temporary files
 //	                                                |
 //	                  entries against inodes: names, links, sizes of directories
+//	                  extents and versions against the records of sealed objects
 //	                                                |
 //	targets --LIST of each slot, by inode--> stripes against inodes     no inode, members without their shard
 //	                                                |
@@ -15,7 +16,7 @@
 // way. It becomes a finding if the same shard still is wrong when the targets and the metadata leader are asked again.
 //
 // The inodes and entries are in files without names, mapped into memory, so that the kernel decides how much memory
-// they take: some 90 bytes for each file of the cluster. In a cluster of more than 32 million inodes, the data is listed
+// they take: some 90 bytes for each file of the cluster, and as many for each extent or version of one. In a cluster of more than 32 million inodes, the data is listed
 // for that many after the other, so that 2 GB are enough. A check with a state file saves how far it is after every 4 million. Targets are asked for one list at a time, and rest for as long
 // as each took.
 package fsck

@@ -75,7 +75,9 @@ func (u *user) step(ctx context.Context) error {
 
 func (u *user) change(ctx context.Context, f *client.File) error {
 	off, n := u.rng.Int64N(300<<10), 1+u.rng.IntN(200<<10)
-	switch u.rng.IntN(8) {
+	switch u.rng.IntN(10) {
+	case 8, 9:
+		return u.clone(ctx, f, off)
 	case 0:
 		return f.Truncate(ctx, off)
 	case 1:
@@ -92,6 +94,18 @@ func (u *user) change(ctx context.Context, f *client.File) error {
 	}
 	_, err := f.WriteAt(ctx, b, off)
 	return err
+}
+
+// clone has f share the bytes of another file, if it can.
+func (u *user) clone(ctx context.Context, f *client.File, off int64) error {
+	src, err := u.fs.OpenPath(ctx, fmt.Sprint("/shared/", u.rng.IntN(30)), client.OpenRead)
+	if err != nil {
+		return err
+	}
+	if _, err = src.CloneRange(ctx, off/2, f, off/2, 1<<20); errors.Is(err, rfs.ErrUnsupported) {
+		err = nil
+	}
+	return errors.Join(err, src.Close(context.WithoutCancel(ctx)))
 }
 
 // load has two clients work until the function that it returns is called. That returns when they are idle, and returns
@@ -149,16 +163,28 @@ func (c *cluster) healthy(when string) *Result {
 	return res
 }
 
-// A healthy cluster has nothing wrong while two clients write, truncate, rename and remove the same files, nor afterwards.
+// A healthy cluster has nothing wrong while two clients write, clone, truncate, rename and remove the same files, and snapshots come and go, nor afterwards.
 func TestHealthyUnderLoad(t *testing.T) { synctest.Test(t, testHealthyUnderLoad) }
 
 func testHealthyUnderLoad(t *testing.T) {
 	c := startCluster(t, "")
 	stop := c.load()
-	for range 4 {
+	for i := range 4 {
+		var snapshots sync.WaitGroup
+		snapshots.Go(func() {
+			time.Sleep(time.Duration(3*i) * beat)
+			_, err := c.root().CreateSnapshot(t.Context(), fmt.Sprint(i))
+			if err == nil && i > 1 {
+				err = c.root().RemoveSnapshot(t.Context(), fmt.Sprint(i-2))
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		})
 		if res := c.healthy("under load"); len(res.Unchecked) > 0 {
 			t.Errorf("not checked: %+v", res.Unchecked)
 		}
+		snapshots.Wait()
 	}
 	end := stop()
 	c.healthy("while the clients are idle")

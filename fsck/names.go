@@ -42,6 +42,7 @@ const (
 	isWritten             // there may be shards of it
 	isCut                 // truncations are under way
 	isSeen                // a target has a shard of it
+	isMoved               // its own object has another number
 )
 
 func (n *inode) typ() uint32       { return atomic.LoadUint32(&n.flags) & attr.TypeMask }
@@ -65,6 +66,7 @@ type names struct {
 	missing map[rfs.InodeID]*remains
 	// packs have the bytes of several files (attr.Place).
 	packs map[rfs.InodeID]*pack
+	shared
 }
 
 // remains is what targets have of a file whose inode does not exist.
@@ -72,6 +74,7 @@ type remains struct {
 	mu     sync.Mutex
 	layout rfs.Layout // K 0: no target has the first stripe
 	size   int64
+	shared bool // extents or a sealed object have bytes of it
 }
 
 func (r *remains) add(pool *placement.Pool, slot rfs.SlotID, x stripe.Stripe, h *server.Holding) {
@@ -85,13 +88,16 @@ func (r *remains) add(pool *placement.Pool, slot rfs.SlotID, x stripe.Stripe, h 
 
 const indexStep = 64
 
-func newNames(dir string) (n *names, err error) {
-	n = &names{missing: map[rfs.InodeID]*remains{}, packs: map[rfs.InodeID]*pack{}}
-	if n.inodes, err = newSpill[inode](dir); err != nil {
-		return nil, err
-	}
-	if n.entries, err = newSpill[state.Entry](dir); err != nil {
-		n.inodes.close()
+func newNames(dir string) (*names, error) {
+	n := &names{missing: map[rfs.InodeID]*remains{}, packs: map[rfs.InodeID]*pack{}}
+	var errs [5]error
+	n.inodes, errs[0] = newSpill[inode](dir)
+	n.entries, errs[1] = newSpill[state.Entry](dir)
+	n.references, errs[2] = newSpill[reference](dir)
+	n.counts, errs[3] = newSpill[count](dir)
+	n.sums, errs[4] = newSpill[sum](dir)
+	if err := cmp.Or(errs[:]...); err != nil {
+		n.close()
 		return nil, err
 	}
 	return n, nil
@@ -100,6 +106,9 @@ func newNames(dir string) (n *names, err error) {
 func (n *names) close() {
 	n.inodes.close()
 	n.entries.close()
+	n.references.close()
+	n.counts.close()
+	n.sums.close()
 }
 
 // find returns the inode with a number, or nil.
@@ -184,7 +193,7 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 		return failed
 	}
 	if err == nil {
-		err = errors.Join(n.sealInodes(), n.entries.seal())
+		err = errors.Join(n.sealInodes(), n.entries.seal(), n.sealShared())
 	}
 	n.unnamed = rfs.JoinInodes(n.unnamed)
 	return err
@@ -211,8 +220,20 @@ func (n *names) pairs() *state.Pairs {
 			if len(x.Trims) > 0 {
 				i.flags |= isCut
 			}
+			if x.Shared.Object != 0 {
+				i.flags |= isMoved
+			}
+			if x.Shared.Bytes != 0 {
+				if err := n.sums.add(&sum{file: x.Inode, said: x.Shared.Bytes}); err != nil {
+					return err
+				}
+			}
 			return n.inodes.add(&i)
 		},
+		Record: func(object, account rfs.InodeID, refs int64) error {
+			return n.counts.add(&count{object, account, refs})
+		},
+		Reference: n.addReference,
 		Open: func(id rfs.InodeID) error {
 			if err := n.sealInodes(); err != nil {
 				return err
@@ -277,6 +298,8 @@ func (c *checker) checkNames(ctx context.Context) error {
 	if have, want := n.counted, uint64(len(n.inodes.all)); have != want {
 		c.report.add(&Finding{Kind: WrongCount, Have: int64(have), Want: int64(want)})
 	}
+	c.checkExtents()
+	c.checkReferences()
 	return nil
 }
 

@@ -30,6 +30,9 @@ func (n *names) addPacked(x *inode) {
 func (n *names) filesOf(id rfs.InodeID) iter.Seq[*inode] {
 	p := n.packs[id]
 	return func(yield func(*inode) bool) {
+		if p == nil {
+			return
+		}
 		for i := n.below(p.first); i < n.below(p.last+1); i++ {
 			if x := &n.inodes.all[i]; x.pack == id && !yield(x) {
 				return
@@ -38,30 +41,14 @@ func (n *names) filesOf(id rfs.InodeID) iter.Seq[*inode] {
 	}
 }
 
-// attrOf returns the attributes of an inode or, if it is a pack, of one of the files that still have their bytes there.
-func (c *checker) attrOf(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
-	if c.names.packs[id] == nil {
-		return c.cfg.Meta.GetattrLazy(ctx, id)
-	}
-	for x := range c.names.filesOf(id) {
-		if a, err := c.cfg.Meta.GetattrLazy(ctx, x.id); err == nil && a.Place.Pack == id || err != nil && !errors.Is(err, rfs.ErrStale) {
-			return a, err
+// isInUse reports whether one of the files of a pack still has its bytes there.
+func (c *checker) isInUse(ctx context.Context, pack rfs.InodeID) (bool, error) {
+	for x := range c.names.filesOf(pack) {
+		if a, err := c.cfg.Meta.GetattrLazy(ctx, x.id); err == nil && a.Place.Pack == pack || err != nil && !errors.Is(err, rfs.ErrStale) {
+			return err == nil, err
 		}
 	}
-	return attr.Attr{}, rfs.ErrStale
-}
-
-// found reports damage of data.
-func (c *checker) found(f *Finding) {
-	if c.names.packs[f.Inode] == nil {
-		c.report.add(f)
-		return
-	}
-	for x := range c.names.filesOf(f.Inode) {
-		g := *f
-		g.Inode, g.Offset = x.id, 0
-		c.report.add(&g)
-	}
+	return false, nil
 }
 
 // findEmptyPacks finds packs of which no target has anything.

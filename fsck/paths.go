@@ -5,11 +5,17 @@ import (
 	"path"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 )
 
 // findPaths finds the paths of all findings. The metadata service knows the names; the entries say where they are.
 func (c *checker) findPaths(ctx context.Context) {
 	known := map[rfs.InodeID]string{rfs.RootInode: "/"}
+	for _, f := range c.report.all {
+		if attr.IsSnapshot(f.Inode) {
+			known[f.Inode] = wanted
+		}
+	}
 	for _, f := range c.report.all {
 		switch f.Kind {
 		case WrongCount, Orphan, NoName:
@@ -21,13 +27,22 @@ func (c *checker) findPaths(ctx context.Context) {
 	}
 }
 
+// wanted stands for the path of a finding in a snapshot until its directory is listed.
+const wanted = "?"
+
 // maxDepth bounds the search for a path, because damaged directories may be in each other.
 const maxDepth = 10_000
 
 // pathOf returns a path of an inode, or "" if it has none.
 func (c *checker) pathOf(ctx context.Context, known map[rfs.InodeID]string, id rfs.InodeID, depth int) string {
-	if p, ok := known[id]; ok || depth > maxDepth {
+	if p, ok := known[id]; ok && p != wanted {
 		return p
+	}
+	if depth > maxDepth {
+		return ""
+	}
+	if attr.IsSnapshot(id) {
+		return c.pathInSnapshot(ctx, known, id, depth+1)
 	}
 	x := c.names.find(id)
 	if x == nil || x.entry == 0 {
@@ -35,6 +50,30 @@ func (c *checker) pathOf(ctx context.Context, known map[rfs.InodeID]string, id r
 	}
 	e := c.names.entries.all[x.entry-1]
 	known[id] = c.pathAt(ctx, known, e.Dir, e.Cookie, id, depth+1)
+	return known[id]
+}
+
+// pathInSnapshot is pathOf for an inode in a snapshot. It lists the inode's directory, and notes all paths there that may be needed.
+func (c *checker) pathInSnapshot(ctx context.Context, known map[rfs.InodeID]string, id rfs.InodeID, depth int) string {
+	known[id] = ""
+	a, err := c.cfg.Meta.GetattrLazy(ctx, id)
+	if err != nil {
+		return ""
+	}
+	above := c.pathOf(ctx, known, a.Parent, depth)
+	if tag, _ := attr.SnapshotOf(id); tag == attr.SnapshotsTag && above != "" {
+		known[id] = path.Join(above, attr.SnapshotsDir)
+		return known[id]
+	}
+	for cookie, last := uint64(0), above == ""; !last && err == nil; {
+		var list []attr.DirEntry
+		list, last, err = c.cfg.Meta.Readdir(ctx, a.Parent, cookie, 0, false)
+		for _, e := range list {
+			if cookie = e.Cookie; e.Inode == id || e.Type == attr.TypeDir || known[e.Inode] == wanted {
+				known[e.Inode] = path.Join(above, e.Name)
+			}
+		}
+	}
 	return known[id]
 }
 

@@ -3,7 +3,6 @@ package fsck
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -66,6 +65,8 @@ func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 		switch {
 		case len(c.unchecked) > 0:
 			return fmt.Errorf("targets that were not checked may have its data: start them: %w", rfs.ErrUnavailable)
+		case left.shared:
+			return fmt.Errorf("it shared data with clones or snapshots, and only its inode knew which: the data is kept: %w", rfs.ErrCorrupt)
 		case left.layout.K == 0 && left.size > 0:
 			return fmt.Errorf("targets have data of it, but not its beginning: the data is kept: %w", rfs.ErrCorrupt)
 		case left.size > 0:
@@ -75,10 +76,13 @@ func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 	return c.cfg.Meta.Repair(ctx, r)
 }
 
-// deleteShards deletes all data of an inode that does not exist. Numbers of inodes are never used again.
+// deleteShards deletes an object to which nothing refers. Numbers are never used again.
 func (c *checker) deleteShards(ctx context.Context, f *Finding) error {
-	if _, err := c.cfg.Meta.GetattrLazy(ctx, f.Inode); !errors.Is(err, rfs.ErrStale) {
+	if _, owned, err := c.askOwner(ctx, f.Inode); owned || err != nil {
 		return fmt.Errorf("the file exists: its data is kept: %w", cmp.Or(err, rfs.ErrExist))
+	}
+	if c.names.lostSharer {
+		return fmt.Errorf("it may belong to a name without an inode: the data is kept: %w", rfs.ErrCorrupt)
 	}
 	for _, id := range f.Targets {
 		hdr := wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: f.Inode}})

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 )
 
 // A Kind is a kind of damage.
@@ -27,7 +28,7 @@ const (
 	WrongCount Kind = "wrong-count"
 	// WrongSize is a file whose targets have bytes behind its end.
 	WrongSize Kind = "wrong-size"
-	// Orphan is data on targets whose inode does not exist.
+	// Orphan is data on targets that no file or snapshot has.
 	Orphan Kind = "orphan"
 	// Degraded is a file of which targets lack shards that the others can rebuild.
 	Degraded Kind = "degraded"
@@ -35,13 +36,21 @@ const (
 	Lost Kind = "lost"
 	// NoData is a file of which no target has any data.
 	NoData Kind = "no-data"
+	// WrongExtents is a file that counts the bytes in its extents wrongly.
+	WrongExtents Kind = "wrong-extents"
+	// NoRecord is shared data whose references are not counted.
+	NoRecord Kind = "no-record"
+	// WrongReferences is shared data whose references are counted wrongly. It may have none.
+	WrongReferences Kind = "wrong-references"
 )
 
 // A Finding is something wrong with one inode.
 type Finding struct {
 	Kind  Kind        `json:"kind"`
-	Path  string      `json:"path,omitempty"` // missing if there is none, or if the file was removed since
-	Inode rfs.InodeID `json:"inode,omitempty"`
+	Path  string      `json:"path,omitempty"`  // missing if there is none, or if the file was removed since
+	Inode rfs.InodeID `json:"inode,omitempty"` // in a snapshot, with its tag
+	// Object is the number under which targets keep the data, if the finding is about one of several objects of a file.
+	Object rfs.InodeID `json:"object,omitempty"`
 	// Stripes is how many stripes are damaged, for damage of data. Offset is the least offset in the file.
 	Stripes int   `json:"stripes,omitempty"`
 	Offset  int64 `json:"offset"`
@@ -82,7 +91,16 @@ func (f *Finding) String() string {
 	case Lost:
 		return fmt.Sprintf("%s cannot be read, from offset %d on: too few shards are left", stripes(f.Stripes), f.Offset)
 	case NoData:
+		if f.Object != 0 {
+			return fmt.Sprintf("no target has any of its bytes in object %v, from offset %d on", f.Object, f.Offset)
+		}
 		return fmt.Sprintf("no target has any of its %d bytes", f.Have)
+	case WrongExtents:
+		return fmt.Sprintf("it counts %d shared bytes, and its extents have %d", f.Have, f.Want)
+	case NoRecord:
+		return fmt.Sprintf("shared object %v has %d references, and no record that counts them", f.Object, f.Want)
+	case WrongReferences:
+		return fmt.Sprintf("shared object %v counts %d references of files or of one account's snapshots, and has %d", f.Object, f.Have, f.Want)
 	}
 	return string(f.Kind)
 }
@@ -97,7 +115,7 @@ func stripes(n int) string {
 // maxFindings is how many findings a check reports one by one.
 const maxFindings = 100_000
 
-// report collects findings, one for each kind and inode.
+// report collects findings, one for each kind, inode and object.
 type report struct {
 	mu    sync.Mutex
 	found map[foundKey]*Finding
@@ -108,6 +126,7 @@ type report struct {
 type foundKey struct {
 	kind   Kind
 	inode  rfs.InodeID
+	object rfs.InodeID
 	dir    rfs.InodeID
 	cookie uint64
 }
@@ -115,7 +134,7 @@ type foundKey struct {
 func (r *report) add(f *Finding) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	k := foundKey{f.Kind, f.Inode, f.dir, f.cookie}
+	k := foundKey{f.Kind, f.Inode, f.Object, f.dir, f.cookie}
 	if old := r.found[k]; old != nil {
 		old.merge(f)
 		return
@@ -158,6 +177,14 @@ func (f *Finding) Remedy() string {
 		return "--repair deletes the data"
 	case Degraded:
 		return "--repair rebuilds them"
+	case NoRecord, WrongReferences:
+		if f.Have > f.Want {
+			return "no file is harmed, but the space of the object will not be freed"
+		}
+		return "its data may be freed too early: replace the files that share it by copies (cp --reflink=never)"
+	}
+	if attr.IsSnapshot(f.Inode) {
+		return "remove the snapshot, or do without this file of it"
 	}
 	return "restore the file from a backup, or remove it"
 }

@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/internal/textfile"
 	"rfs/internal/vfs"
+	"rfs/raftmeta/attr"
 )
 
 // A check with a state file saves how far it is after each part of the inodes. Started again, it reads and checks all names anew, because that is
@@ -87,7 +88,7 @@ func (c *checker) resume() {
 	c.stripes.Store(s.Stripes)
 	c.report.more += s.More
 	for _, f := range s.Findings {
-		if f.Kind == Orphan || c.names.find(f.Inode) != nil {
+		if f.Kind == Orphan || attr.IsSnapshot(f.Inode) || c.names.find(f.Inode) != nil {
 			c.report.add(f)
 		}
 	}

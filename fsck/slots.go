@@ -172,12 +172,15 @@ func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, f
 		c.stripes.Add(1)
 		s := &suspect{ref: ref, Stripe: x, at: time.Now()}
 		h := &server.Holding{View: inv.View, Targets: inv.Targets, Held: held}
-		if node := c.names.find(x.Inode); node != nil {
+		shared := c.names.seeShared(x.Inode)
+		if node := c.names.ownerOf(x.Inode); node != nil {
 			node.set(isSeen)
 			s.compare(node, pool, h)
 		} else if pack := c.names.packs[x.Inode]; pack != nil {
 			pack.set(isSeen)
 			s.compare(&pack.inode, pool, h)
+		} else if shared {
+			s.gone, s.stuck = damageOf(h)
 		} else if r := c.names.missing[x.Inode]; r != nil {
 			r.add(pool, ref.slot, x, h)
 		} else if x.Inode != orphan && !c.names.mayHaveShards(x.Inode) {

@@ -53,6 +53,9 @@ func (s *spill[T]) seal() (err error) {
 }
 
 func (s *spill[T]) close() {
+	if s == nil {
+		return
+	}
 	if s.mem != nil {
 		_ = unix.Munmap(s.mem)
 	}

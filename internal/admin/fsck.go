@@ -100,6 +100,8 @@ func (r *FsckReport) Show(w io.Writer, repair bool) {
 		file := cmp.Or(f.Path, "inode "+f.Inode.String())
 		if f.Kind == fsck.WrongCount {
 			file = "the whole file system"
+		} else if f.Inode == 0 {
+			file = "no file"
 		}
 		switch {
 		case f.Repaired:

@@ -1,15 +1,17 @@
 package state
 
 import (
+	"cmp"
 	"encoding/binary"
 
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
 )
 
 // Pairs decodes the pairs of a backup for a check of the whole state. A function that is nil gets nothing. The pairs
-// come in the order of their keys: first the counters, then the entries, the inodes, the open files, and the rest.
+// come in the order of their keys: first the counters and what is shared, then the entries, the inodes, the open files, and the rest.
 type Pairs struct {
 	// Counters gets the number that the next inode has, and how many inodes there are.
 	Counters func(next rfs.InodeID, inodes uint64) error
@@ -20,6 +22,23 @@ type Pairs struct {
 	// Unnamed gets inode numbers that may have shards on the targets, although there are no such inodes: sessions have
 	// them reserved, or they were removed lately.
 	Unnamed func(r attr.InodeRange) error
+	// Record gets how many references the record of a sealed object counts: first those of files, with the account 0, and then those of the
+	// versions of each account.
+	Record func(object, account rfs.InodeID, refs int64) error
+	// Reference gets the references of versions, then the extents of files by their inodes, and with each inode its own object, if that has another number.
+	Reference func(r Reference) error
+
+	tags map[uint64]uint32 // of the snapshots that can be read, by their indexes
+}
+
+// A Reference says that a file has bytes in an object or a pack.
+type Reference struct {
+	attr.Extent
+	// File has the tag of a snapshot if the reference is a version's (attr.InSnapshot). It is 0 if that snapshot cannot be read.
+	File    rfs.InodeID
+	Account rfs.InodeID // that keeps the version; 0: the reference is no version's
+	// Own says that the object is the file's own. The extent then spans the file, and Whole says that targets must have some of it.
+	Own bool
 }
 
 // An Entry is a name in a directory.
@@ -35,13 +54,18 @@ func (n *Inode) Written() bool { return n.written }
 // Trashed reports whether only the trash has names of the inode.
 func (n *Inode) Trashed() bool { return n.past.trashed }
 
+func (n *Inode) ownReference() Reference {
+	filled := n.ownsBytes() && len(n.Trims) == 0 && n.Filled.Sure() > n.Shared.Bytes
+	return Reference{Extent: attr.Extent{Len: n.Size, Object: n.Object(), Start: n.Layout.Start, Whole: filled}, File: n.Inode, Own: true}
+}
+
 // Decode decodes a pair.
 func (p *Pairs) Decode(k, v []byte) error {
 	if len(k) == 0 {
 		return codec.ErrValue
 	}
 	kind, k := k[0], k[1:]
-	if need := map[byte]int{kInode: 8, kPack: 8, kEntry: 16, kOpen: 12, kNumbers: 12, kRemoved: 16}[kind]; len(k) < need {
+	if need := map[byte]int{kInode: 8, kPack: 8, kEntry: 16, kOpen: 12, kNumbers: 12, kRemoved: 16, kObject: 8, kExtent: 16, kVersion: 17 + versionSuffix}[kind]; len(k) < need {
 		return codec.ErrValue
 	}
 	switch {
@@ -59,6 +83,9 @@ func (p *Pairs) Decode(k, v []byte) error {
 		return p.Entry(Entry{Dir: inoAt(k), Inode: x.inode, Cookie: binary.BigEndian.Uint64(k[8:]), Type: uint32(x.typ) << 12})
 	case kind == kInode && p.Inode != nil:
 		n, err := decodeNode(inoAt(k), v)
+		if err == nil && n.Shared.Object != 0 && p.Reference != nil {
+			err = p.Reference(n.ownReference())
+		}
 		if err != nil {
 			return err
 		}
@@ -93,5 +120,81 @@ func (p *Pairs) Decode(k, v []byte) error {
 		}
 		return p.Unnamed(attr.InodeRange{Next: uint64(q.Inode), End: uint64(q.Inode) + n})
 	}
+	return p.decodeShared(kind, k, v)
+}
+
+func (p *Pairs) decodeShared(kind byte, k, v []byte) error {
+	switch {
+	case kind == kObject && p.Record != nil:
+		return p.decodeRecord(inoAt(k), v)
+	case p.Reference == nil:
+	case kind == kSnapshots:
+		return p.decodeTags(v)
+	case kind == kVersion:
+		return p.decodeVersion(k, v)
+	case kind == kExtent:
+		x, err := decodeExtent(k, v)
+		if err != nil {
+			return err
+		}
+		return p.Reference(Reference{Extent: x, File: inoAt(k)})
+	}
 	return nil
+}
+
+func (p *Pairs) decodeRecord(id rfs.InodeID, v []byte) error {
+	x, err := decodeObject(v)
+	if err != nil {
+		return err
+	}
+	files := int64(x.refs)
+	for _, k := range x.keepers {
+		files -= int64(k.refs)
+	}
+	err = p.Record(id, 0, files)
+	for _, k := range x.keepers {
+		err = cmp.Or(err, p.Record(id, k.account, int64(k.refs)))
+	}
+	return err
+}
+
+func (p *Pairs) decodeTags(v []byte) error {
+	if p.tags == nil {
+		p.tags = map[uint64]uint32{}
+	}
+	set := new(metapb.SnapshotSet)
+	err := decodeMessage(v, set)
+	for _, s := range set.GetAll() {
+		if isReadable(s) {
+			p.tags[s.GetIndex()] = s.GetTag()
+		}
+	}
+	return err
+}
+
+// decodeVersion finds the same references as referenceOf.
+func (p *Pairs) decodeVersion(k, v []byte) (err error) {
+	subject, index := splitVersion(k)
+	var r Reference
+	switch {
+	case len(v) == 0 || subject[0] == kExtent && len(subject) < 17:
+		return codec.ErrValue
+	case v[0] == 0:
+	case subject[0] == kExtent:
+		r.Extent, err = decodeExtent(subject[1:], v[1:])
+	case subject[0] == kInode:
+		var n *Inode
+		if n, err = decodeNode(inoAt(subject[1:]), v[1:]); err == nil && n.ownsBytes() {
+			r = n.ownReference()
+		} else if err == nil {
+			r.Extent = attr.Extent{Len: n.Size, Object: n.Place.Pack, Start: n.Place.Start, At: n.Place.Off, Whole: true}
+		}
+	}
+	if r.Object == 0 || err != nil {
+		return err
+	}
+	if r.File, r.Account = 0, inoAt(k); p.tags[index] != 0 {
+		r.File = attr.InSnapshot(p.tags[index], inoAt(subject[1:]))
+	}
+	return p.Reference(r)
 }

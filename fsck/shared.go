@@ -1,0 +1,252 @@
+package fsck
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"slices"
+	"sort"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/state"
+)
+
+// Clones and snapshots share sealed objects (attr.Shared). What is wrong with a stripe of one is reported for each file that has bytes there.
+
+// shared is the metadata about objects that are not, or not only, those of the inodes with their numbers.
+type shared struct {
+	references *spill[reference] // by object; the file whose own it is comes first
+	counts     *spill[count]     // by object
+	sums       *spill[sum]       // by file
+	// lostSharer says that a name has lost an inode with shared data. Any orphan may be the own object of that file.
+	lostSharer bool
+}
+
+type reference struct {
+	state.Reference
+	seen uint32 // 1 in the first of an object: a target has a shard of that
+}
+
+// isOwner reports whether the object is the own one of a file outside snapshots.
+func (r *reference) isOwner() bool { return r.Own && r.Account == 0 }
+
+// A count is what the record of an object says of the references of files, or of those of an account's versions.
+type count struct {
+	object, account rfs.InodeID
+	refs            int64
+}
+
+// A sum has the bytes of an extent of a file, or those that its inode says all of them have.
+type sum struct {
+	file       rfs.InodeID
+	said, have int64
+}
+
+func (s *shared) addReference(r state.Reference) error {
+	if !r.Own && r.Account == 0 {
+		if err := s.sums.add(&sum{file: r.File, have: r.Len}); err != nil {
+			return err
+		}
+	}
+	return s.references.add(&reference{Reference: r})
+}
+
+func (s *shared) sealShared() error {
+	err := errors.Join(s.references.seal(), s.counts.seal(), s.sums.seal())
+	rank := func(r *reference) int {
+		if r.isOwner() {
+			return 0
+		}
+		return 1
+	}
+	slices.SortFunc(s.references.all, func(a, b reference) int {
+		return cmp.Or(cmp.Compare(a.Object, b.Object), rank(&a)-rank(&b), cmp.Compare(a.Account, b.Account), cmp.Compare(a.File, b.File), cmp.Compare(a.Off, b.Off))
+	})
+	slices.SortFunc(s.sums.all, func(a, b sum) int { return cmp.Compare(a.file, b.file) })
+	return err
+}
+
+// between returns the elements of a sorted list with keys from first on, and below end.
+func between[T any](all []T, key func(*T) rfs.InodeID, first, end rfs.InodeID) []T {
+	all = all[sort.Search(len(all), func(i int) bool { return key(&all[i]) >= first }):]
+	return all[:sort.Search(len(all), func(i int) bool { return key(&all[i]) >= end })]
+}
+
+// runs yields the parts of a sorted list whose elements have one key.
+func runs[T any](all []T, key func(*T) rfs.InodeID) iter.Seq2[rfs.InodeID, []T] {
+	return func(yield func(rfs.InodeID, []T) bool) {
+		for i, end := 0, 0; i < len(all); i = end {
+			for end < len(all) && key(&all[end]) == key(&all[i]) {
+				end++
+			}
+			if !yield(key(&all[i]), all[i:end]) {
+				return
+			}
+		}
+	}
+}
+
+func (r *reference) key() rfs.InodeID { return r.Object }
+func (c *count) key() rfs.InodeID     { return c.object }
+func (s *sum) key() rfs.InodeID       { return s.file }
+
+func (s *shared) referencesTo(object rfs.InodeID) []reference {
+	return between(s.references.all, (*reference).key, object, object+1)
+}
+
+func (s *shared) recordOf(object rfs.InodeID) []count {
+	return between(s.counts.all, (*count).key, object, object+1)
+}
+
+// ownerOf returns the inode whose own object has a number, or nil.
+func (n *names) ownerOf(object rfs.InodeID) *inode {
+	if x := n.find(object); x != nil && !x.has(isMoved) {
+		return x
+	}
+	if all := n.referencesTo(object); len(all) > 0 && all[0].isOwner() {
+		return n.find(all[0].File)
+	}
+	return nil
+}
+
+// sharersOf yields the references to some bytes of an object that can be read, but for that of its owner.
+func (s *shared) sharersOf(object rfs.InodeID, in attr.Range) iter.Seq[*reference] {
+	return func(yield func(*reference) bool) {
+		all := s.referencesTo(object)
+		for i := range all {
+			if r := &all[i]; !r.isOwner() && r.File != 0 && r.At < in.To && in.From < r.At+r.Len && !yield(r) {
+				return
+			}
+		}
+	}
+}
+
+// seeShared notes that a target has a shard of an object. It reports whether the object has a reference or a record.
+func (s *shared) seeShared(object rfs.InodeID) bool {
+	all := s.referencesTo(object)
+	if len(all) > 0 && atomic.LoadUint32(&all[0].seen) == 0 {
+		atomic.StoreUint32(&all[0].seen, 1)
+	}
+	return len(all) > 0 || len(s.recordOf(object)) > 0
+}
+
+// checkExtents compares the extents of each file with the bytes that its inode counts.
+func (c *checker) checkExtents() {
+	n := c.names
+	for file, all := range runs(n.sums.all, (*sum).key) {
+		f := Finding{Kind: WrongExtents, Inode: file}
+		for _, x := range all {
+			f.Have, f.Want = f.Have+x.said, f.Want+x.have
+		}
+		if f.Have != f.Want && n.missing[file] == nil {
+			c.report.add(new(f))
+		}
+	}
+	for file, left := range n.missing {
+		left.shared = len(between(n.sums.all, (*sum).key, file, file+1)) > 0 || len(n.recordOf(file)) > 0 || len(n.referencesTo(file)) > 0
+		n.lostSharer = n.lostSharer || left.shared
+	}
+}
+
+// checkReferences compares the records of objects with the references to them.
+func (c *checker) checkReferences() {
+	n := c.names
+	for object, record := range runs(n.counts.all, (*count).key) {
+		said, have := map[rfs.InodeID]int64{}, n.countReferences(object)
+		for _, x := range record {
+			said[x.account] = x.refs
+			have[x.account] += 0
+		}
+		for _, account := range slices.Sorted(maps.Keys(have)) {
+			if said[account] != have[account] {
+				c.report.add(&Finding{Kind: WrongReferences, Inode: n.userOf(object), Object: object, Have: said[account], Want: have[account]})
+				break
+			}
+		}
+	}
+	for object, all := range runs(n.references.all, (*reference).key) {
+		if len(all) == 1 && all[0].isOwner() || len(n.recordOf(object)) > 0 {
+			continue
+		}
+		f := &Finding{Kind: NoRecord, Inode: n.userOf(object), Object: object}
+		for _, refs := range n.countReferences(object) {
+			f.Want += refs
+		}
+		c.report.add(f)
+	}
+}
+
+// countReferences counts the references to an object as its record should.
+func (n *names) countReferences(object rfs.InodeID) map[rfs.InodeID]int64 {
+	refs := map[rfs.InodeID]int64{}
+	if x := n.find(object); x != nil && !x.has(isMoved) {
+		refs[0]++
+	}
+	for _, r := range n.referencesTo(object) {
+		refs[r.Account]++
+	}
+	return refs
+}
+
+// userOf returns a file that has bytes in an object, or 0.
+func (n *names) userOf(object rfs.InodeID) rfs.InodeID {
+	if x := n.ownerOf(object); x != nil {
+		return x.id
+	}
+	for _, r := range n.referencesTo(object) {
+		if r.File != 0 {
+			return r.File
+		}
+	}
+	return 0
+}
+
+// isShared reports whether one of the files that shared some bytes of an object still refers to it.
+func (c *checker) isShared(ctx context.Context, object rfs.InodeID, in attr.Range) (bool, error) {
+	for r := range c.names.sharersOf(object, in) {
+		if is, err := c.stillRefers(ctx, r); is || err != nil {
+			return is, err
+		}
+	}
+	return false, nil
+}
+
+// stillRefers asks whether a file has an extent of the object where it had the reference. A file in a snapshot has all its bytes in extents.
+func (c *checker) stillRefers(ctx context.Context, r *reference) (bool, error) {
+	for from := r.Off; from < r.End(); {
+		all, upTo, _, err := c.cfg.Meta.Extents(ctx, r.File, from)
+		if errors.Is(err, rfs.ErrStale) {
+			break
+		}
+		if err != nil || slices.ContainsFunc(all, func(x attr.Extent) bool { return x.Object == r.Object }) {
+			return err == nil, err
+		}
+		from = upTo
+	}
+	return false, nil
+}
+
+// findEmptyObjects finds the objects of a part of which no target has anything, although a reference to them has no holes.
+func (c *checker) findEmptyObjects(ctx context.Context, part rfs.InodeRange) {
+	for _, all := range runs(between(c.names.references.all, (*reference).key, part.First, part.End), (*reference).key) {
+		for i := 0; i < len(all) && all[0].seen == 0 && ctx.Err() == nil; i++ {
+			if r := &all[i]; r.Whole && r.File != 0 && c.isUnchanged(ctx, r) {
+				c.report.add(&Finding{Kind: NoData, Inode: r.File, Object: r.Object, Offset: r.Off})
+			}
+		}
+	}
+}
+
+// isUnchanged reports whether a file surely still needs the bytes of a reference.
+func (c *checker) isUnchanged(ctx context.Context, r *reference) bool {
+	if !r.isOwner() {
+		is, _ := c.stillRefers(ctx, r)
+		return is
+	}
+	a, owned, _ := c.askOwner(ctx, r.Object)
+	return owned && a.Change == c.names.find(r.File).change && !a.Writers
+}
