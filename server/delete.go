@@ -112,6 +112,11 @@ func (s *Server) extents(ctx context.Context, q *request) {
 	if !ok {
 		return
 	}
+	if r.Flags&wire.FlagSettle != 0 {
+		err := q.t.janitor.Settle(ctx, slices.Collect(r.Inodes.From(0)))
+		q.answerLed(wire.AppendInodeReply(q.head[:0], new(wire.InodeReply)), err)
+		return
+	}
 	layout := rfs.Layout{Pool: r.Pool, K: r.K, M: r.M, Unit: r.Unit, Cell: r.Cell}
 	q.answerInodes(s.eachInode(ctx, q, &r, func(rep *wire.InodeReply, ino rfs.InodeID) error {
 		end, err := q.t.store.Extent(ino, layout)

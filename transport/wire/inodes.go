@@ -70,6 +70,9 @@ type InodeRequest struct {
 // FlagDurable in a PURGE asks the target to answer when all that it has deleted for PURGEs is durable.
 const FlagDurable = 1
 
+// FlagSettle in an EXTENTS asks for no ends. The target has the versions of these inodes settled that are not known complete. Since cluster version 4.
+const FlagSettle = 1
+
 // InodeRequestSize is the length of an InodeRequest without its list in bytes.
 const InodeRequestSize = extentSize
 

@@ -34,7 +34,7 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 	settled := map[rfs.InodeID]uint32{} // the last stripes that were settled
 	ask, since := slices.Sorted(maps.Keys(files)), s.State.Map()
 	for n := int64(1); len(ask) > 0; n = min(2*n, settleMost) {
-		ends, err := s.extents(layout, ask)
+		ends, err := s.askEnds(layout, ask, 0)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -155,8 +155,8 @@ func (s *Sizes) settle(m *placement.Map, ino rfs.InodeID, l rfs.Layout, stripe u
 	return err
 }
 
-// extents returns the ends of the bytes of files, which are in ascending order. It leaves out files without bytes.
-func (s *Sizes) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.InodeID]int64, error) {
+// askEnds returns the ends of the bytes of files, which are in ascending order. It leaves out files without bytes.
+func (s *Sizes) askEnds(layout rfs.Layout, inodes []rfs.InodeID, flags uint8) (map[rfs.InodeID]int64, error) {
 	ends := map[rfs.InodeID]int64{}
 	var mu sync.Mutex
 	note := func(ino rfs.InodeID, end int64) {
@@ -166,7 +166,7 @@ func (s *Sizes) extents(layout rfs.Layout, inodes []rfs.InodeID) (map[rfs.InodeI
 			ends[ino] = end
 		}
 	}
-	req := extentRequest(wire.Common{Pool: layout.Pool}, layout)
+	req := extentRequest(wire.Common{Pool: layout.Pool, Flags: flags}, layout)
 	if !s.State.Map().Has(placement.Version2) {
 		return ends, parallel.Each(inodes, firstSizes, func(ino rfs.InodeID) error {
 			return s.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {

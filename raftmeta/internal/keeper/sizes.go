@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
 )
 
 // The sizes of files whose writers died. Only the targets know how far the bytes reach. Each is asked for thousands of files
@@ -94,13 +96,18 @@ func (s *Sizes) pass() rest {
 func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 	before, objects := map[rfs.InodeID]*attr.Attr{}, map[rfs.InodeID]rfs.InodeID{} // the targets know the files by their objects
 	for _, ino := range inodes {
-		a, err := s.certainAttr(ino)
+		a, err := s.State.Attr(ino)
 		if err != nil {
 			return err
+		} else if a == nil {
+			continue
 		}
-		if a != nil {
-			before[a.Object()], objects[ino] = a, a.Object()
+		if objects[ino] = a.Object(); len(a.Trims) == 0 {
+			before[a.Object()] = a
 		}
+	}
+	if err := s.settleWrites(layout, slices.Sorted(maps.Values(objects))); err != nil {
+		return err
 	}
 	ends, unsettled, err := s.longer(layout, before)
 	if err != nil {
@@ -123,6 +130,16 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 		}
 		return s.execute(&metapb.Command{Op: &metapb.Command_Recovered{Recovered: op}})
 	})
+}
+
+// settleWrites has the targets complete or drop the writes that dead clients had under way. A snapshot or clone of such a file would else change
+// when the targets do that by themselves, some seconds later.
+func (s *Sizes) settleWrites(layout rfs.Layout, objects []rfs.InodeID) error {
+	if !s.State.Map().Has(placement.Version4) {
+		return nil
+	}
+	_, err := s.askEnds(layout, objects, wire.FlagSettle)
+	return err
 }
 
 // certainAttr returns the attributes of a file as the state has them, or nil if the file is gone or a truncation of it is not finished.

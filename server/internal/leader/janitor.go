@@ -4,11 +4,13 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
@@ -155,6 +157,36 @@ func (j *Janitor) Run() {
 	}
 }
 
+// settleParallel is how many stripes Settle has settled at a time.
+const settleParallel = 16
+
+// Settle has the prepared versions of some files settled now, whose writers are dead and fenced. The ranges are in ascending order.
+func (j *Janitor) Settle(ctx context.Context, files []rfs.InodeRange) error {
+	j.mu.Lock()
+	items := maps.Clone(j.items)
+	j.mu.Unlock()
+	some := slices.DeleteFunc(slices.Collect(maps.Keys(items)), func(x stripe.Stripe) bool {
+		i := sort.Search(len(files), func(i int) bool { return files[i].End > x.Inode })
+		return i == len(files) || files[i].First > x.Inode
+	})
+	return parallel.Each(some, settleParallel, func(x stripe.Stripe) error {
+		it := items[x]
+		sl, ok := peer.Find(j.host.Map(), it.pool, it.slot)
+		if !ok || sl.Position(j.t.ID) != int(it.shard) {
+			return nil
+		}
+		vs, err := peer.Stored(j.t.Store, rfs.ShardKey{Inode: x.Inode, Stripe: x.Stripe, Shard: it.shard})
+		if tag := highestPrepared(vs); err == nil && !tag.IsZero() {
+			err = sl.AskLeader(ctx, j.host, x, tag, 0)
+		}
+		return err
+	})
+}
+
+func highestPrepared(vs []stripe.Version) rfs.Tag {
+	return peer.HighestOf(vs, func(v *stripe.Version) bool { return v.State == wire.Prepared })
+}
+
 // load adds the stripes to the backlog that have prepared versions or overlays when the server starts.
 func (j *Janitor) load() {
 	for sl := range peer.All(j.host.Map()) {
@@ -192,7 +224,7 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 	ctx, cancel := context.WithTimeout(j.host.Ctx, 4*chore.CallTimeout)
 	defer cancel()
 	since := time.Since(it.last)
-	if tag := peer.HighestOf(vs, func(v *stripe.Version) bool { return v.State == wire.Prepared }); !tag.IsZero() {
+	if tag := highestPrepared(vs); !tag.IsZero() {
 		aged := since >= j.resolveAfter || it.due
 		if !aged && it.overlays <= j.fold.Overlays {
 			return false
