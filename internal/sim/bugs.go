@@ -50,6 +50,12 @@ const (
 	twoOwners bug = "two-owners"
 	// falseClaim tells a client that it has claimed a name, of which the leader has not heard.
 	falseClaim bug = "false-claim"
+	// earlyFree deletes a sealed object when its file has left it, although snapshots and clones have not.
+	earlyFree bug = "early-free"
+	// unsyncedCopy has clients commit the copy of a stripe that the targets have not flushed.
+	unsyncedCopy bug = "unsynced-copy"
+	// hastySnapshot answers the recall of a directory for a snapshot before the client has reported its changes there.
+	hastySnapshot bug = "hasty-snapshot"
 )
 
 // A tap is a transport that wraps each of its connections.
@@ -71,6 +77,7 @@ type tapped struct {
 	transport.Conn
 	bug       bug
 	countdown *countdown
+	copied    atomic.Bool // the last PREPARE was that of a stripe's copy
 }
 
 func (c *tapped) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (rep transport.Reply, err error) {
@@ -81,6 +88,12 @@ func (c *tapped) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst tran
 }
 
 func (c *tapped) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	if op == wire.OpSync && c.copied.Swap(false) {
+		op = wire.OpTargetStat
+	} else if op == wire.OpPrepare && c.bug == unsyncedCopy {
+		p, _, _, _ := wire.DecodePrepare(hdr)
+		c.copied.Store(p.Tag.Session>>30 == 3)
+	}
 	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
 	switch {
 	case err != nil:
@@ -239,6 +252,8 @@ func (m greedyMeta) UseRange(ctx context.Context, ino rfs.InodeID, use attr.Rang
 type hastyConn struct {
 	transport.Conn
 	lent *sync.Map // the directories that the client has asked for, on any connection
+	// snapshots, if set, counts those that are being made. The bug is then one of directories for changes, at such times.
+	snapshots *atomic.Int32
 }
 
 // hastyTime is how long the client works on with the names.
@@ -246,7 +261,7 @@ const hastyTime = 50 * time.Millisecond
 
 func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 	var req metapb.Request
-	if op == wire.OpMeta && proto.Unmarshal(hdr, &req) == nil && req.GetCommand().GetDelegate().GetShared() {
+	if op == wire.OpMeta && proto.Unmarshal(hdr, &req) == nil && req.GetCommand().GetDelegate().GetShared() == (c.snapshots == nil) {
 		c.lent.Store(req.GetCommand().GetDelegate().GetInode(), true)
 	}
 	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
@@ -258,8 +273,8 @@ func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst t
 	done := &metapb.Close{}
 	for _, e := range news.GetEvents() {
 		r := e.GetRecall()
-		if _, lent := c.lent.Load(r.GetInode()); lent && r.GetNames() {
-			done.Files = append(done.Files, &metapb.CloseOne{Inode: r.GetInode(), Mode: uint32(attr.OpenRead | attr.Unwritten)})
+		if _, lent := c.lent.Load(r.GetInode()); lent && r.GetNames() && (c.snapshots == nil || c.snapshots.Load() > 0) {
+			done.Files = append(done.Files, &metapb.CloseOne{Inode: r.GetInode(), Mode: uint32(attr.OpenRead | attr.OpenWrite | attr.Unwritten)})
 		}
 	}
 	if len(done.GetFiles()) > 0 {
@@ -290,4 +305,33 @@ func (c claimingConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst
 		rep.Header, err = proto.Marshal(&metapb.Response{Claim: 1, Joint: true})
 	}
 	return rep, err
+}
+
+// freeingMeta is the metadata service as a client sees it that deletes a file's sealed objects with its last extent.
+type freeingMeta struct {
+	impatientMeta
+	transport transport.Transport
+	sealed    *sync.Map // the files of the objects in extents
+}
+
+func (m freeingMeta) Extents(ctx context.Context, ino rfs.InodeID, from int64) ([]attr.Extent, int64, attr.Shared, error) {
+	all, upTo, of, err := m.impatientMeta.Extents(ctx, ino, from)
+	if len(all) > 0 {
+		m.sealed.Store(ino, all[0].Object)
+	}
+	return all, upTo, of, err
+}
+
+func (m freeingMeta) Unshare(ctx context.Context, ino, object rfs.InodeID, stripe uint32) (attr.Attr, error) {
+	a, err := m.impatientMeta.Unshare(ctx, ino, object, stripe)
+	sealed, _ := m.sealed.Load(ino)
+	if cm := m.CachedMap(); err == nil && a.Shared.Bytes == 0 && sealed != nil {
+		for _, t := range cm.Targets {
+			if conn, err := m.transport.Dial(ctx, cm.NodeOf(t.ID).Addr); err == nil {
+				_, _ = conn.Call(ctx, wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: t.ID, Key: rfs.ShardKey{Inode: sealed.(rfs.InodeID)}, Pool: a.Layout.Pool}), nil, nil)
+				_ = conn.Close()
+			}
+		}
+	}
+	return a, err
 }

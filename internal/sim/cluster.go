@@ -76,6 +76,8 @@ type cluster struct {
 	empty         []rfs.InodeID // beside these three
 	metas, stores []*daemon
 	admin         *session.Client
+	sharing       *sharing     // nil in a run without snapshots
+	snapshotting  atomic.Int32 // calls under way that make one
 	mountMu       sync.Mutex
 	mounts        map[*mount]bool
 	clients       atomic.Int64   // that there were
@@ -204,9 +206,12 @@ func (c *cluster) format(d *daemon) error {
 
 func (c *cluster) metaClient(h *simnet.Host) *session.Client {
 	var tr transport.Transport = c.transport(h)
-	if c.bug == hastyAnswer {
-		lent := new(sync.Map)
-		tr = tap{tr, func(to transport.Conn) transport.Conn { return &hastyConn{to, lent} }}
+	if c.bug == hastyAnswer || c.bug == hastySnapshot {
+		lent, snapshots := new(sync.Map), &c.snapshotting
+		if c.bug == hastyAnswer {
+			snapshots = nil
+		}
+		tr = tap{tr, func(to transport.Conn) transport.Conn { return &hastyConn{to, lent, snapshots} }}
 	}
 	if c.bug == falseClaim {
 		tr = tap{tr, func(to transport.Conn) transport.Conn { return claimingConn{to} }}

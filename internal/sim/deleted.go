@@ -13,7 +13,7 @@ import (
 // longestDeletion is how long the bytes of removed files may stay on the targets when nothing is broken.
 const longestDeletion = time.Minute
 
-// deleted waits until no target has shards of a file that was removed, or of a pack without files. No
+// deleted waits until no target has shards of a file that was removed, or of a pack or sealed object without files. No
 // client is left that could hold others open.
 func (c *cluster) deleted(ctx context.Context) error {
 	var left map[rfs.InodeID][]string
@@ -25,9 +25,16 @@ func (c *cluster) deleted(ctx context.Context) error {
 				return err
 			}
 			for _, e := range all {
-				exist[e.Inode] = true
-				if e.Attr != nil {
-					exist[e.Attr.Place.Pack] = true
+				exist[e.Attr.Object()], exist[e.Attr.Place.Pack] = true, true
+				if e.Attr.Shared.Bytes == 0 {
+					continue
+				}
+				extents, _, _, err := c.admin.Extents(ctx, e.Inode, 0)
+				if err != nil {
+					return err
+				}
+				for _, x := range extents {
+					exist[x.Object] = true
 				}
 			}
 		}

@@ -31,6 +31,7 @@
 //   - The files pass no quota by more than the clients may reserve. A call that a quota refuses changes nothing, and no other fails for it.
 //   - Every call ends once the faults have ended.
 //   - A scan and the stream after it give the final tree. Small files come back from the trash with their bytes (past.go).
+//   - A snapshot or a clone shows one moment between its call and its return, and never changes (snapshots.go).
 //   - No target keeps shards of files that were removed.
 //   - All slots get in sync. Targets are then lost for good, one after the other, until as many are left as a slot needs. Each
 //     time the cluster rebuilds the slots by itself. When m more are lost at once, all bytes are still there.

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"rfs"
@@ -99,7 +100,7 @@ func (c *cluster) mount(ctx context.Context, name string, released, noCache bool
 func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error {
 	meta, name := c.metaClient(m.host), m.host.Name
 	m.meta = meta
-	tr := tap{c.transport(m.host), func(to transport.Conn) transport.Conn { return &tapped{to, c.bug, m.countdown} }}
+	tr := tap{c.transport(m.host), func(to transport.Conn) transport.Conn { return &tapped{Conn: to, bug: c.bug, countdown: m.countdown} }}
 	cfg := client.Config{Meta: impatientMeta{meta}, Transport: tr, Arena: c.arena, Memory: 8 << 20, Name: name, NoCache: noCache,
 		Clock: c.clock(name), Logger: c.log.With("at", name)}
 	switch c.bug {
@@ -109,6 +110,8 @@ func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error
 		cfg.Meta = forgetfulMeta{impatientMeta{meta}}
 	case nearWriter:
 		cfg.Meta = nearMeta{impatientMeta{meta}}
+	case earlyFree:
+		cfg.Meta = freeingMeta{impatientMeta{meta}, tr, new(sync.Map)}
 	case rudeGuest:
 		cfg.Meta = &rudeMeta{Client: meta, idle: map[rfs.InodeID]bool{}, held: map[rfs.InodeID]int{}}
 	}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,15 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		}
 		c.mixed = false
 	}
+	if c.shares() && c.version() < placement.Version4 { // a storm of its own upgrades the cluster
+		err = c.workInStorm(ctx, newWorker)
+	}
+	if c.shares() && err == nil {
+		err = c.beginSharing(ctx)
+	}
+	if err != nil {
+		return err
+	}
 	if err := c.workInStorm(ctx, newWorker); err != nil {
 		return err
 	}
@@ -69,18 +79,17 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	if err != nil {
 		return err
 	}
-	if err := c.endPast(ctx, past, newWorker("restorer", clients, false)); err != nil {
-		return err
-	}
-	if err := c.deleted(ctx); err != nil {
-		return err
-	}
-	if err := c.counted(ctx); err != nil {
-		return err
+	if c.sharing == nil || c.seed%2 == 1 { // else the snapshots and clones stay, and have to outlast what follows
+		if err := c.checkRemoved(ctx, past, newWorker("restorer", clients, false)); err != nil {
+			return err
+		}
 	}
 	rng := c.rand(1)
 	if c.seed%4 == 0 {
-		if err := c.blackout(ctx, rng, 100); err != nil {
+		if c.sharing != nil {
+			err = newWorker("copier", clients, false).copyAndDie(ctx)
+		}
+		if err := cmp.Or(err, c.blackout(ctx, rng, 100)); err != nil {
 			return err
 		}
 		// Bytes that were not synced may be lost, so the checks of the history begin anew here.
@@ -113,6 +122,19 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		}
 	}
 	return err
+}
+
+// checkRemoved removes snapshots, clones and the trash. Then the targets must have, and the quotas count, just the files that are left.
+func (c *cluster) checkRemoved(ctx context.Context, p *past, w *worker) error {
+	if c.sharing != nil {
+		if err := w.endSharing(ctx); err != nil {
+			return err
+		}
+	}
+	if err := c.endPast(ctx, p, w); err != nil {
+		return err
+	}
+	return cmp.Or(c.deleted(ctx), c.counted(ctx))
 }
 
 // recovery is how long it takes until the sessions of dead clients have ended, and their writes are complete or gone.

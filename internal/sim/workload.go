@@ -181,6 +181,11 @@ func (w *worker) randomStep(ctx context.Context) error {
 			return err
 		}
 	}
+	if w.c.sharing != nil && w.rng.IntN(4) == 0 {
+		if err := w.share(ctx); err != nil {
+			return err
+		}
+	}
 	if err := w.readSmall(ctx, w.rng.IntN(2*smallFiles)); err != nil {
 		return err
 	}
@@ -415,7 +420,7 @@ func (w *worker) readAll(ctx context.Context) (all [files][]uint32, err error) {
 				return err
 			}
 		}
-		return w.list(ctx)
+		return errors.Join(w.list(ctx), w.checkAllFrozen(ctx))
 	})
 	if err != nil {
 		return all, fmt.Errorf("%s: %w", w.name, err)
