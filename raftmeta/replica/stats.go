@@ -6,6 +6,7 @@ import (
 
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 )
 
 // Stats are the counters of a replica since it was opened, and its present state.
@@ -32,6 +33,10 @@ type Stats struct {
 	Sparse    int        // packs of small files that are under half full
 	Trash     attr.Quota // names in all trashes, and the bytes of their files
 	DiskBytes uint64
+	Snapshots int   // that can be read
+	Held      int64 // bytes that only snapshots keep, summed over the accounts
+	// FailedSchedules counts the accounts with a schedule whose last snapshot has failed.
+	FailedSchedules int
 }
 
 // Lag is how many committed entries are not applied yet.
@@ -67,8 +72,20 @@ func (r *Replica) Stats() Stats {
 		now := r.st.Summary()
 		s.Applied, s.Sessions, s.Inodes, s.Purges, s.Sparse = now.Index, now.Sessions, now.Counters.Inodes, now.Purges, now.Sparse
 		s.Trash = r.st.InTrash()
+		r.st.SnapshotSets(func(set *metapb.SnapshotSet, _ int64) bool { s.countSnapshots(set); return false })
 	}
 	return s
+}
+
+func (s *Stats) countSnapshots(set *metapb.SnapshotSet) {
+	if s.Held += set.GetHeld(); set.GetRule().GetEvery() > 0 && set.GetFailure() != "" {
+		s.FailedSchedules++
+	}
+	for _, x := range set.GetAll() {
+		if x.GetReady() && !x.GetRemoved() {
+			s.Snapshots++
+		}
+	}
 }
 
 // Space returns the free bytes of the disk with the store, and how many the replica wants to be free. It reads no disk.
