@@ -27,6 +27,7 @@ import (
 // last answer with another parent the mount is not sure where a node is, and treats each LOOKUP of it as a move.
 
 // inodeBits is how many bits of a node id are the inode's number. The others tell the node ids of one directory apart.
+// A directory in a snapshot has its tag there, and so only one node id.
 const inodeBits = 48
 
 // dirNodes has the directories that the kernel knows, but for the root.
@@ -80,7 +81,7 @@ func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, mayMove bool) (move
 		if moves = i >= 0 && mayMove && !ds.mayBeInside(parent, d.nodes[i].id); moves {
 			d.nodes[i].sure = false
 			out.SetAttrTimeout(0)
-		} else {
+		} else if i < 0 || !attr.IsSnapshot(ino) {
 			i = ds.addNode(d, ino)
 		}
 	}

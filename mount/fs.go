@@ -16,6 +16,7 @@ import (
 	"rfs/internal/door"
 	"rfs/internal/pause"
 	"rfs/internal/trace"
+	"rfs/raftmeta/attr"
 )
 
 // A fileSystem answers the kernel. Its methods are called by the workers of the device, several at once.
@@ -105,4 +106,9 @@ func (fs *fileSystem) close() {
 func (fs *fileSystem) String() string { return "rfs" }
 
 // node returns the inode of a node id. They are the same number, except for some directories that other clients have moved (dirnodes.go).
-func node(id uint64) rfs.InodeID { return rfs.InodeID(id & (1<<inodeBits - 1)) }
+func node(id uint64) rfs.InodeID {
+	if attr.IsSnapshot(rfs.InodeID(id)) { // the upper bits are its tag
+		return rfs.InodeID(id)
+	}
+	return rfs.InodeID(id & (1<<inodeBits - 1))
+}
