@@ -345,3 +345,195 @@ func TestSnapshotsAndClonesAtRandom(t *testing.T) {
 		}
 	})
 }
+
+// noise returns n bytes that follow from a seed.
+func noise(seed uint64, n int) []byte {
+	p := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{byte(seed)}).Read(p)
+	return p
+}
+
+func (x *tenant) snapshot(top *subtree.Place, name string) {
+	x.Helper()
+	_, err := top.CreateSnapshot(x.Context(), name)
+	x.ok(err)
+}
+
+func (x *tenant) names(top *subtree.Place) (names []string, held int64) {
+	set, _, err := top.Snapshots(x.Context())
+	x.ok(err)
+	for _, s := range set.GetAll() {
+		names = append(names, string(s.GetName()))
+	}
+	return names, set.GetHeld()
+}
+
+func (x *tenant) fails(want, got error) {
+	x.Helper()
+	if !errors.Is(got, want) {
+		x.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// withTenant runs a test on a cluster with one replica, in the account /a.
+func withTenant(t *testing.T, limit attr.Quota, test func(d *DevCluster, x *tenant, top *subtree.Place)) {
+	synctest.Test(t, func(t *testing.T) {
+		o := small
+		o.Replicas = 1
+		d := startDev(t, o)
+		x := newTenant(t, d)
+		test(d, x, x.account(d, "a", limit))
+	})
+}
+
+// A clone takes no space, and a change takes that of its stripe. A file of many unaligned extents is read ahead like any other.
+func TestClonesShareTheirBytes(t *testing.T) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+		const parts, part = 300, smallStripe + 4099
+		p := noise(1, 8*smallStripe)
+		src, dst := x.open("/a/src", client.OpenRead|client.OpenWrite), x.open("/a/dst", client.OpenWrite)
+		_, err := src.WriteAt(x.Context(), p, 0)
+		x.ok(errors.Join(err, src.Sync(x.Context())))
+		before := x.used()
+		var want []byte
+		for i := range int64(parts) {
+			off := 1 + i*7919%int64(len(p)-part)
+			_, err := src.CloneRange(x.Context(), off, dst, i*part, part)
+			x.ok(err)
+			want = append(want, p[off:][:part]...)
+		}
+		if used := x.used(); used != before {
+			x.Errorf("the clones take %d bytes", used-before)
+		}
+		_, err = dst.WriteAt(x.Context(), []byte{want[5]}, 5)
+		x.ok(errors.Join(err, dst.Close(x.Context()), src.Truncate(x.Context(), 0), src.Close(x.Context())))
+		if more := x.used() - before; more <= 0 || more > 2*smallStripe {
+			x.Errorf("one changed byte takes %d", more)
+		}
+		reader := newTenant(x.T, d)
+		f := reader.open("/a/dst", client.OpenRead)
+		reader.sameBytes("dst", reader.readAll(f, 64<<10), want)
+		if reads, hits := int64(len(want)>>16), reader.Stats().ReadAheadHits; hits < reads {
+			x.Errorf("%d reads found %d pieces read ahead", reads, hits)
+		}
+		x.ok(f.Close(x.Context()))
+	})
+}
+
+// A snapshot cannot be changed, hides behind a real name, leaves nested accounts out, and keeps its files in their account.
+func TestTheBordersOfASnapshot(t *testing.T) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Place) {
+		ctx, other := x.Context(), x.account(d, "b", attr.Quota{})
+		_, err := x.Lookup(ctx, top.Dir, attr.SnapshotsDir)
+		x.fails(rfs.ErrNotFound, err)
+		old, err := x.Mkdir(ctx, top.Dir, "old", 0o755, 0, 0)
+		x.write("/a/f", []byte("packed"), 0)
+		x.ok(errors.Join(err, x.Rename(ctx, rfs.RootInode, "b", top.Dir, "b", 0)))
+		x.write("/a/b/nested", []byte("x"), 0)
+		x.snapshot(top, "s")
+		x.sameTree("/a/.snapshots/s", tree{"f": {bytes: []byte("packed")}})
+		s, err := x.Walk(ctx, "/a/.snapshots/s/old/../../s")
+		x.ok(err)
+		_, err = x.OpenPath(ctx, "/a/.snapshots/s/f", client.OpenWrite)
+		x.fails(rfs.ErrReadOnly, err)
+		_, err = x.Unlink(ctx, s.Inode, "f")
+		x.fails(rfs.ErrReadOnly, err)
+		x.fails(rfs.ErrReadOnly, x.Rename(ctx, top.Dir, "f", s.Inode, "g", 0))
+
+		x.fails(rfs.ErrCrossDevice, x.Rename(ctx, top.Dir, "f", other.Dir, "f", 0))
+		x.fails(rfs.ErrInvalid, d.Admin().Meta.SetQuota(ctx, old.Inode, attr.Quota{}))
+		x.fails(rfs.ErrNotEmpty, d.Admin().Meta.RemoveQuota(ctx, top.Dir))
+		x.write("/a/new", nil, 0)
+		x.ok(x.Rename(ctx, top.Dir, "new", other.Dir, "new", 0))
+
+		x.ok(x.Rename(ctx, top.Dir, "old", top.Dir, attr.SnapshotsDir, 0))
+		x.sameTree("/a/.snapshots", tree{})
+		x.sameTree("/a/.rfs-snapshots/s", tree{"f": {bytes: []byte("packed")}})
+
+		x.snapshot(other, "s")
+		for _, name := range []string{"nested", "new"} {
+			_, err = x.Unlink(ctx, other.Dir, name)
+			x.ok(err)
+		}
+		_, err = x.Rmdir(ctx, top.Dir, "b")
+		x.fails(rfs.ErrNotEmpty, err)
+	})
+}
+
+// A reader of a snapshot that is removed gets an error, and never the zeros of deleted bytes.
+func TestARemovedSnapshotIsStale(t *testing.T) {
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+		x.write("/a/f", noise(1, smallStripe), smallStripe) // behind a hole, so that no target has to have it
+		x.snapshot(top, "s")
+		f := x.open("/a/.snapshots/s/f", client.OpenRead)
+		_, err := f.ReadAt(x.Context(), make([]byte, 10), smallStripe)
+		_, failed := x.Unlink(x.Context(), top.Dir, "f")
+		x.ok(errors.Join(err, failed, top.RemoveSnapshot(x.Context(), "s")))
+		x.used()
+		_, err = f.ReadAt(x.Context(), make([]byte, 10), smallStripe)
+		x.fails(rfs.ErrStale, err)
+		x.ok(f.Close(x.Context()))
+	})
+}
+
+// The leader makes and removes snapshots by their schedule, and the oldest go when they hold more than the quota.
+func TestSnapshotsFollowTheirRule(t *testing.T) {
+	const size = 2 * smallStripe
+	withTenant(t, attr.Quota{Bytes: 2 * size}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+		for i, want := range []string{"[0] 0", "[0 1] 1", "[0 1 2] 2", "[1 2 3] 2"} {
+			f := x.open("/a/f", client.OpenWrite|client.OpenTruncate)
+			_, err := f.WriteAt(x.Context(), noise(uint64(i), size), 0)
+			x.ok(errors.Join(err, f.Close(x.Context())))
+			x.snapshot(top, fmt.Sprint(i))
+			time.Sleep(5 * time.Second)
+			if names, held := x.names(top); fmt.Sprint(names, float64(held)/size) != want {
+				x.Errorf("the snapshots %v hold %d bytes, want %s files", names, held, want)
+			}
+		}
+		x.ok(top.SetSnapshotRule(x.Context(), &metapb.SnapshotRule{Every: int64(time.Minute), Keep: 2}))
+		time.Sleep(time.Until(time.Date(2000, 1, 1, 0, 5, 30, 0, time.UTC)))
+		if names, _ := x.names(top); len(names) != 5 || !strings.HasPrefix(names[3], "2000-01-01T00040") || !strings.HasPrefix(names[4], "2000-01-01T00050") {
+			x.Errorf("the snapshots are %v", names)
+		}
+	})
+}
+
+// The end of a job's space frees what its snapshots hold.
+func TestSnapshotsEndWithTheirJob(t *testing.T) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+		empty := x.used()
+		space, err := d.Admin().Meta.CreateJob(x.Context(), attr.JobSpec{Name: "1"})
+		x.ok(err)
+		x.write("/jobs/1/large", noise(1, smallStripe), 0)
+		x.write("/jobs/1/small", noise(2, 100), 0)
+		x.snapshot(&subtree.Place{Service: x.cluster.Meta, Dir: space.Inode, IsDir: true}, "s")
+		x.write("/jobs/1/large", []byte("x"), 0)
+		_, err = d.Admin().Meta.EndJob(x.Context(), "1", 0)
+		if x.ok(err); x.used() != empty {
+			x.Errorf("the targets have %d bytes, and had %d", x.used(), empty)
+		}
+	})
+}
+
+// A writer that does not yield is named, and the others go on. A clone of its file is refused, so that programs copy.
+func TestASnapshotNamesTheClientThatHoldsItUp(t *testing.T) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Place) {
+		x.write("/a/f", noise(1, smallStripe), 0)
+		deaf, err := d.Connect()
+		x.ok(err)
+		defer deaf.Close()
+		_, err = deaf.Meta.OpenSession(x.Context(), "node7", attr.Events{})
+		x.ok(err)
+		src, dst := x.open("/a/f", client.OpenRead), x.open("/a/g", client.OpenWrite)
+		_, err = deaf.Meta.Open(x.Context(), src.Inode(), attr.OpenWrite)
+		x.ok(err)
+		if _, err := top.CreateSnapshot(x.Context(), "s"); !errors.Is(err, subtree.ErrSnapshotFailed) || !strings.Contains(err.Error(), "node7") {
+			x.Errorf("the snapshot ends with %v", err)
+		}
+		_, err = src.CloneRange(x.Context(), 0, dst, 0, smallStripe)
+		x.fails(rfs.ErrUnsupported, err)
+		x.write("/a/f", []byte("x"), 0)
+		x.ok(errors.Join(src.Close(x.Context()), dst.Close(x.Context()), deaf.Meta.CloseSession(x.Context())))
+		x.snapshot(top, "s")
+	})
+}

@@ -1,4 +1,4 @@
-// Package pastbench is `rfs-bench past`. It measures what scans gain, and what the trash and the stream of changes cost, each beside the
+// Package pastbench is `rfs-bench past`. It measures what scans and clones gain, and what the trash, the stream of changes and snapshots cost, each beside the
 // same work without. It runs the commands that users run, on two mounts of an embedded cluster.
 package pastbench
 
@@ -30,6 +30,7 @@ import (
 // Options say how much Measure measures.
 type Options struct {
 	Files    int    // in the tree that is scanned; a job has a hundredth of them
+	MiB      int    // of the file that is cloned
 	Rounds   int    // of each job, with and without
 	Command  string // path of rfs
 	Dir      string // for the cluster's data and the mounts
@@ -102,7 +103,7 @@ func (o Options) Measure(ctx context.Context) (_ []Row, err error) {
 		}
 		defer func() { err = errors.Join(err, s.command(context.WithoutCancel(ctx), "rfs umount "+point).Run()) }()
 	}
-	for _, step := range []func() error{s.scans, s.disturbance, s.jobs, s.latency} {
+	for _, step := range []func() error{s.scans, s.disturbance, s.jobs, s.latency, s.clones, s.snapshots} {
 		if err := step(); err != nil {
 			return s.rows, err
 		}
@@ -205,7 +206,7 @@ func quantile(all []time.Duration, q float64) time.Duration {
 	return all[int(q*float64(len(all)-1))]
 }
 
-// jobs copies a tree of small files and removes it, by turns in a directory with a watch and a trash, and in one without.
+// jobs copies a tree of small files and removes it, by turns in a plain directory, in one with a watch, and in one with a trash.
 func (s *site) jobs() error {
 	for i := range max(s.Files/100, 1) {
 		dir := filepath.Join(s.Dir, "source", fmt.Sprint(i/100))
@@ -213,30 +214,30 @@ func (s *site) jobs() error {
 			return err
 		}
 	}
-	if _, err := s.run("mkdir a/0 a/1 && rfs quota set /0 /1 && rfs trash set /1 --keep 1d"); err != nil {
+	if _, err := s.run("mkdir a/0 a/1 a/2 && rfs quota set /0 /1 /2 && rfs trash set /2 --keep 1d"); err != nil {
 		return err
 	}
-	var copies, removals [2][]time.Duration
-	for i := range 2 * s.Rounds {
-		stop := func() {}
-		if i%2 == 1 {
+	var copies, removals [3][]time.Duration
+	for i := range 3 * s.Rounds {
+		dir, stop := i%3, func() {}
+		if dir == 1 {
 			lines, end, err := s.watch()
 			if stop = end; err != nil {
 				return err
 			}
 			go func() { _, _ = io.Copy(io.Discard, lines) }() // until the watch ends
 		}
-		copied, err := s.run(fmt.Sprintf("cp -r source a/%d/copy && sync a/%[1]d", i%2))
+		copied, err := s.run(fmt.Sprintf("cp -r source a/%d/copy && sync a/%[1]d", dir))
 		stop()
-		removed, failed := s.run(fmt.Sprintf("rm -r a/%d/copy && sync a/%[1]d", i%2))
+		removed, failed := s.run(fmt.Sprintf("rm -r a/%d/copy && sync a/%[1]d", dir))
 		if err = errors.Join(err, failed); err != nil {
 			return err
 		}
-		copies[i%2], removals[i%2] = append(copies[i%2], copied), append(removals[i%2], removed)
+		copies[dir], removals[dir] = append(copies[dir], copied), append(removals[dir], removed)
 		pause.For(s.ctx, 2*time.Second) // the targets delete
 	}
 	s.add(Row{"`cp -r` of small files that another mount watches", quantile(copies[1], 0.5), "no watch", quantile(copies[0], 0.5)})
-	s.add(Row{"`rm -r` into the trash, with a stream", quantile(removals[1], 0.5), "neither", quantile(removals[0], 0.5)})
+	s.add(Row{"`rm -r` into the trash", quantile(removals[2], 0.5), "no trash", quantile(removals[0], 0.5)})
 	return nil
 }
 

@@ -264,6 +264,9 @@ func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst t
 	if op == wire.OpMeta && proto.Unmarshal(hdr, &req) == nil && req.GetCommand().GetDelegate().GetShared() == (c.snapshots == nil) {
 		c.lent.Store(req.GetCommand().GetDelegate().GetInode(), true)
 	}
+	if c.snapshots != nil && req.GetCommand().GetBatch() != nil {
+		pause.For(ctx, hastyTime) // the network is slow
+	}
 	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
 	var poll metapb.EventsRequest
 	var news metapb.Response

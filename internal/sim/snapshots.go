@@ -22,9 +22,9 @@ import (
 
 // sharing is what a run knows of its snapshots and clones. The history's lock guards all.
 type sharing struct {
-	root   *subtree.Place
-	clones rfs.InodeID // their directory, which has an account of its own
-	all    []*frozen
+	root *subtree.Place
+	dirs [cloneDir + 1]rfs.InodeID // one for each worker, and that of the clones, which has an account of its own
+	all  []*frozen
 }
 
 // A frozen is a snapshot or a clone, with the bytes of its files. Nobody changes it.
@@ -34,9 +34,11 @@ type frozen struct {
 }
 
 const (
-	cloneUser, cloneDir = 77, "clones"
+	sharingUser, cloneDir = 77, clients + 1
 	// maxFrozen is how many snapshots and clones the workers keep.
 	maxFrozen = 4
+	// marks is how many names a worker makes in its own directory before a snapshot. That gets the directory delegated.
+	marks = 4
 )
 
 func (c *cluster) shares() bool { return c.seed%3 == 0 }
@@ -47,10 +49,18 @@ func (c *cluster) beginSharing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dir, err := m.Mkdir(ctx, rfs.RootInode, cloneDir, 0o755, cloneUser, 0)
-	c.sharing = &sharing{root: &subtree.Place{Service: c.admin, Dir: rfs.RootInode, IsDir: true}, clones: dir.Inode}
-	return errors.Join(err, c.unmount(ctx, m), c.admin.SetQuota(ctx, dir.Inode, attr.Quota{}), c.sharing.root.SetSnapshotRule(ctx, &metapb.SnapshotRule{Most: 1 << 40}))
+	s := &sharing{root: &subtree.Place{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}
+	for i := range s.dirs {
+		dir, err := m.Mkdir(ctx, rfs.RootInode, sharingDir(i), 0o755, sharingUser, 0)
+		if s.dirs[i] = dir.Inode; err != nil {
+			return err
+		}
+	}
+	c.sharing = s
+	return errors.Join(c.unmount(ctx, m), c.admin.SetQuota(ctx, s.dirs[cloneDir], attr.Quota{}), s.root.SetSnapshotRule(ctx, &metapb.SnapshotRule{Most: 1 << 40}))
 }
+
+func sharingDir(i int) string { return fmt.Sprint("sharing", i) }
 
 // share makes, checks or removes a snapshot or a clone.
 func (w *worker) share(ctx context.Context) error {
@@ -85,6 +95,12 @@ func (w *worker) share(ctx context.Context) error {
 func (w *worker) snapshot(ctx context.Context) error {
 	h := w.h
 	x := &frozen{name: fmt.Sprint("s", h.write()), files: map[rfs.InodeID][]byte{}}
+	mine := w.c.sharing.dirs[w.number]
+	for i := range marks {
+		if _, err := w.m.Mknod(ctx, mine, fmt.Sprint(x.name, ".", i), attr.MknodSpec{Mode: attr.TypeFIFO, UID: sharingUser}); err != nil {
+			return err
+		}
+	}
 	call, at := h.moment()
 	w.c.snapshotting.Add(1)
 	s, err := w.c.sharing.root.CreateSnapshot(ctx, x.name)
@@ -97,6 +113,9 @@ func (w *worker) snapshot(ctx context.Context) error {
 		return err
 	}
 	w.c.log.Info("sim: snapshot", "at", w.name, "name", x.name, "began", at)
+	if _, err := w.m.Lookup(ctx, attr.InSnapshot(s.GetTag(), mine), fmt.Sprint(x.name, ".", marks-1)); err != nil {
+		return fmt.Errorf("snapshot %s lacks the name that its maker made last: %w", x.name, err)
+	}
 	entries := map[rfs.InodeID]map[string]rfs.InodeID{}
 	for _, d := range w.c.dirs[:4] {
 		if entries[d], err = w.readFrozenDir(ctx, x, attr.InSnapshot(s.GetTag(), d)); err != nil {
@@ -188,7 +207,7 @@ func (w *worker) readWhole(ctx context.Context, ino rfs.InodeID) ([]byte, error)
 func (w *worker) clone(ctx context.Context, i int) error {
 	h := w.h
 	read := &op{client: fmt.Sprint("c", h.write()), file: i}
-	f, _, err := w.m.Create(ctx, w.c.sharing.clones, read.client, attr.CreateSpec{Mode: 0o644, UID: cloneUser}, client.OpenWrite)
+	f, _, err := w.m.Create(ctx, w.c.sharing.dirs[cloneDir], read.client, attr.CreateSpec{Mode: 0o644, UID: sharingUser}, client.OpenWrite)
 	if err != nil {
 		return err
 	}
@@ -253,14 +272,14 @@ func (w *worker) removeFrozen(ctx context.Context, x *frozen) error {
 	if x.name != "" {
 		return w.c.sharing.root.RemoveSnapshot(ctx, x.name)
 	}
-	return w.removeClones(ctx, func(ino rfs.InodeID) bool { _, is := x.files[ino]; return is })
+	return w.removeIn(ctx, w.c.sharing.dirs[cloneDir], func(ino rfs.InodeID) bool { _, is := x.files[ino]; return is })
 }
 
-func (w *worker) removeClones(ctx context.Context, which func(rfs.InodeID) bool) error {
-	all, _, err := w.m.ReadDir(ctx, w.c.sharing.clones, 0, 0, false)
+func (w *worker) removeIn(ctx context.Context, dir rfs.InodeID, which func(rfs.InodeID) bool) error {
+	all, _, err := w.m.ReadDir(ctx, dir, 0, 0, false)
 	for _, e := range all {
 		if which(e.Inode) && err == nil {
-			_, err = w.m.Unlink(ctx, w.c.sharing.clones, e.Name)
+			_, err = w.m.Unlink(ctx, dir, e.Name)
 		}
 	}
 	return err
@@ -288,11 +307,15 @@ func (w *worker) endSharing(ctx context.Context) error {
 	}
 	s.all = nil
 	return errors.Join(err, w.step(ctx, func(ctx context.Context) error {
-		if err := w.removeClones(ctx, func(rfs.InodeID) bool { return true }); err != nil {
-			return err
+		for i, dir := range s.dirs {
+			if err := w.removeIn(ctx, dir, func(rfs.InodeID) bool { return true }); err != nil {
+				return err
+			}
+			if _, err := w.m.fileSystem.(todays).Rmdir(ctx, rfs.RootInode, sharingDir(i)); err != nil {
+				return err
+			}
 		}
-		_, err := w.m.fileSystem.(todays).Rmdir(ctx, rfs.RootInode, cloneDir)
-		return err
+		return nil
 	}), w.unmount(ctx))
 }
 

@@ -217,12 +217,13 @@ func (xs *extents) thaw(t *Tx, n *Inode) bool {
 
 // renew gives a file a new object. What it had in the old one becomes extents. The truncations of the old one end, since no extent has what they cut off.
 func (xs *extents) renew(t *Tx, n *Inode) {
-	xs.seal(t, n)
-	all, _, err := t.content(n, 0, n.Size, math.MaxInt)
-	t.fail(err)
-	for _, x := range all {
-		if x.Object == n.Object() {
-			xs.put(t, n, x)
+	if xs.seal(t, n); n.ownsBytes() {
+		all, _, err := t.content(n, 0, n.Size, math.MaxInt)
+		t.fail(err)
+		for _, x := range all {
+			if x.Object == n.Object() {
+				xs.put(t, n, x)
+			}
 		}
 	}
 	xs.leave(t, n)
