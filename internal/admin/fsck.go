@@ -100,7 +100,7 @@ func (r *FsckReport) Show(w io.Writer, repair bool) {
 		file := cmp.Or(f.Path, "inode "+f.Inode.String())
 		if f.Kind == fsck.WrongCount {
 			file = "the whole file system"
-		} else if f.Inode == 0 {
+		} else if f.Inode == 0 && f.Object != 0 {
 			file = "no file"
 		}
 		switch {
