@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"rfs/node"
 	"rfs/node/health"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/transport/wire"
 )
 
@@ -43,7 +45,7 @@ type ScrubStatus struct {
 
 // ScrubFinding is a shard that was found bad.
 type ScrubFinding struct {
-	Path     string      `json:"path,omitempty"` // of its file; missing if the file was removed, or has several hard links
+	Path     string      `json:"path,omitempty"` // of its file; missing if that is not found (NameFiles), or has several hard links
 	Inode    rfs.InodeID `json:"inode"`
 	Stripe   uint32      `json:"stripe"`
 	Shard    uint8       `json:"shard"`
@@ -176,7 +178,8 @@ func WaitForScrubs(ctx context.Context, cl *node.Cluster, m *placement.Map, list
 	}
 }
 
-// NameFiles finds the paths of the files whose shards were bad.
+// NameFiles finds the paths of the files whose shards were bad. A target knows only the object, so a file is found if it still has bytes in the
+// object of its own number. Clones, snapshots and the files of packs are not.
 func NameFiles(ctx context.Context, cl *node.Cluster, list []ScrubStatus) {
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
@@ -186,12 +189,23 @@ func NameFiles(ctx context.Context, cl *node.Cluster, list []ScrubStatus) {
 			inodes[f.Inode] = true
 		}
 	}
+	maps.DeleteFunc(inodes, func(object rfs.InodeID, _ bool) bool { return hasLeft(ctx, cl, object) })
 	paths := pathsOf(ctx, cl.Meta, inodes)
 	for _, s := range list {
 		for i := range s.Found {
 			s.Found[i].Path = paths[s.Found[i].Inode]
 		}
 	}
+}
+
+// hasLeft reports whether a file surely has no bytes in the object of its own number any more.
+func hasLeft(ctx context.Context, cl *node.Cluster, ino rfs.InodeID) bool {
+	a, err := cl.Meta.GetattrLazy(ctx, ino)
+	if err != nil || a.Object() == ino {
+		return false
+	}
+	all, upTo, _, err := cl.Meta.Extents(ctx, ino, 0)
+	return err == nil && upTo >= a.Size && !slices.ContainsFunc(all, func(x attr.Extent) bool { return x.Object == ino })
 }
 
 // ScrubError returns an error for targets that did not answer, and for data that is still bad.
@@ -234,7 +248,7 @@ func ShowScrubs(w io.Writer, list []ScrubStatus) {
 }
 
 func (f ScrubFinding) String() string {
-	file, result := cmp.Or(f.Path, "inode "+f.Inode.String()), "not repaired yet"
+	file, result := cmp.Or(f.Path, "object "+f.Inode.String()), "not repaired yet"
 	if f.Repaired {
 		result = "repaired"
 	}

@@ -29,7 +29,7 @@ func scrubs(p *Picture) (out []Problem) {
 				continue
 			}
 			out = append(out, Problem{Severity: Critical, Name: "data_damaged", Subject: name, Node: node, Since: &f.At,
-				Text:   fmt.Sprintf("target %s: %s: stripe %d, shard %d was bad on %s: not repaired yet", name, p.path(f.Key.Inode), f.Key.Stripe, f.Key.Shard, f.At.Format(time.DateTime)),
+				Text:   fmt.Sprintf("target %s: %s: stripe %d, shard %d was bad on %s: not repaired yet", name, cmp.Or(p.Paths[f.Key.Inode], "object "+f.Key.Inode.String()), f.Key.Stripe, f.Key.Shard, f.At.Format(time.DateTime)),
 				Remedy: "start the targets that are down, or restore the file; then check the target again", Command: "rfs target scrub --wait " + Quote(name)})
 		}
 	}
