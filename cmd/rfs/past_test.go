@@ -35,6 +35,7 @@ says 4 '*not there and closed after 1ms*' user wait never --for 1ms
 sorted() { "$@" | sort -z | tr '\0' ' '; }
 says 0 "$(sorted find run -print0 | sed 's/ $//')" sorted user find run -0
 says 0 'run/big run/hard' sorted user find run -0 --size +100k --size -1M --user 1234 --name '[!x]*' --newer 1h
+says 0 '* 3 B run/link' user find -l run --type l
 says 0 '' user find run --older 1h
 says 1 '*find ./closed: permission denied*1 directory that you may not read*' user find --name secret
 says 0 '/p/closed/secret' admin find /p --name secret

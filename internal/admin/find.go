@@ -189,7 +189,7 @@ func (s *Search) Shares(ctx context.Context, p *subtree.Place, byAge bool) (all 
 	err := s.scan(ctx, p, &metapb.Scan{Kind: &metapb.Scan_Sums{Sums: by}}, func(h subtree.Hit) error {
 		if x := h.GetFacts(); !linked[x.GetInode()] {
 			linked[x.GetInode()] = true
-			add(&metapb.Sum{Key: h.GetKey(), Bytes: x.GetSize(), Files: 1})
+			add(&metapb.Sum{Key: h.GetKey(), Bytes: countedBytes(x), Files: 1})
 		}
 		return nil
 	}, add)
@@ -209,6 +209,14 @@ func (s *Search) Shares(ctx context.Context, p *subtree.Place, byAge bool) (all 
 		slices.SortStableFunc(all, func(a, b Share) int { return cmp.Compare(a.Bytes, b.Bytes) })
 	}
 	return all, err
+}
+
+// countedBytes returns the size of a file for sums. As in a quota, symbolic links have none.
+func countedBytes(x *metapb.Facts) int64 {
+	if x.GetMode()&attr.TypeMask != attr.TypeFile {
+		return 0
+	}
+	return x.GetSize()
 }
 
 // ShowShares prints a table of shares.

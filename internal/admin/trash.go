@@ -51,7 +51,7 @@ type Tally struct {
 	Bytes int64 `json:"bytes"`
 }
 
-func (t *Tally) add(h subtree.Hit) { t.Names, t.Bytes = t.Names+1, t.Bytes+h.GetFacts().GetSize() }
+func (t *Tally) add(h subtree.Hit) { t.Names, t.Bytes = t.Names+1, t.Bytes+countedBytes(h.GetFacts()) }
 
 func (t Tally) String() string { return cli.Count(t.Names, "name") + ", " + cli.Bytes(t.Bytes) }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
@@ -51,6 +52,9 @@ func (s *scanner) visit(x *item, rules []scope) {
 	f.Time, f.Purged, f.Key = when, x.purged, key
 	if s.op.GetAttrs() || s.op.GetKind() != nil {
 		f.Facts = &metapb.Facts{Inode: uint64(n.Inode), Mode: n.Mode, Uid: n.UID, Gid: n.GID, Size: n.Attr.Counts().Bytes, Mtime: n.Mtime, Used: n.lastUse()}
+		if n.Type() == attr.TypeLink { // as ls -l shows it
+			f.Facts.Size = n.Size
+		}
 		s.room -= 64
 	}
 	for _, l := range s.levels {
