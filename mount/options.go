@@ -82,6 +82,8 @@ type Options struct {
 	Pool      string // pool of new files
 	Log       string // path of the log
 	Metrics   string // HOST:PORT for /metrics
+	Snapshot  string // name of the snapshot that is mounted
+	AsOf      string // time before which the newest snapshot is mounted, as the user has typed it
 }
 
 // DefaultOptions returns the options of a mount without `-o`; root says whether root mounts.
@@ -140,6 +142,8 @@ var valued = map[string]func(o *Options, v string) error{
 	"pool":           func(o *Options, v string) error { return setText(&o.Pool, v) },
 	"log":            func(o *Options, v string) error { return setText(&o.Log, v) },
 	"metrics":        func(o *Options, v string) error { return setText(&o.Metrics, v) },
+	"snapshot":       func(o *Options, v string) error { return setText(&o.Snapshot, v) },
+	"as_of":          func(o *Options, v string) error { return setText(&o.AsOf, v) },
 	"fsname":         func(*Options, string) error { return nil },
 	"subtype":        func(*Options, string) error { return nil },
 	"comment":        func(*Options, string) error { return nil },

@@ -186,14 +186,17 @@ func groupPermissions(acl []byte) uint32 {
 
 // isCopied reports whether a staging copies the extended attribute of this name.
 func isCopied(name string) bool {
-	switch name {
-	case "user.rfs.expires", "security.selinux": // they describe the place, not the file
+	switch {
+	case isOfPlace(name):
 		return false
-	case accessACL, defaultACL:
+	case name == accessACL, name == defaultACL:
 		return true
 	}
 	return strings.HasPrefix(name, "user.") || keepsOwners() && (strings.HasPrefix(name, "trusted.") || strings.HasPrefix(name, "security."))
 }
+
+// isOfPlace reports whether an extended attribute describes the place of a file, and not the file.
+func isOfPlace(name string) bool { return name == "user.rfs.expires" || name == "security.selinux" }
 
 // xattrsOf returns the extended attributes that a staging copies.
 func xattrsOf(f *os.File) (map[string][]byte, error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs"
+	"rfs/client"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
@@ -163,19 +164,30 @@ func (q *quotaOwners) ids() (uids, gids []uint32, _ error) {
 }
 
 // withPlaces runs do with the Opener of the command's paths. With patient it waits for the cluster for ever, unless --timeout says otherwise.
-func (o *options) withPlaces(c *cobra.Command, patient bool, do func(subtree.Opener) error) (err error) {
+func (o *options) withPlaces(c *cobra.Command, patient bool, do func(subtree.Opener) error) error {
+	return o.withPlacesAndFiles(c, patient, func(open subtree.Opener, _ *client.FS) error { return do(open) })
+}
+
+// withPlacesAndFiles is withPlaces that also passes the client. That is nil if the paths are local.
+func (o *options) withPlacesAndFiles(c *cobra.Command, patient bool, do func(subtree.Opener, *client.FS) error) (err error) {
 	if !patient {
 		o.timeout = cmp.Or(o.timeout, admin.AskTimeout)
 	}
 	if o.asksMount() {
-		return o.withMounts(c, o.timeout, func(m *admin.Mounts) error { return do(m.Places()) })
+		return o.withMounts(c, o.timeout, func(m *admin.Mounts) error { return do(m.Places(), nil) })
 	}
 	fs, err := o.files(c.Context())
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, fs.End()) }()
-	if err = do(fs.Places()); errors.Is(err, rfs.ErrNotFound) {
+	missed := false // a path, and not a snapshot
+	err = do(func(ctx context.Context, path string, follow bool) (*subtree.Place, error) {
+		p, err := fs.Places()(ctx, path, follow)
+		missed = missed || errors.Is(err, rfs.ErrNotFound)
+		return p, err
+	}, fs.FS)
+	if missed && errors.Is(err, rfs.ErrNotFound) {
 		err = fmt.Errorf("%w (paths begin at the root of the file system; --local takes those on a mount)", err)
 	}
 	return err

@@ -3,12 +3,14 @@ package main
 import (
 	"cmp"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/mountd"
+	"rfs/internal/subtree"
 	"rfs/mount"
 )
 
@@ -42,13 +44,16 @@ Options for -o and /etc/fstab:
                                the node's memory), and rings, buffers and connections (default 4096)
     ring_poll=TIME             watch a ring that long for its next request, e.g. 50us; it keeps a processor
                                busy (default 0)
+    snapshot=NAME              mount this snapshot of the root, or of the job's space, read-only
+    as_of=TIME                 mount the newest snapshot from that time or before, like 14:00 or 2027-03-02T14:00,
+                               or 2h for two hours ago
     config=FILE, key=FILE, transport=auto|rdma|roce|dpdk|tcp, log=FILE
                                use these instead of the configuration's
     metrics=HOST:PORT          serve /metrics for Prometheus and /debug/pprof at this address (default: none)`
 
 func newMount(o *options) *cobra.Command {
 	var lists []string
-	var source, job string
+	var source, job, asOf string
 	var background bool
 	c := &cobra.Command{
 		Use:   "mount DIR",
@@ -64,11 +69,18 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
 ` + mountHelp + "\n\n" + cli.ExitHelp,
 		Example: `  rfs mount /scratch
   rfs mount --job 4711 /scratch
+  rfs mount --job 4711 --as-of 14:00 /mnt/then
   rfs mount --background -o noatime,soft,timeo=600 /scratch
   mount -t rfs /etc/rfs/client.toml /scratch
   echo '/etc/rfs/client.toml /scratch rfs _netdev,nofail 0 0' >> /etc/fstab`,
 		Args: cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
+			if c.Flags().Changed("as-of") {
+				if _, err := subtree.ParseTime(asOf, time.Now()); err != nil {
+					return cli.Usage("--as-of %s: %w", cli.Name(asOf), err)
+				}
+				lists = append(lists, "as_of="+asOf)
+			}
 			opts := strings.Join(lists, ",")
 			if job == "" && c.Flags().Changed("job") { // an unset variable of a script: without a job, all files would be mounted
 				return cli.Usage("mount --job: the name of the job is empty")
@@ -90,6 +102,7 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
 	c.Flags().BoolVarP(&background, "background", "b", false, "return once the file system is mounted")
 	c.Flags().StringVar(&job, "job", "", "mount only the space of `JOB`")
 	_ = c.RegisterFlagCompletionFunc("job", o.complete(jobNames))
+	c.Flags().StringVar(&asOf, "as-of", "", asOfHelp)
 	c.Flags().StringVar(&source, "source", "", "device name for /proc/mounts")
 	_ = c.Flags().MarkHidden("source") // mount.rfs uses it
 	return c

@@ -31,8 +31,8 @@ func newMountHelper() *cobra.Command {
 			if err != nil {
 				return cli.Usage("%w", err)
 			}
-			if fake {
-				return nil
+			if _, err := mountd.CheckSnapshot(&mo); err != nil || fake {
+				return err
 			}
 			if mo.Remount {
 				return mount.Remount(args[1], opts, sloppy)

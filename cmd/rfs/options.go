@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
@@ -96,14 +97,20 @@ func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, 
 // files connects a client for a command that mounts or copies files. The client waits
 // for the cluster for ever, unless the configuration or --timeout says otherwise.
 func (o *options) files(ctx context.Context) (*admin.Files, error) {
+	fs, _, err := o.jobFiles(ctx, "")
+	return fs, err
+}
+
+// jobFiles is files for the space of a job, whose inode it also returns.
+func (o *options) jobFiles(ctx context.Context, job string) (*admin.Files, rfs.InodeID, error) {
 	cfg, err := o.client()
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	if o.timeout > 0 {
 		cfg.Soft, cfg.Timeout = true, config.Duration{Duration: o.timeout}
 	}
-	return admin.Open(ctx, cfg, o.logger())
+	return admin.OpenJob(ctx, cfg, job, o.logger())
 }
 
 // logger returns a log to standard error with --verbose, and else one that discards everything.

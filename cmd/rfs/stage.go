@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/staging"
@@ -44,8 +46,10 @@ func newStageOut(o *options) *cobra.Command {
 With --manifest the command writes a list of all names when everything is copied and verified: a line of JSON each, with
 path, type, size, mode, mtime and SHA-256. It removes an older manifest first: while there is none, the copy is not complete.
 
+With --snapshot the command copies the space as it is at its start, while the job goes on. It makes a snapshot for that, and removes it at its end.
+
 ` + stageHelp + cli.ExitHelp,
-		Example: "  rfs job stage-out 4711 results /proj/run7 --manifest /proj/run7.manifest",
+		Example: "  rfs job stage-out 4711 results /proj/run7 --manifest /proj/run7.manifest\n  rfs job stage-out --snapshot $SLURM_JOB_ID checkpoint /proj/run7 &",
 	})
 }
 
@@ -61,10 +65,14 @@ func stageCommand(o *options, in bool, c *cobra.Command) *cobra.Command {
 		if in {
 			order.Outside, order.Inside = args[1], args[2]
 		}
+		order.Connect = func(ctx context.Context) (*admin.Files, rfs.InodeID, error) { return o.jobFiles(ctx, order.Job) }
 		return order.Run(c.Context(), mountFlags(o), func(s *transfer.Staging) error { return stage(c, o, s, quiet) })
 	}
 	c.Flags().StringVar(&order.Manifest, "manifest", "", "list all copied names in `FILE`, when everything is copied and verified")
 	c.Flags().StringVar(&order.Share, "share", "", "copy only the `I/N`-th share of the files, like 2/8 (default: that of the srun step's process)")
+	if !in {
+		c.Flags().BoolVar(&order.Snapshot, "snapshot", false, "copy from a snapshot of the space, so that the job can go on writing")
+	}
 	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "show no progress")
 	c.Flags().IntVarP(&order.Jobs, "jobs", "j", 4, "number of files to copy at once")
 	return c

@@ -36,6 +36,7 @@ func (m *Mounts) Places() subtree.Opener {
 		}
 		return &subtree.Place{
 			Service: throughMount{p, m.Timeout}, Path: path, Below: p.Below(), IsDir: p.Stat.Mode&unix.S_IFMT == unix.S_IFDIR, Mount: p.Stat.Mnt_id, Close: p.Close,
+			InSnapshot: attr.IsSnapshot(rfs.InodeID(p.Stat.Ino)),
 		}, nil
 	}
 }

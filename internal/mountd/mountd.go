@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"os/signal"
 	"strings"
@@ -32,7 +33,7 @@ import (
 type Request struct {
 	Dir     string
 	Options string // as for mount -o
-	Source  string // for /proc/mounts; default: "rfs:" and the start of the cluster's id
+	Source  string // for /proc/mounts; default: "rfs:" and the start of the cluster's id, and "@" and the name of a snapshot
 	Job     string // whose space is shown; "": all files
 	Verbose bool
 	// Config returns the client's configuration under the mount options, and may change these.
@@ -48,6 +49,10 @@ func Serve(ctx context.Context, r Request) (err error) {
 	mo, err := mount.ParseOptions(mount.DefaultOptions(os.Geteuid() == 0), r.Options, strings.Contains(r.Options, "x-rfs-sloppy"))
 	if err != nil {
 		return cli.Usage("%w", err)
+	}
+	asOf, err := CheckSnapshot(&mo)
+	if err != nil {
+		return err
 	}
 	cfg, err := r.Config(&mo)
 	if err != nil {
@@ -70,8 +75,14 @@ func Serve(ctx context.Context, r Request) (err error) {
 		return fmt.Errorf("mount %s: %w", dir, err)
 	}
 	fs.IgnoreInterrupt() // a signal unmounts, and unwritten data is still written
-	source := cmp.Or(r.Source, "rfs:"+fs.Map().ClusterID.String()[:8])
-	m, err := mount.Mount(mount.Config{FS: fs.FS, Alone: true, Root: root, Point: dir, Source: source, Options: mo, Log: log, Network: fs.Cluster})
+	source := "rfs:" + fs.Map().ClusterID.String()[:8]
+	if mo.Snapshot != "" || mo.AsOf != "" {
+		if root, mo.Snapshot, err = snapshotRoot(ctx, fs, root, mo.Snapshot, asOf); err != nil {
+			return errors.Join(fmt.Errorf("mount a snapshot of %s: %w", cmp.Or(r.Job, "/"), err), fs.End())
+		}
+		mo.ReadOnly, source = true, source+"@"+url.PathEscape(strings.ReplaceAll(mo.Snapshot, ",", "_"))
+	}
+	m, err := mount.Mount(mount.Config{FS: fs.FS, Alone: true, Root: root, Point: dir, Source: cmp.Or(r.Source, source), Options: mo, Log: log, Network: fs.Cluster})
 	if err != nil {
 		return errors.Join(err, fs.End())
 	}

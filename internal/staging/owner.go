@@ -40,8 +40,8 @@ const (
 	stopTime = 30 * time.Second
 )
 
-// stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space.
-func stageAsOwner(ctx context.Context, mountFlags []string, job, manifest string) (err error) {
+// stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space. The snapshot may be empty.
+func stageAsOwner(ctx context.Context, mountFlags []string, job, manifest, snapshot string) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	runtime.LockOSThread() // Pdeathsig comes when this thread ends
@@ -74,7 +74,7 @@ func stageAsOwner(ctx context.Context, mountFlags []string, job, manifest string
 	}
 	cmd := exec.CommandContext(ctx, exe, os.Args[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, []*os.File{space}
-	cmd.Env = append(os.Environ(), JobDir+"="+passedSpace, CopierEnv+"=1", "HOME="+home) // with the keys for S3
+	cmd.Env = append(os.Environ(), JobDir+"="+passedSpace, CopierEnv+"=1", snapshotEnv+"="+snapshot, "HOME="+home) // with the keys for S3
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, stopTime
 	var exit *exec.ExitError

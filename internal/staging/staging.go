@@ -17,6 +17,8 @@ import (
 	"strconv"
 	"strings"
 
+	"rfs"
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/transfer"
 )
@@ -32,6 +34,9 @@ type Order struct {
 	Manifest        string // see transfer.Staging
 	Share           string // like "2/8"; "": that of this process in its srun step
 	Jobs            int    // files that are copied at once
+	Snapshot        bool   // the copy comes from a snapshot, which exists for that time
+	// Connect returns a client and the inode of the job's space. Root needs it for a snapshot.
+	Connect func(context.Context) (*admin.Files, rfs.InodeID, error)
 }
 
 // Run stages as the owner of the space. In a job it calls stage. As root it mounts the space with mountFlags, and runs the
@@ -41,6 +46,9 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 	if s.Share, s.Shares, err = order.shares(); err != nil {
 		return err
 	}
+	if order.Snapshot && s.Shares > 1 {
+		return cli.Usage("--snapshot: each of the %d processes would copy from another moment: make one snapshot with `rfs snapshot create`, and copy .snapshots/NAME/PATH", s.Shares)
+	}
 	if order.Share == "" && s.Shares > 1 {
 		s.Attempt = os.Getenv("SLURM_JOB_ID") + "." + os.Getenv("SLURM_STEP_ID") + "." + os.Getenv("SLURM_RESTART_COUNT")
 	}
@@ -48,7 +56,10 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 		if os.Geteuid() != 0 {
 			return errors.Join(cli.Usage("%s is not set: run this in the job, or as root", JobDir), transfer.RemoveManifest(order.Manifest))
 		}
-		return stageAsOwner(ctx, mountFlags, order.Job, order.Manifest)
+		if order.Snapshot {
+			return order.stageSnapshotAsOwner(ctx, mountFlags)
+		}
+		return stageAsOwner(ctx, mountFlags, order.Job, order.Manifest, "")
 	}
 	space, err := spaceOf(order.Job)
 	if err != nil {
@@ -57,7 +68,18 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 	if err := order.prepare(&s, space); err != nil {
 		return err
 	}
-	err = stage(&s)
+	if order.Snapshot {
+		began := false
+		err = inSnapshot(ctx, space, func(dir string) error {
+			s.From, began = dir+strings.TrimPrefix(s.From, space), true
+			return stage(&s)
+		})
+		if !began {
+			err = errors.Join(err, transfer.RemoveManifest(order.Manifest))
+		}
+	} else {
+		err = stage(&s)
+	}
 	if err != nil && space == passedSpace { // that path means nothing to a person
 		return cli.WithCode(errors.New(strings.ReplaceAll(err.Error(), space, "/jobs/"+order.Job)), cli.ExitCode(err))
 	}

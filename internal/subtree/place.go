@@ -30,13 +30,14 @@ type Service interface {
 
 // A Place is a path, as a directory and the names that lead from there to it.
 type Place struct {
-	Service Service
-	Path    string // as the user gave it
-	Dir     rfs.InodeID
-	Below   [][]byte
-	IsDir   bool   // the path names a directory
-	Mount   uint64 // tells the mounts of this host apart
-	Close   func()
+	Service    Service
+	Path       string // as the user gave it
+	Dir        rfs.InodeID
+	Below      [][]byte
+	IsDir      bool   // the path names a directory
+	Mount      uint64 // tells the mounts of this host apart
+	InSnapshot bool   // the service answers no request about it
+	Close      func()
 }
 
 // An Opener returns the place of a path that exists. With follow it follows a symbolic link at the path's end.
@@ -52,7 +53,7 @@ func ByNames(s Service, walk func(ctx context.Context, path string, follow bool)
 			p.Below = [][]byte{[]byte(last)}
 			a, err = walk(ctx, dir, true)
 		}
-		p.Dir = a.Inode
+		p.Dir, p.InSnapshot = a.Inode, attr.IsSnapshot(a.Inode)
 		return p, err
 	}
 }
@@ -122,12 +123,20 @@ func (p *Place) Name(found string) string {
 // pageBytes is the size of an answer. A mount asks for less.
 const pageBytes = 256 << 10
 
+var errInSnapshot = errors.New("it is in a snapshot: name the path that it has in the present")
+
 func (p *Place) ask(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+	if p.InSnapshot {
+		return nil, errInSnapshot
+	}
 	q.Dir, q.Bytes = uint64(p.Dir), pageBytes
 	return p.Service.AskSubtree(ctx, q)
 }
 
 func (p *Place) change(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+	if p.InSnapshot {
+		return nil, errInSnapshot
+	}
 	cmd.Dir = uint64(p.Dir)
 	return p.Service.ChangeSubtree(ctx, cmd)
 }

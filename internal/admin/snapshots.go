@@ -1,0 +1,327 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"strings"
+	"syscall"
+	"time"
+
+	"rfs"
+	"rfs/client"
+	"rfs/internal/cli"
+	"rfs/internal/door"
+	"rfs/internal/subtree"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transfer"
+)
+
+// Snapshots is the result of `rfs snapshot ls` for a path. All of it is about the account that has the path.
+type Snapshots struct {
+	PathText
+	Account rfs.InodeID `json:"account"`
+	Top     string      `json:"top"` // the path of the account's directory
+	All     []Snapshot  `json:"snapshots"`
+	Every   float64     `json:"every_seconds"`
+	Keep    uint32      `json:"keep"`
+	Held    int64       `json:"held_bytes"`
+	Bound   int64       `json:"max_held_bytes"` // 0: none
+	Failed  string      `json:"failed,omitempty"`
+	Failure string      `json:"failure,omitempty"`
+}
+
+// A Snapshot is a line of `rfs snapshot ls`. The root counts no files and bytes.
+type Snapshot struct {
+	Name      string    `json:"name"`
+	Raw       []byte    `json:"name_base64,omitempty"` // if the name is not UTF-8
+	Time      time.Time `json:"time"`
+	Ready     bool      `json:"ready"`
+	Scheduled bool      `json:"scheduled"`
+	Files     int64     `json:"files"`
+	Bytes     int64     `json:"bytes"`
+}
+
+// SnapshotOf converts a snapshot.
+func SnapshotOf(s *metapb.Snapshot) Snapshot {
+	name := pathText(string(s.GetName()))
+	return Snapshot{name.Path, name.Bytes, time.Unix(0, s.GetTime()), s.GetReady(), s.GetScheduled(), s.GetFiles(), s.GetBytes()}
+}
+
+// ListSnapshots returns the snapshots that have a place.
+func ListSnapshots(ctx context.Context, p *subtree.Place) (Snapshots, error) {
+	set, way, err := p.Snapshots(ctx)
+	s := Snapshots{
+		PathText: pathText(p.Path), Account: rfs.InodeID(set.GetAccount()), Top: path.Clean(dirOf(p) + strings.Repeat("/..", len(way))), All: []Snapshot{},
+		Every: time.Duration(set.GetRule().GetEvery()).Seconds(), Keep: set.GetRule().GetKeep(), Held: set.GetHeld(), Bound: set.GetBound(),
+		Failed: string(set.GetFailed()), Failure: set.GetFailure(),
+	}
+	for _, x := range set.GetAll() {
+		s.All = append(s.All, SnapshotOf(x))
+	}
+	return s, err
+}
+
+// dirOf returns the path of a place's directory.
+func dirOf(p *subtree.Place) string {
+	dir := p.Path
+	for range p.Below {
+		dir, _ = path.Split(strings.TrimRight(dir, "/"))
+	}
+	return cmp.Or(dir, ".")
+}
+
+// Show prints a table of the snapshots, and their rule.
+func (s *Snapshots) Show(w io.Writer) {
+	if len(s.All) == 0 {
+		fmt.Fprintf(w, "%s has no snapshots.\n", cli.Name(s.Top))
+	} else {
+		t := cli.Table(w, "snapshot of "+cli.Name(s.Top), "time", "files", "size", "made")
+		for _, x := range s.All {
+			row := []any{cli.Name(x.Name), x.Time.Format(time.DateTime), x.Files, cli.Bytes(x.Bytes), map[bool]string{true: "by schedule", false: "by hand"}[x.Scheduled]}
+			if x.Files == 0 {
+				row[2], row[3] = "-", "-"
+			}
+			if !x.Ready {
+				row[4] = "not yet"
+			}
+			t.AppendRow(row)
+		}
+		t.Render()
+	}
+	s.ShowRule(w)
+}
+
+// ShowRule prints the schedule, the bytes that the snapshots hold, and the last failure.
+func (s *Snapshots) ShowRule(w io.Writer) {
+	if s.Every > 0 {
+		fmt.Fprintf(w, "The schedule makes a snapshot every %s, and keeps the last %d.\n", Days(int64(s.Every*float64(time.Second))), s.Keep)
+	} else {
+		fmt.Fprintln(w, "No schedule makes snapshots.")
+	}
+	if s.Bound > 0 {
+		fmt.Fprintf(w, "Snapshots hold %s that no file has any more. Above %s the oldest are removed.\n", cli.Bytes(s.Held), cli.Bytes(s.Bound))
+	} else {
+		fmt.Fprintf(w, "Snapshots hold %s that no file has any more, without a bound.\n", cli.Bytes(s.Held))
+	}
+	if s.Failure != "" {
+		fmt.Fprintf(w, "The last snapshot, %s, has failed: %s.\n", cli.Name(s.Failed), s.Failure)
+	}
+}
+
+// A Change is a line of `rfs snapshot diff`, or of what `rfs clone` and `rfs snapshot restore` do.
+type Change struct {
+	Change string `json:"change"`
+	PathText
+	From  *PathText   `json:"from,omitempty"` // of a rename
+	Inode rfs.InodeID `json:"inode,omitempty"`
+	Type  string      `json:"type"`
+	Size  int64       `json:"size"`
+	Why   string      `json:"why,omitempty"` // of a failure
+}
+
+// Diff returns the changes below a place between two snapshots. Without the second it compares with the present.
+func (s *Search) Diff(ctx context.Context, p *subtree.Place, from, to string) ([]Change, error) {
+	if err := p.Itself(); err != nil {
+		return nil, err
+	}
+	s.Counter.Begin("changes scanned", 0)
+	found, err := p.Changes(ctx, from, to, s.Counter.Add)
+	all := make([]Change, len(found))
+	for i, d := range found {
+		all[i] = Change{Change: strings.ToLower(d.GetKind().String()), Inode: rfs.InodeID(d.GetInode()), Type: typeName(d.GetMode() & attr.TypeMask), Size: d.GetSize()}
+		if name := string(d.GetPath()); name == "." {
+			all[i].PathText = pathText(p.Path)
+		} else if name != "" {
+			all[i].PathText = pathText(p.Name(name))
+		}
+		if d.From != nil {
+			all[i].Change, all[i].From = "renamed", new(pathText(p.Name(string(d.From))))
+		}
+	}
+	return all, err
+}
+
+// ShowChanges prints a line for each change. With zero it prints only the paths, each with a zero byte.
+func ShowChanges(w io.Writer, all []Change, zero bool) {
+	var names []string
+	for _, c := range all {
+		name := cli.Name(c.Path)
+		switch {
+		case zero && c.Path != "":
+			names = append(names, c.Path)
+		case zero:
+		case c.Path == "":
+			fmt.Fprintf(w, "%-10s  inode %d, which has other names: find -inum shows them\n", c.Change, c.Inode)
+		case c.From != nil:
+			fmt.Fprintf(w, "%-10s  %s -> %s\n", c.Change, cli.Name(c.From.Path), name)
+		case c.Type == typeName(attr.TypeDir):
+			fmt.Fprintf(w, "%-10s  %s/\n", c.Change, strings.TrimSuffix(name, "/"))
+		default:
+			fmt.Fprintf(w, "%-10s  %s\n", c.Change, name)
+		}
+	}
+	ShowZero(w, names)
+}
+
+// ShowZero prints names as they are, each with a zero byte.
+func ShowZero(w io.Writer, names []string) {
+	if raw, _ := cli.Raw(w); len(names) > 0 {
+		fmt.Fprint(raw, strings.Join(names, "\x00"), "\x00")
+	}
+}
+
+// Cloned is the result of `rfs clone` or `rfs snapshot restore` for a path.
+type Cloned struct {
+	PathText
+	Snapshot string   `json:"snapshot,omitempty"`
+	Tally             // that were made or changed
+	Removed  int      `json:"removed"`
+	Kept     int      `json:"kept"` // names that the source lacks
+	Changes  []Change `json:"changes,omitempty"`
+	Failed   []Change `json:"failed"`
+}
+
+// A Cloner runs the clones of a command, and shows how far they are.
+type Cloner struct {
+	FS            *client.FS // nil: paths are local
+	Open          subtree.Opener
+	Jobs          int
+	DryRun, Quiet bool
+	List          bool // the result has each change
+	Progress      io.Writer
+}
+
+// Clone is `rfs clone` for one source.
+func (c *Cloner) Clone(ctx context.Context, from, to string, recursive bool) (Cloned, error) {
+	for _, name := range []string{from, to} { // elsewhere it would be a copy
+		if p, err := c.Open.Nearest(ctx, name, name == to || !recursive); errors.Is(err, door.ErrNotMounted) {
+			return Cloned{}, fmt.Errorf("%s is %w", cli.Name(name), err)
+		} else if err == nil {
+			p.Close()
+		}
+	}
+	return c.run(ctx, from, func(t *transfer.Cloning) error { return t.PlanClone(ctx, from, to, recursive) })
+}
+
+// Restore makes a path as it was in the snapshot that subtree.Choose finds. With remove, newer names go, but nothing in other accounts, which the snapshot lacks.
+func (c *Cloner) Restore(ctx context.Context, name string, asOf time.Time, at string, remove bool) (Cloned, error) {
+	p, err := c.Open.Nearest(ctx, at, false)
+	if err != nil {
+		return Cloned{}, err
+	}
+	defer p.Close()
+	set, way, err := p.Snapshots(ctx)
+	if err != nil {
+		return Cloned{}, err
+	}
+	s, err := subtree.Choose(set, name, asOf)
+	if err != nil {
+		return Cloned{}, err
+	}
+	from, err := c.snapshotDir(ctx, dirOf(p)+strings.Repeat("/..", len(way)), set, s)
+	if err != nil {
+		return Cloned{}, err
+	}
+	for _, name := range way {
+		from += "/" + string(name)
+	}
+	var below []string
+	for _, name := range p.Below {
+		below = append(below, string(name))
+	}
+	var removes func(string) (bool, error)
+	if remove {
+		removes = func(dir string) (bool, error) { return c.isInAccount(ctx, dir, p.Mount, set.GetAccount()) }
+	}
+	r, err := c.run(ctx, at, func(t *transfer.Cloning) error {
+		err := t.PlanRestore(ctx, from, dirOf(p), below, removes)
+		if cli.ExitCode(err) == cli.ExitNotFound {
+			return notFound("the snapshot %q does not have it: `rfs snapshot diff` shows renames", s.GetName())
+		}
+		return err
+	})
+	r.Snapshot = string(s.GetName())
+	return r, err
+}
+
+// snapshotDir returns the path of a snapshot, given that of its account. A real directory may have either name that leads there.
+func (c *Cloner) snapshotDir(ctx context.Context, top string, set *metapb.SnapshotSet, s *metapb.Snapshot) (string, error) {
+	var denied error
+	for _, way := range []string{attr.SnapshotsDir, attr.OtherSnapshotsDir} {
+		dir := top + "/" + way + "/" + string(s.GetName())
+		ino, err := c.inodeOf(ctx, dir)
+		if ino == attr.InSnapshot(s.GetTag(), rfs.InodeID(set.GetAccount())) {
+			return dir, nil
+		} else if cli.ExitCode(err) != cli.ExitNotFound {
+			denied = cmp.Or(denied, err)
+		}
+	}
+	return "", cmp.Or(denied, fmt.Errorf("%s has no %s: use a mount that shows the whole directory of the quota", cli.Name(path.Clean(top)), attr.SnapshotsDir))
+}
+
+func (c *Cloner) inodeOf(ctx context.Context, name string) (rfs.InodeID, error) {
+	if c.FS != nil {
+		a, err := c.FS.Walk(ctx, name)
+		return a.Inode, err
+	}
+	info, err := os.Stat(name)
+	if err != nil {
+		return 0, err
+	}
+	return rfs.InodeID(info.Sys().(*syscall.Stat_t).Ino), nil
+}
+
+func (c *Cloner) isInAccount(ctx context.Context, dir string, mount, account uint64) (bool, error) {
+	p, err := c.Open(ctx, dir, false)
+	if errors.Is(err, door.ErrNotMounted) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	defer p.Close()
+	if err := p.Itself(); err != nil || p.Mount != mount {
+		return false, err
+	}
+	set, _, err := p.Snapshots(ctx)
+	return set.GetAccount() == account, err
+}
+
+func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloning) error) (Cloned, error) {
+	counter := NewCounter(c.Progress, "names scanned", c.Quiet)
+	t := &transfer.Cloning{FS: c.FS, Scanned: func() { counter.Add(1) }}
+	defer t.Close()
+	err := plan(t)
+	if counter.End(); err == nil && !c.DryRun {
+		p := NewProgress(c.Progress, "files", c.Quiet)
+		err = t.Run(ctx, &transfer.Copier{Jobs: c.Jobs, Planned: p.Planned, Moved: p.Moved})
+		p.End(err)
+	}
+	if err != nil {
+		return Cloned{}, err
+	}
+	all, kept := t.Changes()
+	r := Cloned{PathText: pathText(name), Kept: kept, Failed: []Change{}}
+	for _, x := range all {
+		change := Change{Change: cmp.Or(x.Action, "failed"), PathText: pathText(x.Path), Type: typeName(x.Mode & attr.TypeMask), Size: x.Size}
+		switch {
+		case x.Err != nil:
+			change.Why = Plain(x.Err).Error()
+			r.Failed = append(r.Failed, change)
+			continue
+		case x.Action == "remove":
+			r.Removed++
+		default:
+			r.Tally = Tally{r.Names + 1, r.Tally.Bytes + x.Size}
+		}
+		if c.List || c.DryRun {
+			r.Changes = append(r.Changes, change)
+		}
+	}
+	return r, nil
+}

@@ -1,0 +1,122 @@
+package subtree
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"rfs"
+	"rfs/internal/config"
+	"rfs/internal/pause"
+	"rfs/raftmeta/metapb"
+)
+
+// ParseTime reads a moment of the past as people type it, in the zone of now: "14:00" (the last one), "yesterday 14:00", "2027-03-02 14:00:05",
+// "2027-03-02" (its beginning), RFC 3339, or how long it is ago, like "2h" and "3d ago".
+func ParseTime(text string, now time.Time) (time.Time, error) {
+	text = strings.Join(strings.Fields(text), " ")
+	for _, layout := range []string{time.RFC3339, "2006-01-02T150405Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", time.DateOnly} {
+		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+			return t, nil
+		}
+	}
+	clock, yesterday := strings.CutPrefix(text, "yesterday ")
+	for _, layout := range []string{time.TimeOnly, "15:04"} {
+		if c, err := time.Parse(layout, clock); err == nil {
+			t := time.Date(now.Year(), now.Month(), now.Day(), c.Hour(), c.Minute(), c.Second(), 0, now.Location())
+			if yesterday || t.After(now) {
+				t = t.AddDate(0, 0, -1)
+			}
+			return t, nil
+		}
+	}
+	ago := strings.TrimSuffix(cmp.Or(map[string]string{"now": "0s", "yesterday": "1d"}[text], text), " ago")
+	if d, err := config.ParseDuration(ago); err == nil && d.Duration >= 0 && strings.ContainsAny(ago, "smhdw") {
+		return now.Add(-d.Duration), nil
+	}
+	return time.Time{}, errors.New(`want a time like 14:00, "yesterday 14:00" or "2027-03-02 14:00", or how long it is ago, like 2h or 3d`)
+}
+
+// Choose returns the snapshot with a name. Without a name it returns the newest one that is not later than a time, in whole seconds.
+func Choose(set *metapb.SnapshotSet, name string, asOf time.Time) (*metapb.Snapshot, error) {
+	ready := slices.DeleteFunc(slices.Clone(set.GetAll()), func(s *metapb.Snapshot) bool { return !s.GetReady() })
+	for _, s := range slices.Backward(ready) {
+		if string(s.GetName()) == name || name == "" && time.Unix(0, s.GetTime()).Unix() <= asOf.Unix() {
+			return s, nil
+		}
+	}
+	switch {
+	case len(ready) == 0:
+		return nil, missing("it has no snapshots: `rfs snapshot create` makes one")
+	case name == "":
+		return nil, missing(fmt.Sprintf("it has no snapshot from before %s: the oldest is from %s", asOf.Format(time.DateTime), time.Unix(0, ready[0].GetTime()).Format(time.DateTime)))
+	}
+	return nil, missing(fmt.Sprintf("it has no snapshot %q: `rfs snapshot ls` lists them", name))
+}
+
+// missing is rfs.ErrNotFound in other words.
+type missing string
+
+func (m missing) Error() string { return string(m) }
+func (m missing) Unwrap() error { return rfs.ErrNotFound }
+
+// A Changed is a difference between two moments. A name that was removed and one that was added for the same inode make one, which is a rename.
+type Changed struct {
+	*metapb.Difference
+	From []byte // the old path, after a rename
+}
+
+// Changes returns all of a Diff, sorted by path. It calls scanned after each page.
+func (p *Place) Changes(ctx context.Context, from, to string, scanned func(int64)) ([]Changed, error) {
+	for {
+		var all []*metapb.Difference
+		err := p.Diff(ctx, from, to, func(rep *metapb.SubtreeReply) error {
+			all = append(all, rep.GetDifferences()...)
+			scanned(int64(rep.GetScanned()))
+			return nil
+		})
+		if !errors.Is(err, rfs.ErrWouldBlock) { // else a snapshot between the two is being removed
+			return pairRenames(all), err
+		}
+		if pause.For(ctx, 250*time.Millisecond); ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+func pairRenames(all []*metapb.Difference) (out []Changed) {
+	type name struct {
+		inode uint64
+		path  string
+	}
+	const added, removed = metapb.Difference_ADDED, metapb.Difference_REMOVED
+	rank := map[metapb.Difference_Kind]int{removed: -2, added: -1}
+	slices.SortFunc(all, func(a, b *metapb.Difference) int {
+		return cmp.Or(slices.Compare(a.GetPath(), b.GetPath()), rank[a.GetKind()]-rank[b.GetKind()], cmp.Compare(a.GetInode(), b.GetInode()))
+	})
+	balance := map[name]int{} // 0 for a name that has gone and come back
+	for _, d := range all {
+		balance[name{d.GetInode(), string(d.GetPath())}] += map[metapb.Difference_Kind]int{added: 1, removed: -1}[d.GetKind()]
+	}
+	all = slices.DeleteFunc(all, func(d *metapb.Difference) bool {
+		return rank[d.GetKind()] < 0 && balance[name{d.GetInode(), string(d.GetPath())}] == 0
+	})
+	gone, moved := map[uint64][]*metapb.Difference{}, map[*metapb.Difference]bool{}
+	for _, d := range all {
+		if d.GetKind() == removed {
+			gone[d.GetInode()] = append(gone[d.GetInode()], d)
+		}
+	}
+	for _, d := range all {
+		c := Changed{Difference: d}
+		if old := gone[d.GetInode()]; d.GetKind() == added && len(old) > 0 {
+			c.From, moved[old[0]], gone[d.GetInode()] = old[0].GetPath(), true, old[1:]
+		}
+		out = append(out, c)
+	}
+	return slices.DeleteFunc(out, func(c Changed) bool { return moved[c.Difference] })
+}

@@ -1,0 +1,277 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"syscall"
+	"time"
+
+	"rfs/internal/random"
+	"rfs/raftmeta/attr"
+)
+
+// cloneStep is the most bytes of one call. Where they are copied after all, it bounds the wait after an interrupt.
+const cloneStep = 1 << 30
+
+// Run carries the plan out, with the Jobs, Planned and Moved of a Copier. It returns an error only if ctx ends: Changes has the names that have failed.
+func (c *Cloning) Run(ctx context.Context, copier *Copier) error {
+	var files, links []job
+	for i := range c.steps {
+		s := &c.steps[i]
+		j := job{files: 1, size: s.bytes(), run: func(ctx context.Context) (Result, error) {
+			c.fail(s, c.place(ctx, s, copier))
+			copier.moved(1, 0)
+			return Result{}, nil
+		}}
+		switch {
+		case s.action == "" || s.action == actRemove || s.want.isDir():
+		case s.same > 0:
+			links = append(links, j)
+		default:
+			files = append(files, j)
+		}
+	}
+	copier.planned(slices.Concat(files, links))
+	unlocked := c.unlockDirs(ctx)
+	for i := 0; i < len(c.steps) && ctx.Err() == nil; i++ {
+		c.fail(&c.steps[i], c.shape(ctx, &c.steps[i]))
+	}
+	for _, jobs := range [][]job{files, links} {
+		_, _ = copier.runJobs(ctx, jobs, bySize) // they fail only with ctx
+	}
+	c.lockDirs(ctx, unlocked)
+	for i := len(c.steps) - 1; i >= 0 && ctx.Err() == nil; i-- {
+		if s := &c.steps[i]; s.want.isDir() && !s.onTheWay && !s.failed {
+			c.fail(s, c.sealDir(ctx, s))
+		}
+	}
+	return ctx.Err()
+}
+
+// fail notes the error of a step, if there is one.
+func (c *Cloning) fail(s *step, err error) {
+	if err == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.failed = true
+	c.failed = append(c.failed, Change{Path: c.show(s.path), Mode: cmp.Or(s.want.mode, s.have.mode), Err: plainError(err)})
+}
+
+// plainError returns an error of package os without its paths, which are of part files or begin in a volume.
+func plainError(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		return e.Err
+	} else if e, ok := errors.AsType[*os.LinkError](err); ok {
+		return e.Err
+	}
+	return err
+}
+
+// unlockDirs lets the owner change the read-only directories in which names change, and returns these. If it cannot, the changes fail and say so.
+func (c *Cloning) unlockDirs(ctx context.Context) (unlocked []*step) {
+	changed := map[string]bool{}
+	for i := range c.steps {
+		if s := &c.steps[i]; s.action != "" && s.action != actAttributes && s.path != "." {
+			changed[path.Dir(s.path)] = true
+		}
+	}
+	for i := range c.steps {
+		s := &c.steps[i]
+		if changed[s.path] && s.have.isDir() && s.have.mode&0o200 == 0 && !s.onTheWay && !c.keepsOwners() &&
+			c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.mode&^attr.TypeMask | 0o200)}) == nil {
+			unlocked = append(unlocked, s)
+		}
+	}
+	return unlocked
+}
+
+// lockDirs undoes unlockDirs.
+func (c *Cloning) lockDirs(ctx context.Context, unlocked []*step) {
+	for _, s := range unlocked {
+		ctx, cancel := toCleanUp(ctx)
+		if err := c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.mode &^ attr.TypeMask)}); !isMissing(err) {
+			c.fail(s, err)
+		}
+		cancel()
+	}
+}
+
+// toCleanUp returns the context for a call that is also made after an interrupt.
+func toCleanUp(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() == nil {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+}
+
+// shape removes a name or makes a directory, if that is what the step does.
+func (c *Cloning) shape(ctx context.Context, s *step) error {
+	makes := s.want.isDir() && (s.action == actCreate || s.action == actReplace)
+	if s.action == actRemove || makes && s.have.exists() {
+		if err := c.to.remove(ctx, c.dst(s.path), s.have.isDir()); err != nil && !isMissing(err) {
+			return err
+		}
+	}
+	if !makes {
+		return nil
+	}
+	return c.to.mknod(ctx, c.dst(s.path), attr.MknodSpec{Mode: attr.TypeDir | 0o700}) // until it is sealed
+}
+
+// place carries out the step of a name that is no directory. The name has its old file until the new one is complete.
+func (c *Cloning) place(ctx context.Context, s *step, copier *Copier) (err error) {
+	name := c.dst(s.path)
+	if s.action == actAttributes {
+		return c.copyAttrs(ctx, s, name)
+	}
+	part := path.Join(path.Dir(name), fmt.Sprintf(".rfs-part-%016x", random.Uint64()))
+	switch {
+	case s.same > 0 && c.steps[s.same-1].failed:
+		return fmt.Errorf("it is another name of %s, which has failed", c.show(c.steps[s.same-1].path))
+	case s.same > 0:
+		err = c.to.link(ctx, c.dst(c.steps[s.same-1].path), part)
+	case s.want.kind() == attr.TypeFile:
+		err = c.cloneFile(ctx, s, part, copier)
+	default:
+		spec := attr.MknodSpec{Mode: s.want.kind() | 0o600, Rdev: s.want.rdev}
+		if s.want.kind() == attr.TypeLink {
+			spec.Target, err = c.from.readlink(ctx, c.src(s.path))
+		}
+		if err == nil {
+			err = c.to.mknod(ctx, part, spec)
+		}
+	}
+	if err == nil && s.same == 0 {
+		err = c.copyAttrs(ctx, s, part)
+	}
+	if err == nil {
+		err = c.to.rename(ctx, part, name)
+	}
+	if err != nil {
+		ctx, cancel := toCleanUp(ctx)
+		defer cancel()
+		_ = c.to.remove(ctx, part, false) // it may not exist
+	}
+	return err
+}
+
+// cloneFile makes the part file of a step. That of a file which it replaces is durable.
+func (c *Cloning) cloneFile(ctx context.Context, s *step, part string, copier *Copier) (err error) {
+	in, err := c.from.open(ctx, c.src(s.path))
+	if err != nil {
+		return err
+	}
+	defer in.Close(ctx) //nolint:errcheck // it was only read
+	if !c.restores {    // it may have changed since the plan
+		now, err := c.from.lstat(ctx, c.src(s.path))
+		if err != nil || now.kind() != attr.TypeFile {
+			return cmp.Or(err, errors.New("it is no longer a regular file"))
+		}
+		s.want = now
+	}
+	out, err := c.to.create(ctx, part)
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, out.Close(ctx)) }()
+	end, err := cloneBytes(ctx, in, out, &s.want, copier)
+	if err == nil && end < s.want.size { // a hole
+		copier.moved(0, s.want.size-end)
+		err = out.Truncate(ctx, s.want.size)
+	}
+	if err == nil && s.action == actReplace {
+		err = out.Sync(ctx)
+	}
+	return err
+}
+
+// cloneBytes clones all but the holes, and returns where the last data ends.
+func cloneBytes(ctx context.Context, in, out openFile, of *facts, copier *Copier) (end int64, err error) {
+	for end < of.size {
+		from, to := end, of.size
+		if of.sparse {
+			if from, err = in.SeekData(ctx, end); err == nil {
+				to, err = in.SeekHole(ctx, from)
+			}
+			if errors.Is(err, io.EOF) || err == nil && from >= of.size {
+				return end, nil
+			} else if err != nil {
+				return end, err
+			}
+		}
+		for to = min(to, of.size); from < to; {
+			n, err := in.cloneTo(ctx, out, from, min(to-from, cloneStep))
+			if err = cmp.Or(err, ctx.Err()); err != nil || n == 0 {
+				return end, cmp.Or(err, errors.New("it was truncated while it was cloned"))
+			}
+			from += n
+			copier.moved(0, from-end)
+			end = from
+		}
+	}
+	return end, nil
+}
+
+// copyAttrs gives a name the owner, the extended attributes, the mode and the times of a step's source, in the order and with the limits of a Staging.
+func (c *Cloning) copyAttrs(ctx context.Context, s *step, name string) error {
+	have, err := c.to.lstat(ctx, name)
+	if err != nil {
+		return err
+	}
+	want, uid, gid := &s.want, have.uid, s.want.gid
+	if c.keepsOwners() {
+		uid = want.uid
+	}
+	if uid != have.uid || gid != have.gid {
+		if err := c.to.setattr(ctx, name, attr.SetAttr{UID: &uid, GID: &gid}); errors.Is(err, syscall.EPERM) && !c.keepsOwners() { // the user is not in that group
+			gid = have.gid
+		} else if err != nil {
+			return err
+		}
+	}
+	changes, err := c.xattrChanges(ctx, s.path, name, want)
+	for _, key := range slices.Sorted(maps.Keys(changes)) {
+		if err == nil {
+			err = c.to.setXattr(ctx, name, key, changes[key])
+		}
+	}
+	set := attr.SetAttr{Mode: new(want.mode &^ attr.TypeMask), Mtime: &want.mtime}
+	if !want.isDir() && uid != want.uid {
+		*set.Mode &^= syscall.S_ISUID
+	}
+	if !want.isDir() && gid != want.gid {
+		*set.Mode &^= syscall.S_ISGID
+	}
+	if want.kind() == attr.TypeLink {
+		set.Mode = nil
+	}
+	if !c.restores { // snapshots have no access times
+		set.Atime = &want.atime
+	}
+	if err != nil {
+		return err
+	}
+	return c.to.setattr(ctx, name, set)
+}
+
+// sealDir gives a directory its attributes, when all names in it are there.
+func (c *Cloning) sealDir(ctx context.Context, s *step) error {
+	if s.action != "" {
+		return c.copyAttrs(ctx, s, c.dst(s.path))
+	}
+	have, err := c.to.lstat(ctx, c.dst(s.path))
+	if err == nil && have.mtime != s.want.mtime && (c.keepsOwners() || int(have.uid) == os.Geteuid()) { // only its owner may set a time
+		err = c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mtime: &s.want.mtime})
+	}
+	return err
+}

@@ -1,0 +1,424 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+)
+
+// A volume is a directory with all below it, on a mount or in a client. Paths begin at that directory. No call follows a symbolic link at the end of a
+// path, or leaves the volume. Several goroutines may call at once.
+type volume interface {
+	lstat(ctx context.Context, name string) (facts, error)
+	list(ctx context.Context, dir string) (map[string]facts, error)
+	readlink(ctx context.Context, name string) (string, error)
+	xattrs(ctx context.Context, name string) (map[string][]byte, error)
+	// open opens a regular file for reading, and create makes one that only its owner can use.
+	open(ctx context.Context, name string) (openFile, error)
+	create(ctx context.Context, name string) (openFile, error)
+	// mknod makes a name of any other type.
+	mknod(ctx context.Context, name string, spec attr.MknodSpec) error
+	link(ctx context.Context, old, name string) error
+	// rename stays within a directory.
+	rename(ctx context.Context, old, name string) error
+	remove(ctx context.Context, name string, isDir bool) error
+	// setattr takes the owner with the group, the mode, and the times.
+	setattr(ctx context.Context, name string, set attr.SetAttr) error
+	// setXattr removes the attribute if the value is nil.
+	setXattr(ctx context.Context, name, key string, value []byte) error
+	close()
+}
+
+// An openFile has the methods of client.File that a clone needs.
+type openFile interface {
+	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
+	SeekData(ctx context.Context, off int64) (int64, error)
+	SeekHole(ctx context.Context, off int64) (int64, error)
+	Truncate(ctx context.Context, size int64) error
+	Sync(ctx context.Context) error
+	Close(ctx context.Context) error
+	// cloneTo shares or copies up to n bytes to the same offset of a file of the same kind. It returns 0 at the end.
+	cloneTo(ctx context.Context, to openFile, off, n int64) (int64, error)
+}
+
+// facts is the part of attr.Attr that a plan keeps of each name.
+type facts struct {
+	id                          fileID
+	mode, uid, gid, nlink, rdev uint32
+	sparse                      bool
+	size, atime, mtime, ctime   int64
+}
+
+func (f *facts) kind() uint32 { return f.mode & attr.TypeMask }
+func (f *facts) isDir() bool  { return f.kind() == attr.TypeDir }
+func (f *facts) exists() bool { return f.mode != 0 }
+
+func isMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, rfs.ErrNotFound)
+}
+
+// mounted is a volume on a mount. The kernel checks the permissions.
+type mounted struct{ *tree }
+
+func factsOfInfo(info fs.FileInfo) facts {
+	st := statOf(info)
+	return facts{fileID{st.Dev, st.Ino}, st.Mode, st.Uid, st.Gid, uint32(st.Nlink), uint32(st.Rdev), st.Blocks*512 < st.Size, st.Size, st.Atim.Nano(), st.Mtim.Nano(), st.Ctim.Nano()}
+}
+
+// in calls do with the directory of a path, and the name there.
+func (m mounted) in(name string, do func(dir *folder, name string) error) error {
+	dir, name, err := m.enter(name)
+	if err != nil {
+		return err
+	}
+	defer m.leave(dir)
+	return do(dir, name)
+}
+
+// at calls do with a descriptor of O_PATH.
+func (m mounted) at(name string, do func(*os.File) error) error {
+	return m.in(name, func(dir *folder, name string) error {
+		f, err := dir.OpenFile(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return do(f)
+	})
+}
+
+func (m mounted) lstat(_ context.Context, name string) (f facts, err error) {
+	err = m.in(name, func(dir *folder, name string) error {
+		info, err := dir.Lstat(name)
+		if err == nil {
+			f = factsOfInfo(info)
+		}
+		return err
+	})
+	return f, err
+}
+
+func (m mounted) list(ctx context.Context, dir string) (map[string]facts, error) {
+	f, err := m.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	names, err := f.Readdirnames(0)
+	if err != nil {
+		return nil, err
+	}
+	all := make(map[string]facts, len(names))
+	for _, name := range names {
+		if x, err := m.lstat(ctx, path.Join(dir, name)); err == nil {
+			all[name] = x
+		} else if !isMissing(err) {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+func (m mounted) readlink(_ context.Context, name string) (string, error) { return m.Readlink(name) }
+
+func (m mounted) xattrs(_ context.Context, name string) (all map[string][]byte, err error) {
+	err = m.at(name, func(f *os.File) (err error) {
+		all, err = xattrsOf(f)
+		return err
+	})
+	return all, err
+}
+
+func (m mounted) open(_ context.Context, name string) (f openFile, err error) {
+	err = m.in(name, func(dir *folder, name string) error {
+		file, _, err := dir.file(name)
+		f = mountedFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (m mounted) create(_ context.Context, name string) (f openFile, err error) {
+	err = m.in(name, func(dir *folder, name string) error {
+		file, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		f = mountedFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (m mounted) mknod(_ context.Context, name string, spec attr.MknodSpec) error {
+	return m.at(path.Dir(name)+"/.", func(dir *os.File) error {
+		switch fd, name := int(dir.Fd()), path.Base(name); spec.Mode & attr.TypeMask {
+		case attr.TypeDir:
+			return unix.Mkdirat(fd, name, spec.Mode&^attr.TypeMask)
+		case attr.TypeLink:
+			return unix.Symlinkat(spec.Target, fd, name)
+		default:
+			return unix.Mknodat(fd, name, spec.Mode, int(spec.Rdev))
+		}
+	})
+}
+
+func (m mounted) link(_ context.Context, old, name string) error { return m.Link(old, name) }
+
+func (m mounted) rename(_ context.Context, old, name string) error {
+	return m.in(name, func(dir *folder, name string) error { return dir.Rename(path.Base(old), name) })
+}
+
+func (m mounted) remove(_ context.Context, name string, _ bool) error {
+	return m.in(name, func(dir *folder, name string) error { return dir.Remove(name) })
+}
+
+func (m mounted) setattr(_ context.Context, name string, set attr.SetAttr) error {
+	return m.at(name, func(f *os.File) (err error) {
+		if set.UID != nil {
+			err = unix.Fchownat(int(f.Fd()), "", int(*set.UID), int(*set.GID), unix.AT_EMPTY_PATH)
+		}
+		if set.Mode != nil && err == nil {
+			err = unix.Chmod(pathOf(f), *set.Mode)
+		}
+		if set.Mtime != nil && err == nil {
+			times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(*set.Mtime)}
+			if set.Atime != nil {
+				times[0] = unix.NsecToTimespec(*set.Atime)
+			}
+			err = unix.UtimesNano(pathOf(f), times)
+		}
+		return err
+	})
+}
+
+func (m mounted) setXattr(_ context.Context, name, key string, value []byte) error {
+	return m.at(name, func(f *os.File) error {
+		return changeXattr(f, key, func(p string) error {
+			if value == nil {
+				return unix.Removexattr(p, key)
+			}
+			return unix.Setxattr(p, key, value, 0)
+		})
+	})
+}
+
+func (m mounted) close() { m.Close() }
+
+type mountedFile struct{ f *os.File }
+
+func (m mountedFile) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
+	return m.f.ReadAt(p, off)
+}
+
+func (m mountedFile) SeekData(_ context.Context, off int64) (int64, error) {
+	return m.seek(off, unix.SEEK_DATA)
+}
+
+func (m mountedFile) SeekHole(_ context.Context, off int64) (int64, error) {
+	return m.seek(off, unix.SEEK_HOLE)
+}
+
+func (m mountedFile) seek(off int64, whence int) (int64, error) {
+	at, err := m.f.Seek(off, whence)
+	if errors.Is(err, syscall.ENXIO) {
+		err = io.EOF
+	}
+	return at, err
+}
+
+func (m mountedFile) Truncate(_ context.Context, size int64) error { return m.f.Truncate(size) }
+func (m mountedFile) Sync(context.Context) error                   { return m.f.Sync() }
+func (m mountedFile) Close(context.Context) error                  { return m.f.Close() }
+
+// cloneTo relies on os.File.ReadFrom, which calls copy_file_range(2), and copies by itself between two mounts.
+func (m mountedFile) cloneTo(_ context.Context, to openFile, off, n int64) (int64, error) {
+	out := to.(mountedFile).f
+	for _, f := range []*os.File{m.f, out} {
+		if _, err := f.Seek(off, io.SeekStart); err != nil {
+			return 0, err
+		}
+	}
+	return out.ReadFrom(io.LimitReader(m.f, n))
+}
+
+// direct is a volume in a client, which checks no permissions.
+type direct struct {
+	fs   *client.FS
+	top  rfs.InodeID
+	dirs *sync.Map // inodes by their paths
+}
+
+func factsOfAttr(a *attr.Attr) facts {
+	return facts{fileID{ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Size, a.Atime, a.Mtime, a.Ctime}
+}
+
+// in calls do with the directory of a path, and the name there.
+func (d direct) in(ctx context.Context, name string, do func(dir rfs.InodeID, name string) error) error {
+	dir := path.Dir(name)
+	if dir == "." {
+		return do(d.top, name)
+	}
+	if ino, known := d.dirs.Load(dir); known {
+		return do(ino.(rfs.InodeID), path.Base(name))
+	}
+	return d.at(ctx, dir, func(a *attr.Attr) error {
+		if !a.IsDir() {
+			return rfs.ErrNotDir
+		}
+		d.dirs.Store(dir, a.Inode)
+		return do(a.Inode, path.Base(name))
+	})
+}
+
+// at calls do with the attributes of a path.
+func (d direct) at(ctx context.Context, name string, do func(*attr.Attr) error) error {
+	return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
+		a, err := d.fs.Lookup(ctx, dir, name)
+		if err == nil && a.Writers { // they know the size
+			a, err = d.fs.Getattr(ctx, a.Inode)
+		}
+		if err != nil {
+			return err
+		}
+		return do(&a)
+	})
+}
+
+func (d direct) lstat(ctx context.Context, name string) (f facts, err error) {
+	err = d.at(ctx, name, func(a *attr.Attr) error { f = factsOfAttr(a); return nil })
+	return f, err
+}
+
+func (d direct) list(ctx context.Context, dir string) (map[string]facts, error) {
+	all := map[string]facts{}
+	return all, d.at(ctx, dir, func(a *attr.Attr) error {
+		return ForEachEntry(ctx, d.fs, a.Inode, func(e attr.DirEntry) (err error) {
+			if all[e.Name] = factsOfAttr(e.Attr); e.Attr.Writers {
+				all[e.Name], err = d.lstat(ctx, path.Join(dir, e.Name))
+			}
+			if isMissing(err) {
+				delete(all, e.Name)
+				return nil
+			}
+			return err
+		})
+	})
+}
+
+func (d direct) readlink(ctx context.Context, name string) (target string, err error) {
+	err = d.at(ctx, name, func(a *attr.Attr) (err error) {
+		target, err = d.fs.Readlink(ctx, a.Inode)
+		return err
+	})
+	return target, err
+}
+
+func (d direct) xattrs(ctx context.Context, name string) (map[string][]byte, error) {
+	all := map[string][]byte{}
+	return all, d.at(ctx, name, func(a *attr.Attr) error {
+		if a.Plain {
+			return nil
+		}
+		keys, err := d.fs.Listxattr(ctx, a.Inode)
+		for _, key := range keys {
+			if err == nil && !isOfPlace(key) {
+				all[key], err = d.fs.Getxattr(ctx, a.Inode, key)
+			}
+		}
+		return err
+	})
+}
+
+func (d direct) open(ctx context.Context, name string) (f openFile, err error) {
+	err = d.at(ctx, name, func(a *attr.Attr) error {
+		file, err := d.fs.Open(ctx, a.Inode, client.OpenRead)
+		f = directFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (d direct) create(ctx context.Context, name string) (f openFile, err error) {
+	err = d.in(ctx, name, func(dir rfs.InodeID, name string) error {
+		file, _, err := d.fs.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o600, Excl: true}, client.OpenWrite)
+		f = directFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (d direct) mknod(ctx context.Context, name string, spec attr.MknodSpec) error {
+	return d.in(ctx, name, func(dir rfs.InodeID, name string) (err error) {
+		switch spec.Mode & attr.TypeMask {
+		case attr.TypeDir:
+			_, err = d.fs.Mkdir(ctx, dir, name, spec.Mode&^attr.TypeMask, 0, 0)
+		case attr.TypeLink:
+			_, err = d.fs.Symlink(ctx, dir, name, spec.Target, 0, 0)
+		default:
+			_, err = d.fs.Mknod(ctx, dir, name, spec)
+		}
+		return err
+	})
+}
+
+func (d direct) link(ctx context.Context, old, name string) error {
+	return d.at(ctx, old, func(a *attr.Attr) error {
+		return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
+			_, err := d.fs.Link(ctx, a.Inode, dir, name)
+			return err
+		})
+	})
+}
+
+func (d direct) rename(ctx context.Context, old, name string) error {
+	return d.in(ctx, name, func(dir rfs.InodeID, name string) error { return d.fs.Rename(ctx, dir, path.Base(old), dir, name, 0) })
+}
+
+func (d direct) remove(ctx context.Context, name string, isDir bool) error {
+	return d.in(ctx, name, func(dir rfs.InodeID, name string) (err error) {
+		if isDir {
+			_, err = d.fs.Rmdir(ctx, dir, name)
+		} else {
+			_, err = d.fs.Unlink(ctx, dir, name)
+		}
+		return err
+	})
+}
+
+func (d direct) setattr(ctx context.Context, name string, set attr.SetAttr) error {
+	return d.at(ctx, name, func(a *attr.Attr) error {
+		_, err := d.fs.Setattr(ctx, a.Inode, set)
+		return err
+	})
+}
+
+func (d direct) setXattr(ctx context.Context, name, key string, value []byte) error {
+	return d.at(ctx, name, func(a *attr.Attr) error {
+		if value == nil {
+			return d.fs.Removexattr(ctx, a.Inode, key)
+		}
+		return d.fs.Setxattr(ctx, a.Inode, key, value, 0)
+	})
+}
+
+func (direct) close() {}
+
+type directFile struct{ *client.File }
+
+func (d directFile) cloneTo(ctx context.Context, to openFile, off, n int64) (int64, error) {
+	out := to.(directFile).File
+	done, err := d.CloneRange(ctx, off, out, off, n)
+	if errors.Is(err, rfs.ErrUnsupported) {
+		return d.CopyRange(ctx, off, out, off, n)
+	}
+	return done, err
+}
