@@ -116,6 +116,7 @@ func (m *machines) upgrade() {
 			m.t.Errorf("%s was in the JSON of a release and is not in today's", k)
 		}
 	}
+	m.shareAged(a, s)
 	s.useUp()
 }
 
