@@ -73,7 +73,8 @@ var calls = map[string]call{
 	"putsync":   {"pnn", func(c *caller) error { return c.put(unix.O_TRUNC, true) }},
 	"append":    {"pnn", func(c *caller) error { return c.put(unix.O_APPEND, false) }},
 	"overwrite": {"pnn", func(c *caller) error { return c.put(0, false) }},
-	"reserve":   {"pn", (*caller).reserve}, // PATH SIZE
+	"clone":     {"pnpnn", (*caller).clone}, // FROM OFFSET TO OFFSET LENGTH
+	"reserve":   {"pn", (*caller).reserve},  // PATH SIZE
 	"get":       {"p", (*caller).get},
 	"sync":      {"p", func(c *caller) error { return withFile(c.Args[0], unix.O_RDONLY, unix.Fsync) }},
 
@@ -445,15 +446,24 @@ func (c *caller) seek() error {
 	return nil
 }
 
-func (c *caller) copyRange() error {
-	for _, fd := range []int{c.fd(0), c.fd(2)} { // docs/posix.md: the call ends at the size that this client saw last
+func (c *caller) copyRange() error { return c.copyBetween(c.fd(0), c.fd(2)) }
+
+// clone copies a range to a file that may be new. rfs shares the bytes of large ones.
+func (c *caller) clone() error {
+	return withFile(c.Args[0], unix.O_RDONLY, func(src int) error {
+		return withFile(c.Args[2], unix.O_WRONLY|unix.O_CREAT, func(dst int) error { return c.copyBetween(src, dst) })
+	})
+}
+
+func (c *caller) copyBetween(src, dst int) error {
+	for _, fd := range []int{src, dst} { // docs/posix.md: the call ends at the size that this client saw last
 		if _, err := sizeOf(fd); err != nil {
 			return err
 		}
 	}
 	from, to, done := int64(c.num(1)), int64(c.num(3)), 0
 	for {
-		n, err := unix.CopyFileRange(c.fd(0), &from, c.fd(2), &to, c.num(4)-done, 0)
+		n, err := unix.CopyFileRange(src, &from, dst, &to, c.num(4)-done, 0)
 		if done += n; err != nil || n == 0 || done == c.num(4) {
 			return c.moved(done, err)
 		}

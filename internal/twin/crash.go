@@ -25,7 +25,9 @@ func generateCrash(g *generator) {
 		g.results(own, shared)
 	}
 	for range 5 + g.IntN(25) {
-		g.work(own, shared)
+		if g.work(own, shared); g.oneIn(12) {
+			g.snapshot()
+		}
 	}
 	within := g.oneIn(2)
 	if within {
@@ -59,7 +61,12 @@ func (g *generator) results(own, shared string) {
 
 // work adds a step of the task.
 func (g *generator) work(own, shared string) {
-	switch f := g.file(); g.IntN(19) {
+	switch f := g.file(); g.IntN(21) {
+	case 19, 20:
+		source, to := g.newFile(own), pick(g, f, g.newFile(pick(g, own, shared)))
+		g.add("put", source, stripe+g.size(), g.next())
+		g.addClone(g.who, source, to)
+		g.add("overwrite", pick(g, source, to), 1+g.size(), g.next())
 	case 0:
 		g.add("unlink", f)
 		g.moved(f, "")
@@ -107,6 +114,8 @@ func (r *run) untilCrash(steps []Step) error {
 		switch s := m.step; {
 		case s.Call == "settle":
 			err = r.settle()
+		case isOfSnapshots(s):
+			err = r.snapshotStep(s, m.tree)
 		case s.Who == judge:
 			d, err = r.doom(s)
 		default:
@@ -123,7 +132,7 @@ func (r *run) untilCrash(steps []Step) error {
 			moments = moments[:i+1]
 			break
 		}
-		if returned = i; m.step.Call == "settle" || m.step.Call == "putsync" && got.Errno == "" {
+		if returned = i; m.step.Call == "settle" || m.step.Call == "snapshot" && r.site.hasSnapshots || m.step.Call == "putsync" && got.Errno == "" {
 			durable = i
 		}
 	}
@@ -183,7 +192,7 @@ func (r *run) compareWithPrefixes(moments []moment) error {
 // isPartOf reports whether got is a tree between the one before a step and the one after it, because the step had not closed its file.
 func isPartOf(got, before tree, after moment) bool {
 	switch after.step.Call {
-	case "put", "putsync", "append", "overwrite", "pwrite":
+	case "put", "putsync", "append", "overwrite", "pwrite", "clone":
 	case "open":
 		return hasNewMtime(got, after.tree, after.step.Args[1])
 	default:

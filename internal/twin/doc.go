@@ -21,6 +21,8 @@
 //	a setxattr f user.x 20 7 0
 //	b getxattr f user.x
 //
+// Scripts by turns, with a crash or with a power cut also have clones and snapshots (snapshots.go).
+//
 // Half of the reads and writes go by a ring (ring.go).
 //
 // Only differences that docs/posix.md lists are exempt. The code says so at each of them.

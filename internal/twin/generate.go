@@ -19,6 +19,7 @@ type generator struct {
 	files, dirs []string
 	open        map[string][]string // handles, by program
 	serial      int
+	snapshots   []int
 }
 
 func (g *generator) add(call string, args ...any) { g.addFor(g.who, call, args...) }
@@ -116,7 +117,7 @@ func (g *generator) phrases(steps int) {
 			g.who = g.anyone()
 		}
 		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look, g.walk,
-			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special)()
+			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special, g.clones, g.snapshot)()
 	}
 }
 
@@ -342,7 +343,7 @@ func (g *generator) transfer(who, h string) {
 	case 9:
 		g.addFor(who, "seek", h, g.size())
 	case 10:
-		g.addFor(who, "copy", h, g.size(), pick(g, g.open[who]...), g.size(), g.size())
+		g.addFor(who, "copy", h, g.size(), pick(g, g.open[who]...), g.size(), pick(g, g.size(), 4*stripe))
 	case 11:
 		g.addFor(who, "load", h, g.size(), g.size())
 	case 12:

@@ -12,13 +12,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// generatePower only makes files and appends to them, so that each byte of a file has one right value.
+// generatePower only makes files, clones them and appends to them, so that each byte of a file has one right value.
 func generatePower(g *generator) {
 	dir := g.newDir(".")
 	write := func() (names []string) {
 		for range 5 + g.IntN(10) {
 			names = append(names, g.newFile(dir))
 			g.add("append", names[len(names)-1], pick(g, 1+g.IntN(5000), g.size()), g.next())
+		}
+		for range g.IntN(3) {
+			source, clone := pick(g, names...), g.newFile(dir)
+			g.add("append", source, stripe/2+g.size(), g.next())
+			g.add("clone", source, 0, clone, 0, 8*stripe)
+			if names = append(names, clone); g.oneIn(2) {
+				g.add("append", pick(g, source, clone), 1+g.size(), g.next())
+			}
 		}
 		return names
 	}
@@ -27,6 +35,9 @@ func generatePower(g *generator) {
 		names, who := write(), pick(g, g.who, "c")
 		for _, f := range names {
 			g.addFor(who, "sync", f)
+		}
+		if g.oneIn(3) {
+			g.snapshot()
 		}
 	}
 	if g.oneIn(2) {
@@ -38,6 +49,10 @@ func generatePower(g *generator) {
 		write()
 		g.addFor("c", "list", dir)
 	}
+	if g.oneIn(3) {
+		g.snapshot()
+		g.add("append", g.file(), 1+g.size(), g.next())
+	}
 	g.addFor(judge, "cut", pick(g, "servers", "all"))
 }
 
@@ -45,6 +60,12 @@ func generatePower(g *generator) {
 func (r *run) untilPowerCut(steps []Step) error {
 	synced := map[string]int{} // the length of each file at its last fsync
 	for i, s := range steps {
+		if isOfSnapshots(s) {
+			if err := r.snapshotStep(s, nil); err != nil {
+				return err
+			}
+			continue
+		}
 		if s.Who == judge {
 			return r.powerCut(s.Args[0] == "all", synced)
 		}

@@ -48,6 +48,7 @@ type run struct {
 	ids      ids
 	programs map[place]*program
 	used     Mechanisms
+	kept     map[int]tree      // the twin's tree at each snapshot that is not removed
 	last     int               // the mount of the last step
 	left     [mounts]time.Time // when the turn passed from each mount to another
 	watchdog *time.Timer       // kills the mounts if a step does not end
@@ -72,7 +73,7 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	if err := os.Truncate(s.path("log"), 0); err != nil {
 		return nil, err
 	}
-	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[place]*program{}, used: Mechanisms{}, mounts: map[int]*mount{}}
+	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[place]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{}}
 	r.watchdog = time.AfterFunc(patience, func() {
 		r.stuck.Store(true)
 		for _, m := range r.allMounts() {
@@ -86,6 +87,9 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	}
 	if err == nil {
 		err = kinds[script.Kind].judge(r, script.Steps)
+	}
+	for _, n := range slices.Sorted(maps.Keys(r.kept)) {
+		err = errors.Join(err, r.forget(n))
 	}
 	if r.end(); r.stuck.Load() {
 		err = differs("stuck", "a call did not end within %v, and the mounts were killed: %v", patience, err)

@@ -37,12 +37,12 @@ type kind struct {
 }
 
 var kinds = map[string]kind{
-	"turns":    {generateTurns, (*run).byTurns, map[string]string{"kill": "w"}},
-	"away":     {generateAway, (*run).byTurns, map[string]string{"kill": "w", "silence": "w"}},
+	"turns":    {generateTurns, (*run).byTurns, withSnapshots(map[string]string{"kill": "w"})},
+	"away":     {generateAway, (*run).byTurns, withSnapshots(map[string]string{"kill": "w", "silence": "w"})},
 	"together": {generateTogether, (*run).together, map[string]string{"kill": "wn", "crash": "wn"}},
 	"quota":    {generateQuota, (*run).underQuota, map[string]string{"limit": "snn"}},
-	"crash":    {generateCrash, (*run).untilCrash, map[string]string{"settle": "", "kill": "wn", "crash": "wn"}},
-	"power":    {generatePower, (*run).untilPowerCut, map[string]string{"cut": "s"}},
+	"crash":    {generateCrash, (*run).untilCrash, withSnapshots(map[string]string{"settle": "", "kill": "wn", "crash": "wn"})},
+	"power":    {generatePower, (*run).untilPowerCut, withSnapshots(map[string]string{"cut": "s"})},
 }
 
 // mix gives the kind of a seed. Kinds that wait for a lease are rare.

@@ -37,6 +37,8 @@ type Site struct {
 	guard    *exec.Cmd
 	alive    io.Closer // the guard removes the site when this is closed
 	serial   int       // of runs and mounts
+
+	hasSnapshots bool // the release has them
 }
 
 // ErrNoDisk says that the machine does not let the twin mount an image.
@@ -69,6 +71,7 @@ func NewSite(bin, tmp string) (_ *Site, err error) {
 }
 
 func (s *Site) create() error {
+	s.hasSnapshots = s.command(s.bin+"/rfs", "snapshot", "--help") == nil
 	for _, name := range []string{"disk", "local"} { // ea_inode allows attributes of 64 KiB
 		if err := errors.Join(s.command("mkfs.ext4", "-q", "-b", "4096", "-O", "ea_inode", s.path(name+".img"), "2G"), s.mountImage(name)); err != nil {
 			return fmt.Errorf("%w: %w", ErrNoDisk, err)

@@ -39,6 +39,9 @@ func (r *run) byTurns(steps []Step) error {
 
 func (t *turns) step(i int, s Step) error {
 	t.closed = t.closed || s.Call == "close" || s.Call == "open" || s.Call == "kill"
+	if isOfSnapshots(s) {
+		return t.snapshotStep(s, nil)
+	}
 	switch s.Call {
 	case "kill":
 		t.killProgram(place{s.Args[0], false})
