@@ -31,7 +31,7 @@ const idleCheck = 25 * time.Millisecond
 // lost the right to keep written bytes. A grant never lowers the mode: the service sends recalls for that, before it answers an open. mu is held.
 func (ino *inode) setCache(m attr.CacheMode, number uint64) (lost bool) {
 	was, mode, now := ino.lease.Mode, grant.Mode(m), time.Now()
-	if ino.fs.cfg.NoCache {
+	if ino.fs.cfg.NoCache && !attr.IsSnapshot(ino.id) { // that never changes
 		mode = grant.None
 	}
 	if !ino.lease.Set(mode, number, now) {

@@ -52,7 +52,7 @@ func (ino *inode) Keeps(b *cache.Buffer) bool {
 
 // sharesRanges reports whether the clients of the file have leases of ranges. mu is held.
 func (ino *inode) sharesRanges() bool {
-	return ino.fs.complete && !ino.cached() && ino.fs.Map().Has(placement.Version2) && !attr.IsSnapshot(ino.id)
+	return ino.fs.complete && !ino.cached() && ino.fs.Map().Has(placement.Version2)
 }
 
 // useRange precedes a write from off to end. It returns when no other client keeps bytes there, with grant.Holder.Returns. If that has

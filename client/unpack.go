@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -10,6 +11,10 @@ import (
 // readPacked reads p from the file's pack. It returns false if the file has left it.
 func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.Place) (bool, error) {
 	failed := ino.fs.readPacks.Read(ctx, ino.stripes(), at, p, off)
+	if failed != nil && attr.IsSnapshot(ino.id) { // the snapshot may be gone
+		_, err := ino.refresh(ctx)
+		return true, cmp.Or(err, failed)
+	}
 	there, err := ino.stillIn(ctx, at)
 	if there && err == nil { // else the targets may have deleted the pack meanwhile
 		err = failed

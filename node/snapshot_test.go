@@ -464,15 +464,25 @@ func TestTheBordersOfASnapshot(t *testing.T) {
 func TestARemovedSnapshotIsStale(t *testing.T) {
 	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
 		x.write("/a/f", noise(1, smallStripe), smallStripe) // behind a hole, so that no target has to have it
+		for i := range 5 { // the last ones go into a pack
+			x.write(fmt.Sprint("/a/", i), noise(2, 100), 0)
+		}
 		x.snapshot(top, "s")
-		f := x.open("/a/.snapshots/s/f", client.OpenRead)
-		_, err := f.ReadAt(x.Context(), make([]byte, 10), smallStripe)
-		_, failed := x.Unlink(x.Context(), top.Dir, "f")
-		x.ok(errors.Join(err, failed, top.RemoveSnapshot(x.Context(), "s")))
+		for _, name := range []string{"0", "1", "2", "3", "4", "f"} {
+			f := x.open("/a/.snapshots/s/"+name, client.OpenRead)
+			was, is := make([]byte, 10), make([]byte, 10)
+			_, err := f.ReadAt(x.Context(), was, f.Size()-10)
+			_, failed := x.Unlink(x.Context(), top.Dir, name)
+			x.ok(errors.Join(err, failed))
+			defer func() {
+				if _, err = f.ReadAt(x.Context(), is, f.Size()-10); !bytes.Equal(is, was) { // the client may have kept the pack
+					x.fails(rfs.ErrStale, err)
+				}
+				x.ok(f.Close(x.Context()))
+			}()
+		}
+		x.ok(top.RemoveSnapshot(x.Context(), "s"))
 		x.used()
-		_, err = f.ReadAt(x.Context(), make([]byte, 10), smallStripe)
-		x.fails(rfs.ErrStale, err)
-		x.ok(f.Close(x.Context()))
 	})
 }
 

@@ -100,7 +100,7 @@ func (n *Inode) appendOwn(all []attr.Extent, off, end int64) []attr.Extent {
 // extentsPage is how many stored extents an answer has.
 const extentsPage = 256
 
-// getExtents answers GetExtents. A file in a snapshot has all its bytes in extents, since its object may have gone on with the file.
+// getExtents answers GetExtents. A file in a snapshot has all its bytes in a pack or in extents, since its object may have gone on with the file.
 func getExtents(r reader, op *metapb.GetExtents) (*metapb.Response, error) {
 	n, err := r.node(rfs.InodeID(op.GetInode()))
 	if n == nil || op.GetFrom() < 0 || err != nil {
@@ -228,7 +228,7 @@ func (xs *extents) renew(t *Tx, n *Inode) {
 	}
 	xs.leave(t, n)
 	t.dropTrims(n)
-	n.Shared.Object, n.written, n.reach = rfs.InodeID(xs.cluster.newInodes(1)), false, 1
+	n.Shared.Object, n.written, n.reach, n.Trims = rfs.InodeID(xs.cluster.newInodes(1)), false, 1, nil
 	n.Shared.Version++
 }
 

@@ -147,7 +147,7 @@ func (m *moment) present(a *metapb.Attr) {
 		return
 	}
 	a.Change, a.Trims, a.Overwritable, a.Shared = m.index, nil, false, nil
-	if a.GetMode()&attr.TypeMask == attr.TypeFile {
-		a.Place, a.Shared = nil, &metapb.Shared{Bytes: a.GetSize(), Version: 1}
+	if a.GetMode()&attr.TypeMask == attr.TypeFile && a.GetPlace() == nil {
+		a.Shared = &metapb.Shared{Bytes: a.GetSize(), Version: 1}
 	}
 }

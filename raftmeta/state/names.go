@@ -488,12 +488,11 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 	ns.cluster.counters.Inodes--
 }
 
-// dropTrims ends the truncations of a file. The caller stores n.
+// dropTrims drops the records by which the cleaner would finish the truncations of a file.
 func (t *Tx) dropTrims(n *Inode) {
 	for _, tr := range n.Trims {
 		t.del(keyOf(t.half, kTrim).ino(n.Inode).tag(tr.Tag))
 	}
-	n.Trims = nil
 }
 
 // within reports whether dir is the directory ino or below it.

@@ -50,6 +50,9 @@ func (v visitor) seesGhost(dir, n *Inode) bool {
 
 // askSubtree answers a SubtreeQuery from a snapshot, without the lock.
 func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
+	if attr.IsSnapshot(rfs.InodeID(q.GetDir())) {
+		return metapb.Refuse(wire.StatusUnsupported, "it is in a snapshot, and this works in the present only: use find(1) and du(1) there"), nil
+	}
 	view := s.View()
 	defer view.Close()
 	v := visitor{view.reader, permit.FromPB(q.GetCaller())}
@@ -142,6 +145,9 @@ func rulesAt(r visitor, dir *Inode, op *metapb.GetRules) (*metapb.Response, erro
 // changeSubtree carries a SubtreeCommand out.
 func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Response {
 	top, st := t.readDir(rfs.InodeID(cmd.GetDir()))
+	if attr.IsSnapshot(rfs.InodeID(cmd.GetDir())) {
+		st = wire.StatusReadOnly
+	}
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
 	}

@@ -32,7 +32,7 @@ func NewCopier(ts *stripeio.Targets, c *cache.Cache, memory int64) *Copier {
 // Copy writes the first n bytes of a stripe to a file's own object, and returns when they are durable there. read gives the bytes, and whether they have to
 // be stored. still fails if the stripe does not need the copy any more, and that ends it.
 func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, n int64, read func(p []byte) (bool, error), still func() error) error {
-	share := min(own.Layout.StripeSize(), c.room)
+	share := min(2*n+int64(own.Layout.K)*rfs.BlockSize, own.Layout.StripeSize(), c.room) // buffers are rounded up
 	if err := work.Acquire(ctx, c.memory, share); err != nil {
 		return err
 	}
