@@ -117,9 +117,13 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 		from = item{cookie: resume[0].GetCookie(), number: resume[0].GetNumber(), ino: rfs.InodeID(resume[0].GetInode())}
 		resume = resume[1:]
 	}
-	for more := true; more; resume = nil {
+	most := scanBatch
+	if len(resume) > 0 { // the page may end in the first directories here
+		most = 4
+	}
+	for more := true; more; resume, most = nil, min(2*most, scanBatch) {
 		var err error
-		if more, err = s.read(l, dir, depth, from, len(resume) > 0); err != nil {
+		if more, err = s.read(l, dir, depth, from, len(resume) > 0, min(most, max(s.room/16, 64))); err != nil {
 			return err
 		}
 		for i := range l.batch {
@@ -193,10 +197,9 @@ func (s *scanner) stop(depth int, inside bool) error {
 	return errPageFull
 }
 
-// read fills a level with the names after from, or from that one on, and reads the inodes that are needed. It reports whether more may follow.
-func (s *scanner) read(l *level, dir *Inode, depth int, from item, including bool) (more bool, err error) {
+// read fills a level with up to most names after from, or from that one on, and reads the inodes that are needed. It reports whether more may follow.
+func (s *scanner) read(l *level, dir *Inode, depth int, from item, including bool, most int) (more bool, err error) {
 	l.batch, l.names = l.batch[:0], l.names[:0]
-	most := min(max(s.room/32, 64), scanBatch)
 	first, end := uint64(0), ^uint64(0)
 	var only []byte // the name that leads to the top of the tree
 	if below := s.op.GetBelow(); depth < len(below) {
