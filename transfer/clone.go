@@ -171,8 +171,8 @@ func (c *Cloning) cloneFile(ctx context.Context, s *step, part string, copier *C
 	if err != nil {
 		return err
 	}
-	defer in.Close(ctx) //nolint:errcheck // it was only read
-	if !c.restores {    // it may have changed since the plan
+	defer in.Close(ctx)
+	if !c.restores { // it may have changed since the plan
 		now, err := c.from.lstat(ctx, c.src(s.path))
 		if err != nil || now.kind() != attr.TypeFile {
 			return cmp.Or(err, errors.New("it is no longer a regular file"))

@@ -356,12 +356,12 @@ func (c *Cloning) sameContent(ctx context.Context, s *step) bool {
 	if err != nil {
 		return false
 	}
-	defer in.Close(ctx) //nolint:errcheck // it was only read
+	defer in.Close(ctx)
 	out, err := c.to.open(ctx, c.dst(s.path))
 	if err != nil {
 		return false
 	}
-	defer out.Close(ctx) //nolint:errcheck // it was only read
+	defer out.Close(ctx)
 	a, b := make([]byte, min(s.want.size, chunk)), make([]byte, min(s.want.size, chunk))
 	for off := int64(0); off < s.want.size; off += chunk {
 		size := int(min(s.want.size-off, chunk))
