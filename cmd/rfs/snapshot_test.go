@@ -57,9 +57,9 @@ same /mnt/then/run; says 1 '*Read-only*' touch /mnt/then/x; df /mnt/then | grep 
 
 stage=(job stage-out 1 --snapshot)
 says 0 '* files, *' as env RFS_JOB_DIR="$PWD" /mnt/rfs "${stage[@]}" copy /mnt/out/user; same /mnt/out/user
-says 0 '* files, *' admin "${stage[@]}" copy /mnt/out/root; cmp copy/big /mnt/out/root/big
+says 0 '* files, *' admin "${stage[@]}" copy /mnt/out/admin; cmp copy/big /mnt/out/admin/big
 says 4 '*/.snapshots/stage-out-*/nope*' as env RFS_JOB_DIR="$PWD" /mnt/rfs "${stage[@]}" nope /mnt/out/user
-says 2 '*another moment*' admin "${stage[@]}" copy /mnt/out/root --share 1/2
+says 2 '*another moment*' admin "${stage[@]}" copy /mnt/out/admin --share 1/2
 says 0 '.: 1 snapshot removed' eval 'user snapshot ls -0 | as xargs -0 /mnt/rfs snapshot rm .'
 says 0 '*"snapshots": [[]]*' admin snapshot ls /jobs/1 --json
 
