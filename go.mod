@@ -16,6 +16,7 @@ require (
 	github.com/jsimonetti/rtnetlink/v2 v2.0.2
 	github.com/klauspost/cpuid/v2 v2.4.2
 	github.com/klauspost/reedsolomon v1.14.2
+	github.com/lestrrat-go/strftime v1.2.1
 	github.com/mdlayher/netlink v1.7.2
 	github.com/minio/minio-go/v7 v7.1.0 // later versions need a C library if the build tag is rdma
 	github.com/pelletier/go-toml/v2 v2.4.3
@@ -30,8 +31,6 @@ require (
 	golang.org/x/sys v0.48.0
 	google.golang.org/protobuf v1.36.12
 )
-
-require github.com/lestrrat-go/strftime v1.2.1
 
 require (
 	github.com/DataDog/zstd v1.5.7 // indirect
