@@ -59,6 +59,12 @@ func (s FileStatus) show(w io.Writer) {
 	if s.Pack != "" {
 		fmt.Fprintf(w, "  shares a stripe with other small files: pack %s, offset %d\n", s.Pack, s.Offset)
 	}
+	if s.Object != "" {
+		fmt.Fprintf(w, "  its own stripes are object %s\n", s.Object)
+	}
+	if s.Shared > 0 {
+		fmt.Fprintf(w, "  %s lie in objects of clones or snapshots, and may be in other slots than these\n", cli.Bytes(s.Shared))
+	}
 	if len(s.Stripes) == 0 {
 		return
 	}

@@ -13,8 +13,10 @@ type Layout struct {
 	Unit   uint32     `json:"unit,omitempty"`
 	Cell   uint32     `json:"cell,omitempty"`
 	Start  rfs.SlotID `json:"start_slot"`
-	Pack   string     `json:"pack,omitempty"`        // that has the bytes of a small file
-	Offset int64      `json:"pack_offset,omitempty"` // of the file's bytes in the pack
+	Pack   string     `json:"pack,omitempty"`         // that has the bytes of a small file
+	Offset int64      `json:"pack_offset,omitempty"`  // of the file's bytes in the pack
+	Object string     `json:"object,omitempty"`       // under which targets keep the file's own stripes, if that is not its inode
+	Shared int64      `json:"shared_bytes,omitempty"` // that lie in other objects; Stripes does not say where
 	Count  int64      `json:"stripe_count"`
 
 	Stripes []Stripe `json:"stripes,omitempty"`
@@ -61,6 +63,9 @@ func layoutOf(m *placement.Map, a *attr.Attr, args layoutArgs, fits func(any) bo
 	l := a.Layout
 	if a.Place.Pack != 0 {
 		l, out.Pack, out.Offset = a.Place.Layout(l), a.Place.Pack.String(), a.Place.Off
+	}
+	if out.Shared = a.Shared.Bytes; a.Shared.Object != 0 {
+		out.Object = a.Shared.Object.String()
 	}
 	if p := m.Pool(l.Pool); p != nil {
 		out.Pool = p.Name
