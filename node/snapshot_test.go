@@ -142,7 +142,9 @@ type history struct {
 func (h *history) handle(c int, name string) *client.File {
 	if h.handles[c][name] == nil {
 		h.handles[c][name] = h.clients[c].open("/a/"+name, client.OpenRead|client.OpenWrite)
-		h.now[name] = h.now[name]
+		if _, ok := h.now[name]; !ok {
+			h.now[name] = treeFile{}
+		}
 	}
 	return h.handles[c][name]
 }

@@ -39,7 +39,8 @@ func newSnapshotCreate(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use: "create DIR [NAME]", Short: "Make a snapshot now, or set a schedule",
 		Long: `Make a snapshot of DIR, and print its name. Without NAME that is the time in UTC. The snapshot has every write that had returned on any
-node, and is durable when the command ends. Writers pause for a moment. If a client does not answer, the command fails and names it.
+node, and is durable when the command ends. Writers pause until their dirty bytes are on the disks.
+If a client does not answer, the command fails and names it.
 
 With --every, --keep or --max-held the command changes these settings of DIR instead. A new schedule begins at once. It removes only its
 own snapshots, and --every 0 leaves them. Above --max-held the oldest snapshots are removed, also those that were made by hand.`,

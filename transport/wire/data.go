@@ -42,6 +42,7 @@ import (
 //	LIST      80 max 4 | reserved 4 | 88                        inode, stripe: the first ones to list
 //	EXTENT    80 k 1 | m 1 | reserved 2 | unit 4 | cell 4 | reserved 4 | 96      flag 1: the shards of the stripe that no member has
 //	PURGE     80 k 1 | m 1 | reserved 2 | unit 4 | cell 4 | bytes of the list 4 | 96 list of inodes (Inodes)   (EXTENTS: the same)
+//	          flag 1 of a PURGE: answer when it is durable; of an EXTENTS: no ends, but settle the versions in doubt, since version 4
 //	RELAY     80 targets 4 | bytes of the list 4 | 88 target 16 x targets | list of inodes
 //	REPACK    80 inode of the new pack 8 | parts 4 | reserved 4 | 96 (off 4 | len 4) x parts      inode: the pack
 //	GATHER    80 tag 16 | nseg 4 | reserved 4 | 104 segment 12 x nseg
