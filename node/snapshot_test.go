@@ -466,7 +466,7 @@ func TestTheBordersOfASnapshot(t *testing.T) {
 func TestARemovedSnapshotIsStale(t *testing.T) {
 	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
 		x.write("/a/f", noise(1, smallStripe), smallStripe) // behind a hole, so that no target has to have it
-		for i := range 5 { // the last ones go into a pack
+		for i := range 5 {                                  // the last ones go into a pack
 			x.write(fmt.Sprint("/a/", i), noise(2, 100), 0)
 		}
 		x.snapshot(top, "s")
