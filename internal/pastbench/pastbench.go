@@ -31,7 +31,7 @@ import (
 type Options struct {
 	Files    int    // in the tree that is scanned; a job has a hundredth of them
 	MiB      int    // of the file that is cloned
-	Rounds   int    // of each job, with and without
+	Rounds   int    // of each scan and job
 	Command  string // path of rfs
 	Dir      string // for the cluster's data and the mounts
 	Progress io.Writer
@@ -159,20 +159,28 @@ const bySize = "rfs find /tree --size +1G"
 
 func (s *site) scans() error {
 	base, err := s.run("find a/tree -size +1G")
-	for _, x := range [][2]string{
-		{"`rfs find --size`, with a key", bySize},
-		{"`rfs find --size`, through a mount", "rfs find --local b/tree --size +1G"},
-		{"`rfs find`, all names, through a mount", "rfs find --local b/tree > /dev/null"},
-		{"`rfs du --by user`", "rfs du --by user /tree"},
-	} {
-		if err != nil {
-			break
-		}
-		var took time.Duration
-		took, err = s.run(x[1])
-		s.add(Row{x[0], took, "`find -size` on a new mount", base})
+	if err != nil {
+		return err
 	}
-	return err
+	for _, x := range []struct {
+		name, line string
+		rounds     int
+	}{
+		{"the first `rfs find --size`", bySize, 1},
+		{"`rfs find --size`, with a key", bySize, s.Rounds},
+		{"`rfs find --size`, through a mount", "rfs find --local b/tree --size +1G", s.Rounds},
+		{"`rfs find`, all names, through a mount", "rfs find --local b/tree > /dev/null", s.Rounds},
+		{"`rfs du --by user`", "rfs du --by user /tree", s.Rounds},
+	} {
+		all := make([]time.Duration, x.rounds)
+		for i := range all {
+			if all[i], err = s.run(x.line); err != nil {
+				return err
+			}
+		}
+		s.add(Row{x.name, quantile(all, 0.5), "`find -size` on a new mount", base})
+	}
+	return nil
 }
 
 // disturbance compares the time of a query with and without scans. A mount would answer from its cache.
