@@ -510,6 +510,39 @@ func TestSnapshotsFollowTheirRule(t *testing.T) {
 	})
 }
 
+func TestSnapshotsHoldNoHoles(t *testing.T) {
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+		x.write("/a/f", noise(1, 100), 20*smallStripe)
+		x.snapshot(top, "s")
+		x.ok(x.open("/a/f", client.OpenWrite|client.OpenTruncate).Close(x.Context()))
+		if _, held := x.names(top); held != 100 {
+			x.Errorf("the snapshot holds %d bytes", held)
+		}
+	})
+}
+
+func TestADiffHasTheFilesOfWriters(t *testing.T) {
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+		var files []*client.File
+		for i, size := range []int{100, 2 * smallStripe, 2 * smallStripe} {
+			x.write(fmt.Sprint("/a/", i), noise(1, size), 0)
+			files = append(files, x.open(fmt.Sprint("/a/", i), client.OpenWrite))
+		}
+		x.snapshot(top, "s")
+		for _, f := range files[:2] {
+			_, err := f.WriteAt(x.Context(), []byte("new"), 100)
+			x.ok(err)
+		}
+		all, err := top.Changes(x.Context(), "s", "", func(int64) {})
+		if x.ok(err); len(all) != 2 || string(all[0].GetPath())+string(all[1].GetPath()) != "01" {
+			x.Errorf("the diff is %v", all)
+		}
+		for _, f := range files {
+			x.ok(f.Close(x.Context()))
+		}
+	})
+}
+
 // The end of a job's space frees what its snapshots hold.
 func TestSnapshotsEndWithTheirJob(t *testing.T) {
 	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {

@@ -107,6 +107,7 @@ func (c *clones) unshare(t *Tx, id rfs.SessionID, op *metapb.Unshare) *metapb.Re
 	c.extents.cut(t, n, int64(op.GetStripe())*size, (int64(op.GetStripe())+1)*size)
 	n.reaches(new(min(op.GetStripe(), nearStripes) + 1))
 	n.written = true
+	t.noteContent(n) // a diff need not wait for the writer's report
 	t.putNode(n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }

@@ -122,7 +122,7 @@ func getExtents(r reader, op *metapb.GetExtents) (*metapb.Response, error) {
 func (xs *extents) seal(t *Tx, n *Inode) {
 	if n.ownsBytes() && xs.objects.read(t, n.Object()) == nil {
 		size := n.Size - n.Shared.Bytes
-		xs.objects.create(t, n.Object(), &object{refs: 1, size: size, live: size, layout: n.Layout, stripes: n.purge().Stripes})
+		xs.objects.create(t, n.Object(), &object{refs: 1, size: size, stored: min(size, n.Size-n.Holes), live: size, layout: n.Layout, stripes: n.purge().Stripes})
 	}
 }
 
@@ -135,7 +135,7 @@ func (xs *extents) refer(t *Tx, r reference, sign int) {
 	}
 	first := x == nil && p != nil && sign > 0
 	if first {
-		x = &object{size: p.size, live: p.live, layout: p.layout}
+		x = &object{size: p.size, stored: p.size, live: p.live, layout: p.layout}
 		xs.objects.create(t, r.object, x)
 	} else if x == nil { // fsck reports that
 		if invariants.Enabled {

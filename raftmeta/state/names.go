@@ -414,7 +414,7 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	case !n.IsDir() && op.GetDir():
 		return metapb.Refused(wire.StatusNotDir)
 	case n.IsDir() && !ns.isEmpty(t, n):
-		return metapb.Refused(wire.StatusNotEmpty)
+		return notEmpty(n)
 	}
 	ns.trash.keep(t, d, op.GetName(), n, false)
 	ns.remove(t, d, p, n)
@@ -424,6 +424,13 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 // isEmpty reports whether a directory can be removed. Snapshots count like entries.
 func (ns *names) isEmpty(t *Tx, dir *Inode) bool {
 	return dir.Size <= 0 && (t.told || !ns.catalog.hasSnapshots(dir.Inode))
+}
+
+func notEmpty(dir *Inode) *metapb.Response {
+	if dir.Size > 0 {
+		return metapb.Refused(wire.StatusNotEmpty)
+	}
+	return metapb.Refuse(wire.StatusNotEmpty, "it has snapshots: remove these first (rfs snapshot rm)")
 }
 
 // remove takes the name at p from n.
@@ -624,7 +631,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 	case !n.IsDir() && old.IsDir():
 		return metapb.Refused(wire.StatusIsDir)
 	case old.IsDir() && !ns.isEmpty(t, old):
-		return metapb.Refused(wire.StatusNotEmpty)
+		return notEmpty(old)
 	}
 	if no := ns.accounts.mayMove(t, n, d, nd); no != nil {
 		return no

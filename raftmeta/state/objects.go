@@ -26,6 +26,7 @@ type objects struct {
 type object struct {
 	refs    uint32
 	size    int64 // bytes that its file had there
+	stored  int64 // the most of these that are no holes
 	live    int64 // bytes of the references that are no versions
 	layout  rfs.Layout
 	stripes uint8    // as in Purge
@@ -45,9 +46,10 @@ type reference struct {
 }
 
 func (x *object) encode() []byte {
-	e := codec.NewEncoder(37 + 12*len(x.keepers))
+	e := codec.NewEncoder(45 + 12*len(x.keepers))
 	e.U32(x.refs)
 	e.I64(x.size)
+	e.I64(x.stored)
 	e.I64(x.live)
 	e.Layout(x.layout)
 	e.U8(x.stripes)
@@ -60,7 +62,7 @@ func (x *object) encode() []byte {
 
 func decodeObject(b []byte) (*object, error) {
 	d := codec.NewDecoder(b)
-	x := &object{refs: d.U32(), size: d.I64(), live: d.I64(), layout: d.Layout(), stripes: d.U8()}
+	x := &object{refs: d.U32(), size: d.I64(), stored: d.I64(), live: d.I64(), layout: d.Layout(), stripes: d.U8()}
 	for d.More() && d.OK() {
 		x.keepers = append(x.keepers, keeper{rfs.InodeID(d.U64()), d.U32()})
 	}
@@ -149,6 +151,6 @@ func (x *object) keep(account rfs.InodeID, sign int) {
 // charge adds the bytes that no file has any more to what the snapshots of each keeper hold, or with the sign -1 takes them off.
 func (os *objects) charge(x *object, sign int64) {
 	for _, k := range x.keepers {
-		os.catalog.hold(k.account, sign*max(x.size-x.live, 0))
+		os.catalog.hold(k.account, sign*min(max(x.size-x.live, 0), x.stored))
 	}
 }

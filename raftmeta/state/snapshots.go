@@ -36,7 +36,10 @@ func mayManage(v visitor, dir *Inode) *metapb.Response {
 	if !v.ActsAsOwner(&dir.Attr) {
 		return metapb.Refuse(wire.StatusPermission, "only the owner of the directory, or an admin, makes and removes its snapshots")
 	}
-	return noAccount(dir)
+	if noAccount(dir) != nil {
+		return metapb.Refuse(wire.StatusInvalid, "it has no quota of its own: name the directory around it that has one (`rfs snapshot ls` shows it), or ask an admin for `rfs quota set`")
+	}
+	return nil
 }
 
 func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnapshot) *metapb.Response {

@@ -215,13 +215,13 @@ func TestAPauseKeepsWritersAway(t *testing.T) {
 func TestValuesOfSharedBytes(t *testing.T) {
 	n := &Inode{Attr: attr.Attr{Inode: 5, Shared: attr.Shared{Object: 2, Bytes: 3, Version: 4}}, past: past{content: 1}}
 	x := attr.Extent{Off: 6, Len: 1, Object: 2, Start: 3, At: 4, Whole: true}
-	o := &object{refs: 1, size: 2, live: 3, layout: goldenLayout, stripes: 4, keepers: []keeper{{5, 6}}}
+	o := &object{refs: 1, size: 2, stored: 7, live: 3, layout: goldenLayout, stripes: 4, keepers: []keeper{{5, 6}}}
 	k := reader{half: HalfA}.extentKey(5, x.End())
 	for want, got := range map[string][]byte{
-		"02c0" + "0100000000000000" + "0200000000000000" + "0300000000000000" + "0400000000000000":                                           n.encode()[:34],
-		"01" + "0100000000000000" + "0200000000000000" + "03000000" + "0400000000000000" + "01":                                              encodeExtent(x),
-		"0101000000" + "0200000000000000" + "0300000000000000" + "02010402060504030000100000000200" + "04" + "0500000000000000" + "06000000": o.encode(),
-		"4156" + "0000000000000008" + "58" + "0000000000000005" + "0000000000000007" + "00" + "0000000000000009":                             versionKey(HalfA, moment{8, 9}, k[1:]),
+		"02c0" + "0100000000000000" + "0200000000000000" + "0300000000000000" + "0400000000000000":                                                                n.encode()[:34],
+		"01" + "0100000000000000" + "0200000000000000" + "03000000" + "0400000000000000" + "01":                                                                   encodeExtent(x),
+		"0101000000" + "0200000000000000" + "0700000000000000" + "0300000000000000" + "02010402060504030000100000000200" + "04" + "0500000000000000" + "06000000": o.encode(),
+		"4156" + "0000000000000008" + "58" + "0000000000000005" + "0000000000000007" + "00" + "0000000000000009":                                                  versionKey(HalfA, moment{8, 9}, k[1:]),
 	} {
 		if fmt.Sprintf("%x", got) != want {
 			t.Errorf("got %x, want %s", got, want)
