@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"rfs"
 	"rfs/internal/random"
 	"rfs/raftmeta/attr"
 )
@@ -161,6 +162,9 @@ func (c *Cloning) place(ctx context.Context, s *step, copier *Copier) (err error
 		ctx, cancel := toCleanUp(ctx)
 		defer cancel()
 		_ = c.to.remove(ctx, part, false) // it may not exist
+	}
+	if s.action == actReplace && (errors.Is(err, syscall.EDQUOT) || errors.Is(err, rfs.ErrQuota)) {
+		return errors.New("the quota has no room for it beside the file that it replaces: remove that first")
 	}
 	return err
 }

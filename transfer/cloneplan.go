@@ -33,6 +33,7 @@ type Cloning struct {
 	source, target string   // the paths of the top in the two volumes
 	shown          string   // the path of the volume to, for people
 	passed         []fileID // the source, and the symbolic links that lead to it
+	into           fileID   // the directory that gets a clone
 	restores       bool
 	removes        func(dir string) (bool, error) // nil: newer names stay
 	steps          []step                         // directories come before their names, unless they are removed
@@ -91,6 +92,9 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 	}
 	if have.exists() && slices.Contains(c.passed, have.id) {
 		return fmt.Errorf("it is the same file as %s: name another destination: %w", to, rfs.ErrInvalid)
+	}
+	if into, err := c.to.lstat(ctx, "."); err == nil {
+		c.into = into.id
 	}
 	return c.walk(ctx, ".", want, have, nil)
 }
@@ -209,6 +213,9 @@ func (c *Cloning) show(p string) string {
 func (c *Cloning) walk(ctx context.Context, p string, want, have facts, way []string) error {
 	if c.Scanned != nil {
 		c.Scanned()
+	}
+	if want.id == c.into {
+		return fmt.Errorf("the destination is inside it: name another one: %w", rfs.ErrInvalid)
 	}
 	s := step{path: p, want: want, have: have}
 	err := c.decide(ctx, &s, len(way) > 0)

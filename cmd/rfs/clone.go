@@ -86,6 +86,9 @@ func (f *cloneFlags) run(o *options, c *cobra.Command, paths []string, done stri
 			if err != nil {
 				failed = errors.Join(failed, fmt.Errorf("%s %s: %w", strings.TrimPrefix(c.CommandPath(), "rfs "), cli.Name(path), admin.Plain(err)))
 			}
+			if cli.ExitCode(err) == cli.ExitUsage {
+				break
+			}
 		}
 		return failed
 	})

@@ -189,7 +189,7 @@ func newSnapshotDiff(o *options) *cobra.Command {
 later snapshot TO. DIR is any directory that the snapshots have. A renamed directory is one line. The cost follows from the changes, not from the files.
 
 Without TO it compares with the present. What other clients have changed in the last 50 ms may be missing then, and so may writes
-since a file's last fsync or close. Directories that you may not read are left out.`,
+that are neither synced nor closed. Directories that you may not read are left out.`,
 		Example: "  rfs snapshot diff /scratch/physics before-update\n  rfs snapshot diff run7 monday tuesday --json",
 		Args:    cli.Args(cobra.RangeArgs(2, 3)), ValidArgsFunction: o.completeAfterDir(2),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -236,7 +236,11 @@ A name that fails does not keep the others from coming back. The command names i
 				return cli.Usage("snapshot restore: want the name of a snapshot and a path, or --as-of TIME and a path")
 			}
 			return flags.run(o, c, args, "restored", func(cl *admin.Cloner, path string) (admin.Cloned, error) {
-				return cl.Restore(c.Context(), name, at, path, remove)
+				r, err := cl.Restore(c.Context(), name, at, path, remove)
+				if name == "" && path == args[0] && len(args) > 1 && cli.ExitCode(err) == cli.ExitNotFound { // the others must not come from another time
+					err = cli.Usage("%v. Give a NAME or --as-of, not both", admin.Plain(err))
+				}
+				return r, err
 			})
 		},
 	}

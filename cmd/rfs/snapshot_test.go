@@ -26,6 +26,7 @@ says 0 's1 *' user __complete snapshot diff run ''
 
 says 1 '*give -r*' user clone run copy
 says 1 '*same file*' user clone run/link run
+says 1 '*destination is inside it*' user clone -r run run/a
 says 1 '*/mnt/out is not on a mount of rfs*' user clone run/big /mnt/out
 says 0 'run: 14 names, 3.56 MiB cloned' user clone -r run copy; same copy
 says 0 '*"names": 14*' admin clone -r /jobs/1/.snapshots/s1/run /by-key --json; same /mnt/one/by-key
@@ -37,6 +38,7 @@ there "$damage"; inode=$(stat -c %i run/holes run/mode)
 says 0 'removed run/a/ removed run/a/b/ removed run/a/b/f modified run/hard removed run/link attributes run/mode renamed run/pipe -> run/moved added run/new/ *removed run/ro/f modified run/same' user snapshot diff run s1
 says 4 '*no snapshot "s2"*lists them' admin snapshot diff /jobs/1 s2
 says 4 '*no snapshot from before 2001-02-03 04:05:00*' user snapshot restore --as-of '2001-02-03 4:05' run
+says 2 '*NAME or --as-of, not both' user snapshot restore --as-of now s1 run
 says 4 '*"s1" does not have it*' user snapshot restore s1 run/new
 says 0 'create run/a/ create run/a/b/ create run/a/b/f run/a/b/f: 3 names, 2 B restored from s1' user snapshot restore -l s1 run/a/b/f
 says 0 '*remove run/new/ replace run/big *attributes run/mode *7 names, * to be restored from s1; 4 names to be removed' user snapshot restore --as-of now --delete -n run
@@ -48,6 +50,11 @@ there "$damage"; mkdir run/new/own; admin quota set /jobs/1/run/new/own; touch r
 says 0 '*restored from s1; 3 names removed; 1 name kept*' admin snapshot restore s1 --delete /jobs/1/run
 says 0 'run: 0 names, 0 B restored from s1; 1 name kept*' user snapshot restore s1 --delete run
 rm run/new/own/f; rmdir run/new/own run/new; touch -r .snapshots/s1/run run; same run
+there 'chmod 600 run/a/b/f run/a/b run/a'
+says 0 'run: 3 names, 0 B restored from s1' user snapshot restore s1 run; same run
+there 'truncate -s 90M run/holes; /mnt/rfs snapshot create . full > /dev/null; touch run/holes'
+says 1 '*run/holes: the quota has no room*remove that first*' user snapshot restore full run/holes
+user snapshot rm . full > /dev/null; user snapshot restore s1 run > /dev/null
 rm run/a/b/f run/same; chown 0 run/a/b
 says 1 '*rfs: run/a/b/f: permission denied*run: 1 name, 2 B restored*1 name failed' user snapshot restore s1 run
 
@@ -59,6 +66,7 @@ stage=(job stage-out 1 --snapshot)
 says 0 '* files, *' as env RFS_JOB_DIR="$PWD" /mnt/rfs "${stage[@]}" copy /mnt/out/user; same /mnt/out/user
 says 0 '* files, *' admin "${stage[@]}" copy /mnt/out/admin; cmp copy/big /mnt/out/admin/big
 says 4 '*/.snapshots/stage-out-*/nope*' as env RFS_JOB_DIR="$PWD" /mnt/rfs "${stage[@]}" nope /mnt/out/user
+ln -s "$PWD/copy" latest; says 2 '*leads from latest to the present*' as env RFS_JOB_DIR="$PWD" /mnt/rfs "${stage[@]}" latest /mnt/out/user
 says 2 '*another moment*' admin "${stage[@]}" copy /mnt/out/admin --share 1/2
 says 0 '.: 1 snapshot removed' eval 'user snapshot ls -0 | as xargs -0 /mnt/rfs snapshot rm .'
 says 0 '*"snapshots": [[]]*' admin snapshot ls /jobs/1 --json

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -292,7 +293,29 @@ func (c *Cloner) isInAccount(ctx context.Context, dir string, mount, account uin
 	return set.GetAccount() == account, err
 }
 
+// run plans and clones. It does so again while directories get back the modes that let the user in.
 func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloning) error) (Cloned, error) {
+	r := Cloned{PathText: pathText(name)}
+	for {
+		before := r.Failed
+		all, kept, err := c.runOnce(ctx, plan)
+		if err != nil {
+			return Cloned{}, err
+		}
+		r.add(all, c.List || c.DryRun)
+		if r.Kept = kept; c.DryRun || !opensDirs(all) || slices.EqualFunc(before, r.Failed, func(a, b Change) bool { return a.Path == b.Path }) {
+			return r, nil
+		}
+	}
+}
+
+// opensDirs reports whether a directory has got other attributes, and a name was denied.
+func opensDirs(all []transfer.Change) bool {
+	return slices.ContainsFunc(all, func(x transfer.Change) bool { return x.Action == "attributes" && x.Mode&attr.TypeMask == attr.TypeDir }) &&
+		slices.ContainsFunc(all, func(x transfer.Change) bool { return errors.Is(x.Err, syscall.EACCES) })
+}
+
+func (c *Cloner) runOnce(ctx context.Context, plan func(*transfer.Cloning) error) (all []transfer.Change, kept int, _ error) {
 	counter := NewCounter(c.Progress, "names scanned", c.Quiet)
 	t := &transfer.Cloning{FS: c.FS, Scanned: func() { counter.Add(1) }}
 	defer t.Close()
@@ -302,11 +325,13 @@ func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloni
 		err = t.Run(ctx, &transfer.Copier{Jobs: c.Jobs, Planned: p.Planned, Moved: p.Moved})
 		p.End(err)
 	}
-	if err != nil {
-		return Cloned{}, err
-	}
-	all, kept := t.Changes()
-	r := Cloned{PathText: pathText(name), Kept: kept, Failed: []Change{}}
+	all, kept = t.Changes()
+	return all, kept, err
+}
+
+// add counts the changes of a run. Its failures replace the earlier ones.
+func (r *Cloned) add(all []transfer.Change, list bool) {
+	r.Failed = []Change{}
 	for _, x := range all {
 		change := Change{Change: cmp.Or(x.Action, "failed"), PathText: pathText(x.Path), Type: typeName(x.Mode & attr.TypeMask), Size: x.Size}
 		switch {
@@ -319,9 +344,8 @@ func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloni
 		default:
 			r.Tally = Tally{r.Names + 1, r.Tally.Bytes + x.Size}
 		}
-		if c.List || c.DryRun {
+		if list {
 			r.Changes = append(r.Changes, change)
 		}
 	}
-	return r, nil
 }

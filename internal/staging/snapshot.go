@@ -36,12 +36,16 @@ func withSnapshot(ctx context.Context, space *subtree.Place, use func(name strin
 	return err
 }
 
+func isInSnapshot(info os.FileInfo) bool {
+	return attr.IsSnapshot(rfs.InodeID(info.Sys().(*syscall.Stat_t).Ino))
+}
+
 // inSnapshot calls use with the directory of a new snapshot of a mounted space.
 func inSnapshot(ctx context.Context, space string, use func(dir string) error) error {
 	enter := func(name string) error {
 		for _, way := range []string{attr.SnapshotsDir, attr.OtherSnapshotsDir} { // a real directory may have either name
 			dir := filepath.Join(space, way, name)
-			if info, err := os.Stat(dir); err == nil && attr.IsSnapshot(rfs.InodeID(info.Sys().(*syscall.Stat_t).Ino)) {
+			if info, err := os.Stat(dir); err == nil && isInSnapshot(info) {
 				return use(dir)
 			}
 		}

@@ -71,7 +71,11 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 	if order.Snapshot {
 		began := false
 		err = inSnapshot(ctx, space, func(dir string) error {
-			s.From, began = dir+strings.TrimPrefix(s.From, space), true
+			s.From = dir + strings.TrimPrefix(s.From, space)
+			if info, err := os.Stat(s.From); err == nil && !isInSnapshot(info) {
+				return cli.Usage("--snapshot: a symbolic link leads from %s to the present: name its target, or make it relative", cli.Name(order.Inside))
+			}
+			began = true
 			return stage(&s)
 		})
 		if !began {

@@ -25,10 +25,11 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	clock, yesterday := strings.CutPrefix(text, "yesterday ")
+	clock, today := strings.CutPrefix(clock, "today ")
 	for _, layout := range []string{time.TimeOnly, "15:04"} {
 		if c, err := time.Parse(layout, clock); err == nil {
 			t := time.Date(now.Year(), now.Month(), now.Day(), c.Hour(), c.Minute(), c.Second(), 0, now.Location())
-			if yesterday || t.After(now) {
+			if yesterday || t.After(now) && !today {
 				t = t.AddDate(0, 0, -1)
 			}
 			return t, nil
