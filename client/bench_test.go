@@ -15,9 +15,9 @@ import (
 
 func nullTargets(c *model) {
 	for _, s := range c.Stores {
-		s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+		s.Answer(func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 			return wire.StatusOK, nil, op != wire.OpRead
-		}
+		})
 	}
 }
 

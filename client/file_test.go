@@ -201,11 +201,9 @@ func TestReadTakesBackAWriteUnderWay(t *testing.T) {
 	write(t, f, want, 0)
 	syncFile(t, f)
 	_, late := c.targetOf(f.Inode(), 0, 1)
-	late.Mu.Lock()
-	late.Answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
+	late.Answer(func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
 		return wire.StatusUnavailable, nil, op == wire.OpPrepare && late.Floors[h.Key].IsZero() // until the leader has asked it
-	}
-	late.Mu.Unlock()
+	})
 	p := randomBytes(2, 20_000) // of shards 0 and 1
 	write(t, f, p, 1000)
 	copy(want[1000:], p)
@@ -446,8 +444,7 @@ func TestCorruptShardIsRepaired(t *testing.T) {
 	_, s := c.targetOf(f.Inode(), 0, 1)
 	key := rfs.ShardKey{Inode: f.Inode(), Shard: 1}
 	corrupt := true
-	s.Mu.Lock()
-	s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	s.Answer(func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if op == wire.OpRead && c.Key == key && corrupt {
 			return wire.StatusCorrupt, nil, true
 		}
@@ -455,7 +452,8 @@ func TestCorruptShardIsRepaired(t *testing.T) {
 			corrupt = false
 		}
 		return 0, nil, false
-	}
+	})
+	s.Mu.Lock()
 	v, _ := s.Base(key)
 	right := bytes.Clone(v.Data)
 	v.Data[5000] ^= 1
@@ -482,16 +480,14 @@ func TestConflictRetags(t *testing.T) {
 	_, s := c.targetOf(f.Inode(), 0, 2)
 	high := rfs.Tag{HLC: fs.targets.Clock.Now() + 1<<30, Session: 99}
 	refused := 0
-	s.Mu.Lock()
-	s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	s.Answer(func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if op != wire.OpPrepare || refused == 5 {
 			return 0, nil, false
 		}
 		refused++
 		high.HLC += 1 << 20
 		return wire.StatusStaleTag, wire.AppendTagReply(nil, high), true
-	}
-	s.Mu.Unlock()
+	})
 	write(t, f, want, 0)
 	syncFile(t, f)
 	s.Mu.Lock()
@@ -520,15 +516,13 @@ func TestNoSpace(t *testing.T) {
 	written := make(chan struct{}) // else the write itself might hear of it
 	wrote := sync.OnceFunc(func() { close(written) })
 	defer wrote()
-	s.Mu.Lock()
-	s.Answer = func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	s.Answer(func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if op != wire.OpPrepare {
 			return 0, nil, false
 		}
 		<-written
 		return wire.StatusNoSpace, nil, true
-	}
-	s.Mu.Unlock()
+	})
 	write(t, f, randomBytes(7, 256<<10), 0)
 	wrote()
 	for range 2 {
@@ -540,9 +534,7 @@ func TestNoSpace(t *testing.T) {
 	if n, err := f.WriteAt(t.Context(), []byte("x"), 0); n != 0 || !errors.Is(err, rfs.ErrNoSpace) {
 		t.Fatalf("the write after it: %d, %v", n, err)
 	}
-	s.Mu.Lock()
-	s.Answer = nil
-	s.Mu.Unlock()
+	s.Answer(nil)
 	write(t, f, []byte("x"), 0)
 	syncFile(t, f)
 	_, d := c.targetOf(f.Inode(), 0, 0)
@@ -642,7 +634,7 @@ func TestTheTagOfAWriteUnderWayIsTold(t *testing.T) {
 	f := create(t, c.client(Config{}), "a")
 	asked := make(chan rfs.Tag, 1)
 	_, data := c.targetOf(f.Inode(), 0, 0)
-	data.Answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+	data.Answer(func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 		if p, _, _, err := wire.DecodePrepare(hdr); op == wire.OpPrepare && err == nil {
 			select {
 			case asked <- p.Tag:
@@ -651,7 +643,7 @@ func TestTheTagOfAWriteUnderWayIsTold(t *testing.T) {
 			return wire.StatusUnavailable, nil, true
 		}
 		return 0, nil, false
-	}
+	})
 	write(t, f, randomBytes(1, 1000), 0)
 	var wg sync.WaitGroup
 	wg.Go(func() { syncFile(t, f) })
@@ -659,9 +651,7 @@ func TestTheTagOfAWriteUnderWayIsTold(t *testing.T) {
 	if spec, _ := f.ino.unreported(); spec == nil || spec.Clock < tag.HLC {
 		t.Errorf("told %+v, while a write has the tag %v", spec, tag)
 	}
-	data.Mu.Lock()
-	data.Answer = nil
-	data.Mu.Unlock()
+	data.Answer(nil)
 	wg.Wait()
 }
 

@@ -13,7 +13,7 @@ func TestPagesNeedVersion2(t *testing.T) {
 	c := small(t)
 	var asked atomic.Int32
 	for _, s := range c.Stores {
-		s.Answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+		s.Answer(func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 			switch op {
 			case wire.OpRead:
 				if r, err := wire.DecodeRead(hdr); err != nil || r.Flags&wire.FlagPages != 0 {
@@ -24,7 +24,7 @@ func TestPagesNeedVersion2(t *testing.T) {
 				return wire.StatusOK, wire.AppendCommitReply(nil, nil), true
 			}
 			return 0, nil, false
-		}
+		})
 	}
 	f := create(t, c.client(Config{NoCache: true}), "a") // as if others wrote it
 	write(t, f, []byte("bytes"), 0)

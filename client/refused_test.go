@@ -35,7 +35,7 @@ func faulty(c *model, st wire.Status) *fault {
 	x := &fault{status: st}
 	x.on.Store(true)
 	for _, s := range c.Stores {
-		s.Answer = func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
+		s.Answer(func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
 			if op != wire.OpPrepare || !x.on.Load() {
 				return 0, nil, false
 			}
@@ -46,7 +46,7 @@ func faulty(c *model, st wire.Status) *fault {
 			defer x.late.Unlock()
 			x.refused.Add(1)
 			return x.status, nil, true
-		}
+		})
 	}
 	return x
 }
@@ -109,7 +109,7 @@ func TestNearlyFull(t *testing.T) {
 	c := small(t)
 	f := create(t, c.client(Config{}), "a")
 	for _, s := range c.Stores {
-		s.Answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
+		s.Answer(func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			switch {
 			case op == wire.OpSync:
 				return wire.StatusOK, wire.AppendTargetStat(nil, &wire.TargetStat{Capacity: 1000, Used: 990}), true
@@ -117,7 +117,7 @@ func TestNearlyFull(t *testing.T) {
 				return wire.StatusNoSpace, nil, true
 			}
 			return 0, nil, false
-		}
+		})
 	}
 	const stripe = 256 << 10
 	write(t, f, randomBytes(1, stripe), 0)
@@ -299,9 +299,9 @@ func TestWriteIsRefusedInTheMiddle(t *testing.T) {
 	c := small(t)
 	f := create(t, c.client(Config{NoCache: true}), "a")
 	for _, s := range c.Stores {
-		s.Answer = func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
+		s.Answer(func(op wire.Op, h wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			return wire.StatusNoSpace, nil, op == wire.OpPrepare && h.Key.Stripe == 1
-		}
+		})
 	}
 	want := randomBytes(1, 512<<10)
 	n, err := f.WriteAt(t.Context(), want, 0)

@@ -39,9 +39,9 @@ func holesOf(t *testing.T, f *File, size int64) []bool {
 func TestSeekFindsWhatIsNotComplete(t *testing.T) {
 	c := small(t)
 	for _, s := range c.Stores {
-		s.Answer = func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
+		s.Answer(func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			return wire.StatusOK, wire.AppendCommitReply(nil, nil), op == wire.OpCommit
-		}
+		})
 	}
 	a, b := c.client(Config{}), c.client(Config{})
 	f := create(t, a, "f")

@@ -139,15 +139,13 @@ func testGivenUp(t *testing.T, at wire.Op, grow func(*File) error) {
 	defer cancel()
 	var gone atomic.Bool
 	for _, s := range c.Stores {
-		s.Mu.Lock()
-		s.Answer = func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
+		s.Answer(func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
 			if op != at || gone.Load() {
 				return 0, nil, false
 			}
 			cancel()
 			return wire.StatusUnavailable, nil, true
-		}
-		s.Mu.Unlock()
+		})
 	}
 	if err := f.Truncate(ctx, 100); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)

@@ -53,8 +53,7 @@ type Target struct {
 	Shards map[rfs.ShardKey][]*Version // in order of tags
 	Floors map[rfs.ShardKey]rfs.Tag    // up to which no new version is taken
 	Calls  map[wire.Op]int
-	// Answer, if set, may answer in the target's place: ok says that it did.
-	Answer func(op wire.Op, c wire.Common, hdr []byte) (st wire.Status, rep []byte, ok bool)
+	answer func(wire.Op, wire.Common, []byte) (wire.Status, []byte, bool)
 	Silent bool                      // answers nothing
 	Slow   bool                      // answers only calls that wait a second or more
 	takes  map[wire.Op]time.Duration // that a request keeps it busy
@@ -136,7 +135,7 @@ func (c *Cluster) Kill(id rfs.TargetID) {
 func (c *Cluster) Heal() {
 	for _, s := range c.Stores {
 		s.Mu.Lock()
-		s.Answer, s.Silent, s.Slow = nil, false, false
+		s.answer, s.Silent, s.Slow = nil, false, false
 		s.Mu.Unlock()
 	}
 }
@@ -184,8 +183,8 @@ func (m *conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transp
 	if err := t.spend(ctx, op); err != nil {
 		return transport.Reply{}, err
 	}
-	if t.Answer != nil {
-		if st, rep, ok := t.Answer(op, c, hdr); ok {
+	if t.answer != nil {
+		if st, rep, ok := t.answer(op, c, hdr); ok {
 			return transport.Reply{Status: st, Header: rep}, nil
 		}
 	}
@@ -549,6 +548,13 @@ func (c *Cluster) resolve(h wire.Common, floor rfs.Tag) (wire.Status, []byte, in
 		}
 	}
 	return wire.StatusOK, wire.AppendResolveReply(nil, &wire.ResolveReply{}), 0
+}
+
+// Answer lets f answer in the target's place: ok says that it did. f runs under Mu, and may be nil.
+func (t *Target) Answer(f func(op wire.Op, c wire.Common, hdr []byte) (st wire.Status, rep []byte, ok bool)) {
+	t.Mu.Lock()
+	defer t.Mu.Unlock()
+	t.answer = f
 }
 
 // Take has a target serve its requests of one kind one after the other, in d each.
