@@ -229,6 +229,7 @@ func (s *story) listings(t *testing.T) {
 		}
 	}
 	s.must("pool", "create", "copies", "replica:3", "--slots", "4")
+	s.fails(4, "rfs pool ls", "mkdir", "--pool", "copy", "/copies")
 	s.must("mkdir", "--pool", "copies", "/copies")
 }
 

@@ -16,6 +16,10 @@ import (
 
 // MakeDir makes a directory, and with parents those above it. pool, unless empty, stores the files below it.
 func MakeDir(ctx context.Context, fs *Files, p string, parents bool, pool string) error {
+	mp := fs.Map().PoolByName(pool)
+	if mp == nil && pool != "" {
+		return fmt.Errorf("pool %s: %w: `rfs pool ls` lists them", pool, rfs.ErrNotFound)
+	}
 	p = path.Clean("/" + p)
 	dir, name := path.Split(p)
 	if name == "" {
@@ -42,10 +46,6 @@ func MakeDir(ctx context.Context, fs *Files, p string, parents bool, pool string
 	}
 	if err != nil || pool == "" {
 		return err
-	}
-	mp := fs.Map().PoolByName(pool)
-	if mp == nil {
-		return fmt.Errorf("pool %s: %w: `rfs pool ls` lists them", pool, rfs.ErrNotFound)
 	}
 	return fs.Cluster.Meta.SetPool(ctx, a.Inode, mp.ID)
 }

@@ -184,7 +184,7 @@ func fullTargets(p *Picture) (out []Problem) {
 		}
 		x := Problem{Severity: Warning, Name: "target_nearly_full", Subject: p.names[t.ID], Node: t.Node,
 			Text:   fmt.Sprintf("target %s is %d%% full", p.names[t.ID], t.Used*100/t.Capacity),
-			Remedy: "add targets, or remove files; this lists the space of all targets", Command: "rfs target ls"}
+			Remedy: "add targets, or remove files and snapshots; this lists the space of all targets", Command: "rfs target ls"}
 		if t.Used*100 >= t.Capacity*fullPercent {
 			x.Severity, x.Name = Critical, "target_full"
 			x.Text += ", and refuses writes"
