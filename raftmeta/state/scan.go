@@ -182,7 +182,10 @@ func (s *scanner) enters(dir *Inode, depth int, first bool) bool {
 	return false
 }
 
-func (s *scanner) isFull() bool { return s.room <= 0 || s.rep.Scanned >= scanStep }
+// isFull reports whether the page ends. The next path is at most a name longer than this one.
+func (s *scanner) isFull() bool {
+	return s.room <= 0 || s.room < len(s.path) && len(s.rep.Found) > 0 || s.rep.Scanned >= scanStep
+}
 
 // stop ends the page after the name at a depth, or at the beginning of the directory that it names.
 func (s *scanner) stop(depth int, inside bool) error {

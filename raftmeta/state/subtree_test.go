@@ -220,6 +220,23 @@ func TestScans(t *testing.T) {
 	f.want(u.ask(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Scan{Scan: &metapb.Scan{Cursor: &metapb.ScanCursor{Group: 1}}}}), wire.StatusInvalid)
 }
 
+// A mount cannot pass on a page that is much longer than it has asked for.
+func TestLongPathsEndAPage(t *testing.T) {
+	f := newFS(t)
+	for _, dir := range []string{"a", "b"} {
+		for range 10 {
+			f.play("mkdir " + dir)
+			dir += "/" + strings.Repeat("d", 100)
+		}
+		f.play("touch " + dir + "f")
+	}
+	u, op := f.admin(), &metapb.Scan{Filter: &metapb.Filter{Types: []uint32{attr.TypeFile}}}
+	u.bytes = 1200
+	if first := u.ask(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Scan{Scan: op}}).GetSubtree().GetFound(); len(first) != 1 || len(u.scan(op)) != 2 {
+		t.Errorf("the first page has %d of %d paths", len(first), len(u.scan(op)))
+	}
+}
+
 // Names that stay are found once, while others come and go between the pages.
 func TestScanWhileNamesChange(t *testing.T) {
 	f, rnd := newFS(t), metatest.Seeded(t)
