@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"path"
 	"slices"
@@ -371,6 +372,11 @@ func (c *Cloning) sameContent(ctx context.Context, s *step) bool {
 	defer out.Close(ctx)
 	a, b := make([]byte, min(s.want.size, chunk)), make([]byte, min(s.want.size, chunk))
 	for off := int64(0); off < s.want.size; off += chunk {
+		if s.want.sparse && s.have.sparse {
+			if off = min(nextData(ctx, in, off, s.want.size), nextData(ctx, out, off, s.want.size)); off >= s.want.size {
+				break
+			}
+		}
 		size := int(min(s.want.size-off, chunk))
 		n, _ := in.ReadAt(ctx, a[:size], off)
 		m, _ := out.ReadAt(ctx, b[:size], off)
@@ -379,6 +385,17 @@ func (c *Cloning) sameContent(ctx context.Context, s *step) bool {
 		}
 	}
 	return true
+}
+
+// nextData returns an offset from off on, before which a file has only a hole.
+func nextData(ctx context.Context, f openFile, off, size int64) int64 {
+	next, err := f.SeekData(ctx, off)
+	if errors.Is(err, io.EOF) {
+		return size
+	} else if err != nil {
+		return off
+	}
+	return next
 }
 
 // xattrChanges returns the extended attributes in which a file of the destination differs from the source of p. Those to remove are nil.

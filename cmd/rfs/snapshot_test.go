@@ -51,10 +51,13 @@ says 0 '*restored from s1; 3 names removed; 1 name kept*' admin snapshot restore
 says 0 'run: 0 names, 0 B restored from s1; 1 name kept*' user snapshot restore s1 --delete run
 rm run/new/own/f; rmdir run/new/own run/new; touch -r .snapshots/s1/run run; same run
 there 'chmod 600 run/a/b/f run/a/b run/a'
-says 0 'run: 3 names, 0 B restored from s1' user snapshot restore s1 run; same run
+says 0 'run/a/: 3 names, 0 B restored from s1' user snapshot restore s1 run/a/; same run
+there 'ln run/mode second; rm second; /mnt/rfs snapshot create . linked > /dev/null; chmod 600 run/mode'
+says 0 'attributes run/mode' user snapshot diff run linked
+says 0 '' user snapshot diff run/a linked
 there 'truncate -s 90M run/holes; /mnt/rfs snapshot create . full > /dev/null; touch run/holes'
 says 1 '*run/holes: the quota has no room*remove that first*' user snapshot restore full run/holes
-user snapshot rm . full > /dev/null; user snapshot restore s1 run > /dev/null
+user snapshot rm . full linked > /dev/null; user snapshot restore s1 run > /dev/null
 rm run/a/b/f run/same; chown 0 run/a/b
 says 1 '*rfs: run/a/b/f: permission denied*run: 1 name, 2 B restored*1 name failed' user snapshot restore s1 run
 
@@ -76,6 +79,9 @@ says 0 'The schedule makes a snapshot every 7300 days, and keeps the last 3.*Abo
 says 0 'The schedule*last 3.*Above 50.0 MiB*' user snapshot create . --max-held 50MiB
 says 0 'No schedule*Above 50.0 MiB*' user snapshot create . --every 0
 says 1 '*only an admin*' user snapshot create . --max-held 1TiB
+
+cd /mnt/two; truncate -s 1T vast; echo x >> vast; admin snapshot create / s > /dev/null; chmod 600 vast
+says 0 'attributes /vast *' admin snapshot restore -l s /vast
 `
 
 func TestUsersSnapshotCloneAndRestore(t *testing.T) { runAsUsers(t, snapshotScript) }

@@ -158,7 +158,7 @@ func ShowChanges(w io.Writer, all []Change, zero bool) {
 			names = append(names, c.Path)
 		case zero:
 		case c.Path == "":
-			fmt.Fprintf(w, "%-10s  inode %d, which has other names: find -inum shows them\n", c.Change, c.Inode)
+			fmt.Fprintf(w, "%-10s  inode %d, whose name is not known: find -inum in the snapshot shows it\n", c.Change, c.Inode)
 		case c.From != nil:
 			fmt.Fprintf(w, "%-10s  %s -> %s\n", c.Change, cli.Name(c.From.Path), name)
 		case c.Type == typeName(attr.TypeDir):
@@ -225,6 +225,9 @@ func (c *Cloner) Restore(ctx context.Context, name string, asOf time.Time, at st
 	if err != nil {
 		return Cloned{}, err
 	}
+	if c.FS == nil && len(p.Below) == 0 && len(way) > 0 && isClosedDir(at) { // begin in its parent
+		p.Below, way = way[len(way)-1:], way[:len(way)-1]
+	}
 	from, err := c.snapshotDir(ctx, dirOf(p)+strings.Repeat("/..", len(way)), set, s)
 	if err != nil {
 		return Cloned{}, err
@@ -249,6 +252,13 @@ func (c *Cloner) Restore(ctx context.Context, name string, asOf time.Time, at st
 	})
 	r.Snapshot = string(s.GetName())
 	return r, err
+}
+
+// isClosedDir reports whether the last name of a local path is a directory that the user may not enter.
+func isClosedDir(name string) bool {
+	info, err := os.Lstat(strings.TrimRight(name, "/"))
+	_, inside := os.Lstat(name + "/..")
+	return err == nil && info.IsDir() && errors.Is(inside, syscall.EACCES)
 }
 
 // snapshotDir returns the path of a snapshot, given that of its account. A real directory may have either name that leads there.

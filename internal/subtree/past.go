@@ -80,6 +80,9 @@ func (p *Place) Changes(ctx context.Context, from, to string, scanned func(int64
 			scanned(int64(rep.GetScanned()))
 			return nil
 		})
+		if err == nil {
+			all, err = p.findNames(ctx, all, to == "", scanned)
+		}
 		if !errors.Is(err, rfs.ErrWouldBlock) { // else a snapshot between the two is being removed
 			return pairRenames(all), err
 		}
@@ -87,6 +90,30 @@ func (p *Place) Changes(ctx context.Context, from, to string, scanned func(int64
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// findNames scans for the files whose names the service does not know, since they have lost the one that they got last. Those that are
+// not below the place are left out of a diff with the present.
+func (p *Place) findNames(ctx context.Context, all []*metapb.Difference, present bool, scanned func(int64)) ([]*metapb.Difference, error) {
+	nameless := map[uint64]*metapb.Difference{}
+	for _, d := range all {
+		if len(d.GetPath()) == 0 {
+			nameless[d.GetInode()] = d
+		}
+	}
+	if len(nameless) == 0 {
+		return all, nil
+	}
+	err := p.Scan(ctx, &metapb.Scan{Attrs: true}, func(rep *metapb.SubtreeReply) error {
+		for path, f := range rep.Paths() {
+			if d := nameless[f.GetFacts().GetInode()]; d != nil {
+				d.Path = []byte(path)
+			}
+		}
+		scanned(int64(rep.GetScanned()))
+		return nil
+	})
+	return slices.DeleteFunc(all, func(d *metapb.Difference) bool { return present && len(d.GetPath()) == 0 }), err
 }
 
 func pairRenames(all []*metapb.Difference) (out []Changed) {
