@@ -51,8 +51,9 @@ func mountedDir(t *testing.T, s *mounttest.Server) string {
 func byKernel(t *testing.T, do func()) int {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+	counts := openFile(t, "/proc/thread-self/io", os.O_RDONLY) // only once: go test logs each open, and writes that log 4 KiB at a time
 	count := func() (n int) {
-		text, err := os.ReadFile("/proc/thread-self/io")
+		text, err := io.ReadAll(io.NewSectionReader(counts, 0, 512))
 		check(t, err)
 		var read, written int
 		_, err = fmt.Sscanf(string(text), "rchar: %d\nwchar: %d", &read, &written)
