@@ -65,7 +65,7 @@ type cluster struct {
 
 	crowdBegan atomic.Pointer[time.Time] // nil: not yet
 
-	born     placement.Version // of the earlier release with which the cluster begins, or 0
+	born     placement.Version // with which the cluster begins; 0: the seed chooses
 	released release           // nil: all processes run today's code
 	mixed    bool              // a daemon or client that starts again changes between both releases
 
@@ -164,11 +164,11 @@ func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born plac
 	var err error
 	c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
 	c.must("arena", err)
-	if born != 0 {
+	if c.born = born; born != 0 && born < placement.Version3 { // later ones are no releases, and run today's code
 		if releases[born] == nil {
 			t.Fatalf("this binary lacks release %d: git fetch --unshallow, and build it again", born)
 		}
-		c.born, c.released, c.mixed = born, releases[born](c), true
+		c.released, c.mixed = releases[born](c), true
 		c.logEntries, c.logBytes = 20, 4<<10 // so few that replicas send each other snapshots
 	}
 	for i := range replicas {

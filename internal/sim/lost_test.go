@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -127,10 +128,21 @@ func (a actor) tear(reached int) rfs.InodeID {
 	return f.Inode()
 }
 
+// A stat tears every other file. In version 3 the recovery of the size tears more, since it does not settle the writes first.
 func TestTheFileOfADeadWriterEndsBeforeItsFirstGap(t *testing.T) {
-	torn := 0
+	half := len(eachTarget()) / 2
+	if torn := tornFiles(t, placement.Version3); torn <= half {
+		t.Errorf("only %d files were torn in version 3, and the stat tears %d", torn, half)
+	}
+	if torn := tornFiles(t, 0); torn < half {
+		t.Errorf("only %d files were torn, and the stat tears %d", torn, half)
+	}
+}
+
+// tornFiles checks the files of dead writers, and returns how many had a size beyond their first gap.
+func tornFiles(t *testing.T, born placement.Version) (torn int) {
 	for _, reached := range eachTarget() {
-		tell(t, func(s *story) {
+		tellSeed(t, 1, born, func(s *story) {
 			a, b := s.actor("a"), s.actor("b")
 			id := a.tear(reached)
 			if reached%2 == 0 {
@@ -150,9 +162,7 @@ func TestTheFileOfADeadWriterEndsBeforeItsFirstGap(t *testing.T) {
 			s.actor("c").expect("f", append(got, "more"...))
 		})
 	}
-	if half := len(eachTarget()) / 2; torn <= half {
-		t.Errorf("only %d files were torn, and the stat tears %d", torn, half)
-	}
+	return torn
 }
 
 func TestATornLogBesideItsReaderTakesLines(t *testing.T) {

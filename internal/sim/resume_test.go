@@ -101,7 +101,7 @@ func TestASoftClientFailsWhileItIsAwayAndThenGoesOn(t *testing.T) {
 
 // A cluster of version 2 does not know what others did meanwhile.
 func TestInAClusterOfVersion2OnlyReadersComeBack(t *testing.T) {
-	tellSeed(t, 7, func(s *story) {
+	tellSeed(t, 7, 0, func(s *story) {
 		if v := s.c.version(); v != placement.Version2 {
 			s.Fatalf("the seed has version %d", v)
 		}

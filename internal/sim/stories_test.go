@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/invariants"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -31,14 +32,14 @@ type actor struct {
 	s *story
 }
 
-func tell(t *testing.T, script func(s *story)) { tellSeed(t, 1, script) }
+func tell(t *testing.T, script func(s *story)) { tellSeed(t, 1, 0, script) }
 
-// tellSeed is tell in the cluster of a seed, which chooses its version.
-func tellSeed(t *testing.T, seed uint64, script func(s *story)) {
+// tellSeed is tell in the cluster of a seed, which chooses its version unless it is born with one.
+func tellSeed(t *testing.T, seed uint64, born placement.Version, script func(s *story)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, seed, "", 0, logger())}
+		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, seed, "", born, logger())}
 		defer s.c.close()
 		s.c.stores = s.c.stores[:targets] // without the spare one
 		a := s.actor("mkdir")
