@@ -204,7 +204,7 @@ func putByRoCE(s *story, d *node.DevCluster) {
 // startPrometheus has Prometheus scrape an address until the test ends, and returns its URL.
 func startPrometheus(t *testing.T, target net.Addr) string {
 	dir := t.TempDir()
-	text := fmt.Sprintf("scrape_configs: [{job_name: rfs, scrape_interval: 1s, static_configs: [{targets: [%q]}]}]\n", target)
+	text := fmt.Sprintf("scrape_configs: [{job_name: rfs, scrape_interval: 4s, static_configs: [{targets: [%q]}]}]\n", target) // a scrape must end within its interval
 	if err := os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
