@@ -15,6 +15,7 @@ import (
 func newDev() *cobra.Command {
 	var o node.DevOptions
 	var point, capacity string
+	var s3 bool
 	c := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a whole cluster in one process, to try rfs",
@@ -22,8 +23,12 @@ func newDev() *cobra.Command {
 ec:4+2. The cluster's data is in a temporary directory and removed at the end. With --dir it stays in
 that directory, and the next "rfs dev" with the same --dir uses it again. With --mount the file system is mounted, too.
 
-The command prints a line that sets RFS_CONFIG. With it the other rfs commands use this cluster. It also prints the address of the status page.`,
+The command prints a line that sets RFS_CONFIG. With it the other rfs commands use this cluster. It also prints the address of the status page.
+
+With --s3 it also runs the S3 gateway on loopback: the rfs-s3 that is beside this program, or on PATH. It gives you the root directory, so that you can
+create buckets, makes a key for you, and prints the lines for "aws". The next start with the same --dir replaces that key.`,
 		Example: `  rfs dev --mount /mnt/rfs
+  rfs dev --s3 --mount /mnt/rfs
   rfs dev --dir /var/tmp/mycluster --targets 12 --scheme ec:8+2`,
 		Args: cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -40,11 +45,12 @@ The command prints a line that sets RFS_CONFIG. With it the other rfs commands u
 			}
 			verbose, _ := c.Flags().GetBool("verbose")
 			o.Log = mountd.DevLog(verbose)
-			return mountd.RunDev(c.Context(), c.OutOrStdout(), o, point)
+			return mountd.RunDev(c.Context(), c.OutOrStdout(), o, point, s3)
 		},
 	}
 	c.Flags().StringVar(&o.Dir, "dir", "", "keep the data in `DIR` (default: a temporary directory)")
 	c.Flags().StringVar(&point, "mount", "", "mount the file system on `DIR`")
+	c.Flags().BoolVar(&s3, "s3", false, "run an S3 gateway, and print a key for it")
 	c.Flags().StringVar(&o.HTTP, "http", "127.0.0.1:0", "serve the status page and /metrics at `HOST:PORT` (port 0: a free one; \"\": nowhere)")
 	c.Flags().IntVar(&o.Replicas, "replicas", 3, "number of metadata replicas")
 	c.Flags().IntVar(&o.Targets, "targets", 7, "number of storage nodes, each with one target")

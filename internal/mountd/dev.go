@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"rfs/internal/admin"
+	"rfs/internal/child"
 	"rfs/internal/config"
 	"rfs/mount"
 	"rfs/node"
@@ -23,8 +24,14 @@ func DevLog(verbose bool) *slog.Logger {
 	return node.NewLogger(os.Stderr, config.Log{Level: level, Format: "text"})
 }
 
-// RunDev runs an embedded cluster until ctx ends, and mounts it on point unless that is empty.
-func RunDev(ctx context.Context, out io.Writer, o node.DevOptions, point string) (err error) {
+// RunDev runs an embedded cluster until ctx ends, and mounts it on point unless that is empty. With s3 it runs a gateway, and ends if that ends.
+func RunDev(ctx context.Context, out io.Writer, o node.DevOptions, point string, s3 bool) (err error) {
+	var gateway devGateway
+	if s3 {
+		if gateway.program, err = child.Find("rfs-s3"); err != nil {
+			return fmt.Errorf("--s3: %w", err)
+		}
+	}
 	d, err := node.Dev(ctx, o)
 	if err != nil {
 		return err
@@ -39,6 +46,16 @@ func RunDev(ctx context.Context, out io.Writer, o node.DevOptions, point string)
 	}
 	fmt.Fprintf(out, "%d metadata replicas, %d targets, pool default (%s), data in %s\n\n  export RFS_CONFIG=%s\n\n",
 		o.Replicas, o.Targets, o.Scheme, d.Dir(), path)
+	ctx, end := context.WithCancel(ctx)
+	defer end()
+	if gateway.config = path; s3 {
+		p, failed := gateway.start(ctx, out, d)
+		if failed != nil {
+			return failed
+		}
+		defer func() { err = errors.Join(err, p.Stop()) }()
+		go func() { <-p.Ended(); end() }()
+	}
 	if addr := d.HTTPAddr(); addr != nil {
 		fmt.Fprintf(out, "status page: http://%v/\n", addr)
 	}
