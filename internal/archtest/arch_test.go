@@ -48,7 +48,7 @@ var layers = [][]string{
 	{"rfs/node/..."},
 	{"rfs/internal/door/...", "rfs/internal/subtree"},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
-	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/librfs/test"},
+	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/internal/s3bench", "rfs/librfs/test"},
 	{"rfs/internal/admin"},
 	{"rfs/internal/mountd", "rfs/internal/doctor"},
 	{"rfs/internal/staging", "rfs/internal/demo"},
