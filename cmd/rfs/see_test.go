@@ -122,8 +122,10 @@ func TestDoctor(t *testing.T) {
 }
 
 // A real Prometheus scrapes a cluster, and answers the query of each panel of the dashboard with data.
+//
+// The test runs alone, because metrics are those of the process. A scrape would ask the daemons of all other tests, one after the other,
+// and take longer than Prometheus waits. Their data could also answer a query.
 func TestDashboard(t *testing.T) {
-	t.Parallel()
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		t.Skip("prometheus is missing: scripts/deps.sh test installs it")
 	}
@@ -131,6 +133,12 @@ func TestDashboard(t *testing.T) {
 	o.HTTP = "127.0.0.1:0"
 	s, d := newStory(t, o)
 	server := startPrometheus(t, d.HTTPAddr())
+	defer func() {
+		if t.Failed() {
+			targets, err := fetch(t, server+"/api/v1/targets")
+			t.Logf("Prometheus says of its last scrape: %s (error: %v)", targets, err)
+		}
+	}()
 	s.putAndGet()
 	s.must("mkdir", "/full")
 	s.must("quota", "set", "/full", "--files", "1")
