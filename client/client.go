@@ -100,6 +100,7 @@ type FS struct {
 
 	packs     pack.Writer
 	readPacks pack.Reader
+	publisher pack.Publisher
 	copier    *extent.Copier
 	renewal   renewal
 	patience  patience
@@ -142,6 +143,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	})
 	fs.readPacks = pack.Reader{Targets: fs.targets, Cache: fs.cache, Valid: fs.leaseHolds}
 	fs.packs = pack.Writer{Names: fs.meta, Targets: fs.targets, Cache: fs.cache, Work: fs.work, End: fs.endPacked, Turn: semaphore.NewWeighted(1)}
+	fs.publisher = pack.Publisher{Targets: fs.targets, Cache: fs.cache, Work: fs.work, Send: fs.publish}
 	fs.copier = extent.NewCopier(fs.targets, fs.cache, cfg.Memory/4)
 	fs.shared.kick = make(chan struct{}, 1)
 	events := attr.Events{

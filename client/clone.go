@@ -32,8 +32,8 @@ func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n i
 			return 0, err
 		}
 	}
-	l := dst.ino.layout
-	if n = min(n, f.Size()-off); n <= int64(l.Cell) || n < l.StripeSize() && off != dstOff || dst.flags&OpenAppend != 0 ||
+	l, joined := dst.ino.layout, dst.flags&OpenJoined != 0
+	if n = min(n, f.Size()-off); n <= 0 || !joined && (n <= int64(l.Cell) || n < l.StripeSize() && off != dstOff) || dst.flags&OpenAppend != 0 ||
 		dst.ino.fs != fs || dst.ino == f.ino || f.ino.layout.Pool != l.Pool || !fs.complete || !fs.Map().Has(placement.Version4) {
 		return 0, rfs.ErrUnsupported
 	}
@@ -44,7 +44,7 @@ func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n i
 		return 0, err
 	}
 	defer dst.ino.endUse()
-	n, err := dst.ino.clone(ctx, dstOff, f.ino.id, attr.Range{From: off, To: off + n})
+	n, err := dst.ino.clone(ctx, dstOff, f.ino.id, attr.Range{From: off, To: off + n}, joined)
 	if err != nil {
 		return 0, err
 	}
@@ -56,14 +56,18 @@ func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n i
 
 // clone writes and reports all that the client has of the file, and then has the service share a range of another. No write may go to the old
 // object after that. So the client waits for the answer even if its caller gives up.
-func (ino *inode) clone(ctx context.Context, at int64, source rfs.InodeID, of attr.Range) (int64, error) {
+func (ino *inode) clone(ctx context.Context, at int64, source rfs.InodeID, of attr.Range, joined bool) (int64, error) {
 	fs := ino.fs
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	if err := ino.enterAs(ctx, alone); err != nil {
 		return 0, err
 	}
-	grown, err := ino.prepareClone(ctx, at+of.To-of.From)
+	end := at + of.To - of.From
+	if joined {
+		end = 0
+	}
+	grown, err := ino.prepareClone(ctx, end)
 	if err != nil {
 		ino.io.Release(alone)
 		return 0, err

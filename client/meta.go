@@ -8,6 +8,7 @@ import (
 	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/session"
 )
 
@@ -90,6 +91,11 @@ type service interface {
 	Unshare(ctx context.Context, ino, object rfs.InodeID, stripe uint32) (attr.Attr, error)
 	Clone(ctx context.Context, ino rfs.InodeID, at int64, source rfs.InodeID, of attr.Range) (attr.Attr, int64, error)
 
+	// gateways (publish.go)
+	Publish(ctx context.Context, op *metapb.Publish) (*metapb.Response, error)
+	Xattrs(ctx context.Context, ino rfs.InodeID) (attr.Xattrs, error)
+	Entries(ctx context.Context, dir rfs.InodeID, names []string) ([]attr.DirEntry, error)
+
 	// successors (renew.go)
 	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
 	Unreported() []rfs.InodeID
@@ -155,4 +161,16 @@ func (onlyMeta) Unshare(context.Context, rfs.InodeID, rfs.InodeID, uint32) (attr
 
 func (onlyMeta) Clone(context.Context, rfs.InodeID, int64, rfs.InodeID, attr.Range) (attr.Attr, int64, error) {
 	return attr.Attr{}, 0, rfs.ErrUnsupported
+}
+
+func (onlyMeta) Publish(context.Context, *metapb.Publish) (*metapb.Response, error) {
+	return nil, rfs.ErrUnsupported
+}
+
+func (onlyMeta) Xattrs(context.Context, rfs.InodeID) (attr.Xattrs, error) {
+	return nil, rfs.ErrUnsupported
+}
+
+func (onlyMeta) Entries(context.Context, rfs.InodeID, []string) ([]attr.DirEntry, error) {
+	return nil, rfs.ErrUnsupported
 }

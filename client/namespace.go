@@ -163,6 +163,12 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	replaced, err := fs.meta.RenameHold(ctx, dir, name, newDir, newName, flags)
+	fs.releaseReplaced(replaced)
+	return err
+}
+
+// releaseReplaced closes a file later that the service has opened for the client when it lost its name; 0: none.
+func (fs *FS) releaseReplaced(replaced rfs.InodeID) {
 	if replaced != 0 {
 		time.AfterFunc(replacedTime, func() {
 			if fs.ctx.Err() == nil { // else Meta may have another session by now
@@ -170,7 +176,6 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 			}
 		})
 	}
-	return err
 }
 
 // ReadDir returns entries of a directory after the one with the cookie, at most

@@ -22,8 +22,10 @@ const (
 	Version3 Version = 3
 	// Version4 adds the names of inodes, the trash, the purge of old files and the streams of changes.
 	Version4 Version = 4
+	// Version5 adds what gateways need: files that appear whole, and their records.
+	Version5 Version = 5
 	// Newest is the highest version that this program understands.
-	Newest = Version4
+	Newest = Version5
 )
 
 // Has reports whether the cluster has reached version v.

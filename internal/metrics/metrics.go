@@ -129,7 +129,7 @@ var families = []family{
 	{"rfs_job_requests_total", "Requests of programs to mounts, by job (empty: mounts for no job), user id and operation. From the metadata leader, as the next two: of the 100 jobs with the highest load, and 1000 series of each metric at most.", counter, []string{"job", "uid", "op"}},
 	{"rfs_job_bytes_total", "Bytes that these requests read and wrote.", counter, []string{"job", "uid", "op"}},
 	{"rfs_job_seconds_total", "Time that these requests took. Its rate is the number of requests under way.", counter, []string{"job", "uid", "op"}},
-	{"rfs_way_bytes_total", "Bytes that all clients read and wrote, by their way: fuse, ring, or copy (rfs put and rfs get). From the metadata leader.", counter, []string{"way", "op"}},
+	{"rfs_way_bytes_total", "Bytes that all clients read and wrote, by their way: fuse, ring, s3, or copy (rfs put and rfs get). From the metadata leader.", counter, []string{"way", "op"}},
 	{"rfs_quota_used", "Part of a quota that is used, of its bytes or its files, whichever is more. From the metadata leader: of the 100 fullest.", gauge, []string{"quota"}},
 
 	{"rfs_mount_bytes_total", "Bytes that programs read and wrote through this mount, by their way: fuse or ring. From mounts, as the next four.", counter, []string{"way", "op"}},

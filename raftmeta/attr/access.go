@@ -41,9 +41,9 @@ var rights = map[string]right{
 	"Create": sessions, "Mknod": sessions, "Link": sessions, "Unlink": sessions, "Rename": sessions, "Setattr": sessions,
 	"Open": sessions, "Close": sessions, "Commit": sessions, "ReserveAppend": sessions, "TrimDone": sessions,
 	"Setxattr": sessions, "Removexattr": sessions, "SetLayout": sessions, "Lock": sessions, "Settle": sessions,
-	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions,
+	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions, "Publish": sessions,
 	"SubtreeCommand": clients, "AgeRule": members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
-	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members,
+	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Record": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,
 	"Maintenance": members, "Repair": members, "ResetClock": members,
@@ -57,7 +57,7 @@ var rights = map[string]right{
 	"SubtreeQuery": clients, "GetExtents": clients,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,
-	"Heartbeat": members, "ListOwners": members,
+	"Heartbeat": members, "ListOwners": members, "ListRecords": members,
 
 	// Administration.
 	"Status": clients | schedulers, "ListSlowOps": clients,

@@ -77,6 +77,8 @@ type Attr struct {
 	Filled Filled
 	// Shared says which bytes of a regular file lie in sealed objects.
 	Shared Shared
+	// Content is the version of a regular file's bytes, as far as writers have reported them. Only look-ups, Getattr and listings have it.
+	Content uint64
 }
 
 // KernelTime is how long a kernel keeps the attributes of directories, against which it checks each step of a path, and the least time for which it keeps a name.

@@ -49,6 +49,8 @@ func Subjects(cmd *metapb.Command) (p [2]Subject) {
 		if p[0].Inode = op.Clone.GetInode(); op.Clone.GetSnapshot() == 0 {
 			p[1].Inode = op.Clone.GetSource()
 		}
+	case *metapb.Command_Publish:
+		p[0].Inode = op.Publish.GetDir()
 	case *metapb.Command_Lock:
 		p[0].Inode = op.Lock.GetInode()
 	case *metapb.Command_Repair:

@@ -64,7 +64,7 @@ func FromPB(p *metapb.Attr) Attr {
 		Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), UID: p.GetUid(), GID: p.GetGid(), Rdev: p.GetRdev(),
 		Size: p.GetSize(), Atime: p.GetAtime(), Mtime: p.GetMtime(), Ctime: p.GetCtime(), Btime: p.GetBtime(),
 		Parent: rfs.InodeID(p.GetParent()), Layout: layoutFromPB(p.GetLayout()), Change: p.GetChange(), Writers: p.GetWriters(), ACL: p.GetAcl(), Plain: p.GetPlain(), Holes: p.GetHoles(), Account: rfs.InodeID(p.GetAccount()),
-		Place: placeFromPB(p.GetPlace()), Filled: filledFromPB(p.GetFilled()), Overwritable: p.GetOverwritable(), Shrunk: p.GetShrunk(), Shared: SharedFromPB(p.GetShared()),
+		Place: placeFromPB(p.GetPlace()), Filled: filledFromPB(p.GetFilled()), Overwritable: p.GetOverwritable(), Shrunk: p.GetShrunk(), Shared: SharedFromPB(p.GetShared()), Content: p.GetContent(),
 	}
 	for _, t := range p.GetTrims() {
 		a.Trims = append(a.Trims, Trim{Size: t.GetSize(), Tag: TagFromPB(t.GetTag()), Swept: t.GetSwept()})

@@ -11,11 +11,13 @@ type OpCount struct {
 	Time  time.Duration `json:"time_ns"` // of all calls
 	// Way is the name of the calls' Way, or empty for FUSE. A JobLoad has the sum of all ways.
 	Way string `json:"-"`
+	// For is the job for which a gateway has made the calls, if any.
+	For string `json:"-"`
 }
 
 // A Way has the bytes that all clients have read and written in one way, since the leader leads.
 type Way struct {
-	Name    string `json:"name"` // fuse, ring, or copy for `rfs put` and `rfs get`
+	Name    string `json:"name"` // fuse, ring, s3, or copy for `rfs put` and `rfs get`
 	Read    uint64 `json:"read"`
 	Written uint64 `json:"written"`
 }

@@ -542,7 +542,8 @@ type OpCount struct {
 	Calls         uint64                 `protobuf:"varint,3,opt,name=calls,proto3" json:"calls,omitempty"`
 	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Time          int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"` // ns, of all calls
-	Way           string                 `protobuf:"bytes,6,opt,name=way,proto3" json:"way,omitempty"`    // "ring", or "copy" for rfs put and get; empty: FUSE. A report may have an operation once for each way
+	Way           string                 `protobuf:"bytes,6,opt,name=way,proto3" json:"way,omitempty"`    // "ring", "s3", or "copy" for rfs put and get; empty: FUSE. A report may have an operation once for each way
+	Job           string                 `protobuf:"bytes,7,opt,name=job,proto3" json:"job,omitempty"`    // for which a gateway has worked; empty: that of the session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -615,6 +616,13 @@ func (x *OpCount) GetTime() int64 {
 func (x *OpCount) GetWay() string {
 	if x != nil {
 		return x.Way
+	}
+	return ""
+}
+
+func (x *OpCount) GetJob() string {
+	if x != nil {
+		return x.Job
 	}
 	return ""
 }
@@ -886,14 +894,15 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\x10 \x01(\x03R\tusedBytes\x12\x1d\n" +
 	"\n" +
-	"used_files\x18\x11 \x01(\x03R\tusedFiles\"}\n" +
+	"used_files\x18\x11 \x01(\x03R\tusedFiles\"\x8f\x01\n" +
 	"\aOpCount\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x14\n" +
 	"\x05calls\x18\x03 \x01(\x04R\x05calls\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x10\n" +
-	"\x03way\x18\x06 \x01(\tR\x03way\"7\n" +
+	"\x03way\x18\x06 \x01(\tR\x03way\x12\x10\n" +
+	"\x03job\x18\a \x01(\tR\x03job\"7\n" +
 	"\aTopJobs\x12\x12\n" +
 	"\x04most\x18\x01 \x01(\rR\x04most\x12\x18\n" +
 	"\ahistory\x18\x02 \x01(\bR\ahistory\"x\n" +

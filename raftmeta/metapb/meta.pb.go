@@ -274,6 +274,8 @@ type Command struct {
 	//	*Command_EndPause
 	//	*Command_SnapshotsSynced
 	//	*Command_DropVersions
+	//	*Command_Publish
+	//	*Command_Record
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -894,6 +896,24 @@ func (x *Command) GetDropVersions() *DropVersions {
 	return nil
 }
 
+func (x *Command) GetPublish() *Publish {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Publish); ok {
+			return x.Publish
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRecord() *Record {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Record); ok {
+			return x.Record
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1130,6 +1150,14 @@ type Command_DropVersions struct {
 	DropVersions *DropVersions `protobuf:"bytes,90,opt,name=drop_versions,json=dropVersions,proto3,oneof"`
 }
 
+type Command_Publish struct {
+	Publish *Publish `protobuf:"bytes,96,opt,name=publish,proto3,oneof"`
+}
+
+type Command_Record struct {
+	Record *Record `protobuf:"bytes,97,opt,name=record,proto3,oneof"`
+}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_EndSession) isCommand_Op() {}
@@ -1245,6 +1273,10 @@ func (*Command_EndPause) isCommand_Op() {}
 func (*Command_SnapshotsSynced) isCommand_Op() {}
 
 func (*Command_DropVersions) isCommand_Op() {}
+
+func (*Command_Publish) isCommand_Op() {}
+
+func (*Command_Record) isCommand_Op() {}
 
 // Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
 type Cleared struct {
@@ -5230,6 +5262,7 @@ type Query struct {
 	//	*Query_Queries
 	//	*Query_GetExtents
 	//	*Query_Subtree
+	//	*Query_ListRecords
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5507,6 +5540,15 @@ func (x *Query) GetSubtree() *SubtreeQuery {
 	return nil
 }
 
+func (x *Query) GetListRecords() *ListRecords {
+	if x != nil {
+		if x, ok := x.Op.(*Query_ListRecords); ok {
+			return x.ListRecords
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5603,6 +5645,10 @@ type Query_Subtree struct {
 	Subtree *SubtreeQuery `protobuf:"bytes,80,opt,name=subtree,proto3,oneof"`
 }
 
+type Query_ListRecords struct {
+	ListRecords *ListRecords `protobuf:"bytes,82,opt,name=list_records,json=listRecords,proto3,oneof"` // since version 5
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5648,6 +5694,8 @@ func (*Query_Queries) isQuery_Op() {}
 func (*Query_GetExtents) isQuery_Op() {}
 
 func (*Query_Subtree) isQuery_Op() {}
+
+func (*Query_ListRecords) isQuery_Op() {}
 
 // Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
 // The last ones are missing if the listings before them have used up the bytes of one.
@@ -6181,6 +6229,7 @@ type Readdir struct {
 	Plus          bool                   `protobuf:"varint,4,opt,name=plus,proto3" json:"plus,omitempty"`
 	Bytes         uint32                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Xattrs        bool                   `protobuf:"varint,6,opt,name=xattrs,proto3" json:"xattrs,omitempty"` // with plus: files' extended attributes, too, where they are few and small
+	Names         [][]byte               `protobuf:"bytes,7,rep,name=names,proto3" json:"names,omitempty"`    // only these entries, in this order; since version 5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6255,6 +6304,13 @@ func (x *Readdir) GetXattrs() bool {
 		return x.Xattrs
 	}
 	return false
+}
+
+func (x *Readdir) GetNames() [][]byte {
+	if x != nil {
+		return x.Names
+	}
+	return nil
 }
 
 type Readlink struct {
@@ -6356,6 +6412,7 @@ func (x *Getxattr) GetName() []byte {
 type Listxattr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Values        bool                   `protobuf:"varint,2,opt,name=values,proto3" json:"values,omitempty"` // the answer is Response.xattrs; since version 5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6395,6 +6452,13 @@ func (x *Listxattr) GetInode() uint64 {
 		return x.Inode
 	}
 	return 0
+}
+
+func (x *Listxattr) GetValues() bool {
+	if x != nil {
+		return x.Values
+	}
+	return false
 }
 
 type TestLock struct {
@@ -6972,6 +7036,8 @@ type Response struct {
 	PurgeAge      int64          `protobuf:"varint,92,opt,name=purge_age,json=purgeAge,proto3" json:"purge_age,omitempty"` // to OpenSession and an EventsRequest: ns; the least age at which files are purged; 0: none are
 	Extents       *Extents       `protobuf:"bytes,93,opt,name=extents,proto3" json:"extents,omitempty"`
 	Paused        uint64         `protobuf:"varint,94,opt,name=paused,proto3" json:"paused,omitempty"` // nothing was done: the command waits for the pause of this file or account
+	Records       []*Record      `protobuf:"bytes,95,rep,name=records,proto3" json:"records,omitempty"`
+	Xattrs        *Xattrs        `protobuf:"bytes,96,opt,name=xattrs,proto3" json:"xattrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7398,6 +7464,20 @@ func (x *Response) GetPaused() uint64 {
 	return 0
 }
 
+func (x *Response) GetRecords() []*Record {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *Response) GetXattrs() *Xattrs {
+	if x != nil {
+		return x.Xattrs
+	}
+	return nil
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7672,6 +7752,7 @@ type Attr struct {
 	Overwritable  bool                   `protobuf:"varint,23,opt,name=overwritable,proto3" json:"overwritable,omitempty"` // see attr.Attr (in answers to queries)
 	Shrunk        uint64                 `protobuf:"varint,24,opt,name=shrunk,proto3" json:"shrunk,omitempty"`             // see attr.Attr (in answers to queries)
 	Shared        *Shared                `protobuf:"bytes,25,opt,name=shared,proto3" json:"shared,omitempty"`
+	Content       uint64                 `protobuf:"varint,26,opt,name=content,proto3" json:"content,omitempty"` // see attr.Attr (in answers to queries)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7879,6 +7960,13 @@ func (x *Attr) GetShared() *Shared {
 		return x.Shared
 	}
 	return nil
+}
+
+func (x *Attr) GetContent() uint64 {
+	if x != nil {
+		return x.Content
+	}
+	return 0
 }
 
 type Layout struct {
@@ -10121,7 +10209,7 @@ func (x *ReplicaStatus) GetWays() []*Way {
 // Way has the bytes that clients have reported for one way of OpCount, since the leader leads.
 type Way struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "fuse", "ring", "copy"
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "fuse", "ring", "copy", "s3"
 	Read          uint64                 `protobuf:"varint,2,opt,name=read,proto3" json:"read,omitempty"`
 	Written       uint64                 `protobuf:"varint,3,opt,name=written,proto3" json:"written,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -10491,7 +10579,7 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
@@ -10502,7 +10590,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x95\x1a\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xf4\x1a\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10583,7 +10671,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aunshare\x18W \x01(\v2\x13.rfs.metapb.UnshareH\x00R\aunshare\x123\n" +
 	"\tend_pause\x18X \x01(\v2\x14.rfs.metapb.EndPauseH\x00R\bendPause\x12H\n" +
 	"\x10snapshots_synced\x18Y \x01(\v2\x1b.rfs.metapb.SnapshotsSyncedH\x00R\x0fsnapshotsSynced\x12?\n" +
-	"\rdrop_versions\x18Z \x01(\v2\x18.rfs.metapb.DropVersionsH\x00R\fdropVersionsB\x04\n" +
+	"\rdrop_versions\x18Z \x01(\v2\x18.rfs.metapb.DropVersionsH\x00R\fdropVersions\x12/\n" +
+	"\apublish\x18` \x01(\v2\x13.rfs.metapb.PublishH\x00R\apublish\x12,\n" +
+	"\x06record\x18a \x01(\v2\x12.rfs.metapb.RecordH\x00R\x06recordB\x04\n" +
 	"\x02op\"3\n" +
 	"\aCleared\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
@@ -10886,8 +10976,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xc8\n" +
-	"\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\x86\v\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -10920,7 +11009,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueries\x129\n" +
 	"\vget_extents\x18Q \x01(\v2\x16.rfs.metapb.GetExtentsH\x00R\n" +
 	"getExtents\x124\n" +
-	"\asubtree\x18P \x01(\v2\x18.rfs.metapb.SubtreeQueryH\x00R\asubtreeB\x04\n" +
+	"\asubtree\x18P \x01(\v2\x18.rfs.metapb.SubtreeQueryH\x00R\asubtree\x12<\n" +
+	"\flist_records\x18R \x01(\v2\x17.rfs.metapb.ListRecordsH\x00R\vlistRecordsB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
 	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"\"\n" +
@@ -10956,21 +11046,23 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aGetattr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05fresh\x18\x02 \x01(\bR\x05fresh\x12\x14\n" +
-	"\x05cover\x18\x03 \x01(\bR\x05cover\"\x8f\x01\n" +
+	"\x05cover\x18\x03 \x01(\bR\x05cover\"\xa5\x01\n" +
 	"\aReaddir\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06cookie\x18\x02 \x01(\x04R\x06cookie\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x12\n" +
 	"\x04plus\x18\x04 \x01(\bR\x04plus\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\rR\x05bytes\x12\x16\n" +
-	"\x06xattrs\x18\x06 \x01(\bR\x06xattrs\" \n" +
+	"\x06xattrs\x18\x06 \x01(\bR\x06xattrs\x12\x14\n" +
+	"\x05names\x18\a \x03(\fR\x05names\" \n" +
 	"\bReadlink\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\"4\n" +
 	"\bGetxattr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\"!\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\"9\n" +
 	"\tListxattr\x12\x14\n" +
-	"\x05inode\x18\x01 \x01(\x04R\x05inode\"J\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
+	"\x06values\x18\x02 \x01(\bR\x06values\"J\n" +
 	"\bTestLock\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.rfs.metapb.LockSpecR\x04spec\"\r\n" +
@@ -11005,7 +11097,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\astarved\x18\a \x01(\bR\astarved\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x87\x0f\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xe1\x0f\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -11064,7 +11156,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\asubtree\x18[ \x01(\v2\x18.rfs.metapb.SubtreeReplyR\asubtree\x12\x1b\n" +
 	"\tpurge_age\x18\\ \x01(\x03R\bpurgeAge\x12-\n" +
 	"\aextents\x18] \x01(\v2\x13.rfs.metapb.ExtentsR\aextents\x12\x16\n" +
-	"\x06paused\x18^ \x01(\x04R\x06paused\"e\n" +
+	"\x06paused\x18^ \x01(\x04R\x06paused\x12,\n" +
+	"\arecords\x18_ \x03(\v2\x12.rfs.metapb.RecordR\arecords\x12*\n" +
+	"\x06xattrs\x18` \x01(\v2\x12.rfs.metapb.XattrsR\x06xattrs\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -11085,7 +11179,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\rR\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
-	"\x05locks\x18\b \x01(\rR\x05locks\"\x9d\x05\n" +
+	"\x05locks\x18\b \x01(\rR\x05locks\"\xb7\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -11112,7 +11206,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06filled\x18\x16 \x01(\v2\x12.rfs.metapb.FilledR\x06filled\x12\"\n" +
 	"\foverwritable\x18\x17 \x01(\bR\foverwritable\x12\x16\n" +
 	"\x06shrunk\x18\x18 \x01(\x04R\x06shrunk\x12*\n" +
-	"\x06shared\x18\x19 \x01(\v2\x12.rfs.metapb.SharedR\x06shared\"v\n" +
+	"\x06shared\x18\x19 \x01(\v2\x12.rfs.metapb.SharedR\x06shared\x12\x18\n" +
+	"\acontent\x18\x1a \x01(\x04R\acontent\"v\n" +
 	"\x06Layout\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\f\n" +
@@ -11478,19 +11573,22 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*EndPause)(nil),        // 134: rfs.metapb.EndPause
 	(*SnapshotsSynced)(nil), // 135: rfs.metapb.SnapshotsSynced
 	(*DropVersions)(nil),    // 136: rfs.metapb.DropVersions
-	(*ListJobs)(nil),        // 137: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 138: rfs.metapb.TopJobs
-	(*GetExtents)(nil),      // 139: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 140: rfs.metapb.SubtreeQuery
-	(*Job)(nil),             // 141: rfs.metapb.Job
-	(*JobLoad)(nil),         // 142: rfs.metapb.JobLoad
-	(*Period)(nil),          // 143: rfs.metapb.Period
-	(*SlowOp)(nil),          // 144: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 145: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 146: rfs.metapb.Extents
-	(*Shared)(nil),          // 147: rfs.metapb.Shared
-	(*OpCount)(nil),         // 148: rfs.metapb.OpCount
-	(*ListSlowOps)(nil),     // 149: rfs.metapb.ListSlowOps
+	(*Publish)(nil),         // 137: rfs.metapb.Publish
+	(*Record)(nil),          // 138: rfs.metapb.Record
+	(*ListJobs)(nil),        // 139: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 140: rfs.metapb.TopJobs
+	(*GetExtents)(nil),      // 141: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 142: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 143: rfs.metapb.ListRecords
+	(*Job)(nil),             // 144: rfs.metapb.Job
+	(*JobLoad)(nil),         // 145: rfs.metapb.JobLoad
+	(*Period)(nil),          // 146: rfs.metapb.Period
+	(*SlowOp)(nil),          // 147: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 148: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 149: rfs.metapb.Extents
+	(*Shared)(nil),          // 150: rfs.metapb.Shared
+	(*OpCount)(nil),         // 151: rfs.metapb.OpCount
+	(*ListSlowOps)(nil),     // 152: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11555,129 +11653,134 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	134, // 59: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
 	135, // 60: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
 	136, // 61: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	9,   // 62: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 63: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 64: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 65: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	40,  // 66: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 67: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 68: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 69: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 70: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 71: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 72: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 73: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 74: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 75: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 76: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 77: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 78: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 79: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 80: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 81: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 82: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 83: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 84: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	91,  // 85: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	60,  // 86: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 87: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	70,  // 88: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	72,  // 89: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	73,  // 90: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	74,  // 91: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	75,  // 92: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	76,  // 93: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	77,  // 94: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	78,  // 95: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	79,  // 96: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	80,  // 97: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	83,  // 98: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	85,  // 99: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	81,  // 100: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	82,  // 101: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	69,  // 102: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	137, // 103: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	138, // 104: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	67,  // 105: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	66,  // 106: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	65,  // 107: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	64,  // 108: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	139, // 109: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	140, // 110: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	63,  // 111: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	68,  // 112: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	68,  // 113: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	71,  // 114: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 115: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	84,  // 116: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	90,  // 117: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	93,  // 118: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	94,  // 119: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 120: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	97,  // 121: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	98,  // 122: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	99,  // 123: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 124: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	96,  // 125: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	101, // 126: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	117, // 127: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	90,  // 128: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	86,  // 129: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	114, // 130: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	89,  // 131: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	88,  // 132: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 133: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	141, // 134: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	142, // 135: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	143, // 136: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	144, // 137: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 138: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	87,  // 139: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	145, // 140: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	146, // 141: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	68,  // 142: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 143: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 144: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	91,  // 145: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	92,  // 146: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 147: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 148: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	147, // 149: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 150: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	90,  // 151: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	95,  // 152: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	148, // 153: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	144, // 154: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	102, // 155: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	103, // 156: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 157: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 158: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	107, // 159: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	108, // 160: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	109, // 161: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	110, // 162: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	112, // 163: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	111, // 164: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	113, // 165: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	149, // 166: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	116, // 167: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 168: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	115, // 169: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 170: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	116, // 171: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	122, // 172: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	84,  // 173: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	120, // 174: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	121, // 175: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	119, // 176: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	141, // 177: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	88,  // 178: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	118, // 179: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	180, // [180:180] is the sub-list for method output_type
-	180, // [180:180] is the sub-list for method input_type
-	180, // [180:180] is the sub-list for extension type_name
-	180, // [180:180] is the sub-list for extension extendee
-	0,   // [0:180] is the sub-list for field type_name
+	137, // 62: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	138, // 63: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	9,   // 64: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 65: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 66: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 67: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	40,  // 68: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 69: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 70: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 71: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 72: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 73: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 74: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 75: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 76: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 77: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 78: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 79: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 80: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 81: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 82: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 83: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 84: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 85: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 86: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	91,  // 87: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	60,  // 88: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 89: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	70,  // 90: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	72,  // 91: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	73,  // 92: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	74,  // 93: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	75,  // 94: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	76,  // 95: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	77,  // 96: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	78,  // 97: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	79,  // 98: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	80,  // 99: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	83,  // 100: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	85,  // 101: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	81,  // 102: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	82,  // 103: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	69,  // 104: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	139, // 105: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	140, // 106: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	67,  // 107: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	66,  // 108: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	65,  // 109: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	64,  // 110: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	141, // 111: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	142, // 112: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	143, // 113: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	63,  // 114: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	68,  // 115: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	68,  // 116: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	71,  // 117: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 118: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	84,  // 119: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	90,  // 120: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	93,  // 121: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	94,  // 122: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 123: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	97,  // 124: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	98,  // 125: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	99,  // 126: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 127: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	96,  // 128: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	101, // 129: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	117, // 130: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	90,  // 131: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	86,  // 132: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	114, // 133: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	89,  // 134: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	88,  // 135: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 136: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	144, // 137: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	145, // 138: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	146, // 139: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	147, // 140: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 141: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	87,  // 142: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	148, // 143: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	149, // 144: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	138, // 145: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	95,  // 146: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	68,  // 147: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 148: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 149: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	91,  // 150: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	92,  // 151: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 152: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 153: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	150, // 154: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 155: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	90,  // 156: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	95,  // 157: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	151, // 158: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	147, // 159: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	102, // 160: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	103, // 161: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 162: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 163: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	107, // 164: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	108, // 165: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	109, // 166: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	110, // 167: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	112, // 168: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	111, // 169: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	113, // 170: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	152, // 171: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	116, // 172: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 173: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	115, // 174: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 175: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	116, // 176: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	122, // 177: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	84,  // 178: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	120, // 179: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	121, // 180: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	119, // 181: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	144, // 182: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	88,  // 183: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	118, // 184: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	185, // [185:185] is the sub-list for method output_type
+	185, // [185:185] is the sub-list for method input_type
+	185, // [185:185] is the sub-list for extension type_name
+	185, // [185:185] is the sub-list for extension extendee
+	0,   // [0:185] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11686,6 +11789,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		return
 	}
 	file_raftmeta_metapb_job_proto_init()
+	file_raftmeta_metapb_publish_proto_init()
 	file_raftmeta_metapb_share_proto_init()
 	file_raftmeta_metapb_subtree_proto_init()
 	file_raftmeta_metapb_trace_proto_init()
@@ -11753,6 +11857,8 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_EndPause)(nil),
 		(*Command_SnapshotsSynced)(nil),
 		(*Command_DropVersions)(nil),
+		(*Command_Publish)(nil),
+		(*Command_Record)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
@@ -11780,6 +11886,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_Queries)(nil),
 		(*Query_GetExtents)(nil),
 		(*Query_Subtree)(nil),
+		(*Query_ListRecords)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{

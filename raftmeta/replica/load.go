@@ -88,7 +88,7 @@ func (l *loads) add(job string, report []*metapb.OpCount, over time.Duration, no
 	}
 	part := recentPart(over)
 	for _, x := range report {
-		k := loadKey{job, x.GetUid(), x.GetOp()}
+		k := loadKey{cmp.Or(job, x.GetJob()), x.GetUid(), x.GetOp()}
 		s := l.sums[k]
 		if s == nil {
 			if len(l.sums) >= maxLoads {

@@ -208,8 +208,10 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	case *metapb.Command_Create: // may also open an existing file
 		rep, err := r.st.Read(0, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: op.Create.GetParent(), Name: op.Create.GetName()}}})
 		return err == nil && rep.GetStatus() == uint32(wire.StatusNotFound)
-	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate, *metapb.Command_Clone:
+	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate, *metapb.Command_Clone, *metapb.Command_Publish:
 		return true
+	case *metapb.Command_Record:
+		return len(op.Record.GetValue()) > 0
 	case *metapb.Command_Subtree:
 		return op.Subtree.GetOpenStream() != nil || op.Subtree.GetCreateSnapshot() != nil
 	case *metapb.Command_Batch:

@@ -63,6 +63,21 @@ var commandFields = []map[protoreflect.Name]string{{
 	"Maintenance": "1-3", "TargetsSynced": "1", "Repair": "1-9", "Layout": "1-6", "Purged": "1", "Cursor": "1-3", "TrimSwept": "1-2",
 	"Recovered": "1-3", "ResetClock": "1", "CountStep": "1", "Repack": "1-3", "Moved": "1-3", "CreateJob": "1-9", "EndJob": "1-4",
 	"ExtendJob": "1-4", "RemoveFiles": "1",
+}, {
+	"Command": "1-8 16-38 48-61 64-69 72-75 80-90",
+	"Cleared": "1-2", "OpenSession": "1-2", "EndSession": "1-3", "Create": "1-13", "Made": "1-3", "Commit": "1-13", "Place": "1-3",
+	"Run": "1-3", "Mknod": "1-9", "Link": "1-3", "Unlink": "1-4", "Rename": "1-7", "Setattr": "1-11", "Tag": "1-3", "Open": "1-2",
+	"Close": "1", "CloseOne": "1-4", "ReserveAppend": "1-2", "TrimDone": "1-2", "Setxattr": "1-4", "Removexattr": "1-2",
+	"RecallDone": "1-5", "HeldLocks": "1", "LockSpec": "1-7", "Lock": "1-4", "Settle": "1-3", "SetLayout": "1-2", "Delegate": "1-5",
+	"Batch": "1-3", "SetQuota": "1-3", "Amount": "1-2", "Reserve": "1-2", "RegisterNode": "1-4", "Addr": "1-4", "RegisterTarget": "1-7",
+	"TargetState": "1-3", "TargetSpace": "1", "Space": "1-3", "SlotSynced": "1 3", "SlotEpoch": "1-5", "CreatePool": "1-7",
+	"DrainTarget": "1-2", "RemoveTarget": "1-2", "RemoveNode": "1", "RaiseVersion": "1-4", "MoveSlots": "1", "Move": "1-5",
+	"Maintenance": "1-3", "TargetsSynced": "1", "Repair": "1-9", "Layout": "1-6", "Purged": "1", "Cursor": "1-3", "TrimSwept": "1-2",
+	"Recovered": "1-3", "ResetClock": "1", "CountStep": "1", "Repack": "1-3", "Moved": "1-3", "CreateJob": "1-9", "EndJob": "1-4",
+	"ExtendJob": "1-4", "RemoveFiles": "1", "SubtreeCommand": "1-2 8-14", "Caller": "1-6", "IDMap": "1", "SetTrash": "1", "Routes": "1",
+	"Route": "1-3", "OpenStream": "1", "StreamCursor": "1-3", "CreateSnapshot": "1-2", "RemoveSnapshot": "1", "SnapshotRule": "1-3",
+	"AgeRule": "1-8", "Expire": "1-3", "FreeTrash": "1-3", "Tick": "1", "Clone": "1-6", "Unshare": "1-3", "EndPause": "1-3",
+	"SnapshotsSynced": "1", "DropVersions": "1",
 }}
 
 // fieldSet has, by its number, the version of each field of a message.

@@ -8,7 +8,7 @@ import (
 )
 
 // wayNames are the values of attr.Way.Name. A count that names none of them belongs to the first.
-var wayNames = [...]string{"fuse", "ring", "copy"}
+var wayNames = [...]string{"fuse", "ring", "copy", "s3"}
 
 // ways has the bytes that all clients have read and written in each way.
 type ways [len(wayNames)]struct{ read, written atomic.Uint64 }

@@ -33,8 +33,8 @@ type counted struct {
 }
 
 type countKey struct {
-	uid     uint32
-	op, way string
+	uid          uint32
+	op, way, job string
 }
 
 // next returns the report that is to be sent, and its number.
@@ -44,17 +44,16 @@ func (n *counted) next() ([]*metapb.OpCount, uint64) {
 	if n.sums == nil || len(n.report) > 0 {
 		return n.report, n.number
 	}
-	if n.told == nil {
-		n.told = map[countKey]attr.OpCount{}
-	}
-	for _, x := range n.sums() {
-		k := countKey{x.UID, x.Op, x.Way}
+	sums := n.sums()
+	n.forget(sums)
+	for _, x := range sums {
+		k := keyOf(x)
 		old := n.told[k]
 		if x.Calls == old.Calls {
 			continue
 		}
 		n.told[k] = x
-		n.report = append(n.report, &metapb.OpCount{Uid: x.UID, Op: x.Op, Way: x.Way, Calls: x.Calls - old.Calls, Bytes: x.Bytes - old.Bytes, Time: int64(x.Time - old.Time)})
+		n.report = append(n.report, &metapb.OpCount{Uid: x.UID, Op: x.Op, Way: x.Way, Job: x.For, Calls: x.Calls - old.Calls, Bytes: x.Bytes - old.Bytes, Time: int64(x.Time - old.Time)})
 		if len(n.report) == maxCounts {
 			break
 		}
@@ -64,6 +63,17 @@ func (n *counted) next() ([]*metapb.OpCount, uint64) {
 	}
 	return n.report, n.number
 }
+
+// forget drops what was told of sums that the client no longer has, as a gateway does for jobs that have ended. mu is held.
+func (n *counted) forget(sums []attr.OpCount) {
+	kept := make(map[countKey]attr.OpCount, len(sums))
+	for _, x := range sums {
+		kept[keyOf(x)] = n.told[keyOf(x)]
+	}
+	n.told = kept
+}
+
+func keyOf(x attr.OpCount) countKey { return countKey{x.UID, x.Op, x.Way, x.For} }
 
 // answered notes that a leader has counted a report.
 func (n *counted) answered(number uint64) {

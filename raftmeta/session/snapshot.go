@@ -32,6 +32,8 @@ type reader interface {
 	Readlink(ctx context.Context, ino rfs.InodeID) (string, error)
 	Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]byte, error)
 	Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, error)
+	Xattrs(ctx context.Context, ino rfs.InodeID) (attr.Xattrs, error)
+	Entries(ctx context.Context, dir rfs.InodeID, names []string) ([]attr.DirEntry, bool, error)
 	Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error)
 	Query(ctx context.Context, ino rfs.InodeID, q *metapb.Query) (*metapb.Response, error)
 }
@@ -140,7 +142,11 @@ func (s *snapshots) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64,
 	if isList(dir) {
 		return s.readList(ctx, rfs.InodeID(present(dir)), cookie, limit, plus)
 	}
-	op := &metapb.Readdir{Inode: present(dir), Cookie: cookie, Limit: uint32(max(limit, 0)), Bytes: listingBytes}
+	return s.readdir(ctx, dir, &metapb.Readdir{Cookie: cookie, Limit: uint32(max(limit, 0))}, plus)
+}
+
+func (s *snapshots) readdir(ctx context.Context, dir rfs.InodeID, op *metapb.Readdir, plus bool) ([]attr.DirEntry, bool, error) {
+	op.Inode, op.Bytes = present(dir), listingBytes
 	rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Readdir{Readdir: op}})
 	out := make([]attr.DirEntry, len(rep.GetEntries()))
 	for i, e := range rep.GetEntries() {

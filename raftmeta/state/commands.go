@@ -51,7 +51,7 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 		return &metapb.Response{Delegated: uint64(dir)}
 	}
 	rep := s.step(t, cmd)
-	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && cmd.GetSubtree() != nil || rep.GetPaused() != 0 { // the command comes again
+	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && (cmd.GetSubtree() != nil || cmd.GetPublish() != nil) || rep.GetPaused() != 0 { // the command comes again
 		return rep
 	}
 	s.answers.remember(t, cmd, rep)
@@ -274,6 +274,10 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.snapshots.synced(t, op.SnapshotsSynced)
 	case *metapb.Command_DropVersions:
 		return s.versions.drop(t, rfs.InodeID(op.DropVersions.GetAccount()))
+	case *metapb.Command_Publish:
+		return s.publisher.publish(t, id, op.Publish, cmd.GetPick())
+	case *metapb.Command_Record:
+		return putRecord(t, op.Record)
 	}
 	return s.stepMap(t, cmd)
 }
@@ -340,6 +344,7 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 			}
 			room = s.names.releaseOrLeave(t, id, l, room)
 			s.jobs.unmount(t, id)
+			s.publisher.release(t, id)
 			s.answers.sessionEnded(l.nonce, id)
 			s.sessions.end(t, id, l)
 		}

@@ -57,6 +57,8 @@
 //	V account 8 | key | 0 | index 8  version: the value that a key i, d, x or X had at the snapshot with a Raft index
 //	W index 8 | key           the keys of a snapshot's versions
 //	P inode 8                 pause of a file or account
+//	L session 4 | pack 8      number under which a session may write a pack, before it publishes the files
+//	R key                     record of gateways; the value is as set
 //	M                         cluster map, as it is also fetched (package codec)
 //	C                         counters
 //	F                         applied index 8 | its term 8

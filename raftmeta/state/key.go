@@ -50,6 +50,8 @@ const (
 	kVersion     = 'V'
 	kVersionList = 'W'
 	kPause       = 'P'
+	kPromised    = 'L'
+	kRecord      = 'R'
 	kMap         = 'M'
 	kCounter     = 'C'
 	kApplied     = 'F'

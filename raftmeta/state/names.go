@@ -653,13 +653,21 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 			nd.Nlink--
 			rep.Entries = append(rep.Entries, movedDir(old)...)
 		}
-		if flags&attr.RenameHold != 0 && id != 0 && old.IsRegular() && old.Nlink == 1 && len(ns.grants.opens[old.Inode]) == 0 {
-			rep.Attr, rep.Open = attr.ToPB(&old.Attr), &metapb.OpenResult{}
-			ns.grants.addOpener(t, id, old.Inode, attr.OpenRead, rep.Open)
-			old.replaced = ns.cluster.has(placement.Version3)
+		if open := new(metapb.OpenResult); flags&attr.RenameHold != 0 && ns.hold(t, id, old, open) {
+			rep.Attr, rep.Open = attr.ToPB(&old.Attr), open
 		}
 		ns.dropLink(t, old)
 	}
 	t.touchBoth(d, nd, -1, come)
 	return rep
+}
+
+// hold opens a file for a session if it is about to lose its last name and nobody has it open, and reports whether it did. The caller stores n.
+func (ns *names) hold(t *Tx, id rfs.SessionID, n *Inode, open *metapb.OpenResult) bool {
+	if id == 0 || !n.IsRegular() || n.Nlink != 1 || len(ns.grants.opens[n.Inode]) > 0 {
+		return false
+	}
+	ns.grants.addOpener(t, id, n.Inode, attr.OpenRead, open)
+	n.replaced = ns.cluster.has(placement.Version3)
+	return true
 }

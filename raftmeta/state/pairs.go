@@ -65,7 +65,7 @@ func (p *Pairs) Decode(k, v []byte) error {
 		return codec.ErrValue
 	}
 	kind, k := k[0], k[1:]
-	if need := map[byte]int{kInode: 8, kPack: 8, kEntry: 16, kOpen: 12, kNumbers: 12, kRemoved: 16, kObject: 8, kExtent: 16, kVersion: 17 + versionSuffix}[kind]; len(k) < need {
+	if need := map[byte]int{kInode: 8, kPack: 8, kEntry: 16, kOpen: 12, kNumbers: 12, kPromised: 12, kRemoved: 16, kObject: 8, kExtent: 16, kVersion: 17 + versionSuffix}[kind]; len(k) < need {
 		return codec.ErrValue
 	}
 	switch {
@@ -99,6 +99,9 @@ func (p *Pairs) Decode(k, v []byte) error {
 			return codec.ErrValue
 		}
 		return p.Unnamed(attr.InodeRange{Next: binary.BigEndian.Uint64(v), End: binary.BigEndian.Uint64(k[4:])})
+	case kind == kPromised && p.Unnamed != nil:
+		id := binary.BigEndian.Uint64(k[4:])
+		return p.Unnamed(attr.InodeRange{Next: id, End: id + 1})
 	case kind == kPack && p.Unnamed != nil:
 		id := binary.BigEndian.Uint64(k)
 		x, err := decodePack(v)

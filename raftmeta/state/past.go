@@ -9,7 +9,7 @@ import (
 	"rfs/raftmeta/codec"
 )
 
-// past is what an inode knows since version 4. Clients see none of it.
+// past is what an inode knows since version 4. Clients see only content.
 type past struct {
 	// cookie and dir say which entry gave the inode its last name. A file with several names may have lost that one since.
 	cookie uint64

@@ -38,6 +38,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.accounts.listQuotas(op.ListQuotas)
 	case *metapb.Query_ListJobs:
 		return s.jobs.listJobs(op.ListJobs), nil
+	case *metapb.Query_ListRecords:
+		return s.listRecords(op.ListRecords)
 	case *metapb.Query_Subtree:
 		return s.askSubtree(op.Subtree)
 	case *metapb.Query_Lookup:
@@ -168,7 +170,7 @@ func answerFrom(r reader, q *metapb.Query) (*metapb.Response, error) {
 	case *metapb.Query_GetExtents:
 		return getExtents(r, op.GetExtents)
 	case *metapb.Query_Listxattr:
-		return listxattr(r, rfs.InodeID(op.Listxattr.GetInode()))
+		return listxattr(r, op.Listxattr)
 	}
 	return metapb.Refuse(wire.StatusUnknownOp, "a query that this version does not know: upgrade this replica"), nil
 }
@@ -222,7 +224,7 @@ func readdir(r reader, op *metapb.Readdir) (*metapb.Response, error) {
 		return no, err
 	}
 	l := newListing(r, op)
-	err = r.entries(d.Inode, op.GetCookie()+1, func(cookie uint64, x dirent) (_ bool, err error) {
+	add := func(cookie uint64, x dirent) (_ bool, err error) {
 		if x.typ == 0 {
 			return true, nil
 		}
@@ -233,8 +235,20 @@ func readdir(r reader, op *metapb.Readdir) (*metapb.Response, error) {
 			}
 		}
 		return l.add(&metapb.DirEntry{Name: slices.Clone(x.name), Inode: uint64(x.inode), Type: uint32(x.typ) << 12, Cookie: cookie}, n)
-	})
-	return l.rep, err
+	}
+	if len(op.GetNames()) == 0 {
+		return l.rep, r.entries(d.Inode, op.GetCookie()+1, add)
+	}
+	for _, name := range op.GetNames() {
+		p, err := r.find(d.Inode, name)
+		if err != nil {
+			return nil, err
+		}
+		if fits, err := add(p.cookie, p.ent); !fits || err != nil {
+			return l.rep, err
+		}
+	}
+	return l.rep, nil
 }
 
 // listGroup lists the files of a link group. Their cookies are their inode numbers.
@@ -266,7 +280,7 @@ func (l *listing) add(e *metapb.DirEntry, n *Inode) (fits bool, err error) {
 	if l.op.GetPlus() {
 		e.Attr = n.answer()
 		if l.op.GetXattrs() && !n.plain && !n.IsDir() {
-			if e.Xattrs, err = l.r.xattrs(n.Inode); err != nil {
+			if e.Xattrs, err = l.r.xattrs(n.Inode, maxListed); err != nil {
 				return false, err
 			}
 		}
@@ -284,11 +298,14 @@ func (l *listing) add(e *metapb.DirEntry, n *Inode) (fits bool, err error) {
 // maxListed bounds the bytes of a file's extended attributes in a listing.
 const maxListed = 256
 
-// xattrs returns the extended attributes of an inode, or nil if they are many.
-func (r reader) xattrs(ino rfs.InodeID) (*metapb.Xattrs, error) {
+// maxValues bounds them in the answer to a Listxattr.
+const maxValues = 512 << 10
+
+// xattrs returns the extended attributes of an inode, or nil if they have more than most bytes.
+func (r reader) xattrs(ino rfs.InodeID, most int) (*metapb.Xattrs, error) {
 	all, size := &metapb.Xattrs{}, 0
 	err := r.scan(keyOf(r.half, kXattr).ino(ino), nil, func(k, v []byte) (bool, error) {
-		if size += len(k) - 8 + len(v); size > maxListed {
+		if size += len(k) - 8 + len(v); size > most {
 			all = nil
 			return false, nil
 		}
@@ -309,10 +326,10 @@ func readlink(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 	return &metapb.Response{Value: []byte(n.target)}, nil
 }
 
-// answer returns the attributes for a query. The answers to commands lack Plain and Overwritable: they are a part of the state, also for replicas of the first release.
+// answer returns the attributes for a query. The answers to commands lack Plain, Overwritable and Content: they are a part of the state, also for replicas of the first release.
 func (n *Inode) answer() *metapb.Attr {
 	a := attr.ToPB(&n.Attr)
-	a.Plain, a.Overwritable = n.plain, n.hasNoShards()
+	a.Plain, a.Overwritable, a.Content = n.plain, n.hasNoShards(), n.past.content
 	return a
 }
 
@@ -331,12 +348,19 @@ func getxattr(r reader, op *metapb.Getxattr) (*metapb.Response, error) {
 	return &metapb.Response{Value: val}, nil
 }
 
-func listxattr(r reader, ino rfs.InodeID) (*metapb.Response, error) {
+func listxattr(r reader, op *metapb.Listxattr) (*metapb.Response, error) {
+	ino := rfs.InodeID(op.GetInode())
 	n, err := r.node(ino)
 	if n == nil || err != nil {
 		return metapb.Refused(wire.StatusStale), err
 	}
 	rep := &metapb.Response{}
+	if op.GetValues() {
+		if rep.Xattrs, err = r.xattrs(ino, maxValues); rep.Xattrs == nil {
+			return metapb.Refuse(wire.StatusFileTooBig, "the extended attributes of %v have more than %d bytes", ino, maxValues), err
+		}
+		return rep, err
+	}
 	err = r.scan(keyOf(r.half, kXattr).ino(ino), nil, func(k, _ []byte) (bool, error) {
 		rep.Names = append(rep.Names, slices.Clone(k[8:]))
 		return true, nil

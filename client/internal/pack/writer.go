@@ -217,17 +217,11 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 	last := p.Members[len(p.Members)-1].File
 	p.Stripes = w.Targets.Object(attr.PackOf(last.Number()), last.Stripes().Layout)
 	p.Stripes.Owed.Store(true)
-	b := stripebuf.New(p.Stripes.Layout, 0)
-	defer b.Release()
-	for i := range b.Layout.K {
-		if n := b.Layout.ShardLen(i, p.size); n > 0 {
-			buf, ok := w.Cache.TryMemory(int(n))
-			if !ok {
-				return false
-			}
-			b.Shards[i].Fill(buf, n)
-		}
+	b := newBuffer(w.Cache, p.Stripes.Layout, p.size)
+	if b == nil {
+		return false
 	}
+	defer b.Release()
 	files := make([]rfs.InodeID, len(p.Members))
 	for i := range p.Members {
 		m := &p.Members[i]
@@ -237,6 +231,22 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().ID
 	}
 	return w.Names.BeginPack(last.Stripes().ID) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
+}
+
+// newBuffer returns the memory for a pack of a size, or nil if that needs a wait.
+func newBuffer(c *cache.Cache, l rfs.Layout, size int64) *stripebuf.Buffer {
+	b := stripebuf.New(l, 0)
+	for i := range l.K {
+		if n := l.ShardLen(i, size); n > 0 {
+			buf, ok := c.TryMemory(int(n))
+			if !ok {
+				b.Release()
+				return nil
+			}
+			b.Shards[i].Fill(buf, n)
+		}
+	}
+	return b
 }
 
 // copyTo copies the file's bytes into the pack's buffer, and reports whether they were unchanged.

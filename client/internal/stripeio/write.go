@@ -19,6 +19,8 @@ type Plan struct {
 	Masks bool
 	// Files are the files whose bytes a pack has.
 	Files []rfs.InodeID
+	// Synced says that the caller syncs the bytes before anybody relies on them, so that the client needs no copy to send them again.
+	Synced bool
 }
 
 // Write returns when the bytes of b are committed. They must not change meanwhile.
@@ -29,6 +31,9 @@ func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 		return nil
 	}
 	commit := func() error { return w.commitCopy(ctx, o.ts.Tag(), p.Files) }
+	if p.Synced {
+		commit = func() error { return w.commit(ctx, o.ts.Tag()) }
+	}
 	if p.Kind == wire.Full {
 		return w.sendFull(ctx, b, p.All, commit)
 	}

@@ -278,9 +278,9 @@ func (c *Cache) change(cmd *metapb.Command) (end func()) {
 		}
 		return c.underWay(spot{inode: rfs.InodeID(op.GetInode())}) // its answer would lack what is changed here meanwhile
 	}
-	var ps []spot
+	ps := publishedSpots(cmd.GetPublish())
 	for _, at := range attr.Subjects(cmd) {
-		if at.Inode != 0 {
+		if at.Inode != 0 && cmd.GetPublish() == nil {
 			ps = append(ps, spot{rfs.InodeID(at.Inode), string(at.Name)})
 		}
 	}
@@ -294,7 +294,7 @@ func (c *Cache) change(cmd *metapb.Command) (end func()) {
 	if f := c.files[rfs.InodeID(cmd.GetSetxattr().GetInode())]; f != nil {
 		f.attr.Plain = false
 	}
-	if cmd.GetUnlink() != nil || cmd.GetRename() != nil || cmd.GetLink() != nil {
+	if cmd.GetUnlink() != nil || cmd.GetRename() != nil || cmd.GetLink() != nil || cmd.GetPublish() != nil {
 		c.tellOpens(func(ino, dir rfs.InodeID) bool { // the file may lose its name, or get into another directory
 			return slices.ContainsFunc(ps, func(p spot) bool { return p.inode == dir || p.inode == ino })
 		})

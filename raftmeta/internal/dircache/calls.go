@@ -2,6 +2,8 @@ package dircache
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"slices"
 
 	"rfs"
@@ -121,11 +123,7 @@ func (c *Cache) entriesOf(rep *metapb.Response) []attr.DirEntry {
 			c.addRead(&a)
 			out[i].Attr = &a
 		}
-		if x := e.GetXattrs(); x != nil && len(x.GetNames()) == len(x.GetValues()) {
-			all := make(attr.Xattrs, len(x.GetNames()))
-			for j, name := range x.GetNames() {
-				all[string(name)] = x.GetValues()[j]
-			}
+		if all := XattrsOf(e.GetXattrs()); all != nil {
 			out[i].Xattrs = &all
 		}
 	}
@@ -152,14 +150,18 @@ func (c *Cache) Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]b
 	}
 	q := c.beginQuestion(spot{inode: ino})
 	rep, err := c.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_Getxattr{Getxattr: &metapb.Getxattr{Inode: uint64(ino), Name: []byte(name)}}})
-	c.recordXattr(q, name, err)
+	c.recordOfFile(q, func(f *localFile) {
+		if errors.Is(err, rfs.ErrNoAttr) && len(f.lacks) < maxLacks {
+			f.lacks = append(f.lacks, name)
+		}
+	})
 	return rep.GetValue(), err
 }
 
 // Listxattr returns the names of the extended attributes, in order.
 func (c *Cache) Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, error) {
-	if names, known := c.xattrsHere(ino); known {
-		return names, nil
+	if all, known := c.xattrsHere(ino); known {
+		return slices.Sorted(maps.Keys(all)), nil
 	}
 	rep, err := c.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_Listxattr{Listxattr: &metapb.Listxattr{Inode: uint64(ino)}}})
 	var names []string
@@ -175,7 +177,7 @@ func (c *Cache) Make(ctx context.Context, cmd *metapb.Command, op attr.Creation)
 	dir := rfs.InodeID(at.Inode)
 	c.awaitCount(ctx, dir)
 	res, ok := c.makeHere(cmd, op)
-	if !ok && (c.prepareHere(ctx, dir, string(at.Name)) || c.allowFiles(ctx, dir, op)) {
+	if !ok && len(at.Name) > 0 && (c.prepareHere(ctx, dir, string(at.Name)) || c.allowFiles(ctx, dir, op)) {
 		res, ok = c.makeHere(cmd, op)
 	}
 	if ok {

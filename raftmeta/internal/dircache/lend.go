@@ -2,8 +2,6 @@ package dircache
 
 import (
 	"context"
-	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +9,7 @@ import (
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
@@ -176,8 +175,8 @@ func (c *Cache) xattrHere(ino rfs.InodeID, name string) (value []byte, known boo
 	return nil, at.Plain || strings.HasPrefix(name, "system.posix_acl_") && !at.ACL || f != nil && slices.Contains(f.lacks, name)
 }
 
-// xattrsHere returns the names of an inode's extended attributes, in order, if the client knows all.
-func (c *Cache) xattrsHere(ino rfs.InodeID) (names []string, known bool) {
+// xattrsHere returns the extended attributes of an inode, if the client knows all.
+func (c *Cache) xattrsHere(ino rfs.InodeID) (all attr.Xattrs, known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at, _ := c.attr(ino)
@@ -185,7 +184,7 @@ func (c *Cache) xattrsHere(ino rfs.InodeID) (names []string, known bool) {
 		return nil, false
 	}
 	if f := c.files[ino]; f != nil && f.xattrs != nil {
-		return slices.Sorted(maps.Keys(*f.xattrs)), true
+		return *f.xattrs, true
 	}
 	return nil, at.Plain
 }
@@ -193,8 +192,8 @@ func (c *Cache) xattrsHere(ino rfs.InodeID) (names []string, known bool) {
 // maxLacks bounds the names that are kept for a file.
 const maxLacks = 4
 
-// recordXattr keeps the answer to a question for an extended attribute, if there is none.
-func (c *Cache) recordXattr(q question, name string, err error) {
+// recordOfFile ends a question about extended attributes. It calls keep if the cache has the file, and that has not changed meanwhile.
+func (c *Cache) recordOfFile(q question, keep func(*localFile)) {
 	if q.d == nil && q.f == nil {
 		return
 	}
@@ -202,7 +201,7 @@ func (c *Cache) recordXattr(q question, name string, err error) {
 	defer c.mu.Unlock()
 	defer c.endQuestion()
 	q.end()
-	if f := q.f; f != nil && c.files[q.at.inode] == f && f.known && c.unchanged(q.at) && errors.Is(err, rfs.ErrNoAttr) && len(f.lacks) < maxLacks {
-		f.lacks = append(f.lacks, name)
+	if f := q.f; f != nil && c.files[q.at.inode] == f && f.known && c.unchanged(q.at) {
+		keep(f)
 	}
 }

@@ -80,7 +80,7 @@ func (c *Cache) Bind(ctx context.Context, cmd *metapb.Command) error {
 func isVisible(cmd *metapb.Command) bool {
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_Create, *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Unlink, *metapb.Command_Rename,
-		*metapb.Command_Setattr, *metapb.Command_Setxattr, *metapb.Command_Removexattr, *metapb.Command_ReserveAppend, *metapb.Command_Clone:
+		*metapb.Command_Setattr, *metapb.Command_Setxattr, *metapb.Command_Removexattr, *metapb.Command_ReserveAppend, *metapb.Command_Clone, *metapb.Command_Publish:
 		return true
 	case *metapb.Command_Open: // a file whose writer dies gets a new mtime
 		return attr.OpenMode(op.Open.GetMode())&attr.OpenWrite != 0

@@ -1,0 +1,170 @@
+package pack
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"rfs"
+	"rfs/client/internal/cache"
+	"rfs/client/internal/stripebuf"
+	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
+	"rfs/internal/random"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A Publisher makes small files whose bytes are durable before they have names. The files that come for a directory while its last batch is under way
+// share a pack, a SYNC and a command. Its methods may be called from any goroutine.
+type Publisher struct {
+	Targets *stripeio.Targets
+	Cache   *cache.Cache
+	Work    *work.Group
+	// Send sends the command.
+	Send func(context.Context, *metapb.Publish) (*metapb.Response, error)
+
+	mu      sync.Mutex
+	lanes   map[rfs.InodeID]*lane
+	numbers []rfs.InodeID // for packs, from the service
+}
+
+// A lane has the batches of one directory. So a directory that must be recalled holds no other one up.
+type lane struct {
+	running int
+	next    *batch // nil: no file waits
+}
+
+type batch struct {
+	op     *metapb.Publish
+	layout rfs.Layout
+	bytes  [][]byte // of op.Files
+	size   int64
+
+	done chan struct{} // closed when the next two are set
+	rep  *metapb.Response
+	err  error
+}
+
+// Publish makes a file with the bytes p, and returns the service's answer for it. It fails with rfs.ErrUnsupported if p is longer than a cell, or
+// if the client has no memory for a pack. It returns only when it has stopped using p and f.
+func (pb *Publisher) Publish(dir *attr.Attr, p []byte, f *metapb.Published) (*metapb.Response, error) {
+	m := pb.Targets.Map()
+	pool := m.Pool(dir.Layout.Pool)
+	if pool == nil || len(p) > int(pool.Layout(0).Cell) {
+		return nil, rfs.ErrUnsupported
+	}
+	pb.mu.Lock()
+	l := pb.lane(dir.Inode)
+	if b := l.next; b != nil && (len(b.bytes) == attr.MaxPublished || b.size+int64(len(p)) > capacity(b.layout) || b.layout.Pool != pool.ID) {
+		pb.start(l)
+	}
+	if l.next == nil {
+		layout := pool.Layout(attr.ChooseStart(m, pool, random.Uint64()))
+		l.next = &batch{op: &metapb.Publish{Dir: uint64(dir.Inode), Pool: uint32(layout.Pool), Start: uint32(layout.Start)}, layout: layout, done: make(chan struct{})}
+	}
+	b, i := l.next, len(l.next.bytes)
+	f.Size, f.Offset = int64(len(p)), b.size
+	b.op.Files, b.bytes, b.size = append(b.op.Files, f), append(b.bytes, p), b.size+f.Size
+	if l.running == 0 {
+		pb.start(l)
+	}
+	pb.mu.Unlock()
+	if <-b.done; b.err != nil {
+		return nil, b.err
+	}
+	return b.rep.GetBatch()[i], nil
+}
+
+// lane returns the lane of a directory. mu is held.
+func (pb *Publisher) lane(dir rfs.InodeID) *lane {
+	if pb.lanes == nil {
+		pb.lanes = map[rfs.InodeID]*lane{}
+	}
+	if pb.lanes[dir] == nil {
+		pb.lanes[dir] = new(lane)
+	}
+	return pb.lanes[dir]
+}
+
+// start begins the next batch of a lane. mu is held.
+func (pb *Publisher) start(l *lane) {
+	b := l.next
+	l.next, l.running = nil, l.running+1
+	go func() {
+		defer close(b.done)
+		b.rep, b.err = pb.run(b)
+		pb.mu.Lock()
+		defer pb.mu.Unlock()
+		if l.running--; l.next != nil {
+			pb.start(l)
+		} else if l.running == 0 {
+			delete(pb.lanes, rfs.InodeID(b.op.GetDir()))
+		}
+	}()
+}
+
+func (pb *Publisher) run(b *batch) (*metapb.Response, error) {
+	ctx, done := pb.Work.Call(pb.Work.Ctx)
+	defer done()
+	if b.size > 0 {
+		if err := pb.write(ctx, b); err != nil {
+			if b.op.Files = nil; b.op.GetPack() != 0 { // the service deletes what the targets have of it
+				go func() { _, _ = pb.send(pb.Work.Ctx, b.op) }()
+			}
+			return nil, err
+		}
+	}
+	return pb.send(ctx, b.op)
+}
+
+// send sends a command, and keeps the number in its answer.
+func (pb *Publisher) send(ctx context.Context, op *metapb.Publish) (*metapb.Response, error) {
+	rep, err := pb.Send(ctx, op)
+	if number := rfs.InodeID(rep.GetOffset()); number != 0 {
+		pb.mu.Lock()
+		defer pb.mu.Unlock()
+		pb.numbers = append(pb.numbers, number)
+	}
+	return rep, err
+}
+
+// number returns a number for a pack.
+func (pb *Publisher) number(ctx context.Context) (rfs.InodeID, error) {
+	pb.mu.Lock()
+	if last := len(pb.numbers) - 1; last >= 0 {
+		defer pb.mu.Unlock()
+		number := pb.numbers[last]
+		pb.numbers = pb.numbers[:last]
+		return number, nil
+	}
+	pb.mu.Unlock()
+	rep, err := pb.Send(ctx, &metapb.Publish{})
+	return rfs.InodeID(rep.GetOffset()), err
+}
+
+// write makes the pack of a batch durable.
+func (pb *Publisher) write(ctx context.Context, b *batch) error {
+	buf := newBuffer(pb.Cache, b.layout, b.size)
+	if buf == nil {
+		return fmt.Errorf("no memory for a pack: %w", rfs.ErrUnsupported)
+	}
+	defer buf.Release()
+	for i, p := range b.bytes {
+		stripebuf.EachPiece(b.layout, b.op.Files[i].GetOffset(), len(p), func(shard uint8, off uint32, at, n int) {
+			copy(buf.Shards[shard].Bytes(off, off+uint32(n)), p[at:])
+		})
+	}
+	number, err := pb.number(ctx)
+	if err != nil {
+		return err
+	}
+	b.op.Pack = uint64(number)
+	o := pb.Targets.Object(number, b.layout)
+	if err := o.Write(ctx, buf, stripeio.Plan{Kind: wire.Full, Synced: true}); err != nil {
+		return err
+	}
+	pb.Targets.PushCommits(ctx)
+	return pb.Targets.Sync(ctx, b.layout, o.TakeTouched())
+}

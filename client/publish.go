@@ -1,0 +1,74 @@
+package client
+
+import (
+	"context"
+	"fmt"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// The calls for gateways, whose files appear whole or not at all. They need cluster version 5.
+//
+// Publish and PublishBytes fail with rfs.ErrStale if the caller should look the path up again, and with rfs.ErrExist if the name had to be free. Of the
+// attributes they return Inode, Size, Mtime and Content.
+
+// OpenJoined says that a new file is joined from files that the caller removes afterwards. CloneRange shares ranges of any length with it, and its growth
+// needs no room in the quotas.
+const OpenJoined OpenFlags = 1 << 18
+
+// Publish gives the file f.Inode its name below a directory. The caller has made it without a name, and has synced it.
+func (fs *FS) Publish(ctx context.Context, dir *attr.Attr, f *metapb.Published) (attr.Attr, error) {
+	ctx, done := fs.work.Call(ctx)
+	defer done()
+	rep, err := fs.publish(ctx, &metapb.Publish{Dir: uint64(dir.Inode), Files: []*metapb.Published{f}})
+	if err != nil {
+		return attr.Attr{}, err
+	}
+	return publishedBy(rep.GetBatch()[0], f)
+}
+
+// PublishBytes makes a file with the bytes p below a directory. It fails with rfs.ErrUnsupported if the caller has to use Publish: for more than a cell, and while
+// the client lacks memory. Callers share their work, so it does not end with ctx.
+func (fs *FS) PublishBytes(_ context.Context, dir *attr.Attr, p []byte, f *metapb.Published) (attr.Attr, error) {
+	rep, err := fs.publisher.Publish(dir, p, f)
+	if err != nil {
+		return attr.Attr{}, err
+	}
+	fs.counts.Written.Add(int64(len(p)))
+	return publishedBy(rep, f)
+}
+
+func (fs *FS) publish(ctx context.Context, op *metapb.Publish) (*metapb.Response, error) {
+	rep, err := fs.meta.Publish(ctx, op)
+	if err == nil && len(rep.GetBatch()) != len(op.GetFiles()) {
+		return nil, fmt.Errorf("publish %d files: the metadata service has answered for %d", len(op.GetFiles()), len(rep.GetBatch()))
+	}
+	for _, one := range rep.GetBatch() {
+		fs.releaseReplaced(rfs.InodeID(one.GetOffset()))
+	}
+	return rep, err
+}
+
+func publishedBy(rep *metapb.Response, f *metapb.Published) (attr.Attr, error) {
+	if err := metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep); err != nil {
+		return attr.Attr{}, fmt.Errorf("publish %q: %w", f.GetPath(), err)
+	}
+	return attr.FromPB(rep.GetAttr()), nil
+}
+
+// Xattrs returns all extended attributes of an inode. The caller must not change them.
+func (fs *FS) Xattrs(ctx context.Context, id rfs.InodeID) (attr.Xattrs, error) {
+	ctx, done := fs.work.Call(ctx)
+	defer done()
+	return fs.meta.Xattrs(ctx, id)
+}
+
+// Entries returns the entries with these names that a directory has, in the same order, and as ReadDir with attributes does.
+func (fs *FS) Entries(ctx context.Context, dir rfs.InodeID, names []string) ([]attr.DirEntry, error) {
+	ctx, done := fs.work.Call(ctx)
+	defer done()
+	return fs.meta.Entries(ctx, dir, names)
+}

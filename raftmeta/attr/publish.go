@@ -1,0 +1,17 @@
+package attr
+
+import (
+	"strconv"
+
+	"rfs"
+)
+
+// MaxPublished bounds the files of a metapb.Publish. They take a millisecond or two.
+const MaxPublished = 64
+
+// Stamp returns the text that ties the value of an extended attribute to one version of one file's bytes (Attr.Content). Neither a change of the
+// bytes nor a copy of the file has the same.
+func Stamp(ino rfs.InodeID, content uint64) string {
+	_, ino = SnapshotOf(ino)
+	return " @" + strconv.FormatUint(uint64(ino), 16) + "." + strconv.FormatUint(content, 16)
+}

@@ -1,0 +1,83 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
+	"rfs/raftmeta/metapb"
+)
+
+// The calls for gateways. They need cluster version 5.
+
+// Publish gives files their names, and returns the answer that metapb.Publish describes.
+func (c *Client) Publish(ctx context.Context, op *metapb.Publish) (*metapb.Response, error) {
+	rep, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_Publish{Publish: op}})
+	return rep, inode("publish in", rfs.InodeID(op.GetDir()), err)
+}
+
+// Xattrs returns all extended attributes of an inode. The caller must not change them.
+func (c *Client) Xattrs(ctx context.Context, ino rfs.InodeID) (attr.Xattrs, error) {
+	all, err := c.readerOf(ino).Xattrs(ctx, ino)
+	return all, inode("extended attributes of", ino, err)
+}
+
+// Entries returns the entries with these names that a directory has, in the same order, and as Readdir with attributes does. It recalls what Readdir recalls.
+func (c *Client) Entries(ctx context.Context, dir rfs.InodeID, names []string) (all []attr.DirEntry, err error) {
+	for last := false; !last && len(names) > 0; {
+		var page []attr.DirEntry
+		if page, last, err = c.readerOf(dir).Entries(ctx, dir, names); err != nil {
+			return nil, inode("readdir", dir, err)
+		}
+		if all = append(all, page...); !last {
+			names = names[slices.Index(names, all[len(all)-1].Name)+1:]
+		}
+	}
+	return all, nil
+}
+
+func (s *snapshots) Xattrs(ctx context.Context, id rfs.InodeID) (attr.Xattrs, error) {
+	if isList(id) {
+		return nil, nil
+	}
+	rep, err := s.Query(ctx, id, dircache.XattrsQuery(rfs.InodeID(present(id))))
+	return dircache.XattrsOf(rep.GetXattrs()), err
+}
+
+func (s *snapshots) Entries(ctx context.Context, dir rfs.InodeID, names []string) ([]attr.DirEntry, bool, error) {
+	if isList(dir) {
+		return nil, false, fmt.Errorf("some of the snapshots: %w", rfs.ErrUnsupported)
+	}
+	return s.readdir(ctx, dir, &metapb.Readdir{Names: dircache.Bytes(names)}, true)
+}
+
+// PutRecord stores a value that gateways share. Without a value it removes the record, or fails with rfs.ErrNotFound. It takes a member's key.
+func (c *Client) PutRecord(ctx context.Context, key string, value []byte) error {
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Record{Record: &metapb.Record{Key: []byte(key), Value: value}}})
+	return err
+}
+
+// Records yields the records whose keys have a prefix, from a key on, in their order. It takes a member's key.
+func (c *Client) Records(ctx context.Context, prefix, from string) iter.Seq2[*metapb.Record, error] {
+	return func(yield func(*metapb.Record, error) bool) {
+		for op := (&metapb.ListRecords{Prefix: []byte(prefix), From: []byte(from)}); ; {
+			rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListRecords{ListRecords: op}}, 0)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, r := range rep.GetRecords() {
+				if op.From = append(slices.Clone(r.GetKey()), 0); !yield(r, nil) {
+					return
+				}
+			}
+			if rep.GetEof() {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,310 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// publisher makes files appear whole: with their directories, bytes and extended attributes, and in the place of older ones.
+//
+//	a large file   Create without a name -> write, SYNC -> Publish names it
+//	small files    write a pack, SYNC -> Publish makes them all
+//
+// A session writes a pack under a number that it has got from an earlier Publish. The pack is deleted if the session ends before it has used that number.
+type publisher struct {
+	cluster  *cluster
+	grants   *grants
+	accounts *accounts
+	packs    *packs
+	streams  *streams
+	trash    *trash
+	names    *names
+
+	promised map[rfs.SessionID][]rfs.InodeID // numbers for packs
+}
+
+const (
+	// maxPromised bounds the numbers for packs that a session has.
+	maxPromised = 4096
+	// maxPath bounds the bytes of Published.path, as PATH_MAX does.
+	maxPath = 4096
+)
+
+func (pb *publisher) load(r reader) error {
+	pb.promised = map[rfs.SessionID][]rfs.InodeID{}
+	return r.loadAll(loader{kPromised, func(k, _ []byte) error {
+		if len(k) != 12 {
+			return codec.ErrValue
+		}
+		pb.promised[sessionAt(k)] = append(pb.promised[sessionAt(k)], inoAt(k[4:]))
+		return nil
+	}})
+}
+
+func promisedKey(half byte, id rfs.SessionID, pack rfs.InodeID) key {
+	return keyOf(half, kPromised).u32(uint32(id)).ino(pack)
+}
+
+// promise gives a session a number for a pack.
+func (pb *publisher) promise(t *Tx, id rfs.SessionID) rfs.InodeID {
+	pack := attr.PackOf(rfs.InodeID(pb.cluster.newInodes(1)))
+	pb.promised[id] = append(pb.promised[id], pack)
+	t.set(promisedKey(t.half, id, pack), nil)
+	return pack
+}
+
+// redeem takes a number back. The pack is deleted unless files have their bytes there.
+func (pb *publisher) redeem(t *Tx, id rfs.SessionID, pack rfs.InodeID) {
+	pb.promised[id] = slices.DeleteFunc(pb.promised[id], func(x rfs.InodeID) bool { return x == pack })
+	t.del(promisedKey(t.half, id, pack))
+	pb.packs.dropUnused(t, pack)
+}
+
+// release takes the numbers of a session back that ends.
+func (pb *publisher) release(t *Tx, id rfs.SessionID) {
+	for _, pack := range slices.Sorted(slices.Values(pb.promised[id])) {
+		pb.redeem(t, id, pack)
+	}
+	delete(pb.promised, id)
+}
+
+func (pb *publisher) publish(t *Tx, id rfs.SessionID, op *metapb.Publish, pick uint64) *metapb.Response {
+	pack, pool := rfs.InodeID(op.GetPack()), pb.cluster.cmap.Pool(rfs.PoolID(op.GetPool()))
+	switch {
+	case id == 0 || len(op.GetFiles()) > attr.MaxPublished:
+		return metapb.Refused(wire.StatusInvalid)
+	case pack != 0 && (!slices.Contains(pb.promised[id], pack) || pool == nil || op.GetStart() >= uint32(len(pool.Slots))):
+		return metapb.Refuse(wire.StatusInvalid, "session %d may not write pack %v to slot %d of pool %d", id, pack, op.GetStart(), op.GetPool())
+	case pack == 0 && len(op.GetFiles()) == 0 && len(pb.promised[id]) >= maxPromised:
+		return metapb.Refuse(wire.StatusUnsupported, "session %d writes %d packs already", id, maxPromised)
+	}
+	rep := &metapb.Response{}
+	for i, f := range op.GetFiles() {
+		one := pb.publishOne(t, op, f, pick+uint64(i))
+		if one.GetDelegated() != 0 {
+			if i == 0 { // the command comes again after the recall
+				return one
+			}
+			one = metapb.Refused(wire.StatusStale)
+		}
+		rep.Batch = append(rep.Batch, one)
+	}
+	if pack != 0 {
+		pb.redeem(t, id, pack)
+	}
+	if pack != 0 || len(op.GetFiles()) == 0 {
+		rep.Offset = int64(pb.promise(t, id))
+	}
+	return rep
+}
+
+// A destination is the last directory of a path that exists, and the names below it.
+type destination struct {
+	dir   *Inode
+	names [][]byte // the last one is empty if the path is a directory's
+	old   *Inode   // has the file's name; nil: it is free
+}
+
+// publishOne publishes a file. StatusStale says that the asker should look the path up again.
+func (pb *publisher) publishOne(t *Tx, op *metapb.Publish, f *metapb.Published, pick uint64) *metapb.Response {
+	v := visitor{t.reader, permit.FromPB(f.GetCaller())}
+	to := destination{names: bytes.Split(f.GetPath(), []byte("/"))}
+	if st := checkPublished(op, f, to.names); st != wire.StatusOK {
+		return metapb.Refused(st)
+	}
+	if no := pb.find(t, v, rfs.InodeID(op.GetDir()), &to); no != nil {
+		return no
+	}
+	if no := cmp.Or(pb.mayReplace(t, v, f, &to), pb.fits(t, v, op, f, &to)); no != nil {
+		return no
+	}
+	name := to.names[len(to.names)-1]
+	for _, next := range to.names[:len(to.names)-1] {
+		rep := pb.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(to.dir.Inode), Name: next, Mode: attr.TypeDir | 0o777, Uid: v.UID, Gid: v.GID, Umask: f.GetUmask()}, 0)
+		if rep.GetAttr() == nil {
+			return rep
+		}
+		to.dir = t.readNode(rfs.InodeID(rep.GetAttr().GetInode()))
+		t.putXattrs(to.dir, f.GetDirXattrs())
+	}
+	if len(name) == 0 {
+		t.putXattrs(to.dir, f.GetXattrs())
+		return published(to.dir)
+	}
+	n, no := pb.fileOf(t, v, op, f, to.dir, pick)
+	if no != nil {
+		return no
+	}
+	return pb.name(t, n, f, &to)
+}
+
+// checkPublished refuses what is wrong whatever the state is.
+func checkPublished(op *metapb.Publish, f *metapb.Published, names [][]byte) wire.Status {
+	if len(names) > 1 && len(names[len(names)-1]) == 0 && f.GetInode() == 0 && f.GetSize() == 0 {
+		names = names[:len(names)-1]
+	}
+	st := wire.StatusOK
+	for _, name := range names {
+		st = cmp.Or(st, attr.CheckName(name))
+	}
+	for _, x := range slices.Concat(f.GetXattrs(), f.GetDirXattrs()) {
+		if st = cmp.Or(st, attr.CheckXattr(x.GetName(), x.GetValue())); !bytes.HasPrefix(x.GetName(), []byte("user.")) {
+			return wire.StatusInvalid
+		}
+	}
+	switch size, off := f.GetSize(), f.GetOffset(); {
+	case len(f.GetPath()) > maxPath:
+		return wire.StatusNameTooLong
+	case size < 0 || off < 0 || off+size < 0 || size > 0 && (op.GetPack() == 0 || f.GetInode() != 0):
+		return wire.StatusInvalid
+	}
+	return st
+}
+
+// find follows a path as far as it exists. The leader has recalled only the first directory, and the asker forgets only its name there. So
+// the path must pass no other directory that is delegated.
+func (pb *publisher) find(t *Tx, v visitor, top rfs.InodeID, to *destination) *metapb.Response {
+	if to.dir, _ = t.readDir(top); to.dir == nil {
+		return metapb.Refused(wire.StatusStale)
+	}
+	for {
+		if !v.may(to.dir, permit.Search) {
+			return metapb.Refused(wire.StatusAccess)
+		}
+		p := t.findEntry(to.dir.Inode, to.names[0])
+		if p.ent.typ == 0 {
+			return nil
+		}
+		n := t.readNode(p.ent.inode)
+		switch {
+		case n == nil:
+			return dangling(to.dir, p)
+		case len(to.names) == 1:
+			to.old = n
+			return nil
+		case !n.IsDir():
+			return metapb.Refused(wire.StatusNotDir)
+		case len(to.names[1]) == 0:
+			return metapb.Refused(wire.StatusExist)
+		case pb.grants.inTheWay(t, 0, n.Inode) != 0:
+			return metapb.Refused(wire.StatusStale)
+		}
+		to.dir, to.names = n, to.names[1:]
+	}
+}
+
+// mayReplace checks the caller's permissions as Linux does for a rename, and the condition of the file.
+func (pb *publisher) mayReplace(t *Tx, v visitor, f *metapb.Published, to *destination) *metapb.Response {
+	old, want := to.old, rfs.InodeID(f.GetReplaces())
+	switch {
+	case old != nil && old.IsDir():
+		return metapb.Refused(wire.StatusIsDir)
+	case !v.may(to.dir, permit.Write|permit.Search) || old != nil && !v.PassesSticky(&to.dir.Attr, &old.Attr):
+		return metapb.Refused(wire.StatusAccess)
+	case want != 0 && (old == nil || old.Inode != want || old.past.content != f.GetContent()):
+		return metapb.Refused(wire.StatusStale)
+	case old == nil:
+		return nil
+	case f.Replaces != nil && want == 0:
+		return metapb.Refused(wire.StatusExist)
+	}
+	if group := pb.grants.heldGroup(t, t.session, old.Inode); group != 0 {
+		return &metapb.Response{Delegated: uint64(group)}
+	}
+	if want == 0 && pb.grants.heldGroup(t, 0, old.Inode) != 0 { // the asker would not know which attributes to forget
+		return metapb.Refused(wire.StatusStale)
+	}
+	return nil
+}
+
+// fits checks that the bytes are where the directory wants them, and that the quotas have room for all that is new.
+func (pb *publisher) fits(t *Tx, v visitor, op *metapb.Publish, f *metapb.Published, to *destination) *metapb.Response {
+	more := attr.Quota{Bytes: f.GetSize(), Files: int64(len(to.names) - 1)}
+	if f.GetInode() == 0 && len(to.names[len(to.names)-1]) > 0 {
+		more.Files++
+	}
+	if f.GetSize() > 0 && to.dir.Layout.Pool != rfs.PoolID(op.GetPool()) {
+		return metapb.Refused(wire.StatusStale)
+	}
+	if ino := rfs.InodeID(f.GetInode()); ino != 0 {
+		n := t.readNode(ino)
+		switch {
+		case n == nil || !n.unnamed || pb.grants.opens[ino][t.session] == nil:
+			return metapb.Refuse(wire.StatusInvalid, "%v is no open file without a name", ino)
+		case !n.keepsAccount(to.dir):
+			return metapb.Refuse(wire.StatusCrossDevice, "directory %v has got another quota: write the file again", to.dir.Inode)
+		}
+	}
+	for _, id := range attr.AccountsOfNew(&to.dir.Attr, &metapb.Create{Uid: v.UID, Gid: v.GID}) {
+		if no := pb.accounts.allows(t, id, more); no != nil {
+			return no
+		}
+	}
+	return nil
+}
+
+// fileOf returns the inode that gets the name. It makes one for bytes in the pack.
+func (pb *publisher) fileOf(t *Tx, v visitor, op *metapb.Publish, f *metapb.Published, dir *Inode, pick uint64) (*Inode, *metapb.Response) {
+	if f.GetInode() != 0 {
+		return t.readNode(rfs.InodeID(f.GetInode())), nil
+	}
+	n, no := pb.names.newFile(t, dir, &metapb.Create{Mode: 0o666, Uid: v.UID, Gid: v.GID, Umask: f.GetUmask()}, pick)
+	if no == nil && f.GetSize() > 0 {
+		n.Commit(&metapb.Commit{Size: f.GetSize(), Written: new(f.GetSize()), Place: &metapb.Place{Pack: op.GetPack(), Start: op.GetStart(), Offset: f.GetOffset()}})
+		pb.packs.count(t, n)
+	}
+	return n, no
+}
+
+// name gives n its name. A file that loses its last name there stays open for the session, as after a rename with attr.RenameHold.
+func (pb *publisher) name(t *Tx, n *Inode, f *metapb.Published, to *destination) *metapb.Response {
+	d, name := to.dir, to.names[len(to.names)-1]
+	n.Nlink, n.Parent, n.unnamed, n.Ctime = 1, d.Inode, false, t.now
+	t.noteContent(n)
+	rep, kinds, added := published(n), uint32(unix.IN_CREATE), int64(1)
+	if to.old != nil {
+		kinds, added = unix.IN_MOVED_TO, 0
+		pb.trash.keep(t, d, name, to.old, false)
+	} else if f.GetInode() == 0 {
+		kinds |= unix.IN_CLOSE_WRITE
+	}
+	t.putEntry(d.Inode, t.findEntry(d.Inode, name), name, n)
+	t.putXattrs(n, f.GetXattrs())
+	t.touchDir(d, added)
+	pb.streams.note(t, kinds, d, name, n)
+	if to.old != nil {
+		if pb.names.hold(t, t.session, to.old, &metapb.OpenResult{}) {
+			rep.Offset = int64(to.old.Inode)
+		}
+		pb.names.dropLink(t, to.old)
+	}
+	return rep
+}
+
+// putXattrs stores an inode with more extended attributes.
+func (t *Tx) putXattrs(n *Inode, all []*metapb.Xattr) {
+	n.plain = n.plain && len(all) == 0
+	t.putNode(n)
+	for _, x := range all {
+		value := x.GetValue()
+		if x.GetStamped() {
+			value = slices.Concat(value, []byte(attr.Stamp(n.Inode, n.past.content)))
+		}
+		t.set(keyOf(t.half, kXattr).ino(n.Inode).bytes(x.GetName()), value)
+	}
+}
+
+// published returns the answer for a file. It is short, since the state keeps it.
+func published(n *Inode) *metapb.Response {
+	return &metapb.Response{Attr: &metapb.Attr{Inode: uint64(n.Inode), Size: n.Size, Mtime: n.Mtime, Content: n.past.content}}
+}
