@@ -1,0 +1,187 @@
+// Package gateway serves S3 over HTTP. versitygw checks signatures, decodes chunks and writes the XML. This package is its back end, and keeps the limits.
+//
+//	listener -> guard (what is not offered, sizes) -> versitygw (signature) -> backend -> package objects
+//	                                                      \-> accounts -> package keys
+//
+// To versitygw each user is an admin, so that it leaves all permissions to package objects. The strings that it passes point into the
+// memory of a connection: what outlives the request is a copy.
+package gateway
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"reflect"
+	"time"
+
+	"github.com/gofiber/fiber/v3"
+	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/auth"
+	"github.com/versity/versitygw/s3api"
+	"github.com/versity/versitygw/s3api/middlewares"
+	"github.com/versity/versitygw/s3api/utils"
+
+	"rfs"
+	"rfs/client/resume"
+	"rfs/internal/pause"
+	"rfs/node"
+	"rfs/placement"
+	"rfs/s3/internal/keys"
+	"rfs/s3/internal/objects"
+)
+
+// Options say how a gateway serves.
+type Options struct {
+	Root        string        // the directory whose directories are the buckets
+	Region      string        // that signatures must name
+	Domain      string        // of virtual hosts, BUCKET.DOMAIN; "": none
+	TLS         *tls.Config   // nil: plain HTTP
+	Connections int           // at most
+	Transfers   int           // of the bytes of objects at a time, at most
+	Stall       time.Duration // for which a client may leave the headers, or 256 KiB of a body, unsent or unread
+	UploadTime  time.Duration // for which an unfinished upload is kept
+	Log         *slog.Logger
+}
+
+const (
+	// HealthPath answers 200 without a signature. No bucket has that name.
+	HealthPath = "/.health"
+	// sweepEvery is the time between two searches for expired uploads and keys, unless uploads expire sooner.
+	sweepEvery = 10 * time.Minute
+	// idleTime is how long a connection waits for its next request.
+	idleTime = 2 * time.Minute
+	// endTime is how long a gateway that is told to end waits for the requests under way.
+	endTime = 30 * time.Second
+)
+
+// A Gateway is a session with a cluster, and the server that uses it.
+type Gateway struct {
+	Options
+	store   *objects.Store
+	keys    *keys.Ring
+	buffers *buffers
+	usage   usage
+	server  *fasthttp.Server
+	end     func(context.Context) error // ends the session
+}
+
+func init() { utils.SetBucketNameValidationStrict(false) } // directories have all kinds of names
+
+// CheckCluster returns an error unless a cluster can have gateways, and lets this one read their keys.
+func CheckCluster(ctx context.Context, c *node.Cluster) error {
+	m, err := c.Meta.Map(ctx, 0)
+	if err != nil {
+		return err
+	}
+	if !m.Has(placement.Version5) {
+		return fmt.Errorf("S3 needs cluster version 5, and the cluster has %d: upgrade all daemons and clients, then run `rfs cluster upgrade`", max(m.Version, 1))
+	}
+	for _, err := range c.Meta.Records(ctx, "\x00", "") {
+		if errors.Is(err, rfs.ErrPermission) {
+			return fmt.Errorf("%s has no member's key, which alone can read the keys of S3's users: use the key file of a server: %w", c.Config.KeyFile, rfs.ErrPermission)
+		}
+		return err
+	}
+	return nil
+}
+
+// New opens a session with a cluster. The caller calls Serve, and closes the cluster afterwards.
+func New(ctx context.Context, c *node.Cluster, o Options) (_ *Gateway, err error) {
+	if err := CheckCluster(ctx, c); err != nil {
+		return nil, err
+	}
+	first, err := c.Files(ctx)
+	if err != nil {
+		return nil, err
+	}
+	files := resume.New(first, true, func(rfs.InodeID) {}, o.Log) // no kernel keeps pages that a recall must drop
+	g := &Gateway{Options: o, keys: &keys.Ring{Meta: c.Meta}, buffers: newBuffers(o.Transfers)}
+	g.store = &objects.Store{FS: files, Meta: c.Meta, Root: o.Root, UploadTime: o.UploadTime}
+	g.end = func(ctx context.Context) error {
+		files.Stop()
+		return first.Close(ctx)
+	}
+	if err = g.store.CheckRoot(ctx); err != nil {
+		err = fmt.Errorf("the directory of the buckets, %w", err)
+	} else {
+		g.server, err = g.newServer()
+	}
+	if err != nil {
+		return nil, errors.Join(err, g.end(ctx))
+	}
+	c.Meta.CountBy(g.usage.counts)
+	return g, nil
+}
+
+func (g *Gateway) newServer() (*fasthttp.Server, error) {
+	nobody := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()}
+	api, err := s3api.New(&backend{Gateway: g}, nobody, g.Region, accounts{g: g}, nil, nil, nil, outcomes{},
+		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithHealth(HealthPath), s3api.WithHostStyle(g.Domain),
+		s3api.WithConcurrencyLimiter(g.Connections, g.Connections), s3api.WithMiddleware("/", g.guard))
+	if err != nil {
+		return nil, err
+	}
+	// versitygw has no option for timeouts or for a listener, and does not hand its server out.
+	app := (*fiber.App)(reflect.ValueOf(api).Elem().FieldByName("app").UnsafePointer())
+	app.Handler() // builds the routes
+	s := app.Server()
+	s.Name, s.ReadTimeout, s.WriteTimeout, s.IdleTimeout = "rfs-s3", g.Stall, g.Stall, idleTime
+	s.DisablePreParseMultipartForm = true // else the file of a form goes to the local disk before any signature is checked
+	s.CloseOnShutdown = true
+	return s, nil
+}
+
+// Serve answers requests until ctx ends. It then waits for those under way, and ends the session.
+func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
+	if l = (listener{l}); g.TLS != nil {
+		l = tls.NewListener(l, g.TLS)
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	served := make(chan struct{})
+	go func() {
+		defer close(served)
+		if err := g.server.Serve(l); err != nil {
+			stop(err)
+		}
+	}()
+	for wait := time.Duration(0); pause.For(ctx, wait); wait = pause.Jitter(min(sweepEvery, g.UploadTime)) {
+		if err := errors.Join(g.store.Sweep(ctx), g.keys.Sweep(ctx)); err != nil && ctx.Err() == nil {
+			g.Log.Warn("could not remove expired uploads and keys", "err", err)
+		}
+	}
+	stop(nil)
+	drain, cancel := context.WithTimeout(context.Background(), endTime)
+	defer cancel()
+	err := g.server.ShutdownWithContext(drain)
+	_ = l.Close() // the server may not have begun to serve it
+	<-served
+	if err != nil { // requests still use the session's memory
+		return fmt.Errorf("requests were still under way after %v", endTime)
+	}
+	end, cancel := context.WithTimeout(context.Background(), endTime)
+	defer cancel()
+	if err := context.Cause(ctx); errors.As(err, new(*net.OpError)) {
+		return errors.Join(err, g.end(end))
+	}
+	return g.end(end)
+}
+
+// accounts tells versitygw the secrets of keys.
+type accounts struct {
+	auth.IAMServiceSingle // refuses all else
+	g                     *Gateway
+}
+
+func (a accounts) GetUserAccount(access string) (auth.Account, error) {
+	k, err := a.g.keys.Find(context.Background(), access)
+	if err != nil {
+		return auth.Account{}, a.g.explain(err)
+	} else if k == nil {
+		return auth.Account{}, auth.ErrNoSuchUser
+	}
+	return auth.Account{Access: k.Access, Secret: k.Secret, Role: auth.RoleAdmin}, nil
+}

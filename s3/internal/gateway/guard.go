@@ -1,0 +1,193 @@
+package gateway
+
+import (
+	"bytes"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/gofiber/fiber/v3"
+	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+)
+
+const (
+	// maxPut is S3's limit for the body of a PUT.
+	maxPut = 5 << 30
+	// maxDocument bounds all other bodies, which versitygw keeps in memory. The completion of 10 000 parts with checksums fits.
+	maxDocument = 4 << 20
+)
+
+// guard begins each request. It refuses what versitygw would ignore, or would take into memory whatever its size.
+func (g *Gateway) guard(c fiber.Ctx) error {
+	rc := c.RequestCtx()
+	r := g.begin(rc)
+	hasBody := rc.Request.Header.ContentLength() > 0 || rc.Request.Header.ContentLength() == -1
+	defer func() {
+		if hasBody && !r.drained && rc.Response.StatusCode() >= http.StatusBadRequest {
+			rc.SetConnectionClose()
+			linger(rc.Conn())
+		}
+	}()
+	no := notOffered(rc)
+	if no == nil {
+		no = g.tooLarge(rc)
+	}
+	if no == nil {
+		defer dropSecondIDs(&rc.Response.Header)
+		return c.Next()
+	}
+	r.status = no.BaseError().Code
+	c.Set(fiber.HeaderContentType, fiber.MIMEApplicationXML)
+	return c.Status(no.StatusCode()).Send(no.XMLBody(utils.EnsureRequestIDs(c)))
+}
+
+// dropSecondIDs drops the ids of a request from an answer that has them in two spellings. Clients would join both.
+func dropSecondIDs(h *fasthttp.ResponseHeader) {
+	if h.DisableNormalizing(); h.Peek(utils.HeaderAmzRequestID) != nil {
+		h.Del("X-Amz-Request-Id")
+		h.Del("X-Amz-Id-2")
+	}
+}
+
+// changingQueries are the parameters that a request other than GET and HEAD may have. Any other one names a feature. If it were ignored, a PUT
+// would replace the object with the document of that feature.
+var changingQueries = []string{"uploads", "uploadId", "partNumber", "tagging", "delete", "versionId", "x-id", "AWSAccessKeyId", "Signature", "Expires"}
+
+// ignoredQueries are the features of GET that versitygw takes for a listing or a download.
+var ignoredQueries = []string{"torrent", "session", "abac", "annotation", "metadataTable", "metadataConfiguration"}
+
+// refusedHeaders are the beginnings of the names of headers that ask for a feature, and the values that ask for nothing.
+var refusedHeaders = []struct {
+	name     string
+	harmless []string
+}{
+	{"x-amz-acl", []string{"private", "bucket-owner-full-control"}},
+	{"x-amz-grant-", nil},
+	{"x-amz-server-side-encryption", nil},
+	{"x-amz-copy-source-server-side-encryption", nil},
+	{"x-amz-object-lock-", nil},
+	{"x-amz-bucket-object-lock-enabled", []string{"false"}},
+	{"x-amz-storage-class", []string{"standard"}},
+	{"x-amz-website-redirect-location", nil},
+	{"x-amz-write-offset-bytes", nil},
+}
+
+func notImplemented(what string) s3err.S3Error {
+	return s3err.APIError{Code: "NotImplemented", HTTPStatusCode: http.StatusNotImplemented, Description: "rfs-s3 does not offer " + what + ". Send the request without it."}
+}
+
+func notOffered(rc *fasthttp.RequestCtx) s3err.S3Error {
+	reads := rc.IsGet() || rc.IsHead() || rc.IsOptions()
+	for k, v := range rc.QueryArgs().All() {
+		switch name := string(k); {
+		case name == "versionId" && len(v) > 0 && string(v) != "null":
+			return s3err.GetNoSuchVersionErr("", string(v))
+		case isAmz(k):
+			if no := refusedHeader(name, string(v)); no != nil { // a presigned URL has headers as parameters
+				return no
+			}
+		case reads && slices.Contains(ignoredQueries, name), !reads && !slices.Contains(changingQueries, name):
+			return notImplemented("?" + url.QueryEscape(name))
+		}
+	}
+	for k, v := range rc.Request.Header.All() {
+		if isAmz(k) {
+			if no := refusedHeader(string(k), string(v)); no != nil {
+				return no
+			}
+		}
+	}
+	return nil
+}
+
+func isAmz(name []byte) bool { return len(name) > 6 && bytes.EqualFold(name[:6], []byte("x-amz-")) }
+
+func refusedHeader(name, value string) s3err.S3Error {
+	for _, h := range refusedHeaders {
+		if len(name) >= len(h.name) && strings.EqualFold(name[:len(h.name)], h.name) && value != "" && !slices.Contains(h.harmless, strings.ToLower(value)) {
+			return notImplemented("this value of " + strings.ToLower(name))
+		}
+	}
+	return nil
+}
+
+func (g *Gateway) tooLarge(rc *fasthttp.RequestCtx) s3err.S3Error {
+	size, most := int64(rc.Request.Header.ContentLength()), int64(maxDocument)
+	if size == 0 || size < -1 {
+		return nil
+	}
+	if g.carriesObject(rc) {
+		most = maxPut
+		if decoded, err := strconv.ParseInt(string(rc.Request.Header.Peek("X-Amz-Decoded-Content-Length")), 10, 64); err == nil {
+			size = decoded
+		}
+	} else if size < 0 {
+		return s3err.GetAPIError(s3err.ErrMissingContentLength)
+	}
+	if size > most {
+		return s3err.GetEntityTooLargeErr(size, most)
+	}
+	return nil
+}
+
+// carriesObject reports whether the body of a request has the bytes of an object, which pass as a stream.
+func (g *Gateway) carriesObject(rc *fasthttp.RequestCtx) bool {
+	query := rc.QueryArgs()
+	path, _ := url.PathUnescape(string(rc.URI().PathOriginal()))
+	if bucket, _, found := strings.Cut(string(rc.Host()), "."+g.Domain); g.Domain == "" || !found || bucket == "" {
+		_, path, _ = strings.Cut(strings.TrimLeft(path, "/"), "/")
+	}
+	if strings.Trim(path, "/") == "" {
+		return rc.IsPost() && query.Len() == 0 && len(rc.Request.Header.MultipartFormBoundary()) > 0
+	}
+	return rc.IsPut() && !query.Has("tagging") && len(rc.Request.Header.Peek("X-Amz-Copy-Source")) == 0
+}
+
+// A listener makes connections that can linger.
+type listener struct{ net.Listener }
+
+func (l listener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if tcp, ok := c.(*net.TCPConn); ok {
+		return &conn{TCPConn: tcp}, err
+	}
+	return c, err
+}
+
+// A conn is a connection whose client may still be sending a body that was refused. A close would reset it then, and the client would report that
+// instead of the answer.
+type conn struct {
+	*net.TCPConn
+	lingers bool
+}
+
+// lingerTime is how long a refused body is read and dropped, while it keeps coming.
+const lingerTime = 30 * time.Second
+
+func linger(c net.Conn) {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn()
+	}
+	if c, ok := c.(*conn); ok {
+		c.lingers = true
+	}
+}
+
+func (c *conn) Close() error {
+	if c.lingers && c.CloseWrite() == nil {
+		for end := time.Now().Add(lingerTime); time.Now().Before(end) && c.SetReadDeadline(time.Now().Add(time.Second)) == nil; {
+			if _, err := io.CopyN(io.Discard, c.TCPConn, 32<<10); err != nil {
+				break
+			}
+		}
+	}
+	return c.TCPConn.Close()
+}

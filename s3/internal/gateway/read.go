@@ -1,0 +1,224 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	vgw "github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+
+	"rfs/s3/internal/objects"
+)
+
+// An excerpt is the bytes of an object that a request asks for.
+type excerpt struct {
+	off, n int64
+	ranged bool
+	parts  *int32 // of the object, if the request names one
+}
+
+// excerpt checks the conditions of a GET or HEAD, and returns which bytes it wants.
+func (r *request) excerpt(o *objects.Object, byteRange *string, part *int32) (x excerpt, err error) {
+	if err := r.conditions("").forRead(o); err != nil {
+		r.http.Response.Header.Set("ETag", *quoted(o.ETag))
+		r.http.Response.Header.Set("Last-Modified", o.Modified.UTC().Format(http.TimeFormat))
+		return x, err
+	}
+	if part == nil {
+		x.off, x.n, x.ranged, err = vgw.ParseObjectRange(o.Size, aws.ToString(byteRange))
+		return x, err
+	}
+	sizes := o.PartSizes()
+	if sizes == nil {
+		sizes = []int64{o.Size}
+	} else {
+		x.parts = new(int32(len(sizes)))
+	}
+	if int(*part) > len(sizes) {
+		return x, s3err.GetInvalidPartNumberRangeErr(int32(len(sizes)), *part)
+	}
+	for _, size := range sizes[:*part-1] {
+		x.off += size
+	}
+	x.n = sizes[*part-1]
+	x.ranged = x.n > 0
+	return x, nil
+}
+
+// headersOf returns the answer to a GET or HEAD, without its body.
+func headersOf(o *objects.Object, x excerpt, mode types.ChecksumMode) *s3.GetObjectOutput {
+	header := func(name string) *string { return vgw.GetPtrFromString(o.Meta.Header(name)) }
+	out := &s3.GetObjectOutput{
+		AcceptRanges: new("bytes"), ContentLength: &x.n, ETag: quoted(o.ETag), LastModified: new(o.Modified.UTC()), Metadata: o.Meta.User(), PartsCount: x.parts,
+		CacheControl: header("cache-control"), ContentDisposition: header("content-disposition"), ContentEncoding: header("content-encoding"),
+		ContentLanguage: header("content-language"), ContentType: new(cmp.Or(o.Meta.Header("content-type"), defaultType)), ExpiresString: header("expires"),
+	}
+	if header("tags") != nil {
+		out.TagCount = new(int32(len(o.Meta.Tags())))
+	}
+	if x.ranged {
+		out.ContentRange = new(fmt.Sprintf("bytes %d-%d/%d", x.off, x.off+x.n-1, o.Size))
+	}
+	if mode == types.ChecksumModeEnabled && x.n == o.Size {
+		out.ChecksumType = putChecksum(out, o.Checksum)
+	}
+	return out
+}
+
+func (*backend) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (out *s3.HeadObjectOutput, err error) {
+	err = inBucket(ctx, *in.Bucket, func(r *request) error {
+		o, err := r.bucket.Stat(r, strings.Clone(*in.Key))
+		if err != nil {
+			return err
+		}
+		x, err := r.excerpt(o, in.Range, in.PartNumber)
+		if err != nil {
+			return err
+		}
+		h := headersOf(o, x, in.ChecksumMode)
+		out = &s3.HeadObjectOutput{
+			AcceptRanges: h.AcceptRanges, ContentLength: h.ContentLength, ETag: h.ETag, LastModified: h.LastModified, Metadata: h.Metadata, PartsCount: h.PartsCount,
+			CacheControl: h.CacheControl, ContentDisposition: h.ContentDisposition, ContentEncoding: h.ContentEncoding, ContentLanguage: h.ContentLanguage,
+			ContentType: h.ContentType, ExpiresString: h.ExpiresString, TagCount: h.TagCount, ContentRange: h.ContentRange,
+		}
+		if h.ChecksumType != "" {
+			out.ChecksumType = putChecksum(out, o.Checksum)
+		}
+		return nil
+	})
+	return out, err
+}
+
+// GetObject reads the first bytes before it answers, so that most errors get an answer of their own. A later one ends the connection.
+func (*backend) GetObject(ctx context.Context, in *s3.GetObjectInput) (out *s3.GetObjectOutput, err error) {
+	err = inBucket(ctx, *in.Bucket, func(r *request) error {
+		if err := r.openSource(r.bucket, *in.Key); err != nil {
+			return err
+		}
+		x, err := r.excerpt(r.source.Object, in.Range, in.PartNumber)
+		if err != nil {
+			return err
+		}
+		body := &download{request: r, off: x.off, left: x.n}
+		if err := body.fill(); err != nil {
+			return err
+		}
+		out = headersOf(r.source.Object, x, in.ChecksumMode)
+		out.Body = io.NopCloser(body)
+		return nil
+	})
+	return out, err
+}
+
+// openSource opens the object that the request reads.
+func (r *request) openSource(b *objects.Bucket, key string) (err error) {
+	if _, err = r.memory(); err == nil {
+		r.source, err = b.Open(r, strings.Clone(key))
+	}
+	return err
+}
+
+// A download is the body of an answer.
+type download struct {
+	*request
+	off, left int64  // of the bytes that are still to be read
+	ready     []byte // read and not sent
+}
+
+func (d *download) fill() error {
+	d.ready = d.buffer[:min(bufferSize, d.left)]
+	off := d.off
+	d.off, d.left = d.off+int64(len(d.ready)), d.left-int64(len(d.ready))
+	return d.source.ReadAt(d.Context, d.ready, off, d.left == 0)
+}
+
+// next returns the next bytes, and gives the client its time for them.
+func (d *download) next() error {
+	if len(d.ready) > 0 {
+		return nil
+	} else if d.left == 0 {
+		return io.EOF
+	}
+	if err := d.fill(); err != nil {
+		d.ready, d.status = nil, "Aborted"
+		d.g.Log.Warn("a download has ended early", "key", d.source.Key, "err", err)
+		return fmt.Errorf("%v", err) //nolint:errorlint // no cause may pass for the end of the body
+	}
+	return d.http.Conn().SetWriteDeadline(time.Now().Add(d.g.Stall))
+}
+
+func (d *download) Read(p []byte) (int, error) {
+	if err := d.next(); err != nil {
+		return 0, err
+	}
+	n := copy(p, d.ready)
+	d.ready, d.bytes = d.ready[n:], d.bytes+int64(n)
+	return n, nil
+}
+
+// WriteTo saves the copy of Read.
+func (d *download) WriteTo(w io.Writer) (int64, error) {
+	for {
+		err := d.next()
+		if err == nil {
+			var n int
+			n, err = w.Write(d.ready)
+			d.ready, d.bytes = nil, d.bytes+int64(n)
+		} else if errors.Is(err, io.EOF) {
+			return d.bytes, nil
+		}
+		if err != nil {
+			return d.bytes, err
+		}
+	}
+}
+
+func (*backend) GetObjectAttributes(ctx context.Context, in *s3.GetObjectAttributesInput) (out s3response.GetObjectAttributesResponse, err error) {
+	err = inBucket(ctx, *in.Bucket, func(r *request) error {
+		o, err := r.bucket.Stat(r, strings.Clone(*in.Key))
+		if err != nil {
+			return err
+		}
+		out = s3response.GetObjectAttributesResponse{ETag: &o.ETag, ObjectSize: &o.Size, StorageClass: types.StorageClassStandard, LastModified: new(o.Modified.UTC())}
+		if sum := new(types.Checksum); o.Checksum.Value != "" {
+			out.Checksum, sum.ChecksumType = sum, putChecksum(sum, o.Checksum)
+		}
+		if sizes := o.PartSizes(); sizes != nil {
+			after, _ := strconv.Atoi(aws.ToString(in.PartNumberMarker))
+			out.ObjectParts = partsPage(sizes, min(max(after, 0), len(sizes)), int(aws.ToInt32(in.MaxParts)))
+		}
+		return nil
+	})
+	return out, err
+}
+
+func partsPage(sizes []int64, after, most int) *s3response.ObjectParts {
+	end := min(after+most, len(sizes))
+	page := &s3response.ObjectParts{PartNumberMarker: after, NextPartNumberMarker: end, MaxParts: most, IsTruncated: end < len(sizes)}
+	for i := after; i < end; i++ {
+		page.Parts = append(page.Parts, types.ObjectPart{PartNumber: new(int32(i + 1)), Size: &sizes[i]})
+	}
+	return page
+}
+
+func (*backend) GetObjectTagging(ctx context.Context, bucket, key, _ string) (tags map[string]string, err error) {
+	err = inBucket(ctx, bucket, func(r *request) error {
+		o, err := r.bucket.Stat(r, strings.Clone(key))
+		if err == nil {
+			tags = o.Meta.Tags()
+		}
+		return err
+	})
+	return tags, err
+}

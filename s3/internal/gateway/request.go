@@ -1,0 +1,213 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gofiber/fiber/v3"
+	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/auth"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+
+	"rfs"
+	"rfs/client"
+	"rfs/internal/metrics"
+	"rfs/internal/permit"
+	"rfs/s3/internal/objects"
+)
+
+// A request is what the gateway has for one request, until its answer is sent.
+type request struct {
+	// Context never ends. Each call of the cluster ends by the client's timeout.
+	context.Context
+	g     *Gateway
+	http  *fasthttp.RequestCtx
+	start time.Time
+
+	user   *objects.User
+	bucket *objects.Bucket // of the URL
+	buffer *[bufferSize]byte
+	source *objects.Reader
+
+	action, status string
+	bytes          int64 // of objects, that it has moved
+	drained        bool  // its body was read to the end
+}
+
+type requestKey struct{}
+
+func (g *Gateway) begin(rc *fasthttp.RequestCtx) *request {
+	r := &request{Context: context.Background(), g: g, http: rc, start: time.Now(), action: "Other", status: metrics.OK}
+	rc.SetUserValue(requestKey{}, r)
+	return r
+}
+
+func requestOf(ctx context.Context) *request { return ctx.Value(requestKey{}).(*request) }
+
+// Close is called by fasthttp when the answer is sent, or the connection has ended.
+func (r *request) Close() error {
+	if r.source != nil {
+		r.source.Close()
+	}
+	if r.buffer != nil {
+		r.g.buffers.put(r.buffer)
+	}
+	metrics.Observe("s3", r.action, "", r.status, r.start, int(r.bytes))
+	if r.user != nil {
+		r.g.usage.add(r)
+	}
+	return nil
+}
+
+// outcomes hears from versitygw what a request was, and how it ended.
+type outcomes struct{}
+
+func (outcomes) Close() {}
+
+func (outcomes) Send(c fiber.Ctx, err error, action string, _ int64, _ int) {
+	r, ok := c.RequestCtx().UserValue(requestKey{}).(*request)
+	if !ok {
+		return
+	}
+	if name, ok := strings.CutPrefix(action, "s3_"); ok {
+		r.action = name
+	}
+	if no, ok := errors.AsType[s3err.S3Error](err); ok {
+		r.status = no.BaseError().Code
+	} else if err != nil {
+		r.status = "InternalError"
+	}
+	if r.g.Log.Enabled(r, slog.LevelDebug) {
+		account, _ := utils.ContextKeyAccount.Get(c).(auth.Account)
+		r.g.Log.Debug("request", "action", r.action, "path", c.Path(), "key", account.Access, "from", c.IP(), "status", r.status, "took", time.Since(r.start))
+	}
+}
+
+// identify finds the user whose signature versitygw has checked.
+func (r *request) identify() error {
+	account, ok := r.http.UserValue(string(utils.ContextKeyAccount)).(auth.Account)
+	if r.user != nil {
+		return nil
+	} else if !ok {
+		return rfs.ErrAccess
+	}
+	k, err := r.g.keys.Find(r, account.Access)
+	if err != nil {
+		return err
+	} else if k == nil {
+		return s3err.GetInvalidAccessKeyIdErr(account.Access)
+	}
+	r.user = &objects.User{Caller: permit.Caller{UID: k.UID, GID: k.GID, Groups: k.Groups}, Umask: k.Umask, Space: k.Space}
+	if k.UID == 0 {
+		r.user.Caps = ^uint64(0)
+	}
+	return nil
+}
+
+// open finds the user, and the bucket of the URL.
+func (r *request) open(bucket string) (err error) {
+	if err = r.identify(); err == nil && r.bucket == nil {
+		r.bucket, err = r.g.store.Bucket(r, r.user, strings.Clone(bucket))
+	}
+	return err
+}
+
+// inBucket calls do with a request whose bucket is open, and explains the error.
+func inBucket(ctx context.Context, bucket string, do func(*request) error) error {
+	r := requestOf(ctx)
+	err := r.open(bucket)
+	if err == nil {
+		err = do(r)
+	}
+	return r.g.explain(err)
+}
+
+// bufferSize is the memory of a transfer, whatever the object's size. An object of one cell fits with room to spare.
+const bufferSize = 256 << 10
+
+// buffers bounds the transfers under way.
+type buffers struct {
+	used chan struct{}
+	free sync.Pool
+}
+
+func newBuffers(most int) *buffers {
+	return &buffers{used: make(chan struct{}, most), free: sync.Pool{New: func() any { return new([bufferSize]byte) }}}
+}
+
+func (b *buffers) put(p *[bufferSize]byte) {
+	b.free.Put(p)
+	<-b.used
+}
+
+// memory returns the buffer of the request, or SlowDown if too many transfers are under way.
+func (r *request) memory() ([]byte, error) {
+	if r.buffer == nil {
+		select {
+		case r.g.buffers.used <- struct{}{}:
+			r.buffer = r.g.buffers.free.Get().(*[bufferSize]byte)
+		default:
+			return nil, s3err.GetAPIError(s3err.ErrSlowDown)
+		}
+	}
+	return r.buffer[:], nil
+}
+
+var (
+	errUnavailable = s3err.APIError{Code: "ServiceUnavailable", HTTPStatusCode: http.StatusServiceUnavailable,
+		Description: "The rfs cluster has not answered in time, or the file keeps changing. Try again; `rfs status` shows the state of the cluster."}
+	errTimeout = s3err.APIError{Code: "RequestTimeout", HTTPStatusCode: http.StatusBadRequest,
+		Description: "The body of the request has come too slowly. Send it again."}
+	errQuota = s3err.APIError{Code: "QuotaExceeded", HTTPStatusCode: http.StatusForbidden,
+		Description: "A quota of the directory, the user or the group is full. Delete objects, abort unfinished uploads, or ask for more (rfs quota)."}
+)
+
+// explanations has the answer for each error of the cluster.
+var explanations = []struct {
+	answer s3err.S3Error
+	errs   []error
+}{
+	{s3err.GetAPIError(s3err.ErrAccessDenied), []error{rfs.ErrAccess, rfs.ErrPermission, rfs.ErrReadOnly}},
+	{errQuota, []error{rfs.ErrQuota}},
+	{s3err.GetAPIError(s3err.ErrNoSpaceLeftOnDevice), []error{rfs.ErrNoSpace, rfs.ErrTooManyLinks}},
+	{errUnavailable, []error{rfs.ErrUnavailable, rfs.ErrSessionLost, rfs.ErrStale, rfs.ErrCrossDevice, client.ErrClosed, context.DeadlineExceeded}},
+}
+
+// explain returns an error as S3's clients understand it.
+func (g *Gateway) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	if no, ok := errors.AsType[s3err.S3Error](err); ok {
+		return no
+	}
+	for _, x := range explanations {
+		for _, cause := range x.errs {
+			if errors.Is(err, cause) {
+				if x.answer.StatusCode() >= http.StatusInternalServerError {
+					g.Log.Warn("a request has failed", "err", err)
+				}
+				return x.answer
+			}
+		}
+	}
+	g.Log.Error("a request has failed", "err", err)
+	return s3err.GetAPIError(s3err.ErrInternalError)
+}
+
+// blame returns the answer for an error of reading a request's body.
+func blame(err error) error {
+	if no, ok := errors.AsType[s3err.S3Error](err); ok {
+		return no
+	} else if x, ok := errors.AsType[net.Error](err); ok && x.Timeout() {
+		return errTimeout
+	}
+	return s3err.GetAPIError(s3err.ErrIncompleteBody)
+}

@@ -1,0 +1,103 @@
+package objects
+
+import (
+	"crypto/md5"
+	"encoding/hex"
+	"errors"
+	"hash"
+	"io"
+	"strings"
+
+	"github.com/versity/versitygw/s3api/middlewares"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+)
+
+// A Body is the bytes of a new object. Its Reader may report a wrong signature or checksum instead of io.EOF.
+type Body struct {
+	Reader io.Reader
+	Size   int64
+	// MD5, if set, is the sum that Reader checks, in hexadecimal.
+	MD5 string
+	// Checksum says which one to compute. Its value, if any, has to match.
+	Checksum Checksum
+	// Buffer is the memory through which the bytes pass.
+	Buffer []byte
+	// Await is called before the next Buffer is read; nil: nothing.
+	Await func()
+	// Blame, unless it is nil, turns an error of Reader into the one that is returned.
+	Blame func(error) error
+}
+
+// An intake reads a Body, and computes its digest.
+type intake struct {
+	Body
+	left     int64
+	md5      hash.Hash // nil: Body.MD5 is known
+	checksum func() string
+}
+
+func newIntake(b Body) (*intake, error) {
+	in := &intake{Body: b, left: b.Size, checksum: func() string { return "" }}
+	if b.MD5 == "" {
+		in.md5 = md5.New()
+	}
+	if r, ok := b.Reader.(middlewares.ChecksumReader); ok && r.Algorithm() != "" && strings.EqualFold(r.Algorithm(), b.Checksum.Algorithm) {
+		in.checksum = r.Checksum // it follows the bytes, and the reader checks it
+	} else if b.Checksum.Algorithm != "" {
+		r, err := utils.NewHashReader(b.Reader, b.Checksum.Value, hashType(b.Checksum.Algorithm))
+		if err != nil {
+			return nil, s3err.GetAPIError(s3err.ErrInvalidChecksumAlgorithm)
+		}
+		in.Reader, in.checksum = r, r.Sum
+	}
+	return in, nil
+}
+
+func hashType(algorithm string) utils.HashType { return utils.HashType(strings.ToLower(algorithm)) }
+
+// next returns the next bytes, and whether they are the last. Then all checks have passed.
+func (in *intake) next() (p []byte, last bool, err error) {
+	if in.Await != nil {
+		in.Await()
+	}
+	n := 0
+	for n < len(in.Buffer) && err == nil {
+		var more int
+		more, err = in.Reader.Read(in.Buffer[n:])
+		n += more
+	}
+	last = errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	switch in.left -= int64(n); {
+	case err != nil && !last && in.Blame != nil:
+		return nil, false, in.Blame(err)
+	case err != nil && !last:
+		return nil, false, err
+	case in.left < 0 || last && (in.left > 0 || in.Checksum.Algorithm != "" && in.checksum() == ""):
+		return nil, false, s3err.GetAPIError(s3err.ErrIncompleteBody)
+	case in.md5 != nil:
+		in.md5.Write(in.Buffer[:n])
+	}
+	return in.Buffer[:n], last, nil
+}
+
+// digest returns the digest after the last bytes.
+func (in *intake) digest() Digest {
+	d := Digest{ETag: in.MD5, Checksum: Checksum{in.Checksum.Algorithm, in.checksum()}}
+	if in.md5 != nil {
+		d.ETag = hex.EncodeToString(in.md5.Sum(nil))
+	}
+	return d
+}
+
+// digestOf reads a body only for its digest.
+func digestOf(b Body) (Digest, error) {
+	in, err := newIntake(b)
+	for last := false; !last && err == nil; {
+		_, last, err = in.next()
+	}
+	if err != nil {
+		return Digest{}, err
+	}
+	return in.digest(), nil
+}

@@ -1,0 +1,171 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/versity/versitygw/s3err"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+// A BucketInfo is a line of the list of buckets.
+type BucketInfo struct {
+	Name    string
+	Created time.Time
+}
+
+// Buckets returns the buckets that a user may list, by their names. Of the spaces of jobs it has only the user's own.
+func (s *Store) Buckets(ctx context.Context, u *User) (all []BucketInfo, err error) {
+	jobs, err := s.Meta.Jobs(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, j := range jobs {
+		if j.State == attr.JobActive && (j.Inode == u.Space || u.Space == 0 && j.UID == u.UID) {
+			all = append(all, BucketInfo{JobPrefix + j.Name, j.Created})
+		}
+	}
+	if u.Space == 0 {
+		root, err := s.root(ctx, u, permit.Read, permit.Search)
+		if err == nil {
+			err = s.each(ctx, root.top.Inode, true, func(e *attr.DirEntry) bool {
+				if e.Attr.IsDir() && isBucketName(e.Name) && !strings.HasPrefix(e.Name, JobPrefix) && root.may(ctx, e.Attr, permit.Read, permit.Search) == nil {
+					all = append(all, BucketInfo{e.Name, time.Unix(0, e.Attr.Btime)})
+				}
+				return true
+			})
+		}
+		if err != nil && !errors.Is(err, rfs.ErrAccess) {
+			return nil, err
+		}
+	}
+	slices.SortFunc(all, func(a, b BucketInfo) int { return cmp.Compare(a.Name, b.Name) })
+	return all, nil
+}
+
+// root returns the directory of the buckets, if the user has some permissions there.
+func (s *Store) root(ctx context.Context, u *User, each ...uint32) (b *Bucket, err error) {
+	b = &Bucket{s: s, u: u}
+	if b.top, err = s.directory(ctx, u, s.Root); err != nil {
+		return nil, err
+	}
+	return b, b.may(ctx, &b.top, each...)
+}
+
+// newBucketName is S3's rule. Directories with other names are buckets, too.
+var newBucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
+
+var errJobBucket = s3err.APIError{Code: "AccessDenied", HTTPStatusCode: http.StatusForbidden,
+	Description: `Buckets whose names begin with "` + JobPrefix + `" are the spaces of jobs. "rfs job create" and "rfs job end" make and remove them.`}
+
+// CreateBucket makes a bucket that only its owner can use.
+func (s *Store) CreateBucket(ctx context.Context, u *User, name string) (*Bucket, error) {
+	if b, err := s.Bucket(ctx, u, name); err == nil {
+		return nil, b.exists()
+	}
+	_, err := netip.ParseAddr(name)
+	switch {
+	case err == nil || !newBucketName.MatchString(name) || strings.Contains(name, "..") || strings.Contains(name, ".-") || strings.Contains(name, "-."):
+		return nil, s3err.GetBucketErr(s3err.ErrInvalidBucketName, name)
+	case strings.HasPrefix(name, JobPrefix):
+		return nil, errJobBucket
+	case u.Space != 0:
+		return nil, rfs.ErrAccess
+	}
+	root, err := s.root(ctx, u, permit.Write|permit.Search)
+	if err != nil {
+		return nil, err
+	}
+	b := &Bucket{s: s, u: u, name: name}
+	if b.top, err = root.mkdir(ctx, &root.top, name); errors.Is(err, rfs.ErrExist) {
+		if b, err = s.Bucket(ctx, u, name); err != nil { // a file has the name
+			return nil, s3err.GetBucketErr(s3err.ErrBucketAlreadyExists, name)
+		}
+		return nil, b.exists()
+	}
+	return b, err
+}
+
+// exists returns the answer to a request to create the bucket. Clients send one before they upload, and go on if the bucket is theirs. So that is the
+// answer for all users who may enter it.
+func (b *Bucket) exists() error {
+	if b.may(context.Background(), &b.top, permit.Search) == nil {
+		return s3err.GetBucketErr(s3err.ErrBucketAlreadyOwnedByYou, b.name)
+	}
+	return s3err.GetBucketErr(s3err.ErrBucketAlreadyExists, b.name)
+}
+
+// mkdir makes a durable directory that only the user can enter.
+func (b *Bucket) mkdir(ctx context.Context, in *attr.Attr, name string) (attr.Attr, error) {
+	a, err := b.s.FS.Mknod(ctx, in.Inode, name, attr.MknodSpec{Mode: attr.TypeDir | 0o700, UID: b.u.UID, GID: b.u.GID})
+	if err != nil {
+		return a, err
+	}
+	return a, b.s.FS.SyncDir(ctx, in.Inode)
+}
+
+// MayEnter returns rfs.ErrAccess unless the user may look names up in the bucket.
+func (b *Bucket) MayEnter(ctx context.Context) error { return b.may(ctx, &b.top, permit.Search) }
+
+// Remove removes a bucket with its unfinished uploads. It may have directories without files: jobs leave those behind when their files are deleted.
+func (b *Bucket) Remove(ctx context.Context) error {
+	if b.Job != "" {
+		return errJobBucket
+	}
+	root, err := b.s.root(ctx, b.u)
+	if err != nil {
+		return err
+	}
+	err = b.removeBare(ctx, &root.top, b.name, &b.top, false)
+	if err == nil {
+		err = b.s.endUploads(ctx, b.uploadKey(""), func(*Upload) bool { return true })
+	}
+	if err == nil {
+		err = b.removeBare(ctx, &root.top, b.name, &b.top, true)
+	}
+	switch {
+	case errors.Is(err, rfs.ErrNotEmpty):
+		return s3err.GetBucketErr(s3err.ErrBucketNotEmpty, b.name)
+	case isMissing(err):
+		return b.gone()
+	case err != nil:
+		return err
+	}
+	return b.s.FS.SyncDir(ctx, root.top.Inode)
+}
+
+// removeBare removes a tree that has only directories, none of which was put as an object. Without really it only checks that it could.
+func (b *Bucket) removeBare(ctx context.Context, parent *attr.Attr, name string, dir *attr.Attr, really bool) error {
+	failed := b.mayRemove(ctx, parent, dir)
+	err := b.s.each(ctx, dir.Inode, true, func(e *attr.DirEntry) bool {
+		switch {
+		case failed != nil || strings.HasPrefix(e.Name, uploadPrefix):
+		case !e.Attr.IsDir() || b.may(ctx, dir, permit.Read) != nil:
+			failed = rfs.ErrNotEmpty
+		default:
+			var x attr.Xattrs
+			if x, failed = b.s.xattrs(ctx, e.Attr); x[etagName] != nil {
+				failed = rfs.ErrNotEmpty
+			} else if failed == nil {
+				failed = b.removeBare(ctx, dir, e.Name, e.Attr, really)
+			}
+		}
+		return failed == nil
+	})
+	if err = cmp.Or(failed, err); err != nil || !really {
+		return err
+	}
+	_, err = b.s.FS.Rmdir(session.WithChecked(ctx, session.Checked{Inode: dir.Inode}), parent.Inode, name)
+	return err
+}

@@ -1,0 +1,234 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sort"
+	"strings"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+)
+
+// A Query asks for a page of a listing.
+type Query struct {
+	Prefix, Delimiter string
+	// After is the last key or common prefix of the page before.
+	After string
+	Most  int
+	// Listing is a number that all pages of one listing share. Such pages may lack names of a large directory that are newer than the listing.
+	Listing uint64
+}
+
+// A Page has objects and common prefixes, each in the order of their bytes.
+type Page struct {
+	Objects  []*Object
+	Prefixes []string
+	// Next is Query.After for the next page, or "" if there is none.
+	Next string
+}
+
+// fewNames is how many entries a directory may have so that each page reads all of them.
+const fewNames = 1024
+
+// List returns a page. It leaves out what is in directories that the user may not list, but for that of the prefix: that is an error.
+func (b *Bucket) List(ctx context.Context, q Query) (p Page, err error) {
+	base := q.Prefix[:strings.LastIndexByte(q.Prefix, '/')+1]
+	if base != "" && checkKey(base) != nil {
+		return p, nil
+	}
+	err = b.again(ctx, func() error {
+		w, err := b.walk(ctx, base)
+		if errors.Is(err, rfs.ErrNotDir) || err == nil && w.rest != "" {
+			return nil
+		}
+		if err == nil {
+			err = b.may(ctx, w.dir(), permit.Read, permit.Search)
+		}
+		if err != nil || q.Most == 0 {
+			return err
+		}
+		l := &lister{Bucket: b, Query: q, bound: q.bound()}
+		if err = l.walk(ctx, w.dir(), base); errors.Is(err, errPageFull) {
+			err = nil
+		}
+		p = l.page
+		return err
+	})
+	return p, err
+}
+
+// A bound is how far a listing has come.
+type bound struct {
+	key   string
+	group bool // all keys with that prefix are passed, too
+}
+
+func (q *Query) bound() bound {
+	if prefix := q.commonPrefix(q.After); prefix != "" {
+		return bound{prefix, true}
+	}
+	return bound{key: q.After}
+}
+
+// commonPrefix returns the prefix that stands for a key, or "" if the key is listed itself.
+func (q *Query) commonPrefix(key string) string {
+	rest, ok := strings.CutPrefix(key, q.Prefix)
+	if i := strings.Index(rest, q.Delimiter); ok && i >= 0 && q.Delimiter != "" {
+		return key[:len(q.Prefix)+i+len(q.Delimiter)]
+	}
+	return ""
+}
+
+// passed reports whether a key is at or before the bound. That of a directory ends with a slash, and is passed when all keys below it are.
+func (b bound) passed(key string) bool {
+	if b.group && strings.HasPrefix(key, b.key) {
+		return true
+	}
+	return key <= b.key && !(strings.HasSuffix(key, "/") && strings.HasPrefix(b.key, key))
+}
+
+// A lister makes one page. It goes depth first, and sorts each directory as if the names of its directories ended with a slash: that is the order of the keys.
+type lister struct {
+	*Bucket
+	Query
+	bound
+	page Page
+	last string // on the page
+}
+
+var errPageFull = errors.New("the page is full")
+
+func (l *lister) room() int { return l.Most - len(l.page.Objects) - len(l.page.Prefixes) }
+
+// add puts an object on the page or, if that is nil, a common prefix.
+func (l *lister) add(key string, o *Object) error {
+	switch {
+	case l.room() == 0:
+		l.page.Next = l.last
+		return errPageFull
+	case o == nil:
+		l.page.Prefixes = append(l.page.Prefixes, key)
+	default:
+		l.page.Objects = append(l.page.Objects, o)
+	}
+	l.last, l.bound = key, bound{key, o == nil}
+	return nil
+}
+
+// walk lists a directory whose key is base.
+func (l *lister) walk(ctx context.Context, dir *attr.Attr, base string) error {
+	if base > l.key && strings.HasPrefix(base, l.Prefix) {
+		if err := l.visit(ctx, base, &attr.DirEntry{Attr: dir}); err != nil {
+			return err
+		}
+	}
+	if dir.Size > fewNames {
+		return l.walkLarge(ctx, dir, base)
+	}
+	var all []attr.DirEntry
+	err := l.s.each(ctx, dir.Inode, true, func(e *attr.DirEntry) bool {
+		if key := base + sortName(e); strings.HasPrefix(key, l.Prefix) && !l.passed(key) {
+			all = append(all, *e)
+			all[len(all)-1].Name = key
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(all, func(a, b attr.DirEntry) int { return cmp.Compare(a.Name, b.Name) })
+	for i := range all {
+		if err := l.step(ctx, all[i].Name, len(base), &all[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sortName returns the name of an entry as keys have it.
+func sortName(e *attr.DirEntry) string {
+	if e.Type == attr.TypeDir {
+		return e.Name + "/"
+	}
+	return e.Name
+}
+
+// walkLarge is walk for a directory whose sorted names are kept from page to page. It asks for the attributes of as many as the page has room for.
+func (l *lister) walkLarge(ctx context.Context, dir *attr.Attr, base string) error {
+	names, err := l.s.sortedNames(ctx, dir.Inode, l.Listing)
+	if err != nil {
+		return err
+	}
+	for {
+		names = names[sort.Search(len(names), func(i int) bool { return base+names[i] >= l.Prefix && !l.passed(base+names[i]) }):]
+		var some []string
+		for ; len(names) > 0 && len(some) <= max(l.room(), 16) && strings.HasPrefix(base+names[0], l.Prefix); names = names[1:] {
+			some = append(some, strings.TrimSuffix(names[0], "/"))
+		}
+		if len(some) == 0 {
+			return nil
+		}
+		entries, err := l.s.FS.Entries(ctx, dir.Inode, some)
+		if err != nil {
+			return err
+		}
+		if err := l.steps(ctx, base, entries, names); err != nil {
+			return err
+		}
+	}
+}
+
+// steps lists some entries of a large directory, which come before the names in rest. A name whose type has changed since it was sorted may belong
+// elsewhere now. It is newer than the listing, and is left out then.
+func (l *lister) steps(ctx context.Context, base string, entries []attr.DirEntry, rest []string) error {
+	for i := range entries {
+		entries[i].Name = sortName(&entries[i])
+	}
+	slices.SortFunc(entries, func(a, b attr.DirEntry) int { return cmp.Compare(a.Name, b.Name) })
+	for i := range entries {
+		if e := &entries[i]; (len(rest) == 0 || e.Name < rest[0]) && strings.HasPrefix(base+e.Name, l.Prefix) {
+			if err := l.step(ctx, base+e.Name, len(base), e); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// step lists an entry, whose name begins at an offset of its key. One that is removed meanwhile is left out.
+func (l *lister) step(ctx context.Context, key string, name int, e *attr.DirEntry) (err error) {
+	prefix := l.commonPrefix(key)
+	switch {
+	case l.passed(key) || strings.HasPrefix(key[name:], uploadPrefix):
+	case prefix != "" && e.Attr.IsDir():
+		var left bool
+		if left, err = l.s.isLeftOver(ctx, e.Attr); !left && err == nil {
+			err = l.add(prefix, nil)
+		}
+	case prefix != "" && e.Attr.IsRegular():
+		err = l.add(prefix, nil)
+	case !e.Attr.IsDir():
+		err = l.visit(ctx, key, e)
+	default:
+		if err = l.may(ctx, e.Attr, permit.Read, permit.Search); err == nil {
+			err = l.walk(ctx, e.Attr, key)
+		}
+	}
+	if errors.Is(err, rfs.ErrStale) || errors.Is(err, rfs.ErrAccess) {
+		return nil
+	}
+	return err
+}
+
+// visit adds an entry to the page if it is an object.
+func (l *lister) visit(ctx context.Context, key string, e *attr.DirEntry) error {
+	o, err := l.describe(ctx, key, e)
+	if o == nil {
+		return err
+	}
+	return l.add(key, o)
+}

@@ -1,0 +1,256 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/versity/versitygw/s3err"
+
+	"rfs"
+	"rfs/client"
+	"rfs/client/resume"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// A Target is an object that is to be written.
+type Target struct {
+	Key  string
+	Meta Meta
+	// If, unless it is nil, gets the object that has the key, or nil. The write takes effect only while the key has what If has accepted.
+	If func(*Object) error
+}
+
+// Put stores an object. It is durable when Put returns, and nobody has seen a part of it.
+//
+//	up to a cell   read the body -> PublishBytes
+//	longer         make a file without a name -> read and write the body -> sync -> Publish
+func (b *Bucket) Put(ctx context.Context, t Target, body Body) (*Object, error) {
+	if err := checkNewKey(t.Key, body.Size); err != nil {
+		return nil, err
+	}
+	in, err := newIntake(body)
+	if err != nil {
+		return nil, err
+	}
+	p, last, err := in.next()
+	switch {
+	case err != nil:
+		return nil, err
+	case strings.HasSuffix(t.Key, "/"):
+		return b.putDirectory(ctx, t, in.digest())
+	case last:
+		o, err := b.publish(ctx, t, in.digest(), func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error) {
+			return b.s.FS.PublishBytes(ctx, dir, p, f)
+		})
+		if !errors.Is(err, rfs.ErrUnsupported) {
+			return o, err
+		}
+	}
+	return b.write(ctx, t, 0, func(f *resume.File) (_ Digest, err error) {
+		for off := int64(0); err == nil; p, last, err = in.next() {
+			if _, err := f.WriteAt(ctx, p, off); err != nil || last {
+				return in.digest(), err
+			}
+			off += int64(len(p))
+		}
+		return Digest{}, err
+	})
+}
+
+func checkNewKey(key string, size int64) error {
+	switch {
+	case len(key) > maxKey:
+		return s3err.GetKeyTooLongErr(int64(len(key)), maxKey)
+	case size > 0 && strings.HasSuffix(key, "/"):
+		return s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
+	}
+	return checkKey(key)
+}
+
+// write has fill write a file without a name, and publishes that. The file goes with its close, or with the session, unless it has got a name.
+func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fill func(*resume.File) (Digest, error)) (o *Object, err error) {
+	var f *resume.File
+	err = b.again(ctx, func() error {
+		w, _, err := b.aim(ctx, t, true)
+		if err == nil { // the directories that are missing will pass on what this one passes on
+			f, _, err = b.s.FS.Create(ctx, w.dir().Inode, "", attr.CreateSpec{Mode: 0o666, Umask: b.u.Umask, UID: b.u.UID, GID: b.u.GID}, client.OpenWrite|flags)
+		}
+		if errors.Is(err, rfs.ErrNotFound) {
+			return rfs.ErrStale
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	d, err := fill(f)
+	if err == nil {
+		err = f.Sync(ctx)
+	}
+	if err != nil {
+		go b.discard(f)
+		return nil, err
+	}
+	o, err = b.publish(ctx, t, d, func(dir *attr.Attr, as *metapb.Published) (attr.Attr, error) {
+		as.Inode = uint64(f.Inode())
+		return b.s.FS.Publish(ctx, dir, as)
+	})
+	if err != nil {
+		go b.discard(f)
+		return nil, err
+	}
+	// If the gateway died with the file open, the service would give its bytes a new version, and the object would lose its ETag.
+	return o, cmp.Or(f.Close(ctx), b.s.FS.SyncDir(ctx, f.Inode()))
+}
+
+// discard closes a file that got no name. Its client has had an answer, and does not wait for a cluster that is away.
+func (b *Bucket) discard(f *resume.File) { _ = f.Close(context.Background()) }
+
+// aim finds where an object goes, and checks that the user may put it there. With look it also looks the name up, which the service otherwise does.
+func (b *Bucket) aim(ctx context.Context, t Target, look bool) (way, *metapb.Published, error) {
+	w, err := b.walk(ctx, t.Key)
+	if errors.Is(err, rfs.ErrNotDir) {
+		return w, nil, errParentIsFile
+	} else if err != nil {
+		return w, nil, err
+	}
+	f := &metapb.Published{Path: []byte(w.rest), Caller: b.u.ToPB(), Umask: b.u.Umask}
+	if !w.arrives() {
+		f.DirXattrs = []*metapb.Xattr{{Name: []byte(impliedName), Value: []byte("1")}}
+	}
+	if w.rest == "" {
+		return w, f, rfs.ErrExist
+	}
+	if err := b.may(ctx, w.dir(), permit.Write|permit.Search); err != nil || !look && t.If == nil {
+		return w, f, err
+	}
+	a, o, err := b.find(ctx, &w)
+	switch {
+	case err != nil:
+	case a == nil && t.If != nil:
+		f.Replaces, err = new(uint64(0)), t.If(nil)
+	case a == nil:
+	case a.IsDir():
+		err = errIsDirectory
+	case !b.u.PassesSticky(w.dir(), a):
+		err = rfs.ErrAccess
+	case t.If != nil || a.IsLinked():
+		o = cmp.Or(o, objectOf(t.Key, a, nil))
+		if f.Replaces, f.Content = new(uint64(a.Inode)), o.attr.Content; t.If != nil {
+			err = t.If(o)
+		}
+	}
+	return w, f, err
+}
+
+// publish has send give an object its name, again while other clients change the way there.
+func (b *Bucket) publish(ctx context.Context, t Target, d Digest, send func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error)) (o *Object, err error) {
+	look := false
+	err = b.again(ctx, func() error {
+		w, f, err := b.aim(ctx, t, look)
+		if look = true; err != nil {
+			return err
+		}
+		f.Xattrs = t.Meta.with(&d)
+		a, err := send(w.dir(), f)
+		switch {
+		case err == nil:
+			if o = objectOf(t.Key, &a, nil); d.HasMD5() {
+				o.ETag = d.ETag
+			}
+			o.Checksum = d.Checksum
+		case errors.Is(err, rfs.ErrExist):
+			return rfs.ErrStale
+		case errors.Is(err, rfs.ErrIsDir):
+			return errIsDirectory
+		case errors.Is(err, rfs.ErrNotDir):
+			return errParentIsFile
+		}
+		return err
+	})
+	return o, err
+}
+
+// putDirectory makes a directory that is an object itself, or makes one of a directory that exists.
+func (b *Bucket) putDirectory(ctx context.Context, t Target, d Digest) (*Object, error) {
+	o, err := b.publish(ctx, t, d, func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error) { return b.s.FS.Publish(ctx, dir, f) })
+	if !errors.Is(err, rfs.ErrExist) {
+		return o, err
+	}
+	err = b.again(ctx, func() error {
+		w, err := b.walk(ctx, t.Key)
+		if err != nil || w.rest != "" {
+			return cmp.Or(err, rfs.ErrUnavailable) // it has just been removed, and the client tries again
+		}
+		if _, o, err = b.find(ctx, &w); err == nil && t.If != nil {
+			err = t.If(o)
+		}
+		if err != nil {
+			return err
+		}
+		return b.replaceMeta(ctx, w.dir(), t.Meta, d.encode())
+	})
+	return &Object{Key: t.Key, Modified: time.Now(), Digest: d}, err
+}
+
+// replaceMeta gives a directory other metadata. It is an object itself if it has an ETag.
+func (b *Bucket) replaceMeta(ctx context.Context, dir *attr.Attr, m Meta, etag []byte) error {
+	old, err := b.s.xattrs(ctx, dir)
+	if err != nil {
+		return err
+	}
+	changes := attr.Xattrs{etagName: etag}
+	for name := range Meta(old).Copy() {
+		changes[name] = nil
+	}
+	for name, value := range m {
+		changes[name] = value
+	}
+	return b.setXattrs(ctx, dir, changes)
+}
+
+// Copy stores n bytes from an offset of another object. It shares them with that one unless they fit the buffer. A checksum by another algorithm than
+// the source has takes a read of all bytes.
+func (b *Bucket) Copy(ctx context.Context, t Target, src *Reader, off, n int64, algorithm string, buffer []byte) (*Object, error) {
+	var d Digest
+	if n == src.Size {
+		d = Digest{ETag: src.ETag, Checksum: src.Checksum}
+	}
+	body := Body{Reader: src.section(ctx, off, n), Size: n, Checksum: Checksum{Algorithm: cmp.Or(algorithm, d.Checksum.Algorithm)}, Buffer: buffer}
+	if n < int64(len(buffer)) || strings.HasSuffix(t.Key, "/") {
+		return b.Put(ctx, t, body)
+	}
+	if err := checkNewKey(t.Key, n); err != nil {
+		return nil, err
+	}
+	return b.write(ctx, t, 0, func(f *resume.File) (_ Digest, err error) {
+		if algorithm != "" && (algorithm != d.Checksum.Algorithm || strings.Contains(d.Checksum.Value, "-")) {
+			if d, err = digestOf(body); err != nil {
+				return d, err
+			}
+		}
+		return d, src.share(ctx, off, f, 0, n)
+	})
+}
+
+// share has a file share n bytes of the object. It copies those that cannot be shared, as between pools.
+func (r *Reader) share(ctx context.Context, off int64, dst *resume.File, at, n int64) error {
+	for n > 0 {
+		done, err := r.file.CloneRange(ctx, off, dst, at, n)
+		if errors.Is(err, rfs.ErrUnsupported) {
+			done, err = r.file.CopyRange(ctx, off, dst, at, n)
+		}
+		if err != nil {
+			return err
+		} else if done == 0 {
+			return ErrChanged
+		}
+		off, at, n = off+done, at+done, n-done
+	}
+	return r.unchanged(ctx)
+}

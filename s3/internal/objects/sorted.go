@@ -1,0 +1,104 @@
+package objects
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// sortedNames keeps the names of large directories in order. The service has them by their hashes, so that a listing must read all before its first page.
+type sortedNames struct {
+	mu   sync.Mutex // guards dirs, and used and count of each
+	dirs map[rfs.InodeID]*sortedDir
+}
+
+type sortedDir struct {
+	used  time.Time
+	count int
+
+	mu       sync.Mutex // held while the names are read
+	names    []string   // never changed
+	of       dirVersion
+	listings []uint64 // that have seen these names or older ones
+}
+
+// A dirVersion differs after each change of a directory's names.
+type dirVersion struct {
+	change             uint64
+	size, mtime, ctime int64
+}
+
+const (
+	// maxSorted bounds the names that are kept, apart from those of the directory that was listed last. Each takes some 50 bytes.
+	maxSorted = 4 << 20
+	// sortedTime is how long names are kept after their last use.
+	sortedTime = 5 * time.Minute
+	// maxListings bounds the listings that a directory remembers.
+	maxListings = 4096
+)
+
+// sortedNames returns the names of a directory as keys have them. None is missing that has existed since the listing began.
+func (s *Store) sortedNames(ctx context.Context, dir rfs.InodeID, listing uint64) ([]string, error) {
+	d := s.sorted.get(dir)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if slices.Contains(d.listings, listing) {
+		return d.names, nil
+	}
+	if _, _, err := s.FS.ReadDir(ctx, dir, 0, 1, false); err != nil { // a client that has the directory reports its changes
+		return nil, err
+	}
+	a, err := s.FS.Getattr(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	if now := (dirVersion{a.Change, a.Size, a.Mtime, a.Ctime}); d.names == nil || d.of != now {
+		names := make([]string, 0, a.Size)
+		if err := s.each(ctx, dir, false, func(e *attr.DirEntry) bool { names = append(names, sortName(e)); return true }); err != nil {
+			return nil, err
+		}
+		slices.Sort(names)
+		d.names, d.of = names, now
+		s.sorted.trim(d, len(names))
+	}
+	d.listings = append(d.listings[max(len(d.listings)+1-maxListings, 0):], listing)
+	return d.names, nil
+}
+
+func (c *sortedNames) get(dir rfs.InodeID) *sortedDir {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.dirs == nil {
+		c.dirs = map[rfs.InodeID]*sortedDir{}
+	}
+	if c.dirs[dir] == nil {
+		c.dirs[dir] = new(sortedDir)
+	}
+	c.dirs[dir].used = time.Now()
+	return c.dirs[dir]
+}
+
+// trim notes how many names a directory has. It forgets the others that were used longest ago, while all have too many or these are too old.
+func (c *sortedNames) trim(keep *sortedDir, count int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	keep.count = count
+	for {
+		oldest, sum := rfs.InodeID(0), 0
+		for dir, d := range c.dirs {
+			if d != keep {
+				if sum += d.count; oldest == 0 || d.used.Before(c.dirs[oldest].used) {
+					oldest = dir
+				}
+			}
+		}
+		if oldest == 0 || sum <= maxSorted && time.Since(c.dirs[oldest].used) < sortedTime {
+			return
+		}
+		delete(c.dirs, oldest)
+	}
+}

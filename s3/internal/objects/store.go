@@ -1,0 +1,254 @@
+package objects
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/versity/versitygw/s3err"
+
+	"rfs"
+	"rfs/client/resume"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+// A Store is the files of a cluster as buckets. Its methods may be called from any goroutine.
+type Store struct {
+	FS   *resume.FS
+	Meta *session.Client // with a member's key
+	// Root is the path of the directory whose directories are the buckets.
+	Root string
+	// UploadTime is how long an unfinished upload is kept.
+	UploadTime time.Duration
+
+	sorted sortedNames
+}
+
+// A User is the user of a mount whose permissions a request has.
+type User struct {
+	permit.Caller
+	Umask uint32
+	// Space, if not 0, is the directory of the only bucket that the user may use.
+	Space rfs.InodeID
+}
+
+// A Bucket is a directory, as a user sees it during one request.
+type Bucket struct {
+	// Job is the job whose space the bucket is, if any.
+	Job string
+
+	s    *Store
+	u    *User
+	name string
+	top  attr.Attr
+}
+
+const (
+	// JobPrefix begins the names of the buckets that are the spaces of jobs.
+	JobPrefix = "job-"
+	jobsDir   = "jobs"
+	// maxKey is the longest key that S3 allows, in bytes.
+	maxKey = 1024
+	// maxTries is how often a request looks its key up while other clients change what it finds.
+	maxTries = 32
+)
+
+var (
+	errNoSuchKey = s3err.GetAPIError(s3err.ErrNoSuchKey)
+	errBadKey    = s3err.APIError{Code: "InvalidArgument", HTTPStatusCode: http.StatusBadRequest,
+		Description: `The key is no path of a file: it begins with "/", or has "//", a NUL byte, or a part that is "." or "..". Choose another key.`}
+	errLongPart = s3err.APIError{Code: "KeyTooLongError", HTTPStatusCode: http.StatusBadRequest,
+		Description: "A part of the key between slashes has more than 255 bytes, which no file name may have. Choose a shorter one."}
+	errReserved = s3err.APIError{Code: "InvalidArgument", HTTPStatusCode: http.StatusBadRequest,
+		Description: `Names that begin with "` + uploadPrefix + `" are for unfinished uploads. Choose another key.`}
+	errParentIsFile = s3err.APIError{Code: "ObjectParentIsFile", HTTPStatusCode: http.StatusConflict,
+		Description: `The key needs a directory where there is a file or a symbolic link: "a/b" cannot stand beside "a". Delete that, or choose another key.`}
+	errIsDirectory = s3err.APIError{Code: "ExistingObjectIsDirectory", HTTPStatusCode: http.StatusConflict,
+		Description: `The key is the name of a directory: "a" cannot stand beside "a/b". Delete the keys below it, or choose another key.`}
+)
+
+// Bucket finds a bucket.
+func (s *Store) Bucket(ctx context.Context, u *User, name string) (*Bucket, error) {
+	b, parent := &Bucket{s: s, u: u, name: name}, s.Root
+	if job, ok := strings.CutPrefix(name, JobPrefix); ok {
+		b.Job, parent, name = job, jobsDir, job
+	}
+	if !isBucketName(name) {
+		return nil, s3err.GetBucketErr(s3err.ErrInvalidBucketName, b.name)
+	}
+	if u.Space != 0 && b.Job == "" {
+		return nil, rfs.ErrAccess
+	}
+	var err error
+	switch b.top, err = s.directory(ctx, u, parent+"/"+name); {
+	case isMissing(err):
+		return nil, s3err.GetBucketErr(s3err.ErrNoSuchBucket, b.name)
+	case err != nil:
+		return nil, err
+	case u.Space != 0 && u.Space != b.top.Inode:
+		return nil, rfs.ErrAccess
+	}
+	return b, nil
+}
+
+func isBucketName(name string) bool {
+	return name != "" && name[0] != '.' && len(name) <= rfs.MaxName && !strings.ContainsAny(name, "/\x00")
+}
+
+// isMissing reports whether an error says that a path leads to nothing.
+func isMissing(err error) bool {
+	return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrNotDir) || errors.Is(err, rfs.ErrStale)
+}
+
+// directory returns the directory at a path from the root of the file system.
+func (s *Store) directory(ctx context.Context, u *User, path string) (attr.Attr, error) {
+	at, err := s.FS.Getattr(ctx, rfs.RootInode)
+	for name := range strings.SplitSeq(path, "/") {
+		if name == "" || err != nil {
+			continue
+		}
+		if at, err = s.lookup(ctx, u, &at, name); err == nil && !at.IsDir() {
+			err = rfs.ErrNotDir
+		}
+	}
+	return at, err
+}
+
+// CheckRoot returns an error unless Root is a directory.
+func (s *Store) CheckRoot(ctx context.Context) error {
+	if _, err := s.directory(ctx, superuser, s.Root); err != nil {
+		return fmt.Errorf("%s: %w", s.Root, err)
+	}
+	return nil
+}
+
+var superuser = &User{Caller: *permit.FromPB(nil)}
+
+func (s *Store) lookup(ctx context.Context, u *User, dir *attr.Attr, name string) (attr.Attr, error) {
+	if err := u.May(ctx, s.FS, dir, permit.Search); err != nil {
+		return attr.Attr{}, err
+	}
+	return s.FS.Lookup(ctx, dir.Inode, name)
+}
+
+// Owner returns the user who owns the bucket's directory.
+func (b *Bucket) Owner() uint32 { return b.top.UID }
+
+// may returns rfs.ErrAccess unless the user has each of some permissions.
+func (b *Bucket) may(ctx context.Context, a *attr.Attr, each ...uint32) error {
+	for _, want := range each {
+		if err := b.u.May(ctx, b.s.FS, a, want); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mayRemove checks what Linux checks before it removes a name.
+func (b *Bucket) mayRemove(ctx context.Context, dir, a *attr.Attr) error {
+	if !b.u.PassesSticky(dir, a) {
+		return rfs.ErrAccess
+	}
+	return b.may(ctx, dir, permit.Write|permit.Search)
+}
+
+// checkKey refuses keys that are no paths below a directory. A slash may end them.
+func checkKey(key string) error {
+	for name := range strings.SplitSeq(strings.TrimSuffix(key, "/"), "/") {
+		switch {
+		case name == "" || name == "." || name == ".." || strings.ContainsRune(name, 0):
+			return errBadKey
+		case len(name) > rfs.MaxName:
+			return errLongPart
+		case strings.HasPrefix(name, uploadPrefix):
+			return errReserved
+		}
+	}
+	return nil
+}
+
+// A way is the directories of a key that exist.
+type way struct {
+	dirs []attr.Attr // from the bucket's down
+	key  string
+	rest string // the key below the last of them
+}
+
+func (w *way) dir() *attr.Attr { return &w.dirs[len(w.dirs)-1] }
+
+// arrives reports whether all directories of the key exist.
+func (w *way) arrives() bool { return !strings.Contains(w.rest, "/") }
+
+// walk follows the directories of a key. It fails with rfs.ErrNotDir at any other file.
+func (b *Bucket) walk(ctx context.Context, key string) (way, error) {
+	w := way{dirs: append(make([]attr.Attr, 0, 1+strings.Count(key, "/")), b.top), key: key, rest: key}
+	for !w.arrives() {
+		name, rest, _ := strings.Cut(w.rest, "/")
+		next, err := b.s.lookup(ctx, b.u, w.dir(), name)
+		switch {
+		case errors.Is(err, rfs.ErrNotFound):
+			return w, nil
+		case err != nil:
+			return w, err
+		case !next.IsDir():
+			return w, rfs.ErrNotDir
+		}
+		w.dirs, w.rest = append(w.dirs, next), rest
+	}
+	return w, nil
+}
+
+// up returns the way to the last directory's name, and that directory.
+func (w *way) up() (way, attr.Attr) {
+	path := strings.TrimSuffix(w.key[:len(w.key)-len(w.rest)], "/")
+	return way{dirs: slices.Clip(w.dirs[:len(w.dirs)-1]), key: path, rest: path[strings.LastIndexByte(path, '/')+1:]}, *w.dir()
+}
+
+// again calls try until it no longer fails with rfs.ErrStale, which says that another client has changed what it had found.
+func (b *Bucket) again(ctx context.Context, try func() error) (err error) {
+	for range maxTries {
+		if err = try(); !errors.Is(err, rfs.ErrStale) {
+			return err
+		}
+		top, failed := b.s.FS.Getattr(ctx, b.top.Inode)
+		if errors.Is(failed, rfs.ErrStale) || failed == nil && top.Nlink == 0 {
+			return b.gone()
+		} else if failed != nil {
+			return failed
+		}
+		b.top = top
+	}
+	return err
+}
+
+// gone returns the error for a directory that was removed during a request.
+func (b *Bucket) gone() error {
+	if id, ok := strings.CutPrefix(b.name, uploadPrefix); ok {
+		return s3err.GetNoSuchUploadErr(id)
+	}
+	return s3err.GetBucketErr(s3err.ErrNoSuchBucket, b.name)
+}
+
+// each calls f with the entries of a directory, in no order, until it returns false.
+func (s *Store) each(ctx context.Context, dir rfs.InodeID, plus bool, f func(e *attr.DirEntry) bool) error {
+	for cookie := uint64(0); ; {
+		page, last, err := s.FS.ReadDir(ctx, dir, cookie, 0, plus)
+		if err != nil {
+			return err
+		}
+		for i := range page {
+			if cookie = page[i].Cookie; !f(&page[i]) {
+				return nil
+			}
+		}
+		if last {
+			return nil
+		}
+	}
+}

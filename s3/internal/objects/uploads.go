@@ -1,0 +1,260 @@
+package objects
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+	"time"
+
+	"github.com/versity/versitygw/s3err"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/internal/random"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+const (
+	// uploadPrefix begins the name of the directory with the parts of an upload.
+	uploadPrefix = ".rfs-upload-"
+	// uploadRecords begins the keys of the records of uploads.
+	uploadRecords = "upload/"
+	recordVersion = 1
+)
+
+// An Upload is an unfinished multipart upload. Its record is written first and removed last, so that no part is ever without one.
+type Upload struct {
+	Key string `json:"-"`
+	ID  string `json:"-"`
+
+	Version int         `json:"version"`
+	Owner   uint32      `json:"uid"`
+	Holder  rfs.InodeID `json:"holder"`
+	Created time.Time   `json:"created"`
+	Expires time.Time   `json:"expires"`
+	Meta    Meta        `json:"xattrs,omitempty"`
+	// Algorithm is that of the checksums of the parts and the object, if any. Type is "COMPOSITE" or "FULL_OBJECT".
+	Algorithm string `json:"algorithm,omitempty"`
+	Type      string `json:"checksum_type,omitempty"`
+
+	record string
+}
+
+// uploadKey returns the beginning of the records of the bucket's uploads whose keys have a prefix.
+func (b *Bucket) uploadKey(prefix string) string {
+	return fmt.Sprintf("%s%016x/%s", uploadRecords, uint64(b.top.Inode), prefix)
+}
+
+// Begin begins an upload, and returns its id. The parts lie where the object will, so that they count for the same quotas and share its pool.
+func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id string, err error) {
+	if err := checkNewKey(t.Key, 1); err != nil {
+		return "", err
+	}
+	now := time.Now()
+	u := &Upload{
+		ID:      fmt.Sprintf("%016x%016x", now.UnixNano(), random.Uint64()), // the uploads of a key are listed by their ids, the oldest first
+		Version: recordVersion, Owner: b.u.UID, Created: now, Expires: now.Add(b.s.UploadTime), Meta: t.Meta, Algorithm: algorithm, Type: typ,
+	}
+	u.record = b.uploadKey(t.Key) + "\x00" + u.ID
+	err = b.again(ctx, func() error {
+		w, _, err := b.aim(ctx, t, true)
+		if err != nil {
+			return err
+		}
+		u.Holder = w.dir().Inode
+		value, err := json.Marshal(u)
+		if err == nil {
+			err = b.s.Meta.PutRecord(ctx, u.record, value)
+		}
+		if err != nil {
+			return err
+		}
+		if _, err = b.mkdir(ctx, w.dir(), uploadPrefix+u.ID); err != nil && !errors.Is(err, rfs.ErrUnavailable) {
+			_ = b.s.end(ctx, u) // else it expires
+		}
+		if errors.Is(err, rfs.ErrNotFound) {
+			return rfs.ErrStale
+		}
+		return err
+	})
+	return u.ID, err
+}
+
+// uploads yields the uploads whose records have a prefix, from a record on. It leaves those of later releases out.
+func (s *Store) uploads(ctx context.Context, prefix, from string) iter.Seq2[*Upload, error] {
+	return func(yield func(*Upload, error) bool) {
+		for r, err := range s.Meta.Records(ctx, prefix, from) {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			u := &Upload{record: string(r.GetKey())}
+			_, rest, _ := strings.Cut(u.record[len(uploadRecords):], "/")
+			if u.Key, u.ID, _ = strings.Cut(rest, "\x00"); json.Unmarshal(r.GetValue(), u) == nil && u.Version == recordVersion && !yield(u, nil) {
+				return
+			}
+		}
+	}
+}
+
+// owns reports whether the user may use an upload, as only its owner and root may enter its directory.
+func (b *Bucket) owns(u *Upload) bool { return b.u.ActsAsOwner(&attr.Attr{UID: u.Owner}) }
+
+// Parts is the directory of an upload, as the user of a request sees it.
+type Parts struct {
+	*Upload
+	bucket *Bucket
+	dir    *Bucket // whose objects are the parts
+}
+
+// Upload finds an upload.
+func (b *Bucket) Upload(ctx context.Context, key, id string) (*Parts, error) {
+	u, err := b.record(ctx, key, id)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := b.s.directoryOf(ctx, u)
+	if isMissing(err) || time.Now().After(u.Expires) {
+		return nil, s3err.GetNoSuchUploadErr(id)
+	}
+	return &Parts{u, b, &Bucket{s: b.s, u: b.u, name: uploadPrefix + id, top: dir}}, err
+}
+
+func (b *Bucket) record(ctx context.Context, key, id string) (*Upload, error) {
+	if err := b.MayEnter(ctx); err != nil {
+		return nil, err
+	}
+	for u, err := range b.s.uploads(ctx, b.uploadKey(key)+"\x00"+id, "") {
+		switch {
+		case err != nil:
+			return nil, err
+		case u.ID == id && u.Key == key && b.owns(u):
+			return u, nil
+		case u.ID == id && u.Key == key:
+			return nil, rfs.ErrAccess
+		}
+	}
+	return nil, s3err.GetNoSuchUploadErr(id)
+}
+
+// directoryOf returns the directory of an upload. Another user's with that name does not count.
+func (s *Store) directoryOf(ctx context.Context, u *Upload) (attr.Attr, error) {
+	dir, err := s.FS.Lookup(ctx, u.Holder, uploadPrefix+u.ID)
+	if err == nil && (!dir.IsDir() || dir.UID != u.Owner) {
+		err = rfs.ErrNotFound
+	}
+	return dir, err
+}
+
+// Abort removes an upload with its parts.
+func (b *Bucket) Abort(ctx context.Context, key, id string) error {
+	u, err := b.record(ctx, key, id)
+	if err == nil {
+		err = b.s.end(ctx, u)
+	}
+	if err != nil {
+		return err
+	}
+	if w, err := b.walk(ctx, key); err == nil {
+		b.prune(ctx, w)
+	}
+	return nil
+}
+
+// end removes the parts of an upload, their directory, and then the record. Several gateways may do that at once.
+func (s *Store) end(ctx context.Context, u *Upload) (err error) {
+	for range maxTries { // parts may still arrive
+		if err = s.removeParts(ctx, u); !errors.Is(err, rfs.ErrNotEmpty) {
+			break
+		}
+	}
+	if err == nil || isMissing(err) || errors.Is(err, rfs.ErrNotEmpty) { // its owner has made directories there, and keeps them
+		err = s.Meta.PutRecord(ctx, u.record, nil)
+	}
+	if errors.Is(err, rfs.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+func (s *Store) removeParts(ctx context.Context, u *Upload) error {
+	dir, err := s.directoryOf(ctx, u)
+	var names []string
+	if err == nil {
+		err = s.each(ctx, dir.Inode, false, func(e *attr.DirEntry) bool {
+			if e.Type != attr.TypeDir {
+				names = append(names, e.Name)
+			}
+			return true
+		})
+	}
+	for _, name := range names {
+		if _, err := s.FS.Unlink(ctx, dir.Inode, name); err != nil && !isMissing(err) {
+			return err
+		}
+	}
+	if err == nil {
+		_, err = s.FS.Rmdir(session.WithChecked(ctx, session.Checked{Inode: dir.Inode}), u.Holder, uploadPrefix+u.ID)
+	}
+	if err != nil {
+		return err
+	}
+	return s.FS.SyncDir(ctx, u.Holder)
+}
+
+func (s *Store) endUploads(ctx context.Context, prefix string, due func(*Upload) bool) (failed error) {
+	for u, err := range s.uploads(ctx, prefix, "") {
+		if err == nil && due(u) {
+			err = s.end(ctx, u)
+		}
+		if failed = errors.Join(failed, err); errors.Is(err, rfs.ErrUnavailable) {
+			break
+		}
+	}
+	return failed
+}
+
+// Sweep removes the uploads that have expired, and forgets the names of listings that have ended.
+func (s *Store) Sweep(ctx context.Context) error {
+	s.sorted.trim(new(sortedDir), 0)
+	return s.endUploads(ctx, uploadRecords, func(u *Upload) bool { return time.Now().After(u.Expires) })
+}
+
+// An UploadPage is a Page of uploads.
+type UploadPage struct {
+	Uploads      []*Upload
+	Prefixes     []string
+	Next, NextID string
+}
+
+// Uploads lists the user's uploads, or all for root. With afterID the page begins within the key q.After.
+func (b *Bucket) Uploads(ctx context.Context, q Query, afterID string) (p UploadPage, _ error) {
+	if err := b.may(ctx, &b.top, permit.Search); err != nil || q.Most == 0 {
+		return p, err
+	}
+	at, from := q.bound(), b.uploadKey(q.After)+"\x01"
+	if afterID != "" {
+		from = b.uploadKey(q.After) + "\x00" + afterID + "\x00"
+	}
+	var last, lastID string
+	for u, err := range b.s.uploads(ctx, b.uploadKey(q.Prefix), from) {
+		if err != nil {
+			return p, err
+		}
+		switch prefix := q.commonPrefix(u.Key); {
+		case !b.owns(u) || time.Now().After(u.Expires) || at.group && strings.HasPrefix(u.Key, at.key):
+		case len(p.Uploads)+len(p.Prefixes) == q.Most:
+			p.Next, p.NextID = last, lastID
+			return p, nil
+		case prefix != "":
+			p.Prefixes, at, last, lastID = append(p.Prefixes, prefix), bound{prefix, true}, prefix, ""
+		default:
+			p.Uploads, last, lastID = append(p.Uploads, u), u.Key, u.ID
+		}
+	}
+	return p, nil
+}
