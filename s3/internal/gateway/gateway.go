@@ -132,6 +132,15 @@ func (g *Gateway) newServer() (*fasthttp.Server, error) {
 	s.Name, s.ReadTimeout, s.WriteTimeout, s.IdleTimeout = "rfs-s3", g.Stall, g.Stall, idleTime
 	s.DisablePreParseMultipartForm = true // else the file of a form goes to the local disk before any signature is checked
 	s.CloseOnShutdown = true
+	malformed := s.ErrorHandler
+	s.ErrorHandler = func(rc *fasthttp.RequestCtx, err error) {
+		if !isTimeout(err) {
+			malformed(rc, err)
+			return
+		}
+		rc.SetStatusCode(errTimeout.StatusCode())
+		rc.Success(fiber.MIMEApplicationXML, errTimeout.XMLBody("", ""))
+	}
 	return s, nil
 }
 

@@ -164,7 +164,7 @@ var (
 	errUnavailable = s3err.APIError{Code: "ServiceUnavailable", HTTPStatusCode: http.StatusServiceUnavailable,
 		Description: "The rfs cluster has not answered in time, or the file keeps changing. Try again; `rfs status` shows the state of the cluster."}
 	errTimeout = s3err.APIError{Code: "RequestTimeout", HTTPStatusCode: http.StatusBadRequest,
-		Description: "The body of the request has come too slowly. Send it again."}
+		Description: "The request has come too slowly. Send it again."}
 	errQuota = s3err.APIError{Code: "QuotaExceeded", HTTPStatusCode: http.StatusForbidden,
 		Description: "A quota of the directory, the user or the group is full. Delete objects, abort unfinished uploads, or ask for more (rfs quota)."}
 )
@@ -206,8 +206,13 @@ func (g *Gateway) explain(err error) error {
 func blame(err error) error {
 	if no, ok := errors.AsType[s3err.S3Error](err); ok {
 		return no
-	} else if x, ok := errors.AsType[net.Error](err); ok && x.Timeout() {
+	} else if isTimeout(err) {
 		return errTimeout
 	}
 	return s3err.GetAPIError(s3err.ErrIncompleteBody)
+}
+
+func isTimeout(err error) bool {
+	x, ok := errors.AsType[net.Error](err)
+	return ok && x.Timeout()
 }

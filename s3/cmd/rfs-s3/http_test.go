@@ -1,0 +1,213 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// send sends a request without the SDK, and returns the status and the body.
+func (s *story) send(method, url string, body []byte) (int, string) {
+	s.Helper()
+	req, err := http.NewRequestWithContext(s.Context(), method, url, bytes.NewReader(body))
+	s.ok(err)
+	rep, err := direct.Do(req)
+	s.ok(err)
+	defer rep.Body.Close()
+	text, err := io.ReadAll(rep.Body)
+	s.ok(err)
+	return rep.StatusCode, string(text)
+}
+
+func (s *story) presignedPut(key string) string {
+	req, err := s3.NewPresignClient(s.Client).PresignPutObject(s.Context(), &s3.PutObjectInput{Bucket: &s.bucket, Key: &key})
+	s.ok(err)
+	return req.URL
+}
+
+func TestPresignedAndAnonymous(t *testing.T) {
+	s := newStory(t)
+	s.same(fmt.Sprint(s.send("PUT", s.presignedPut("a b"), []byte("bytes"))), "200")
+	get, err := s3.NewPresignClient(s.Client).PresignGetObject(s.Context(), &s3.GetObjectInput{Bucket: &s.bucket, Key: new("a b")})
+	s.ok(err)
+	s.same(fmt.Sprint(s.send("GET", get.URL, nil)), "200bytes")
+	s.ok(os.Chmod(s.path(""), 0o777))
+	plain, _, _ := strings.Cut(get.URL, "?")
+	for _, c := range [][2]string{{"PUT", get.URL}, {"GET", plain}, {"PUT", plain}, {"DELETE", plain}, {"GET", site.gateways[0].url + "/" + s.bucket}, {"GET", site.gateways[0].url}} {
+		status, _ := s.send(c[0], c[1], nil)
+		s.same([]any{c, status}, []any{c, http.StatusForbidden})
+	}
+	s.has("a b", []byte("bytes"))
+}
+
+func TestVirtualHosts(t *testing.T) {
+	s, p := newStory(t), noise(1, 5<<20)
+	address := strings.TrimPrefix(site.gateways[0].url, "http://")
+	s = s.at(&process{url: "http://s3.test:7070"}, func(o *s3.Options) {
+		o.UsePathStyle, o.HTTPClient = false, &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, network, host string) (net.Conn, error) {
+			s.same(host, s.bucket+".s3.test:7070")
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}}}
+	})
+	s.ok(s.put("k", p))
+	s.has("k", p)
+	s.same(s.list("", "", 9), "[k]")
+}
+
+// Over TLS the SDK sends chunks, and the checksum after them.
+func TestTLS(t *testing.T) {
+	s, sample, dir := newStory(t), httptest.NewTLSServer(nil), t.TempDir()
+	sample.Close() // only its certificate is needed
+	pair, cert := sample.TLS.Certificates[0], filepath.Join(dir, "both.pem")
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	s.ok(errors.Join(err, os.WriteFile(cert, slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), 0o600)))
+	_, p := s.own("--tls-cert", cert, "--tls-key", cert)
+	s = s.at(p, func(o *s3.Options) {
+		o.HTTPClient, o.RequestChecksumCalculation = sample.Client(), aws.RequestChecksumCalculationWhenSupported
+	})
+	for _, size := range []int{0, 10, 1 << 20} {
+		s.ok(s.put("k", noise(1, size), func(in *s3.PutObjectInput) { in.ChecksumAlgorithm = types.ChecksumAlgorithmCrc64nvme }))
+		s.ok(p.Process.Signal(syscall.SIGHUP))
+		s.has("k", noise(1, size))
+		h := s.head("k")
+		s.same([]any{h.ChecksumCRC64NVME != nil, h.ContentEncoding == nil}, "[true true]")
+	}
+}
+
+// beginRequest sends the headers of a request with a body of a size.
+func (s *story) beginRequest(method, address string, size int64) net.Conn {
+	s.Helper()
+	u, err := url.Parse(address)
+	s.ok(err)
+	c, err := net.Dial("tcp", u.Host)
+	s.ok(err)
+	s.Cleanup(func() { c.Close() })
+	fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n", method, u.RequestURI(), u.Host, size)
+	return c
+}
+
+func (s *story) answer(c net.Conn, want string) {
+	s.Helper()
+	rep, err := http.ReadResponse(bufio.NewReader(c), nil)
+	s.ok(err)
+	defer rep.Body.Close()
+	if text, _ := io.ReadAll(rep.Body); !strings.Contains(string(text), "<Code>"+want+"<") {
+		s.Errorf("got %s %s, want %s", rep.Status, text, want)
+	}
+}
+
+func TestLimits(t *testing.T) {
+	s := newStory(t)
+	s.ok(s.put("k", []byte("old")))
+	s, p := s.own("--transfers", "1", "--stall", "3s")
+	silent := s.beginRequest("PUT", s.presignedPut("k"), 1)
+	for _, c := range []net.Conn{s.beginRequest("PUT", s.presignedPut("k"), 5<<30+1), s.beginRequest("POST", p.url+"/"+s.bucket+"?delete", 5<<20)} {
+		c.Write(make([]byte, 16<<10)) // the server reads 8 KiB with the headers
+		s.answer(c, "EntityTooLarge")
+	}
+	s.answer(s.beginRequest("GET", p.url+"/"+s.bucket+"?prefix="+strings.Repeat("x", 9000), 0), "RequestHeaderSectionTooLarge")
+
+	var slow net.Conn
+	s.eventually("a slow client has the only buffer", func() bool {
+		if slow != nil {
+			slow.Close()
+		}
+		slow = s.beginRequest("PUT", s.presignedPut("k"), 64<<20)
+		slow.Write(make([]byte, 32<<20)) // more than the sockets hold
+		return codeOf(second(s.get("k"))) == "SlowDown"
+	})
+	s.answer(slow, "RequestTimeout")
+	s.answer(silent, "RequestTimeout")
+	s.eventually("the buffer is free", func() bool { return second(s.get("k")) == nil })
+
+	vanished := s.beginRequest("PUT", s.presignedPut("k"), 1<<20)
+	vanished.Write(make([]byte, 300<<10))
+	vanished.(*net.TCPConn).CloseWrite()
+	io.Copy(io.Discard, vanished)
+	s.at(site.gateways[0]).has("k", []byte("old"))
+}
+
+func TestClusterThatDoesNotAnswer(t *testing.T) {
+	s := newStory(t)
+	hasty, _ := s.own("--timeout", "3s")
+	s.ok(site.StopMeta(0))
+	s.fails("ServiceUnavailable", hasty.put("k", []byte("1")))
+	s.ok(site.StartMeta(s.Context(), 0))
+	s.eventually("the cluster answers", func() bool { return hasty.put("k", []byte("2")) == nil })
+	s.has("k", []byte("2"))
+}
+
+// inodes returns how many files the cluster has.
+func (s *story) inodes() uint64 {
+	st, err := site.Admin().Meta.Statfs(s.Context())
+	s.ok(err)
+	return st.Inodes
+}
+
+// holdUp opens a file for writing, and answers no recall of it until the caller calls release.
+func (s *story) holdUp(file rfs.InodeID) (release func()) {
+	c, err := site.Connect()
+	s.ok(err)
+	released := make(chan struct{})
+	s.ok(second(c.Meta.OpenSession(s.Context(), "writer", attr.Events{Recall: func(attr.Recall) { <-released }})))
+	s.ok(second(c.Meta.Open(s.Context(), file, attr.OpenWrite)))
+	return func() {
+		close(released)
+		s.ok(c.Close())
+	}
+}
+
+// A gateway is killed in a PUT and in a completion. The old objects stay, nothing is left of the new ones, and the completion can be repeated.
+func TestKilledGateway(t *testing.T) {
+	s := newStory(t)
+	doomed, p := s.own()
+	s.ok(errors.Join(s.put("k", []byte("old")), s.put("joined", []byte("old"))))
+	u := s.begin("joined")
+	s.ok(errors.Join(s.part(u, noise(1, minPart)), s.part(u, noise(2, 99))))
+
+	// The completion has joined the first part when it waits for a writer of the second.
+	last := rfs.InodeID(s.stat(".rfs-upload-" + *u.id + "/00002").Ino)
+	release := s.holdUp(last)
+	before := s.inodes()
+	s.ok(second(doomed.beginRequest("PUT", doomed.presignedPut("k"), 64<<20).Write(make([]byte, 32<<20))))
+	completed := make(chan error)
+	go func() { completed <- doomed.complete(u) }()
+	s.eventually("the completion has opened the second part", func() bool {
+		all, err := site.Admin().Meta.Openers(s.Context(), last)
+		s.ok(err)
+		return len(all) == 2
+	})
+	s.ok(p.Process.Kill())
+	p.Wait()
+	if release(); <-completed == nil {
+		t.Error("the completion has had an answer")
+	}
+	s.has("k", []byte("old"))
+	s.has("joined", []byte("old"))
+	s.eventually("the unfinished files are gone", func() bool { return s.inodes() <= before })
+	s.ok(s.complete(u))
+	s.has("joined", slices.Concat(noise(1, minPart), noise(2, 99)))
+	s.same(s.names(""), "[joined k]")
+}

@@ -1,0 +1,167 @@
+package main
+
+import (
+	"bytes"
+	"crypto/md5"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+const minPart = 5 << 20
+
+// An upload is a multipart upload as its client knows it.
+type upload struct {
+	key, id *string
+	parts   []types.CompletedPart
+}
+
+func (s *story) begin(key string, more ...func(*s3.CreateMultipartUploadInput)) *upload {
+	s.Helper()
+	in := &s3.CreateMultipartUploadInput{Bucket: &s.bucket, Key: &key}
+	for _, change := range more {
+		change(in)
+	}
+	out, err := s.CreateMultipartUpload(s.Context(), in)
+	s.ok(err)
+	return &upload{key: &key, id: out.UploadId}
+}
+
+func (s *story) part(u *upload, p []byte) error {
+	number := new(int32(len(u.parts) + 1))
+	out, err := s.UploadPart(s.Context(), &s3.UploadPartInput{Bucket: &s.bucket, Key: u.key, UploadId: u.id, PartNumber: number, Body: bytes.NewReader(p)})
+	if err == nil {
+		u.parts = append(u.parts, types.CompletedPart{PartNumber: number, ETag: out.ETag, ChecksumCRC32: out.ChecksumCRC32})
+	}
+	return err
+}
+
+func (s *story) copyPart(u *upload, key, byteRange string) {
+	s.Helper()
+	number := new(int32(len(u.parts) + 1))
+	out, err := s.UploadPartCopy(s.Context(), &s3.UploadPartCopyInput{
+		Bucket: &s.bucket, Key: u.key, UploadId: u.id, PartNumber: number, CopySource: new(s.bucket + "/" + key), CopySourceRange: &byteRange,
+	})
+	s.ok(err)
+	u.parts = append(u.parts, types.CompletedPart{PartNumber: number, ETag: out.CopyPartResult.ETag})
+}
+
+func (s *story) complete(u *upload) error {
+	return second(s.CompleteMultipartUpload(s.Context(), &s3.CompleteMultipartUploadInput{
+		Bucket: &s.bucket, Key: u.key, UploadId: u.id, MultipartUpload: &types.CompletedMultipartUpload{Parts: u.parts},
+	}))
+}
+
+func (s *story) abort(u *upload) error {
+	return second(s.AbortMultipartUpload(s.Context(), &s3.AbortMultipartUploadInput{Bucket: &s.bucket, Key: u.key, UploadId: u.id}))
+}
+
+// uploads returns the keys of the unfinished uploads, from pages of one.
+func (s *story) uploads() (keys []string) {
+	s.Helper()
+	for in := (&s3.ListMultipartUploadsInput{Bucket: &s.bucket, MaxUploads: new(int32(1))}); ; {
+		page, err := s.ListMultipartUploads(s.Context(), in)
+		s.ok(err)
+		for _, u := range page.Uploads {
+			keys = append(keys, *u.Key)
+		}
+		if in.KeyMarker, in.UploadIdMarker = page.NextKeyMarker, page.NextUploadIdMarker; !*page.IsTruncated {
+			return keys
+		}
+	}
+}
+
+// shared returns how many bytes a file shares with others.
+func (s *story) shared(key string) int64 {
+	s.Helper()
+	a, err := site.Admin().Meta.Getattr(s.Context(), rfs.InodeID(s.stat(key).Ino))
+	s.ok(err)
+	return a.Shared.Bytes
+}
+
+// Parts go through both gateways. The object shares all their bytes, as its copies do.
+func TestMultipart(t *testing.T) {
+	s, parts := newStory(t), [][]byte{noise(1, minPart), noise(2, minPart+77), noise(3, 99)}
+	whole, sums := slices.Concat(parts...), []byte{}
+	u := s.begin("d/k", func(in *s3.CreateMultipartUploadInput) {
+		in.Metadata, in.ChecksumAlgorithm, in.ChecksumType = map[string]string{"a": "b"}, types.ChecksumAlgorithmCrc32, types.ChecksumTypeFullObject
+	})
+	for i, p := range parts {
+		s.ok(s.at(site.gateways[i%2]).part(u, p))
+		sum := md5.Sum(p)
+		sums = append(sums, sum[:]...)
+	}
+	listed, err := s.ListParts(s.Context(), &s3.ListPartsInput{Bucket: &s.bucket, Key: u.key, UploadId: u.id, PartNumberMarker: new("1")})
+	s.ok(err)
+	s.same([]any{len(listed.Parts), *listed.Parts[1].ETag, s.list("", "/", 9), s.list("", "", 9), s.uploads()}, []any{2, etagOf(parts[2]), "[]", "[]", "[d/k]"})
+
+	s.fails("InvalidPartOrder", s.complete(&upload{u.key, u.id, []types.CompletedPart{u.parts[1], u.parts[0]}}))
+	s.fails("InvalidPart", s.complete(&upload{u.key, u.id, []types.CompletedPart{{PartNumber: new(int32(1)), ETag: u.parts[1].ETag}}}))
+	s.ok(s.complete(u))
+	s.ok(s.at(site.gateways[1]).complete(u)) // the answer was lost
+	s.fails("NoSuchUpload", s.part(u, nil))
+	s.has("d/k", whole)
+	h, crc := s.head("d/k"), binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(whole))
+	s.same([]any{*h.ETag, aws.ToString(h.ChecksumCRC32), h.Metadata, s.names(""), s.uploads()},
+		[]any{fmt.Sprintf(`"%x-3"`, md5.Sum(sums)), base64.StdEncoding.EncodeToString(crc), "map[a:b]", "[d]", "[]"})
+	got, err := s.get("d/k", func(in *s3.GetObjectInput) { in.PartNumber = new(int32(2)) })
+	s.same([]any{bytes.Equal(got, parts[1]), err}, []any{true, nil})
+
+	s.ok(second(s.CopyObject(s.Context(), &s3.CopyObjectInput{Bucket: &s.bucket, Key: new("copy"), CopySource: new(s.bucket + "/d/k")})))
+	u = s.begin("joined")
+	s.copyPart(u, "d/k", fmt.Sprint("bytes=0-", minPart+9))
+	s.copyPart(u, "d/k", fmt.Sprint("bytes=", minPart+10, "-", len(whole)-1))
+	s.ok(s.complete(u))
+	s.same([]any{s.shared("d/k"), s.shared("copy"), s.shared("joined"), *s.head("copy").ETag}, []any{len(whole), len(whole), len(whole), *h.ETag})
+	s.ok(s.delete("d/k"))
+	s.has("copy", whole)
+	s.has("joined", whole)
+}
+
+// Parts count for the quota of the directory that gets the object. The completion needs no room of its own.
+func TestQuotas(t *testing.T) {
+	s := newStory(t)
+	s.ok(errors.Join(os.Mkdir(s.path("q"), 0o755), os.Chown(s.path("q"), ada, ada)))
+	s.ok(second(s.get("q/")))
+	s.ok(site.Admin().Meta.SetQuota(s.Context(), rfs.InodeID(s.stat("q").Ino), attr.Quota{Bytes: minPart + 1000, Files: 8}))
+	u := s.begin("q/a/k")
+	s.ok(s.part(u, noise(1, minPart)))
+	s.fails("QuotaExceeded", s.put("q/small", make([]byte, 1001)))
+	s.fails("QuotaExceeded", s.put("q/large", make([]byte, 32<<20)))
+	s.fails("QuotaExceeded", s.put("q/1/2/3/4/5/6/7/8", nil))
+	s.ok(s.complete(u))
+	s.has("q/a/k", noise(1, minPart))
+	s.same(s.names("q"), "[a]")
+}
+
+func TestUploadsEnd(t *testing.T) {
+	s := newStory(t)
+	all := []*upload{s.begin("b"), s.begin("a"), s.begin("b")}
+	s.ok(errors.Join(s.part(all[0], []byte("short")), s.part(all[0], nil)))
+	s.fails("EntityTooSmall", s.complete(all[0]))
+	s.ok(os.Chmod(s.path(""), 0o777))
+	other := s.as("--user", fmt.Sprint(bob), "--group", fmt.Sprint(team))
+	s.fails("AccessDenied", other.abort(all[0]))
+	s.same([]any{s.uploads(), other.uploads()}, "[[a b b] []]")
+	s.ok(s.abort(all[0]))
+	s.fails("NoSuchUpload", s.abort(all[0]))
+
+	hasty, _ := s.own("--upload-time", "1s")
+	id := *hasty.begin("c").id
+	s.eventually("the upload has expired", func() bool { return !strings.Contains(fmt.Sprint(s.names("")), id) })
+	s.same([]any{s.uploads(), len(s.names(""))}, "[[a b] 2]")
+	s.ok(second(s.DeleteBucket(s.Context(), &s3.DeleteBucketInput{Bucket: &s.bucket})))
+}
