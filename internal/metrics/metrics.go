@@ -4,7 +4,7 @@
 //
 // Requests are measured as they happen:
 //
-//	rfs_request_seconds{side,op,target}         latency; side is client or server
+//	rfs_request_seconds{side,op,target}         latency; side is client, server or s3
 //	rfs_requests_total{side,op,target,status}
 //	rfs_request_bytes_total{side,op,target}     payload moved
 //	rfs_requests_in_flight{side,target}         requests being served or waited for

@@ -33,6 +33,8 @@ var sections = []section{
 	{"On disk: a metadata replica", "", "raftmeta/internal/group", ""},
 	{"On disk: the state of a metadata replica", "", "raftmeta/state", ""},
 	{"On disk and on the wire: the cluster map", "", "raftmeta/codec", ""},
+	{"On disk: objects of S3", "", "s3/internal/objects", ""},
+	{"On disk: keys of S3's users", "", "s3/internal/keys", ""},
 	{"On disk: the key file", "", "internal/config", "Identity"},
 	{"On disk: a node's state directory", "", "node", "~The state directory of a node"},
 }
