@@ -39,6 +39,11 @@ func (w *worker) crowd(ctx context.Context) error {
 		if err := w.madeStep(ctx, o); err != nil {
 			return err
 		}
+		if w.gateway() != nil && w.rng.IntN(32) == 0 {
+			if err := w.usePublished(ctx); err != nil {
+				return err
+			}
+		}
 		pause.For(ctx, millis(w.rng, 10))
 	}
 	return nil

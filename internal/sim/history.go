@@ -71,6 +71,7 @@ type history struct {
 	ops          []*op
 	names        []*nameOp
 	made         []*madeOp
+	published    []*publishedOp
 	holds        []*holdOp
 	small        []rfs.InodeID        // small files that must be there (small.go)
 	removedSmall map[rfs.InodeID]bool // that were among them
@@ -203,7 +204,7 @@ var blocks = (&porcupine.NondeterministicModel{
 // check returns the first block whose history is not linearizable: a read found neither the last completed write nor a
 // concurrent one, or two reads disagree.
 func (h *history) check() error {
-	if err := errors.Join(h.checkNames(), h.checkMade(), h.checkLocks()); err != nil {
+	if err := errors.Join(h.checkNames(), h.checkMade(), h.checkPublished(), h.checkLocks()); err != nil {
 		return err
 	}
 	by := map[[2]int][]porcupine.Operation{}

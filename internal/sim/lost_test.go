@@ -314,7 +314,6 @@ func TestATruncatedSmallFileLeavesNothing(t *testing.T) {
 		s.must(errors.Join(f.Truncate(s.ctx, 0), f.Close(s.ctx)))
 		_, err := a.Unlink(s.ctx, s.dir, "small")
 		s.must(errors.Join(err, s.c.unmount(s.ctx, a.m)))
-		s.c.dirs = []rfs.InodeID{s.dir}
 		s.must(s.c.deleted(s.ctx))
 	})
 }

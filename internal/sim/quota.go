@@ -65,22 +65,19 @@ func (c *cluster) counted(ctx context.Context) error {
 	for end := time.Now().Add(longestCount); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		there = attr.Quota{Files: 1} // the root
 		var crowd attr.Quota
-		for _, d := range c.dirs {
-			all, _, err := c.admin.Readdir(ctx, d, 0, 0, true)
-			if err != nil {
-				return err
+		all, err := c.below(ctx, rfs.RootInode)
+		if err != nil {
+			return err
+		}
+		seen := map[rfs.InodeID]bool{}
+		for _, e := range all {
+			if !seen[e.Inode] {
+				there, seen[e.Inode] = there.Add(e.Attr.Counts()), true
 			}
-			seen := map[rfs.InodeID]bool{} // all names of a file are in one directory
-			for _, e := range all {
-				if !seen[e.Inode] {
-					there, seen[e.Inode] = there.Add(e.Attr.Counts()), true
-				}
-				if e.Attr.UID == crowdUser {
-					crowd = crowd.Add(e.Attr.Counts())
-				}
+			if e.Attr.UID == crowdUser {
+				crowd = crowd.Add(e.Attr.Counts())
 			}
 		}
-		var err error
 		wrong := slices.ContainsFunc(quotas, func(q attr.Account) bool {
 			counted, err = c.admin.Usage(ctx, q.Dir)
 			if attr.IsOwner(q.Dir) {

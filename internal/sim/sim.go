@@ -88,6 +88,8 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	if c.seed%4 == 0 {
 		if c.sharing != nil {
 			err = newWorker("copier", clients, false).copyAndDie(ctx)
+		} else {
+			err = newWorker("publisher", clients, false).publishAndDie(ctx)
 		}
 		if err := cmp.Or(err, c.blackout(ctx, rng, 100)); err != nil {
 			return err

@@ -176,6 +176,9 @@ func (w *worker) randomStep(ctx context.Context) error {
 	if w.c.turns.Load()%2 == 1 {
 		return w.takeTurns(ctx)
 	}
+	if w.gateway() != nil && w.rng.IntN(6) == 0 {
+		return w.usePublished(ctx)
+	}
 	for range w.rng.IntN(3) {
 		if err := w.makeSome(ctx); err != nil {
 			return err
@@ -420,7 +423,7 @@ func (w *worker) readAll(ctx context.Context) (all [files][]uint32, err error) {
 				return err
 			}
 		}
-		return errors.Join(w.list(ctx), w.checkAllFrozen(ctx))
+		return errors.Join(w.list(ctx), w.readAllPublished(ctx), w.checkAllFrozen(ctx))
 	})
 	if err != nil {
 		return all, fmt.Errorf("%s: %w", w.name, err)
