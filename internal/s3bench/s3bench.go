@@ -89,6 +89,7 @@ func (o Options) Measure(ctx context.Context) (_ []Measurement, err error) {
 	if err != nil {
 		return nil, err
 	}
+	noise() // else the first job would wait for it
 	r := &run{Options: o}
 	// The listings come last: a system may scan its objects in the background, which would slow the other jobs.
 	for _, step := range []func(context.Context, *system) error{r.objects, r.listing} {
