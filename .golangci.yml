@@ -34,6 +34,8 @@ linters:
         - os.RemoveAll
     staticcheck:
       checks: ["all", "-ST1000", "-ST1003", "-ST1016", "-ST1020", "-ST1021", "-ST1022", "-QF*"] # the defaults, but for matters of taste
+    gomoddirectives:
+      replace-allow-list: [rfs] # s3/ is built with the rfs beside it
     nolintlint:
       require-explanation: true
       require-specific: true

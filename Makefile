@@ -4,7 +4,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 COMMIT  ?= $(shell git rev-parse HEAD 2>/dev/null)
 PREFIX  ?= /usr/local
 DESTDIR ?=
-# The directories for mount.rfs, which mount(8) calls, and for the daemon's unit.
+# The directories for mount.rfs, which mount(8) calls, and for the units of systemd.
 MOUNTDIR ?= /sbin
 UNITDIR  ?= /etc/systemd/system
 # The directory for the C libraries, and the one in which the system's Python looks for modules below PREFIX.
@@ -22,6 +22,10 @@ SHELL := /bin/bash
 # thinks of the owner of the tree. With -trimpath all builds, and all checkouts, share the compiled packages.
 export GOFLAGS := $(GOFLAGS) -buildvcs=false -trimpath
 LDFLAGS := -s -w -X rfs/internal/version.version=$(VERSION) -X rfs/internal/version.commit=$(COMMIT)
+
+# The S3 gateway is a module of its own, so that the other programs do not depend on its libraries.
+MODULES  := . s3
+PROGRAMS := rfs rfsd rfs-bench rfs-s3
 
 # The C libraries are built if a compiler and the headers of libc are installed.
 CLIBS  := $(shell $(CC) -E -include stdio.h -x c /dev/null >/dev/null 2>&1 && echo yes)
@@ -51,7 +55,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/: with RDMA and DPDK where their headers are (RDMA= for without both), else static; with the C libraries where a compiler is; it says what it left out
-	CGO_ENABLED=$(if $(RDMA),1,0) go build -tags '$(strip $(RDMA) $(DPDK) $(TAGS))' -ldflags '$(strip $(LDFLAGS) $(LINK))' -o bin/ ./cmd/...
+	for m in $(MODULES); do CGO_ENABLED=$(if $(RDMA),1,0) go build -C $$m -tags '$(strip $(RDMA) $(DPDK) $(TAGS))' -ldflags '$(strip $(LDFLAGS) $(LINK))' -o '$(CURDIR)/bin/' ./cmd/... || exit 1; done
 	$(if $(CLIBS),$(LIBRFS),@echo 'build: librfs and the library of `rfs run` are left out. They take gcc and libc6-dev (RHEL: glibc-devel)')
 	@[ -n '$(RDMA)' ] || echo 'build: RDMA is left out. It takes gcc and libibverbs-dev (RHEL: rdma-core-devel): scripts/deps.sh packages'
 	@[ -n '$(DPDK)' ] || echo 'build: DPDK is left out. It takes RDMA, pkg-config and libdpdk-dev (RHEL: dpdk-devel): scripts/deps.sh packages'
@@ -88,7 +92,7 @@ bench-heal: ## a lost target: the time until its data is rebuilt, and what that 
 test: ## the gate for each change: lint, the exported API, all Go tests (with Chromium and Prometheus, and with the race detector where there are goroutines), fixed seeds of the simulator, RDMA in software
 	@scripts/deps.sh test
 	@$(MAKE) --no-print-directory vet lint api
-	CGO_ENABLED=0 go build ./...
+	for m in $(MODULES); do CGO_ENABLED=0 go build -C $$m ./... || exit 1; done
 	@$(MAKE) --no-print-directory unit
 	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
 	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
@@ -122,6 +126,7 @@ unit: ## the Go tests only, with the race detector where there are goroutines; P
 	@scripts/deps.sh test
 	GORACE=atexit_sleep_ms=0 go test -race -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json $(PKG) | go run ./scripts/testsum
 ifeq ($(origin PKG),file)
+	GORACE=atexit_sleep_ms=0 go test -C s3 -race -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json ./... | go run ./scripts/testsum
 	CGO_ENABLED=0 go test -tags invariants -vet=off -json $(SERIAL) | go run ./scripts/testsum
 	@# The race detector allocates, and would spoil these counts.
 	CGO_ENABLED=0 go test -vet=off -p 1 -run 'TestBudget|AllocateNothing|NothingAllocates' -json ./bench ./erasure ./transport/internal/link | go run ./scripts/testsum
@@ -131,10 +136,10 @@ fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s)
 	scripts/fuzz.sh $(FUZZ)
 
 vet: ## go vet
-	CGO_ENABLED=0 go vet ./...
+	for m in $(MODULES); do CGO_ENABLED=0 go vet -C $$m ./... || exit 1; done
 
 lint: $(LINT) lint-python ## golangci-lint (tests too, built once at its pinned version), gcc's analyzer for librfs, and lint-python
-	$(LINT) run ./...
+	for m in $(MODULES); do (cd $$m && $(LINT) run ./...) || exit 1; done
 	$(LIBRFS) lint
 
 lint-python: ## mypy, and ruff where it is installed
@@ -157,27 +162,26 @@ formats: ## docs/formats.md, from the comments of the packages
 	go run ./scripts/formats > docs/.formats.md && mv docs/.formats.md docs/formats.md
 
 man: build ## the man pages and shell completions, into bin/
-	bin/rfs man bin/man
-	bin/rfsd man bin/man
-	bin/rfs-bench man bin/man
+	for p in $(PROGRAMS); do bin/$$p man bin/man || exit 1; done
 	mkdir -p bin/completion
-	for s in bash zsh fish; do for p in rfs rfsd rfs-bench; do bin/$$p completion $$s > bin/completion/$$p.$$s || exit 1; done; done
+	for s in bash zsh fish; do for p in $(PROGRAMS); do bin/$$p completion $$s > bin/completion/$$p.$$s || exit 1; done; done
 
 install: man ## install programs, libraries (LIBDIR) and the Python module below DESTDIR and PREFIX (/usr/local), and /sbin/mount.rfs; make /etc/rfs
 	install -D -m 755 bin/rfs $(DESTDIR)$(PREFIX)/bin/rfs
 	install -D -m 755 bin/rfs-bench $(DESTDIR)$(PREFIX)/bin/rfs-bench
 	install -D -m 755 bin/rfsd $(DESTDIR)$(PREFIX)/sbin/rfsd
+	install -D -m 755 bin/rfs-s3 $(DESTDIR)$(PREFIX)/sbin/rfs-s3
 	install -d $(DESTDIR)$(MOUNTDIR)
 	[ -d $(DESTDIR)/etc/rfs ] || install -d $(DESTDIR)/etc/rfs
 	ln -sf $(PREFIX)/bin/rfs $(DESTDIR)$(MOUNTDIR)/mount.rfs
 	install -d $(DESTDIR)$(PREFIX)/share/man/man1 $(DESTDIR)$(PREFIX)/share/man/man8
 	install -m 644 bin/man/*.1 $(DESTDIR)$(PREFIX)/share/man/man1/
 	install -m 644 bin/man/*.8 $(DESTDIR)$(PREFIX)/share/man/man8/
-	for p in rfs rfsd rfs-bench; do install -D -m 644 bin/completion/$$p.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/$$p || exit 1; done
+	for p in $(PROGRAMS); do install -D -m 644 bin/completion/$$p.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/$$p || exit 1; done
 	install -D -m 755 -t $(DESTDIR)$(PREFIX)/share/rfs/slurm slurm/*log*.sh
 	install -m 644 slurm/burst_buffer.* slurm/slurm.conf.example $(DESTDIR)$(PREFIX)/share/rfs/slurm/
 	for f in README.md CONTRIBUTING.md LICENSE librfs/python/README.md docs/*.md docs/*/* examples/*/*; do [ ! -f $$f ] || install -D -m 644 $$f $(DESTDIR)$(PREFIX)/share/doc/rfs/$$f || exit 1; done
-	sed 's,/usr/local/,$(PREFIX)/,' examples/systemd/rfsd.service | install -D -m 644 /dev/stdin $(DESTDIR)$(UNITDIR)/rfsd.service
+	for u in rfsd rfs-s3; do sed 's,/usr/local/,$(PREFIX)/,' examples/systemd/$$u.service | install -D -m 644 /dev/stdin $(DESTDIR)$(UNITDIR)/$$u.service || exit 1; done
 ifneq ($(CLIBS),)
 	$(LIBRFS) install DESTDIR='$(abspath $(DESTDIR))' PREFIX='$(PREFIX)' LIBDIR='$(LIBDIR)'
 	[ -n '$(DESTDIR)' ] || [ "$$(id -u)" != 0 ] || /sbin/ldconfig

@@ -14,7 +14,7 @@ PACKAGE_VERSION=${version//-/+} PACKAGE_ARCH=$(go env GOARCH)
 export PACKAGE_VERSION PACKAGE_ARCH PACKAGE_GLIBC=$glibc
 
 # The programs and libraries must not depend on the machine that built them.
-for p in "$root"/usr/bin/* "$root"/usr/sbin/rfsd "$root"/usr/lib/librfs{.so.1,-preload.so}; do
+for p in "$root"/usr/bin/* "$root"/usr/sbin/{rfsd,rfs-s3} "$root"/usr/lib/librfs{.so.1,-preload.so}; do
 	[[ $p == *.so* ]] || go version -m "$p" | grep -e -tags= | grep -w rdma | grep -qw dpdk || { echo "packages: $p lacks RDMA or DPDK" >&2; exit 1; }
 	needs=$({ echo "$glibc"; objdump -T "$p" | sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p'; } | sort -V | tail -n 1)
 	[ "$needs" = "$glibc" ] || { echo "packages: $p needs glibc $needs, and must run with $glibc" >&2; exit 1; }
@@ -31,7 +31,7 @@ sed 's,^libdir=.*,libdir=/usr/lib64,' "$pc" >"$out/rpm.pc"
 # shellcheck disable=SC2016 # pkg-config expands these, wherever the tarball is unpacked
 sed -i 's,^prefix=.*,prefix=${pcfiledir}/../..,; s,^libdir=.*,libdir=${prefix}/lib,' "$pc"
 rm -f "$out"/*.deb "$out"/*.rpm "$out"/*.tar.gz
-for p in rfs rfsd; do
+for p in rfs rfsd rfs-s3; do
 	for format in deb rpm; do "$nfpm" package --config "packaging/$p.yaml" --packager "$format" --target "$out/" >/dev/null; done
 done
 tar -C "$root" --owner=0 --group=0 --transform "s,^\./usr,rfs-$PACKAGE_VERSION," --exclude ./usr/sbin/mount.rfs \

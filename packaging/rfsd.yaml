@@ -24,7 +24,7 @@ scripts:
 contents:
   - {src: bin/packages/tree/usr/sbin/rfsd, dst: /usr/sbin/rfsd}
   - {src: bin/packages/tree/usr/lib/systemd/system/rfsd.service, dst: /usr/lib/systemd/system/rfsd.service}
-  - {src: "bin/packages/tree/usr/share/man/man8/*", dst: /usr/share/man/man8/}
+  - {src: "bin/packages/tree/usr/share/man/man8/rfsd*", dst: /usr/share/man/man8/}
   - {src: bin/packages/tree/usr/share/bash-completion/completions/rfsd, dst: /usr/share/bash-completion/completions/rfsd}
   - {src: bin/packages/rfsd.toml, dst: /etc/rfs/rfsd.toml, type: config|noreplace, file_info: {mode: 0644}}
   - {src: "examples/six-nodes/*", dst: /usr/share/doc/rfsd/examples/}

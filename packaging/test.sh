@@ -10,10 +10,10 @@ source=$PWD
 quiet() { "$@" >/tmp/log 2>&1 </dev/null || { cat /tmp/log >&2; echo "packages: failed: $*" >&2; exit 1; }; }
 say() { echo "packages: $*"; }
 
-# cluster PROGRAM COMMAND: runs the command beside a cluster whose data is in /srv/rfs, mounted at /mnt/rfs.
+# cluster PROGRAM COMMAND [FLAG...]: runs the command beside a cluster whose data is in /srv/rfs, mounted at /mnt/rfs.
 cluster() {
 	mkdir -p /mnt/rfs
-	"$1" dev --dir /srv/rfs --mount /mnt/rfs >/tmp/dev.log 2>&1 </dev/null &
+	"$1" dev --dir /srv/rfs --mount /mnt/rfs "${@:3}" >/tmp/dev.log 2>&1 </dev/null &
 	local dev=$! rc=0
 	until mountpoint -q /mnt/rfs; do
 		kill -0 $dev 2>/dev/null || { cat /tmp/dev.log >&2; exit 1; }
@@ -45,16 +45,16 @@ export -f libraries
 # try reads the old files with the installed programs, outside of the checkout, and writes new ones.
 try() {
 	cd /
-	cluster "$(command -v rfs)" 'cd /mnt/rfs; sha256sum --quiet -c /srv/sums; cp -r /etc/apt "$0"; diff -r /etc/apt "$0"; rm -r "$0"
-		mkdir -p /mnt/again; RFS_CONFIG=/srv/rfs/client.toml rfs mount --background /mnt/again; rfs umount /mnt/again; libraries' new
-	for p in 'rfs version' 'rfsd version' 'rfs-bench --help'; do quiet $p; done
+	cluster "$(command -v rfs)" 'cd /mnt/rfs; sha256sum --quiet -c /srv/sums; cp -r /etc/apt new; diff -r /etc/apt new; rm -r new
+		mkdir -p /mnt/again; RFS_CONFIG=/srv/rfs/client.toml rfs mount --background /mnt/again; rfs umount /mnt/again; libraries' --s3
+	for p in 'rfs version' 'rfsd version' 'rfs-s3 version' 'rfs-bench --help'; do quiet $p; done
 	[ "$(readlink -f /sbin/mount.rfs)" = "$(command -v rfs)" ]
 	ldconfig -p | grep librfs.so.1 >/dev/null
 	local docs
 	docs=$(dirname "$(command -v rfs)")/../share/doc/rfs
-	ls "$docs"/../../man/{man1/rfs-run.1,man3/rfs_batch.3,man7/librfs.7} >/dev/null
+	ls "$docs"/../../man/{man1/rfs-run.1,man3/rfs_batch.3,man7/librfs.7,man8/rfsd.8,man8/rfs-s3-serve.8} >/dev/null
 	diff -r "$source/docs" "$docs/docs"
-	quiet systemd-analyze verify --man=no rfsd.service
+	quiet systemd-analyze verify --man=no rfsd.service rfs-s3.service
 	cd "$source"
 }
 
@@ -72,7 +72,7 @@ try
 echo '# edited' >>/etc/rfs/rfsd.toml
 quiet apt-get -qq -y reinstall ./bin/packages/*.deb
 grep -q '^# edited' /etc/rfs/rfsd.toml || { echo "packages: an upgrade replaces the configuration" >&2; exit 1; }
-quiet apt-get -qq -y purge rfs rfsd
+quiet apt-get -qq -y purge rfs rfsd rfs-s3
 installed | diff /tmp/before - || { echo "packages: these files appeared or are gone after the removal" >&2; exit 1; }
 say "the .deb files install, read the files of the first release, and leave nothing but data"
 
@@ -87,9 +87,9 @@ mkdir /tmp/rpm
 quiet rpm --root /tmp/rpm --nodeps --noscripts -i bin/packages/*.rpm
 (cd /tmp/rpm && chroot . /usr/sbin/rfsd version >/dev/null 2>&1) || (cd /tmp/rpm && usr/sbin/rfsd version >/dev/null)
 [ "$(/tmp/rpm/usr/bin/rfs run printenv LD_PRELOAD)" = /tmp/rpm/usr/lib64/librfs-preload.so ]
-for p in rfs rfsd; do
-	diff <(dpkg -c bin/packages/$p[_-]*.deb | awk '$1 !~ /^d/ && $6 !~ /dist-packages/ { print substr($6, 2) }' | sort) \
-		<(rpm -qplv bin/packages/$p-*.rpm | awk '$1 !~ /^d/ { sub("/lib64/", "/lib/", $9); print $9 }' | sort) ||
+for p in rfs rfsd rfs-s3; do
+	diff <(dpkg -c bin/packages/"$p"_*.deb | awk '$1 !~ /^d/ && $6 !~ /dist-packages/ { print substr($6, 2) }' | sort) \
+		<(rpm -qplv bin/packages/"$p"-[0-9]*.rpm | awk '$1 !~ /^d/ { sub("/lib64/", "/lib/", $9); print $9 }' | sort) ||
 		{ echo "packages: $p has other files as .rpm than as .deb" >&2; exit 1; }
 done
 say "the .rpm files have the same content"

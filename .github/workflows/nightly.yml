@@ -16,4 +16,5 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
+          cache-dependency-path: "**/go.sum"
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run test-all

@@ -52,7 +52,10 @@ var layers = [][]string{
 	{"rfs/internal/admin"},
 	{"rfs/internal/mountd", "rfs/internal/doctor"},
 	{"rfs/internal/staging", "rfs/internal/demo"},
-	{"rfs/cmd/..."},
+	{"rfs/s3/internal/keys"},
+	{"rfs/s3/internal/objects"},
+	{"rfs/s3/internal/gateway"},
+	{"rfs/cmd/...", "rfs/s3/cmd/..."},
 }
 
 // rooms are the packages of raftmeta, lowest first: each may import those before it.
@@ -247,7 +250,7 @@ type source struct {
 	ast        *ast.File
 }
 
-// sources returns the parsed files of the module by import path, without tests.
+// sources returns the parsed files of the module and of s3/ by import path, without tests.
 func sources(t *testing.T) map[string][]source {
 	t.Helper()
 	pkgs := map[string][]source{}
@@ -291,7 +294,7 @@ func parseAll(root string) (map[string][]source, error) {
 			rel, _ := filepath.Rel(root, p)
 			if d.IsDir() {
 				_, nested := os.Stat(filepath.Join(p, "go.mod"))
-				if rel != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin" || d.Name() == "testdata" || nested == nil) {
+				if rel != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin" || d.Name() == "testdata" || nested == nil && rel != "s3") {
 					return filepath.SkipDir
 				}
 				return nil

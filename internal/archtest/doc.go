@@ -3,7 +3,8 @@
 // it, uses cgo outside cgo/, or names a path or host that has no place in the repository.
 // They also look up the functions that docs/design.md names, and refuse comments without a subject.
 //
-//	cmd/*                                  flags and wiring only
+//	cmd/*                s3/cmd/*          flags and wiring only
+//	s3/internal/gateway, objects, keys     the S3 gateway, a module of its own, from the top down
 //	internal/staging, mountd, admin        the logic of the commands of rfs, from the top down
 //	bench                ondemand          workloads and reports / a cluster on the nodes of a job
 //	mount                transfer          kernel requests / copies -> client calls

@@ -12,19 +12,19 @@ import (
 	"time"
 )
 
-// Find returns the path of the program that is beside this one, or else on PATH.
+// Find returns the path of the program that is beside this one, in the sbin beside its directory, or else on PATH.
 func Find(name string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", err
 	}
-	if path, err := exec.LookPath(filepath.Join(filepath.Dir(self), name)); err == nil {
-		return path, nil
+	dir := filepath.Dir(self)
+	for _, place := range []string{filepath.Join(dir, name), filepath.Join(dir, "../sbin", name), name} {
+		if path, err := exec.LookPath(place); err == nil {
+			return path, nil
+		}
 	}
-	if path, err := exec.LookPath(name); err == nil {
-		return path, nil
-	}
-	return "", fmt.Errorf("%s is neither in %s nor on PATH: install the package %[1]s, or run `make` in the source of rfs", name, filepath.Dir(self))
+	return "", fmt.Errorf("%s is neither in %s nor on PATH: install the package %[1]s, or run `make` in the source of rfs", name, dir)
 }
 
 // A Process is a running server.
