@@ -48,7 +48,7 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site fuzz vet lint lint-python api fmt formats man clean
+.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site test-s3 fuzz vet lint lint-python api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
@@ -97,8 +97,8 @@ test: ## the gate for each change: lint, the exported API, all Go tests (with Ch
 	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
 	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
 
-test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, a site, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
-	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-site' \
+test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, a site, S3's clients, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
+	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-site' 'make test-s3' \
 		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
 
 test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED
@@ -114,6 +114,11 @@ test-site: ## rfs-bench cluster on 8 nodes and 24 disks in namespaces, by ssh an
 	@scripts/deps.sh site
 	@$(MAKE) --no-print-directory build
 	scripts/site/test.sh
+
+test-s3: ## aws, rclone, s3cmd, boto3 and pyarrow, each there and back through a gateway, compared through a mount
+	@scripts/deps.sh s3
+	@$(MAKE) --no-print-directory build
+	scripts/s3/test.sh
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
 	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
@@ -145,8 +150,9 @@ lint: $(LINT) lint-python ## golangci-lint (tests too, built once at its pinned 
 lint-python: ## mypy, and ruff where it is installed
 	@scripts/deps.sh lint
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy librfs/python examples/python
+	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-s3 --ignore-missing-imports --no-site-packages scripts/s3
 	@if ! command -v ruff >/dev/null; then echo 'lint: ruff is left out: pipx install ruff'; else for do in check 'format --diff'; do \
-		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python || exit 1; done; fi
+		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python scripts/s3 || exit 1; done; fi
 
 $(LINT):
 	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)

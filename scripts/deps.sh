@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|packages]
-# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make lint`, `make test-slurm`, `make test-site` or `make packages`, with apt
+# usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|s3|packages]
+# Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make lint`, `make test-slurm`, `make test-site`, `make test-s3` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 set -euo pipefail
 
@@ -13,6 +13,7 @@ demo) ;;
 bench) need+=("fio:fio:fio") ;;
 site) need+=("sshd:openssh-server:openssh-server" "ssh:openssh-client:openssh-clients" "tc:iproute2:iproute iproute-tc" "mkfs.ext4:e2fsprogs:e2fsprogs" "pgrep:procps:procps-ng" "jq:jq:jq") ;&
 slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge") ;;
+s3) need+=("curl:curl:curl" "aws:awscli:awscli2" "rclone:rclone:rclone" "s3cmd:s3cmd:s3cmd" "py.boto3:python3-boto3:python3-boto3") ;; # Debian has no pyarrow
 packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
 		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
@@ -30,7 +31,7 @@ test)
 	;;
 lint) need=("${lint[@]}") ;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|packages]" >&2
+	echo "usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|s3|packages]" >&2
 	exit 2
 	;;
 esac
