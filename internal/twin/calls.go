@@ -120,6 +120,18 @@ var calls = map[string]call{
 	"claim":   {"p", (*caller).claim},
 	"crowd":   {"pnn", (*caller).crowd}, // DIRECTORY SEED FIRST
 
+	// These go to a gateway (s3.go). A program takes them only on the twin (objects.go).
+	"s3put":     {"pnn", (*caller).putObject}, // KEY LENGTH SEED
+	"s3create":  {"pnn", (*caller).putObject}, // the same with If-None-Match
+	"s3parts":   {"pnn", (*caller).putObject}, // the same as a multipart upload
+	"s3copy":    {"pp", (*caller).copyObject}, // FROM TO
+	"s3get":     {"pnn", (*caller).getObject}, // KEY OFFSET LENGTH; 0: without a range
+	"s3head":    {"p", (*caller).headObject},
+	"s3delete":  {"p", (*caller).deleteObject},
+	"s3list":    {"psn", (*caller).listObjects}, // PREFIX /|none KEYS-OF-A-PAGE; the prefix ./ is the empty one
+	"s3publish": {"pnn", func(c *caller) error { return c.storeObject(c.Args[0], record(c.num(1), c.num(2))) }},
+	"s3fetch":   {"p", func(c *caller) error { _, err := readObject(c.Args[0]); return err }},
+
 	// The judge starts these tools itself, as root (turns.go): a child of a program would close the program's files. FROM TO
 	"cp":    {"pp", nil},
 	"tar":   {"pp", nil},
@@ -213,10 +225,15 @@ func xattr(path, name string) (string, error) {
 	return name + "=" + describe(b[:max(n, 0)]), err
 }
 
-func xattrs(path string) (string, error) {
+func xattrNames(path string) ([]string, error) {
 	b := make([]byte, 4096)
 	n, err := unix.Llistxattr(path, b)
-	all := strings.FieldsFunc(string(b[:max(n, 0)]), func(r rune) bool { return r == 0 })
+	return strings.FieldsFunc(string(b[:max(n, 0)]), func(r rune) bool { return r == 0 }), err
+}
+
+func xattrs(path string) (string, error) {
+	all, err := xattrNames(path)
+	all = slices.DeleteFunc(all, func(name string) bool { return strings.HasPrefix(name, gatewayXattrs) && name != implied })
 	slices.Sort(all)
 	for i := 0; i < len(all) && err == nil; i++ {
 		all[i], err = xattr(path, all[i])

@@ -3,7 +3,7 @@
 //	seed ─► script ─┬─► programs a A, b B, c ─► mounts a, b, c ─► rfsd ─► a disk that can lose its power
 //	                └─► programs a A, b B, c ─► ext4
 //
-// A program is a process. Those with capital letters run as an ordinary user, the others as root. The twin knows rfs only by its commands and rings, so it
+// A program is a process. Those with capital letters run as an ordinary user, the others as root. The twin knows rfs only by its commands, rings and S3, so it
 // judges any release. Each kind of script has its own judge:
 //
 //	turns     one step after the other: each result, each change of a time, and the last tree equal the twin's (turns.go)
@@ -22,6 +22,8 @@
 //	b getxattr f user.x
 //
 // Scripts by turns, with a crash or with a power cut also have clones and snapshots (snapshots.go).
+//
+// Scripts by turns, together or with a power cut also use the files as objects, through two gateways (s3.go, objects.go).
 //
 // Half of the reads and writes go by a ring (ring.go).
 //

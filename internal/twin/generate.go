@@ -117,7 +117,8 @@ func (g *generator) phrases(steps int) {
 			g.who = g.anyone()
 		}
 		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look, g.walk,
-			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special, g.clones, g.snapshot)()
+			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special, g.clones, g.snapshot,
+			g.objects, g.objects)()
 	}
 }
 

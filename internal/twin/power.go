@@ -8,11 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
 
-// generatePower only makes files, clones them and appends to them, so that each byte of a file has one right value.
+// generatePower only makes files, clones them and appends to them, so that each byte of a file has one right value. A PUT makes or replaces a whole file.
 func generatePower(g *generator) {
 	dir := g.newDir(".")
 	write := func() (names []string) {
@@ -53,10 +54,24 @@ func generatePower(g *generator) {
 		g.snapshot()
 		g.add("append", g.file(), 1+g.size(), g.next())
 	}
+	g.putSome(dir, g.IntN(4))
 	g.addFor(judge, "cut", pick(g, "servers", "all"))
+	g.putSome(dir, pick(g, 0, 6))
 }
 
-// untilPowerCut takes steps by turns until the power fails for the servers, or for all machines.
+// putSome puts up to n objects with different keys.
+func (g *generator) putSome(dir string, n int) {
+	keys := map[string]bool{}
+	for range n {
+		if key := pick(g, g.file(), g.newName(dir, "o"), g.newName(g.newName(dir, "i"), "o")); !keys[key] {
+			keys[key] = true
+			g.addFor(pick(g, "a", "b"), pick(g, "s3put", "s3put", "s3parts"), key, pick(g, 1+g.IntN(5000), g.size()), g.next())
+		}
+	}
+}
+
+// untilPowerCut takes steps by turns until the power fails for the servers, or for all machines. The PUTs behind the cut are under way
+// then: they begin together, and the power fails when the first has returned.
 func (r *run) untilPowerCut(steps []Step) error {
 	synced := map[string]int{} // the length of each file at its last fsync
 	for i, s := range steps {
@@ -67,13 +82,13 @@ func (r *run) untilPowerCut(steps []Step) error {
 			continue
 		}
 		if s.Who == judge {
-			return r.powerCut(s.Args[0] == "all", synced)
+			return r.powerCut(s.Args[0] == "all", synced, slices.DeleteFunc(slices.Clone(steps[i:]), func(s Step) bool { return !puts(s) || !r.site.hasS3 }))
 		}
 		got, _, err := r.takeBoth(i, s)
 		if err != nil {
 			return err
 		}
-		if (s.Call == "sync" || s.Call == "putsync") && got.Errno == "" {
+		if (s.Call == "sync" || s.Call == "putsync" || puts(s) && r.site.hasS3) && got.Errno == "" {
 			st, err := os.Stat(filepath.Join(r.twinDir(), s.Args[0]))
 			if err != nil {
 				return err
@@ -84,12 +99,15 @@ func (r *run) untilPowerCut(steps []Step) error {
 	return r.compareTrees()
 }
 
-func (r *run) powerCut(all bool, synced map[string]int) error {
-	var failing []*mount
-	if all {
-		failing = r.allMounts()
-	}
-	if err := r.site.cutPower(failing); err != nil {
+func (r *run) powerCut(all bool, synced map[string]int, underWay []Step) error {
+	results, err := r.amid(underWay, func() error {
+		if all {
+			defer r.unmountAll() // the mount without programs may be among them, and must start anew
+			return r.site.cutPower(r.allMounts())
+		}
+		return r.site.cutPower(nil)
+	})
+	if err != nil {
 		return err
 	}
 	r.watchdog.Reset(patience)
@@ -100,6 +118,20 @@ func (r *run) powerCut(all bool, synced map[string]int) error {
 	dir, err := r.dir(newMount)
 	if err != nil {
 		return err
+	}
+	for i, s := range underWay {
+		key := s.Args[0]
+		got, err := os.ReadFile(filepath.Join(dir, key))
+		_, had := written[key]
+		if results[i].Errno != "" {
+			r.used["cut_in_"+s.Call]++
+		}
+		switch {
+		case err == nil && bytes.Equal(got, data(s.num(1), s.num(2))):
+			delete(written, key)
+		case results[i].Errno == "" || !had && !errors.Is(err, fs.ErrNotExist):
+			return differs("put", "%v gave %v, and the file has %s (error: %v)", s, results[i], describe(got), err)
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(written)) {
 		if written[name].stat.Mode&unix.S_IFMT != unix.S_IFREG {
@@ -112,6 +144,29 @@ func (r *run) powerCut(all bool, synced map[string]int) error {
 		}
 	}
 	return nil
+}
+
+// amid sends steps to the gateways at once, and calls fail when the first has returned. It returns the results of all.
+func (r *run) amid(steps []Step, fail func() error) ([]result, error) {
+	for _, s := range steps {
+		if _, err := r.client(s.Who); err != nil { // the gateway starts, and the key is made
+			return nil, err
+		}
+	}
+	var running sync.WaitGroup
+	results, errs, returned := make([]result, len(steps)), make([]error, len(steps)), make(chan struct{}, len(steps))
+	for i, s := range steps {
+		running.Go(func() {
+			results[i], errs[i] = r.send(s)
+			returned <- struct{}{}
+		})
+	}
+	if len(steps) > 0 {
+		<-returned
+	}
+	err := fail()
+	running.Wait()
+	return results, errors.Join(err, errors.Join(errs...))
 }
 
 // checkSurvivor judges what a read of a file gave. Behind what was synced, the file may be shorter, or reading may fail.

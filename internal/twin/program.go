@@ -39,9 +39,10 @@ type program struct {
 
 // A result is what a step gave.
 type result struct {
-	Text  string // the same on all file systems, if there is no error
-	Errno string // or the text of an error that has no number
-	Times *times // of a stat
+	Text  string            // the same on all file systems, if there is no error
+	Errno string            // or the text of an error that has no number
+	Times *times            // of a stat
+	ETags map[string]string // that a gateway gave, by key
 }
 
 type times struct {

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
 // A Difference is a judge's verdict against rfs. All other errors say that a run could not take place.
@@ -50,12 +52,17 @@ type run struct {
 	used     Mechanisms
 	kept     map[int]tree      // the twin's tree at each snapshot that is not removed
 	last     int               // the mount of the last step
-	left     [mounts]time.Time // when the turn passed from each mount to another
+	left     [mounts]time.Time // when the turn passed from each mount to another, or to a gateway
 	watchdog *time.Timer       // kills the mounts if a step does not end
 	stuck    atomic.Bool
 
+	transport http.Transport         // to the gateways
+	meant     map[string]string      // the bytes that each ETag stood for
+	put       map[twinVersion]string // the ETag of each PUT
+
 	mu     sync.Mutex
-	mounts map[int]*mount // guarded by mu; they start when they are first used
+	keys   map[bool]*credentials.Credentials // guarded by mu; true: root's
+	mounts map[int]*mount                    // guarded by mu; they start when they are first used
 }
 
 // A place is a program on a mount, or on the twin.
@@ -64,8 +71,8 @@ type place struct {
 	twin bool
 }
 
-// newMount is the number of the mount on which no program runs.
-const newMount = mounts
+// newMount is the number of the mount on which no program runs. Those of the gateways follow.
+const newMount, firstGateway = mounts, mounts + 1
 
 // Run runs a script. The error has a *Difference if rfs did wrong.
 func (s *Site) Run(script Script) (Mechanisms, error) {
@@ -73,7 +80,8 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	if err := os.Truncate(s.path("log"), 0); err != nil {
 		return nil, err
 	}
-	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[place]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{}}
+	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[place]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{},
+		meant: map[string]string{}, put: map[twinVersion]string{}, keys: map[bool]*credentials.Credentials{}}
 	r.watchdog = time.AfterFunc(patience, func() {
 		r.stuck.Store(true)
 		for _, m := range r.allMounts() {
@@ -127,7 +135,11 @@ func (r *run) mount(i int) (m *mount, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m = r.mounts[i]; m == nil {
-		if m, err = r.site.mount(); err == nil {
+		start := r.site.mount
+		if i >= firstGateway {
+			start = r.site.gateway
+		}
+		if m, err = start(); err == nil {
 			r.mounts[i] = m
 		}
 	}
@@ -187,8 +199,14 @@ const keptByKernel = 30 * time.Millisecond
 func (r *run) take(s Step, twin bool) (result, error) {
 	r.watchdog.Reset(patience)
 	at := place{s.Who, twin}
-	if m := mountOf(s.Who); !twin && m != r.last {
-		r.left[r.last], r.last = time.Now(), m
+	if isOfS3(s) && (!twin || !r.site.hasS3) {
+		r.left[r.last] = time.Now()
+		return r.send(s)
+	}
+	if m := mountOf(s.Who); !twin {
+		if m != r.last {
+			r.left[r.last], r.last = time.Now(), m
+		}
 		time.Sleep(keptByKernel - time.Since(r.left[m]))
 	}
 	if tools[s.Call] != "" {
@@ -197,6 +215,9 @@ func (r *run) take(s Step, twin bool) (result, error) {
 	p, err := r.program(at)
 	if err != nil {
 		return result{}, err
+	}
+	if isOfS3(s) {
+		return r.asOfGateway(s, p.take(s)), nil
 	}
 	return p.take(s), nil
 }
@@ -208,6 +229,12 @@ func (r *run) takeBoth(i int, s Step) (got, want result, err error) {
 	}
 	if got, err = r.take(s, false); err == nil && got.String() != want.String() {
 		err = differsAt(s.Call, i, s, "the result is\n\t%v\nand on the twin\n\t%v", got, want)
+	}
+	if err == nil && got.ETags != nil {
+		r.used[s.Call]++
+		err = r.checkETags(i, s, got.ETags)
+	} else if err == nil && isOfS3(s) && r.site.hasS3 {
+		r.used["s3_"+got.Errno]++
 	}
 	return got, want, err
 }
@@ -244,6 +271,9 @@ var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{eve
 
 // noteMechanisms adds the counts of a mount, unless it is dead.
 func (r *run) noteMechanisms(m *mount) {
+	if m.metrics == "" {
+		return
+	}
 	select {
 	case <-m.ended:
 		return

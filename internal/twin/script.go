@@ -27,6 +27,7 @@ const (
 	judge    = "-"
 	programs = "abcAB"
 	mounts   = 3
+	gateways = 2
 )
 
 // A kind of script has a generator and a judge.

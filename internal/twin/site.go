@@ -38,7 +38,7 @@ type Site struct {
 	alive    io.Closer // the guard removes the site when this is closed
 	serial   int       // of runs and mounts
 
-	hasSnapshots bool // the release has them
+	hasSnapshots, hasS3 bool // the release has them
 }
 
 // ErrNoDisk says that the machine does not let the twin mount an image.
@@ -47,7 +47,7 @@ var ErrNoDisk = errors.New("the twin needs root, mkfs.ext4 and loop devices")
 // guardScript waits for the end of the process that made the site, however that ends.
 const guardScript = `cat; for m in "$0"/mnt/* "$0"/disk "$0"/local; do umount -clf "$m"; done; rm -rf --one-file-system "$0"`
 
-// NewSite starts a cluster of the programs rfs and rfsd in bin, in a new directory below tmp.
+// NewSite starts a cluster of the programs rfs, rfsd and rfs-s3 in bin, in a new directory below tmp.
 func NewSite(bin, tmp string) (_ *Site, err error) {
 	s := &Site{host: fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), 1+rand.N(254))}
 	if s.bin, err = filepath.Abs(bin); err != nil {
@@ -72,15 +72,20 @@ func NewSite(bin, tmp string) (_ *Site, err error) {
 
 func (s *Site) create() error {
 	s.hasSnapshots = s.command(s.bin+"/rfs", "snapshot", "--help") == nil
+	_, err := os.Stat(s.bin + "/rfs-s3")
+	s.hasS3 = err == nil
 	for _, name := range []string{"disk", "local"} { // ea_inode allows attributes of 64 KiB
 		if err := errors.Join(s.command("mkfs.ext4", "-q", "-b", "4096", "-O", "ea_inode", s.path(name+".img"), "2G"), s.mountImage(name)); err != nil {
 			return fmt.Errorf("%w: %w", ErrNoDisk, err)
 		}
 	}
+	if err := errors.Join(os.Mkdir(s.path("local/"+spare), 0), os.Chmod(s.path("local/"+spare), 0o777)); err != nil {
+		return err
+	}
 	if err := errors.Join(s.configure(), s.command(s.bin+"/rfsd", "cluster", "key", s.path("key")), s.startDaemon()); err != nil {
 		return err
 	}
-	err := until("the cluster is made", func() error { return s.command(s.bin+"/rfsd", "cluster", "init", "--config", s.path("rfsd.toml")) })
+	err = until("the cluster is made", func() error { return s.command(s.bin+"/rfsd", "cluster", "init", "--config", s.path("rfsd.toml")) })
 	if err != nil {
 		return err
 	}
@@ -216,11 +221,12 @@ func (s *Site) start(name string, args ...string) (*process, error) {
 	return startProcess(cmd)
 }
 
-// A mount is a process of rfs mount.
+// A mount is a process of rfs mount, or a gateway.
 type mount struct {
 	*process
-	point   string
-	metrics string // address
+	point    string
+	metrics  string // address
+	endpoint string // address of a gateway, which has neither of the others
 }
 
 // mount returns a new mount when it serves.
@@ -254,7 +260,9 @@ func (s *Site) mount() (*mount, error) {
 // kill ends the mount as a crash does. The forced unmount frees its programs in any case.
 func (m *mount) kill() {
 	m.signal(unix.SIGKILL)
-	_ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) // it may be unmounted already
+	if m.point != "" {
+		_ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) // it may be unmounted already
+	}
 	<-m.ended
 }
 

@@ -18,10 +18,10 @@ import (
 // Programs that run together have no order that the twin could follow. So their bytes prove themselves:
 //
 //	log, tail        a file of records, which each say what bytes they have
-//	publish, fetch   a file of one record, which is replaced by rename and has its head as an attribute
+//	publish, fetch   a file of one record, which is replaced by rename and has its head as an attribute; s3publish and s3fetch use it as an object
 //	paint, view      a file whose bytes each say their offset, and who wrote them
 //	count            a number that grows under a lock
-//	claim            a file that only one program can make
+//	claim            a file that only one program can make, also by s3create
 //	crowd            a directory in which all make and remove many files (crowd.go)
 
 // canvas is the size of a file for paint.
@@ -47,15 +47,15 @@ func generateTogether(g *generator) {
 			}
 		}
 		g.who = pick(g, "a", "b", "c")
-		switch g.IntN(13) {
+		switch g.IntN(14) {
 		case 0:
 			g.add("log", "log", g.IntN(pick(g, 100, 100, 70000)), g.next())
 		case 1:
 			g.add("tail", "log")
 		case 2:
-			g.add("publish", "result", g.size(), g.next())
+			g.add(pick(g, "publish", "s3publish"), "result", g.size(), g.next())
 		case 3:
-			g.add("fetch", "result")
+			g.add(pick(g, "fetch", "fetch", "s3fetch"), "result")
 		case 4:
 			g.add("paint", "canvas", pick(g, "write", "write", "map"), g.size()%canvas, g.size()%(200<<10), 1+g.IntN(7))
 		case 5:
@@ -76,7 +76,15 @@ func generateTogether(g *generator) {
 			g.add(pick(g, "chmod", "truncate"), name(), "0777")
 			g.add("link", name(), name())
 		case 12:
-			g.add("claim", fmt.Sprint("claim", i/50))
+			if claim := fmt.Sprint("claim", i/50); g.oneIn(2) {
+				g.add("claim", claim)
+			} else {
+				g.add("s3create", claim, g.IntN(5000), g.next())
+			}
+		case 13:
+			g.add("s3put", name(), pick(g, g.IntN(5000), g.size()), g.next())
+			g.add(pick(g, "s3delete", "s3head"), name())
+			g.add("s3list", pick(g, "x", "y/"), pick(g, "/", "none"), 2)
 		}
 	}
 }
@@ -86,8 +94,8 @@ var possibleErrors = map[string]string{
 	"mkdir": "ENOENT ENOTDIR EEXIST", "rmdir": "ENOENT ENOTDIR ENOTEMPTY", "unlink": "ENOENT ENOTDIR EISDIR", "link": "ENOENT ENOTDIR EEXIST EPERM",
 	"rename": "ENOENT ENOTDIR EISDIR ENOTEMPTY EINVAL", "put": "ENOENT ENOTDIR EISDIR", "append": "ENOENT ENOTDIR EISDIR",
 	"truncate": "ENOENT ENOTDIR EISDIR", "stat": "ENOENT ENOTDIR", "chmod": "ENOENT ENOTDIR", "xattrs": "ENOENT ENOTDIR",
-	"claim": "EEXIST",
-	"list":  "ENOENT ENOTDIR ESTALE", // docs/posix.md: an open directory that another client removed
+	"claim": "EEXIST", "s3create": "412", "s3put": "409", "s3head": "404",
+	"list": "ENOENT ENOTDIR ESTALE", // docs/posix.md: an open directory that another client removed
 }
 
 // An outcome is what became of a step.
@@ -97,6 +105,7 @@ type outcome struct {
 }
 
 func (r *run) together(steps []Step) error {
+	steps = slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return isOfS3(s) && !r.site.hasS3 })
 	if err := r.prepareTogether(steps); err != nil {
 		return err
 	}
@@ -128,12 +137,18 @@ func (r *run) takeOwn(who string, p *program, steps []Step, outcomes []outcome) 
 		if s.program() != who || tools[s.Call] != "" {
 			continue
 		}
-		if r.watchdog.Reset(patience); s.Who != judge {
+		switch r.watchdog.Reset(patience); {
+		case isOfS3(s):
+			outcomes[i].result, err = r.send(s)
+		case s.Who != judge:
 			outcomes[i].result = p.take(s)
-		} else if d, err = r.doom(s); err != nil {
+		default:
+			d, err = r.doom(s)
+		}
+		if err != nil {
 			outcomes[i].Errno = err.Error()
 		}
-		if d.hasBegun() {
+		if d.hasBegun() && !isOfS3(s) {
 			outcomes[i] = outcome{unsure: true}
 		}
 	}
@@ -153,8 +168,13 @@ func (r *run) prepareTogether(steps []Step) error {
 		if _, err := r.program(place{who: s.program()}); err != nil {
 			return err
 		}
+		if isOfS3(s) {
+			if _, err := r.client(s.Who); err != nil {
+				return err
+			}
+		}
 		switch s.Call {
-		case "log", "tail", "publish", "fetch", "count":
+		case "log", "tail", "publish", "fetch", "s3publish", "s3fetch", "count":
 			first[s.Args[0]] = nil
 		case "crowd":
 			if err := os.MkdirAll(filepath.Join(dir, s.Args[0]), 0o777); err != nil {
@@ -177,6 +197,9 @@ func checkSums(t tree, steps []Step, outcomes []outcome) error {
 	sure, unsure := map[[2]string][]Step{}, map[[2]string][]Step{} // by call and file
 	files := map[[2]string]bool{}
 	for i, s := range steps {
+		if s.Call == "s3create" {
+			s.Call = "claim"
+		}
 		if s.Call != "log" && s.Call != "count" && s.Call != "claim" {
 			continue
 		}
@@ -286,14 +309,24 @@ func (c *caller) fetch() error {
 		}
 		if _, err := unix.Fgetxattr(fd, "user.head", head); n == 0 && errors.Is(err, unix.ENODATA) {
 			return nil // nobody has published yet
+		} else if errors.Is(err, unix.ENODATA) {
+			head = nil // a gateway has, whose attribute must be there instead
+			if _, err := unix.Fgetxattr(fd, gatewayXattrs+"etag", nil); err != nil {
+				return err
+			}
 		} else if err != nil {
 			return err
 		}
-		if seeds, rest, err := records(b[:n]); err != nil || len(seeds) != 1 || rest > 0 || !bytes.HasPrefix(b, head) {
-			return errors.Join(fmt.Errorf("the file has %s and the attribute %q", describe(b[:n]), head), err)
+		if !isOneRecord(b[:n]) || !bytes.HasPrefix(b, head) {
+			return fmt.Errorf("the file has %s and the attribute %q", describe(b[:n]), head)
 		}
 		return nil
 	})
+}
+
+func isOneRecord(b []byte) bool {
+	seeds, rest, err := records(b)
+	return err == nil && len(seeds) == 1 && rest == 0
 }
 
 // painted returns the bytes of a canvas from off on, in a colour from 0 to 7.

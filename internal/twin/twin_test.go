@@ -22,7 +22,7 @@ var (
 	seedsFlag  = flag.Int("seeds", 0, "run so many seeds, instead of the fixed ones")
 	kindFlag   = flag.String("kind", "", "generate only scripts of this kind")
 	scriptFlag = flag.String("script", "", "run the scripts in the files that match this pattern")
-	binFlag    = flag.String("bin", "", "directory with rfs and rfsd (default: build them with invariants)")
+	binFlag    = flag.String("bin", "", "directory with rfs, rfsd and perhaps rfs-s3 (default: build them with invariants)")
 	sitesFlag  = flag.Int("sites", min(3*runtime.GOMAXPROCS(0), 8), "run so many scripts at once, each on a cluster of its own")
 	shrinkFlag = flag.Duration("shrink", 2*time.Minute, "time for shrinking a script that fails")
 )
@@ -111,16 +111,18 @@ func chosenScripts(t *testing.T) (scripts []namedScript) {
 	return scripts
 }
 
-// binaries returns the directory with rfs and rfsd.
+// binaries returns the directory with rfs, rfsd and rfs-s3.
 func binaries(t *testing.T) string {
 	if *binFlag != "" {
 		return *binFlag
 	}
 	bin := t.TempDir()
-	build := exec.Command("go", "build", "-tags", "invariants", "-o", bin, "rfs/cmd/rfs", "rfs/cmd/rfsd")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v\n%s", build, err, out)
+	for module, programs := range map[string][]string{"../..": {"./cmd/rfs", "./cmd/rfsd"}, "../../s3": {"./cmd/rfs-s3"}} {
+		build := exec.Command("go", append([]string{"build", "-C", module, "-tags", "invariants", "-o", bin}, programs...)...)
+		build.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s", build, err, out)
+		}
 	}
 	return bin
 }

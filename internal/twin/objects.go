@@ -1,0 +1,200 @@
+package twin
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// On the twin the calls of S3 are the system calls that docs/s3.md likens them to. So the kernel judges the permissions, and gives new files their
+// owners, modes and ACLs.
+
+const (
+	// gatewayXattrs begins the names of the extended attributes that a gateway sets. The twin has only implied, which marks the directories of a PUT.
+	gatewayXattrs = "user.s3."
+	implied       = gatewayXattrs + "implied"
+	// spare is a directory of the twin, beside those of the runs. A file has a name there before it gets its key, so that a refusal leaves no trace.
+	spare = "spare"
+)
+
+// statuses has the HTTP status for each error of the twin.
+var statuses = map[string]string{"EACCES": "403", "EPERM": "403", "ENOENT": "404", "ENOTDIR": "409", "EISDIR": "409", "EEXIST": "412", "ERANGE": "416"}
+
+// asOfGateway returns a result of the twin as a gateway gives it. A listing lacks the empty directories that a PUT has made, which
+// the program cannot tell unless it may read them.
+func (r *run) asOfGateway(s Step, got result) result {
+	if got.Errno = cmp.Or(statuses[got.Errno], got.Errno); s.Call != "s3list" {
+		return got
+	}
+	got.Text = strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(got.Text)), func(line string) bool {
+		dir := filepath.Join(r.twinDir(), strings.Fields(line)[0])
+		entries, err := os.ReadDir(dir)
+		return err == nil && len(entries) == 0 && isImplied(dir)
+	}), "")
+	return got
+}
+
+func isImplied(dir string) bool {
+	names, _ := xattrNames(dir) // else it has none
+	return slices.Contains(names, implied)
+}
+
+// follow returns the directories of a key that are missing. It follows no symbolic link.
+func follow(key string) (missing []string, err error) {
+	for i, c := range key {
+		if c != '/' {
+			continue
+		}
+		switch info, err := os.Lstat(key[:i]); {
+		case errors.Is(err, unix.ENOENT):
+			missing = append(missing, key[:i])
+		case err != nil:
+			return nil, err
+		case !info.IsDir():
+			return nil, unix.ENOTDIR
+		}
+	}
+	return missing, nil
+}
+
+// findObject fails with ENOENT unless a key leads to a regular file.
+func findObject(key string) error {
+	var info os.FileInfo
+	_, err := follow(key)
+	if err == nil {
+		info, err = os.Lstat(key)
+	}
+	if errors.Is(err, unix.ENOTDIR) || err == nil && !info.Mode().IsRegular() {
+		return unix.ENOENT
+	}
+	return err
+}
+
+func readObject(key string) ([]byte, error) {
+	if err := findObject(key); err != nil {
+		return nil, err
+	}
+	return os.ReadFile(key)
+}
+
+func (c *caller) putObject() error { return c.storeObject(c.Args[0], data(c.num(1), c.num(2))) }
+
+func (c *caller) copyObject() error {
+	b, err := readObject(c.Args[0])
+	if err != nil {
+		return err
+	}
+	return c.storeObject(c.Args[1], b)
+}
+
+func (c *caller) storeObject(key string, b []byte) error {
+	missing, err := follow(key)
+	for _, dir := range missing {
+		if err = cmp.Or(err, unix.Mkdir(dir, 0o777)); err == nil {
+			err = unix.Setxattr(dir, implied, []byte("1"), 0)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	next := fmt.Sprint("../", spare, "/", os.Getpid())
+	err = withFile(path.Dir(key), unix.O_WRONLY|unix.O_TMPFILE, func(fd int) error {
+		return errors.Join(writeAll(fd, b), unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), unix.AT_FDCWD, next, unix.AT_SYMLINK_FOLLOW))
+	})
+	if err != nil {
+		return err
+	}
+	defer os.Remove(next)
+	// Of several reasons for a refusal, a gateway names a directory first and a taken name last.
+	var dir, old unix.Stat_t
+	switch taken, me := unix.Stat(path.Dir(key), &dir) == nil && unix.Lstat(key, &old) == nil, uint32(os.Getuid()); {
+	case taken && old.Mode&unix.S_IFMT == unix.S_IFDIR:
+		return unix.EISDIR
+	case taken && c.Call == "s3create" && (dir.Mode&unix.S_ISVTX == 0 || me == 0 || me == dir.Uid || me == old.Uid):
+		return unix.EEXIST
+	}
+	return unix.Rename(next, key)
+}
+
+func (c *caller) getObject() error {
+	b, err := readObject(c.Args[0])
+	if off, n := c.num(1), c.num(2); err == nil && n > 0 {
+		if off >= len(b) {
+			return unix.ERANGE
+		}
+		b = b[off:min(off+n, len(b))]
+	}
+	c.Text = describe(b)
+	return err
+}
+
+func (c *caller) headObject() error {
+	b, err := readObject(c.Args[0])
+	return c.moved(len(b), err)
+}
+
+func (c *caller) deleteObject() error {
+	err := findObject(c.Args[0])
+	if errors.Is(err, unix.ENOENT) {
+		return nil
+	}
+	if err == nil {
+		err = unix.Unlink(c.Args[0])
+	}
+	for dir := path.Dir(c.Args[0]); err == nil && isImplied(dir) && unix.Rmdir(dir) == nil; {
+		dir = path.Dir(dir)
+	}
+	return err
+}
+
+func (c *caller) listObjects() error {
+	prefix, _ := c.listing()
+	missing, err := follow(prefix)
+	if len(missing) > 0 || errors.Is(err, unix.ENOTDIR) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	lines, err := c.objectsIn(prefix[:strings.LastIndexByte(prefix, '/')+1])
+	slices.Sort(lines)
+	c.Text = strings.Join(lines, "")
+	return err
+}
+
+// objectsIn returns the lines of a listing for the directory with a key. They lack the directories below it that the user may not list.
+func (c *caller) objectsIn(dir string) (lines []string, _ error) {
+	prefix, delimiter := c.listing()
+	entries, err := os.ReadDir(dir + ".") // the dot needs the permission to search
+	if err != nil {
+		return nil, err
+	}
+	if len(entries) == 0 && dir != "" && strings.HasPrefix(dir, prefix) {
+		return []string{fmt.Sprintln(dir, 0)}, nil
+	}
+	for _, e := range entries {
+		switch key := dir + e.Name(); {
+		case !strings.HasPrefix(key, prefix):
+		case e.IsDir() && delimiter != "":
+			lines = append(lines, fmt.Sprintln(key+"/"))
+		case e.IsDir():
+			more, err := c.objectsIn(key + "/")
+			if lines = append(lines, more...); err != nil && !errors.Is(err, unix.EACCES) {
+				return nil, err
+			}
+		case e.Type().IsRegular():
+			info, err := e.Info()
+			if err != nil {
+				return nil, err
+			}
+			lines = append(lines, fmt.Sprintln(key, info.Size()))
+		}
+	}
+	return lines, nil
+}
