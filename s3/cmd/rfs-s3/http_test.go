@@ -17,12 +17,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -94,6 +97,24 @@ func TestTLS(t *testing.T) {
 		h := s.head("k")
 		s.same([]any{h.ChecksumCRC64NVME != nil, h.ContentEncoding == nil}, "[true true]")
 	}
+}
+
+// minio-go sends an empty object in signed chunks within chunks of HTTP. The connection serves the next request after that.
+func TestChunksWithinChunks(t *testing.T) {
+	s, dials := newStory(t), new(atomic.Int32)
+	c, err := minio.NewCore(strings.TrimPrefix(site.gateways[0].url, "http://"), &minio.Options{
+		Creds: credentials.NewStaticV4(s.key.Access, s.key.Secret, ""), Region: "us-east-1", MaxRetries: 1,
+		Transport: &http.Transport{MaxConnsPerHost: 1, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			dials.Add(1)
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}},
+	})
+	s.ok(err)
+	for range 3 {
+		s.ok(second(c.PutObject(s.Context(), s.bucket, "k", bytes.NewReader(nil), 0, "", "", minio.PutObjectOptions{})))
+	}
+	s.same(dials.Load(), 1)
+	s.has("k", nil)
 }
 
 // beginRequest sends the headers of a request with a body of a size.

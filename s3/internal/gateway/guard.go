@@ -3,6 +3,7 @@ package gateway
 import (
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -30,8 +31,14 @@ func (g *Gateway) guard(c fiber.Ctx) error {
 	rc := c.RequestCtx()
 	r := g.begin(rc)
 	hasBody := rc.Request.Header.ContentLength() > 0 || rc.Request.Header.ContentLength() == -1
+	var chunks *chunkedBody
+	if rc.Request.Header.ContentLength() == -1 && rc.Request.IsBodyStream() {
+		chunks = &chunkedBody{stream: rc.RequestBodyStream()}
+		utils.ContextKeyBodyReader.Set(c, chunks)
+	}
 	defer func() {
-		if hasBody && !r.drained && rc.Response.StatusCode() >= http.StatusBadRequest {
+		refused := hasBody && !r.drained && rc.Response.StatusCode() >= http.StatusBadRequest
+		if refused || chunks != nil && !(rc.IsPut() && r.drained && chunks.finish()) {
 			rc.SetConnectionClose()
 			linger(rc.Conn())
 		}
@@ -47,6 +54,27 @@ func (g *Gateway) guard(c fiber.Ctx) error {
 	r.status = no.BaseError().Code
 	c.Set(fiber.HeaderContentType, fiber.MIMEApplicationXML)
 	return c.Status(no.StatusCode()).Send(no.XMLBody(utils.EnsureRequestIDs(c)))
+}
+
+// A chunkedBody is a body in the chunks of HTTP. Signed chunks within them end before these do, and fasthttp would take the rest for the next request.
+type chunkedBody struct {
+	stream io.Reader
+	ended  bool // another read of stream would wait for ever
+}
+
+func (b *chunkedBody) Read(p []byte) (n int, err error) {
+	if b.ended {
+		return 0, io.EOF
+	}
+	n, err = b.stream.Read(p)
+	b.ended = errors.Is(err, io.EOF)
+	return n, err
+}
+
+// finish reads the end of the body, and reports whether it came.
+func (b *chunkedBody) finish() bool {
+	_, _ = io.CopyN(io.Discard, b, 16) // a line break may be left
+	return b.ended
 }
 
 // dropSecondIDs drops the ids of a request from an answer that has them in two spellings. Clients would join both.
