@@ -106,8 +106,8 @@ const reclaims = 16
 
 // reclaimAll takes all files back. It fails only if ctx has ended or the new session is lost, too.
 func (fs *FS) reclaimAll(ctx context.Context, c *client.FS) error {
-	call := &callContext{caller: ctx, session: c.Context()}
-	defer call.end()
+	call := &pause.Either{First: ctx, Second: c.Context()}
+	defer call.End()
 	return parallel.Each(fs.openFiles(), reclaims, func(of *openFile) error {
 		if err := fs.reclaim(call, c, of); err != nil {
 			return err

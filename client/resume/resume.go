@@ -236,8 +236,8 @@ func (t *term) try(ctx context.Context, f func(context.Context, *client.FS) erro
 	if t.ctx.Err() != nil {
 		return true, nil
 	}
-	call := &callContext{caller: ctx, session: t.wide.Any()}
-	defer call.end()
+	call := &pause.Either{First: ctx, Second: t.wide.Any()} // its mark spares the client a context of its own; this is the package's one allocation for a call
+	defer call.End()
 	if err = f(call, t.c); err == nil {
 		return false, nil
 	}

@@ -22,15 +22,17 @@ import (
 type Group struct {
 	sync.WaitGroup // all background work
 
-	Ctx  context.Context
-	Stop context.CancelCauseFunc // ends Ctx
-	soft time.Duration
+	Ctx   context.Context
+	Stop  context.CancelCauseFunc // ends Ctx
+	bound context.Context         // Ctx with boundKey
+	soft  time.Duration
 }
 
 // New returns a group whose calls time out after soft, or never if soft is 0.
 func New(soft time.Duration) *Group {
 	g := &Group{soft: soft}
 	g.Ctx, g.Stop = context.WithCancelCause(context.Background())
+	g.bound = context.WithValue(g.Ctx, boundKey{}, g)
 	return g
 }
 
@@ -42,7 +44,7 @@ func (g *Group) Context() context.Context {
 	if g.soft > 0 { // each call gets a timeout of its own
 		return g.Ctx
 	}
-	return context.WithValue(g.Ctx, boundKey{}, g)
+	return g.bound
 }
 
 // Bind is Context for a context that also ends with ctx, and when the caller calls the function.
@@ -60,22 +62,11 @@ func (g *Group) Call(ctx context.Context) (context.Context, context.CancelFunc) 
 	if ctx.Value(boundKey{}) == g {
 		return ctx, func() {}
 	}
+	call := &pause.Either{First: ctx, Second: g.Ctx}
 	if g.soft > 0 {
-		ctx = context.WithValue(ctx, boundKey{}, g)
+		call.Second, call.Until, call.Late = g.bound, time.Now().Add(g.soft), errSoft
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(g.Ctx, func() { cancel(context.Cause(g.Ctx)) })
-	var timer *time.Timer
-	if g.soft > 0 {
-		timer = time.AfterFunc(g.soft, func() { cancel(errSoft) })
-	}
-	return ctx, func() {
-		stop()
-		if timer != nil {
-			timer.Stop()
-		}
-		cancel(nil)
-	}
+	return call, call.End
 }
 
 var errSoft = fmt.Errorf("no answer within the soft timeout: %w", rfs.ErrUnavailable)

@@ -42,6 +42,12 @@ func TestWhyACallEnds(t *testing.T) {
 		}
 		ctx, done = g.Call(t.Context())
 		defer done()
+		time.Sleep(time.Second) // as for a mutex
+		if err := Acquire(ctx, semaphore.NewWeighted(1), 1); !errors.Is(err, rfs.ErrUnavailable) {
+			t.Errorf("after the soft timeout of a call that has not asked for Done: %v", err)
+		}
+		ctx, done = g.Call(t.Context())
+		defer done()
 		g.Stop(rfs.ErrSessionLost)
 		if err := Acquire(ctx, semaphore.NewWeighted(0), 1); !errors.Is(err, rfs.ErrSessionLost) {
 			t.Errorf("after the end of the group: %v", err)

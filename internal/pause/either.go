@@ -1,0 +1,90 @@
+package pause
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// Either is the context of a call. It ends with First, with Second, at Until, and at End. Most calls never wait, so it
+// merges these only when somebody asks for Done. It has the values of both contexts.
+type Either struct {
+	First, Second context.Context
+	Until         time.Time // zero: no limit
+	Late          error     // the cause from then on
+
+	merged atomic.Pointer[merged]
+}
+
+type merged struct {
+	context.Context
+	cancel context.CancelCauseFunc
+	stop   func() bool
+	timer  *time.Timer // nil without Until
+}
+
+// ended stands for the context of calls that have ended without waiting.
+var ended = func() *merged {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	cancel(nil)
+	return &merged{Context: ctx, cancel: cancel, stop: func() bool { return false }}
+}()
+
+func (c *Either) merge() *merged {
+	if m := c.merged.Load(); m != nil {
+		return m
+	}
+	m := new(merged)
+	m.Context, m.cancel = context.WithCancelCause(c.First)
+	lose := func() { m.cancel(context.Cause(c.Second)) }
+	if m.stop = context.AfterFunc(c.Second, lose); c.Second.Err() != nil {
+		lose()
+	}
+	if c.isLate() {
+		m.cancel(c.Late)
+	} else if !c.Until.IsZero() {
+		m.timer = time.AfterFunc(time.Until(c.Until), func() { m.cancel(c.Late) })
+	}
+	if !c.merged.CompareAndSwap(nil, m) {
+		m.end()
+	}
+	return c.merged.Load()
+}
+
+func (c *Either) isLate() bool { return !c.Until.IsZero() && time.Until(c.Until) <= 0 }
+
+func (m *merged) end() {
+	if m.stop(); m.timer != nil {
+		m.timer.Stop()
+	}
+	m.cancel(nil)
+}
+
+// End cancels the context. The call calls it when it returns.
+func (c *Either) End() {
+	if !c.merged.CompareAndSwap(nil, ended) {
+		c.merged.Load().end()
+	}
+}
+
+func (c *Either) Deadline() (time.Time, bool) { return c.First.Deadline() }
+func (c *Either) Done() <-chan struct{}       { return c.merge().Done() }
+
+func (c *Either) Err() error {
+	if c.merged.Load() == nil && c.Second.Err() == nil && !c.isLate() {
+		return c.First.Err()
+	}
+	return c.merge().Err()
+}
+
+func (c *Either) Value(key any) any {
+	if m := c.merged.Load(); m != nil { // for context.Cause
+		if v := m.Value(key); v != nil {
+			return v
+		}
+	}
+	if v := c.First.Value(key); v != nil {
+		return v
+	}
+	return c.Second.Value(key)
+}
