@@ -35,7 +35,7 @@ linters:
     staticcheck:
       checks: ["all", "-ST1000", "-ST1003", "-ST1016", "-ST1020", "-ST1021", "-ST1022", "-QF*"] # the defaults, but for matters of taste
     gomoddirectives:
-      replace-allow-list: [rfs] # s3/ is built with the rfs beside it
+      replace-local: true # s3/ is built with the rfs beside it
     nolintlint:
       require-explanation: true
       require-specific: true

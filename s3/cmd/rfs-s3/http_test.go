@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"mime/multipart"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -63,6 +64,29 @@ func TestPresignedAndAnonymous(t *testing.T) {
 		s.same([]any{c, status}, []any{c, http.StatusForbidden})
 	}
 	s.has("a b", []byte("bytes"))
+}
+
+// A form of a browser can put what its signed policy allows.
+func TestForms(t *testing.T) {
+	s, p := newStory(t), noise(1, 3<<20)
+	signed, err := s3.NewPresignClient(s.Client).PresignPostObject(s.Context(), &s3.PutObjectInput{Bucket: &s.bucket, Key: new("d/k")})
+	s.ok(err)
+	for key, want := range map[string]int{"d/k": http.StatusNoContent, "other": http.StatusForbidden} {
+		var body bytes.Buffer
+		form := multipart.NewWriter(&body)
+		signed.Values["key"] = key
+		for name, value := range signed.Values {
+			s.ok(form.WriteField(name, value))
+		}
+		file, _ := form.CreateFormFile("file", "name")
+		s.ok(errors.Join(second(file.Write(p)), form.Close()))
+		answer, err := http.Post(signed.URL, form.FormDataContentType(), &body)
+		s.ok(err)
+		s.ok(answer.Body.Close())
+		s.same(answer.StatusCode, want)
+	}
+	s.has("d/k", p)
+	s.same([]any{s.names(""), *s.head("d/k").ETag}, []any{"[d]", etagOf(p)})
 }
 
 func TestVirtualHosts(t *testing.T) {

@@ -119,6 +119,15 @@ func TestMultipart(t *testing.T) {
 		[]any{fmt.Sprintf(`"%x-3"`, md5.Sum(sums)), base64.StdEncoding.EncodeToString(crc), "map[a:b]", "[d]", "[]"})
 	got, err := s.get("d/k", func(in *s3.GetObjectInput) { in.PartNumber = new(int32(2)) })
 	s.same([]any{bytes.Equal(got, parts[1]), err}, []any{true, nil})
+	h2, err := s.HeadObject(s.Context(), &s3.HeadObjectInput{Bucket: &s.bucket, Key: u.key, PartNumber: new(int32(2)), ChecksumMode: types.ChecksumModeEnabled})
+	s.ok(err)
+	s.same([]any{*h2.PartsCount, aws.ToString(h2.ChecksumCRC32), h2.ChecksumType}, []any{3, *u.parts[1].ChecksumCRC32, "FULL_OBJECT"})
+	described, err := s.GetObjectAttributes(s.Context(), &s3.GetObjectAttributesInput{
+		Bucket: &s.bucket, Key: u.key, PartNumberMarker: new("2"), ObjectAttributes: []types.ObjectAttributes{types.ObjectAttributesObjectParts},
+	})
+	s.ok(err)
+	last := described.ObjectParts.Parts[0]
+	s.same([]any{aws.ToInt32(described.ObjectParts.TotalPartsCount), *last.Size, aws.ToString(last.ChecksumCRC32)}, []any{3, 99, *u.parts[2].ChecksumCRC32})
 
 	s.ok(second(s.CopyObject(s.Context(), &s3.CopyObjectInput{Bucket: &s.bucket, Key: new("copy"), CopySource: new(s.bucket + "/d/k")})))
 	u = s.begin("joined")

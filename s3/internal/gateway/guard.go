@@ -49,6 +49,7 @@ func (g *Gateway) guard(c fiber.Ctx) error {
 	}
 	if no == nil {
 		defer dropSecondIDs(&rc.Response.Header)
+		defer r.addPartsCount()
 		return c.Next()
 	}
 	r.status = no.BaseError().Code

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -23,9 +24,10 @@ import (
 
 // An excerpt is the bytes of an object that a request asks for.
 type excerpt struct {
-	off, n int64
-	ranged bool
-	parts  *int32 // of the object, if the request names one
+	off, n   int64
+	ranged   bool
+	parts    *int32           // of the object, if the request names one
+	checksum objects.Checksum // of these bytes, if it is known
 }
 
 // excerpt checks the conditions of a GET or HEAD, and returns which bytes it wants.
@@ -36,23 +38,22 @@ func (r *request) excerpt(o *objects.Object, byteRange *string, part *int32) (x 
 		return x, err
 	}
 	if part == nil {
-		x.off, x.n, x.ranged, err = vgw.ParseObjectRange(o.Size, aws.ToString(byteRange))
+		if x.off, x.n, x.ranged, err = vgw.ParseObjectRange(o.Size, aws.ToString(byteRange)); x.n == o.Size {
+			x.checksum = o.Checksum
+		}
 		return x, err
 	}
-	sizes := o.PartSizes()
-	if sizes == nil {
-		sizes = []int64{o.Size}
+	spans := o.Spans()
+	if spans == nil {
+		spans = []objects.Span{{Size: o.Size, Checksum: o.Checksum}}
 	} else {
-		x.parts = new(int32(len(sizes)))
+		x.parts = new(int32(len(spans)))
 	}
-	if int(*part) > len(sizes) {
-		return x, s3err.GetInvalidPartNumberRangeErr(int32(len(sizes)), *part)
+	if int(*part) > len(spans) {
+		return x, s3err.GetInvalidPartNumberRangeErr(int32(len(spans)), *part)
 	}
-	for _, size := range sizes[:*part-1] {
-		x.off += size
-	}
-	x.n = sizes[*part-1]
-	x.ranged = x.n > 0
+	span := spans[*part-1]
+	x.off, x.n, x.checksum, x.ranged = span.Offset, span.Size, span.Checksum, span.Size > 0
 	return x, nil
 }
 
@@ -70,8 +71,8 @@ func headersOf(o *objects.Object, x excerpt, mode types.ChecksumMode) *s3.GetObj
 	if x.ranged {
 		out.ContentRange = new(fmt.Sprintf("bytes %d-%d/%d", x.off, x.off+x.n-1, o.Size))
 	}
-	if mode == types.ChecksumModeEnabled && x.n == o.Size {
-		out.ChecksumType = putChecksum(out, o.Checksum)
+	if mode == types.ChecksumModeEnabled && putChecksum(out, x.checksum) != "" {
+		out.ChecksumType = checksumType(o.Checksum)
 	}
 	return out
 }
@@ -92,8 +93,8 @@ func (*backend) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (out *s3
 			CacheControl: h.CacheControl, ContentDisposition: h.ContentDisposition, ContentEncoding: h.ContentEncoding, ContentLanguage: h.ContentLanguage,
 			ContentType: h.ContentType, ExpiresString: h.ExpiresString, TagCount: h.TagCount, ContentRange: h.ContentRange,
 		}
-		if h.ChecksumType != "" {
-			out.ChecksumType = putChecksum(out, o.Checksum)
+		if out.ChecksumType = h.ChecksumType; h.ChecksumType != "" {
+			putChecksum(out, x.checksum)
 		}
 		return nil
 	})
@@ -194,22 +195,33 @@ func (*backend) GetObjectAttributes(ctx context.Context, in *s3.GetObjectAttribu
 		if sum := new(types.Checksum); o.Checksum.Value != "" {
 			out.Checksum, sum.ChecksumType = sum, putChecksum(sum, o.Checksum)
 		}
-		if sizes := o.PartSizes(); sizes != nil {
+		if spans := o.Spans(); spans != nil {
 			after, _ := strconv.Atoi(aws.ToString(in.PartNumberMarker))
-			out.ObjectParts = partsPage(sizes, min(max(after, 0), len(sizes)), int(aws.ToInt32(in.MaxParts)))
+			out.ObjectParts, r.partsCount = partsPage(spans, min(max(after, 0), len(spans)), int(aws.ToInt32(in.MaxParts))), len(spans)
 		}
 		return nil
 	})
 	return out, err
 }
 
-func partsPage(sizes []int64, after, most int) *s3response.ObjectParts {
-	end := min(after+most, len(sizes))
-	page := &s3response.ObjectParts{PartNumberMarker: after, NextPartNumberMarker: end, MaxParts: most, IsTruncated: end < len(sizes)}
+func partsPage(spans []objects.Span, after, most int) *s3response.ObjectParts {
+	end := min(after+most, len(spans))
+	page := &s3response.ObjectParts{PartNumberMarker: after, NextPartNumberMarker: end, MaxParts: most, IsTruncated: end < len(spans)}
 	for i := after; i < end; i++ {
-		page.Parts = append(page.Parts, types.ObjectPart{PartNumber: new(int32(i + 1)), Size: &sizes[i]})
+		part := types.ObjectPart{PartNumber: new(int32(i + 1)), Size: &spans[i].Size}
+		putChecksum(&part, spans[i].Checksum)
+		page.Parts = append(page.Parts, part)
 	}
 	return page
+}
+
+// addPartsCount adds the number of parts to the answer to GetObjectAttributes. versitygw has no field for it.
+func (r *request) addPartsCount() {
+	const parts = "<ObjectParts>"
+	if answer := &r.http.Response; r.partsCount > 0 {
+		answer.SetBody(bytes.Replace(answer.Body(), []byte(parts), fmt.Appendf(nil, "%s<PartsCount>%d</PartsCount>", parts, r.partsCount), 1))
+		answer.Header.SetContentLength(len(answer.Body()))
+	}
 }
 
 func (*backend) GetObjectTagging(ctx context.Context, bucket, key, _ string) (tags map[string]string, err error) {

@@ -39,6 +39,7 @@ type request struct {
 	action, status string
 	bytes          int64 // of objects, that it has moved
 	drained        bool  // its body was read to the end
+	partsCount     int   // see addPartsCount
 }
 
 type requestKey struct{}

@@ -1,7 +1,6 @@
 package objects
 
 import (
-	"crypto/md5"
 	"encoding/hex"
 	"errors"
 	"hash"
@@ -35,13 +34,11 @@ type intake struct {
 	left     int64
 	md5      hash.Hash // nil: Body.MD5 is known
 	checksum func() string
+	end      func() // is called after the last use
 }
 
-func newIntake(b Body) (*intake, error) {
-	in := &intake{Body: b, left: b.Size, checksum: func() string { return "" }}
-	if b.MD5 == "" {
-		in.md5 = md5.New()
-	}
+func (s *Store) newIntake(b Body) (*intake, error) {
+	in := &intake{Body: b, left: b.Size, checksum: func() string { return "" }, end: func() {}}
 	if r, ok := b.Reader.(middlewares.ChecksumReader); ok && r.Algorithm() != "" && strings.EqualFold(r.Algorithm(), b.Checksum.Algorithm) {
 		in.checksum = r.Checksum // it follows the bytes, and the reader checks it
 	} else if b.Checksum.Algorithm != "" {
@@ -50,6 +47,9 @@ func newIntake(b Body) (*intake, error) {
 			return nil, s3err.GetAPIError(s3err.ErrInvalidChecksumAlgorithm)
 		}
 		in.Reader, in.checksum = r, r.Sum
+	}
+	if b.MD5 == "" {
+		in.md5, in.end = s.md5s.get(b.Size)
 	}
 	return in, nil
 }
@@ -91,13 +91,16 @@ func (in *intake) digest() Digest {
 }
 
 // digestOf reads a body only for its digest.
-func digestOf(b Body) (Digest, error) {
-	in, err := newIntake(b)
-	for last := false; !last && err == nil; {
-		_, last, err = in.next()
-	}
+func (s *Store) digestOf(b Body) (Digest, error) {
+	in, err := s.newIntake(b)
 	if err != nil {
 		return Digest{}, err
+	}
+	defer in.end()
+	for last := false; !last; {
+		if _, last, err = in.next(); err != nil {
+			return Digest{}, err
+		}
 	}
 	return in.digest(), nil
 }

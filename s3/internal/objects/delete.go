@@ -50,7 +50,7 @@ func (b *Bucket) Delete(ctx context.Context, all ...Deletion) []error {
 
 // unlink removes the name of an object, and returns the way to it, or nil if there is none.
 func (b *Bucket) unlink(ctx context.Context, d Deletion) (*way, error) {
-	if checkKey(d.Key) != nil {
+	if !isPath(d.Key) {
 		return nil, nil
 	}
 	w, err := b.walk(ctx, d.Key)

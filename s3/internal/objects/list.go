@@ -37,7 +37,7 @@ const fewNames = 1024
 // List returns a page. It leaves out what is in directories that the user may not list, but for that of the prefix: that is an error.
 func (b *Bucket) List(ctx context.Context, q Query) (p Page, err error) {
 	base := q.Prefix[:strings.LastIndexByte(q.Prefix, '/')+1]
-	if base != "" && checkKey(base) != nil {
+	if base != "" && !isPath(base) {
 		return p, nil
 	}
 	err = b.again(ctx, func() error {

@@ -1,12 +1,10 @@
 package objects
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"maps"
 	"net/url"
 	"slices"
@@ -28,6 +26,7 @@ const (
 	xattrPrefix = "user.s3."
 	etagName    = xattrPrefix + "etag"
 	partsName   = xattrPrefix + "parts"
+	sumsName    = xattrPrefix + "part-checksums"
 	tagsName    = xattrPrefix + "tags"
 	impliedName = xattrPrefix + "implied"
 	metaPrefix  = xattrPrefix + "meta."
@@ -115,38 +114,6 @@ func objectOf(key string, a *attr.Attr, x attr.Xattrs) *Object {
 	return o
 }
 
-// PartSizes returns the sizes of the parts from which the object was joined, or nil.
-func (o *Object) PartSizes() (sizes []int64) {
-	sum := int64(0)
-	for run := range strings.SplitSeq(string(o.Meta[partsName]), ",") {
-		text, times, _ := strings.Cut(run, "x")
-		size, err1 := strconv.ParseUint(text, 10, 40)
-		n, err2 := strconv.Atoi(cmp.Or(times, "1"))
-		if err1 != nil || err2 != nil || n < 1 || n > maxParts-len(sizes) {
-			return nil
-		}
-		sizes, sum = append(sizes, slices.Repeat([]int64{int64(size)}, n)...), sum+int64(size)*int64(n)
-	}
-	if !o.stored || sum != o.Size {
-		return nil
-	}
-	return sizes
-}
-
-func encodeSizes(sizes []int64) (text []byte) {
-	for len(sizes) > 0 {
-		n := 1
-		for n < len(sizes) && sizes[n] == sizes[0] {
-			n++
-		}
-		if text = fmt.Append(text, ",", sizes[0]); n > 1 {
-			text = fmt.Append(text, "x", n)
-		}
-		sizes = sizes[n:]
-	}
-	return text[1:]
-}
-
 // Meta has the headers, the user's metadata and the tags of an object, by the names of their extended attributes.
 type Meta attr.Xattrs
 
@@ -205,7 +172,7 @@ func (m Meta) SetTags(tags map[string]string) {
 func (m Meta) Copy() Meta {
 	copied := Meta{}
 	for name, value := range m {
-		if strings.HasPrefix(name, xattrPrefix) && name != etagName && name != partsName && name != impliedName {
+		if strings.HasPrefix(name, xattrPrefix) && name != etagName && name != partsName && name != sumsName && name != impliedName {
 			copied[name] = value
 		}
 	}
@@ -295,7 +262,7 @@ func (b *Bucket) find(ctx context.Context, w *way) (*attr.Attr, *Object, error) 
 
 // object returns the object with a key.
 func (b *Bucket) object(ctx context.Context, key string) (*Object, error) {
-	if checkKey(key) != nil {
+	if !isPath(key) {
 		return nil, errNoSuchKey
 	}
 	w, err := b.walk(ctx, key)

@@ -18,7 +18,6 @@ import (
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/random"
-	"rfs/raftmeta/attr"
 )
 
 // S3's limits of a multipart upload.
@@ -102,17 +101,15 @@ func (p *Parts) complete(ctx context.Context, c Completion) (*Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	sizes, size := make([]int64, len(parts)), int64(0)
-	for i, o := range parts {
-		sizes[i], size = o.Size, size+o.Size
+	size := int64(0)
+	for _, o := range parts {
+		size += o.Size
 	}
 	if c.Size != nil && *c.Size != size {
 		return nil, s3err.GetIncorrectMpObjectSizeErr(size, *c.Size)
 	}
 	t := Target{Key: p.Key, Meta: Meta{}, If: c.If}
-	if text := encodeSizes(sizes); len(text) <= attr.MaxXattr {
-		t.Meta[partsName] = text
-	}
+	t.Meta.setParts(parts, d.Checksum.Algorithm)
 	maps.Copy(t.Meta, p.Meta)
 	return p.bucket.write(ctx, t, client.OpenJoined, func(f *resume.File) (Digest, error) {
 		at := int64(0)

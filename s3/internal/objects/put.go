@@ -33,10 +33,11 @@ func (b *Bucket) Put(ctx context.Context, t Target, body Body) (*Object, error) 
 	if err := checkNewKey(t.Key, body.Size); err != nil {
 		return nil, err
 	}
-	in, err := newIntake(body)
+	in, err := b.s.newIntake(body)
 	if err != nil {
 		return nil, err
 	}
+	defer in.end()
 	p, last, err := in.next()
 	switch {
 	case err != nil:
@@ -230,7 +231,7 @@ func (b *Bucket) Copy(ctx context.Context, t Target, src *Reader, off, n int64, 
 	}
 	return b.write(ctx, t, 0, func(f *resume.File) (_ Digest, err error) {
 		if algorithm != "" && (algorithm != d.Checksum.Algorithm || strings.Contains(d.Checksum.Value, "-")) {
-			if d, err = digestOf(body); err != nil {
+			if d, err = b.s.digestOf(body); err != nil {
 				return d, err
 			}
 		}

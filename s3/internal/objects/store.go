@@ -28,6 +28,7 @@ type Store struct {
 	UploadTime time.Duration
 
 	sorted sortedNames
+	md5s   md5s
 }
 
 // A User is the user of a mount whose permissions a request has.
@@ -172,6 +173,9 @@ func checkKey(key string) error {
 	}
 	return nil
 }
+
+// isPath reports whether an object can have a key.
+func isPath(key string) bool { return checkKey(key) == nil }
 
 // A way is the directories of a key that exist.
 type way struct {
