@@ -1,11 +1,13 @@
 package twin
 
 import (
+	"errors"
 	"io/fs"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -86,6 +88,18 @@ func TestSurvivorsOfAPowerCut(t *testing.T) {
 	} {
 		if err := checkSurvivor("f", []byte(c.got), c.err, []byte("abcd"), max(0, c.synced), c.synced >= 0); (err == nil) != c.right {
 			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestADeadMountIsNoVerdict(t *testing.T) {
+	dead := &mount{process: &process{ended: make(chan struct{})}, point: t.TempDir()}
+	close(dead.ended)
+	r := &run{name: "run", mounts: map[int]*mount{newMount: dead}, watchdog: time.NewTimer(patience)}
+	_, last := r.lastTree()
+	for what, err := range map[string]error{"the last tree": last, "a snapshot": r.revisit(1, newMount)} {
+		if _, blamesRFS := errors.AsType[*Difference](err); err == nil || blamesRFS {
+			t.Errorf("%s: %v, want an error that the mount has ended", what, err)
 		}
 	}
 }

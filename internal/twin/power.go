@@ -99,12 +99,14 @@ func (r *run) untilPowerCut(steps []Step) error {
 	return r.compareTrees()
 }
 
+// powerCut cuts the power, and judges the files on a mount that starts after the cut.
 func (r *run) powerCut(all bool, synced map[string]int, underWay []Step) error {
 	results, err := r.amid(underWay, func() error {
 		if all {
-			defer r.unmountAll() // the mount without programs may be among them, and must start anew
+			defer r.unmountAll()
 			return r.site.cutPower(r.allMounts())
 		}
+		defer r.unmount(newMount) // it may have read a snapshot, and its cache could hide what the targets have lost
 		return r.site.cutPower(nil)
 	})
 	if err != nil {

@@ -125,6 +125,18 @@ func (r *run) unmountAll() {
 	clear(r.mounts)
 }
 
+// unmount ends a mount if it runs. Its next use starts another.
+func (r *run) unmount(i int) {
+	r.mu.Lock()
+	m := r.mounts[i]
+	delete(r.mounts, i)
+	r.mu.Unlock()
+	if m != nil {
+		r.noteMechanisms(m)
+		m.unmount()
+	}
+}
+
 func (r *run) allMounts() []*mount {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -146,13 +158,17 @@ func (r *run) mount(i int) (m *mount, err error) {
 	return m, err
 }
 
-// dir returns the directory of the run on a mount.
-func (r *run) dir(mount int) (string, error) {
+// dir returns the directory of the run on a mount, or in a snapshot whose path is given. It refuses a dead mount: that leaves
+// an empty directory, in which all files would seem lost.
+func (r *run) dir(mount int, snapshot ...string) (string, error) {
 	m, err := r.mount(mount)
 	if err != nil {
 		return "", err
 	}
-	return filepath.Join(m.point, r.name), nil
+	if m.hasEnded() {
+		return "", fmt.Errorf("the mount on %s has ended", m.point)
+	}
+	return filepath.Join(m.point, filepath.Join(snapshot...), r.name), nil
 }
 
 func (r *run) twinDir() string { return r.site.path("local/" + r.name) }
@@ -271,13 +287,8 @@ var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{eve
 
 // noteMechanisms adds the counts of a mount, unless it is dead.
 func (r *run) noteMechanisms(m *mount) {
-	if m.metrics == "" {
+	if m.metrics == "" || m.hasEnded() {
 		return
-	}
-	select {
-	case <-m.ended:
-		return
-	default:
 	}
 	client := http.Client{Timeout: lease, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + m.metrics + "/metrics")

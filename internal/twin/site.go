@@ -295,6 +295,15 @@ func startProcess(cmd *exec.Cmd) (*process, error) {
 
 func (p *process) signal(sig syscall.Signal) { _ = p.cmd.Process.Signal(sig) } // it may have ended
 
+func (p *process) hasEnded() bool {
+	select {
+	case <-p.ended:
+		return true
+	default:
+		return false
+	}
+}
+
 func (p *process) kill() {
 	p.signal(unix.SIGKILL)
 	<-p.ended

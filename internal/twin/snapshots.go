@@ -3,7 +3,6 @@ package twin
 import (
 	"errors"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strconv"
 )
@@ -96,11 +95,11 @@ func (r *run) snapshotCommand(verb string, n int) error {
 }
 
 func (r *run) revisit(n, mount int) error {
-	m, err := r.mount(mount)
+	dir, err := r.dir(mount, ".snapshots", r.snapshotName(n))
 	if err != nil {
 		return err
 	}
-	got, err := readTree(filepath.Join(m.point, ".snapshots", r.snapshotName(n), r.name))
+	got, err := readTree(dir)
 	if err == nil {
 		err = got.compare(r.kept[n])
 	}
