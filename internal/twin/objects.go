@@ -168,7 +168,7 @@ func (c *caller) listObjects() error {
 	return err
 }
 
-// objectsIn returns the lines of a listing for the directory with a key. They lack the directories below it that the user may not list.
+// objectsIn returns the lines of a listing for the directory with a key.
 func (c *caller) objectsIn(dir string) (lines []string, _ error) {
 	prefix, delimiter := c.listing()
 	entries, err := os.ReadDir(dir + ".") // the dot needs the permission to search
@@ -185,7 +185,7 @@ func (c *caller) objectsIn(dir string) (lines []string, _ error) {
 			lines = append(lines, fmt.Sprintln(key+"/"))
 		case e.IsDir():
 			more, err := c.objectsIn(key + "/")
-			if lines = append(lines, more...); err != nil && !errors.Is(err, unix.EACCES) {
+			if lines = append(lines, more...); err != nil {
 				return nil, err
 			}
 		case e.Type().IsRegular():

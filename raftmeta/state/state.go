@@ -93,7 +93,7 @@ func New(db *pebble.DB) *Machine {
 	s.pauses = pauses{store: st, grants: g}
 	s.lineage = lineage{store: st}
 	s.streams = streams{store: st, lineage: &s.lineage}
-	s.trash = trash{store: st, lineage: &s.lineage}
+	s.trash = trash{store: st, cluster: &s.cluster, lineage: &s.lineage}
 	s.names = names{
 		cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk,
 		streams: &s.streams, trash: &s.trash, catalog: &s.catalog, extents: &s.extents,

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -22,6 +23,7 @@ import (
 // A ghost belongs to the nearest account around it that has a trash. Each trash lists its ghosts by their age.
 type trash struct {
 	*store
+	cluster *cluster
 	lineage *lineage
 
 	bins    map[rfs.InodeID]*metapb.Trash // by account
@@ -136,6 +138,9 @@ func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, purged bool) {
 			return
 		}
 	}
+	if tr.passesOver(t, dir) || n.IsDir() && tr.passesOver(t, n) {
+		return
+	}
 	g := ghost{ghostKey{dir.origin(), cookieOf(name), tr.next}, n.Inode, rfs.InodeID(bin.GetAccount()), t.served, n.Attr.Counts().Bytes, purged, name}
 	t.set(g.key(t.half), g.encode())
 	t.set(g.ageKey(t.half), encodeNumbers(uint64(g.dir), g.hash))
@@ -145,6 +150,11 @@ func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, purged bool) {
 		bin.Oldest, bin.First = g.time, g.number
 	}
 	tr.count(&g, 1)
+}
+
+// passesOver reports whether a directory has attr.NoTrash.
+func (tr *trash) passesOver(t *Tx, dir *Inode) bool {
+	return !dir.plain && tr.cluster.has(placement.Version5) && t.read(keyOf(t.half, kXattr).ino(dir.Inode).bytes([]byte(attr.NoTrash))) != nil
 }
 
 func (g *ghost) ageKey(half byte) key { return keyOf(half, kGhostAge).ino(g.account).u64(g.number) }

@@ -196,11 +196,17 @@ func TestLimits(t *testing.T) {
 
 func TestClusterThatDoesNotAnswer(t *testing.T) {
 	s := newStory(t)
-	hasty, _ := s.own("--timeout", "3s")
+	hasty, p := s.own("--timeout", "3s")
+	health := func() int {
+		status, _ := s.send("GET", p.url+"/.health", nil)
+		return status
+	}
+	s.same(health(), http.StatusOK)
 	s.ok(site.StopMeta(0))
 	s.fails("ServiceUnavailable", hasty.put("k", []byte("1")))
+	s.eventually("the gateway tells its load balancer", func() bool { return health() == http.StatusServiceUnavailable })
 	s.ok(site.StartMeta(s.Context(), 0))
-	s.eventually("the cluster answers", func() bool { return hasty.put("k", []byte("2")) == nil })
+	s.eventually("the cluster answers", func() bool { return hasty.put("k", []byte("2")) == nil && health() == http.StatusOK })
 	s.has("k", []byte("2"))
 }
 

@@ -63,8 +63,10 @@ prints the lines that a shell needs for "aws" and most other clients. No command
 			if err := setIDs(&k, user, groups); err != nil {
 				return err
 			}
-			if c.Flags().Changed("job") && k.Job == "" || c.Flags().Changed("ttl") && ttl == 0 { // a script has lacked a variable
-				return cli.Usage("--job needs a name, and --ttl a time above 0: leave them out for a key without that limit")
+			if c.Flags().Changed("job") && k.Job == "" { // a script has lacked a variable
+				return cli.Usage("--job needs a name: leave it out for a key that is bound to no job")
+			} else if c.Flags().Changed("ttl") && ttl == 0 {
+				return cli.Usage("--ttl needs a time above 0: leave it out for a key that does not expire")
 			}
 			if ttl > 0 {
 				k.Expires = new(time.Now().Add(time.Duration(ttl)))

@@ -38,7 +38,7 @@ func newServe(o *options) *cobra.Command {
 		Use:   "serve",
 		Short: "Run a gateway until SIGTERM or SIGINT",
 		Long: `Run a gateway in the foreground. Each directory in --root is a bucket, and the space of job 4711 is the bucket job-4711.
-A gateway keeps no state, so that any number of them can serve one cluster. ` + gateway.HealthPath + ` answers 200 while it runs.
+A gateway keeps no state, so that any number of them can serve one cluster. ` + gateway.HealthPath + ` answers 200, or 503 while the gateway cannot reach the cluster.
 
 SIGTERM and SIGINT give the requests under way 30 s to end. SIGHUP makes the gateway read its certificate again.`,
 		Example: `  rfs-s3 serve
@@ -76,6 +76,8 @@ func (s *serveOptions) check() error {
 	switch {
 	case s.Connections < 1 || s.Transfers < 1:
 		return cli.Usage("--connections %d --transfers %d: want 1 or more", s.Connections, s.Transfers)
+	case strings.ContainsAny(s.Domain, ":/* "):
+		return cli.Usage("--domain %s: want a name alone, such as s3.example.org", s.Domain)
 	case s.Stall <= 0 || s.UploadTime < time.Second:
 		return cli.Usage("--stall %v --upload-time %v: want a time above 0, and at least 1s", &s.stall, &s.uploadTime)
 	case (s.cert.file == "") != (s.cert.keyFile == ""):

@@ -12,13 +12,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"rfs"
+	"rfs/internal/subtree"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 )
 
 const minPart = 5 << 20
@@ -154,6 +157,24 @@ func TestQuotas(t *testing.T) {
 	s.ok(s.complete(u))
 	s.has("q/a/k", noise(1, minPart))
 	s.same(s.names("q"), "[a]")
+}
+
+// The trash has a deleted object, and nothing of its upload.
+func TestPartsSkipTheTrash(t *testing.T) {
+	s := newStory(t)
+	s.ok(s.put("q/", nil))
+	q := &subtree.Place{Service: site.Admin().Meta, Dir: rfs.InodeID(s.stat("q").Ino), IsDir: true}
+	s.ok(errors.Join(site.Admin().Meta.SetQuota(s.Context(), q.Dir, attr.Quota{Files: 99}), q.SetTrash(s.Context(), time.Hour)))
+	u := s.begin("q/k")
+	s.ok(errors.Join(s.part(&upload{u.key, u.id, nil}, []byte("replaced")), s.part(u, []byte("kept")), s.complete(u), s.delete("q/k")))
+	var names []string
+	s.ok(q.Scan(s.Context(), &metapb.Scan{Kind: &metapb.Scan_Trash{Trash: true}}, func(rep *metapb.SubtreeReply) error {
+		for path := range rep.Paths() {
+			names = append(names, path)
+		}
+		return nil
+	}))
+	s.same(names, "[k]")
 }
 
 func TestUploadsEnd(t *testing.T) {

@@ -38,13 +38,14 @@ func TestPermissions(t *testing.T) {
 		second(stranger.get("open")), second(colleague.get("secret")), second(colleague.get("closed/f")), second(colleague.get("closed/missing")),
 		colleague.delete("open"), colleague.delete("shared/f"),
 		second(colleague.ListObjectsV2(s.Context(), &s3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: new("closed/")})),
+		second(colleague.ListObjectsV2(s.Context(), &s3.ListObjectsV2Input{Bucket: &s.bucket})), // else `aws s3 sync --delete` would remove its copy of closed/f
 		second(colleague.DeleteObjectTagging(s.Context(), &s3.DeleteObjectTaggingInput{Bucket: &s.bucket, Key: new("open")})),
 		second(colleague.CopyObject(s.Context(), &s3.CopyObjectInput{Bucket: &s.bucket, Key: new("shared/copy"), CopySource: new(s.bucket + "/secret")})),
 		second(colleague.DeleteBucket(s.Context(), &s3.DeleteBucketInput{Bucket: &s.bucket})),
 	} {
 		s.fails("AccessDenied", err)
 	}
-	s.same([]any{colleague.list("", "", 9), colleague.list("", "/", 9)}, "[[open secret shared/d/new shared/f] [closed/ open secret shared/]]")
+	s.same([]any{colleague.list("s", "", 9), colleague.list("", "/", 9)}, "[[secret shared/d/new shared/f] [closed/ open secret shared/]]")
 	page, err := colleague.ListObjectsV2(s.Context(), &s3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: new("secret")})
 	s.ok(err)
 	s.same(*page.Contents[0].ETag == etagOf([]byte("2")), false) // it would give the byte away

@@ -83,6 +83,10 @@ func (*backend) GetBucketAcl(ctx context.Context, in *s3.GetBucketAclInput) (acl
 	return acl, err
 }
 
+func (*backend) GetObjectAcl(context.Context, *s3.GetObjectAclInput) (*s3.GetObjectAclOutput, error) {
+	return nil, notImplemented("?acl for objects")
+}
+
 // No bucket has versions, a policy, locks, or rules for CORS, and none can get them.
 
 func (*backend) GetBucketVersioning(context.Context, string) (out s3response.GetBucketVersioningOutput, _ error) {

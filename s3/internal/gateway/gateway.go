@@ -48,7 +48,7 @@ type Options struct {
 }
 
 const (
-	// HealthPath answers 200 without a signature. No bucket has that name.
+	// HealthPath needs no signature. It answers 200 while the gateway has a lease of the cluster, else 503. No bucket has that name.
 	HealthPath = "/.health"
 	// sweepEvery is the time between two searches for expired uploads and keys, unless uploads expire sooner.
 	sweepEvery = 10 * time.Minute
@@ -105,9 +105,7 @@ func New(ctx context.Context, c *node.Cluster, o Options) (_ *Gateway, err error
 		files.Stop()
 		return first.Close(ctx)
 	}
-	if err = g.store.CheckRoot(ctx); err != nil {
-		err = fmt.Errorf("the directory of the buckets, %w", err)
-	} else {
+	if err = g.store.CheckRoot(ctx); err == nil {
 		g.server, err = g.newServer()
 	}
 	if err != nil {
@@ -120,7 +118,7 @@ func New(ctx context.Context, c *node.Cluster, o Options) (_ *Gateway, err error
 func (g *Gateway) newServer() (*fasthttp.Server, error) {
 	nobody := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()}
 	api, err := s3api.New(&backend{Gateway: g}, nobody, g.Region, accounts{g: g}, nil, nil, nil, outcomes{},
-		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithHealth(HealthPath), s3api.WithHostStyle(g.Domain),
+		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithHostStyle(g.Domain),
 		s3api.WithConcurrencyLimiter(g.Connections, g.Connections), s3api.WithMiddleware("/", g.guard))
 	if err != nil {
 		return nil, err
@@ -131,6 +129,7 @@ func (g *Gateway) newServer() (*fasthttp.Server, error) {
 	s := app.Server()
 	s.Name, s.ReadTimeout, s.WriteTimeout, s.IdleTimeout = "rfs-s3", g.Stall, g.Stall, idleTime
 	s.DisablePreParseMultipartForm = true // else the file of a form goes to the local disk before any signature is checked
+	s.WriteBufferSize = 16 << 10          // a small object leaves with its headers
 	s.CloseOnShutdown = true
 	malformed := s.ErrorHandler
 	s.ErrorHandler = func(rc *fasthttp.RequestCtx, err error) {

@@ -29,6 +29,12 @@ const (
 // guard begins each request. It refuses what versitygw would ignore, or would take into memory whatever its size.
 func (g *Gateway) guard(c fiber.Ctx) error {
 	rc := c.RequestCtx()
+	if g.asksForHealth(rc) {
+		if time.Now().After(g.store.Meta.LeaseUntil()) {
+			return c.SendStatus(http.StatusServiceUnavailable)
+		}
+		return c.SendStatus(http.StatusOK)
+	}
 	r := g.begin(rc)
 	hasBody := rc.Request.Header.ContentLength() > 0 || rc.Request.Header.ContentLength() == -1
 	var chunks *chunkedBody
@@ -55,6 +61,16 @@ func (g *Gateway) guard(c fiber.Ctx) error {
 	r.status = no.BaseError().Code
 	c.Set(fiber.HeaderContentType, fiber.MIMEApplicationXML)
 	return c.Status(no.StatusCode()).Send(no.XMLBody(utils.EnsureRequestIDs(c)))
+}
+
+// asksForHealth reports whether a request comes from a load balancer. On a virtual host that path is a key.
+func (g *Gateway) asksForHealth(rc *fasthttp.RequestCtx) bool {
+	return (rc.IsGet() || rc.IsHead()) && string(rc.URI().PathOriginal()) == HealthPath && !g.isVirtualHost(rc)
+}
+
+func (g *Gateway) isVirtualHost(rc *fasthttp.RequestCtx) bool {
+	bucket, _, found := strings.Cut(string(rc.Host()), "."+g.Domain)
+	return g.Domain != "" && found && bucket != ""
 }
 
 // A chunkedBody is a body in the chunks of HTTP. Signed chunks within them end before these do, and fasthttp would take the rest for the next request.
@@ -171,7 +187,7 @@ func (g *Gateway) tooLarge(rc *fasthttp.RequestCtx) s3err.S3Error {
 func (g *Gateway) carriesObject(rc *fasthttp.RequestCtx) bool {
 	query := rc.QueryArgs()
 	path, _ := url.PathUnescape(string(rc.URI().PathOriginal()))
-	if bucket, _, found := strings.Cut(string(rc.Host()), "."+g.Domain); g.Domain == "" || !found || bucket == "" {
+	if !g.isVirtualHost(rc) {
 		_, path, _ = strings.Cut(strings.TrimLeft(path, "/"), "/")
 	}
 	if strings.Trim(path, "/") == "" {

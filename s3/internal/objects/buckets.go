@@ -66,6 +66,9 @@ func (s *Store) root(ctx context.Context, u *User, each ...uint32) (b *Bucket, e
 // newBucketName is S3's rule. Directories with other names are buckets, too.
 var newBucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
 
+var errNotEmpty = s3err.APIError{Code: "BucketNotEmpty", HTTPStatusCode: http.StatusConflict,
+	Description: `The bucket has objects, or what S3 does not list: symbolic links, pipes, devices or snapshots. "find" on a mount and "rfs snapshot ls" show them.`}
+
 var errJobBucket = s3err.APIError{Code: "AccessDenied", HTTPStatusCode: http.StatusForbidden,
 	Description: `Buckets whose names begin with "` + JobPrefix + `" are the spaces of jobs. "rfs job create" and "rfs job end" make and remove them.`}
 
@@ -136,7 +139,7 @@ func (b *Bucket) Remove(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, rfs.ErrNotEmpty):
-		return s3err.GetBucketErr(s3err.ErrBucketNotEmpty, b.name)
+		return errNotEmpty
 	case isMissing(err):
 		return b.gone()
 	case err != nil:

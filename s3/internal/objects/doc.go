@@ -23,7 +23,8 @@
 //
 // # Unfinished uploads
 //
-// The parts are files in the directory .rfs-upload-ID, named by their numbers in 5 digits. A record of the cluster leads to that directory:
+// The parts are files in the directory .rfs-upload-ID, named by their numbers in 5 digits. Its attribute trusted.rfs.no-trash keeps them out of the trash.
+// A record of the cluster leads to that directory:
 //
 //	upload/BUCKET/KEY 0 ID   BUCKET is the inode, in 16 hexadecimal digits; the value is JSON
 //	  version 1, uid, holder (the inode that has the directory), created, expires, xattrs, algorithm and checksum_type

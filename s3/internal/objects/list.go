@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"net/http"
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/versity/versitygw/s3err"
 
 	"rfs"
 	"rfs/internal/permit"
@@ -34,7 +38,7 @@ type Page struct {
 // fewNames is how many entries a directory may have so that each page reads all of them.
 const fewNames = 1024
 
-// List returns a page. It leaves out what is in directories that the user may not list, but for that of the prefix: that is an error.
+// List returns a page. It fails at a directory whose keys it needs and the user may not list: a client that mirrors the bucket would delete its copies of them.
 func (b *Bucket) List(ctx context.Context, q Query) (p Page, err error) {
 	base := q.Prefix[:strings.LastIndexByte(q.Prefix, '/')+1]
 	if base != "" && !isPath(base) {
@@ -216,9 +220,12 @@ func (l *lister) step(ctx context.Context, key string, name int, e *attr.DirEntr
 	default:
 		if err = l.may(ctx, e.Attr, permit.Read, permit.Search); err == nil {
 			err = l.walk(ctx, e.Attr, key)
+		} else if errors.Is(err, rfs.ErrAccess) {
+			err = s3err.APIError{Code: "AccessDenied", HTTPStatusCode: http.StatusForbidden,
+				Description: fmt.Sprintf("You may not list the directory %q, so the listing would lack its keys. List other prefixes, or with the delimiter /.", key)}
 		}
 	}
-	if errors.Is(err, rfs.ErrStale) || errors.Is(err, rfs.ErrAccess) {
+	if errors.Is(err, rfs.ErrStale) {
 		return nil
 	}
 	return err

@@ -123,10 +123,11 @@ func (s *Store) directory(ctx context.Context, u *User, path string) (attr.Attr,
 
 // CheckRoot returns an error unless Root is a directory.
 func (s *Store) CheckRoot(ctx context.Context) error {
-	if _, err := s.directory(ctx, superuser, s.Root); err != nil {
-		return fmt.Errorf("%s: %w", s.Root, err)
+	_, err := s.directory(ctx, superuser, s.Root)
+	if isMissing(err) {
+		return fmt.Errorf("the cluster has no directory %s for the buckets: make it, and name it without the mount point: %w", s.Root, rfs.ErrNotFound)
 	}
-	return nil
+	return err
 }
 
 var superuser = &User{Caller: *permit.FromPB(nil)}

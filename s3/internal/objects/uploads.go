@@ -73,7 +73,11 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 		if err != nil {
 			return err
 		}
-		if _, err = b.mkdir(ctx, w.dir(), uploadPrefix+u.ID); err != nil && !errors.Is(err, rfs.ErrUnavailable) {
+		dir, err := b.mkdir(ctx, w.dir(), uploadPrefix+u.ID)
+		if err == nil { // else a restore of the object would bring its parts back, too
+			err = b.s.FS.Setxattr(ctx, dir.Inode, attr.NoTrash, []byte("1"), 0)
+		}
+		if err != nil && !errors.Is(err, rfs.ErrUnavailable) {
 			_ = b.s.end(ctx, u) // else it expires
 		}
 		if errors.Is(err, rfs.ErrNotFound) {
