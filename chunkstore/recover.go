@@ -93,6 +93,7 @@ func (rc *indexRecovery) shard(key rfs.ShardKey, recs []record) error {
 		if err := s.alloc.markUsed(r.extent()); err != nil {
 			return fmt.Errorf("extent of %v %v %v: %w", key, r.tag(), r.kind(), err)
 		}
+		s.recovery.Clock = max(s.recovery.Clock, r.tag().HLC)
 		keep = append(keep, r)
 	}
 	if len(keep) == 0 {

@@ -221,6 +221,8 @@ type Recovery struct {
 	OldCopy bool `json:"old_copy"`
 	// Cut is set if a segment was shorter than it must be: a part of what it had is lost.
 	Cut bool `json:"cut"`
+	// Clock is the highest reading in the tag of a version.
+	Clock uint64 `json:"-"`
 }
 
 // Open opens the directory of a target, and locks it against other processes.

@@ -69,6 +69,11 @@ func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t.label = t.id.String()[:8]
 	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // an alert sees only an increase, not a counter that begins at 1
 	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
+	// A writer may have died before the restart, and a truncation needs a tag above its writes. The metadata service ignores a reading far ahead,
+	// which would hide all later ones.
+	if stored := o.Store.Recovery().Clock; time.Until(hlc.Time(stored)) < hlc.MaxAhead/2 {
+		t.newest.Raise(stored)
+	}
 	t.started = time.Now()
 	t.traffic = traffic{started: t.started, room: make(chan struct{}, 1), throttle: newThrottle()}
 	t.chores = chore.Target{ID: t.id, Name: t.name, Store: t.store, Serves: func() bool { return t.outOfService(time.Now()) == "" }}

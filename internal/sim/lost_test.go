@@ -198,15 +198,21 @@ func TestAPackedFileOutlivesAWriterThatChangedNothing(t *testing.T) {
 	})
 }
 
+// slowAndFast returns two clients whose clocks differ by most of a minute.
+func (s *story) slowAndFast() (slow, fast actor) {
+	defer func(was uint64) { s.c.seed = was }(s.c.seed)
+	s.c.seed = 2 // the clocks of new hosts are wrong
+	var names []string
+	for i := range 10 {
+		names = append(names, fmt.Sprint(i, "-host"))
+	}
+	slices.SortFunc(names, func(x, y string) int { return s.c.clock(x)().Compare(s.c.clock(y)()) })
+	return s.actor(names[0]), s.actor(names[len(names)-1])
+}
+
 func TestATruncationCutsWhatADeadWriterWithAFastClockWrote(t *testing.T) {
 	tell(t, func(s *story) {
-		s.c.seed = 2 // the clocks of new hosts are wrong
-		var names []string
-		for i := range 10 {
-			names = append(names, fmt.Sprint(i, "-host"))
-		}
-		slices.SortFunc(names, func(x, y string) int { return s.c.clock(x)().Compare(s.c.clock(y)()) })
-		slow, fast := s.actor(names[0]), s.actor(names[len(names)-1])
+		slow, fast := s.slowAndFast()
 		f := fast.open("f", client.OpenWrite)
 		_, err := f.WriteAt(s.ctx, letters(3*stripeSize), 0)
 		s.must(errors.Join(err, f.Flush(s.ctx), fast.SyncDir(s.ctx, s.dir)))
@@ -215,6 +221,29 @@ func TestATruncationCutsWhatADeadWriterWithAFastClockWrote(t *testing.T) {
 		s.must(errors.Join(f.Truncate(s.ctx, 0), f.Truncate(s.ctx, 3*stripeSize), f.Close(s.ctx)))
 		slow.expect("f", make([]byte, 3*stripeSize))
 	})
+}
+
+// A write within a shared file returns before the service has heard of its clock. The targets know it, also after a restart.
+func TestATruncationCutsWhatADeadWriterWroteWithinASharedFile(t *testing.T) {
+	for _, restart := range variants(true, false) {
+		tell(t, func(s *story) {
+			slow, fast := s.slowAndFast()
+			f := slow.open("f", client.OpenWrite)
+			s.must(f.Truncate(s.ctx, stripeSize))
+			g := fast.open("f", client.OpenWrite)
+			s.must(f.Truncate(s.ctx, stripeSize)) // all write through for a second
+			_, err := g.WriteAt(s.ctx, letters(100), 0)
+			s.must(err)
+			fast.m.host.Kill(true)
+			if restart {
+				slow.put("other", letters(slots*stripeSize))
+				slow.sync("other") // so all targets flush
+				s.powerCut()
+			}
+			s.must(errors.Join(f.Truncate(s.ctx, 0), f.Truncate(s.ctx, stripeSize), f.Close(s.ctx)))
+			slow.expect("f", make([]byte, stripeSize))
+		})
+	}
 }
 
 func TestHolesOfADeadWriterStayHoles(t *testing.T) {

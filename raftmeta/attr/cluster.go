@@ -23,7 +23,7 @@ type TargetReport struct {
 	// Failed says that the target cannot serve, and Detail why. The leader declares it down at once.
 	Failed bool
 	Detail string
-	// Clock is the highest reading in a tag that the target has stored since it started.
+	// Clock is the highest reading in a tag that the target has found on its disk or stored since.
 	Clock uint64
 	// Starved says that a write has waited for HeartbeatReply.Freeing since the last report.
 	Starved bool

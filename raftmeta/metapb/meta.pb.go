@@ -6840,7 +6840,7 @@ type TargetReport struct {
 	Used          int64                  `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
 	Failed        bool                   `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
-	Clock         uint64                 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"`     // the highest in a tag that the target has stored since it started
+	Clock         uint64                 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"`     // the highest in a tag that the target has found on its disk or stored since
 	Starved       bool                   `protobuf:"varint,7,opt,name=starved,proto3" json:"starved,omitempty"` // since the last heartbeat a write has waited for HeartbeatReply.freeing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
