@@ -68,6 +68,7 @@ type cluster struct {
 	born     placement.Version // with which the cluster begins; 0: the seed chooses
 	released release           // nil: all processes run today's code
 	mixed    bool              // a daemon or client that starts again changes between both releases
+	upgraded atomic.Bool
 
 	logEntries uint64 // of a replica's log; 0: the default
 	logBytes   int64
@@ -108,10 +109,12 @@ type process struct {
 
 var key = bytes.Repeat([]byte{7}, 32)
 
+func (c *cluster) hasWrongClocks() bool { return c.seed%2 == 0 }
+
 // clock returns the clock of a host. In every other seed it is up to half a minute wrong.
 func (c *cluster) clock(name string) func() time.Time {
 	skew := time.Duration(0)
-	if c.seed%2 == 0 {
+	if c.hasWrongClocks() {
 		h := fnv.New64a()
 		fmt.Fprint(h, c.seed, name)
 		skew = time.Duration(h.Sum64()%uint64(time.Minute)) - 30*time.Second

@@ -37,7 +37,8 @@
 //   - All slots get in sync. Targets are then lost for good, one after the other, until as many are left as a slot needs. Each
 //     time the cluster rebuilds the slots by itself. When m more are lost at once, all bytes are still there.
 //
-// The writes of a client that died, and truncations, are checked by the KiB, all others by the block.
+// The writes of a client that died, and truncations, are checked by the KiB, all others by the block. In a cluster of version 2
+// with wrong clocks, a truncation may miss the last writes of a client that died (forgotten.go).
 //
 // Others may read the bytes of a write under way. If one of them then truncates the file, the bytes are gone, and there again when the
 // write returns.

@@ -34,6 +34,7 @@ type op struct {
 	call, ret int64 // when it began and returned, as numbers of history.seq
 	maybe     bool  // its client died: it took effect by ret, or never
 	synced    bool  // its client's fsync returned after it
+	forgotten bool  // a write whose clock the metadata service may never hear of (forgotten.go)
 	recorded  int64 // when a truncation was given up; 0: it was not
 	refused   int   // how often it failed for want of space before, each time after it may have taken effect
 	at, till  time.Duration
@@ -49,6 +50,9 @@ func (o *op) String() string {
 	}
 	if o.maybe {
 		what += " (died)"
+	}
+	if o.forgotten {
+		what += " (clock not reported)"
 	}
 	if o.recorded > 0 {
 		what += " (given up)"
@@ -176,8 +180,9 @@ type block [perBlock]uint32
 type blockOp struct {
 	*op
 	from, to int
-	first    int  // grain of the file
-	refused  bool // a try that failed, and may have taken effect
+	first    int      // grain of the file
+	refused  bool     // a try that failed, and may have taken effect
+	spares   []uint32 // the writes that a truncation may leave in its grain
 }
 
 var blocks = (&porcupine.NondeterministicModel{
@@ -194,7 +199,7 @@ var blocks = (&porcupine.NondeterministicModel{
 			}
 			b[i] = o.id
 		}
-		if o.maybe || o.refused {
+		if o.maybe || o.refused || slices.Contains(o.spares, was[o.from]) {
 			return []any{b, was}
 		}
 		return []any{b}
@@ -224,7 +229,7 @@ func (h *history) check() error {
 				if o.recorded > 0 {
 					end = h.over(o, first+from)
 				}
-				part := blockOp{o, from, from + step, first, false}
+				part := blockOp{o, from, from + step, first, false, h.spared(o, first+from)}
 				found := o.read || h.found(o, first+from, step)
 				if found || !o.maybe {
 					ops = append(ops, porcupine.Operation{Input: part, Call: o.call, Return: end})

@@ -74,3 +74,31 @@ func TestADeadWriteThatNoneRead(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A truncation may miss a write whose clock nobody has reported, in the stripes behind the new end. No other write comes back with it.
+func TestAWriteThatATruncationMisses(t *testing.T) {
+	const stripe = k * unit / grain
+	for _, c := range []struct {
+		name      string
+		forgotten bool
+		size      int
+		got       uint32
+		legal     bool
+	}{
+		{"it stays", true, stripe, 2, true},
+		{"it goes", true, stripe, 0, true},
+		{"the write below it comes back", true, stripe, 1, false},
+		{"it stays in the stripe with the new end", true, stripe + 1, 2, false},
+		{"it stays though its clock is known", false, stripe, 2, false},
+	} {
+		h := &history{seq: 10, ops: []*op{
+			{client: "a", id: 1, off: stripe + 4, n: 1, call: 1, ret: 2, forgotten: c.forgotten},
+			{client: "a", id: 2, off: stripe + 4, n: 1, call: 3, ret: 4, forgotten: c.forgotten},
+			{client: "b", off: c.size, n: fileGrains - c.size, call: 5, ret: 6},
+			{client: "b", read: true, got: []uint32{c.got}, off: stripe + 4, n: 1, call: 7, ret: 8},
+		}}
+		if err := h.check(); (err == nil) != c.legal {
+			t.Errorf("%s: verdict: %v", c.name, err)
+		}
+	}
+}

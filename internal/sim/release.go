@@ -60,6 +60,9 @@ func (c *cluster) upgrade(ctx context.Context) error {
 		if err == nil && c.anyReleased() {
 			c.t.Error("the cluster was upgraded while daemons ran the earlier release")
 		}
+		if err == nil {
+			c.upgraded.Store(true)
+		}
 		if err == nil || !pause.For(ctx, 100*time.Millisecond) {
 			return err
 		}

@@ -39,6 +39,7 @@ type worker struct {
 	dirty    []*op // calls whose effect is unsure if the client dies now
 	lost     int64 // LostWrites of the client so far
 	unsynced []*op
+	untold   []*op // writes that are forgotten if the client dies now
 }
 
 // run makes steps calls. Before call dies, unless that is 0, it arms the client to die after some more PREPAREs.
@@ -83,6 +84,7 @@ func (w *worker) step(ctx context.Context, do func(context.Context) error) error
 	case errors.Is(err, errDied) || errors.Is(err, rfs.ErrSessionLost):
 		w.c.log.Info("sim: client lost", "at", w.name, "err", err)
 		w.h.markUnsure(w.dirty)
+		w.h.markForgotten(w.untold)
 		w.h.undone(w.name, errors.Is(err, errDied))
 		w.dirty = nil
 		w.abandonMount()
@@ -140,7 +142,7 @@ func (w *worker) abandonMount() {
 		m.host.Kill(false)
 		w.c.reap(func() { _ = w.c.unmount(context.Background(), m) })
 	}
-	w.m, w.files, w.lost = nil, [files]file{}, 0
+	w.m, w.files, w.lost, w.untold = nil, [files]file{}, 0, nil
 	w.changeRelease()
 }
 
@@ -163,7 +165,7 @@ func (w *worker) unmount(ctx context.Context) error {
 		err := w.c.unmount(ctx, w.m)
 		w.noteLostWrites()
 		if err == nil {
-			w.m, w.files = nil, [files]file{}
+			w.m, w.files, w.untold = nil, [files]file{}, nil
 		}
 		return err
 	})
@@ -221,7 +223,7 @@ func (w *worker) randomStep(ctx context.Context) error {
 		err := withRoom(ctx, func() error { return f.Sync(ctx) })
 		w.noteLostWrites()
 		if err == nil {
-			w.dirty = others(w.dirty, i)
+			w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)
 			for _, o := range w.unsynced {
 				o.synced = o.synced || o.file == i
 			}
@@ -242,7 +244,7 @@ func (w *worker) randomStep(ctx context.Context) error {
 		err := f.Close(ctx)
 		w.noteLostWrites()
 		if err == nil {
-			w.dirty = others(w.dirty, i)
+			w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)
 		}
 		return err
 	}
@@ -265,6 +267,9 @@ func (w *worker) end(o *op) {
 	w.h.end(o)
 	if w.noCache {
 		w.dirty = nil
+	}
+	if o.id != 0 && w.c.forgetsClocks() {
+		w.untold = append(w.untold, o)
 	}
 	w.unsynced = append(w.unsynced, o)
 }
