@@ -200,6 +200,9 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 	if ino.opens == 0 {
 		ino.buffers.Discard()
 		ino.dropRanges()
+		if spec != nil { // no byte is on its way any more; a snapshot or clone would take unsure ones for holes
+			spec.Unsent = 0
+		}
 	}
 	gone, left := ino.buffers.Err(), uint64(0)
 	written := ino.stripes().Stripes() > 0 || ino.cuts.any() // targets keep a record of each TRIM, also without shards
