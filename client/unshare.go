@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"rfs/client/internal/extent"
+	"rfs/client/internal/stripeio"
 	"rfs/internal/pause"
 	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
@@ -66,7 +67,7 @@ func (ino *inode) copyStripe(ctx context.Context, stripe uint32, off, end int64)
 		return err
 	}
 	n := min(all[len(all)-1].End(), end) - off
-	if err := fs.copier.Copy(ctx, own, stripe, n, func(p []byte) (bool, error) { return ino.readToCopy(ctx, all, p, off) }, still); err != nil {
+	if err := fs.copier.Copy(ctx, own, stripe, n, func(p []byte) (int, error) { return ino.readToCopy(ctx, all, p, off, still) }, still); err != nil {
 		return err
 	}
 	a, err := fs.meta.Unshare(ctx, ino.id, own.ID, stripe)
@@ -81,8 +82,8 @@ func (ino *inode) copyStripe(ctx context.Context, stripe uint32, off, end int64)
 	return nil
 }
 
-// readToCopy reads the extents of a stripe that begins at off, and reports whether the targets must store the bytes. A hole stays one.
-func (ino *inode) readToCopy(ctx context.Context, all []attr.Extent, p []byte, off int64) (bool, error) {
+// readToCopy reads the extents of a stripe that begins at off, and returns how many bytes the targets must store. A hole stays one.
+func (ino *inode) readToCopy(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
 	err := ino.fs.untilPresent(ctx, func() error {
 		return ino.eachPiece(ctx, all, off, off+int64(len(p)), func(ctx context.Context, x attr.Extent) error {
 			if x.Object == 0 {
@@ -94,7 +95,44 @@ func (ino *inode) readToCopy(ctx context.Context, all []attr.Extent, p []byte, o
 	ino.mu.Lock()
 	filled := ino.filled.End
 	ino.mu.Unlock()
-	return off < filled || lastOf(p, 0) > 0, err
+	switch {
+	case errors.Is(err, stripeio.ErrAbsent) && off+int64(len(p)) <= filled:
+		return ino.readToLoss(ctx, all, p, off, still)
+	case off >= filled && lastOf(p, 0) == 0:
+		return 0, err
+	}
+	return len(p), err
+}
+
+// readToLoss is readToCopy for a stripe whose bytes are lost from some offset on, within the part of the file that has no holes. The copy ends there. So
+// the file's own object lacks what the sealed one lacks, and the file can be written again as if it had never shared the stripe.
+func (ino *inode) readToLoss(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
+	end := off + int64(len(p))
+	lost := end
+	for _, x := range all {
+		x = x.Clip(off, end)
+		if (x.At-x.Off)%ino.layout.StripeSize() != 0 { // other shards would lack the bytes
+			return 0, stripeio.ErrAbsent
+		}
+		gap, err := ino.objectOf(x).FirstGap(ctx, x.At, x.At+x.Len)
+		if err != nil {
+			return 0, err
+		}
+		if gap < x.At+x.Len {
+			lost = min(lost, x.Off+gap-x.At)
+		}
+		x.Whole = false
+		if err := new(extent.Reader).Read(ctx, ino.fs.targets, ino.layout, x, p[x.Off-off:x.End()-off], zerocopy.Dest{}); err != nil {
+			return 0, err
+		}
+	}
+	if err := still(); err != nil { // an object that has gone meanwhile lacks all
+		return 0, err
+	}
+	if lost == end || lastOf(p, off) > lost {
+		return 0, stripeio.ErrAbsent
+	}
+	return int(lost - off), nil
 }
 
 // unshareEnd precedes a truncation. All clients must copy the same bytes of a stripe, so that no truncation may take only some of its extents.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 	"time"
@@ -59,5 +60,43 @@ func TestRefusedBytesAreNoZerosInASnapshot(t *testing.T) {
 		f := b.open("f", client.OpenWrite)
 		b.expectLost(f.Inode(), 0)
 		b.expectLost(attr.InSnapshot(tag, f.Inode()), 0)
+	})
+}
+
+// A file whose bytes were lost is to be written again. That also works in place when a snapshot shares the loss. The bytes before it stay.
+func TestALostStripeIsWrittenAgainAfterASnapshot(t *testing.T) {
+	for _, kept := range variants(0, 100) {
+		tell(t, func(s *story) {
+			a, b := s.actor("a"), s.actor("b")
+			a.put("f", letters(kept))
+			a.putRefused("f", letters(2*cell-kept))
+			tag := s.snapshot("s")
+			f, err := b.Lookup(s.ctx, s.dir, "f")
+			s.must(err)
+			b.putAt("f", letters(cell-kept), int64(kept))
+			b.expectLost(f.Inode, cell)
+			b.putAt("f", letters(cell), cell)
+			b.expect("f", letters(2*cell))
+			b.expectLost(attr.InSnapshot(tag, f.Inode), cell)
+		})
+	}
+}
+
+// The copy of a stripe can neither leave out bytes behind a loss, nor make zeros of that.
+func TestASharedStripeWithBytesBehindALossTakesNoWrite(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		a.putRefused("f", letters(cell))
+		a.put("f", letters(100))
+		s.snapshot("s")
+		f := a.open("f", client.OpenRead|client.OpenWrite)
+		if _, err := f.WriteAt(s.ctx, letters(1), cell); !errors.Is(err, rfs.ErrCorrupt) {
+			t.Errorf("write: %v", err)
+		}
+		a.expectLost(f.Inode(), 0)
+		p := make([]byte, 100)
+		if _, err := f.ReadAt(s.ctx, p, cell); err != nil || !bytes.Equal(p, letters(100)) {
+			t.Errorf("the bytes behind the loss are gone: %v", err)
+		}
 	})
 }

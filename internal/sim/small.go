@@ -94,7 +94,8 @@ func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []
 			}
 			if err == nil && w.rng.IntN(4) == 0 {
 				if f, err = w.m.Open(ctx, ino, client.OpenRead); err == nil {
-					err = errors.Join(f.Sync(ctx), f.Close(ctx))
+					// The first sync reports refused bytes that were dropped, also if they are written again since.
+					err = errors.Join(withRoom(ctx, func() error { return f.Sync(ctx) }), f.Close(ctx))
 				}
 			}
 			if err != nil {

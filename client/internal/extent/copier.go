@@ -29,19 +29,20 @@ func NewCopier(ts *stripeio.Targets, c *cache.Cache, memory int64) *Copier {
 	return &Copier{ts, c, semaphore.NewWeighted(memory), memory}
 }
 
-// Copy writes the first n bytes of a stripe to a file's own object, and returns when they are durable there. read gives the bytes, and whether they have to
+// Copy writes the first n bytes of a stripe to a file's own object, and returns when they are durable there. read gives the bytes, and how many of them have to
 // be stored. still fails if the stripe does not need the copy any more, and that ends it.
-func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, n int64, read func(p []byte) (bool, error), still func() error) error {
+func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, n int64, read func(p []byte) (int, error), still func() error) error {
 	share := min(2*n+int64(own.Layout.K)*rfs.BlockSize, own.Layout.StripeSize(), c.room) // buffers are rounded up
 	if err := work.Acquire(ctx, c.memory, share); err != nil {
 		return err
 	}
 	defer c.memory.Release(share)
 	p := make([]byte, n) // once for each stripe and snapshot
-	if needed, err := read(p); !needed || err != nil {
+	needed, err := read(p)
+	if needed == 0 || err != nil {
 		return err
 	}
-	b, err := c.buffer(ctx, own, stripe, p)
+	b, err := c.buffer(ctx, own, stripe, p[:needed])
 	defer b.Release()
 	if err != nil {
 		return err
