@@ -11,7 +11,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// What an object remembers of the parts from which it was joined.
+// An object remembers the sizes and checksums of the parts from which it was joined.
 
 // A Span is the bytes of an object that were one part.
 type Span struct {
