@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/simnet"
 	"rfs/internal/testseed"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -143,11 +144,14 @@ func testTheServiceIsAwayMeanwhile(t *testing.T) {
 const treeNames = 7
 
 // A session's own idea of its changes is the same as their effect in the state.
-func TestWhatIsDoneHereIsDoneThere(t *testing.T) { synctest.Test(t, testWhatIsDoneHereIsDoneThere) }
+func TestWhatIsDoneHereIsDoneThere(t *testing.T) {
+	for version := placement.Version1; version <= placement.Newest; version++ {
+		simnet.Run(t, fmt.Sprint("version ", version), func(t *testing.T) { testWhatIsDoneHereIsDoneThere(t, version) })
+	}
+}
 
-func testWhatIsDoneHereIsDoneThere(t *testing.T) {
+func testWhatIsDoneHereIsDoneThere(t *testing.T, version placement.Version) {
 	rnd := metatest.Seeded(t)
-	version := placement.Version1 + placement.Version(rnd.IntN(int(placement.Newest)))
 	c := newCluster(t, 1, nil)
 	c.Found(founder{c.client(), version})
 	a, top := c.delegated()
@@ -249,7 +253,7 @@ func tree(t *testing.T, ctx context.Context, cl *Client, dir rfs.InodeID, path s
 		if at.IsDir() { // a lookup of a directory may lack the changes of the client that it is delegated to
 			at = metatest.Must[attr.Attr](t)(cl.Getattr(ctx, at.Inode))
 		}
-		at.Change, at.Shrunk, at.Writers = 0, 0, false
+		at.Change, at.Shrunk, at.Content, at.Writers = 0, 0, 0, false // only the service knows Raft's indexes
 		name := fmt.Sprint(path, "/n", i)
 		all[name] = at
 		if at.IsDir() {
