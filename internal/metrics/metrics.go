@@ -138,6 +138,11 @@ var families = []family{
 	{"rfs_ring_objects", "What programs hold of this mount: sessions (one for each process), rings, buffers.", gauge, []string{"kind"}},
 	{"rfs_ring_memory_bytes", "Memory of the rings and buffers: used by all users, and the limit of one.", gauge, []string{"kind"}},
 
+	{"rfs_cache_up", "1 while the cache on the node's disk is read and filled. `rfs cache status` says why it is not. From mounts with the option cache_dir, as the next three.", gauge, []string{"dir"}},
+	{"rfs_cache_space_bytes", "Space of the cache: size, used.", gauge, []string{"dir", "kind"}},
+	{"rfs_cache_bytes_total", "Bytes that reads found in the cache (hit) or did not (missed), and that were written to it.", counter, []string{"dir", "kind"}},
+	{"rfs_cache_events_total", "Events of the cache: pieces that were evicted or damaged, and disk_fault (the disk has failed, was full, or was too slow).", counter, []string{"dir", "event"}},
+
 	{"rfs_roce_packets_total", "Packets of RoCE in software, by event: sent, resent (after a loss), received, duplicate (received again), marked (by a congested switch), strange and damaged (dropped: no connection has the sender; wrong checksum).", counter, []string{"node", "device", "event"}},
 	{"rfs_roce_payload_bytes_total", "Payload that a port of DPDK sent: read by the device from where it was (in place), or copied into packets first.", counter, []string{"node", "device", "sent"}},
 	{"rfs_roce_window_bytes", "Bytes that the congestion windows of all queue pairs of RoCE in software let be under way.", gauge, []string{"node", "device"}},

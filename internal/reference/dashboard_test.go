@@ -37,7 +37,7 @@ var rows = [][2]string{
 	{"Metadata", "raft|meta"},
 	{"Requests and transport", "request|retries|transport|arena"},
 	{"RDMA", "rdma|roce"},
-	{"Mounts with the option metrics", "client|session|mount|ring"},
+	{"Mounts with the option metrics", "client|session|mount|ring|cache"},
 }
 
 // graphOf returns the panel of a metric: its 20 highest series.

@@ -35,6 +35,7 @@ var sections = []section{
 	{"On disk and on the wire: the cluster map", "", "raftmeta/codec", ""},
 	{"On disk: objects of S3", "", "s3/internal/objects", ""},
 	{"On disk: keys of S3's users", "", "s3/internal/keys", ""},
+	{"On disk: the cache of a mount", "", "internal/diskcache", ""},
 	{"On disk: the key file", "", "internal/config", "Identity"},
 	{"On disk: a node's state directory", "", "node", "~The state directory of a node"},
 }
@@ -52,6 +53,7 @@ var formats = []format{
 	{"`meta.dir`: Pebble's files", "raftmeta/internal/group", "storeFormat", "Pebble's marker file", "`rfsd` does not start"},
 	{"target", "chunkstore", "FormatVersion", "file `rfs-target`", "target is not opened"},
 	{"target: record of a shard", "chunkstore", "recFormat", "first byte", "shard is not read"},
+	{"cache of a mount", "internal/diskcache", "format", "each record", "piece is fetched again"},
 	{"key file", "internal/config", "keyVersion", "`version`; absent: 1", "program does not start"},
 	{"node's state directory", "node", "stateFormat", "file `format`; absent: 1", "`rfsd` does not start"},
 }

@@ -1,0 +1,137 @@
+package diskcache
+
+import (
+	"encoding/binary"
+	"time"
+)
+
+// A store with room takes every piece. A full one keeps what it has, since a replacement gains nothing for scans, nor for epochs over more than its size, in whatever order.
+// It removes its least recently used segment only for a piece that is needed more often:
+//
+//	the piece has missed twice before since that segment's last use      epochs read each piece once, so they never get that far
+//	it has missed once before since then, and nothing was read again     all that the store has is out of use
+//
+// Time is counted in bytes that have missed. A tick is as many as a segment has.
+
+const (
+	// apart is how many ticks lie between two uses of a piece that count as two. Reads of its parts, and ranks that read side by side, count as one.
+	apart = 2
+	// useShare says that a segment is in use when one in so many of its bytes are. A few pieces in each must not keep all segments.
+	useShare = 8
+	// missBytes is the store's size for each miss that it remembers.
+	missBytes = 64 << 10
+	// fullTime is how long the store does not grow after its disk was full.
+	fullTime = time.Minute
+)
+
+// room is the store's space, and the history that decides who gets it.
+type room struct {
+	used    int64 // the cost of the segments, and of the arrivals
+	fits    int64 // the bytes that the disk could take; they count until fullEnd
+	fullEnd time.Time
+
+	clock  int64
+	reused int64  // when a segment was last used that was not just written
+	misses []miss // by key; a new one takes the place of another. It is nil until the store is full
+}
+
+// A miss has the last two ticks in which a piece was wanted; 0: none.
+type miss struct{ tag, last, before uint32 }
+
+// use is the history of a segment.
+type use struct {
+	written, used int64 // by room.clock
+	round         uint32
+	touched       int64 // the cost of the pieces that were read in this round
+}
+
+// limit returns how much the store may take now. mu is held.
+func (s *Store) limit() int64 {
+	if time.Now().Before(s.room.fullEnd) {
+		return s.room.fits
+	}
+	return s.cfg.Size
+}
+
+// noteHit notes the use of a piece. mu is held.
+func (s *Store) noteHit(g *segment, r Request, at *place) {
+	if at.round != g.round+1 {
+		at.round = g.round + 1
+		s.index[r.Key] = *at
+		g.touched += Cost(r.Size)
+	}
+	if g.touched < g.cost/useShare && !r.Insist {
+		return
+	}
+	s.room.clock++
+	g.used, g.round, g.touched = s.room.clock, g.round+1, 0
+	if g.used-g.written >= apart*s.segmentSize {
+		s.room.reused = g.used
+	}
+}
+
+// admit notes a miss, and reports whether the piece gets room. mu is held.
+func (s *Store) admit(r Request) bool {
+	cost := Cost(r.Size)
+	s.room.clock += cost * int64(r.Len) / int64(r.Size)
+	if s.room.used+cost > s.limit() {
+		before := s.noteMiss(r.Key)
+		if before == 0 && !r.Insist {
+			return false
+		}
+		for s.room.used+cost > s.limit() {
+			g := s.leastUsed()
+			if g == nil || g.used >= before && !r.Insist {
+				return false
+			}
+			s.counts.Evicted += int64(s.forget(g))
+			s.push(job{do: func(w *writer) error { return w.remove(g) }})
+		}
+	}
+	s.room.used += cost
+	return true
+}
+
+// noteMiss notes that a full store lacks a piece. The piece may replace segments that were last used before the time that it returns. mu is held.
+func (s *Store) noteMiss(key Key) (before int64) {
+	r := &s.room
+	if r.misses == nil {
+		r.misses = make([]miss, max(s.cfg.Size/missBytes, 1<<12))
+	}
+	m, tag := &r.misses[binary.LittleEndian.Uint64(key[:])%uint64(len(r.misses))], binary.LittleEndian.Uint32(key[8:])
+	if m.tag != tag {
+		*m = miss{tag: tag}
+	}
+	now := uint32(r.clock / s.segmentSize)
+	if now-m.last < apart {
+		return 0
+	}
+	if before = int64(m.last) * s.segmentSize; r.reused >= before {
+		before = int64(m.before) * s.segmentSize
+	}
+	m.last, m.before = now, m.last
+	return before
+}
+
+// leastUsed returns the segment that was not used for the longest time, or nil. mu is held.
+func (s *Store) leastUsed() (least *segment) {
+	for _, g := range s.segments {
+		if g != s.queue.open && (least == nil || g.used < least.used || g.used == least.used && g.number < least.number) {
+			least = g
+		}
+	}
+	return least
+}
+
+// forget takes a segment out of the index, and returns how many pieces it had there. mu is held.
+func (s *Store) forget(g *segment) (pieces int) {
+	for _, key := range g.keys {
+		if at, ok := s.index[key]; ok && at.segment == g.number {
+			delete(s.index, key)
+			pieces++
+		}
+	}
+	delete(s.segments, g.number)
+	s.room.used -= g.cost
+	return pieces
+}

@@ -1,0 +1,45 @@
+package diskcache
+
+import (
+	"math/bits"
+	"sync"
+	"sync/atomic"
+)
+
+// A Buffer is memory with bytes of a piece. It is a zerocopy.Buf.
+type Buffer struct {
+	mem  []byte // begins on a page
+	pool *sync.Pool
+	refs atomic.Int32
+}
+
+const (
+	// headroom is memory besides the bytes of blocks: for their checksums, and to begin anywhere in a page.
+	headroom = 2 * blockSize
+	// leastBuffer makes each buffer a large object, which Go begins on a page.
+	leastBuffer = 32 << 10
+)
+
+// pools have buffers for leastBuffer bytes, for twice as many, and so on up to MaxPiece.
+var pools [6]sync.Pool
+
+// newBuffer returns a buffer with n bytes and headroom.
+func newBuffer(n int) *Buffer {
+	class := bits.Len(uint(n-1) / leastBuffer)
+	b, ok := pools[class].Get().(*Buffer)
+	if !ok {
+		b = &Buffer{mem: make([]byte, leastBuffer<<class+headroom), pool: &pools[class]}
+	}
+	b.refs.Store(1)
+	return b
+}
+
+// Retain adds a user.
+func (b *Buffer) Retain() { b.refs.Add(1) }
+
+// Release ends one use.
+func (b *Buffer) Release() {
+	if b.refs.Add(-1) == 0 {
+		b.pool.Put(b)
+	}
+}

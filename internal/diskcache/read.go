@@ -1,0 +1,216 @@
+package diskcache
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"rfs/internal/pause"
+)
+
+const (
+	// readTime is how long a caller waits for a read of the disk.
+	readTime = 2 * time.Second
+	// nearTime is the longest that a read from the kernel's page cache takes.
+	nearTime = 100 * time.Microsecond
+	// oneRead is the most bytes between checksums and their blocks that are read to save a second call.
+	oneRead = 16 << 10
+)
+
+// A Request asks for Len bytes from Off of a piece.
+type Request struct {
+	Piece
+	Off, Len int
+	// Insist has a full store make room for the piece, and wait for a slow disk.
+	Insist bool
+}
+
+// An arrival is a piece on its way into the store.
+type arrival struct {
+	Piece
+	buf     *Buffer       // has the bytes from blockSize on
+	fetched chan struct{} // closed when the fetch has ended
+	queued  bool          // it has succeeded
+}
+
+func (a *arrival) bytes() []byte { return a.buf.mem[blockSize:][:a.Size] }
+
+// Read returns the bytes of a request, and their buffer, which the caller releases. Nobody may change them.
+//
+// If the store lacks the piece and has room, Read calls fetch for all its bytes, and keeps them unless that fails. Other reads of the piece wait for it.
+// fetch may be nil. Without a buffer the caller has to get the bytes elsewhere.
+func (s *Store) Read(ctx context.Context, r Request, fetch func(piece []byte) error) ([]byte, *Buffer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.problem() == nil {
+		a := s.arriving[r.Key]
+		at, has := s.index[r.Key]
+		switch {
+		case a != nil && a.queued:
+			s.counts.Hit += int64(r.Len)
+			a.buf.Retain()
+			return a.bytes()[r.Off:][:r.Len], a.buf
+		case a != nil:
+			if pause.Unlocked(ctx, &s.mu, a.fetched) != nil {
+				return nil, nil
+			}
+		case has:
+			if p, b, again := s.readAt(ctx, r, at); !again {
+				return p, b
+			}
+		case fetch != nil && s.queue.isFull() && (r.Insist || !time.Now().Before(s.queue.restEnd)):
+			if s.awaitQueue(ctx, r.Insist); ctx.Err() != nil {
+				return nil, nil
+			}
+		default:
+			s.counts.Missed += int64(r.Len)
+			if fetch == nil || s.queue.isFull() || !s.admit(r) {
+				return nil, nil
+			}
+			return s.fill(r, fetch)
+		}
+	}
+	s.counts.Missed += int64(r.Len)
+	return nil, nil
+}
+
+// fill fetches a piece that has room, and queues it for the disk. It releases mu meanwhile.
+func (s *Store) fill(r Request, fetch func([]byte) error) ([]byte, *Buffer) {
+	a := &arrival{Piece: r.Piece, fetched: make(chan struct{})}
+	s.arriving[r.Key] = a
+	defer func() { // also after a panic, which a mount survives
+		if close(a.fetched); !a.queued {
+			s.arrived(a, errNotFetched)
+		}
+	}()
+	if s.unlocked(func() error { a.buf = newBuffer(r.Size); return fetch(a.bytes()) }) != nil {
+		return nil, nil
+	}
+	a.queued = true
+	a.buf.Retain()
+	s.queue.bytes += len(a.buf.mem)
+	s.push(job{func(w *writer) error { return w.append(a) }, func(err error) { s.arrived(a, err) }})
+	return a.bytes()[r.Off:][:r.Len], a.buf
+}
+
+var errNotFetched = errors.New("the piece was not fetched")
+
+// arrived ends an arrival. mu is held.
+func (s *Store) arrived(a *arrival, failed error) {
+	delete(s.arriving, a.Key)
+	if a.queued {
+		s.queue.bytes -= len(a.buf.mem)
+	}
+	if failed != nil {
+		s.room.used -= Cost(a.Size)
+	}
+	a.buf.Release()
+}
+
+func (s *Store) unlocked(do func() error) error {
+	s.mu.Unlock()
+	defer s.mu.Lock()
+	return do()
+}
+
+// A diskRead is one read of the disk. It has its own goroutine and memory, so that the caller can give it up.
+type diskRead struct {
+	Request
+	file File
+	off  int64 // of the piece's bytes
+	buf  *Buffer
+	done chan struct{}
+
+	// These are set when done is closed.
+	bytes []byte
+	err   error
+}
+
+var errChecksum = errors.New("a checksum does not match")
+
+// readAt reads a piece from the disk. It releases mu meanwhile. With again, the piece is not at that place, or the disk hangs.
+func (s *Store) readAt(ctx context.Context, r Request, at place) (p []byte, b *Buffer, again bool) {
+	g := s.segments[at.segment]
+	s.noteHit(g, r, &at)
+	d := &diskRead{Request: r, file: g.data, off: int64(at.off), done: make(chan struct{})}
+	far, began := s.far, time.Now()
+	switch err := s.unlocked(func() error { return d.await(ctx, far) }); {
+	case errors.Is(err, errHangs):
+		s.giveUp(d)
+		return nil, nil, true
+	case err != nil:
+		return nil, nil, false
+	case d.err != nil:
+		d.buf.Release()
+		if now, ok := s.index[r.Key]; ok && s.segments[now.segment] == g && now.off == at.off { // else its segment was removed meanwhile
+			delete(s.index, r.Key)
+			if s.counts.Damaged++; s.counts.Damaged&(s.counts.Damaged-1) == 0 {
+				s.cfg.Log.Warn("a piece in the cache is damaged, and is fetched again", "pieces", s.counts.Damaged, "err", d.err)
+			}
+		}
+		return nil, nil, true
+	}
+	s.far = time.Since(began) > nearTime
+	s.counts.Hit += int64(r.Len)
+	return d.bytes, d.buf, false
+}
+
+// await carries out the read. It calls ctx.Done only if the disk is far: that has a mount wake another worker, which costs more than a read from memory.
+func (d *diskRead) await(ctx context.Context, far bool) error {
+	var ended <-chan struct{}
+	if far {
+		ended = ctx.Done()
+	}
+	late := time.NewTimer(readTime)
+	defer late.Stop()
+	go d.run()
+	select {
+	case <-d.done:
+		return nil
+	case <-late.C:
+		return errHangs
+	case <-ended:
+		return context.Cause(ctx)
+	}
+}
+
+// run reads and checks the blocks that the request touches.
+func (d *diskRead) run() {
+	defer close(d.done)
+	first := d.Off / blockSize
+	from, to := first*blockSize, min(blocks(d.Off+d.Len)*blockSize, d.Size)
+	gap := (blocks(d.Size)-first)*sumSize + from // from the first checksum to its block
+	var sums, b []byte
+	if start := d.off + int64(from-gap); gap <= oneRead {
+		d.buf = newBuffer(to)
+		sums = d.buf.mem[start%blockSize:][:gap+to-from] // some processors copy slowly between different offsets in a page
+		b = sums[gap:]
+		_, d.err = d.file.ReadAt(sums, start)
+	} else {
+		d.buf = newBuffer(to - from)
+		sums, b = d.buf.mem[:blocks(to-from)*sumSize], d.buf.mem[blockSize+d.off%blockSize:][:to-from]
+		if _, d.err = d.file.ReadAt(sums, start); d.err == nil {
+			_, d.err = d.file.ReadAt(b, d.off+int64(from))
+		}
+	}
+	if d.err == nil && !matches(sums, d.Key, first, b) {
+		d.err = errChecksum
+	}
+	d.bytes = b[d.Off-from:][:d.Len]
+}
+
+// giveUp has all reads pass the store by until some time after an overdue one has ended. mu is held.
+func (s *Store) giveUp(d *diskRead) {
+	if s.problem() == nil {
+		s.counts.Faults++
+		s.cfg.Log.Warn("the cache is not used until its disk answers again", "waited", readTime)
+	}
+	s.overdue++
+	go func() {
+		<-d.done
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.overdue--
+		s.restEnd = time.Now().Add(restTime)
+	}()
+}
