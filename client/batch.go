@@ -62,7 +62,7 @@ func (b *readBatch) begin(i int) bool {
 	}
 	r.p = r.p[:min(int64(len(r.p)), size-r.off)]
 	stripe, in := ino.layout.Stripe(r.off)
-	if r.stripe = stripe; int64(len(r.p)) > ino.layout.StripeSize()-in || !r.isPlain() {
+	if r.stripe = stripe; int64(len(r.p)) > ino.layout.StripeSize()-in || !r.isPlain() || f.usesDisk() {
 		return false
 	}
 	ahead := f.flags&OpenDirect == 0

@@ -104,6 +104,7 @@ type FS struct {
 	copier    *extent.Copier
 	renewal   renewal
 	patience  patience
+	disk      diskCache
 
 	mu           sync.Mutex // guards the next five; taken before an inode's mu, never inside it
 	inodes       map[rfs.InodeID]*inode

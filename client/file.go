@@ -33,6 +33,7 @@ type File struct {
 
 	opened, left uint64 // see Versions
 	mode         uint32 // when it was opened
+	losses       uint64 // of its pool then (ondisk.go)
 }
 
 // OpenFlags say how a file is opened.

@@ -61,6 +61,7 @@ type inode struct {
 	syncs   syncs       // fsync
 	filled  filled      // the bytes that the targets must have
 	hidden  hidden      // writes that close has to sync
+	disk    onDisk      // its version in the cache on the node's disk
 }
 
 func newInode(fs *FS, a *attr.Attr, o origin) *inode {

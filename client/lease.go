@@ -45,6 +45,7 @@ func (ino *inode) setCache(m attr.CacheMode, number uint64) (lost bool) {
 	}
 	if mode < was {
 		ino.buffers.Invalidate()
+		ino.disk.version = nil
 		if lost = was == grant.Write; lost {
 			ino.size.leasedEdits = ino.size.edits
 		}
@@ -136,6 +137,7 @@ func (ino *inode) claim(ctx context.Context) error {
 	if err == nil {
 		ino.adopt(&res.Attr)
 		ino.setCache(res.Cache, res.Grant) // also puts the inode back into sharedFiles
+		ino.learnVersion(&res)
 	}
 	return err
 }

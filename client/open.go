@@ -112,7 +112,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	ino.mu.Lock()
 	if ino.opens == 0 { // new, or its last close is under way: other clients may have had the file since
-		ino.lease.Mode, ino.syncs.foreign = grant.None, !res.Created
+		ino.lease.Mode, ino.syncs.foreign, ino.disk.version = grant.None, !res.Created, nil
 	}
 	ino.opens++
 	if openMode(flags)&attr.OpenWrite != 0 {
@@ -124,11 +124,13 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	if r, ok := fs.earlyRecalls[ino.id]; ok {
 		ino.setCache(r.Mode, r.At)
 	}
+	ino.learnVersion(&res)
 	if res.Created {
 		ino.blank.emptyFrom = 0
 	}
 	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: res.Attr.Mode}
 	f.ahead.Init(ino.buffers)
+	f.noteLosses()
 	if ino.opens == 1 && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
 		f.opened = res.Attr.Change
 	}

@@ -19,6 +19,7 @@ import (
 // The way of a read:
 //
 //	read          clip to the size, cut at stripes; again if a truncation came between (overtaken.go)
+//	readPieces    the bytes that a cache on the node's disk has (ondisk.go)
 //	readShared    the bytes that lie in sealed objects (shared.go)
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	Object.Read   from the targets (package stripeio)
@@ -48,7 +49,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 	filled := 0
 	defer func() { clear(p[n:max(n, filled)]) }() // a truncation may have removed what an earlier try has left there
 	for range 2 {                                 // a read that waited for its targets may have learned only then that they lost their power
-		if err := ino.checkEnd(ctx, false); err != nil {
+		if err := f.checkEnd(ctx); err != nil {
 			return 0, err
 		}
 		err = ino.fs.untilPresent(ctx, func() (err error) {
@@ -114,15 +115,12 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	eof := int64(len(p)) > size-off
 	p = p[:min(int64(len(p)), size-off)]
 	*filled = max(*filled, len(p))
-	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
-	ino.mu.Lock()
-	ahead, shared := ahead && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0, ino.shares.Bytes > 0
-	inOrder := f.ahead.Advance(off, len(p), size, ahead && ino.cached() && ino.shares.IsOwn(off, off+1))
-	ino.mu.Unlock()
-	if inOrder && ahead && shared {
-		f.readAheadShared(ctx, off, size)
+	if ps, ok := f.pieces(); ok && ps.size == size {
+		err = f.readPieces(ctx, &ps, p, off, to)
+	} else {
+		err = f.fetch(ctx, p, off, size, to)
 	}
-	if err := f.readStripes(ctx, p, off, nil, to); err != nil {
+	if err != nil {
 		return 0, fmt.Errorf("read %d bytes at %d of %v: %w", len(p), off, ino.id, err)
 	}
 	if err := f.Confirm(ctx); err != nil {
@@ -134,6 +132,20 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 		return len(p), io.EOF
 	}
 	return len(p), nil
+}
+
+// fetch reads p, which lies within the file's size, and reads ahead.
+func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy.Dest) error {
+	ino := f.ino
+	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
+	ino.mu.Lock()
+	ahead, shared := ahead && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0, ino.shares.Bytes > 0
+	inOrder := f.ahead.Advance(off, len(p), size, ahead && ino.cached() && ino.shares.IsOwn(off, off+1))
+	ino.mu.Unlock()
+	if inOrder && ahead && shared {
+		f.readAheadShared(ctx, off, size)
+	}
+	return f.readStripes(ctx, p, off, nil, to)
 }
 
 // readStripes reads p, all its stripes at once, for a kernel's page cache if there are pages.

@@ -116,6 +116,7 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 	next.targets.Follow(fs.targets)
 	next.keepAtimes.Store(fs.keepAtimes.Load())
 	next.onRecall.Store(fs.onRecall.Load())
+	next.disk.store.Store(fs.disk.store.Load())
 	next.ExpectRenewal()
 	fs.renewal.next.Store(next)
 	return next, nil

@@ -209,6 +209,10 @@ func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocop
 	return use(ctx, f, func(ctx context.Context, h *client.File) (int, error) { return h.ReadZeroCopy(ctx, p, off, to) })
 }
 
+func (f *File) Warm(ctx context.Context, off, n int64) (int64, error) {
+	return use(ctx, f, func(ctx context.Context, h *client.File) (int64, error) { return h.Warm(ctx, off, n) })
+}
+
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *client.Pages, err error) {
 	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
 		n, pages, err = h.ReadPages(ctx, p, off)

@@ -79,6 +79,7 @@ type cluster struct {
 	admin         *session.Client
 	sharing       *sharing     // nil in a run without snapshots
 	snapshotting  atomic.Int32 // calls under way that make one
+	cacheDisks    cacheDisks
 	mountMu       sync.Mutex
 	mounts        map[*mount]bool
 	clients       atomic.Int64   // that there were

@@ -24,7 +24,7 @@
 // # What is checked
 //
 //   - A read returns the last completed write or a concurrent one, also when its writer, up to m of the targets or
-//     all replicas are away. Three of four reads are tried as a batch first (batch.go).
+//     all replicas are away. Three of four reads are tried as a batch first (batch.go). Two clients have a cache on a disk (ondisk.go).
 //   - A lock has one owner at a time.
 //   - Each file has one name, which changes for all clients at once.
 //   - A name exists for all clients or for none: also in a tree, in a directory that they have jointly, and when followers answer.

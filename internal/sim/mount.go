@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/diskcache"
 	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -20,6 +21,7 @@ type mount struct {
 	host      *simnet.Host
 	countdown *countdown
 	kept      [allNames]keptName // by its kernel
+	cache     *diskcache.Store   // may be nil
 	meta      interface{ Close(context.Context) error }
 }
 
@@ -116,7 +118,9 @@ func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error
 		cfg.Meta = &rudeMeta{Client: meta, idle: map[rfs.InodeID]bool{}, held: map[rfs.InodeID]int{}}
 	}
 	fs, err := client.New(ctx, cfg)
-	m.fileSystem = todays{fs}
+	if m.fileSystem = (todays{fs}); err == nil {
+		c.openCache(m, fs)
+	}
 	return err
 }
 
@@ -126,6 +130,10 @@ func (c *cluster) unmount(ctx context.Context, m *mount) error {
 	defer context.AfterFunc(m.host.Life, cancel)()
 	defer cancel()
 	err := errors.Join(m.Close(ctx), m.meta.Close(ctx))
+	if m.cache != nil {
+		m.cache.Close()
+		c.log.Info("sim: cache closed", "at", m.host.Name, "counts", m.cache.Status().Counts)
+	}
 	c.mountMu.Lock()
 	delete(c.mounts, m)
 	c.mountMu.Unlock()

@@ -243,10 +243,11 @@ func (w *worker) randomStep(ctx context.Context) error {
 		w.files[i] = nil
 		err := f.Close(ctx)
 		w.noteLostWrites()
-		if err == nil {
-			w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)
+		if err != nil {
+			return err
 		}
-		return err
+		w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)
+		return w.reread(ctx, i, off, n)
 	}
 }
 

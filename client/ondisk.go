@@ -1,0 +1,282 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/internal/diskcache"
+	"rfs/internal/zerocopy"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+)
+
+// A cache on the node's disk keeps the pieces of files: each MiB that was read. Nothing there is ever invalidated. A piece's key has the version of
+// its file, and the client knows that version only while it has the file's lease, and nobody writes:
+//
+//	learnVersion   a grant's attributes become the version, unless the file was open for writing here
+//	setCache       a recall ends the version, before the other client writes
+//	readPieces     reads the pieces of the version from the disk, and fetches missing ones by the usual way
+//
+// Sealed objects get no keys of their own, although clones could then share pieces: one whose other references have gone is written in place again.
+
+const pieceSize = diskcache.MaxPiece
+
+// A version stands for all bytes of a file.
+type version struct {
+	sum  [sha256.Size]byte
+	size int64
+}
+
+// onDisk is an inode's part. The inode's mu guards it.
+type onDisk struct {
+	version *version // nil: reads pass the cache by
+	written bool     // the file was opened for writing since the client remembers it. Attributes that were on their way meanwhile may be old
+}
+
+// diskCache is the client's part.
+type diskCache struct {
+	store atomic.Pointer[diskcache.Store]
+
+	mu     sync.Mutex // may be taken inside an inode's mu
+	losses map[rfs.PoolID]losses
+}
+
+// UseDiskCache has files that are opened from now on use a cache, also in the successors of fs. It is for rfs's own mount, which closes the store.
+func (fs *FS) UseDiskCache(s *diskcache.Store) {
+	fs.disk.store.Store(s)
+	for _, p := range fs.Map().Pools { // resendTime begins
+		fs.lossesOf(p.ID)
+	}
+}
+
+// learnVersion takes over the version of a grant, after setCache. mu is held.
+//
+// Attr.Change alone would not do. The session changes attributes in its delegated directories without it, and a restored backup repeats its numbers: the times tell these
+// apart. Attr.Content is not in the answer to an open. Before version 3 of the cluster, a writer that died may have left no trace in the attributes.
+func (ino *inode) learnVersion(res *attr.OpenResult) {
+	fs, a, d := ino.fs, &res.Attr, &ino.disk
+	if fs.disk.store.Load() == nil {
+		return
+	}
+	if d.written = d.written || ino.writers > 0; !d.written && ino.lease.Number != res.Grant { // a later grant or recall has decided
+		return
+	}
+	d.version = nil
+	m := fs.Map()
+	if d.written || !ino.cached() || !m.Has(placement.Version3) || a.Change < ino.size.change || a.Writers || len(a.Trims) > 0 || a.Filled.Unsure > 0 {
+		return
+	}
+	_, id := attr.SnapshotOf(a.Inode) // a snapshot has the pieces of the file as it was
+	b := append(make([]byte, 0, 96), m.ClusterID[:]...)
+	for _, n := range [...]int64{int64(id), int64(a.Place.Pack), int64(a.Change), a.Btime, a.Mtime, a.Ctime, a.Size} {
+		b = binary.LittleEndian.AppendUint64(b, uint64(n))
+	}
+	d.version = &version{sha256.Sum256(b), a.Size}
+}
+
+// Bytes also change without a writer: targets lose writes with their power, or the metadata is restored and the targets have later bytes. The map shows both.
+// So keys have a pool's losses, too. Writers send lost bytes again without a word to the service, and therefore no piece is kept for some time after a loss.
+
+// resendTime is longer than a writer needs to hear of a loss and to send its bytes again, or to lose its session.
+const resendTime = time.Minute
+
+// losses says how often a pool has lost writes.
+type losses struct {
+	count uint64    // rises with each loss
+	since time.Time // when the client saw that count first; zero if it is 0
+	epoch rfs.Epoch // of the map
+}
+
+// lossesOf returns the losses of a pool by the newest map.
+func (fs *FS) lossesOf(id rfs.PoolID) losses {
+	d := &fs.disk
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	m, l := fs.Map(), d.losses[id]
+	if p := m.Pool(id); p != nil && l.epoch != m.Epoch {
+		var count uint64
+		for i := range p.Slots {
+			count += uint64(p.Slots[i].Lost.End) + uint64(p.Slots[i].Epoch/placement.EpochLeap)
+		}
+		if l.epoch = m.Epoch; count != l.count {
+			l.count, l.since = count, time.Now()
+		}
+		if d.losses == nil {
+			d.losses = map[rfs.PoolID]losses{}
+		}
+		d.losses[id] = l
+	}
+	return l
+}
+
+// unsettled returns how long bytes may still be sent again.
+func (l losses) unsettled() time.Duration {
+	if l.since.IsZero() {
+		return 0
+	}
+	return resendTime - time.Since(l.since)
+}
+
+// noteLosses notes the losses for a new handle. After the next one it passes the cache by, since it may have read ahead before.
+func (f *File) noteLosses() {
+	if fs := f.ino.fs; fs.disk.store.Load() != nil {
+		f.losses = fs.lossesOf(f.ino.layout.Pool).count
+	}
+}
+
+// pieces is one version of a file in the cache.
+type pieces struct {
+	*version
+	store  *diskcache.Store
+	losses losses
+}
+
+// pieces returns the file's pieces, and whether the handle may use them now. The inode's mu is not held.
+func (f *File) pieces() (ps pieces, ok bool) {
+	ino := f.ino
+	if ps.store = ino.fs.disk.store.Load(); ps.store == nil {
+		return ps, false
+	}
+	ino.mu.Lock()
+	ps.version = ino.disk.version
+	ino.mu.Unlock()
+	ps.losses = ino.fs.lossesOf(ino.layout.Pool)
+	return ps, ps.version != nil && ps.losses.count == f.losses && ino.fs.leaseHolds()
+}
+
+// at returns the piece with the byte at an offset, and where it begins.
+func (ps *pieces) at(off int64) (diskcache.Piece, int64) {
+	start := off - off%pieceSize
+	b := append(make([]byte, 0, 48), ps.sum[:]...)
+	sum := sha256.Sum256(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, ps.losses.count), uint64(start)))
+	return diskcache.Piece{Key: diskcache.Key(sum[:]), Size: int(min(ps.size-start, pieceSize))}, start
+}
+
+// usesDisk reports whether the handle's reads go through the cache.
+func (f *File) usesDisk() bool {
+	ps, ok := f.pieces()
+	return ok && ps.store.Problem() == nil
+}
+
+// checkEnd is inode.checkEnd before a read. It asks no target if the cache has the file's last piece: the read that put it there has checked the end, after the last loss.
+func (f *File) checkEnd(ctx context.Context) error {
+	if ps, ok := f.pieces(); ok && ps.losses.count > 0 && ps.size > 0 {
+		if last, _ := ps.at(ps.size - 1); ps.store.Has(last.Key) {
+			return nil
+		}
+	}
+	return f.ino.checkEnd(ctx, false)
+}
+
+// readPieces is fetch through the cache. The parts that it does not serve are fetched together.
+func (f *File) readPieces(ctx context.Context, ps *pieces, p []byte, off int64, to zerocopy.Dest) error {
+	rest := 0 // from here on p lacks its bytes
+	for at := 0; at < len(p); {
+		part := p[at:][:inPiece(off+int64(at), off+int64(len(p)))]
+		got, buf := f.readPiece(ctx, ps, off+int64(at), len(part), false)
+		if buf == nil {
+			at += len(part)
+			continue
+		}
+		if to.Loan != nil && len(part) == len(p) {
+			to.Loan.Add(got, buf)
+		} else {
+			copy(part, got)
+		}
+		buf.Release()
+		if rest < at {
+			if err := f.fetch(ctx, p[rest:at], off+int64(rest), ps.size, zerocopy.Dest{Region: to.Region}); err != nil {
+				return err
+			}
+		}
+		at += len(part)
+		rest = at
+	}
+	if rest == len(p) {
+		return nil
+	} else if rest > 0 { // a loan is of the whole read
+		to.Loan = nil
+	}
+	return f.fetch(ctx, p[rest:], off+int64(rest), ps.size, to)
+}
+
+// errChanged says that fetched bytes may not be those of the version.
+var errChanged = errors.New("the file may have changed")
+
+// readPiece is diskcache.Store.Read for n bytes at off, which lie in one piece.
+func (f *File) readPiece(ctx context.Context, ps *pieces, off int64, n int, insist bool) ([]byte, *diskcache.Buffer) {
+	piece, start := ps.at(off)
+	r := diskcache.Request{Piece: piece, Off: int(off - start), Len: n, Insist: insist}
+	if ps.losses.unsettled() > 0 {
+		return ps.store.Read(ctx, r, nil)
+	}
+	return ps.store.Read(ctx, r, func(p []byte) error {
+		if err := f.fetch(ctx, p, start, ps.size, zerocopy.Dest{}); err != nil {
+			return err
+		}
+		if now, ok := f.pieces(); !ok || *now.version != *ps.version {
+			return errChanged
+		}
+		return nil
+	})
+}
+
+// flushTime bounds how long Warm waits for the disk.
+const flushTime = 30 * time.Second
+
+// Warm reads the pieces with n bytes from off into the cache, which makes room for them. It returns how many of these bytes the cache has
+// afterwards. It is for rfs's own mount.
+func (f *File) Warm(ctx context.Context, off, n int64) (kept int64, err error) {
+	ps, ok := f.pieces()
+	if ok && ps.losses.unsettled() > 0 {
+		if err := work.Pause(ctx, ps.losses.unsettled(), nil); err != nil {
+			return 0, err
+		}
+	}
+	if err := cmp.Or(f.usable(OpenRead), f.checkEnd(ctx), f.Confirm(ctx)); err != nil {
+		return 0, err
+	}
+	if ps, ok = f.pieces(); !ok {
+		return 0, nil
+	}
+	end := min(off+n, ps.size)
+	for at := off; at < end && ok && err == nil; at += inPiece(at, end) {
+		ok, err = f.warmPiece(ctx, &ps, at)
+	}
+	flush, cancel := context.WithTimeout(ctx, flushTime)
+	defer cancel()
+	_ = ps.store.Flush(flush) // the count shows a failure
+	for at := off; at < end; at += inPiece(at, end) {
+		if piece, _ := ps.at(at); ps.store.Has(piece.Key) {
+			kept += inPiece(at, end)
+		}
+	}
+	return kept, err
+}
+
+// warmPiece reports whether the cache has taken the piece at an offset, or had it whole.
+func (f *File) warmPiece(ctx context.Context, ps *pieces, off int64) (bool, error) {
+	ctx, done := f.ino.fs.work.Call(ctx)
+	defer done()
+	piece, start := ps.at(off)
+	if _, buf := f.readPiece(ctx, ps, start, piece.Size, true); buf != nil {
+		buf.Release()
+		return true, nil
+	}
+	if _, err := f.ReadAt(ctx, make([]byte, piece.Size), start); !errors.Is(err, io.EOF) { // this tells whether the file is at fault
+		return false, err
+	}
+	return false, nil
+}
+
+// inPiece returns how many of the bytes from off to end lie in the first one's piece.
+func inPiece(off, end int64) int64 { return min(end-off, pieceSize-off%pieceSize) }
