@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/diskcache"
 	"rfs/internal/door"
 	"rfs/internal/pause"
 	"rfs/internal/trace"
@@ -25,6 +26,7 @@ type fileSystem struct {
 
 	c     *resume.FS
 	door  *door.Door
+	disk  *diskcache.Store // may be nil
 	times client.KernelTimes
 	opts  Options
 	log   *slog.Logger
@@ -101,6 +103,9 @@ func (fs *fileSystem) close() {
 		}
 	}
 	fs.c.Stop()
+	if fs.disk != nil {
+		fs.disk.Close()
+	}
 }
 
 func (fs *fileSystem) String() string { return "rfs" }

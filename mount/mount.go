@@ -67,6 +67,11 @@ func Mount(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	if cfg.Options.CacheDir != "" {
+		if err := cmp.Or(cfg.Options.checkCache(), checkCachePlace(cfg.Options.CacheDir, point)); err != nil {
+			return nil, err
+		}
+	}
 	fd, err := openDevice(root, point, cfg.Source, cfg.Options)
 	if err != nil {
 		return nil, mountError(cfg.Point, root, err)
@@ -77,6 +82,7 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(door.Meta)
 	s.fs.door = door.New(s.fs.c, meta, cfg.Network)
+	s.fs.openCache(cfg.FS)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))

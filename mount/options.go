@@ -42,6 +42,9 @@ type Options struct {
 	StrictAtime bool
 
 	Cache Cache
+	// CacheDir is a directory on a local disk, in which the mount keeps up to CacheSize bytes of what was read. Empty: it keeps nothing.
+	CacheDir  string
+	CacheSize int64
 	// Soft makes requests fail with EIO when the cluster did not answer for Timeout. The
 	// default, hard, waits for the cluster as long as it takes, as NFS does: a job
 	// continues after an outage instead of failing. A waiting program can be killed either way.
@@ -128,6 +131,8 @@ var setters = map[string]func(*Options){
 // valued are the options NAME=VALUE.
 var valued = map[string]func(o *Options, v string) error{
 	"cache":          setCache,
+	"cache_dir":      setCacheDir,
+	"cache_size":     setCacheSize,
 	"timeo":          func(o *Options, v string) (err error) { o.Timeout, err = duration(v, time.Second/10); return },
 	"entry_timeout":  func(o *Options, v string) (err error) { o.EntryTimeout, err = duration(v, time.Second); return },
 	"attr_timeout":   func(o *Options, v string) (err error) { o.AttrTimeout, err = duration(v, time.Second); return },
@@ -173,6 +178,9 @@ func ParseOptions(base Options, s string, sloppy bool) (Options, error) {
 		case !sloppy:
 			errs = append(errs, fmt.Errorf("mount option %q is not known; the options are %s", name, known()))
 		}
+	}
+	if len(errs) == 0 && !base.Remount {
+		errs = append(errs, base.checkCache())
 	}
 	return base, errors.Join(errs...)
 }

@@ -34,6 +34,9 @@ Options for -o and /etc/fstab:
     cache=none                 send each read and write to the rfs client, so that all nodes see the same
                                bytes (default)
     cache=page                 let the kernel cache the bytes that it has read
+    cache_dir=DIR, cache_size=SIZE
+                               keep up to SIZE of what was read in DIR on a local disk, e.g. 500G. All nodes
+                               still see the same bytes; see rfs cache
     attr_timeout=S, entry_timeout=S
                                let the kernel cache attributes and names for S seconds (default 0: all nodes
                                see changes at once)

@@ -90,6 +90,7 @@ type Door struct {
 	files Files
 	meta  Meta    // nil: the mount's client has none, and the door stays shut
 	net   Network // may be nil
+	cache Cache   // may be nil
 	dev   atomic.Uint64
 	lists chan struct{} // bounds how many requests hold the list of all quotas
 }

@@ -1,0 +1,43 @@
+package main
+
+import "testing"
+
+const cacheScript = `says 4 '*no mount with a cache*' user cache status
+trap 'cd /; umount -l /mnt/job /mnt/all /mnt/bound 2> /dev/null || true' EXIT
+mkdir nvme
+says 2 '*cache_dir and cache_size go together*' admin mount -o cache_dir=/mnt/nvme all
+says 2 '*want the absolute path*want 16MiB to*' admin mount -o cache_dir=nvme,cache_size=1M all
+says 1 '*on the mount itself*' admin mount -o cache_dir=/mnt/all/c,cache_size=1G all
+cached() { admin mount -o log=/mnt/$1.log,cache_dir=/mnt/nvme,cache_size=16M --background $1; }
+cached all
+admin mount -o log=/mnt/job.log --background job
+mkdir job/{set,set/d,big}; head -c 3000000 /dev/urandom > want
+cp want job/set/large; echo small > job/set/d/small; : > job/set/empty; ln -s large job/set/link
+echo secret > job/secret; chmod 600 job/secret; truncate -s 20M job/big/f
+admin umount job; admin mount -o log=/mnt/job.log --background job
+
+says 1 '*job/set: the mount has no cache: mount it with*' user cache warm job/set
+says 1 '*not on a mount of rfs' user cache warm /etc
+says 4 '*no such file*' user cache warm all/none
+says 0 '3 files, 2.86 MiB of 2.86 MiB in the cache' user cache warm all/set
+says 1 '*secret: permission denied 1 file, 0 B of 7 B in the cache*1 path could not be read' user cache warm all/secret
+says 0 'mount cache used size pieces hit missed evicted damaged /mnt/all /mnt/nvme/rfs-cache-0 2.91 MiB 16.0 MiB 4 0 B 2.86 MiB 0 0' user cache status
+says 2 '*Permission denied' as ls nvme/rfs-cache-0
+
+admin umount all; cached all
+cmp want all/set/large
+says 0 '*"pieces": 4, "hit_bytes": 3000000, "missed_bytes": 0,*' user cache status --json all/set
+cached bound
+says 0 '*bound: *another mount uses it*' user cache status bound
+cmp want bound/set/large
+
+says 1 '*"bytes": 20971520, "cached_bytes": 14680064 *6.00 MiB do not fit*' user cache warm --json all/big
+says 1 '*only root and the user of the mount*' user cache drop all
+says 0 'all: dropped * pieces, *' admin cache drop all
+says 0 '' ls nvme/rfs-cache-0
+exec 3>> job/set/large
+says 1 '*2.86 MiB are left out: their files are being written*' user cache warm all/set/large
+exec 3>&-
+`
+
+func TestCache(t *testing.T) { runAsUsers(t, cacheScript) }

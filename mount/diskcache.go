@@ -1,0 +1,80 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"rfs"
+	"rfs/client"
+	"rfs/client/resume"
+	"rfs/internal/config"
+	"rfs/internal/diskcache"
+)
+
+// leastCache is the least cache_size in bytes.
+const leastCache = 16 << 20
+
+func setCacheDir(o *Options, v string) error {
+	if o.CacheDir = filepath.Clean(v); !filepath.IsAbs(v) {
+		return errors.New("want the absolute path of a directory on a local disk")
+	}
+	return nil
+}
+
+func setCacheSize(o *Options, v string) error {
+	size, err := config.ParseSize(v)
+	if o.CacheSize = size.Bytes; err == nil && (size.Bytes < leastCache || size.Bytes > 64<<40) {
+		return errors.New("want 16MiB to 64TiB")
+	}
+	return err
+}
+
+// checkCache returns an error if only one of the two options is set.
+func (o *Options) checkCache() error {
+	if (o.CacheDir == "") != (o.CacheSize == 0) {
+		return errors.New("mount options cache_dir and cache_size go together, as in cache_dir=/local/nvme,cache_size=500G")
+	}
+	return nil
+}
+
+// checkCachePlace refuses a cache in the mount itself, whose reads would wait for each other.
+func checkCachePlace(dir, point string) error {
+	if real, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = real
+	}
+	if strings.HasPrefix(dir+"/", point+"/") {
+		return fmt.Errorf("mount option cache_dir=%s: that is on the mount itself: name a directory on a local disk: %w", dir, rfs.ErrInvalid)
+	}
+	return nil
+}
+
+// A diskCache is the mount's cache on the node's disk, as its door sees it.
+type diskCache struct {
+	*diskcache.Store
+	files *resume.FS
+}
+
+// openCache gives the client the cache that the options ask for. A disk that cannot be used is no error: the log and `rfs cache status` tell of it.
+func (fs *fileSystem) openCache(c *client.FS) {
+	dir := fs.opts.CacheDir
+	if dir == "" {
+		return
+	}
+	fs.disk = diskcache.Open(diskcache.Config{
+		Dir: func() (diskcache.Dir, error) { return diskcache.Private(dir) }, Name: diskcache.PrivatePath(dir), Size: fs.opts.CacheSize, Log: fs.log,
+	})
+	c.UseDiskCache(fs.disk)
+	fs.door.SetCache(diskCache{fs.disk, fs.c})
+}
+
+func (d diskCache) Warm(ctx context.Context, ino rfs.InodeID, off, n int64) (int64, error) {
+	f, err := d.files.Open(ctx, ino, client.OpenRead|client.OpenNoAtime)
+	if err != nil {
+		return 0, err
+	}
+	kept, err := f.Warm(ctx, off, n)
+	return kept, errors.Join(err, f.Close(context.WithoutCancel(ctx)))
+}
