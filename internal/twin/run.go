@@ -113,6 +113,7 @@ func (r *run) end() {
 	}
 	os.RemoveAll(r.twinDir())
 	r.unmountAll()
+	os.RemoveAll(r.site.path("caches"))
 }
 
 func (r *run) unmountAll() {
@@ -147,15 +148,22 @@ func (r *run) mount(i int) (m *mount, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m = r.mounts[i]; m == nil {
-		start := r.site.mount
-		if i >= firstGateway {
-			start = r.site.gateway
-		}
-		if m, err = start(); err == nil {
+		if m, err = r.start(i); err == nil {
 			r.mounts[i] = m
 		}
 	}
 	return m, err
+}
+
+func (r *run) start(i int) (*mount, error) {
+	if i >= firstGateway {
+		return r.site.gateway()
+	}
+	options, err := r.mountOptions(i)
+	if err != nil {
+		return nil, err
+	}
+	return r.site.mount(options)
 }
 
 // dir returns the directory of the run on a mount, or in a snapshot whose path is given. It refuses a dead mount: that leaves
@@ -283,7 +291,7 @@ func (r *run) compareTrees() error {
 	return got.compare(want)
 }
 
-var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{event|ring_fallbacks_total\{reason|mount_bytes_total\{op="write",way)="(\w+)"\} (\S+)$`)
+var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{event|ring_fallbacks_total\{reason|cache_(?:events|bytes)_total\{dir="[^"]*",(?:event|kind)|mount_bytes_total\{op="write",way)="(\w+)"\} (\S+)$`)
 
 // noteMechanisms adds the counts of a mount, unless it is dead.
 func (r *run) noteMechanisms(m *mount) {

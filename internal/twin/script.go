@@ -40,6 +40,7 @@ type kind struct {
 var kinds = map[string]kind{
 	"turns":    {generateTurns, (*run).byTurns, withSnapshots(map[string]string{"kill": "w"})},
 	"away":     {generateAway, (*run).byTurns, withSnapshots(map[string]string{"kill": "w", "silence": "w"})},
+	"cache":    {generateCache, (*run).byTurns, withSnapshots(cacheSteps)},
 	"together": {generateTogether, (*run).together, map[string]string{"kill": "wn", "crash": "wn"}},
 	"quota":    {generateQuota, (*run).underQuota, map[string]string{"limit": "snn"}},
 	"crash":    {generateCrash, (*run).untilCrash, withSnapshots(map[string]string{"settle": "", "kill": "wn", "crash": "wn"})},
@@ -47,7 +48,7 @@ var kinds = map[string]kind{
 }
 
 // mix gives the kind of a seed. Kinds that wait for a lease are rare.
-var mix = strings.Fields("turns together quota crash turns power turns crash together turns turns quota crash turns power turns together crash turns away")
+var mix = strings.Fields("turns together quota crash turns power turns crash together turns turns quota crash turns power turns together crash cache away")
 
 // Generate returns the script of a seed. Without a kind the seed chooses that, too.
 func Generate(seed uint64, kind string) (Script, error) {

@@ -30,6 +30,7 @@ const (
 //	DIR/disk     an ext4 with the targets
 //	DIR/local    an ext4 as the twin
 //	DIR/mnt/N    the mounts
+//	DIR/caches   their caches
 type Site struct {
 	bin, dir string
 	host     string // a loopback address of its own, so that no other site takes a port that is free for a moment
@@ -38,7 +39,7 @@ type Site struct {
 	alive    io.Closer // the guard removes the site when this is closed
 	serial   int       // of runs and mounts
 
-	hasSnapshots, hasS3 bool // the release has them
+	hasSnapshots, hasS3, hasCache bool // the release has them
 }
 
 // ErrNoDisk says that the machine does not let the twin mount an image.
@@ -72,6 +73,7 @@ func NewSite(bin, tmp string) (_ *Site, err error) {
 
 func (s *Site) create() error {
 	s.hasSnapshots = s.command(s.bin+"/rfs", "snapshot", "--help") == nil
+	s.hasCache = s.command(s.bin+"/rfs", "cache", "status", "--help") == nil
 	_, err := os.Stat(s.bin + "/rfs-s3")
 	s.hasS3 = err == nil
 	for _, name := range []string{"disk", "local"} { // ea_inode allows attributes of 64 KiB
@@ -229,8 +231,8 @@ type mount struct {
 	endpoint string // address of a gateway, which has neither of the others
 }
 
-// mount returns a new mount when it serves.
-func (s *Site) mount() (*mount, error) {
+// mount returns a new mount when it serves. Each of the options has a comma before it.
+func (s *Site) mount(options string) (*mount, error) {
 	metrics, err := s.freeAddress()
 	if err != nil {
 		return nil, err
@@ -240,7 +242,7 @@ func (s *Site) mount() (*mount, error) {
 	if err := os.MkdirAll(m.point, 0o755); err != nil {
 		return nil, err
 	}
-	if m.process, err = s.start("rfs", "mount", "-o", "metrics="+m.metrics, m.point); err != nil {
+	if m.process, err = s.start("rfs", "mount", "-o", "metrics="+m.metrics+options, m.point); err != nil {
 		return nil, err
 	}
 	err = until("the mount serves", func() error {

@@ -38,7 +38,7 @@ func (r *run) byTurns(steps []Step) error {
 }
 
 func (t *turns) step(i int, s Step) error {
-	t.closed = t.closed || s.Call == "close" || s.Call == "open" || s.Call == "kill"
+	t.closed = t.closed || s.Call == "close" || s.Call == "open" || s.Call == "kill" || s.Call == "restart"
 	if isOfSnapshots(s) {
 		return t.snapshotStep(s, nil)
 	}
@@ -47,6 +47,8 @@ func (t *turns) step(i int, s Step) error {
 		t.killProgram(place{s.Args[0], false})
 		t.killProgram(place{s.Args[0], true})
 		return nil
+	case "restart", "spoil", "warm", "drop":
+		return t.cacheStep(s)
 	case "silence":
 		return t.silence(mountOf(s.Args[0]))
 	case "fallocate":
