@@ -25,11 +25,16 @@ type null struct {
 	names sync.Map // name -> *nullFile
 	files sync.Map // node id -> *nullFile
 	lists sync.Map // handle of an open directory -> []fuse.DirEntry
+
+	// If there is a store, it has the bytes, one file after the other. That suits files that are written at once, or alone and in order.
+	store *os.File
+	end   atomic.Int64
 }
 
 type nullFile struct {
 	id   uint64
 	size atomic.Uint64
+	at   atomic.Int64 // in the store
 }
 
 func newNull(_ context.Context, dir string) (system, error) {
@@ -38,8 +43,23 @@ func newNull(_ context.Context, dir string) (system, error) {
 	return n, nil
 }
 
+// newNullOn is newNull with a store.
+func newNullOn(ctx context.Context, dir, store string) (system, error) {
+	s, err := newNull(ctx, dir)
+	if err == nil {
+		s.(*null).store, err = os.Create(store)
+	}
+	return s, err
+}
+
+func (n *null) close() error {
+	if n.store != nil {
+		defer n.store.Close()
+	}
+	return n.unmount()
+}
+
 func (n *null) usage() (Usage, error) { return OwnUsage() }
-func (n *null) close() error          { return n.unmount() }
 
 // mount gives all clients the same mount: nothing is behind it that they could share.
 func (n *null) mount(_ context.Context, clients int) (_ []string, err error) {
@@ -158,7 +178,14 @@ func (n *null) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, 
 	f, end := n.file(in.NodeId), in.Offset+uint64(len(data))
 	for have := f.size.Load(); have < end && !f.size.CompareAndSwap(have, end); have = f.size.Load() {
 	}
-	return uint32(len(data)), fuse.OK
+	if n.store == nil {
+		return uint32(len(data)), fuse.OK
+	}
+	if at := n.end.Add(int64(len(data))) - int64(len(data)); in.Offset == 0 {
+		f.at.Store(at)
+	}
+	done, err := n.store.WriteAt(data, f.at.Load()+int64(in.Offset))
+	return uint32(done), fuse.ToStatus(err)
 }
 
 // nullBytes are the payload of all reads. They begin 64 bytes into a page, as the answers of rfs do (mount/worker.go): from the start of
@@ -166,8 +193,13 @@ func (n *null) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, 
 var nullBytes = sync.OnceValue(func() []byte { return bytes.Repeat([]byte{1}, 64+1<<20)[64:] })
 
 func (n *null) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	left := n.file(in.NodeId).size.Load()
+	f := n.file(in.NodeId)
+	left := f.size.Load()
 	left -= min(left, in.Offset)
+	if n.store != nil {
+		got, err := n.store.ReadAt(buf[:min(uint64(len(buf)), left)], f.at.Load()+int64(in.Offset))
+		return fuse.ReadResultData(buf[:got]), fuse.ToStatus(err)
+	}
 	return fuse.ReadResultData(nullBytes()[:min(uint64(len(buf)), left)]), fuse.OK
 }
 

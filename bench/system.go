@@ -43,6 +43,9 @@ type cluster struct {
 	dev     *node.DevCluster
 	dir     string
 	clients []*mounted
+
+	cacheDir  string // of the mounts; empty: they have no cache
+	cacheSize int64
 }
 
 // mounted is a client with its mount, if it has one.
@@ -70,25 +73,26 @@ func newClusterOf(ctx context.Context, dir string, o node.DevOptions) (*cluster,
 func (c *cluster) usage() (Usage, error) { return OwnUsage() }
 
 func (c *cluster) mount(ctx context.Context, clients int) (dirs []string, err error) {
+	o := mount.DefaultOptions(os.Geteuid() == 0)
+	o.CacheDir, o.CacheSize = c.cacheDir, c.cacheSize
 	for i := range clients {
 		m, point := new(mounted), filepath.Join(c.dir, fmt.Sprint("mnt", i))
 		c.clients, dirs = append(c.clients, m), append(dirs, point)
-		if err := errors.Join(os.MkdirAll(point, 0o755), m.start(ctx, c.dev, point)); err != nil {
+		if err := errors.Join(os.MkdirAll(point, 0o755), m.start(ctx, c.dev, point, o)); err != nil {
 			return nil, errors.Join(err, c.unmount())
 		}
 	}
 	return dirs, nil
 }
 
-func (m *mounted) start(ctx context.Context, dev *node.DevCluster, point string) (err error) {
+func (m *mounted) start(ctx context.Context, dev *node.DevCluster, point string, o mount.Options) (err error) {
 	if m.conn, err = dev.Connect(); err != nil {
 		return err
 	}
 	if m.fs, err = m.conn.Files(ctx); err != nil {
 		return err
 	}
-	m.srv, err = mount.Mount(mount.Config{FS: m.fs, Alone: true, Point: point, Source: "rfs:bench",
-		Options: mount.DefaultOptions(os.Geteuid() == 0), Log: slog.New(slog.DiscardHandler)})
+	m.srv, err = mount.Mount(mount.Config{FS: m.fs, Alone: true, Point: point, Source: "rfs:bench", Options: o, Log: slog.New(slog.DiscardHandler)})
 	return err
 }
 

@@ -1,0 +1,173 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/cli"
+	"rfs/internal/diskcache"
+	"rfs/node"
+)
+
+// CacheOptions say how much Measure measures of a mount's cache on the node's disk.
+type CacheOptions struct {
+	Rounds   int       // number of times that all jobs run
+	MiB      int       // of the large file
+	Files    int       // number of small files
+	Dir      string    // a folder on the local disk; empty: that for temporary files
+	Progress io.Writer // gets a line for each measurement
+}
+
+// A cacheJob is an epoch over one kind of files.
+type cacheJob struct {
+	name  string
+	small bool
+	cold  bool // the kernel has none of the local disk's pages at the start
+}
+
+var cacheJobs = []cacheJob{
+	{"read 1 MiB, from the disk", false, true}, {"read 1 MiB, from the page cache", false, false},
+	{"small files at random x4, from the disk", true, true}, {"small files at random x4, from the page cache", true, false},
+}
+
+const nullWay, cacheWay = "null FUSE", "rfs"
+
+// Measure runs later epochs by turns through null FUSE, which has the bytes in one file on the local disk, and through a mount with a cache there. Each has a new mount.
+func (o CacheOptions) Measure(ctx context.Context) (out []Measurement, err error) {
+	if o.Rounds < 1 || o.MiB < 1 || o.Files < 4 {
+		return nil, fmt.Errorf("%d rounds of %d MiB and %d files: want at least 1, 1 and 4: %w", o.Rounds, o.MiB, o.Files, rfs.ErrInvalid)
+	}
+	local, err := os.MkdirTemp(o.Dir, "rfs-bench-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(local)) }()
+	if local, err = filepath.Abs(local); err != nil {
+		return nil, err
+	}
+	onDisk := starter{start: func(ctx context.Context, dir string) (system, error) { return newNullOn(ctx, dir, local+"/null") }}
+	cached := starter{start: func(ctx context.Context, dir string) (system, error) {
+		c, err := newClusterOf(ctx, dir, node.DevOptions{})
+		if err == nil {
+			c.cacheDir, c.cacheSize = local, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost)
+		}
+		return c, err
+	}}
+	err = onDisk.use(ctx, "/dev/shm", func(floor system, _ string) error {
+		return cached.use(ctx, "/dev/shm", func(ours system, _ string) (err error) {
+			out, err = o.byTurns(ctx, local, map[string]system{nullWay: floor, cacheWay: ours})
+			return err
+		})
+	})
+	return out, err
+}
+
+func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[string]system) (out []Measurement, err error) {
+	for _, s := range systems { // the files, and the first epoch
+		for _, step := range []string{"stream write", "small write", "stream read", "small random"} {
+			if _, err := o.epoch(ctx, s, step); err != nil {
+				return nil, err
+			}
+		}
+	}
+	for round := range o.Rounds {
+		for _, j := range cacheJobs {
+			for _, way := range []string{nullWay, cacheWay} {
+				step, ready := "stream read", loadPages
+				if j.small {
+					step = "small random"
+				}
+				if j.cold {
+					ready = dropPages
+				}
+				if err := eachFileIn(local, ready); err != nil {
+					return out, err
+				}
+				m, err := o.epoch(ctx, systems[way], step)
+				if err != nil {
+					return out, err
+				}
+				m.Round, m.System, m.Job = round+1, way, j.name
+				fmt.Fprintf(o.Progress, "%-10s %-46s %s%s\n", way, j.name, m.text(), m.counts())
+				out = append(out, m)
+			}
+		}
+	}
+	return out, nil
+}
+
+// epoch carries out a step on a new mount.
+func (o CacheOptions) epoch(ctx context.Context, s system, step string) (m Measurement, err error) {
+	n := &workers{count: o.Files, procs: 4, limit: time.Hour, made: slices.Repeat([]int{o.Files / 4}, 4)}
+	large := step == "stream write" || step == "stream read"
+	if large {
+		n = &workers{count: o.MiB, procs: 1, limit: time.Hour}
+	}
+	dirs, err := s.mount(ctx, 1)
+	if err != nil {
+		return m, err
+	}
+	traffic := trafficOf(s)
+	before, err1 := s.usage()
+	m.Work, err = n.step(step)(ctx, dirs...)
+	after, err2 := s.usage()
+	if m.Usage, m.Reads = after.minus(before), trafficOf(s).since(traffic).Reads; large {
+		m.Bytes = m.Ops << 20
+	}
+	if err = errors.Join(err, err1, err2, s.unmount()); err != nil {
+		return m, fmt.Errorf("%s: %w", step, err)
+	}
+	return m, nil
+}
+
+func eachFileIn(dir string, do func(*os.File) error) error {
+	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return do(f)
+	})
+}
+
+func dropPages(f *os.File) error {
+	return cmp.Or(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+}
+
+func loadPages(f *os.File) error {
+	_, err := io.Copy(io.Discard, f)
+	return err
+}
+
+// CacheTable prints for each job the round with the median ratio of the rates, and the READs of all rounds.
+func CacheTable(w io.Writer, list []Measurement) {
+	t := cli.Table(w, "job", nullWay, cacheWay, "rfs / null", "READs")
+	ratio := func(pair []Measurement) float64 { return pair[0].Time.Seconds() / pair[1].Time.Seconds() }
+	for _, j := range cacheJobs {
+		own := slices.DeleteFunc(slices.Clone(list), func(m Measurement) bool { return m.Job != j.name })
+		pairs := slices.SortedFunc(slices.Chunk(own, 2), func(a, b []Measurement) int { return cmp.Compare(ratio(a), ratio(b)) })
+		var reads int64
+		for _, m := range own {
+			reads += m.Reads
+		}
+		median := pairs[len(pairs)/2]
+		t.AppendRow([]any{j.name, median[0].text(), median[1].text(), fmt.Sprintf("%.2f", ratio(median)), reads})
+	}
+	t.Render()
+	fmt.Fprintln(w, "Beside each rate: CPU time of the file system's process. Null FUSE reads one file on the same disk, and checks nothing.")
+}
