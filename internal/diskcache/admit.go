@@ -6,10 +6,8 @@ import (
 )
 
 // A store with room takes every piece. A full one keeps what it has, since a replacement gains nothing for scans, nor for epochs over more than its size, in whatever order.
-// It removes its least recently used segment only for a piece that is needed more often:
-//
-//	the piece has missed twice before since that segment's last use      epochs read each piece once, so they never get that far
-//	it has missed once before since then, and nothing was read again     all that the store has is out of use
+// It removes its least recently used segment only for a piece that misses for the third time since that segment's last use. Epochs read
+// each piece once, so they never get that far. A second miss would not do: the next epoch may have another order.
 //
 // Time is counted in bytes that have missed. A tick is as many as a segment has.
 
@@ -31,7 +29,6 @@ type room struct {
 	fullEnd time.Time
 
 	clock  int64
-	reused int64  // when a segment was last used that was not just written
 	misses []miss // by key; a new one takes the place of another. It is nil until the store is full
 }
 
@@ -40,9 +37,9 @@ type miss struct{ tag, last, before uint32 }
 
 // use is the history of a segment.
 type use struct {
-	written, used int64 // by room.clock
-	round         uint32
-	touched       int64 // the cost of the pieces that were read in this round
+	used    int64 // by room.clock
+	round   uint32
+	touched int64 // the cost of the pieces that were read in this round
 }
 
 // limit returns how much the store may take now. mu is held.
@@ -65,9 +62,6 @@ func (s *Store) noteHit(g *segment, r Request, at *place) {
 	}
 	s.room.clock++
 	g.used, g.round, g.touched = s.room.clock, g.round+1, 0
-	if g.used-g.written >= apart*s.segmentSize {
-		s.room.reused = g.used
-	}
 }
 
 // admit notes a miss, and reports whether the piece gets room. mu is held.
@@ -106,9 +100,7 @@ func (s *Store) noteMiss(key Key) (before int64) {
 	if now-m.last < apart {
 		return 0
 	}
-	if before = int64(m.last) * s.segmentSize; r.reused >= before {
-		before = int64(m.before) * s.segmentSize
-	}
+	before = int64(m.before) * s.segmentSize
 	m.last, m.before = now, m.last
 	return before
 }

@@ -379,7 +379,6 @@ func TestOneReadFetchesForAll(t *testing.T) {
 
 func TestWhatAFullStoreKeeps(t *testing.T) {
 	const room = 256
-	r := rand.New(rand.NewPCG(testseed.Of(t), 0))
 	inBubble(t, "a scan takes nothing away", func(t *testing.T) {
 		s := withRoomFor(t, room)
 		s.read(span(0, room/2))
@@ -390,27 +389,34 @@ func TestWhatAFullStoreKeeps(t *testing.T) {
 	})
 	for name, file := range map[string]int{"in order": 4 * room, "small files at random": 1, "large files at random": 32} {
 		inBubble(t, "epochs hit in proportion: "+name, func(t *testing.T) {
-			s := withRoomFor(t, room)
+			s, r := withRoomFor(t, room), rand.New(rand.NewPCG(testseed.Of(t), 0))
 			for epoch := range 4 {
 				var order []int
 				for _, i := range r.Perm(4 * room / file) {
 					order = append(order, span(i*file, file)...)
 				}
-				s.wantHits(order, min(epoch, 1)*room*7/8, room)
+				s.wantHits(order, min(epoch, 1)*room, room)
 			}
 		})
 	}
-	inBubble(t, "a new data set comes in its second epoch", func(t *testing.T) {
+	inBubble(t, "epochs hit in proportion: there and back", func(t *testing.T) {
+		s, order := withRoomFor(t, room), span(0, 4*room)
+		for epoch := range 4 {
+			s.wantHits(order, min(epoch, 1)*room, room)
+			slices.Reverse(order)
+		}
+	})
+	inBubble(t, "a new data set comes in its third epoch", func(t *testing.T) {
 		s := withRoomFor(t, room)
 		s.read(span(0, room+32))
 		next := span(1000, room/2)
-		s.read(slices.Concat(next, next))
+		s.read(slices.Concat(next, next, next))
 		s.wantHits(next, room/2*7/8, room/2)
 		if _, size := s.files(); s.Status().Used > s.Status().Size || size > room*100 {
 			t.Errorf("the files have %d bytes: %+v", size, s.Status())
 		}
 	})
-	inBubble(t, "beside one that is in use, in its third", func(t *testing.T) {
+	inBubble(t, "also beside one that is in use", func(t *testing.T) {
 		s := withRoomFor(t, room)
 		s.read(span(0, room+32))
 		old, next := span(0, room/4), span(1000, room/2)

@@ -274,7 +274,7 @@ func (w *writer) append(a *arrival) error {
 	defer w.mu.Unlock()
 	w.room.clock++
 	w.index[a.Key] = place{segment: g.number, off: uint32(off)}
-	g.keys, g.cost, g.written, g.used = append(g.keys, a.Key), g.cost+Cost(a.Size), w.room.clock, w.room.clock
+	g.keys, g.cost, g.used = append(g.keys, a.Key), g.cost+Cost(a.Size), w.room.clock
 	w.counts.Written += int64(a.Size)
 	return nil
 }
