@@ -24,6 +24,7 @@ var sections = []section{
 	{"Files and stripes", "Which byte of a file is where.", ".", ""},
 	{"Tags", "", ".", "Tag"},
 	{"Block checksums", "", "internal/crc", ""},
+	{"Hashes of files and trees", "", "internal/merkle", ""},
 	{"The wire: frames", "The same on TCP and Unix sockets, and on what carries rfs later.", "transport/wire", ""},
 	{"The wire: peers that may talk", "", "transport/internal/link", "~READY proof"},
 	{"The wire: data operations", "Golden encodings are in transport/wire/testdata.", "transport/wire", "CommonSize"},
