@@ -24,8 +24,10 @@ const (
 	Version4 Version = 4
 	// Version5 adds what gateways need: files that appear whole, and their records.
 	Version5 Version = 5
+	// Version6 adds the recorded hashes of files and directories.
+	Version6 Version = 6
 	// Newest is the highest version that this program understands.
-	Newest = Version5
+	Newest = Version6
 )
 
 // Has reports whether the cluster has reached version v.

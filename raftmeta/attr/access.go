@@ -42,6 +42,7 @@ var rights = map[string]right{
 	"Open": sessions, "Close": sessions, "Commit": sessions, "ReserveAppend": sessions, "TrimDone": sessions,
 	"Setxattr": sessions, "Removexattr": sessions, "SetLayout": sessions, "Lock": sessions, "Settle": sessions,
 	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions, "Publish": sessions,
+	"StampHashes": clients, "RecordHashes": clients,
 	"SubtreeCommand": clients, "AgeRule": members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
 	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Record": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
@@ -54,7 +55,7 @@ var rights = map[string]right{
 	// Queries.
 	"Lookup": clients, "Getattr": clients, "Readdir": clients, "Readlink": clients, "Getxattr": clients, "Listxattr": clients, "Queries": clients,
 	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
-	"SubtreeQuery": clients, "GetExtents": clients,
+	"SubtreeQuery": clients, "GetExtents": clients, "GetLeaves": clients,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,
 	"Heartbeat": members, "ListOwners": members, "ListRecords": members,

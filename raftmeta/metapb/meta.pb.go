@@ -276,6 +276,8 @@ type Command struct {
 	//	*Command_DropVersions
 	//	*Command_Publish
 	//	*Command_Record
+	//	*Command_StampHashes
+	//	*Command_RecordHashes
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -914,6 +916,24 @@ func (x *Command) GetRecord() *Record {
 	return nil
 }
 
+func (x *Command) GetStampHashes() *StampHashes {
+	if x != nil {
+		if x, ok := x.Op.(*Command_StampHashes); ok {
+			return x.StampHashes
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRecordHashes() *RecordHashes {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RecordHashes); ok {
+			return x.RecordHashes
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1158,6 +1178,14 @@ type Command_Record struct {
 	Record *Record `protobuf:"bytes,97,opt,name=record,proto3,oneof"`
 }
 
+type Command_StampHashes struct {
+	StampHashes *StampHashes `protobuf:"bytes,98,opt,name=stamp_hashes,json=stampHashes,proto3,oneof"`
+}
+
+type Command_RecordHashes struct {
+	RecordHashes *RecordHashes `protobuf:"bytes,99,opt,name=record_hashes,json=recordHashes,proto3,oneof"`
+}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_EndSession) isCommand_Op() {}
@@ -1277,6 +1305,10 @@ func (*Command_DropVersions) isCommand_Op() {}
 func (*Command_Publish) isCommand_Op() {}
 
 func (*Command_Record) isCommand_Op() {}
+
+func (*Command_StampHashes) isCommand_Op() {}
+
+func (*Command_RecordHashes) isCommand_Op() {}
 
 // Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
 type Cleared struct {
@@ -5263,6 +5295,7 @@ type Query struct {
 	//	*Query_GetExtents
 	//	*Query_Subtree
 	//	*Query_ListRecords
+	//	*Query_GetLeaves
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5549,6 +5582,15 @@ func (x *Query) GetListRecords() *ListRecords {
 	return nil
 }
 
+func (x *Query) GetGetLeaves() *GetLeaves {
+	if x != nil {
+		if x, ok := x.Op.(*Query_GetLeaves); ok {
+			return x.GetLeaves
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5649,6 +5691,10 @@ type Query_ListRecords struct {
 	ListRecords *ListRecords `protobuf:"bytes,82,opt,name=list_records,json=listRecords,proto3,oneof"` // since version 5
 }
 
+type Query_GetLeaves struct {
+	GetLeaves *GetLeaves `protobuf:"bytes,83,opt,name=get_leaves,json=getLeaves,proto3,oneof"` // since version 6
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5696,6 +5742,8 @@ func (*Query_GetExtents) isQuery_Op() {}
 func (*Query_Subtree) isQuery_Op() {}
 
 func (*Query_ListRecords) isQuery_Op() {}
+
+func (*Query_GetLeaves) isQuery_Op() {}
 
 // Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
 // The last ones are missing if the listings before them have used up the bytes of one.
@@ -10579,7 +10627,7 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
@@ -10590,7 +10638,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xf4\x1a\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xf3\x1b\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10673,7 +10721,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x10snapshots_synced\x18Y \x01(\v2\x1b.rfs.metapb.SnapshotsSyncedH\x00R\x0fsnapshotsSynced\x12?\n" +
 	"\rdrop_versions\x18Z \x01(\v2\x18.rfs.metapb.DropVersionsH\x00R\fdropVersions\x12/\n" +
 	"\apublish\x18` \x01(\v2\x13.rfs.metapb.PublishH\x00R\apublish\x12,\n" +
-	"\x06record\x18a \x01(\v2\x12.rfs.metapb.RecordH\x00R\x06recordB\x04\n" +
+	"\x06record\x18a \x01(\v2\x12.rfs.metapb.RecordH\x00R\x06record\x12<\n" +
+	"\fstamp_hashes\x18b \x01(\v2\x17.rfs.metapb.StampHashesH\x00R\vstampHashes\x12?\n" +
+	"\rrecord_hashes\x18c \x01(\v2\x18.rfs.metapb.RecordHashesH\x00R\frecordHashesB\x04\n" +
 	"\x02op\"3\n" +
 	"\aCleared\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
@@ -10976,7 +11026,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\x86\v\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xbe\v\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -11010,7 +11060,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vget_extents\x18Q \x01(\v2\x16.rfs.metapb.GetExtentsH\x00R\n" +
 	"getExtents\x124\n" +
 	"\asubtree\x18P \x01(\v2\x18.rfs.metapb.SubtreeQueryH\x00R\asubtree\x12<\n" +
-	"\flist_records\x18R \x01(\v2\x17.rfs.metapb.ListRecordsH\x00R\vlistRecordsB\x04\n" +
+	"\flist_records\x18R \x01(\v2\x17.rfs.metapb.ListRecordsH\x00R\vlistRecords\x126\n" +
+	"\n" +
+	"get_leaves\x18S \x01(\v2\x15.rfs.metapb.GetLeavesH\x00R\tgetLeavesB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
 	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"\"\n" +
@@ -11575,20 +11627,23 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*DropVersions)(nil),    // 136: rfs.metapb.DropVersions
 	(*Publish)(nil),         // 137: rfs.metapb.Publish
 	(*Record)(nil),          // 138: rfs.metapb.Record
-	(*ListJobs)(nil),        // 139: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 140: rfs.metapb.TopJobs
-	(*GetExtents)(nil),      // 141: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 142: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 143: rfs.metapb.ListRecords
-	(*Job)(nil),             // 144: rfs.metapb.Job
-	(*JobLoad)(nil),         // 145: rfs.metapb.JobLoad
-	(*Period)(nil),          // 146: rfs.metapb.Period
-	(*SlowOp)(nil),          // 147: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 148: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 149: rfs.metapb.Extents
-	(*Shared)(nil),          // 150: rfs.metapb.Shared
-	(*OpCount)(nil),         // 151: rfs.metapb.OpCount
-	(*ListSlowOps)(nil),     // 152: rfs.metapb.ListSlowOps
+	(*StampHashes)(nil),     // 139: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 140: rfs.metapb.RecordHashes
+	(*ListJobs)(nil),        // 141: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 142: rfs.metapb.TopJobs
+	(*GetExtents)(nil),      // 143: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 144: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 145: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 146: rfs.metapb.GetLeaves
+	(*Job)(nil),             // 147: rfs.metapb.Job
+	(*JobLoad)(nil),         // 148: rfs.metapb.JobLoad
+	(*Period)(nil),          // 149: rfs.metapb.Period
+	(*SlowOp)(nil),          // 150: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 151: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 152: rfs.metapb.Extents
+	(*Shared)(nil),          // 153: rfs.metapb.Shared
+	(*OpCount)(nil),         // 154: rfs.metapb.OpCount
+	(*ListSlowOps)(nil),     // 155: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11655,132 +11710,135 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	136, // 61: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
 	137, // 62: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
 	138, // 63: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	9,   // 64: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 65: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 66: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 67: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	40,  // 68: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 69: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 70: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 71: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 72: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 73: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 74: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 75: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 76: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 77: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 78: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 79: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 80: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 81: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 82: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 83: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 84: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 85: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 86: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	91,  // 87: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	60,  // 88: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 89: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	70,  // 90: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	72,  // 91: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	73,  // 92: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	74,  // 93: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	75,  // 94: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	76,  // 95: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	77,  // 96: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	78,  // 97: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	79,  // 98: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	80,  // 99: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	83,  // 100: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	85,  // 101: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	81,  // 102: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	82,  // 103: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	69,  // 104: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	139, // 105: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	140, // 106: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	67,  // 107: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	66,  // 108: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	65,  // 109: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	64,  // 110: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	141, // 111: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	142, // 112: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	143, // 113: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	63,  // 114: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	68,  // 115: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	68,  // 116: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	71,  // 117: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 118: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	84,  // 119: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	90,  // 120: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	93,  // 121: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	94,  // 122: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 123: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	97,  // 124: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	98,  // 125: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	99,  // 126: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 127: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	96,  // 128: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	101, // 129: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	117, // 130: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	90,  // 131: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	86,  // 132: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	114, // 133: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	89,  // 134: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	88,  // 135: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 136: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	144, // 137: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	145, // 138: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	146, // 139: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	147, // 140: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 141: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	87,  // 142: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	148, // 143: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	149, // 144: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	138, // 145: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	95,  // 146: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	68,  // 147: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 148: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 149: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	91,  // 150: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	92,  // 151: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 152: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 153: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	150, // 154: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 155: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	90,  // 156: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	95,  // 157: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	151, // 158: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	147, // 159: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	102, // 160: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	103, // 161: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 162: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 163: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	107, // 164: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	108, // 165: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	109, // 166: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	110, // 167: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	112, // 168: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	111, // 169: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	113, // 170: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	152, // 171: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	116, // 172: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 173: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	115, // 174: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 175: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	116, // 176: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	122, // 177: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	84,  // 178: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	120, // 179: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	121, // 180: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	119, // 181: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	144, // 182: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	88,  // 183: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	118, // 184: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	185, // [185:185] is the sub-list for method output_type
-	185, // [185:185] is the sub-list for method input_type
-	185, // [185:185] is the sub-list for extension type_name
-	185, // [185:185] is the sub-list for extension extendee
-	0,   // [0:185] is the sub-list for field type_name
+	139, // 64: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	140, // 65: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	9,   // 66: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 67: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 68: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 69: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	40,  // 70: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 71: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 72: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 73: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 74: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 75: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 76: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 77: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 78: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 79: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 80: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 81: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 82: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 83: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 84: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 85: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 86: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 87: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 88: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	91,  // 89: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	60,  // 90: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 91: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	70,  // 92: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	72,  // 93: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	73,  // 94: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	74,  // 95: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	75,  // 96: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	76,  // 97: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	77,  // 98: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	78,  // 99: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	79,  // 100: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	80,  // 101: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	83,  // 102: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	85,  // 103: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	81,  // 104: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	82,  // 105: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	69,  // 106: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	141, // 107: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	142, // 108: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	67,  // 109: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	66,  // 110: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	65,  // 111: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	64,  // 112: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	143, // 113: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	144, // 114: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	145, // 115: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	146, // 116: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	63,  // 117: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	68,  // 118: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	68,  // 119: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	71,  // 120: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 121: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	84,  // 122: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	90,  // 123: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	93,  // 124: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	94,  // 125: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 126: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	97,  // 127: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	98,  // 128: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	99,  // 129: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 130: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	96,  // 131: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	101, // 132: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	117, // 133: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	90,  // 134: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	86,  // 135: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	114, // 136: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	89,  // 137: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	88,  // 138: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 139: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	147, // 140: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	148, // 141: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	149, // 142: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	150, // 143: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 144: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	87,  // 145: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	151, // 146: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	152, // 147: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	138, // 148: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	95,  // 149: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	68,  // 150: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 151: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 152: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	91,  // 153: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	92,  // 154: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 155: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 156: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	153, // 157: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 158: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	90,  // 159: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	95,  // 160: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	154, // 161: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	150, // 162: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	102, // 163: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	103, // 164: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 165: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 166: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	107, // 167: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	108, // 168: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	109, // 169: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	110, // 170: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	112, // 171: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	111, // 172: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	113, // 173: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	155, // 174: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	116, // 175: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 176: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	115, // 177: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 178: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	116, // 179: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	122, // 180: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	84,  // 181: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	120, // 182: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	121, // 183: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	119, // 184: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	147, // 185: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	88,  // 186: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	118, // 187: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	188, // [188:188] is the sub-list for method output_type
+	188, // [188:188] is the sub-list for method input_type
+	188, // [188:188] is the sub-list for extension type_name
+	188, // [188:188] is the sub-list for extension extendee
+	0,   // [0:188] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11788,6 +11846,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	if File_raftmeta_metapb_meta_proto != nil {
 		return
 	}
+	file_raftmeta_metapb_hash_proto_init()
 	file_raftmeta_metapb_job_proto_init()
 	file_raftmeta_metapb_publish_proto_init()
 	file_raftmeta_metapb_share_proto_init()
@@ -11859,6 +11918,8 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_DropVersions)(nil),
 		(*Command_Publish)(nil),
 		(*Command_Record)(nil),
+		(*Command_StampHashes)(nil),
+		(*Command_RecordHashes)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
@@ -11887,6 +11948,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_GetExtents)(nil),
 		(*Query_Subtree)(nil),
 		(*Query_ListRecords)(nil),
+		(*Query_GetLeaves)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{

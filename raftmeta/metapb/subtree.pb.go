@@ -153,7 +153,7 @@ func (x *IDMap) GetRanges() []uint32 {
 	return nil
 }
 
-// SubtreeQuery asks about a directory and what is below it. It recalls nothing. A mount fills dir and caller in, and passes the rest
+// SubtreeQuery asks about a directory and what is below it. Only ListHashes recalls anything. A mount fills dir and caller in, and passes the rest
 // on from a user, so the service trusts none of that.
 type SubtreeQuery struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -167,6 +167,7 @@ type SubtreeQuery struct {
 	//	*SubtreeQuery_GetRules
 	//	*SubtreeQuery_ListSnapshots
 	//	*SubtreeQuery_Diff
+	//	*SubtreeQuery_ListHashes
 	Op            isSubtreeQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -275,6 +276,15 @@ func (x *SubtreeQuery) GetDiff() *Diff {
 	return nil
 }
 
+func (x *SubtreeQuery) GetListHashes() *ListHashes {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeQuery_ListHashes); ok {
+			return x.ListHashes
+		}
+	}
+	return nil
+}
+
 type isSubtreeQuery_Op interface {
 	isSubtreeQuery_Op()
 }
@@ -299,6 +309,10 @@ type SubtreeQuery_Diff struct {
 	Diff *Diff `protobuf:"bytes,12,opt,name=diff,proto3,oneof"`
 }
 
+type SubtreeQuery_ListHashes struct {
+	ListHashes *ListHashes `protobuf:"bytes,13,opt,name=list_hashes,json=listHashes,proto3,oneof"` // since version 6
+}
+
 func (*SubtreeQuery_Scan) isSubtreeQuery_Op() {}
 
 func (*SubtreeQuery_ReadStream) isSubtreeQuery_Op() {}
@@ -308,6 +322,8 @@ func (*SubtreeQuery_GetRules) isSubtreeQuery_Op() {}
 func (*SubtreeQuery_ListSnapshots) isSubtreeQuery_Op() {}
 
 func (*SubtreeQuery_Diff) isSubtreeQuery_Op() {}
+
+func (*SubtreeQuery_ListHashes) isSubtreeQuery_Op() {}
 
 // SubtreeCommand is SubtreeQuery for changes. It is of no session, so that the leader also recalls what its asker holds.
 type SubtreeCommand struct {
@@ -498,7 +514,7 @@ type SubtreeReply struct {
 	Changes       []*Change              `protobuf:"bytes,6,rep,name=changes,proto3" json:"changes,omitempty"`
 	Stream        *StreamCursor          `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
 	Behind        bool                   `protobuf:"varint,8,opt,name=behind,proto3" json:"behind,omitempty"` // the stream no longer has the changes at the cursor
-	More          bool                   `protobuf:"varint,9,opt,name=more,proto3" json:"more,omitempty"`     // it has more changes than this page
+	More          bool                   `protobuf:"varint,9,opt,name=more,proto3" json:"more,omitempty"`     // it has more changes than this page, or a directory more entries
 	Trash         *Trash                 `protobuf:"bytes,10,opt,name=trash,proto3" json:"trash,omitempty"`
 	Rules         []*AgeRule             `protobuf:"bytes,11,rep,name=rules,proto3" json:"rules,omitempty"`
 	Paused        int64                  `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"` // ns for which a jump of the clock holds the purge and the trash up
@@ -507,6 +523,7 @@ type SubtreeReply struct {
 	Snapshot      *Snapshot              `protobuf:"bytes,15,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // to CreateSnapshot
 	Differences   []*Difference          `protobuf:"bytes,16,rep,name=differences,proto3" json:"differences,omitempty"`
 	Next          []byte                 `protobuf:"bytes,17,opt,name=next,proto3" json:"next,omitempty"` // to Diff; none: this is the last page
+	Hashed        []*Hashed              `protobuf:"bytes,18,rep,name=hashed,proto3" json:"hashed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -656,6 +673,13 @@ func (x *SubtreeReply) GetDifferences() []*Difference {
 func (x *SubtreeReply) GetNext() []byte {
 	if x != nil {
 		return x.Next
+	}
+	return nil
+}
+
+func (x *SubtreeReply) GetHashed() []*Hashed {
+	if x != nil {
+		return x.Hashed
 	}
 	return nil
 }
@@ -2170,7 +2194,7 @@ var File_raftmeta_metapb_subtree_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\n" +
 	"\x1draftmeta/metapb/subtree.proto\x12\n" +
-	"rfs.metapb\x1a\x1braftmeta/metapb/share.proto\"\xa6\x01\n" +
+	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x1braftmeta/metapb/share.proto\"\xa6\x01\n" +
 	"\x06Caller\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
@@ -2179,7 +2203,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x04uids\x18\x05 \x01(\v2\x11.rfs.metapb.IDMapR\x04uids\x12%\n" +
 	"\x04gids\x18\x06 \x01(\v2\x11.rfs.metapb.IDMapR\x04gids\"\x1f\n" +
 	"\x05IDMap\x12\x16\n" +
-	"\x06ranges\x18\x01 \x03(\rR\x06ranges\"\xec\x02\n" +
+	"\x06ranges\x18\x01 \x03(\rR\x06ranges\"\xa7\x03\n" +
 	"\fSubtreeQuery\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
 	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x12\x14\n" +
@@ -2190,7 +2214,9 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\tget_rules\x18\n" +
 	" \x01(\v2\x14.rfs.metapb.GetRulesH\x00R\bgetRules\x12B\n" +
 	"\x0elist_snapshots\x18\v \x01(\v2\x19.rfs.metapb.ListSnapshotsH\x00R\rlistSnapshots\x12&\n" +
-	"\x04diff\x18\f \x01(\v2\x10.rfs.metapb.DiffH\x00R\x04diffB\x04\n" +
+	"\x04diff\x18\f \x01(\v2\x10.rfs.metapb.DiffH\x00R\x04diff\x129\n" +
+	"\vlist_hashes\x18\r \x01(\v2\x16.rfs.metapb.ListHashesH\x00R\n" +
+	"listHashesB\x04\n" +
 	"\x02op\"\xf1\x03\n" +
 	"\x0eSubtreeCommand\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
@@ -2204,7 +2230,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x0fcreate_snapshot\x18\f \x01(\v2\x1a.rfs.metapb.CreateSnapshotH\x00R\x0ecreateSnapshot\x12E\n" +
 	"\x0fremove_snapshot\x18\r \x01(\v2\x1a.rfs.metapb.RemoveSnapshotH\x00R\x0eremoveSnapshot\x12?\n" +
 	"\rsnapshot_rule\x18\x0e \x01(\v2\x18.rfs.metapb.SnapshotRuleH\x00R\fsnapshotRuleB\x04\n" +
-	"\x02op\"\x83\x05\n" +
+	"\x02op\"\xaf\x05\n" +
 	"\fSubtreeReply\x12'\n" +
 	"\x05found\x18\x01 \x03(\v2\x11.rfs.metapb.FoundR\x05found\x12.\n" +
 	"\x06cursor\x18\x02 \x01(\v2\x16.rfs.metapb.ScanCursorR\x06cursor\x12\x18\n" +
@@ -2223,7 +2249,8 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x03way\x18\x0e \x03(\fR\x03way\x120\n" +
 	"\bsnapshot\x18\x0f \x01(\v2\x14.rfs.metapb.SnapshotR\bsnapshot\x128\n" +
 	"\vdifferences\x18\x10 \x03(\v2\x16.rfs.metapb.DifferenceR\vdifferences\x12\x12\n" +
-	"\x04next\x18\x11 \x01(\fR\x04next\"\xa0\x02\n" +
+	"\x04next\x18\x11 \x01(\fR\x04next\x12*\n" +
+	"\x06hashed\x18\x12 \x03(\v2\x12.rfs.metapb.HashedR\x06hashed\"\xa0\x02\n" +
 	"\x04Scan\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12*\n" +
 	"\x06filter\x18\x02 \x01(\v2\x12.rfs.metapb.FilterR\x06filter\x12\x19\n" +
@@ -2385,12 +2412,14 @@ var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*Change)(nil),         // 26: rfs.metapb.Change
 	(*ListSnapshots)(nil),  // 27: rfs.metapb.ListSnapshots
 	(*Diff)(nil),           // 28: rfs.metapb.Diff
-	(*CreateSnapshot)(nil), // 29: rfs.metapb.CreateSnapshot
-	(*RemoveSnapshot)(nil), // 30: rfs.metapb.RemoveSnapshot
-	(*SnapshotRule)(nil),   // 31: rfs.metapb.SnapshotRule
-	(*SnapshotSet)(nil),    // 32: rfs.metapb.SnapshotSet
-	(*Snapshot)(nil),       // 33: rfs.metapb.Snapshot
-	(*Difference)(nil),     // 34: rfs.metapb.Difference
+	(*ListHashes)(nil),     // 29: rfs.metapb.ListHashes
+	(*CreateSnapshot)(nil), // 30: rfs.metapb.CreateSnapshot
+	(*RemoveSnapshot)(nil), // 31: rfs.metapb.RemoveSnapshot
+	(*SnapshotRule)(nil),   // 32: rfs.metapb.SnapshotRule
+	(*SnapshotSet)(nil),    // 33: rfs.metapb.SnapshotSet
+	(*Snapshot)(nil),       // 34: rfs.metapb.Snapshot
+	(*Difference)(nil),     // 35: rfs.metapb.Difference
+	(*Hashed)(nil),         // 36: rfs.metapb.Hashed
 }
 var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	1,  // 0: rfs.metapb.Caller.uids:type_name -> rfs.metapb.IDMap
@@ -2401,40 +2430,42 @@ var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	16, // 5: rfs.metapb.SubtreeQuery.get_rules:type_name -> rfs.metapb.GetRules
 	27, // 6: rfs.metapb.SubtreeQuery.list_snapshots:type_name -> rfs.metapb.ListSnapshots
 	28, // 7: rfs.metapb.SubtreeQuery.diff:type_name -> rfs.metapb.Diff
-	0,  // 8: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
-	17, // 9: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
-	15, // 10: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
-	15, // 11: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
-	23, // 12: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
-	29, // 13: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
-	30, // 14: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
-	31, // 15: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
-	12, // 16: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
-	10, // 17: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
-	9,  // 18: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
-	26, // 19: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
-	24, // 20: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
-	18, // 21: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
-	20, // 22: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
-	32, // 23: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
-	33, // 24: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
-	34, // 25: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
-	6,  // 26: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
-	10, // 27: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
-	7,  // 28: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
-	8,  // 29: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
-	20, // 30: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
-	11, // 31: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
-	13, // 32: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
-	14, // 33: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	15, // 34: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	24, // 35: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	24, // 36: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	37, // [37:37] is the sub-list for method output_type
-	37, // [37:37] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	29, // 8: rfs.metapb.SubtreeQuery.list_hashes:type_name -> rfs.metapb.ListHashes
+	0,  // 9: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
+	17, // 10: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
+	15, // 11: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
+	15, // 12: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
+	23, // 13: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
+	30, // 14: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
+	31, // 15: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
+	32, // 16: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
+	12, // 17: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
+	10, // 18: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
+	9,  // 19: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
+	26, // 20: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
+	24, // 21: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
+	18, // 22: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
+	20, // 23: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
+	33, // 24: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
+	34, // 25: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
+	35, // 26: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
+	36, // 27: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
+	6,  // 28: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
+	10, // 29: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
+	7,  // 30: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
+	8,  // 31: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
+	20, // 32: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
+	11, // 33: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
+	13, // 34: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
+	14, // 35: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
+	15, // 36: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	24, // 37: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	24, // 38: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	39, // [39:39] is the sub-list for method output_type
+	39, // [39:39] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
@@ -2442,6 +2473,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 	if File_raftmeta_metapb_subtree_proto != nil {
 		return
 	}
+	file_raftmeta_metapb_hash_proto_init()
 	file_raftmeta_metapb_share_proto_init()
 	file_raftmeta_metapb_subtree_proto_msgTypes[2].OneofWrappers = []any{
 		(*SubtreeQuery_Scan)(nil),
@@ -2449,6 +2481,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 		(*SubtreeQuery_GetRules)(nil),
 		(*SubtreeQuery_ListSnapshots)(nil),
 		(*SubtreeQuery_Diff)(nil),
+		(*SubtreeQuery_ListHashes)(nil),
 	}
 	file_raftmeta_metapb_subtree_proto_msgTypes[3].OneofWrappers = []any{
 		(*SubtreeCommand_SetTrash)(nil),

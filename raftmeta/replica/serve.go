@@ -208,7 +208,8 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	case *metapb.Command_Create: // may also open an existing file
 		rep, err := r.st.Read(0, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: op.Create.GetParent(), Name: op.Create.GetName()}}})
 		return err == nil && rep.GetStatus() == uint32(wire.StatusNotFound)
-	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate, *metapb.Command_Clone, *metapb.Command_Publish:
+	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate, *metapb.Command_Clone, *metapb.Command_Publish,
+		*metapb.Command_StampHashes, *metapb.Command_RecordHashes:
 		return true
 	case *metapb.Command_Record:
 		return len(op.Record.GetValue()) > 0
@@ -278,6 +279,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	case *metapb.Query_Subtree:
 		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && r.st.IsAtEnd(c) { // after the wait, the answer may be empty
 			l.await(ctx, func() (<-chan struct{}, bool) { return l.streams.on(rfs.InodeID(c.GetAccount())), !r.st.IsAtEnd(c) })
+		}
+		if op.Subtree.GetListHashes() != nil { // the asker's own delegations are recalled, too
+			id = 0
 		}
 	}
 	rep := l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })

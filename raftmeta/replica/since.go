@@ -26,8 +26,8 @@ import (
 //
 // A replica that does not know the version stops there. So does the first release, to which the entry is malformed.
 
-// commandFields lists, for each version but the newest, the field numbers of a Command and of the messages in it. Fields
-// that are not listed belong to the newest version.
+// commandFields lists, for each version but the newest, the field numbers of a Command and of the messages in it. A field
+// belongs to the first version that lists it, or else to the newest.
 var commandFields = []map[protoreflect.Name]string{{
 	"Command":     "1-6 16-36 48-56 64-66",
 	"OpenSession": "1", "EndSession": "1-2",
@@ -78,6 +78,9 @@ var commandFields = []map[protoreflect.Name]string{{
 	"Route": "1-3", "OpenStream": "1", "StreamCursor": "1-3", "CreateSnapshot": "1-2", "RemoveSnapshot": "1", "SnapshotRule": "1-3",
 	"AgeRule": "1-8", "Expire": "1-3", "FreeTrash": "1-3", "Tick": "1", "Clone": "1-6", "Unshare": "1-3", "EndPause": "1-3",
 	"SnapshotsSynced": "1", "DropVersions": "1",
+}, {
+	"Command": "96-97",
+	"Publish": "1-5", "Published": "1-10", "Xattr": "1-3", "Record": "1-2",
 }}
 
 // fieldSet has, by its number, the version of each field of a message.

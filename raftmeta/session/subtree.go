@@ -7,10 +7,10 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// AskSubtree sends a query about a directory and what is below it. It recalls nothing: the changes of other clients show when these have
+// AskSubtree sends a query about a directory and what is below it. Only a listing of hashes recalls anything. Else the changes of other clients show when these have
 // reported them, usually within 50 ms. A follower answers a scan.
 func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
-	if q.GetScan() != nil && q.GetScan().GetCursor() == nil || q.GetDiff() != nil && q.GetDiff().GetCursor() == nil {
+	if q.GetScan() != nil && q.GetScan().GetCursor() == nil || q.GetDiff() != nil && q.GetDiff().GetCursor() == nil || q.GetListHashes().GetItself() {
 		if err := c.backlog.Flush(ctx); err != nil {
 			return nil, err
 		}

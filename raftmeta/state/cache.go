@@ -7,7 +7,7 @@ import (
 	"rfs"
 )
 
-// cache has the inodes, entries and packs that were used last, and notes which of them do not exist, so that commands and
+// cache has the inodes, entries, packs and hashes that were used last, and notes which of them do not exist, so that commands and
 // queries on them need not search the store. Its values include the changes of the batch that is being applied. Its
 // users hold store.mu. A nil cache keeps nothing.
 //
@@ -61,7 +61,7 @@ func (h *cache) noteMaking(d *Inode) {
 
 // put notes the value of a key; nil: there is none.
 func (h *cache) put(k key, v []byte) {
-	if h == nil || k[1] != kInode && k[1] != kEntry && k[1] != kPack {
+	if h == nil || k[1] != kInode && k[1] != kEntry && k[1] != kPack && k[1] != kHash {
 		return
 	}
 	h.mu.Lock()

@@ -278,6 +278,10 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.publisher.publish(t, id, op.Publish, cmd.GetPick())
 	case *metapb.Command_Record:
 		return putRecord(t, op.Record)
+	case *metapb.Command_StampHashes:
+		return s.hashes.stamp(t, op.StampHashes)
+	case *metapb.Command_RecordHashes:
+		return recordHashes(t, op.RecordHashes)
 	}
 	return s.stepMap(t, cmd)
 }

@@ -30,7 +30,9 @@ import (
 // grantNames delegates a directory to a session: for reading, for writing or, with both, jointly.
 func (g *grants) grantNames(t *Tx, id rfs.SessionID, dir rfs.InodeID, mode attr.OpenMode) {
 	o := &open{cache: attr.CacheNames, grant: t.index}
-	o.add(mode)
+	if o.add(mode); o.writers > 0 {
+		t.voidTree(dir)
+	}
 	g.addOpen(dir, id, o)
 	t.set(openKey(t.half, dir, id), o.encode())
 }

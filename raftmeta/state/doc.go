@@ -59,6 +59,8 @@
 //	P inode 8                 pause of a file or account
 //	L session 4 | pack 8      number under which a session may write a pack, before it publishes the files
 //	R key                     record of gateways; the value is as set
+//	m inode 8                 hash of a file or directory
+//	J inode 8 | span 4        leaves of a file's hash, for 256 MiB
 //	M                         cluster map, as it is also fetched (package codec)
 //	C                         counters
 //	F                         applied index 8 | its term 8
@@ -91,6 +93,8 @@
 //	snapshots version 1 | metapb.SnapshotSet
 //	version   1 | the value; or 0, if there was none
 //	pause     version 1 | metapb.Pause
+//	hash      version 1 | stamp 8 (0: void) | flags 1 (1: there are leaves) | uid 4, gid 4 of those who may read all below, with flag 2 | the hash 32, once it is recorded
+//	leaves    version 1 | stamp 8 | n x (mark of the stripes' versions 8 | hash 32)
 //	job use   version 1 | directory of the space 8 | label
 //	leftover  version 1 | flags 1 (1: the session did not end itself)
 //	open      version 1 | cache 1 (and 128: the session asks before it uses the file) | readers 4 | writers 4 | grant 8

@@ -22,8 +22,12 @@ func (ns *names) open(t *Tx, id rfs.SessionID, op *metapb.Open) *metapb.Response
 		return metapb.Refused(wire.StatusInvalid)
 	}
 	ns.accounts.countAgain(t, n)
-	if !ns.grants.reads(id, op) && ns.extents.thaw(t, n) {
-		t.putNode(n)
+	if !ns.grants.reads(id, op) {
+		t.voidHash(n.Inode)
+		t.voidAbove(n)
+		if ns.extents.thaw(t, n) {
+			t.putNode(n)
+		}
 	}
 	rep := &metapb.Response{Open: &metapb.OpenResult{}}
 	ns.grants.addOpener(t, id, n.Inode, mode, rep.Open)

@@ -265,6 +265,16 @@ func (g *grants) othersWrite(id rfs.SessionID, ino rfs.InodeID) bool {
 	return n > 0
 }
 
+// mayBeWritten reports whether a session has a file open for writing, also an idle one, or had it so when it died.
+func (g *grants) mayBeWritten(ino rfs.InodeID) bool {
+	for _, o := range g.opens[ino] {
+		if o.writers > 0 {
+			return true
+		}
+	}
+	return g.recovers(ino)
+}
+
 // othersUse reports whether a session other than id has a file open, or had it open for writing when it died.
 func (g *grants) othersUse(id rfs.SessionID, ino rfs.InodeID) bool {
 	opens := g.opens[ino]

@@ -52,6 +52,8 @@ const (
 	kPause       = 'P'
 	kPromised    = 'L'
 	kRecord      = 'R'
+	kHash        = 'm'
+	kLeaves      = 'J'
 	kMap         = 'M'
 	kCounter     = 'C'
 	kApplied     = 'F'

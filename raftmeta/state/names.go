@@ -379,6 +379,7 @@ func (ns *names) link(t *Tx, op *metapb.Link) *metapb.Response {
 	if no := ns.accounts.mayLink(t, n, d); no != nil {
 		return no
 	}
+	t.voidAbove(n) // its later changes cannot find the directory
 	n.Nlink++
 	n.Parent = 0
 	if n.unnamed {
@@ -485,6 +486,7 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 		}))
 	}
 	t.dropTrims(n)
+	t.dropHash(ino)
 	n.Place = attr.Place{}
 	ns.packs.count(t, n)
 	ns.extents.cut(t, n, 0, attr.MaxFileSize)

@@ -134,5 +134,6 @@ func (t *Tx) noteUse(n *Inode) bool {
 func (t *Tx) noteContent(n *Inode) {
 	if t.lineage != nil { // since version 4
 		n.past.content = t.index
+		t.voidHash(n.Inode)
 	}
 }

@@ -169,6 +169,8 @@ func answerFrom(r reader, q *metapb.Query) (*metapb.Response, error) {
 		return getxattr(r, op.Getxattr)
 	case *metapb.Query_GetExtents:
 		return getExtents(r, op.GetExtents)
+	case *metapb.Query_GetLeaves:
+		return getLeaves(r, op.GetLeaves)
 	case *metapb.Query_Listxattr:
 		return listxattr(r, op.Listxattr)
 	}

@@ -27,6 +27,7 @@ import (
 //	streams    S y        changes for programs that watch
 //	lineage    N          the name of each inode, and the directories above it
 //	pauses     P          keeps writers from what is to be snapshotted or cloned
+//	hashes     m J        recorded hashes; each change of an inode passes here
 //	versions   V W        old values of keys, for snapshots; each change of a key passes here
 //	extents    X          the bytes of files that lie in sealed objects
 //	packs      p b        which packs have files, and how full they are
@@ -59,6 +60,7 @@ type Machine struct {
 	packs
 	extents  extents
 	versions versions
+	hashes   hashes
 	pauses
 	lineage
 	streams
@@ -116,7 +118,7 @@ func (s *Machine) OpenHalf(half byte) error {
 	for _, load := range []func(reader) error{
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
-		s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load,
+		s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load,
 	} {
 		if err := load(r); err != nil {
 			return err
@@ -172,7 +174,7 @@ func (s *Machine) Update(index, term uint64, f func(t *Tx) error) (Effects, erro
 // begin opens a batch. commit, with mu held throughout, makes its changes the state.
 func (s *Machine) begin() *Tx {
 	t := newTx(s.db.NewIndexedBatch(), s.half, s.cache)
-	t.accounts, t.grants = &s.accounts, &s.grants
+	t.accounts, t.grants, t.hashes = &s.accounts, &s.grants, &s.hashes
 	return t
 }
 

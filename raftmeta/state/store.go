@@ -209,6 +209,7 @@ type Tx struct {
 	grants   *grants   // changes of entries look at joint delegations; nil outside an Update
 	lineage  *lineage  // inodes get their names from it; nil outside an Update, and before version 4
 	versions *versions // keeps old values; nil while there are no snapshots
+	hashes   *hashes   // changes void them; nil outside an Update
 	effects  Effects
 
 	// The command that is being applied:
@@ -296,6 +297,7 @@ func (t *Tx) findEntry(dir rfs.InodeID, name []byte) place {
 // putNode stores n as changed by this command.
 func (t *Tx) putNode(n *Inode) {
 	t.keep(n)
+	t.voidAbove(n)
 	if t.index > 0 {
 		n.Change = t.index
 	}

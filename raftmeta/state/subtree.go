@@ -74,6 +74,8 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		return s.listSnapshots(v, top, op.ListSnapshots, room)
 	case *metapb.SubtreeQuery_Diff:
 		return diff(v, top, op.Diff, room)
+	case *metapb.SubtreeQuery_ListHashes:
+		return s.listHashes(v, top, q, room)
 	}
 	return unknownSubtreeOp(), nil
 }
@@ -96,11 +98,7 @@ func (s *Machine) markWriters(found []*metapb.Found) {
 	defer s.mu.RUnlock()
 	for _, f := range found {
 		if x := f.GetFacts(); x.GetMode()&attr.TypeMask == attr.TypeFile {
-			ino := rfs.InodeID(x.GetInode())
-			x.Writers = s.grants.recovers(ino)
-			for _, o := range s.grants.opens[ino] { // idle ones, too
-				x.Writers = x.Writers || o.writers > 0
-			}
+			x.Writers = s.grants.mayBeWritten(rfs.InodeID(x.GetInode()))
 		}
 	}
 }

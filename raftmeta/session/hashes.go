@@ -1,0 +1,26 @@
+package session
+
+import (
+	"context"
+
+	"rfs"
+	"rfs/raftmeta/metapb"
+)
+
+// StampHashes returns the attributes and stamps of files or directories that are about to be hashed (metapb.StampHashes).
+func (c *Client) StampHashes(ctx context.Context, op *metapb.StampHashes) ([]*metapb.Response, error) {
+	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_StampHashes{StampHashes: op}})
+	return rep.GetBatch(), failed(err, "stamp %d inodes", len(op.GetInodes()))
+}
+
+// RecordHashes records the hashes whose stamps still hold.
+func (c *Client) RecordHashes(ctx context.Context, op *metapb.RecordHashes) error {
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RecordHashes{RecordHashes: op}})
+	return failed(err, "record %d hashes", len(op.GetAll()))
+}
+
+// Leaves returns the leaves that were last recorded for a span of a file, if any, and their stamp.
+func (c *Client) Leaves(ctx context.Context, ino rfs.InodeID, span int) (leaves []byte, stamp uint64, err error) {
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_GetLeaves{GetLeaves: &metapb.GetLeaves{Inode: uint64(ino), Span: uint32(span)}}}, 32<<10)
+	return rep.GetValue(), uint64(rep.GetOffset()), inode("get the leaves of", ino, err)
+}

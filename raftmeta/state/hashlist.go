@@ -1,0 +1,138 @@
+package state
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A hashLister answers a ListHashes from one view of the state.
+type hashLister struct {
+	visitor
+	isAdmin bool                 // the query has no caller
+	steady  map[rfs.InodeID]bool // directories and link groups that are not delegated for changes
+}
+
+func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, room int) (*metapb.Response, error) {
+	op := q.GetListHashes()
+	if !s.Map().Has(placement.Version6) {
+		return metapb.Refuse(wire.StatusUnsupported, "hashes are recorded from cluster version 6 on"), nil
+	}
+	at, no, err := v.walk(at, op.GetBelow())
+	if at == nil {
+		return no, err
+	}
+	l, page := hashLister{v, q.GetCaller() == nil, map[rfs.InodeID]bool{}}, &metapb.SubtreeReply{}
+	add := func(n *Inode, name []byte, cookie uint64) (_ bool, err error) {
+		if no, err = l.delegated(n); no != nil || err != nil {
+			return false, err
+		}
+		x, err := l.hashed(n)
+		x.Name, x.Cookie = slices.Clone(name), cookie
+		if room -= proto.Size(x) + 3; room < 0 && len(page.Hashed) > 0 {
+			page.More = true
+			return false, err
+		}
+		page.Hashed = append(page.Hashed, x)
+		return true, err
+	}
+	switch {
+	case op.GetItself():
+		_, err = add(at, nil, 0)
+	case !at.IsDir():
+		no = metapb.Refused(wire.StatusNotDir)
+	case !v.mayList(at):
+		no = metapb.Refused(wire.StatusAccess)
+	default:
+		if no, err = l.heldForChanges(at.Inode); no != nil || err != nil {
+			break
+		}
+		err = v.entries(at.Inode, op.GetCookie()+1, func(cookie uint64, x dirent) (bool, error) {
+			n, err := v.node(x.inode)
+			if n == nil || err != nil { // a placeholder has no inode
+				return true, err
+			}
+			return add(n, x.name, cookie)
+		})
+	}
+	if no != nil || err != nil {
+		return no, err
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, x := range page.Hashed {
+		x.Writers = x.GetMode()&attr.TypeMask == attr.TypeFile && s.grants.mayBeWritten(rfs.InodeID(x.GetInode()))
+	}
+	return &metapb.Response{Subtree: page}, nil
+}
+
+// walk returns the inode to which names lead, or else the answer to a query on it, or the disk's error.
+func (v visitor) walk(at *Inode, names [][]byte) (*Inode, *metapb.Response, error) {
+	for _, name := range names {
+		if !at.IsDir() {
+			return nil, metapb.Refused(wire.StatusNotDir), nil
+		} else if !v.may(at, permit.Search) {
+			return nil, metapb.Refused(wire.StatusAccess), nil
+		}
+		p, err := v.find(at.Inode, name)
+		if err == nil {
+			at, err = v.node(p.ent.inode)
+		}
+		if at == nil || err != nil {
+			return nil, metapb.Refused(wire.StatusNotFound), err
+		}
+	}
+	return at, nil, nil
+}
+
+// delegated returns the answer to a query on n if a session may know it better than the state, else nil. A directory in that state has no hash.
+func (l hashLister) delegated(n *Inode) (*metapb.Response, error) {
+	if n.IsDir() {
+		return nil, nil
+	}
+	return l.heldForChanges(n.CoveredBy())
+}
+
+// heldForChanges is delegated for a directory's entries, or for the files of a link group. It reads the keys, since the mirror may be newer than the view.
+func (l hashLister) heldForChanges(object rfs.InodeID) (no *metapb.Response, err error) {
+	if l.steady[object] {
+		return nil, nil
+	}
+	err = l.scan(keyOf(l.half, kOpen).ino(object), nil, func(_, v []byte) (bool, error) {
+		o, err := decodeOpen(v)
+		if err == nil && o.writers > 0 { // all holders have the same mode
+			no = &metapb.Response{Delegated: uint64(object)}
+		}
+		return false, err
+	})
+	l.steady[object] = no == nil
+	return no, err
+}
+
+func (l hashLister) hashed(n *Inode) (*metapb.Hashed, error) {
+	x := &metapb.Hashed{Inode: uint64(n.Inode), Mode: n.Mode, Size: n.Size, Target: []byte(n.target), Linked: n.IsLinked()}
+	h, err := l.hash(n.Inode)
+	readers := attr.CommonReaders(attr.ReadersOf(&n.Attr), h.readers)
+	switch {
+	case l.isAdmin:
+		x.Sum, x.Readers = h.sum, readers
+	case n.IsRegular() && l.may(n, permit.Read), n.IsDir() && l.mayList(n) && l.isAmong(h.readers):
+		x.Sum = h.sum
+	}
+	return x, err
+}
+
+// isAmong reports whether the caller is one of some readers, or may read all anyway.
+func (v visitor) isAmong(r *metapb.Readers) bool {
+	if r == nil {
+		return true
+	}
+	return v.Owns(&attr.Attr{Mode: attr.TypeDir, UID: r.GetUid()}) || v.InGroup(r.GetGid())
+}
