@@ -11,6 +11,7 @@ import (
 
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/raftmeta/attr"
 )
 
 // syncs is the state of a file's syncs.
@@ -79,20 +80,25 @@ func (ino *inode) touchForeign(ctx context.Context, touched stripeio.Changes) er
 	if err != nil {
 		return err
 	}
-	l, m := ino.layout, ino.fs.Map()
 	ino.mu.Lock()
-	at, shared := ino.size.place, ino.shares.Bytes > 0
+	a := attr.Attr{Layout: ino.layout, Place: ino.size.place, Shared: ino.shares.Shared}
 	ino.mu.Unlock()
-	if at.Pack != 0 {
-		l = at.Layout(l)
+	ino.fs.touchBytes(touched, &a, 0, size)
+	return nil
+}
+
+// touchBytes adds the slots to touched that have the bytes of a file from off to end.
+func (fs *FS) touchBytes(touched stripeio.Changes, a *attr.Attr, off, end int64) {
+	l := a.Layout
+	if a.Place.Pack != 0 {
+		l = a.Place.Layout(l)
 	}
-	if pool := m.Pool(l.Pool); pool != nil && size > 0 {
-		touched.Add(pool.SlotsOf(l, 0, size)...)
-		if shared { // its extents may lie anywhere
+	if pool := fs.Map().Pool(l.Pool); pool != nil && off < end {
+		touched.Add(pool.SlotsOf(l, uint32(off/l.StripeSize()), end)...)
+		if a.Shared.Bytes > 0 { // its extents may lie anywhere
 			touched.Add(pool.Slots...)
 		}
 	}
-	return nil
 }
 
 // precede waits until the metadata service knows this client's earlier changes of names, if the file has bytes to write. Else these bytes could outlive

@@ -9,7 +9,6 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
-	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/transport/wire"
 )
@@ -169,39 +168,14 @@ func (x *seeker) ask(ctx context.Context, m *placement.Map, slot *placement.Slot
 	return l, nil
 }
 
-// listRoom is the memory for the answer to a LIST, in bytes.
-const listRoom = 256 << 10
-
 // askMember adds a member's stripes to l.
 func (x *seeker) askMember(ctx context.Context, slot *placement.Slot, pos int, stripe uint32, l *listing) error {
-	ctx, cancel := context.WithTimeout(ctx, x.obj.ts.cfg.CallTimeout)
-	defer cancel()
-	if err := work.Acquire(ctx, x.obj.ts.cfg.Memory.ReadShare, listRoom); err != nil {
-		return err
-	}
-	defer x.obj.ts.cfg.Memory.ReadShare.Release(listRoom)
-	buf, err := x.obj.ts.cfg.Memory.Read.Get(ctx, listRoom)
-	if err != nil {
-		return err
-	}
-	defer buf.Release()
-	t := slot.Members[pos]
-	req := wire.List{Max: x.max, Common: x.obj.common(slot, stripe, uint8(pos))}
-	rep, err := x.obj.ts.ask(ctx, t, wire.OpList, wire.AppendList(nil, &req), buf)
-	if err != nil {
-		return err
-	}
-	if rep.Status != wire.StatusOK {
-		return statusError(t, wire.OpList, rep)
-	}
-	r, err := wire.DecodeListReply(rep.Header)
-	if err != nil {
-		return err
-	}
-	if r.More && r.NextInode == x.obj.ID {
-		l.end = min(l.end, uint64(r.NextStripe))
-	}
-	return l.add(x.obj, uint8(pos), r.Count, buf.Bytes()[:rep.Pushed])
+	return x.obj.listMember(ctx, slot, pos, stripe, x.max, func(r wire.ListReply, page []byte) error {
+		if r.More && r.NextInode == x.obj.ID {
+			l.end = min(l.end, uint64(r.NextStripe))
+		}
+		return l.add(x.obj, uint8(pos), r.Count, page)
+	})
 }
 
 // add adds those entries of a LIST's page that belong to the file.

@@ -1,0 +1,80 @@
+package stripeio
+
+import (
+	"context"
+	"slices"
+
+	"rfs/client/internal/work"
+	"rfs/placement"
+	"rfs/transport/wire"
+)
+
+// listRoom is the memory for the answer to a LIST, in bytes.
+const listRoom = 256 << 10
+
+// listMember asks a member for its versions of up to most stripes of the slot, from one on. The page is valid until use returns.
+func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, stripe, most uint32, use func(r wire.ListReply, page []byte) error) error {
+	ctx, cancel := context.WithTimeout(ctx, o.ts.cfg.CallTimeout)
+	defer cancel()
+	if err := work.Acquire(ctx, o.ts.cfg.Memory.ReadShare, listRoom); err != nil {
+		return err
+	}
+	defer o.ts.cfg.Memory.ReadShare.Release(listRoom)
+	buf, err := o.ts.cfg.Memory.Read.Get(ctx, listRoom)
+	if err != nil {
+		return err
+	}
+	defer buf.Release()
+	t := slot.Members[pos]
+	req := wire.List{Max: most, Common: o.common(slot, stripe, uint8(pos))}
+	rep, err := o.ts.ask(ctx, t, wire.OpList, wire.AppendList(nil, &req), buf)
+	if err != nil {
+		return err
+	}
+	if rep.Status != wire.StatusOK {
+		return statusError(t, wire.OpList, rep)
+	}
+	r, err := wire.DecodeListReply(rep.Header)
+	if err != nil {
+		return err
+	}
+	return use(r, buf.Bytes()[:rep.Pushed])
+}
+
+// Versions returns the versions of a stripe as a parity target lists them. That takes part in every write, and no two writes have one tag. So the
+// stripe's bytes are the same while these are. ok is false if no such target answers, or a version is not known to be complete.
+func (o *Object) Versions(ctx context.Context, stripe uint32) (all []byte, ok bool) {
+	m := o.ts.Map()
+	_, slot, err := m.Slot(o.Layout, stripe)
+	if err != nil {
+		return nil, false
+	}
+	for pos := int(o.Layout.K); pos < len(slot.Members); pos++ {
+		if m.Readable(slot, pos) && o.listMember(ctx, slot, pos, stripe, 1, func(r wire.ListReply, page []byte) (err error) {
+			all, ok, err = o.versionsIn(r, page, stripe)
+			return err
+		}) == nil {
+			return all, ok
+		}
+	}
+	return nil, false
+}
+
+// versionsIn is Versions for the answer to a LIST that begins at the stripe.
+func (o *Object) versionsIn(r wire.ListReply, page []byte, stripe uint32) (all []byte, ok bool, err error) {
+	if r.Count == 0 {
+		return nil, !r.More, nil
+	}
+	key, n, rest, err := wire.DecodeListed(page)
+	if err != nil || key.Inode != o.ID || key.Stripe != stripe { // a hole
+		return nil, err == nil, err
+	}
+	all = rest
+	for range n {
+		var v wire.Version
+		if v, rest, err = wire.DecodeVersion(rest); err != nil || v.State != wire.Complete {
+			return nil, false, err
+		}
+	}
+	return slices.Clone(all[:len(all)-len(rest)]), true, nil
+}

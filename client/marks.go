@@ -1,0 +1,105 @@
+package client
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"rfs"
+	"rfs/client/internal/stripeio"
+	"rfs/internal/merkle"
+	"rfs/internal/parallel"
+	"rfs/raftmeta/attr"
+)
+
+// A mount records the hashes of files (internal/recorder). It first makes their bytes durable, so that no power failure takes back what it has
+// hashed. After a change of a file, marks tell it which leaves are still good.
+
+// SyncSpans is for rfs's own mount. It makes one span (merkle.Span) of each file durable, whoever wrote it. Each target gets one SYNC for all.
+func (fs *FS) SyncSpans(ctx context.Context, files []attr.Attr, span int) error {
+	ctx, done := fs.work.Call(ctx)
+	defer done()
+	pools := map[rfs.PoolID]unsynced{} // each stands for the files of a pool
+	for i := range files {
+		a := &files[i]
+		if pools[a.Layout.Pool].touched == nil {
+			pools[a.Layout.Pool] = unsynced{layout: a.Layout, touched: stripeio.Changes{}}
+		}
+		off, end, _ := merkle.Span(a.Size, span)
+		fs.touchBytes(pools[a.Layout.Pool].touched, a, off, end)
+	}
+	for _, all := range pools {
+		if err := fs.targets.Sync(ctx, all.layout, all.touched); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// LeafMarks is for rfs's own mount. It returns a number for each leaf in a span of a file that nobody has open for writing. A leaf whose bytes
+// change gets another. 0 says nothing. The targets send no payload for this.
+func (f *File) LeafMarks(ctx context.Context, span int) ([]uint64, error) {
+	ino := f.ino
+	if err := f.begin(ctx, OpenRead); err != nil {
+		return nil, err
+	}
+	defer ino.endUse()
+	ctx, done := ino.fs.work.Call(ctx)
+	defer done()
+	size, stripeSize := f.Size(), ino.layout.StripeSize()
+	off, end, leaves := merkle.Span(size, span)
+	marks := make([]uint64, leaves)
+	if leaves == 0 || ino.placeNow().Pack != 0 {
+		return marks, nil
+	}
+	ino.fs.targets.PushCommits(ctx)
+	first := off / stripeSize
+	stripes := make([][]byte, (end-1)/stripeSize+1-first)
+	err := parallel.For(len(stripes), 8, func(i int) (err error) {
+		at := (first + int64(i)) * stripeSize
+		stripes[i], err = ino.describe(ctx, at, min(at+stripeSize, size))
+		return err
+	})
+	for i := range marks {
+		at := off + int64(i)*merkle.LeafSize
+		to := min(at+merkle.LeafSize, end)
+		marks[i] = markOf(to-at, stripes[at/stripeSize-first:(to-1)/stripeSize+1-first])
+	}
+	return marks, err
+}
+
+// describe returns what determines the bytes of a stripe that reaches from off to end, or nil if that is not known. Sealing the file's object does
+// not change it.
+func (ino *inode) describe(ctx context.Context, off, end int64) (b []byte, _ error) {
+	o := ino.stripes()
+	all, err := ino.locate(ctx, nil, off, end)
+	if err != nil || ino.stripes() != o {
+		return nil, err
+	}
+	for i := range all {
+		all[i] = all[i].Clip(off, end)
+	}
+	if len(all) == 1 && all[0].At == off && all[0].Off == off && all[0].End() == end {
+		o = ino.objectOf(all[0])
+	} else if len(all) > 0 { // extents alone say too little: an object that is no longer shared is written in place
+		return nil, nil
+	}
+	stripe, _ := ino.layout.Stripe(off)
+	if versions, ok := o.Versions(ctx, stripe); ok {
+		b = binary.AppendUvarint(versions, uint64(o.ID))
+	}
+	return b, nil
+}
+
+// markOf returns the mark of a leaf of a size, from the descriptions of its stripes.
+func markOf(size int64, stripes [][]byte) uint64 {
+	b := binary.AppendVarint(nil, size)
+	for _, s := range stripes {
+		if s == nil {
+			return 0
+		}
+		b = append(binary.AppendUvarint(b, uint64(len(s))), s...)
+	}
+	sum := sha256.Sum256(b)
+	return binary.LittleEndian.Uint64(sum[:])
+}

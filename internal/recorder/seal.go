@@ -1,0 +1,85 @@
+package recorder
+
+import (
+	"context"
+
+	"rfs"
+	"rfs/internal/merkle"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// mostEntries is the size of the largest directory whose hash is recorded. Its entries are sorted in memory, some 100 bytes each.
+const mostEntries = 1 << 21
+
+// Seal records the hash of a directory, or of a file with several spans, if those of all its parts are recorded.
+func (r *Recorder) Seal(ctx context.Context, ino rfs.InodeID) error {
+	answers, err := r.meta.StampHashes(ctx, &metapb.StampHashes{Inodes: []uint64{uint64(ino)}})
+	if err != nil || len(answers) == 0 || answers[0].GetOffset() == 0 {
+		return unlessFull(err)
+	}
+	rec, of := &metapb.Recorded{Inode: uint64(ino), Stamp: uint64(answers[0].GetOffset())}, r.ofSpans
+	a := attr.FromPB(answers[0].GetAttr())
+	if a.IsDir() {
+		of = r.ofEntries
+	}
+	sum, err := of(ctx, &a, rec)
+	if rec.Sum = sum[:]; err != nil || !sum.Known() {
+		return err
+	}
+	return r.record(ctx, rec)
+}
+
+// ofSpans returns the hash of a file, or zero if a span is not recorded under the stamp.
+func (r *Recorder) ofSpans(ctx context.Context, a *attr.Attr, rec *metapb.Recorded) (none merkle.Sum, _ error) {
+	var roots []merkle.Sum
+	for span := range merkle.Spans(a.Size) {
+		b, stamp, err := r.meta.Leaves(ctx, a.Inode, span)
+		_, sums := decodeLeaves(b)
+		if _, _, leaves := merkle.Span(a.Size, span); err != nil || stamp != rec.GetStamp() || len(sums) != leaves {
+			return none, err
+		}
+		roots = append(roots, merkle.Root(sums))
+	}
+	return merkle.Root(roots), nil
+}
+
+// ofEntries returns the hash of a directory and sets its readers. It returns zero if an entry has no hash, or can change unnoticed.
+func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Recorded) (none merkle.Sum, _ error) {
+	if a.Size > mostEntries {
+		return none, nil
+	}
+	select {
+	case r.lists <- struct{}{}:
+		defer func() { <-r.lists }()
+	case <-ctx.Done():
+		return none, context.Cause(ctx)
+	}
+	entries := make([]merkle.Entry, 0, max(a.Size, 0))
+	for op := new(metapb.ListHashes); len(entries) <= mostEntries; {
+		page, err := r.meta.AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(a.Inode), Bytes: 256 << 10, Op: &metapb.SubtreeQuery_ListHashes{ListHashes: op}})
+		if err != nil {
+			return none, err
+		}
+		for _, x := range page.GetHashed() {
+			e := EntryOf(x)
+			if !e.Sum.Known() || x.GetLinked() {
+				return none, nil
+			}
+			entries, op.Cookie, rec.Readers = append(entries, e), x.GetCookie(), attr.CommonReaders(rec.GetReaders(), x.GetReaders())
+		}
+		if !page.GetMore() {
+			return merkle.Dir(entries), nil
+		}
+	}
+	return none, nil
+}
+
+// EntryOf returns an entry of a listing with its hash, if that is known.
+func EntryOf(x *metapb.Hashed) merkle.Entry {
+	e := merkle.Entry{Name: string(x.GetName()), Mode: x.GetMode(), Sum: merkle.SumOf(x.GetSum())}
+	if kind := e.Mode & attr.TypeMask; kind != attr.TypeFile && kind != attr.TypeDir {
+		e.Sum = merkle.Link(x.GetTarget())
+	}
+	return e
+}
