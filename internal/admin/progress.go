@@ -138,3 +138,26 @@ func (c *Counter) End() {
 	}
 	*c = Counter{}
 }
+
+// A tally is a Counter of names and bytes, which may still be counted after its end.
+type tally struct {
+	line         Counter
+	names, bytes atomic.Int64
+}
+
+func newTally(out io.Writer, quiet bool) *tally {
+	t := &tally{line: Counter{bars: newBars(out, quiet)}}
+	if t.line.bars != nil {
+		t.line.bar = t.line.bars.AddSpinner(0, mpb.BarWidth(1), mpb.AppendDecorators(decor.Any(func(decor.Statistics) string {
+			return fmt.Sprintf("%d names listed, %s read", t.names.Load(), cli.Bytes(t.bytes.Load()))
+		})))
+	}
+	return t
+}
+
+func (t *tally) add(names, bytes int64) {
+	t.names.Add(names)
+	t.bytes.Add(bytes)
+}
+
+func (t *tally) end() { t.line.End() }

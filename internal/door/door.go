@@ -11,7 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/client/resume"
 	"rfs/internal/permit"
+	"rfs/internal/recorder"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -77,27 +79,28 @@ type Files interface {
 // Meta is the metadata service of a mount, as session.Client has it.
 type Meta interface {
 	Names
+	recorder.Meta
 	Usage(ctx context.Context, account rfs.InodeID) (attr.Account, error)
 	Accounts(ctx context.Context) ([]attr.Account, error)
 	Limited(of attr.Accounts) attr.Accounts
 	Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
-	AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error)
 	ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
 }
 
 // A Door is the mount's end. Its methods may be called from any goroutine.
 type Door struct {
-	files Files
-	meta  Meta    // nil: the mount's client has none, and the door stays shut
-	net   Network // may be nil
-	cache Cache   // may be nil
-	dev   atomic.Uint64
-	lists chan struct{} // bounds how many requests hold the list of all quotas
+	files  Files
+	meta   Meta    // nil: the mount's client has none, and the door stays shut
+	net    Network // may be nil
+	cache  Cache   // may be nil
+	hashes *recorder.Recorder
+	dev    atomic.Uint64
+	lists  chan struct{} // bounds how many requests hold the list of all quotas
 }
 
 // New returns the door of a mount.
-func New(files Files, meta Meta, net Network) *Door {
-	return &Door{files: files, meta: meta, net: net, lists: make(chan struct{}, 4)}
+func New(files *resume.FS, meta Meta, net Network) *Door {
+	return &Door{files: files, meta: meta, net: net, hashes: recorder.New(files, meta), lists: make(chan struct{}, 4)}
 }
 
 // SetDevice tells the door the device number of the mount. Until then it refuses all callers.
