@@ -116,11 +116,14 @@ func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
 }
 
 // awaitChanges returns when the changes have ended that may have asked for too little room, since they began before this client heard of
-// a smaller size.
+// a smaller size. Several clients may finish one truncation, so a later caller also waits for the changes of an earlier one.
 func (ino *inode) awaitChanges() {
+	next := new(sync.WaitGroup)
+	next.Add(1)
+	defer next.Done()
 	ino.mu.Lock()
 	old := ino.quota.changes
-	ino.quota.changes = new(sync.WaitGroup)
+	ino.quota.changes = next
 	ino.mu.Unlock()
 	old.Wait()
 }

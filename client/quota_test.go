@@ -311,6 +311,45 @@ func testWritersHearOfCutOffRoom(t *testing.T) {
 	}
 }
 
+// A write under way has asked for no room, since it lies within the old size. Nobody finishes a truncation of the file before that write has ended.
+func TestCutOffRoomWaitsForAWriteUnderWay(t *testing.T) {
+	synctest.Test(t, testCutOffRoomWaitsForAWriteUnderWay)
+}
+
+func testCutOffRoomWaitsForAWriteUnderWay(t *testing.T) {
+	d := newCluster(t)
+	a := newClient(t, d)
+	const limit = 10 << 30
+	limited(t, d, a, "cut", attr.Quota{Bytes: limit})
+	f, other := createFile(t, a, "/cut/f"), createFile(t, newClient(t, d), "/cut/other")
+	writeAt(t, f, []byte("x"), limit-1)
+	l := &lateAnswers{hold: make(chan struct{}), taken: make(chan struct{}, 100)}
+	slow := openFile(t, newClientWith(t, d, client.Config{Transport: &tap{call: l.call}, NoCache: true}), f.Inode())
+	third := openFile(t, newClient(t, d), f.Inode())
+	ended := make(chan error, 3)
+	go func() {
+		_, err := slow.WriteAt(t.Context(), []byte("y"), limit-1)
+		ended <- err
+	}()
+	awaitBefore(t, l.taken, ended)
+	go func() { ended <- f.Truncate(t.Context(), 0) }()
+	time.Sleep(100 * time.Millisecond)
+	go func() { // it finishes the truncation before it writes
+		_, err := third.WriteAt(t.Context(), []byte("z"), 0)
+		ended <- err
+	}()
+	time.Sleep(100 * time.Millisecond)
+	if err := other.Truncate(t.Context(), limit/2); !errors.Is(err, rfs.ErrQuota) {
+		t.Errorf("another file grows into the room of the write: %v", err)
+	}
+	close(l.hold)
+	for range cap(ended) {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 // Writes that are under way at once make the file as long as the last of them, and not by the sum of their distances from its end.
 func TestWritesAtOnceShareTheirRoom(t *testing.T) { synctest.Test(t, testWritesAtOnceShareTheirRoom) }
 
