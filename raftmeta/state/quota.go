@@ -171,7 +171,7 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 		return nil
 	}
 	if more.Bytes > 0 && a.limit.Bytes > 0 {
-		more.Bytes += ac.cutOff(t, id)
+		more.Bytes += ac.cutOff(t, id) + ac.beyondSlack(a)
 	}
 	switch sum := a.used.Add(more); {
 	case more.Files > 0 && a.limit.Files > 0 && sum.Files > a.limit.Files:

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
@@ -347,6 +348,52 @@ func TestSlackIsGivenOnce(t *testing.T) {
 	if size == 0 || size > 2*attr.Slack.Bytes {
 		t.Errorf("the other session has written %d MiB beyond the limit", size>>20)
 	}
+}
+
+func (f *fs) reserve(id rfs.SessionID, account uint64, bytes int64) *metapb.Response {
+	return f.do(id, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: &metapb.Reserve{Account: account, Need: &metapb.Amount{Bytes: bytes}}}})
+}
+
+// Commands that add bytes without a reservation leave the room alone that a session has reserved for its writes.
+func TestReservedRoomIsTaken(t *testing.T) {
+	const limit = 10 << 30
+	for version, want := range map[placement.Version]wire.Status{placement.Version5: wire.StatusOK, placement.Version6: wire.StatusQuota} {
+		for name, add := range map[string]func(*fs) wire.Status{
+			"rename": func(f *fs) wire.Status { return f.run("rename half q/half") },
+			"chown":  func(f *fs) wire.Status { return f.run("chown half 7") },
+			"publish": func(f *fs) wire.Status {
+				op := &metapb.Publish{Dir: f.ino("q"), Files: []*metapb.Published{{Path: []byte("half"), Size: limit / 2}}}
+				op.Pack = uint64(f.do(f.id, &metapb.Command{Op: &metapb.Command_Publish{Publish: &metapb.Publish{}}}).GetOffset())
+				return wire.Status(f.do(f.id, &metapb.Command{Op: &metapb.Command_Publish{Publish: op}}).GetBatch()[0].GetStatus())
+			},
+		} {
+			for reserved, want := range map[int64]wire.Status{limit / 2: wire.StatusOK, limit/2 + 1: want} {
+				f := newMachineAt(t, version).fs()
+				f.run("mkdir q")
+				f.quota("q", attr.Quota{Bytes: limit})
+				f.setQuota(attr.UserAccount(7), &metapb.SetQuota{Limit: &metapb.Amount{Bytes: limit}})
+				f.write("half", limit/2)
+				writer := f.session()
+				f.want(f.reserve(writer, f.ino("q"), reserved), wire.StatusOK)
+				f.want(f.reserve(writer, uint64(attr.UserAccount(7)), reserved), wire.StatusOK)
+				if got := add(f); got != want {
+					t.Errorf("version %d: %s beside a reservation of %d bytes: %v, want %v", version, name, reserved, got, want)
+				}
+			}
+		}
+	}
+}
+
+// A session has written while the quota limited only files. It keeps no room from others when the quota gets a limit of bytes.
+func TestALaterLimitOfBytes(t *testing.T) {
+	f := newFS(t)
+	f.run("mkdir q")
+	f.quota("q", attr.Quota{Files: 100})
+	f.want(f.reserve(f.session(), f.ino("q"), 1), wire.StatusOK)
+	f.quota("q", attr.Quota{Files: 100, Bytes: 10 << 30})
+	f.write("f", 1<<30)
+	f.play("rename f q/f")
+	f.want(f.reserve(f.id, f.ino("q"), 1<<30), wire.StatusOK)
 }
 
 // BenchmarkQuotas makes and writes files in a directory without a quota, beside many with one, and in one of those.

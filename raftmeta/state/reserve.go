@@ -17,7 +17,7 @@ import (
 //	used + sum of reserved <= limit + sessions * Slack
 //
 // So sessions with little do not wait for those that have reserved much. The reservation of a session that died counts until the sizes
-// of its files are known.
+// of its files are known. Since version 6 the commands that add bytes without a reservation, such as Publish and Rename, keep to this rule, too.
 
 // reservation names what a session has reserved in an account.
 type reservation struct {
@@ -99,13 +99,12 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	ac.dropOldCuts(t)
 	used := a.used.Add(attr.Quota{Bytes: ac.cutOff(t, dir)})
 	room := a.limit.Sub(used).Add(attr.Slack)
-	recovered := len(ac.grants.recover)+len(ac.sessions.leftovers) == 0
 	for other, q := range a.reserved {
 		switch {
-		case recovered && ac.sessions.live[other] == nil:
+		case ac.isSettled(other):
 			ac.unreserve(dir, other)
 		case other != id:
-			room = room.Add(attr.Slack).Sub(q)
+			room = room.Add(attr.Slack).Sub(ac.held(q))
 		}
 	}
 	q := a.reserved[id]
@@ -126,6 +125,32 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	a.reserve(id, q)
 	ac.changedReserved[reservation{dir, id}] = struct{}{}
 	return &metapb.Response{Reserved: attr.QuotaToPB(q)}
+}
+
+// isSettled reports whether a session has ended, and the sizes of its files are known.
+func (ac *accounts) isSettled(id rfs.SessionID) bool {
+	return ac.sessions.live[id] == nil && len(ac.grants.recover)+len(ac.sessions.leftovers) == 0
+}
+
+// held returns what a reservation keeps from others. One from the time before the account had a limit of bytes is boundless, and keeps no bytes.
+func (ac *accounts) held(q attr.Quota) attr.Quota {
+	if q.Bytes > attr.Unlimited.Bytes/2 && ac.cluster.has(placement.Version6) {
+		q.Bytes = 0
+	}
+	return q
+}
+
+// beyondSlack returns by how many bytes the reservations of an account exceed the slack of their sessions. These have been written, or are about to be.
+func (ac *accounts) beyondSlack(a *account) (sum int64) {
+	if !ac.cluster.has(placement.Version6) {
+		return 0
+	}
+	for id, q := range a.reserved {
+		if !ac.isSettled(id) {
+			sum += ac.held(q).Bytes - attr.Slack.Bytes
+		}
+	}
+	return max(sum, 0)
 }
 
 // share returns how much a session may have reserved, if it needs so much: up to slack more than that. A result below need is a refusal.
