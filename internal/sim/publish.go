@@ -236,7 +236,9 @@ func (w *worker) tryToPublish(ctx context.Context, fs *client.FS, x publication,
 		}
 	}
 	file, _, err := fs.Create(ctx, dir, "", attr.CreateSpec{Mode: 0o666, UID: crowdUser}, client.OpenWrite)
-	if err != nil {
+	if errors.Is(err, rfs.ErrNotFound) { // another client has removed the directory
+		return rfs.ErrStale
+	} else if err != nil {
 		return err
 	}
 	if _, err = file.WriteAt(ctx, x.bytes(), 0); err == nil {
