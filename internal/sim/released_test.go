@@ -79,12 +79,14 @@ const adapter = "testdata/released.go"
 //	                     as today's does, so that a seed replays
 //	raftmeta/cleaner.go  while a replica hands the leadership over, the cleaner's command is refused, and it does the same work again without
 //	                     a pause: simulated time would stand still, and the hand-over never end
+//	server/stripe        a RETAG takes a version away that a leader is completing, and a read gets older bytes; in the second release, too
 //
 // The second release gets the settings that today's daemons have here, and that the first lacks. And:
 //
 //	server/target.go     background work pauses at multiples of 4 s from the real time at which the process began: here from the
 //	                     beginning of the bubble, so that a seed replays
-var releasedEdits = map[placement.Version][]struct{ file, old, new string }{placement.Version1: {
+var releasedEdits = map[placement.Version][]releasedEdit{placement.Version1: {
+	keepPromised,
 	{"client/read.go", "			pc.state = pieceRead\n			if pc.corrupt {\n", "			pc.state, pc.reply = pieceRead, wire.ReadReply{}\n			if pc.corrupt {\n"},
 	{"transport/tcp/server.go", "	links   map[*link]struct{}\n", "	links   map[*link]int\n	came    int\n"},
 	{"transport/tcp/server.go", "h: h, links: map[*link]struct{}{}", "h: h, links: map[*link]int{}"},
@@ -94,11 +96,16 @@ var releasedEdits = map[placement.Version][]struct{ file, old, new string }{plac
 	{"raftmeta/cleaner.go", "		c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}})\n	}\n	return more\n",
 		"		more = c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}}).GetStatus() == 0 && more\n	}\n	return more\n"},
 }, placement.Version2: {
+	keepPromised,
 	{"server/target.go", "var started = time.Now()", "var started = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)"},
 	{adapter, "LogBytes: r.logBytes", "LogBytes: r.logBytes, RebuildAfter: rebuildAfter, PackRest: packRest"},
 	{adapter, "	releasedmeta \"", "	releasedattr \"rfs/internal/sim/released/raftmeta/attr\"\n	releasedmeta \""},
 	{adapter, "		return &released{", "		releasedattr.Slack = releasedattr.Quota(attr.Slack)\n		return &released{"},
 }}
+
+type releasedEdit struct{ file, old, new string }
+
+var keepPromised = releasedEdit{"server/stripe/admit.go", "	case !highest.Less(next):\n", "	case highest.Less(next) && !floor.Less(old.Tag):\n		return Gone, highest\n	case !highest.Less(next):\n"}
 
 // testMixed runs clusters that begin with an earlier release.
 func testMixed(t *testing.T, bin string, v placement.Version, hasReleased bool) {

@@ -16,7 +16,7 @@ const (
 	Superseded         // a repair of a superseded version: the answer is OK, and nothing is stored
 	Stale              // the member holds or promised a higher tag
 	Busy               // another session has the turn
-	Gone               // RETAG of a version that the member does not hold as prepared
+	Gone               // RETAG of a version that the member does not hold as prepared, or keeps for a leader: the client sends a PREPARE
 	Done               // the write was complete before, maybe under a lower tag
 )
 
@@ -46,7 +46,7 @@ func Admit(a Ask, held []Version, floor rfs.Tag, turn Turn, now time.Time) (v Ve
 	return Accept, highest
 }
 
-// AdmitRetag decides about giving the version old the tag next.
+// AdmitRetag decides about giving the version old the tag next. A version up to the floor keeps its tag (I4).
 func AdmitRetag(old ID, next rfs.Tag, session rfs.SessionID, held []Version, floor rfs.Tag, turn Turn, now time.Time) (v Verdict, highest rfs.Tag) {
 	highest = floor
 	for i := range held {
@@ -66,6 +66,8 @@ func AdmitRetag(old ID, next rfs.Tag, session rfs.SessionID, held []Version, flo
 		return Busy, highest
 	case !highest.Less(next):
 		return Stale, highest
+	case !floor.Less(old.Tag):
+		return Gone, highest
 	}
 	return Accept, highest
 }

@@ -58,6 +58,8 @@ func TestAdmitRetag(t *testing.T) {
 		{"above all but another", ID{tagOf(8), wire.Partial}, 9, 0, Accept},
 		{"below another", ID{tagOf(7), wire.Partial}, 8, 0, Held}, // it is there already
 		{"below a floor", ID{tagOf(7), wire.Partial}, 9, 9, Stale},
+		{"promised to a leader", ID{tagOf(7), wire.Partial}, 9, 7, Gone},
+		{"above a floor", ID{tagOf(7), wire.Partial}, 9, 6, Accept},
 		{"not held", ID{tagOf(6), wire.Partial}, 9, 0, Gone},
 		{"complete", ID{tagOf(5), wire.Full}, 9, 0, Done},
 	} {

@@ -23,6 +23,7 @@
 //	I1  A version is made complete nowhere before every live member of its W has it.
 //	I2  A member that promised a floor takes no tag up to it that it does not hold.
 //	I3  A readable member holds every version of its W that is complete, or one that supersedes it.
+//	I4  A member that promised a floor lets no client change the tag of a version up to it: a leader may be completing that.
 //
 // The client keeps I1 by waiting for all PREPAREs of W at one epoch of the slot. A
 // leader keeps it by repairing all live members of W before it commits. So if one readable

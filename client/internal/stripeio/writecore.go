@@ -140,7 +140,7 @@ func (c *writeCore) answered(i int, act legAction, st wire.Status, newer rfs.Tag
 			c.newer = newer
 		}
 	case wire.StatusGone:
-		// A RETAG of what a leader has rolled back meanwhile: the bytes go again.
+		// A RETAG of what a leader has rolled back meanwhile, or is resolving: the bytes go again.
 		l.state = legIdle
 		if act != actRetag {
 			c.fail(fmt.Errorf("prepare on target %v: %v", l.target, st))
