@@ -206,6 +206,8 @@ func (d *Daemon) measureReplica(emit metrics.Emit, st *attr.ReplicaStatus) bool 
 		emit("rfs_meta_sparse_packs", float64(stats.Sparse), r)
 		emit("rfs_meta_trash_files", float64(stats.Trash.Files), r)
 		emit("rfs_meta_trash_bytes", float64(stats.Trash.Bytes), r)
+		emit("rfs_meta_stock_files", float64(stats.Stock.Files), r)
+		emit("rfs_meta_stock_bytes", float64(stats.Stock.Bytes), r)
 		emit("rfs_meta_snapshots", float64(stats.Snapshots), r)
 		emit("rfs_meta_snapshot_held_bytes", float64(stats.Held), r)
 		emit("rfs_meta_failed_snapshot_schedules", float64(stats.FailedSchedules), r)

@@ -101,6 +101,8 @@ var families = []family{
 	{"rfs_meta_sparse_packs", "Packs of small files that are under half full. They are rewritten after a minute.", gauge, []string{"replica"}},
 	{"rfs_meta_trash_files", "Removed names that can be restored.", gauge, []string{"replica"}},
 	{"rfs_meta_trash_bytes", "Sizes of their files when they were removed. A file counts for each of its names.", gauge, []string{"replica"}},
+	{"rfs_meta_stock_files", "Kept copies of files that were staged in.", gauge, []string{"replica"}},
+	{"rfs_meta_stock_bytes", "Their sizes. They take space only where no other file shares their bytes.", gauge, []string{"replica"}},
 	{"rfs_meta_snapshots", "Snapshots that can be read.", gauge, []string{"replica"}},
 	{"rfs_meta_snapshot_held_bytes", "Bytes that snapshots keep and no file has any more. They count for each account that keeps them.", gauge, []string{"replica"}},
 	{"rfs_meta_failed_snapshot_schedules", "Accounts with a schedule whose last snapshot has failed. `rfs snapshot ls` says why.", gauge, []string{"replica"}},

@@ -42,7 +42,7 @@ var rights = map[string]right{
 	"Open": sessions, "Close": sessions, "Commit": sessions, "ReserveAppend": sessions, "TrimDone": sessions,
 	"Setxattr": sessions, "Removexattr": sessions, "SetLayout": sessions, "Lock": sessions, "Settle": sessions,
 	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions, "Publish": sessions,
-	"StampHashes": clients, "RecordHashes": clients,
+	"StampHashes": clients, "RecordHashes": clients, "SetStock": members,
 	"SubtreeCommand": clients, "AgeRule": members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
 	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Record": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
@@ -58,7 +58,7 @@ var rights = map[string]right{
 	"SubtreeQuery": clients, "GetExtents": clients, "GetLeaves": clients,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,
-	"Heartbeat": members, "ListOwners": members, "ListRecords": members,
+	"Heartbeat": members, "ListOwners": members, "ListRecords": members, "GetStock": members,
 
 	// Administration.
 	"Status": clients | schedulers, "ListSlowOps": clients,

@@ -278,6 +278,7 @@ type Command struct {
 	//	*Command_Record
 	//	*Command_StampHashes
 	//	*Command_RecordHashes
+	//	*Command_SetStock
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -934,6 +935,15 @@ func (x *Command) GetRecordHashes() *RecordHashes {
 	return nil
 }
 
+func (x *Command) GetSetStock() *SetStock {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SetStock); ok {
+			return x.SetStock
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1186,6 +1196,10 @@ type Command_RecordHashes struct {
 	RecordHashes *RecordHashes `protobuf:"bytes,99,opt,name=record_hashes,json=recordHashes,proto3,oneof"`
 }
 
+type Command_SetStock struct {
+	SetStock *SetStock `protobuf:"bytes,100,opt,name=set_stock,json=setStock,proto3,oneof"`
+}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_EndSession) isCommand_Op() {}
@@ -1309,6 +1323,8 @@ func (*Command_Record) isCommand_Op() {}
 func (*Command_StampHashes) isCommand_Op() {}
 
 func (*Command_RecordHashes) isCommand_Op() {}
+
+func (*Command_SetStock) isCommand_Op() {}
 
 // Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
 type Cleared struct {
@@ -5296,6 +5312,7 @@ type Query struct {
 	//	*Query_Subtree
 	//	*Query_ListRecords
 	//	*Query_GetLeaves
+	//	*Query_GetStock
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5591,6 +5608,15 @@ func (x *Query) GetGetLeaves() *GetLeaves {
 	return nil
 }
 
+func (x *Query) GetGetStock() *GetStock {
+	if x != nil {
+		if x, ok := x.Op.(*Query_GetStock); ok {
+			return x.GetStock
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5695,6 +5721,10 @@ type Query_GetLeaves struct {
 	GetLeaves *GetLeaves `protobuf:"bytes,83,opt,name=get_leaves,json=getLeaves,proto3,oneof"` // since version 6
 }
 
+type Query_GetStock struct {
+	GetStock *GetStock `protobuf:"bytes,84,opt,name=get_stock,json=getStock,proto3,oneof"` // since version 6
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5744,6 +5774,8 @@ func (*Query_Subtree) isQuery_Op() {}
 func (*Query_ListRecords) isQuery_Op() {}
 
 func (*Query_GetLeaves) isQuery_Op() {}
+
+func (*Query_GetStock) isQuery_Op() {}
 
 // Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
 // The last ones are missing if the listings before them have used up the bytes of one.
@@ -7086,6 +7118,7 @@ type Response struct {
 	Paused        uint64         `protobuf:"varint,94,opt,name=paused,proto3" json:"paused,omitempty"` // nothing was done: the command waits for the pause of this file or account
 	Records       []*Record      `protobuf:"bytes,95,rep,name=records,proto3" json:"records,omitempty"`
 	Xattrs        *Xattrs        `protobuf:"bytes,96,opt,name=xattrs,proto3" json:"xattrs,omitempty"`
+	Stock         *Stock         `protobuf:"bytes,97,opt,name=stock,proto3" json:"stock,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7522,6 +7555,13 @@ func (x *Response) GetRecords() []*Record {
 func (x *Response) GetXattrs() *Xattrs {
 	if x != nil {
 		return x.Xattrs
+	}
+	return nil
+}
+
+func (x *Response) GetStock() *Stock {
+	if x != nil {
+		return x.Stock
 	}
 	return nil
 }
@@ -10627,7 +10667,7 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
@@ -10638,7 +10678,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xf3\x1b\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xa8\x1c\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10723,7 +10763,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\apublish\x18` \x01(\v2\x13.rfs.metapb.PublishH\x00R\apublish\x12,\n" +
 	"\x06record\x18a \x01(\v2\x12.rfs.metapb.RecordH\x00R\x06record\x12<\n" +
 	"\fstamp_hashes\x18b \x01(\v2\x17.rfs.metapb.StampHashesH\x00R\vstampHashes\x12?\n" +
-	"\rrecord_hashes\x18c \x01(\v2\x18.rfs.metapb.RecordHashesH\x00R\frecordHashesB\x04\n" +
+	"\rrecord_hashes\x18c \x01(\v2\x18.rfs.metapb.RecordHashesH\x00R\frecordHashes\x123\n" +
+	"\tset_stock\x18d \x01(\v2\x14.rfs.metapb.SetStockH\x00R\bsetStockB\x04\n" +
 	"\x02op\"3\n" +
 	"\aCleared\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
@@ -11026,7 +11067,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xbe\v\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xf3\v\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -11062,7 +11103,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\asubtree\x18P \x01(\v2\x18.rfs.metapb.SubtreeQueryH\x00R\asubtree\x12<\n" +
 	"\flist_records\x18R \x01(\v2\x17.rfs.metapb.ListRecordsH\x00R\vlistRecords\x126\n" +
 	"\n" +
-	"get_leaves\x18S \x01(\v2\x15.rfs.metapb.GetLeavesH\x00R\tgetLeavesB\x04\n" +
+	"get_leaves\x18S \x01(\v2\x15.rfs.metapb.GetLeavesH\x00R\tgetLeaves\x123\n" +
+	"\tget_stock\x18T \x01(\v2\x14.rfs.metapb.GetStockH\x00R\bgetStockB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
 	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"\"\n" +
@@ -11149,7 +11191,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\astarved\x18\a \x01(\bR\astarved\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xe1\x0f\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x8a\x10\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -11210,7 +11252,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aextents\x18] \x01(\v2\x13.rfs.metapb.ExtentsR\aextents\x12\x16\n" +
 	"\x06paused\x18^ \x01(\x04R\x06paused\x12,\n" +
 	"\arecords\x18_ \x03(\v2\x12.rfs.metapb.RecordR\arecords\x12*\n" +
-	"\x06xattrs\x18` \x01(\v2\x12.rfs.metapb.XattrsR\x06xattrs\"e\n" +
+	"\x06xattrs\x18` \x01(\v2\x12.rfs.metapb.XattrsR\x06xattrs\x12'\n" +
+	"\x05stock\x18a \x01(\v2\x11.rfs.metapb.StockR\x05stock\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -11629,21 +11672,24 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Record)(nil),          // 138: rfs.metapb.Record
 	(*StampHashes)(nil),     // 139: rfs.metapb.StampHashes
 	(*RecordHashes)(nil),    // 140: rfs.metapb.RecordHashes
-	(*ListJobs)(nil),        // 141: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 142: rfs.metapb.TopJobs
-	(*GetExtents)(nil),      // 143: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 144: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 145: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 146: rfs.metapb.GetLeaves
-	(*Job)(nil),             // 147: rfs.metapb.Job
-	(*JobLoad)(nil),         // 148: rfs.metapb.JobLoad
-	(*Period)(nil),          // 149: rfs.metapb.Period
-	(*SlowOp)(nil),          // 150: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 151: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 152: rfs.metapb.Extents
-	(*Shared)(nil),          // 153: rfs.metapb.Shared
-	(*OpCount)(nil),         // 154: rfs.metapb.OpCount
-	(*ListSlowOps)(nil),     // 155: rfs.metapb.ListSlowOps
+	(*SetStock)(nil),        // 141: rfs.metapb.SetStock
+	(*ListJobs)(nil),        // 142: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 143: rfs.metapb.TopJobs
+	(*GetExtents)(nil),      // 144: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 145: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 146: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 147: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 148: rfs.metapb.GetStock
+	(*Job)(nil),             // 149: rfs.metapb.Job
+	(*JobLoad)(nil),         // 150: rfs.metapb.JobLoad
+	(*Period)(nil),          // 151: rfs.metapb.Period
+	(*SlowOp)(nil),          // 152: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 153: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 154: rfs.metapb.Extents
+	(*Stock)(nil),           // 155: rfs.metapb.Stock
+	(*Shared)(nil),          // 156: rfs.metapb.Shared
+	(*OpCount)(nil),         // 157: rfs.metapb.OpCount
+	(*ListSlowOps)(nil),     // 158: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11712,133 +11758,136 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	138, // 63: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
 	139, // 64: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
 	140, // 65: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	9,   // 66: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 67: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 68: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 69: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	40,  // 70: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 71: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 72: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 73: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 74: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 75: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 76: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 77: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 78: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 79: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 80: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 81: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 82: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 83: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 84: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 85: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 86: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 87: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 88: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	91,  // 89: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	60,  // 90: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 91: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	70,  // 92: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	72,  // 93: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	73,  // 94: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	74,  // 95: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	75,  // 96: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	76,  // 97: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	77,  // 98: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	78,  // 99: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	79,  // 100: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	80,  // 101: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	83,  // 102: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	85,  // 103: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	81,  // 104: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	82,  // 105: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	69,  // 106: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	141, // 107: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	142, // 108: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	67,  // 109: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	66,  // 110: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	65,  // 111: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	64,  // 112: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	143, // 113: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	144, // 114: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	145, // 115: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	146, // 116: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	63,  // 117: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	68,  // 118: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	68,  // 119: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	71,  // 120: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 121: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	84,  // 122: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	90,  // 123: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	93,  // 124: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	94,  // 125: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 126: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	97,  // 127: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	98,  // 128: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	99,  // 129: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 130: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	96,  // 131: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	101, // 132: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	117, // 133: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	90,  // 134: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	86,  // 135: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	114, // 136: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	89,  // 137: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	88,  // 138: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 139: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	147, // 140: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	148, // 141: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	149, // 142: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	150, // 143: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 144: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	87,  // 145: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	151, // 146: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	152, // 147: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	138, // 148: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	95,  // 149: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	68,  // 150: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 151: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 152: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	91,  // 153: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	92,  // 154: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 155: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 156: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	153, // 157: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 158: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	90,  // 159: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	95,  // 160: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	154, // 161: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	150, // 162: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	102, // 163: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	103, // 164: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 165: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 166: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	107, // 167: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	108, // 168: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	109, // 169: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	110, // 170: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	112, // 171: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	111, // 172: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	113, // 173: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	155, // 174: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	116, // 175: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 176: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	115, // 177: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 178: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	116, // 179: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	122, // 180: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	84,  // 181: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	120, // 182: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	121, // 183: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	119, // 184: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	147, // 185: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	88,  // 186: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	118, // 187: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	188, // [188:188] is the sub-list for method output_type
-	188, // [188:188] is the sub-list for method input_type
-	188, // [188:188] is the sub-list for extension type_name
-	188, // [188:188] is the sub-list for extension extendee
-	0,   // [0:188] is the sub-list for field type_name
+	141, // 66: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	9,   // 67: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 68: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 69: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 70: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	40,  // 71: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 72: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 73: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 74: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 75: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 76: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 77: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 78: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 79: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 80: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 81: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 82: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 83: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 84: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 85: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 86: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 87: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 88: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 89: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	91,  // 90: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	60,  // 91: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 92: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	70,  // 93: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	72,  // 94: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	73,  // 95: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	74,  // 96: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	75,  // 97: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	76,  // 98: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	77,  // 99: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	78,  // 100: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	79,  // 101: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	80,  // 102: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	83,  // 103: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	85,  // 104: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	81,  // 105: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	82,  // 106: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	69,  // 107: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	142, // 108: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	143, // 109: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	67,  // 110: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	66,  // 111: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	65,  // 112: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	64,  // 113: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	144, // 114: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	145, // 115: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	146, // 116: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	147, // 117: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	148, // 118: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	63,  // 119: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	68,  // 120: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	68,  // 121: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	71,  // 122: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 123: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	84,  // 124: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	90,  // 125: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	93,  // 126: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	94,  // 127: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 128: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	97,  // 129: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	98,  // 130: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	99,  // 131: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 132: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	96,  // 133: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	101, // 134: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	117, // 135: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	90,  // 136: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	86,  // 137: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	114, // 138: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	89,  // 139: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	88,  // 140: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 141: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	149, // 142: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	150, // 143: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	151, // 144: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	152, // 145: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 146: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	87,  // 147: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	153, // 148: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	154, // 149: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	138, // 150: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	95,  // 151: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	155, // 152: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	68,  // 153: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 154: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 155: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	91,  // 156: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	92,  // 157: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 158: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 159: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	156, // 160: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 161: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	90,  // 162: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	95,  // 163: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	157, // 164: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	152, // 165: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	102, // 166: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	103, // 167: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 168: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 169: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	107, // 170: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	108, // 171: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	109, // 172: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	110, // 173: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	112, // 174: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	111, // 175: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	113, // 176: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	158, // 177: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	116, // 178: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 179: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	115, // 180: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 181: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	116, // 182: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	122, // 183: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	84,  // 184: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	120, // 185: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	121, // 186: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	119, // 187: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	149, // 188: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	88,  // 189: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	118, // 190: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	191, // [191:191] is the sub-list for method output_type
+	191, // [191:191] is the sub-list for method input_type
+	191, // [191:191] is the sub-list for extension type_name
+	191, // [191:191] is the sub-list for extension extendee
+	0,   // [0:191] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -11850,6 +11899,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	file_raftmeta_metapb_job_proto_init()
 	file_raftmeta_metapb_publish_proto_init()
 	file_raftmeta_metapb_share_proto_init()
+	file_raftmeta_metapb_stock_proto_init()
 	file_raftmeta_metapb_subtree_proto_init()
 	file_raftmeta_metapb_trace_proto_init()
 	file_raftmeta_metapb_meta_proto_msgTypes[0].OneofWrappers = []any{
@@ -11920,6 +11970,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_Record)(nil),
 		(*Command_StampHashes)(nil),
 		(*Command_RecordHashes)(nil),
+		(*Command_SetStock)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
@@ -11949,6 +12000,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_Subtree)(nil),
 		(*Query_ListRecords)(nil),
 		(*Query_GetLeaves)(nil),
+		(*Query_GetStock)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{

@@ -168,6 +168,7 @@ type SubtreeQuery struct {
 	//	*SubtreeQuery_ListSnapshots
 	//	*SubtreeQuery_Diff
 	//	*SubtreeQuery_ListHashes
+	//	*SubtreeQuery_FindStock
 	Op            isSubtreeQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -285,6 +286,15 @@ func (x *SubtreeQuery) GetListHashes() *ListHashes {
 	return nil
 }
 
+func (x *SubtreeQuery) GetFindStock() *FindStock {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeQuery_FindStock); ok {
+			return x.FindStock
+		}
+	}
+	return nil
+}
+
 type isSubtreeQuery_Op interface {
 	isSubtreeQuery_Op()
 }
@@ -313,6 +323,10 @@ type SubtreeQuery_ListHashes struct {
 	ListHashes *ListHashes `protobuf:"bytes,13,opt,name=list_hashes,json=listHashes,proto3,oneof"` // since version 6
 }
 
+type SubtreeQuery_FindStock struct {
+	FindStock *FindStock `protobuf:"bytes,14,opt,name=find_stock,json=findStock,proto3,oneof"` // since version 6
+}
+
 func (*SubtreeQuery_Scan) isSubtreeQuery_Op() {}
 
 func (*SubtreeQuery_ReadStream) isSubtreeQuery_Op() {}
@@ -324,6 +338,8 @@ func (*SubtreeQuery_ListSnapshots) isSubtreeQuery_Op() {}
 func (*SubtreeQuery_Diff) isSubtreeQuery_Op() {}
 
 func (*SubtreeQuery_ListHashes) isSubtreeQuery_Op() {}
+
+func (*SubtreeQuery_FindStock) isSubtreeQuery_Op() {}
 
 // SubtreeCommand is SubtreeQuery for changes. It is of no session, so that the leader also recalls what its asker holds.
 type SubtreeCommand struct {
@@ -339,6 +355,8 @@ type SubtreeCommand struct {
 	//	*SubtreeCommand_CreateSnapshot
 	//	*SubtreeCommand_RemoveSnapshot
 	//	*SubtreeCommand_SnapshotRule
+	//	*SubtreeCommand_TakeStock
+	//	*SubtreeCommand_AddStock
 	Op            isSubtreeCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -458,6 +476,24 @@ func (x *SubtreeCommand) GetSnapshotRule() *SnapshotRule {
 	return nil
 }
 
+func (x *SubtreeCommand) GetTakeStock() *TakeStock {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_TakeStock); ok {
+			return x.TakeStock
+		}
+	}
+	return nil
+}
+
+func (x *SubtreeCommand) GetAddStock() *AddStock {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_AddStock); ok {
+			return x.AddStock
+		}
+	}
+	return nil
+}
+
 type isSubtreeCommand_Op interface {
 	isSubtreeCommand_Op()
 }
@@ -490,6 +526,14 @@ type SubtreeCommand_SnapshotRule struct {
 	SnapshotRule *SnapshotRule `protobuf:"bytes,14,opt,name=snapshot_rule,json=snapshotRule,proto3,oneof"`
 }
 
+type SubtreeCommand_TakeStock struct {
+	TakeStock *TakeStock `protobuf:"bytes,15,opt,name=take_stock,json=takeStock,proto3,oneof"` // since version 6
+}
+
+type SubtreeCommand_AddStock struct {
+	AddStock *AddStock `protobuf:"bytes,16,opt,name=add_stock,json=addStock,proto3,oneof"` // since version 6
+}
+
 func (*SubtreeCommand_SetTrash) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_Restore) isSubtreeCommand_Op() {}
@@ -503,6 +547,10 @@ func (*SubtreeCommand_CreateSnapshot) isSubtreeCommand_Op() {}
 func (*SubtreeCommand_RemoveSnapshot) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_SnapshotRule) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_TakeStock) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_AddStock) isSubtreeCommand_Op() {}
 
 type SubtreeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -524,6 +572,7 @@ type SubtreeReply struct {
 	Differences   []*Difference          `protobuf:"bytes,16,rep,name=differences,proto3" json:"differences,omitempty"`
 	Next          []byte                 `protobuf:"bytes,17,opt,name=next,proto3" json:"next,omitempty"` // to Diff; none: this is the last page
 	Hashed        []*Hashed              `protobuf:"bytes,18,rep,name=hashed,proto3" json:"hashed,omitempty"`
+	Stagings      []uint64               `protobuf:"fixed64,19,rep,packed,name=stagings,proto3" json:"stagings,omitempty"` // to FindStock: for each file, the other staging that has its turn, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -680,6 +729,13 @@ func (x *SubtreeReply) GetNext() []byte {
 func (x *SubtreeReply) GetHashed() []*Hashed {
 	if x != nil {
 		return x.Hashed
+	}
+	return nil
+}
+
+func (x *SubtreeReply) GetStagings() []uint64 {
+	if x != nil {
+		return x.Stagings
 	}
 	return nil
 }
@@ -2194,7 +2250,7 @@ var File_raftmeta_metapb_subtree_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\n" +
 	"\x1draftmeta/metapb/subtree.proto\x12\n" +
-	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x1braftmeta/metapb/share.proto\"\xa6\x01\n" +
+	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\"\xa6\x01\n" +
 	"\x06Caller\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
@@ -2203,7 +2259,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x04uids\x18\x05 \x01(\v2\x11.rfs.metapb.IDMapR\x04uids\x12%\n" +
 	"\x04gids\x18\x06 \x01(\v2\x11.rfs.metapb.IDMapR\x04gids\"\x1f\n" +
 	"\x05IDMap\x12\x16\n" +
-	"\x06ranges\x18\x01 \x03(\rR\x06ranges\"\xa7\x03\n" +
+	"\x06ranges\x18\x01 \x03(\rR\x06ranges\"\xdf\x03\n" +
 	"\fSubtreeQuery\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
 	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x12\x14\n" +
@@ -2216,8 +2272,10 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x0elist_snapshots\x18\v \x01(\v2\x19.rfs.metapb.ListSnapshotsH\x00R\rlistSnapshots\x12&\n" +
 	"\x04diff\x18\f \x01(\v2\x10.rfs.metapb.DiffH\x00R\x04diff\x129\n" +
 	"\vlist_hashes\x18\r \x01(\v2\x16.rfs.metapb.ListHashesH\x00R\n" +
-	"listHashesB\x04\n" +
-	"\x02op\"\xf1\x03\n" +
+	"listHashes\x126\n" +
+	"\n" +
+	"find_stock\x18\x0e \x01(\v2\x15.rfs.metapb.FindStockH\x00R\tfindStockB\x04\n" +
+	"\x02op\"\xde\x04\n" +
 	"\x0eSubtreeCommand\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
 	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x123\n" +
@@ -2229,8 +2287,11 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"openStream\x12E\n" +
 	"\x0fcreate_snapshot\x18\f \x01(\v2\x1a.rfs.metapb.CreateSnapshotH\x00R\x0ecreateSnapshot\x12E\n" +
 	"\x0fremove_snapshot\x18\r \x01(\v2\x1a.rfs.metapb.RemoveSnapshotH\x00R\x0eremoveSnapshot\x12?\n" +
-	"\rsnapshot_rule\x18\x0e \x01(\v2\x18.rfs.metapb.SnapshotRuleH\x00R\fsnapshotRuleB\x04\n" +
-	"\x02op\"\xaf\x05\n" +
+	"\rsnapshot_rule\x18\x0e \x01(\v2\x18.rfs.metapb.SnapshotRuleH\x00R\fsnapshotRule\x126\n" +
+	"\n" +
+	"take_stock\x18\x0f \x01(\v2\x15.rfs.metapb.TakeStockH\x00R\ttakeStock\x123\n" +
+	"\tadd_stock\x18\x10 \x01(\v2\x14.rfs.metapb.AddStockH\x00R\baddStockB\x04\n" +
+	"\x02op\"\xcb\x05\n" +
 	"\fSubtreeReply\x12'\n" +
 	"\x05found\x18\x01 \x03(\v2\x11.rfs.metapb.FoundR\x05found\x12.\n" +
 	"\x06cursor\x18\x02 \x01(\v2\x16.rfs.metapb.ScanCursorR\x06cursor\x12\x18\n" +
@@ -2250,7 +2311,8 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\bsnapshot\x18\x0f \x01(\v2\x14.rfs.metapb.SnapshotR\bsnapshot\x128\n" +
 	"\vdifferences\x18\x10 \x03(\v2\x16.rfs.metapb.DifferenceR\vdifferences\x12\x12\n" +
 	"\x04next\x18\x11 \x01(\fR\x04next\x12*\n" +
-	"\x06hashed\x18\x12 \x03(\v2\x12.rfs.metapb.HashedR\x06hashed\"\xa0\x02\n" +
+	"\x06hashed\x18\x12 \x03(\v2\x12.rfs.metapb.HashedR\x06hashed\x12\x1a\n" +
+	"\bstagings\x18\x13 \x03(\x06R\bstagings\"\xa0\x02\n" +
 	"\x04Scan\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12*\n" +
 	"\x06filter\x18\x02 \x01(\v2\x12.rfs.metapb.FilterR\x06filter\x12\x19\n" +
@@ -2413,13 +2475,16 @@ var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*ListSnapshots)(nil),  // 27: rfs.metapb.ListSnapshots
 	(*Diff)(nil),           // 28: rfs.metapb.Diff
 	(*ListHashes)(nil),     // 29: rfs.metapb.ListHashes
-	(*CreateSnapshot)(nil), // 30: rfs.metapb.CreateSnapshot
-	(*RemoveSnapshot)(nil), // 31: rfs.metapb.RemoveSnapshot
-	(*SnapshotRule)(nil),   // 32: rfs.metapb.SnapshotRule
-	(*SnapshotSet)(nil),    // 33: rfs.metapb.SnapshotSet
-	(*Snapshot)(nil),       // 34: rfs.metapb.Snapshot
-	(*Difference)(nil),     // 35: rfs.metapb.Difference
-	(*Hashed)(nil),         // 36: rfs.metapb.Hashed
+	(*FindStock)(nil),      // 30: rfs.metapb.FindStock
+	(*CreateSnapshot)(nil), // 31: rfs.metapb.CreateSnapshot
+	(*RemoveSnapshot)(nil), // 32: rfs.metapb.RemoveSnapshot
+	(*SnapshotRule)(nil),   // 33: rfs.metapb.SnapshotRule
+	(*TakeStock)(nil),      // 34: rfs.metapb.TakeStock
+	(*AddStock)(nil),       // 35: rfs.metapb.AddStock
+	(*SnapshotSet)(nil),    // 36: rfs.metapb.SnapshotSet
+	(*Snapshot)(nil),       // 37: rfs.metapb.Snapshot
+	(*Difference)(nil),     // 38: rfs.metapb.Difference
+	(*Hashed)(nil),         // 39: rfs.metapb.Hashed
 }
 var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	1,  // 0: rfs.metapb.Caller.uids:type_name -> rfs.metapb.IDMap
@@ -2431,41 +2496,44 @@ var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	27, // 6: rfs.metapb.SubtreeQuery.list_snapshots:type_name -> rfs.metapb.ListSnapshots
 	28, // 7: rfs.metapb.SubtreeQuery.diff:type_name -> rfs.metapb.Diff
 	29, // 8: rfs.metapb.SubtreeQuery.list_hashes:type_name -> rfs.metapb.ListHashes
-	0,  // 9: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
-	17, // 10: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
-	15, // 11: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
-	15, // 12: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
-	23, // 13: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
-	30, // 14: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
-	31, // 15: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
-	32, // 16: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
-	12, // 17: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
-	10, // 18: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
-	9,  // 19: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
-	26, // 20: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
-	24, // 21: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
-	18, // 22: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
-	20, // 23: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
-	33, // 24: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
-	34, // 25: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
-	35, // 26: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
-	36, // 27: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
-	6,  // 28: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
-	10, // 29: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
-	7,  // 30: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
-	8,  // 31: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
-	20, // 32: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
-	11, // 33: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
-	13, // 34: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
-	14, // 35: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	15, // 36: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	24, // 37: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	24, // 38: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	30, // 9: rfs.metapb.SubtreeQuery.find_stock:type_name -> rfs.metapb.FindStock
+	0,  // 10: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
+	17, // 11: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
+	15, // 12: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
+	15, // 13: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
+	23, // 14: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
+	31, // 15: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
+	32, // 16: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
+	33, // 17: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
+	34, // 18: rfs.metapb.SubtreeCommand.take_stock:type_name -> rfs.metapb.TakeStock
+	35, // 19: rfs.metapb.SubtreeCommand.add_stock:type_name -> rfs.metapb.AddStock
+	12, // 20: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
+	10, // 21: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
+	9,  // 22: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
+	26, // 23: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
+	24, // 24: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
+	18, // 25: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
+	20, // 26: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
+	36, // 27: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
+	37, // 28: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
+	38, // 29: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
+	39, // 30: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
+	6,  // 31: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
+	10, // 32: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
+	7,  // 33: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
+	8,  // 34: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
+	20, // 35: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
+	11, // 36: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
+	13, // 37: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
+	14, // 38: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
+	15, // 39: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	24, // 40: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	24, // 41: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
@@ -2475,6 +2543,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 	}
 	file_raftmeta_metapb_hash_proto_init()
 	file_raftmeta_metapb_share_proto_init()
+	file_raftmeta_metapb_stock_proto_init()
 	file_raftmeta_metapb_subtree_proto_msgTypes[2].OneofWrappers = []any{
 		(*SubtreeQuery_Scan)(nil),
 		(*SubtreeQuery_ReadStream)(nil),
@@ -2482,6 +2551,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 		(*SubtreeQuery_ListSnapshots)(nil),
 		(*SubtreeQuery_Diff)(nil),
 		(*SubtreeQuery_ListHashes)(nil),
+		(*SubtreeQuery_FindStock)(nil),
 	}
 	file_raftmeta_metapb_subtree_proto_msgTypes[3].OneofWrappers = []any{
 		(*SubtreeCommand_SetTrash)(nil),
@@ -2491,6 +2561,8 @@ func file_raftmeta_metapb_subtree_proto_init() {
 		(*SubtreeCommand_CreateSnapshot)(nil),
 		(*SubtreeCommand_RemoveSnapshot)(nil),
 		(*SubtreeCommand_SnapshotRule)(nil),
+		(*SubtreeCommand_TakeStock)(nil),
+		(*SubtreeCommand_AddStock)(nil),
 	}
 	file_raftmeta_metapb_subtree_proto_msgTypes[5].OneofWrappers = []any{
 		(*Scan_Trash)(nil),

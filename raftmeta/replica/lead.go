@@ -44,6 +44,7 @@ type lead struct {
 	grants  grants
 	bars    bars
 	leases  leases
+	turns   turns
 }
 
 // newLead begins the leadership, in the loop, when the state has the leader's own first entry.

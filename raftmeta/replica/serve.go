@@ -214,7 +214,7 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	case *metapb.Command_Record:
 		return len(op.Record.GetValue()) > 0
 	case *metapb.Command_Subtree:
-		return op.Subtree.GetOpenStream() != nil || op.Subtree.GetCreateSnapshot() != nil
+		return op.Subtree.GetOpenStream() != nil || op.Subtree.GetCreateSnapshot() != nil || op.Subtree.GetTakeStock() != nil || op.Subtree.GetAddStock() != nil
 	case *metapb.Command_Batch:
 		return slices.ContainsFunc(op.Batch.GetCommands(), func(c *metapb.Command) bool { return c.GetDelegate() != nil })
 	}
@@ -279,6 +279,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	case *metapb.Query_Subtree:
 		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && r.st.IsAtEnd(c) { // after the wait, the answer may be empty
 			l.await(ctx, func() (<-chan struct{}, bool) { return l.streams.on(rfs.InodeID(c.GetAccount())), !r.st.IsAtEnd(c) })
+		}
+		if op.Subtree.GetFindStock() != nil {
+			return l.turns.find(op.Subtree, time.Now(), func() *metapb.Response { return r.read(id, q) })
 		}
 		if op.Subtree.GetListHashes() != nil { // the asker's own delegations are recalled, too
 			id = 0

@@ -32,6 +32,7 @@ type Stats struct {
 	Purges    uint64     // removed inodes whose shards are still to be deleted
 	Sparse    int        // packs of small files that are under half full
 	Trash     attr.Quota // names in all trashes, and the bytes of their files
+	Stock     attr.Quota // kept copies of staged files
 	DiskBytes uint64
 	Snapshots int   // that can be read
 	Held      int64 // bytes that only snapshots keep, summed over the accounts
@@ -71,7 +72,8 @@ func (r *Replica) Stats() Stats {
 	if g.LogFirst != 0 {
 		now := r.st.Summary()
 		s.Applied, s.Sessions, s.Inodes, s.Purges, s.Sparse = now.Index, now.Sessions, now.Counters.Inodes, now.Purges, now.Sparse
-		s.Trash = r.st.InTrash()
+		s.Stock = r.st.InStock()
+		s.Trash = r.st.InTrash().Sub(s.Stock)
 		r.st.SnapshotSets(func(set *metapb.SnapshotSet, _ int64) bool { s.countSnapshots(set); return false })
 	}
 	return s

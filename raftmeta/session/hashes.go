@@ -9,14 +9,22 @@ import (
 
 // StampHashes returns the attributes and stamps of files or directories that are about to be hashed (metapb.StampHashes).
 func (c *Client) StampHashes(ctx context.Context, op *metapb.StampHashes) ([]*metapb.Response, error) {
-	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_StampHashes{StampHashes: op}})
+	rep, err := c.afterBacklog(ctx, &metapb.Command{Op: &metapb.Command_StampHashes{StampHashes: op}})
 	return rep.GetBatch(), failed(err, "stamp %d inodes", len(op.GetInodes()))
 }
 
 // RecordHashes records the hashes whose stamps still hold.
 func (c *Client) RecordHashes(ctx context.Context, op *metapb.RecordHashes) error {
-	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RecordHashes{RecordHashes: op}})
+	_, err := c.afterBacklog(ctx, &metapb.Command{Op: &metapb.Command_RecordHashes{RecordHashes: op}})
 	return failed(err, "record %d hashes", len(op.GetAll()))
+}
+
+// afterBacklog sends a command when the service knows of all files that this session has made or overwritten by itself.
+func (c *Client) afterBacklog(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
+	if err := c.backlog.Flush(ctx); err != nil {
+		return nil, err
+	}
+	return c.service.Command(ctx, cmd)
 }
 
 // Leaves returns the leaves that were last recorded for a span of a file, if any, and their stamp.

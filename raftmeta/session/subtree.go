@@ -10,7 +10,7 @@ import (
 // AskSubtree sends a query about a directory and what is below it. Only a listing of hashes recalls anything. Else the changes of other clients show when these have
 // reported them, usually within 50 ms. A follower answers a scan.
 func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
-	if q.GetScan() != nil && q.GetScan().GetCursor() == nil || q.GetDiff() != nil && q.GetDiff().GetCursor() == nil || q.GetListHashes().GetItself() {
+	if q.GetScan() != nil && q.GetScan().GetCursor() == nil || q.GetDiff() != nil && q.GetDiff().GetCursor() == nil || q.GetListHashes().GetItself() || len(q.GetFindStock().GetAll()) > 0 {
 		if err := c.backlog.Flush(ctx); err != nil {
 			return nil, err
 		}
@@ -21,10 +21,7 @@ func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metap
 
 // ChangeSubtree sends a command about a directory and what is below it.
 func (c *Client) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
-	if err := c.backlog.Flush(ctx); err != nil {
-		return nil, err
-	}
-	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}})
+	rep, err := c.afterBacklog(ctx, &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}})
 	return rep.GetSubtree(), err
 }
 

@@ -44,6 +44,9 @@ func (ns *names) setattr(t *Tx, id rfs.SessionID, op *metapb.Setattr) *metapb.Re
 	if op.Mode != nil {
 		t.chmodACL(n)
 	}
+	if op.Uid != nil {
+		t.listForOwner(n)
+	}
 	t.putNode(n)
 	ns.streams.noteInode(t, changeOf(op), n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}

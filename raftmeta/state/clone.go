@@ -58,6 +58,10 @@ func (c *clones) clone(t *Tx, id rfs.SessionID, op *metapb.Clone) *metapb.Respon
 	t.fail(err)
 	c.extents.seal(t, src)
 	c.share(t, n, src, all, attr.Range{From: op.GetFrom(), To: upTo}, op.GetTo())
+	n.Mtime, n.Ctime = t.now, t.now
+	t.noteContent(n)
+	t.putNode(n)
+	c.streams.noteInode(t, unix.IN_MODIFY, n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr), Offset: upTo - op.GetFrom()}
 }
 
@@ -69,6 +73,7 @@ func (c *clones) takesExtents(id rfs.SessionID, n *Inode) bool {
 }
 
 // share puts the extents of a range of src into n, at an offset. n gets a new object, in which the copies of these stripes find no older bytes.
+// The caller stores n.
 func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, at int64) {
 	shift := at - of.From
 	end, whole := of.To+shift, at
@@ -91,10 +96,6 @@ func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, a
 			n.Filled.Last = last + shift
 		}
 	}
-	n.Mtime, n.Ctime = t.now, t.now
-	t.noteContent(n)
-	t.putNode(n)
-	c.streams.noteInode(t, unix.IN_MODIFY, n)
 }
 
 // unshare drops the extents of a stripe that a writer has copied.

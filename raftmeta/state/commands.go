@@ -281,7 +281,9 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case *metapb.Command_StampHashes:
 		return s.hashes.stamp(t, op.StampHashes)
 	case *metapb.Command_RecordHashes:
-		return recordHashes(t, op.RecordHashes)
+		return recordHashes(t, op.RecordHashes, s.stock.list)
+	case *metapb.Command_SetStock:
+		return s.stock.set(t, op.SetStock)
 	}
 	return s.stepMap(t, cmd)
 }

@@ -43,7 +43,7 @@
 //	z space 8 | directory 8   directory of an ended space that has names left: cookie of the last one that was removed 8
 //	N                         inodes from before version 4 are being told their names: directory 8 and cookie 8 of the next entry
 //	B inode 8                 trash of an account
-//	T origin 8 | hash 8 | ^number 8  ghost: a removed name in a directory, the newest of each hash first
+//	T origin 8 | hash 8 | ^number 8  ghost: a removed name in a directory, the newest of each hash first. That of a kept copy has 2^44 - 1 as origin and account, and its inode as hash
 //	E inode 8 | number 8      the ghosts of an account's trash by their age: origin 8 | hash 8
 //	D                         number of the next ghost 8
 //	A inode 8                 rule that purges the old files of an account
@@ -61,6 +61,8 @@
 //	R key                     record of gateways; the value is as set
 //	m inode 8                 hash of a file or directory
 //	J inode 8 | span 4        leaves of a file's hash, for 256 MiB
+//	I owner 8 | pool 4 | size 8 | hash 8 | rank 1 | ^inode 8  file in the stock; the owner 2^32 stands for the public, and a kept copy has rank 0
+//	Y directory 8             public directory
 //	M                         cluster map, as it is also fetched (package codec)
 //	C                         counters
 //	F                         applied index 8 | its term 8
@@ -93,13 +95,14 @@
 //	snapshots version 1 | metapb.SnapshotSet
 //	version   1 | the value; or 0, if there was none
 //	pause     version 1 | metapb.Pause
-//	hash      version 1 | stamp 8 (0: void) | flags 1 (1: there are leaves) | uid 4, gid 4 of those who may read all below, with flag 2 | the hash 32, once it is recorded
+//	hash      version 1 | stamp 8 (0: void) | flags 1 (1: there are leaves, 8: public, 16: a kept copy) | uid 4, gid 4 of those who may read all below, with flag 2 |
+//	          uid 4, pool 2, size 8 of its keys in the stock, with flag 4 | the hash 32, once it is recorded
 //	leaves    version 1 | stamp 8 | n x (mark of the stripes' versions 8 | hash 32)
 //	job use   version 1 | directory of the space 8 | label
 //	leftover  version 1 | flags 1 (1: the session did not end itself)
 //	open      version 1 | cache 1 (and 128: the session asks before it uses the file) | readers 4 | writers 4 | grant 8
 //	asker     version 1 | session 4 | low 8 | last 8
-//	pack      version 1 | files that have their bytes in it 4 | bytes of these 8 | bytes of all that it ever had 8 | the first and the last of its files 16 |
+//	pack      version 1 | files that have their bytes in it 4 | bytes of these 8 | bytes of all that it ever had 8 | the first (0: files have shared a place) and the last of its files 16 |
 //	          since when it is under half full 8 | pack to which the leader copies that 8 | layout 16
 //	purge     version 1 | inode 8 | layout 16 (k 0: of files that were never made; unit is how many, from this inode on) |
 //	          stripes that may have shards 1, epochs of their slots 8, if they are known

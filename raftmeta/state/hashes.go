@@ -17,8 +17,13 @@ import (
 //
 //	StampHashes -> the mount reads and hashes -> RecordHashes, which counts if the stamp still holds
 //
-// A stamp is void as soon as the inode may change without a command: at an open for writing, and at a delegation for changes. Each change also voids
-// the directory that has the inode, and so on upwards. That ends at the first directory without a stamp, since no hash above it can be recorded.
+// A stamp is void as soon as the inode may change without a command: a file's at an open for writing, a directory's at a delegation for changes. Each change
+// also voids the directory that has the inode, and so on upwards. That ends at the first directory without a stamp, since no hash above it can be recorded.
+//
+// The holder of a delegation can overwrite a packed file, and report that later. The stamp is void with that report, which comes before the RecordHashes
+// of a mount that has read the new bytes: its open has recalled the directory, or it is the holder and reports first. So a hash is always that of the bytes
+// which the state has, and a listing recalls the directory for newer ones.
+//
 // The leaves of a file outlast its stamp: a mount asks the targets which of them are still good.
 type hashes struct {
 	used bool // false: there is no hash, and changes need not look for any
@@ -30,12 +35,16 @@ type hash struct {
 	leaves  bool
 	sum     []byte // nil: not recorded yet
 	readers *metapb.Readers
+	listed  shelf // of a file in the stock
 }
 
 // Flags of a hash.
 const (
 	hasLeaves = 1 << iota
 	hasReaders
+	isListed
+	isPublic
+	isKept
 )
 
 // maxLeaves bounds the value of a span's leaves.
@@ -44,10 +53,16 @@ const maxLeaves = merkle.SpanLeaves * 2 * sha256.Size
 func (h *hash) encode() []byte {
 	e := codec.NewEncoder(18 + len(h.sum))
 	e.U64(h.stamp)
-	e.U8(codec.Bit(h.leaves)*hasLeaves | codec.Bit(h.readers != nil)*hasReaders)
+	e.U8(codec.Bit(h.leaves)*hasLeaves | codec.Bit(h.readers != nil)*hasReaders |
+		codec.Bit(h.listed.size > 0)*isListed | codec.Bit(h.listed.public)*isPublic | codec.Bit(h.listed.kept)*isKept)
 	if h.readers != nil {
 		e.U32(h.readers.GetUid())
 		e.U32(h.readers.GetGid())
+	}
+	if h.listed.size > 0 {
+		e.U32(h.listed.uid)
+		e.U16(uint16(h.listed.pool))
+		e.I64(h.listed.size)
 	}
 	return append(e, h.sum...)
 }
@@ -59,10 +74,13 @@ func decodeHash(v []byte) (h hash, err error) {
 	if h.leaves = flags&hasLeaves != 0; flags&hasReaders != 0 {
 		h.readers = &metapb.Readers{Uid: d.U32(), Gid: d.U32()}
 	}
+	if flags&isListed != 0 {
+		h.listed = shelf{d.U32(), rfs.PoolID(d.U16()), d.I64(), flags&isPublic != 0, flags&isKept != 0}
+	}
 	if d.More() {
 		h.sum = d.Rest()
 	}
-	d.Check(flags&^(hasLeaves|hasReaders) == 0 && (h.sum == nil || len(h.sum) == sha256.Size))
+	d.Check(flags < isKept<<1 && (h.sum == nil && flags < isListed || len(h.sum) == sha256.Size))
 	return h, d.End("hash")
 }
 
@@ -92,7 +110,15 @@ func (t *Tx) readHash(ino rfs.InodeID) hash {
 	return h
 }
 
+// putHash stores the record of an inode, and its keys in the stock.
 func (t *Tx) putHash(ino rfs.InodeID, h hash) {
+	old := t.readHash(ino)
+	for _, k := range old.stockKeys(t.half, ino) {
+		t.del(k)
+	}
+	for _, k := range h.stockKeys(t.half, ino) {
+		t.set(k, nil)
+	}
 	if k := keyOf(t.half, kHash).ino(ino); h.stamp == 0 && !h.leaves {
 		t.del(k)
 	} else {
@@ -149,7 +175,7 @@ func (t *Tx) dropLeaves(ino rfs.InodeID, from uint32) {
 	}))
 }
 
-// isSteady reports whether the next change of a file or directory voids its stamp before it takes effect.
+// isSteady reports whether the next change of a file or directory voids its stamp in time.
 func (g *grants) isSteady(n *Inode) bool {
 	if n == nil || n.Nlink == 0 || !n.IsRegular() && !n.IsDir() {
 		return false
@@ -157,7 +183,7 @@ func (g *grants) isSteady(n *Inode) bool {
 	if n.IsDir() {
 		return !g.conflicts(0, n.Inode, grant.Read)
 	}
-	return !g.mayBeWritten(n.Inode) && !g.conflicts(0, n.CoveredBy(), grant.Read) && len(n.Trims) == 0 && !n.Filled.Doubt
+	return !g.mayBeWritten(n.Inode) && len(n.Trims) == 0 && !n.Filled.Doubt
 }
 
 func (hs *hashes) stamp(t *Tx, op *metapb.StampHashes) *metapb.Response {
@@ -180,7 +206,8 @@ func (hs *hashes) stamp(t *Tx, op *metapb.StampHashes) *metapb.Response {
 	return rep
 }
 
-func recordHashes(t *Tx, op *metapb.RecordHashes) *metapb.Response {
+// recordHashes has list say where each file with a hash stands in the stock.
+func recordHashes(t *Tx, op *metapb.RecordHashes, list func(*Tx, *Inode) shelf) *metapb.Response {
 	if len(op.GetAll()) > attr.MaxHashed || slices.ContainsFunc(op.GetAll(), func(x *metapb.Recorded) bool {
 		return len(x.GetSum()) != 0 && len(x.GetSum()) != sha256.Size || len(x.GetLeaves()) > maxLeaves
 	}) {
@@ -188,7 +215,7 @@ func recordHashes(t *Tx, op *metapb.RecordHashes) *metapb.Response {
 	}
 	for _, x := range op.GetAll() {
 		n, h := t.readNode(rfs.InodeID(x.GetInode())), t.readHash(rfs.InodeID(x.GetInode()))
-		if h.stamp == 0 || h.stamp != x.GetStamp() || !t.grants.isSteady(n) { // the session that has the directory may have overwritten the file
+		if h.stamp == 0 || h.stamp != x.GetStamp() || !t.grants.isSteady(n) {
 			continue
 		}
 		spans := uint32(merkle.Spans(n.Size))
@@ -199,7 +226,7 @@ func recordHashes(t *Tx, op *metapb.RecordHashes) *metapb.Response {
 			h.leaves = true
 		}
 		if len(x.GetSum()) > 0 {
-			if h.sum, h.readers = x.GetSum(), x.GetReaders(); h.leaves {
+			if h.sum, h.readers, h.listed = x.GetSum(), x.GetReaders(), list(t, n); h.leaves {
 				t.dropLeaves(n.Inode, spans)
 			}
 		}

@@ -97,7 +97,7 @@ func TestRecordedHashesAreNeverOld(t *testing.T) {
 
 func TestAHashIsRecordedOnlyWhileNobodyMayChangeIt(t *testing.T) {
 	delegate := func(f *fs) {
-		f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: f.ino("a/b")}}}), wire.StatusOK)
+		f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: f.ino("a/b"), Numbers: 1}}}), wire.StatusOK)
 	}
 	for name, change := range map[string]func(*fs){
 		"an open for writing": func(f *fs) { f.play("openw a/b/f") },
@@ -111,6 +111,11 @@ func TestAHashIsRecordedOnlyWhileNobodyMayChangeIt(t *testing.T) {
 			f.play("truncate a/b/g; unlink a/b/g")
 			stamps := map[uint64]uint64{b: f.stampOf(b), file: f.stampOf(file)}
 			change(f)
+			if name == "a delegation" { // the file keeps its stamp until the holder reports that it has overwritten it
+				f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Create{Create: &metapb.Create{
+					Parent: b, Over: file, Open: uint32(attr.OpenWrite), Made: &metapb.Made{Inode: uint64(f.s.sessions.live[f.id].numbers[0].Next)},
+				}}}), wire.StatusOK)
+			}
 			for ino, stamp := range stamps {
 				f.recordHash(&metapb.Recorded{Inode: ino, Stamp: stamp, Sum: make([]byte, sha256.Size)})
 				if h := metatest.Must[hash](t)(f.s.begin().hash(rfs.InodeID(ino))); bytes.Equal(h.sum, make([]byte, sha256.Size)) {
@@ -182,7 +187,8 @@ func TestValuesOfHashes(t *testing.T) {
 	sum := bytes.Repeat([]byte{0xab}, sha256.Size)
 	for want, h := range map[string]hash{
 		"01000000000000000001": {leaves: true},
-		"01070000000000000002" + "05000000ffffffff" + hex.EncodeToString(sum): {stamp: 7, sum: sum, readers: &metapb.Readers{Uid: 5, Gid: attr.NoReader}},
+		"0107000000000000000c" + "05000000" + "0200" + "0900000000000000" + hex.EncodeToString(sum): {stamp: 7, sum: sum, listed: shelf{uid: 5, pool: 2, size: 9, public: true}},
+		"01070000000000000002" + "05000000ffffffff" + hex.EncodeToString(sum):                       {stamp: 7, sum: sum, readers: &metapb.Readers{Uid: 5, Gid: attr.NoReader}},
 	} {
 		back, err := decodeHash(h.encode())
 		if got := hex.EncodeToString(h.encode()); got != want || err != nil || !reflect.DeepEqual(back, h) {

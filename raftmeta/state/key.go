@@ -54,6 +54,8 @@ const (
 	kRecord      = 'R'
 	kHash        = 'm'
 	kLeaves      = 'J'
+	kStock       = 'I'
+	kPublic      = 'Y'
 	kMap         = 'M'
 	kCounter     = 'C'
 	kApplied     = 'F'

@@ -59,14 +59,17 @@ func (n *Inode) inPack() packed {
 type pack struct {
 	files       uint32      // that have their bytes in it
 	live, size  int64       // bytes of these files, and of all that were ever in it
-	first, last rfs.InodeID // the files are between these
+	first, last rfs.InodeID // the files are between these; first is 0 once files have shared a place
 	since       int64       // when it became sparse, or an attempt to rewrite it began, in ns since 1970; 0: it is not sparse
 	next        rfs.InodeID // the new pack of an attempt under way; 0: none
 	layout      rfs.Layout  // of both; only the first stripe has bytes
 }
 
-// isSparse reports whether a pack is under half full, so that a rewrite frees at least a block on each target.
-func (x *pack) isSparse() bool { return 2*x.live < x.size && x.size-x.live >= rfs.BlockSize }
+// isSparse reports whether a pack is under half full, so that a rewrite frees at least a block on each target. One with shared places is never
+// rewritten: its files can have any numbers.
+func (x *pack) isSparse() bool {
+	return x.first != 0 && 2*x.live < x.size && x.size-x.live >= rfs.BlockSize
+}
 
 func (x *pack) encode() []byte {
 	e := codec.NewEncoder(68)
@@ -158,6 +161,17 @@ func (ps *packs) count(t *Tx, n *Inode) {
 		x.live -= was.size
 		ps.putPack(t, was.Pack, x, cmp.Or(x.since, t.now))
 	}
+}
+
+// share gives the empty file n the place of src. The caller stores n.
+func (ps *packs) share(t *Tx, n, src *Inode) {
+	p := src.Place
+	if x := t.readPack(p.Pack); x != nil && x.first != 0 {
+		x.first = 0
+		ps.putPack(t, p.Pack, x, 0)
+	}
+	n.Commit(&metapb.Commit{Size: src.Size, Written: new(src.Size), Place: &metapb.Place{Pack: uint64(p.Pack), Start: uint32(p.Start), Offset: p.Off}})
+	ps.count(t, n)
 }
 
 // dropUnused queues a pack for deletion, if no file has its bytes there: the client wrote the pack in vain.

@@ -38,6 +38,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.accounts.listQuotas(op.ListQuotas)
 	case *metapb.Query_ListJobs:
 		return s.jobs.listJobs(op.ListJobs), nil
+	case *metapb.Query_GetStock:
+		return s.getStock()
 	case *metapb.Query_ListRecords:
 		return s.listRecords(op.ListRecords)
 	case *metapb.Query_Subtree:

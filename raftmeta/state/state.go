@@ -16,6 +16,7 @@ import (
 // Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and calls only parts on lines
 // below its own. They share the store and its lock, since one batch changes them together.
 //
+//	stock      I Y        files that a stage-in may clone, by their hashes
 //	publisher  L          makes files appear whole
 //	aging      A K        rules that purge old files, and the clock by which these get old
 //	snapshots             makes and removes snapshots
@@ -72,6 +73,7 @@ type Machine struct {
 	snapshots snapshots
 	aging
 	publisher publisher
+	stock     stock
 }
 
 // New returns a state machine on a store. It is empty until OpenHalf.
@@ -106,6 +108,7 @@ func New(db *pebble.DB) *Machine {
 	s.snapshots = snapshots{cluster: c, accounts: &s.accounts, lineage: &s.lineage, catalog: &s.catalog, pauses: &s.pauses}
 	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}
 	s.publisher = publisher{cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names}
+	s.stock = stock{store: st, cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names, clones: &s.clones, aging: &s.aging}
 	return s
 }
 
@@ -118,7 +121,7 @@ func (s *Machine) OpenHalf(half byte) error {
 	for _, load := range []func(reader) error{
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
-		s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load,
+		s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load, s.stock.load,
 	} {
 		if err := load(r); err != nil {
 			return err

@@ -76,6 +76,8 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		return diff(v, top, op.Diff, room)
 	case *metapb.SubtreeQuery_ListHashes:
 		return s.listHashes(v, top, q, room)
+	case *metapb.SubtreeQuery_FindStock:
+		return s.findStock(v, top, op.FindStock)
 	}
 	return unknownSubtreeOp(), nil
 }
@@ -165,6 +167,10 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 		return s.snapshots.remove(t, v, top, op.RemoveSnapshot)
 	case *metapb.SubtreeCommand_SnapshotRule:
 		return s.snapshots.setRule(t, v, top, op.SnapshotRule, cmd.GetCaller() == nil)
+	case *metapb.SubtreeCommand_TakeStock:
+		return s.stock.take(t, v, top, op.TakeStock)
+	case *metapb.SubtreeCommand_AddStock:
+		return s.stock.add(t, v, top, op.AddStock)
 	}
 	return unknownSubtreeOp()
 }

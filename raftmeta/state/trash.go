@@ -111,7 +111,7 @@ func (tr *trash) set(t *Tx, account rfs.InodeID, keep int64) {
 // dropIdle ends the empty bins whose directories are gone.
 func (tr *trash) dropIdle(t *Tx) {
 	for account, bin := range tr.bins {
-		if bin.GetFiles() == 0 && t.readNode(account) == nil {
+		if bin.GetFiles() == 0 && account != attr.StockAccount && t.readNode(account) == nil {
 			tr.set(t, account, 0)
 		}
 	}
@@ -141,7 +141,12 @@ func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, purged bool) {
 	if tr.passesOver(t, dir) || n.IsDir() && tr.passesOver(t, n) {
 		return
 	}
-	g := ghost{ghostKey{dir.origin(), cookieOf(name), tr.next}, n.Inode, rfs.InodeID(bin.GetAccount()), t.served, n.Attr.Counts().Bytes, purged, name}
+	tr.add(t, bin, ghost{ghostKey: ghostKey{dir: dir.origin(), hash: cookieOf(name)}, purged: purged, name: name}, n)
+}
+
+// add makes g the newest ghost of a trash, and one of n. The caller stores n.
+func (tr *trash) add(t *Tx, bin *metapb.Trash, g ghost, n *Inode) {
+	g.number, g.inode, g.account, g.time, g.bytes = tr.next, n.Inode, rfs.InodeID(bin.GetAccount()), t.served, n.Attr.Counts().Bytes
 	t.set(g.key(t.half), g.encode())
 	t.set(g.ageKey(t.half), encodeNumbers(uint64(g.dir), g.hash))
 	tr.next++
@@ -223,7 +228,7 @@ func (t *Tx) oldest(bin *metapb.Trash, most int) (all []ghostKey) {
 	return all
 }
 
-// InTrash returns how many names all trashes have, and the bytes of their files.
+// InTrash returns how many names all trashes have, and the bytes of their files. The kept copies of the stock are among them.
 func (tr *trash) InTrash() (sum attr.Quota) {
 	tr.mu.RLock()
 	defer tr.mu.RUnlock()
@@ -231,4 +236,12 @@ func (tr *trash) InTrash() (sum attr.Quota) {
 		sum = sum.Add(attr.Quota{Bytes: bin.GetBytes(), Files: bin.GetFiles()})
 	}
 	return sum
+}
+
+// InStock returns the part of InTrash that the kept copies are.
+func (tr *trash) InStock() attr.Quota {
+	tr.mu.RLock()
+	defer tr.mu.RUnlock()
+	bin := tr.bins[attr.StockAccount]
+	return attr.Quota{Bytes: bin.GetBytes(), Files: bin.GetFiles()}
 }

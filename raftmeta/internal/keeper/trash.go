@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -108,10 +109,10 @@ func (tr *Trash) shortage() int64 {
 	return int64((max(shortBelow-least, 0) + freeMore) * float64(capacity))
 }
 
-// makeRoom frees the oldest files of all trashes, until they make so many bytes.
+// makeRoom frees the kept copies of the stock, and then the oldest files of all trashes, until they make so many bytes.
 func (tr *Trash) makeRoom(need int64) {
 	tr.freeing.Store(true)
-	tr.Log.Warn("space is short: the oldest files in the trash go before their time", "bytes", need)
+	tr.Log.Warn("space is short: kept copies of staged files, and then the oldest files in the trash, go before their time", "bytes", need)
 	for need > 0 {
 		bins := slices.DeleteFunc(tr.State.Upkeep().Trash, func(bin *metapb.Trash) bool { return bin.GetFiles() == 0 })
 		if len(bins) == 0 {
@@ -119,7 +120,9 @@ func (tr *Trash) makeRoom(need int64) {
 		}
 		slices.SortFunc(bins, func(a, b *metapb.Trash) int { return cmp.Compare(a.GetOldest(), b.GetOldest()) })
 		op := &metapb.FreeTrash{Account: bins[0].GetAccount(), Until: math.MaxInt64, Bytes: need}
-		if len(bins) > 1 { // a second more spares a command for each file where two are filled at the same time
+		if tr.State.InStock().Files > 0 {
+			op.Account = uint64(attr.StockAccount)
+		} else if len(bins) > 1 { // a second more spares a command for each file where two are filled at the same time
 			op.Until = bins[1].GetOldest() + int64(time.Second)
 		}
 		freed, err := tr.free(op)
