@@ -40,7 +40,10 @@ func (s *Store) Buckets(ctx context.Context, u *User) (all []BucketInfo, err err
 		root, err := s.root(ctx, u, permit.Read, permit.Search)
 		if err == nil {
 			err = s.each(ctx, root.top.Inode, true, func(e *attr.DirEntry) bool {
-				if e.Attr.IsDir() && isBucketName(e.Name) && !strings.HasPrefix(e.Name, JobPrefix) && root.may(ctx, e.Attr, permit.Read, permit.Search) == nil {
+				if !e.Attr.IsDir() || !isBucketName(e.Name) || strings.HasPrefix(e.Name, JobPrefix) {
+					return true
+				}
+				if _, err := root.listable(ctx, e); err == nil {
 					all = append(all, BucketInfo{e.Name, time.Unix(0, e.Attr.Btime)})
 				}
 				return true
@@ -149,9 +152,14 @@ func (b *Bucket) Remove(ctx context.Context) error {
 }
 
 // removeBare removes a tree that has only directories, none of which was put as an object. Without really it only checks that it could.
-func (b *Bucket) removeBare(ctx context.Context, parent *attr.Attr, name string, dir *attr.Attr, really bool) error {
+func (b *Bucket) removeBare(ctx context.Context, parent *attr.Attr, name string, listed *attr.Attr, really bool) error {
+	now, err := b.s.withPermissions(ctx, *listed)
+	if err != nil {
+		return err
+	}
+	dir := &now
 	failed := b.mayRemove(ctx, parent, dir)
-	err := b.s.each(ctx, dir.Inode, true, func(e *attr.DirEntry) bool {
+	err = b.s.each(ctx, dir.Inode, true, func(e *attr.DirEntry) bool {
 		switch {
 		case failed != nil || strings.HasPrefix(e.Name, uploadPrefix):
 		case !e.Attr.IsDir() || b.may(ctx, dir, permit.Read) != nil:

@@ -218,8 +218,9 @@ func (l *lister) step(ctx context.Context, key string, name int, e *attr.DirEntr
 	case !e.Attr.IsDir():
 		err = l.visit(ctx, key, e)
 	default:
-		if err = l.may(ctx, e.Attr, permit.Read, permit.Search); err == nil {
-			err = l.walk(ctx, e.Attr, key)
+		var dir *attr.Attr
+		if dir, err = l.listable(ctx, e); err == nil {
+			err = l.walk(ctx, dir, key)
 		} else if errors.Is(err, rfs.ErrAccess) {
 			err = s3err.APIError{Code: "AccessDenied", HTTPStatusCode: http.StatusForbidden,
 				Description: fmt.Sprintf("You may not list the directory %q, so the listing would lack its keys. List other prefixes, or with the delimiter /.", key)}

@@ -136,7 +136,32 @@ func (s *Store) lookup(ctx context.Context, u *User, dir *attr.Attr, name string
 	if err := u.May(ctx, s.FS, dir, permit.Search); err != nil {
 		return attr.Attr{}, err
 	}
-	return s.FS.Lookup(ctx, dir.Inode, name)
+	a, err := s.FS.Lookup(ctx, dir.Inode, name)
+	if err != nil {
+		return a, err
+	}
+	if a, err = s.withPermissions(ctx, a); errors.Is(err, rfs.ErrStale) { // it has just been removed
+		err = rfs.ErrNotFound
+	}
+	return a, err
+}
+
+// withPermissions returns attributes from a look-up or listing with their present owner and mode. A client that has a directory delegated reports
+// its chmod and chown later, and only Getattr waits for that.
+func (s *Store) withPermissions(ctx context.Context, a attr.Attr) (attr.Attr, error) {
+	if a.IsDir() && a.Writers {
+		return s.FS.Getattr(ctx, a.Inode)
+	}
+	return a, nil
+}
+
+// listable returns the attributes of a directory in a listing, or rfs.ErrAccess unless the user may list it.
+func (b *Bucket) listable(ctx context.Context, e *attr.DirEntry) (*attr.Attr, error) {
+	dir, err := b.s.withPermissions(ctx, *e.Attr)
+	if err != nil {
+		return nil, err
+	}
+	return &dir, b.may(ctx, &dir, permit.Read, permit.Search)
 }
 
 // Owner returns the user who owns the bucket's directory.
