@@ -104,14 +104,14 @@ rclone_sync() { rclone_s3 sync "$1" "$2"; }
 rclone_presign() { rclone_s3 link --expire 1h "$1"; }
 rclone_remove() { rclone_s3 purge "$1"; }
 
-# s3cmd presigns only with signature version 2, which the gateway does not take.
 s3cmd_s3() {
-	s3cmd --config /dev/null --quiet --stop-on-error --no-ssl --host "${AWS_ENDPOINT_URL#http://}" --host-bucket "${AWS_ENDPOINT_URL#http://}" --region "$AWS_REGION" \
+	s3cmd --config /dev/null --stop-on-error --no-ssl --host "${AWS_ENDPOINT_URL#http://}" --host-bucket "${AWS_ENDPOINT_URL#http://}" --region "$AWS_REGION" \
 		--access_key "$AWS_ACCESS_KEY_ID" --secret_key "$AWS_SECRET_ACCESS_KEY" "$@"
 }
-s3cmd_make() { s3cmd_s3 mb "$1"; }
-s3cmd_sync() { s3cmd_s3 sync --delete-removed --no-preserve "$1/" "$2/"; }
-s3cmd_remove() { s3cmd_s3 rb --recursive --force "$1"; }
+s3cmd_make() { s3cmd_s3 --quiet mb "$1"; }
+s3cmd_sync() { s3cmd_s3 --quiet sync --delete-removed --no-preserve "$1/" "$2/"; }
+s3cmd_presign() { s3cmd_s3 signurl "$1" +3600; }
+s3cmd_remove() { s3cmd_s3 --quiet rb --recursive --force "$1"; }
 
 # python_with MODULE prints the Python that has the module.
 python_with() {

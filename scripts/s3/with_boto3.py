@@ -22,7 +22,7 @@ PARTS = TransferConfig(multipart_threshold=5 * MIB, multipart_chunksize=5 * MIB)
 
 class Boto3(unittest.TestCase):
     def setUp(self) -> None:
-        self.s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=Config(signature_version="s3v4"))
+        self.s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"])
         self.bucket = self._testMethodName.replace("_", "-")
         self.dir = Path(sys.argv[1], self.bucket)
         self.s3.create_bucket(Bucket=self.bucket)
@@ -90,12 +90,23 @@ class Boto3(unittest.TestCase):
             self.assertEqual([o["Key"] for page in pages for o in page["Contents"]], sorted(keys, key=str.encode))
 
     def test_presigned_urls(self) -> None:
-        key, data = "a b/c+d", os.urandom(MIB)
-        put = self.s3.generate_presigned_url("put_object", self.at(key))
-        urllib.request.urlopen(urllib.request.Request(put, data, {"Content-Type": "image/png"}, method="PUT")).close()
-        self.holds(key, data)
-        with urllib.request.urlopen(self.s3.generate_presigned_url("get_object", self.at(key))) as answer:
-            self.assertTrue(answer.read() == data)
+        for version in ("s3", "s3v4"):  # the first is version 2, the default
+            s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=Config(signature_version=version))
+            key, data = f"{version}/a b/c+d", os.urandom(MIB)
+            put = s3.generate_presigned_url("put_object", {**self.at(key), "ContentType": "image/png", "Metadata": {"run": "7"}})
+            urllib.request.urlopen(urllib.request.Request(put, data, {"Content-Type": "image/png", "x-amz-meta-run": "7"}, method="PUT")).close()
+            self.holds(key, data)
+            get = s3.generate_presigned_url("get_object", {**self.at(key), "ResponseContentDisposition": 'attachment; filename="a b"'})
+            with urllib.request.urlopen(get) as answer:
+                self.assertTrue(answer.read() == data)
+                headers = [answer.headers[name] for name in ("Content-Type", "x-amz-meta-run", "Content-Disposition")]
+                self.assertEqual(headers, ["image/png", "7", 'attachment; filename="a b"'])
+
+            upload = {**self.at(key), "UploadId": self.s3.create_multipart_upload(**self.at(key))["UploadId"]}
+            part = s3.generate_presigned_url("upload_part", {**upload, "PartNumber": 1})
+            with urllib.request.urlopen(urllib.request.Request(part, b"part", {"Content-Type": ""}, method="PUT")) as answer:
+                self.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": answer.headers["ETag"]}]})
+            self.holds(key, b"part")
 
 
 if __name__ == "__main__":

@@ -4,7 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/hmac"
+	"crypto/sha1"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -21,6 +24,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -64,6 +68,59 @@ func TestPresignedAndAnonymous(t *testing.T) {
 		s.same([]any{c, status}, []any{c, http.StatusForbidden})
 	}
 	s.has("a b", []byte("bytes"))
+}
+
+// A URL of signature version 2 allows the one request that was signed.
+func TestPresignedWithVersion2(t *testing.T) {
+	s, p := newStory(t), noise(1, 1<<20)
+	presign := func(secret, method, key string, query url.Values) string {
+		c, err := minio.New(strings.TrimPrefix(site.gateways[0].url, "http://"), &minio.Options{Creds: credentials.NewStaticV2(s.key.Access, secret, ""), Region: "us-east-1"})
+		s.ok(err)
+		u, err := c.Presign(s.Context(), method, s.bucket, key, time.Hour, query)
+		s.ok(err)
+		return u.String()
+	}
+	put, get := presign(s.key.Secret, "PUT", "a b/c+d", nil), presign(s.key.Secret, "GET", "a b/c+d", url.Values{"response-content-type": {"text/plain"}})
+	for _, body := range [][]byte{nil, p, []byte("bytes")} {
+		s.same(fmt.Sprint(s.send("PUT", put, body)), "200")
+		s.has("a b/c+d", body)
+	}
+	s.same(fmt.Sprint(s.send("GET", get, nil)), "200bytes")
+	s.ok(s.put("other", p))
+	past := hmac.New(sha1.New, []byte(s.key.Secret))
+	fmt.Fprintf(past, "GET\n\n\n1\n/%s/other", s.bucket)
+	expired := url.Values{"AWSAccessKeyId": {s.key.Access}, "Expires": {"1"}, "Signature": {base64.StdEncoding.EncodeToString(past.Sum(nil))}}
+	for _, c := range [][3]string{
+		{"DELETE", put, "SignatureDoesNotMatch"},
+		{"GET", strings.Replace(get, "a%20b/c%2Bd", "other", 1), "SignatureDoesNotMatch"},
+		{"GET", strings.Replace(get, "Expires=", "Expires=1", 1), "SignatureDoesNotMatch"},
+		{"GET", presign("wrong", "GET", "other", nil), "SignatureDoesNotMatch"},
+		{"PUT", put + "&tagging", "SignatureDoesNotMatch"},
+		{"PUT", put + "&x-amz-copy-source=" + s.bucket + "/other", "SignatureDoesNotMatch"},
+		{"GET", get + "&attributes", "InvalidRequest"},
+		{"GET", strings.Replace(get, s.key.Access, "NOBODY", 1), "InvalidAccessKeyId"},
+		{"GET", site.gateways[0].url + "/" + s.bucket + "/other?" + expired.Encode(), "AccessDenied"},
+	} {
+		if _, text := s.send(c[0], c[1], nil); !strings.Contains(text, "<Code>"+c[2]+"<") {
+			t.Errorf("%v: got %.200q", c, text)
+		}
+	}
+	s.has("a b/c+d", []byte("bytes"))
+
+	req, err := http.NewRequestWithContext(s.Context(), "GET", strings.Replace(get, "/"+s.bucket, "", 1), nil)
+	s.ok(err)
+	for bucket, want := range map[string]int{s.bucket: http.StatusOK, "other": http.StatusForbidden} {
+		req.Host = bucket + ".s3.test"
+		rep, err := direct.Do(req)
+		s.ok(err)
+		s.ok(rep.Body.Close())
+		s.same(rep.StatusCode, want)
+	}
+	s.ok(os.Chmod(s.path("a b/c+d"), 0))
+	status, _ := s.send("GET", get, nil)
+	s.same(status, http.StatusForbidden)
+	s.same(fmt.Sprint(s.send("DELETE", presign(s.key.Secret, "DELETE", "a b/c+d", nil), nil)), "204")
+	s.same(s.names(""), "[other]")
 }
 
 // A form of a browser can put what its signed policy allows.

@@ -1,7 +1,7 @@
 // Package gateway serves S3 over HTTP. versitygw checks signatures, decodes chunks and writes the XML. This package is its back end, and keeps the limits.
 //
-//	listener -> guard (what is not offered, sizes) -> versitygw (signature) -> backend -> package objects
-//	                                                      \-> accounts -> package keys
+//	listener -> guard (URLs of signature version 2, what is not offered, sizes) -> versitygw (signature) -> backend -> package objects
+//	                                                                                   \-> accounts -> package keys
 //
 // To versitygw each user is an admin, so that it leaves all permissions to package objects. The strings that it passes point into the
 // memory of a connection: what outlives the request is a copy.

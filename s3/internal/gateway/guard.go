@@ -49,7 +49,10 @@ func (g *Gateway) guard(c fiber.Ctx) error {
 			linger(rc.Conn())
 		}
 	}()
-	no := notOffered(rc)
+	no := r.checkPresigned(c)
+	if no == nil {
+		no = notOffered(rc)
+	}
 	if no == nil {
 		no = g.tooLarge(rc)
 	}
@@ -65,12 +68,15 @@ func (g *Gateway) guard(c fiber.Ctx) error {
 
 // asksForHealth reports whether a request comes from a load balancer. On a virtual host that path is a key.
 func (g *Gateway) asksForHealth(rc *fasthttp.RequestCtx) bool {
-	return (rc.IsGet() || rc.IsHead()) && string(rc.URI().PathOriginal()) == HealthPath && !g.isVirtualHost(rc)
+	return (rc.IsGet() || rc.IsHead()) && string(rc.URI().PathOriginal()) == HealthPath && g.bucketOfHost(rc) == ""
 }
 
-func (g *Gateway) isVirtualHost(rc *fasthttp.RequestCtx) bool {
-	bucket, _, found := strings.Cut(string(rc.Host()), "."+g.Domain)
-	return g.Domain != "" && found && bucket != ""
+// bucketOfHost returns the bucket of a request to a virtual host, else "".
+func (g *Gateway) bucketOfHost(rc *fasthttp.RequestCtx) string {
+	if bucket, _, found := strings.Cut(string(rc.Host()), "."+g.Domain); g.Domain != "" && found {
+		return bucket
+	}
+	return ""
 }
 
 // A chunkedBody is a body in the chunks of HTTP. Signed chunks within them end before these do, and fasthttp would take the rest for the next request.
@@ -104,7 +110,7 @@ func dropSecondIDs(h *fasthttp.ResponseHeader) {
 
 // changingQueries are the parameters that a request other than GET and HEAD may have. Any other one names a feature. If it were ignored, a PUT
 // would replace the object with the document of that feature.
-var changingQueries = []string{"uploads", "uploadId", "partNumber", "tagging", "delete", "versionId", "x-id", "AWSAccessKeyId", "Signature", "Expires"}
+var changingQueries = []string{"uploads", "uploadId", "partNumber", "tagging", "delete", "versionId", "x-id"}
 
 // ignoredQueries are the features of GET that versitygw takes for a listing or a download.
 var ignoredQueries = []string{"torrent", "session", "abac", "annotation", "metadataTable", "metadataConfiguration"}
@@ -187,7 +193,7 @@ func (g *Gateway) tooLarge(rc *fasthttp.RequestCtx) s3err.S3Error {
 func (g *Gateway) carriesObject(rc *fasthttp.RequestCtx) bool {
 	query := rc.QueryArgs()
 	path, _ := url.PathUnescape(string(rc.URI().PathOriginal()))
-	if !g.isVirtualHost(rc) {
+	if g.bucketOfHost(rc) == "" {
 		_, path, _ = strings.Cut(strings.TrimLeft(path, "/"), "/")
 	}
 	if strings.Trim(path, "/") == "" {

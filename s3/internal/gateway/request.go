@@ -31,6 +31,8 @@ type request struct {
 	http  *fasthttp.RequestCtx
 	start time.Time
 
+	presigner *auth.Account // of a URL of version 2 whose signature is right
+
 	user   *objects.User
 	bucket *objects.Bucket // of the URL
 	buffer *[bufferSize]byte
@@ -91,8 +93,11 @@ func (outcomes) Send(c fiber.Ctx, err error, action string, _ int64, _ int) {
 	}
 }
 
-// identify finds the user whose signature versitygw has checked.
+// identify finds the user whose signature was checked.
 func (r *request) identify() error {
+	if r.presigner != nil { // versitygw clears the account after guard, and looks at it only after GetBucketAcl
+		r.http.SetUserValue(string(utils.ContextKeyAccount), *r.presigner)
+	}
 	account, ok := r.http.UserValue(string(utils.ContextKeyAccount)).(auth.Account)
 	if r.user != nil {
 		return nil
