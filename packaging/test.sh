@@ -42,11 +42,20 @@ libraries() {
 }
 export -f libraries
 
-# try reads the old files with the installed programs, outside of the checkout, and writes new ones.
+# try begins with the data of the first release. It reads the old files with the installed programs, outside of the checkout, and writes new ones.
+# Then it upgrades the cluster, which S3 needs, and reads them again.
 try() {
 	cd /
+	rm -r /srv/rfs
+	cp -a /srv/first /srv/rfs
 	cluster "$(command -v rfs)" 'cd /mnt/rfs; sha256sum --quiet -c /srv/sums; cp -r /etc/apt new; diff -r /etc/apt new; rm -r new
-		mkdir -p /mnt/again; RFS_CONFIG=/srv/rfs/client.toml rfs mount --background /mnt/again; rfs umount /mnt/again; libraries' --s3
+		export RFS_CONFIG=/srv/rfs/client.toml
+		mkdir -p /mnt/again; rfs mount --background /mnt/again; rfs umount /mnt/again; libraries
+		rfs cluster upgrade >/dev/null'
+	cluster "$(command -v rfs)" 'cd /mnt/rfs; sha256sum --quiet -c /srv/sums
+		eval "$(grep "^ *export " /tmp/dev.log)"
+		curl -fsS --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -H "x-amz-content-sha256: UNSIGNED-PAYLOAD" \
+			"$AWS_ENDPOINT_URL/docs/make/copyright" | cmp - docs/make/copyright' --s3
 	for p in 'rfs version' 'rfsd version' 'rfs-s3 version' 'rfs-bench --help'; do quiet $p; done
 	[ "$(readlink -f /sbin/mount.rfs)" = "$(command -v rfs)" ]
 	ldconfig -p | grep librfs.so.1 >/dev/null
@@ -59,8 +68,9 @@ try() {
 }
 
 released=$(scripts/released.sh build)
-quiet apt-get -qq -y --no-install-recommends install fuse3 python3-numpy
+quiet apt-get -qq -y --no-install-recommends install curl fuse3 python3-numpy
 cluster "$released/rfs" 'cd /mnt/rfs; cp -r /usr/share/doc docs; head -c 30M /dev/urandom >big; find . -type f -exec sha256sum {} + >/srv/sums'
+cp -a /srv/rfs /srv/first
 say "the first release stored $(wc -l </srv/sums) files"
 
 quiet make packages
