@@ -33,6 +33,7 @@ type Wanted struct {
 	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	Mode          uint32                 `protobuf:"varint,5,opt,name=mode,proto3" json:"mode,omitempty"`   // to TakeStock: the permissions
 	Mtime         int64                  `protobuf:"varint,6,opt,name=mtime,proto3" json:"mtime,omitempty"` // to TakeStock
+	Gid           uint32                 `protobuf:"varint,7,opt,name=gid,proto3" json:"gid,omitempty"`     // to TakeStock: its group, if the caller is in it and the directory gives none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -109,10 +110,17 @@ func (x *Wanted) GetMtime() int64 {
 	return 0
 }
 
+func (x *Wanted) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
 // FindStock asks whether the stock has files for the caller. SubtreeReply.outcomes has for each:
 //
 //	ok            it has; without a sum: one of that size
-//	not found     the staging is to copy it. It has the turn for 20 s, and for as long again whenever it repeats the query
+//	not found     the staging is to copy it. It has the turn for 20 s, and for as long again whenever it repeats the query, while its session lasts
 //	would block   another staging of the caller has the turn, which SubtreeReply.stagings names
 type FindStock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -445,14 +453,15 @@ var File_raftmeta_metapb_stock_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_stock_proto_rawDesc = "" +
 	"\n" +
 	"\x1braftmeta/metapb/stock.proto\x12\n" +
-	"rfs.metapb\"\x84\x01\n" +
+	"rfs.metapb\"\x96\x01\n" +
 	"\x06Wanted\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\x03R\x04size\x12\x10\n" +
 	"\x03sum\x18\x02 \x01(\fR\x03sum\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\x06R\x06source\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12\x12\n" +
 	"\x04mode\x18\x05 \x01(\rR\x04mode\x12\x14\n" +
-	"\x05mtime\x18\x06 \x01(\x03R\x05mtime\"_\n" +
+	"\x05mtime\x18\x06 \x01(\x03R\x05mtime\x12\x10\n" +
+	"\x03gid\x18\a \x01(\rR\x03gid\"_\n" +
 	"\tFindStock\x12$\n" +
 	"\x03all\x18\x01 \x03(\v2\x12.rfs.metapb.WantedR\x03all\x12\x18\n" +
 	"\astaging\x18\x02 \x01(\x06R\astaging\x12\x12\n" +

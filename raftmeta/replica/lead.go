@@ -56,6 +56,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	sessions := maps.Keys(r.st.SessionNames())
 	l.leases = leases{length: r.opts.SessionLease, exists: r.st.HasSession, grants: &l.grants}
 	l.leases.init(sessions)
+	l.turns.lives = r.st.HasSession
 	l.grants.core = grant.NewLeader(r.st, term, sessions)
 	o := &r.opts
 	l.keeper = keeper.New(l.ctx, keeper.Config{

@@ -281,7 +281,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 			l.await(ctx, func() (<-chan struct{}, bool) { return l.streams.on(rfs.InodeID(c.GetAccount())), !r.st.IsAtEnd(c) })
 		}
 		if op.Subtree.GetFindStock() != nil {
-			return l.turns.find(op.Subtree, time.Now(), func() *metapb.Response { return r.read(id, q) })
+			return l.turns.find(id, op.Subtree, time.Now(), func() *metapb.Response { return r.read(id, q) })
 		}
 		if op.Subtree.GetListHashes() != nil { // the asker's own delegations are recalled, too
 			id = 0

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -13,6 +14,8 @@ import (
 // turns lets one of a user's stagings copy a file that the stock lacks, while the others wait and then clone it. Only the leader's memory has them: a turn
 // that is lost costs a second copy.
 type turns struct {
+	lives func(rfs.SessionID) bool
+
 	mu     sync.Mutex
 	byUser map[uint32]map[uint64]turn // by metapb.Wanted.source
 	swept  time.Time
@@ -20,6 +23,7 @@ type turns struct {
 
 type turn struct {
 	staging uint64
+	session rfs.SessionID // of its mount
 	until   time.Time
 }
 
@@ -27,7 +31,7 @@ type turn struct {
 const maxTurns = 1 << 16
 
 // find answers a FindStock. It calls look under the lock: a staging gives its turn up after the stock has got the file, so another one sees the turn or the file.
-func (ts *turns) find(q *metapb.SubtreeQuery, now time.Time, look func() *metapb.Response) *metapb.Response {
+func (ts *turns) find(id rfs.SessionID, q *metapb.SubtreeQuery, now time.Time, look func() *metapb.Response) *metapb.Response {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	op, all := q.GetFindStock(), ts.of(q.GetCaller().GetUid(), now)
@@ -42,10 +46,10 @@ func (ts *turns) find(q *metapb.SubtreeQuery, now time.Time, look func() *metapb
 		source, other := op.GetAll()[i].GetSource(), uint64(0)
 		switch t, known := all[source]; {
 		case wire.Status(outcome) != wire.StatusNotFound:
-		case t.staging != op.GetStaging() && now.Before(t.until):
+		case t.staging != op.GetStaging() && now.Before(t.until) && ts.lives(t.session):
 			page.Outcomes[i], other = uint32(wire.StatusWouldBlock), t.staging
 		case known || len(all) < maxTurns:
-			all[source] = turn{op.GetStaging(), now.Add(attr.StagingTurn)}
+			all[source] = turn{op.GetStaging(), id, now.Add(attr.StagingTurn)}
 		}
 		page.Stagings = append(page.Stagings, other)
 	}

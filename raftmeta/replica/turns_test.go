@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -11,7 +12,8 @@ import (
 
 func TestOneStagingOfAUserCopiesAFile(t *testing.T) {
 	const missing, there, waits = wire.StatusNotFound, wire.StatusOK, wire.StatusWouldBlock
-	var ts turns
+	const unmounted = 6 // the number of a staging is also that of its session
+	ts := turns{lives: func(id rfs.SessionID) bool { return id != unmounted }}
 	now := time.Now()
 	for i, x := range []struct {
 		after        time.Duration
@@ -21,6 +23,7 @@ func TestOneStagingOfAUserCopiesAFile(t *testing.T) {
 		stock, want  wire.Status
 		otherStaging uint64
 	}{
+		{0, 1, unmounted, false, missing, missing, 0},
 		{0, 1, 7, false, missing, missing, 0},
 		{0, 1, 8, false, missing, waits, 7},
 		{0, 2, 9, false, missing, missing, 0}, // another user hears nothing of it
@@ -36,7 +39,7 @@ func TestOneStagingOfAUserCopiesAFile(t *testing.T) {
 		if now = now.Add(x.after); x.done {
 			op.Done = []uint64{5}
 		}
-		page := ts.find(&metapb.SubtreeQuery{Caller: &metapb.Caller{Uid: x.uid}, Op: &metapb.SubtreeQuery_FindStock{FindStock: op}}, now, func() *metapb.Response {
+		page := ts.find(rfs.SessionID(x.staging), &metapb.SubtreeQuery{Caller: &metapb.Caller{Uid: x.uid}, Op: &metapb.SubtreeQuery_FindStock{FindStock: op}}, now, func() *metapb.Response {
 			return &metapb.Response{Subtree: &metapb.SubtreeReply{Outcomes: []uint32{uint32(x.stock)}}}
 		}).GetSubtree()
 		if wire.Status(page.GetOutcomes()[0]) != x.want || page.GetStagings()[0] != x.otherStaging {

@@ -138,6 +138,9 @@ func (st *stock) takeOne(t *Tx, v visitor, in rfs.InodeID, w *metapb.Wanted, fro
 		return metapb.Refused(status)
 	}
 	create := &metapb.Create{Mode: w.GetMode() & attr.Permissions, Uid: v.UID, Gid: v.GID}
+	if v.InGroup(w.GetGid()) {
+		create.Gid = w.GetGid()
+	}
 	for _, id := range attr.AccountsOfNew(&dir.Attr, create) {
 		if no := st.accounts.allows(t, id, attr.Quota{Bytes: from.Size, Files: 1}); no != nil {
 			return no

@@ -113,7 +113,7 @@ func TestAKeptCopyOutlastsItsFileUntilItsTimeIsOver(t *testing.T) {
 
 		f.wantOutcomes(a.take(wanted("g", content), wanted("g", content), wanted("../g", content), wanted("h", content+1)), "ok, exists, invalid, not found")
 		x := f.stat("a/g").GetAttr()
-		if x.GetMode() != attr.TypeFile|0o644 || x.GetUid() != 1 || x.GetMtime() != 7 || !reflect.DeepEqual(f.bytesOf("a/g"), had) || (x.GetPlace() != nil) != (content < 1000) ||
+		if x.GetMode() != attr.TypeFile|0o644 || x.GetUid() != 1 || x.GetGid() != 1 || x.GetMtime() != 7 || !reflect.DeepEqual(f.bytesOf("a/g"), had) || (x.GetPlace() != nil) != (content < 1000) ||
 			f.s.usedBy(rfs.InodeID(a.dir)).Bytes != content || a.in("a").listHashes(&metapb.ListHashes{}).GetSubtree().GetHashed()[0].GetSum() == nil {
 			t.Errorf("the clone is %v, with the bytes %v of %v", x, f.bytesOf("a/g"), had)
 		}

@@ -1,0 +1,287 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs/internal/parallel"
+	"rfs/internal/pause"
+	"rfs/internal/stock"
+	"rfs/raftmeta/attr"
+	"rfs/transport/wire"
+)
+
+// A stocker is the way of a Staging into a cluster that has a stock (package stock). It takes the files of a directory in batches:
+//
+//	find     which sizes has the stock? Hash these sources, and ask again
+//	clone    those that it has
+//	write    those that it lacks, without fsync, so that small ones share packs. The mount makes them durable, reads them again and records their hashes
+//	wait     for those that another staging of the user writes: they come again in the next round
+//
+// Any file with which something is unusual goes the plain way afterwards. That goes on with its part file, and reports the errors.
+type stocker struct {
+	*stageCopy
+	id     uint64
+	origin string        // the same on all nodes that stage this tree
+	places chan struct{} // bounds the files that are read or written at once
+	steps  atomic.Int64  // grows while the staging makes progress
+
+	left           sync.Mutex // guards what follows
+	waiting, plain []*stocked
+}
+
+// A stocked is a file on that way.
+type stocked struct {
+	staged
+	stock.File
+	in    *directory
+	e     Entry       // of the source as it was read,
+	read  os.FileInfo // and its attributes then
+	shown int64       // bytes that count as moved
+	tries int         // how often it has waited in vain
+
+	resumed int64
+	failure error // of its attributes or its name
+}
+
+// A directory is one of the destination.
+type directory struct {
+	path string
+	// had returns the names that it had at first. The kernel must not look up a name before Take makes it: it may remember that there is none.
+	had func() map[string]bool
+}
+
+const (
+	// batchBytes is the most that the files of a batch have, unless it is one file.
+	batchBytes = 8 * chunk
+	// mostTries is for how many other stagings a file waits. If they do not bring it, all who wait copy it at the same time.
+	mostTries = 3
+	// The pause between two rounds grows while no file arrives.
+	leastPause, longestPause = 20 * time.Millisecond, time.Second
+)
+
+// newStocker returns nil if the destination has no stock.
+func (c *stageCopy) newStocker() *stocker {
+	if !c.Stock || c.to == nil {
+		return nil
+	}
+	top, err := c.to.Open(".")
+	if err != nil {
+		return nil
+	}
+	defer top.Close()
+	if !stock.Has(top) {
+		return nil
+	}
+	s := &stocker{stageCopy: c, id: numberOf(c.key, c.Share, statOf(c.top).Ino), origin: c.From, places: make(chan struct{}, cmp.Or(c.Jobs, 4))}
+	if abs, err := filepath.Abs(c.dir); err == nil && c.from != nil {
+		s.origin = abs
+	}
+	return s
+}
+
+func numberOf(parts ...any) uint64 {
+	sum := sha256.Sum256(fmt.Appendln(nil, parts...))
+	return binary.LittleEndian.Uint64(sum[:])
+}
+
+// run stages files, and returns those that are left for the plain way.
+func (s *stocker) run(ctx context.Context, names []staged) (plain []staged, _ error) {
+	s.waiting, s.plain = nil, nil
+	dirs := map[string]*directory{}
+	for _, n := range names {
+		if sizeOf(n.info) == 0 {
+			plain = append(plain, n)
+			continue
+		}
+		path := filepath.Dir(n.path)
+		if dirs[path] == nil {
+			dirs[path] = &directory{path, sync.OnceValue(func() map[string]bool { return s.prepare(path) })}
+		}
+		f := stock.File{Size: n.info.Size(), Source: numberOf(s.origin, n.path, n.info.Size(), n.info.ModTime().UnixNano())}
+		s.waiting = append(s.waiting, &stocked{staged: n, File: f, in: dirs[path]})
+	}
+	for wait := leastPause; len(s.waiting) > 0; wait = min(2*wait, longestPause) {
+		round := s.waiting
+		s.waiting = nil
+		if _, err := s.copier.runJobs(ctx, s.batches(round), batchWeight); err != nil {
+			return nil, err
+		}
+		if len(s.waiting) < len(round) {
+			wait = leastPause
+		}
+		if len(s.waiting) > 0 && !pause.For(ctx, wait) {
+			return nil, ctx.Err()
+		}
+	}
+	for _, x := range s.plain {
+		s.show(x, -x.shown)
+		plain = append(plain, x.staged)
+	}
+	return plain, nil
+}
+
+// prepare makes a directory writable that an earlier run has sealed, and returns its names.
+func (s *stocker) prepare(path string) map[string]bool {
+	if path != "." || s.topIsCopy {
+		s.makeWritable(path)
+	}
+	had := map[string]bool{}
+	if d, err := s.to.Open(path); err == nil {
+		defer d.Close()
+		names, _ := d.Readdirnames(0) // a name that is missing here costs a plain copy
+		for _, name := range names {
+			had[name] = true
+		}
+	}
+	return had
+}
+
+// batches returns the jobs of a round: the largest files first, and the small ones in the order in which programs will read them.
+func (s *stocker) batches(all []*stocked) (jobs []job) {
+	slices.SortFunc(all, func(a, b *stocked) int {
+		return cmp.Or(cmp.Compare(b.Size/chunk, a.Size/chunk), cmp.Compare(a.in.path, b.in.path), cmp.Compare(a.path, b.path))
+	})
+	for len(all) > 0 {
+		n, size := 1, all[0].Size
+		for ; n < min(len(all), attr.MaxWanted) && all[n].in == all[0].in && size+all[n].Size <= batchBytes; n++ {
+			size += all[n].Size
+		}
+		files := slices.Clone(all[:n])
+		jobs, all = append(jobs, job{n, size, func(ctx context.Context) (Result, error) { return Result{}, s.batch(ctx, files) }}), all[n:]
+	}
+	return jobs
+}
+
+// batchWeight is the part of a place that a batch takes. One with few, small files mostly waits for the metadata service.
+func batchWeight(j job) int64 { return max(bySize(j), int64(j.files)*smallJobs/(2*attr.MaxWanted)) }
+
+// batch stages some files of one directory, as far as it can. It returns an error if the staging cannot go on.
+func (s *stocker) batch(ctx context.Context, files []*stocked) error {
+	open, err := s.to.Open(files[0].in.path)
+	if err != nil {
+		s.leave(&s.plain, files...)
+		return nil
+	}
+	defer open.Close()
+	if info, err := open.Stat(); err != nil || statOf(info).Dev != statOf(s.top).Dev { // another file system is mounted there
+		s.leave(&s.plain, files...)
+		return nil
+	}
+	dir := stock.Mounted(open, s.id)
+	defer s.holdTurns(dir)()
+	there, missing := s.find(ctx, dir, s.each(ctx, files, s.isNew))
+	if err := s.cloneAll(ctx, dir, there); err != nil {
+		return err
+	}
+	return s.writeAll(ctx, dir, missing)
+}
+
+// holdTurns renews the turns of a batch while the staging makes progress, until end gives them up. So one that hangs keeps no other waiting.
+func (s *stocker) holdTurns(dir *stock.Dir) (end func()) {
+	ctx, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for seen := s.steps.Load(); pause.For(ctx, attr.StagingTurn/4); {
+			if now := s.steps.Load(); now != seen {
+				seen = now
+				dir.Renew()
+			}
+		}
+	})
+	return func() {
+		stop()
+		wg.Wait()
+		dir.Release()
+	}
+}
+
+// find returns the files that the stock has, and those that this staging is to write. The others wait.
+func (s *stocker) find(ctx context.Context, dir *stock.Dir, files []*stocked) (there, missing []*stocked) {
+	if s.Fresh {
+		return nil, files
+	}
+	for len(files) > 0 {
+		others := make([]uint64, len(files))
+		for i, x := range files {
+			others[i] = x.Other
+		}
+		if dir.Find(wanted(files)) != nil {
+			s.leave(&s.plain, files...)
+			break
+		}
+		var unhashed []*stocked
+		for i, x := range files {
+			if x.Other != 0 && x.Other != others[i] {
+				x.tries++
+			}
+			switch {
+			case x.Outcome == wire.StatusNotFound || x.tries > mostTries:
+				missing = append(missing, x)
+			case !x.Sum.Known(): // also while it waits
+				unhashed = append(unhashed, x)
+			case x.Outcome == wire.StatusOK:
+				there = append(there, x)
+			default:
+				s.leave(&s.waiting, x)
+			}
+		}
+		files = s.each(ctx, unhashed, s.hash)
+	}
+	return there, missing
+}
+
+func wanted(files []*stocked) []*stock.File {
+	all := make([]*stock.File, len(files))
+	for i, x := range files {
+		all[i] = &x.File
+	}
+	return all
+}
+
+// each calls step for some files at a time, and returns those for which it has returned nil. The others go the plain way, unless they do not fit.
+func (s *stocker) each(ctx context.Context, files []*stocked, step func(context.Context, *stocked) error) (passed []*stocked) {
+	errs := make([]error, len(files))
+	_ = parallel.For(len(files), cap(s.places), func(i int) error { // each file keeps its error
+		s.places <- struct{}{}
+		defer func() { <-s.places }()
+		if errs[i] = ctx.Err(); errs[i] == nil {
+			errs[i] = step(ctx, files[i])
+		}
+		return nil
+	})
+	for i, x := range files {
+		switch {
+		case errs[i] == nil:
+			passed = append(passed, x)
+		case isFull(errs[i]):
+			s.fail(x.path, errs[i])
+		default:
+			s.leave(&s.plain, x)
+		}
+	}
+	return passed
+}
+
+// leave puts files into one of the lists for later.
+func (s *stocker) leave(list *[]*stocked, files ...*stocked) {
+	s.left.Lock()
+	defer s.left.Unlock()
+	*list = append(*list, files...)
+}
+
+// show counts bytes of a file as moved.
+func (s *stocker) show(x *stocked, bytes int64) {
+	x.shown += bytes
+	s.steps.Add(1)
+	s.copier.moved(0, bytes)
+}
