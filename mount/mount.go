@@ -82,6 +82,7 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(door.Meta)
 	s.fs.door = door.New(s.fs.c, meta, cfg.Network)
+	s.fs.door.Detached = cfg.Options.Detached
 	s.fs.openCache(cfg.FS)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()

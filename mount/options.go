@@ -73,6 +73,9 @@ type Options struct {
 	// RingPoll is how long the mount watches a ring for the next request, which keeps a processor busy.
 	RingPoll time.Duration
 
+	// Detached has the mount answer the commands of processes that do not see it. A staging by root takes its mount out of the directory tree.
+	Detached bool
+
 	Debug bool // log each FUSE request
 
 	// Remount changes a mount that is there; see the function Remount.
@@ -118,6 +121,7 @@ var setters = map[string]func(*Options){
 	"flock":         func(o *Options) { o.LocalLocks = false },
 	"noring":        func(o *Options) { o.NoRing = true },
 	"ring":          func(o *Options) { o.NoRing = false },
+	"detached":      func(o *Options) { o.Detached = true },
 	"debug":         func(o *Options) { o.Debug = true },
 	"rw":            func(o *Options) { o.ReadOnly = false },
 	"hard":          func(o *Options) { o.Soft = false },

@@ -23,6 +23,8 @@ import (
 //	copy      file --read, SHA-256--> .rfs-part-XXXX --read again, SHA-256--> rename; a line in the journal
 //	seal      symbolic and hard links, pipes and the attributes of directories; then the manifest
 //
+// With Stock, files that a cluster has already are cloned instead (stagestock.go).
+//
 // The copy is what cp -a makes, with two exceptions: a set-group-ID destination gives its group, and a link that is named as
 // the source is followed. A file that cannot be copied does not keep the others from it. The same staging, started again,
 // skips what its journal lists, and does not write files whose copies have the right sum already.
@@ -46,6 +48,9 @@ type Staging struct {
 	Share, Shares int
 	// Jobs is the number of files that are copied at once. 0 means 4.
 	Jobs int
+	// Stock makes clones of the files that a destination on rfs has already, from this user or in a public directory. The others are written, hashed
+	// and kept for later stagings. With Fresh all are written.
+	Stock, Fresh bool
 	// Planned, Moved and Skipped are as in a Copier.
 	Planned, Moved func(files int, bytes int64)
 	Skipped        func(path, why string)
@@ -59,6 +64,9 @@ type StageResult struct {
 	// Sealed means that the whole tree is there. Otherwise other processes still copy their shares.
 	Sealed bool     `json:"sealed"`
 	Failed []string `json:"failed,omitempty"` // a line for each file that is not copied, with the reason
+	// Cloned counts the files that share bytes which the cluster had. They are among Files and Bytes.
+	Cloned      int   `json:"cloned"`
+	ClonedBytes int64 `json:"cloned_bytes"`
 }
 
 type fileID struct{ dev, ino uint64 }
@@ -92,10 +100,10 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 		}
 		return r, fmt.Errorf("stage %s: %w", s.From, err)
 	}
-	mine := c.jobs(c.share())
-	c.copier.planned(mine)
+	mine := c.share()
+	c.copier.planned(c.jobs(mine))
 	err = c.files(ctx, mine)
-	if err == nil {
+	if err == nil && (c.Shares > 1 || c.journaled) {
 		err = c.journal.end(s.Attempt)
 	}
 	if err == nil {
@@ -133,9 +141,10 @@ type stageCopy struct {
 	dropped      sync.Map          // names of attributes for which Dropped was called
 	journal      *journal
 
-	mu     sync.Mutex // guards what follows, and the journal
-	result StageResult
-	failed map[string]bool // the paths in result.Failed
+	mu        sync.Mutex // guards what follows, and the journal
+	result    StageResult
+	failed    map[string]bool // the paths in result.Failed
+	journaled bool            // this try has written to the journal
 }
 
 // notes is the start of the paths of the files that exist until the staging is complete. They stand beside the manifest, or in the destination.
@@ -246,9 +255,14 @@ func (c *stageCopy) jobs(names []staged) []job {
 	return jobs
 }
 
-// files runs the jobs. Each takes a whole place, however small its file is.
-func (c *stageCopy) files(ctx context.Context, jobs []job) error {
-	_, err := c.copier.runJobs(ctx, jobs, func(job) int64 { return smallJobs })
+// files copies files, through the stock as far as it can. On the plain way each takes a whole place, however small it is.
+func (c *stageCopy) files(ctx context.Context, names []staged) (err error) {
+	if s := c.newStocker(); s != nil {
+		if names, err = s.run(ctx, names); err != nil {
+			return err
+		}
+	}
+	_, err = c.copier.runJobs(ctx, c.jobs(names), func(job) int64 { return smallJobs })
 	return err
 }
 
@@ -277,14 +291,24 @@ func (c *stageCopy) note(ctx context.Context, f staged) error {
 		c.fail(f.path, err)
 		return nil
 	}
+	return c.count(f, e, r, false, !skip)
+}
+
+// count adds a file that is copied and verified to the result, and with write to the journal's file.
+func (c *stageCopy) count(f staged, e Entry, r Result, cloned, write bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f.info.Mode().IsRegular() {
 		c.result.add(Result{1, r.Same, e.Size, r.Resumed})
 		c.copier.moved(1, 0)
 	}
-	if skip {
+	if cloned {
+		c.result.Cloned, c.result.ClonedBytes = c.result.Cloned+1, c.result.ClonedBytes+e.Size
+	}
+	if !write {
+		c.journal.done[f.path] = e
 		return nil
 	}
+	c.journaled = true
 	return c.journal.add(e)
 }

@@ -184,6 +184,29 @@ func groupPermissions(acl []byte) uint32 {
 	return 0
 }
 
+// hasOnlyMode reports whether permissions, a group and an mtime are all that copyAttrs would give a new file of this process.
+func hasOnlyMode(in *original) bool {
+	if st := statOf(in.info); st.Mode&0o7000 != 0 || keepsOwners() && (st.Uid != 0 || int(st.Gid) != os.Getegid()) {
+		return false
+	}
+	f, local := in.content.(*os.File)
+	if !local {
+		return true
+	}
+	all, err := xattrsOf(f)
+	return err == nil && len(all) == 0
+}
+
+// givesNothing reports whether new files inherit no ACL from a directory, and no group that they should not have.
+func (c *stageCopy) givesNothing(dir *os.File) bool {
+	info, err := dir.Stat()
+	if err != nil || info.Mode()&fs.ModeSetgid != 0 && int(statOf(info).Gid) != c.group {
+		return false
+	}
+	_, err = unix.Fgetxattr(int(dir.Fd()), defaultACL, nil)
+	return errors.Is(err, syscall.ENODATA) || errors.Is(err, errors.ErrUnsupported)
+}
+
 // isCopied reports whether a staging copies the extended attribute of this name.
 func isCopied(name string) bool {
 	switch {

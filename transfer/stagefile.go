@@ -56,12 +56,7 @@ func (c *stageCopy) file(ctx context.Context, f staged) (e Entry, r Result, err 
 		return e, r, err
 	}
 	defer in.Close()
-	e = newEntry(f.path, in.info)
-	e.Changed = changeTime(in.info)
-	if c.download != nil && !e.Mtime.Equal(f.info.ModTime()) {
-		e.Listed = f.info.ModTime().UTC()
-	}
-	switch {
+	switch e = c.entryOf(f, in); {
 	case c.up != nil:
 		r, err = c.up.upload(ctx, in, &e, func(n int64) { c.copier.moved(0, n) })
 	case e.Type == "link":
@@ -72,11 +67,28 @@ func (c *stageCopy) file(ctx context.Context, f staged) (e Entry, r Result, err 
 	if err != nil {
 		return e, r, err
 	}
-	if after, err := in.Stat(); err != nil || after.Size() != in.info.Size() || !after.ModTime().Equal(in.info.ModTime()) {
-		return e, r, errors.Join(err, errors.New("it was changed while it was copied"))
-	}
-	return e, r, nil
+	return e, r, in.unchanged()
 }
+
+// entryOf returns the journal's entry of an open source, without its sum.
+func (c *stageCopy) entryOf(f staged, in *original) Entry {
+	e := newEntry(f.path, in.info)
+	e.Changed = changeTime(in.info)
+	if c.download != nil && !e.Mtime.Equal(f.info.ModTime()) {
+		e.Listed = f.info.ModTime().UTC()
+	}
+	return e
+}
+
+// unchanged returns an error unless the source still has its size and its mtime.
+func (in *original) unchanged() error {
+	if after, err := in.Stat(); err != nil || after.Size() != in.info.Size() || !after.ModTime().Equal(in.info.ModTime()) {
+		return errors.Join(err, errors.New("it was changed while it was copied"))
+	}
+	return nil
+}
+
+func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // source opens a file or an object.
 func (c *stageCopy) source(ctx context.Context, path string) (*original, error) {
@@ -129,7 +141,7 @@ func (c *stageCopy) store(ctx context.Context, in *original, e *Entry) (r Result
 		c.copier.moved(0, -e.Size)
 		e.SHA256, r.Resumed, err = c.copyTo(ctx, in, out)
 	}
-	if errors.Is(err, ErrMismatch) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // smaller files may still fit
+	if errors.Is(err, ErrMismatch) || isFull(err) { // smaller files may still fit
 		return r, errors.Join(err, to.Remove(part))
 	}
 	if err != nil {
@@ -195,12 +207,17 @@ func fill(ctx context.Context, s *stream, in *original, out *os.File) (resumed i
 	if err := s.resume(ctx, begun, resumed); err != nil {
 		return 0, err
 	}
-	for err == nil && s.off < size {
+	return resumed, copyData(ctx, s, in)
+}
+
+// copyData copies the rest of a source, and leaves holes out.
+func copyData(ctx context.Context, s *stream, in *original) (err error) {
+	for size := in.info.Size(); err == nil && s.off < size; {
 		if err = s.hole(ctx, seek(in.content, s.off, unix.SEEK_DATA, s.off, size)); err == nil {
 			err = s.copy(ctx, seek(in.content, s.off, unix.SEEK_HOLE, size, size))
 		}
 	}
-	return resumed, err
+	return err
 }
 
 // complete is a source that must have all bytes that are read.

@@ -150,7 +150,7 @@ func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry) erro
 			missing = append(missing, n)
 		}
 	}
-	err := c.files(ctx, c.jobs(missing))
+	err := c.files(ctx, missing)
 	for _, n := range missing {
 		done[n.path] = c.journal.done[n.path]
 	}

@@ -49,15 +49,21 @@ type stocked struct {
 	shown int64       // bytes that count as moved
 	tries int         // how often it has waited in vain
 
-	resumed int64
-	failure error // of its attributes or its name
+	onlyMode bool // see hasOnlyMode
+	resumed  int64
+	failure  error // of its attributes or its name
 }
 
 // A directory is one of the destination.
 type directory struct {
-	path string
-	// had returns the names that it had at first. The kernel must not look up a name before Take makes it: it may remember that there is none.
-	had func() map[string]bool
+	path  string
+	found func() asFound
+}
+
+// asFound is what a directory was like at first.
+type asFound struct {
+	names        map[string]bool // the kernel must not look up a name before Take makes it: it may remember that there is none
+	givesNothing bool
 }
 
 const (
@@ -105,7 +111,7 @@ func (s *stocker) run(ctx context.Context, names []staged) (plain []staged, _ er
 		}
 		path := filepath.Dir(n.path)
 		if dirs[path] == nil {
-			dirs[path] = &directory{path, sync.OnceValue(func() map[string]bool { return s.prepare(path) })}
+			dirs[path] = &directory{path, sync.OnceValue(func() asFound { return s.prepare(path) })}
 		}
 		f := stock.File{Size: n.info.Size(), Source: numberOf(s.origin, n.path, n.info.Size(), n.info.ModTime().UnixNano())}
 		s.waiting = append(s.waiting, &stocked{staged: n, File: f, in: dirs[path]})
@@ -130,20 +136,21 @@ func (s *stocker) run(ctx context.Context, names []staged) (plain []staged, _ er
 	return plain, nil
 }
 
-// prepare makes a directory writable that an earlier run has sealed, and returns its names.
-func (s *stocker) prepare(path string) map[string]bool {
+// prepare makes a directory writable that an earlier run has sealed, and looks at it.
+func (s *stocker) prepare(path string) asFound {
 	if path != "." || s.topIsCopy {
 		s.makeWritable(path)
 	}
-	had := map[string]bool{}
+	found := asFound{names: map[string]bool{}}
 	if d, err := s.to.Open(path); err == nil {
 		defer d.Close()
 		names, _ := d.Readdirnames(0) // a name that is missing here costs a plain copy
 		for _, name := range names {
-			had[name] = true
+			found.names[name] = true
 		}
+		found.givesNothing = s.givesNothing(d)
 	}
-	return had
+	return found
 }
 
 // batches returns the jobs of a round: the largest files first, and the small ones in the order in which programs will read them.

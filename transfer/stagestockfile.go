@@ -28,7 +28,7 @@ func (s *stocker) part(x *stocked) string {
 
 // isNew returns errPlain for a file of which the destination seems to have a copy.
 func (s *stocker) isNew(ctx context.Context, x *stocked) error {
-	if !x.in.had()[x.base()] || x.Sum.Known() {
+	if !x.in.found().names[x.base()] || x.Sum.Known() {
 		return nil
 	}
 	s.mu.Lock()
@@ -101,30 +101,29 @@ type nowhere struct{}
 
 func (nowhere) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 
-// hash reads a source. It also chooses the permissions with which a clone appears: those of the source, as far as they give nobody more than that has,
-// whatever the clone's group and ACL are. Most files then need no further change.
+// hash reads a source.
 func (s *stocker) hash(ctx context.Context, x *stocked) error {
 	in, err := s.open(ctx, x)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	mode := uint32(in.info.Mode().Perm())
-	if x.Mode = mode&0o700 | 0o400; mode&0o044 == 0o044 && !hasACL(in.content) {
-		x.Mode |= mode & 0o055
-	}
+	x.onlyMode = hasOnlyMode(in)
 	return s.pass(x, in, nowhere{}, func(st *stream) error { return copyData(ctx, st, in) })
 }
 
-// cloneAll makes clones. One whose name is free gets it at once.
+// cloneAll makes clones. Most get their names and all their attributes with that one command, and the others begin as part files.
 func (s *stocker) cloneAll(ctx context.Context, dir *stock.Dir, files []*stocked) error {
 	for _, x := range files {
-		had, part := x.in.had(), s.part(x)
-		if x.Name = x.base(); had[x.Name] {
-			x.Name = part
+		found := x.in.found()
+		if x.Name, x.Mode, x.GID = s.part(x), 0o600, statOf(x.read).Gid; s.group >= 0 {
+			x.GID = uint32(s.group)
 		}
-		if had[part] {
-			_ = s.to.Remove(filepath.Join(x.in.path, part)) // if it stays, the plain way goes on with it
+		if found.names[x.Name] {
+			_ = s.to.Remove(filepath.Join(x.in.path, x.Name)) // if it stays, the plain way goes on with it
+		}
+		if x.onlyMode && found.givesNothing && !found.names[x.base()] {
+			x.Name, x.Mode = x.base(), modeBits(x.read)
 		}
 	}
 	_ = dir.Take(wanted(files)) // the outcomes tell
@@ -193,8 +192,10 @@ func (s *stocker) write(ctx context.Context, x *stocked) error {
 // finishAll gives files that have their bytes the rest, and notes them.
 func (s *stocker) finishAll(ctx context.Context, files []*stocked, cloned bool) error {
 	files = s.each(ctx, files, func(ctx context.Context, x *stocked) error {
-		x.failure = s.finishFile(ctx, x)
-		if errors.Is(x.failure, syscall.EACCES) { // another staging has sealed the directory meanwhile
+		if x.Name == x.base() {
+			return nil
+		}
+		if x.failure = s.finishFile(ctx, x); errors.Is(x.failure, syscall.EACCES) { // another staging has sealed the directory meanwhile
 			return errPlain
 		}
 		return nil
@@ -212,7 +213,7 @@ func (s *stocker) finishAll(ctx context.Context, files []*stocked, cloned bool) 
 	return ctx.Err()
 }
 
-// finishFile gives a file its attributes and its name. It does not open it for writing, which would void its hash.
+// finishFile gives a part file its attributes and its name. It does not open it for writing, which would void its hash.
 func (s *stocker) finishFile(ctx context.Context, x *stocked) error {
 	to, name, err := s.to.enter(x.path)
 	if err != nil {
@@ -234,10 +235,7 @@ func (s *stocker) finishFile(ctx context.Context, x *stocked) error {
 		in.content = again.content
 	}
 	// The bytes arrive even if an attribute does not.
-	if err = s.copyAttrs(x.path, in.content, in.info, out); x.Name != name {
-		err = errors.Join(err, to.Rename(x.Name, name))
-	}
-	if err == nil && s.from != nil {
+	if err = errors.Join(s.copyAttrs(x.path, in.content, in.info, out), to.Rename(x.Name, name)); err == nil && s.from != nil {
 		err = in.unchanged()
 	}
 	return err

@@ -47,6 +47,7 @@ Options for -o and /etc/fstab:
                                the node's memory), and rings, buffers and connections (default 4096)
     ring_poll=TIME             watch a ring that long for its next request, e.g. 50us; it keeps a processor
                                busy (default 0)
+    detached                   answer the commands of processes that do not see the mount; for rfs job stage-in
     snapshot=NAME              mount this snapshot of the root, or of the job's space, read-only
     as_of=TIME                 mount the newest snapshot from that time or before, like 14:00 or 2027-03-02T14:00,
                                or 2h for two hours ago

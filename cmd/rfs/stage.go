@@ -18,7 +18,7 @@ import (
 )
 
 const stageHelp = `The copy is what "cp -a" makes, but a set-group-ID destination gives its group, and a link that is named as the source
-is followed. Each copy is read again and compared with the SHA-256 of its source. A file that cannot be copied does not
+is followed. Each copy is read again and compared with a hash of its source. A file that cannot be copied does not
 keep the others from it: the command names it and fails. The same command, started again, copies only what is missing.
 
 The files are copied as the job's owner. Root can start the command anywhere: it mounts the space for that time. Others
@@ -31,6 +31,9 @@ func newStageIn(o *options) *cobra.Command {
 		Use:   "stage-in JOB SOURCE PATH",
 		Short: "Copy a file or a tree into the space of a job",
 		Long: `Copy the file SOURCE, or all that the directory SOURCE holds, into the directory PATH of the job's space.
+
+A file whose bytes the cluster has already, from the job's owner or in a public directory, becomes a clone, and nothing is
+written for it. Its source is still read. "rfs stock" says how long staged files are kept for that.
 
 ` + stageHelp + cli.ExitHelp,
 		Example: "  rfs job stage-in 4711 /proj/in data\n  srun --ntasks-per-node=1 rfs job stage-in $SLURM_JOB_ID /proj/in data",
@@ -70,7 +73,9 @@ func stageCommand(o *options, in bool, c *cobra.Command) *cobra.Command {
 	}
 	c.Flags().StringVar(&order.Manifest, "manifest", "", "list all copied names in `FILE`, when everything is copied and verified")
 	c.Flags().StringVar(&order.Share, "share", "", "copy only the `I/N`-th share of the files, like 2/8 (default: that of the srun step's process)")
-	if !in {
+	if in {
+		c.Flags().BoolVar(&order.Fresh, "no-clone", false, "write all files anew, also those that the cluster has")
+	} else {
 		c.Flags().BoolVar(&order.Snapshot, "snapshot", false, "copy from a snapshot of the space, so that the job can go on writing")
 	}
 	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "show no progress")
@@ -99,6 +104,9 @@ func stage(c *cobra.Command, o *options, s *transfer.Staging, quiet bool) error 
 		fmt.Fprintf(w, "%d files, %s in %v", r.Files, cli.Bytes(r.Bytes), took.Round(10*time.Millisecond))
 		if r.Same > 0 {
 			fmt.Fprintf(w, "; %d were copied by an earlier try", r.Same)
+		}
+		if r.Cloned > 0 {
+			fmt.Fprintf(w, "; %d with %s are clones", r.Cloned, cli.Bytes(r.ClonedBytes))
 		}
 		if err == nil && !r.Sealed {
 			fmt.Fprint(w, "; other processes still copy their shares")

@@ -9,9 +9,10 @@ admin --key-file "$CLIENT_KEY" mount -o log=/mnt/all.log,entry_timeout=60 --back
 mkdir -p in/many in/read-only; seq 500000 > in/big; for i in {1..70}; do echo $i > in/many/$i; done
 echo secret > in/read-only/f; ln in/big in/hard; : > in/empty; echo x | dd of=in/holes bs=1M seek=3 status=none
 chown -R 1234:1234 in; chmod 664 in/many/1; chmod 444 in/read-only/f; chmod 555 in/read-only; touch -d 2001-02-03 in/big
+chgrp 5001 in/many/6; setfattr -n user.k -v v in/many/7; setfacl -m u:7:r in/many/8; chmod 4755 in/many/9
 for job in 1 2 3 4 5 6 7 8; do admin job create $job --owner 1234:1234; done
 for job in 91 92 93; do admin job create $job --owner 99:99; done
-listing() { (cd $1; find . -printf '%p %m %n %T@\n' | sort); }
+listing() { (cd $1; find . -printf '%p %m %n %T@\n' | sort; getfattr -d -m - many/[78]); }
 same() { diff -r in $1; diff <(listing in) <(listing $1); }
 inJob() { as env RFS_JOB_DIR=/mnt/all/jobs/$1 /mnt/rfs job stage-in $1 /mnt/in data "${@:2}"; }
 end() { admin job end $1; while admin job ls | grep -q "^$1 "; do :; done; }
@@ -47,6 +48,7 @@ says 0 '*"cloned": 0,*' inJob 4 --no-clone --json
 says 0 '*37 with*other processes*' inJob 5 --share 1/2
 says 0 '*36 with*clones' inJob 5 --share 2/2
 same all/jobs/5/data
+says 0 '1234 5001' stat -c %g all/jobs/5/data/many/[56]
 admin job create small --owner 1234:1234 --size 1MiB
 says 1 '*71 with * big: disk quota exceeded*' inJob small
 

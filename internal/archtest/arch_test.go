@@ -48,7 +48,7 @@ var layers = [][]string{
 	{"rfs/node/..."},
 	{"rfs/internal/recorder"},
 	{"rfs/internal/door/...", "rfs/internal/subtree"},
-	{"rfs/internal/hashtree"},
+	{"rfs/internal/stock", "rfs/internal/hashtree"},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
 	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/internal/s3bench", "rfs/librfs/test"},
 	{"rfs/internal/admin"},

@@ -89,6 +89,9 @@ type Meta interface {
 
 // A Door is the mount's end. Its methods may be called from any goroutine.
 type Door struct {
+	// Detached says that the mount is in no directory tree, so that no caller sees it. It is set before the first call.
+	Detached bool
+
 	files  Files
 	meta   Meta    // nil: the mount's client has none, and the door stays shut
 	net    Network // may be nil
@@ -157,7 +160,7 @@ func (d *Door) begin(ctx context.Context, tid uint32, ino rfs.InodeID) (v *visit
 	v = &visit{Door: d, ctx: ctx}
 	if c, ok := Identify(tid); ok {
 		sees, _ := viewOf(procFile(tid, "mountinfo"), d.dev.Load())
-		if sees.fsType == "" { // chroot(2) can hide a mount that maps ids
+		if sees.fsType == "" && !d.Detached { // chroot(2) can hide a mount that maps ids
 			return nil, rfs.ErrAccess
 		}
 		if v.readOnly = sees.readOnly; !sees.idmapped {

@@ -104,7 +104,7 @@ func mountDetached(ctx context.Context, mountFlags []string, job string) (space 
 		return nil, nil, err
 	}
 	defer os.Remove(dir)
-	if err := mountd.MountInBackground(ctx, append(mountFlags, "--job="+job, "-o", "allow_other"), dir, syscall.SIGTERM); err != nil {
+	if err := mountd.MountInBackground(ctx, append(mountFlags, "--job="+job, "-o", "allow_other,detached"), dir, syscall.SIGTERM); err != nil {
 		return nil, nil, err
 	}
 	unmounted = mountd.AwaitEnd(ctx, dir, io.Discard)

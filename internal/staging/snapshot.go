@@ -15,7 +15,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// snapshotEnv tells the process that copies which snapshot root has made for it. Its mount is in no directory tree, and so takes no commands.
+// snapshotEnv tells the process that copies which snapshot root has made for it. Its mount is in no directory tree, so that no path finds it for a command.
 const snapshotEnv = "RFS_STAGING_SNAPSHOT"
 
 // withSnapshot makes a snapshot of a space, calls use with its name, and removes it, also after an error or an interrupt.

@@ -34,6 +34,7 @@ type Order struct {
 	Manifest        string // see transfer.Staging
 	Share           string // like "2/8"; "": that of this process in its srun step
 	Jobs            int    // files that are copied at once
+	Fresh           bool   // a stage-in clones nothing
 	Snapshot        bool   // the copy comes from a snapshot, which exists for that time
 	// Connect returns a client and the inode of the job's space. Root needs it for a snapshot.
 	Connect func(context.Context) (*admin.Files, rfs.InodeID, error)
@@ -42,7 +43,7 @@ type Order struct {
 // Run stages as the owner of the space. In a job it calls stage. As root it mounts the space with mountFlags, and runs the
 // command of this process again as the owner.
 func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*transfer.Staging) error) (err error) {
-	s := transfer.Staging{Manifest: order.Manifest, Jobs: order.Jobs}
+	s := transfer.Staging{Manifest: order.Manifest, Jobs: order.Jobs, Stock: order.In, Fresh: order.Fresh}
 	if s.Share, s.Shares, err = order.shares(); err != nil {
 		return err
 	}

@@ -25,12 +25,12 @@ import (
 
 // A File is one that a staging wants in a directory. A call takes up to attr.MaxWanted.
 type File struct {
-	Name   string
-	Size   int64
-	Sum    merkle.Sum // of the source; Find does without
-	Source uint64     // as in metapb.Wanted
-	Mode   uint32     // the permissions and the mtime that Take gives
-	Mtime  int64
+	Name      string
+	Size      int64
+	Sum       merkle.Sum // of the source; Find does without
+	Source    uint64     // as in metapb.Wanted
+	Mode, GID uint32     // the permissions, the group and the mtime that Take gives
+	Mtime     int64
 
 	// Each call sets Outcome, as stock.proto lists them. Find also sets Other, the staging that has the turn.
 	Outcome wire.Status
@@ -189,7 +189,7 @@ func (d *Dir) change(files []*File, command func([]*metapb.Wanted) *metapb.Subtr
 		var all []*metapb.Wanted
 		for room := commandBytes; len(all) < len(files) && room > 0; {
 			f := files[len(all)]
-			all, room = append(all, &metapb.Wanted{Name: []byte(f.Name), Size: f.Size, Sum: f.sum(), Mode: f.Mode, Mtime: f.Mtime}), room-len(f.Name)-72
+			all, room = append(all, &metapb.Wanted{Name: []byte(f.Name), Size: f.Size, Sum: f.sum(), Mode: f.Mode, Gid: f.GID, Mtime: f.Mtime}), room-len(f.Name)-80
 		}
 		page, err := d.ChangeSubtree(command(all))
 		if n := len(page.GetOutcomes()); err != nil || n == 0 || n > len(all) {
