@@ -25,8 +25,7 @@ cost to make, read and change, and how long a snapshot holds writers up.`,
 			if o.Files < 1 || o.Rounds < 1 || o.MiB < 16 {
 				return cli.Usage("past: --files and --rounds are at least 1, and --mib is at least 16")
 			}
-			self, _ := os.Executable()
-			if o.Command, err = filepath.Abs(cmp.Or(o.Command, filepath.Join(filepath.Dir(self), "rfs"))); err != nil {
+			if o.Command, err = rfsBeside(o.Command); err != nil {
 				return err
 			}
 			r, err := o.Measure(c.Context())
@@ -39,4 +38,10 @@ cost to make, read and change, and how long a snapshot holds writers up.`,
 	c.Flags().StringVar(&o.Command, "rfs", "", "`PATH` of rfs (default the one beside this program)")
 	c.Flags().StringVar(&o.Dir, "dir", "/dev/shm", "keep the cluster's data in `DIR`")
 	return c
+}
+
+// rfsBeside returns the absolute path of rfs: the one that is given, or else the one beside this program.
+func rfsBeside(given string) (string, error) {
+	self, _ := os.Executable()
+	return filepath.Abs(cmp.Or(given, filepath.Join(filepath.Dir(self), "rfs")))
 }

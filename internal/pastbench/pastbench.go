@@ -1,5 +1,5 @@
 // Package pastbench is `rfs-bench past`. It measures what scans and clones gain, and what the trash, the stream of changes and snapshots cost, each beside the
-// same work without. It runs the commands that users run, on two mounts of an embedded cluster.
+// same work without. It runs the commands that users run, on two mounts of an embedded cluster. `rfs-bench stage` uses the same site (staging.go).
 package pastbench
 
 import (
@@ -76,39 +76,46 @@ type site struct {
 }
 
 // Measure runs all measurements.
-func (o Options) Measure(ctx context.Context) (_ []Row, err error) {
+func (o Options) Measure(ctx context.Context) ([]Row, error) {
 	s := &site{Options: o, ctx: ctx}
+	err := s.measure(s.fill, s.scans, s.disturbance, s.jobs, s.latency, s.clones, s.snapshots)
+	return s.rows, err
+}
+
+// measure starts the cluster, calls prepare, mounts the cluster as a and b, and takes the steps.
+func (s *site) measure(prepare func() error, steps ...func() error) (err error) {
+	ctx, o := s.ctx, s.Options
 	if s.Dir, err = os.MkdirTemp(o.Dir, "rfs-past-"); err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(s.Dir)) }()
 	dev, err := node.Dev(ctx, node.DevOptions{Dir: filepath.Join(s.Dir, "cluster")})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { err = errors.Join(err, dev.Close()) }()
 	if _, err = config.WriteClient(s.Dir, dev.ClientConfig()); err != nil {
-		return nil, err
+		return err
 	}
 	if s.conn, err = dev.Connect(); err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { err = errors.Join(err, s.conn.Close()) }()
-	if err := s.fill(); err != nil {
-		return nil, err
+	if err := prepare(); err != nil {
+		return err
 	}
 	for _, point := range []string{"a", "b"} {
 		if _, err := s.run("mkdir " + point + " && rfs mount -o log=$PWD/" + point + ".log --background " + point); err != nil {
-			return nil, err
+			return err
 		}
 		defer func() { err = errors.Join(err, s.command(context.WithoutCancel(ctx), "rfs umount "+point).Run()) }()
 	}
-	for _, step := range []func() error{s.scans, s.disturbance, s.jobs, s.latency, s.clones, s.snapshots} {
+	for _, step := range steps {
 		if err := step(); err != nil {
-			return s.rows, err
+			return err
 		}
 	}
-	return s.rows, nil
+	return nil
 }
 
 func (s *site) command(ctx context.Context, line string) *exec.Cmd {
