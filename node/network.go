@@ -12,6 +12,7 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/metrics"
 	"rfs/rdma"
+	"rfs/transport"
 	"rfs/transport/arena"
 	"rfs/transport/tcp"
 	"rfs/transport/wire"
@@ -263,6 +264,15 @@ func (n *Network) Close() error {
 func (n *Network) Links() (rdma, tcp int64, whyTCP string) {
 	st := n.Transport.Stats()
 	return st.LinksRDMA, st.LinksTCP, n.reason(n.Transport, "tcp")
+}
+
+// Private returns a transport for links between clients, and the arena of its payload (tcp.Transport.Derive). It is for rfs's own mount.
+func (n *Network) Private(label string) (transport.Transport, *arena.Arena, error) {
+	t, err := n.Transport.Derive(label)
+	if err != nil {
+		return nil, nil, err
+	}
+	return t, n.Arena, nil
 }
 
 // reason returns the reason why a connection, or the transport, has this carrier.

@@ -1,0 +1,55 @@
+package link
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+
+	"rfs"
+)
+
+// Derive returns a transport like t, whose links are only with those that other holders of a cluster key derive for the same label. Schedulers' keys do not count.
+//
+// Its keys prove nothing to a server. So it may dial an address that a user has named, who could pass the set-up on to anybody and then take the stream
+// over. Since the label says who is meant, a certificate need not name the host. It has one link for each rail, and does not follow later changes of t's keys.
+func (t *Transport) Derive(label string) (*Transport, error) {
+	cfg, sec := t.cfg, t.security.Load()
+	cfg.Key, cfg.Keys, cfg.OnFailedSetUp, cfg.Streams = nil, nil, nil, 1
+	for _, k := range *t.keys.Load() {
+		if k.Role != rfs.KeyScheduler {
+			m := hmac.New(sha256.New, k.Secret)
+			m.Write([]byte("rfs derived key\x00" + label))
+			cfg.Keys = append(cfg.Keys, Key{m.Sum(nil), rfs.KeyClient})
+		}
+	}
+	if len(cfg.Keys) == 0 {
+		return nil, errors.New("tcp: links between clients need a cluster key")
+	}
+	if cfg.Fabric != nil {
+		cfg.Streams = min(cfg.Fabric.Rails(), maxStreams)
+	}
+	if cfg.TLS, cfg.TLSOptional = sec.conf, sec.optional; sec.conf != nil {
+		cfg.TLS = anyHost(sec.conf)
+	}
+	return New(cfg)
+}
+
+// anyHost returns a configuration that accepts each certificate of the authorities, whatever it names and is for.
+func anyHost(conf *tls.Config) *tls.Config {
+	conf = conf.Clone()
+	conf.InsecureSkipVerify = true // VerifyConnection checks the chain
+	conf.VerifyConnection = func(s tls.ConnectionState) error {
+		if len(s.PeerCertificates) == 0 {
+			return errors.New("the peer has no certificate")
+		}
+		o := x509.VerifyOptions{Roots: conf.RootCAs, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+		for _, c := range s.PeerCertificates[1:] {
+			o.Intermediates.AddCert(c)
+		}
+		_, err := s.PeerCertificates[0].Verify(o)
+		return err
+	}
+	return conf
+}
