@@ -57,6 +57,9 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 	defer view.Close()
 	v := visitor{view.reader, permit.FromPB(q.GetCaller())}
 	top, no, err := v.dir(rfs.InodeID(q.GetDir()))
+	if top == nil && err == nil && q.GetCaller() == nil && q.GetListHashes().GetItself() { // a mount asks for the hash of a file that it knows only by its inode
+		top, err = v.node(rfs.InodeID(q.GetDir()))
+	}
 	if top == nil {
 		return no, err
 	}
