@@ -236,21 +236,13 @@ const flushTime = 30 * time.Second
 // Warm reads the pieces with n bytes from off into the cache, which makes room for them. It returns how many of these bytes the cache has
 // afterwards. It is for rfs's own mount.
 func (f *File) Warm(ctx context.Context, off, n int64) (kept int64, err error) {
-	ps, ok := f.pieces()
-	if ok && ps.losses.unsettled() > 0 {
-		if err := work.Pause(ctx, ps.losses.unsettled(), nil); err != nil {
-			return 0, err
-		}
-	}
-	if err := cmp.Or(f.usable(OpenRead), f.checkEnd(ctx), f.Confirm(ctx)); err != nil {
+	ps, ok, err := f.settledPieces(ctx)
+	if !ok {
 		return 0, err
-	}
-	if ps, ok = f.pieces(); !ok {
-		return 0, nil
 	}
 	end := min(off+n, ps.size)
 	for at := off; at < end && ok && err == nil; at += inPiece(at, end) {
-		ok, err = f.warmPiece(ctx, &ps, at)
+		ok, err = f.warmPiece(ctx, &ps, at, func([]byte) {})
 	}
 	flush, cancel := context.WithTimeout(ctx, flushTime)
 	defer cancel()
@@ -263,13 +255,41 @@ func (f *File) Warm(ctx context.Context, off, n int64) (kept int64, err error) {
 	return kept, err
 }
 
-// warmPiece reports whether the cache has taken the piece at an offset, or had it whole.
-func (f *File) warmPiece(ctx context.Context, ps *pieces, off int64) (bool, error) {
+// WarmPiece is Warm for the piece at an offset, and does not wait for the disk. If the cache takes the piece or has it, WarmPiece calls use, for which the bytes
+// are valid until it returns. had says that they were in the cache before. It is for rfs's own mount.
+func (f *File) WarmPiece(ctx context.Context, off int64, use func(p diskcache.Piece, b []byte, had bool)) error {
+	ps, ok, err := f.settledPieces(ctx)
+	if !ok || off < 0 || off >= ps.size {
+		return err
+	}
+	piece, _ := ps.at(off)
+	had := ps.store.Has(piece.Key)
+	_, err = f.warmPiece(ctx, &ps, off, func(b []byte) { use(piece, b, had) })
+	return err
+}
+
+// settledPieces is pieces when the cache takes new ones again after a loss.
+func (f *File) settledPieces(ctx context.Context) (ps pieces, ok bool, _ error) {
+	if ps, ok = f.pieces(); ok && ps.losses.unsettled() > 0 {
+		if err := work.Pause(ctx, ps.losses.unsettled(), nil); err != nil {
+			return ps, false, err
+		}
+	}
+	if err := cmp.Or(f.usable(OpenRead), f.checkEnd(ctx), f.Confirm(ctx)); err != nil {
+		return ps, false, err
+	}
+	ps, ok = f.pieces()
+	return ps, ok, nil
+}
+
+// warmPiece reports whether the cache has taken the piece at an offset, or had it whole. It then calls use.
+func (f *File) warmPiece(ctx context.Context, ps *pieces, off int64, use func([]byte)) (bool, error) {
 	ctx, done := f.ino.fs.work.Call(ctx)
 	defer done()
 	piece, start := ps.at(off)
-	if _, buf := f.readPiece(ctx, ps, start, piece.Size, true); buf != nil {
-		buf.Release()
+	if b, buf := f.readPiece(ctx, ps, start, piece.Size, true); buf != nil {
+		defer buf.Release()
+		use(b)
 		return true, nil
 	}
 	if _, err := f.ReadAt(ctx, make([]byte, piece.Size), start); !errors.Is(err, io.EOF) { // this tells whether the file is at fault

@@ -12,6 +12,8 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/config"
 	"rfs/internal/diskcache"
+	"rfs/internal/recorder"
+	"rfs/internal/swarm/host"
 )
 
 // leastCache is the least cache_size in bytes.
@@ -58,7 +60,7 @@ type diskCache struct {
 }
 
 // openCache gives the client the cache that the options ask for. A disk that cannot be used is no error: the log and `rfs cache status` tell of it.
-func (fs *fileSystem) openCache(c *client.FS) {
+func (fs *fileSystem) openCache(c *client.FS, network any) {
 	dir := fs.opts.CacheDir
 	if dir == "" {
 		return
@@ -68,6 +70,11 @@ func (fs *fileSystem) openCache(c *client.FS) {
 	})
 	c.UseDiskCache(fs.disk)
 	fs.door.SetCache(diskCache{fs.disk, fs.c})
+	meta, _ := c.Meta().(recorder.Meta)
+	if net, ok := network.(host.Network); ok && meta != nil {
+		fs.swarms = host.New(fs.c, meta, fs.disk, net)
+		fs.door.SetSwarms(fs.swarms)
+	}
 }
 
 func (d diskCache) Warm(ctx context.Context, ino rfs.InodeID, off, n int64) (int64, error) {

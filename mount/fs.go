@@ -16,6 +16,7 @@ import (
 	"rfs/internal/diskcache"
 	"rfs/internal/door"
 	"rfs/internal/pause"
+	"rfs/internal/swarm/host"
 	"rfs/internal/trace"
 	"rfs/raftmeta/attr"
 )
@@ -24,13 +25,14 @@ import (
 type fileSystem struct {
 	fuse.RawFileSystem // answers ENOSYS to what is not here
 
-	c     *resume.FS
-	door  *door.Door
-	disk  *diskcache.Store // may be nil
-	times client.KernelTimes
-	opts  Options
-	log   *slog.Logger
-	logs  limitedLog
+	c      *resume.FS
+	door   *door.Door
+	swarms *host.Swarms     // nil without a cache
+	disk   *diskcache.Store // may be nil
+	times  client.KernelTimes
+	opts   Options
+	log    *slog.Logger
+	logs   limitedLog
 
 	base       context.Context // of all calls; ends when the mount is cut off
 	cutOff     context.CancelFunc
@@ -94,6 +96,9 @@ const closeTime = 10 * time.Second
 func (fs *fileSystem) close() {
 	fs.cutOff()
 	fs.rings.close()
+	if fs.swarms != nil {
+		fs.swarms.Close()
+	}
 	ctx, done := context.WithTimeout(context.Background(), closeTime)
 	defer done()
 	for _, f := range fs.files.removeAll() {

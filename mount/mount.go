@@ -40,7 +40,7 @@ type Config struct {
 	Source  string
 	Options Options
 	Log     *slog.Logger
-	// Network is the node.Network of FS, whose links rfs-bench asks for. It may be nil.
+	// Network is the node.Network of FS, whose links rfs-bench asks for. It may be nil; the mount then takes part in no broadcast.
 	Network interface {
 		Links() (rdma, tcp int64, whyTCP string)
 	}
@@ -83,7 +83,7 @@ func Mount(cfg Config) (*Server, error) {
 	meta, _ := cfg.FS.Meta().(door.Meta)
 	s.fs.door = door.New(s.fs.c, meta, cfg.Network)
 	s.fs.door.Detached = cfg.Options.Detached
-	s.fs.openCache(cfg.FS)
+	s.fs.openCache(cfg.FS, cfg.Network)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))

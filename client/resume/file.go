@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/diskcache"
 	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 )
@@ -211,6 +212,10 @@ func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocop
 
 func (f *File) Warm(ctx context.Context, off, n int64) (int64, error) {
 	return use(ctx, f, func(ctx context.Context, h *client.File) (int64, error) { return h.Warm(ctx, off, n) })
+}
+
+func (f *File) WarmPiece(ctx context.Context, off int64, take func(p diskcache.Piece, b []byte, had bool)) error {
+	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.WarmPiece(ctx, off, take) })
 }
 
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *client.Pages, err error) {

@@ -25,12 +25,14 @@ func newJob(o *options) *cobra.Command {
 		Long: `A job's space is a directory of its own, with an owner and a time to live. A batch system creates it
 before the job, and ends it afterwards. "rfs mount --job" mounts it alone.
 
-These commands need a key with the role "member" or "scheduler" (rfsd cluster key --help). "rfs job show" also works on a mount without one.`,
+These commands need a key with the role "member" or "scheduler" (rfsd cluster key --help). "rfs job show" also works on a mount without one,
+and "rfs job broadcast" needs none.`,
 		Example: `  rfs job create 4711 --owner alice --ttl 3d
   rfs mount --job 4711 /scratch
   rfs job end 4711`,
 	}
-	c.AddCommand(newJobCreate(o), newJobLs(o), newJobShow(o), newJobExtend(o), newJobEnd(o), newJobSweep(o), newStageIn(o), newStageOut(o), newJobTop(o))
+	c.AddCommand(newJobCreate(o), newJobLs(o), newJobShow(o), newJobExtend(o), newJobEnd(o), newJobSweep(o), newStageIn(o), newStageOut(o), newJobTop(o),
+		newJobBroadcast(o), newJobBroadcastNode())
 	return c
 }
 

@@ -14,6 +14,7 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/permit"
 	"rfs/internal/recorder"
+	"rfs/internal/swarm/host"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -97,6 +98,7 @@ type Door struct {
 	net    Network // may be nil
 	cache  Cache   // may be nil
 	hashes *recorder.Recorder
+	swarms *host.Swarms // nil without a cache
 	dev    atomic.Uint64
 	lists  chan struct{} // bounds how many requests hold the list of all quotas
 }

@@ -145,6 +145,9 @@ const (
 	OpTrace                   // where the time of slow requests went; every daemon serves it
 )
 
+// OpSwarm is a request of a mount to another during a broadcast. Package internal/swarm has its headers.
+const OpSwarm Op = 96
+
 // OpTest is the first of 16 operations that tests may use.
 const OpTest Op = 240
 
@@ -155,6 +158,7 @@ var opNames = map[Op]string{
 	OpDropped: "dropped", OpAwait: "await", OpScrub: "scrub",
 	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
 	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin", OpTrace: "trace",
+	OpSwarm: "swarm",
 }
 
 func (o Op) String() string {

@@ -1,0 +1,124 @@
+package broadcast
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"rfs/internal/cli"
+	"rfs/internal/door"
+	"rfs/internal/swarm"
+)
+
+// An order goes to all agents.
+type order struct {
+	Job, Path string // of the first
+
+	// Of the second:
+	Peers  []swarm.Peer
+	Names  []string // of these
+	Leader int      // among these
+	Spent  int64
+}
+
+// A note is a line of an agent.
+type note struct {
+	Node   string
+	Addr   string        `json:",omitempty"` // its mount listens
+	Status *swarm.Status `json:",omitempty"`
+	Err    string        `json:",omitempty"` // it has ended
+}
+
+// An Agent stands between the command and the mount of one node.
+type Agent struct {
+	Node string
+	// Resolve returns the local path of a path that may lie in the space of a job.
+	Resolve func(job, path string) (string, error)
+}
+
+// Serve does what the command says, until its stream or ctx ends. It tells the command of errors.
+func (a Agent) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	orders := make(chan order, 2)
+	go func() {
+		defer cancel()
+		for lines := json.NewDecoder(in); ; {
+			var o order
+			if lines.Decode(&o) != nil {
+				return
+			}
+			orders <- o
+		}
+	}()
+	say := func(n note) error { n.Node = a.Node; return json.NewEncoder(out).Encode(n) }
+	select {
+	case o := <-orders:
+		if err := a.serve(ctx, o, orders, say); err != nil {
+			return say(note{Err: err.Error()})
+		}
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+func (a Agent) serve(ctx context.Context, first order, orders <-chan order, say func(note) error) error {
+	path, err := a.Resolve(first.Job, strings.ReplaceAll(first.Path, "{node}", a.Node))
+	if err != nil {
+		return err
+	}
+	p, err := (&door.Client{Answered: func() {}}).Open(path, true)
+	if err != nil {
+		return fmt.Errorf("%s: %w", cli.Name(path), err)
+	}
+	defer p.Close()
+	addr, err := p.OpenBroadcast(first.Job)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = p.EndBroadcast(addr) }() // else the mount ends it by itself
+	if err := say(note{Addr: addr}); err != nil {
+		return err
+	}
+	if err := a.start(ctx, p, addr, orders); err != nil {
+		return err
+	}
+	var last string
+	for said := time.Now(); ctx.Err() == nil; {
+		s, err := p.BroadcastStatus(addr)
+		if err != nil {
+			return fmt.Errorf("its mount has ended: %w", err)
+		}
+		if now := fmt.Sprint(s.Done, s.Err, s.Plan != nil, s.Complaints); now != last || time.Since(said) >= beat {
+			if last, said = now, time.Now(); say(note{Status: &s}) != nil {
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// start waits for the addresses of the others, and starts the mount's member.
+func (a Agent) start(ctx context.Context, p *door.Place, addr string, orders <-chan order) error {
+	for {
+		select {
+		case o := <-orders:
+			i := slices.Index(o.Names, a.Node)
+			if i < 0 || len(o.Peers) != len(o.Names) || o.Leader < 0 || o.Leader >= len(o.Peers) {
+				return errors.New("it was ready too late")
+			}
+			return p.StartBroadcast(addr, swarm.Role{Node: o.Peers[i].Node, Peers: swarm.Neighbours(o.Peers, i), Tracker: o.Peers[o.Leader].Addr, Spent: o.Spent})
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(beat):
+			if _, err := p.BroadcastStatus(addr); err != nil {
+				return err
+			}
+		}
+	}
+}

@@ -1,0 +1,294 @@
+// Package broadcast is the command `rfs job broadcast`. It starts an agent on each node as the user, tells the nodes of each other, and reports what has
+// become of them. The mounts move the bytes (package swarm). Command and agents talk in lines of JSON over the standard streams:
+//
+//	command                                      agent                  mount
+//	job and path ----------------------------->  OpenBroadcast ------>  listens
+//	             <------------------- address
+//	all addresses, and who leads ------------->  StartBroadcast ----->  pulls, seeds and serves
+//	swarm.Judge  <------ status, each second --  BroadcastStatus
+//	end of the stream ------------------------>  EndBroadcast ------->  closes its port
+//
+// If the leader dies, the other nodes do another round. They keep what they have.
+package broadcast
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"rfs/internal/launch"
+	"rfs/internal/swarm"
+)
+
+const (
+	// beat is how often an agent says that it lives.
+	beat = time.Second
+	// lateTime is how long the start waits for another node when half of them are ready, and startTime how long it waits before that.
+	lateTime, startTime = 5 * time.Second, time.Minute
+	// endTime is how long the agents have to end.
+	endTime = 2 * time.Second
+)
+
+// An Order says what is broadcast to which nodes.
+type Order struct {
+	Job, Path string
+	Nodes     []string
+	Launch    string   // see launch.Commands
+	Agent     []string // the command that runs Agent.Serve
+	// Progress is called from time to time with the plan, and the bytes that the nodes have on average.
+	Progress func(plan *swarm.Summary, cached int64)
+}
+
+// Run broadcasts. The error says why nothing could be, and Report.Err what is missing.
+func (o Order) Run(ctx context.Context) (*Report, error) {
+	report, began := &Report{Nodes: len(o.Nodes), Named: []Named{}}, time.Now()
+	for {
+		r := &round{Order: o, spent: report.FromTargets, notes: make(chan note, len(o.Nodes)), over: make(chan struct{})}
+		verdicts, again, err := r.run(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if o.Nodes = report.add(o.Nodes, verdicts, r.judge.Plan(), again); !again {
+			report.Seconds = r.ended.Sub(began).Seconds()
+			return report, nil
+		}
+	}
+}
+
+// A round is one start of the agents.
+type round struct {
+	Order
+	spent   int64
+	index   map[string]int // of the nodes
+	streams []io.WriteCloser
+	notes   chan note
+	over    chan struct{} // closed when nobody reads the notes any more
+	running sync.WaitGroup
+	judge   *swarm.Judge
+	leader  int
+	ended   time.Time
+}
+
+func (r *round) run(ctx context.Context) (_ []swarm.Verdict, again bool, _ error) {
+	life, kill := context.WithCancel(context.WithoutCancel(ctx))
+	defer r.end(kill)
+	if err := r.launch(life); err != nil {
+		return nil, false, err
+	}
+	r.tell(order{Job: r.Job, Path: r.Path})
+	ready, err := r.awaitAddresses(ctx)
+	if err == nil {
+		err = r.start(ready)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	if again, err = r.follow(ctx); err != nil {
+		return nil, false, err
+	}
+	verdicts := r.judge.Verdicts(r.ended)
+	if leader := verdicts[r.leader]; leader.Plan == nil && !again {
+		return nil, false, fmt.Errorf("node %s: %s", r.Nodes[r.leader], cmp.Or(leader.Err, "it does not answer"))
+	}
+	return verdicts, again, nil
+}
+
+// launch starts the agents. When a command ends, each of its nodes gets a note with its last words.
+func (r *round) launch(life context.Context) error {
+	r.index = map[string]int{}
+	for i, name := range r.Nodes {
+		r.index[name] = i
+	}
+	for i, args := range launch.Commands(r.Nodes, r.Launch, r.Agent...) {
+		nodes, said := r.Nodes, new(lastLine)
+		if r.Launch != "" {
+			nodes = nodes[i : i+1]
+		} else {
+			args = slices.Insert(args, 1, "--jobid="+r.Job)
+		}
+		cmd := exec.CommandContext(life, args[0], args[1:]...)
+		cmd.Stderr, cmd.WaitDelay, cmd.Cancel = said, endTime, func() error { return cmd.Process.Signal(syscall.SIGTERM) } // srun passes it on
+		in, err := cmd.StdinPipe()
+		if err != nil {
+			return err
+		}
+		out, err := cmd.StdoutPipe()
+		if err = cmp.Or(err, cmd.Start()); err != nil {
+			return err
+		}
+		r.streams = append(r.streams, in)
+		r.running.Go(func() {
+			defer context.AfterFunc(life, func() { _ = out.Close() })() // a process that hangs may hold the other end
+			r.listen(out)
+			_ = cmd.Wait() // the notes tell
+			for _, name := range nodes {
+				r.post(note{Node: name, Err: cmp.Or(said.String(), "its process has ended")})
+			}
+		})
+	}
+	return nil
+}
+
+func (r *round) listen(out io.Reader) {
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		var n note
+		if json.Unmarshal(lines.Bytes(), &n) == nil { // else the command has said something itself
+			r.post(n)
+		}
+	}
+}
+
+func (r *round) post(n note) {
+	if _, known := r.index[n.Node]; known {
+		select {
+		case r.notes <- n:
+		case <-r.over:
+		}
+	}
+}
+
+// A lastLine keeps the end of what a command writes.
+type lastLine struct{ b []byte }
+
+func (l *lastLine) Write(b []byte) (int, error) {
+	l.b = append(l.b, b...)
+	l.b = l.b[max(0, len(l.b)-512):]
+	return len(b), nil
+}
+
+func (l *lastLine) String() string {
+	b := bytes.TrimSpace(l.b)
+	return string(b[bytes.LastIndexByte(b, '\n')+1:])
+}
+
+// tell gives all agents an order. One that does not read holds up no other.
+func (r *round) tell(o order) {
+	line, _ := json.Marshal(o) // it has only strings and numbers
+	line = append(line, '\n')
+	for _, s := range r.streams {
+		r.running.Go(func() { _, _ = s.Write(line) }) // an agent that has ended does not answer
+	}
+}
+
+// awaitAddresses returns the first note of each node. That of a node which is late is empty.
+func (r *round) awaitAddresses(ctx context.Context) ([]note, error) {
+	first, late := make([]note, len(r.Nodes)), time.NewTimer(startTime)
+	defer late.Stop()
+	for heard, ready := 0, 0; heard < len(first); {
+		select {
+		case n := <-r.notes:
+			had := &first[r.index[n.Node]]
+			if had.Node == "" {
+				heard++
+			}
+			if had.Err == "" {
+				*had = n
+			}
+			if n.Addr != "" {
+				ready++
+			}
+			if 2*ready >= len(first) {
+				late.Reset(lateTime)
+			} else {
+				late.Reset(startTime)
+			}
+		case <-late.C:
+			return first, nil
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	return first, nil
+}
+
+// start tells the nodes that are ready of each other. The first of them leads.
+func (r *round) start(first []note) error {
+	o := order{Spent: r.spent}
+	for i, n := range first {
+		if n.Addr != "" {
+			o.Peers, o.Names = append(o.Peers, swarm.Peer{Node: i, Addr: n.Addr}), append(o.Names, n.Node)
+		}
+	}
+	why := func(i int) string { return cmp.Or(first[i].Err, "its process has not started in time") }
+	if len(o.Peers) == 0 {
+		return fmt.Errorf("no node can take part: %s: %s", r.Nodes[0], why(0))
+	}
+	r.leader = o.Peers[0].Node
+	r.judge = swarm.NewJudge(time.Now(), len(r.Nodes), r.leader)
+	for i, n := range first {
+		if n.Addr == "" {
+			r.judge.Lose(i, why(i))
+		}
+	}
+	r.tell(o)
+	return nil
+}
+
+// follow passes the notes on to the judge, until the round is over.
+func (r *round) follow(ctx context.Context) (again bool, _ error) {
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	cached := make([]int64, len(r.Nodes))
+	for {
+		select {
+		case n := <-r.notes:
+			if i := r.index[n.Node]; n.Status != nil {
+				r.judge.Hear(time.Now(), i, *n.Status)
+				cached[i] = n.Status.Cached
+			} else if n.Err != "" {
+				r.judge.Lose(i, n.Err)
+			}
+		case <-tick.C:
+			if plan := r.judge.Plan(); plan != nil && r.Progress != nil {
+				r.Progress(plan, mean(cached))
+			}
+			r.ended = time.Now()
+			if over, again := r.judge.Over(r.ended); over {
+				return again, nil
+			}
+		case <-ctx.Done():
+			return false, context.Cause(ctx)
+		}
+	}
+}
+
+func mean(all []int64) (sum int64) {
+	for _, n := range all {
+		sum += n
+	}
+	return sum / int64(len(all))
+}
+
+// end closes the streams, and kills the commands that do not end then.
+func (r *round) end(kill func()) {
+	close(r.over)
+	for _, s := range r.streams {
+		_ = s.Close() // its command may have ended
+	}
+	defer time.AfterFunc(endTime, kill).Stop()
+	r.running.Wait()
+	kill()
+}
+
+// NodesOf returns the list of a Slurm job's nodes, as Slurm writes it.
+func NodesOf(ctx context.Context, job string) (string, error) {
+	out, err := exec.CommandContext(ctx, "squeue", "--noheader", "--states=running", "--format=%N", "--jobs="+job).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = errors.New(strings.TrimSpace(string(exit.Stderr)))
+	}
+	if list := strings.TrimSpace(string(out)); err != nil || list != "" {
+		return list, err
+	}
+	return "", errors.New("it does not run")
+}
