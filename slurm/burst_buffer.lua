@@ -3,6 +3,7 @@
 --	#RFS capacity=500G pool=default            space, which Slurm takes from the pool while the job has it
 --	#RFS stage_in source=/proj/in destination=data
 --	#RFS stage_out source=results destination=/proj/run7
+--	#RFS broadcast source=data                 into the cache of each node, by broadcast_prolog.sh
 --
 -- The job finds its space in $RFS_JOB_DIR. docs/jobs.md says how to set this up.
 --
@@ -21,6 +22,7 @@ local config = {
 	ttl = "7d",                -- the space ends by itself this long after its job, if the teardown fails
 	keep = "3d",               -- results that could not be staged out stay this long
 	run_as_root = "sudo -n",   -- staging runs as the job's owner, which only root can start; "" if SlurmUser is root
+	broadcast = false,         -- the nodes have caches, and TaskProlog runs broadcast_prolog.sh
 }
 -- Lines like rfs.mount = "/lustre/rfs" in /etc/rfs/slurm.lua change these.
 local site = loadfile("/etc/rfs/slurm.lua")
@@ -157,6 +159,7 @@ local keys = {
 	space = {capacity = true, pool = true, size = true, files = true, ttl = true},
 	stage_in = {source = true, destination = true},
 	stage_out = {source = true, destination = true, manifest = true},
+	broadcast = {source = true},
 }
 
 -- settings returns the key=value pairs of a directive, up to a comment.
@@ -198,10 +201,20 @@ local function staging(action, set, work_dir)
 	return {source = set.source, destination = outside(set.destination, work_dir), manifest = set.manifest and outside(set.manifest, work_dir)}
 end
 
+-- broadcast returns a path on the nodes, or in the space. The job's environment has it before Slurm replaces any symbol.
+local function broadcast(set)
+	if not config.broadcast then refuse("this site has not set broadcasts up: run `rfs job broadcast` in the script") end
+	if not set.source then refuse("broadcast needs source=PATH") end
+	if set.source:match("%%") then refuse("%s: symbols are not replaced in a broadcast", set.source) end
+	if not set.source:match("^/") then check_inside(set.source) end
+	return set.source
+end
+
 -- add_directive adds what one directive says to wants.
 local function add_directive(wants, text, work_dir)
 	if text:match("^%S") then refuse("want a blank after #RFS") end
 	local action, rest = text:match("^%s*(stage_%a+)(.*)$")
+	if not action then action, rest = text:match("^%s*(broadcast)(.*)$") end
 	if not action then action, rest = "space", text end
 	if not keys[action] then refuse("want stage_in or stage_out, not %s", action) end
 	local set = settings(rest, keys[action])
@@ -210,6 +223,7 @@ local function add_directive(wants, text, work_dir)
 		refuse("Slurm reads capacity= and pool= too: write them without quotes and tabs, and not in paths or comments")
 	end
 	if (set.capacity == nil) ~= (set.pool == nil) then refuse("capacity= and pool= belong together, on one line; size= needs no pool") end
+	if action == "broadcast" then return table.insert(wants.broadcast, broadcast(set)) end
 	if action ~= "space" then return table.insert(wants[action], staging(action, set, work_dir)) end
 	for key, value in pairs(set) do
 		if wants[key] then refuse("%s is given twice", key) end
@@ -243,7 +257,7 @@ local function read_wants(path, job_info)
 	if not file then refuse("%s", err) end
 	local script = file:read("*a")
 	file:close()
-	local wants = {stage_in = {}, stage_out = {}}
+	local wants = {stage_in = {}, stage_out = {}, broadcast = {}}
 	for _, text in ipairs(directives(script)) do
 		local ok, why = pcall(add_directive, wants, text, job_info and job_info.work_dir)
 		if not ok then refuse("#RFS%s: %s", text, why) end
@@ -324,12 +338,14 @@ function slurm_bb_data_in(job_id, job_script, uid, gid, job_info)
 	return slurm.SUCCESS
 end
 
--- slurm_bb_paths tells the job where its space is.
+-- slurm_bb_paths tells the job where its space is, and its task prolog what to broadcast.
 function slurm_bb_paths(job_id, job_script, path_file, uid, gid, job_info)
 	link_script(job_script, job_info) -- setup got another file if the directives have symbols like %a
 	local file, err = io.open(path_file, "w")
 	if not file then return failed("paths of job " .. job_id, err) end
 	file:write("RFS_JOB_DIR=" .. config.mount .. "/jobs/" .. job_id .. "\n")
+	local wants = parse(job_script, nil, {work_dir = "/"}) -- the other paths do not matter
+	for i, path in ipairs(wants and wants.broadcast or {}) do file:write("RFS_BROADCAST_" .. i .. "=" .. path .. "\n") end
 	file:close()
 	return slurm.SUCCESS
 end

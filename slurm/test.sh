@@ -130,7 +130,28 @@ case "\$*" in *stage-out*/late) until [ -e "$dir/go" ]; do sleep 0.1; done ;; es
 exec rfs "\$@"
 END
 chmod 755 "$dir/rfs"
-configure BurstBufferType=burst_buffer/lua
+echo 'rfs.broadcast = true' >>"$dir/slurm.lua"
+echo "PATH=$dir/bin:\$PATH" >"$dir/rfs.conf"
+sed "s,/etc/rfs/slurm.conf,$dir/rfs.conf,g" slurm/broadcast_prolog.sh >"$dir/broadcast_prolog"
+chmod 755 "$dir/broadcast_prolog"
+configure BurstBufferType=burst_buffer/lua TaskProlog="$dir/broadcast_prolog"
+
+# The nodes share this machine, so each has a mount and a cache of its own.
+mkdir "$dir/mnt/model"
+head -c 9M /dev/urandom >"$dir/mnt/model/weights"
+for n in n1 n2 n3; do
+	mkdir "$dir/scratch/cached-$n" "$dir/private/$n"
+	rfs mount --background -o "log=$dir/log/mount-$n,cache_dir=$dir/private/$n,cache_size=64M" "$dir/scratch/cached-$n"
+done
+spread=$(submit daemon "#RFS stage_in source=$dir/in destination=data
+#RFS broadcast source='$dir/scratch/cached-{node}/model'
+rfs cache status --json $dir/scratch/cached-n3
+rfs job broadcast \$SLURM_JOB_ID $dir/scratch/cached-{node}/jobs/\$SLURM_JOB_ID/data" -N3)
+wait_job "$spread"
+expect "$spread" "1 file, 9.00 MiB on 3 of 3 nodes"
+expect "$spread" '"pieces": 9,'
+expect "$spread" "3 files, 24 B on 3 of 3 nodes"
+for n in n1 n2 n3; do rfs umount "$dir/scratch/cached-$n"; done
 
 bad=$(submit daemon '#RFS capacity=1G pool=default sise=3' 2>&1) && fail "a wrong directive is taken"
 grep -q "unknown key sise" <<<"$bad" || fail "a wrong directive: $bad"
@@ -195,7 +216,7 @@ eventually "the results of job $late are staged out" no_space "$late~1"
 rfs job create 999999 --owner daemon >/dev/null
 rfs job sweep --yes --force >/dev/null
 eventually "a space is swept whose job Slurm does not know" no_space 999999
-say "burst buffers: staging, quota, array, requeue, scancel, restart of slurmctld and kept results work"
+say "burst buffers: staging, broadcast, quota, array, requeue, scancel, restart of slurmctld and kept results work"
 
 # 2. With prolog and epilog
 for f in prolog task_prolog epilog epilogslurmctld; do

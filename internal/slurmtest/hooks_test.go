@@ -18,7 +18,7 @@ type site struct {
 
 func newSite(t *testing.T) site {
 	s := site{t, t.TempDir()}
-	for _, name := range []string{"burst_buffer.lua", "prolog.sh", "epilog.sh", "task_prolog.sh"} {
+	for _, name := range []string{"burst_buffer.lua", "prolog.sh", "epilog.sh", "task_prolog.sh", "broadcast_prolog.sh"} {
 		text, err := os.ReadFile("../../slurm/" + name)
 		if err != nil {
 			t.Fatal(err)
@@ -177,6 +177,37 @@ func TestSbatchRefuses(t *testing.T) {
 		}
 	}
 	s.wantCalls() // slurmctld holds locks
+}
+
+// The batch script's prolog broadcasts, and goes on after a failure. The prologs of steps do nothing.
+func TestBroadcast(t *testing.T) {
+	s := newSite(t)
+	refuses := func(directive, why string) {
+		t.Helper()
+		s.write("job", "#RFS broadcast "+directive)
+		if text, ok := s.hook(`job_process("job")`); ok || !strings.Contains(text, why) {
+			t.Errorf("#RFS broadcast %s: taken: %v, %q: want %q", directive, ok, text, why)
+		}
+	}
+	refuses("source=/a", "has not set broadcasts up")
+	s.write("slurm.lua", "rfs.broadcast = true")
+	for directive, why := range map[string]string{"": "needs source=PATH", "source=../a": "in the job's space", "source=/%u": "not replaced", "path=a": "unknown key"} {
+		refuses(directive, why)
+	}
+	s.write("job", "#RFS broadcast source='/my $(model)'\n#RFS broadcast source=--help")
+	s.must(`job_process("job")`, `paths("7", "job", "path")`)
+	paths, _ := s.run("cat", "path")
+	s.write("slurm.conf", "PATH="+s.dir+":$PATH")
+	s.program("rfs", "echo export A=b; echo it failed >&2; exit 1")
+	prolog := func(env ...string) (string, bool) {
+		return s.run(slices.Concat([]string{"env", "SLURM_JOB_ID=7"}, env, strings.Split(strings.TrimSpace(paths), "\n"), []string{"sh", "broadcast_prolog.sh"})...)
+	}
+	if out, ok := prolog(); !ok || !strings.HasPrefix(out, "print export A=b\nprint it failed\n") {
+		t.Errorf("the prolog succeeds: %v, and says %q", ok, out)
+	}
+	s.wantCalls("rfs job broadcast --quiet -- 7 /my_$(model)", "rfs job broadcast --quiet -- 7 --help")
+	prolog("SLURM_STEP_ID=0")
+	s.wantCalls()
 }
 
 func TestRelativePathsBeginInTheWorkingDirectory(t *testing.T) {
