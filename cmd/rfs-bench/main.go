@@ -1,4 +1,4 @@
-// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems, its ring, its cache, the
+// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems, its ring, its cache, a broadcast, the
 // transports, a cluster as it fills, one that loses a target, and S3.
 package main
 
@@ -35,7 +35,7 @@ func newRoot() *cobra.Command {
 			c.SetOut(cli.Markdown{Writer: c.OutOrStdout()})
 		}
 	}
-	root.AddCommand(newCluster(), newCompare(), newMount(), newRing(), newCache(), newTransport(), newGrowth(), newHeal(), newPast(), newStage(), newS3(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
+	root.AddCommand(newCluster(), newCompare(), newMount(), newRing(), newCache(), newBroadcast(), newTransport(), newGrowth(), newHeal(), newPast(), newStage(), newS3(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
 	return root
 }
 
