@@ -98,6 +98,11 @@ type Hashed struct {
 	Writers       bool                   `protobuf:"varint,8,opt,name=writers,proto3" json:"writers,omitempty"` // they may know another size
 	Linked        bool                   `protobuf:"varint,9,opt,name=linked,proto3" json:"linked,omitempty"`   // it has had several names, so that its changes void the hash of no directory
 	Readers       *Readers               `protobuf:"bytes,10,opt,name=readers,proto3" json:"readers,omitempty"` // of all at and below it; only for a query without a caller
+	Attrs         []byte                 `protobuf:"bytes,11,opt,name=attrs,proto3" json:"attrs,omitempty"`     // see Recorded
+	Uid           uint32                 `protobuf:"varint,12,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid           uint32                 `protobuf:"varint,13,opt,name=gid,proto3" json:"gid,omitempty"`
+	Mtime         int64                  `protobuf:"varint,14,opt,name=mtime,proto3" json:"mtime,omitempty"`
+	Ctime         int64                  `protobuf:"varint,15,opt,name=ctime,proto3" json:"ctime,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -200,6 +205,41 @@ func (x *Hashed) GetReaders() *Readers {
 		return x.Readers
 	}
 	return nil
+}
+
+func (x *Hashed) GetAttrs() []byte {
+	if x != nil {
+		return x.Attrs
+	}
+	return nil
+}
+
+func (x *Hashed) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *Hashed) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+func (x *Hashed) GetMtime() int64 {
+	if x != nil {
+		return x.Mtime
+	}
+	return 0
+}
+
+func (x *Hashed) GetCtime() int64 {
+	if x != nil {
+		return x.Ctime
+	}
+	return 0
 }
 
 // Readers names some who may read a file or a whole tree. None: everybody may. 2^32 - 1 stands for no user or group.
@@ -354,6 +394,7 @@ type Recorded struct {
 	Readers       *Readers               `protobuf:"bytes,4,opt,name=readers,proto3" json:"readers,omitempty"` // of all below a directory
 	Span          uint32                 `protobuf:"varint,5,opt,name=span,proto3" json:"span,omitempty"`
 	Leaves        []byte                 `protobuf:"bytes,6,opt,name=leaves,proto3" json:"leaves,omitempty"` // of that span of a file; may be missing. The service does not look into them
+	Attrs         []byte                 `protobuf:"bytes,7,opt,name=attrs,proto3" json:"attrs,omitempty"`   // with the sum of a directory: 32 bytes that stand for the modes, times and owners of all below it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -430,6 +471,13 @@ func (x *Recorded) GetLeaves() []byte {
 	return nil
 }
 
+func (x *Recorded) GetAttrs() []byte {
+	if x != nil {
+		return x.Attrs
+	}
+	return nil
+}
+
 // GetLeaves asks for the leaves that were last recorded for a span. Response.value has them, and offset their stamp.
 type GetLeaves struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -493,7 +541,7 @@ const file_raftmeta_metapb_hash_proto_rawDesc = "" +
 	"ListHashes\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12\x16\n" +
 	"\x06cookie\x18\x02 \x01(\x04R\x06cookie\x12\x16\n" +
-	"\x06itself\x18\x03 \x01(\bR\x06itself\"\xfd\x01\n" +
+	"\x06itself\x18\x03 \x01(\bR\x06itself\"\xe3\x02\n" +
 	"\x06Hashed\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
 	"\x06cookie\x18\x02 \x01(\x04R\x06cookie\x12\x14\n" +
@@ -505,21 +553,27 @@ const file_raftmeta_metapb_hash_proto_rawDesc = "" +
 	"\awriters\x18\b \x01(\bR\awriters\x12\x16\n" +
 	"\x06linked\x18\t \x01(\bR\x06linked\x12-\n" +
 	"\areaders\x18\n" +
-	" \x01(\v2\x13.rfs.metapb.ReadersR\areaders\"-\n" +
+	" \x01(\v2\x13.rfs.metapb.ReadersR\areaders\x12\x14\n" +
+	"\x05attrs\x18\v \x01(\fR\x05attrs\x12\x10\n" +
+	"\x03uid\x18\f \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\r \x01(\rR\x03gid\x12\x14\n" +
+	"\x05mtime\x18\x0e \x01(\x03R\x05mtime\x12\x14\n" +
+	"\x05ctime\x18\x0f \x01(\x03R\x05ctime\"-\n" +
 	"\aReaders\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\"%\n" +
 	"\vStampHashes\x12\x16\n" +
 	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"6\n" +
 	"\fRecordHashes\x12&\n" +
-	"\x03all\x18\x01 \x03(\v2\x14.rfs.metapb.RecordedR\x03all\"\xa3\x01\n" +
+	"\x03all\x18\x01 \x03(\v2\x14.rfs.metapb.RecordedR\x03all\"\xb9\x01\n" +
 	"\bRecorded\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x10\n" +
 	"\x03sum\x18\x03 \x01(\fR\x03sum\x12-\n" +
 	"\areaders\x18\x04 \x01(\v2\x13.rfs.metapb.ReadersR\areaders\x12\x12\n" +
 	"\x04span\x18\x05 \x01(\rR\x04span\x12\x16\n" +
-	"\x06leaves\x18\x06 \x01(\fR\x06leaves\"5\n" +
+	"\x06leaves\x18\x06 \x01(\fR\x06leaves\x12\x14\n" +
+	"\x05attrs\x18\a \x01(\fR\x05attrs\"5\n" +
 	"\tGetLeaves\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04span\x18\x02 \x01(\rR\x04spanB\x15Z\x13rfs/raftmeta/metapbb\x06proto3"

@@ -96,7 +96,7 @@
 //	version   1 | the value; or 0, if there was none
 //	pause     version 1 | metapb.Pause
 //	hash      version 1 | stamp 8 (0: void) | flags 1 (1: there are leaves, 8: public, 16: a kept copy) | uid 4, gid 4 of those who may read all below, with flag 2 |
-//	          uid 4, pool 2, size 8 of its keys in the stock, with flag 4 | the hash 32, once it is recorded
+//	          uid 4, pool 2, size 8 of its keys in the stock, with flag 4 | once it is recorded: the hash 32 | of a directory, the digest of attributes 32
 //	leaves    version 1 | stamp 8 | n x (mark of the stripes' versions 8 | hash 32)
 //	job use   version 1 | directory of the space 8 | label
 //	leftover  version 1 | flags 1 (1: the session did not end itself)

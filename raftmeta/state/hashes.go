@@ -34,6 +34,7 @@ type hash struct {
 	stamp   uint64 // the Raft index since which the inode is unchanged; 0: the record only says that there are leaves
 	leaves  bool
 	sum     []byte // nil: not recorded yet
+	attrs   []byte // of all below a directory; only with sum
 	readers *metapb.Readers
 	listed  shelf // of a file in the stock
 }
@@ -51,7 +52,7 @@ const (
 const maxLeaves = merkle.SpanLeaves * 2 * sha256.Size
 
 func (h *hash) encode() []byte {
-	e := codec.NewEncoder(18 + len(h.sum))
+	e := codec.NewEncoder(18 + len(h.sum) + len(h.attrs))
 	e.U64(h.stamp)
 	e.U8(codec.Bit(h.leaves)*hasLeaves | codec.Bit(h.readers != nil)*hasReaders |
 		codec.Bit(h.listed.size > 0)*isListed | codec.Bit(h.listed.public)*isPublic | codec.Bit(h.listed.kept)*isKept)
@@ -64,7 +65,7 @@ func (h *hash) encode() []byte {
 		e.U16(uint16(h.listed.pool))
 		e.I64(h.listed.size)
 	}
-	return append(e, h.sum...)
+	return append(append(e, h.sum...), h.attrs...)
 }
 
 func decodeHash(v []byte) (h hash, err error) {
@@ -79,6 +80,9 @@ func decodeHash(v []byte) (h hash, err error) {
 	}
 	if d.More() {
 		h.sum = d.Rest()
+	}
+	if len(h.sum) == 2*sha256.Size {
+		h.sum, h.attrs = h.sum[:sha256.Size], h.sum[sha256.Size:]
 	}
 	d.Check(flags < isKept<<1 && (h.sum == nil && flags < isListed || len(h.sum) == sha256.Size))
 	return h, d.End("hash")
@@ -209,7 +213,7 @@ func (hs *hashes) stamp(t *Tx, op *metapb.StampHashes) *metapb.Response {
 // recordHashes has list say where each file with a hash stands in the stock.
 func recordHashes(t *Tx, op *metapb.RecordHashes, list func(*Tx, *Inode) shelf) *metapb.Response {
 	if len(op.GetAll()) > attr.MaxHashed || slices.ContainsFunc(op.GetAll(), func(x *metapb.Recorded) bool {
-		return len(x.GetSum()) != 0 && len(x.GetSum()) != sha256.Size || len(x.GetLeaves()) > maxLeaves
+		return !isSumOrNone(x.GetSum()) || !isSumOrNone(x.GetAttrs()) || len(x.GetLeaves()) > maxLeaves
 	}) {
 		return metapb.Refuse(wire.StatusInvalid, "want at most %d hashes of %d bytes, each with leaves of at most %d", attr.MaxHashed, sha256.Size, maxLeaves)
 	}
@@ -226,7 +230,7 @@ func recordHashes(t *Tx, op *metapb.RecordHashes, list func(*Tx, *Inode) shelf) 
 			h.leaves = true
 		}
 		if len(x.GetSum()) > 0 {
-			if h.sum, h.readers, h.listed = x.GetSum(), x.GetReaders(), list(t, n); h.leaves {
+			if h.sum, h.attrs, h.readers, h.listed = x.GetSum(), x.GetAttrs(), x.GetReaders(), list(t, n); h.leaves {
 				t.dropLeaves(n.Inode, spans)
 			}
 		}
@@ -234,6 +238,8 @@ func recordHashes(t *Tx, op *metapb.RecordHashes, list func(*Tx, *Inode) shelf) 
 	}
 	return &metapb.Response{}
 }
+
+func isSumOrNone(b []byte) bool { return len(b) == 0 || len(b) == sha256.Size }
 
 func getLeaves(r reader, op *metapb.GetLeaves) (*metapb.Response, error) {
 	v, err := r.get(r.leavesKey(rfs.InodeID(op.GetInode()), op.GetSpan()))

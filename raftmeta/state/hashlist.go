@@ -117,14 +117,15 @@ func (l hashLister) heldForChanges(object rfs.InodeID) (no *metapb.Response, err
 }
 
 func (l hashLister) hashed(n *Inode) (*metapb.Hashed, error) {
-	x := &metapb.Hashed{Inode: uint64(n.Inode), Mode: n.Mode, Size: n.Size, Target: []byte(n.target), Linked: n.IsLinked()}
+	x := &metapb.Hashed{Inode: uint64(n.Inode), Mode: n.Mode, Size: n.Size, Target: []byte(n.target), Linked: n.IsLinked(),
+		Uid: n.UID, Gid: n.GID, Mtime: n.Mtime, Ctime: n.Ctime}
 	h, err := l.hash(n.Inode)
 	readers := attr.CommonReaders(attr.ReadersOf(&n.Attr), h.readers)
 	switch {
 	case l.isAdmin:
-		x.Sum, x.Readers = h.sum, readers
+		x.Sum, x.Attrs, x.Readers = h.sum, h.attrs, readers
 	case n.IsRegular() && l.may(n, permit.Read), n.IsDir() && l.mayList(n) && l.isAmong(h.readers):
-		x.Sum = h.sum
+		x.Sum, x.Attrs = h.sum, h.attrs
 	}
 	return x, err
 }
