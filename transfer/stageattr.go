@@ -162,7 +162,7 @@ func (c *stageCopy) copyXattrs(path string, in, out *os.File, mode uint32) (_ ui
 func changeXattr(f *os.File, name string, change func(path string) error) error {
 	err := change(pathOf(f))
 	if errors.Is(err, syscall.EACCES) {
-		if info, serr := f.Stat(); serr == nil && f.Chmod(info.Mode()|0o200) == nil {
+		if info, serr := f.Stat(); serr == nil && os.Chmod(pathOf(f), info.Mode()|0o200) == nil {
 			err = change(pathOf(f))
 		}
 	}
