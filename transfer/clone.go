@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"slices"
@@ -88,7 +87,7 @@ func (c *Cloning) unlockDirs(ctx context.Context) (unlocked []*step) {
 	}
 	for i := range c.steps {
 		s := &c.steps[i]
-		if changed[s.path] && s.have.isDir() && s.have.mode&0o200 == 0 && !s.onTheWay && !c.keepsOwners() &&
+		if changed[s.path] && s.have.isDir() && s.have.mode&0o200 == 0 && !s.onTheWay && !c.owners &&
 			c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.mode&^attr.TypeMask | 0o200)}) == nil {
 			unlocked = append(unlocked, s)
 		}
@@ -226,46 +225,9 @@ func cloneBytes(ctx context.Context, in, out openFile, of *facts, copier *Copier
 	return end, nil
 }
 
-// copyAttrs gives a name the owner, the extended attributes, the mode and the times of a step's source, in the order and with the limits of a Staging.
+// copyAttrs gives a name the attributes of a step's source.
 func (c *Cloning) copyAttrs(ctx context.Context, s *step, name string) error {
-	have, err := c.to.lstat(ctx, name)
-	if err != nil {
-		return err
-	}
-	want, uid, gid := &s.want, have.uid, s.want.gid
-	if c.keepsOwners() {
-		uid = want.uid
-	}
-	if uid != have.uid || gid != have.gid {
-		if err := c.to.setattr(ctx, name, attr.SetAttr{UID: &uid, GID: &gid}); errors.Is(err, syscall.EPERM) && !c.keepsOwners() { // the user is not in that group
-			gid = have.gid
-		} else if err != nil {
-			return err
-		}
-	}
-	changes, err := c.xattrChanges(ctx, s.path, name, want)
-	for _, key := range slices.Sorted(maps.Keys(changes)) {
-		if err == nil {
-			err = c.to.setXattr(ctx, name, key, changes[key])
-		}
-	}
-	set := attr.SetAttr{Mode: new(want.mode &^ attr.TypeMask), Mtime: &want.mtime}
-	if !want.isDir() && uid != want.uid {
-		*set.Mode &^= syscall.S_ISUID
-	}
-	if !want.isDir() && gid != want.gid {
-		*set.Mode &^= syscall.S_ISGID
-	}
-	if want.kind() == attr.TypeLink {
-		set.Mode = nil
-	}
-	if !c.restores { // snapshots have no access times
-		set.Atime = &want.atime
-	}
-	if err != nil {
-		return err
-	}
-	return c.to.setattr(ctx, name, set)
+	return c.volumes.copyAttrs(ctx, c.src(s.path), &s.want, name, !c.restores) // snapshots have no access times
 }
 
 // sealDir gives a directory its attributes, when all names in it are there.
@@ -274,7 +236,7 @@ func (c *Cloning) sealDir(ctx context.Context, s *step) error {
 		return c.copyAttrs(ctx, s, c.dst(s.path))
 	}
 	have, err := c.to.lstat(ctx, c.dst(s.path))
-	if err == nil && have.mtime != s.want.mtime && (c.keepsOwners() || int(have.uid) == os.Geteuid()) { // only its owner may set a time
+	if err == nil && have.mtime != s.want.mtime && (c.owners || int(have.uid) == os.Geteuid()) { // only its owner may set a time
 		err = c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mtime: &s.want.mtime})
 	}
 	return err

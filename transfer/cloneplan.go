@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/client"
+	"rfs/client/resume"
 	"rfs/raftmeta/attr"
 )
 
@@ -26,11 +26,11 @@ import (
 // The result is what cp -a makes. A name that fails does not keep the others from their changes. A Cloning has one plan, and must be closed.
 type Cloning struct {
 	// FS has the paths, and all owners are kept. If it is nil, paths are local, and the permissions of the process count.
-	FS *client.FS
+	FS *resume.FS
 	// Scanned is called for each name that the plan looks at. It may be nil.
 	Scanned func()
 
-	from, to       volume
+	volumes
 	source, target string   // the paths of the top in the two volumes
 	shown          string   // the path of the volume to, for people
 	passed         []fileID // the source, and the symbolic links that lead to it
@@ -145,26 +145,12 @@ func (c *Cloning) isDir(ctx context.Context, p string) bool {
 	return err == nil && a.IsDir()
 }
 
-func (c *Cloning) openVolume(ctx context.Context, dir string) (volume, error) {
-	if c.FS == nil {
-		t, err := openTree(dir)
-		if err != nil {
-			return nil, err
-		}
-		return mounted{t}, nil
-	}
-	a, err := c.FS.Walk(ctx, dir)
-	if err == nil && !a.IsDir() {
-		err = rfs.ErrNotDir
-	}
-	return direct{c.FS, a.Inode, new(sync.Map)}, err
-}
-
 // openSource opens the directory of the source. With follow, that is the directory to which symbolic links lead.
 func (c *Cloning) openSource(ctx context.Context, dir, name string, follow bool) (want facts, err error) {
 	const maxLinks = 40
+	c.owners = c.FS != nil || keepsOwners()
 	for range maxLinks {
-		if c.from, err = c.openVolume(ctx, dir); err != nil {
+		if c.from, err = openVolume(ctx, c.FS, dir, true); err != nil {
 			return want, err
 		}
 		c.source = name
@@ -187,7 +173,7 @@ func (c *Cloning) openSource(ctx context.Context, dir, name string, follow bool)
 }
 
 func (c *Cloning) openTarget(ctx context.Context, dir, name string) (have facts, err error) {
-	if c.to, err = c.openVolume(ctx, dir); err != nil {
+	if c.to, err = openVolume(ctx, c.FS, dir, true); err != nil {
 		return have, fmt.Errorf("%s: %w", dir, plainError(err))
 	}
 	c.shown, c.target, c.linked = dir, name, map[fileID]int{}
@@ -344,8 +330,8 @@ func (c *Cloning) compare(ctx context.Context, s *step) (action string, err erro
 			return actReplace, nil
 		}
 	}
-	changes, err := c.xattrChanges(ctx, s.path, c.dst(s.path), want)
-	if len(changes) > 0 || want.mode != have.mode || want.gid != have.gid || want.uid != have.uid && c.keepsOwners() {
+	changes, err := c.xattrChanges(ctx, c.src(s.path), c.dst(s.path), want)
+	if len(changes) > 0 || want.mode != have.mode || want.gid != have.gid || want.uid != have.uid && c.owners {
 		return actAttributes, err
 	}
 	return "", err
@@ -397,32 +383,6 @@ func nextData(ctx context.Context, f openFile, off, size int64) int64 {
 	}
 	return next
 }
-
-// xattrChanges returns the extended attributes in which a file of the destination differs from the source of p. Those to remove are nil.
-func (c *Cloning) xattrChanges(ctx context.Context, p, name string, of *facts) (map[string][]byte, error) {
-	if of.kind() == attr.TypeLink {
-		return nil, nil
-	}
-	want, err := c.from.xattrs(ctx, c.src(p))
-	if err != nil {
-		return nil, err
-	}
-	have, err := c.to.xattrs(ctx, name)
-	changes := map[string][]byte{}
-	for key := range have {
-		changes[key] = nil
-	}
-	for key, value := range want {
-		if old, has := have[key]; has && bytes.Equal(old, value) {
-			delete(changes, key)
-		} else {
-			changes[key] = append([]byte{}, value...)
-		}
-	}
-	return changes, err
-}
-
-func (c *Cloning) keepsOwners() bool { return c.FS != nil || keepsOwners() }
 
 // Changes returns the changes of the plan, without those that have failed, and then the failures. It also returns how many names stay
 // that the source lacks; a directory counts as one.

@@ -135,10 +135,14 @@ func (c *Copier) finishGet(ctx context.Context, p *getPlan) error {
 
 // ForEachEntry calls do for every entry of a directory of rfs, with its attributes.
 func ForEachEntry(ctx context.Context, files *client.FS, dir rfs.InodeID, do func(attr.DirEntry) error) error {
+	return forEachEntry(ctx, files.ReadDir, dir, do)
+}
+
+func forEachEntry(ctx context.Context, readDir func(context.Context, rfs.InodeID, uint64, int, bool) ([]attr.DirEntry, bool, error), dir rfs.InodeID, do func(attr.DirEntry) error) error {
 	for cookie, last := uint64(0), false; !last; {
 		var list []attr.DirEntry
 		var err error
-		if list, last, err = files.ReadDir(ctx, dir, cookie, 0, true); err != nil {
+		if list, last, err = readDir(ctx, dir, cookie, 0, true); err != nil {
 			return err
 		}
 		for _, e := range list {

@@ -15,6 +15,7 @@
 //
 // A Staging copies between mounted file systems and S3 in the same way: with a Copier for its
 // files and its progress, and a stream for the bytes of each. A Cloning stays within rfs, and moves no bytes.
+// A Syncing copies what differs between any two trees.
 //
 // Copies that root makes belong to their sources' owners. Symbolic links inside a
 // tree are copied, and never followed on either side.

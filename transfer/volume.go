@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/client"
+	"rfs/client/resume"
+	"rfs/internal/parallel"
 	"rfs/raftmeta/attr"
 )
 
@@ -27,21 +28,46 @@ type volume interface {
 	// open opens a regular file for reading, and create makes one that only its owner can use.
 	open(ctx context.Context, name string) (openFile, error)
 	create(ctx context.Context, name string) (openFile, error)
+	// edit opens a regular file with one name for writing.
+	edit(ctx context.Context, name string) (openFile, error)
 	// mknod makes a name of any other type.
 	mknod(ctx context.Context, name string, spec attr.MknodSpec) error
 	link(ctx context.Context, old, name string) error
-	// rename stays within a directory.
 	rename(ctx context.Context, old, name string) error
 	remove(ctx context.Context, name string, isDir bool) error
 	// setattr takes the owner with the group, the mode, and the times.
 	setattr(ctx context.Context, name string, set attr.SetAttr) error
 	// setXattr removes the attribute if the value is nil.
 	setXattr(ctx context.Context, name, key string, value []byte) error
+	// flush makes the names of a directory durable, and the bytes of some closed files in it. These are then read from the disks again.
+	flush(ctx context.Context, dir string, files []string) error
 	close()
 }
 
-// An openFile has the methods of client.File that a clone needs.
+// openVolume opens a directory of a cluster, or a local one if there is none. With owners, names in a cluster can get any owner.
+func openVolume(ctx context.Context, cluster *resume.FS, dir string, owners bool) (volume, error) {
+	if cluster == nil {
+		t, err := openTree(dir)
+		if err != nil {
+			return nil, err
+		}
+		return mounted{t}, nil
+	}
+	a, err := cluster.Walk(ctx, dir)
+	if err == nil && !a.IsDir() {
+		err = rfs.ErrNotDir
+	}
+	d := direct{fs: cluster, top: a.Inode, dirs: new(sync.Map)}
+	if !owners {
+		groups, _ := os.Getgroups()
+		d.uid, d.gid, d.groups = uint32(os.Geteuid()), uint32(os.Getegid()), append(groups, os.Getegid())
+	}
+	return d, err
+}
+
+// An openFile has the methods of client.File that a copy needs.
 type openFile interface {
+	WriteAt(ctx context.Context, p []byte, off int64) (int, error)
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 	SeekData(ctx context.Context, off int64) (int64, error)
 	SeekHole(ctx context.Context, off int64) (int64, error)
@@ -158,6 +184,15 @@ func (m mounted) create(_ context.Context, name string) (f openFile, err error) 
 	return f, err
 }
 
+func (m mounted) edit(_ context.Context, name string) (f openFile, err error) {
+	err = m.in(name, func(dir *folder, name string) error {
+		file, err := dir.part(name)
+		f = mountedFile{file}
+		return err
+	})
+	return f, err
+}
+
 func (m mounted) mknod(_ context.Context, name string, spec attr.MknodSpec) error {
 	return m.at(path.Dir(name)+"/.", func(dir *os.File) error {
 		switch fd, name := int(dir.Fd()), path.Base(name); spec.Mode & attr.TypeMask {
@@ -174,6 +209,9 @@ func (m mounted) mknod(_ context.Context, name string, spec attr.MknodSpec) erro
 func (m mounted) link(_ context.Context, old, name string) error { return m.Link(old, name) }
 
 func (m mounted) rename(_ context.Context, old, name string) error {
+	if path.Dir(old) != path.Dir(name) {
+		return m.Rename(old, name)
+	}
 	return m.in(name, func(dir *folder, name string) error { return dir.Rename(path.Base(old), name) })
 }
 
@@ -211,12 +249,38 @@ func (m mounted) setXattr(_ context.Context, name, key string, value []byte) err
 	})
 }
 
+func (m mounted) flush(_ context.Context, dir string, files []string) error {
+	d, err := m.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if err := syncOpenDir(d); err != nil { // first, so that rfs writes small files as one pack
+		return err
+	}
+	return parallel.Each(files, smallJobs, func(name string) error {
+		return m.in(path.Join(dir, name), func(dir *folder, name string) error {
+			f, err := dir.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			defer unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) //nolint:errcheck // if the system allows
+			return f.Sync()
+		})
+	})
+}
+
 func (m mounted) close() { m.Close() }
 
 type mountedFile struct{ f *os.File }
 
 func (m mountedFile) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
 	return m.f.ReadAt(p, off)
+}
+
+func (m mountedFile) WriteAt(_ context.Context, p []byte, off int64) (int, error) {
+	return m.f.WriteAt(p, off)
 }
 
 func (m mountedFile) SeekData(_ context.Context, off int64) (int64, error) {
@@ -248,177 +312,4 @@ func (m mountedFile) cloneTo(_ context.Context, to openFile, off, n int64) (int6
 		}
 	}
 	return out.ReadFrom(io.LimitReader(m.f, n))
-}
-
-// direct is a volume in a client, which checks no permissions.
-type direct struct {
-	fs   *client.FS
-	top  rfs.InodeID
-	dirs *sync.Map // inodes by their paths
-}
-
-func factsOfAttr(a *attr.Attr) facts {
-	return facts{fileID{ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Size, a.Atime, a.Mtime, a.Ctime}
-}
-
-// in calls do with the directory of a path, and the name there.
-func (d direct) in(ctx context.Context, name string, do func(dir rfs.InodeID, name string) error) error {
-	dir := path.Dir(name)
-	if dir == "." {
-		return do(d.top, name)
-	}
-	if ino, known := d.dirs.Load(dir); known {
-		return do(ino.(rfs.InodeID), path.Base(name))
-	}
-	return d.at(ctx, dir, func(a *attr.Attr) error {
-		if !a.IsDir() {
-			return rfs.ErrNotDir
-		}
-		d.dirs.Store(dir, a.Inode)
-		return do(a.Inode, path.Base(name))
-	})
-}
-
-// at calls do with the attributes of a path.
-func (d direct) at(ctx context.Context, name string, do func(*attr.Attr) error) error {
-	return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
-		a, err := d.fs.Lookup(ctx, dir, name)
-		if err == nil && a.Writers { // they know the size
-			a, err = d.fs.Getattr(ctx, a.Inode)
-		}
-		if err != nil {
-			return err
-		}
-		return do(&a)
-	})
-}
-
-func (d direct) lstat(ctx context.Context, name string) (f facts, err error) {
-	err = d.at(ctx, name, func(a *attr.Attr) error { f = factsOfAttr(a); return nil })
-	return f, err
-}
-
-func (d direct) list(ctx context.Context, dir string) (map[string]facts, error) {
-	all := map[string]facts{}
-	return all, d.at(ctx, dir, func(a *attr.Attr) error {
-		return ForEachEntry(ctx, d.fs, a.Inode, func(e attr.DirEntry) (err error) {
-			if all[e.Name] = factsOfAttr(e.Attr); e.Attr.Writers {
-				all[e.Name], err = d.lstat(ctx, path.Join(dir, e.Name))
-			}
-			if isMissing(err) {
-				delete(all, e.Name)
-				return nil
-			}
-			return err
-		})
-	})
-}
-
-func (d direct) readlink(ctx context.Context, name string) (target string, err error) {
-	err = d.at(ctx, name, func(a *attr.Attr) (err error) {
-		target, err = d.fs.Readlink(ctx, a.Inode)
-		return err
-	})
-	return target, err
-}
-
-func (d direct) xattrs(ctx context.Context, name string) (map[string][]byte, error) {
-	all := map[string][]byte{}
-	return all, d.at(ctx, name, func(a *attr.Attr) error {
-		if a.Plain {
-			return nil
-		}
-		keys, err := d.fs.Listxattr(ctx, a.Inode)
-		for _, key := range keys {
-			if err == nil && !isOfPlace(key) {
-				all[key], err = d.fs.Getxattr(ctx, a.Inode, key)
-			}
-		}
-		return err
-	})
-}
-
-func (d direct) open(ctx context.Context, name string) (f openFile, err error) {
-	err = d.at(ctx, name, func(a *attr.Attr) error {
-		file, err := d.fs.Open(ctx, a.Inode, client.OpenRead)
-		f = directFile{file}
-		return err
-	})
-	return f, err
-}
-
-func (d direct) create(ctx context.Context, name string) (f openFile, err error) {
-	err = d.in(ctx, name, func(dir rfs.InodeID, name string) error {
-		file, _, err := d.fs.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o600, Excl: true}, client.OpenWrite)
-		f = directFile{file}
-		return err
-	})
-	return f, err
-}
-
-func (d direct) mknod(ctx context.Context, name string, spec attr.MknodSpec) error {
-	return d.in(ctx, name, func(dir rfs.InodeID, name string) (err error) {
-		switch spec.Mode & attr.TypeMask {
-		case attr.TypeDir:
-			_, err = d.fs.Mkdir(ctx, dir, name, spec.Mode&^attr.TypeMask, 0, 0)
-		case attr.TypeLink:
-			_, err = d.fs.Symlink(ctx, dir, name, spec.Target, 0, 0)
-		default:
-			_, err = d.fs.Mknod(ctx, dir, name, spec)
-		}
-		return err
-	})
-}
-
-func (d direct) link(ctx context.Context, old, name string) error {
-	return d.at(ctx, old, func(a *attr.Attr) error {
-		return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
-			_, err := d.fs.Link(ctx, a.Inode, dir, name)
-			return err
-		})
-	})
-}
-
-func (d direct) rename(ctx context.Context, old, name string) error {
-	return d.in(ctx, name, func(dir rfs.InodeID, name string) error { return d.fs.Rename(ctx, dir, path.Base(old), dir, name, 0) })
-}
-
-func (d direct) remove(ctx context.Context, name string, isDir bool) error {
-	return d.in(ctx, name, func(dir rfs.InodeID, name string) (err error) {
-		if isDir {
-			_, err = d.fs.Rmdir(ctx, dir, name)
-		} else {
-			_, err = d.fs.Unlink(ctx, dir, name)
-		}
-		return err
-	})
-}
-
-func (d direct) setattr(ctx context.Context, name string, set attr.SetAttr) error {
-	return d.at(ctx, name, func(a *attr.Attr) error {
-		_, err := d.fs.Setattr(ctx, a.Inode, set)
-		return err
-	})
-}
-
-func (d direct) setXattr(ctx context.Context, name, key string, value []byte) error {
-	return d.at(ctx, name, func(a *attr.Attr) error {
-		if value == nil {
-			return d.fs.Removexattr(ctx, a.Inode, key)
-		}
-		return d.fs.Setxattr(ctx, a.Inode, key, value, 0)
-	})
-}
-
-func (direct) close() {}
-
-type directFile struct{ *client.File }
-
-func (d directFile) cloneTo(ctx context.Context, to openFile, off, n int64) (int64, error) {
-	out := to.(directFile).File
-	done, err := d.CloneRange(ctx, off, out, off, n)
-	if errors.Is(err, rfs.ErrUnsupported) {
-		return d.CopyRange(ctx, off, out, off, n)
-	}
-	return done, err
 }

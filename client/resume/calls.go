@@ -97,6 +97,11 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error { return c.SyncDir(ctx, dir) })
 }
 
+// SyncFiles is client.FS.SyncFiles. It does not speak for bytes that an earlier session has lost: the next SyncDir of their directories does.
+func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
+	return fs.do(ctx, func(ctx context.Context, c *client.FS) error { return c.SyncFiles(ctx, files) })
+}
+
 func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
 	return fs.changeAttr(ctx, id, nil, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Setattr(ctx, id, set) })
 }
@@ -111,6 +116,10 @@ func (fs *FS) Removexattr(ctx context.Context, id rfs.InodeID, name string) erro
 
 func (fs *FS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	return ask(ctx, fs, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Lookup(ctx, dir, name) })
+}
+
+func (fs *FS) Walk(ctx context.Context, path string) (attr.Attr, error) {
+	return ask(ctx, fs, func(ctx context.Context, c *client.FS) (attr.Attr, error) { return c.Walk(ctx, path) })
 }
 
 func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {

@@ -234,6 +234,10 @@ func (f *File) Flush(ctx context.Context) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Flush(ctx) })
 }
 
+func (f *File) Truncate(ctx context.Context, size int64) error {
+	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Truncate(ctx, size) })
+}
+
 func (f *File) Allocate(ctx context.Context, mode client.AllocateMode, off, n int64) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Allocate(ctx, mode, off, n) })
 }

@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"runtime"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -21,16 +21,23 @@ func newHash(o *options) *cobra.Command {
 of symbolic links. Modes, owners and times do not count. The hash of a file is not that of sha256sum.
 
 On rfs the mount records the hashes. The next run, on any node, reads only what has changed.
-The paths are local ones, and no key is needed. You must be allowed to read all below them.`,
+You must be allowed to read all below PATH.
+
+` + locationHelp,
 		Example: "  rfs hash /scratch/genomes/grch38 ~/grch38    # are they the same?\n  rfs hash --json model.safetensors",
 		Args:    cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) (failed error) {
-			if err := flags.check(o, c, args); err != nil {
+			if err := flags.check(o, c); err != nil {
 				return err
 			}
+			places, end, err := o.locate(c, args)
+			if err != nil {
+				return err
+			}
+			defer func() { failed = errors.Join(failed, end()) }()
 			all := []admin.Hashed{}
-			for _, path := range args {
-				h, err := flags.Hash(c.Context(), path)
+			for i, path := range args {
+				h, err := flags.Hash(c.Context(), places[i])
 				switch {
 				case c.Context().Err() != nil:
 					return c.Context().Err()
@@ -51,6 +58,7 @@ The paths are local ones, and no key is needed. You must be allowed to read all 
 
 func newDiff(o *options) *cobra.Command {
 	var flags hashFlags
+	var excludes excludeFlags
 	var zero bool
 	c := &cobra.Command{
 		Use: "diff A B", Short: "List the names at which two trees differ",
@@ -58,14 +66,21 @@ func newDiff(o *options) *cobra.Command {
 bytes or link target were "modified", or that was "replaced" by another type. Modes, owners and times do not count.
 
 On rfs it uses and records the hashes of "rfs hash", so that the next run skips all that is still equal.
-The exit code is 0 if A and B are equal and 1 if they differ, as that of diff(1). After an error it is 2 or more.`,
-		Example: "  rfs diff ~/input /scratch/run7/input\n  rfs diff -0 run7 run8 | xargs -0 -n 1",
+The exit code is 0 if A and B are equal and 1 if they differ, as that of diff(1). After an error it is 2 or more.
+
+` + locationHelp,
+		Example: "  rfs diff ~/input /scratch/run7/input\n  rfs diff --exclude '*.log' run7 other:/proj/run7\n  rfs diff -0 run7 run8 | xargs -0 -n 1",
 		Args:    cli.Args(cobra.ExactArgs(2)),
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := flags.check(o, c, args); err != nil {
+			var r admin.Compared
+			if err := cmp.Or(flags.check(o, c), excludes.read(&flags.Exclude)); err != nil {
 				return err
 			}
-			r, err := flags.Diff(c.Context(), args[0], args[1])
+			places, end, err := o.locate(c, args)
+			if err == nil {
+				r, err = flags.Diff(c.Context(), places[0], places[1])
+				err = errors.Join(err, end())
+			}
 			if err == nil {
 				err = o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, zero) })
 			}
@@ -79,6 +94,7 @@ The exit code is 0 if A and B are equal and 1 if they differ, as that of diff(1)
 		},
 	}
 	flags.add(c)
+	excludes.add(c)
 	zeroFlag(c, &zero)
 	return c
 }
@@ -91,10 +107,7 @@ func (f *hashFlags) add(c *cobra.Command) {
 	c.Flags().IntVarP(&f.Jobs, "jobs", "j", 0, "number of files, or MiB of one, to read at once (default: two for each processor, at most 32)")
 }
 
-func (f *hashFlags) check(o *options, c *cobra.Command, paths []string) error {
-	if slices.Contains(paths, "") {
-		return cli.Usage("a path is empty")
-	}
+func (f *hashFlags) check(o *options, c *cobra.Command) error {
 	if !c.Flags().Changed("jobs") {
 		f.Jobs = min(2*runtime.GOMAXPROCS(0), 32)
 	}

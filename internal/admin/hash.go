@@ -1,13 +1,18 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 
 	"rfs/internal/cli"
+	"rfs/internal/exclude"
 	"rfs/internal/hashtree"
 	"rfs/internal/merkle"
+	"rfs/internal/reconcile"
 )
 
 // A Hasher hashes and compares trees for `rfs hash` and `rfs diff`.
@@ -15,6 +20,7 @@ type Hasher struct {
 	Jobs     int
 	Progress io.Writer
 	Quiet    bool
+	Exclude  exclude.List
 }
 
 // A Hashed is a line of `rfs hash`.
@@ -25,10 +31,10 @@ type Hashed struct {
 }
 
 // Hash returns the hash of a file or directory.
-func (h *Hasher) Hash(ctx context.Context, path string) (Hashed, error) {
-	return withTrees(ctx, h, []string{path}, func(trees []*hashtree.Tree) (Hashed, error) {
+func (h *Hasher) Hash(ctx context.Context, at hashtree.Location) (Hashed, error) {
+	return withTrees(ctx, h, []hashtree.Location{at}, nil, func(trees []*hashtree.Tree) (Hashed, error) {
 		sum, err := trees[0].Hash(ctx)
-		return Hashed{pathText(path), sum, trees[0].Counts()}, err
+		return Hashed{pathText(at.String()), sum, trees[0].Counts()}, err
 	})
 }
 
@@ -45,15 +51,20 @@ type Difference struct {
 	Dir bool `json:"directory"`
 }
 
-// Diff compares two files or directories.
-func (h *Hasher) Diff(ctx context.Context, a, b string) (Compared, error) {
-	return withTrees(ctx, h, []string{a, b}, func(trees []*hashtree.Tree) (Compared, error) {
-		found, err := hashtree.Diff(ctx, trees[0], trees[1])
+// Diff compares two files or directories, without the files of `rfs sync` in them.
+func (h *Hasher) Diff(ctx context.Context, a, b hashtree.Location) (Compared, error) {
+	skip := func(at hashtree.Path, isDir bool) bool {
+		return at[len(at)-1] == reconcile.File || reconcile.IsPart(at[len(at)-1]) || h.Exclude.Match(at, isDir)
+	}
+	return withTrees(ctx, h, []hashtree.Location{a, b}, skip, func(trees []*hashtree.Tree) (Compared, error) {
+		found, err := hashtree.Rules{}.Compare(ctx, trees[0], trees[1], &trees[0].Top, &trees[1].Top)
 		x, y := trees[0].Counts(), trees[1].Counts()
-		c := Compared{make([]Difference, len(found)), hashtree.Counts{Names: x.Names + y.Names, Read: x.Read + y.Read}}
-		for i, d := range found {
-			c.Differences[i] = Difference{d.Kind, pathText(d.Path), d.Dir}
-		}
+		c := Compared{[]Difference{}, hashtree.Counts{Names: x.Names + y.Names, Read: x.Read + y.Read}}
+		hashtree.Walk(nil, found, func(dir hashtree.Path, d *hashtree.Difference) {
+			if err = cmp.Or(err, d.Err); d.Kind != "" {
+				c.Differences = append(c.Differences, Difference{d.Kind, pathText(dir.With(d.Last().Name).String()), d.Last().IsDir()})
+			}
+		})
 		return c, err
 	})
 }
@@ -72,20 +83,28 @@ func (c *Compared) Show(w io.Writer, zero bool) {
 }
 
 // withTrees calls use with the trees at some paths, and shows their progress.
-func withTrees[T any](ctx context.Context, h *Hasher, paths []string, use func([]*hashtree.Tree) (T, error)) (T, error) {
+func withTrees[T any](ctx context.Context, h *Hasher, paths []hashtree.Location, skip func(hashtree.Path, bool) bool, use func([]*hashtree.Tree) (T, error)) (T, error) {
 	work := newTally(h.Progress, h.Quiet)
 	defer work.end()
 	return leaveBehind(ctx, 0, func() (none T, _ error) {
 		var trees []*hashtree.Tree
 		for _, path := range paths {
-			t, err := hashtree.Open(path, hashtree.Options{Jobs: h.Jobs, Progress: func(c hashtree.Counts) { work.add(c.Names, c.Read) }})
+			t, err := hashtree.Open(ctx, path, hashtree.Options{Jobs: h.Jobs, Progress: work.add, Skip: skip})
 			if err != nil {
-				return none, err
+				return none, plainAt(err)
 			}
 			defer t.Close()
 			trees = append(trees, t)
 		}
 		result, err := use(trees)
-		return result, err
+		return result, plainAt(err)
 	})
+}
+
+// plainAt is Plain, but keeps the path of an error.
+func plainAt(err error) error {
+	if at, ok := errors.AsType[*fs.PathError](err); ok {
+		return &fs.PathError{Op: at.Op, Path: at.Path, Err: Plain(at.Err)}
+	}
+	return err
 }

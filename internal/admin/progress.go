@@ -9,6 +9,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 
 	"rfs/internal/cli"
+	"rfs/internal/hashtree"
 )
 
 // Progress shows one bar for a whole command if the output is a terminal.
@@ -18,7 +19,8 @@ type Progress struct {
 	bars        *mpb.Progress
 	bar         *mpb.Bar
 	files, done atomic.Int64
-	bytes       atomic.Int64
+	bytes, all  atomic.Int64
+	note        func() string // follows the bar; may be nil
 }
 
 // NewProgress returns a Progress that counts things, such as "files", and their bytes.
@@ -34,18 +36,29 @@ func newBars(out io.Writer, quiet bool) *mpb.Progress {
 	return nil
 }
 
-// Planned sets the size of the whole work.
+// Planned adds to the size of the whole work. After its first call, any goroutine may call it.
 func (p *Progress) Planned(files int, bytes int64) {
-	p.files.Store(int64(files))
-	if p.bars == nil {
+	p.files.Add(int64(files))
+	if p.all.Add(bytes); p.bars == nil {
 		return
+	} else if p.bar == nil {
+		p.addBar()
 	}
-	p.bar = p.bars.AddBar(max(bytes, 1),
+	p.bar.SetTotal(max(p.all.Load(), 1), false)
+}
+
+func (p *Progress) addBar() {
+	p.bar = p.bars.AddBar(0,
 		mpb.PrependDecorators(decor.Any(func(decor.Statistics) string {
 			return fmt.Sprintf("%d/%d %s ", p.done.Load(), p.files.Load(), p.things)
 		})),
 		mpb.AppendDecorators(decor.CountersKibiByte("% .1f / % .1f"), decor.AverageSpeed(decor.SizeB1024(0), "  % .1f"),
-			decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 8})))
+			decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 8}), decor.Any(func(decor.Statistics) string {
+				if p.note == nil {
+					return ""
+				}
+				return "  " + p.note()
+			})))
 }
 
 // Moved adds work that is done.
@@ -148,16 +161,18 @@ type tally struct {
 func newTally(out io.Writer, quiet bool) *tally {
 	t := &tally{line: Counter{bars: newBars(out, quiet)}}
 	if t.line.bars != nil {
-		t.line.bar = t.line.bars.AddSpinner(0, mpb.BarWidth(1), mpb.AppendDecorators(decor.Any(func(decor.Statistics) string {
-			return fmt.Sprintf("%d names listed, %s read", t.names.Load(), cli.Bytes(t.bytes.Load()))
-		})))
+		t.line.bar = t.line.bars.AddSpinner(0, mpb.BarWidth(1), mpb.AppendDecorators(decor.Any(func(decor.Statistics) string { return t.String() })))
 	}
 	return t
 }
 
-func (t *tally) add(names, bytes int64) {
-	t.names.Add(names)
-	t.bytes.Add(bytes)
+func (t *tally) String() string {
+	return fmt.Sprintf("%d listed, %s hashed", t.names.Load(), cli.Bytes(t.bytes.Load()))
+}
+
+func (t *tally) add(c hashtree.Counts) {
+	t.names.Add(c.Names)
+	t.bytes.Add(c.Read)
 }
 
 func (t *tally) end() { t.line.End() }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/client/resume"
 	"rfs/internal/cli"
 	"rfs/internal/door"
 	"rfs/internal/subtree"
@@ -327,7 +329,11 @@ func opensDirs(all []transfer.Change) bool {
 
 func (c *Cloner) runOnce(ctx context.Context, plan func(*transfer.Cloning) error) (all []transfer.Change, kept int, _ error) {
 	counter := NewCounter(c.Progress, "names scanned", c.Quiet)
-	t := &transfer.Cloning{FS: c.FS, Scanned: func() { counter.Add(1) }}
+	t := &transfer.Cloning{Scanned: func() { counter.Add(1) }}
+	if c.FS != nil {
+		t.FS = resume.New(c.FS, false, func(rfs.InodeID) {}, slog.New(slog.DiscardHandler))
+		defer t.FS.Stop()
+	}
 	defer t.Close()
 	err := plan(t)
 	if counter.End(); err == nil && !c.DryRun {

@@ -50,6 +50,7 @@ var layers = [][]string{
 	{"rfs/internal/swarm/host"},
 	{"rfs/internal/door/...", "rfs/internal/subtree"},
 	{"rfs/internal/stock", "rfs/internal/hashtree"},
+	{"rfs/internal/reconcile"},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
 	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/internal/swarmbench", "rfs/internal/s3bench", "rfs/librfs/test"},
 	{"rfs/internal/admin"},

@@ -24,6 +24,7 @@ var (
 type leavesArgs struct {
 	Names [][]byte // of files in the place; an empty one: the place itself
 	Span  int
+	Like  rfs.InodeID // as in recorder.Span
 }
 
 type leavesPage struct {
@@ -51,7 +52,7 @@ func (v *visit) hashLeaves(args leavesArgs) (p leavesPage, err error) {
 		if room -= max(leaves, 2); room < 0 || err != nil { // a file takes as much of the answer as two leaves
 			break
 		}
-		files = append(files, recorder.Span{Inode: a.Inode, Size: a.Size})
+		files = append(files, recorder.Span{Inode: a.Inode, Size: a.Size, Like: args.Like})
 	}
 	v.idles()
 	if p.Read, err = v.hashes.Leaves(v.ctx, files, args.Span); err != nil {
@@ -115,9 +116,9 @@ func (p *Place) Within(names []string) *Place {
 }
 
 // HashLeaves has the mount hash one span of files in the place. An empty name stands for the place itself. It returns the leaves of the first of them,
-// at least one, or else the error of the first. read is how many bytes the mount has read.
-func (p *Place) HashLeaves(names []string, span int) (all []Leaves, read int64, err error) {
-	args, room := leavesArgs{Span: span}, 6<<10 // the way to the place needs the rest of the message
+// at least one, or else the error of the first. read is how many bytes the mount has read. like is as in recorder.Span.
+func (p *Place) HashLeaves(names []string, span int, like rfs.InodeID) (all []Leaves, read int64, err error) {
+	args, room := leavesArgs{Span: span, Like: like}, 6<<10 // the way to the place needs the rest of the message
 	for _, name := range names[:min(len(names), attr.MaxHashed)] {
 		if room -= len(name) + 4; room < 0 {
 			break

@@ -4,118 +4,152 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
-	"sync"
-
-	"rfs/raftmeta/attr"
 )
 
 // The kinds of differences.
 const (
-	Added    = "added"    // only the second tree has the name
-	Removed  = "removed"  // only the first has it
-	Modified = "modified" // the bytes of a file, or the target of a symbolic link, differ
-	Replaced = "replaced" // the types differ
+	Added      = "added"      // only the second tree has the name
+	Removed    = "removed"    // only the first has it
+	Modified   = "modified"   // the bytes of a file, or the target of a symbolic link, differ
+	Replaced   = "replaced"   // the types differ
+	Attributes = "attributes" // Rules.Alike tells them apart
 )
 
-// A Difference is a name at which two trees differ. Nothing below it is named.
+// A Difference is a name at which, or below which, two trees differ.
 type Difference struct {
-	Kind string
-	Path string // from the tops; "." for these themselves
-	Dir  bool   // it is a directory in the last tree that has it
+	Kind  string       // empty: two directories differ only below, or the two could not be compared
+	A, B  *Entry       // nil: that tree lacks the name
+	Below []Difference // of two directories, in the order of their names
+	Err   error        // why the two could not be compared
 }
 
-// Diff returns the differences between two trees, in the order of their paths. It skips directories whose recorded hashes are equal, and reads no files
-// whose sizes differ.
-func Diff(ctx context.Context, a, b *Tree) ([]Difference, error) {
-	d := &differ{trees: [2]*Tree{a, b}}
-	_, err := d.compare(ctx, nil, []pair{{&a.top, &b.top}})
-	slices.SortFunc(d.found, func(x, y Difference) int {
-		return slices.Compare(strings.Split(x.Path, "/"), strings.Split(y.Path, "/"))
-	})
-	return d.found, err
+// Last returns the entry of the last tree that has the name.
+func (d *Difference) Last() *Entry { return cmp.Or(d.B, d.A) }
+
+// Walk calls do for each difference, and then for those below it.
+func Walk(dir Path, all []Difference, do func(dir Path, d *Difference)) {
+	for i := range all {
+		do(dir, &all[i])
+		Walk(dir.With(all[i].Last().Name), all[i].Below, do)
+	}
+}
+
+// Rules say what counts in a comparison, besides names, types and hashes.
+type Rules struct {
+	// Unchanged, unless it is nil, tells whether two files of one size are equal if their hashes are not both known. No file is read then.
+	Unchanged func(a, b *Entry) bool
+	// Alike, unless it is nil, tells whether two entries have the same attributes. It may look at permissions and mtimes, and with Owners at
+	// owners, groups and set-ID bits.
+	Alike  func(a, b *Entry) bool
+	Owners bool
+}
+
+// Compare compares an entry in the top of a with one in the top of b, or the tops themselves. One may be nil. It returns their difference, or none.
+// It skips directories whose recorded hashes are equal, and reads no files whose sizes differ. It fails only if ctx ends.
+func (r Rules) Compare(ctx context.Context, a, b *Tree, x, y *Entry) ([]Difference, error) {
+	return (&differ{r, a, b}).compare(ctx, nil, []Difference{{A: x, B: y}})
 }
 
 type differ struct {
-	trees [2]*Tree
-	mu    sync.Mutex // guards found
-	found []Difference
+	Rules
+	a, b *Tree
 }
 
-// A pair is the entries that two directories have under one name. One may be nil.
-type pair [2]*entry
-
-// compare notes the differences among pairs of a directory, and reports whether there are none. Then all have their hashes.
-func (d *differ) compare(ctx context.Context, dir path, all []pair) (same bool, _ error) {
-	var files [2][]*entry
-	var dirs []pair
-	for _, p := range all {
-		switch a, b := p[0], p[1]; {
-		case a == nil || b == nil || a.kind() != b.kind() || a.Sum.Known() && a.Sum == b.Sum:
-		case a.kind() == attr.TypeDir:
-			dirs = append(dirs, p)
-		case a.size == b.size || a.writers || b.writers:
+// compare returns those pairs of a directory that differ.
+func (r *differ) compare(ctx context.Context, dir Path, all []Difference) ([]Difference, error) {
+	var files [2][]*Entry
+	var dirs []*Difference
+	for i := range all {
+		switch a, b := all[i].A, all[i].B; {
+		case a.IsDir() && b.IsDir() && (!sameSum(a, b) || r.Alike != nil && !a.Attrs.Same(b.Attrs, r.Owners)):
+			dirs = append(dirs, &all[i])
+		case a.IsFile() && b.IsFile() && r.Unchanged == nil && !sameSum(a, b) && (a.Size == b.Size || a.Writers || b.Writers):
 			files[0], files[1] = append(files[0], a), append(files[1], b)
 		}
 	}
-	err := d.trees[0].each(ctx, 2+len(dirs), func(ctx context.Context, i int) error {
+	err := r.a.spare.For(ctx, 2+len(dirs), func(ctx context.Context, i int) error {
 		if i < 2 {
-			return d.trees[i].fill(ctx, dir, files[i])
+			return [2]*Tree{r.a, r.b}[i].HashFiles(ctx, dir, files[i])
 		}
-		return d.compareDirs(ctx, dir.with(dirs[i-2][0].Name), dirs[i-2])
+		d := dirs[i-2]
+		d.Below, d.Err = r.compareDirs(ctx, dir.With(d.A.Name), d)
+		return nil
 	})
-	if err != nil {
-		return false, err
-	}
-	same = true
-	for _, p := range all {
-		switch a, b := p[0], p[1]; {
-		case a == nil:
-			d.note(Added, dir, b)
-		case b == nil:
-			d.note(Removed, dir, a)
-		case a.kind() != b.kind():
-			d.note(Replaced, dir, b)
-		case a.Sum.Known() && a.Sum == b.Sum:
-			continue
-		case a.kind() != attr.TypeDir:
-			d.note(Modified, dir, b)
+	for i := range all {
+		d := &all[i]
+		if d.A != nil && d.B != nil {
+			d.Err = cmp.Or(d.Err, d.A.Err, d.B.Err)
 		}
-		same = false
+		if d.Err == nil {
+			d.Kind = r.kind(d.A, d.B)
+		}
 	}
-	return same, nil
+	all = slices.DeleteFunc(all, func(d Difference) bool { return d.Kind == "" && d.Err == nil && len(d.Below) == 0 })
+	found := slices.Clone(all)
+	for i := range found { // so that the listings are freed
+		found[i].A, found[i].B = clone(found[i].A), clone(found[i].B)
+	}
+	return found, err
 }
 
-func (d *differ) compareDirs(ctx context.Context, dir path, of pair) (err error) {
-	var lists [2][]entry
-	for i, t := range d.trees {
-		if lists[i], err = t.entries(dir); err != nil {
-			return err
-		}
+func clone(e *Entry) *Entry {
+	if e == nil {
+		return nil
 	}
-	if same, err := d.compare(ctx, dir, pairs(lists[0], lists[1])); !same {
+	return new(*e)
+}
+
+func sameSum(a, b *Entry) bool { return a.Sum.Known() && a.Sum == b.Sum }
+
+func (r *Rules) kind(a, b *Entry) string {
+	switch {
+	case a == nil:
+		return Added
+	case b == nil:
+		return Removed
+	case a.Kind() != b.Kind():
+		return Replaced
+	case !a.IsDir() && !sameSum(a, b) && (a.Sum.Known() && b.Sum.Known() || r.Unchanged == nil || a.Size != b.Size || !r.Unchanged(a, b)):
+		return Modified
+	case r.Alike != nil && !r.Alike(a, b):
+		return Attributes
+	}
+	return ""
+}
+
+// compareDirs returns the differences in two directories. If their bytes are equal, it has their hashes recorded.
+func (r *differ) compareDirs(ctx context.Context, dir Path, of *Difference) ([]Difference, error) {
+	var lists [2][]Entry
+	trees := [2]*Tree{r.a, r.b}
+	err := r.a.spare.For(ctx, 2, func(ctx context.Context, i int) (err error) {
+		lists[i], err = trees[i].List(ctx, dir)
 		return err
+	})
+	if err != nil {
+		return nil, err
 	}
-	return cmp.Or(d.trees[0].sealDir(dir, of[0], lists[0]), d.trees[1].sealDir(dir, of[1], lists[1]))
+	found, err := r.compare(ctx, dir, pairs(lists[0], lists[1]))
+	if err != nil || r.Unchanged != nil || slices.ContainsFunc(found, func(d Difference) bool {
+		return d.Kind != Attributes && !(d.A.IsDir() && d.B.IsDir() && sameSum(d.A, d.B))
+	}) {
+		return found, err
+	}
+	return found, r.a.spare.For(ctx, 2, func(ctx context.Context, i int) error {
+		return trees[i].Seal(ctx, dir, [2]*Entry{of.A, of.B}[i], lists[i])
+	})
 }
 
 // pairs merges two sorted lists.
-func pairs(a, b []entry) (all []pair) {
+func pairs(a, b []Entry) (all []Difference) {
 	for len(a) > 0 || len(b) > 0 {
 		switch {
 		case len(b) == 0 || len(a) > 0 && a[0].Name < b[0].Name:
-			all, a = append(all, pair{&a[0], nil}), a[1:]
+			all, a = append(all, Difference{A: &a[0]}), a[1:]
 		case len(a) == 0 || b[0].Name < a[0].Name:
-			all, b = append(all, pair{nil, &b[0]}), b[1:]
+			all, b = append(all, Difference{B: &b[0]}), b[1:]
 		default:
-			all, a, b = append(all, pair{&a[0], &b[0]}), a[1:], b[1:]
+			all, a, b = append(all, Difference{A: &a[0], B: &b[0]}), a[1:], b[1:]
 		}
 	}
 	return all
-}
-
-func (d *differ) note(kind string, dir path, e *entry) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.found = append(d.found, Difference{kind, cmp.Or(strings.Join(dir.with(e.Name), "/"), "."), e.kind() == attr.TypeDir})
 }

@@ -4,123 +4,154 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"rfs/internal/merkle"
+	"rfs/internal/recorder"
 	"rfs/raftmeta/attr"
 )
 
 // batchBytes is the size of the files that one request names, unless it names one.
 const batchBytes = 64 << 20
 
-// Hash returns the hash of the tree. An error is a *fs.PathError, or that of ctx.
+// Hash returns the hash of the tree.
 func (t *Tree) Hash(ctx context.Context) (merkle.Sum, error) {
-	err := t.fill(ctx, nil, []*entry{&t.top})
-	return t.top.Sum, err
+	err := t.fill(ctx, nil, []*Entry{&t.Top})
+	return t.Top.Sum, err
 }
 
 // fill computes the hashes of those entries of a directory that lack one.
-func (t *Tree) fill(ctx context.Context, dir path, all []*entry) error {
-	all = slices.DeleteFunc(all, func(e *entry) bool { return e.Sum.Known() })
-	slices.SortFunc(all, func(a, b *entry) int { return cmp.Compare(a.inode, b.inode) }) // neighbours share packs
-	var parts [][]*entry
-	var batch []*entry
-	var bytes int64
-	for _, e := range all {
-		if e.kind() == attr.TypeDir {
-			parts = append(parts, []*entry{e})
-			continue
+func (t *Tree) fill(ctx context.Context, dir Path, all []*Entry) error {
+	dirs := slices.DeleteFunc(slices.Clone(all), func(e *Entry) bool { return !e.IsDir() || e.Sum.Known() })
+	return t.spare.For(ctx, 1+len(dirs), func(ctx context.Context, i int) error {
+		if i > 0 {
+			return t.hashDir(ctx, dir.With(dirs[i-1].Name), dirs[i-1])
 		}
-		if bytes += e.size; len(batch) == attr.MaxHashed || len(batch) > 0 && bytes > batchBytes {
-			parts, batch, bytes = append(parts, batch), nil, e.size
+		err := t.HashFiles(ctx, dir, all)
+		for _, e := range all {
+			err = cmp.Or(err, e.Err)
 		}
-		batch = append(batch, e)
-	}
-	if len(batch) > 0 {
-		parts = append(parts, batch)
-	}
-	return t.each(ctx, len(parts), func(ctx context.Context, i int) error {
-		if e := parts[i][0]; e.kind() == attr.TypeDir {
-			return t.hashDir(ctx, dir.with(e.Name), e)
-		}
-		return t.hashFiles(ctx, dir, parts[i])
+		return err
 	})
 }
 
-// entries returns the entries of a directory in the order of their names.
-func (t *Tree) entries(dir path) ([]entry, error) {
-	all, err := t.list(dir)
-	t.count(Counts{Names: int64(len(all))})
-	slices.SortFunc(all, func(a, b entry) int { return strings.Compare(a.Name, b.Name) })
-	return all, t.failed(dir, err)
-}
-
-func (t *Tree) hashDir(ctx context.Context, dir path, e *entry) error {
-	all, err := t.entries(dir)
+func (t *Tree) hashDir(ctx context.Context, dir Path, e *Entry) error {
+	all, err := t.List(ctx, dir)
+	if err == nil {
+		err = t.fill(ctx, dir, Pointers(all))
+	}
 	if err != nil {
 		return err
 	}
-	each := make([]*entry, len(all))
+	return t.Seal(ctx, dir, e, all)
+}
+
+// Pointers returns a pointer to each entry.
+func Pointers(all []Entry) []*Entry {
+	each := make([]*Entry, len(all))
 	for i := range all {
 		each[i] = &all[i]
 	}
-	if err := t.fill(ctx, dir, each); err != nil {
-		return err
-	}
-	return t.sealDir(dir, e, all)
+	return each
 }
 
-// sealDir gives a directory its hash. All its entries have theirs.
-func (t *Tree) sealDir(dir path, e *entry, all []entry) error {
+// Seal gives a directory its hash and has it recorded, if all its entries have theirs.
+func (t *Tree) Seal(ctx context.Context, dir Path, e *Entry, all []Entry) error {
 	if e.Sum.Known() {
 		return nil
 	}
-	sums := make([]merkle.Entry, len(all))
-	for i := range all {
-		sums[i] = all[i].Entry
+	if e.Sum, e.Attrs = SumOf(all); !e.Sum.Known() {
+		return nil
 	}
-	e.Sum = merkle.Dir(sums)
-	return t.failed(dir, t.seal(dir))
+	return t.failed(dir, t.seal(ctx, dir))
 }
 
-func (t *Tree) hashFiles(ctx context.Context, dir path, files []*entry) error {
+// SumOf returns the hash and the digest of attributes of a directory with some entries, or zeros if one of them has no hash.
+func SumOf(all []Entry) (merkle.Sum, recorder.Attrs) {
+	var d recorder.Directory
+	for i := range all {
+		if !all[i].Sum.Known() {
+			return merkle.Sum{}, recorder.Attrs{}
+		}
+		d.Add(&all[i].Entry)
+	}
+	return d.Sums()
+}
+
+// HashFiles gives those regular files of a directory that lack a hash one, or else an error. It fails only if ctx ends.
+func (t *Tree) HashFiles(ctx context.Context, dir Path, all []*Entry) error {
+	all = slices.DeleteFunc(slices.Clone(all), func(e *Entry) bool { return !e.IsFile() || e.Sum.Known() || e.Err != nil })
+	slices.SortStableFunc(all, func(a, b *Entry) int { return cmp.Compare(a.Inode, b.Inode) }) // neighbours share packs
+	var batches [][]*Entry
+	for first, i, bytes := 0, 0, int64(0); i < len(all); i++ {
+		if bytes += all[i].Size; i+1 == len(all) || i+1-first == attr.MaxHashed || bytes+all[i+1].Size > batchBytes {
+			batches, first, bytes = append(batches, all[first:i+1]), i+1, 0
+		}
+	}
+	return t.spare.For(ctx, len(batches), func(ctx context.Context, i int) error { t.hashBatch(ctx, dir, batches[i], 0); return nil })
+}
+
+// HashClone is HashFiles for a file that may share stripes with the inode like. Those are not read if the other's leaves are recorded.
+func (t *Tree) HashClone(ctx context.Context, dir Path, file *Entry, like uint64) {
+	t.hashBatch(ctx, dir, []*Entry{file}, like)
+}
+
+func (t *Tree) hashBatch(ctx context.Context, dir Path, files []*Entry, like uint64) {
 	names := make([]string, len(files))
 	for i, e := range files {
 		names[i] = e.Name
 	}
 	for len(files) > 0 && ctx.Err() == nil {
-		firsts, read, err := t.leaves(ctx, dir, names, 0)
+		firsts, read, err := t.leaves(ctx, dir, names, 0, like)
 		if t.count(Counts{Read: read}); err != nil {
-			return t.failed(dir.with(names[0]), err)
+			files[0].Err = t.failed(dir.With(names[0]), err)
 		}
 		for i, first := range firsts {
-			if files[i].Sum, err = t.hashRest(ctx, dir, names[i], first.Size, merkle.Root(first.Sums)); err != nil {
-				return err
-			}
+			e := files[i]
+			e.Size = first.Size
+			e.Sum, e.Err = t.hashRest(ctx, dir, e, merkle.Root(first.Sums), like)
 		}
-		files, names = files[len(firsts):], names[len(firsts):]
+		files, names = files[max(len(firsts), 1):], names[max(len(firsts), 1):]
 	}
-	return context.Cause(ctx)
 }
 
 // hashRest returns the hash of a file whose first span has a root.
-func (t *Tree) hashRest(ctx context.Context, dir path, name string, size int64, first merkle.Sum) (merkle.Sum, error) {
-	if merkle.Spans(size) == 1 {
+func (t *Tree) hashRest(ctx context.Context, dir Path, file *Entry, first merkle.Sum, like uint64) (merkle.Sum, error) {
+	if merkle.Spans(file.Size) == 1 {
 		return first, nil
 	}
-	roots := make([]merkle.Sum, merkle.Spans(size))
+	roots := make([]merkle.Sum, merkle.Spans(file.Size))
 	roots[0] = first
-	err := t.each(ctx, len(roots)-1, func(ctx context.Context, i int) error {
-		all, read, err := t.leaves(ctx, dir, []string{name}, i+1)
-		if t.count(Counts{Read: read}); err == nil && all[0].Size != size {
-			err = merkle.ErrChanged
-		} else if err == nil {
-			roots[i+1] = merkle.Root(all[0].Sums)
-		}
-		return t.failed(dir.with(name), err)
+	err := t.spare.For(ctx, len(roots)-1, func(ctx context.Context, i int) error {
+		leaves, err := t.span(ctx, dir, file, i+1, like)
+		roots[i+1] = merkle.Root(leaves)
+		return err
 	})
+	if err == nil {
+		err = t.failed(dir.With(file.Name), t.seal(ctx, dir.With(file.Name)))
+	}
 	if err != nil {
 		return merkle.Sum{}, err
 	}
-	return merkle.Root(roots), t.failed(dir.with(name), t.seal(dir.with(name)))
+	return merkle.Root(roots), nil
+}
+
+// Leaves returns all leaves of a file, which must still have its size.
+func (t *Tree) Leaves(ctx context.Context, dir Path, file *Entry) ([]merkle.Sum, error) {
+	spans := make([][]merkle.Sum, merkle.Spans(file.Size))
+	err := t.spare.For(ctx, len(spans), func(ctx context.Context, i int) (err error) {
+		spans[i], err = t.span(ctx, dir, file, i, 0)
+		return err
+	})
+	return slices.Concat(spans...), err
+}
+
+func (t *Tree) span(ctx context.Context, dir Path, file *Entry, span int, like uint64) ([]merkle.Sum, error) {
+	all, read, err := t.leaves(ctx, dir, []string{file.Name}, span, like)
+	if t.count(Counts{Read: read}); err == nil && all[0].Size != file.Size {
+		err = merkle.ErrChanged
+	}
+	if err != nil {
+		return nil, t.failed(dir.With(file.Name), err)
+	}
+	return all[0].Sums, nil
 }

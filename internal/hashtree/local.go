@@ -2,7 +2,6 @@ package hashtree
 
 import (
 	"context"
-	"errors"
 	"io/fs"
 	"os"
 	"syscall"
@@ -12,31 +11,32 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// local is a tree of which no hash is recorded.
+// local is a tree of which no hash is recorded: it is on another file system or in a snapshot, the mount or the cluster is older, or the mount cannot
+// tell who asks.
 type local struct {
 	top    string
 	reader *merkle.Reader
 }
 
-func openLocal(name string, jobs int) (source, entry, error) {
-	info, err := os.Stat(name)
+func (l local) path(at Path) string { return Location{Path: l.top}.Below(at).Path }
+
+func (l local) stat(_ context.Context, at Path) (Entry, error) {
+	stat := os.Lstat
+	if len(at) == 0 {
+		stat = os.Stat
+	}
+	info, err := stat(l.path(at))
 	if err != nil {
-		return nil, entry{}, err
+		return Entry{}, err
 	}
-	top, err := localEntry(name, info)
-	if top.Name = ""; err == nil && top.Sum.Known() {
-		err = errNoFile
-	}
-	return local{name, merkle.NewReader(jobs)}, top, err
+	return localEntry(l.path(at), info)
 }
 
-// errNoFile refuses a top whose hash would say nothing of its bytes, such as /dev/stdin.
-var errNoFile = errors.New("it is neither a regular file nor a directory")
-
-func localEntry(name string, info fs.FileInfo) (entry, error) {
+func localEntry(name string, info fs.FileInfo) (Entry, error) {
 	st := info.Sys().(*syscall.Stat_t)
-	e := entry{Entry: merkle.Entry{Name: info.Name(), Mode: st.Mode}, inode: st.Ino, size: st.Size}
-	switch e.kind() {
+	e := Entry{Inode: st.Ino, Size: st.Size, Ctime: st.Ctim.Nano()}
+	e.Name, e.Mode, e.Mtime, e.UID, e.GID = info.Name(), st.Mode, st.Mtim.Nano(), st.Uid, st.Gid
+	switch e.Kind() {
 	case attr.TypeFile, attr.TypeDir:
 	case attr.TypeLink:
 		target, err := os.Readlink(name)
@@ -49,29 +49,29 @@ func localEntry(name string, info fs.FileInfo) (entry, error) {
 }
 
 // open does not wait for a pipe that has taken the place of a file.
-func (l local) open(at path, flags int) (*os.File, error) {
+func (l local) open(at Path, flags int) (*os.File, error) {
 	if len(at) > 0 {
 		flags |= syscall.O_NOFOLLOW
 	}
-	return os.OpenFile(join(l.top, at), flags|os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	return os.OpenFile(l.path(at), flags|os.O_RDONLY|syscall.O_NONBLOCK, 0)
 }
 
-func (l local) list(dir path) ([]entry, error) {
+func (l local) list(_ context.Context, dir Path) ([]Entry, error) {
 	d, err := l.open(dir, syscall.O_DIRECTORY)
 	if err != nil {
 		return nil, err
 	}
 	defer d.Close()
 	infos, err := d.Readdir(0)
-	all := make([]entry, len(infos))
+	all := make([]Entry, len(infos))
 	for i := 0; i < len(infos) && err == nil; i++ {
 		all[i], err = localEntry(d.Name()+"/"+infos[i].Name(), infos[i])
 	}
 	return all, err
 }
 
-func (l local) leaves(ctx context.Context, dir path, names []string, span int) ([]door.Leaves, int64, error) {
-	f, err := l.open(dir.with(names[0]), 0)
+func (l local) leaves(ctx context.Context, dir Path, names []string, span int, _ uint64) ([]door.Leaves, int64, error) {
+	f, err := l.open(dir.With(names[0]), 0)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -85,8 +85,11 @@ func (l local) leaves(ctx context.Context, dir path, names []string, span int) (
 	off, end, leaves := merkle.Span(info.Size(), span)
 	x := door.Leaves{Size: info.Size(), Sums: make([]merkle.Sum, leaves)}
 	read, err := l.reader.Fill(ctx, x.Sums, off, end, func(_ context.Context, p []byte, off int64) (int, error) { return f.ReadAt(p, off) })
-	return []door.Leaves{x}, read, err
+	if err != nil {
+		return nil, read, err
+	}
+	return []door.Leaves{x}, read, nil
 }
 
-func (local) seal(path) error { return nil }
-func (local) close()          {}
+func (local) seal(context.Context, Path) error { return nil }
+func (local) close()                           {}

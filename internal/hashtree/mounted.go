@@ -2,54 +2,61 @@ package hashtree
 
 import (
 	"context"
-	"errors"
 
+	"rfs"
 	"rfs/internal/door"
 	"rfs/internal/recorder"
-	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
 // mounted is a tree on a mount of rfs. It is the tree that rfs has: file systems that are mounted within it do not count.
-type mounted struct{ top *door.Place }
+type mounted struct {
+	recorded
+	top *door.Place
+}
 
-// errNotRecorded says that a tree must be read through the kernel: it is on another file system or in a snapshot, the mount or the cluster is older,
-// or the mount cannot tell who asks.
-var errNotRecorded = errors.New("no hashes are recorded there")
-
-func openMounted(name string) (source, entry, error) {
+// openMounted fails if the tree must be read through the kernel. If the path is at fault, the kernel says so again.
+func openMounted(name string) (source, error) {
 	p, err := (&door.Client{Answered: func() {}}).Open(name, true)
 	if err != nil {
-		return nil, entry{}, errNotRecorded // if the path is at fault, the kernel says so again
+		return nil, err
 	}
-	m := mounted{p}
-	page, err := m.ask(nil, &metapb.ListHashes{Itself: true})
-	if err != nil || len(page.GetHashed()) != 1 {
+	m := mounted{top: p, recorded: func(_ context.Context, at Path, op *metapb.ListHashes) (*metapb.SubtreeReply, error) {
+		op.Below = p.Within(at).Below()
+		return p.AskSubtree(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListHashes{ListHashes: op}})
+	}}
+	if _, err := m.stat(context.Background(), nil); err != nil {
 		p.Close()
-		return nil, entry{}, errNotRecorded
+		return nil, err
 	}
-	top := mountedEntry(page.GetHashed()[0])
-	if top.kind() != attr.TypeFile && top.kind() != attr.TypeDir {
-		p.Close()
-		return nil, top, errNoFile
+	return m, nil
+}
+
+func (m mounted) leaves(_ context.Context, dir Path, names []string, span int, like uint64) ([]door.Leaves, int64, error) {
+	return m.top.Within(dir).HashLeaves(names, span, rfs.InodeID(like))
+}
+
+func (m mounted) seal(_ context.Context, at Path) error { return m.top.Within(at).SealHash() }
+func (m mounted) close()                                { m.top.Close() }
+
+// recorded asks the metadata service for entries with their hashes.
+type recorded func(ctx context.Context, at Path, op *metapb.ListHashes) (*metapb.SubtreeReply, error)
+
+func (ask recorded) stat(ctx context.Context, at Path) (Entry, error) {
+	page, err := ask(ctx, at, &metapb.ListHashes{Itself: true})
+	if err != nil {
+		return Entry{}, err
+	} else if len(page.GetHashed()) != 1 { // an older service ignores the question
+		return Entry{}, rfs.ErrUnsupported
 	}
-	return m, top, nil
+	return recordedEntry(page.GetHashed()[0]), nil
 }
 
-func mountedEntry(x *metapb.Hashed) entry {
-	return entry{Entry: recorder.EntryOf(x), inode: x.GetInode(), size: x.GetSize(), writers: x.GetWriters()}
-}
-
-func (m mounted) ask(at path, op *metapb.ListHashes) (*metapb.SubtreeReply, error) {
-	op.Below = m.top.Within(at).Below()
-	return m.top.AskSubtree(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListHashes{ListHashes: op}})
-}
-
-func (m mounted) list(dir path) (all []entry, _ error) {
+func (ask recorded) list(ctx context.Context, dir Path) (all []Entry, _ error) {
 	for op := new(metapb.ListHashes); ; {
-		page, err := m.ask(dir, op)
+		page, err := ask(ctx, dir, op)
 		for _, x := range page.GetHashed() {
-			all, op.Cookie = append(all, mountedEntry(x)), x.GetCookie()
+			all, op.Cookie = append(all, recordedEntry(x)), x.GetCookie()
 		}
 		if err != nil || !page.GetMore() {
 			return all, err
@@ -57,9 +64,6 @@ func (m mounted) list(dir path) (all []entry, _ error) {
 	}
 }
 
-func (m mounted) leaves(_ context.Context, dir path, names []string, span int) ([]door.Leaves, int64, error) {
-	return m.top.Within(dir).HashLeaves(names, span)
+func recordedEntry(x *metapb.Hashed) Entry {
+	return Entry{Entry: recorder.EntryOf(x), Inode: x.GetInode(), Size: x.GetSize(), Ctime: x.GetCtime(), Writers: x.GetWriters()}
 }
-
-func (m mounted) seal(at path) error { return m.top.Within(at).SealHash() }
-func (m mounted) close()             { m.top.Close() }

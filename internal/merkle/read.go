@@ -14,6 +14,9 @@ var ErrChanged = errors.New("it changed while it was read: try again when nothin
 
 // A Reader reads and hashes leaves. It works on a limited number at once, for all its callers together.
 type Reader struct {
+	// Pace is called before each read with its size, and may wait. It may be nil.
+	Pace func(ctx context.Context, bytes int64)
+
 	turns   chan struct{}
 	buffers sync.Pool
 }
@@ -38,7 +41,9 @@ func (r *Reader) Fill(ctx context.Context, leaves []Sum, off, end int64, readAt 
 		}
 		at := off + int64(i)*LeafSize
 		size := min(end-at, LeafSize)
-		read += size
+		if read += size; r.Pace != nil {
+			r.Pace(ctx, size)
+		}
 		g.Go(func() error {
 			buffer := r.buffers.Get().(*[LeafSize]byte)
 			defer func() { r.buffers.Put(buffer); <-r.turns }()

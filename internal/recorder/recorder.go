@@ -34,10 +34,12 @@ type Meta interface {
 
 // A Recorder belongs to one mount. Its methods may be called from any goroutine.
 type Recorder struct {
-	files  *resume.FS
-	meta   Meta
-	reader *merkle.Reader
-	lists  chan struct{} // bounds how many calls hold the entries of a directory
+	// Reader may be replaced before the first call.
+	Reader *merkle.Reader
+
+	files *resume.FS
+	meta  Meta
+	lists chan struct{} // bounds how many calls hold the entries of a directory
 }
 
 const (
@@ -51,13 +53,15 @@ const (
 
 // New returns the recorder of a mount.
 func New(files *resume.FS, meta Meta) *Recorder {
-	return &Recorder{files, meta, merkle.NewReader(min(4*runtime.GOMAXPROCS(0), mostJobs)), make(chan struct{}, 4)}
+	return &Recorder{merkle.NewReader(min(4*runtime.GOMAXPROCS(0), mostJobs)), files, meta, make(chan struct{}, 4)}
 }
 
 // A Span is the leaves of one span of a file.
 type Span struct {
 	Inode rfs.InodeID
 	Size  int64 // of the file
+	// Like is a file of which this one may be a clone, or 0. Its recorded leaves count where the two still share their stripes.
+	Like rfs.InodeID
 	// Leaves fills in:
 	Sums []merkle.Sum
 	Err  error
@@ -70,16 +74,27 @@ func (r *Recorder) Leaves(ctx context.Context, files []Span, span int) (int64, e
 	if err := r.stampFiles(ctx, files, span); err != nil {
 		return 0, err
 	}
+	all, read := r.hashAll(ctx, files, span)
+	if all = slices.DeleteFunc(all, func(x *metapb.Recorded) bool { return x.GetStamp() == 0 }); len(all) == 0 {
+		return read, nil
+	}
+	return read, r.record(ctx, all...)
+}
+
+// Read is Leaves for files of which nothing can be recorded.
+func (r *Recorder) Read(ctx context.Context, files []Span, span int) int64 {
+	_, read := r.hashAll(ctx, files, span)
+	return read
+}
+
+func (r *Recorder) hashAll(ctx context.Context, files []Span, span int) ([]*metapb.Recorded, int64) {
 	var read atomic.Int64
 	all := make([]*metapb.Recorded, len(files))
 	_ = parallel.For(len(files), mostJobs, func(i int) error { // each file keeps its error
 		all[i], files[i].Err = r.hash(ctx, &files[i], span, &read)
 		return nil
 	})
-	if all = slices.DeleteFunc(all, func(x *metapb.Recorded) bool { return x.GetStamp() == 0 }); len(all) == 0 {
-		return read.Load(), nil
-	}
-	return read.Load(), r.record(ctx, all...)
+	return all, read.Load()
 }
 
 // stampFiles gets the stamps of files, and makes the bytes of those durable that have one.
@@ -128,7 +143,7 @@ func (r *Recorder) hash(ctx context.Context, x *Span, span int, read *atomic.Int
 			return nil, err
 		}
 	}
-	n, err := r.reader.Fill(ctx, x.Sums, off, end, f.ReadAt)
+	n, err := r.Reader.Fill(ctx, x.Sums, off, end, f.ReadAt)
 	if read.Add(n); err != nil {
 		return nil, err
 	}
@@ -152,6 +167,12 @@ func (r *Recorder) reuse(ctx context.Context, f *resume.File, x *Span, span int)
 	if stamp == x.stamp && len(sums) == len(x.Sums) {
 		x.Sums = sums
 		return nil, nil
+	}
+	if len(b) == 0 && x.Like != 0 {
+		if b, _, err = r.meta.Leaves(ctx, x.Like, span); err != nil {
+			return nil, err
+		}
+		had, sums = decodeLeaves(b)
 	}
 	if marks, err = f.LeafMarks(ctx, span); err != nil {
 		return nil, err

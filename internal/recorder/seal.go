@@ -9,7 +9,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// mostEntries is the size of the largest directory whose hash is recorded. Its entries are sorted in memory, some 100 bytes each.
+// mostEntries is the size of the largest directory whose hash is recorded. Its entries are sorted in memory, some 130 bytes each.
 const mostEntries = 1 << 21
 
 // Seal records the hash of a directory, or of a file with several spans, if those of all its parts are recorded.
@@ -44,7 +44,7 @@ func (r *Recorder) ofSpans(ctx context.Context, a *attr.Attr, rec *metapb.Record
 	return merkle.Root(roots), nil
 }
 
-// ofEntries returns the hash of a directory and sets its readers. It returns zero if an entry has no hash, or can change unnoticed.
+// ofEntries returns the hash of a directory and sets its readers and the digest of its attributes. It returns zero if an entry has no hash, or can change unnoticed.
 func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Recorded) (none merkle.Sum, _ error) {
 	if a.Size > mostEntries {
 		return none, nil
@@ -55,8 +55,8 @@ func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Reco
 	case <-ctx.Done():
 		return none, context.Cause(ctx)
 	}
-	entries := make([]merkle.Entry, 0, max(a.Size, 0))
-	for op := new(metapb.ListHashes); len(entries) <= mostEntries; {
+	var d Directory
+	for op := new(metapb.ListHashes); len(d.entries) <= mostEntries; {
 		page, err := r.meta.AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(a.Inode), Bytes: 256 << 10, Op: &metapb.SubtreeQuery_ListHashes{ListHashes: op}})
 		if err != nil {
 			return none, err
@@ -66,20 +66,14 @@ func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Reco
 			if !e.Sum.Known() || x.GetLinked() {
 				return none, nil
 			}
-			entries, op.Cookie, rec.Readers = append(entries, e), x.GetCookie(), attr.CommonReaders(rec.GetReaders(), x.GetReaders())
+			d.Add(&e)
+			op.Cookie, rec.Readers = x.GetCookie(), attr.CommonReaders(rec.GetReaders(), x.GetReaders())
 		}
 		if !page.GetMore() {
-			return merkle.Dir(entries), nil
+			sum, attrs := d.Sums()
+			rec.Attrs = attrs[:]
+			return sum, nil
 		}
 	}
 	return none, nil
-}
-
-// EntryOf returns an entry of a listing with its hash, if that is known.
-func EntryOf(x *metapb.Hashed) merkle.Entry {
-	e := merkle.Entry{Name: string(x.GetName()), Mode: x.GetMode(), Sum: merkle.SumOf(x.GetSum())}
-	if kind := e.Mode & attr.TypeMask; kind != attr.TypeFile && kind != attr.TypeDir {
-		e.Sum = merkle.Link(x.GetTarget())
-	}
-	return e
 }

@@ -224,7 +224,7 @@ func namesOf(files []*File) (names []string) {
 type mounted struct{ *door.Place }
 
 func (m mounted) hash(files []*File, span int) (int, error) {
-	all, _, err := m.HashLeaves(namesOf(files), span)
+	all, _, err := m.HashLeaves(namesOf(files), span, 0)
 	return len(all), err
 }
 

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"rfs"
+	"rfs/client/resume"
+	"rfs/internal/cli"
+	"rfs/internal/config"
+	"rfs/internal/hashtree"
+	"rfs/internal/mountd"
+)
+
+const locationHelp = `A path is local, and needs no key. NAME:/path is in the cluster whose client configuration is NAME.toml, in $RFS_CLUSTERS, else in
+~/.config/rfs/clusters or /etc/rfs/clusters. :/path is in the cluster of --config. These need the cluster's key, and no mount.`
+
+// locate returns the locations of some arguments. It connects to their clusters, until end is called.
+func (o *options) locate(c *cobra.Command, args []string) (all []hashtree.Location, end func() error, _ error) {
+	clusters, ends := map[string]*hashtree.Cluster{}, []func() error(nil)
+	end = func() (err error) {
+		for _, end := range ends {
+			err = errors.Join(err, end())
+		}
+		return err
+	}
+	for _, arg := range args {
+		name, path, found := strings.Cut(arg, ":")
+		var err error
+		switch _, missing := os.Lstat(arg); {
+		case arg == "":
+			err = cli.Usage("a path is empty")
+		case !found || strings.Contains(name, "/") || !strings.HasPrefix(path, "/") && missing == nil:
+			all = append(all, hashtree.Location{Path: arg})
+			continue
+		case !strings.HasPrefix(path, "/"):
+			err = cli.Usage("%s: a path in a cluster begins with a slash, as in %s:/proj. For a local one write ./%[1]s", cli.Name(arg), cli.Name(name))
+		case clusters[name] == nil:
+			var end func() error
+			if clusters[name], end, err = o.openCluster(c, name); err == nil {
+				ends = append(ends, end)
+			}
+		}
+		if err != nil {
+			return nil, nil, errors.Join(err, end())
+		}
+		all = append(all, hashtree.Location{Cluster: clusters[name], Path: path})
+	}
+	return all, end, nil
+}
+
+// openCluster opens a session that outlasts a broken link. It says why, if it has to wait for that.
+func (o *options) openCluster(c *cobra.Command, name string) (_ *hashtree.Cluster, end func() error, err error) {
+	if name != "" {
+		o = &options{timeout: o.timeout, verbose: o.verbose}
+		if o.config, err = configOfCluster(name); err != nil {
+			return nil, nil, err
+		}
+	}
+	cfg, err := o.client()
+	if err != nil {
+		return nil, nil, err
+	}
+	ctx, stop := context.WithCancel(c.Context())
+	var explaining sync.WaitGroup
+	explaining.Go(func() { mountd.ExplainWait(ctx, c.ErrOrStderr(), cfg) })
+	fs, err := o.files(c.Context())
+	stop()
+	if explaining.Wait(); err != nil {
+		return nil, nil, fmt.Errorf("cluster %s: %w", cli.Name(name), err)
+	}
+	files := resume.New(fs.FS, true, func(rfs.InodeID) {}, o.logger()) // no kernel keeps pages that a recall must drop
+	return &hashtree.Cluster{Name: name, Files: files, Meta: fs.Cluster.Meta}, func() error { files.Stop(); return fs.End() }, nil
+}
+
+// configOfCluster returns the file with the configuration of a cluster that has a name.
+func configOfCluster(name string) (string, error) {
+	dirs := filepath.SplitList(os.Getenv("RFS_CLUSTERS"))
+	if len(dirs) == 0 {
+		if own, err := os.UserConfigDir(); err == nil {
+			dirs = append(dirs, filepath.Join(own, "rfs", "clusters"))
+		}
+		dirs = append(dirs, filepath.Join(filepath.Dir(config.ClientPath), "clusters"))
+	}
+	for _, dir := range dirs {
+		if _, err := os.Lstat(filepath.Join(dir, name+".toml")); !errors.Is(err, os.ErrNotExist) {
+			return filepath.Join(dir, name+".toml"), nil
+		}
+	}
+	return "", cli.Usage("no cluster has the name %s: put its client configuration as %[1]s.toml into %s", cli.Name(name), strings.Join(dirs, " or "))
+}

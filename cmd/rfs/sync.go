@@ -1,0 +1,117 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"rfs"
+	"rfs/internal/admin"
+	"rfs/internal/cli"
+	"rfs/internal/config"
+	"rfs/internal/exclude"
+)
+
+func newSync(o *options) *cobra.Command {
+	var f syncFlags
+	c := &cobra.Command{
+		Use: "sync SOURCE DESTINATION", Short: "Make a tree like another one, and copy only what differs",
+		Long: `Make DESTINATION like SOURCE, as "rsync -a" does. With a slash at its end, SOURCE stands for all in it; without one, it goes into DESTINATION.
+A file keeps its old bytes until the new ones are durable and have been read again. An interrupted sync resumes when it is started again.
+
+Where both sides are on rfs, recorded hashes find the changes, so that a run costs what has changed. Elsewhere files with the same size and mtime
+count as equal. With --delete, what was renamed is moved and not copied.
+
+With --both-ways each of two directories gets the changes of the other. Where both have changed a file, both versions stay and the conflict is
+named. A change wins over a removal. Each directory keeps its state in the file .rfs-sync.
+
+A name that fails does not keep the others from their changes. The command names it, and the exit code is 1.
+
+` + locationHelp,
+		Example: "  rfs sync -n --delete run7/ /proj/run7          # what would change?\n  rfs sync --exclude '*.tmp' --bwlimit 100M run7 other:/proj\n  rfs sync --both-ways /scratch/proj other:/proj",
+		Args:    cli.Args(cobra.ExactArgs(2)),
+		RunE:    func(c *cobra.Command, args []string) error { return f.run(o, c, args) },
+	}
+	flags := c.Flags()
+	flags.BoolVarP(&f.DryRun, "dry-run", "n", false, "only list the changes")
+	flags.BoolVarP(&f.List, "list", "l", false, "list the changes that were made")
+	flags.BoolVar(&f.Delete, "delete", false, "remove the names that SOURCE lacks, unless they are excluded")
+	flags.BoolVarP(&f.Checksum, "checksum", "c", false, "compare the bytes of files that have the same size and mtime, too")
+	flags.BoolVar(&f.BothWays, "both-ways", false, "give each directory the changes of the other")
+	flags.BoolVar(&f.Force, "force", false, "go on although a side is empty, or seems not to be mounted")
+	flags.StringVar(&f.rate, "bwlimit", "", "move at most `RATE` a second, like 100M; a number alone is in KiB")
+	flags.BoolVarP(&f.Quiet, "quiet", "q", false, "show no progress")
+	flags.IntVarP(&f.Copier.Jobs, "jobs", "j", 4, "number of large files to copy at once, or up to 16 times as many small ones; each has 16 MiB under way")
+	flags.BoolP("archive", "a", false, "do nothing: the command always works as rsync does with this flag")
+	f.excludes.add(c)
+	return c
+}
+
+type syncFlags struct {
+	admin.Syncer
+	excludes excludeFlags
+	rate     string
+}
+
+func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
+	var excluded exclude.List
+	if err := cmp.Or(checkJobs(f.Copier.Jobs), f.excludes.read(&excluded), f.readRate()); err != nil {
+		return err
+	}
+	places, end, err := o.locate(c, args)
+	if err != nil {
+		return err
+	}
+	f.From, f.To, f.Errors, f.Quiet, f.List = places[0], places[1], c.ErrOrStderr(), f.Quiet || o.json, f.List || f.DryRun
+	if f.Exclude = excluded.Match; !o.json {
+		f.Out = c.OutOrStdout()
+	}
+	r, err := f.Sync(c.Context())
+	if err = errors.Join(err, end()); err != nil {
+		return err
+	}
+	if n := len(r.Failed); n > 0 {
+		if err = fmt.Errorf("%s failed; the same command tries again", cli.Count(n, "name")); errors.Is(r.Cause, rfs.ErrCorrupt) {
+			err = cli.WithCode(err, cli.ExitCorrupt)
+		}
+	}
+	return errors.Join(err, o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, f.DryRun) }))
+}
+
+func (f *syncFlags) readRate() error {
+	text := cmp.Or(strings.TrimSuffix(strings.TrimSpace(f.rate), "/s"), "0")
+	if strings.Trim(text, "0123456789.") == "" {
+		text += "KiB"
+	}
+	size, err := config.ParseSize(text)
+	if f.Rate = size.Bytes; err != nil {
+		return cli.Usage("--bwlimit %s: want bytes a second like 500K or 1.5G, or a number of KiB", cli.Name(f.rate))
+	}
+	return nil
+}
+
+// excludeFlags are flags of sync and diff.
+type excludeFlags struct{ patterns, files []string }
+
+func (f *excludeFlags) add(c *cobra.Command) {
+	c.Flags().StringArrayVar(&f.patterns, "exclude", nil, "leave out the names that match `PATTERN`, as rsync does: '*.o', tmp/, /build, 'a/**/b'")
+	c.Flags().StringArrayVar(&f.files, "exclude-from", nil, "read such patterns from `FILE`, one in each line")
+}
+
+func (f *excludeFlags) read(into *exclude.List) error {
+	for _, p := range f.patterns {
+		if err := into.Add(p); err != nil {
+			return cli.Usage("--exclude %w", err)
+		}
+	}
+	for _, name := range f.files {
+		if err := into.AddFile(name); err != nil {
+			return cli.Usage("--exclude-from: %w", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,216 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"sync"
+	"syscall"
+
+	"rfs"
+	"rfs/client"
+	"rfs/client/resume"
+	"rfs/internal/parallel"
+	"rfs/raftmeta/attr"
+)
+
+// direct is a volume in a client, which checks no permissions.
+type direct struct {
+	fs       *resume.FS
+	top      rfs.InodeID
+	dirs     *sync.Map // inodes by their paths
+	uid, gid uint32    // of new names
+	groups   []int     // that names can get; nil: any
+}
+
+func factsOfAttr(a *attr.Attr) facts {
+	return facts{fileID{ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Size, a.Atime, a.Mtime, a.Ctime}
+}
+
+// in calls do with the directory of a path, and the name there.
+func (d direct) in(ctx context.Context, name string, do func(dir rfs.InodeID, name string) error) error {
+	dir := path.Dir(name)
+	if dir == "." {
+		return do(d.top, name)
+	}
+	if ino, known := d.dirs.Load(dir); known {
+		return do(ino.(rfs.InodeID), path.Base(name))
+	}
+	return d.at(ctx, dir, func(a *attr.Attr) error {
+		if !a.IsDir() {
+			return rfs.ErrNotDir
+		}
+		d.dirs.Store(dir, a.Inode)
+		return do(a.Inode, path.Base(name))
+	})
+}
+
+// at calls do with the attributes of a path.
+func (d direct) at(ctx context.Context, name string, do func(*attr.Attr) error) error {
+	return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
+		a, err := d.fs.Lookup(ctx, dir, name)
+		if err == nil && a.Writers { // they know the size
+			a, err = d.fs.Getattr(ctx, a.Inode)
+		}
+		if err != nil {
+			return err
+		}
+		return do(&a)
+	})
+}
+
+func (d direct) lstat(ctx context.Context, name string) (f facts, err error) {
+	err = d.at(ctx, name, func(a *attr.Attr) error { f = factsOfAttr(a); return nil })
+	return f, err
+}
+
+func (d direct) list(ctx context.Context, dir string) (map[string]facts, error) {
+	all := map[string]facts{}
+	return all, d.at(ctx, dir, func(a *attr.Attr) error {
+		return forEachEntry(ctx, d.fs.ReadDir, a.Inode, func(e attr.DirEntry) (err error) {
+			if all[e.Name] = factsOfAttr(e.Attr); e.Attr.Writers {
+				all[e.Name], err = d.lstat(ctx, path.Join(dir, e.Name))
+			}
+			if isMissing(err) {
+				delete(all, e.Name)
+				return nil
+			}
+			return err
+		})
+	})
+}
+
+func (d direct) readlink(ctx context.Context, name string) (target string, err error) {
+	err = d.at(ctx, name, func(a *attr.Attr) (err error) {
+		target, err = d.fs.Readlink(ctx, a.Inode)
+		return err
+	})
+	return target, err
+}
+
+func (d direct) xattrs(ctx context.Context, name string) (map[string][]byte, error) {
+	all := map[string][]byte{}
+	return all, d.at(ctx, name, func(a *attr.Attr) error {
+		if a.Plain {
+			return nil
+		}
+		keys, err := d.fs.Listxattr(ctx, a.Inode)
+		for _, key := range keys {
+			if err == nil && !isOfPlace(key) && (d.groups == nil || isCopied(key)) {
+				all[key], err = d.fs.Getxattr(ctx, a.Inode, key)
+			}
+		}
+		return err
+	})
+}
+
+func (d direct) open(ctx context.Context, name string) (openFile, error) {
+	return d.openFor(ctx, name, client.OpenRead)
+}
+
+func (d direct) edit(ctx context.Context, name string) (openFile, error) {
+	return d.openFor(ctx, name, client.OpenWrite)
+}
+
+func (d direct) openFor(ctx context.Context, name string, flags client.OpenFlags) (f openFile, err error) {
+	err = d.at(ctx, name, func(a *attr.Attr) error {
+		file, err := d.fs.Open(ctx, a.Inode, flags)
+		f = directFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (d direct) create(ctx context.Context, name string) (f openFile, err error) {
+	err = d.in(ctx, name, func(dir rfs.InodeID, name string) error {
+		file, _, err := d.fs.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o600, UID: d.uid, GID: d.gid, Excl: true}, client.OpenWrite)
+		f = directFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (d direct) mknod(ctx context.Context, name string, spec attr.MknodSpec) error {
+	if spec.UID, spec.GID = d.uid, d.gid; spec.Mode&attr.TypeMask == attr.TypeLink {
+		spec.Mode |= 0o777
+	}
+	return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
+		_, err := d.fs.Mknod(ctx, dir, name, spec)
+		return err
+	})
+}
+
+func (d direct) link(ctx context.Context, old, name string) error {
+	return d.at(ctx, old, func(a *attr.Attr) error {
+		return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
+			_, err := d.fs.Link(ctx, a.Inode, dir, name)
+			return err
+		})
+	})
+}
+
+func (d direct) rename(ctx context.Context, old, name string) error {
+	return d.in(ctx, old, func(oldDir rfs.InodeID, old string) error {
+		return d.in(ctx, name, func(dir rfs.InodeID, name string) error { return d.fs.Rename(ctx, oldDir, old, dir, name, 0) })
+	})
+}
+
+func (d direct) remove(ctx context.Context, name string, isDir bool) error {
+	return d.in(ctx, name, func(dir rfs.InodeID, name string) (err error) {
+		if isDir {
+			_, err = d.fs.Rmdir(ctx, dir, name)
+		} else {
+			_, err = d.fs.Unlink(ctx, dir, name)
+		}
+		return err
+	})
+}
+
+func (d direct) setattr(ctx context.Context, name string, set attr.SetAttr) error {
+	if set.GID != nil && d.groups != nil && !slices.Contains(d.groups, int(*set.GID)) {
+		return syscall.EPERM
+	}
+	return d.at(ctx, name, func(a *attr.Attr) error {
+		_, err := d.fs.Setattr(ctx, a.Inode, set)
+		return err
+	})
+}
+
+func (d direct) setXattr(ctx context.Context, name, key string, value []byte) error {
+	return d.at(ctx, name, func(a *attr.Attr) error {
+		if value == nil {
+			return d.fs.Removexattr(ctx, a.Inode, key)
+		}
+		return d.fs.Setxattr(ctx, a.Inode, key, value, 0)
+	})
+}
+
+func (d direct) flush(ctx context.Context, dir string, files []string) error {
+	return d.at(ctx, dir, func(of *attr.Attr) error {
+		inodes := make([]rfs.InodeID, len(files))
+		err := parallel.For(len(files), len(files), func(i int) error {
+			a, err := d.fs.Lookup(ctx, of.Inode, files[i])
+			inodes[i] = a.Inode
+			return err
+		})
+		if err == nil {
+			err = d.fs.SyncFiles(ctx, inodes)
+		}
+		return cmp.Or(err, d.fs.SyncDir(ctx, of.Inode))
+	})
+}
+
+func (direct) close() {}
+
+type directFile struct{ *resume.File }
+
+func (d directFile) cloneTo(ctx context.Context, to openFile, off, n int64) (int64, error) {
+	out := to.(directFile).File
+	done, err := d.CloneRange(ctx, off, out, off, n)
+	if errors.Is(err, rfs.ErrUnsupported) {
+		return d.CopyRange(ctx, off, out, off, n)
+	}
+	return done, err
+}

@@ -1,0 +1,254 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/hashtree"
+	"rfs/internal/parallel"
+	"rfs/internal/random"
+	"rfs/internal/reconcile"
+)
+
+// A partner is a side of a sync both ways. Package reconcile decides what it gets, and a mirror makes the changes.
+type partner struct {
+	*side
+	state *reconcile.State
+	name  string // as the other side remembers it
+	isNew bool
+}
+
+func (r *syncRun) bothWays(ctx context.Context) error {
+	both, err := r.openPartners(ctx)
+	if err != nil {
+		return err
+	}
+	wasEmpty := [2]bool{both[0].state.IsEmpty(), both[1].state.IsEmpty()}
+	if err := r.scan(ctx, both[:], true); err != nil {
+		return err
+	}
+	for i, p := range both {
+		if p.state.IsEmpty() && !wasEmpty[i] && !both[1-i].state.IsEmpty() && !r.Force {
+			return fmt.Errorf("%v has been emptied: --force removes its files from %v, too. To get them back instead, remove its %s and give --force", p.Location, both[1-i].Location, reconcile.File)
+		}
+	}
+	if err := r.merge(ctx, both); err != nil {
+		return err
+	}
+	if err := r.save(ctx, both); err != nil { // before any change, so that the next run can tell these from the users'
+		return err
+	}
+	var changed []*partner
+	for i, to := range slices.Backward(both[:]) {
+		before := r.result
+		if err := r.mirrorTo(ctx, to, both[1-i]); err != nil {
+			return err
+		} else if r.result != before {
+			changed = append(changed, to)
+		}
+	}
+	if r.DryRun {
+		return nil
+	}
+	if err := r.scan(ctx, changed, false); err != nil {
+		return err
+	}
+	for _, p := range both {
+		if !slices.Contains(changed, p) {
+			p.state.Update(p.state.Unchanged())
+		}
+	}
+	return r.save(ctx, both)
+}
+
+// openPartners opens both sides and reads their states. It makes a side that is missing, unless the other one remembers it.
+func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error) {
+	history, places := new(reconcile.History), [2]hashtree.Location{r.From, r.To}
+	for i, at := range places {
+		p := &partner{state: history.NewState(), name: nameOf(at), isNew: true}
+		if both[i] = p; err != nil {
+			continue
+		}
+		if p.side, err = r.open(ctx, at); err == nil {
+			err = p.load(ctx, history)
+		} else if isMissing(err) && (i == 0 || both[0].side != nil) {
+			err = nil
+		}
+	}
+	for i := 0; i < 2 && err == nil; i++ {
+		p, other := both[i], both[1-i]
+		if p.isNew && slices.Contains(other.state.Partners, p.name) && !r.Force {
+			return both, fmt.Errorf("%v was synced with %v before, and has no %s now: is it mounted? --force fills it again", places[i], places[1-i], reconcile.File)
+		} else if p.side == nil {
+			p.side, err = r.make(ctx, places[i], other.Top.Mode)
+		}
+		if !slices.Contains(other.state.Partners, p.name) {
+			other.state.Partners = append(other.state.Partners, p.name)
+		}
+	}
+	if err == nil && both[0].files != nil {
+		err = r.checkApart(ctx, both[0].side, both[1].side)
+	}
+	return both, err
+}
+
+func nameOf(at hashtree.Location) string {
+	if abs, err := filepath.Abs(at.Path); err == nil {
+		at.Path = abs
+	}
+	return at.String()
+}
+
+func (p *partner) statePath() string { return p.Below(hashtree.Path{reconcile.File}).String() }
+
+func (p *partner) load(ctx context.Context, history *reconcile.History) error {
+	f, err := p.files.lstat(ctx, reconcile.File)
+	if isMissing(err) {
+		return nil
+	}
+	var b []byte
+	if err == nil {
+		b, err = readAll(ctx, p.files, reconcile.File, f.size)
+	}
+	if err == nil {
+		p.state, err = history.Decode(b)
+	}
+	if errors.Is(err, reconcile.ErrDamaged) {
+		return fmt.Errorf("%s: %w: remove it and give --force. No file is lost by that, and those removed since the last sync come back", p.statePath(), err)
+	} else if err != nil {
+		return fmt.Errorf("%s: %w", p.statePath(), plainError(err))
+	}
+	p.isNew = false
+	return nil
+}
+
+// mostState is the size of the largest state, which has some 50 million names.
+const mostState = 4 << 30
+
+func readAll(ctx context.Context, v volume, name string, size int64) ([]byte, error) {
+	f, err := v.open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close(ctx)
+	b := make([]byte, min(size, mostState))
+	n, err := f.ReadAt(ctx, b, 0)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return b[:n], err
+}
+
+// save replaces the states. All that they speak of is durable before: a name that a power cut took back would count as removed.
+func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
+	if r.DryRun {
+		return nil
+	}
+	return parallel.Each(both[:], 2, func(p *partner) error {
+		part := fmt.Sprintf("%s%016x", reconcile.PartPrefix, random.Uint64())
+		out, err := p.files.create(ctx, part)
+		if err == nil {
+			_, err = out.WriteAt(ctx, p.state.Encode(), 0)
+			err = cmp.Or(err, out.Sync(ctx), syncAll(out), out.Close(ctx))
+		}
+		if err == nil {
+			err = p.files.rename(ctx, part, reconcile.File)
+		}
+		if err == nil {
+			err = p.files.flush(ctx, ".", nil)
+		}
+		if err != nil {
+			_ = p.files.remove(ctx, part, false) // else the next run does
+			return fmt.Errorf("%s: %w", p.statePath(), plainError(err))
+		}
+		return nil
+	})
+}
+
+// syncAll makes the local file system of a file durable. On rfs the scan has done that: it has hashed all.
+func syncAll(f openFile) error {
+	if local, ok := f.(mountedFile); ok {
+		return unix.Syncfs(int(local.f.Fd()))
+	}
+	return nil
+}
+
+// scan brings the states of some sides up to date. With report it names what cannot be read.
+func (r *syncRun) scan(ctx context.Context, sides []*partner, report bool) error {
+	found := make([]reconcile.Scan, len(sides))
+	err := parallel.For(len(sides), 2, func(i int) (err error) {
+		p := sides[i]
+		found[i], err = (&reconcile.Scanner{Tree: p.Tree, Skip: r.skip, Spare: r.dirs, Failed: func(at hashtree.Path, err error) {
+			if report {
+				r.report(ctx, SyncChange{Change: Change{Path: p.Below(at).String(), Err: plainError(err)}})
+			}
+		}}).Scan(ctx, p.state)
+		return err
+	})
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return err
+	}
+	for i, p := range sides {
+		p.state.Update(found[i])
+	}
+	return nil
+}
+
+// merge decides what both sides are to get. It first moves one version of each conflict aside.
+func (r *syncRun) merge(ctx context.Context, both [2]*partner) error {
+	var changed []*partner
+	for _, c := range reconcile.Merge(both[0].state, both[1].state) {
+		p, old, aside := both[c.Side], c.Dir.With(c.Entry.Name), c.Dir.With(c.Aside)
+		if r.isSkipped(old) {
+			continue
+		}
+		var err error
+		if !r.DryRun {
+			if err = cmp.Or(p.checkUnchanged(ctx, old, c.Entry), p.checkUnchanged(ctx, aside, nil)); err == nil {
+				err = p.files.rename(ctx, old.String(), aside.String())
+			}
+		}
+		if err != nil {
+			r.report(ctx, SyncChange{Change: Change{Path: p.Below(old).String(), Mode: c.Entry.Mode, Err: fmt.Errorf("both sides have changed it: %w", plainError(err))}})
+			continue
+		}
+		r.report(ctx, SyncChange{Change{Path: p.Below(aside).String(), Action: actConflict, Mode: c.Entry.Mode, Size: c.Entry.Size}, p.Below(old).String()})
+		if !r.DryRun && !slices.Contains(changed, p) {
+			changed = append(changed, p)
+		}
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	if err := r.scan(ctx, changed, false); err != nil {
+		return err
+	}
+	reconcile.Merge(both[0].state, both[1].state) // a conflict that is new by now waits for the next run
+	return nil
+}
+
+// isSkipped reports whether a file, or a directory above it, is excluded.
+func (r *syncRun) isSkipped(at hashtree.Path) bool {
+	for n := range at {
+		if r.skip(at[:n+1], n+1 < len(at)) {
+			return true
+		}
+	}
+	return false
+}
+
+// mirrorTo gives a side the merged tree. The other side has the files that it lacks, under the same names.
+func (r *syncRun) mirrorTo(ctx context.Context, to, from *partner) error {
+	src, dst := &side{Tree: from.Showing(to.state.Wants), files: from.files}, &side{Tree: to.Showing(to.state.Has), files: to.files}
+	m := r.newMirror(src, dst)
+	return m.run(ctx, func() ([]difference, error) {
+		return m.rules().Compare(ctx, src.Tree, dst.Tree, new(dst.Top), new(dst.Top))
+	})
+}
