@@ -183,7 +183,7 @@ func (s *stocker) write(ctx context.Context, x *stocked) error {
 	if info, statErr := out.Stat(); err == nil && (statErr != nil || info.Size() != x.Size) { // the last bytes may be a hole, and an old part may be longer
 		err = out.Truncate(x.Size)
 	}
-	if err = errors.Join(err, out.Close()); isFull(err) { // smaller files may still fit
+	if err = cmp.Or(err, out.Close()); isFull(err) { // smaller files may still fit
 		return errors.Join(err, to.Remove(x.Name))
 	}
 	return err

@@ -1,6 +1,12 @@
 package main
 
-import "testing"
+import (
+	"net/http/httptest"
+	"testing"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+)
 
 // stockScript has jobs of the users 1234 and 99 stage a data set in: by root, on a mount of all, and on a mount of one job.
 const stockScript = `
@@ -58,6 +64,12 @@ for job in 6 7 8; do as env RFS_JOB_DIR=/mnt/all/jobs/$job /mnt/rfs job stage-in
 says 0 42 awk '/"cloned":/ { sum += $2 } END { print sum }' 6.json 7.json 8.json
 for job in 6 7 8; do diff -r new all/jobs/$job/new; done
 
+# Objects are downloaded and hashed. A link among them goes the plain way.
+as ln -s a all/jobs/6/new/link
+says 0 '*' as env RFS_JOB_DIR=/mnt/all/jobs/6 /mnt/rfs job stage-out 6 new s3://bucket/new --manifest all/jobs/6/manifest
+says 0 '*"cloned": 21,*' as env RFS_JOB_DIR=/mnt/all/jobs/7 /mnt/rfs job stage-in 7 s3://bucket/new objects --json
+diff -r --no-dereference all/jobs/6/new all/jobs/7/objects
+
 # Another user gets nothing of all that, but what is public. A forged attribute counts for nothing.
 mkdir all/pub; cp -r in/big in/many all/pub; chmod 600 all/pub/many/5; sync all/pub/many
 seq 900000 | tr 1 2 > forged; admin put -q forged /pub/forged; admin put -q new/a /real
@@ -82,4 +94,12 @@ says 0 '*"cloned": 73,*' admin job stage-in 93 /mnt/in data --json
 admin fsck
 `
 
-func TestStageInClonesWhatTheClusterHas(t *testing.T) { runAsUsers(t, stockScript) }
+func TestStageInClonesWhatTheClusterHas(t *testing.T) {
+	backend := s3mem.New()
+	if err := backend.CreateBucket("bucket"); err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(gofakes3.New(backend).Server())
+	defer server.Close()
+	runAsUsers(t, "export AWS_ENDPOINT_URL="+server.URL+" AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret AWS_REGION=us-east-1 HOME=/mnt"+stockScript)
+}
