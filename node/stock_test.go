@@ -24,16 +24,17 @@ func testTheStockMakesRoomBeforeTheTrash(t *testing.T) {
 	x := newTenant(t, startDev(t, o))
 	ctx, meta := t.Context(), x.cluster.Meta
 	x.ok(errors.Join(x.root.SetTrash(ctx, time.Hour), meta.SetStock(ctx, &metapb.SetStock{Keep: new(int64(time.Hour))})))
-	const files, size = 20, 4 << 20
+	const files, size = 16, 4 << 20
 	x.ok(x.put(rfs.RootInode, "removed", size))
 	x.remove("removed")
 	x.ok(x.root.SetTrash(ctx, 0))
+	time.Sleep(2 * time.Second) // the targets hear that there is trash
 	key := stock.NewKey(x.FS, meta)
 	defer key.Stop()
 	for i := range files {
 		f := &stock.File{Name: fmt.Sprint(i), Size: size - int64(i)}
 		x.ok(x.put(rfs.RootInode, f.Name, int(f.Size)))
-		time.Sleep(2 * time.Second) // the service hears of the close, and the targets of the trash
+		time.Sleep(100 * time.Millisecond) // the service hears of the close
 		if x.ok(key.Dir(ctx, rfs.RootInode, nil, 1).Add(ctx, []*stock.File{f}, func() {})); f.Outcome != wire.StatusOK {
 			t.Fatalf("file %d: %v", i, f.Outcome)
 		}

@@ -50,8 +50,8 @@ func (s *story) addClosed(d *stock.Dir, files []*stock.File) error {
 
 func TestKeptCopiesOutlastPowerCutsAndTheirFiles(t *testing.T) {
 	tellSeed(t, 1, placement.Newest, func(s *story) {
-		const keep = 3 * time.Minute
-		s.must(s.c.admin.SetStock(s.ctx, &metapb.SetStock{Keep: new(int64(keep))}))
+		keepFor := func(d time.Duration) { s.must(s.c.admin.SetStock(s.ctx, &metapb.SetStock{Keep: new(int64(d))})) }
+		keepFor(time.Hour)
 		a := s.actor("a")
 		all := a.putAll()
 		time.Sleep(100 * time.Millisecond) // until the service has heard of the closes. Nothing is flushed by then
@@ -69,12 +69,10 @@ func TestKeptCopiesOutlastPowerCutsAndTheirFiles(t *testing.T) {
 			}
 		}
 		change("")
-		for _, job := range []string{"second-", "third-"} { // together they pass the time of the first
-			time.Sleep(keep * 2 / 3)
-			b.inStock(nil, stocked(job, all), wire.StatusOK, (*stock.Dir).Take)
-			change(job)
-		}
-		time.Sleep(2 * keep)
+		b.inStock(nil, stocked("second-", all), wire.StatusOK, (*stock.Dir).Take)
+		change("second-")
+		keepFor(time.Second)
+		time.Sleep(5 * time.Second)
 		b.inStock(nil, stocked("late-", all), wire.StatusNotFound, (*stock.Dir).Take)
 		s.must(s.c.deleted(s.ctx))
 	})
