@@ -9,12 +9,16 @@ import (
 
 	"rfs"
 	"rfs/internal/stock"
+	"rfs/internal/testseed"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
 
 // When space is short the kept copies of the stock go, and the older files of the trash stay. No write fails while there is either.
 func TestTheStockMakesRoomBeforeTheTrash(t *testing.T) {
+	if !testseed.Steps(false, true) {
+		t.Skip("it fills a cluster: run it with -seed")
+	}
 	synctest.Test(t, testTheStockMakesRoomBeforeTheTrash)
 }
 
