@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"rfs/internal/parallel"
@@ -142,7 +143,7 @@ func (s *stocker) prepare(path string) asFound {
 		s.makeWritable(path)
 	}
 	found := asFound{names: map[string]bool{}}
-	if d, err := s.to.Open(path); err == nil {
+	if d, err := s.openDir(path); err == nil {
 		defer d.Close()
 		names, _ := d.Readdirnames(0) // a name that is missing here costs a plain copy
 		for _, name := range names {
@@ -151,6 +152,11 @@ func (s *stocker) prepare(path string) asFound {
 		found.givesNothing = s.givesNothing(d)
 	}
 	return found
+}
+
+// openDir does not wait for a pipe that has the name of a directory.
+func (s *stocker) openDir(path string) (*os.File, error) {
+	return s.to.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 }
 
 // batches returns the jobs of a round: the largest files first, and the small ones in the order in which programs will read them.
@@ -174,7 +180,7 @@ func batchWeight(j job) int64 { return max(bySize(j), int64(j.files)*smallJobs/(
 
 // batch stages some files of one directory, as far as it can. It returns an error if the staging cannot go on.
 func (s *stocker) batch(ctx context.Context, files []*stocked) error {
-	open, err := s.to.Open(files[0].in.path)
+	open, err := s.openDir(files[0].in.path)
 	if err != nil {
 		s.leave(&s.plain, files...)
 		return nil

@@ -68,7 +68,7 @@ func MakePublic(ctx context.Context, fs *Files, path string, out io.Writer, quie
 	defer line.end()
 	r.PathText = pathText(path)
 	r.Announced, err = key.Announce(ctx, dir.Inode, func(now stock.Announced) {
-		line.add(hashtree.Counts{Names: now.Files-r.Files, Read: now.Bytes-r.Announced.Bytes})
+		line.add(hashtree.Counts{Names: now.Files - r.Files, Read: now.Bytes - r.Announced.Bytes})
 		r.Announced = now
 	})
 	return r, err

@@ -113,7 +113,7 @@ func TestAHashIsRecordedOnlyWhileNobodyMayChangeIt(t *testing.T) {
 			change(f)
 			if name == "a delegation" { // the file keeps its stamp until the holder reports that it has overwritten it
 				f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Create{Create: &metapb.Create{
-					Parent: b, Over: file, Open: uint32(attr.OpenWrite), Made: &metapb.Made{Inode: uint64(f.s.sessions.live[f.id].numbers[0].Next)},
+					Parent: b, Over: file, Open: uint32(attr.OpenWrite), Made: &metapb.Made{Inode: f.s.sessions.live[f.id].numbers[0].Next},
 				}}}), wire.StatusOK)
 			}
 			for ino, stamp := range stamps {
