@@ -1,8 +1,12 @@
 package main
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
-const broadcastScript = `trap 'cd /; umount -l /mnt/n? /mnt/all 2> /dev/null || true' EXIT
+const broadcastScript = `ip link set lo up
+trap 'cd /; umount -l /mnt/n? /mnt/all 2> /dev/null || true' EXIT
 cached() { mkdir -p $1 disk$1; admin "${@:3}" mount -o log=/mnt/$1.log,cache_dir=/mnt/disk$1,cache_size=$2 --background $1; }
 admin mount -o log=/mnt/all.log --background all
 admin job create 7 --owner 1234:1234
@@ -15,11 +19,20 @@ admin hash all/set/large all/set/d/1 # the others have no recorded hash
 admin umount all; admin mount -o log=/mnt/all.log --background all; ln -s all plain
 cached n1 64M; cached n2 64M --key-file "$CLIENT_KEY"; cached n3 64M --key-file "$CLIENT_KEY"
 
-# Each node has a mount of its own. The node "other" is n3 under another user.
-printf '#!/bin/sh\nnode=$1; shift; [ $node != down ] || { echo no route >&2; exit 255; }\n[ $node != other ] || exec setpriv --reuid 99 "$@"\nexec "$@"\n' > on
-chmod 755 on; ln -s n3 other
+# Each node has a mount of its own. "other" is n3 under another user, and "brief" is n3 until the start.
+cat > on <<'END'
+#!/bin/sh
+node=$1; shift
+case $node in
+down) echo no route >&2; exit 255 ;;
+other) exec setpriv --reuid 99 "$@" ;;
+brief) { head -n 1; read -r start; } | "$@" ;;
+*) exec "$@" ;;
+esac
+END
+chmod 755 on; ln -s n3 other; ln -s n3 brief
 send() { user job broadcast --launch '/mnt/on {node}' --nodes "$1" 7 "${@:2}"; }
-ports() { ss -Hltnp | grep -c -F -f <(for p in /proc/[0-9]*; do [ $p/ns/mnt -ef /proc/$$/ns/mnt ] && echo "pid=${p#/proc/},"; done) || true; }
+ports() { ss -Hltn | wc -l; }
 
 says 2 '*want an absolute path, or one in*' send n1 ../f
 says 1 '*no node can take part: n1: /mnt/n1/none: no such file*' send n1,n2,n3 /mnt/{node}/none
@@ -39,6 +52,7 @@ says 0 '*"pieces": 151,*' user cache status --json n2
 says 1 '0 files, 0 B on 2 of 2 nodes *1 path left out that you may not read*' send n1,n2 /mnt/{node}/mixed/secret
 says 1 '1 file, 5 B on 2 of 4 nodes * plain has 0 B: the mount has no cache* down has 0 B: no route *2 nodes will read the rest*' send plain,n1,down,n2 /mnt/{node}/jobs/7
 says 1 '* on 1 of 2 nodes * other has 0 B: cannot reach the leading node: *refused*' admin job broadcast --launch '/mnt/on {node}' --nodes n1,other 7 /mnt/{node}/mixed/open
+says 1 '1 file, 5 B on 2 of 3 nodes * brief has 0 B: its process has ended*' send brief,n1,n2 /mnt/{node}/mixed/open
 says 0 '1 file, 5 B on 1 of 1 node *' as env RFS_JOB_DIR=/mnt/n3/jobs/7 SLURM_JOB_ID=7 SLURM_JOB_NODELIST=n3 /mnt/rfs job broadcast --launch '/mnt/on {node}' 7 f
 
 admin snapshot create --local all/jobs/7 then; echo new > all/jobs/7/f
@@ -47,6 +61,18 @@ exec 3>> all/set/d/7
 says 1 '*2 B left out, such as inode *: it is being written' send n1,n2 /mnt/{node}/set/d
 exec 3>&-
 says 0 0 ports
+
+# The port of an agent that is killed closes, too.
+coproc agent { exec /mnt/rfs job broadcast-node n1; }
+echo '{"Job": "7", "Path": "/mnt/n1/set/empty"}' >&${agent[1]}; read -r -u ${agent[0]} note
+addr=${note#*Addr\":}; addr=${addr%\}}
+echo '{"Names": ["n1"], "Peers": [{"Addr": '$addr'}]}' >&${agent[1]}; read -r -u ${agent[0]} note
+says 0 1 ports
+kill -KILL $agent_PID
+until [ $(ports) = 0 ]; do :; done
 `
 
-func TestBroadcast(t *testing.T) { runAsUsers(t, broadcastScript) }
+// The nodes have a network of their own, in which their ports can be counted.
+func TestBroadcast(t *testing.T) {
+	runAsUsers(t, "export -f admin as user says; exec unshare --net bash -euO extglob -c '"+strings.ReplaceAll(broadcastScript, "'", `'\''`)+"'")
+}

@@ -59,7 +59,7 @@ func (a Agent) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	say := func(n note) error { n.Node = a.Node; return json.NewEncoder(out).Encode(n) }
 	select {
 	case o := <-orders:
-		if err := a.serve(ctx, o, orders, say); err != nil {
+		if err := a.serve(ctx, o, orders, say); err != nil && ctx.Err() == nil {
 			return say(note{Err: err.Error()})
 		}
 	case <-ctx.Done():

@@ -56,12 +56,15 @@ func (j *Judge) Plan() *Summary { return j.nodes[j.leader].Plan }
 // Over reports whether the round is over. With again, the leader is gone and the other nodes need a new round.
 func (j *Judge) Over(now time.Time) (over, again bool) {
 	var times []time.Duration // of the nodes that are done, and did not have most of the bytes before
-	pending := 0
+	pending, failed := 0, 0
 	for i := range j.nodes {
 		switch n := &j.nodes[i]; {
 		case n.Done && n.Found <= n.Cached/2:
 			times = append(times, n.took)
-		case !n.Done && n.Err == "" && !n.isGone(now):
+		case n.Done || n.isGone(now):
+		case n.Err != "":
+			failed++
+		default:
 			pending++
 		}
 	}
@@ -70,10 +73,10 @@ func (j *Judge) Over(now time.Time) (over, again bool) {
 	switch leader := &j.nodes[j.leader]; {
 	case leader.Err != "" && leader.Plan == nil:
 		return true, false
+	case leader.isGone(now): // nodes may have failed for that
+		return true, pending+failed > 0
 	case pending == 0:
 		return true, false
-	case leader.isGone(now):
-		return true, true
 	case median < len(times):
 		return now.Sub(j.began) > times[median]*3/2+grace, false
 	}
