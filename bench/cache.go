@@ -41,6 +41,9 @@ var cacheJobs = []cacheJob{
 	{"small files at random x4, from the disk", true, true}, {"small files at random x4, from the page cache", true, false},
 }
 
+// usualCache is the cache_size of a node with an NVMe disk. A cache takes only what it has read, but a small one keeps that in small files, in which the kernel hardly reads ahead.
+const usualCache = 500 << 30
+
 const nullWay, cacheWay = "null FUSE", "rfs"
 
 // Measure runs later epochs by turns through null FUSE, which has the bytes in one file on the local disk, and through a mount with a cache there. Each has a new mount.
@@ -60,7 +63,7 @@ func (o CacheOptions) Measure(ctx context.Context) (out []Measurement, err error
 	cached := starter{start: func(ctx context.Context, dir string) (system, error) {
 		c, err := newClusterOf(ctx, dir, node.DevOptions{})
 		if err == nil {
-			c.cacheDir, c.cacheSize = local, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost)
+			c.cacheDir, c.cacheSize = local, max(usualCache, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost))
 		}
 		return c, err
 	}}

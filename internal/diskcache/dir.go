@@ -87,6 +87,7 @@ func (d osDir) open(name string, flags int) (File, error) {
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
+	_ = unix.Fadvise(fd, 0, 0, unix.FADV_SEQUENTIAL) // a hint: it doubles the kernel's read-ahead, which is often less than a piece
 	return osFile{os.NewFile(uintptr(fd), path)}, nil
 }
 
