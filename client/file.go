@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"rfs"
 	"rfs/client/internal/cache"
@@ -34,6 +35,8 @@ type File struct {
 	opened, left uint64 // see Versions
 	mode         uint32 // when it was opened
 	losses       uint64 // of its pool then (ondisk.go)
+
+	exact atomic.Bool // it fetches only the bytes that are asked for (WarmPiece)
 }
 
 // OpenFlags say how a file is opened.

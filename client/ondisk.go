@@ -256,8 +256,10 @@ func (f *File) Warm(ctx context.Context, off, n int64) (kept int64, err error) {
 }
 
 // WarmPiece is Warm for the piece at an offset, and does not wait for the disk. If the cache takes the piece or has it, WarmPiece calls use, for which the bytes
-// are valid until it returns. had says that they were in the cache before. It is for rfs's own mount.
+// are valid until it returns. had says that they were in the cache before. The handle reads nothing ahead from now on, since other nodes read the next
+// pieces and the neighbours in a pack. It is for rfs's own mount.
 func (f *File) WarmPiece(ctx context.Context, off int64, use func(p diskcache.Piece, b []byte, had bool)) error {
+	f.exact.Store(true)
 	ps, ok, err := f.settledPieces(ctx)
 	if !ok || off < 0 || off >= ps.size {
 		return err

@@ -33,6 +33,7 @@ type cachingClient struct {
 	disk  *vfs.Disk
 	store *diskcache.Store
 	reads atomic.Int64
+	sent  atomic.Int64 // the payload of their answers
 	held  atomic.Pointer[chan struct{}] // the answers to READs wait for it
 }
 
@@ -42,6 +43,7 @@ func newCachingClient(t *testing.T, d *node.DevCluster, disk *vfs.Disk, size int
 	c.FS = newClientWith(t, d, client.Config{SlowRead: time.Minute, Transport: &tap{call: func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
 		reply, err := send(ctx, op, hdr, src, dst)
 		if op == wire.OpRead {
+			c.sent.Add(int64(reply.Pushed))
 			if c.reads.Add(1); c.held.Load() != nil {
 				<-*c.held.Load()
 			}
@@ -141,6 +143,33 @@ func testASecondEpochSendsNoRead(t *testing.T) {
 	if n := c.reads.Load(); n > 0 {
 		t.Errorf("loans and batches sent %d READs", n)
 	}
+}
+
+// In a broadcast other nodes read the next pieces of a file, and its neighbours in a pack.
+func TestWarmPieceFetchesNothingAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newCluster(t)
+		writer, c := newClient(t, d), newCachingClient(t, d, vfs.NewDisk(0), 64<<20)
+		makeFiles(t, writer, "small", 24, func(int) int { return 8 << 10 })
+		putAt(t, writer, "/large", pattern(1, 6<<20), 0)
+		var want int64
+		warm := func(name string, pieces int64) {
+			f := openPath(t, c.FS, name, client.OpenRead)
+			for i := range pieces {
+				if err := f.WarmPiece(t.Context(), i<<20, func(_ diskcache.Piece, b []byte, _ bool) { want += int64(len(b)) }); err != nil {
+					t.Fatal(err)
+				}
+			}
+			mustClose(t, f)
+		}
+		for i := range 8 {
+			warm(fmt.Sprint("/small/", i), 1)
+		}
+		warm("/large", 2)
+		if time.Sleep(time.Second); want != 2<<20+64<<10 || c.sent.Load() != want {
+			t.Errorf("the targets have sent %d bytes for %d", c.sent.Load(), want)
+		}
+	})
 }
 
 func TestTheCacheHasNoOldBytes(t *testing.T) { synctest.Test(t, testTheCacheHasNoOldBytes) }

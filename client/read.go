@@ -139,7 +139,7 @@ func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy
 	ino := f.ino
 	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
 	ino.mu.Lock()
-	ahead, shared := ahead && f.flags&OpenDirect == 0 && ino.size.place.Pack == 0, ino.shares.Bytes > 0
+	ahead, shared := ahead && f.flags&OpenDirect == 0 && !f.exact.Load() && ino.size.place.Pack == 0, ino.shares.Bytes > 0
 	inOrder := f.ahead.Advance(off, len(p), size, ahead && ino.cached() && ino.shares.IsOwn(off, off+1))
 	ino.mu.Unlock()
 	if inOrder && ahead && shared {
@@ -158,7 +158,7 @@ func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stri
 			}
 			continue
 		}
-		if done, err := ino.readPacked(ctx, p, off, at); done || err != nil {
+		if done, err := ino.readPacked(ctx, p, off, at, f.exact.Load()); done || err != nil {
 			return err
 		}
 	}

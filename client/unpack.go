@@ -9,8 +9,12 @@ import (
 )
 
 // readPacked reads p from the file's pack. It returns false if the file has left it.
-func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.Place) (bool, error) {
-	failed := ino.fs.readPacks.Read(ctx, ino.stripes(), at, p, off)
+func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.Place, alone bool) (bool, error) {
+	read := ino.fs.readPacks.Read
+	if alone {
+		read = ino.fs.readPacks.ReadAlone
+	}
+	failed := read(ctx, ino.stripes(), at, p, off)
 	if failed != nil && attr.IsSnapshot(ino.id) { // the snapshot may be gone
 		_, err := ino.refresh(ctx)
 		return true, cmp.Or(err, failed)
@@ -65,7 +69,7 @@ func (ino *inode) unpack(ctx context.Context) error {
 			return nil
 		}
 		p := make([]byte, size)
-		there, err := ino.readPacked(ctx, p, 0, at)
+		there, err := ino.readPacked(ctx, p, 0, at, false)
 		if err == nil && there {
 			err = ino.fs.readPacks.CopyOut(ctx, ino.stripes(), ino.made, p, func() error { return ino.checkPlace(ctx, at) })
 		}

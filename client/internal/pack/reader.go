@@ -56,6 +56,11 @@ func (r *Reader) Read(ctx context.Context, file *stripeio.Object, at attr.Place,
 	return pk.stripes.Read(ctx, 0, at.Off+off, p, whole, nil)
 }
 
+// ReadAlone is Read that fetches no byte of the file's neighbours.
+func (r *Reader) ReadAlone(ctx context.Context, file *stripeio.Object, at attr.Place, p []byte, off int64) error {
+	return r.Targets.Object(at.Pack, at.Layout(file.Layout)).Read(ctx, 0, at.Off+off, p, whole, nil)
+}
+
 // visit returns the pack of a file that is about to be read. It begins to fetch all of the pack if the file has enough neighbours that were read.
 func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 	r.mu.Lock()

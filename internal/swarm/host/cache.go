@@ -64,9 +64,9 @@ func (c cache) Seed(ctx context.Context, parts []swarm.Part) (s swarm.Seeded, _ 
 	return s, cmp.Or(ctx.Err(), c.problem())
 }
 
-// seedFile reads parts of one file into the cache. It opens the file for direct reads, so that the targets send nothing ahead.
+// seedFile reads parts of one file into the cache.
 func (c cache) seedFile(ctx context.Context, parts []swarm.Part) (_ []swarm.Piece, read int64, err error) {
-	f, err := c.files.Open(ctx, parts[0].Inode, client.OpenRead|client.OpenDirect|client.OpenNoAtime)
+	f, err := c.files.Open(ctx, parts[0].Inode, client.OpenRead|client.OpenNoAtime)
 	if err != nil {
 		return nil, 0, err
 	}

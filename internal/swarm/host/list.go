@@ -1,12 +1,10 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 	"syscall"
 
 	"rfs"
@@ -69,7 +67,7 @@ func (l *lister) addEntries(ctx context.Context, dir rfs.InodeID, name string) e
 			return unlessRemoved(name, err)
 		}
 		cookie = entries[len(entries)-1].Cookie
-		for _, e := range slices.SortedFunc(slices.Values(entries), func(a, b attr.DirEntry) int { return cmp.Compare(a.Inode, b.Inode) }) { // neighbours share packs
+		for _, e := range entries {
 			a := e.Attr
 			if a == nil || a.Writers {
 				fresh, err := l.files.Getattr(ctx, e.Inode)
