@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -226,7 +227,7 @@ func (c *Conn) setUp(ctx context.Context, plain net.Conn, stream int, mode qpMod
 		return nil, err
 	}
 	if mode == qpMust && !connected {
-		return nil, *c.noQPair.Load()
+		return nil, cmp.Or(*c.noQPair.Load(), errNoQPair) // another stream may have cleared the reason
 	}
 	l = c.t.newLink(nc, qp, c)
 	l.unix, l.stream, l.added, l.key = isUnix(plain), stream, added, key
