@@ -197,7 +197,7 @@ func (v *visit) walk(names [][]byte) (at attr.Attr, err error) {
 		if !at.IsDir() {
 			return at, rfs.ErrNotDir
 		}
-		if err = v.may(&at, permit.Search); err != nil {
+		if err = v.may(v.fresh(&at), permit.Search); err != nil { // the client that has it delegated may have changed its mode
 			return at, err
 		}
 		if at, err = v.files.Lookup(v.ctx, at.Inode, name); err != nil {
