@@ -52,7 +52,7 @@ var layers = [][]string{
 	{"rfs/internal/stock", "rfs/internal/hashtree"},
 	{"rfs/internal/reconcile"},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
-	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/internal/swarmbench", "rfs/internal/s3bench", "rfs/librfs/test"},
+	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/internal/swarmbench", "rfs/internal/s3bench", "rfs/internal/syncbench", "rfs/librfs/test"},
 	{"rfs/internal/admin"},
 	{"rfs/internal/mountd", "rfs/internal/doctor"},
 	{"rfs/internal/staging", "rfs/internal/broadcast", "rfs/internal/demo"},
