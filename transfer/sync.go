@@ -41,7 +41,7 @@ type Syncing struct {
 	Exclude func(names []string, isDir bool) bool
 	// Rate bounds the bytes a second that are copied, together with those that are hashed in a cluster. 0: nothing does.
 	Rate int64
-	// Copier has the Jobs, Moved and Skipped. Its Planned is called for each directory.
+	// Copier has the Jobs, Verify, Moved and Skipped. Its Planned is called for each directory.
 	Copier Copier
 	// Scanned, Changed and Dropped may be nil, and are called from any goroutine. Changed also hears of each failure. Dropped is as in a Staging.
 	Scanned func(hashtree.Counts)
@@ -95,7 +95,7 @@ type side struct {
 // Run syncs. It returns an error if it could not begin or go on. Changed hears of the names that have failed.
 func (s *Syncing) Run(ctx context.Context) (_ SyncResult, err error) {
 	jobs := cmp.Or(s.Copier.Jobs, 4)
-	r := &syncRun{Syncing: s, dirs: make(parallel.Spare, 4*jobs-1), places: semaphore.NewWeighted(int64(jobs) * smallJobs), memory: semaphore.NewWeighted(int64(jobs) * 4 * chunk)}
+	r := &syncRun{Syncing: s, dirs: make(parallel.Spare, 8*jobs-1), places: semaphore.NewWeighted(int64(jobs) * smallJobs), memory: semaphore.NewWeighted(int64(jobs) * 4 * chunk)}
 	if s.Rate > 0 {
 		r.limit = rate.NewLimiter(rate.Limit(s.Rate), chunk)
 		r.limit.AllowN(time.Now(), chunk)
@@ -200,13 +200,22 @@ func (r *syncRun) oneFile(ctx context.Context, notDir error) error {
 		if err != nil {
 			return nil, err
 		}
-		b, err := dst.Stat(ctx, hashtree.Path{as})
-		if isMissing(err) {
-			return m.rules().Compare(ctx, src.Tree, dst.Tree, &a, nil)
-		} else if err != nil {
+		var b *hashtree.Entry
+		if has, err := dst.Stat(ctx, hashtree.Path{as}); err == nil {
+			b = &has
+		} else if !isMissing(err) {
 			return nil, err
 		}
-		return m.rules().Compare(ctx, src.Tree, dst.Tree, &a, &b)
+		all, err := m.rules().Compare(ctx, src.Tree, dst.Tree, &a, b)
+		if len(all) > 0 && a.Size > leastPatched {
+			others, _ := dst.List(ctx, nil) // without them the copy begins anew
+			for i, e := range others {
+				if strings.HasPrefix(e.Name, partsOf(as)) {
+					all = append(all, difference{B: &others[i]})
+				}
+			}
+		}
+		return all, err
 	})
 }
 

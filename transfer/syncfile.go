@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"sync"
 
@@ -16,14 +17,15 @@ import (
 	"rfs"
 	"rfs/internal/hashtree"
 	"rfs/internal/merkle"
+	"rfs/internal/random"
 	"rfs/internal/reconcile"
 )
 
 const (
 	// leastPatched is the size above which a file is made from its old copy or an unfinished one. Smaller files have no recorded leaves.
 	leastPatched = 8 * merkle.LeafSize
-	// The files of a batch share their flush and their hashing. It ends at one of these bounds.
-	mostParts, mostPartBytes = 1024, 256 << 20
+	// The files of a batch share their flush and their hashing. It ends at one of these bounds. While one is read again, others are written.
+	mostParts, mostPartBytes = 1024, 16 << 20
 )
 
 // A part is a new name of the destination, until it is complete.
@@ -33,14 +35,20 @@ type part struct {
 	dir, from hashtree.Path
 	name      string // of the part
 	path      string
-	source    facts      // as the copy found it
-	sum       merkle.Sum // that the part must have
-	like      uint64     // the inode that it is a clone of
+	earlier   *hashtree.Entry // the part of an earlier run, or nil
+	source    facts           // as the copy found it
+	leaves    []merkle.Sum    // that the part must have
+	like      uint64          // the inode that it is a clone of
+	whole     bool            // all its bytes were read from the source, and written to a new file
+}
+
+// partsOf begins the names of the parts for a name. Each ends with a number of its own, so that no two runs write to one.
+func partsOf(name string) string {
+	return fmt.Sprintf("%s%.8x-", reconcile.PartPrefix, sha256.Sum256([]byte(name)))
 }
 
 func (m *mirror) newPart(dir hashtree.Path, d *difference) *part {
-	// A file's part has the same name after the source has changed: its leaves say what of it is still good.
-	name := fmt.Sprintf("%s%.8x", reconcile.PartPrefix, sha256.Sum256(fmt.Append(nil, d.A.Kind(), cmp.Or(m.as, d.A.Name))))
+	name := fmt.Sprintf("%s%.8x", partsOf(cmp.Or(m.as, d.A.Name)), uint32(random.Uint64()))
 	return &part{mirror: m, difference: d, dir: dir, from: dir.With(d.A.Name), name: name, path: dir.With(name).String()}
 }
 
@@ -58,8 +66,13 @@ func (r *syncRun) each(ctx context.Context, n int, weight func(i int) int64, do 
 	wg.Wait()
 }
 
-// copyFiles copies regular files of a directory. A file that fails keeps its error in its difference.
-func (m *mirror) copyFiles(ctx context.Context, dir hashtree.Path, all []*difference) {
+// eachDir is each for work on whole directories or batches, which may call it again.
+func (r *syncRun) eachDir(ctx context.Context, n int, do func(i int)) {
+	_ = r.dirs.For(ctx, n, func(_ context.Context, i int) error { do(i); return nil }) // only ctx ends it
+}
+
+// copyFiles copies regular files of a directory. A file that fails keeps its error in its difference. earlier has the parts of earlier runs, by partsOf.
+func (m *mirror) copyFiles(ctx context.Context, dir hashtree.Path, all []*difference, earlier map[string]*hashtree.Entry) {
 	slices.SortStableFunc(all, func(a, b *difference) int { return cmp.Compare(a.A.Inode, b.A.Inode) }) // neighbours share packs
 	all = m.moveFiles(ctx, dir, all)
 	var batches [][]*part
@@ -68,9 +81,10 @@ func (m *mirror) copyFiles(ctx context.Context, dir hashtree.Path, all []*differ
 		if size += d.A.Size; i == 0 || len(batches[len(batches)-1]) == mostParts || size > mostPartBytes {
 			batches, size = append(batches, nil), d.A.Size
 		}
-		batches[len(batches)-1] = append(batches[len(batches)-1], m.newPart(dir, d))
+		p := m.newPart(dir, d)
+		p.earlier, batches[len(batches)-1] = earlier[partsOf(cmp.Or(m.as, d.A.Name))], append(batches[len(batches)-1], p)
 	}
-	_ = m.dirs.For(ctx, len(batches), func(ctx context.Context, i int) error {
+	m.eachDir(ctx, len(batches), func(i int) {
 		batch := batches[i]
 		if !m.DryRun {
 			m.copyBatch(ctx, dir, batch)
@@ -82,18 +96,21 @@ func (m *mirror) copyFiles(ctx context.Context, dir hashtree.Path, all []*differ
 			m.note(ctx, dir, p.A, actionOf(p.difference), p.Err)
 		}
 		m.Copier.moved(len(batch), 0)
-		return nil
 	})
 }
 
-// copyBatch gives no file its name before its bytes are durable, and have been read again.
+// copyBatch gives no file its name before its bytes are durable and verified.
 func (m *mirror) copyBatch(ctx context.Context, dir hashtree.Path, batch []*part) {
 	left := slices.Clone(batch)
 	step := func(weight func(int) int64, do func(*part, context.Context) error) {
 		m.each(ctx, len(left), weight, func(i int) { left[i].Err = do(left[i], ctx) })
 		left = slices.DeleteFunc(left, func(p *part) bool { return p.Err != nil })
 	}
+	recordSources := m.watchSources(ctx, dir, batch)
 	step(func(i int) int64 { return bySize(job{size: left[i].A.Size}) }, (*part).write)
+	var recording sync.WaitGroup
+	recording.Go(recordSources)
+	defer recording.Wait()
 	err := m.verify(ctx, dir, left)
 	named := false
 	if left = slices.DeleteFunc(left, func(p *part) bool { return p.Err != nil }); err == nil {
@@ -112,34 +129,50 @@ func (m *mirror) copyBatch(ctx context.Context, dir hashtree.Path, batch []*part
 	}
 }
 
-// verify makes parts durable, and compares their hashes with those of the bytes that were read for them.
+// verify makes parts durable, and compares their hashes with those of the bytes that were read for them. Where this process records the hashes itself, it
+// takes those of whole parts: the targets have checked each block against a checksum of the same memory.
 func (m *mirror) verify(ctx context.Context, dir hashtree.Path, all []*part) error {
 	if len(all) == 0 {
 		return nil
 	}
-	names, copies := make([]string, len(all)), make([]hashtree.Entry, len(all))
+	names, copies, whole := make([]string, len(all)), make([]hashtree.Entry, len(all)), []*hashtree.Entry(nil)
 	for i, p := range all {
-		names[i] = p.name
-		copies[i].Name, copies[i].Mode, copies[i].Size = p.name, p.source.mode, p.source.size
+		e := &copies[i]
+		names[i], e.Name, e.Mode, e.Size, e.Hints = p.name, p.name, p.source.mode, p.source.size, &hashtree.Hints{Like: p.like}
+		if p.whole && !m.Copier.Verify {
+			e.Hints.Seen.Leaves, whole = p.leaves, append(whole, e)
+		}
 	}
 	if err := m.to.flush(ctx, dir.String(), names); err != nil {
 		return err
 	}
-	if _, err := m.dst.Stat(ctx, dir.With(names[0])); err != nil { // so that rfs records the hashes
-		return plainError(err)
-	}
-	for i, p := range all {
-		if p.like != 0 {
-			m.dst.HashClone(ctx, dir, &copies[i], p.like)
-		}
-	}
+	m.dst.Stamp(ctx, dir, whole)
 	if err := m.dst.HashFiles(ctx, dir, hashtree.Pointers(copies)); err != nil {
 		return err
 	}
 	for i, p := range all {
-		p.Err = cmp.Or(plainError(copies[i].Err), compareSums(copies[i].Sum.String(), p.sum.String()))
+		p.Err = cmp.Or(plainError(copies[i].Err), compareSums(copies[i].Sum.String(), merkle.Root(p.leaves).String()))
 	}
 	return nil
+}
+
+// watchSources returns a function that has the hashes of a batch's sources recorded, from the bytes that were copied meanwhile.
+func (m *mirror) watchSources(ctx context.Context, dir hashtree.Path, batch []*part) (record func()) {
+	batch = slices.DeleteFunc(slices.Clone(batch), func(p *part) bool { return !m.byHash() || p.A.Sum.Known() })
+	sources := make([]*hashtree.Entry, len(batch))
+	for i, p := range batch {
+		sources[i] = new(*p.A)
+		sources[i].Hints = new(hashtree.Hints)
+	}
+	m.src.Stamp(ctx, dir, sources)
+	return func() {
+		for i, p := range batch {
+			if sources[i].Hints.Seen.Leaves = p.leaves; !p.whole || p.source.id.ino != sources[i].Inode {
+				sources[i] = nil
+			}
+		}
+		_ = m.src.HashFiles(ctx, dir, sources) // the next comparison reads what is not recorded
+	}
 }
 
 // lookAtSource notes the attributes that the part is to get.
@@ -200,11 +233,11 @@ func (p *part) write(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	p.sum = merkle.Root(leaves)
 	after, err := p.volumes.from.lstat(ctx, p.from.String())
-	if err != nil || after.id != p.source.id || after.size != p.source.size || after.mtime != p.source.mtime || p.BothWays && p.sum != p.A.Sum {
+	if err != nil || after.id != p.source.id || after.size != p.source.size || after.mtime != p.source.mtime || p.BothWays && merkle.Root(leaves) != p.A.Sum {
 		return p.unreadable(p.from, cmp.Or(err, errChangedThere))
 	}
+	p.leaves, p.whole = leaves, len(had) == 0
 	return nil
 }
 
@@ -212,32 +245,43 @@ func (p *part) write(ctx context.Context) (err error) {
 func (p *part) begin(ctx context.Context) (out openFile, had []merkle.Sum, size int64, err error) {
 	var basis *spare
 	if p.source.size > leastPatched {
-		if old, err := p.to.lstat(ctx, p.path); err == nil && old.kind() == p.source.kind() && old.nlink == 1 && old.size > 0 {
-			e := hashtree.Entry{Size: old.size}
-			e.Name = p.name
-			if had, err = p.dst.Leaves(ctx, p.dir, &e); err == nil {
-				if out, err = p.to.edit(ctx, p.path); err == nil {
-					return out, had, old.size, nil
-				}
-			}
+		if out, had, size = p.resume(ctx); out != nil {
+			return out, had, size, nil
 		}
 		if basis = p.spares.with(p.A.Sum); basis == nil && p.B.IsFile() && p.B.Size > leastPatched {
 			basis = &spare{dir: p.dir, Entry: *p.B}
 		}
 	}
-	for {
-		if out, err = p.to.create(ctx, p.path); isExist(err) && p.to.remove(ctx, p.path, false) == nil {
-			out, err = p.to.create(ctx, p.path)
-		}
-		if err != nil || basis == nil {
-			return out, nil, 0, err
-		}
-		if had, err = p.cloneFrom(ctx, basis, out); err == nil {
-			p.like = basis.Inode
-			return out, had, basis.Size, nil
-		}
-		_, basis = out.Close(ctx), nil // the source has all bytes
+	if out, err = p.to.create(ctx, p.path); err != nil || basis == nil {
+		return out, nil, 0, err
 	}
+	if had, err = p.cloneFrom(ctx, basis, out); err == nil {
+		p.like = basis.Inode
+		return out, had, basis.Size, nil
+	}
+	_, _ = out.Close(ctx), p.to.remove(ctx, p.path, false) // the source has all bytes
+	out, err = p.to.create(ctx, p.path)
+	return out, nil, 0, err
+}
+
+// resume is begin for the part of an earlier run, if that can be used. It takes the part's name away, since that run may not have ended.
+func (p *part) resume(ctx context.Context) (openFile, []merkle.Sum, int64) {
+	if p.earlier == nil || p.to.rename(ctx, p.dir.With(p.earlier.Name).String(), p.path) != nil {
+		return nil, nil, 0
+	}
+	if old, err := p.to.lstat(ctx, p.path); err == nil && old.kind() == p.source.kind() && old.nlink == 1 && old.size > 0 && int(old.uid) == os.Geteuid() {
+		e := hashtree.Entry{Size: old.size}
+		e.Name = p.name
+		if had, err := p.dst.Leaves(ctx, p.dir, &e); err == nil {
+			if out, err := p.to.edit(ctx, p.path); err == nil {
+				return out, had, old.size
+			}
+		}
+	}
+	if ctx.Err() == nil {
+		_ = p.to.remove(ctx, p.path, false) // else the new part fails, and says so
+	}
+	return nil, nil, 0
 }
 
 // cloneFrom gives the part the bytes of a file of the destination, and returns their leaves.
@@ -339,8 +383,9 @@ func writeChunk(ctx context.Context, out openFile, b []byte, off int64, holes bo
 		block := b[at:min(at+len(zeroChunk), len(b))]
 		return holes && bytes.Equal(block, zeroChunk[:len(block)])
 	}
-	for from, to := 0, 0; from < len(b); from = to + len(zeroChunk) {
-		for to = from; to < len(b) && !isHole(to); {
+	for from := 0; from < len(b); from += len(zeroChunk) {
+		to := from
+		for to < len(b) && !isHole(to) {
 			to = min(to+len(zeroChunk), len(b))
 		}
 		if to == from {
@@ -349,6 +394,7 @@ func writeChunk(ctx context.Context, out openFile, b []byte, off int64, holes bo
 		if _, err := out.WriteAt(ctx, b[from:to], off+int64(from)); err != nil {
 			return fmt.Errorf("write: %w", plainError(err))
 		}
+		from = to
 	}
 	return nil
 }

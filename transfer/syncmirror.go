@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -78,7 +79,7 @@ func (m *mirror) run(ctx context.Context, compare func() ([]difference, error)) 
 	m.change(ctx, nil, all)
 	m.finish(ctx, nil, all)
 	if m.as != "" && len(all) > 0 && !m.DryRun {
-		m.fail(ctx, nil, all[0].A, m.to.flush(ctx, ".", nil))
+		m.fail(ctx, nil, all[0].Last(), m.to.flush(ctx, ".", nil))
 	}
 	if m.byHash() && !m.DryRun && m.result != before && ctx.Err() == nil {
 		_, _ = compare() // the next run reads what is not recorded
@@ -130,11 +131,14 @@ func (m *mirror) do(change func() error) error {
 func (m *mirror) change(ctx context.Context, dir hashtree.Path, all []difference) {
 	var files, others, dirs []*difference
 	var bytes int64
+	earlier := map[string]*hashtree.Entry{}
 	for i := range all {
 		d := &all[i]
 		switch {
 		case d.Err != nil:
 			m.fail(ctx, dir, d.Last(), d.Err)
+		case d.B != nil && reconcile.IsPart(d.B.Name):
+			earlier[d.B.Name[:strings.LastIndex(d.B.Name, "-")+1]] = d.B
 		case d.A == nil || reconcile.IsPart(d.A.Name):
 		case d.Kind == hashtree.Replaced && (d.A.IsDir() || d.B.IsDir()) && !m.makeWay(ctx, dir, d):
 		case d.A.IsDir():
@@ -148,7 +152,7 @@ func (m *mirror) change(ctx context.Context, dir hashtree.Path, all []difference
 	if m.Copier.Planned != nil && len(files) > 0 {
 		m.Copier.Planned(len(files), bytes)
 	}
-	m.copyFiles(ctx, dir, files)
+	m.copyFiles(ctx, dir, files, earlier)
 	m.each(ctx, len(others), small, func(i int) {
 		if d := others[i]; d.Kind == hashtree.Attributes {
 			m.note(ctx, dir, d.A, actAttributes, m.do(func() error { return m.setAttrs(ctx, dir, d.A) }))
@@ -156,7 +160,7 @@ func (m *mirror) change(ctx context.Context, dir hashtree.Path, all []difference
 			m.makeName(ctx, dir, d)
 		}
 	})
-	_ = m.dirs.For(ctx, len(dirs), func(ctx context.Context, i int) error { m.changeDir(ctx, dir, dirs[i]); return nil })
+	m.eachDir(ctx, len(dirs), func(i int) { m.changeDir(ctx, dir, dirs[i]) })
 }
 
 // makeWay removes a file where a directory is to be, or the other way round. It reports whether the name is free.
@@ -214,10 +218,7 @@ func (m *mirror) makeName(ctx context.Context, dir hashtree.Path, d *difference)
 		} else if d.A.IsDir() {
 			p.source.mode |= 0o700 // until it is sealed
 		}
-		if err = m.to.mknod(ctx, p.path, spec); isExist(err) && m.to.remove(ctx, p.path, d.A.IsDir()) == nil {
-			err = m.to.mknod(ctx, p.path, spec)
-		}
-		if err != nil {
+		if err = m.to.mknod(ctx, p.path, spec); err != nil {
 			return err
 		}
 		return p.publish(ctx)
@@ -228,8 +229,6 @@ func (m *mirror) makeName(ctx context.Context, dir hashtree.Path, d *difference)
 	}
 	return m.note(ctx, dir, d.A, actionOf(d), err)
 }
-
-func isExist(err error) bool { return errors.Is(err, fs.ErrExist) || errors.Is(err, rfs.ErrExist) }
 
 func actionOf(d *difference) string {
 	if d.B == nil {
@@ -272,7 +271,7 @@ func (m *mirror) sealDir(ctx context.Context, dir hashtree.Path, e *hashtree.Ent
 // finish removes what the source lacks, and seals the directories that both sides had.
 func (m *mirror) finish(ctx context.Context, dir hashtree.Path, all []difference) {
 	resumes := slices.ContainsFunc(all, func(d difference) bool { return d.Err != nil && d.A.IsFile() })
-	_ = m.dirs.For(ctx, len(all), func(ctx context.Context, i int) error {
+	m.eachDir(ctx, len(all), func(i int) {
 		switch d := &all[i]; {
 		case d.Err != nil:
 		case d.B != nil && reconcile.IsPart(d.B.Name):
@@ -287,7 +286,6 @@ func (m *mirror) finish(ctx context.Context, dir hashtree.Path, all []difference
 				m.note(ctx, dir, d.A, actAttributes, err)
 			}
 		}
-		return nil
 	})
 }
 
@@ -309,7 +307,8 @@ func (m *mirror) remove(ctx context.Context, dir hashtree.Path, e *hashtree.Entr
 		m.unlock(ctx, at, e)
 		stay := make([]bool, len(all))
 		if err == nil {
-			err = m.dirs.For(ctx, len(all), func(ctx context.Context, i int) error { stay[i] = !m.remove(ctx, at, &all[i]); return nil })
+			m.eachDir(ctx, len(all), func(i int) { stay[i] = !m.remove(ctx, at, &all[i]) })
+			err = ctx.Err()
 		}
 		if isMissing(err) {
 			return true

@@ -118,7 +118,7 @@ func (m *mirror) findSpares(ctx context.Context, all []difference) *spares {
 
 // listSpares calls add, from any goroutine, for each file at or below some names. What cannot be listed has no spares.
 func (m *mirror) listSpares(ctx context.Context, all []spare, add func(*spare)) {
-	_ = m.dirs.For(ctx, len(all), func(ctx context.Context, i int) error {
+	m.eachDir(ctx, len(all), func(i int) {
 		if x := &all[i]; x.IsFile() && x.Size > 0 && !reconcile.IsPart(x.Name) {
 			add(x)
 		} else if x.IsDir() {
@@ -130,7 +130,6 @@ func (m *mirror) listSpares(ctx context.Context, all []spare, add func(*spare)) 
 			}
 			m.listSpares(ctx, below, add)
 		}
-		return nil
 	})
 }
 

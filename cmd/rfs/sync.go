@@ -21,7 +21,7 @@ func newSync(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use: "sync SOURCE DESTINATION", Short: "Make a tree like another one, and copy only what differs",
 		Long: `Make DESTINATION like SOURCE, as "rsync -a" does. With a slash at its end, SOURCE stands for all in it; without one, it goes into DESTINATION.
-A file keeps its old bytes until the new ones are durable and have been read again. An interrupted sync resumes when it is started again.
+A file keeps its old bytes until the new ones are durable and verified. An interrupted sync resumes when it is started again.
 
 Where both sides are on rfs, recorded hashes find the changes, so that a run costs what has changed. Elsewhere files with the same size and mtime
 count as equal. With --delete, what was renamed is moved and not copied.
@@ -41,6 +41,7 @@ A name that fails does not keep the others from their changes. The command names
 	flags.BoolVarP(&f.List, "list", "l", false, "list the changes that were made")
 	flags.BoolVar(&f.Delete, "delete", false, "remove the names that SOURCE lacks, unless they are excluded")
 	flags.BoolVarP(&f.Checksum, "checksum", "c", false, "compare the bytes of files that have the same size and mtime, too")
+	flags.BoolVar(&f.Copier.Verify, "verify", false, "read new files in a NAME: cluster again, as it is done everywhere else")
 	flags.BoolVar(&f.BothWays, "both-ways", false, "give each directory the changes of the other")
 	flags.BoolVar(&f.Force, "force", false, "go on although a side is empty, or seems not to be mounted")
 	flags.StringVar(&f.rate, "bwlimit", "", "move at most `RATE` a second, like 100M; a number alone is in KiB")

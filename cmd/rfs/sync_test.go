@@ -19,18 +19,25 @@ costs() { says 0 "$1; $2 copied, $3 name?(s) listed and $4 hashed in *" admin sy
 (cd local; as sh -ec 'mkdir -p a/b c; seq 3000000 > a/big; echo 1 > a/b/f; echo 22 > c/g; ln -s nowhere c/link; setfattr -n user.k -v v c/g 2> /dev/null || true')
 says 0 '7 created; 21.8 MiB copied,*' user sync local/ near/t
 says 0 'no change; 0 B copied,* 0 B hashed*' user sync local/ near/t
-costs '8 created' '21.8 MiB' '*' '*'
+costs '8 created' '21.8 MiB' '*' '0 B'
 costs 'no change' '0 B' 2 '0 B'
-change 'echo 2 > a/b/f'; costs '1 replaced' '2 B' '*' '4 B'
+change 'echo 2 > a/b/f'; costs '1 replaced' '2 B' '*' '2 B'
 change 'printf x | dd of=a/big bs=1 seek=9000000 conv=notrunc status=none'; costs '1 replaced' '4.00 MiB' '*' '6.00 MiB'
 change 'chmod 600 a/b/f'; costs '1 with other attributes' '0 B' '*' '0 B'
 chown 77 near/t/c/g; costs '1 with other attributes' '0 B' '*' '0 B'
 change 'mv a c/moved'; costs '1 moved' '0 B' '*' '0 B'
-change 'mv c/moved a; echo 3 > a/new'; costs '3 created, 2 moved, 2 removed' '2 B' '*' '4 B'
+change 'mv c/moved a; echo 3 > a/new'; costs '3 created, 2 moved, 2 removed' '2 B' '*' '2 B'
 change 'mv a/big c/big'; says 0 '1 created; 0 B copied, * and 0 B hashed *' admin sync near/t/ far:/t
 says 0 '*-rw------- *1234*' /mnt/rfs --config "$FAR" ls -l /t/a/b
 says 1 'added a/big *' admin diff :/t far:/t
 says 0 "$(user hash near/t/c/big | cut -c -64) far:/t/c/big" admin hash far:/t/c/big
+
+# Bytes cross the link once, and the hashes that are recorded on the way are right.
+seq 2000000 > back/new; admin put -q back/new /t/new > /dev/null
+says 0 '*; 14.2 MiB copied, * and 0 B hashed *' admin sync :/t/new far:/new
+says 0 '*; 14.2 MiB copied, * and 14.2 MiB hashed *' admin sync --verify :/t/new far:/again
+for copy in near/t/new far:/new; do says 0 "*$(user hash back/new | cut -c -64)*\"bytes_read\": 0 *" admin hash --json $copy; done
+rm back/new near/t/new
 
 # A snapshot is a source like any other.
 admin quota set /t; user snapshot create near/t s > /dev/null; change 'rm -r a'

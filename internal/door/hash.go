@@ -64,8 +64,8 @@ func (v *visit) hashLeaves(args leavesArgs) (p leavesPage, err error) {
 			return p, unix.EAGAIN
 		case f.Err != nil && i == 0:
 			return p, f.Err
-		case f.Err != nil: // the next request begins with it
-			return p, nil
+		case f.Err != nil:
+			return p, nil //nolint:nilerr // the next request begins with it
 		}
 		x := fileLeaves{Size: f.Size}
 		for _, sum := range f.Sums {

@@ -83,46 +83,37 @@ func (t *Tree) HashFiles(ctx context.Context, dir Path, all []*Entry) error {
 	slices.SortStableFunc(all, func(a, b *Entry) int { return cmp.Compare(a.Inode, b.Inode) }) // neighbours share packs
 	var batches [][]*Entry
 	for first, i, bytes := 0, 0, int64(0); i < len(all); i++ {
-		if bytes += all[i].Size; i+1 == len(all) || i+1-first == attr.MaxHashed || bytes+all[i+1].Size > batchBytes {
+		if bytes += all[i].Size; i+1 == len(all) || i+1-first == attr.MaxHashed || bytes+all[i+1].Size > batchBytes || all[i].hints().Like != all[i+1].hints().Like {
 			batches, first, bytes = append(batches, all[first:i+1]), i+1, 0
 		}
 	}
-	return t.spare.For(ctx, len(batches), func(ctx context.Context, i int) error { t.hashBatch(ctx, dir, batches[i], 0); return nil })
+	return t.spare.For(ctx, len(batches), func(ctx context.Context, i int) error { t.hashBatch(ctx, dir, batches[i]); return nil })
 }
 
-// HashClone is HashFiles for a file that may share stripes with the inode like. Those are not read if the other's leaves are recorded.
-func (t *Tree) HashClone(ctx context.Context, dir Path, file *Entry, like uint64) {
-	t.hashBatch(ctx, dir, []*Entry{file}, like)
-}
-
-func (t *Tree) hashBatch(ctx context.Context, dir Path, files []*Entry, like uint64) {
-	names := make([]string, len(files))
-	for i, e := range files {
-		names[i] = e.Name
-	}
+func (t *Tree) hashBatch(ctx context.Context, dir Path, files []*Entry) {
 	for len(files) > 0 && ctx.Err() == nil {
-		firsts, read, err := t.leaves(ctx, dir, names, 0, like)
+		firsts, read, err := t.leaves(ctx, dir, files, 0)
 		if t.count(Counts{Read: read}); err != nil {
-			files[0].Err = t.failed(dir.With(names[0]), err)
+			files[0].Err = t.failed(dir.With(files[0].Name), err)
 		}
 		for i, first := range firsts {
 			e := files[i]
 			e.Size = first.Size
-			e.Sum, e.Err = t.hashRest(ctx, dir, e, merkle.Root(first.Sums), like)
+			e.Sum, e.Err = t.hashRest(ctx, dir, e, merkle.Root(first.Sums))
 		}
-		files, names = files[max(len(firsts), 1):], names[max(len(firsts), 1):]
+		files = files[max(len(firsts), 1):]
 	}
 }
 
 // hashRest returns the hash of a file whose first span has a root.
-func (t *Tree) hashRest(ctx context.Context, dir Path, file *Entry, first merkle.Sum, like uint64) (merkle.Sum, error) {
+func (t *Tree) hashRest(ctx context.Context, dir Path, file *Entry, first merkle.Sum) (merkle.Sum, error) {
 	if merkle.Spans(file.Size) == 1 {
 		return first, nil
 	}
 	roots := make([]merkle.Sum, merkle.Spans(file.Size))
 	roots[0] = first
 	err := t.spare.For(ctx, len(roots)-1, func(ctx context.Context, i int) error {
-		leaves, err := t.span(ctx, dir, file, i+1, like)
+		leaves, err := t.span(ctx, dir, file, i+1)
 		roots[i+1] = merkle.Root(leaves)
 		return err
 	})
@@ -139,14 +130,14 @@ func (t *Tree) hashRest(ctx context.Context, dir Path, file *Entry, first merkle
 func (t *Tree) Leaves(ctx context.Context, dir Path, file *Entry) ([]merkle.Sum, error) {
 	spans := make([][]merkle.Sum, merkle.Spans(file.Size))
 	err := t.spare.For(ctx, len(spans), func(ctx context.Context, i int) (err error) {
-		spans[i], err = t.span(ctx, dir, file, i, 0)
+		spans[i], err = t.span(ctx, dir, file, i)
 		return err
 	})
 	return slices.Concat(spans...), err
 }
 
-func (t *Tree) span(ctx context.Context, dir Path, file *Entry, span int, like uint64) ([]merkle.Sum, error) {
-	all, read, err := t.leaves(ctx, dir, []string{file.Name}, span, like)
+func (t *Tree) span(ctx context.Context, dir Path, file *Entry, span int) ([]merkle.Sum, error) {
+	all, read, err := t.leaves(ctx, dir, []*Entry{file}, span)
 	if t.count(Counts{Read: read}); err == nil && all[0].Size != file.Size {
 		err = merkle.ErrChanged
 	}

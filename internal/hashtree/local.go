@@ -70,8 +70,8 @@ func (l local) list(_ context.Context, dir Path) ([]Entry, error) {
 	return all, err
 }
 
-func (l local) leaves(ctx context.Context, dir Path, names []string, span int, _ uint64) ([]door.Leaves, int64, error) {
-	f, err := l.open(dir.With(names[0]), 0)
+func (l local) leaves(ctx context.Context, dir Path, files []*Entry, span int) ([]door.Leaves, int64, error) {
+	f, err := l.open(dir.With(files[0].Name), 0)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -32,8 +32,12 @@ func openMounted(name string) (source, error) {
 	return m, nil
 }
 
-func (m mounted) leaves(_ context.Context, dir Path, names []string, span int, like uint64) ([]door.Leaves, int64, error) {
-	return m.top.Within(dir).HashLeaves(names, span, rfs.InodeID(like))
+func (m mounted) leaves(_ context.Context, dir Path, files []*Entry, span int) ([]door.Leaves, int64, error) {
+	names := make([]string, len(files))
+	for i, e := range files {
+		names[i] = e.Name
+	}
+	return m.top.Within(dir).HashLeaves(names, span, rfs.InodeID(files[0].hints().Like))
 }
 
 func (m mounted) seal(_ context.Context, at Path) error { return m.top.Within(at).SealHash() }

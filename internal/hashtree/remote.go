@@ -111,16 +111,16 @@ func (r plainRemote) list(ctx context.Context, dir Path) (all []Entry, _ error) 
 }
 
 // spans returns the spans of some files in a directory, up to the first that is none.
-func (r plainRemote) spans(ctx context.Context, dir Path, names []string, like uint64) ([]recorder.Span, error) {
+func (r plainRemote) spans(ctx context.Context, dir Path, files []*Entry) ([]recorder.Span, error) {
 	d, err := r.walk(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	all := make([]recorder.Span, min(len(names), attr.MaxHashed))
+	all := make([]recorder.Span, min(len(files), attr.MaxHashed))
 	_ = parallel.For(len(all), len(all), func(i int) (err error) { // each file keeps its error
 		a := d
-		if names[i] != "" {
-			a, err = r.files.Lookup(ctx, d.Inode, names[i])
+		if files[i].Name != "" {
+			a, err = r.files.Lookup(ctx, d.Inode, files[i].Name)
 		}
 		if err == nil && a.Writers { // they know the size
 			a, err = r.files.Getattr(ctx, a.Inode)
@@ -128,7 +128,10 @@ func (r plainRemote) spans(ctx context.Context, dir Path, names []string, like u
 		if err == nil && !a.IsRegular() {
 			err = merkle.ErrChanged
 		}
-		all[i] = recorder.Span{Inode: a.Inode, Size: a.Size, Like: rfs.InodeID(like), Err: err}
+		all[i] = recorder.Span{Inode: a.Inode, Size: a.Size, Like: rfs.InodeID(files[i].hints().Like), Err: err}
+		if uint64(a.Inode) == files[i].Inode { // all files of one command have the same stamp
+			all[i].Seen = files[i].hints().Seen
+		}
 		return nil
 	})
 	return untilError(all)
@@ -152,8 +155,8 @@ func leavesOf(all []recorder.Span, read int64) (leaves []door.Leaves, _ int64, e
 	return leaves, read, nil
 }
 
-func (r plainRemote) leaves(ctx context.Context, dir Path, names []string, span int, _ uint64) ([]door.Leaves, int64, error) {
-	all, err := r.spans(ctx, dir, names, 0)
+func (r plainRemote) leaves(ctx context.Context, dir Path, files []*Entry, span int) ([]door.Leaves, int64, error) {
+	all, err := r.spans(ctx, dir, files)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -166,8 +169,8 @@ func (plainRemote) close()                           {}
 func (r remote) stat(ctx context.Context, at Path) (Entry, error)    { return r.hashes.stat(ctx, at) }
 func (r remote) list(ctx context.Context, dir Path) ([]Entry, error) { return r.hashes.list(ctx, dir) }
 
-func (r remote) leaves(ctx context.Context, dir Path, names []string, span int, like uint64) ([]door.Leaves, int64, error) {
-	all, err := r.spans(ctx, dir, names, like)
+func (r remote) leaves(ctx context.Context, dir Path, files []*Entry, span int) ([]door.Leaves, int64, error) {
+	all, err := r.spans(ctx, dir, files)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -176,6 +179,29 @@ func (r remote) leaves(ctx context.Context, dir Path, names []string, span int, 
 		return nil, read, err
 	}
 	return leavesOf(all, read)
+}
+
+// Stamp precedes the reading of files of a directory, or follows the writing of files that nobody else knows. If their hints then get the leaves, they
+// are hashed without a read. It does nothing for a tree whose hashes this process does not record, and a failure only costs these reads.
+func (t *Tree) Stamp(ctx context.Context, dir Path, files []*Entry) {
+	s := t.source
+	if shows, ok := s.(shown); ok {
+		s = shows.source
+	}
+	r, ok := s.(remote)
+	if !ok {
+		return
+	}
+	_ = parallel.Each(slices.Collect(slices.Chunk(files, attr.MaxHashed)), len(files)+1, func(some []*Entry) error {
+		all, err := r.spans(ctx, dir, some)
+		if err == nil {
+			err = r.rec.Stamp(ctx, all)
+		}
+		for i := 0; i < len(all) && err == nil; i++ {
+			some[i].Inode, some[i].Hints.Seen.Stamp = uint64(all[i].Inode), all[i].Seen.Stamp
+		}
+		return err
+	})
 }
 
 func (r remote) seal(ctx context.Context, at Path) error {

@@ -6,6 +6,7 @@
 package hashtree
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -26,9 +27,18 @@ type Entry struct {
 	recorder.Entry
 	Inode       uint64 // files are read in this order
 	Size, Ctime int64
-	Writers     bool  // its size may be another
-	Err         error // why a file could not be hashed
+	Writers     bool   // its size may be another
+	Err         error  // why a file could not be hashed
+	Hints       *Hints // may be nil
 }
+
+// Hints spare reads when a file is hashed.
+type Hints struct {
+	Like uint64        // the inode that the file may be a clone of
+	Seen recorder.Seen // Tree.Stamp sets its stamp. Only a tree in a Cluster takes it
+}
+
+func (e *Entry) hints() Hints { return *cmp.Or(e.Hints, new(Hints)) }
 
 // Kind returns the type bits of the mode.
 func (e *Entry) Kind() uint32 { return e.Mode & attr.TypeMask }
@@ -63,7 +73,7 @@ type source interface {
 	stat(ctx context.Context, at Path) (Entry, error)
 	list(ctx context.Context, dir Path) ([]Entry, error)
 	// leaves hashes one span of some files in a directory, as door.Place.HashLeaves does.
-	leaves(ctx context.Context, dir Path, names []string, span int, like uint64) (all []door.Leaves, read int64, err error)
+	leaves(ctx context.Context, dir Path, files []*Entry, span int) (all []door.Leaves, read int64, err error)
 	// seal is called for a directory, or a file with several spans, when all its parts are hashed.
 	seal(ctx context.Context, at Path) error
 	close()
@@ -150,7 +160,7 @@ func Open(ctx context.Context, at Location, o Options) (*Tree, error) {
 // Close ends the use of the tree.
 func (t *Tree) Close() { t.close() }
 
-// Stat returns the entry at a path. On rfs the metadata service then knows all changes of the files in its directory.
+// Stat returns the entry at a path.
 func (t *Tree) Stat(ctx context.Context, at Path) (Entry, error) {
 	e, err := t.stat(ctx, at)
 	if e.Name = ""; len(at) > 0 {

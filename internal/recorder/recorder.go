@@ -62,6 +62,8 @@ type Span struct {
 	Size  int64 // of the file
 	// Like is a file of which this one may be a clone, or 0. Its recorded leaves count where the two still share their stripes.
 	Like rfs.InodeID
+	// Seen has the leaves of the file, if this process has read or written all its bytes. They count while the file has their stamp.
+	Seen Seen
 	// Leaves fills in:
 	Sums []merkle.Sum
 	Err  error
@@ -69,9 +71,36 @@ type Span struct {
 	stamp uint64 // 0: the hashes cannot be recorded
 }
 
+// Seen is all leaves of a file, and the stamp under which the file has them.
+type Seen struct {
+	Leaves []merkle.Sum
+	Stamp  uint64
+}
+
+// Stamp makes up to attr.MaxHashed files durable, and sets the stamps of their Seen. It comes before the caller reads them, or after it has written files
+// that nobody else knows.
+func (r *Recorder) Stamp(ctx context.Context, files []Span) error {
+	spans := 0
+	for _, f := range files {
+		spans = max(spans, merkle.Spans(f.Size))
+	}
+	steady, err := r.stampFiles(ctx, files)
+	for span := 0; span < spans && err == nil; span++ {
+		err = r.files.SyncSpans(ctx, steady, span)
+	}
+	for i := 0; i < len(files) && err == nil; i++ {
+		files[i].Seen.Stamp = files[i].stamp
+	}
+	return err
+}
+
 // Leaves hashes the same span of up to attr.MaxHashed regular files, and returns how many bytes it has read for that.
 func (r *Recorder) Leaves(ctx context.Context, files []Span, span int) (int64, error) {
-	if err := r.stampFiles(ctx, files, span); err != nil {
+	steady, err := r.stampFiles(ctx, files)
+	if err == nil && slices.ContainsFunc(files, func(f Span) bool { return !f.isSeen() }) {
+		err = r.files.SyncSpans(ctx, steady, span)
+	}
+	if err != nil {
 		return 0, err
 	}
 	all, read := r.hashAll(ctx, files, span)
@@ -97,23 +126,26 @@ func (r *Recorder) hashAll(ctx context.Context, files []Span, span int) ([]*meta
 	return all, read.Load()
 }
 
-// stampFiles gets the stamps of files, and makes the bytes of those durable that have one.
-func (r *Recorder) stampFiles(ctx context.Context, files []Span, span int) error {
+func (x *Span) isSeen() bool {
+	return x.stamp != 0 && x.stamp == x.Seen.Stamp && int64(len(x.Seen.Leaves)) == (x.Size+merkle.LeafSize-1)/merkle.LeafSize
+}
+
+// stampFiles gets the stamps of files, and returns the attributes of those that have one.
+func (r *Recorder) stampFiles(ctx context.Context, files []Span) (steady []attr.Attr, _ error) {
 	op := &metapb.StampHashes{}
 	for _, f := range files {
 		op.Inodes = append(op.Inodes, uint64(f.Inode))
 	}
 	answers, err := r.meta.StampHashes(ctx, op)
 	if err != nil {
-		return unlessFull(err)
+		return nil, unlessFull(err)
 	}
-	var steady []attr.Attr
 	for i, x := range answers {
 		if a := attr.FromPB(x.GetAttr()); x.GetOffset() != 0 && a.Size == files[i].Size {
 			files[i].stamp, steady = uint64(x.GetOffset()), append(steady, a)
 		}
 	}
-	return r.files.SyncSpans(ctx, steady, span)
+	return steady, nil
 }
 
 func (r *Recorder) record(ctx context.Context, all ...*metapb.Recorded) error {
@@ -130,22 +162,15 @@ func unlessFull(err error) error {
 
 // hash fills in the leaves of a file, and returns what there is to record.
 func (r *Recorder) hash(ctx context.Context, x *Span, span int, read *atomic.Int64) (_ *metapb.Recorded, err error) {
-	f, err := r.files.Open(ctx, x.Inode, client.OpenRead)
-	if err != nil {
-		return nil, err
+	_, _, leaves := merkle.Span(x.Size, span)
+	if x.Sums = make([]merkle.Sum, leaves); x.isSeen() && leaves > 0 {
+		copy(x.Sums, x.Seen.Leaves[span*merkle.SpanLeaves:])
 	}
-	defer func() { err = errors.Join(err, f.Close(context.WithoutCancel(ctx))) }()
-	off, end, leaves := merkle.Span(x.Size, span)
-	x.Sums = make([]merkle.Sum, leaves)
 	var marks []uint64
-	if x.stamp != 0 && x.Size > fewLeaves*merkle.LeafSize {
-		if marks, err = r.reuse(ctx, f, x, span); err != nil {
+	if !x.isSeen() || x.Size > fewLeaves*merkle.LeafSize {
+		if marks, err = r.fill(ctx, x, span, read); err != nil {
 			return nil, err
 		}
-	}
-	n, err := r.Reader.Fill(ctx, x.Sums, off, end, f.ReadAt)
-	if read.Add(n); err != nil {
-		return nil, err
 	}
 	rec := &metapb.Recorded{Inode: uint64(x.Inode), Stamp: x.stamp, Span: uint32(span)}
 	for i, mark := range marks {
@@ -155,6 +180,24 @@ func (r *Recorder) hash(ctx context.Context, x *Span, span int, read *atomic.Int
 		rec.Sum = root[:]
 	}
 	return rec, nil
+}
+
+// fill computes the leaves that are not known, and returns the marks to record.
+func (r *Recorder) fill(ctx context.Context, x *Span, span int, read *atomic.Int64) (marks []uint64, err error) {
+	f, err := r.files.Open(ctx, x.Inode, client.OpenRead)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.Close(context.WithoutCancel(ctx))) }()
+	if x.stamp != 0 && x.Size > fewLeaves*merkle.LeafSize {
+		if marks, err = r.reuse(ctx, f, x, span); err != nil {
+			return nil, err
+		}
+	}
+	off, end, _ := merkle.Span(x.Size, span)
+	n, err := r.Reader.Fill(ctx, x.Sums, off, end, f.ReadAt)
+	read.Add(n)
+	return marks, err
 }
 
 // reuse fills in the recorded leaves that are still good. It returns the marks of all, or nil if the span is recorded as it is.
