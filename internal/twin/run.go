@@ -288,7 +288,10 @@ func (r *run) compareTrees() error {
 	if err != nil {
 		return err
 	}
-	return got.compare(want)
+	if err := got.compare(want); err != nil {
+		return err
+	}
+	return r.compareHash(newMount, want)
 }
 
 var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{event|ring_fallbacks_total\{reason|cache_(?:events|bytes)_total\{dir="[^"]*",(?:event|kind)|mount_bytes_total\{op="write",way)="(\w+)"\} (\S+)$`)

@@ -39,7 +39,7 @@ type Site struct {
 	alive    io.Closer // the guard removes the site when this is closed
 	serial   int       // of runs and mounts
 
-	hasSnapshots, hasS3, hasCache bool // the release has them
+	hasSnapshots, hasS3, hasCache, hasHashes bool // the release has them
 }
 
 // ErrNoDisk says that the machine does not let the twin mount an image.
@@ -73,6 +73,7 @@ func NewSite(bin, tmp string) (_ *Site, err error) {
 
 func (s *Site) create() error {
 	s.hasSnapshots = s.command(s.bin+"/rfs", "snapshot", "--help") == nil
+	s.hasHashes = s.command(s.bin+"/rfs", "hash", "--help") == nil
 	s.hasCache = s.command(s.bin+"/rfs", "cache", "status", "--help") == nil
 	_, err := os.Stat(s.bin + "/rfs-s3")
 	s.hasS3 = err == nil

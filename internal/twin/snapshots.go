@@ -74,6 +74,7 @@ func (r *run) snapshotStep(s Step, now tree) (err error) {
 		if err == nil {
 			r.kept[n] = now
 			r.used["snapshots"]++
+			err = r.compareHash(r.last, now)
 		}
 		return err
 	case r.kept[n] == nil:
