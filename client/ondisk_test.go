@@ -33,7 +33,7 @@ type cachingClient struct {
 	disk  *vfs.Disk
 	store *diskcache.Store
 	reads atomic.Int64
-	sent  atomic.Int64 // the payload of their answers
+	sent  atomic.Int64                  // the payload of their answers
 	held  atomic.Pointer[chan struct{}] // the answers to READs wait for it
 }
 

@@ -76,7 +76,9 @@ type Config struct {
 	// In has the memory for bundles that arrive, Out for those that leave. If they were one, two members could wait for each other.
 	In, Out transport.Allocator
 
-	piece int // the size of a whole piece. Default: diskcache.MaxPiece
+	// The simulation replaces these.
+	piece  int                                                         // the size of a whole piece. Default: diskcache.MaxPiece
+	verify func(key ed25519.PublicKey, message, signature []byte) bool // default: ed25519.Verify
 }
 
 // A Fault is what a member has seen of a peer.
@@ -150,6 +152,9 @@ type attempt struct {
 
 // New returns a member. It answers requests at once, and pulls in Run.
 func New(cfg Config) *Member {
+	if cfg.verify == nil {
+		cfg.verify = ed25519.Verify
+	}
 	m := &Member{cfg: cfg, ended: make(chan struct{}), changed: make(chan struct{})}
 	if cfg.List != nil {
 		m.tracker = newTracker()

@@ -196,7 +196,7 @@ func (m *Member) pull(ctx context.Context, s *source, i uint32) (_ table, found 
 		return nil, 0, err
 	}
 	t := table(b)
-	if !t.isSealed(m.key, i) {
+	if !t.isWellFormed() || !m.cfg.verify(m.key, t.sealRequest(i), t.signature()) {
 		return nil, 0, errWrong
 	}
 	if !slices.ContainsFunc(t.pieces(), func(p Piece) bool { return !m.cfg.Cache.Keep(ctx, p.Piece) }) {

@@ -93,7 +93,7 @@ func (m *Member) seed(ctx context.Context, tracker transport.Conn, i uint32, par
 	var sealed table
 	var found int64
 	if t := newTable(s.Pieces); err == nil {
-		if seal, err := call(ctx, tracker, t.sealRequest(i)); err == nil && copy(t[:ed25519.SignatureSize], seal) == ed25519.SignatureSize {
+		if seal, err := call(ctx, tracker, t.sealRequest(i)); err == nil && copy(t.signature(), seal) == ed25519.SignatureSize {
 			sealed, found = t, max(int64(t.size())-s.Read, 0)
 		}
 	}

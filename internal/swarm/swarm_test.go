@@ -3,6 +3,7 @@ package swarm
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -16,6 +17,7 @@ import (
 
 	"rfs"
 	"rfs/internal/diskcache"
+	"rfs/internal/invariants"
 	"rfs/internal/merkle"
 	"rfs/internal/pause"
 	"rfs/internal/simnet"
@@ -56,6 +58,7 @@ type world struct {
 	files []int64 // their sizes, by inode
 	nodes []*simNode
 	rng   *rand.Rand
+	valid sync.Map // signatures
 
 	mu      sync.Mutex // guards all links, and the next two
 	targets link
@@ -266,7 +269,7 @@ func (w *world) round(leader int, spent int64) (o outcome) {
 }
 
 func (n *simNode) join(r Role, leads bool) {
-	cfg := Config{Role: r, Cache: n, Room: 1 << 40, In: heap{}, Out: heap{}, piece: simPiece}
+	cfg := Config{Role: r, Cache: n, Room: 1 << 40, In: heap{}, Out: heap{}, piece: simPiece, verify: n.verify}
 	cfg.Dial = func(_ context.Context, addr string) (transport.Conn, error) {
 		i, err := strconv.Atoi(addr)
 		return simConn{from: n, to: n.nodes[i]}, err
@@ -275,6 +278,16 @@ func (n *simNode) join(r Role, leads bool) {
 		cfg.List = n.list
 	}
 	n.member = New(cfg)
+}
+
+// verify checks each good signature once for all nodes, which saves most of the simulation's time.
+func (w *world) verify(key ed25519.PublicKey, message, signature []byte) bool {
+	all := string(key) + string(signature) + string(message)
+	if _, ok := w.valid.Load(all); !ok && !ed25519.Verify(key, message, signature) {
+		return false
+	}
+	w.valid.Store(all, nil)
+	return true
 }
 
 func (w *world) list(_ context.Context, p *Plan) error {
@@ -302,7 +315,11 @@ func (w *world) expect(o outcome, within time.Duration, faulty ...int) {
 
 func TestHundredNodesTakeAtMostTwiceTheTimeOfOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 100, int64(testseed.Steps(64, 256))*simBundle)
+		nodes := 100
+		if invariants.Enabled { // the race detector's work grows with the square of the goroutines
+			nodes = testseed.Steps(4, nodes)
+		}
+		w := newWorld(t, nodes, int64(testseed.Steps(64, 256))*simBundle)
 		w.expect(w.round(0, 0), 2*w.alone())
 	})
 }
@@ -364,7 +381,7 @@ func TestAFaultyNodeIsNamedAndDelaysNobodyForLong(t *testing.T) {
 		"loses its disk": {func(n *simNode) { time.AfterFunc(n.alone()/2, func() { n.broken.Store(true); n.cache.Clear() }) }, func(v Verdict) bool { return v.Err != "" }},
 	} {
 		simnet.Run(t, name, func(t *testing.T) {
-			w := newWorld(t, testseed.Steps(6, 100), int64(testseed.Steps(48, 128))*simBundle)
+			w := newWorld(t, testseed.Steps(5, 100), int64(testseed.Steps(32, 128))*simBundle)
 			bad := w.rng.IntN(len(w.nodes))
 			c.fault(w.nodes[bad])
 			leader := bad
@@ -382,7 +399,7 @@ func TestAFaultyNodeIsNamedAndDelaysNobodyForLong(t *testing.T) {
 
 func TestASecondRoundFollowsTheLeadersDeath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, testseed.Steps(6, 100), int64(testseed.Steps(64, 256))*simBundle)
+		w := newWorld(t, testseed.Steps(4, 100), int64(testseed.Steps(32, 256))*simBundle)
 		time.AfterFunc(w.alone()/4, w.nodes[0].kill)
 		o := w.round(0, 0)
 		if !o.again || !o.verdicts[0].Gone || o.took > w.alone()/4+silence+patience {

@@ -92,10 +92,11 @@ func (t table) sealRequest(bundle uint32) []byte {
 	return append(about(askSeal, bundle), digest[:]...)
 }
 
-// isSealed reports whether the tracker has signed t as the table of a bundle.
-func (t table) isSealed(key ed25519.PublicKey, bundle uint32) bool {
-	return len(t) >= ed25519.SignatureSize && ed25519.Verify(key, t.sealRequest(bundle), t[:ed25519.SignatureSize]) &&
-		t.size() <= transport.MaxPayload && !slices.ContainsFunc(t.pieces(), func(p Piece) bool { return p.Size < 1 || p.Size > diskcache.MaxPiece })
+func (t table) signature() []byte { return t[:ed25519.SignatureSize] }
+
+// isWellFormed reports whether t has a signature, and sizes that a cache and a call take.
+func (t table) isWellFormed() bool {
+	return len(t) >= ed25519.SignatureSize && t.size() <= transport.MaxPayload && !slices.ContainsFunc(t.pieces(), func(p Piece) bool { return p.Size < 1 || p.Size > diskcache.MaxPiece })
 }
 
 func (t table) pieces() (all []Piece) {
