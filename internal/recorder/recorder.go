@@ -184,7 +184,7 @@ func (r *Recorder) hash(ctx context.Context, x *Span, span int, read *atomic.Int
 
 // fill computes the leaves that are not known, and returns the marks to record.
 func (r *Recorder) fill(ctx context.Context, x *Span, span int, read *atomic.Int64) (marks []uint64, err error) {
-	f, err := r.files.Open(ctx, x.Inode, client.OpenRead)
+	f, err := r.files.Open(ctx, x.Inode, client.OpenRead|client.OpenDirect) // the reader has its own reads under way, and skips known leaves
 	if err != nil {
 		return nil, err
 	}

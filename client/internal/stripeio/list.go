@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"rfs"
 	"rfs/client/internal/work"
 	"rfs/placement"
 	"rfs/transport/wire"
@@ -44,37 +45,48 @@ func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, 
 // Versions returns the versions of a stripe as a parity target lists them. That takes part in every write, and no two writes have one tag. So the
 // stripe's bytes are the same while these are. ok is false if no such target answers, or a version is not known to be complete.
 func (o *Object) Versions(ctx context.Context, stripe uint32) (all []byte, ok bool) {
-	m := o.ts.Map()
-	_, slot, err := m.Slot(o.Layout, stripe)
-	if err != nil {
-		return nil, false
-	}
-	for pos := int(o.Layout.K); pos < len(slot.Members); pos++ {
-		if m.Readable(slot, pos) && o.listMember(ctx, slot, pos, stripe, 1, func(r wire.ListReply, page []byte) (err error) {
-			all, ok, err = o.versionsIn(r, page, stripe)
-			return err
-		}) == nil {
-			return all, ok
+	all, doubt, ok := o.versions(ctx, stripe)
+	if ok && doubt != (rfs.Tag{}) { // a busy link loses COMMITs
+		if _, err := o.askLeader(ctx, wire.OpResolve, stripe, doubt); err == nil {
+			all, doubt, ok = o.versions(ctx, stripe)
 		}
 	}
-	return nil, false
+	return all, ok && doubt == rfs.Tag{}
 }
 
-// versionsIn is Versions for the answer to a LIST that begins at the stripe.
-func (o *Object) versionsIn(r wire.ListReply, page []byte, stripe uint32) (all []byte, ok bool, err error) {
+// versions also returns the highest tag that is not known to be complete, if there is one.
+func (o *Object) versions(ctx context.Context, stripe uint32) (all []byte, doubt rfs.Tag, ok bool) {
+	m := o.ts.Map()
+	_, slot, err := m.Slot(o.Layout, stripe)
+	for pos := int(o.Layout.K); err == nil && pos < len(slot.Members); pos++ {
+		if m.Readable(slot, pos) && o.listMember(ctx, slot, pos, stripe, 1, func(r wire.ListReply, page []byte) (err error) {
+			ok = r.Count > 0 || !r.More
+			all, doubt, err = o.versionsIn(r, page, stripe)
+			return err
+		}) == nil {
+			return all, doubt, ok
+		}
+	}
+	return nil, rfs.Tag{}, false
+}
+
+// versionsIn is versions for the answer to a LIST that begins at the stripe.
+func (o *Object) versionsIn(r wire.ListReply, page []byte, stripe uint32) (all []byte, doubt rfs.Tag, err error) {
 	if r.Count == 0 {
-		return nil, !r.More, nil
+		return nil, doubt, nil
 	}
 	key, n, rest, err := wire.DecodeListed(page)
 	if err != nil || key.Inode != o.ID || key.Stripe != stripe { // a hole
-		return nil, err == nil, err
+		return nil, doubt, err
 	}
 	all = rest
 	for range n {
 		var v wire.Version
-		if v, rest, err = wire.DecodeVersion(rest); err != nil || v.State != wire.Complete {
-			return nil, false, err
+		if v, rest, err = wire.DecodeVersion(rest); err != nil {
+			return nil, doubt, err
+		} else if v.State != wire.Complete && doubt.Less(v.Tag) {
+			doubt = v.Tag
 		}
 	}
-	return slices.Clone(all[:len(all)-len(rest)]), true, nil
+	return slices.Clone(all[:len(all)-len(rest)]), doubt, nil
 }
