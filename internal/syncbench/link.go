@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,7 +41,7 @@ func newLink() (*link, error) {
 		err := inThread(e.create)
 		if err == nil {
 			// Linux gives TCP too little memory for a long link.
-			err = output(e.command("sh", "-ec", fmt.Sprintf(`ip link set lo up; ip address add %s/30 dev far; ip link set far mtu %d txqueuelen 5000 up
+			err = run(e.command("sh", "-ec", fmt.Sprintf(`ip link set lo up; ip address add %s/30 dev far; ip link set far mtu %d txqueuelen 5000 up
 				for f in rmem wmem; do echo 4096 131072 67108864 > /proc/sys/net/ipv4/tcp_$f; done`, address(i), mtu)))
 		}
 		if err != nil {
@@ -96,9 +97,11 @@ func (e *end) enter(f func() error) error {
 	})
 }
 
-func output(c *exec.Cmd) error {
-	if out, err := c.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", c.Args[len(c.Args)-1], err, out)
+func run(c *exec.Cmd) error {
+	var said strings.Builder
+	c.Stderr = &said
+	if err := c.Run(); err != nil {
+		return fmt.Errorf("%s: %w: %s", c.Args[len(c.Args)-1], err, &said)
 	}
 	return nil
 }

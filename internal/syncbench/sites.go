@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,6 +21,7 @@ type sites struct {
 	link    *link
 	servers []*child.Process
 	rows    []Row
+	said    io.Writer // gets what commands print; may be nil
 }
 
 var names = [2]string{"near", "far"}
@@ -44,7 +46,7 @@ func (s *sites) start() (err error) {
 
 // within returns a line that repeats a command until it succeeds, for up to a minute.
 func within(command string) string {
-	return "for i in $(seq 300); do ! { " + command + "; } 2> /dev/null || exit 0; sleep 0.2; done; tail *.log; " + command
+	return "for i in $(seq 300); do ! { " + command + "; } 2> /dev/null || exit 0; sleep 0.2; done; tail *.log >&2; " + command
 }
 
 func (s *sites) startCluster(end int, name string) error {
@@ -86,7 +88,9 @@ func (s *sites) shell(end int, line string) error {
 	if err := s.ctx.Err(); err != nil {
 		return err
 	}
-	return output(s.command(end, line))
+	c := s.command(end, line)
+	c.Stdout = s.said
+	return run(c)
 }
 
 func (s *sites) serve(end int, log, line string) error {

@@ -87,6 +87,9 @@ func (s *sites) measure(name string, first *Row, breaks bool, run func() error) 
 	if breaks {
 		breaker.Go(func() { down = s.breakLink(ctx) })
 	}
+	fmt.Fprintf(s.Progress, "%s\n", name)
+	s.said = s.Progress
+	defer func() { s.said = nil }()
 	before, began := s.link.sent(), time.Now()
 	err := run()
 	took, after := time.Since(began), s.link.sent()
@@ -100,7 +103,6 @@ func (s *sites) measure(name string, first *Row, breaks bool, run func() error) 
 		r.Filled = float64(max(after[0]-before[0], after[1]-before[1])) / float64(rate) / (took - down).Seconds()
 	}
 	s.rows = append(s.rows, r)
-	fmt.Fprintf(s.Progress, "%s: %.2f s\n", name, r.Seconds)
 	return r, err
 }
 
