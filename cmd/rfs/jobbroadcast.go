@@ -43,6 +43,9 @@ its end. Programs there read the rest from the targets.
 		Args: cli.Args(cobra.ExactArgs(2)),
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			order.Job, order.Path = args[0], args[1]
+			if nodes == "" && c.Flags().Changed("nodes") {
+				return cli.Usage("--nodes is empty: name the nodes, or leave the flag out in a Slurm job")
+			}
 			if err := prepareBroadcast(c.Context(), &order, nodes); err != nil {
 				return err
 			}
