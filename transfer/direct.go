@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"path"
 	"slices"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/parallel"
+	"rfs/internal/random"
 	"rfs/raftmeta/attr"
 )
 
@@ -107,7 +109,7 @@ func (d direct) xattrs(ctx context.Context, name string) (map[string][]byte, err
 }
 
 func (d direct) open(ctx context.Context, name string) (openFile, error) {
-	return d.openFor(ctx, name, client.OpenRead)
+	return d.openFor(ctx, name, client.OpenRead|client.OpenDirect) // a sync has its own reads under way
 }
 
 func (d direct) edit(ctx context.Context, name string) (openFile, error) {
@@ -200,6 +202,23 @@ func (d direct) flush(ctx context.Context, dir string, files []string) error {
 		}
 		return cmp.Or(err, d.fs.SyncDir(ctx, of.Inode))
 	})
+}
+
+func (d direct) lock(ctx context.Context, name string) (func(), error) {
+	ino := d.top
+	if name != "." {
+		a, err := d.fs.Mknod(ctx, d.top, name, attr.MknodSpec{Mode: attr.TypeFile | 0o600, UID: d.uid, GID: d.gid})
+		if errors.Is(err, rfs.ErrExist) {
+			a, err = d.fs.Lookup(ctx, d.top, name)
+		}
+		if ino = a.Inode; err != nil {
+			return nil, err
+		}
+	}
+	spec := attr.LockSpec{Owner: random.Uint64(), Flock: true, Type: attr.WriteLock, End: math.MaxInt64}
+	err := d.fs.Lock(ctx, ino, spec, false)
+	spec.Type = attr.Unlock
+	return func() { _ = d.fs.Lock(ctx, ino, spec, false) }, err // it also ends with the session
 }
 
 func (direct) close() {}

@@ -47,6 +47,8 @@ type Syncing struct {
 	Scanned func(hashtree.Counts)
 	Changed func(SyncChange)
 	Dropped func(path, attribute string)
+	// Waits is called when another sync is at work in a directory. May be nil.
+	Waits func(dir string)
 }
 
 // A SyncChange is a Change with two more actions: "move" and "conflict". Both give a name a new one.
@@ -78,6 +80,7 @@ type syncRun struct {
 	stop    context.CancelCauseFunc
 	within  []string // the name that From has in To, for Exclude
 	sides   []*side  // that are open
+	unlocks []func()
 	dropped sync.Map // names of attributes for which Dropped was called
 
 	mu     sync.Mutex // guards what follows, and the calls of Changed
@@ -127,6 +130,7 @@ func (r *syncRun) sessions() (both [2]rfs.SessionID) {
 
 func (r *syncRun) once(ctx context.Context) error {
 	defer func() {
+		r.unlock()
 		for _, x := range r.sides {
 			r.result.Counts = hashtree.Counts{Names: r.result.Names + x.Counts().Names, Read: r.result.Read + x.Counts().Read}
 			x.Close()
@@ -149,14 +153,25 @@ func (r *syncRun) oneWay(ctx context.Context) error {
 	}
 	to := r.To
 	if _, name := path.Split(r.From.Path); name != "" && name != "." && name != ".." {
-		if _, err := r.make(ctx, to, 0o755); err != nil {
-			return err
-		}
 		r.within, to = []string{name}, to.Below(hashtree.Path{name})
 	}
+	if err := r.checkApart(ctx, to, top); err != nil {
+		return err
+	}
+	if r.within != nil {
+		if _, err := r.make(ctx, r.To, 0o755); err != nil {
+			return err
+		}
+	}
 	dst, err := r.make(ctx, to, top.Top.Mode)
+	if err == nil && r.Delete && !(attr.IsSnapshot(rfs.InodeID(top.Top.Inode)) && dst.Records) {
+		err = r.checkApart(ctx, r.From, dst)
+	}
 	if err == nil {
-		err = cmp.Or(r.checkApart(ctx, top, dst), r.checkNotEmpty(ctx, top, dst))
+		err = r.checkNotEmpty(ctx, top, dst)
+	}
+	if err == nil {
+		err = r.lock(ctx, ".", dst)
 	}
 	if err != nil {
 		return err
@@ -267,7 +282,7 @@ func (r *syncRun) make(ctx context.Context, at hashtree.Location, mode uint32) (
 }
 
 func (r *syncRun) skip(at hashtree.Path, isDir bool) bool {
-	return at[len(at)-1] == reconcile.File || r.Exclude != nil && !reconcile.IsPart(at[len(at)-1]) && r.Exclude(slices.Concat(r.within, at), isDir)
+	return reconcile.IsState(at[len(at)-1]) || r.Exclude != nil && !reconcile.IsPart(at[len(at)-1]) && r.Exclude(slices.Concat(r.within, at), isDir)
 }
 
 // pace waits until Rate allows some more bytes, up to a chunk. If ctx ends, the caller's next call says so.
@@ -276,53 +291,6 @@ func (r *syncRun) pace(ctx context.Context, bytes int64) {
 		_ = r.limit.WaitN(ctx, int(bytes))
 	}
 }
-
-// checkApart refuses a copy that would never end, or would remove its source.
-func (r *syncRun) checkApart(ctx context.Context, from, to *side) error {
-	inSnapshot := attr.IsSnapshot(rfs.InodeID(from.Top.Inode)) && to.Records
-	for i, x := range [2][2]*side{{to, from}, {from, to}} {
-		if to.files != nil && (i == 0 || r.BothWays || r.Delete && !inSnapshot) && isInside(ctx, x[0], x[1]) {
-			return fmt.Errorf("%v is inside %v: name directories that are apart: %w", x[0].Location, x[1].Location, rfs.ErrInvalid)
-		}
-	}
-	return nil
-}
-
-// isInside also sees through two ways to one cluster, on which a directory has the same number and times.
-func isInside(ctx context.Context, inner, outer *side) bool {
-	var below facts
-	for at := inner.Path + "/.."; ; at += "/.." {
-		v, err := openVolume(ctx, filesOf(inner.Location), at, true)
-		if err != nil {
-			return false
-		}
-		here, err := v.lstat(ctx, ".")
-		v.close()
-		top, topErr := outer.files.lstat(ctx, ".")
-		if err != nil || topErr != nil || here.id == below.id {
-			return false
-		}
-		if below = here; here.id.ino == top.id.ino && (here.id.dev == top.id.dev && here.id.dev != 0 || here.ctime == top.ctime && here.mtime == top.mtime) {
-			return true
-		}
-	}
-}
-
-// checkNotEmpty keeps an empty source, such as a mount point without its mount, from emptying the destination.
-func (r *syncRun) checkNotEmpty(ctx context.Context, from, to *side) error {
-	if !r.Delete || r.Force {
-		return nil
-	}
-	if all, err := from.List(ctx, nil); err != nil || slices.ContainsFunc(all, isVersion) {
-		return err
-	}
-	if all, err := to.List(ctx, nil); err != nil || !slices.ContainsFunc(all, isVersion) {
-		return err
-	}
-	return fmt.Errorf("%v is empty, so all in %v would be removed: is it mounted? --force goes on", from.Location, to.Location)
-}
-
-func isVersion(e hashtree.Entry) bool { return !reconcile.IsPart(e.Name) }
 
 // report counts a change, and passes it or a failure on. A side that does not answer ends the run.
 func (r *syncRun) report(ctx context.Context, c SyncChange) {

@@ -129,10 +129,28 @@ func TestSyncHasTheHabitsOfRsync(t *testing.T) {
 		t.Errorf("a rename has copied %d bytes", r.Copied)
 	}
 
-	expectSync(t, Syncing{}, "a/", "a/d/copy", "create a/d/copy, a/d/copy is inside a/: *")
+	expectSync(t, Syncing{}, "a/", "a/d/copy", "a/d/copy is inside a/: *")
+	expectSync(t, Syncing{DryRun: true}, "a", "a/d/new", "a/d/new/a is inside a: *")
 	expectSync(t, some, "a/d/", "a", "a/d/ is inside a: *")
 	expectSync(t, some, "empty/", "c", "empty/ is empty, so all in c would be removed: *")
 	expectSync(t, Syncing{Delete: true, Force: true}, "empty/", "c", "remove c/f")
+}
+
+func TestASyncWaitsForAnother(t *testing.T) {
+	for _, both := range []bool{false, true} {
+		t.Chdir(memoryDir(t))
+		sh(t, "mkdir a b; echo 1 > a/f")
+		ctx, cancel := context.WithCancel(t.Context())
+		first, second := Syncing{BothWays: both}, Syncing{BothWays: both, Waits: func(string) { cancel() }}
+		first.Copier.Planned = func(int, int64) {
+			if _, lines, err := trySync(ctx, second, "a/", "b"); !errors.Is(err, context.Canceled) {
+				t.Errorf("the second sync has not waited: %q, %v", lines, err)
+			}
+		}
+		expectSync(t, first, "a/", "b", "create b/f")
+		expectSync(t, second, "a/", "b", "")
+		cancel()
+	}
 }
 
 func TestSyncGoesPastWhatItCannotRead(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"path/filepath"
 	"slices"
 
@@ -15,14 +16,16 @@ import (
 	"rfs/internal/parallel"
 	"rfs/internal/random"
 	"rfs/internal/reconcile"
+	"rfs/raftmeta/attr"
 )
 
 // A partner is a side of a sync both ways. Package reconcile decides what it gets, and a mirror makes the changes.
 type partner struct {
 	*side
-	state *reconcile.State
-	name  string // as the other side remembers it
-	isNew bool
+	state    *reconcile.State
+	name     string          // as the other side remembers it
+	uid, gid uint32          // of its state, which root leaves to them
+	lost     []hashtree.Path // that the scan could not read
 }
 
 func (r *syncRun) bothWays(ctx context.Context) error {
@@ -68,35 +71,61 @@ func (r *syncRun) bothWays(ctx context.Context) error {
 	return r.save(ctx, both)
 }
 
-// openPartners opens both sides and reads their states. It makes a side that is missing, unless the other one remembers it.
+// openPartners opens and locks both sides, and reads their states.
 func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error) {
-	history, places := new(reconcile.History), [2]hashtree.Location{r.From, r.To}
+	places := [2]hashtree.Location{r.From, r.To}
 	for i, at := range places {
-		p := &partner{state: history.NewState(), name: nameOf(at), isNew: true}
-		if both[i] = p; err != nil {
+		both[i] = &partner{name: nameOf(at)}
+		if both[i].side, err = r.open(ctx, at); err != nil && (!isMissing(err) || i == 1 && both[0].side == nil) {
+			return both, err
+		}
+	}
+	if err := cmp.Or(r.checkApart(ctx, places[0], both[1].side), r.checkApart(ctx, places[1], both[0].side)); err != nil {
+		return both, err
+	}
+	if err := r.checkMounted(ctx, both); err != nil { // before anything is made there
+		return both, err
+	}
+	for i, p := range both {
+		if p.side == nil {
+			if p.side, err = r.make(ctx, places[i], both[1-i].Top.Mode); err != nil {
+				return both, err
+			}
+		}
+	}
+	if err := r.lock(ctx, reconcile.LockFile, both[0].side, both[1].side); err != nil {
+		return both, err
+	}
+	history := new(reconcile.History)
+	for i, p := range both {
+		if err := p.load(ctx, history); err != nil {
+			return both, err
+		}
+		if name := both[1-i].name; !slices.Contains(p.state.Partners, name) {
+			p.state.Partners = append(p.state.Partners, name)
+		}
+	}
+	return both, nil
+}
+
+// checkMounted refuses a side without a state, if the other one remembers it.
+func (r *syncRun) checkMounted(ctx context.Context, both [2]*partner) error {
+	for i, p := range both {
+		other := both[1-i]
+		if r.Force || other.side == nil {
 			continue
+		} else if p.side != nil {
+			if _, err := p.files.lstat(ctx, reconcile.File); !isMissing(err) {
+				continue
+			}
 		}
-		if p.side, err = r.open(ctx, at); err == nil {
-			err = p.load(ctx, history)
-		} else if isMissing(err) && (i == 0 || both[0].side != nil) {
-			err = nil
-		}
-	}
-	for i := 0; i < 2 && err == nil; i++ {
-		p, other := both[i], both[1-i]
-		if p.isNew && slices.Contains(other.state.Partners, p.name) && !r.Force {
-			return both, fmt.Errorf("%v was synced with %v before, and has no %s now: is it mounted? --force fills it again", places[i], places[1-i], reconcile.File)
-		} else if p.side == nil {
-			p.side, err = r.make(ctx, places[i], other.Top.Mode)
-		}
-		if !slices.Contains(other.state.Partners, p.name) {
-			other.state.Partners = append(other.state.Partners, p.name)
+		if err := other.load(ctx, new(reconcile.History)); err != nil {
+			return err
+		} else if slices.Contains(other.state.Partners, p.name) {
+			return fmt.Errorf("%v was synced with %v before, and has no %s now: is it mounted? --force fills it again", [2]hashtree.Location{r.From, r.To}[i], other.Location, reconcile.File)
 		}
 	}
-	if err == nil && both[0].files != nil {
-		err = r.checkApart(ctx, both[0].side, both[1].side)
-	}
-	return both, err
+	return nil
 }
 
 func nameOf(at hashtree.Location) string {
@@ -109,41 +138,48 @@ func nameOf(at hashtree.Location) string {
 func (p *partner) statePath() string { return p.Below(hashtree.Path{reconcile.File}).String() }
 
 func (p *partner) load(ctx context.Context, history *reconcile.History) error {
+	if p.state, p.uid, p.gid = history.NewState(), p.Top.UID, p.Top.GID; p.files == nil {
+		return nil
+	}
 	f, err := p.files.lstat(ctx, reconcile.File)
 	if isMissing(err) {
 		return nil
 	}
 	var b []byte
-	if err == nil {
-		b, err = readAll(ctx, p.files, reconcile.File, f.size)
+	if p.uid, p.gid = f.uid, f.gid; err == nil {
+		b, err = readAll(ctx, p.files, reconcile.File)
 	}
 	if err == nil {
 		p.state, err = history.Decode(b)
 	}
-	if errors.Is(err, reconcile.ErrDamaged) {
+	switch {
+	case errors.Is(err, reconcile.ErrDamaged):
 		return fmt.Errorf("%s: %w: remove it and give --force. No file is lost by that, and those removed since the last sync come back", p.statePath(), err)
-	} else if err != nil {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%s: %w: it belongs to user %d, so sync as that user or as root", p.statePath(), plainError(err), f.uid)
+	case err != nil:
 		return fmt.Errorf("%s: %w", p.statePath(), plainError(err))
 	}
-	p.isNew = false
 	return nil
 }
 
 // mostState is the size of the largest state, which has some 50 million names.
 const mostState = 4 << 30
 
-func readAll(ctx context.Context, v volume, name string, size int64) ([]byte, error) {
+func readAll(ctx context.Context, v volume, name string) (b []byte, _ error) {
 	f, err := v.open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close(ctx)
-	b := make([]byte, min(size, mostState))
-	n, err := f.ReadAt(ctx, b, 0)
+	for n := -1; n != 0 && err == nil && int64(len(b)) < mostState; b = b[:len(b)+n] {
+		b = slices.Grow(b, max(len(b), 64<<10))
+		n, err = f.ReadAt(ctx, b[len(b):cap(b)], int64(len(b)))
+	}
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
-	return b[:n], err
+	return b, err
 }
 
 // save replaces the states. All that they speak of is durable before: a name that a power cut took back would count as removed.
@@ -157,6 +193,11 @@ func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
 		if err == nil {
 			_, err = out.WriteAt(ctx, p.state.Encode(), 0)
 			err = cmp.Or(err, out.Sync(ctx), syncAll(out), out.Close(ctx))
+		}
+		for _, name := range []string{part, reconcile.LockFile} {
+			if err == nil && keepsOwners() {
+				_ = p.files.setattr(ctx, name, attr.SetAttr{UID: &p.uid, GID: &p.gid}) // else it stays root's
+			}
 		}
 		if err == nil {
 			err = p.files.rename(ctx, part, reconcile.File)
@@ -185,7 +226,10 @@ func (r *syncRun) scan(ctx context.Context, sides []*partner, report bool) error
 	found := make([]reconcile.Scan, len(sides))
 	err := parallel.For(len(sides), 2, func(i int) (err error) {
 		p := sides[i]
-		found[i], err = (&reconcile.Scanner{Tree: p.Tree, Skip: r.skip, Spare: r.dirs, Failed: func(at hashtree.Path, err error) {
+		found[i], err = (&reconcile.Scanner{Tree: p.Tree, Skip: r.skip, Unmounted: r.Force, Spare: r.dirs, Failed: func(at hashtree.Path, err error) {
+			r.mu.Lock()
+			p.lost = append(p.lost, at)
+			r.mu.Unlock()
 			if report {
 				r.report(ctx, SyncChange{Change: Change{Path: p.Below(at).String(), Err: plainError(err)}})
 			}
@@ -244,9 +288,18 @@ func (r *syncRun) isSkipped(at hashtree.Path) bool {
 	return false
 }
 
-// mirrorTo gives a side the merged tree. The other side has the files that it lacks, under the same names.
+// mirrorTo gives a side the merged tree. The other side has the files that it lacks, under the same names. What one of them could not read stays as it is.
 func (r *syncRun) mirrorTo(ctx context.Context, to, from *partner) error {
-	src, dst := &side{Tree: from.Showing(to.state.Wants), files: from.files}, &side{Tree: to.Showing(to.state.Has), files: to.files}
+	lost := map[string]bool{}
+	for _, at := range slices.Concat(to.lost, from.lost) {
+		lost[at.String()] = true
+	}
+	showing := func(p *partner, list func(hashtree.Path) []hashtree.Entry) *side {
+		return &side{files: p.files, Tree: p.Showing(func(dir hashtree.Path) []hashtree.Entry {
+			return slices.DeleteFunc(list(dir), func(e hashtree.Entry) bool { return len(lost) > 0 && lost[dir.With(e.Name).String()] })
+		})}
+	}
+	src, dst := showing(from, to.state.Wants), showing(to, to.state.Has)
 	m := r.newMirror(src, dst)
 	return m.run(ctx, func() ([]difference, error) {
 		return m.rules().Compare(ctx, src.Tree, dst.Tree, new(dst.Top), new(dst.Top))

@@ -11,8 +11,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"rfs/internal/hashtree"
 	"rfs/internal/reconcile"
@@ -26,7 +29,7 @@ func TestBothWays(t *testing.T) {
 		t.Helper()
 		sh(t, change)
 		expectSync(t, both, "a", "b", want)
-		sh(t, "diff -r --no-dereference -x .rfs-sync a b")
+		sh(t, "diff -r --no-dereference -x '.rfs-sync*' a b")
 		expectSync(t, both, "b", "a", "")
 	}
 	sh(t, "mkdir -p a/d; echo 1 > a/d/f; echo 2 > a/n.txt")
@@ -74,6 +77,29 @@ func TestBothWaysEmptiesNoSide(t *testing.T) {
 	expectSync(t, forced, "a", "b", "b/.rfs-sync: it is damaged: *, *")
 	sh(t, "rm b/.rfs-sync")
 	expectSync(t, forced, "a", "b", "create b/f")
+}
+
+func TestBothWaysAsRoot(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("it takes root")
+	}
+	t.Chdir(memoryDir(t))
+	sh(t, "mkdir -p a/in b; chown 1234 a")
+	if err := unix.Mount("tmp", "a/in", "tmpfs", 0, ""); err != nil {
+		t.Skip("no mount:", err)
+	}
+	unmount := sync.OnceFunc(func() { ok(t, unix.Unmount("a/in", unix.MNT_DETACH)) })
+	defer unmount()
+	both := Syncing{BothWays: true}
+	sh(t, "echo 1 > a/in/f")
+	expectSync(t, both, "a", "b", "create b/in, create b/in/f")
+	sh(t, "test $(stat -c %u a/.rfs-sync* | uniq) = 1234; echo 2 > b/in/g")
+	unmount()
+	for range 2 {
+		expectSync(t, both, "a", "b", "failed a/in: it was a mount point: *")
+		sh(t, "rmdir a/in 2> /dev/null || test ! -e a/in")
+	}
+	expectSync(t, Syncing{BothWays: true, Force: true}, "a", "b", "create a/in, create a/in/g, remove b/in/f")
 }
 
 // sites is users who change three trees, and sync any two of them.

@@ -101,7 +101,10 @@ func (m *mirror) note(ctx context.Context, dir hashtree.Path, e *hashtree.Entry,
 	if err != nil {
 		c.Action, c.Err = "", plainError(err)
 		if at, ok := errors.AsType[*fs.PathError](err); ok && at.Op == "read" && !reconcile.IsPart(path.Base(at.Path)) {
-			c.Path = at.Path
+			if c.Path = at.Path; isMissing(err) && strings.HasPrefix(at.Path, m.src.String()) {
+				m.Copier.skipped(at.Path, "gone")
+				return false
+			}
 		}
 	}
 	m.report(ctx, c)

@@ -14,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/hashtree"
 	"rfs/internal/parallel"
 	"rfs/raftmeta/attr"
 )
@@ -41,6 +42,8 @@ type volume interface {
 	setXattr(ctx context.Context, name, key string, value []byte) error
 	// flush makes the names of a directory durable, and the bytes of some closed files in it. These are then read from the disks again.
 	flush(ctx context.Context, dir string, files []string) error
+	// lock takes the flock of the top directory, or of a file that it makes if need be. It fails with rfs.ErrWouldBlock if another has it.
+	lock(ctx context.Context, name string) (unlock func(), err error)
 	close()
 }
 
@@ -99,7 +102,7 @@ type mounted struct{ *tree }
 
 func factsOfInfo(info fs.FileInfo) facts {
 	st := statOf(info)
-	return facts{fileID{st.Dev, st.Ino}, st.Mode, st.Uid, st.Gid, uint32(st.Nlink), uint32(st.Rdev), st.Blocks*512 < st.Size, st.Size, st.Atim.Nano(), st.Mtim.Nano(), st.Ctim.Nano()}
+	return facts{fileID{st.Dev, st.Ino}, st.Mode, st.Uid, st.Gid, uint32(st.Nlink), uint32(st.Rdev), st.Blocks*512 < st.Size, st.Size, hashtree.Nano(st.Atim), hashtree.Nano(st.Mtim), st.Ctim.Nano()}
 }
 
 // in calls do with the directory of a path, and the name there.
@@ -269,6 +272,26 @@ func (m mounted) flush(_ context.Context, dir string, files []string) error {
 			return f.Sync()
 		})
 	})
+}
+
+func (m mounted) lock(_ context.Context, name string) (_ func(), err error) {
+	var f *os.File
+	if name == "." {
+		f, err = m.Open(name)
+	} else {
+		f, err = m.part(name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) { // other errors say that the file system has no such locks
+		f.Close()
+		return nil, rfs.ErrWouldBlock
+	}
+	return func() {
+		_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // rfs would hear of the close later
+		f.Close()
+	}, nil
 }
 
 func (m mounted) close() { m.Close() }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +18,7 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/hashtree"
 	"rfs/internal/mountd"
+	"rfs/internal/pause"
 )
 
 const locationHelp = `A path is local, and needs no key. NAME:/path is in the cluster whose client configuration is NAME.toml, in $RFS_CLUSTERS, else in
@@ -56,7 +58,7 @@ func (o *options) locate(c *cobra.Command, args []string) (all []hashtree.Locati
 	return all, end, nil
 }
 
-// openCluster opens a session that outlasts a broken link. It says why, if it has to wait for that.
+// openCluster opens a session that outlasts a broken link. It says why, whenever it has to wait for the cluster.
 func (o *options) openCluster(c *cobra.Command, name string) (_ *hashtree.Cluster, end func() error, err error) {
 	if name != "" {
 		o = &options{timeout: o.timeout, verbose: o.verbose}
@@ -70,14 +72,19 @@ func (o *options) openCluster(c *cobra.Command, name string) (_ *hashtree.Cluste
 	}
 	ctx, stop := context.WithCancel(c.Context())
 	var explaining sync.WaitGroup
-	explaining.Go(func() { mountd.ExplainWait(ctx, c.ErrOrStderr(), cfg) })
+	explaining.Go(func() {
+		for again := true; again; again = pause.For(ctx, 20*time.Second) {
+			mountd.ExplainWait(ctx, c.ErrOrStderr(), cfg)
+		}
+	})
+	quiet := func() { stop(); explaining.Wait() }
 	fs, err := o.files(c.Context())
-	stop()
-	if explaining.Wait(); err != nil {
+	if err != nil {
+		quiet()
 		return nil, nil, fmt.Errorf("cluster %s: %w", cli.Name(name), err)
 	}
 	files := resume.New(fs.FS, true, func(rfs.InodeID) {}, o.logger()) // no kernel keeps pages that a recall must drop
-	return &hashtree.Cluster{Name: name, Files: files, Meta: fs.Cluster.Meta}, func() error { files.Stop(); return fs.End() }, nil
+	return &hashtree.Cluster{Name: name, Files: files, Meta: fs.Cluster.Meta}, func() error { defer quiet(); files.Stop(); return fs.End() }, nil
 }
 
 // configOfCluster returns the file with the configuration of a cluster that has a name.

@@ -38,7 +38,7 @@ A name that fails does not keep the others from their changes. The command names
 	}
 	flags := c.Flags()
 	flags.BoolVarP(&f.DryRun, "dry-run", "n", false, "only list the changes")
-	flags.BoolVarP(&f.List, "list", "l", false, "list the changes that were made")
+	flags.BoolVarP(&f.List, "list", "l", false, "list the changes that were made; -v does the same")
 	flags.BoolVar(&f.Delete, "delete", false, "remove the names that SOURCE lacks, unless they are excluded")
 	flags.BoolVarP(&f.Checksum, "checksum", "c", false, "compare the bytes of files that have the same size and mtime, too")
 	flags.BoolVar(&f.Copier.Verify, "verify", false, "read new files in a NAME: cluster again, as it is done everywhere else")
@@ -63,6 +63,7 @@ func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
 	if err := cmp.Or(checkJobs(f.Copier.Jobs), f.excludes.read(&excluded), f.readRate()); err != nil {
 		return err
 	}
+	f.List, o.verbose = f.List || o.verbose, false // as with rsync -v
 	places, end, err := o.locate(c, args)
 	if err != nil {
 		return err

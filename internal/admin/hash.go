@@ -54,7 +54,7 @@ type Difference struct {
 // Diff compares two files or directories, without the files of `rfs sync` in them.
 func (h *Hasher) Diff(ctx context.Context, a, b hashtree.Location) (Compared, error) {
 	skip := func(at hashtree.Path, isDir bool) bool {
-		return at[len(at)-1] == reconcile.File || reconcile.IsPart(at[len(at)-1]) || h.Exclude.Match(at, isDir)
+		return reconcile.IsState(at[len(at)-1]) || reconcile.IsPart(at[len(at)-1]) || h.Exclude.Match(at, isDir)
 	}
 	return withTrees(ctx, h, []hashtree.Location{a, b}, skip, func(trees []*hashtree.Tree) (Compared, error) {
 		found, err := hashtree.Rules{}.Compare(ctx, trees[0], trees[1], &trees[0].Top, &trees[1].Top)

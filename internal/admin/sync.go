@@ -49,7 +49,10 @@ func (s *Syncer) Sync(ctx context.Context) (Synced, error) {
 		}
 	}
 	s.Scanned, s.Copier.Planned, s.Copier.Moved = work.add, p.Planned, p.Moved
-	s.Copier.Skipped = func(path, why string) { say(func() { p.Printf("%s is %s: left as it is", cli.Name(path), why) }) }
+	s.Copier.Skipped = func(path, why string) { say(func() { p.Printf("%s is %s: passed over", cli.Name(path), why) }) }
+	s.Waits = func(dir string) {
+		say(func() { p.Printf("rfs: another sync is at work in %s; this one waits for its end", cli.Name(dir)) })
+	}
 	s.Dropped = func(path, attribute string) {
 		say(func() {
 			p.Printf("the destination does not take the attribute %s: %s and others are copied without it", cli.Name(attribute), cli.Name(path))
@@ -97,7 +100,7 @@ func (r *Synced) Show(w io.Writer, dryRun bool) {
 	for _, x := range []struct {
 		n    int
 		what string
-	}{{r.Created, "created"}, {r.Replaced, "replaced"}, {r.Attributes, "with other attributes"}, {r.Moved, "moved"}, {r.Removed, "removed"}, {len(r.Conflicts), "in conflict"}} {
+	}{{r.Created, "created"}, {r.Replaced, "replaced"}, {r.Attributes, "with other attributes"}, {r.Moved, "moved"}, {r.Removed, "removed"}, {len(r.Conflicts), "in conflict"}, {len(r.Failed), "failed"}} {
 		if x.n > 0 {
 			parts = append(parts, fmt.Sprint(x.n, " ", x.what))
 		}

@@ -28,6 +28,7 @@ type Entry struct {
 	Inode       uint64 // files are read in this order
 	Size, Ctime int64
 	Writers     bool   // its size may be another
+	Mounted     bool   // it is a directory on another file system than the one above
 	Err         error  // why a file could not be hashed
 	Hints       *Hints // may be nil
 }

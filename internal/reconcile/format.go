@@ -17,7 +17,7 @@ import (
 //
 //	file    "rfs-sync" | version 1 | began | n x partner | n x run's number | own set | node | 1 and the merged tree, or 0 | SHA-256 of all before
 //	node    name | flags | [known set] | [mode | n x run | hash 32 | [digest of attributes 32] | [size | mtime | ctime | inode]] | n x node
-//	flags   1: it has a set, else that of its directory; 2: it has a mode; 4: it has the version and the runs of the first tree's node
+//	flags   1: it has a set, else that of its directory; 2: it has a mode; 4: it has the version and the runs of the first tree's node; 8: it is a mount point
 //	set     0 and a bitmap of runs as a text, or the number of an earlier set from 1 on
 //
 // Only a directory has the digest, and only other types have the four numbers after it.
@@ -29,6 +29,7 @@ const (
 	hasSet = 1 << iota
 	hasMode
 	asFirst
+	isMounted
 )
 
 // deepest bounds the directories of a path, and so the stack of the decoder.
@@ -83,6 +84,9 @@ func (e *encoder) node(n, dir, first *node) {
 		flags |= asFirst
 	} else if n.Mode != 0 {
 		flags |= hasMode
+	}
+	if n.Mounted {
+		flags |= isMounted
 	}
 	e.text(n.Name)
 	if e.uint(flags); flags&hasSet != 0 {
@@ -220,6 +224,7 @@ func (d *decoder) node(dir, firstDir *node, depth int) *node {
 	} else if flags&asFirst != 0 && d.check(first != nil) {
 		n.Entry, n.found = first.Entry, first.found
 	}
+	n.Mounted = flags&isMounted != 0
 	for i, count := 0, d.count(); i < count && !d.bad; i++ {
 		n.kids = append(n.kids, d.node(n, first, depth+1))
 		d.check(i == 0 || n.kids[i-1].Name < n.kids[i].Name)

@@ -18,11 +18,15 @@ type Scanner struct {
 	Skip func(at hashtree.Path, isDir bool) bool
 	// Failed is called, from any goroutine, for a name that cannot be read. The state keeps what it has of it.
 	Failed func(at hashtree.Path, err error)
-	Spare  parallel.Spare
+	// Unmounted takes a mount point that has lost its mount for a directory whose names were removed. Else it counts as one that cannot be read.
+	Unmounted bool
+	Spare     parallel.Spare
 }
 
 // coarseClock is the longest time in which a file system may give two changes one ctime.
 const coarseClock = 2 * time.Second
+
+var errUnmounted = errors.New("it was a mount point: mount it again. With --force its files count as removed")
 
 // A Scan is the tree that a side has.
 type Scan struct {
@@ -82,6 +86,8 @@ func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, ste
 func (sc *Scanner) name(ctx context.Context, at hashtree.Path, e *hashtree.Entry, old *node, steady int64) *node {
 	n := &node{Entry: *e}
 	switch {
+	case old != nil && old.Mounted && !e.Mounted && !sc.Unmounted:
+		e.Err = errUnmounted
 	case !e.IsDir() || IsPart(e.Name):
 	case old != nil && old.IsDir() && e.Sum.Known() && e.Sum == old.Sum && e.Attrs.Same(old.Attrs, true):
 		n.kids = old.kids
@@ -104,6 +110,9 @@ func (sc *Scanner) withSkipped(dir hashtree.Path, n, old *node) (all []*node) {
 		if k := n.kid(name); k != nil {
 			all = append(all, k)
 		} else if k = old.kid(name); sc.Skip(dir.With(name), k.IsDir()) {
+			all = append(all, k)
+		} else if k.Mounted && !sc.Unmounted { // an automounter removes its mount points
+			sc.Failed(dir.With(name), errUnmounted)
 			all = append(all, k)
 		}
 	}

@@ -19,8 +19,14 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// File is the name of the state in the top of a side.
-const File = ".rfs-sync"
+// File is the name of the state in the top of a side. The sync that uses it holds the lock of LockFile.
+const (
+	File     = ".rfs-sync"
+	LockFile = File + ".lock"
+)
+
+// IsState reports whether a name is one of these two.
+func IsState(name string) bool { return name == File || name == LockFile }
 
 // PartPrefix begins the names of the files that a sync has not finished. They belong to no version.
 const PartPrefix = File + "-"
