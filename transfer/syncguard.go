@@ -38,7 +38,7 @@ func (r *syncRun) checkApart(ctx context.Context, inner hashtree.Location, outer
 		}
 		below, at = here, at+"/.."
 	}
-	return nil
+	return nil //nolint:nilerr // a directory that cannot be read is no side
 }
 
 // checkNotEmpty keeps an empty source, such as a mount point without its mount, from emptying the destination.
