@@ -109,8 +109,16 @@ func (w *worker) noteLostWrites() {
 func (w *worker) while(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	life := w.m.host.Life
-	defer context.AfterFunc(life, cancel)()
+	m, life, returned := w.m, w.m.host.Life, make(chan struct{})
+	defer close(returned)
+	defer context.AfterFunc(life, func() {
+		cancel()
+		select {
+		case <-returned:
+		case <-time.After(longestCall): // the release of a lock ends only with its client
+			_ = m.Close(ctx)
+		}
+	})()
 	err := do(ctx)
 	if err != nil && life.Err() != nil {
 		return errDied
