@@ -36,6 +36,9 @@ var rights = map[string]right{
 	// All daemons.
 	"trace": clients,
 
+	// Mounts, during a broadcast.
+	"swarm": clients,
+
 	// Commands. A replica also checks that a session is the client's own.
 	"OpenSession": clients, "EndSession": clients,
 	"Create": sessions, "Mknod": sessions, "Link": sessions, "Unlink": sessions, "Rename": sessions, "Setattr": sessions,
