@@ -21,6 +21,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/diskcache"
 	"rfs/internal/doctor"
 	"rfs/internal/hostfuse"
 	"rfs/internal/mountd"
@@ -162,7 +163,7 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// mountBeside gives the process the metrics of a mount, until the test ends.
+// mountBeside gives the process the metrics of a mount and of a cache on disk, until the test ends.
 func mountBeside(t *testing.T, d *node.DevCluster) {
 	if err := hostfuse.Check(os.Geteuid() == 0, false); err != nil {
 		t.Skip(err)
@@ -171,7 +172,10 @@ func mountBeside(t *testing.T, d *node.DevCluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	dir := t.TempDir()
+	cache := diskcache.Open(diskcache.Config{Dir: func() (diskcache.Dir, error) { return diskcache.Private(dir) }, Name: dir, Size: 64 << 20})
 	t.Cleanup(func() {
+		cache.Close()
 		if err := errors.Join(m.Unmount(context.Background()), m.Files.End()); err != nil {
 			t.Error(err)
 		}
