@@ -180,6 +180,25 @@ func testJanitorSettles(t *testing.T) {
 	c.check(one, model)
 }
 
+// Many overlays make the janitor look at a stripe early. It does not forget the version that is too young to be settled then.
+func TestJanitorSettlesAfterManyOverlays(t *testing.T) {
+	for _, pos := range []int{0, 2, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			const overlays = 4
+			c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.ResolveAfter, o.Fold.Overlays = 3*time.Second, overlays })
+			for i := range uint32(overlays) {
+				c.partial(one, seg(0, 100*i, 100), make([]byte, 100)).send().commit()
+			}
+			c.partial(one, seg(0, 1000, 100), make([]byte, 100)).prepare(pos)
+			d := c.member(pos)
+			c.until("nothing is prepared", func() bool {
+				vs, err := d.s.targets[d.id].versions(c.common(one, pos).Key)
+				return err == nil && !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.State == wire.Prepared })
+			})
+		})
+	}
+}
+
 // A full target refuses writes with NO-SPACE, and still reads and deletes.
 func TestFullTarget(t *testing.T) { synctest.Test(t, testFullTarget) }
 

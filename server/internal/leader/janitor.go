@@ -29,6 +29,7 @@ type Janitor struct {
 	fold         stripe.FoldPolicy
 	resolveAfter time.Duration
 	wake         chan struct{}
+	loaded       chan struct{} // closed when the backlog has what was stored before the server started
 
 	mu    sync.Mutex // guards items; taken after gatherings.mu
 	items map[stripe.Stripe]item
@@ -46,7 +47,10 @@ type item struct {
 
 // NewJanitor returns the Janitor of a target. It has versions settled that are still prepared at the age of resolveAfter.
 func NewJanitor(ld *Leader, h *heal.Healer, t *chore.Target, fold stripe.FoldPolicy, resolveAfter time.Duration) *Janitor {
-	return &Janitor{host: ld.host, leader: ld, healer: h, t: t, fold: fold, resolveAfter: resolveAfter, wake: make(chan struct{}, 1), items: make(map[stripe.Stripe]item)}
+	return &Janitor{
+		host: ld.host, leader: ld, healer: h, t: t, fold: fold, resolveAfter: resolveAfter,
+		wake: make(chan struct{}, 1), loaded: make(chan struct{}), items: make(map[stripe.Stripe]item),
+	}
 }
 
 // Prepared adds the stripe of a stored PREPARE to the backlog. An overlay also ends the wait for other parts of its stripe.
@@ -142,6 +146,7 @@ func (j *Janitor) finishItem(s stripe.Stripe, was item, done bool) {
 // Run settles versions that dead writers left prepared, and folds overlays, until the server is closed.
 func (j *Janitor) Run() {
 	j.load()
+	close(j.loaded)
 	quiet := min(j.resolveAfter, j.fold.Idle)
 	for pause.Until(j.host.Ctx, j.host.Tick, j.wake) {
 		if !j.t.Serves() {
@@ -162,6 +167,11 @@ const settleParallel = 16
 
 // Settle has the prepared versions of some files settled now, whose writers are dead and fenced. The ranges are in ascending order.
 func (j *Janitor) Settle(ctx context.Context, files []rfs.InodeRange) error {
+	select {
+	case <-j.loaded:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 	j.mu.Lock()
 	items := maps.Clone(j.items)
 	j.mu.Unlock()
@@ -236,15 +246,16 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 			return false
 		}
 	}
+	settled := highestPrepared(vs).IsZero() // else its writer may die, and only the backlog remembers the version
 	if sl.LeaderID() != j.t.ID || !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.Kind == wire.Partial }) {
-		return true
+		return settled
 	}
 	if !j.fold.Want(vs, since) {
-		return since >= j.fold.Idle
+		return settled && since >= j.fold.Idle
 	}
 	if err := j.leader.Fold(ctx, j.t, j.healer.Job(sl, x)); err != nil {
 		j.host.Log.Debug("stripe not folded", "inode", x.Inode, "stripe", x.Stripe, "err", err)
 		return false
 	}
-	return true
+	return settled
 }
