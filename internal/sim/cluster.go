@@ -106,6 +106,7 @@ type process struct {
 	stop    func()                               // ends it cleanly
 	failure func() error                         // why a storage daemon's target failed, or nil
 	inodes  func() iter.Seq2[rfs.InodeID, error] // of which a storage daemon has shards
+	fenced  func() bool                          // a storage daemon has not renewed its lease; nil for a released one
 }
 
 var key = bytes.Repeat([]byte{7}, 32)
@@ -305,7 +306,8 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	inodes := func() iter.Seq2[rfs.InodeID, error] {
 		return st.InodesIn(slices.Values([]rfs.InodeRange{{End: ^rfs.InodeID(0)}}))
 	}
-	d.run = &process{host: h, failure: s.Err, inodes: inodes, stop: func() {
+	fenced := func() bool { return !s.Conditions()[d.id].Refuses.IsZero() }
+	d.run = &process{host: h, failure: s.Err, inodes: inodes, fenced: fenced, stop: func() {
 		cancel()
 		serve()
 		err := s.Close()

@@ -109,6 +109,9 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 			return err
 		}
 		unsure := time.Until(time.Unix(0, c.metaBack.Load()).Add(3 * targetLease))
+		if slices.ContainsFunc(c.stores, func(d *daemon) bool { return d.run.fenced != nil && d.run.fenced() }) { // it has not found a new leader yet
+			unsure = max(unsure, 100*time.Millisecond)
+		}
 		if unsure <= 0 {
 			break
 		}
