@@ -57,13 +57,19 @@ func generateQuota(g *generator) {
 // underQuota lets the twin, which has no limit, take each step first. Its tree then says whether the step fits.
 func (r *run) underQuota(steps []Step) (err error) {
 	var limit quota
+	closing := map[int]bool{} // mounts that may not have reported a close yet
 	for i, s := range steps {
 		if s.Who == judge {
 			limit = quota{s.Args[0], usage{s.num(1), s.num(2)}}
 			defer func(q quota) { err = errors.Join(err, r.removeQuota(q)) }(limit)
 			err = r.setQuota(limit)
 		} else {
+			closing[mountOf(s.Who)] = true
 			err = r.takeUnder(limit, i, s)
+		}
+		if err == nil && len(closing) > 1 && limit.files > 0 && (s.Call == "unlink" || s.Call == "rename") {
+			clear(closing)
+			err = r.awaitFreed(limit)
 		}
 		if err != nil {
 			return err
@@ -73,6 +79,21 @@ func (r *run) underQuota(steps []Step) (err error) {
 		return err
 	}
 	return r.compareUsage(limit)
+}
+
+// awaitFreed returns when no removed file counts any more. One does until the other mount has reported its close, as docs/quotas.md says.
+func (r *run) awaitFreed(q quota) error {
+	want, err := r.usageOf(q)
+	if err != nil {
+		return err
+	}
+	return until("removed files count no more", func() error {
+		got, err := r.counted(q)
+		if err == nil && (got.bytes > want.bytes || got.files > want.files) {
+			return differs("usage", "it counts %+v, and the twin has %+v", got, want)
+		}
+		return err
+	})
 }
 
 // quotaCommand runs rfs quota for q.
