@@ -86,9 +86,14 @@ type Recall struct {
 }
 
 // includes reports whether the answer to r also answers next, a recall of the same object. Locks go back together with a file's lease, and that with its writes.
+// They do not go back with a directory's names.
 func (r *Recall) includes(next *Recall) bool {
-	if next.Kind == Writes {
+	switch next.Kind {
+	case Writes:
 		return r.Kind == Writes
+	case Locks:
+		return r.Kind != Names
+	default:
+		return r.Kind != Locks && r.Keep <= next.Keep
 	}
-	return next.Kind == Locks || r.Kind != Locks && r.Keep <= next.Keep
 }
