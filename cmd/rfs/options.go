@@ -218,8 +218,16 @@ func (o *options) withFiles(c *cobra.Command, paths []string, do func(ctx contex
 	defer func() { err = errors.Join(err, fs.End()) }()
 	for _, p := range paths {
 		if err := do(c.Context(), fs, p); err != nil {
+			if errors.Is(err, rfs.ErrNotFound) && isLocal(p) {
+				err = fmt.Errorf("%w: paths begin at the root of the file system, not of this node: leave the mount point out", err)
+			}
 			return fmt.Errorf("%s %s: %w", c.Name(), p, err)
 		}
 	}
 	return nil
+}
+
+func isLocal(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
 }

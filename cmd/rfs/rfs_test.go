@@ -451,6 +451,7 @@ func (s *story) mistakes(dir string) {
 		{cli.ExitUsage, "`rfs meta members` lists them", []string{"meta", "remove", "x"}},
 		{cli.ExitNotFound, "put", []string{"put", filepath.Join(dir, "missing"), "/"}},
 		{cli.ExitNotFound, "get", []string{"get", "/missing", dir}},
+		{cli.ExitNotFound, "leave the mount point out", []string{"stock", "public", dir}},
 		{cli.ExitError, "give -r", []string{"put", dir, "/"}},
 		{cli.ExitError, "name longer than 255 bytes", []string{"mkdir", "/" + strings.Repeat("n", 256)}},
 		{cli.ExitError, "does not exist: create it", []string{"mount", filepath.Join(dir, "missing")}},
