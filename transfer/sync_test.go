@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"rfs/internal/exclude"
@@ -151,6 +152,20 @@ func TestASyncWaitsForAnother(t *testing.T) {
 		expectSync(t, second, "a/", "b", "")
 		cancel()
 	}
+}
+
+func TestASyncRunsUnderAUsersFlock(t *testing.T) {
+	t.Chdir(memoryDir(t))
+	sh(t, "mkdir a b; echo 1 > a/f")
+	dir, err := os.Open("b")
+	if err == nil {
+		defer dir.Close()
+		err = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectSync(t, Syncing{Waits: func(string) { t.Error("the sync waits"); dir.Close() }}, "a/", "b", "create b/f")
 }
 
 func TestSyncGoesPastWhatItCannotRead(t *testing.T) {

@@ -42,7 +42,7 @@ type volume interface {
 	setXattr(ctx context.Context, name, key string, value []byte) error
 	// flush makes the names of a directory durable, and the bytes of some closed files in it. These are then read from the disks again.
 	flush(ctx context.Context, dir string, files []string) error
-	// lock takes the flock of the top directory, or of a file that it makes if need be. It fails with rfs.ErrWouldBlock if another has it.
+	// lock takes a lock of the top directory, or the flock of a file that it makes if need be. It fails with rfs.ErrWouldBlock if another has it.
 	lock(ctx context.Context, name string) (unlock func(), err error)
 	close()
 }
@@ -274,13 +274,27 @@ func (m mounted) flush(_ context.Context, dir string, files []string) error {
 	})
 }
 
-func (m mounted) lock(_ context.Context, name string) (_ func(), err error) {
-	var f *os.File
-	if name == "." {
-		f, err = m.Open(name)
-	} else {
-		f, err = m.part(name)
+// lockTop takes no flock, since users hold that one around their commands: flock DIR rfs sync SRC DIR. A directory takes only shared locks
+// of ranges. So each sync takes one, and then looks for that of another.
+func (m mounted) lockTop() (func(), error) {
+	f, err := m.Open(".")
+	if err != nil {
+		return nil, err
 	}
+	mine := unix.Flock_t{Type: unix.F_RDLCK, Start: 0x726673, Len: 1} // "rfs"
+	other := unix.Flock_t{Type: unix.F_WRLCK, Start: mine.Start, Len: 1}
+	if unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &mine) == nil && unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &other) == nil && other.Type != unix.F_UNLCK {
+		f.Close()
+		return nil, rfs.ErrWouldBlock
+	}
+	return func() { f.Close() }, nil // also where the file system has no such locks
+}
+
+func (m mounted) lock(_ context.Context, name string) (func(), error) {
+	if name == "." {
+		return m.lockTop()
+	}
+	f, err := m.part(name)
 	if err != nil {
 		return nil, err
 	}
