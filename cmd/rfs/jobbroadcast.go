@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -104,6 +106,7 @@ func newJobBroadcastNode() *cobra.Command {
 		Use: "broadcast-node [NAME]", Hidden: true, Short: "Serve as a node of a broadcast, for `rfs job broadcast`", Args: cli.Args(cobra.MaximumNArgs(1)),
 		Example: "  rfs job broadcast-node n1",
 		RunE: func(c *cobra.Command, args []string) error {
+			signal.Ignore(syscall.SIGPIPE) // the agent closes the mount's port when its command is gone
 			a := broadcast.Agent{Node: os.Getenv("SLURMD_NODENAME")}
 			if len(args) > 0 {
 				a.Node = args[0]

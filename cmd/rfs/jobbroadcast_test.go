@@ -62,13 +62,17 @@ says 1 '*2 B left out, such as inode *: it is being written' send n1,n2 /mnt/{no
 exec 3>&-
 says 0 0 ports
 
-# The port of an agent that is killed closes, too.
-coproc agent { exec /mnt/rfs job broadcast-node n1; }
-echo '{"Job": "7", "Path": "/mnt/n1/set/empty"}' >&${agent[1]}; read -r -u ${agent[0]} note
-addr=${note#*Addr\":}; addr=${addr%\}}
-echo '{"Names": ["n1"], "Peers": [{"Addr": '$addr'}]}' >&${agent[1]}; read -r -u ${agent[0]} note
-says 0 1 ports
-kill -KILL $agent_PID
+# The port closes, too, if the command or the agent is killed.
+begin() {
+	coproc agent { exec /mnt/rfs job broadcast-node n1; }
+	echo '{"Job": "7", "Path": "/mnt/n1/set/empty"}' >&${agent[1]}; read -r -u ${agent[0]} note
+	addr=${note#*Addr\":}; addr=${addr%\}}
+	echo '{"Names": ["n1"], "Peers": [{"Addr": '$addr'}]}' >&${agent[1]}; read -r -u ${agent[0]} note
+	says 0 1 ports
+}
+begin; pid=$agent_PID notes=${agent[0]}; exec {notes}<&-; wait $pid
+says 0 0 ports
+begin; kill -KILL $agent_PID
 until [ $(ports) = 0 ]; do :; done
 `
 

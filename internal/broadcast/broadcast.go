@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"rfs/internal/launch"
+	"rfs/internal/pause"
 	"rfs/internal/swarm"
 )
 
@@ -270,15 +271,17 @@ func mean(all []int64) (sum int64) {
 	return sum / int64(len(all))
 }
 
-// end closes the streams, and kills the commands that do not end then.
+// end closes the streams, and kills the commands that do not end then. It leaves one behind that cannot die, since it waits for a mount that has stopped.
 func (r *round) end(kill func()) {
 	close(r.over)
 	for _, s := range r.streams {
 		_ = s.Close() // its command may have ended
 	}
-	defer time.AfterFunc(endTime, kill).Stop()
-	r.running.Wait()
+	ended := make(chan struct{})
+	go func() { r.running.Wait(); close(ended) }()
+	pause.Until(context.Background(), endTime, ended)
 	kill()
+	pause.Until(context.Background(), endTime+beat, ended) // SIGKILL follows after endTime
 }
 
 // NodesOf returns the list of a Slurm job's nodes, as Slurm writes it.
