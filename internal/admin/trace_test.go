@@ -150,11 +150,12 @@ func testTraceNamesWhatWasSlow(t *testing.T) {
 	}), trace.Disk, "node2/t0")
 
 	metatest.OK(t, f.Sync(t.Context()))
-	c.cut(c.node2())
+	withData := c.a.Map().NodeOf(c.a.Map().Pools[0].Slots[0].Members[0]) // node2 may have only parity
+	c.cut(withData.Addr)
 	c.expect("read-ahead over a slow link", c.do(c.a, "read", func(ctx context.Context) error {
 		_, err := f.ReadAt(ctx, make([]byte, 2<<20), 0)
 		return err
-	}), trace.Network, "node2/t0")
+	}), trace.Network, withData.Name+"/t0")
 
 	c.slowCommits()
 	c.expect("a command", c.do(c.b, "mkdir", func(ctx context.Context) error {
