@@ -57,11 +57,10 @@ type Arena struct {
 	limit        int64
 	mapped       int64
 	chunks       []*chunk
-	empty        []*block                 // blocks without a buffer in use
-	partial      [classes]map[*block]bool // blocks with a free buffer
-	hot          [classes]*block          // the one of partial to allocate from next, if any
-	waiting      map[*Budget]struct{}     // budgets with waiters
-	order        []*Budget                // all budgets, served in turn
+	empty        []*block             // blocks without a buffer in use
+	partial      [classes][]*block    // blocks with buffers in use and free; the last gives the next buffer, which is still in the caches
+	waiting      map[*Budget]struct{} // budgets with waiters
+	order        []*Budget            // all budgets, served in turn
 	turn         int
 	spareWaiters *waiter
 	stats        Stats
@@ -80,6 +79,7 @@ type block struct {
 	chunk *chunk
 	mem   []byte
 	class int
+	at    int   // its index in Arena.partial, while it is there
 	bufs  []buf // one for each buffer of the class; kept while the block is empty
 	free  []uint16
 	cuts  [classes][]buf // bufs of each class that the block has had
@@ -117,9 +117,6 @@ func New(cfg Config) (*Arena, error) {
 		huge:    !cfg.NoHugePages,
 		limit:   (cfg.Bytes + blockSize - 1) / blockSize * blockSize,
 		waiting: map[*Budget]struct{}{},
-	}
-	for i := range a.partial {
-		a.partial[i] = map[*block]bool{}
 	}
 	a.root = a.Budget(a.limit)
 	a.mu.Lock()
@@ -182,10 +179,7 @@ func (a *Arena) Close() error {
 		errs = append(errs, unmap(c.mem))
 	}
 	a.chunks, a.empty, a.mapped, a.limit = nil, nil, 0, 0
-	for i := range a.partial {
-		clear(a.partial[i])
-		a.hot[i] = nil
-	}
+	clear(a.partial[:])
 	return errors.Join(errs...)
 }
 
@@ -204,13 +198,7 @@ func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
 	if b.used+int64(size) > b.limit {
 		return nil, nil
 	}
-	blk := a.hot[class]
-	if blk == nil {
-		for blk = range a.partial[class] {
-			break
-		}
-	}
-	if blk == nil {
+	if len(a.partial[class]) == 0 {
 		if len(a.empty) == 0 {
 			if a.mapped >= a.limit {
 				return nil, nil
@@ -219,17 +207,16 @@ func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
 				return nil, err
 			}
 		}
-		blk = a.takeEmpty(class)
+		blk := a.takeEmpty(class)
 		blk.cut(a, class)
-		a.partial[class][blk] = true
+		a.push(blk)
 	}
-	a.hot[class] = blk
+	blk := a.partial[class][len(a.partial[class])-1]
 	last := len(blk.free) - 1
 	x := &blk.bufs[blk.free[last]]
 	blk.free = blk.free[:last]
 	if last == 0 {
-		delete(a.partial[class], blk)
-		a.hot[class] = nil
+		a.drop(blk)
 	}
 	x.budget, x.n = b, n
 	x.refs.Store(1)
@@ -261,21 +248,29 @@ func (a *Arena) reclaim(x *buf) {
 	x.budget.used -= size
 	a.stats.Used -= size
 	a.stats.Buffers--
-	blk.free = append(blk.free, x.idx)
-	switch {
-	case len(blk.free) == len(blk.bufs):
-		delete(a.partial[blk.class], blk)
-		if a.hot[blk.class] == blk {
-			a.hot[blk.class] = nil
-		}
+	if len(blk.free) > 0 {
+		a.drop(blk)
+	}
+	if blk.free = append(blk.free, x.idx); len(blk.free) < len(blk.bufs) {
+		a.push(blk)
+	} else {
 		a.empty = append(a.empty, blk)
-	default:
-		if len(blk.free) == 1 { // it was full
-			a.partial[blk.class][blk] = true
-		}
-		a.hot[blk.class] = blk
 	}
 	a.serveWaiters()
+}
+
+// push puts a block at the end of partial. a.mu is held.
+func (a *Arena) push(blk *block) {
+	blk.at = len(a.partial[blk.class])
+	a.partial[blk.class] = append(a.partial[blk.class], blk)
+}
+
+// drop takes a block out of partial, and the last one takes its place. a.mu is held.
+func (a *Arena) drop(blk *block) {
+	all := a.partial[blk.class]
+	last := all[len(all)-1]
+	all[blk.at], last.at = last, blk.at
+	a.partial[blk.class] = all[:len(all)-1]
 }
 
 // grow maps the next chunk. a.mu is held meanwhile, because other callers would have to
