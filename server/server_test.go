@@ -171,13 +171,18 @@ func testJanitorSettles(t *testing.T) {
 	w.apply(model)
 	dead.apply(model)
 	for pos := range 4 {
-		d := c.member(pos)
-		c.until("nothing is prepared", func() bool {
-			vs, err := d.s.targets[d.id].versions(c.common(one, pos).Key)
-			return err == nil && len(vs) > 0 && !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.State == wire.Prepared })
-		})
+		c.untilSettled(pos, 1)
 	}
 	c.check(one, model)
+}
+
+// untilSettled waits until a position has at least n versions of the stripe one, and none is prepared.
+func (c *cluster) untilSettled(pos, n int) {
+	d := c.member(pos)
+	c.until("nothing is prepared", func() bool {
+		vs, err := d.s.targets[d.id].versions(c.common(one, pos).Key)
+		return err == nil && len(vs) >= n && !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.State == wire.Prepared })
+	})
 }
 
 // Many overlays make the janitor look at a stripe early. It does not forget the version that is too young to be settled then.
@@ -190,11 +195,7 @@ func TestJanitorSettlesAfterManyOverlays(t *testing.T) {
 				c.partial(one, seg(0, 100*i, 100), make([]byte, 100)).send().commit()
 			}
 			c.partial(one, seg(0, 1000, 100), make([]byte, 100)).prepare(pos)
-			d := c.member(pos)
-			c.until("nothing is prepared", func() bool {
-				vs, err := d.s.targets[d.id].versions(c.common(one, pos).Key)
-				return err == nil && !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.State == wire.Prepared })
-			})
+			c.untilSettled(pos, 0)
 		})
 	}
 }

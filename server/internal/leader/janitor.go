@@ -167,10 +167,8 @@ const settleParallel = 16
 
 // Settle has the prepared versions of some files settled now, whose writers are dead and fenced. The ranges are in ascending order.
 func (j *Janitor) Settle(ctx context.Context, files []rfs.InodeRange) error {
-	select {
-	case <-j.loaded:
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if err := pause.Await(ctx, j.loaded); err != nil {
+		return err
 	}
 	j.mu.Lock()
 	items := maps.Clone(j.items)
