@@ -18,6 +18,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -123,12 +124,22 @@ func TestPresignedWithVersion2(t *testing.T) {
 	s.same(s.names(""), "[other]")
 }
 
+// A client that signs its headers with version 2 learns which version it needs.
+func TestHeadersOfVersion2(t *testing.T) {
+	s := newStory(t)
+	c, err := minio.NewCore(strings.TrimPrefix(site.gateways[0].url, "http://"), &minio.Options{Creds: credentials.NewStaticV2(s.key.Access, s.key.Secret, ""), Region: "us-east-1"})
+	s.ok(err)
+	if _, err := c.ListBuckets(s.Context()); !strings.Contains(fmt.Sprint(err), "AWS4-HMAC-SHA256") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // A form of a browser can put what its signed policy allows.
 func TestForms(t *testing.T) {
 	s, p := newStory(t), noise(1, 3<<20)
-	signed, err := s3.NewPresignClient(s.Client).PresignPostObject(s.Context(), &s3.PutObjectInput{Bucket: &s.bucket, Key: new("d/k")})
-	s.ok(err)
-	for key, want := range map[string]int{"d/k": http.StatusNoContent, "other": http.StatusForbidden} {
+	for key, want := range map[string]int{"d/k": http.StatusNoContent, "other": http.StatusForbidden, "d/${filename}": http.StatusNotImplemented} {
+		signed, err := s3.NewPresignClient(s.Client).PresignPostObject(s.Context(), &s3.PutObjectInput{Bucket: &s.bucket, Key: new("d/" + path.Base(key))})
+		s.ok(err)
 		var body bytes.Buffer
 		form := multipart.NewWriter(&body)
 		signed.Values["key"] = key
@@ -224,6 +235,8 @@ func TestLimits(t *testing.T) {
 	s := newStory(t)
 	s.ok(s.put("k", []byte("old")))
 	s, p := s.own("--transfers", "1", "--stall", "3s")
+	idle := s.beginRequest("GET", p.url+"/"+s.bucket, 0)
+	s.answer(idle, "AccessDenied")
 	silent := s.beginRequest("PUT", s.presignedPut("k"), 1)
 	for _, c := range []net.Conn{s.beginRequest("PUT", s.presignedPut("k"), 5<<30+1), s.beginRequest("POST", p.url+"/"+s.bucket+"?delete", 5<<20)} {
 		c.Write(make([]byte, 16<<10)) // the server reads 8 KiB with the headers
@@ -242,6 +255,11 @@ func TestLimits(t *testing.T) {
 	})
 	s.answer(slow, "RequestTimeout")
 	s.answer(silent, "RequestTimeout")
+	// The time for the last answer on the idle connection has passed, too.
+	fmt.Fprint(idle, "PUT /b/k HTTP/1.1\r\nHost: s3\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
+	line, err := bufio.NewReader(idle).ReadString('\n')
+	s.same([]any{line, err}, []any{"HTTP/1.1 100 Continue\r\n", nil})
+	s.ok(idle.Close())
 	s.eventually("the buffer is free", func() bool { return second(s.get("k")) == nil })
 
 	vanished := s.beginRequest("PUT", s.presignedPut("k"), 1<<20)

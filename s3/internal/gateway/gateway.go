@@ -131,6 +131,11 @@ func (g *Gateway) newServer() (*fasthttp.Server, error) {
 	s.DisablePreParseMultipartForm = true // else the file of a form goes to the local disk before any signature is checked
 	s.WriteBufferSize = 16 << 10          // a small object leaves with its headers
 	s.CloseOnShutdown = true
+	s.ConnState = func(c net.Conn, state fasthttp.ConnState) {
+		if state == fasthttp.StateActive { // else fasthttp sends "100 Continue" under the deadline of the last answer, which may have passed
+			_ = c.SetWriteDeadline(time.Now().Add(2 * g.Stall)) // the headers may take the first half
+		}
+	}
 	malformed := s.ErrorHandler
 	s.ErrorHandler = func(rc *fasthttp.RequestCtx, err error) {
 		if !isTimeout(err) {

@@ -136,6 +136,9 @@ func notImplemented(what string) s3err.S3Error {
 }
 
 func notOffered(rc *fasthttp.RequestCtx) s3err.S3Error {
+	if bytes.HasPrefix(rc.Request.Header.Peek(fiber.HeaderAuthorization), []byte("AWS ")) { // version 2, for which versitygw would blame the date
+		return s3err.GetAPIError(s3err.ErrUnsupportedAuthorizationMechanism)
+	}
 	reads := rc.IsGet() || rc.IsHead() || rc.IsOptions()
 	for k, v := range rc.QueryArgs().All() {
 		switch name := string(k); {

@@ -50,6 +50,8 @@ func (*backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 			}
 			if no := refusedHeader(name, value); no != nil {
 				return no
+			} else if name == "key" && strings.Contains(value, "${filename}") { // versitygw drops the name of the file, so all files would get one key
+				return notImplemented("${filename} in the key of a form")
 			}
 		}
 		m, err := metaOf(headers{in.CacheControl, in.ContentDisposition, in.ContentEncoding, in.ContentLanguage, in.ContentType, in.Expires}, in.Metadata, in.Tagging)
