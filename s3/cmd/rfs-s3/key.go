@@ -74,11 +74,11 @@ prints the lines that a shell needs for "aws" and most other clients. No command
 			return o.withKeys(c.Context(), func(ring *keys.Ring) error {
 				if err := ring.Create(c.Context(), &k); err != nil {
 					return err
-				} else if o.json {
-					return cli.JSON(c.OutOrStdout(), &k)
 				}
-				_, err := fmt.Fprintf(c.OutOrStdout(), "export AWS_ACCESS_KEY_ID=%s\nexport AWS_SECRET_ACCESS_KEY=%s\n", k.Access, k.Secret)
-				return err
+				if err := showSecret(c.OutOrStdout(), &k, o.json); err != nil { // nobody could use the key
+					return errors.Join(fmt.Errorf("no key is made, since its secret could not be written: %w", err), ring.Revoke(c.Context(), k.Access))
+				}
+				return nil
 			})
 		},
 	}
@@ -90,6 +90,14 @@ prints the lines that a shell needs for "aws" and most other clients. No command
 	f.Var(&ttl, "ttl", "the key ends after `TIME`, such as 8h or 30d")
 	f.StringVar(&k.Comment, "comment", "", "a `TEXT` that \"key ls\" shows")
 	return c
+}
+
+func showSecret(w io.Writer, k *keys.Key, json bool) error {
+	if json {
+		return cli.JSON(w, k)
+	}
+	_, err := fmt.Fprintf(w, "export AWS_ACCESS_KEY_ID=%s\nexport AWS_SECRET_ACCESS_KEY=%s\n", k.Access, k.Secret)
+	return err
 }
 
 // setIDs gives a key its user and groups.

@@ -68,12 +68,20 @@ SIGTERM and SIGINT give the requests under way 30 s to end. SIGHUP makes the gat
 }
 
 func (s *serveOptions) check() error {
+	if s.Root == "" { // a script has lacked a variable, and would serve the whole file system
+		return cli.Usage("--root needs a directory, such as /projects, or / for all")
+	}
 	s.Stall, s.UploadTime = time.Duration(s.stall), time.Duration(s.uploadTime)
 	s.Root, s.Domain = path.Clean("/"+s.Root), strings.ToLower(strings.Trim(s.Domain, "."))
 	if _, _, err := net.SplitHostPort(s.listen); err != nil {
 		return cli.Usage("--listen %s: want HOST:PORT, such as :7070", s.listen)
 	}
+	if _, _, err := net.SplitHostPort(s.metrics); err != nil && s.metrics != "" {
+		return cli.Usage("--metrics %s: want HOST:PORT, such as :9743", s.metrics)
+	}
 	switch {
+	case s.Region == "":
+		return cli.Usage("--region needs a name, such as us-east-1")
 	case s.Connections < 1 || s.Transfers < 1:
 		return cli.Usage("--connections %d --transfers %d: want 1 or more", s.Connections, s.Transfers)
 	case strings.ContainsAny(s.Domain, ":/* "):

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/raftmeta/attr"
 )
@@ -135,11 +137,26 @@ func TestKeys(t *testing.T) {
 	for line, want := range map[string]string{
 		"key create": "--user", "key create --user 1599": "--group", "key create --user 0 --umask 999": "octal", "key create --user 0 --job none": "no space",
 		"key create --user 0 --job=": "--job needs", "serve --listen 7070": "HOST:PORT", "serve --tls-cert x": "go together", "serve --listen 127.0.0.1:0 --root /none": "/none",
+		"serve --root=": "--root needs", "serve --region=": "--region needs", "serve --metrics 9743": "such as :9743",
 	} {
 		if out, code := s.run(strings.Fields(line)...); code == 0 || !strings.Contains(out, want) {
 			t.Errorf("%s: exit code %d: %s", line, code, out)
 		}
 	}
+}
+
+// A key whose secret nobody got does not stay.
+func TestKeyOnAFullDisk(t *testing.T) {
+	s, root := newStory(t), newRoot()
+	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	s.ok(err)
+	defer full.Close()
+	root.SetArgs([]string{"--config", site.config, "key", "create", "--user", "0", "--comment", "unseen"})
+	root.SetOut(full)
+	root.SetErr(io.Discard)
+	s.same(cli.Execute(s.Context(), root), 1)
+	out, code := s.run("key", "ls")
+	s.same([]any{code, strings.Contains(out, "unseen")}, "[0 false]")
 }
 
 // A compute node's cluster key can neither read the users' keys nor make one.
