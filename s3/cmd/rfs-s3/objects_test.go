@@ -122,6 +122,17 @@ func TestETagsFollowTheBytes(t *testing.T) {
 	}
 }
 
+// What rclone and s3cmd note of the bytes ends with a write on a mount. Other metadata stays.
+func TestMetadataAboutTheBytes(t *testing.T) {
+	s, all := newStory(t), map[string]string{"mtime": "1", "md5chksum": "2", "s3cmd-attrs": "3", "run": "7"}
+	s.ok(s.put("k", []byte("old"), func(in *s3.PutObjectInput) { in.Metadata = all }))
+	s.ok(os.Chmod(s.path("k"), 0o600))
+	s.same(s.head("k").Metadata, all)
+	s.write("k", []byte("new"))
+	s.ok(second(s.CopyObject(s.Context(), &s3.CopyObjectInput{Bucket: &s.bucket, Key: new("copy"), CopySource: new(s.bucket + "/k")})))
+	s.same([]any{s.head("k").Metadata, s.head("copy").Metadata}, "[map[run:7] map[run:7]]")
+}
+
 // A download is of one version. It outlasts a PUT, and fails if a program writes into the file.
 func TestDownloadsAreWhole(t *testing.T) {
 	s, p := newStory(t), noise(1, 24<<20)

@@ -115,6 +115,7 @@ func TestMultipart(t *testing.T) {
 	s.fails("InvalidPart", s.complete(&upload{u.key, u.id, []types.CompletedPart{{PartNumber: new(int32(1)), ETag: u.parts[1].ETag}}}))
 	s.ok(s.complete(u))
 	s.ok(s.at(site.gateways[1]).complete(u)) // the answer was lost
+	s.fails("NoSuchUpload", s.complete(&upload{u.key, u.id, u.parts[:2]}))
 	s.fails("NoSuchUpload", s.part(u, nil))
 	s.has("d/k", whole)
 	h, crc := s.head("d/k"), binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(whole))
@@ -136,7 +137,8 @@ func TestMultipart(t *testing.T) {
 	u = s.begin("joined")
 	s.copyPart(u, "d/k", fmt.Sprint("bytes=0-", minPart+9))
 	s.copyPart(u, "d/k", fmt.Sprint("bytes=", minPart+10, "-", len(whole)-1))
-	s.ok(s.complete(u))
+	s.ok(errors.Join(s.complete(u), s.complete(u)))
+	s.fails("NoSuchUpload", s.complete(&upload{u.key, u.id, u.parts[:1]}))
 	s.same([]any{s.shared("d/k"), s.shared("copy"), s.shared("joined"), *s.head("copy").ETag}, []any{len(whole), len(whole), len(whole), *h.ETag})
 	s.ok(s.delete("d/k"))
 	s.has("copy", whole)
@@ -157,6 +159,16 @@ func TestQuotas(t *testing.T) {
 	s.ok(s.complete(u))
 	s.has("q/a/k", noise(1, minPart))
 	s.same(s.names("q"), "[a]")
+}
+
+// A directory that was made for a key keeps its quota when the last key goes.
+func TestQuotaOutlastsItsKeys(t *testing.T) {
+	s := newStory(t)
+	s.ok(s.put("q/a/k", nil))
+	s.ok(site.Admin().Meta.SetQuota(s.Context(), rfs.InodeID(s.stat("q").Ino), attr.Quota{Bytes: 1000}))
+	s.ok(s.delete("q/a/k"))
+	s.same([]any{s.names("q"), s.list("", "/", 9)}, "[[] []]")
+	s.fails("QuotaExceeded", s.put("q/k", make([]byte, 1001)))
 }
 
 // The trash has a deleted object, and nothing of its upload.
@@ -188,6 +200,8 @@ func TestUploadsEnd(t *testing.T) {
 	s.same([]any{s.uploads(), other.uploads()}, "[[a b b] []]")
 	s.ok(s.abort(all[0]))
 	s.fails("NoSuchUpload", s.abort(all[0]))
+
+	s.ok(os.Remove(s.path(".rfs-upload-" + *s.begin("removed").id)))
 
 	hasty, _ := s.own("--upload-time", "1s")
 	id := *hasty.begin("c").id

@@ -70,7 +70,7 @@ func (s *Store) root(ctx context.Context, u *User, each ...uint32) (b *Bucket, e
 var newBucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
 
 var errNotEmpty = s3err.APIError{Code: "BucketNotEmpty", HTTPStatusCode: http.StatusConflict,
-	Description: `The bucket has objects, or what S3 does not list: symbolic links, pipes, devices or snapshots. "find" on a mount and "rfs snapshot ls" show them.`}
+	Description: `The bucket has objects, or what S3 does not list: symbolic links, pipes, devices, snapshots, or copies of ` + uploadPrefix + `* directories. "find" on a mount and "rfs snapshot ls" show them.`}
 
 var errJobBucket = s3err.APIError{Code: "AccessDenied", HTTPStatusCode: http.StatusForbidden,
 	Description: `Buckets whose names begin with "` + JobPrefix + `" are the spaces of jobs. "rfs job create" and "rfs job end" make and remove them.`}

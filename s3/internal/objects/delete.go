@@ -114,12 +114,12 @@ func (b *Bucket) rmdir(ctx context.Context, w *way, dir *attr.Attr) error {
 }
 
 // prune removes the directories of a way that were made for keys, and have none left. Those that programs made stay, since a job may be about to write
-// there. A failure does no harm: listings leave such a directory out.
+// there, and so do those that got a quota or a pool. A failure does no harm: listings leave such a directory out.
 func (b *Bucket) prune(ctx context.Context, w way) {
 	for len(w.dirs) > 1 {
 		up, dir := w.up()
 		dir, err := b.s.FS.Getattr(ctx, dir.Inode)
-		if err != nil {
+		if err != nil || dir.Account == dir.Inode || dir.Layout.Pool != up.dir().Layout.Pool {
 			return
 		}
 		if left, _ := b.s.isLeftOver(ctx, &dir); !left || b.rmdir(ctx, &up, &dir) != nil || b.s.FS.SyncDir(ctx, up.dir().Inode) != nil {

@@ -111,8 +111,18 @@ func objectOf(key string, a *attr.Attr, x attr.Xattrs) *Object {
 		sum := sha256.Sum256([]byte(attr.Stamp(a.Inode, a.Content) + " " + strconv.FormatInt(a.Size, 10)))
 		o.ETag = madeUp + hex.EncodeToString(sum[:12]) + "-1"
 	}
+	if !a.IsDir() && !o.stored && x[etagName] != nil {
+		o.Meta = maps.Clone(o.Meta)
+		for _, name := range aboutBytes {
+			delete(o.Meta, metaPrefix+name)
+		}
+	}
 	return o
 }
+
+// aboutBytes is the metadata in which rclone and s3cmd keep the time and the MD5 of what they have put. They trust it more than the object's own, so they
+// would miss a later write on a mount, or take it for damage.
+var aboutBytes = []string{"mtime", "md5chksum", "s3cmd-attrs"}
 
 // Meta has the headers, the user's metadata and the tags of an object, by the names of their extended attributes.
 type Meta attr.Xattrs

@@ -85,11 +85,35 @@ func (b *Bucket) Complete(ctx context.Context, key, id string, c Completion) (*O
 		if err != nil {
 			return nil, err
 		}
+	} else if !o.isJoinedFrom(c.Parts) {
+		return nil, s3err.GetNoSuchUploadErr(id)
 	}
 	if p != nil {
 		_ = b.s.end(ctx, p.Upload) // the object is there, and what is left expires
 	}
 	return o, nil
+}
+
+// isJoinedFrom reports whether an object has these parts, as far as it can tell. A completion with others is no repetition, and must not succeed.
+func (o *Object) isJoinedFrom(parts []Part) bool {
+	if o.HasMD5() {
+		return o.ETag == joinETags(parts)
+	}
+	spans := o.Spans()
+	return spans == nil || len(spans) == len(parts)
+}
+
+// joinETags returns S3's ETag for an object of some parts, or "" if one was copied without an MD5.
+func joinETags(parts []Part) string {
+	var sums []byte
+	for _, p := range parts {
+		sum, err := hex.DecodeString(p.ETag)
+		if err != nil || len(sum) != md5.Size {
+			return ""
+		}
+		sums = append(sums, sum...)
+	}
+	return fmt.Sprintf("%x-%d", md5.Sum(sums), len(parts))
 }
 
 func (p *Parts) complete(ctx context.Context, c Completion) (*Object, error) {
@@ -106,7 +130,7 @@ func (p *Parts) complete(ctx context.Context, c Completion) (*Object, error) {
 		size += o.Size
 	}
 	if c.Size != nil && *c.Size != size {
-		return nil, s3err.GetIncorrectMpObjectSizeErr(size, *c.Size)
+		return nil, s3err.GetIncorrectMpObjectSizeErr(*c.Size, size)
 	}
 	t := Target{Key: p.Key, Meta: Meta{}, If: c.If}
 	t.Meta.setParts(parts, d.Checksum.Algorithm)
@@ -162,17 +186,9 @@ func (p *Parts) join(ctx context.Context, o *Object, f *resume.File, at int64) e
 	return s3err.GetInvalidPartErr(p.ID, int32(o.PartNumber()), o.ETag)
 }
 
-// digest returns that of the object. It has S3's ETag unless a part was copied without an MD5.
+// digest returns that of the object.
 func (p *Parts) digest(parts []*Object, c Completion) (d Digest, err error) {
-	var sums []byte
-	for _, o := range parts {
-		if sum, err := hex.DecodeString(o.ETag); err == nil {
-			sums = append(sums, sum...)
-		}
-	}
-	if d.upload = p.ID; len(sums) == len(parts)*md5.Size {
-		d.ETag = fmt.Sprintf("%x-%d", md5.Sum(sums), len(parts))
-	}
+	d = Digest{ETag: joinETags(c.Parts), upload: p.ID}
 	if c.Type != "" && p.Type != "" && c.Type != p.Type {
 		return d, s3err.GetChecksumTypeMismatchOnMpErr(types.ChecksumType(p.Type))
 	}

@@ -154,6 +154,12 @@ func (s *Store) directoryOf(ctx context.Context, u *Upload) (attr.Attr, error) {
 	return dir, err
 }
 
+// hasVanished reports whether a program has removed the directory of an upload. Its record stays until it expires.
+func (s *Store) hasVanished(ctx context.Context, u *Upload) bool {
+	_, err := s.directoryOf(ctx, u)
+	return isMissing(err)
+}
+
 // Abort removes an upload with its parts.
 func (b *Bucket) Abort(ctx context.Context, key, id string) error {
 	u, err := b.record(ctx, key, id)
@@ -250,7 +256,7 @@ func (b *Bucket) Uploads(ctx context.Context, q Query, afterID string) (p Upload
 			return p, err
 		}
 		switch prefix := q.commonPrefix(u.Key); {
-		case !b.owns(u) || time.Now().After(u.Expires) || at.group && strings.HasPrefix(u.Key, at.key):
+		case !b.owns(u) || time.Now().After(u.Expires) || at.group && strings.HasPrefix(u.Key, at.key) || b.s.hasVanished(ctx, u):
 		case len(p.Uploads)+len(p.Prefixes) == q.Most:
 			p.Next, p.NextID = last, lastID
 			return p, nil
