@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -46,6 +48,9 @@ type Growth struct {
 	Stat   Work  `json:"stat"`
 	Put    Work  `json:"put"`
 	Get    Work  `json:"get"`
+	// The same for other files, after random look-ups have filled the replica's cache.
+	WarmStat Work `json:"warm_stat"`
+	WarmGet  Work `json:"warm_get"`
 	// Memory that the daemons use beyond that of the empty cluster, in bytes.
 	Meta    int64 `json:"meta_bytes"`    // the metadata replica
 	Storage int64 `json:"storage_bytes"` // all storage daemons
@@ -58,7 +63,10 @@ type Growth struct {
 const (
 	growthTargets = 6 // a slot's width, so that each storage daemon has a shard of every stripe
 	growthWorkers = 32
-	growthCopies  = 3 // a small file of ec:4+2 has a data shard and two overlays
+	growthCopies  = 3      // a small file of ec:4+2 has a data shard and two overlays
+	growthSample  = 20_000 // files that a step of stat or get reads
+	// growthWarmUp is the number of files for each look-up that warms the replica's cache. A block of the cache has some 200 of them.
+	growthWarmUp = 20
 )
 
 // A growthCluster is the cluster that Measure fills. It runs rfsd as processes: the first has the metadata, each of the others a target.
@@ -174,12 +182,18 @@ level = "error"
 	if i == 0 {
 		text += fmt.Sprintf("[meta]\ndir = %q\n", dir+"/meta")
 	} else {
-		text = strings.Replace(text, `"`+config.RoleMeta+`"]`, `"`+config.RoleStorage+`"]`, 1) + fmt.Sprintf("[[storage.target]]\ndir = %q\ncapacity = \"1TiB\"\n", dir+"/target")
+		text = strings.Replace(text, `"`+config.RoleMeta+`"]`, `"`+config.RoleStorage+`"]`, 1) + fmt.Sprintf("[[storage.target]]\ndir = %q\ncapacity = \"%dMiB\"\n", dir+"/target", g.capacity()>>20)
 		if err := os.MkdirAll(dir+"/target", 0o755); err != nil {
 			return err
 		}
 	}
 	return os.WriteFile(dir+".toml", []byte(text), 0o600)
+}
+
+// capacity returns that of a target in bytes: 10 KiB for each file with bytes, and 1 GiB more. A target whose capacity is far above the free space
+// of its disk counts as nearly full, and clients make no packs then.
+func (g *growthCluster) capacity() int64 {
+	return 1<<30 + int64(slices.Max(append([]int{0}, g.o.Sizes...)))<<10
 }
 
 func (g *growthCluster) start() error {
@@ -251,6 +265,11 @@ func (g *growthCluster) memory() (meta, storage int64, err error) {
 // grow fills the cluster to n files, a tenth of them with bytes, and measures it.
 func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 	firstName, firstFile := g.names, g.files
+	stat := func(int) error {
+		_, err := g.fs.Lookup(ctx, rfs.RootInode, fmt.Sprint("n", rand.IntN(max(g.names, 1))))
+		return err
+	}
+	get := func(int) error { return g.get(ctx, rand.IntN(max(g.files, 1))) }
 	steps := []struct {
 		what string
 		n    int
@@ -261,12 +280,12 @@ func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 			_, err := g.fs.Mknod(ctx, rfs.RootInode, fmt.Sprint("n", firstName+i), attr.MknodSpec{Mode: attr.TypeFile | 0o644})
 			return err
 		}},
-		{"stat", min(n, 20000), &r.Stat, func(i int) error {
-			_, err := g.fs.Lookup(ctx, rfs.RootInode, fmt.Sprint("n", i*7919%max(g.names, 1)))
-			return err
-		}},
+		{"stat", min(n, growthSample), &r.Stat, stat},
 		{"put", n/10 - firstFile, &r.Put, func(i int) error { return g.put(ctx, firstFile+i) }},
-		{"get", min(n/10, 20000), &r.Get, func(i int) error { return g.get(ctx, i*7919%max(g.files, 1)) }},
+		{"get", min(n/10, growthSample), &r.Get, get},
+		{"warm-up", n / growthWarmUp, new(Work), stat},
+		{"stat", min(n, growthSample), &r.WarmStat, stat},
+		{"get", min(n/10, growthSample), &r.WarmGet, get},
 	}
 	for _, s := range steps {
 		if err = g.fs.Close(ctx); err == nil { // each step has a new client, which has cached nothing
@@ -382,10 +401,10 @@ func (g *growthCluster) restart(ctx context.Context) (time.Duration, error) {
 
 // GrowthTable prints a row for each size.
 func GrowthTable(w io.Writer, list []Growth) {
-	t := cli.Table(w, "names", "4 KiB files", "create /s", "stat /s", "put /s", "get /s", "meta B/inode", "storage B/shard", "meta KiB/conn", "storage KiB/conn", "restart")
+	t := cli.Table(w, "names", "4 KiB files", "create /s", "stat /s", "put /s", "get /s", "warm stat /s", "warm get /s", "meta B/inode", "storage B/shard", "meta KiB/conn", "storage KiB/conn", "restart")
 	rate := func(w Work) string { return fmt.Sprintf("%.0f", float64(w.Ops)/max(w.Time.Seconds(), 1e-9)) }
 	for _, g := range list {
-		t.AppendRow([]any{g.Names, g.Files, rate(g.Create), rate(g.Stat), rate(g.Put), rate(g.Get),
+		t.AppendRow([]any{g.Names, g.Files, rate(g.Create), rate(g.Stat), rate(g.Put), rate(g.Get), rate(g.WarmStat), rate(g.WarmGet),
 			g.Meta / max(g.Names+g.Files, 1), g.Storage / max(g.Shards, 1), g.MetaConn >> 10, g.StorageConn >> 10, g.Restart.Round(time.Millisecond)})
 	}
 	t.Render()

@@ -19,7 +19,7 @@ func newGrowth() *cobra.Command {
 		Long: `Run a cluster of one metadata daemon and six storage daemons, and fill it to each size in turn. A tenth of the files
 have 4 KiB, the others are empty. The table shows for each size:
 
-  - the rates that one client reaches with 32 workers
+  - the rates that one client reaches with 32 workers; stat and get once more after the replica's cache has warmed up
   - the daemons' memory for each inode, shard and connection
   - the time from a restart of all daemons until a file can be read`,
 		Example: "  rfs-bench growth\n  rfs-bench growth --sizes 10000,100000,1000000 --limit 1h --dir /var/tmp",
