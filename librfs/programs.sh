@@ -10,6 +10,7 @@
 #   fsx      ltp/fsx of xfstests, as $FSX or in $PATH
 #   ior      POSIX and MPI-IO, as $IOR or in $PATH; half of the ranks use each mount
 #   hdf5     collective and independent writes to one file from both mounts; needs h5pcc
+#   testpar  HDF5's own parallel tests, with OMPIO and ROMIO; needs the directory testpar of its build in $PATH
 set -euo pipefail
 if (($# < 3)); then
 	sed -n '2,/^set/s/^# \?//p' "$0" >&2
@@ -96,7 +97,24 @@ part_hdf5() {
 	h5diff "$local/test.h5" "$b/test.h5"
 }
 
-(($#)) || set -- shell copies sqlite fio fsx ior hdf5
+# suite IO TEST... runs those of HDF5's tests that are in $PATH, with a value of Open MPI's parameter io.
+suite() {
+	local -x OMPI_MCA_io=$1
+	for test in "${@:2}"; do
+		command -v "$test" >/dev/null || continue
+		echo "$test with $1" >&3
+		ranks "$(command -v "$test")" || [ "$test" = t_pflush1 ] # that one exits with open files, which t_pflush2 then reads
+	done
+}
+
+part_testpar() {
+	local all=(t_mpi t_pread t_pshutdown t_prestart t_init_term t_pflush1 t_pflush2 testphdf5 t_shapesame t_filters_parallel t_cache)
+	ln -s "$(dirname "$(command -v "$program")")/t_cache_image" "$a" # it starts itself from the working directory
+	suite ompio "${all[@]}"
+	suite ^ompio "${all[@]}" t_bigio t_cache_image # with OMPIO these two hang on a local disk, too
+}
+
+(($#)) || set -- shell copies sqlite fio fsx ior hdf5 testpar
 for part; do
 	case $part in
 	shell | copies) program=tar ;;
@@ -105,13 +123,14 @@ for part; do
 	fsx) program=${FSX:-fsx} ;;
 	ior) program=${IOR:-ior} ;;
 	hdf5) program=h5pcc ;;
+	testpar) program=testphdf5 ;;
 	*) echo "$0: no part is named $part; run it without arguments for a list" >&2 && exit 2 ;;
 	esac
 	if ! command -v "$program" >/dev/null; then
 		echo "$part: skipped, since $program is missing"
 		continue
 	fi
-	"part_$part" >"$local/log" 2>&1 & # in a condition, a function would go on after an error
+	"part_$part" 3>&2 >"$local/log" 2>&1 & # in a condition, a function would go on after an error
 	if ! wait $! || ! awk -v part="$part" '/^rfs-preload: .* by ring: / { ring += $6 + $9; fuse += $13 + $16 }
 		END { printf "%s: %.0f bytes by ring, %.0f through FUSE\n", part, ring, fuse; exit !ring }' "$local/log"; then
 		tail -n 40 "$local/log" >&2
