@@ -65,7 +65,7 @@ const (
 	growthWorkers = 32
 	growthCopies  = 3      // a small file of ec:4+2 has a data shard and two overlays
 	growthSample  = 20_000 // files that a step of stat or get reads
-	// growthWarmUp is the number of files for each look-up that warms the replica's cache. A block of the cache has some 200 of them.
+	// growthWarmUp is the number of files for each look-up that warms the replica's cache.
 	growthWarmUp = 20
 )
 

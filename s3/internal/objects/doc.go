@@ -19,7 +19,8 @@
 //	user.s3.tags            the tags, encoded like the query of a URL
 //	user.s3.implied         on a directory that was made for the keys below it; it goes with the last of them
 //
-// The first three count only while the file has that inode and version, and so does the metadata mtime, md5chksum and s3cmd-attrs. A directory with user.s3.etag is an object itself.
+// The first three count only while the file has that inode and version, and so does the metadata mtime, md5chksum and s3cmd-attrs.
+// A directory with user.s3.etag is an object itself.
 //
 // # Unfinished uploads
 //
