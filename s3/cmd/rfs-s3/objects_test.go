@@ -122,7 +122,7 @@ func TestETagsFollowTheBytes(t *testing.T) {
 	}
 }
 
-// What rclone and s3cmd note of the bytes ends with a write on a mount. Other metadata stays.
+// A write on a mount hides the metadata in which rclone and s3cmd describe the bytes. Other metadata stays.
 func TestMetadataAboutTheBytes(t *testing.T) {
 	s, all := newStory(t), map[string]string{"mtime": "1", "md5chksum": "2", "s3cmd-attrs": "3", "run": "7"}
 	s.ok(s.put("k", []byte("old"), func(in *s3.PutObjectInput) { in.Metadata = all }))

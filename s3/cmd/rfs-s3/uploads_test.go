@@ -20,6 +20,7 @@ import (
 
 	"rfs"
 	"rfs/internal/subtree"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -161,14 +162,24 @@ func TestQuotas(t *testing.T) {
 	s.same(s.names("q"), "[a]")
 }
 
-// A directory that was made for a key keeps its quota when the last key goes.
-func TestQuotaOutlastsItsKeys(t *testing.T) {
+// A directory that was made for a key keeps its quota or pool when the last key goes.
+func TestQuotasAndPoolsOutlastKeys(t *testing.T) {
 	s := newStory(t)
 	s.ok(s.put("q/a/k", nil))
 	s.ok(site.Admin().Meta.SetQuota(s.Context(), rfs.InodeID(s.stat("q").Ino), attr.Quota{Bytes: 1000}))
 	s.ok(s.delete("q/a/k"))
 	s.same([]any{s.names("q"), s.list("", "/", 9)}, "[[] []]")
 	s.fails("QuotaExceeded", s.put("q/k", make([]byte, 1001)))
+
+	s.ok(s.put("p/k", nil))
+	c, err := site.Connect()
+	s.ok(err)
+	s.ok(second(c.Meta.OpenSession(s.Context(), "admin", attr.Events{})))
+	pool, err := c.Meta.CreatePool(s.Context(), attr.PoolSpec{Name: "second", Scheme: placement.Scheme{K: 2, M: 1}, Slots: 4})
+	s.ok(err)
+	s.ok(errors.Join(c.Meta.SetPool(s.Context(), rfs.InodeID(s.stat("p").Ino), pool), c.Meta.CloseSession(s.Context()), c.Close()))
+	s.ok(errors.Join(s.put("p/a/k", nil), s.delete("p/k"), s.delete("p/a/k")))
+	s.same(s.names("p"), "[]")
 }
 
 // The trash has a deleted object, and nothing of its upload.
