@@ -4,14 +4,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/cputime"
 	"rfs/internal/random"
 	"rfs/node"
 	"rfs/raftmeta/attr"
@@ -90,11 +89,12 @@ func connect(b *testing.B, dev *node.DevCluster) *Store {
 
 // cpuTime calls do n times, and returns the milliseconds of CPU time that the process takes for a call.
 func cpuTime(b *testing.B, n int, do func()) float64 {
-	var before, after syscall.Rusage
-	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
+	before, err := cputime.Own()
+	must(b, err)
 	for range n {
 		do()
 	}
-	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &after))
-	return time.Duration(after.Utime.Nano()+after.Stime.Nano()-before.Utime.Nano()-before.Stime.Nano()).Seconds() * 1000 / float64(n)
+	after, err := cputime.Own()
+	must(b, err)
+	return (after - before).Seconds() * 1000 / float64(n)
 }
