@@ -26,8 +26,11 @@ const (
 	Version5 Version = 5
 	// Version6 adds the recorded hashes of files and directories.
 	Version6 Version = 6
+	// Version7 adds the admin's bounds and protection for snapshots, streams and the trash, and corrects what a restore
+	// brings back and what a snapshot holds.
+	Version7 Version = 7
 	// Newest is the highest version that this program understands.
-	Newest = Version6
+	Newest = Version7
 )
 
 // Has reports whether the cluster has reached version v.

@@ -81,6 +81,10 @@ var commandFields = []map[protoreflect.Name]string{{
 }, {
 	"Command": "96-97",
 	"Publish": "1-5", "Published": "1-10", "Xattr": "1-3", "Record": "1-2",
+}, {
+	"Command": "98-100", "SubtreeCommand": "15-16",
+	"StampHashes": "1", "RecordHashes": "1", "Recorded": "1-7", "Readers": "1-2",
+	"SetStock": "1-3", "TakeStock": "1", "AddStock": "1-2", "Wanted": "1-7",
 }}
 
 // fieldSet has, by its number, the version of each field of a message.
