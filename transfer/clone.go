@@ -15,6 +15,7 @@ import (
 
 	"rfs"
 	"rfs/internal/random"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -32,7 +33,7 @@ func (c *Cloning) Run(ctx context.Context, copier *Copier) error {
 			return Result{}, nil
 		}}
 		switch {
-		case s.action == "" || s.action == actRemove || s.want.isDir():
+		case s.action == "" || s.action == actRemove || s.want.IsDir():
 		case s.same > 0:
 			links = append(links, j)
 		default:
@@ -49,7 +50,7 @@ func (c *Cloning) Run(ctx context.Context, copier *Copier) error {
 	}
 	c.lockDirs(ctx, unlocked)
 	for i := len(c.steps) - 1; i >= 0 && ctx.Err() == nil; i-- {
-		if s := &c.steps[i]; s.want.isDir() && !s.onTheWay && !s.failed {
+		if s := &c.steps[i]; s.want.IsDir() && !s.onTheWay && !s.failed {
 			c.fail(s, c.sealDir(ctx, s))
 		}
 	}
@@ -64,7 +65,7 @@ func (c *Cloning) fail(s *step, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.failed = true
-	c.failed = append(c.failed, Change{Path: c.show(s.path), Mode: cmp.Or(s.want.mode, s.have.mode), Err: plainError(err)})
+	c.failed = append(c.failed, Change{Path: c.show(s.path), Mode: cmp.Or(s.want.Mode, s.have.Mode), Err: plainError(err)})
 }
 
 // plainError returns an error of package os without its paths, which are of part files or begin in a volume.
@@ -87,8 +88,8 @@ func (c *Cloning) unlockDirs(ctx context.Context) (unlocked []*step) {
 	}
 	for i := range c.steps {
 		s := &c.steps[i]
-		if changed[s.path] && s.have.isDir() && s.have.mode&0o200 == 0 && !s.onTheWay && !c.owners &&
-			c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.mode&^attr.TypeMask | 0o200)}) == nil {
+		if changed[s.path] && s.have.IsDir() && s.have.Mode&0o200 == 0 && !s.onTheWay && !c.Owners &&
+			c.Dst.Setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.Mode&^attr.TypeMask | 0o200)}) == nil {
 			unlocked = append(unlocked, s)
 		}
 	}
@@ -99,7 +100,7 @@ func (c *Cloning) unlockDirs(ctx context.Context) (unlocked []*step) {
 func (c *Cloning) lockDirs(ctx context.Context, unlocked []*step) {
 	for _, s := range unlocked {
 		ctx, cancel := toCleanUp(ctx)
-		if err := c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.mode &^ attr.TypeMask)}); !isMissing(err) {
+		if err := c.Dst.Setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.Mode &^ attr.TypeMask)}); !access.IsMissing(err) {
 			c.fail(s, err)
 		}
 		cancel()
@@ -116,16 +117,16 @@ func toCleanUp(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // shape removes a name or makes a directory, if that is what the step does.
 func (c *Cloning) shape(ctx context.Context, s *step) error {
-	makes := s.want.isDir() && (s.action == actCreate || s.action == actReplace)
-	if s.action == actRemove || makes && s.have.exists() {
-		if err := c.to.remove(ctx, c.dst(s.path), s.have.isDir()); err != nil && !isMissing(err) {
+	makes := s.want.IsDir() && (s.action == actCreate || s.action == actReplace)
+	if s.action == actRemove || makes && s.have.Exists() {
+		if err := c.Dst.Remove(ctx, c.dst(s.path), s.have.IsDir()); err != nil && !access.IsMissing(err) {
 			return err
 		}
 	}
 	if !makes {
 		return nil
 	}
-	return c.to.mknod(ctx, c.dst(s.path), attr.MknodSpec{Mode: attr.TypeDir | 0o700}) // until it is sealed
+	return c.Dst.Mknod(ctx, c.dst(s.path), attr.MknodSpec{Mode: attr.TypeDir | 0o700}) // until it is sealed
 }
 
 // place carries out the step of a name that is no directory. The name has its old file until the new one is complete.
@@ -139,28 +140,28 @@ func (c *Cloning) place(ctx context.Context, s *step, copier *Copier) (err error
 	case s.same > 0 && c.steps[s.same-1].failed:
 		return fmt.Errorf("it is another name of %s, which has failed", c.show(c.steps[s.same-1].path))
 	case s.same > 0:
-		err = c.to.link(ctx, c.dst(c.steps[s.same-1].path), part)
-	case s.want.kind() == attr.TypeFile:
+		err = c.Dst.Link(ctx, c.dst(c.steps[s.same-1].path), part)
+	case s.want.Kind() == attr.TypeFile:
 		err = c.cloneFile(ctx, s, part, copier)
 	default:
-		spec := attr.MknodSpec{Mode: s.want.kind() | 0o600, Rdev: s.want.rdev}
-		if s.want.kind() == attr.TypeLink {
-			spec.Target, err = c.from.readlink(ctx, c.src(s.path))
+		spec := attr.MknodSpec{Mode: s.want.Kind() | 0o600, Rdev: s.want.Rdev}
+		if s.want.Kind() == attr.TypeLink {
+			spec.Target, err = c.Src.Readlink(ctx, c.src(s.path))
 		}
 		if err == nil {
-			err = c.to.mknod(ctx, part, spec)
+			err = c.Dst.Mknod(ctx, part, spec)
 		}
 	}
 	if err == nil && s.same == 0 {
 		err = c.copyAttrs(ctx, s, part)
 	}
 	if err == nil {
-		err = c.to.rename(ctx, part, name)
+		err = c.Dst.Rename(ctx, part, name)
 	}
 	if err != nil {
 		ctx, cancel := toCleanUp(ctx)
 		defer cancel()
-		_ = c.to.remove(ctx, part, false) // it may not exist
+		_ = c.Dst.Remove(ctx, part, false) // it may not exist
 	}
 	if s.action == actReplace && (errors.Is(err, syscall.EDQUOT) || errors.Is(err, rfs.ErrQuota)) {
 		return errors.New("the quota has no room for it beside the file that it replaces: remove that first")
@@ -170,27 +171,27 @@ func (c *Cloning) place(ctx context.Context, s *step, copier *Copier) (err error
 
 // cloneFile makes the part file of a step. That of a file which it replaces is durable.
 func (c *Cloning) cloneFile(ctx context.Context, s *step, part string, copier *Copier) (err error) {
-	in, err := c.from.open(ctx, c.src(s.path))
+	in, err := c.Src.Open(ctx, c.src(s.path))
 	if err != nil {
 		return err
 	}
 	defer in.Close(ctx)
 	if !c.restores { // it may have changed since the plan
-		now, err := c.from.lstat(ctx, c.src(s.path))
-		if err != nil || now.kind() != attr.TypeFile {
+		now, err := c.Src.Lstat(ctx, c.src(s.path))
+		if err != nil || now.Kind() != attr.TypeFile {
 			return cmp.Or(err, errors.New("it is no longer a regular file"))
 		}
 		s.want = now
 	}
-	out, err := c.to.create(ctx, part)
+	out, err := c.Dst.Create(ctx, part)
 	if err != nil {
 		return err
 	}
 	defer func() { err = cmp.Or(err, out.Close(ctx)) }()
 	end, err := cloneBytes(ctx, in, out, &s.want, copier)
-	if err == nil && end < s.want.size { // a hole
-		copier.moved(0, s.want.size-end)
-		err = out.Truncate(ctx, s.want.size)
+	if err == nil && end < s.want.Size { // a hole
+		copier.moved(0, s.want.Size-end)
+		err = out.Truncate(ctx, s.want.Size)
 	}
 	if err == nil && s.action == actReplace {
 		err = out.Sync(ctx)
@@ -199,21 +200,21 @@ func (c *Cloning) cloneFile(ctx context.Context, s *step, part string, copier *C
 }
 
 // cloneBytes clones all but the holes, and returns where the last data ends.
-func cloneBytes(ctx context.Context, in, out openFile, of *facts, copier *Copier) (end int64, err error) {
-	for end < of.size {
-		from, to := end, of.size
-		if of.sparse {
+func cloneBytes(ctx context.Context, in, out access.File, of *access.Facts, copier *Copier) (end int64, err error) {
+	for end < of.Size {
+		from, to := end, of.Size
+		if of.Sparse {
 			if from, err = in.SeekData(ctx, end); err == nil {
 				to, err = in.SeekHole(ctx, from)
 			}
-			if errors.Is(err, io.EOF) || err == nil && from >= of.size {
+			if errors.Is(err, io.EOF) || err == nil && from >= of.Size {
 				return end, nil
 			} else if err != nil {
 				return end, err
 			}
 		}
-		for to = min(to, of.size); from < to; {
-			n, err := in.cloneTo(ctx, out, from, min(to-from, cloneStep))
+		for to = min(to, of.Size); from < to; {
+			n, err := in.CloneTo(ctx, out, from, min(to-from, cloneStep))
 			if err = cmp.Or(err, ctx.Err()); err != nil || n == 0 {
 				return end, cmp.Or(err, errors.New("it was truncated while it was cloned"))
 			}
@@ -227,7 +228,7 @@ func cloneBytes(ctx context.Context, in, out openFile, of *facts, copier *Copier
 
 // copyAttrs gives a name the attributes of a step's source.
 func (c *Cloning) copyAttrs(ctx context.Context, s *step, name string) error {
-	return c.volumes.copyAttrs(ctx, c.src(s.path), &s.want, name, !c.restores) // snapshots have no access times
+	return c.Pair.CopyAttrs(ctx, c.src(s.path), &s.want, name, !c.restores) // snapshots have no access times
 }
 
 // sealDir gives a directory its attributes, when all names in it are there.
@@ -235,9 +236,9 @@ func (c *Cloning) sealDir(ctx context.Context, s *step) error {
 	if s.action != "" {
 		return c.copyAttrs(ctx, s, c.dst(s.path))
 	}
-	have, err := c.to.lstat(ctx, c.dst(s.path))
-	if err == nil && have.mtime != s.want.mtime && (c.owners || int(have.uid) == os.Geteuid()) { // only its owner may set a time
-		err = c.to.setattr(ctx, c.dst(s.path), attr.SetAttr{Mtime: &s.want.mtime})
+	have, err := c.Dst.Lstat(ctx, c.dst(s.path))
+	if err == nil && have.Mtime != s.want.Mtime && (c.Owners || int(have.UID) == os.Geteuid()) { // only its owner may set a time
+		err = c.Dst.Setattr(ctx, c.dst(s.path), attr.SetAttr{Mtime: &s.want.Mtime})
 	}
 	return err
 }

@@ -15,6 +15,7 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -30,15 +31,15 @@ type Cloning struct {
 	// Scanned is called for each name that the plan looks at. It may be nil.
 	Scanned func()
 
-	volumes
-	source, target string   // the paths of the top in the two volumes
-	shown          string   // the path of the volume to, for people
-	passed         []fileID // the source, and the symbolic links that lead to it
-	into           fileID   // the directory that gets a clone
+	access.Pair
+	source, target string          // the paths of the top in the two volumes
+	shown          string          // the path of the volume to, for people
+	passed         []access.FileID // the source, and the symbolic links that lead to it
+	into           access.FileID   // the directory that gets a clone
 	restores       bool
 	removes        func(dir string) (bool, error) // nil: newer names stay
 	steps          []step                         // directories come before their names, unless they are removed
-	linked         map[fileID]int                 // the steps of the first names of files that have several
+	linked         map[access.FileID]int          // the steps of the first names of files that have several
 	kept           int
 
 	mu     sync.Mutex // guards failed
@@ -61,7 +62,7 @@ const actCreate, actReplace, actAttributes, actRemove = "create", "replace", "at
 type step struct {
 	path       string // from the top
 	action     string // empty: none
-	want, have facts
+	want, have access.Facts
 	same       int  // 1 + the step of an earlier name of the same file
 	onTheWay   bool // a directory above the name that is restored
 	failed     bool
@@ -81,21 +82,21 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 	if err != nil {
 		return err
 	}
-	if want.isDir() && !recursive {
+	if want.IsDir() && !recursive {
 		return fmt.Errorf("%w: give -r to clone it and everything below it", rfs.ErrIsDir)
 	}
-	if dir, name = splitPath(to); strings.HasSuffix(to, "/") && !want.isDir() && !c.isDir(ctx, to) {
+	if dir, name = splitPath(to); strings.HasSuffix(to, "/") && !want.IsDir() && !c.isDir(ctx, to) {
 		return fmt.Errorf("%s: %w", to, rfs.ErrNotDir)
 	}
 	have, err := c.openTarget(ctx, dir, name)
 	if err != nil {
 		return err
 	}
-	if have.exists() && slices.Contains(c.passed, have.id) {
+	if have.Exists() && slices.Contains(c.passed, have.ID) {
 		return fmt.Errorf("it is the same file as %s: name another destination: %w", to, rfs.ErrInvalid)
 	}
-	if into, err := c.to.lstat(ctx, "."); err == nil {
-		c.into = into.id
+	if into, err := c.Dst.Lstat(ctx, "."); err == nil {
+		c.into = into.ID
 	}
 	return c.walk(ctx, ".", want, have, nil)
 }
@@ -108,7 +109,7 @@ func (c *Cloning) PlanRestore(ctx context.Context, from, to string, names []stri
 	c.restores, c.removes = true, removes
 	want, err := c.openSource(ctx, from, ".", false)
 	if err == nil && len(names) > 0 {
-		_, err = c.from.lstat(ctx, path.Join(names...))
+		_, err = c.Src.Lstat(ctx, path.Join(names...))
 	}
 	if err != nil {
 		return err
@@ -122,9 +123,9 @@ func (c *Cloning) PlanRestore(ctx context.Context, from, to string, names []stri
 
 // Close ends the use of both trees.
 func (c *Cloning) Close() {
-	for _, v := range []volume{c.from, c.to} {
+	for _, v := range []access.Volume{c.Src, c.Dst} {
 		if v != nil {
-			v.close()
+			v.Close()
 		}
 	}
 }
@@ -146,23 +147,23 @@ func (c *Cloning) isDir(ctx context.Context, p string) bool {
 }
 
 // openSource opens the directory of the source. With follow, that is the directory to which symbolic links lead.
-func (c *Cloning) openSource(ctx context.Context, dir, name string, follow bool) (want facts, err error) {
+func (c *Cloning) openSource(ctx context.Context, dir, name string, follow bool) (want access.Facts, err error) {
 	const maxLinks = 40
-	c.owners = c.FS != nil || keepsOwners()
+	c.Owners = c.FS != nil || access.KeepsOwners()
 	for range maxLinks {
-		if c.from, err = openVolume(ctx, c.FS, dir, true); err != nil {
+		if c.Src, err = access.OpenVolume(ctx, c.FS, dir, true); err != nil {
 			return want, err
 		}
 		c.source = name
-		want, err = c.from.lstat(ctx, name)
-		if c.passed = append(c.passed, want.id); err != nil || !follow || want.kind() != attr.TypeLink {
+		want, err = c.Src.Lstat(ctx, name)
+		if c.passed = append(c.passed, want.ID); err != nil || !follow || want.Kind() != attr.TypeLink {
 			return want, err
 		}
-		target, err := c.from.readlink(ctx, name)
+		target, err := c.Src.Readlink(ctx, name)
 		if err != nil {
 			return want, err
 		}
-		if c.from.close(); !path.IsAbs(target) {
+		if c.Src.Close(); !path.IsAbs(target) {
 			target = dir + "/" + target
 		}
 		if dir, name = splitPath(target); name == ".." {
@@ -172,12 +173,12 @@ func (c *Cloning) openSource(ctx context.Context, dir, name string, follow bool)
 	return want, fmt.Errorf("too many levels of symbolic links: %w", rfs.ErrInvalid)
 }
 
-func (c *Cloning) openTarget(ctx context.Context, dir, name string) (have facts, err error) {
-	if c.to, err = openVolume(ctx, c.FS, dir, true); err != nil {
+func (c *Cloning) openTarget(ctx context.Context, dir, name string) (have access.Facts, err error) {
+	if c.Dst, err = access.OpenVolume(ctx, c.FS, dir, true); err != nil {
 		return have, fmt.Errorf("%s: %w", dir, plainError(err))
 	}
-	c.shown, c.target, c.linked = dir, name, map[fileID]int{}
-	if have, err = c.to.lstat(ctx, name); isMissing(err) {
+	c.shown, c.target, c.linked = dir, name, map[access.FileID]int{}
+	if have, err = c.Dst.Lstat(ctx, name); access.IsMissing(err) {
 		err = nil
 	}
 	return have, err
@@ -197,11 +198,11 @@ func (c *Cloning) show(p string) string {
 }
 
 // walk plans the changes at and below a name. With a way, only the name at its end counts. It returns an error if the plan cannot go on.
-func (c *Cloning) walk(ctx context.Context, p string, want, have facts, way []string) error {
+func (c *Cloning) walk(ctx context.Context, p string, want, have access.Facts, way []string) error {
 	if c.Scanned != nil {
 		c.Scanned()
 	}
-	if want.id == c.into {
+	if want.ID == c.into {
 		return fmt.Errorf("the destination is inside it: name another one: %w", rfs.ErrInvalid)
 	}
 	s := step{path: p, want: want, have: have}
@@ -210,18 +211,18 @@ func (c *Cloning) walk(ctx context.Context, p string, want, have facts, way []st
 		c.fail(&s, err)
 		return ctx.Err()
 	}
-	if s.action != "" || want.isDir() || want.nlink > 1 && s.same == 0 {
+	if s.action != "" || want.IsDir() || want.Nlink > 1 && s.same == 0 {
 		c.steps = append(c.steps, s)
 	}
-	if want.nlink > 1 && s.same == 0 && !want.isDir() {
-		c.linked[want.id] = len(c.steps)
+	if want.Nlink > 1 && s.same == 0 && !want.IsDir() {
+		c.linked[want.ID] = len(c.steps)
 	}
-	if !want.isDir() {
+	if !want.IsDir() {
 		return nil
 	}
 	wanted, had, err := c.children(ctx, &s, way)
 	removes := c.removes != nil
-	if err == nil && removes && have.isDir() && !isSameInode(&want, &have) {
+	if err == nil && removes && have.IsDir() && !isSameInode(&want, &have) {
 		removes, err = c.removes(c.show(p))
 	}
 	if err != nil {
@@ -246,31 +247,31 @@ func (c *Cloning) walk(ctx context.Context, p string, want, have facts, way []st
 }
 
 // children lists a directory on both sides. With a way, it returns only the next name of that.
-func (c *Cloning) children(ctx context.Context, s *step, way []string) (wanted, had map[string]facts, err error) {
-	list := func(v volume, dir string) (map[string]facts, error) {
+func (c *Cloning) children(ctx context.Context, s *step, way []string) (wanted, had map[string]access.Facts, err error) {
+	list := func(v access.Volume, dir string) (map[string]access.Facts, error) {
 		if len(way) == 0 {
-			return v.list(ctx, dir)
+			return v.List(ctx, dir)
 		}
-		f, err := v.lstat(ctx, path.Join(dir, way[0]))
-		if isMissing(err) {
+		f, err := v.Lstat(ctx, path.Join(dir, way[0]))
+		if access.IsMissing(err) {
 			return nil, nil
 		}
-		return map[string]facts{way[0]: f}, err
+		return map[string]access.Facts{way[0]: f}, err
 	}
-	if wanted, err = list(c.from, c.src(s.path)); err == nil && s.have.isDir() {
-		had, err = list(c.to, c.dst(s.path))
+	if wanted, err = list(c.Src, c.src(s.path)); err == nil && s.have.IsDir() {
+		had, err = list(c.Dst, c.dst(s.path))
 	}
 	return wanted, had, err
 }
 
 // planRemoval plans to remove a name with all below it, and reports whether all can go.
-func (c *Cloning) planRemoval(ctx context.Context, p string, have facts) (all bool) {
+func (c *Cloning) planRemoval(ctx context.Context, p string, have access.Facts) (all bool) {
 	s := step{path: p, action: actRemove, have: have}
-	if all = true; have.isDir() {
-		var had map[string]facts
+	if all = true; have.IsDir() {
+		var had map[string]access.Facts
 		removes, err := c.removes(c.show(p))
 		if err == nil && removes {
-			had, err = c.to.list(ctx, c.dst(p))
+			had, err = c.Dst.List(ctx, c.dst(p))
 		}
 		if c.fail(&s, err); err != nil || !removes {
 			return false
@@ -286,36 +287,36 @@ func (c *Cloning) planRemoval(ctx context.Context, p string, have facts) (all bo
 }
 
 // isSameInode reports whether a file of a snapshot is an earlier state of a present one.
-func isSameInode(want, have *facts) bool {
-	_, ino := attr.SnapshotOf(rfs.InodeID(want.id.ino))
-	return fileID{want.id.dev, uint64(ino)} == have.id
+func isSameInode(want, have *access.Facts) bool {
+	_, ino := attr.SnapshotOf(rfs.InodeID(want.ID.Ino))
+	return access.FileID{want.ID.Dev, uint64(ino)} == have.ID
 }
 
 // decide sets the action of a step. A directory on the way stays as it is.
 func (c *Cloning) decide(ctx context.Context, s *step, onTheWay bool) (err error) {
 	want, have := &s.want, &s.have
-	if !want.isDir() {
-		s.same = c.linked[want.id]
+	if !want.IsDir() {
+		s.same = c.linked[want.ID]
 	}
 	switch {
-	case !have.exists():
+	case !have.Exists():
 		s.action = actCreate
-	case have.isDir() && !want.isDir():
+	case have.IsDir() && !want.IsDir():
 		if c.removes == nil || !c.planRemoval(ctx, s.path, *have) {
 			return errors.New("a directory has the name of this file: move it away")
 		}
-		s.action, s.have = actCreate, facts{}
-	case want.isDir() && !have.isDir() && !c.restores:
+		s.action, s.have = actCreate, access.Facts{}
+	case want.IsDir() && !have.IsDir() && !c.restores:
 		return errors.New("a file has the name of this directory: move it away")
-	case want.kind() != have.kind(), !want.isDir() && !c.restores:
+	case want.Kind() != have.Kind(), !want.IsDir() && !c.restores:
 		s.action = actReplace
 	case s.same > 0:
-		if first := &c.steps[s.same-1]; first.action == actReplace || first.have.id != have.id {
+		if first := &c.steps[s.same-1]; first.action == actReplace || first.have.ID != have.ID {
 			s.action = actReplace
 		}
 	case onTheWay:
 		s.onTheWay = true
-	case !isSameInode(want, have) || want.ctime != have.ctime || want.mtime != have.mtime || want.size != have.size:
+	case !isSameInode(want, have) || want.Ctime != have.Ctime || want.Mtime != have.Mtime || want.Size != have.Size:
 		s.action, err = c.compare(ctx, s)
 	}
 	return err
@@ -324,14 +325,14 @@ func (c *Cloning) decide(ctx context.Context, s *step, onTheWay bool) (err error
 // compare returns the action for two files of one type.
 func (c *Cloning) compare(ctx context.Context, s *step) (action string, err error) {
 	want, have := &s.want, &s.have
-	if !want.isDir() {
+	if !want.IsDir() {
 		// The attributes of another file with more names are not changed in place.
-		if want.size != have.size || want.mtime != have.mtime || want.rdev != have.rdev || have.nlink > want.nlink && !isSameInode(want, have) || !c.sameContent(ctx, s) {
+		if want.Size != have.Size || want.Mtime != have.Mtime || want.Rdev != have.Rdev || have.Nlink > want.Nlink && !isSameInode(want, have) || !c.sameContent(ctx, s) {
 			return actReplace, nil
 		}
 	}
-	changes, err := c.xattrChanges(ctx, c.src(s.path), c.dst(s.path), want)
-	if len(changes) > 0 || want.mode != have.mode || want.gid != have.gid || want.uid != have.uid && c.owners {
+	changes, err := c.XattrChanges(ctx, c.src(s.path), c.dst(s.path), want)
+	if len(changes) > 0 || want.Mode != have.Mode || want.GID != have.GID || want.UID != have.UID && c.Owners {
 		return actAttributes, err
 	}
 	return "", err
@@ -339,31 +340,31 @@ func (c *Cloning) compare(ctx context.Context, s *step) (action string, err erro
 
 // sameContent compares the bytes of two files with the same size and mtime. A file that cannot be read differs.
 func (c *Cloning) sameContent(ctx context.Context, s *step) bool {
-	if s.want.kind() == attr.TypeLink {
-		a, err1 := c.from.readlink(ctx, c.src(s.path))
-		b, err2 := c.to.readlink(ctx, c.dst(s.path))
+	if s.want.Kind() == attr.TypeLink {
+		a, err1 := c.Src.Readlink(ctx, c.src(s.path))
+		b, err2 := c.Dst.Readlink(ctx, c.dst(s.path))
 		return a == b && err1 == nil && err2 == nil
-	} else if s.want.kind() != attr.TypeFile {
+	} else if s.want.Kind() != attr.TypeFile {
 		return true
 	}
-	in, err := c.from.open(ctx, c.src(s.path))
+	in, err := c.Src.Open(ctx, c.src(s.path))
 	if err != nil {
 		return false
 	}
 	defer in.Close(ctx)
-	out, err := c.to.open(ctx, c.dst(s.path))
+	out, err := c.Dst.Open(ctx, c.dst(s.path))
 	if err != nil {
 		return false
 	}
 	defer out.Close(ctx)
-	a, b := make([]byte, min(s.want.size, chunk)), make([]byte, min(s.want.size, chunk))
-	for off := int64(0); off < s.want.size; off += chunk {
-		if s.want.sparse && s.have.sparse {
-			if off = min(nextData(ctx, in, off, s.want.size), nextData(ctx, out, off, s.want.size)); off >= s.want.size {
+	a, b := make([]byte, min(s.want.Size, chunk)), make([]byte, min(s.want.Size, chunk))
+	for off := int64(0); off < s.want.Size; off += chunk {
+		if s.want.Sparse && s.have.Sparse {
+			if off = min(nextData(ctx, in, off, s.want.Size), nextData(ctx, out, off, s.want.Size)); off >= s.want.Size {
 				break
 			}
 		}
-		size := int(min(s.want.size-off, chunk))
+		size := int(min(s.want.Size-off, chunk))
 		n, _ := in.ReadAt(ctx, a[:size], off)
 		m, _ := out.ReadAt(ctx, b[:size], off)
 		if n < size || m < size || !bytes.Equal(a[:n], b[:m]) || ctx.Err() != nil {
@@ -374,7 +375,7 @@ func (c *Cloning) sameContent(ctx context.Context, s *step) bool {
 }
 
 // nextData returns an offset from off on, before which a file has only a hole.
-func nextData(ctx context.Context, f openFile, off, size int64) int64 {
+func nextData(ctx context.Context, f access.File, off, size int64) int64 {
 	next, err := f.SeekData(ctx, off)
 	if errors.Is(err, io.EOF) {
 		return size
@@ -389,7 +390,7 @@ func nextData(ctx context.Context, f openFile, off, size int64) int64 {
 func (c *Cloning) Changes() (all []Change, kept int) {
 	for i := range c.steps {
 		if s := &c.steps[i]; s.action != "" && !s.failed {
-			all = append(all, Change{Path: c.show(s.path), Action: s.action, Mode: cmp.Or(s.want.mode, s.have.mode), Size: s.bytes()})
+			all = append(all, Change{Path: c.show(s.path), Action: s.action, Mode: cmp.Or(s.want.Mode, s.have.Mode), Size: s.bytes()})
 		}
 	}
 	slices.SortStableFunc(c.failed, func(a, b Change) int { return cmp.Compare(a.Path, b.Path) })
@@ -398,8 +399,8 @@ func (c *Cloning) Changes() (all []Change, kept int) {
 
 // bytes returns the size of the file that the step clones.
 func (s *step) bytes() int64 {
-	if s.want.kind() != attr.TypeFile || s.same > 0 || s.action == actAttributes {
+	if s.want.Kind() != attr.TypeFile || s.same > 0 || s.action == actAttributes {
 		return 0
 	}
-	return s.want.size
+	return s.want.Size
 }

@@ -14,6 +14,8 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/tree/access"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -76,7 +78,7 @@ type getPlan struct{ files, symlinks, madeDirs []getJob }
 
 // getJob is a file, link or directory to copy, and its destination.
 type getJob struct {
-	tree     *tree
+	tree     *access.Root
 	from, to string
 	attr     attr.Attr
 }
@@ -84,7 +86,7 @@ type getJob struct {
 // planGet makes a local directory, and adds everything below the source to the plan.
 func (c *Copier) planGet(ctx context.Context, p *getPlan, dir getJob) error {
 	if dir.to != "." {
-		made, err := dir.tree.mkdir(dir.to)
+		made, err := dir.tree.EnsureDir(dir.to)
 		if err != nil {
 			return err
 		}
@@ -116,9 +118,9 @@ func (c *Copier) finishGet(ctx context.Context, p *getPlan) error {
 	for _, l := range p.symlinks {
 		target, err := c.FS.Readlink(ctx, l.attr.Inode)
 		if err == nil {
-			err = l.tree.link(target, l.to)
+			err = l.tree.EnsureSymlink(target, l.to)
 		}
-		if err == nil && keepsOwners() {
+		if err == nil && access.KeepsOwners() {
 			err = l.tree.Lchown(l.to, int(l.attr.UID), int(l.attr.GID))
 		}
 		if err != nil {
@@ -126,7 +128,7 @@ func (c *Copier) finishGet(ctx context.Context, p *getPlan) error {
 		}
 	}
 	for _, d := range slices.Backward(p.madeDirs) {
-		if err := d.tree.setAttrs(d.to, &d.attr); err != nil {
+		if err := d.tree.SetAttrs(d.to, &d.attr); err != nil {
 			return fmt.Errorf("get %s: %w", d.from, err)
 		}
 	}
@@ -135,24 +137,7 @@ func (c *Copier) finishGet(ctx context.Context, p *getPlan) error {
 
 // ForEachEntry calls do for every entry of a directory of rfs, with its attributes.
 func ForEachEntry(ctx context.Context, files *client.FS, dir rfs.InodeID, do func(attr.DirEntry) error) error {
-	return forEachEntry(ctx, files.ReadDir, dir, do)
-}
-
-func forEachEntry(ctx context.Context, readDir func(context.Context, rfs.InodeID, uint64, int, bool) ([]attr.DirEntry, bool, error), dir rfs.InodeID, do func(attr.DirEntry) error) error {
-	for cookie, last := uint64(0), false; !last; {
-		var list []attr.DirEntry
-		var err error
-		if list, last, err = readDir(ctx, dir, cookie, 0, true); err != nil {
-			return err
-		}
-		for _, e := range list {
-			if err := do(e); err != nil {
-				return err
-			}
-			cookie = e.Cookie
-		}
-	}
-	return nil
+	return paging.Dir(ctx, files.ReadDir, dir, true).Each(do)
 }
 
 // getFile copies one file.
@@ -162,10 +147,10 @@ func (c *Copier) getFile(ctx context.Context, j getJob) (r Result, err error) {
 		return r, fmt.Errorf("get %s: %w", j.from, err)
 	}
 	g := get{c: c, attr: a}
-	to, name, err := j.tree.enter(j.to)
+	to, name, err := j.tree.Enter(j.to)
 	if err == nil {
 		err = g.run(ctx, to, name)
-		j.tree.leave(to)
+		j.tree.Leave(to)
 	}
 	if err != nil {
 		return r, fmt.Errorf("get %s to %s: %w", j.from, filepath.Join(j.tree.Name(), j.to), err)
@@ -183,7 +168,7 @@ type get struct {
 	same    int    // 1 if the local file is unchanged since an earlier copy
 }
 
-func (g *get) run(ctx context.Context, t *folder, to string) error {
+func (g *get) run(ctx context.Context, t *access.Folder, to string) error {
 	if info, err := t.Lstat(to); err == nil {
 		if info.IsDir() {
 			return rfs.ErrIsDir
@@ -191,14 +176,14 @@ func (g *get) run(ctx context.Context, t *folder, to string) error {
 		if info.Mode().IsRegular() && info.Size() == g.attr.Size && info.ModTime().Equal(time.Unix(0, g.attr.Mtime)) {
 			g.same = 1
 			g.c.moved(0, g.attr.Size)
-			if keepsOwners() && !ownershipOf(info).matches(&g.attr) {
-				return t.setAttrs(to, &g.attr)
+			if access.KeepsOwners() && !ownershipOf(info).matches(&g.attr) {
+				return t.SetAttrs(to, &g.attr)
 			}
 			return nil
 		}
 	}
 	part := partName(to, g.attr.Size, g.attr.Mtime)
-	out, err := t.part(part)
+	out, err := t.OpenPart(part)
 	if err != nil {
 		return err
 	}
@@ -210,7 +195,7 @@ func (g *get) run(ctx context.Context, t *folder, to string) error {
 		}
 	}
 	if err == nil {
-		err = t.setAttrs(part, &g.attr)
+		err = t.SetAttrs(part, &g.attr)
 	}
 	if err == nil {
 		err = out.Sync()

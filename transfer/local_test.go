@@ -30,27 +30,27 @@ func TestLinksLeadNowhere(t *testing.T) {
 		ok(t, in.Symlink(map[string]string{"dir": ".."}[name]+"../victim", name))
 	}
 
-	if made, err := in.mkdir("dir"); err != nil || !made {
+	if made, err := in.EnsureDir("dir"); err != nil || !made {
 		t.Errorf("mkdir in the place of a link: %v, %v", made, err)
 	}
-	if made, err := in.mkdir("dir"); err != nil || made {
+	if made, err := in.EnsureDir("dir"); err != nil || made {
 		t.Errorf("mkdir of what is there: %v, %v", made, err)
 	}
-	part, err := in.part("part")
+	part, err := in.OpenPart("part")
 	ok(t, err)
 	_, err = part.WriteString("copied")
 	ok(t, errors.Join(err, part.Close()))
-	if again, err := in.part("part"); err != nil {
+	if again, err := in.OpenPart("part"); err != nil {
 		t.Error(err)
 	} else if info, err := again.Stat(); err != nil || info.Size() != 6 {
 		t.Errorf("a part that was begun is %v, %v", info, err)
 	} else {
 		again.Close()
 	}
-	if _, _, err := in.file("file"); err == nil {
+	if _, _, err := in.OpenRegular("file"); err == nil {
 		t.Error("a link is read as the file that it was")
 	}
-	ok(t, in.link("elsewhere", "link"))
+	ok(t, in.EnsureSymlink("elsewhere", "link"))
 	if to, err := in.Readlink("link"); err != nil || to != "elsewhere" {
 		t.Errorf("the link leads to %q, %v", to, err)
 	}
@@ -60,7 +60,7 @@ func TestLinksLeadNowhere(t *testing.T) {
 
 	// A part file that is hard-linked elsewhere is not written to.
 	ok(t, os.Link(victim, filepath.Join(dir, "tree", "hard")))
-	part, err = in.part("hard")
+	part, err = in.OpenPart("hard")
 	ok(t, err)
 	_, err = part.WriteString("copied")
 	ok(t, errors.Join(err, part.Close()))
@@ -69,10 +69,10 @@ func TestLinksLeadNowhere(t *testing.T) {
 	}
 	// A pipe in the place of a file does not hold the copy up.
 	ok(t, syscall.Mkfifo(filepath.Join(dir, "tree", "pipe"), 0o600))
-	if _, _, err := in.file("pipe"); !errors.Is(err, rfs.ErrInvalid) {
+	if _, _, err := in.OpenRegular("pipe"); !errors.Is(err, rfs.ErrInvalid) {
 		t.Errorf("a pipe is read: %v", err)
 	}
-	if _, err := in.mkdir("part"); !errors.Is(err, rfs.ErrNotDir) {
+	if _, err := in.EnsureDir("part"); !errors.Is(err, rfs.ErrNotDir) {
 		t.Errorf("a directory in the place of a file: %v", err)
 	}
 }

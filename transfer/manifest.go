@@ -17,6 +17,7 @@ import (
 	"unicode/utf8"
 
 	"rfs"
+	"rfs/internal/tree/access"
 )
 
 // An Entry is a line of a manifest: one name of a staged tree.
@@ -74,11 +75,9 @@ func sizeOf(info fs.FileInfo) int64 {
 	return info.Size()
 }
 
-func statOf(info fs.FileInfo) *syscall.Stat_t { return info.Sys().(*syscall.Stat_t) }
+func changeTime(info fs.FileInfo) time.Time { return time.Unix(access.StatOf(info).Ctim.Unix()).UTC() }
 
-func changeTime(info fs.FileInfo) time.Time { return time.Unix(statOf(info).Ctim.Unix()).UTC() }
-
-func modeBits(info fs.FileInfo) uint32 { return statOf(info).Mode & 0o7777 }
+func modeBits(info fs.FileInfo) uint32 { return access.StatOf(info).Mode & 0o7777 }
 
 // name returns the exact path.
 func (e *Entry) name() string {
@@ -276,12 +275,5 @@ func syncDir(dir string) error {
 		return err
 	}
 	defer d.Close()
-	return syncOpenDir(d)
-}
-
-func syncOpenDir(d *os.File) error {
-	if err := d.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems have no fsync of directories
-		return err
-	}
-	return nil
+	return access.SyncOpenDir(d)
 }

@@ -18,6 +18,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -64,7 +65,7 @@ type putPlan struct {
 
 // A source is a local file, and where its copy goes.
 type source struct {
-	t    *tree
+	t    *access.Root
 	from string
 	size int64
 	dir  rfs.InodeID
@@ -129,7 +130,7 @@ func (p *putPlan) planPath(ctx context.Context, from, to string, into, recursive
 }
 
 // planTree adds the content of a local directory to the plan, as the content of the directory dir of rfs.
-func (p *putPlan) planTree(ctx context.Context, t *tree, from string, dir rfs.InodeID) error {
+func (p *putPlan) planTree(ctx context.Context, t *access.Root, from string, dir rfs.InodeID) error {
 	list, err := fs.ReadDir(t.FS(), filepath.ToSlash(from))
 	if err != nil {
 		return err
@@ -163,7 +164,7 @@ func (p *putPlan) planTree(ctx context.Context, t *tree, from string, dir rfs.In
 	return nil
 }
 
-func (p *putPlan) file(t *tree, from string, size int64, dir rfs.InodeID, name string) {
+func (p *putPlan) file(t *access.Root, from string, size int64, dir rfs.InodeID, name string) {
 	p.dirs[dir] = true
 	s := source{t, from, size, dir, name}
 	if size <= smallFile {
@@ -187,7 +188,7 @@ func (p *putPlan) batch() {
 
 // planDir makes the copy of a local directory unless it exists, and plans its content. It replaces a symbolic link of this name,
 // because the link's owner could lead the copy elsewhere.
-func (p *putPlan) planDir(ctx context.Context, t *tree, from string, dir rfs.InodeID, name string, info fs.FileInfo) error {
+func (p *putPlan) planDir(ctx context.Context, t *access.Root, from string, dir rfs.InodeID, name string, info fs.FileInfo) error {
 	files := p.c.FS
 	if a, err := files.Lookup(ctx, dir, name); err == nil {
 		switch a.Type() {
@@ -296,12 +297,12 @@ func (p *put) failed(err error) error {
 
 // copy writes the part file, unless an earlier copy is there.
 func (p *put) copy(ctx context.Context) error {
-	from, name, err := p.t.enter(p.from)
+	from, name, err := p.t.Enter(p.from)
 	if err != nil {
 		return err
 	}
-	defer p.t.leave(from)
-	in, info, err := from.file(name)
+	defer p.t.Leave(from)
+	in, info, err := from.OpenRegular(name)
 	if err != nil {
 		return err
 	}
@@ -317,7 +318,7 @@ func (p *put) copy(ctx context.Context) error {
 		if old.IsRegular() && old.Size == p.size && old.Mtime == p.mtime && p.c.recordedSum(ctx, old) != "" {
 			p.same = true
 			p.c.moved(0, p.size)
-			if keepsOwners() && !p.owner.matches(&old) {
+			if access.KeepsOwners() && !p.owner.matches(&old) {
 				_, err = p.c.FS.Setattr(ctx, old.Inode, p.owner.setAttr(p.mtime))
 			}
 			return err

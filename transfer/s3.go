@@ -23,6 +23,7 @@ import (
 
 	"rfs"
 	"rfs/internal/textfile"
+	"rfs/internal/tree/access"
 )
 
 // A bucket is a place in S3, s3://BUCKET/PREFIX: one side of a staging. Uploads carry the mode, the mtime and the SHA-256 as
@@ -142,7 +143,7 @@ type object struct {
 
 func (o *object) Name() string       { return path.Base(o.path) }
 func (o *object) Size() int64        { return o.size }
-func (o *object) Mode() fs.FileMode  { return FileMode(o.stat.Mode) }
+func (o *object) Mode() fs.FileMode  { return access.FileMode(o.stat.Mode) }
 func (o *object) ModTime() time.Time { return o.mtime }
 func (o *object) IsDir() bool        { return o.Mode().IsDir() }
 func (o *object) Sys() any           { return &o.stat }
@@ -215,7 +216,7 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 func describeObject(path string, i *minio.ObjectInfo) *object {
 	mode := i.UserMetadata[metaMode]
 	// s3fs also stores pipes, sockets and devices, which become empty files here. The mode of a pipe looks like permissions in octal.
-	if n, err := strconv.ParseUint(mode, 10, 16); err == nil && isOfS3fs(i) && mode[0] != '0' && uncopyable(FileMode(uint32(n))) != "" {
+	if n, err := strconv.ParseUint(mode, 10, 16); err == nil && isOfS3fs(i) && mode[0] != '0' && uncopyable(access.FileMode(uint32(n))) != "" {
 		mode = fmt.Sprintf("%04o", n&0o777)
 	}
 	o := newObject(path, i.Size, i.LastModified, parseMode(mode, strings.HasSuffix(i.Key, "/")))

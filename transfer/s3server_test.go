@@ -22,6 +22,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"rfs/internal/tree/access"
 )
 
 // startMinIO is newS3 with a real server, in another region than the environment says. It needs the program minio in PATH.
@@ -141,8 +143,8 @@ func s3OfS3fs(t *testing.T) {
 	ok(t, err)
 	for _, o := range objects {
 		info, err := os.Lstat(filepath.Join(back, o.key))
-		if ok(t, err); statOf(info).Mode != o.want || info.ModTime().UnixMilli() != 1577934245012 {
-			t.Errorf("%s has the mode %o, want %o, and the mtime %v", o.key, statOf(info).Mode, o.want, info.ModTime())
+		if ok(t, err); access.StatOf(info).Mode != o.want || info.ModTime().UnixMilli() != 1577934245012 {
+			t.Errorf("%s has the mode %o, want %o, and the mtime %v", o.key, access.StatOf(info).Mode, o.want, info.ModTime())
 		}
 	}
 }

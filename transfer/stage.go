@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/internal/tree/access"
 )
 
 // A Staging copies a tree from one mounted file system to another: into a job's space before the job, and out of it after.
@@ -69,8 +70,6 @@ type StageResult struct {
 	ClonedBytes int64 `json:"cloned_bytes"`
 }
 
-type fileID struct{ dev, ino uint64 }
-
 // A staged is one name of the source tree.
 type staged struct {
 	path string
@@ -84,7 +83,7 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	if s.Share < 0 || s.Share >= s.Shares {
 		return r, fmt.Errorf("share %d of %d: %w", s.Share, s.Shares, rfs.ErrInvalid)
 	}
-	c := &stageCopy{Staging: s, linked: map[fileID]string{}, failed: map[string]bool{}, group: -1}
+	c := &stageCopy{Staging: s, linked: map[access.FileID]string{}, failed: map[string]bool{}, group: -1}
 	c.copier = Copier{Jobs: s.Jobs, Planned: s.Planned, Moved: s.Moved, Skipped: s.Skipped}
 	defer c.close()
 	if err := c.open(ctx); err != nil {
@@ -128,17 +127,17 @@ func failure(failed []string) error {
 // stageCopy is a Staging under way.
 type stageCopy struct {
 	*Staging
-	copier       Copier            // without FS
-	key          string            // stands for the ID in the names of journals and part files
-	dir, only    string            // the local source: a directory, and its only name that is copied, if any
-	from, to     *tree             // one of them is nil if
-	download, up *bucket           // the source or the destination is in S3
-	top          fs.FileInfo       // of the local destination
-	topIsCopy    bool              // the destination is the copy of the source's top directory, and gets its attributes
-	group        int               // that a set-group-ID destination gives to all copies, or -1
-	names        []staged          // parents come before their children
-	linked       map[fileID]string // the first names of files that have several
-	dropped      sync.Map          // names of attributes for which Dropped was called
+	copier       Copier                   // without FS
+	key          string                   // stands for the ID in the names of journals and part files
+	dir, only    string                   // the local source: a directory, and its only name that is copied, if any
+	from, to     *access.Root             // one of them is nil if
+	download, up *bucket                  // the source or the destination is in S3
+	top          fs.FileInfo              // of the local destination
+	topIsCopy    bool                     // the destination is the copy of the source's top directory, and gets its attributes
+	group        int                      // that a set-group-ID destination gives to all copies, or -1
+	names        []staged                 // parents come before their children
+	linked       map[access.FileID]string // the first names of files that have several
+	dropped      sync.Map                 // names of attributes for which Dropped was called
 	journal      *journal
 
 	mu        sync.Mutex // guards what follows, and the journal
@@ -159,7 +158,7 @@ func (c *stageCopy) journalPath(share int) string {
 
 // topMark names the empty file that tells other shares and later tries that the destination is the copy of the source's top directory.
 // The inode's number keeps it from speaking for another destination with the same manifest.
-func (c *stageCopy) topMark() string { return fmt.Sprint(c.notes(), "top-", statOf(c.top).Ino) }
+func (c *stageCopy) topMark() string { return fmt.Sprint(c.notes(), "top-", access.StatOf(c.top).Ino) }
 
 func (c *stageCopy) topIsMarked() bool {
 	if c.from == nil || c.to == nil || c.only != "" {
@@ -233,7 +232,7 @@ func (c *stageCopy) open(ctx context.Context) (err error) {
 }
 
 func (c *stageCopy) close() {
-	for _, t := range []*tree{c.from, c.to} {
+	for _, t := range []*access.Root{c.from, c.to} {
 		if t != nil {
 			t.Close()
 		}

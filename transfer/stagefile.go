@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/tree/access"
 )
 
 // has reports whether an earlier copy is there, and was not changed since.
@@ -106,22 +108,22 @@ func (c *stageCopy) source(ctx context.Context, path string) (*original, error) 
 		}
 		return &original{content: f, info: info}, nil
 	}
-	from, name, err := c.from.enter(path)
+	from, name, err := c.from.Enter(path)
 	if err != nil {
 		return nil, err
 	}
-	defer c.from.leave(from)
-	f, info, err := from.file(name)
+	defer c.from.Leave(from)
+	f, info, err := from.OpenRegular(name)
 	return &original{content: f, info: info}, err
 }
 
 // store makes the local copy of a file, and sets the entry's sum.
 func (c *stageCopy) store(ctx context.Context, in *original, e *Entry) (r Result, err error) {
-	to, name, err := c.to.enter(e.name())
+	to, name, err := c.to.Enter(e.name())
 	if err != nil {
 		return r, err
 	}
-	defer c.to.leave(to)
+	defer c.to.Leave(to)
 	if old, sum := c.oldCopy(ctx, in, to, name); old != nil {
 		defer old.Close()
 		if c.copyAttrs(e.name(), in.content, in.info, old) == nil && old.Sync() == nil { // else it may belong to another user
@@ -131,7 +133,7 @@ func (c *stageCopy) store(ctx context.Context, in *original, e *Entry) (r Result
 		}
 	}
 	part := partName(c.key+name, e.Size, e.Mtime.UnixNano())
-	out, err := to.part(part)
+	out, err := to.OpenPart(part)
 	if err != nil {
 		return r, err
 	}
@@ -152,13 +154,13 @@ func (c *stageCopy) store(ctx context.Context, in *original, e *Entry) (r Result
 }
 
 // oldCopy opens the file of that name if it has the size, the mtime and the bytes of the source. Else it returns nil.
-func (c *stageCopy) oldCopy(ctx context.Context, in *original, to *folder, name string) (old *os.File, sum string) {
+func (c *stageCopy) oldCopy(ctx context.Context, in *original, to *access.Folder, name string) (old *os.File, sum string) {
 	info, err := to.Lstat(name)
 	if err != nil || !info.Mode().IsRegular() || info.Size() != in.info.Size() || !isTimeOf(info.ModTime(), in.info.ModTime()) ||
-		statOf(info).Nlink > statOf(in.info).Nlink { // its other names would get the attributes, too
+		access.StatOf(info).Nlink > access.StatOf(in.info).Nlink { // its other names would get the attributes, too
 		return nil, ""
 	}
-	if old, _, err = to.file(name); err != nil {
+	if old, _, err = to.OpenRegular(name); err != nil {
 		return nil, ""
 	}
 	want := in.sum

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/testseed"
+	"rfs/internal/tree/access"
 )
 
 const testUser, testGroup, otherGroup = 1234, 1234, 4321
@@ -83,7 +84,7 @@ func generate(t *testing.T, r *rand.Rand, top string) {
 			os.Lchown(path, 77, -1)
 		}
 		if info.IsDir() || info.Mode().IsRegular() {
-			for name, value := range map[string]string{"user.empty": "", "user.\xff": strings.Repeat("v", 300), accessACL: aclFor77, defaultACL: aclFor77} {
+			for name, value := range map[string]string{"user.empty": "", "user.\xff": strings.Repeat("v", 300), access.AccessACL: aclFor77, access.DefaultACL: aclFor77} {
 				if r.IntN(3) == 0 {
 					unix.Setxattr(path, name, []byte(value), 0) // where the file system and the type allow it
 				}
@@ -100,7 +101,7 @@ func portrait(t *testing.T, top string) (lines []string, inodes []uint64) {
 	first := map[uint64]string{}
 	ok(t, filepath.Walk(top, func(path string, info fs.FileInfo, err error) error {
 		ok(t, err)
-		st, rel := statOf(info), strings.TrimPrefix(path, top)
+		st, rel := access.StatOf(info), strings.TrimPrefix(path, top)
 		line := fmt.Sprintf("%q %o %d:%d %d, also %q", rel, st.Mode, st.Uid, st.Gid, info.ModTime().UnixNano(), first[st.Ino])
 		first[st.Ino] = rel
 		if info.Mode().IsRegular() {
@@ -140,7 +141,7 @@ func TestStagingIsLikeCpAndRsync(t *testing.T) {
 	r, dir := rand.New(rand.NewPCG(s, 0)), workDir(t)
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	generate(t, r, from)
-	unix.Setxattr(dir, defaultACL, []byte(aclFor77), 0) // which copies inherit, and must lose
+	unix.Setxattr(dir, access.DefaultACL, []byte(aclFor77), 0) // which copies inherit, and must lose
 	stage := func(shares int) (files, same int) {
 		for i := range shares {
 			r, err := (&Staging{From: from, To: to, Share: i, Shares: shares}).Run(t.Context())
@@ -151,7 +152,7 @@ func TestStagingIsLikeCpAndRsync(t *testing.T) {
 	}
 	stage(1 + r.IntN(2))
 	samePortraits(t, "the copy and its source", to, from)
-	unix.Removexattr(dir, defaultACL)
+	unix.Removexattr(dir, access.DefaultACL)
 	tools := [][]string{{"cp", "-a"}}
 	if os.Geteuid() == 0 { // for other users, rsync itself fails in some of the read-only directories
 		tools = append(tools, []string{"rsync", "-aHAX"})
@@ -232,7 +233,7 @@ func TestStagingIntoASetGroupIDDirectory(t *testing.T) {
 			ok(t, errors.Join(os.Chtimes(from, tick, tick), os.Chtimes(project, tick, tick)))
 			_, err := (&Staging{From: from, To: to}).Run(t.Context())
 			ok(t, err)
-			if info, err := os.Stat(filepath.Join(to, name)); err != nil || statOf(info).Gid != otherGroup {
+			if info, err := os.Stat(filepath.Join(to, name)); err != nil || access.StatOf(info).Gid != otherGroup {
 				t.Errorf("%s/%s: %+v, %v; want the project's group", to, name, info, err)
 			}
 		}

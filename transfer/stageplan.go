@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/tree/access"
 )
 
 // openSource opens the local source. If that is a file, it opens its directory.
@@ -30,7 +31,7 @@ func (c *stageCopy) openSource() error {
 		c.dir, c.only = filepath.Split(c.From)
 		c.dir = cmp.Or(c.dir, ".")
 	}
-	c.from, err = openTree(c.dir)
+	c.from, err = access.OpenRoot(c.dir)
 	return err
 }
 
@@ -56,17 +57,17 @@ func (c *stageCopy) openDestination() (err error) {
 	if !made && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	if c.to, err = openTree(c.To); err != nil {
+	if c.to, err = access.OpenRoot(c.To); err != nil {
 		return err
 	}
 	if c.top, err = c.to.Stat("."); err != nil {
 		return err
 	}
-	top := statOf(c.top)
-	c.topIsCopy = source != nil && (made || c.topIsMarked() || (keepsOwners() || int(top.Uid) == os.Geteuid()) &&
+	top := access.StatOf(c.top)
+	c.topIsCopy = source != nil && (made || c.topIsMarked() || (access.KeepsOwners() || int(top.Uid) == os.Geteuid()) &&
 		(c.topGotTimeOf(source) || (c.top.Mode()|source.Mode())&0o200 == 0))
 	above, err := os.Stat(parent)
-	inherited := err == nil && above.Mode()&fs.ModeSetgid != 0 && statOf(above).Gid == top.Gid
+	inherited := err == nil && above.Mode()&fs.ModeSetgid != 0 && access.StatOf(above).Gid == top.Gid
 	if c.top.Mode()&fs.ModeSetgid != 0 && (inherited || !c.topIsCopy) {
 		c.group = int(top.Gid)
 	}
@@ -200,7 +201,7 @@ func (c *stageCopy) add(path string, info fs.FileInfo) error {
 		return nil
 	}
 	n := staged{path: path, info: info}
-	switch st := statOf(info); {
+	switch st := access.StatOf(info); {
 	case c.up != nil:
 	case os.SameFile(info, c.top):
 		return fmt.Errorf("the destination %s is within the source: name another one: %w", c.To, rfs.ErrInvalid)
@@ -210,7 +211,7 @@ func (c *stageCopy) add(path string, info fs.FileInfo) error {
 			return nil
 		}
 	case !info.IsDir() && st.Nlink > 1:
-		key := fileID{st.Dev, st.Ino}
+		key := access.FileID{st.Dev, st.Ino}
 		if n.same = c.linked[key]; n.same == "" {
 			c.linked[key] = path
 		}
@@ -228,7 +229,7 @@ func (c *stageCopy) mkdir(n staged) error {
 	if err := c.to.Mkdir(n.path, mode); !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	_, err := c.to.mkdir(n.path)
+	_, err := c.to.EnsureDir(n.path)
 	return err
 }
 

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/tree/access"
 )
 
 // seal ends the staging once all shares have tried their files: it adds the names that are no files of their own, and gives
@@ -197,11 +199,11 @@ func (c *stageCopy) hardLink(n staged) error {
 	if have, err := c.to.Lstat(n.path); err == nil && os.SameFile(have, want) {
 		return nil
 	}
-	return c.to.replace(n.path, func(path string) error { return c.to.Link(n.same, path) })
+	return c.to.Replace(n.path, func(path string) error { return c.to.Link(n.same, path) })
 }
 
 func (c *stageCopy) symlink(target string, n staged) error {
-	if err := c.to.symlink(target, n.path); err != nil {
+	if err := c.to.ForceSymlink(target, n.path); err != nil {
 		return err
 	}
 	return c.copyNameAttrs(n)
@@ -209,14 +211,14 @@ func (c *stageCopy) symlink(target string, n staged) error {
 
 // special makes a pipe, a socket or a device.
 func (c *stageCopy) special(n staged) error {
-	st := statOf(n.info)
-	if have, err := c.to.Lstat(n.path); err != nil || have.Mode().Type() != n.info.Mode().Type() || statOf(have).Rdev != st.Rdev {
+	st := access.StatOf(n.info)
+	if have, err := c.to.Lstat(n.path); err != nil || have.Mode().Type() != n.info.Mode().Type() || access.StatOf(have).Rdev != st.Rdev {
 		dir, err := c.to.Open(filepath.Dir(n.path))
 		if err != nil {
 			return err
 		}
 		defer dir.Close()
-		err = c.to.replace(n.path, func(path string) error {
+		err = c.to.Replace(n.path, func(path string) error {
 			return unix.Mknodat(int(dir.Fd()), filepath.Base(path), st.Mode&syscall.S_IFMT|0o600, int(st.Rdev))
 		})
 		if err != nil {
@@ -240,7 +242,7 @@ func (c *stageCopy) sealDirs() error {
 		return err
 	}
 	defer d.Close()
-	return errors.Join(syncOpenDir(d), unix.Syncfs(int(d.Fd())))
+	return errors.Join(access.SyncOpenDir(d), unix.Syncfs(int(d.Fd())))
 }
 
 func (c *stageCopy) sealDir(n staged) error {
@@ -259,5 +261,5 @@ func (c *stageCopy) sealDir(n staged) error {
 	}
 	defer d.Close()
 	// syncfs does not reach a file system in user space, such as rfs.
-	return errors.Join(c.copyAttrs(n.path, source, n.info, d), syncOpenDir(d))
+	return errors.Join(c.copyAttrs(n.path, source, n.info, d), access.SyncOpenDir(d))
 }

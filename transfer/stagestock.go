@@ -17,6 +17,7 @@ import (
 	"rfs/internal/parallel"
 	"rfs/internal/pause"
 	"rfs/internal/stock"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 	"rfs/transport/wire"
 )
@@ -89,7 +90,7 @@ func (c *stageCopy) newStocker() *stocker {
 	if !stock.Has(top) {
 		return nil
 	}
-	s := &stocker{stageCopy: c, id: numberOf(c.key, c.Share, statOf(c.top).Ino), origin: c.From, places: make(chan struct{}, cmp.Or(c.Jobs, 4))}
+	s := &stocker{stageCopy: c, id: numberOf(c.key, c.Share, access.StatOf(c.top).Ino), origin: c.From, places: make(chan struct{}, cmp.Or(c.Jobs, 4))}
 	if abs, err := filepath.Abs(c.dir); err == nil && c.from != nil {
 		s.origin = abs
 	}
@@ -186,7 +187,7 @@ func (s *stocker) batch(ctx context.Context, files []*stocked) error {
 		return nil
 	}
 	defer open.Close()
-	if info, err := open.Stat(); err != nil || statOf(info).Dev != statOf(s.top).Dev { // another file system is mounted there
+	if info, err := open.Stat(); err != nil || access.StatOf(info).Dev != access.StatOf(s.top).Dev { // another file system is mounted there
 		s.leave(&s.plain, files...)
 		return nil
 	}

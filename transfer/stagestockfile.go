@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"rfs/internal/stock"
+	"rfs/internal/tree/access"
 	"rfs/transport/wire"
 )
 
@@ -116,7 +117,7 @@ func (s *stocker) hash(ctx context.Context, x *stocked) error {
 func (s *stocker) cloneAll(ctx context.Context, dir *stock.Dir, files []*stocked) error {
 	for _, x := range files {
 		found := x.in.found()
-		if x.Name, x.Mode, x.GID = s.part(x), 0o600, statOf(x.read).Gid; s.group >= 0 {
+		if x.Name, x.Mode, x.GID = s.part(x), 0o600, access.StatOf(x.read).Gid; s.group >= 0 {
 			x.GID = uint32(s.group)
 		}
 		if found.names[x.Name] {
@@ -166,13 +167,13 @@ func (s *stocker) write(ctx context.Context, x *stocked) error {
 		return err
 	}
 	defer in.Close()
-	to, _, err := s.to.enter(x.path)
+	to, _, err := s.to.Enter(x.path)
 	if err != nil {
 		return err
 	}
-	defer s.to.leave(to)
+	defer s.to.Leave(to)
 	x.Name = s.part(x)
-	out, err := to.part(x.Name)
+	out, err := to.OpenPart(x.Name)
 	if err != nil {
 		return err
 	}
@@ -215,11 +216,11 @@ func (s *stocker) finishAll(ctx context.Context, files []*stocked, cloned bool) 
 
 // finishFile gives a part file its attributes and its name. It does not open it for writing, which would void its hash.
 func (s *stocker) finishFile(ctx context.Context, x *stocked) error {
-	to, name, err := s.to.enter(x.path)
+	to, name, err := s.to.Enter(x.path)
 	if err != nil {
 		return err
 	}
-	defer s.to.leave(to)
+	defer s.to.Leave(to)
 	out, err := to.OpenFile(x.Name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err

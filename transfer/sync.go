@@ -21,6 +21,7 @@ import (
 	"rfs/internal/hashtree"
 	"rfs/internal/parallel"
 	"rfs/internal/reconcile"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -91,7 +92,7 @@ type syncRun struct {
 // A side is one of the two directories. Its volume is nil if a dry run has not made it.
 type side struct {
 	*hashtree.Tree
-	files volume
+	files access.Volume
 	made  bool
 }
 
@@ -134,7 +135,7 @@ func (r *syncRun) once(ctx context.Context) error {
 		for _, x := range r.sides {
 			r.result.Counts = hashtree.Counts{Names: r.result.Names + x.Counts().Names, Read: r.result.Read + x.Counts().Read}
 			x.Close()
-			x.files.close()
+			x.files.Close()
 		}
 		r.sides, r.within = nil, nil
 	}()
@@ -218,7 +219,7 @@ func (r *syncRun) oneFile(ctx context.Context, notDir error) error {
 		var b *hashtree.Entry
 		if has, err := dst.Stat(ctx, hashtree.Path{as}); err == nil {
 			b = &has
-		} else if !isMissing(err) {
+		} else if !access.IsMissing(err) {
 			return nil, err
 		}
 		all, err := m.rules().Compare(ctx, src.Tree, dst.Tree, &a, b)
@@ -243,13 +244,13 @@ func filesOf(at hashtree.Location) *resume.FS {
 
 // open opens a directory, until the run ends.
 func (r *syncRun) open(ctx context.Context, at hashtree.Location) (*side, error) {
-	files, err := openVolume(ctx, filesOf(at), strings.TrimSuffix(at.Path, "/")+"/", keepsOwners())
+	files, err := access.OpenVolume(ctx, filesOf(at), strings.TrimSuffix(at.Path, "/")+"/", access.KeepsOwners())
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: at.String(), Err: plainError(err)}
 	}
 	t, err := hashtree.Open(ctx, at, hashtree.Options{Jobs: cap(r.dirs) + 1, Progress: r.Scanned, Skip: r.skip, Pace: r.pace})
 	if err != nil {
-		files.close()
+		files.Close()
 		return nil, err
 	}
 	r.sides = append(r.sides, &side{Tree: t, files: files})
@@ -259,15 +260,15 @@ func (r *syncRun) open(ctx context.Context, at hashtree.Location) (*side, error)
 // make is open, but makes the directory if only it is missing.
 func (r *syncRun) make(ctx context.Context, at hashtree.Location, mode uint32) (*side, error) {
 	s, err := r.open(ctx, at)
-	if !isMissing(err) {
+	if !access.IsMissing(err) {
 		return s, err
 	}
 	if s = (&side{Tree: hashtree.Empty(at)}); !r.DryRun {
 		dir, name := splitPath(at.Path)
-		above, err := openVolume(ctx, filesOf(at), dir, keepsOwners())
+		above, err := access.OpenVolume(ctx, filesOf(at), dir, access.KeepsOwners())
 		if err == nil {
-			defer above.close()
-			err = above.mknod(ctx, name, attr.MknodSpec{Mode: attr.TypeDir | mode&0o777 | 0o700})
+			defer above.Close()
+			err = above.Mknod(ctx, name, attr.MknodSpec{Mode: attr.TypeDir | mode&0o777 | 0o700})
 		}
 		if err != nil {
 			return nil, &fs.PathError{Op: "make", Path: at.String(), Err: plainError(err)}

@@ -16,6 +16,7 @@ import (
 	"rfs/internal/parallel"
 	"rfs/internal/random"
 	"rfs/internal/reconcile"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -76,7 +77,7 @@ func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error
 	places := [2]hashtree.Location{r.From, r.To}
 	for i, at := range places {
 		both[i] = &partner{name: nameOf(at)}
-		if both[i].side, err = r.open(ctx, at); err != nil && (!isMissing(err) || i == 1 && both[0].side == nil) {
+		if both[i].side, err = r.open(ctx, at); err != nil && (!access.IsMissing(err) || i == 1 && both[0].side == nil) {
 			return both, err
 		}
 	}
@@ -115,7 +116,7 @@ func (r *syncRun) checkMounted(ctx context.Context, both [2]*partner) error {
 		if r.Force || other.side == nil {
 			continue
 		} else if p.side != nil {
-			if _, err := p.files.lstat(ctx, reconcile.File); !isMissing(err) {
+			if _, err := p.files.Lstat(ctx, reconcile.File); !access.IsMissing(err) {
 				continue
 			}
 		}
@@ -141,12 +142,12 @@ func (p *partner) load(ctx context.Context, history *reconcile.History) error {
 	if p.state, p.uid, p.gid = history.NewState(), p.Top.UID, p.Top.GID; p.files == nil {
 		return nil
 	}
-	f, err := p.files.lstat(ctx, reconcile.File)
-	if isMissing(err) {
+	f, err := p.files.Lstat(ctx, reconcile.File)
+	if access.IsMissing(err) {
 		return nil
 	}
 	var b []byte
-	if p.uid, p.gid = f.uid, f.gid; err == nil {
+	if p.uid, p.gid = f.UID, f.GID; err == nil {
 		b, err = readAll(ctx, p.files, reconcile.File)
 	}
 	if err == nil {
@@ -156,7 +157,7 @@ func (p *partner) load(ctx context.Context, history *reconcile.History) error {
 	case errors.Is(err, reconcile.ErrDamaged):
 		return fmt.Errorf("%s: %w: remove it and give --force. No file is lost by that, and those removed since the last sync come back", p.statePath(), err)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%s: %w: it belongs to user %d, so sync as that user or as root", p.statePath(), plainError(err), f.uid)
+		return fmt.Errorf("%s: %w: it belongs to user %d, so sync as that user or as root", p.statePath(), plainError(err), f.UID)
 	case err != nil:
 		return fmt.Errorf("%s: %w", p.statePath(), plainError(err))
 	}
@@ -166,8 +167,8 @@ func (p *partner) load(ctx context.Context, history *reconcile.History) error {
 // mostState is the size of the largest state, which has some 50 million names.
 const mostState = 4 << 30
 
-func readAll(ctx context.Context, v volume, name string) (b []byte, _ error) {
-	f, err := v.open(ctx, name)
+func readAll(ctx context.Context, v access.Volume, name string) (b []byte, _ error) {
+	f, err := v.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -189,24 +190,24 @@ func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
 	}
 	return parallel.Each(both[:], 2, func(p *partner) error {
 		part := fmt.Sprintf("%s%016x", reconcile.PartPrefix, random.Uint64())
-		out, err := p.files.create(ctx, part)
+		out, err := p.files.Create(ctx, part)
 		if err == nil {
 			_, err = out.WriteAt(ctx, p.state.Encode(), 0)
 			err = cmp.Or(err, out.Sync(ctx), syncAll(out), out.Close(ctx))
 		}
 		for _, name := range []string{part, reconcile.LockFile} {
-			if err == nil && keepsOwners() {
-				_ = p.files.setattr(ctx, name, attr.SetAttr{UID: &p.uid, GID: &p.gid}) // else it stays root's
+			if err == nil && access.KeepsOwners() {
+				_ = p.files.Setattr(ctx, name, attr.SetAttr{UID: &p.uid, GID: &p.gid}) // else it stays root's
 			}
 		}
 		if err == nil {
-			err = p.files.rename(ctx, part, reconcile.File)
+			err = p.files.Rename(ctx, part, reconcile.File)
 		}
 		if err == nil {
-			err = p.files.flush(ctx, ".", nil)
+			err = p.files.Flush(ctx, ".", nil)
 		}
 		if err != nil {
-			_ = p.files.remove(ctx, part, false) // else the next run does
+			_ = p.files.Remove(ctx, part, false) // else the next run does
 			return fmt.Errorf("%s: %w", p.statePath(), plainError(err))
 		}
 		return nil
@@ -214,9 +215,9 @@ func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
 }
 
 // syncAll makes the local file system of a file durable. On rfs the scan has done that: it has hashed all.
-func syncAll(f openFile) error {
-	if local, ok := f.(mountedFile); ok {
-		return unix.Syncfs(int(local.f.Fd()))
+func syncAll(f access.File) error {
+	if local, ok := f.(access.MountedFile); ok {
+		return unix.Syncfs(int(local.F.Fd()))
 	}
 	return nil
 }
@@ -256,7 +257,7 @@ func (r *syncRun) merge(ctx context.Context, both [2]*partner) error {
 		var err error
 		if !r.DryRun {
 			if err = cmp.Or(p.checkUnchanged(ctx, old, c.Entry), p.checkUnchanged(ctx, aside, nil)); err == nil {
-				err = p.files.rename(ctx, old.String(), aside.String())
+				err = p.files.Rename(ctx, old.String(), aside.String())
 			}
 		}
 		if err != nil {

@@ -19,6 +19,7 @@ import (
 	"rfs/internal/merkle"
 	"rfs/internal/random"
 	"rfs/internal/reconcile"
+	"rfs/internal/tree/access"
 )
 
 const (
@@ -36,7 +37,7 @@ type part struct {
 	name      string // of the part
 	path      string
 	earlier   *hashtree.Entry // the part of an earlier run, or nil
-	source    facts           // as the copy found it
+	source    access.Facts    // as the copy found it
 	leaves    []merkle.Sum    // that the part must have
 	like      uint64          // the inode that it is a clone of
 	whole     bool            // all its bytes were read from the source, and written to a new file
@@ -124,7 +125,7 @@ func (m *mirror) copyBatch(ctx context.Context, dir hashtree.Path, batch []*part
 	}
 	for _, p := range batch { // smaller files may still fit
 		if p.Err != nil && ctx.Err() == nil && (p.A.Size <= leastPatched || isFull(p.Err) || errors.Is(p.Err, rfs.ErrNoSpace) || errors.Is(p.Err, rfs.ErrQuota) || errors.Is(p.Err, ErrMismatch)) {
-			_ = m.to.remove(ctx, p.path, false) // it may not exist
+			_ = m.Dst.Remove(ctx, p.path, false) // it may not exist
 		}
 	}
 }
@@ -138,12 +139,12 @@ func (m *mirror) verify(ctx context.Context, dir hashtree.Path, all []*part) err
 	names, copies, whole := make([]string, len(all)), make([]hashtree.Entry, len(all)), []*hashtree.Entry(nil)
 	for i, p := range all {
 		e := &copies[i]
-		names[i], e.Name, e.Mode, e.Size, e.Hints = p.name, p.name, p.source.mode, p.source.size, &hashtree.Hints{Like: p.like}
+		names[i], e.Name, e.Mode, e.Size, e.Hints = p.name, p.name, p.source.Mode, p.source.Size, &hashtree.Hints{Like: p.like}
 		if p.whole && !m.Copier.Verify {
 			e.Hints.Seen.Leaves, whole = p.leaves, append(whole, e)
 		}
 	}
-	if err := m.to.flush(ctx, dir.String(), names); err != nil {
+	if err := m.Dst.Flush(ctx, dir.String(), names); err != nil {
 		return err
 	}
 	m.dst.Stamp(ctx, dir, whole)
@@ -167,7 +168,7 @@ func (m *mirror) watchSources(ctx context.Context, dir hashtree.Path, batch []*p
 	m.src.Stamp(ctx, dir, sources)
 	return func() {
 		for i, p := range batch {
-			if sources[i].Hints.Seen.Leaves = p.leaves; !p.whole || p.source.id.ino != sources[i].Inode {
+			if sources[i].Hints.Seen.Leaves = p.leaves; !p.whole || p.source.ID.Ino != sources[i].Inode {
 				sources[i] = nil
 			}
 		}
@@ -177,11 +178,11 @@ func (m *mirror) watchSources(ctx context.Context, dir hashtree.Path, batch []*p
 
 // lookAtSource notes the attributes that the part is to get.
 func (p *part) lookAtSource(ctx context.Context) (err error) {
-	if p.source, err = p.volumes.from.lstat(ctx, p.from.String()); err != nil || p.source.kind() != p.A.Kind() {
+	if p.source, err = p.Pair.Src.Lstat(ctx, p.from.String()); err != nil || p.source.Kind() != p.A.Kind() {
 		return p.unreadable(p.from, cmp.Or(err, errChangedThere))
 	}
 	if p.BothWays {
-		p.source.mode = p.source.mode&^0o777 | p.A.Mode&0o777
+		p.source.Mode = p.source.Mode&^0o777 | p.A.Mode&0o777
 	}
 	return nil
 }
@@ -189,15 +190,15 @@ func (p *part) lookAtSource(ctx context.Context) (err error) {
 // publish gives the part its attributes, and then its name.
 func (p *part) publish(ctx context.Context) error {
 	name := p.target(p.dir, p.A)
-	err := p.copyAttrs(ctx, p.from.String(), &p.source, p.path, false)
+	err := p.CopyAttrs(ctx, p.from.String(), &p.source, p.path, false)
 	if err == nil {
 		err = p.checkUnchanged(ctx, name, p.B)
 	}
 	if err == nil {
-		err = p.to.rename(ctx, p.path, name.String())
+		err = p.Dst.Rename(ctx, p.path, name.String())
 	}
 	if err != nil && !p.A.IsFile() {
-		_ = p.to.remove(ctx, p.path, p.A.IsDir()) // else the next run does
+		_ = p.Dst.Remove(ctx, p.path, p.A.IsDir()) // else the next run does
 	}
 	return err
 }
@@ -207,7 +208,7 @@ func (p *part) write(ctx context.Context) (err error) {
 	if err := p.lookAtSource(ctx); err != nil {
 		return err
 	}
-	in, err := p.volumes.from.open(ctx, p.from.String())
+	in, err := p.Pair.Src.Open(ctx, p.from.String())
 	if err != nil {
 		return p.unreadable(p.from, err)
 	}
@@ -217,10 +218,10 @@ func (p *part) write(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = cmp.Or(err, out.Close(ctx)) }()
-	leaves := make([]merkle.Sum, (p.source.size+merkle.LeafSize-1)/merkle.LeafSize)
+	leaves := make([]merkle.Sum, (p.source.Size+merkle.LeafSize-1)/merkle.LeafSize)
 	if len(had) > 0 {
 		now := *p.A
-		now.Size = p.source.size
+		now.Size = p.source.Size
 		if leaves, err = p.src.Leaves(ctx, p.dir, &now); err != nil {
 			return err
 		}
@@ -228,13 +229,13 @@ func (p *part) write(ctx context.Context) (err error) {
 	if err := p.copyChunks(ctx, in, out, leaves, had, size); err != nil {
 		return err
 	}
-	if size > p.source.size || p.source.sparse { // the last bytes may be a hole
-		if err := out.Truncate(ctx, p.source.size); err != nil {
+	if size > p.source.Size || p.source.Sparse { // the last bytes may be a hole
+		if err := out.Truncate(ctx, p.source.Size); err != nil {
 			return err
 		}
 	}
-	after, err := p.volumes.from.lstat(ctx, p.from.String())
-	if err != nil || after.id != p.source.id || after.size != p.source.size || after.mtime != p.source.mtime || p.BothWays && merkle.Root(leaves) != p.A.Sum {
+	after, err := p.Pair.Src.Lstat(ctx, p.from.String())
+	if err != nil || after.ID != p.source.ID || after.Size != p.source.Size || after.Mtime != p.source.Mtime || p.BothWays && merkle.Root(leaves) != p.A.Sum {
 		return p.unreadable(p.from, cmp.Or(err, errChangedThere))
 	}
 	p.leaves, p.whole = leaves, len(had) == 0
@@ -242,9 +243,9 @@ func (p *part) write(ctx context.Context) (err error) {
 }
 
 // begin opens the part, and returns the leaves and the size that it has. A large file goes on with an earlier part, or begins as a clone of its old copy.
-func (p *part) begin(ctx context.Context) (out openFile, had []merkle.Sum, size int64, err error) {
+func (p *part) begin(ctx context.Context) (out access.File, had []merkle.Sum, size int64, err error) {
 	var basis *spare
-	if p.source.size > leastPatched {
+	if p.source.Size > leastPatched {
 		if out, had, size = p.resume(ctx); out != nil {
 			return out, had, size, nil
 		}
@@ -252,57 +253,57 @@ func (p *part) begin(ctx context.Context) (out openFile, had []merkle.Sum, size 
 			basis = &spare{dir: p.dir, Entry: *p.B}
 		}
 	}
-	if out, err = p.to.create(ctx, p.path); err != nil || basis == nil {
+	if out, err = p.Dst.Create(ctx, p.path); err != nil || basis == nil {
 		return out, nil, 0, err
 	}
 	if had, err = p.cloneFrom(ctx, basis, out); err == nil {
 		p.like = basis.Inode
 		return out, had, basis.Size, nil
 	}
-	_, _ = out.Close(ctx), p.to.remove(ctx, p.path, false) // the source has all bytes
-	out, err = p.to.create(ctx, p.path)
+	_, _ = out.Close(ctx), p.Dst.Remove(ctx, p.path, false) // the source has all bytes
+	out, err = p.Dst.Create(ctx, p.path)
 	return out, nil, 0, err
 }
 
 // resume is begin for the part of an earlier run, if that can be used. It takes the part's name away, since that run may not have ended.
-func (p *part) resume(ctx context.Context) (openFile, []merkle.Sum, int64) {
-	if p.earlier == nil || p.to.rename(ctx, p.dir.With(p.earlier.Name).String(), p.path) != nil {
+func (p *part) resume(ctx context.Context) (access.File, []merkle.Sum, int64) {
+	if p.earlier == nil || p.Dst.Rename(ctx, p.dir.With(p.earlier.Name).String(), p.path) != nil {
 		return nil, nil, 0
 	}
-	if old, err := p.to.lstat(ctx, p.path); err == nil && old.kind() == p.source.kind() && old.nlink == 1 && old.size > 0 && int(old.uid) == os.Geteuid() {
-		e := hashtree.Entry{Size: old.size}
+	if old, err := p.Dst.Lstat(ctx, p.path); err == nil && old.Kind() == p.source.Kind() && old.Nlink == 1 && old.Size > 0 && int(old.UID) == os.Geteuid() {
+		e := hashtree.Entry{Size: old.Size}
 		e.Name = p.name
 		if had, err := p.dst.Leaves(ctx, p.dir, &e); err == nil {
-			if out, err := p.to.edit(ctx, p.path); err == nil {
-				return out, had, old.size
+			if out, err := p.Dst.Edit(ctx, p.path); err == nil {
+				return out, had, old.Size
 			}
 		}
 	}
 	if ctx.Err() == nil {
-		_ = p.to.remove(ctx, p.path, false) // else the new part fails, and says so
+		_ = p.Dst.Remove(ctx, p.path, false) // else the new part fails, and says so
 	}
 	return nil, nil, 0
 }
 
 // cloneFrom gives the part the bytes of a file of the destination, and returns their leaves.
-func (p *part) cloneFrom(ctx context.Context, basis *spare, out openFile) ([]merkle.Sum, error) {
+func (p *part) cloneFrom(ctx context.Context, basis *spare, out access.File) ([]merkle.Sum, error) {
 	leaves, err := p.dst.Leaves(ctx, basis.dir, &basis.Entry)
 	if err != nil {
 		return nil, err
 	}
 	name := basis.dir.With(basis.Name).String()
-	old, err := p.to.lstat(ctx, name)
-	if err != nil || old.size != basis.Size {
+	old, err := p.Dst.Lstat(ctx, name)
+	if err != nil || old.Size != basis.Size {
 		return nil, cmp.Or(err, errChangedHere)
 	}
-	in, err := p.to.open(ctx, name)
+	in, err := p.Dst.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	defer in.Close(ctx)
 	end, err := cloneBytes(ctx, in, out, &old, &Copier{})
-	if err == nil && end < old.size {
-		err = out.Truncate(ctx, old.size)
+	if err == nil && end < old.Size {
+		err = out.Truncate(ctx, old.Size)
 	}
 	return leaves, err
 }
@@ -311,20 +312,20 @@ var chunks = sync.Pool{New: func() any { return new([chunk]byte) }}
 
 // copyChunks copies the chunks whose leaves the part, which has size bytes, lacks. It sets these leaves to those of the bytes that it has read.
 // Chunks are read side by side, which fills a long link, and written in their order.
-func (p *part) copyChunks(ctx context.Context, in, out openFile, leaves, had []merkle.Sum, size int64) error {
+func (p *part) copyChunks(ctx context.Context, in, out access.File, leaves, had []merkle.Sum, size int64) error {
 	const perChunk = chunk / merkle.LeafSize
 	g, ctx := errgroup.WithContext(ctx)
 	turn := make(chan struct{})
 	close(turn)
 	for first, data := 0, int64(0); first < len(leaves); first += perChunk {
 		mine, off := leaves[first:min(first+perChunk, len(leaves))], int64(first)*merkle.LeafSize
-		n := min(p.source.size-off, chunk)
+		n := min(p.source.Size-off, chunk)
 		if first+len(mine) <= len(had) && slices.Equal(mine, had[first:first+len(mine)]) {
 			p.Copier.moved(0, n)
 			continue
 		}
-		if p.source.sparse && data <= off {
-			data = nextData(ctx, in, off, p.source.size)
+		if p.source.Sparse && data <= off {
+			data = nextData(ctx, in, off, p.source.Size)
 		}
 		if err := p.memory.Acquire(ctx, n); err != nil {
 			g.Go(func() error { return err }) // the first error stays
@@ -339,7 +340,7 @@ func (p *part) copyChunks(ctx context.Context, in, out openFile, leaves, had []m
 			defer free()
 			err := p.readChunk(ctx, in, b, off, mine, isHole)
 			if <-before; err == nil {
-				err = writeChunk(ctx, out, b, off, p.source.sparse && off >= size)
+				err = writeChunk(ctx, out, b, off, p.source.Sparse && off >= size)
 			}
 			p.Copier.moved(0, n)
 			return err
@@ -359,7 +360,7 @@ func bufferOf(n int64) (_ []byte, free func()) {
 	return b[:n], func() { chunks.Put(b) }
 }
 
-func (p *part) readChunk(ctx context.Context, in openFile, b []byte, off int64, leaves []merkle.Sum, isHole bool) error {
+func (p *part) readChunk(ctx context.Context, in access.File, b []byte, off int64, leaves []merkle.Sum, isHole bool) error {
 	if isHole {
 		clear(b)
 	} else {
@@ -378,7 +379,7 @@ func (p *part) readChunk(ctx context.Context, in openFile, b []byte, off int64, 
 }
 
 // writeChunk writes b. With holes it leaves out each 64 KiB that are zeros.
-func writeChunk(ctx context.Context, out openFile, b []byte, off int64, holes bool) error {
+func writeChunk(ctx context.Context, out access.File, b []byte, off int64, holes bool) error {
 	isHole := func(at int) bool {
 		block := b[at:min(at+len(zeroChunk), len(b))]
 		return holes && bytes.Equal(block, zeroChunk[:len(block)])

@@ -12,28 +12,29 @@ import (
 	"rfs/internal/pause"
 	"rfs/internal/random"
 	"rfs/internal/reconcile"
+	"rfs/internal/tree/access"
 )
 
 // checkApart refuses a path, which need not exist, that is inside a side. The copy would never end, or would remove its source.
 // It also sees through two ways to one cluster, on which a directory has the same number and times.
 func (r *syncRun) checkApart(ctx context.Context, inner hashtree.Location, outer *side) error {
-	var below facts
+	var below access.Facts
 	for at, missing := inner.Path, 0; outer != nil && outer.files != nil; {
-		v, err := openVolume(ctx, filesOf(inner), at, true)
-		if isMissing(err) && !below.exists() && missing < 2 { // a sync makes up to two directories
+		v, err := access.OpenVolume(ctx, filesOf(inner), at, true)
+		if access.IsMissing(err) && !below.Exists() && missing < 2 { // a sync makes up to two directories
 			at, _ = splitPath(at)
 			missing++
 			continue
 		} else if err != nil {
 			break
 		}
-		here, err := v.lstat(ctx, ".")
-		v.close()
-		top, topErr := outer.files.lstat(ctx, ".")
-		if err != nil || topErr != nil || here.id == below.id {
+		here, err := v.Lstat(ctx, ".")
+		v.Close()
+		top, topErr := outer.files.Lstat(ctx, ".")
+		if err != nil || topErr != nil || here.ID == below.ID {
 			break
 		}
-		if here.id.ino == top.id.ino && (here.id.dev == top.id.dev && here.id.dev != 0 || here.ctime == top.ctime && here.mtime == top.mtime) {
+		if here.ID.Ino == top.ID.Ino && (here.ID.Dev == top.ID.Dev && here.ID.Dev != 0 || here.Ctime == top.Ctime && here.Mtime == top.Mtime) {
 			return fmt.Errorf("%v is inside %v: name directories that are apart: %w", inner, outer.Location, rfs.ErrInvalid)
 		}
 		below, at = here, at+"/.."
@@ -60,7 +61,7 @@ func isVersion(e hashtree.Entry) bool { return !reconcile.IsPart(e.Name) }
 // lock waits until it has the locks of a name in some sides. It never waits with one of them, so that the syncs of a ring of sites cannot block each other.
 func (r *syncRun) lock(ctx context.Context, name string, sides ...*side) error {
 	for i, said := 0, false; i < len(sides) && !r.DryRun; {
-		unlock, err := sides[i].files.lock(ctx, name)
+		unlock, err := sides[i].files.Lock(ctx, name)
 		if err == nil {
 			r.unlocks, i = append(r.unlocks, unlock), i+1
 			continue

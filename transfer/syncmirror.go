@@ -15,13 +15,14 @@ import (
 	"rfs"
 	"rfs/internal/hashtree"
 	"rfs/internal/reconcile"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
 // A mirror changes one side, so that it is as the other one's listings say. In a difference, A is of the source and B of the destination.
 type mirror struct {
 	*syncRun
-	volumes
+	access.Pair
 	src, dst *side
 	as       string // the name that the only file gets; empty: names stay
 	spares   *spares
@@ -30,7 +31,7 @@ type mirror struct {
 type difference = hashtree.Difference
 
 func (r *syncRun) newMirror(src, dst *side) *mirror {
-	return &mirror{syncRun: r, src: src, dst: dst, volumes: volumes{from: src.files, to: dst.files, owners: keepsOwners(), dropped: func(name, key string) {
+	return &mirror{syncRun: r, src: src, dst: dst, Pair: access.Pair{Src: src.files, Dst: dst.files, Owners: access.KeepsOwners(), OnDrop: func(name, key string) {
 		if _, said := r.dropped.LoadOrStore(key, true); !said && r.Dropped != nil {
 			r.Dropped(src.Below(hashtree.Path{name}).String(), key)
 		}
@@ -43,7 +44,7 @@ func (m *mirror) byHash() bool { return m.src.Records && m.dst.Records && !m.Bot
 func (m *mirror) removes() bool { return m.Delete || m.BothWays }
 
 func (m *mirror) rules() hashtree.Rules {
-	rules := hashtree.Rules{Alike: m.alike, Owners: m.owners}
+	rules := hashtree.Rules{Alike: m.alike, Owners: m.Owners}
 	if !m.byHash() && !m.Checksum || m.BothWays {
 		rules.Unchanged = func(a, b *hashtree.Entry) bool { return sameTime(a, b) && !a.Writers && !b.Writers }
 	}
@@ -59,7 +60,7 @@ func (m *mirror) alike(a, b *hashtree.Entry) bool {
 	switch {
 	case m.BothWays:
 		return a.Mode&0o777 == b.Mode&0o777
-	case m.owners:
+	case m.Owners:
 		return a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && sameTime(a, b)
 	}
 	return a.Mode&0o1777 == b.Mode&0o1777 && sameTime(a, b) || b.IsDir() && int(b.UID) != os.Geteuid() // such as a project's directory
@@ -79,7 +80,7 @@ func (m *mirror) run(ctx context.Context, compare func() ([]difference, error)) 
 	m.change(ctx, nil, all)
 	m.finish(ctx, nil, all)
 	if m.as != "" && len(all) > 0 && !m.DryRun {
-		m.fail(ctx, nil, all[0].Last(), m.to.flush(ctx, ".", nil))
+		m.fail(ctx, nil, all[0].Last(), m.Dst.Flush(ctx, ".", nil))
 	}
 	if m.byHash() && !m.DryRun && m.result != before && ctx.Err() == nil {
 		_, _ = compare() // the next run reads what is not recorded
@@ -101,7 +102,7 @@ func (m *mirror) note(ctx context.Context, dir hashtree.Path, e *hashtree.Entry,
 	if err != nil {
 		c.Action, c.Err = "", plainError(err)
 		if at, ok := errors.AsType[*fs.PathError](err); ok && at.Op == "read" && !reconcile.IsPart(path.Base(at.Path)) {
-			if c.Path = at.Path; isMissing(err) && strings.HasPrefix(at.Path, m.src.String()) {
+			if c.Path = at.Path; access.IsMissing(err) && strings.HasPrefix(at.Path, m.src.String()) {
 				m.Copier.skipped(at.Path, "gone")
 				return false
 			}
@@ -201,8 +202,8 @@ func (m *mirror) changeDir(ctx context.Context, dir hashtree.Path, d *difference
 
 // unlock lets the owner change the names in a read-only directory, until it is sealed. If it cannot, the changes fail and say so.
 func (m *mirror) unlock(ctx context.Context, at hashtree.Path, dir *hashtree.Entry) {
-	if dir.Mode&0o200 == 0 && !m.owners && !m.DryRun {
-		_ = m.to.setattr(ctx, at.String(), attr.SetAttr{Mode: new(dir.Mode&^attr.TypeMask | 0o200)})
+	if dir.Mode&0o200 == 0 && !m.Owners && !m.DryRun {
+		_ = m.Dst.Setattr(ctx, at.String(), attr.SetAttr{Mode: new(dir.Mode&^attr.TypeMask | 0o200)})
 	}
 }
 
@@ -213,20 +214,20 @@ func (m *mirror) makeName(ctx context.Context, dir hashtree.Path, d *difference)
 		if err = p.lookAtSource(ctx); err != nil {
 			return err
 		}
-		spec := attr.MknodSpec{Mode: d.A.Kind() | 0o700, Rdev: p.source.rdev}
+		spec := attr.MknodSpec{Mode: d.A.Kind() | 0o700, Rdev: p.source.Rdev}
 		if d.A.Kind() == attr.TypeLink {
-			if spec.Target, err = m.from.readlink(ctx, p.from.String()); err != nil {
+			if spec.Target, err = m.Src.Readlink(ctx, p.from.String()); err != nil {
 				return m.unreadable(p.from, err)
 			}
 		} else if d.A.IsDir() {
-			p.source.mode |= 0o700 // until it is sealed
+			p.source.Mode |= 0o700 // until it is sealed
 		}
-		if err = m.to.mknod(ctx, p.path, spec); err != nil {
+		if err = m.Dst.Mknod(ctx, p.path, spec); err != nil {
 			return err
 		}
 		return p.publish(ctx)
 	})
-	if kind := uncopyable(FileMode(d.A.Mode)); kind != "" && (errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported)) {
+	if kind := uncopyable(access.FileMode(d.A.Mode)); kind != "" && (errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported)) {
 		m.Copier.skipped(m.src.Below(p.from).String(), kind)
 		return false
 	}
@@ -243,29 +244,29 @@ func actionOf(d *difference) string {
 // setAttrs gives a name that the destination has the attributes of an entry.
 func (m *mirror) setAttrs(ctx context.Context, dir hashtree.Path, e *hashtree.Entry) error {
 	name := m.target(dir, e).String()
-	have, err := m.to.lstat(ctx, name)
-	if err != nil || have.kind() != e.Kind() {
+	have, err := m.Dst.Lstat(ctx, name)
+	if err != nil || have.Kind() != e.Kind() {
 		return cmp.Or(err, errChangedHere)
 	}
 	if m.BothWays {
-		return m.to.setattr(ctx, name, attr.SetAttr{Mode: new(have.mode&0o7000 | e.Mode&0o777)})
+		return m.Dst.Setattr(ctx, name, attr.SetAttr{Mode: new(have.Mode&0o7000 | e.Mode&0o777)})
 	}
-	want, err := m.from.lstat(ctx, dir.With(e.Name).String())
-	if err != nil || want.kind() != e.Kind() || !e.IsDir() && (want.mtime != e.Mtime || want.size != e.Size && !e.Writers) { // old bytes must not get a new mtime
+	want, err := m.Src.Lstat(ctx, dir.With(e.Name).String())
+	if err != nil || want.Kind() != e.Kind() || !e.IsDir() && (want.Mtime != e.Mtime || want.Size != e.Size && !e.Writers) { // old bytes must not get a new mtime
 		return m.unreadable(dir.With(e.Name), cmp.Or(err, errChangedThere))
 	}
-	return m.copyAttrs(ctx, dir.With(e.Name).String(), &want, name, false)
+	return m.CopyAttrs(ctx, dir.With(e.Name).String(), &want, name, false)
 }
 
 // sealDir makes the names in a directory durable, and gives it its attributes if it lacks them.
 func (m *mirror) sealDir(ctx context.Context, dir hashtree.Path, e *hashtree.Entry) error {
 	at := dir.With(e.Name).String()
-	if err := m.to.flush(ctx, at, nil); err != nil {
+	if err := m.Dst.Flush(ctx, at, nil); err != nil {
 		return err
 	}
-	have, err := m.to.lstat(ctx, at)
+	have, err := m.Dst.Lstat(ctx, at)
 	now := *e
-	if now.Mode, now.UID, now.GID, now.Mtime = have.mode, have.uid, have.gid, have.mtime; err != nil || m.alike(e, &now) {
+	if now.Mode, now.UID, now.GID, now.Mtime = have.Mode, have.UID, have.GID, have.Mtime; err != nil || m.alike(e, &now) {
 		return err
 	}
 	return m.setAttrs(ctx, dir, e)
@@ -313,7 +314,7 @@ func (m *mirror) remove(ctx context.Context, dir hashtree.Path, e *hashtree.Entr
 			m.eachDir(ctx, len(all), func(i int) { stay[i] = !m.remove(ctx, at, &all[i]) })
 			err = ctx.Err()
 		}
-		if isMissing(err) {
+		if access.IsMissing(err) {
 			return true
 		} else if m.fail(ctx, dir, e, err); err != nil || slices.Contains(stay, true) {
 			return false
@@ -323,10 +324,10 @@ func (m *mirror) remove(ctx context.Context, dir hashtree.Path, e *hashtree.Entr
 		if err := m.checkUnchanged(ctx, at, e); err != nil {
 			return err
 		}
-		return m.to.remove(ctx, at.String(), e.IsDir())
+		return m.Dst.Remove(ctx, at.String(), e.IsDir())
 	})
 	switch {
-	case isMissing(err) || err == nil && reconcile.IsPart(e.Name):
+	case access.IsMissing(err) || err == nil && reconcile.IsPart(e.Name):
 		return true
 	case errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, rfs.ErrNotEmpty):
 		m.Copier.skipped(m.dst.Below(at).String(), "a directory with names that are excluded or new")
@@ -349,13 +350,13 @@ func (m *mirror) checkUnchanged(ctx context.Context, at hashtree.Path, was *hash
 }
 
 func (s *side) checkUnchanged(ctx context.Context, at hashtree.Path, was *hashtree.Entry) error {
-	f, err := s.files.lstat(ctx, at.String())
+	f, err := s.files.Lstat(ctx, at.String())
 	switch {
-	case was == nil && isMissing(err):
+	case was == nil && access.IsMissing(err):
 		return nil
 	case err != nil:
 		return err
-	case was == nil || f.kind() != was.Kind() || !f.isDir() && (f.size != was.Size || f.mtime != was.Mtime):
+	case was == nil || f.Kind() != was.Kind() || !f.IsDir() && (f.Size != was.Size || f.Mtime != was.Mtime):
 		return errChangedHere
 	}
 	return nil

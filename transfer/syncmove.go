@@ -46,7 +46,7 @@ func (m *mirror) moveDirs(ctx context.Context, all []difference) (moved bool) {
 			sum, _ = hashtree.SumOf(below)
 		}
 		from, ok := old[sum]
-		if !ok || m.do(func() error { return m.to.rename(ctx, from.dir.With(from.d.B.Name).String(), at.String()) }) != nil {
+		if !ok || m.do(func() error { return m.Dst.Rename(ctx, from.dir.With(from.d.B.Name).String(), at.String()) }) != nil {
 			continue
 		}
 		m.noteMove(ctx, &spare{from.dir, *from.d.B}, at)
@@ -209,8 +209,8 @@ func (m *mirror) moveFile(ctx context.Context, dir hashtree.Path, d *difference)
 	}
 	old, name := x.dir.With(x.Name), m.target(dir, d.A)
 	if !m.DryRun {
-		f, err := m.to.lstat(ctx, old.String())
-		if err != nil || f.nlink > 1 || f.size != x.Size || f.mtime != x.Mtime || m.checkUnchanged(ctx, name, d.B) != nil || m.to.rename(ctx, old.String(), name.String()) != nil {
+		f, err := m.Dst.Lstat(ctx, old.String())
+		if err != nil || f.Nlink > 1 || f.Size != x.Size || f.Mtime != x.Mtime || m.checkUnchanged(ctx, name, d.B) != nil || m.Dst.Rename(ctx, old.String(), name.String()) != nil {
 			return false
 		}
 	}

@@ -3,12 +3,12 @@ package hashtree
 import (
 	"context"
 	"io/fs"
-	"math"
 	"os"
 	"syscall"
 
 	"rfs/internal/door"
 	"rfs/internal/merkle"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -36,7 +36,7 @@ func (l local) stat(_ context.Context, at Path) (Entry, error) {
 func localEntry(name string, info fs.FileInfo) (Entry, error) {
 	st := info.Sys().(*syscall.Stat_t)
 	e := Entry{Inode: st.Ino, Size: st.Size, Ctime: st.Ctim.Nano()}
-	e.Name, e.Mode, e.Mtime, e.UID, e.GID = info.Name(), st.Mode, Nano(st.Mtim), st.Uid, st.Gid
+	e.Name, e.Mode, e.Mtime, e.UID, e.GID = info.Name(), st.Mode, access.Nano(st.Mtim), st.Uid, st.Gid
 	switch e.Kind() {
 	case attr.TypeFile, attr.TypeDir:
 	case attr.TypeLink:
@@ -47,16 +47,6 @@ func localEntry(name string, info fs.FileInfo) (Entry, error) {
 		e.Sum = merkle.Link(nil)
 	}
 	return e, nil
-}
-
-// Nano returns a time in ns since 1970. One before 1677 or after 2262 becomes the first or the last that fits.
-func Nano(t syscall.Timespec) int64 {
-	if t.Sec >= math.MaxInt64/int64(1e9) {
-		return math.MaxInt64
-	} else if t.Sec <= math.MinInt64/int64(1e9) {
-		return math.MinInt64
-	}
-	return t.Nano()
 }
 
 // open does not wait for a pipe that has taken the place of a file.

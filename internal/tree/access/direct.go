@@ -1,4 +1,4 @@
-package transfer
+package access
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/parallel"
 	"rfs/internal/random"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -27,8 +28,8 @@ type direct struct {
 	groups   []int     // that names can get; nil: any
 }
 
-func factsOfAttr(a *attr.Attr) facts {
-	return facts{fileID{ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Size, a.Atime, a.Mtime, a.Ctime}
+func factsOfAttr(a *attr.Attr) Facts {
+	return Facts{FileID{Ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Size, a.Atime, a.Mtime, a.Ctime}
 }
 
 // in calls do with the directory of a path, and the name there.
@@ -63,19 +64,19 @@ func (d direct) at(ctx context.Context, name string, do func(*attr.Attr) error) 
 	})
 }
 
-func (d direct) lstat(ctx context.Context, name string) (f facts, err error) {
+func (d direct) Lstat(ctx context.Context, name string) (f Facts, err error) {
 	err = d.at(ctx, name, func(a *attr.Attr) error { f = factsOfAttr(a); return nil })
 	return f, err
 }
 
-func (d direct) list(ctx context.Context, dir string) (map[string]facts, error) {
-	all := map[string]facts{}
+func (d direct) List(ctx context.Context, dir string) (map[string]Facts, error) {
+	all := map[string]Facts{}
 	return all, d.at(ctx, dir, func(a *attr.Attr) error {
-		return forEachEntry(ctx, d.fs.ReadDir, a.Inode, func(e attr.DirEntry) (err error) {
+		return paging.Dir(ctx, d.fs.ReadDir, a.Inode, true).Each(func(e attr.DirEntry) (err error) {
 			if all[e.Name] = factsOfAttr(e.Attr); e.Attr.Writers {
-				all[e.Name], err = d.lstat(ctx, path.Join(dir, e.Name))
+				all[e.Name], err = d.Lstat(ctx, path.Join(dir, e.Name))
 			}
-			if isMissing(err) {
+			if IsMissing(err) {
 				delete(all, e.Name)
 				return nil
 			}
@@ -84,7 +85,7 @@ func (d direct) list(ctx context.Context, dir string) (map[string]facts, error) 
 	})
 }
 
-func (d direct) readlink(ctx context.Context, name string) (target string, err error) {
+func (d direct) Readlink(ctx context.Context, name string) (target string, err error) {
 	err = d.at(ctx, name, func(a *attr.Attr) (err error) {
 		target, err = d.fs.Readlink(ctx, a.Inode)
 		return err
@@ -92,7 +93,7 @@ func (d direct) readlink(ctx context.Context, name string) (target string, err e
 	return target, err
 }
 
-func (d direct) xattrs(ctx context.Context, name string) (map[string][]byte, error) {
+func (d direct) Xattrs(ctx context.Context, name string) (map[string][]byte, error) {
 	all := map[string][]byte{}
 	return all, d.at(ctx, name, func(a *attr.Attr) error {
 		if a.Plain {
@@ -108,15 +109,15 @@ func (d direct) xattrs(ctx context.Context, name string) (map[string][]byte, err
 	})
 }
 
-func (d direct) open(ctx context.Context, name string) (openFile, error) {
+func (d direct) Open(ctx context.Context, name string) (File, error) {
 	return d.openFor(ctx, name, client.OpenRead|client.OpenDirect) // a sync has its own reads under way
 }
 
-func (d direct) edit(ctx context.Context, name string) (openFile, error) {
+func (d direct) Edit(ctx context.Context, name string) (File, error) {
 	return d.openFor(ctx, name, client.OpenWrite)
 }
 
-func (d direct) openFor(ctx context.Context, name string, flags client.OpenFlags) (f openFile, err error) {
+func (d direct) openFor(ctx context.Context, name string, flags client.OpenFlags) (f File, err error) {
 	err = d.at(ctx, name, func(a *attr.Attr) error {
 		file, err := d.fs.Open(ctx, a.Inode, flags)
 		f = directFile{file}
@@ -125,7 +126,7 @@ func (d direct) openFor(ctx context.Context, name string, flags client.OpenFlags
 	return f, err
 }
 
-func (d direct) create(ctx context.Context, name string) (f openFile, err error) {
+func (d direct) Create(ctx context.Context, name string) (f File, err error) {
 	err = d.in(ctx, name, func(dir rfs.InodeID, name string) error {
 		file, _, err := d.fs.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o600, UID: d.uid, GID: d.gid, Excl: true}, client.OpenWrite)
 		f = directFile{file}
@@ -134,7 +135,7 @@ func (d direct) create(ctx context.Context, name string) (f openFile, err error)
 	return f, err
 }
 
-func (d direct) mknod(ctx context.Context, name string, spec attr.MknodSpec) error {
+func (d direct) Mknod(ctx context.Context, name string, spec attr.MknodSpec) error {
 	if spec.UID, spec.GID = d.uid, d.gid; spec.Mode&attr.TypeMask == attr.TypeLink {
 		spec.Mode |= 0o777
 	}
@@ -144,7 +145,7 @@ func (d direct) mknod(ctx context.Context, name string, spec attr.MknodSpec) err
 	})
 }
 
-func (d direct) link(ctx context.Context, old, name string) error {
+func (d direct) Link(ctx context.Context, old, name string) error {
 	return d.at(ctx, old, func(a *attr.Attr) error {
 		return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
 			_, err := d.fs.Link(ctx, a.Inode, dir, name)
@@ -153,13 +154,13 @@ func (d direct) link(ctx context.Context, old, name string) error {
 	})
 }
 
-func (d direct) rename(ctx context.Context, old, name string) error {
+func (d direct) Rename(ctx context.Context, old, name string) error {
 	return d.in(ctx, old, func(oldDir rfs.InodeID, old string) error {
 		return d.in(ctx, name, func(dir rfs.InodeID, name string) error { return d.fs.Rename(ctx, oldDir, old, dir, name, 0) })
 	})
 }
 
-func (d direct) remove(ctx context.Context, name string, isDir bool) error {
+func (d direct) Remove(ctx context.Context, name string, isDir bool) error {
 	return d.in(ctx, name, func(dir rfs.InodeID, name string) (err error) {
 		if isDir {
 			_, err = d.fs.Rmdir(ctx, dir, name)
@@ -170,7 +171,7 @@ func (d direct) remove(ctx context.Context, name string, isDir bool) error {
 	})
 }
 
-func (d direct) setattr(ctx context.Context, name string, set attr.SetAttr) error {
+func (d direct) Setattr(ctx context.Context, name string, set attr.SetAttr) error {
 	if set.GID != nil && d.groups != nil && !slices.Contains(d.groups, int(*set.GID)) {
 		return syscall.EPERM
 	}
@@ -180,7 +181,7 @@ func (d direct) setattr(ctx context.Context, name string, set attr.SetAttr) erro
 	})
 }
 
-func (d direct) setXattr(ctx context.Context, name, key string, value []byte) error {
+func (d direct) SetXattr(ctx context.Context, name, key string, value []byte) error {
 	return d.at(ctx, name, func(a *attr.Attr) error {
 		if value == nil {
 			return d.fs.Removexattr(ctx, a.Inode, key)
@@ -189,7 +190,7 @@ func (d direct) setXattr(ctx context.Context, name, key string, value []byte) er
 	})
 }
 
-func (d direct) flush(ctx context.Context, dir string, files []string) error {
+func (d direct) Flush(ctx context.Context, dir string, files []string) error {
 	return d.at(ctx, dir, func(of *attr.Attr) error {
 		inodes := make([]rfs.InodeID, len(files))
 		err := parallel.For(len(files), len(files), func(i int) error {
@@ -204,7 +205,7 @@ func (d direct) flush(ctx context.Context, dir string, files []string) error {
 	})
 }
 
-func (d direct) lock(ctx context.Context, name string) (func(), error) {
+func (d direct) Lock(ctx context.Context, name string) (func(), error) {
 	ino := d.top
 	if name != "." {
 		a, err := d.fs.Mknod(ctx, d.top, name, attr.MknodSpec{Mode: attr.TypeFile | 0o600, UID: d.uid, GID: d.gid})
@@ -221,11 +222,11 @@ func (d direct) lock(ctx context.Context, name string) (func(), error) {
 	return func() { _ = d.fs.Lock(ctx, ino, spec, false) }, err // it also ends with the session
 }
 
-func (direct) close() {}
+func (direct) Close() {}
 
 type directFile struct{ *resume.File }
 
-func (d directFile) cloneTo(ctx context.Context, to openFile, off, n int64) (int64, error) {
+func (d directFile) CloneTo(ctx context.Context, to File, off, n int64) (int64, error) {
 	out := to.(directFile).File
 	done, err := d.CloneRange(ctx, off, out, off, n)
 	if errors.Is(err, rfs.ErrUnsupported) {

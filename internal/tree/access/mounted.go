@@ -1,0 +1,289 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/parallel"
+	"rfs/raftmeta/attr"
+)
+
+// mounted is a volume on a mount. The kernel checks the permissions.
+type mounted struct{ root *Root }
+
+func factsOfInfo(info fs.FileInfo) Facts {
+	st := StatOf(info)
+	return Facts{FileID{st.Dev, st.Ino}, st.Mode, st.Uid, st.Gid, uint32(st.Nlink), uint32(st.Rdev), st.Blocks*512 < st.Size, st.Size, Nano(st.Atim), Nano(st.Mtim), st.Ctim.Nano()}
+}
+
+// in calls do with the directory of a path, and the name there.
+func (m mounted) in(name string, do func(dir *Folder, name string) error) error {
+	dir, name, err := m.root.Enter(name)
+	if err != nil {
+		return err
+	}
+	defer m.root.Leave(dir)
+	return do(dir, name)
+}
+
+// at calls do with a descriptor of O_PATH.
+func (m mounted) at(name string, do func(*os.File) error) error {
+	return m.in(name, func(dir *Folder, name string) error {
+		f, err := dir.OpenFile(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return do(f)
+	})
+}
+
+func (m mounted) Lstat(_ context.Context, name string) (f Facts, err error) {
+	err = m.in(name, func(dir *Folder, name string) error {
+		info, err := dir.Lstat(name)
+		if err == nil {
+			f = factsOfInfo(info)
+		}
+		return err
+	})
+	return f, err
+}
+
+func (m mounted) List(ctx context.Context, dir string) (map[string]Facts, error) {
+	f, err := m.root.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	names, err := f.Readdirnames(0)
+	if err != nil {
+		return nil, err
+	}
+	all := make(map[string]Facts, len(names))
+	for _, name := range names {
+		if x, err := m.Lstat(ctx, path.Join(dir, name)); err == nil {
+			all[name] = x
+		} else if !IsMissing(err) {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+func (m mounted) Readlink(_ context.Context, name string) (string, error) {
+	return m.root.Readlink(name)
+}
+
+func (m mounted) Xattrs(_ context.Context, name string) (all map[string][]byte, err error) {
+	err = m.at(name, func(f *os.File) (err error) {
+		all, err = XattrsOf(f)
+		return err
+	})
+	return all, err
+}
+
+func (m mounted) Open(_ context.Context, name string) (f File, err error) {
+	err = m.in(name, func(dir *Folder, name string) error {
+		file, _, err := dir.OpenRegular(name)
+		f = MountedFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (m mounted) Create(_ context.Context, name string) (f File, err error) {
+	err = m.in(name, func(dir *Folder, name string) error {
+		file, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		f = MountedFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (m mounted) Edit(_ context.Context, name string) (f File, err error) {
+	err = m.in(name, func(dir *Folder, name string) error {
+		file, err := dir.OpenPart(name)
+		f = MountedFile{file}
+		return err
+	})
+	return f, err
+}
+
+func (m mounted) Mknod(_ context.Context, name string, spec attr.MknodSpec) error {
+	return m.at(path.Dir(name)+"/.", func(dir *os.File) error {
+		switch fd, name := int(dir.Fd()), path.Base(name); spec.Mode & attr.TypeMask {
+		case attr.TypeDir:
+			return unix.Mkdirat(fd, name, spec.Mode&^attr.TypeMask)
+		case attr.TypeLink:
+			return unix.Symlinkat(spec.Target, fd, name)
+		default:
+			return unix.Mknodat(fd, name, spec.Mode, int(spec.Rdev))
+		}
+	})
+}
+
+func (m mounted) Link(_ context.Context, old, name string) error { return m.root.Link(old, name) }
+
+func (m mounted) Rename(_ context.Context, old, name string) error {
+	if path.Dir(old) != path.Dir(name) {
+		return m.root.Rename(old, name)
+	}
+	return m.in(name, func(dir *Folder, name string) error { return dir.Rename(path.Base(old), name) })
+}
+
+func (m mounted) Remove(_ context.Context, name string, _ bool) error {
+	return m.in(name, func(dir *Folder, name string) error { return dir.Remove(name) })
+}
+
+func (m mounted) Setattr(_ context.Context, name string, set attr.SetAttr) error {
+	return m.at(name, func(f *os.File) (err error) {
+		if set.UID != nil {
+			err = unix.Fchownat(int(f.Fd()), "", int(*set.UID), int(*set.GID), unix.AT_EMPTY_PATH)
+		}
+		if set.Mode != nil && err == nil {
+			err = unix.Chmod(PathOf(f), *set.Mode)
+		}
+		if set.Mtime != nil && err == nil {
+			times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(*set.Mtime)}
+			if set.Atime != nil {
+				times[0] = unix.NsecToTimespec(*set.Atime)
+			}
+			err = unix.UtimesNano(PathOf(f), times)
+		}
+		return err
+	})
+}
+
+func (m mounted) SetXattr(_ context.Context, name, key string, value []byte) error {
+	return m.at(name, func(f *os.File) error {
+		return ChangeXattr(f, key, func(p string) error {
+			if value == nil {
+				return unix.Removexattr(p, key)
+			}
+			return unix.Setxattr(p, key, value, 0)
+		})
+	})
+}
+
+// flushJobs is how many files of a directory are synced at once.
+const flushJobs = 16
+
+func (m mounted) Flush(_ context.Context, dir string, files []string) error {
+	d, err := m.root.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if err := SyncOpenDir(d); err != nil { // first, so that rfs writes small files as one pack
+		return err
+	}
+	return parallel.Each(files, flushJobs, func(name string) error {
+		return m.in(path.Join(dir, name), func(dir *Folder, name string) error {
+			f, err := dir.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			defer unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) //nolint:errcheck // if the system allows
+			return f.Sync()
+		})
+	})
+}
+
+// lockTop takes no flock, since users hold that one around their commands: flock DIR rfs sync SRC DIR. A directory takes only shared locks
+// of ranges. So each sync takes one, and then looks for that of another.
+func (m mounted) lockTop() (func(), error) {
+	f, err := m.root.Open(".")
+	if err != nil {
+		return nil, err
+	}
+	mine := unix.Flock_t{Type: unix.F_RDLCK, Start: 0x726673, Len: 1} // "rfs"
+	other := unix.Flock_t{Type: unix.F_WRLCK, Start: mine.Start, Len: 1}
+	if unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &mine) == nil && unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &other) == nil && other.Type != unix.F_UNLCK {
+		f.Close()
+		return nil, rfs.ErrWouldBlock
+	}
+	return func() { f.Close() }, nil // also where the file system has no such locks
+}
+
+func (m mounted) Lock(_ context.Context, name string) (func(), error) {
+	if name == "." {
+		return m.lockTop()
+	}
+	f, err := m.root.OpenPart(name)
+	if err != nil {
+		return nil, err
+	}
+	if errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) { // other errors say that the file system has no such locks
+		f.Close()
+		return nil, rfs.ErrWouldBlock
+	}
+	return func() {
+		_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // rfs would hear of the close later
+		f.Close()
+	}, nil
+}
+
+func (m mounted) Close() { m.root.Close() }
+
+type MountedFile struct{ F *os.File }
+
+func (m MountedFile) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
+	return m.F.ReadAt(p, off)
+}
+
+func (m MountedFile) WriteAt(_ context.Context, p []byte, off int64) (int, error) {
+	return m.F.WriteAt(p, off)
+}
+
+func (m MountedFile) SeekData(_ context.Context, off int64) (int64, error) {
+	return m.seek(off, unix.SEEK_DATA)
+}
+
+func (m MountedFile) SeekHole(_ context.Context, off int64) (int64, error) {
+	return m.seek(off, unix.SEEK_HOLE)
+}
+
+func (m MountedFile) seek(off int64, whence int) (int64, error) {
+	at, err := m.F.Seek(off, whence)
+	if errors.Is(err, syscall.ENXIO) {
+		err = io.EOF
+	}
+	return at, err
+}
+
+func (m MountedFile) Truncate(_ context.Context, size int64) error { return m.F.Truncate(size) }
+
+func (m MountedFile) Sync(context.Context) error { return m.F.Sync() }
+
+func (m MountedFile) Close(context.Context) error { return m.F.Close() }
+
+// CloneTo relies on os.File.ReadFrom, which calls copy_file_range(2), and copies by itself between two mounts.
+func (m MountedFile) CloneTo(_ context.Context, to File, off, n int64) (int64, error) {
+	out := to.(MountedFile).F
+	for _, f := range []*os.File{m.F, out} {
+		if _, err := f.Seek(off, io.SeekStart); err != nil {
+			return 0, err
+		}
+	}
+	return out.ReadFrom(io.LimitReader(m.F, n))
+}
+
+// Nano returns a time in ns since 1970. One before 1677 or after 2262 becomes the first or the last that fits.
+func Nano(t syscall.Timespec) int64 {
+	if t.Sec >= math.MaxInt64/int64(1e9) {
+		return math.MaxInt64
+	} else if t.Sec <= math.MinInt64/int64(1e9) {
+		return math.MinInt64
+	}
+	return t.Nano()
+}

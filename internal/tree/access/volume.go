@@ -1,0 +1,95 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"sync"
+
+	"rfs"
+	"rfs/client/resume"
+	"rfs/raftmeta/attr"
+)
+
+type FileID struct{ Dev, Ino uint64 }
+
+// A Volume is a directory with all below it, on a mount or in a client. Paths begin at that directory. No call follows a symbolic link at the end of a
+// path, or leaves the volume. Several goroutines may call at once.
+type Volume interface {
+	Lstat(ctx context.Context, name string) (Facts, error)
+	List(ctx context.Context, dir string) (map[string]Facts, error)
+	Readlink(ctx context.Context, name string) (string, error)
+	Xattrs(ctx context.Context, name string) (map[string][]byte, error)
+	// Open opens a regular file for reading, and create makes one that only its owner can use.
+	Open(ctx context.Context, name string) (File, error)
+	Create(ctx context.Context, name string) (File, error)
+	// Edit opens a regular file with one name for writing.
+	Edit(ctx context.Context, name string) (File, error)
+	// Mknod makes a name of any other type.
+	Mknod(ctx context.Context, name string, spec attr.MknodSpec) error
+	Link(ctx context.Context, old, name string) error
+	Rename(ctx context.Context, old, name string) error
+	Remove(ctx context.Context, name string, isDir bool) error
+	// Setattr takes the owner with the group, the mode, and the times.
+	Setattr(ctx context.Context, name string, set attr.SetAttr) error
+	// SetXattr removes the attribute if the value is nil.
+	SetXattr(ctx context.Context, name, key string, value []byte) error
+	// Flush makes the names of a directory durable, and the bytes of some closed files in it. These are then read from the disks again.
+	Flush(ctx context.Context, dir string, files []string) error
+	// Lock takes a lock of the top directory, or the flock of a file that it makes if need be. It fails with rfs.ErrWouldBlock if another has it.
+	Lock(ctx context.Context, name string) (unlock func(), err error)
+	Close()
+}
+
+// OpenVolume opens a directory of a cluster, or a local one if there is none. With owners, names in a cluster can get any owner.
+func OpenVolume(ctx context.Context, cluster *resume.FS, dir string, owners bool) (Volume, error) {
+	if cluster == nil {
+		t, err := OpenRoot(dir)
+		if err != nil {
+			return nil, err
+		}
+		return mounted{t}, nil
+	}
+	a, err := cluster.Walk(ctx, dir)
+	if err == nil && !a.IsDir() {
+		err = rfs.ErrNotDir
+	}
+	d := direct{fs: cluster, top: a.Inode, dirs: new(sync.Map)}
+	if !owners {
+		groups, _ := os.Getgroups()
+		d.uid, d.gid, d.groups = uint32(os.Geteuid()), uint32(os.Getegid()), append(groups, os.Getegid())
+	}
+	return d, err
+}
+
+// An File has the methods of client.File that a copy needs.
+type File interface {
+	WriteAt(ctx context.Context, p []byte, off int64) (int, error)
+	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
+	SeekData(ctx context.Context, off int64) (int64, error)
+	SeekHole(ctx context.Context, off int64) (int64, error)
+	Truncate(ctx context.Context, size int64) error
+	Sync(ctx context.Context) error
+	Close(ctx context.Context) error
+	// CloneTo shares or copies up to n bytes to the same offset of a file of the same kind. It returns 0 at the end.
+	CloneTo(ctx context.Context, to File, off, n int64) (int64, error)
+}
+
+// Facts is the part of attr.Attr that a plan keeps of each name.
+type Facts struct {
+	ID                          FileID
+	Mode, UID, GID, Nlink, Rdev uint32
+	Sparse                      bool
+	Size, Atime, Mtime, Ctime   int64
+}
+
+func (f *Facts) Kind() uint32 { return f.Mode & attr.TypeMask }
+
+func (f *Facts) IsDir() bool { return f.Kind() == attr.TypeDir }
+
+func (f *Facts) Exists() bool { return f.Mode != 0 }
+
+func IsMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, rfs.ErrNotFound)
+}
