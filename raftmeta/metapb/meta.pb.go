@@ -1946,11 +1946,14 @@ func (x *Link) GetName() []byte {
 }
 
 type Unlink struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Dir           bool                   `protobuf:"varint,3,opt,name=dir,proto3" json:"dir,omitempty"`     // rmdir
-	Inode         uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"` // that the name must have; 0: any
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Parent uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name   []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Dir    bool                   `protobuf:"varint,3,opt,name=dir,proto3" json:"dir,omitempty"`     // rmdir
+	Inode  uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"` // that the name must have; 0: any
+	// For the trash, since version 7:
+	Process       uint32 `protobuf:"varint,5,opt,name=process,proto3" json:"process,omitempty"` // the id, on its host, of the process that removes the name; 0: not known
+	Own           bool   `protobuf:"varint,6,opt,name=own,proto3" json:"own,omitempty"`         // this process has made the inode, or opened it for writing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2011,6 +2014,20 @@ func (x *Unlink) GetInode() uint64 {
 		return x.Inode
 	}
 	return 0
+}
+
+func (x *Unlink) GetProcess() uint32 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
+func (x *Unlink) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
 }
 
 type Rename struct {
@@ -4954,16 +4971,18 @@ func (x *RaiseVersion) GetNextMember() uint64 {
 //	a name whose inode does not exist   dir, name; layout and size, if targets have data of the file
 //	a wrong number of inodes            inodes
 type Repair struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Change        uint64                 `protobuf:"varint,2,opt,name=change,proto3" json:"change,omitempty"` // of the inode when it was checked: it must be the same
-	Links         uint32                 `protobuf:"varint,3,opt,name=links,proto3" json:"links,omitempty"`
-	Entries       int64                  `protobuf:"varint,4,opt,name=entries,proto3" json:"entries,omitempty"` // of a directory: how many names it has
-	Dir           uint64                 `protobuf:"varint,5,opt,name=dir,proto3" json:"dir,omitempty"`
-	Name          []byte                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
-	Layout        *Layout                `protobuf:"bytes,7,opt,name=layout,proto3" json:"layout,omitempty"`
-	Size          int64                  `protobuf:"varint,8,opt,name=size,proto3" json:"size,omitempty"`
-	Inodes        int64                  `protobuf:"zigzag64,9,opt,name=inodes,proto3" json:"inodes,omitempty"` // to be added
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Inode   uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Change  uint64                 `protobuf:"varint,2,opt,name=change,proto3" json:"change,omitempty"` // of the inode when it was checked: it must be the same
+	Links   uint32                 `protobuf:"varint,3,opt,name=links,proto3" json:"links,omitempty"`
+	Entries int64                  `protobuf:"varint,4,opt,name=entries,proto3" json:"entries,omitempty"` // of a directory: how many names it has
+	Dir     uint64                 `protobuf:"varint,5,opt,name=dir,proto3" json:"dir,omitempty"`
+	Name    []byte                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	Layout  *Layout                `protobuf:"bytes,7,opt,name=layout,proto3" json:"layout,omitempty"`
+	Size    int64                  `protobuf:"varint,8,opt,name=size,proto3" json:"size,omitempty"`
+	Inodes  int64                  `protobuf:"zigzag64,9,opt,name=inodes,proto3" json:"inodes,omitempty"` // to be added
+	// Since version 7: the inode was a directory, and is gone. A new one at dir and name gets its names in the trash.
+	Ghosts        bool `protobuf:"varint,10,opt,name=ghosts,proto3" json:"ghosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5059,6 +5078,13 @@ func (x *Repair) GetInodes() int64 {
 		return x.Inodes
 	}
 	return 0
+}
+
+func (x *Repair) GetGhosts() bool {
+	if x != nil {
+		return x.Ghosts
+	}
+	return false
 }
 
 // Purged moves the cursors of targets through the queue of removed inodes.
@@ -10813,12 +10839,14 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04Link\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\fR\x04name\"\\\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\"\x88\x01\n" +
 	"\x06Unlink\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +
 	"\x03dir\x18\x03 \x01(\bR\x03dir\x12\x14\n" +
-	"\x05inode\x18\x04 \x01(\x04R\x05inode\"\xb7\x01\n" +
+	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x18\n" +
+	"\aprocess\x18\x05 \x01(\rR\aprocess\x12\x10\n" +
+	"\x03own\x18\x06 \x01(\bR\x03own\"\xb7\x01\n" +
 	"\x06Rename\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1d\n" +
@@ -11044,7 +11072,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tmap_epoch\x18\x02 \x01(\rR\bmapEpoch\x12!\n" +
 	"\fnext_session\x18\x03 \x01(\rR\vnextSession\x12\x1f\n" +
 	"\vnext_member\x18\x04 \x01(\x04R\n" +
-	"nextMember\"\xe4\x01\n" +
+	"nextMember\"\xfc\x01\n" +
 	"\x06Repair\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06change\x18\x02 \x01(\x04R\x06change\x12\x14\n" +
@@ -11054,7 +11082,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04name\x18\x06 \x01(\fR\x04name\x12*\n" +
 	"\x06layout\x18\a \x01(\v2\x12.rfs.metapb.LayoutR\x06layout\x12\x12\n" +
 	"\x04size\x18\b \x01(\x03R\x04size\x12\x16\n" +
-	"\x06inodes\x18\t \x01(\x12R\x06inodes\"6\n" +
+	"\x06inodes\x18\t \x01(\x12R\x06inodes\x12\x16\n" +
+	"\x06ghosts\x18\n" +
+	" \x01(\bR\x06ghosts\"6\n" +
 	"\x06Purged\x12,\n" +
 	"\acursors\x18\x01 \x03(\v2\x12.rfs.metapb.CursorR\acursors\"L\n" +
 	"\x06Cursor\x12\x16\n" +

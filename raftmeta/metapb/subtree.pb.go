@@ -1267,6 +1267,8 @@ type Found struct {
 	Time          int64                  `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`              // of the removal, or at which the purge is due
 	Purged        bool                   `protobuf:"varint,7,opt,name=purged,proto3" json:"purged,omitempty"`          // a purge has removed the name
 	Key           uint32                 `protobuf:"varint,8,opt,name=key,proto3" json:"key,omitempty"`                // of the sum
+	Process       uint32                 `protobuf:"varint,9,opt,name=process,proto3" json:"process,omitempty"`        // as in the Unlink that has removed the name
+	Own           bool                   `protobuf:"varint,10,opt,name=own,proto3" json:"own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1355,6 +1357,20 @@ func (x *Found) GetKey() uint32 {
 		return x.Key
 	}
 	return 0
+}
+
+func (x *Found) GetProcess() uint32 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
+func (x *Found) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
 }
 
 type Facts struct {
@@ -1660,6 +1676,7 @@ type Trash struct {
 	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Oldest        int64                  `protobuf:"varint,6,opt,name=oldest,proto3" json:"oldest,omitempty"` // no name was removed earlier
 	First         uint64                 `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`   // no name has a lower number
+	Origin        uint64                 `protobuf:"varint,8,opt,name=origin,proto3" json:"origin,omitempty"` // the account that its ghosts name, if its directory has been restored under a new number
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1743,6 +1760,98 @@ func (x *Trash) GetFirst() uint64 {
 	return 0
 }
 
+func (x *Trash) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+// DirSettings is what the ghost of a directory keeps for its return, since version 7.
+type DirSettings struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Account       bool                   `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"` // it had a quota, with these limits
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Files         int64                  `protobuf:"varint,3,opt,name=files,proto3" json:"files,omitempty"`
+	Purge         *AgeRule               `protobuf:"bytes,4,opt,name=purge,proto3" json:"purge,omitempty"`
+	Snapshots     *SnapshotSet           `protobuf:"bytes,5,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // only the settings
+	Public        bool                   `protobuf:"varint,6,opt,name=public,proto3" json:"public,omitempty"`      // for the stock
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirSettings) Reset() {
+	*x = DirSettings{}
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirSettings) ProtoMessage() {}
+
+func (x *DirSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirSettings.ProtoReflect.Descriptor instead.
+func (*DirSettings) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *DirSettings) GetAccount() bool {
+	if x != nil {
+		return x.Account
+	}
+	return false
+}
+
+func (x *DirSettings) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *DirSettings) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *DirSettings) GetPurge() *AgeRule {
+	if x != nil {
+		return x.Purge
+	}
+	return nil
+}
+
+func (x *DirSettings) GetSnapshots() *SnapshotSet {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *DirSettings) GetPublic() bool {
+	if x != nil {
+		return x.Public
+	}
+	return false
+}
+
 // FreeTrash frees the oldest names of a trash. Response.offset has the bytes of the files that are gone.
 type FreeTrash struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1755,7 +1864,7 @@ type FreeTrash struct {
 
 func (x *FreeTrash) Reset() {
 	*x = FreeTrash{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1876,7 @@ func (x *FreeTrash) String() string {
 func (*FreeTrash) ProtoMessage() {}
 
 func (x *FreeTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1889,7 @@ func (x *FreeTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeTrash.ProtoReflect.Descriptor instead.
 func (*FreeTrash) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FreeTrash) GetAccount() uint64 {
@@ -1821,7 +1930,7 @@ type AgeRule struct {
 
 func (x *AgeRule) Reset() {
 	*x = AgeRule{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1833,7 +1942,7 @@ func (x *AgeRule) String() string {
 func (*AgeRule) ProtoMessage() {}
 
 func (x *AgeRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1846,7 +1955,7 @@ func (x *AgeRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgeRule.ProtoReflect.Descriptor instead.
 func (*AgeRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AgeRule) GetAccount() uint64 {
@@ -1917,7 +2026,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1929,7 +2038,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1942,7 +2051,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Expire) GetAccount() uint64 {
@@ -1976,7 +2085,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2097,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2110,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Tick) GetElapsed() int64 {
@@ -2021,7 +2130,7 @@ type OpenStream struct {
 
 func (x *OpenStream) Reset() {
 	*x = OpenStream{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2033,7 +2142,7 @@ func (x *OpenStream) String() string {
 func (*OpenStream) ProtoMessage() {}
 
 func (x *OpenStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2046,7 +2155,7 @@ func (x *OpenStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenStream.ProtoReflect.Descriptor instead.
 func (*OpenStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *OpenStream) GetCursor() *StreamCursor {
@@ -2067,7 +2176,7 @@ type StreamCursor struct {
 
 func (x *StreamCursor) Reset() {
 	*x = StreamCursor{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2188,7 @@ func (x *StreamCursor) String() string {
 func (*StreamCursor) ProtoMessage() {}
 
 func (x *StreamCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2201,7 @@ func (x *StreamCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamCursor.ProtoReflect.Descriptor instead.
 func (*StreamCursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StreamCursor) GetGroup() uint32 {
@@ -2127,7 +2236,7 @@ type ReadStream struct {
 
 func (x *ReadStream) Reset() {
 	*x = ReadStream{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2139,7 +2248,7 @@ func (x *ReadStream) String() string {
 func (*ReadStream) ProtoMessage() {}
 
 func (x *ReadStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2152,7 +2261,7 @@ func (x *ReadStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStream.ProtoReflect.Descriptor instead.
 func (*ReadStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadStream) GetCursor() *StreamCursor {
@@ -2182,7 +2291,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2194,7 +2303,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2207,7 +2316,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Change) GetNumber() uint64 {
@@ -2355,7 +2464,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\bPosition\x12\x16\n" +
 	"\x06cookie\x18\x01 \x01(\x04R\x06cookie\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
-	"\x05inode\x18\x03 \x01(\x04R\x05inode\"\xcc\x01\n" +
+	"\x05inode\x18\x03 \x01(\x04R\x05inode\"\xf8\x01\n" +
 	"\x05Found\x12\x16\n" +
 	"\x06shared\x18\x01 \x01(\rR\x06shared\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
@@ -2364,7 +2473,10 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\anumbers\x18\x05 \x03(\x04R\anumbers\x12\x12\n" +
 	"\x04time\x18\x06 \x01(\x03R\x04time\x12\x16\n" +
 	"\x06purged\x18\a \x01(\bR\x06purged\x12\x10\n" +
-	"\x03key\x18\b \x01(\rR\x03key\"\xad\x01\n" +
+	"\x03key\x18\b \x01(\rR\x03key\x12\x18\n" +
+	"\aprocess\x18\t \x01(\rR\aprocess\x12\x10\n" +
+	"\x03own\x18\n" +
+	" \x01(\bR\x03own\"\xad\x01\n" +
 	"\x05Facts\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -2383,7 +2495,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\bGetRules\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\"\x1e\n" +
 	"\bSetTrash\x12\x12\n" +
-	"\x04keep\x18\x01 \x01(\x03R\x04keep\"\xa1\x01\n" +
+	"\x04keep\x18\x01 \x01(\x03R\x04keep\"\xb9\x01\n" +
 	"\x05Trash\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
@@ -2391,7 +2503,15 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x05files\x18\x04 \x01(\x03R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x16\n" +
 	"\x06oldest\x18\x06 \x01(\x03R\x06oldest\x12\x14\n" +
-	"\x05first\x18\a \x01(\x04R\x05first\"Q\n" +
+	"\x05first\x18\a \x01(\x04R\x05first\x12\x16\n" +
+	"\x06origin\x18\b \x01(\x04R\x06origin\"\xcd\x01\n" +
+	"\vDirSettings\x12\x18\n" +
+	"\aaccount\x18\x01 \x01(\bR\aaccount\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x14\n" +
+	"\x05files\x18\x03 \x01(\x03R\x05files\x12)\n" +
+	"\x05purge\x18\x04 \x01(\v2\x13.rfs.metapb.AgeRuleR\x05purge\x125\n" +
+	"\tsnapshots\x18\x05 \x01(\v2\x17.rfs.metapb.SnapshotSetR\tsnapshots\x12\x16\n" +
+	"\x06public\x18\x06 \x01(\bR\x06public\"Q\n" +
 	"\tFreeTrash\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\x12\x14\n" +
@@ -2443,7 +2563,7 @@ func file_raftmeta_metapb_subtree_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_subtree_proto_rawDescData
 }
 
-var file_raftmeta_metapb_subtree_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_raftmeta_metapb_subtree_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*Caller)(nil),         // 0: rfs.metapb.Caller
 	(*IDMap)(nil),          // 1: rfs.metapb.IDMap
@@ -2464,76 +2584,79 @@ var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*GetRules)(nil),       // 16: rfs.metapb.GetRules
 	(*SetTrash)(nil),       // 17: rfs.metapb.SetTrash
 	(*Trash)(nil),          // 18: rfs.metapb.Trash
-	(*FreeTrash)(nil),      // 19: rfs.metapb.FreeTrash
-	(*AgeRule)(nil),        // 20: rfs.metapb.AgeRule
-	(*Expire)(nil),         // 21: rfs.metapb.Expire
-	(*Tick)(nil),           // 22: rfs.metapb.Tick
-	(*OpenStream)(nil),     // 23: rfs.metapb.OpenStream
-	(*StreamCursor)(nil),   // 24: rfs.metapb.StreamCursor
-	(*ReadStream)(nil),     // 25: rfs.metapb.ReadStream
-	(*Change)(nil),         // 26: rfs.metapb.Change
-	(*ListSnapshots)(nil),  // 27: rfs.metapb.ListSnapshots
-	(*Diff)(nil),           // 28: rfs.metapb.Diff
-	(*ListHashes)(nil),     // 29: rfs.metapb.ListHashes
-	(*FindStock)(nil),      // 30: rfs.metapb.FindStock
-	(*CreateSnapshot)(nil), // 31: rfs.metapb.CreateSnapshot
-	(*RemoveSnapshot)(nil), // 32: rfs.metapb.RemoveSnapshot
-	(*SnapshotRule)(nil),   // 33: rfs.metapb.SnapshotRule
-	(*TakeStock)(nil),      // 34: rfs.metapb.TakeStock
-	(*AddStock)(nil),       // 35: rfs.metapb.AddStock
-	(*SnapshotSet)(nil),    // 36: rfs.metapb.SnapshotSet
-	(*Snapshot)(nil),       // 37: rfs.metapb.Snapshot
-	(*Difference)(nil),     // 38: rfs.metapb.Difference
-	(*Hashed)(nil),         // 39: rfs.metapb.Hashed
+	(*DirSettings)(nil),    // 19: rfs.metapb.DirSettings
+	(*FreeTrash)(nil),      // 20: rfs.metapb.FreeTrash
+	(*AgeRule)(nil),        // 21: rfs.metapb.AgeRule
+	(*Expire)(nil),         // 22: rfs.metapb.Expire
+	(*Tick)(nil),           // 23: rfs.metapb.Tick
+	(*OpenStream)(nil),     // 24: rfs.metapb.OpenStream
+	(*StreamCursor)(nil),   // 25: rfs.metapb.StreamCursor
+	(*ReadStream)(nil),     // 26: rfs.metapb.ReadStream
+	(*Change)(nil),         // 27: rfs.metapb.Change
+	(*ListSnapshots)(nil),  // 28: rfs.metapb.ListSnapshots
+	(*Diff)(nil),           // 29: rfs.metapb.Diff
+	(*ListHashes)(nil),     // 30: rfs.metapb.ListHashes
+	(*FindStock)(nil),      // 31: rfs.metapb.FindStock
+	(*CreateSnapshot)(nil), // 32: rfs.metapb.CreateSnapshot
+	(*RemoveSnapshot)(nil), // 33: rfs.metapb.RemoveSnapshot
+	(*SnapshotRule)(nil),   // 34: rfs.metapb.SnapshotRule
+	(*TakeStock)(nil),      // 35: rfs.metapb.TakeStock
+	(*AddStock)(nil),       // 36: rfs.metapb.AddStock
+	(*SnapshotSet)(nil),    // 37: rfs.metapb.SnapshotSet
+	(*Snapshot)(nil),       // 38: rfs.metapb.Snapshot
+	(*Difference)(nil),     // 39: rfs.metapb.Difference
+	(*Hashed)(nil),         // 40: rfs.metapb.Hashed
 }
 var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	1,  // 0: rfs.metapb.Caller.uids:type_name -> rfs.metapb.IDMap
 	1,  // 1: rfs.metapb.Caller.gids:type_name -> rfs.metapb.IDMap
 	0,  // 2: rfs.metapb.SubtreeQuery.caller:type_name -> rfs.metapb.Caller
 	5,  // 3: rfs.metapb.SubtreeQuery.scan:type_name -> rfs.metapb.Scan
-	25, // 4: rfs.metapb.SubtreeQuery.read_stream:type_name -> rfs.metapb.ReadStream
+	26, // 4: rfs.metapb.SubtreeQuery.read_stream:type_name -> rfs.metapb.ReadStream
 	16, // 5: rfs.metapb.SubtreeQuery.get_rules:type_name -> rfs.metapb.GetRules
-	27, // 6: rfs.metapb.SubtreeQuery.list_snapshots:type_name -> rfs.metapb.ListSnapshots
-	28, // 7: rfs.metapb.SubtreeQuery.diff:type_name -> rfs.metapb.Diff
-	29, // 8: rfs.metapb.SubtreeQuery.list_hashes:type_name -> rfs.metapb.ListHashes
-	30, // 9: rfs.metapb.SubtreeQuery.find_stock:type_name -> rfs.metapb.FindStock
+	28, // 6: rfs.metapb.SubtreeQuery.list_snapshots:type_name -> rfs.metapb.ListSnapshots
+	29, // 7: rfs.metapb.SubtreeQuery.diff:type_name -> rfs.metapb.Diff
+	30, // 8: rfs.metapb.SubtreeQuery.list_hashes:type_name -> rfs.metapb.ListHashes
+	31, // 9: rfs.metapb.SubtreeQuery.find_stock:type_name -> rfs.metapb.FindStock
 	0,  // 10: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
 	17, // 11: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
 	15, // 12: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
 	15, // 13: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
-	23, // 14: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
-	31, // 15: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
-	32, // 16: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
-	33, // 17: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
-	34, // 18: rfs.metapb.SubtreeCommand.take_stock:type_name -> rfs.metapb.TakeStock
-	35, // 19: rfs.metapb.SubtreeCommand.add_stock:type_name -> rfs.metapb.AddStock
+	24, // 14: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
+	32, // 15: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
+	33, // 16: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
+	34, // 17: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
+	35, // 18: rfs.metapb.SubtreeCommand.take_stock:type_name -> rfs.metapb.TakeStock
+	36, // 19: rfs.metapb.SubtreeCommand.add_stock:type_name -> rfs.metapb.AddStock
 	12, // 20: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
 	10, // 21: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
 	9,  // 22: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
-	26, // 23: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
-	24, // 24: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
+	27, // 23: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
+	25, // 24: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
 	18, // 25: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
-	20, // 26: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
-	36, // 27: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
-	37, // 28: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
-	38, // 29: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
-	39, // 30: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
+	21, // 26: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
+	37, // 27: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
+	38, // 28: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
+	39, // 29: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
+	40, // 30: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
 	6,  // 31: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
 	10, // 32: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
 	7,  // 33: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
 	8,  // 34: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
-	20, // 35: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
+	21, // 35: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
 	11, // 36: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
 	13, // 37: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
 	14, // 38: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	15, // 39: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	24, // 40: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	24, // 41: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	21, // 39: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
+	37, // 40: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
+	15, // 41: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	25, // 42: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	25, // 43: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
@@ -2577,7 +2700,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_subtree_proto_rawDesc), len(file_raftmeta_metapb_subtree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
