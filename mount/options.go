@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/config"
+	"rfs/internal/when"
 )
 
 // Cache says which cache keeps the bytes of files that programs read and write.
@@ -239,8 +240,8 @@ func duration(v string, unit time.Duration) (time.Duration, error) {
 	if f, err := strconv.ParseFloat(v, 64); err == nil {
 		v = fmt.Sprintf("%fs", f*unit.Seconds())
 	}
-	d, err := time.ParseDuration(v)
-	if err != nil || d < 0 || d > 365*24*time.Hour {
+	d, err := when.ParseDuration(v)
+	if err != nil || d > 365*24*time.Hour {
 		return 0, fmt.Errorf("want a time such as 250ms or 2m, or a number of units of %v", unit)
 	}
 	return d, nil

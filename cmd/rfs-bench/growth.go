@@ -9,6 +9,7 @@ import (
 
 	"rfs/bench"
 	"rfs/internal/cli"
+	"rfs/internal/when"
 )
 
 func newGrowth() *cobra.Command {
@@ -31,7 +32,7 @@ have 4 KiB, the others are empty. The table shows for each size:
 	}
 	self, _ := os.Executable()
 	c.Flags().IntSliceVar(&o.Sizes, "sizes", []int{10_000, 100_000}, "numbers of files at which to measure")
-	c.Flags().DurationVar(&o.Limit, "limit", 45*time.Second, "end each step after `TIME`, and count the files done by then")
+	c.Flags().Var(when.Span(&o.Limit, 45*time.Second), "limit", "end each step after `TIME`, and count the files done by then")
 	c.Flags().IntVar(&o.Clients, "clients", 32, "number of clients to connect, for the memory of a connection")
 	c.Flags().StringVar(&o.Daemon, "rfsd", filepath.Join(filepath.Dir(self), "rfsd"), "`PATH` of rfsd")
 	c.Flags().StringVar(&o.Dir, "dir", "/dev/shm", "keep the daemons' stores in `DIR`")

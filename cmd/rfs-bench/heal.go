@@ -9,6 +9,7 @@ import (
 
 	"rfs/bench"
 	"rfs/internal/cli"
+	"rfs/internal/when"
 	"rfs/placement"
 )
 
@@ -49,7 +50,7 @@ the rebuild random parts of the files are compared with what was written.`,
 	c.Flags().StringVar(&scheme, "scheme", "ec:4+2", "protect the files of rfs by `SCHEME`")
 	c.Flags().IntVar(&o.Targets, "targets", 8, "targets of rfs")
 	c.Flags().BoolVar(&o.Simulate, "simulate", false, "keep the data of rfs in memory, on simulated disks")
-	c.Flags().DurationVar(&o.Quiet, "quiet", 10*time.Second, "measure the latency without a rebuild for `TIME`")
+	c.Flags().Var(when.Span(&o.Quiet, 10*time.Second), "quiet", "measure the latency without a rebuild for `TIME`")
 	c.Flags().StringSliceVar(&o.Only, "only", nil, "measure only file systems whose names contain one of these `WORDS`")
 	c.Flags().StringVar(&o.Dir, "dir", "/dev/shm", "keep the stores in `DIR`")
 	return c

@@ -8,6 +8,7 @@ import (
 
 	"rfs/bench"
 	"rfs/internal/cli"
+	"rfs/internal/when"
 )
 
 func newMount() *cobra.Command {
@@ -41,7 +42,7 @@ The table shows the rate of each job and the CPU time of the file system's own p
 	c.Flags().IntVar(&o.Rounds, "rounds", 2, "number of times that each file system runs all jobs")
 	c.Flags().IntVar(&o.Files, "files", 10000, "number of files to create, stat and unlink, and of small files")
 	c.Flags().IntSliceVar(&o.Clients, "clients", []int{2, 16}, "`NUMBERS` of clients that read all small files at once, or share a directory")
-	c.Flags().DurationVar(&o.Limit, "limit", 5*time.Second, "end each of these steps, and each random job, after `TIME` at the latest")
+	c.Flags().Var(when.Span(&o.Limit, 5*time.Second), "limit", "end each of these steps, and each random job, after `TIME` at the latest")
 	c.Flags().StringVar(&o.Dir, "dir", "", "keep the data of all file systems below `DIR`, on a disk, instead of in memory")
 	c.Flags().StringSliceVar(&o.Only, "only", nil, "measure only file systems whose names contain one of these `WORDS`")
 	c.Flags().StringSliceVar(&o.Jobs, "jobs", nil, "run only jobs whose names contain one of these `WORDS`")

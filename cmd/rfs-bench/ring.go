@@ -8,6 +8,7 @@ import (
 
 	"rfs/bench"
 	"rfs/internal/cli"
+	"rfs/internal/when"
 )
 
 func newRing() *cobra.Command {
@@ -30,6 +31,6 @@ one request of a FUSE file system that stores nothing, on one processor.`,
 	}
 	c.Flags().IntVar(&o.MiB, "mib", 1024, "MiB that the sequential jobs write and read; they take twice as much memory")
 	c.Flags().IntVar(&o.Rounds, "rounds", 3, "number of times that all jobs run")
-	c.Flags().DurationVar(&o.Limit, "limit", 2*time.Second, "end each random job after `TIME`")
+	c.Flags().Var(when.Span(&o.Limit, 2*time.Second), "limit", "end each random job after `TIME`")
 	return c
 }

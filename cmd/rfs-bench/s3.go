@@ -12,6 +12,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/s3bench"
+	"rfs/internal/when"
 )
 
 func newS3() *cobra.Command {
@@ -62,7 +63,7 @@ $AWS_SECRET_ACCESS_KEY, $AWS_SESSION_TOKEN, and $AWS_REGION or $AWS_DEFAULT_REGI
 	c.Flags().IntVar(&o.Small, "small", 10_000, "number of objects of 10 KiB")
 	c.Flags().IntVar(&o.Keys, "keys", 100_000, "number of keys to list")
 	c.Flags().IntVar(&o.Concurrency, "concurrency", 16, "requests under way; a listing has one")
-	c.Flags().DurationVar(&o.Limit, "limit", 20*time.Second, "begin no more requests of a job after `TIME`")
+	c.Flags().Var(when.Span(&o.Limit, 20*time.Second), "limit", "begin no more requests of a job after `TIME`")
 	c.Flags().IntVar(&o.Rounds, "rounds", 2, "number of times that each system runs all jobs")
 	c.Flags().StringSliceVar(&o.Only, "only", nil, "measure only systems whose names contain one of these `WORDS`")
 	c.Flags().StringSliceVar(&o.Jobs, "jobs", nil, "run only jobs whose names contain one of these `WORDS`, like PUT, KiB or LIST")

@@ -10,6 +10,7 @@ import (
 	"rfs/internal/child"
 	"rfs/internal/cli"
 	"rfs/internal/syncbench"
+	"rfs/internal/when"
 )
 
 func newSync() *cobra.Command {
@@ -47,7 +48,7 @@ The command needs root, rsync, and the programs rfs and rfsd beside this one or 
 	c.Flags().IntVar(&o.MiB, "mib", 1024, "MiB of the large file")
 	c.Flags().IntVar(&o.LinkMiB, "link-mib", 1024, "MiB that cross the long link")
 	c.Flags().Int64Var(&mbit, "mbit", 500, "rate of the long link in Mbit/s")
-	c.Flags().DurationVar(&o.RoundTrip, "round-trip", 50*time.Millisecond, "`TIME` of a round trip on the long link")
+	c.Flags().Var(when.Span(&o.RoundTrip, 50*time.Millisecond), "round-trip", "`TIME` of a round trip on the long link")
 	c.Flags().StringVar(&o.Dir, "dir", "/dev/shm", "keep the clusters' data in `DIR`")
 	return c
 }

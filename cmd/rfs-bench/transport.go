@@ -14,6 +14,7 @@ import (
 	"rfs/bench"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/when"
 )
 
 func newTransport() *cobra.Command {
@@ -83,7 +84,7 @@ kernel, where no process is charged. Run nothing else on the machine then.`,
 	f.StringSliceVar(&sizes, "size", []string{"64B", "4KiB", "64KiB", "1MiB"}, "`LIST` of payload sizes, up to 4MiB")
 	f.IntSliceVar(&o.Depths, "depth", []int{1, 32}, "`LIST` of numbers of calls under way on each connection")
 	f.IntVar(&o.Conns, "conns", 1, "number of connections")
-	f.DurationVar(&o.Time, "time", time.Second, "duration of each measurement")
+	f.Var(when.Span(&o.Time, time.Second), "time", "duration of each measurement")
 	f.BoolVar(&o.Baseline, "baseline", false, "repeat each measurement with perftest, bare packets or a bare stream")
 	f.StringVar(&o.Connect, "connect", "", "`ADDRESS` of a server on another machine")
 	f.StringVar(&listen, "listen", "", "serve on `ADDRESS` until interrupted")

@@ -10,6 +10,7 @@ import (
 
 	"rfs/internal/admin"
 	"rfs/internal/cli"
+	"rfs/internal/when"
 	"rfs/node"
 	"rfs/placement"
 )
@@ -87,7 +88,7 @@ The command can be repeated, and counts the time anew. "rfs status" shows how lo
 			return confirm(c, err, "the data of node %s is not rebuilt before %s", n.Name, time.Now().Add(length).Format(time.DateTime))
 		}),
 	}
-	c.Flags().DurationVar(&length, "for", 0, "the maintenance lasts `TIME` at most, like 90m")
+	c.Flags().Var(when.Until(&length), "for", "the maintenance lasts `TIME` at most, like 90m")
 	c.Flags().BoolVar(&end, "end", false, "end the maintenance now")
 	return c
 }

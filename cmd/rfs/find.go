@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +16,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/subtree"
+	"rfs/internal/when"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -26,7 +26,7 @@ const ageHelp = `The age of a file counts from its last read or change, whicheve
 func newFind(o *options) *cobra.Command {
 	var filter filterFlags
 	var list admin.FileList
-	var older, newer ttlFlag
+	var older, newer when.Moment
 	var depth uint32
 	c := &cobra.Command{
 		Use: "find [PATH...]", Short: "Find files by owner, age, size and name",
@@ -59,8 +59,8 @@ The default is the working directory then. Directories that you may not read are
 	}
 	o.localFlag(c)
 	filter.add(c)
-	c.Flags().Var(&older, "older", "only what nobody has read or changed for `TIME`, like 30d")
-	c.Flags().Var(&newer, "newer", "only what was read or changed in the last `TIME`")
+	c.Flags().Var(&older, "older", "only what nobody has read or changed since `TIME`, like 30d, 3months or 2027-03-02")
+	c.Flags().Var(&newer, "newer", "only what was read or changed since `TIME`, like 10m, 14:00 or yesterday")
 	c.Flags().Uint32Var(&depth, "max-depth", 0, "go down at most `NUMBER` directories (default no limit)")
 	c.Flags().BoolVarP(&list.Long, "long", "l", false, "also print the time of the last use, the mode, the owner and the size")
 	zeroFlag(c, &list.Zero)
@@ -89,9 +89,9 @@ func (f *filterFlags) add(c *cobra.Command) {
 	_ = c.RegisterFlagCompletionFunc("type", cobra.FixedCompletions([]string{"f", "d", "l"}, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 }
 
-// parse returns the filter, for times that are at least older and at most newer ago.
-func (f *filterFlags) parse(older, newer ttlFlag) (out *metapb.Filter, err error) {
-	out = &metapb.Filter{Before: older.ago(), After: newer.ago()}
+// parse returns the filter, for times before older and from newer on.
+func (f *filterFlags) parse(older, newer when.Moment) (out *metapb.Filter, err error) {
+	out = &metapb.Filter{Before: older.UnixNano(), After: newer.UnixNano()}
 	if out.Uids, out.Gids, err = f.owners.ids(); err != nil {
 		return nil, err
 	}
@@ -115,14 +115,6 @@ func (f *filterFlags) parse(older, newer ttlFlag) (out *metapb.Filter, err error
 		out.Types = []uint32{attr.TypeFile}
 	}
 	return out, nil
-}
-
-// ago returns the time in ns since 1970 that is so long ago, or 0 if the flag was not given.
-func (t ttlFlag) ago() int64 {
-	if t.Duration.Duration == 0 {
-		return 0
-	}
-	return time.Now().Add(-t.Duration.Duration).UnixNano()
 }
 
 func limitSize(f *metapb.Filter, text string) error {

@@ -13,8 +13,8 @@ import (
 	"rfs"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/config"
 	"rfs/internal/pause"
+	"rfs/internal/when"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -36,23 +36,11 @@ and "rfs job broadcast" needs none.`,
 	return c
 }
 
-// ttlFlag is the value of a flag with a time like "3d".
-type ttlFlag struct{ config.Duration }
-
-func (t *ttlFlag) Set(s string) error { return t.UnmarshalText([]byte(s)) }
-func (t *ttlFlag) Type() string       { return "TIME" }
-func (t *ttlFlag) String() string {
-	if t.Duration.Duration == 0 {
-		return ""
-	}
-	return t.Duration.String()
-}
-
 const forceHelp = "end the space after that time even if clients have it mounted"
 
 func newJobCreate(o *options) *cobra.Command {
 	var owner, size, count string
-	var ttl ttlFlag
+	var ttl time.Duration
 	var s attr.JobSpec
 	c := &cobra.Command{
 		Use:   "create JOB",
@@ -66,7 +54,7 @@ attribute user.rfs.expires of the directory has the time.`,
 		Example: "  rfs job create 4711 --owner 1000:1000 --size 2TiB --files 5M --ttl 3d\n  rfs job create 4711_12 --owner alice --pool fast",
 		Args:    cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			s.Name, s.TTL = args[0], ttl.Duration.Duration
+			s.Name, s.TTL = args[0], ttl
 			if s.UID, s.GID, err = admin.ParseOwner(owner); err != nil {
 				return err
 			}
@@ -86,7 +74,7 @@ attribute user.rfs.expires of the directory has the time.`,
 	f.StringVar(&owner, "owner", "", "`USER[:GROUP]` whose space it is: names or numbers; by default the user's own group")
 	f.StringVar(&size, "size", "0", "limit the sum of the files' sizes to `SIZE`, like 2TiB; 0: no limit")
 	f.StringVar(&count, "files", "0", "limit the files and directories to `NUMBER`, like 500k or 5M; 0: no limit")
-	f.Var(&ttl, "ttl", "end the space by itself after this time, like 12h or 3d (default: never)")
+	f.Var(when.Until(&ttl), "ttl", "end the space by itself after this time, like 12h or 3d (default: never)")
 	f.BoolVar(&s.Force, "force", false, forceHelp)
 	f.StringVar(&s.Pool, "pool", "", "store the files in the pool `NAME`")
 	_ = c.RegisterFlagCompletionFunc("pool", o.complete(inMap(poolNames)))
@@ -163,7 +151,7 @@ func (o *options) showJob(ctx context.Context, c *cobra.Command, cl *node.Cluste
 }
 
 func newJobExtend(o *options) *cobra.Command {
-	var ttl ttlFlag
+	var ttl time.Duration
 	var force, forever bool
 	c := &cobra.Command{
 		Use: "extend JOB", Short: "Set how long a space lasts from now on",
@@ -171,24 +159,24 @@ func newJobExtend(o *options) *cobra.Command {
 		Example: "  rfs job extend 4711 --ttl 1d\n  rfs job extend 4711 --forever", Args: cli.Args(cobra.ExactArgs(1)),
 		ValidArgsFunction: o.complete(jobNames),
 		PreRunE: func(*cobra.Command, []string) error {
-			if forever == (ttl.Duration.Duration > 0) {
+			if forever == (ttl > 0) {
 				return cli.Usage("job extend: say how long the space lasts, like --ttl 1d, or --forever")
 			}
 			return nil
 		},
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
-			j, err := cl.Meta.ExtendJob(ctx, args[0], ttl.Duration.Duration, force)
+			j, err := cl.Meta.ExtendJob(ctx, args[0], ttl, force)
 			return answer(o, c, j, err, func(w io.Writer, j attr.JobSpace) { fmt.Fprintf(w, "%s: %s\n", j.Path, admin.EndsAt(&j)) })
 		}),
 	}
-	c.Flags().Var(&ttl, "ttl", "the time that is left, like 12h or 3d")
+	c.Flags().Var(when.Until(&ttl), "ttl", "the time that is left, like 12h or 3d")
 	c.Flags().BoolVar(&forever, "forever", false, "the space does not end by itself")
 	c.Flags().BoolVar(&force, "force", false, forceHelp)
 	return c
 }
 
 func newJobEnd(o *options) *cobra.Command {
-	var keep ttlFlag
+	var keep time.Duration
 	c := &cobra.Command{
 		Use: "end JOB...", Short: "End the space of a job, whatever it holds",
 		Long: `End the space of a job. Its path is gone when the command returns, and the cluster removes the files in the
@@ -202,7 +190,7 @@ If the job has no space any more, the command succeeds.`,
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
 			ended, errs := []attr.JobSpace{}, []error(nil)
 			for _, name := range args {
-				j, err := cl.Meta.EndJob(ctx, name, keep.Duration.Duration)
+				j, err := cl.Meta.EndJob(ctx, name, keep)
 				switch {
 				case errors.Is(err, rfs.ErrNotFound):
 					fmt.Fprintf(c.ErrOrStderr(), "job %s has no space\n", cli.Name(name))
@@ -221,7 +209,7 @@ If the job has no space any more, the command succeeds.`,
 			}))...)
 		}),
 	}
-	c.Flags().Var(&keep, "keep", "keep the files readable for this time, like 1d")
+	c.Flags().Var(when.Until(&keep), "keep", "keep the files readable for this time, like 1d")
 	return c
 }
 
@@ -268,7 +256,7 @@ const topEvery = 2 * time.Second
 
 func newJobTop(o *options) *cobra.Command {
 	var most int
-	var every ttlFlag
+	var every time.Duration
 	var users bool
 	c := &cobra.Command{
 		Use: "top", Short: "Show the jobs that use the file system most",
@@ -287,7 +275,7 @@ since the metadata leader began, by job, user and operation.`,
 			out := c.OutOrStdout()
 			tty := cli.Terminal(out)
 			if tty != nil && !o.json && !c.Flags().Changed("every") {
-				every.Duration.Duration = topEvery
+				every = topEvery
 			}
 			show := o.withCluster(func(ctx context.Context, _ *cobra.Command, cl *node.Cluster, _ []string) error {
 				all, err := cl.Meta.TopJobs(ctx, most)
@@ -295,21 +283,21 @@ since the metadata leader began, by job, user and operation.`,
 					return err
 				}
 				return o.print(out, all, func(w io.Writer) {
-					if tty != nil && every.Duration.Duration > 0 {
+					if tty != nil && every > 0 {
 						fmt.Fprint(tty, "\x1b[H\x1b[J")
 					}
 					admin.ShowTop(w, all, users)
 				})
 			})
 			err := show(c, args)
-			for err == nil && every.Duration.Duration > 0 && pause.For(c.Context(), every.Duration.Duration) { // Ctrl-C is how it ends
+			for err == nil && every > 0 && pause.For(c.Context(), every) { // Ctrl-C is how it ends
 				err = show(c, args)
 			}
 			return err
 		},
 	}
 	c.Flags().IntVarP(&most, "number", "n", 10, "show `N` jobs (0: all)")
-	c.Flags().Var(&every, "every", "show them again after each TIME, like 5s, until Ctrl-C; 0s: once")
+	c.Flags().Var(when.Span(&every, 0), "every", "show them again after each TIME, like 5s, until Ctrl-C; 0s: once")
 	c.Flags().BoolVar(&users, "users", false, "show each user of a job by itself")
 	return c
 }

@@ -10,7 +10,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/mountd"
-	"rfs/internal/subtree"
+	"rfs/internal/when"
 	"rfs/mount"
 )
 
@@ -80,7 +80,7 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
 		Args: cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
 			if c.Flags().Changed("as-of") {
-				if _, err := subtree.ParseTime(asOf, time.Now()); err != nil {
+				if _, err := when.ParseTime(asOf, time.Now()); err != nil {
 					return cli.Usage("--as-of %s: %w", cli.Name(asOf), err)
 				}
 				lists = append(lists, "as_of="+asOf)

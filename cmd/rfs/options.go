@@ -17,6 +17,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/when"
 	"rfs/node"
 	"rfs/placement"
 )
@@ -37,7 +38,7 @@ func (o *options) flags(root *cobra.Command) {
 	f.StringVar(&o.config, "config", "", "client configuration `FILE` (default $RFS_CONFIG, else "+config.ClientPath+")")
 	f.StringSliceVar(&o.meta, "meta", nil, "metadata replicas `HOST:PORT,...`, instead of the configuration's")
 	f.StringVar(&o.keyFile, "key-file", "", "cluster key `FILE`, instead of the configuration's")
-	f.DurationVar(&o.timeout, "timeout", 0, "give up when the cluster has not answered for `TIME` (default 15s; mount, put and get wait for ever)")
+	f.Var(when.Span(&o.timeout, 0), "timeout", "give up when the cluster has not answered for `TIME` (default 15s; mount, put and get wait for ever)")
 	f.BoolVar(&o.json, "json", false, "print listings as JSON")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "show more detail, and log to standard error")
 }

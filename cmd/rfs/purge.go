@@ -13,6 +13,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/subtree"
+	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )
 
@@ -28,9 +29,7 @@ the spaces of live jobs alone. Reading through a mount with noatime or ro does n
 }
 
 func newPurgeSet(o *options) *cobra.Command {
-	var older ttlFlag
-	warn := ttlFlag{}
-	warn.Duration.Duration = 7 * 24 * time.Hour
+	var older, warn time.Duration
 	var exempt []string
 	var owners quotaOwners
 	var noTrash, dryRun bool
@@ -51,7 +50,7 @@ A new or changed rule removes nothing for the time of --warn, and for 2 minutes 
 			if err := o.lacksKey(); err != nil {
 				return cli.Usage("purge set: only an admin with a cluster key sets a purge (%w)", err)
 			}
-			rule := &metapb.AgeRule{Older: int64(older.Duration.Duration), Warn: int64(warn.Duration.Duration), NoTrash: noTrash}
+			rule := &metapb.AgeRule{Older: int64(older), Warn: int64(warn), NoTrash: noTrash}
 			if rule.ExemptUids, rule.ExemptGids, err = owners.ids(); err != nil {
 				return err
 			}
@@ -64,7 +63,7 @@ A new or changed rule removes nothing for the time of --warn, and for 2 minutes 
 				}
 				rule.Exempt = append(rule.Exempt, pattern(strings.TrimRight(p, "/")))
 			}
-			if rule.Older > 0 && older.Duration.Duration < 2*24*time.Hour {
+			if rule.Older > 0 && older < 2*24*time.Hour {
 				fmt.Fprintln(c.ErrOrStderr(), "rfs: warning: mounts without strictatime report the reads of a file once a day, so this rule also removes files that are in use")
 			}
 			if dryRun && rule.Older > 0 {
@@ -82,8 +81,8 @@ A new or changed rule removes nothing for the time of --warn, and for 2 minutes 
 			})
 		},
 	}
-	c.Flags().Var(&older, "older", "remove files that nobody has read or changed for `TIME`, like 60d; 0 ends the purge")
-	c.Flags().Var(&warn, "warn", "show files in \"rfs purge ls\" for `TIME` before they go")
+	c.Flags().Var(when.Span(&older, 0), "older", "remove files that nobody has read or changed for `TIME`, like 60d; 0 ends the purge")
+	c.Flags().Var(when.Span(&warn, 7*24*time.Hour), "warn", "show files in \"rfs purge ls\" for `TIME` before they go")
 	c.Flags().StringArrayVar(&exempt, "exempt", nil, "spare the files and directories whose names match `PATTERN` or, if it has a slash, their paths from DIR; can be repeated")
 	c.Flags().StringArrayVar(&owners.users, "exempt-user", nil, "spare the files of the user `NAME`, or of a number; can be repeated")
 	c.Flags().StringArrayVar(&owners.groups, "exempt-group", nil, "spare the files of the group `NAME`, or of a number; can be repeated")
@@ -106,7 +105,7 @@ func (o *options) tryPurge(c *cobra.Command, dirs []string, rule *metapb.AgeRule
 
 func newPurgeLs(o *options) *cobra.Command {
 	var filter filterFlags
-	var within ttlFlag
+	var within time.Duration
 	list := admin.FileList{Long: true}
 	c := &cobra.Command{
 		Use: "ls [PATH...]", Short: "List the files that a purge will remove, and when",
@@ -116,13 +115,13 @@ from which the file may go.
 ` + localHelp,
 		Example: "  rfs purge ls\n  rfs purge ls /scratch --user ada --within 30d",
 		RunE: func(c *cobra.Command, args []string) error {
-			f, err := filter.parse(ttlFlag{}, ttlFlag{})
+			f, err := filter.parse(when.Moment{}, when.Moment{})
 			if err != nil {
 				return err
 			}
 			due := &metapb.Due{}
 			if c.Flags().Changed("within") {
-				due.Within = new(int64(within.Duration.Duration))
+				due.Within = new(int64(within))
 			}
 			return o.listFound(c, args, &list, exact, "to be purged", admin.ShowRules, func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
 				return s.Due(ctx, p, f, due)
@@ -131,7 +130,7 @@ from which the file may go.
 	}
 	o.localFlag(c)
 	filter.add(c)
-	c.Flags().Var(&within, "within", "list what goes in the next `TIME` (default the time of warning of each rule)")
+	c.Flags().Var(when.Until(&within), "within", "list what goes in the next `TIME` (default the time of warning of each rule)")
 	zeroFlag(c, &list.Zero)
 	return c
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
+	"rfs/internal/when"
 )
 
 const preloadLibrary = "librfs-preload.so"
@@ -80,7 +81,7 @@ The exit code is the program's. It is 126 if the program cannot be run, and 127 
 	}
 	c.Flags().SetInterspersed(false)
 	c.Flags().BoolVar(&debug, "debug", false, "have the library say on standard error why a file goes through FUSE")
-	c.Flags().DurationVar(&poll, "poll", 0, "spin for up to `TIME` before a thread sleeps for an answer of the mount; it pays only where cores are idle")
+	c.Flags().Var(when.Span(&poll, 0), "poll", "spin for up to `TIME` before a thread sleeps for an answer of the mount; it pays only where cores are idle")
 	return c
 }
 

@@ -14,6 +14,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/subtree"
+	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )
 
@@ -60,7 +61,7 @@ own snapshots, and --every 0 leaves them. Above --max-held the oldest snapshots 
 			})
 		},
 	}
-	c.Flags().Var(&rule.every, "every", "make a snapshot at each multiple of `TIME`, like 1h; 0: end the schedule")
+	c.Flags().Var(when.Span(&rule.every, 0), "every", "make a snapshot at each multiple of `TIME`, like 1h; 0: end the schedule")
 	c.Flags().Uint32Var(&rule.keep, "keep", 0, "keep the last `NUMBER` of scheduled snapshots, up to 255")
 	c.Flags().StringVar(&rule.most, "max-held", "", "let snapshots hold up to `SIZE` that no file has any more; 0: as much as the quota allows to files")
 	return c
@@ -68,7 +69,7 @@ own snapshots, and --every 0 leaves them. Above --max-held the oldest snapshots 
 
 // ruleFlags change the rule of an account's snapshots.
 type ruleFlags struct {
-	every ttlFlag
+	every time.Duration
 	keep  uint32
 	most  string
 }
@@ -88,7 +89,7 @@ func (r *ruleFlags) set(o *options, c *cobra.Command, args []string) error {
 		}
 		rule := cmp.Or(set.GetRule(), new(metapb.SnapshotRule))
 		if c.Flags().Changed("every") {
-			rule.Every = int64(r.every.Duration.Duration)
+			rule.Every = int64(r.every)
 		}
 		if c.Flags().Changed("max-held") {
 			rule.Most = most.Bytes
@@ -229,7 +230,7 @@ A name that fails does not keep the others from coming back. The command names i
 			var name string
 			var at time.Time
 			if c.Flags().Changed("as-of") {
-				if at, err = subtree.ParseTime(asOf, time.Now()); err != nil {
+				if at, err = when.ParseTime(asOf, time.Now()); err != nil {
 					return cli.Usage("--as-of %s: %w", cli.Name(asOf), err)
 				}
 			} else if name, args = args[0], args[1:]; name == "" || len(args) == 0 {

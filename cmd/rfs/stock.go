@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"rfs/internal/admin"
 	"rfs/internal/cli"
+	"rfs/internal/when"
 	"rfs/node"
 	"rfs/raftmeta/metapb"
 )
@@ -23,7 +25,7 @@ copies that are kept of what that user has staged in, and the files of public di
 }
 
 func newStockSet(o *options) *cobra.Command {
-	var keep ttlFlag
+	var keep time.Duration
 	c := &cobra.Command{
 		Use: "set --keep TIME", Short: "Set how long staged files are kept",
 		Long: `Keep a copy of each file that is staged in, until nobody has staged it for TIME. The copy is a clone, so it takes space only when the
@@ -35,14 +37,14 @@ job has changed or removed its file. It counts for no quota. When space is short
 				return cli.Usage("stock set: say how long files are kept, like --keep 7d")
 			}
 			return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
-				if err := cl.Meta.SetStock(ctx, &metapb.SetStock{Keep: new(int64(keep.Duration.Duration))}); err != nil {
+				if err := cl.Meta.SetStock(ctx, &metapb.SetStock{Keep: new(int64(keep))}); err != nil {
 					return admin.Plain(err)
 				}
 				return o.showStock(ctx, c, cl, nil)
 			})(c, args)
 		},
 	}
-	c.Flags().Var(&keep, "keep", "keep a file for `TIME` after its last stage-in, like 7d; 0 frees all")
+	c.Flags().Var(when.Span(&keep, 0), "keep", "keep a file for `TIME` after its last stage-in, like 7d; 0 frees all")
 	return c
 }
 

@@ -16,6 +16,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/overview"
+	"rfs/internal/when"
 )
 
 func newTop(o *options) *cobra.Command {
@@ -72,7 +73,7 @@ Otherwise, and with --once or --json, the command prints once. The status page o
 	}
 	c.Flags().BoolVar(&once, "once", false, "print once, also in a terminal")
 	c.Flags().StringVar(&by, "sort", "load", "sort users and jobs by `COLUMN`: load, requests, read or written")
-	c.Flags().DurationVar(&every, "every", time.Second, "pause for `TIME` between two screens")
+	c.Flags().Var(when.Span(&every, time.Second), "every", "pause for `TIME` between two screens")
 	_ = c.RegisterFlagCompletionFunc("sort", cobra.FixedCompletions([]string{"load", "requests", "read", "written"}, cobra.ShellCompDirectiveNoFileComp))
 	return c
 }

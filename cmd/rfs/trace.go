@@ -11,6 +11,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/trace"
+	"rfs/internal/when"
 	"rfs/node"
 )
 
@@ -57,7 +58,7 @@ The daemons keep the slowest operations of each 10 s for an hour, in memory. An 
 		return ask(c, args)
 	}
 	c.Flags().IntVarP(&q.Most, "number", "n", 20, "show the `N` slowest")
-	c.Flags().DurationVar(&q.Since, "since", 10*time.Minute, "show operations that ended in the last `TIME`, 1h at most")
+	c.Flags().Var(when.Since(&q.Since, 10*time.Minute), "since", "show operations that ended in the last `TIME`, 1h at most")
 	c.Flags().StringVar(&q.Job, "job", "", "show only the mounts of the job `NAME`")
 	c.Flags().StringVar(&q.Host, "host", "", "show only the mounts on `HOST`")
 	_ = c.RegisterFlagCompletionFunc("job", o.complete(jobNames))

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/subtree"
+	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )
 
@@ -32,7 +34,7 @@ You see and restore what you own, and what was in a directory that you own.`,
 }
 
 func newTrashSet(o *options) *cobra.Command {
-	var keep ttlFlag
+	var keep time.Duration
 	c := &cobra.Command{
 		Use: "set DIR... --keep TIME", Short: "Keep removed files for some time",
 		Long: `Keep the files that are removed below DIR. DIR is the root, the space of a job, or a directory with a quota. Its trash also takes the
@@ -44,10 +46,10 @@ With --keep 0 the trash takes no more files, and keeps those that it has as befo
 			if !c.Flags().Changed("keep") {
 				return cli.Usage("trash set: say how long files are kept, like --keep 3d")
 			}
-			return o.showSettings(c, args, admin.ShowTrash, func(ctx context.Context, p *subtree.Place) error { return p.SetTrash(ctx, keep.Duration.Duration) })
+			return o.showSettings(c, args, admin.ShowTrash, func(ctx context.Context, p *subtree.Place) error { return p.SetTrash(ctx, keep) })
 		},
 	}
-	c.Flags().Var(&keep, "keep", "keep removed files for `TIME`, like 3d; 0: take no more")
+	c.Flags().Var(when.Span(&keep, 0), "keep", "keep removed files for `TIME`, like 3d; 0: take no more")
 	return c
 }
 
@@ -91,13 +93,13 @@ func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Wri
 // ghostFlags choose among removed files.
 type ghostFlags struct {
 	filterFlags
-	since, before ttlFlag
+	since, before when.Moment
 }
 
 func (g *ghostFlags) add(c *cobra.Command) {
 	g.filterFlags.add(c)
-	c.Flags().Var(&g.since, "since", "only what was removed in the last `TIME`, like 10m")
-	c.Flags().Var(&g.before, "before", "only what was removed at least `TIME` ago")
+	c.Flags().Var(&g.since, "since", "only what was removed since `TIME`, like 10m, 14:00 or yesterday")
+	c.Flags().Var(&g.before, "before", "only what was removed before `TIME`, like 3d or a time that \"rfs trash ls\" prints")
 }
 
 func newTrashLs(o *options) *cobra.Command {
@@ -175,6 +177,9 @@ The exit code is 4 if the trash has nothing there, and 1 if nothing came back, o
 	}
 	c.Args = cli.Args(cobra.MinimumNArgs(1))
 	c.RunE = func(c *cobra.Command, args []string) error {
+		if forget && flags.before.IsZeroAgo() {
+			return cli.Usage("trash empty: --before %v would free everything: if you mean that, leave the flag out", &flags.before)
+		}
 		f, err := flags.parse(flags.before, flags.since)
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/subtree"
+	"rfs/internal/when"
 )
 
 // watchFlags are those of inotifywait, and --since, --for and --once.
@@ -21,7 +22,7 @@ type watchFlags struct {
 	events                              []string
 	include, exclude, timeFormat, since string
 	recursive, quiet                    bool
-	limit                               ttlFlag
+	limit                               time.Duration
 }
 
 func newWatch(o *options) *cobra.Command {
@@ -67,7 +68,7 @@ of a move), %k (the cursor), %n (a new line), %0 (a zero byte) and %%.
 	f.BoolP("monitor", "m", false, "go on after the first change, as the command does without this flag")
 	f.BoolVar(&w.Once, "once", false, "end after the first change; without one in the time of --for, the exit code is 4")
 	f.StringVar(&w.since, "since", "", "begin at `CURSOR`")
-	f.Var(&w.limit, "for", "end after `TIME`, like 10m")
+	f.Var(when.Until(&w.limit), "for", "end after `TIME`, like 10m")
 	_ = c.RegisterFlagCompletionFunc("event", cobra.FixedCompletions(admin.EventWords, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	return c
 }
@@ -112,7 +113,7 @@ func (w *watchFlags) run(c *cobra.Command, open subtree.Opener, path string) err
 	if !w.quiet {
 		fmt.Fprintf(c.ErrOrStderr(), "Watches established. Cursor: %s\n", from.Cursor())
 	}
-	ctx, stop := w.limit.after(c.Context())
+	ctx, stop := endAfter(c.Context(), w.limit)
 	defer stop()
 	printed, cursor, err := w.Run(ctx, p, from, c.OutOrStdout())
 	if !w.quiet && !errors.Is(err, subtree.ErrBehind) {
@@ -122,18 +123,18 @@ func (w *watchFlags) run(c *cobra.Command, open subtree.Opener, path string) err
 	case err == nil || !errors.Is(context.Cause(ctx), errTimeUp):
 		return err
 	case w.Once && printed == 0:
-		return cli.WithCode(fmt.Errorf("no change in %v", &w.limit), cli.ExitNotFound)
+		return cli.WithCode(fmt.Errorf("no change in %v", w.limit), cli.ExitNotFound)
 	}
 	return nil
 }
 
 var errTimeUp = errors.New("the time is up")
 
-// after returns a context that ends with errTimeUp after the time, if there is one. It has no deadline, which would shorten each request.
-func (t ttlFlag) after(ctx context.Context) (context.Context, func()) {
+// endAfter returns a context that ends with errTimeUp after the time, if there is one. It has no deadline, which would shorten each request.
+func endAfter(ctx context.Context, t time.Duration) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	timer := time.AfterFunc(t.Duration.Duration, func() {
-		if t.Duration.Duration > 0 {
+	timer := time.AfterFunc(t, func() {
+		if t > 0 {
 			cancel(errTimeUp)
 		}
 	})
@@ -141,7 +142,7 @@ func (t ttlFlag) after(ctx context.Context) (context.Context, func()) {
 }
 
 func newWait(o *options) *cobra.Command {
-	var limit ttlFlag
+	var limit time.Duration
 	c := &cobra.Command{
 		Use: "wait PATH...", Short: "Wait until files are there and closed",
 		Long: `Return when each PATH has existed while no program on any node had it open for writing. Its directories need not exist yet. The
@@ -151,11 +152,11 @@ command does not poll. A file whose writer has died counts as closed. If the tim
 		Example: "  rfs wait --local out/step3/result.h5 --for 10m && postprocess", Args: cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
 			return o.withPlaces(c, true, func(open subtree.Opener) error {
-				ctx, stop := limit.after(c.Context())
+				ctx, stop := endAfter(c.Context(), limit)
 				defer stop()
 				for _, path := range args {
 					if err := open.Wait(ctx, path); err != nil && errors.Is(context.Cause(ctx), errTimeUp) {
-						return cli.WithCode(fmt.Errorf("wait %s: it is not there and closed after %v", cli.Name(path), &limit), cli.ExitNotFound)
+						return cli.WithCode(fmt.Errorf("wait %s: it is not there and closed after %v", cli.Name(path), limit), cli.ExitNotFound)
 					} else if err != nil {
 						return fmt.Errorf("wait %s: %w", cli.Name(path), admin.Plain(err))
 					}
@@ -168,6 +169,6 @@ command does not poll. A file whose writer has died counts as closed. If the tim
 		},
 	}
 	o.localFlag(c)
-	c.Flags().Var(&limit, "for", "give up after `TIME`, like 10m (default never)")
+	c.Flags().Var(when.Until(&limit), "for", "give up after `TIME`, like 10m (default never)")
 	return c
 }

@@ -21,6 +21,7 @@ import (
 	"rfs/erasure"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/when"
 	"rfs/node"
 	"rfs/placement"
 )
@@ -223,7 +224,7 @@ daemons and clients of the first or the second release can take part until "rfs 
 			return initCluster(ctx, c.OutOrStdout(), cfg, placement.Version(version))
 		},
 	}
-	init.Flags().DurationVar(&wait, "timeout", 30*time.Second, "give up after `TIME`")
+	init.Flags().Var(when.Span(&wait, 30*time.Second), "timeout", "give up after `TIME`")
 	init.Flags().Uint32Var(&version, "cluster-version", version, "highest version `N` that the cluster may get")
 	c.AddCommand(init, newRecover(path), newKey())
 	return c

@@ -79,7 +79,7 @@ With --from the command makes the replica from a backup ("rfs meta backup") in a
 			}
 			fmt.Fprintf(c.OutOrStdout(), `replica %d is now the only replica of cluster %v, with the state of %s.
 next: start rfsd on this host; empty meta.dir on the hosts of the other replicas, start rfsd there, and run "rfs meta add HOST:PORT" for each
-`, rec.Replica, rec.Cluster, when(rec))
+`, rec.Replica, rec.Cluster, momentOf(rec))
 			return nil
 		},
 	}
@@ -112,7 +112,7 @@ func removeContent(dir string) error {
 	return err
 }
 
-func when(rec replica.Recovery) string {
+func momentOf(rec replica.Recovery) string {
 	at := "an unknown time"
 	if rec.Time != nil {
 		at = fmt.Sprintf("%s (%v ago)", rec.Time.Format(time.RFC3339), time.Since(*rec.Time).Round(time.Second))
@@ -122,7 +122,7 @@ func when(rec replica.Recovery) string {
 
 // confirm shows the state of the replica, says what is lost, and asks for confirmation.
 func confirm(in io.Reader, out io.Writer, rec replica.Recovery, dir string) bool {
-	fmt.Fprintf(out, "cluster %v, replica %d in %s\n  last command   %s\n  files          %d\n  replicas       ", rec.Cluster, rec.Replica, dir, when(rec), rec.Inodes)
+	fmt.Fprintf(out, "cluster %v, replica %d in %s\n  last command   %s\n  files          %d\n  replicas       ", rec.Cluster, rec.Replica, dir, momentOf(rec), rec.Inodes)
 	for i, m := range rec.Members {
 		if i > 0 {
 			fmt.Fprint(out, ", ")

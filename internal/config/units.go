@@ -2,10 +2,11 @@ package config
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"rfs/internal/when"
 )
 
 // unitError is the error for text that is not a number with a unit.
@@ -76,45 +77,13 @@ type Duration struct{ time.Duration }
 // Seconds returns n seconds.
 func Seconds(n int) Duration { return Duration{time.Duration(n) * time.Second} }
 
-// longUnits are the units of systemd.time(7) that time.ParseDuration does not know.
-var longUnits = map[string]time.Duration{
-	"msec": time.Millisecond,
-	"sec":  time.Second, "second": time.Second, "seconds": time.Second,
-	"min": time.Minute, "minute": time.Minute, "minutes": time.Minute,
-	"hr": time.Hour, "hour": time.Hour, "hours": time.Hour,
-	"d": 24 * time.Hour, "day": 24 * time.Hour, "days": 24 * time.Hour,
-	"w": 7 * 24 * time.Hour, "week": 7 * 24 * time.Hour, "weeks": 7 * 24 * time.Hour,
-}
-
-var numberWithUnit = regexp.MustCompile(`^\s*(\d+(?:\.\d*)?|\.\d+)\s*([a-zµμ]+)`)
-
-// ParseDuration reads one or more numbers with units, and returns their sum.
+// ParseDuration is when.ParseDuration with the error of a configuration file.
 func ParseDuration(s string) (Duration, error) {
-	bad := &unitError{"duration", s, `"6s", "100ms" or "1min"`}
-	if v, err := time.ParseDuration(s); err == nil && v >= 0 {
-		return Duration{v}, nil
+	d, err := when.ParseDuration(s)
+	if err != nil {
+		return Duration{}, &unitError{"duration", s, `"6s", "100ms" or "1min"`}
 	}
-	sum, rest := time.Duration(0), strings.TrimSpace(s)
-	for more := true; more; more = rest != "" {
-		m := numberWithUnit.FindStringSubmatch(rest)
-		if m == nil {
-			return Duration{}, bad
-		}
-		rest = rest[len(m[0]):]
-		v, err := time.ParseDuration(m[1] + m[2])
-		if unit := longUnits[m[2]]; unit != 0 {
-			var n float64
-			n, err = strconv.ParseFloat(m[1], 64)
-			if n *= float64(unit); n >= 1<<62 {
-				return Duration{}, bad
-			}
-			v = time.Duration(n)
-		}
-		if sum += v; err != nil || sum < 0 {
-			return Duration{}, bad
-		}
-	}
-	return Duration{sum}, nil
+	return Duration{d}, nil
 }
 
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }

@@ -8,6 +8,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/subtree"
+	"rfs/internal/when"
 	"rfs/mount"
 	"rfs/raftmeta/attr"
 )
@@ -19,7 +20,7 @@ func CheckSnapshot(mo *mount.Options) (asOf time.Time, err error) {
 	case mo.Snapshot != "":
 		return asOf, cli.Usage("mount options snapshot=%s and as_of=%s: give only one", mo.Snapshot, mo.AsOf)
 	default:
-		if asOf, err = subtree.ParseTime(mo.AsOf, time.Now()); err != nil {
+		if asOf, err = when.ParseTime(mo.AsOf, time.Now()); err != nil {
 			return asOf, cli.Usage("mount option as_of=%s: %w", mo.AsOf, err)
 		}
 	}

@@ -6,41 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"rfs"
-	"rfs/internal/config"
 	"rfs/internal/pause"
 	"rfs/raftmeta/metapb"
 )
-
-// ParseTime reads a moment of the past as people type it, in the zone of now: "14:00" (the last one), "yesterday 14:00", "2027-03-02 14:00:05",
-// "2027-03-02" (its beginning), RFC 3339, or how long it is ago, like "2h" and "3d ago".
-func ParseTime(text string, now time.Time) (time.Time, error) {
-	text = strings.Join(strings.Fields(text), " ")
-	for _, layout := range []string{time.RFC3339, "2006-01-02T150405Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", time.DateOnly} {
-		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			return t, nil
-		}
-	}
-	clock, yesterday := strings.CutPrefix(text, "yesterday ")
-	clock, today := strings.CutPrefix(clock, "today ")
-	for _, layout := range []string{time.TimeOnly, "15:04"} {
-		if c, err := time.Parse(layout, clock); err == nil {
-			t := time.Date(now.Year(), now.Month(), now.Day(), c.Hour(), c.Minute(), c.Second(), 0, now.Location())
-			if yesterday || t.After(now) && !today {
-				t = t.AddDate(0, 0, -1)
-			}
-			return t, nil
-		}
-	}
-	ago := strings.TrimSuffix(cmp.Or(map[string]string{"now": "0s", "yesterday": "1d"}[text], text), " ago")
-	if d, err := config.ParseDuration(ago); err == nil && d.Duration >= 0 && strings.ContainsAny(ago, "smhdw") {
-		return now.Add(-d.Duration), nil
-	}
-	return time.Time{}, errors.New(`want a time like 14:00, "yesterday 14:00" or "2027-03-02 14:00", or how long it is ago, like 2h or 3d`)
-}
 
 // Choose returns the snapshot with a name. Without a name it returns the newest one that is not later than a time, in whole seconds.
 func Choose(set *metapb.SnapshotSet, name string, asOf time.Time) (*metapb.Snapshot, error) {

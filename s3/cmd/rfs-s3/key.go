@@ -16,6 +16,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/hostuser"
+	"rfs/internal/when"
 	"rfs/s3/internal/gateway"
 	"rfs/s3/internal/keys"
 )
@@ -44,7 +45,7 @@ func newKeyCreate(o *options) *cobra.Command {
 		k           keys.Key
 		user, umask string
 		groups      []string
-		ttl         duration
+		ttl         time.Duration
 	)
 	c := &cobra.Command{
 		Use:   "create --user NAME",
@@ -69,7 +70,7 @@ prints the lines that a shell needs for "aws" and most other clients. No command
 				return cli.Usage("--ttl needs a time above 0: leave it out for a key that does not expire")
 			}
 			if ttl > 0 {
-				k.Expires = new(time.Now().Add(time.Duration(ttl)))
+				k.Expires = new(time.Now().Add(ttl))
 			}
 			return o.withKeys(c.Context(), func(ring *keys.Ring) error {
 				if err := ring.Create(c.Context(), &k); err != nil {
@@ -87,7 +88,7 @@ prints the lines that a shell needs for "aws" and most other clients. No command
 	f.StringSliceVar(&groups, "group", nil, "the groups, `NAME`s or numbers, of which the first owns new files (default: those of the user)")
 	f.StringVar(&umask, "umask", "022", "take the permissions in `MASK` off new files and directories")
 	f.StringVar(&k.Job, "job", "", "the key is for the bucket job-`NAME` alone, and ends with that job")
-	f.Var(&ttl, "ttl", "the key ends after `TIME`, such as 8h or 30d")
+	f.Var(when.Until(&ttl), "ttl", "the key ends after `TIME`, such as 8h or 30d")
 	f.StringVar(&k.Comment, "comment", "", "a `TEXT` that \"key ls\" shows")
 	return c
 }

@@ -14,6 +14,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/when"
 	"rfs/node"
 )
 
@@ -26,12 +27,12 @@ func main() {
 // options has the flags of all commands.
 type options struct {
 	config  string
-	timeout duration
+	timeout time.Duration
 	json    bool
 }
 
 func newRoot() *cobra.Command {
-	o := &options{timeout: duration(30 * time.Second)}
+	o := new(options)
 	root := &cobra.Command{
 		Use:   "rfs-s3",
 		Short: "Serve the files of an rfs cluster by S3",
@@ -44,7 +45,7 @@ and allows what that user may do on a mount. All commands need a client configur
 	}
 	f := root.PersistentFlags()
 	f.StringVar(&o.config, "config", "", "client configuration `FILE` (default $RFS_CONFIG, else "+config.ClientPath+")")
-	f.Var(&o.timeout, "timeout", "give up, or answer 503, when the cluster has not answered for `TIME`")
+	f.Var(when.Span(&o.timeout, 30*time.Second), "timeout", "give up, or answer 503, when the cluster has not answered for `TIME`")
 	f.BoolVar(&o.json, "json", false, "print JSON")
 	root.AddCommand(newServe(o), newKey(o), cli.ManCommand("8"), &cobra.Command{
 		Use: "version", Short: "Show the version", Example: "  rfs-s3 version", Args: cli.Args(cobra.NoArgs),
@@ -64,30 +65,8 @@ func (o *options) connect(log *slog.Logger, serves bool) (*node.Cluster, error) 
 	if o.timeout <= 0 {
 		return nil, cli.Usage("--timeout %v: want a time above 0", &o.timeout)
 	}
-	if cfg.Soft, cfg.Timeout.Duration = true, time.Duration(o.timeout); !serves {
+	if cfg.Soft, cfg.Timeout.Duration = true, o.timeout; !serves {
 		cfg.Transport.DPDK = nil
 	}
 	return node.Connect(cfg, log)
-}
-
-// A duration is a flag that also takes days, such as 7d.
-type duration time.Duration
-
-func (d *duration) Type() string { return "duration" }
-
-func (d *duration) String() string {
-	const day = duration(24 * time.Hour)
-	switch {
-	case *d == 0:
-		return "0"
-	case *d%day == 0:
-		return cli.Count(int(*d/day), "day")
-	}
-	return time.Duration(*d).String()
-}
-
-func (d *duration) Set(s string) error {
-	v, err := config.ParseDuration(s)
-	*d = duration(v.Duration)
-	return err
 }

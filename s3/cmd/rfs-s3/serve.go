@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/internal/cli"
+	"rfs/internal/when"
 	"rfs/node"
 	"rfs/s3/internal/gateway"
 )
@@ -28,12 +29,12 @@ type serveOptions struct {
 	gateway.Options
 	listen, metrics   string
 	cert              certificate
-	stall, uploadTime duration
+	stall, uploadTime time.Duration
 	verbose           bool
 }
 
 func newServe(o *options) *cobra.Command {
-	s := &serveOptions{stall: duration(30 * time.Second), uploadTime: duration(7 * 24 * time.Hour)}
+	s := new(serveOptions)
 	c := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a gateway until SIGTERM or SIGINT",
@@ -60,8 +61,8 @@ SIGTERM and SIGINT give the requests under way 30 s to end. SIGHUP makes the gat
 	f.StringVar(&s.cert.keyFile, "tls-key", "", "the key of that certificate is in `FILE`")
 	f.IntVar(&s.Connections, "connections", 8192, "refuse more than `N` connections")
 	f.IntVar(&s.Transfers, "transfers", 1024, "answer SlowDown beyond `N` uploads and downloads at a time; each takes 256 KiB")
-	f.Var(&s.stall, "stall", "drop a client that takes longer than `TIME` for its headers, or for 256 KiB of a body")
-	f.Var(&s.uploadTime, "upload-time", "remove a multipart upload that is not complete `TIME` after its beginning")
+	f.Var(when.Span(&s.stall, 30*time.Second), "stall", "drop a client that takes longer than `TIME` for its headers, or for 256 KiB of a body")
+	f.Var(when.Span(&s.uploadTime, 7*24*time.Hour), "upload-time", "remove a multipart upload that is not complete `TIME` after its beginning")
 	f.StringVar(&s.metrics, "metrics", "", "serve /metrics for Prometheus at `HOST:PORT`")
 	f.BoolVarP(&s.verbose, "verbose", "v", false, "log each request")
 	return c
@@ -71,7 +72,7 @@ func (s *serveOptions) check() error {
 	if s.Root == "" { // a script has lacked a variable, and would serve the whole file system
 		return cli.Usage("--root needs a directory, such as /projects, or / for all")
 	}
-	s.Stall, s.UploadTime = time.Duration(s.stall), time.Duration(s.uploadTime)
+	s.Stall, s.UploadTime = s.stall, s.uploadTime
 	s.Root, s.Domain = path.Clean("/"+s.Root), strings.ToLower(strings.Trim(s.Domain, "."))
 	if _, _, err := net.SplitHostPort(s.listen); err != nil {
 		return cli.Usage("--listen %s: want HOST:PORT, such as :7070", s.listen)

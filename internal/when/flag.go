@@ -1,0 +1,91 @@
+package when
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// A Flag is the value of a flag that sets a duration.
+type Flag struct {
+	to    *time.Duration
+	parse func(string) (time.Duration, error)
+}
+
+// Span returns a flag for a duration, and sets that to its default.
+func Span(to *time.Duration, byDefault time.Duration) *Flag {
+	*to = byDefault
+	return &Flag{to, ParseDuration}
+}
+
+// Until is Span for a duration that begins now. It also takes the time of its end, like "tomorrow 8:00".
+func Until(to *time.Duration) *Flag {
+	return &Flag{to, func(text string) (time.Duration, error) {
+		now := time.Now()
+		switch end, err := withDay(strings.Join(strings.Fields(text), " "), now); {
+		case errors.Is(err, errTime):
+			return ParseDuration(text)
+		case err == nil && !end.After(now): // to most flags, 0 means that there is no end
+			return 0, errors.New("want a time in the future")
+		default:
+			return end.Sub(now), err
+		}
+	}}
+}
+
+// Since is Span for a duration that ends now. It also takes the time of its beginning, like 14:00.
+func Since(to *time.Duration, byDefault time.Duration) *Flag {
+	*to = byDefault
+	return &Flag{to, func(text string) (time.Duration, error) {
+		now := time.Now()
+		began, err := ParseTime(text, now)
+		return now.Sub(began), err
+	}}
+}
+
+func (f *Flag) Type() string { return "TIME" }
+
+func (f *Flag) Set(text string) (err error) {
+	*f.to, err = f.parse(text)
+	return err
+}
+
+func (f *Flag) String() string {
+	switch d := *f.to; {
+	case d == 0:
+		return "0"
+	case d%day == 0:
+		return fmt.Sprintf("%dd", int64(d/day))
+	}
+	return f.to.String()
+}
+
+// A Moment is the value of a flag that selects files by a time. The zero Moment is a flag that was not given.
+type Moment struct {
+	text string
+	nano int64
+}
+
+func (m *Moment) Type() string   { return "TIME" }
+func (m *Moment) String() string { return m.text }
+
+func (m *Moment) Set(text string) error {
+	if m.text = text; m.IsZeroAgo() {
+		text = "now"
+	}
+	t, err := ParseTime(text, time.Now())
+	if m.nano = int64(t.Sub(time.Unix(0, 0))); m.nano == 0 { // Sub saturates where UnixNano would overflow
+		m.nano = -1
+	}
+	return err
+}
+
+// UnixNano returns the time in ns since 1970. Only a flag that was not given returns 0, which a scan takes for any time.
+func (m *Moment) UnixNano() int64 { return m.nano }
+
+// IsZeroAgo reports whether the flag was given a duration of zero, as by a script whose arithmetic has gone wrong.
+func (m *Moment) IsZeroAgo() bool {
+	d, err := ParseDuration(strings.TrimSuffix(m.text, "ago"))
+	return err == nil && d == 0
+}
