@@ -23,6 +23,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Eviction_Reason int32
+
+const (
+	Eviction_NONE           Eviction_Reason = 0
+	Eviction_OVER_BOUND     Eviction_Reason = 1
+	Eviction_GRACE_OVER     Eviction_Reason = 2 // it had been spared
+	Eviction_SHORT_OF_SPACE Eviction_Reason = 3 // it was spared or protected
+)
+
+// Enum value maps for Eviction_Reason.
+var (
+	Eviction_Reason_name = map[int32]string{
+		0: "NONE",
+		1: "OVER_BOUND",
+		2: "GRACE_OVER",
+		3: "SHORT_OF_SPACE",
+	}
+	Eviction_Reason_value = map[string]int32{
+		"NONE":           0,
+		"OVER_BOUND":     1,
+		"GRACE_OVER":     2,
+		"SHORT_OF_SPACE": 3,
+	}
+)
+
+func (x Eviction_Reason) Enum() *Eviction_Reason {
+	p := new(Eviction_Reason)
+	*p = x
+	return p
+}
+
+func (x Eviction_Reason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Eviction_Reason) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftmeta_metapb_share_proto_enumTypes[0].Descriptor()
+}
+
+func (Eviction_Reason) Type() protoreflect.EnumType {
+	return &file_raftmeta_metapb_share_proto_enumTypes[0]
+}
+
+func (x Eviction_Reason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Eviction_Reason.Descriptor instead.
+func (Eviction_Reason) EnumDescriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{9, 0}
+}
+
 type Difference_Kind int32
 
 const (
@@ -59,11 +111,11 @@ func (x Difference_Kind) String() string {
 }
 
 func (Difference_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftmeta_metapb_share_proto_enumTypes[0].Descriptor()
+	return file_raftmeta_metapb_share_proto_enumTypes[1].Descriptor()
 }
 
 func (Difference_Kind) Type() protoreflect.EnumType {
-	return &file_raftmeta_metapb_share_proto_enumTypes[0]
+	return &file_raftmeta_metapb_share_proto_enumTypes[1]
 }
 
 func (x Difference_Kind) Number() protoreflect.EnumNumber {
@@ -72,7 +124,7 @@ func (x Difference_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Difference_Kind.Descriptor instead.
 func (Difference_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{17, 0}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // Shared is attr.Shared.
@@ -613,17 +665,23 @@ func (x *EndPause) GetFailure() string {
 
 // SnapshotSet has the snapshots of an account.
 type SnapshotSet struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Account       uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
-	All           []*Snapshot            `protobuf:"bytes,2,rep,name=all,proto3" json:"all,omitempty"` // the oldest first
-	Rule          *SnapshotRule          `protobuf:"bytes,3,opt,name=rule,proto3" json:"rule,omitempty"`
-	Held          int64                  `protobuf:"varint,4,opt,name=held,proto3" json:"held,omitempty"`    // bytes that snapshots keep and no file has any more
-	Tried         int64                  `protobuf:"varint,5,opt,name=tried,proto3" json:"tried,omitempty"`  // when the last scheduled snapshot began
-	Failed        []byte                 `protobuf:"bytes,6,opt,name=failed,proto3" json:"failed,omitempty"` // the name of the last snapshot, if that failed
-	Failure       string                 `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
-	Bound         int64                  `protobuf:"varint,8,opt,name=bound,proto3" json:"bound,omitempty"` // in answers: of held, by the rule or the quota; 0: none
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Account uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
+	All     []*Snapshot            `protobuf:"bytes,2,rep,name=all,proto3" json:"all,omitempty"` // the oldest first
+	Rule    *SnapshotRule          `protobuf:"bytes,3,opt,name=rule,proto3" json:"rule,omitempty"`
+	Held    int64                  `protobuf:"varint,4,opt,name=held,proto3" json:"held,omitempty"`    // bytes that snapshots keep and no file has any more
+	Tried   int64                  `protobuf:"varint,5,opt,name=tried,proto3" json:"tried,omitempty"`  // when the last scheduled snapshot began
+	Failed  []byte                 `protobuf:"bytes,6,opt,name=failed,proto3" json:"failed,omitempty"` // the name of the last snapshot, if that failed
+	Failure string                 `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
+	Bound   int64                  `protobuf:"varint,8,opt,name=bound,proto3" json:"bound,omitempty"` // in answers: of held, by the rule, the policy or the quota; 0: none
+	// Since version 7.
+	Policy         *Policy     `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`                                         // in answers: all that applies to the account
+	OwnersMost     int64       `protobuf:"varint,10,opt,name=owners_most,json=ownersMost,proto3" json:"owners_most,omitempty"`             // the owner's bound of held. It can only lower the admin's, which the rule has
+	AdminsSchedule bool        `protobuf:"varint,11,opt,name=admins_schedule,json=adminsSchedule,proto3" json:"admins_schedule,omitempty"` // a member's key has set the schedule, so that the policy does not bound it
+	Began          int64       `protobuf:"varint,12,opt,name=began,proto3" json:"began,omitempty"`                                         // of the last snapshot that counts for Policy.interval
+	Evictions      []*Eviction `protobuf:"bytes,13,rep,name=evictions,proto3" json:"evictions,omitempty"`                                  // the last ones, the oldest first
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SnapshotSet) Reset() {
@@ -712,6 +770,118 @@ func (x *SnapshotSet) GetBound() int64 {
 	return 0
 }
 
+func (x *SnapshotSet) GetPolicy() *Policy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *SnapshotSet) GetOwnersMost() int64 {
+	if x != nil {
+		return x.OwnersMost
+	}
+	return 0
+}
+
+func (x *SnapshotSet) GetAdminsSchedule() bool {
+	if x != nil {
+		return x.AdminsSchedule
+	}
+	return false
+}
+
+func (x *SnapshotSet) GetBegan() int64 {
+	if x != nil {
+		return x.Began
+	}
+	return 0
+}
+
+func (x *SnapshotSet) GetEvictions() []*Eviction {
+	if x != nil {
+		return x.Evictions
+	}
+	return nil
+}
+
+// An Eviction records that the leader has removed a snapshot, because those of its account held too much.
+type Eviction struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
+	Reason        Eviction_Reason        `protobuf:"varint,3,opt,name=reason,proto3,enum=rfs.metapb.Eviction_Reason" json:"reason,omitempty"`
+	Held          int64                  `protobuf:"varint,4,opt,name=held,proto3" json:"held,omitempty"`
+	Bound         int64                  `protobuf:"varint,5,opt,name=bound,proto3" json:"bound,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Eviction) Reset() {
+	*x = Eviction{}
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Eviction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Eviction) ProtoMessage() {}
+
+func (x *Eviction) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Eviction.ProtoReflect.Descriptor instead.
+func (*Eviction) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Eviction) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Eviction) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Eviction) GetReason() Eviction_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return Eviction_NONE
+}
+
+func (x *Eviction) GetHeld() int64 {
+	if x != nil {
+		return x.Held
+	}
+	return 0
+}
+
+func (x *Eviction) GetBound() int64 {
+	if x != nil {
+		return x.Bound
+	}
+	return 0
+}
+
 type Snapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -723,15 +893,17 @@ type Snapshot struct {
 	Scheduled     bool                   `protobuf:"varint,7,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	Files         int64                  `protobuf:"varint,8,opt,name=files,proto3" json:"files,omitempty"` // that the account's quota counted
 	Bytes         int64                  `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Losses        uint64                 `protobuf:"varint,10,opt,name=losses,proto3" json:"losses,omitempty"` // of writes in all slots, when it began
-	Cursor        []byte                 `protobuf:"bytes,11,opt,name=cursor,proto3" json:"cursor,omitempty"`  // the key with which the next DropVersions begins
+	Losses        uint64                 `protobuf:"varint,10,opt,name=losses,proto3" json:"losses,omitempty"`   // of writes in all slots, when it began
+	Cursor        []byte                 `protobuf:"bytes,11,opt,name=cursor,proto3" json:"cursor,omitempty"`    // the key with which the next DropVersions begins
+	Spared        int64                  `protobuf:"varint,12,opt,name=spared,proto3" json:"spared,omitempty"`   // it was the newest at this time, when the account passed its bound; since version 7
+	User          *uint32                `protobuf:"varint,13,opt,name=user,proto3,oneof" json:"user,omitempty"` // it counts for the Policy.user_snapshots of this user; since version 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +915,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +928,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Snapshot) GetName() []byte {
@@ -836,6 +1008,20 @@ func (x *Snapshot) GetCursor() []byte {
 	return nil
 }
 
+func (x *Snapshot) GetSpared() int64 {
+	if x != nil {
+		return x.Spared
+	}
+	return 0
+}
+
+func (x *Snapshot) GetUser() uint32 {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return 0
+}
+
 // SnapshotRule says when the leader makes and removes snapshots.
 type SnapshotRule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -848,7 +1034,7 @@ type SnapshotRule struct {
 
 func (x *SnapshotRule) Reset() {
 	*x = SnapshotRule{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +1046,7 @@ func (x *SnapshotRule) String() string {
 func (*SnapshotRule) ProtoMessage() {}
 
 func (x *SnapshotRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +1059,7 @@ func (x *SnapshotRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRule.ProtoReflect.Descriptor instead.
 func (*SnapshotRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SnapshotRule) GetEvery() int64 {
@@ -908,7 +1094,7 @@ type CreateSnapshot struct {
 
 func (x *CreateSnapshot) Reset() {
 	*x = CreateSnapshot{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +1106,7 @@ func (x *CreateSnapshot) String() string {
 func (*CreateSnapshot) ProtoMessage() {}
 
 func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1119,7 @@ func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshot.ProtoReflect.Descriptor instead.
 func (*CreateSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CreateSnapshot) GetName() []byte {
@@ -953,13 +1139,14 @@ func (x *CreateSnapshot) GetScheduled() bool {
 type RemoveSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Reason        Eviction_Reason        `protobuf:"varint,2,opt,name=reason,proto3,enum=rfs.metapb.Eviction_Reason" json:"reason,omitempty"` // of the leader; since version 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RemoveSnapshot) Reset() {
 	*x = RemoveSnapshot{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1158,7 @@ func (x *RemoveSnapshot) String() string {
 func (*RemoveSnapshot) ProtoMessage() {}
 
 func (x *RemoveSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1171,7 @@ func (x *RemoveSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSnapshot.ProtoReflect.Descriptor instead.
 func (*RemoveSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RemoveSnapshot) GetName() []byte {
@@ -992,6 +1179,50 @@ func (x *RemoveSnapshot) GetName() []byte {
 		return x.Name
 	}
 	return nil
+}
+
+func (x *RemoveSnapshot) GetReason() Eviction_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return Eviction_NONE
+}
+
+// SpareSnapshot sets Snapshot.spared in an account that is above its bound, and else clears it.
+type SpareSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpareSnapshot) Reset() {
+	*x = SpareSnapshot{}
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpareSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpareSnapshot) ProtoMessage() {}
+
+func (x *SpareSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpareSnapshot.ProtoReflect.Descriptor instead.
+func (*SpareSnapshot) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{14}
 }
 
 // ListSnapshots asks for the set of the account that has the directory. With SubtreeReply.more, later snapshots did not fit.
@@ -1004,7 +1235,7 @@ type ListSnapshots struct {
 
 func (x *ListSnapshots) Reset() {
 	*x = ListSnapshots{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1016,7 +1247,7 @@ func (x *ListSnapshots) String() string {
 func (*ListSnapshots) ProtoMessage() {}
 
 func (x *ListSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1029,7 +1260,7 @@ func (x *ListSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshots.ProtoReflect.Descriptor instead.
 func (*ListSnapshots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListSnapshots) GetAfter() uint64 {
@@ -1049,7 +1280,7 @@ type SnapshotsSynced struct {
 
 func (x *SnapshotsSynced) Reset() {
 	*x = SnapshotsSynced{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1292,7 @@ func (x *SnapshotsSynced) String() string {
 func (*SnapshotsSynced) ProtoMessage() {}
 
 func (x *SnapshotsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1305,7 @@ func (x *SnapshotsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsSynced.ProtoReflect.Descriptor instead.
 func (*SnapshotsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SnapshotsSynced) GetTags() []uint32 {
@@ -1094,7 +1325,7 @@ type DropVersions struct {
 
 func (x *DropVersions) Reset() {
 	*x = DropVersions{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1337,7 @@ func (x *DropVersions) String() string {
 func (*DropVersions) ProtoMessage() {}
 
 func (x *DropVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1350,7 @@ func (x *DropVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropVersions.ProtoReflect.Descriptor instead.
 func (*DropVersions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DropVersions) GetAccount() uint64 {
@@ -1141,7 +1372,7 @@ type Diff struct {
 
 func (x *Diff) Reset() {
 	*x = Diff{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1384,7 @@ func (x *Diff) String() string {
 func (*Diff) ProtoMessage() {}
 
 func (x *Diff) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1397,7 @@ func (x *Diff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diff.ProtoReflect.Descriptor instead.
 func (*Diff) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Diff) GetFrom() []byte {
@@ -1203,7 +1434,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1446,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1459,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Difference) GetKind() Difference_Kind {
@@ -1271,7 +1502,7 @@ var File_raftmeta_metapb_share_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_share_proto_rawDesc = "" +
 	"\n" +
 	"\x1braftmeta/metapb/share.proto\x12\n" +
-	"rfs.metapb\"P\n" +
+	"rfs.metapb\x1a\x1craftmeta/metapb/policy.proto\"P\n" +
 	"\x06Shared\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\x04R\x06object\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x18\n" +
@@ -1310,7 +1541,7 @@ const file_raftmeta_metapb_share_proto_rawDesc = "" +
 	"\bEndPause\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\x04R\x06object\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x18\n" +
-	"\afailure\x18\x03 \x01(\tR\afailure\"\xef\x01\n" +
+	"\afailure\x18\x03 \x01(\tR\afailure\"\xaf\x03\n" +
 	"\vSnapshotSet\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12&\n" +
 	"\x03all\x18\x02 \x03(\v2\x14.rfs.metapb.SnapshotR\x03all\x12,\n" +
@@ -1319,7 +1550,27 @@ const file_raftmeta_metapb_share_proto_rawDesc = "" +
 	"\x05tried\x18\x05 \x01(\x03R\x05tried\x12\x16\n" +
 	"\x06failed\x18\x06 \x01(\fR\x06failed\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12\x14\n" +
-	"\x05bound\x18\b \x01(\x03R\x05bound\"\x84\x02\n" +
+	"\x05bound\x18\b \x01(\x03R\x05bound\x12*\n" +
+	"\x06policy\x18\t \x01(\v2\x12.rfs.metapb.PolicyR\x06policy\x12\x1f\n" +
+	"\vowners_most\x18\n" +
+	" \x01(\x03R\n" +
+	"ownersMost\x12'\n" +
+	"\x0fadmins_schedule\x18\v \x01(\bR\x0eadminsSchedule\x12\x14\n" +
+	"\x05began\x18\f \x01(\x03R\x05began\x122\n" +
+	"\tevictions\x18\r \x03(\v2\x14.rfs.metapb.EvictionR\tevictions\"\xd9\x01\n" +
+	"\bEviction\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\x123\n" +
+	"\x06reason\x18\x03 \x01(\x0e2\x1b.rfs.metapb.Eviction.ReasonR\x06reason\x12\x12\n" +
+	"\x04held\x18\x04 \x01(\x03R\x04held\x12\x14\n" +
+	"\x05bound\x18\x05 \x01(\x03R\x05bound\"F\n" +
+	"\x06Reason\x12\b\n" +
+	"\x04NONE\x10\x00\x12\x0e\n" +
+	"\n" +
+	"OVER_BOUND\x10\x01\x12\x0e\n" +
+	"\n" +
+	"GRACE_OVER\x10\x02\x12\x12\n" +
+	"\x0eSHORT_OF_SPACE\x10\x03\"\xbe\x02\n" +
 	"\bSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\rR\x03tag\x12\x14\n" +
@@ -1332,16 +1583,21 @@ const file_raftmeta_metapb_share_proto_rawDesc = "" +
 	"\x05bytes\x18\t \x01(\x03R\x05bytes\x12\x16\n" +
 	"\x06losses\x18\n" +
 	" \x01(\x04R\x06losses\x12\x16\n" +
-	"\x06cursor\x18\v \x01(\fR\x06cursor\"L\n" +
+	"\x06cursor\x18\v \x01(\fR\x06cursor\x12\x16\n" +
+	"\x06spared\x18\f \x01(\x03R\x06spared\x12\x17\n" +
+	"\x04user\x18\r \x01(\rH\x00R\x04user\x88\x01\x01B\a\n" +
+	"\x05_user\"L\n" +
 	"\fSnapshotRule\x12\x14\n" +
 	"\x05every\x18\x01 \x01(\x03R\x05every\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x12\n" +
 	"\x04most\x18\x03 \x01(\x03R\x04most\"B\n" +
 	"\x0eCreateSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x1c\n" +
-	"\tscheduled\x18\x02 \x01(\bR\tscheduled\"$\n" +
+	"\tscheduled\x18\x02 \x01(\bR\tscheduled\"Y\n" +
 	"\x0eRemoveSnapshot\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\fR\x04name\"%\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x123\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x1b.rfs.metapb.Eviction.ReasonR\x06reason\"\x0f\n" +
+	"\rSpareSnapshot\"%\n" +
 	"\rListSnapshots\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"%\n" +
 	"\x0fSnapshotsSynced\x12\x12\n" +
@@ -1378,40 +1634,48 @@ func file_raftmeta_metapb_share_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_share_proto_rawDescData
 }
 
-var file_raftmeta_metapb_share_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftmeta_metapb_share_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_raftmeta_metapb_share_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_raftmeta_metapb_share_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_raftmeta_metapb_share_proto_goTypes = []any{
-	(Difference_Kind)(0),    // 0: rfs.metapb.Difference.Kind
-	(*Shared)(nil),          // 1: rfs.metapb.Shared
-	(*Extent)(nil),          // 2: rfs.metapb.Extent
-	(*GetExtents)(nil),      // 3: rfs.metapb.GetExtents
-	(*Extents)(nil),         // 4: rfs.metapb.Extents
-	(*Unshare)(nil),         // 5: rfs.metapb.Unshare
-	(*Clone)(nil),           // 6: rfs.metapb.Clone
-	(*Pause)(nil),           // 7: rfs.metapb.Pause
-	(*EndPause)(nil),        // 8: rfs.metapb.EndPause
-	(*SnapshotSet)(nil),     // 9: rfs.metapb.SnapshotSet
-	(*Snapshot)(nil),        // 10: rfs.metapb.Snapshot
-	(*SnapshotRule)(nil),    // 11: rfs.metapb.SnapshotRule
-	(*CreateSnapshot)(nil),  // 12: rfs.metapb.CreateSnapshot
-	(*RemoveSnapshot)(nil),  // 13: rfs.metapb.RemoveSnapshot
-	(*ListSnapshots)(nil),   // 14: rfs.metapb.ListSnapshots
-	(*SnapshotsSynced)(nil), // 15: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 16: rfs.metapb.DropVersions
-	(*Diff)(nil),            // 17: rfs.metapb.Diff
-	(*Difference)(nil),      // 18: rfs.metapb.Difference
+	(Eviction_Reason)(0),    // 0: rfs.metapb.Eviction.Reason
+	(Difference_Kind)(0),    // 1: rfs.metapb.Difference.Kind
+	(*Shared)(nil),          // 2: rfs.metapb.Shared
+	(*Extent)(nil),          // 3: rfs.metapb.Extent
+	(*GetExtents)(nil),      // 4: rfs.metapb.GetExtents
+	(*Extents)(nil),         // 5: rfs.metapb.Extents
+	(*Unshare)(nil),         // 6: rfs.metapb.Unshare
+	(*Clone)(nil),           // 7: rfs.metapb.Clone
+	(*Pause)(nil),           // 8: rfs.metapb.Pause
+	(*EndPause)(nil),        // 9: rfs.metapb.EndPause
+	(*SnapshotSet)(nil),     // 10: rfs.metapb.SnapshotSet
+	(*Eviction)(nil),        // 11: rfs.metapb.Eviction
+	(*Snapshot)(nil),        // 12: rfs.metapb.Snapshot
+	(*SnapshotRule)(nil),    // 13: rfs.metapb.SnapshotRule
+	(*CreateSnapshot)(nil),  // 14: rfs.metapb.CreateSnapshot
+	(*RemoveSnapshot)(nil),  // 15: rfs.metapb.RemoveSnapshot
+	(*SpareSnapshot)(nil),   // 16: rfs.metapb.SpareSnapshot
+	(*ListSnapshots)(nil),   // 17: rfs.metapb.ListSnapshots
+	(*SnapshotsSynced)(nil), // 18: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 19: rfs.metapb.DropVersions
+	(*Diff)(nil),            // 20: rfs.metapb.Diff
+	(*Difference)(nil),      // 21: rfs.metapb.Difference
+	(*Policy)(nil),          // 22: rfs.metapb.Policy
 }
 var file_raftmeta_metapb_share_proto_depIdxs = []int32{
-	1,  // 0: rfs.metapb.Extents.shared:type_name -> rfs.metapb.Shared
-	2,  // 1: rfs.metapb.Extents.all:type_name -> rfs.metapb.Extent
-	10, // 2: rfs.metapb.SnapshotSet.all:type_name -> rfs.metapb.Snapshot
-	11, // 3: rfs.metapb.SnapshotSet.rule:type_name -> rfs.metapb.SnapshotRule
-	0,  // 4: rfs.metapb.Difference.kind:type_name -> rfs.metapb.Difference.Kind
-	5,  // [5:5] is the sub-list for method output_type
-	5,  // [5:5] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	2,  // 0: rfs.metapb.Extents.shared:type_name -> rfs.metapb.Shared
+	3,  // 1: rfs.metapb.Extents.all:type_name -> rfs.metapb.Extent
+	12, // 2: rfs.metapb.SnapshotSet.all:type_name -> rfs.metapb.Snapshot
+	13, // 3: rfs.metapb.SnapshotSet.rule:type_name -> rfs.metapb.SnapshotRule
+	22, // 4: rfs.metapb.SnapshotSet.policy:type_name -> rfs.metapb.Policy
+	11, // 5: rfs.metapb.SnapshotSet.evictions:type_name -> rfs.metapb.Eviction
+	0,  // 6: rfs.metapb.Eviction.reason:type_name -> rfs.metapb.Eviction.Reason
+	0,  // 7: rfs.metapb.RemoveSnapshot.reason:type_name -> rfs.metapb.Eviction.Reason
+	1,  // 8: rfs.metapb.Difference.kind:type_name -> rfs.metapb.Difference.Kind
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_share_proto_init() }
@@ -1419,13 +1683,15 @@ func file_raftmeta_metapb_share_proto_init() {
 	if File_raftmeta_metapb_share_proto != nil {
 		return
 	}
+	file_raftmeta_metapb_policy_proto_init()
+	file_raftmeta_metapb_share_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_share_proto_rawDesc), len(file_raftmeta_metapb_share_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   18,
+			NumEnums:      2,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -346,6 +346,7 @@ type SubtreeCommand struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Dir    uint64                 `protobuf:"varint,1,opt,name=dir,proto3" json:"dir,omitempty"`
 	Caller *Caller                `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	Client bool                   `protobuf:"varint,7,opt,name=client,proto3" json:"client,omitempty"` // it has come with a client's key. The leader fills it in; since version 7
 	// Types that are valid to be assigned to Op:
 	//
 	//	*SubtreeCommand_SetTrash
@@ -357,6 +358,8 @@ type SubtreeCommand struct {
 	//	*SubtreeCommand_SnapshotRule
 	//	*SubtreeCommand_TakeStock
 	//	*SubtreeCommand_AddStock
+	//	*SubtreeCommand_SetPolicy
+	//	*SubtreeCommand_SpareSnapshot
 	Op            isSubtreeCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -404,6 +407,13 @@ func (x *SubtreeCommand) GetCaller() *Caller {
 		return x.Caller
 	}
 	return nil
+}
+
+func (x *SubtreeCommand) GetClient() bool {
+	if x != nil {
+		return x.Client
+	}
+	return false
 }
 
 func (x *SubtreeCommand) GetOp() isSubtreeCommand_Op {
@@ -494,6 +504,24 @@ func (x *SubtreeCommand) GetAddStock() *AddStock {
 	return nil
 }
 
+func (x *SubtreeCommand) GetSetPolicy() *SetPolicy {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_SetPolicy); ok {
+			return x.SetPolicy
+		}
+	}
+	return nil
+}
+
+func (x *SubtreeCommand) GetSpareSnapshot() *SpareSnapshot {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_SpareSnapshot); ok {
+			return x.SpareSnapshot
+		}
+	}
+	return nil
+}
+
 type isSubtreeCommand_Op interface {
 	isSubtreeCommand_Op()
 }
@@ -534,6 +562,14 @@ type SubtreeCommand_AddStock struct {
 	AddStock *AddStock `protobuf:"bytes,16,opt,name=add_stock,json=addStock,proto3,oneof"` // since version 6
 }
 
+type SubtreeCommand_SetPolicy struct {
+	SetPolicy *SetPolicy `protobuf:"bytes,24,opt,name=set_policy,json=setPolicy,proto3,oneof"` // since version 7
+}
+
+type SubtreeCommand_SpareSnapshot struct {
+	SpareSnapshot *SpareSnapshot `protobuf:"bytes,25,opt,name=spare_snapshot,json=spareSnapshot,proto3,oneof"` // since version 7
+}
+
 func (*SubtreeCommand_SetTrash) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_Restore) isSubtreeCommand_Op() {}
@@ -551,6 +587,10 @@ func (*SubtreeCommand_SnapshotRule) isSubtreeCommand_Op() {}
 func (*SubtreeCommand_TakeStock) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_AddStock) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_SetPolicy) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_SpareSnapshot) isSubtreeCommand_Op() {}
 
 type SubtreeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2359,7 +2399,7 @@ var File_raftmeta_metapb_subtree_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\n" +
 	"\x1draftmeta/metapb/subtree.proto\x12\n" +
-	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\"\xa6\x01\n" +
+	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\"\xa6\x01\n" +
 	"\x06Caller\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
@@ -2384,10 +2424,11 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"listHashes\x126\n" +
 	"\n" +
 	"find_stock\x18\x0e \x01(\v2\x15.rfs.metapb.FindStockH\x00R\tfindStockB\x04\n" +
-	"\x02op\"\xde\x04\n" +
+	"\x02op\"\xf2\x05\n" +
 	"\x0eSubtreeCommand\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
-	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x123\n" +
+	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x12\x16\n" +
+	"\x06client\x18\a \x01(\bR\x06client\x123\n" +
 	"\tset_trash\x18\b \x01(\v2\x14.rfs.metapb.SetTrashH\x00R\bsetTrash\x12.\n" +
 	"\arestore\x18\t \x01(\v2\x12.rfs.metapb.RoutesH\x00R\arestore\x12,\n" +
 	"\x06forget\x18\n" +
@@ -2399,7 +2440,10 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\rsnapshot_rule\x18\x0e \x01(\v2\x18.rfs.metapb.SnapshotRuleH\x00R\fsnapshotRule\x126\n" +
 	"\n" +
 	"take_stock\x18\x0f \x01(\v2\x15.rfs.metapb.TakeStockH\x00R\ttakeStock\x123\n" +
-	"\tadd_stock\x18\x10 \x01(\v2\x14.rfs.metapb.AddStockH\x00R\baddStockB\x04\n" +
+	"\tadd_stock\x18\x10 \x01(\v2\x14.rfs.metapb.AddStockH\x00R\baddStock\x126\n" +
+	"\n" +
+	"set_policy\x18\x18 \x01(\v2\x15.rfs.metapb.SetPolicyH\x00R\tsetPolicy\x12B\n" +
+	"\x0espare_snapshot\x18\x19 \x01(\v2\x19.rfs.metapb.SpareSnapshotH\x00R\rspareSnapshotB\x04\n" +
 	"\x02op\"\xcb\x05\n" +
 	"\fSubtreeReply\x12'\n" +
 	"\x05found\x18\x01 \x03(\v2\x11.rfs.metapb.FoundR\x05found\x12.\n" +
@@ -2602,10 +2646,12 @@ var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*SnapshotRule)(nil),   // 34: rfs.metapb.SnapshotRule
 	(*TakeStock)(nil),      // 35: rfs.metapb.TakeStock
 	(*AddStock)(nil),       // 36: rfs.metapb.AddStock
-	(*SnapshotSet)(nil),    // 37: rfs.metapb.SnapshotSet
-	(*Snapshot)(nil),       // 38: rfs.metapb.Snapshot
-	(*Difference)(nil),     // 39: rfs.metapb.Difference
-	(*Hashed)(nil),         // 40: rfs.metapb.Hashed
+	(*SetPolicy)(nil),      // 37: rfs.metapb.SetPolicy
+	(*SpareSnapshot)(nil),  // 38: rfs.metapb.SpareSnapshot
+	(*SnapshotSet)(nil),    // 39: rfs.metapb.SnapshotSet
+	(*Snapshot)(nil),       // 40: rfs.metapb.Snapshot
+	(*Difference)(nil),     // 41: rfs.metapb.Difference
+	(*Hashed)(nil),         // 42: rfs.metapb.Hashed
 }
 var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	1,  // 0: rfs.metapb.Caller.uids:type_name -> rfs.metapb.IDMap
@@ -2628,35 +2674,37 @@ var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	34, // 17: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
 	35, // 18: rfs.metapb.SubtreeCommand.take_stock:type_name -> rfs.metapb.TakeStock
 	36, // 19: rfs.metapb.SubtreeCommand.add_stock:type_name -> rfs.metapb.AddStock
-	12, // 20: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
-	10, // 21: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
-	9,  // 22: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
-	27, // 23: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
-	25, // 24: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
-	18, // 25: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
-	21, // 26: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
-	37, // 27: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
-	38, // 28: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
-	39, // 29: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
-	40, // 30: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
-	6,  // 31: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
-	10, // 32: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
-	7,  // 33: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
-	8,  // 34: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
-	21, // 35: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
-	11, // 36: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
-	13, // 37: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
-	14, // 38: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	21, // 39: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
-	37, // 40: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
-	15, // 41: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	25, // 42: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	25, // 43: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	37, // 20: rfs.metapb.SubtreeCommand.set_policy:type_name -> rfs.metapb.SetPolicy
+	38, // 21: rfs.metapb.SubtreeCommand.spare_snapshot:type_name -> rfs.metapb.SpareSnapshot
+	12, // 22: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
+	10, // 23: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
+	9,  // 24: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
+	27, // 25: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
+	25, // 26: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
+	18, // 27: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
+	21, // 28: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
+	39, // 29: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
+	40, // 30: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
+	41, // 31: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
+	42, // 32: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
+	6,  // 33: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
+	10, // 34: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
+	7,  // 35: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
+	8,  // 36: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
+	21, // 37: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
+	11, // 38: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
+	13, // 39: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
+	14, // 40: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
+	21, // 41: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
+	39, // 42: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
+	15, // 43: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	25, // 44: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	25, // 45: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
@@ -2665,6 +2713,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 		return
 	}
 	file_raftmeta_metapb_hash_proto_init()
+	file_raftmeta_metapb_policy_proto_init()
 	file_raftmeta_metapb_share_proto_init()
 	file_raftmeta_metapb_stock_proto_init()
 	file_raftmeta_metapb_subtree_proto_msgTypes[2].OneofWrappers = []any{
@@ -2686,6 +2735,8 @@ func file_raftmeta_metapb_subtree_proto_init() {
 		(*SubtreeCommand_SnapshotRule)(nil),
 		(*SubtreeCommand_TakeStock)(nil),
 		(*SubtreeCommand_AddStock)(nil),
+		(*SubtreeCommand_SetPolicy)(nil),
+		(*SubtreeCommand_SpareSnapshot)(nil),
 	}
 	file_raftmeta_metapb_subtree_proto_msgTypes[5].OneofWrappers = []any{
 		(*Scan_Trash)(nil),
