@@ -44,6 +44,7 @@ SERIAL   := rfs/placement rfs/raftmeta/state rfs/raftmeta/codec rfs/client/inter
 
 LINT_VERSION := v2.15.0
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rfs
+S3_CLIENTS := $(CACHE)/s3-clients
 LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
@@ -115,10 +116,15 @@ test-site: ## rfs-bench cluster on 8 nodes and 24 disks in namespaces, by ssh an
 	@$(MAKE) --no-print-directory build
 	scripts/site/test.sh
 
-test-s3: ## aws, rclone, s3cmd, boto3 and pyarrow, each there and back through a gateway, compared through a mount
+test-s3: $(S3_CLIENTS)/.installed ## aws, rclone, s3cmd, s5cmd, boto3, pyarrow, dask and Zarr through a gateway, compared through a mount
 	@scripts/deps.sh s3
 	@$(MAKE) --no-print-directory build
-	scripts/s3/test.sh
+	PATH="$$PATH:$(S3_CLIENTS)/bin" scripts/s3/test.sh
+
+# Without micromamba, the test names the clients that it has left out.
+$(S3_CLIENTS)/.installed: scripts/s3/environment.yml
+	@if command -v micromamba >/dev/null; then \
+		micromamba create --yes --quiet --override-channels --channel conda-forge --prefix $(@D) --file $< && touch $@; fi
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
 	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# usage: scripts/s3/test.sh [aws|rclone|s3cmd|boto3|pyarrow|restart]...
+# usage: scripts/s3/test.sh [aws|rclone|s3cmd|s5cmd|boto3|pyarrow|s3fs|restart]...
 # Each S3 client copies files to a real gateway and back, and a mount beside it must show the same. Then `rfs dev --s3` is restarted and killed.
-# The clients are those on PATH, and the modules of python3. The last line names those that are missing.
+# The clients are those on PATH, and the modules of each python3 there. The last line names those that are missing.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 PATH=$here/../../bin:$PATH
-all=(aws rclone s3cmd boto3 pyarrow restart)
+all=(aws rclone s3cmd s5cmd boto3 pyarrow s3fs restart)
 for part; do
 	[[ " ${all[*]} " == *" $part "* ]] || { sed -n 's/^# usage/usage/p' "$0" >&2; exit 2; }
 done
@@ -13,6 +13,7 @@ done
 
 tmp=$(mktemp -d) dev=
 cd "$tmp"
+umask 022
 fail() { echo "s3: FAILED: $*" >&2; exit 1; }
 cleanup() {
 	[ "$1" = 0 ] || tail -n 20 "$tmp/dev.log" >&2
@@ -113,9 +114,15 @@ s3cmd_sync() { s3cmd_s3 --quiet sync --delete-removed --no-preserve "$1/" "$2/";
 s3cmd_presign() { s3cmd_s3 signurl "$1" +3600; }
 s3cmd_remove() { s3cmd_s3 --quiet rb --recursive --force "$1"; }
 
-# python_with MODULE prints the Python that has the module.
+s5cmd_s3() { s5cmd --endpoint-url "$AWS_ENDPOINT_URL" --retry-count 0 --numworkers 16 --log error "$@"; }
+s5cmd_make() { s5cmd_s3 mb "$1"; }
+s5cmd_sync() { s5cmd_s3 sync --delete "$1/*" "$2/"; }
+s5cmd_presign() { s5cmd_s3 presign "$1"; }
+s5cmd_remove() { s5cmd_s3 rm "$1/*" && s5cmd_s3 rb "$1"; }
+
+# python_with MODULES prints the Python that has the modules.
 python_with() {
-	for python in python3 /usr/bin/python3; do
+	for python in $(type -ap python3) /usr/bin/python3; do
 		! "$python" -c "import $1" 2>/dev/null || { echo "$python"; return; }
 	done
 	return 1
@@ -144,11 +151,11 @@ for part; do
 	[ -n "$dev" ] || start --mount mnt
 	case $part in
 	restart) run=(restart) ;;
-	boto3 | pyarrow) run=("$(python_with "$part")" "$here/with_$part.py" mnt) || run=() ;;
+	boto3 | pyarrow | s3fs) run=("$(python_with "${part/s3fs/s3fs, dask.dataframe, zarr}")" "$here/with_$part.py" mnt) || run=() ;;
 	*) run=(there_and_back) && command -v "$part" >/dev/null || run=() ;;
 	esac
 	[ ${#run[@]} != 0 ] || { missing+=("$part"); continue; }
 	echo "s3: $part"
 	"${run[@]}"
 done
-[ ${#missing[@]} = 0 ] || echo "s3: left out, because they are not installed: ${missing[*]}. conda-forge has awscli, rclone, s3cmd, boto3 and pyarrow"
+[ ${#missing[@]} = 0 ] || echo "s3: left out, because they are not installed: ${missing[*]}. With micromamba on PATH, make test-s3 installs them"
