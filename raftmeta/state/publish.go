@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/permit"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -111,8 +112,9 @@ func (pb *publisher) publish(t *Tx, id rfs.SessionID, op *metapb.Publish, pick u
 // A destination is the last directory of a path that exists, and the names below it.
 type destination struct {
 	dir   *Inode
-	names [][]byte // the last one is empty if the path is a directory's
-	old   *Inode   // has the file's name; nil: it is free
+	names [][]byte       // the last one is empty if the path is a directory's
+	old   *Inode         // has the file's name; nil: it is free
+	kept  *permit.Access // of old, for the new file; nil: that keeps its own
 }
 
 // publishOne publishes a file. StatusStale says that the asker should look the path up again.
@@ -126,6 +128,9 @@ func (pb *publisher) publishOne(t *Tx, op *metapb.Publish, f *metapb.Published, 
 		return no
 	}
 	if no := cmp.Or(pb.mayReplace(t, v, f, &to), pb.fits(t, v, op, f, &to)); no != nil {
+		return no
+	}
+	if no := pb.keepAccess(t, v, f, &to); no != nil {
 		return no
 	}
 	name := to.names[len(to.names)-1]
@@ -253,6 +258,24 @@ func (pb *publisher) fits(t *Tx, v visitor, op *metapb.Publish, f *metapb.Publis
 	return nil
 }
 
+// keepAccess notes the access that a file takes over from the regular file which it replaces, so that an overwrite
+// shows a private file to nobody. The quotas of its owner and group must have room, as for a chown.
+func (pb *publisher) keepAccess(t *Tx, v visitor, f *metapb.Published, to *destination) *metapb.Response {
+	if to.old == nil || !to.old.IsRegular() || !pb.cluster.has(placement.Version7) {
+		return nil
+	}
+	n := &Inode{Attr: attr.New(&to.dir.Attr, 0, attr.TypeFile, v.UID, v.GID, t.now)}
+	if n.Size = f.GetSize(); f.GetInode() != 0 {
+		n = t.readNode(rfs.InodeID(f.GetInode()))
+	}
+	var acl attr.ACL
+	if to.old.ACL {
+		acl = t.acl(to.old.Inode, attr.ACLAccess)
+	}
+	to.kept = new(v.Replacing(&to.old.Attr, acl, n.GID))
+	return pb.accounts.mayGive(t, n, &metapb.Setattr{Uid: &to.kept.UID, Gid: &to.kept.GID})
+}
+
 // fileOf returns the inode that gets the name. It makes one for bytes in the pack.
 func (pb *publisher) fileOf(t *Tx, v visitor, op *metapb.Publish, f *metapb.Published, dir *Inode, pick uint64) (*Inode, *metapb.Response) {
 	if f.GetInode() != 0 {
@@ -271,6 +294,10 @@ func (pb *publisher) name(t *Tx, n *Inode, f *metapb.Published, to *destination)
 	d, name := to.dir, to.names[len(to.names)-1]
 	n.Nlink, n.Parent, n.unnamed, n.Ctime = 1, d.Inode, false, t.now
 	t.noteContent(n)
+	if to.kept != nil {
+		n.UID, n.GID = to.kept.UID, to.kept.GID
+		t.setACL(n, attr.ACLAccess, to.kept.ACL.Encode())
+	}
 	rep, kinds, added := published(n), uint32(unix.IN_CREATE), int64(1)
 	if to.old != nil {
 		kinds, added = unix.IN_MOVED_TO, 0
