@@ -71,7 +71,7 @@ func (ag *aging) putClock(t *Tx, c clock) {
 // startClock precedes a new trash or rule. The clock has stood still if there was none.
 func (ag *aging) startClock(t *Tx) {
 	for _, bin := range ag.trash.bins {
-		if !bin.GetOff() || bin.GetFiles() > 0 {
+		if !hasEnded(bin) {
 			return
 		}
 	}
@@ -124,13 +124,22 @@ func (ag *aging) setRule(t *Tx, rule *metapb.AgeRule) *metapb.Response {
 	}
 	rule = proto.CloneOf(rule)
 	if rule.From = old.GetFrom(); !proto.Equal(rule, old) { // users get their warning anew
-		rule.From = t.served + max(rule.GetWarn(), leastWarning)
+		rule.From = warnedUntil(t, rule)
 	}
 	ag.putClock(t, clock{last: t.served})
-	ag.rules[account] = rule
-	t.setMessage(keyOf(t.half, kAgeRule).ino(account), rule)
-	t.effects.Queued = true
+	ag.putRule(t, rule)
 	return &metapb.Response{Subtree: &metapb.SubtreeReply{Rules: []*metapb.AgeRule{rule}}}
+}
+
+// warnedUntil returns when a rule that begins now may remove its first file.
+func warnedUntil(t *Tx, rule *metapb.AgeRule) int64 {
+	return t.served + max(rule.GetWarn(), leastWarning)
+}
+
+func (ag *aging) putRule(t *Tx, rule *metapb.AgeRule) {
+	ag.rules[rfs.InodeID(rule.GetAccount())] = rule
+	t.setMessage(keyOf(t.half, kAgeRule).u64(rule.GetAccount()), rule)
+	t.effects.Queued = true
 }
 
 func (ag *aging) dropRule(t *Tx, account rfs.InodeID) {
@@ -176,11 +185,11 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 		case !rule.GetNoTrash() && ag.trash.around(t, dir.Inode, 0) == nil: // the directory has been moved
 			return metapb.Refused(wire.StatusInvalid)
 		}
-		if no := ag.grants.recallFirst(t, dir, n); no != nil {
+		if no := cmp.Or(ag.mayExpire(t, dir, r.GetPath(), n), ag.grants.recallFirst(t, dir, n)); no != nil {
 			return no
 		}
 		if !rule.GetNoTrash() {
-			ag.trash.keep(t, dir, p.ent.name, n, true)
+			ag.trash.keepAs(t, dir, p.ent.name, n, removal{purged: true})
 		}
 		ag.names.remove(t, dir, p, n)
 		return nil

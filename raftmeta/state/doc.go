@@ -40,7 +40,7 @@
 //	f session 4               session that ended and has files still to be released: leftover
 //	j directory 8             space of a job
 //	k session 4               session that uses the space of a job
-//	z space 8 | directory 8   directory of an ended space that has names left: cookie of the last one that was removed 8
+//	z space 8 | directory 8   directory of an ended space that has names left: cookie of the last one that was removed 8; with bit 63, the hash of its last ghost that was
 //	N                         inodes from before version 4 are being told their names: directory 8 and cookie 8 of the next entry
 //	B inode 8                 trash of an account
 //	T origin 8 | hash 8 | ^number 8  ghost: a removed name in a directory, the newest of each hash first. That of a kept copy has 2^44 - 1 as origin and account, and its inode as hash
@@ -87,7 +87,8 @@
 //	account   version 1 | limit: bytes 8, files 8 | used: bytes 8, files 8
 //	job       version 1 | metapb.Job
 //	trash     version 1 | metapb.Trash
-//	ghost     version 1 | flags 1 (1: purged) | inode 8 | account 8 | time 8 | bytes 8 | name
+//	ghost     version 1 | flags 1 (1: purged, 2: removed by its own program) | inode 8 | account 8 | time 8 | bytes 8 |
+//	          since cluster version 7: process that removed it 4, with flag 4 | length 4, metapb.DirSettings, with flag 8 | name
 //	rule      version 1 | metapb.AgeRule
 //	change    version 1 | kind 4 | time 8 | inode 8 | owner of its directory 4 | depth 4 | depth x directory 8, below the account's | path
 //	extent    version 1 | length 8 | object 8 | start 4 | offset in the object 8 | flags 1 (1: it has no holes)

@@ -32,30 +32,31 @@ func (s *scanner) wantsNode(x *item) bool {
 }
 
 // visit finds the name at the end of the path, or adds it to its sum, if it passes the filter.
-func (s *scanner) visit(x *item, rules []scope) {
+func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 	if !s.wantsNode(x) {
-		return
+		return nil
 	}
 	n, when, key := x.node, x.time, uint32(0)
 	switch kind := s.op.GetKind().(type) {
 	case *metapb.Scan_Due:
-		if when = s.due(kind.Due, n, rules); when == 0 {
-			return
+		if when, err = s.due(kind.Due, dir, n, rules); when == 0 {
+			return err
 		}
 	case *metapb.Scan_Sums:
 		if key = keyOfSum(kind.Sums, n); n.IsDir() || n.Nlink == 1 {
 			s.add(key, n)
-			return
+			return nil
 		}
 	}
 	f := s.find()
-	f.Time, f.Purged, f.Key = when, x.purged, key
+	f.Time, f.Key = when, key
+	f.Purged, f.Own, f.Process = x.purged, x.own, x.process
 	if s.op.GetAttrs() || s.op.GetKind() != nil {
 		f.Facts = &metapb.Facts{Inode: uint64(n.Inode), Mode: n.Mode, Uid: n.UID, Gid: n.GID, Size: n.Attr.Counts().Bytes, Mtime: n.Mtime, Used: n.lastUse()}
 		if n.Type() == attr.TypeLink { // as ls -l shows it
 			f.Facts.Size = n.Size
 		}
-		s.room -= 64
+		s.room -= 72
 	}
 	for _, l := range s.levels {
 		if x.number == 0 {
@@ -66,6 +67,7 @@ func (s *scanner) visit(x *item, rules []scope) {
 			break
 		}
 	}
+	return nil
 }
 
 // find adds the path to the page.
@@ -104,17 +106,27 @@ func (s *scanner) add(key uint32, n *Inode) {
 }
 
 // due returns when the first of some rules removes a file, if that is within the time that the scan asks for. Else it returns 0.
-func (s *scanner) due(op *metapb.Due, n *Inode, rules []scope) (first int64) {
+func (s *scanner) due(op *metapb.Due, dir, n *Inode, rules []scope) (first int64, err error) {
 	for _, rule := range rules {
-		when, within := max(dueTime(rule.AgeRule, n), s.resumes), max(rule.GetWarn(), leastWarning)
+		when, within := dueTime(rule.AgeRule, n), max(rule.GetWarn(), leastWarning)
 		if op.Within != nil {
 			within = op.GetWithin()
 		}
-		if !n.IsDir() && !rule.sparesOwner(n) && when-op.GetNow() <= within {
+		if n.IsDir() || rule.sparesOwner(n) || when-op.GetNow() > within {
+			continue
+		}
+		if !n.IsRegular() {
+			if when, err = s.linkDue(rule, dir, n, op.GetNow()); err != nil {
+				return 0, err
+			} else if when == 0 {
+				continue
+			}
+		}
+		if when = max(when, s.resumes); when-op.GetNow() <= within {
 			first = min(cmp.Or(first, when), when)
 		}
 	}
-	return first
+	return first, nil
 }
 
 // notSparing returns the rules that do not exempt the name at the end of the path.

@@ -30,6 +30,7 @@ import (
 // The directory of an ended space is removed like a file that is still open: it has no links, so that nobody can make
 // names in it. RemoveFiles takes the names out of it in steps, so that no command takes long. A directory that it finds there loses its name, too,
 // and its own names are removed later. So the depth of the tree does not matter. The leader goes on until the record is gone.
+// Since version 7 the ghosts of each directory go after its entries, in the same way.
 type jobs struct {
 	*store
 	cluster  *cluster
@@ -301,9 +302,14 @@ func (js *jobs) detach(t *Tx, space rfs.InodeID, n *Inode) {
 	t.lineage.named(n, 0, 0)
 	js.names.catalog.end(t, n.Inode)
 	t.putNode(n)
-	t.set(keyOf(t.half, kRemoved).ino(space).ino(n.Inode), binary.BigEndian.AppendUint64(nil, 0))
-	js.from[space] = min(js.from[space], n.Inode)
+	js.putRemoved(t, space, n.Inode, 0)
 	t.effects.Queued = true
+}
+
+// putRemoved notes that the names of a directory are to be removed, from a cookie on.
+func (js *jobs) putRemoved(t *Tx, space, dir rfs.InodeID, cookie uint64) {
+	t.set(keyOf(t.half, kRemoved).ino(space).ino(dir), binary.BigEndian.AppendUint64(nil, cookie))
+	js.from[space] = min(js.from[space], dir)
 }
 
 // removedDir returns a directory of an ended space whose names are being removed, and the cookie up to which that is done.
@@ -333,6 +339,10 @@ func (js *jobs) removeFiles(t *Tx, op *metapb.RemoveFiles) *metapb.Response {
 		}
 		if js.grants.inTheWay(t, 0, dir) != 0 {
 			break // the next command has it given back first
+		}
+		if cookie&atGhosts != 0 {
+			room -= js.removeGhosts(t, space, dir, cookie&^atGhosts, room) + 1
+			continue
 		}
 		found, more, group := js.removable(t, dir, cookie, room)
 		js.removeNames(t, space, dir, cookie, found, more)
@@ -384,15 +394,49 @@ func (js *jobs) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found 
 			js.names.dropLink(t, n)
 		}
 	}
-	key := keyOf(t.half, kRemoved).ino(space).ino(dir)
+	if !more && js.names.trash.within(t, d) != nil {
+		more, cookie = true, atGhosts
+	}
 	if more {
-		t.set(key, binary.BigEndian.AppendUint64(nil, cookie))
+		js.putRemoved(t, space, dir, cookie)
 		d.Nlink = 0
 		t.touchDir(d, -left)
 		return
 	}
-	t.del(key)
-	if d != nil {
+	js.dropRemoved(t, space, dir)
+}
+
+// atGhosts is a bit that no cookie has. It says that the entries of a directory are gone, and its ghosts up to a hash.
+const atGhosts = 1 << 63
+
+// removeGhosts frees up to most ghosts of a directory, and the directory unless it may have more. It returns how many.
+func (js *jobs) removeGhosts(t *Tx, space, dir rfs.InodeID, hash uint64, most int) int {
+	var found []ghost
+	if d := t.readAnyNode(dir); d != nil {
+		found = t.ghostsIn(d.origin(), hash, most)
+	}
+	for i := range found {
+		g := &found[i]
+		if n := t.readAnyNode(g.inode); n != nil && n.IsDir() {
+			js.names.trash.take(t, g, n)
+			t.putQuietly(n)
+			js.putRemoved(t, space, n.Inode, atGhosts)
+		} else {
+			js.names.dropGhost(t, g, n)
+		}
+	}
+	if len(found) == most {
+		js.putRemoved(t, space, dir, atGhosts|found[most-1].hash)
+	} else {
+		js.dropRemoved(t, space, dir)
+	}
+	return len(found)
+}
+
+// dropRemoved deletes a directory whose names are gone.
+func (js *jobs) dropRemoved(t *Tx, space, dir rfs.InodeID) {
+	t.del(keyOf(t.half, kRemoved).ino(space).ino(dir))
+	if d := t.readAnyNode(dir); d != nil {
 		js.names.dropNode(t, d)
 	}
 }

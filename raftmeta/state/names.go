@@ -417,7 +417,7 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	case n.IsDir() && !ns.isEmpty(t, n):
 		return notEmpty(n)
 	}
-	ns.trash.keep(t, d, op.GetName(), n, false)
+	ns.trash.keepAs(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
 	ns.remove(t, d, p, n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
@@ -639,7 +639,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 		return no
 	}
 	if old != nil {
-		ns.trash.keep(t, nd, op.GetNewName(), old, false)
+		ns.trash.keepAs(t, nd, op.GetNewName(), old, removal{})
 	}
 	ns.reparent(t, n, d, nd)
 	n.Ctime = t.now

@@ -17,6 +17,8 @@ type Pairs struct {
 	Counters func(next rfs.InodeID, inodes uint64) error
 	Entry    func(e Entry) error
 	Inode    func(n *Inode) error
+	// Ghost gets the names in the trash, by their directories.
+	Ghost func(g Ghost) error
 	// Open gets an inode that a session has open, or had when it ended, and directories that are being removed.
 	Open func(ino rfs.InodeID) error
 	// Unnamed gets inode numbers that may have shards on the targets, although there are no such inodes: sessions have
@@ -48,6 +50,12 @@ type Entry struct {
 	Type       uint32 // as in st_mode
 }
 
+// A Ghost is a name in the trash. Dir is the Origin of its directory.
+type Ghost struct{ Dir, Inode rfs.InodeID }
+
+// Origin returns the first number of a directory, which gets a new one each time that it comes back from the trash.
+func (n *Inode) Origin() rfs.InodeID { return n.origin() }
+
 // Written reports whether a client may have sent bytes of the file to targets.
 func (n *Inode) Written() bool { return n.written }
 
@@ -65,7 +73,7 @@ func (p *Pairs) Decode(k, v []byte) error {
 		return codec.ErrValue
 	}
 	kind, k := k[0], k[1:]
-	if need := map[byte]int{kInode: 8, kPack: 8, kEntry: 16, kOpen: 12, kNumbers: 12, kPromised: 12, kRemoved: 16, kObject: 8, kExtent: 16, kVersion: 17 + versionSuffix}[kind]; len(k) < need {
+	if need := map[byte]int{kInode: 8, kPack: 8, kEntry: 16, kGhost: 24, kOpen: 12, kNumbers: 12, kPromised: 12, kRemoved: 16, kObject: 8, kExtent: 16, kVersion: 17 + versionSuffix}[kind]; len(k) < need {
 		return codec.ErrValue
 	}
 	switch {
@@ -81,6 +89,12 @@ func (p *Pairs) Decode(k, v []byte) error {
 			return err
 		}
 		return p.Entry(Entry{Dir: inoAt(k), Inode: x.inode, Cookie: binary.BigEndian.Uint64(k[8:]), Type: uint32(x.typ) << 12})
+	case kind == kGhost && p.Ghost != nil:
+		g, err := decodeGhost(ghostKeyAt(k), v)
+		if err != nil {
+			return err
+		}
+		return p.Ghost(Ghost{g.dir, g.inode})
 	case kind == kInode && p.Inode != nil:
 		n, err := decodeNode(inoAt(k), v)
 		if err == nil && n.Shared.Object != 0 && p.Reference != nil {

@@ -307,15 +307,20 @@ func (ac *accounts) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 		ac.byID[d.Inode].limit = attr.Quota{}
 		ac.assign(t, d, around)
 	default:
-		ac.byID[d.Inode] = cmp.Or(ac.byID[d.Inode], new(account))
-		ac.byID[d.Inode].limit = limit
-		if d.Account != d.Inode {
-			ac.assign(t, d, d.Inode)
-		}
+		ac.open(t, d, limit)
 	}
 	ac.changed[d.Inode] = struct{}{}
 	t.putNode(d)
 	return &metapb.Response{}
+}
+
+// open sets the limits of a directory's account, which begins if there is none. The caller stores d.
+func (ac *accounts) open(t *Tx, d *Inode, limit attr.Quota) {
+	ac.byID[d.Inode] = cmp.Or(ac.byID[d.Inode], new(account))
+	ac.byID[d.Inode].limit = limit
+	if d.Account != d.Inode {
+		ac.assign(t, d, d.Inode)
+	}
 }
 
 // countStep bounds the entries that a command counts. They take some milliseconds.

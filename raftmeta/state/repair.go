@@ -4,6 +4,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -18,9 +19,13 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	}
 	n := t.readAnyNode(rfs.InodeID(op.GetInode()))
 	switch {
+	case op.GetGhosts() && (n != nil || !t.hasGhosts(rfs.InodeID(op.GetInode()))):
+		return &metapb.Response{} // they have expired since the check
+	case op.GetGhosts():
+		return ns.adoptGhosts(t, op)
 	case n == nil && op.GetDir() != 0:
 		return ns.repairName(t, op)
-	case n == nil || n.past.trashed:
+	case n == nil || n.past.trashed && (op.GetDir() == 0 || !ns.cluster.has(placement.Version7)):
 		return metapb.Refused(wire.StatusStale)
 	case n.Change != op.GetChange():
 		return metapb.Refuse(wire.StatusInvalid, "it has changed since the check: check again")
@@ -35,7 +40,9 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 			d.Nlink++
 		}
 		t.touchDir(d, 1)
-		n.Parent, n.unnamed = d.Inode, false
+		if n.Parent, n.unnamed = d.Inode, false; n.past.trashed { // the check has found no ghost of it
+			n.Account, n.replaced, n.past.trashed, n.past.ghosts = d.Account, false, false, 0
+		}
 		ns.accounts.adopt(t, n, d)
 		ns.streams.note(t, unix.IN_CREATE, d, op.GetName(), n)
 	}
@@ -46,6 +53,16 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	n.Ctime = t.now
 	t.putNode(n)
 	return &metapb.Response{}
+}
+
+// adoptGhosts makes a directory that has the ghosts of one that is gone.
+func (ns *names) adoptGhosts(t *Tx, op *metapb.Repair) *metapb.Response {
+	rep := ns.mknod(t, 0, &metapb.Mknod{Parent: op.GetDir(), Name: op.GetName(), Mode: attr.TypeDir | 0o700}, 0)
+	if n := t.readNode(rfs.InodeID(rep.GetAttr().GetInode())); n != nil {
+		n.past.origin = rfs.InodeID(op.GetInode())
+		t.putQuietly(n)
+	}
+	return rep
 }
 
 // repairName repairs a name whose inode does not exist. If targets have data of it, it gets a new inode, and else it is removed.

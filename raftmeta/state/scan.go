@@ -53,7 +53,7 @@ type item struct {
 	node           *Inode // nil: not read
 	wanted         bool   // as far as the name and the type tell
 	time           int64  // of a ghost
-	purged         bool
+	removal
 }
 
 const (
@@ -94,8 +94,8 @@ func scanTree(v visitor, top *Inode, op *metapb.Scan, room int) (_ *metapb.Respo
 	}
 	defer s.inodes.Close()
 	_, name, err := v.nameOf(top)
-	if op.GetCursor() == nil && len(op.GetBelow()) == 0 && !op.GetTrash() && s.wantsName(name, top.Type()) {
-		s.visit(&item{node: top}, nil)
+	if err == nil && op.GetCursor() == nil && len(op.GetBelow()) == 0 && !op.GetTrash() && s.wantsName(name, top.Type()) {
+		err = s.visit(nil, &item{node: top}, nil)
 	}
 	if err == nil && s.enters(top, 0, op.GetCursor() == nil) {
 		err = s.walk(top, 0, op.GetCursor().GetPath(), rules)
@@ -152,7 +152,9 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position, rules []scope) error {
 	rules = s.notSparing(rules, x.name)
 	if x.wanted && len(resume) == 0 && (x.number == 0 || s.seesGhost(dir, x.node)) {
-		s.visit(x, rules)
+		if err := s.visit(dir, x, rules); err != nil {
+			return err
+		}
 	}
 	if x.node == nil || !x.node.IsDir() || !s.enters(x.node, depth+1, len(resume) == 0) {
 		return nil
@@ -225,7 +227,7 @@ func (s *scanner) read(l *level, dir *Inode, depth int, from item, including boo
 		}
 		err = s.each(start.key(s.half), ghostKey{dir.origin(), end, ^uint64(0)}.key(s.half), func(k, v []byte) (bool, error) {
 			g, err := decodeGhost(ghostKeyAt(k), v)
-			return add(item{cookie: g.hash, number: g.number, ino: g.inode, name: g.name, time: g.time, purged: g.purged}), err
+			return add(item{cookie: g.hash, number: g.number, ino: g.inode, name: g.name, time: g.time, removal: g.removal}), err
 		})
 	} else {
 		first = max(first, from.cookie)

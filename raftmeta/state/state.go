@@ -16,12 +16,12 @@ import (
 // Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and calls only parts on lines
 // below its own. They share the store and its lock, since one batch changes them together.
 //
+//	undelete              takes names out of the trash, and brings the settings of directories back
 //	stock      I Y        files that a stage-in may clone, by their hashes
 //	publisher  L          makes files appear whole
 //	aging      A K        rules that purge old files, and the clock by which these get old
 //	snapshots             makes and removes snapshots
 //	clones                shares bytes between files
-//	undelete              takes names out of the trash
 //	jobs       j k z      spaces of jobs
 //	names      i d x t    inodes, entries, extended attributes, truncations
 //	trash      B T E D    removed names
@@ -97,13 +97,16 @@ func New(db *pebble.DB) *Machine {
 	s.pauses = pauses{store: st, grants: g}
 	s.lineage = lineage{store: st}
 	s.streams = streams{store: st, lineage: &s.lineage}
-	s.trash = trash{store: st, cluster: &s.cluster, lineage: &s.lineage}
+	s.trash = trash{store: st, cluster: &s.cluster, lineage: &s.lineage, catalog: &s.catalog}
 	s.names = names{
 		cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk,
 		streams: &s.streams, trash: &s.trash, catalog: &s.catalog, extents: &s.extents,
 	}
 	s.jobs = jobs{store: st, cluster: c, sessions: ss, grants: g, accounts: &s.accounts, names: &s.names}
-	s.undelete = undelete{cluster: c, grants: g, accounts: &s.accounts, streams: &s.streams, trash: &s.trash, names: &s.names}
+	s.undelete = undelete{
+		cluster: c, grants: g, accounts: &s.accounts, streams: &s.streams, trash: &s.trash, names: &s.names,
+		catalog: &s.catalog, aging: &s.aging, stock: &s.stock,
+	}
 	s.clones = clones{grants: g, catalog: &s.catalog, extents: &s.extents, pauses: &s.pauses, streams: &s.streams}
 	s.snapshots = snapshots{cluster: c, accounts: &s.accounts, lineage: &s.lineage, catalog: &s.catalog, pauses: &s.pauses}
 	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 
 	"rfs"
@@ -21,12 +22,18 @@ import (
 // with its last ghost (undelete.go).
 //
 // A ghost belongs to the nearest account around it that has a trash. Each trash lists its ghosts by their age.
+//
+// Since version 7 a path leads to each ghost. A directory that has ghosts leaves one itself, also where no trash is
+// around it, and that ghost outlasts them: it belongs to their trash if need be. The ghosts in the space of a job go
+// with the space (jobs.go).
 type trash struct {
 	*store
 	cluster *cluster
 	lineage *lineage
+	catalog *catalog
 
 	bins    map[rfs.InodeID]*metapb.Trash // by account
+	moved   map[rfs.InodeID]rfs.InodeID   // the accounts of the bins that have an origin, by that
 	next    uint64                        // number of the next ghost
 	changed map[rfs.InodeID]struct{}      // bins that the batch has changed
 }
@@ -36,9 +43,25 @@ type ghost struct {
 	ghostKey
 	inode, account rfs.InodeID
 	time, bytes    int64
-	purged         bool
-	name           []byte
+	removal
+	settings []byte // of a directory: an encoded metapb.DirSettings
+	name     []byte
 }
+
+// A removal says how a name was removed.
+type removal struct {
+	purged  bool
+	own     bool // as in metapb.Unlink
+	process uint32
+}
+
+// Flags of a ghost.
+const (
+	ghostPurged = 1 << iota
+	ghostOwn
+	ghostHasProcess
+	ghostHasSettings
+)
 
 type ghostKey struct {
 	dir          rfs.InodeID // its origin
@@ -55,25 +78,50 @@ func ghostKeyAt(k []byte) ghostKey {
 }
 
 func (g *ghost) encode() []byte {
-	e := codec.NewEncoder(34 + len(g.name))
-	e.U8(codec.Bit(g.purged))
+	e := codec.NewEncoder(38 + len(g.name))
+	e.U8(codec.Bit(g.purged)*ghostPurged | codec.Bit(g.own)*ghostOwn |
+		codec.Bit(g.process != 0)*ghostHasProcess | codec.Bit(len(g.settings) > 0)*ghostHasSettings)
 	for _, v := range [...]int64{int64(g.inode), int64(g.account), g.time, g.bytes} {
 		e.I64(v)
 	}
-	return append(e, g.name...)
+	if g.process != 0 {
+		e.U32(g.process)
+	}
+	if len(g.settings) > 0 {
+		e.U32(uint32(len(g.settings)))
+	}
+	return append(append(e, g.settings...), g.name...)
 }
 
 func decodeGhost(k ghostKey, v []byte) (ghost, error) {
 	d := codec.NewDecoder(v)
-	g := ghost{ghostKey: k, purged: d.U8() != 0, inode: rfs.InodeID(d.U64()), account: rfs.InodeID(d.U64()), time: d.I64(), bytes: d.I64(), name: d.Rest()}
+	flags := d.U8()
+	g := ghost{ghostKey: k, inode: rfs.InodeID(d.U64()), account: rfs.InodeID(d.U64()), time: d.I64(), bytes: d.I64()}
+	g.purged, g.own = flags&ghostPurged != 0, flags&ghostOwn != 0
+	if flags&ghostHasProcess != 0 {
+		g.process = d.U32()
+	}
+	size := 0
+	if flags&ghostHasSettings != 0 {
+		size = int(d.U32())
+	}
+	rest := d.Rest()
+	if d.Check(size <= len(rest)); d.OK() {
+		g.settings, g.name = rest[:size], rest[size:]
+	}
 	return g, d.End("removed name")
 }
 
 func (tr *trash) load(r reader) error {
 	tr.bins, tr.next, tr.changed = map[rfs.InodeID]*metapb.Trash{}, 1, map[rfs.InodeID]struct{}{}
+	tr.moved = map[rfs.InodeID]rfs.InodeID{}
 	return r.loadAll(loader{kBin, func(k, v []byte) error {
-		tr.bins[inoAt(k)] = new(metapb.Trash)
-		return decodeMessage(v, tr.bins[inoAt(k)])
+		bin := new(metapb.Trash)
+		err := decodeMessage(v, bin)
+		if tr.bins[inoAt(k)] = bin; bin.GetOrigin() != 0 {
+			tr.moved[originOf(bin)] = inoAt(k)
+		}
+		return err
 	}}, loader{kNextGhost, func(_, v []byte) error {
 		d := codec.NewDecoder(v)
 		tr.next = d.U64()
@@ -81,11 +129,12 @@ func (tr *trash) load(r reader) error {
 	}})
 }
 
-// flush stores the bins that the batch has changed. One that is off and empty ends.
+// flush stores the bins that the batch has changed.
 func (tr *trash) flush(t *Tx) {
 	for account := range tr.changed {
-		if bin := tr.bins[account]; bin.GetOff() && bin.GetFiles() == 0 {
+		if bin := tr.bins[account]; hasEnded(bin) {
 			delete(tr.bins, account)
+			delete(tr.moved, originOf(bin))
 			t.del(keyOf(t.half, kBin).ino(account))
 		} else {
 			t.setMessage(keyOf(t.half, kBin).ino(account), bin)
@@ -95,10 +144,34 @@ func (tr *trash) flush(t *Tx) {
 	clear(tr.changed)
 }
 
+// hasEnded reports whether a bin is gone, or goes with the next flush.
+func hasEnded(bin *metapb.Trash) bool { return bin == nil || bin.GetOff() && bin.GetFiles() == 0 }
+
+// originOf returns the account that the ghosts of a bin name.
+func originOf(bin *metapb.Trash) rfs.InodeID {
+	return rfs.InodeID(cmp.Or(bin.GetOrigin(), bin.GetAccount()))
+}
+
+func (tr *trash) binOf(g *ghost) *metapb.Trash {
+	return tr.bins[cmp.Or(tr.moved[g.account], g.account)]
+}
+
+// move gives the bin of a removed directory, with all its ghosts, to a directory that has none.
+func (tr *trash) move(t *Tx, from, to rfs.InodeID) {
+	bin := tr.bins[from]
+	if hasEnded(bin) || !hasEnded(tr.bins[to]) {
+		return
+	}
+	bin.Origin, bin.Account = uint64(originOf(bin)), uint64(to)
+	delete(tr.bins, from)
+	tr.bins[to], tr.moved[originOf(bin)] = bin, to
+	tr.changed[from], tr.changed[to], t.effects.Queued = struct{}{}, struct{}{}, true
+}
+
 // set says how long the trash of an account keeps names. With 0 it takes no more, and keeps those that it has as before.
 func (tr *trash) set(t *Tx, account rfs.InodeID, keep int64) {
 	bin := tr.bins[account]
-	if bin == nil || bin.GetOff() && bin.GetFiles() == 0 { // as if flush had come between the commands
+	if hasEnded(bin) { // as if flush had come between the commands
 		bin = &metapb.Trash{Account: uint64(account)}
 		tr.bins[account] = bin
 	}
@@ -132,29 +205,54 @@ func (tr *trash) around(t *Tx, dir, except rfs.InodeID) *metapb.Trash {
 
 // keep makes a ghost of a name that n is about to lose, if there is a trash for it. The caller stores n.
 func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, purged bool) {
+	tr.keepAs(t, dir, name, n, removal{purged: purged})
+}
+
+func (tr *trash) keepAs(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
 	bin := tr.bins[n.Inode] // a directory goes where its files went
 	if bin == nil || bin.GetOff() {
-		if bin = tr.around(t, dir.Inode, 0); bin == nil {
+		bin = tr.around(t, dir.Inode, 0)
+	}
+	if bin == nil || tr.passesOver(t, dir) || n.IsDir() && tr.passesOver(t, n) {
+		if bin = tr.within(t, n); bin == nil {
 			return
 		}
 	}
-	if tr.passesOver(t, dir) || n.IsDir() && tr.passesOver(t, n) {
-		return
+	g := ghost{ghostKey: ghostKey{dir: dir.origin(), hash: cookieOf(name)}, removal: how, name: name}
+	if n.IsDir() && tr.cluster.has(placement.Version7) {
+		g.settings = tr.settingsOf(t, n)
 	}
-	tr.add(t, bin, ghost{ghostKey: ghostKey{dir: dir.origin(), hash: cookieOf(name)}, purged: purged, name: name}, n)
+	tr.add(t, bin, g, n)
+}
+
+// within returns a trash that needs n as the way to one of its ghosts, or nil.
+func (tr *trash) within(t *Tx, n *Inode) *metapb.Trash {
+	if len(tr.bins) == 0 || n == nil || !n.IsDir() || !tr.cluster.has(placement.Version7) {
+		return nil
+	}
+	if first := t.ghostsIn(n.origin(), 0, 1); len(first) > 0 {
+		return tr.binOf(&first[0])
+	}
+	return nil
 }
 
 // add makes g the newest ghost of a trash, and one of n. The caller stores n.
 func (tr *trash) add(t *Tx, bin *metapb.Trash, g ghost, n *Inode) {
-	g.number, g.inode, g.account, g.time, g.bytes = tr.next, n.Inode, rfs.InodeID(bin.GetAccount()), t.served, n.Attr.Counts().Bytes
-	t.set(g.key(t.half), g.encode())
-	t.set(g.ageKey(t.half), encodeNumbers(uint64(g.dir), g.hash))
+	g.number, g.inode, g.time, g.bytes = tr.next, n.Inode, t.served, n.Attr.Counts().Bytes
 	tr.next++
 	n.past.ghosts++
+	tr.put(t, bin, &g)
+}
+
+// put stores a ghost in a trash that is empty, or has an older one.
+func (tr *trash) put(t *Tx, bin *metapb.Trash, g *ghost) {
+	g.account = originOf(bin)
+	t.set(g.key(t.half), g.encode())
+	t.set(g.ageKey(t.half), encodeNumbers(uint64(g.dir), g.hash))
 	if bin.GetFiles() == 0 {
 		bin.Oldest, bin.First = g.time, g.number
 	}
-	tr.count(&g, 1)
+	tr.count(g, 1)
 }
 
 // passesOver reports whether a directory has attr.NoTrash.
@@ -165,10 +263,10 @@ func (tr *trash) passesOver(t *Tx, dir *Inode) bool {
 func (g *ghost) ageKey(half byte) key { return keyOf(half, kGhostAge).ino(g.account).u64(g.number) }
 
 func (tr *trash) count(g *ghost, sign int64) {
-	bin := tr.bins[g.account]
+	bin := tr.binOf(g)
 	bin.Files += sign
 	bin.Bytes += sign * g.bytes
-	tr.changed[g.account] = struct{}{}
+	tr.changed[rfs.InodeID(bin.GetAccount())] = struct{}{}
 }
 
 // take removes a ghost of n. The caller stores n.
@@ -207,19 +305,24 @@ func (t *Tx) ghostOn(dir *Inode, r *metapb.Route, i int, name []byte) (*ghost, *
 	return nil, nil
 }
 
-// hasGhosts reports whether names were removed from a directory that are still in the trash.
-func (t *Tx) hasGhosts(dir *Inode) (has bool) {
-	t.fail(t.scan(keyOf(t.half, kGhost).ino(dir.origin()), nil, func(_, _ []byte) (bool, error) {
-		has = true
-		return false, nil
+// hasGhosts reports whether the trash has names that were removed from the directory with an origin.
+func (t *Tx) hasGhosts(origin rfs.InodeID) bool { return len(t.ghostsIn(origin, 0, 1)) > 0 }
+
+// ghostsIn returns the first ghosts in the directory with an origin, from a hash on.
+func (t *Tx) ghostsIn(origin rfs.InodeID, hash uint64, most int) (all []ghost) {
+	from := keyOf(t.half, kGhost).ino(origin).u64(hash)
+	t.fail(t.scan(keyOf(t.half, kGhost).ino(origin), from, func(k, v []byte) (bool, error) {
+		g, err := decodeGhost(ghostKeyAt(k), bytes.Clone(v))
+		all = append(all, g)
+		return len(all) < most, err
 	}))
-	return has
+	return all
 }
 
 // oldest returns the first ghosts of a trash.
 func (t *Tx) oldest(bin *metapb.Trash, most int) (all []ghostKey) {
-	prefix := keyOf(t.half, kGhostAge).u64(bin.GetAccount())
-	from := keyOf(t.half, kGhostAge).u64(bin.GetAccount()).u64(bin.GetFirst()) // after the tombstones of earlier steps
+	prefix := keyOf(t.half, kGhostAge).ino(originOf(bin))
+	from := keyOf(t.half, kGhostAge).ino(originOf(bin)).u64(bin.GetFirst()) // after the tombstones of earlier steps
 	t.fail(t.scan(prefix, from, func(k, v []byte) (bool, error) {
 		d := codec.NewDecoder(v)
 		all = append(all, ghostKey{rfs.InodeID(d.U64()), d.U64(), binary.BigEndian.Uint64(k[8:])})

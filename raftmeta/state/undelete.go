@@ -21,6 +21,9 @@ type undelete struct {
 	streams  *streams
 	trash    *trash
 	names    *names
+	catalog  *catalog
+	aging    *aging
+	stock    *stock
 }
 
 // restore makes a name of the ghost at the end of a route, and of those on the way. It replaces nothing. Where a removed directory was made
@@ -50,9 +53,10 @@ func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *
 			from, dir = n, n
 		case !there.IsDir() || !n.IsDir() || there.UID != n.UID:
 			return metapb.Refused(wire.StatusExist)
-		case last:
-			return metapb.Refused(wire.StatusIsDir)
 		default:
+			if no := u.handOver(t, v, g, there); no != nil || last {
+				return cmp.Or(no, metapb.Refused(wire.StatusIsDir))
+			}
 			from, dir = n, there
 		}
 	}
@@ -73,7 +77,7 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
-	if no := cmp.Or(u.grants.recallFirst(t, dir, n), u.mayCount(t, dir, n)); no != nil {
+	if no := cmp.Or(u.grants.recallFirst(t, dir, n), u.mayCount(t, dir, g, n)); no != nil {
 		return no
 	}
 	u.trash.take(t, g, n)
@@ -91,6 +95,9 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 		n.Mode &^= unix.S_ISUID | unix.S_ISGID
 	}
 	n.Account, n.Ctime, n.replaced, n.past.trashed = dir.Account, t.now, false, false
+	if n.IsDir() {
+		u.restoreSettings(t, g, n)
+	}
 	t.noteUse(n)
 	t.putEntry(dir.Inode, p, g.name, n)
 	t.putNode(n)
@@ -100,7 +107,7 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 }
 
 // mayCount checks whether the quotas have room for n with a name in dir.
-func (u *undelete) mayCount(t *Tx, dir, n *Inode) *metapb.Response {
+func (u *undelete) mayCount(t *Tx, dir *Inode, g *ghost, n *Inode) *metapb.Response {
 	if n.Nlink > 0 {
 		return u.accounts.mayLink(t, n, dir)
 	}
@@ -108,7 +115,9 @@ func (u *undelete) mayCount(t *Tx, dir, n *Inode) *metapb.Response {
 		return keptAccount(n)
 	}
 	all := n.Accounts()
-	all[0] = dir.Account
+	if all[0] = dir.Account; t.settingsIn(g).GetAccount() { // it counts for its own
+		all[0] = 0
+	}
 	for i, id := range all {
 		if n.counted.amount.Files > 0 && id == n.counted.by[i] { // it is still open
 			continue
@@ -150,23 +159,23 @@ func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route) *metapb
 		}
 		switch {
 		case g == nil || !v.seesGhost(dir, n):
-		case n.IsDir() && t.hasGhosts(n):
+		case n.IsDir() && t.hasGhosts(n.origin()):
 			return metapb.Refused(wire.StatusNotEmpty)
 		default:
-			u.drop(t, g, n)
+			u.names.dropGhost(t, g, n)
 			return nil
 		}
 	}
 	return metapb.Refused(wire.StatusNotFound)
 }
 
-// drop frees a ghost, and returns how many bytes go with it.
-func (u *undelete) drop(t *Tx, g *ghost, n *Inode) int64 {
-	switch u.trash.take(t, g, n); {
+// dropGhost frees a ghost, and returns how many bytes go with it.
+func (ns *names) dropGhost(t *Tx, g *ghost, n *Inode) int64 {
+	switch ns.trash.take(t, g, n); {
 	case n == nil: // fsck reports that
 	case n.past.trashed && n.past.ghosts == 0:
 		bytes := n.Attr.Counts().Bytes - n.Holes
-		u.names.dropNode(t, n)
+		ns.dropNode(t, n)
 		return bytes
 	default:
 		t.putQuietly(n)
@@ -177,7 +186,8 @@ func (u *undelete) drop(t *Tx, g *ghost, n *Inode) int64 {
 // freeStep is how many ghosts a FreeTrash frees. They take some milliseconds.
 const freeStep = 256
 
-// free frees the oldest ghosts of a trash. Those in a directory are older than the directory's own.
+// free frees the oldest ghosts of a trash. Those in a directory are older than the directory's own. So a directory that
+// still has ghosts has them in another trash, and moves there.
 func (u *undelete) free(t *Tx, op *metapb.FreeTrash) *metapb.Response {
 	rep, bin := &metapb.Response{}, u.trash.bins[rfs.InodeID(op.GetAccount())]
 	if bin.GetFiles() == 0 {
@@ -193,7 +203,13 @@ func (u *undelete) free(t *Tx, op *metapb.FreeTrash) *metapb.Response {
 		if i == freeStep || g.time > op.GetUntil() || op.GetBytes() > 0 && rep.Offset >= op.GetBytes() {
 			break
 		}
-		rep.Offset += u.drop(t, g, t.readAnyNode(g.inode))
+		n := t.readAnyNode(g.inode)
+		if other := u.trash.within(t, n); other != nil && other != bin {
+			u.trash.take(t, g, nil)
+			u.trash.put(t, other, g)
+			continue
+		}
+		rep.Offset += u.names.dropGhost(t, g, n)
 	}
 	return rep
 }

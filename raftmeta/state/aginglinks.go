@@ -1,0 +1,99 @@
+package state
+
+import (
+	"slices"
+	"strings"
+
+	"rfs/internal/permit"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// Only a regular file has an age that says whether it is in use. Kernels keep the targets of symbolic links, and serve
+// FIFOs, sockets and devices by themselves, so that no client hears of their use. The purge therefore leaves these
+// alone, but for an old link that surely leads nowhere:
+//
+//	libx.so -> libx.so.1         goes with the first scan after the purge has taken libx.so.1
+//	lib64 -> lib                 stays, as the directory does
+//	python -> /usr/bin/python3   stays: only a client knows where an absolute path, or one out of the tree, leads
+
+// maxLinkSteps bounds the names that are looked up for one link. A link with a longer way, or in a loop, stays.
+const maxLinkSteps = 256
+
+// A linkEnd says where a symbolic link leads. The zero value stands for a place that keeps the link.
+type linkEnd struct {
+	missingIn *Inode   // this directory lacks the next name, so the link dangles
+	file      *Inode   // or it leads to this regular file,
+	path      []string // which has these names from the top
+}
+
+// endOfLink follows a link in dir, within the tree from whose top path leads to the link.
+func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error) {
+	names, rest := strings.Split(string(path), "/"), []string(nil)
+	for n, steps := link, 0; n != nil && steps < maxLinkSteps; steps++ {
+		switch {
+		case n.Type() == attr.TypeLink && !strings.HasPrefix(n.target, "/"):
+			names, rest = names[:len(names)-1], slices.Concat(strings.Split(n.target, "/"), rest)
+		case n.IsDir() && len(rest) > 0:
+			dir = n
+		case n.IsRegular() && len(rest) == 0:
+			return linkEnd{file: n, path: names}, nil
+		default:
+			return linkEnd{}, nil
+		}
+		name, next := rest[0], dir.Inode
+		switch rest = rest[1:]; {
+		case !v.may(dir, permit.Search) || name == attr.SnapshotsDir || name == ".." && len(names) == 0:
+			return linkEnd{}, nil
+		case name == "..":
+			names, next = names[:len(names)-1], dir.Parent
+		case name != "" && name != ".":
+			p, err := v.find(dir.Inode, []byte(name))
+			if err != nil {
+				return linkEnd{}, err
+			} else if p.ent.typ == 0 {
+				return linkEnd{missingIn: dir}, nil
+			}
+			names, next = append(names, name), p.ent.inode
+		}
+		var err error
+		if n, err = v.node(next); err != nil {
+			return linkEnd{}, err
+		}
+	}
+	return linkEnd{}, nil
+}
+
+// linkDue returns when a rule removes the link at the end of the scan's path; 0: it stays. A link that has its target
+// is never due now, but users get their warning together with the target's.
+func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error) {
+	end, err := s.endOfLink(dir, s.path[rule.from:], link)
+	switch {
+	case end.missingIn != nil:
+		return dueTime(rule.AgeRule, link), nil
+	case end.file == nil || rule.sparesOwner(end.file):
+		return 0, err
+	}
+	whole := slices.Clone(s.path[:rule.from])
+	for _, name := range end.path {
+		if whole = append(whole, name...); rule.spares(whole, []byte(name)) {
+			return 0, nil
+		}
+		whole = append(whole, '/')
+	}
+	return max(dueTime(rule.AgeRule, link), dueTime(rule.AgeRule, end.file), now+1), nil
+}
+
+// mayExpire refuses the removal of what may be in use without a trace. path leads from the rule's directory to n.
+func (ag *aging) mayExpire(t *Tx, dir *Inode, path []byte, n *Inode) *metapb.Response {
+	if n.IsRegular() || !ag.trash.cluster.has(placement.Version7) {
+		return nil
+	}
+	end, err := visitor{t.reader, permit.FromPB(nil)}.endOfLink(dir, path, n)
+	if t.fail(err); end.missingIn == nil {
+		return metapb.Refused(wire.StatusStale)
+	}
+	return ag.grants.recallFirst(t, end.missingIn, n) // a session may have made the target by itself
+}
