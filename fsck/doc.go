@@ -3,6 +3,7 @@
 //	metadata leader --backup, as of one moment--> inodes, entries       in temporary files
 //	                                                |
 //	                  entries against inodes: names, links, sizes of directories
+//	                  names in the trash against their directories and inodes
 //	                  extents and versions against the records of sealed objects
 //	                                                |
 //	targets --LIST of each slot, by inode--> stripes against inodes     no inode, members without their shard

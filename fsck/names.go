@@ -43,6 +43,7 @@ const (
 	isCut                 // truncations are under way
 	isSeen                // a target has a shard of it
 	isMoved               // its own object has another number
+	isTrashed             // it says that only the trash has names of it
 )
 
 func (n *inode) typ() uint32       { return atomic.LoadUint32(&n.flags) & attr.TypeMask }
@@ -57,6 +58,7 @@ func (n *inode) set(f uint32) {
 type names struct {
 	inodes  *spill[inode]       // by their numbers
 	entries *spill[state.Entry] // by directory
+	ghosts  *spill[state.Ghost] // by directory
 	index   []rfs.InodeID       // every indexStep-th inode
 	next    rfs.InodeID         // no inode has had this number yet, or a higher one
 	counted uint64              // inodes, as the service counts them
@@ -64,6 +66,8 @@ type names struct {
 	unnamed []rfs.InodeRange
 	// missing are the inodes that do not exist, and that have names.
 	missing map[rfs.InodeID]*remains
+	// origins has the first numbers of the directories that came back from the trash.
+	origins map[rfs.InodeID]rfs.InodeID
 	// packs have the bytes of several files (attr.Place).
 	packs map[rfs.InodeID]*pack
 	shared
@@ -89,13 +93,14 @@ func (r *remains) add(pool *placement.Pool, slot rfs.SlotID, x stripe.Stripe, h 
 const indexStep = 64
 
 func newNames(dir string) (*names, error) {
-	n := &names{missing: map[rfs.InodeID]*remains{}, packs: map[rfs.InodeID]*pack{}}
-	var errs [5]error
+	n := &names{missing: map[rfs.InodeID]*remains{}, packs: map[rfs.InodeID]*pack{}, origins: map[rfs.InodeID]rfs.InodeID{}}
+	var errs [6]error
 	n.inodes, errs[0] = newSpill[inode](dir)
 	n.entries, errs[1] = newSpill[state.Entry](dir)
 	n.references, errs[2] = newSpill[reference](dir)
 	n.counts, errs[3] = newSpill[count](dir)
 	n.sums, errs[4] = newSpill[sum](dir)
+	n.ghosts, errs[5] = newSpill[state.Ghost](dir)
 	if err := cmp.Or(errs[:]...); err != nil {
 		n.close()
 		return nil, err
@@ -109,6 +114,7 @@ func (n *names) close() {
 	n.references.close()
 	n.counts.close()
 	n.sums.close()
+	n.ghosts.close()
 }
 
 // find returns the inode with a number, or nil.
@@ -193,7 +199,7 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 		return failed
 	}
 	if err == nil {
-		err = errors.Join(n.sealInodes(), n.entries.seal(), n.sealShared())
+		err = errors.Join(n.sealInodes(), n.entries.seal(), n.ghosts.seal(), n.sealShared())
 	}
 	n.unnamed = rfs.JoinInodes(n.unnamed)
 	return err
@@ -204,6 +210,7 @@ func (n *names) pairs() *state.Pairs {
 	return &state.Pairs{
 		Counters: func(next rfs.InodeID, inodes uint64) error { n.next, n.counted = next, inodes; return nil },
 		Entry:    func(e state.Entry) error { return n.entries.add(&e) },
+		Ghost:    func(g state.Ghost) error { return n.ghosts.add(&g) },
 		Inode: func(x *state.Inode) error {
 			if n.inodes.n%indexStep == 0 {
 				n.index = append(n.index, x.Inode)
@@ -215,7 +222,10 @@ func (n *names) pairs() *state.Pairs {
 				i.flags |= isWritten
 			}
 			if x.Trashed() {
-				i.flags |= isOpen
+				i.flags |= isTrashed
+			}
+			if x.Origin() != x.Inode {
+				n.origins[x.Inode] = x.Origin()
 			}
 			if len(x.Trims) > 0 {
 				i.flags |= isCut
@@ -292,6 +302,7 @@ func (c *checker) checkNames(ctx context.Context) error {
 		}
 	}
 	c.cfg.Progress(CheckingNames, int64(len(n.entries.all)), int64(len(n.entries.all)))
+	c.checkGhosts()
 	for i := range n.inodes.all {
 		c.checkInode(&n.inodes.all[i])
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -17,7 +18,7 @@ import (
 // while the inode is as the check found it. So counts come first, because the other repairs change directories. Data is
 // deleted at the end, when everything else is known.
 func (c *checker) repairInodes(ctx context.Context) {
-	for _, kinds := range [][]Kind{{WrongLinks, WrongEntries, WrongCount, WrongSize}, {NoName, NoInode}, {Orphan}} {
+	for _, kinds := range [][]Kind{{WrongLinks, WrongEntries, WrongCount, WrongSize}, {NoName, NoInode, Unreachable}, {Orphan}} {
 		counted := map[rfs.InodeID]error{}
 		for _, f := range c.report.all {
 			if f.Repaired || ctx.Err() != nil || !slices.Contains(kinds, f.Kind) {
@@ -49,7 +50,10 @@ func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 		return c.deleteShards(ctx, f)
 	case WrongCount:
 		r = &metapb.Repair{Inodes: f.Want - f.Have}
-	case NoName:
+	case NoName, Unreachable:
+		if r.Ghosts = f.Kind == Unreachable; r.Ghosts && !c.newest().Has(placement.Version7) {
+			return fmt.Errorf("the repair needs cluster version %d (rfs cluster upgrade): %w", placement.Version7, rfs.ErrUnsupported)
+		}
 		dir, err := c.cfg.Meta.LostAndFound(ctx)
 		if err != nil {
 			return err

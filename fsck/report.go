@@ -42,6 +42,8 @@ const (
 	NoRecord Kind = "no-record"
 	// WrongReferences is shared data whose references are counted wrongly. It may have none.
 	WrongReferences Kind = "wrong-references"
+	// Unreachable is a directory that is gone, and of which the trash still has files. Have is the sum of their sizes.
+	Unreachable Kind = "unreachable"
 )
 
 // A Finding is something wrong with one inode.
@@ -54,6 +56,8 @@ type Finding struct {
 	// Stripes is how many stripes are damaged, for damage of data. Offset is the least offset in the file.
 	Stripes int   `json:"stripes,omitempty"`
 	Offset  int64 `json:"offset"`
+	// Names is how many removed names are unreachable.
+	Names int `json:"names,omitempty"`
 	// Targets have the damaged data, or lack it.
 	Targets []rfs.TargetID `json:"targets,omitempty"`
 	Have    int64          `json:"have"` // the wrong number
@@ -74,6 +78,8 @@ func (f *Finding) String() string {
 		return fmt.Sprintf("the name stands for inode %v, which does not exist", f.Inode)
 	case NoName:
 		return "no directory has a name for it"
+	case Unreachable:
+		return fmt.Sprintf("the directory is gone, and no path reaches the %d bytes that the trash has of it (names: %d)", f.Have, f.Names)
 	case WrongType:
 		return "the directory has it as another type of file"
 	case WrongLinks:
@@ -169,6 +175,8 @@ func (f *Finding) Remedy() string {
 		return "--repair makes a new inode for its data, or removes the name if there is none"
 	case NoName:
 		return "--repair puts it into /lost+found"
+	case Unreachable:
+		return "--repair makes it anew in /lost+found, where `rfs trash` restores or frees its files"
 	case WrongLinks, WrongEntries, WrongCount:
 		return "--repair corrects that"
 	case WrongSize:
