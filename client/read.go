@@ -110,6 +110,7 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	case len(p) == 0:
 		return 0, nil
 	case off >= size:
+		f.NoteRead() // an empty file has no other reads
 		return 0, io.EOF
 	}
 	eof := int64(len(p)) > size-off

@@ -94,10 +94,10 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	out.Fh = fs.files.add(f)
 	if keep {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
-		if cached {
-			f.NoteRead()
-			f.oldAtime.Store(f.ReadUnreported())
-		}
+	}
+	if cached && (keep || f.Size() == 0) { // the kernel answers reads by itself
+		f.NoteRead()
+		f.oldAtime.Store(f.ReadUnreported())
 	}
 }
 
@@ -115,6 +115,9 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 		return c.inodeStatus(err)
 	}
 	fs.retries.end(in.Pid)
+	if in.Flags&unix.O_ACCMODE != unix.O_RDONLY {
+		fs.writers.note(c, node(in.NodeId))
+	}
 	fs.opened(&file{File: f, opener: c.user()}, false, in.Flags, out)
 	return fuse.OK
 }

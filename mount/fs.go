@@ -60,6 +60,7 @@ type fileSystem struct {
 
 	usage   Usage
 	users   threadUsers
+	writers writers
 	callers callers
 	retries retries
 	nodes   dirNodes

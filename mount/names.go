@@ -35,6 +35,7 @@ func (fs *fileSystem) mknod(op string, cancel <-chan struct{}, h *fuse.InHeader,
 	if err != nil {
 		return c.pathStatus(err)
 	}
+	fs.writers.note(c, a.Inode)
 	fs.fillEntry(out, &a, 0)
 	fs.enterDir(h, out, &a)
 	return fuse.OK
@@ -70,14 +71,18 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 	if err != nil {
 		return c.status(err)
 	}
-	a, err := remove(session.WithChecked(c, session.Checked{Inode: found}), node(h.NodeId), name)
+	try := func(ino rfs.InodeID) (attr.Attr, error) {
+		is := session.Checked{Inode: ino}
+		is.Process, is.Own = fs.writers.remover(c, ino)
+		return remove(session.WithChecked(c, is), node(h.NodeId), name)
+	}
+	a, err := try(found)
 	for errors.Is(err, rfs.ErrStale) {
 		if !fs.retries.has(h.Pid) {
 			return c.inodeStatus(err) // the kernel looks again, once
 		}
-		var is session.Checked
-		if is.Inode, err = fs.removable(c, h.NodeId, name); err == nil {
-			a, err = remove(session.WithChecked(c, is), node(h.NodeId), name)
+		if found, err = fs.removable(c, h.NodeId, name); err == nil {
+			a, err = try(found)
 		}
 	}
 	fs.retries.end(h.Pid)

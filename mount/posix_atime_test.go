@@ -61,3 +61,19 @@ func TestStrictAccessTime(t *testing.T) {
 		}
 	}
 }
+
+// The purge must hear of the reads of a file like py.typed, although they return nothing.
+func TestAccessTimeOfEmptyFile(t *testing.T) {
+	d := posix(t)
+	for _, flags := range []int{unix.O_RDONLY, unix.O_RDONLY | unix.O_DIRECT} {
+		f, long := create(t, fmt.Sprint(d, "/", flags)), time.Now().Add(-48*time.Hour)
+		check(t, os.Chtimes(f, long, long))
+		fd := open(t, f, flags)
+		_, err := unix.Pread(fd, make([]byte, 4096), 0)
+		check(t, err)
+		check(t, unix.Close(fd))
+		if st := stat(t, f); st.Atim.Nano() <= long.UnixNano() {
+			t.Errorf("a read with flags %#o leaves the access time", flags)
+		}
+	}
+}

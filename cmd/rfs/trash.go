@@ -158,15 +158,19 @@ func (o *options) listFound(c *cobra.Command, paths []string, list *admin.FileLi
 // newUndelete returns `rfs trash restore` or, with forget, `rfs trash empty`.
 func newUndelete(o *options, forget bool) *cobra.Command {
 	var flags ghostFlags
-	var dryRun bool
+	var dryRun, all bool
 	c, done := &cobra.Command{
 		Use: "restore PATH...", Short: "Give removed files their names back",
-		Long: `Restore what was removed at and below each PATH, with owner, mode, times and attributes, and the directories that lead to it. Of several
-files with one path the newest comes back; --before reaches older ones. Without --since, a directory also gets back what was removed from it
-days ago. Nothing is replaced: move a file away to get its predecessor back. The quotas must have room.
+		Long: `Restore what a mistake took at and below each PATH, with owner, mode, times and attributes, and the directories that lead to it. A
+directory gets its quota and settings back. Of several files with one path the newest comes back; --before reaches older ones. Nothing is
+replaced: move a file away to get its predecessor back. The quotas must have room.
 
-The exit code is 4 if the trash has nothing there, and 1 if nothing came back, or if a file has stayed for another reason than that its name is taken.`,
-		Example: "  rfs trash restore run7 --since 10m\n  mv input.nml input.new; rfs trash restore input.nml",
+Files that their own program removed stay in the trash, such as locks, temporary files and the journal of a database. So do, without
+--since, files that were gone a minute before their directory was removed. The command names them. They come back as a PATH, by --name,
+or with --all. A directory that is still there also gets back what was removed from it days ago, unless you say --since.
+
+The exit code is 4 if the trash has nothing there, and 1 if nothing came back, or if a file has stayed against your wish, unless its name is taken.`,
+		Example: "  rfs trash restore run7 --since 10m\n  rfs trash restore run7/checkpoints --all\n  mv input.nml input.new; rfs trash restore input.nml",
 	}, "restored"
 	if forget {
 		c, done = &cobra.Command{
@@ -184,28 +188,41 @@ The exit code is 4 if the trash has nothing there, and 1 if nothing came back, o
 		if err != nil {
 			return err
 		}
-		find := func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
-			all, err := s.Ghosts(ctx, p, f)
-			if forget {
-				return all, err
+		find := func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, admin.Unwanted, error) {
+			if !forget {
+				return s.ToRestore(ctx, p, f, all)
 			}
-			return subtree.Newest(all), err
+			ghosts, err := s.Ghosts(ctx, p, f)
+			return ghosts, admin.Unwanted{}, err
 		}
 		if dryRun {
-			return o.listFound(c, args, &admin.FileList{Long: true}, subtree.Opener.Removed, "to be "+done, admin.ShowTrash, find)
+			return o.listFound(c, args, &admin.FileList{Long: true}, subtree.Opener.Removed, "to be "+done, admin.ShowTrash,
+				func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+					ghosts, unwanted, err := find(ctx, s, p)
+					if s.Counter.End(); !o.json {
+						unwanted.Show(c.ErrOrStderr())
+					}
+					return ghosts, err
+				})
 		}
 		return o.undelete(c, args, forget, done, find)
 	}
 	flags.add(c)
+	if !forget {
+		c.Flags().BoolVar(&all, "all", false, "also restore what programs had removed themselves; an old journal can undo a commit")
+	}
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list these files")
 	return c
 }
 
-func (o *options) undelete(c *cobra.Command, paths []string, forget bool, done string, find func(context.Context, *admin.Search, *subtree.Place) ([]subtree.Hit, error)) error {
+// A ghostFinder returns the ghosts that are to leave the trash, and those that are not.
+type ghostFinder func(context.Context, *admin.Search, *subtree.Place) ([]subtree.Hit, admin.Unwanted, error)
+
+func (o *options) undelete(c *cobra.Command, paths []string, forget bool, done string, find ghostFinder) error {
 	results := []admin.Undeleted{}
 	err := o.search(c, paths, false, subtree.Opener.Removed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
-		all, err := find(ctx, s, p)
-		if err == nil && len(all) == 0 && !forget {
+		all, unwanted, err := find(ctx, s, p)
+		if err == nil && len(all)+len(unwanted.Skipped) == 0 && !forget {
 			var rules *metapb.SubtreeReply
 			if rules, err = p.Rules(ctx); err == nil {
 				err = admin.NoGhosts(rules)
@@ -215,6 +232,7 @@ func (o *options) undelete(c *cobra.Command, paths []string, forget bool, done s
 			return err
 		}
 		u, err := s.Undelete(ctx, p, all, forget)
+		u.Unwanted = unwanted
 		results = append(results, u)
 		return errors.Join(err, u.Err())
 	})
@@ -223,6 +241,7 @@ func (o *options) undelete(c *cobra.Command, paths []string, forget bool, done s
 			for _, l := range u.Left {
 				fmt.Fprintf(c.ErrOrStderr(), "rfs: %s: %s\n", cli.Name(l.Path), l.Why)
 			}
+			u.Show(c.ErrOrStderr())
 			fmt.Fprintf(w, "%s: %v %s\n", cli.Name(u.Path), u.Tally, done)
 		}
 	}), err)

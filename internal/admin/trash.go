@@ -60,6 +60,58 @@ type Undeleted struct {
 	PathText
 	Tally        // that have left the trash
 	Left  []Left `json:"left"`
+	Unwanted
+}
+
+// Unwanted is what a restore leaves in the trash on purpose.
+type Unwanted struct {
+	Skipped []Skipped `json:"skipped,omitempty"`
+	Older   int       `json:"older,omitempty"` // files of paths of which the trash has a newer one
+}
+
+// Skipped is a name that no mistake has taken.
+type Skipped struct {
+	PathText
+	Why subtree.Reason `json:"why"`
+}
+
+// ToRestore returns the ghosts that a restore of a place gives back: those that a mistake took or, with all, the newest
+// of each path.
+func (s *Search) ToRestore(ctx context.Context, p *subtree.Place, f *metapb.Filter, all bool) (back []subtree.Hit, u Unwanted, _ error) {
+	ghosts, err := s.Ghosts(ctx, p, f)
+	var left []subtree.Skipped
+	if all {
+		back = subtree.Newest(ghosts)
+	} else if err == nil {
+		back, left, err = p.Mistaken(ctx, ghosts, f)
+	}
+	for _, h := range left {
+		u.Skipped = append(u.Skipped, Skipped{pathText(p.Name(h.Path)), h.Why})
+	}
+	u.Older = len(ghosts) - len(back) - len(left)
+	return back, u, err
+}
+
+// Show names the first skipped files, and counts the rest.
+func (u *Unwanted) Show(w io.Writer) {
+	const shown = 10
+	words := map[subtree.Reason]string{
+		subtree.Own:     "its own program had removed it",
+		subtree.Earlier: "it was gone before its directory was removed",
+		subtree.Journal: "as a journal it could undo or damage the database beside it",
+	}
+	for _, s := range u.Skipped[:min(len(u.Skipped), shown)] {
+		fmt.Fprintf(w, "rfs: %s: left in the trash: %s\n", cli.Name(s.Path), words[s.Why])
+	}
+	if more := len(u.Skipped) - shown; more > 0 {
+		fmt.Fprintf(w, "rfs: and %d more, which `rfs trash ls` lists\n", more)
+	}
+	if len(u.Skipped) > 0 {
+		fmt.Fprintln(w, "rfs: such a file comes back when you name it, or with --all")
+	}
+	if u.Older > 0 {
+		fmt.Fprintf(w, "rfs: %s of these names left in the trash, which --before reaches\n", cli.Count(u.Older, "older version"))
+	}
 }
 
 // Left is a name that has stayed in the trash.
@@ -102,10 +154,10 @@ func (s *Search) Undelete(ctx context.Context, p *subtree.Place, all []subtree.H
 	return u, err
 }
 
-// Err returns an error if a name has stayed in the trash, unless other files have those names and some came back.
+// Err returns an error if a name has stayed in the trash, unless some came back, and the others are skipped or taken.
 func (u *Undeleted) Err() error {
-	if len(u.Left) > 0 && (u.Names == 0 || slices.ContainsFunc(u.Left, func(l Left) bool { return !l.Taken })) {
-		return fmt.Errorf("%s stayed in the trash", cli.Count(len(u.Left), "name"))
+	if stayed := len(u.Left) + len(u.Skipped); stayed > 0 && (u.Names == 0 || slices.ContainsFunc(u.Left, func(l Left) bool { return !l.Taken })) {
+		return fmt.Errorf("%s stayed in the trash", cli.Count(stayed, "name"))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -27,10 +28,14 @@ type Hit struct {
 	*metapb.Found
 }
 
+// number returns the number of a ghost. These rise in the order of the removals.
+func (h Hit) number() uint64 { return h.GetNumbers()[len(h.GetNumbers())-1] }
+
+func (h Hit) is(typ uint32) bool { return h.GetFacts().GetMode()&attr.TypeMask == typ }
+
 // SortGhosts orders removed names by their paths, and those of one path from the newest to the oldest. A directory comes before its files.
 func SortGhosts(all []Hit) {
-	number := func(h Hit) uint64 { return h.GetNumbers()[len(h.GetNumbers())-1] }
-	slices.SortFunc(all, func(a, b Hit) int { return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(number(b), number(a))) })
+	slices.SortFunc(all, func(a, b Hit) int { return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(b.number(), a.number())) })
 }
 
 // Newest keeps the newest of each path among sorted ghosts.

@@ -162,14 +162,23 @@ func (c *Client) Link(ctx context.Context, ino, dir rfs.InodeID, n string) (attr
 // Unlink removes a name that is not a directory's, and returns the inode as it
 // is afterwards. A file that is open lives on without name until its last close.
 func (c *Client) Unlink(ctx context.Context, dir rfs.InodeID, n string) (attr.Attr, error) {
-	a, err := c.names.Unlink(ctx, &metapb.Unlink{Parent: uint64(dir), Name: []byte(n), Inode: uint64(c.checked(ctx).Inode)})
+	a, err := c.names.Unlink(ctx, c.removal(ctx, dir, n, false))
 	return a, entry("unlink", dir, n, err)
 }
 
 // Rmdir removes an empty directory, and returns its last attributes.
 func (c *Client) Rmdir(ctx context.Context, dir rfs.InodeID, n string) (attr.Attr, error) {
-	a, err := c.names.Unlink(ctx, &metapb.Unlink{Parent: uint64(dir), Name: []byte(n), Dir: true, Inode: uint64(c.checked(ctx).Inode)})
+	a, err := c.names.Unlink(ctx, c.removal(ctx, dir, n, true))
 	return a, entry("rmdir", dir, n, err)
+}
+
+func (c *Client) removal(ctx context.Context, dir rfs.InodeID, n string, isDir bool) *metapb.Unlink {
+	is := c.checked(ctx)
+	op := &metapb.Unlink{Parent: uint64(dir), Name: []byte(n), Dir: isDir, Inode: uint64(is.Inode)}
+	if c.service.Has(placement.Version7) {
+		op.Process, op.Own = is.Process, is.Own
+	}
+	return op
 }
 
 // Rename moves a name, replacing what has the new one unless flags say otherwise.
@@ -266,6 +275,10 @@ func (c *Client) Statfs(ctx context.Context) (attr.Statfs, error) {
 type Checked struct {
 	Inode rfs.InodeID // of the name; for Rename, of the old name
 	New   rfs.InodeID // of the new name of Rename. RenameNoReplace says that the new name does not exist
+	// Process is the id of the process that calls Unlink or Rmdir, and Own says that it has made the inode or opened it
+	// for writing. The trash keeps both, so that a restore can tell a program's own cleanup from a mistake.
+	Process uint32
+	Own     bool
 }
 
 type checkedKey struct{}

@@ -1,0 +1,51 @@
+package main
+
+import (
+	"os"
+	"testing"
+)
+
+// restoreScript has real programs clean up after themselves on one mount, and a user undo mistakes on another.
+const restoreScript = `
+trap 'cd /; umount -l /mnt/one /mnt/two 2> /dev/null || true' EXIT
+mkdir one two
+for m in one two; do admin --key-file "$CLIENT_KEY" mount -o log=/mnt/$m.log --background $m; done
+mkdir -p one/group/p; chown 1234:1234 one/group/p; admin quota set /group/p --files 100; admin trash set /group/p --keep 3d
+cd two/group/p
+work() { (cd /mnt/one/group/p; as "$@"; sync .); }
+py() { work /usr/bin/python3 -c "import os, shutil, sqlite3, threading; $1"; }
+rows() { py 'print(*sqlite3.connect("run/db").execute("select count(*) from t").fetchone())'; }
+
+py 'os.mkdir("run"); sqlite3.connect("run/db").executescript("create table t(x); insert into t values (1), (2)")
+t = threading.Thread(target=lambda: open("run/lock", "w").close()); t.start(); t.join(); os.remove("run/lock")'
+says 1 '*db-journal: left in the trash: its own*run/lock: left*--all*1 older version*2 names stayed*' user trash restore run
+work sh -c 'echo 1 > run/out; exec rm run/out'
+says 0 '*"names": 1,*"skipped":*"path": "run/lock", "why": "own"*' user trash restore run --json
+work rm -r run
+says 0 '*run/lock: left*run: 3 names, * to be restored*' user trash restore run --dry-run
+says 0 '*run: 3 names, * restored' user trash restore run
+says 0 'db out' ls run; says 0 2 rows
+says 0 'run/lock: 1 name, 0 B restored' user trash restore run/lock
+
+# A crashed transaction needs its journal.
+py 'c = sqlite3.connect("run/db"); c.execute("pragma cache_size=1"); c.executemany("insert into t values (?)", [("x" * 999,)] * 99); os._exit(0)'
+work rm -r run; user trash restore run
+says 0 'db db-journal lock out' ls run; says 0 2 rows
+
+py 'os.makedirs("own/d"); open("own/d/result", "w").close(); shutil.rmtree("own")'
+says 0 'own: 3 names, 0 B restored' user trash restore own
+py 'open("own/tmp", "w").close(); os.remove("own/tmp")'
+says 0 'own: 1 name, 0 B restored' user trash restore own --all
+
+cd /mnt; rm -r one/group; sync one; says 0 'checked *' admin fsck
+admin trash restore /group/p; says 0 2 rows
+says 0 'The trash keeps files for 3 days*' admin trash show /group/p
+says 1 '*quota exceeded*' as touch two/group/p/{1..100}
+`
+
+func TestRestoreGivesBackWhatAMistakeTook(t *testing.T) {
+	if _, err := os.Stat("/usr/bin/python3"); err != nil {
+		t.Skip("the programs need /usr/bin/python3")
+	}
+	runAsUsers(t, restoreScript)
+}

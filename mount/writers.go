@@ -1,0 +1,75 @@
+package mount
+
+import (
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/internal/door"
+)
+
+// writers remembers which processes have made an inode or opened it for writing. A process that removes such an inode
+// cleans up after itself: it ends a transaction, gives a lock up, or drops an old checkpoint. The trash notes that,
+// and the restore of a directory leaves these files out.
+//
+// The tables have a fixed size and no lock, and a new entry replaces the one in its place. A file whose writer is
+// forgotten counts as removed by another program, and so comes back.
+type writers struct {
+	pairs [1 << writerBits]atomic.Uint64 // hashes of an inode and a process
+	// A shell writes a file and then becomes rm(1) in the same thread, so a removal has a look of its own.
+	writing, removing threadProcesses
+}
+
+const writerBits = 17
+
+func (w *writers) place(ino rfs.InodeID, process uint32) (_ *atomic.Uint64, hash uint64) {
+	hash = (uint64(ino) ^ uint64(process)<<42) * 0x9e3779b97f4a7c15 // Fibonacci hashing; a process id has 22 bits
+	return &w.pairs[hash>>(64-writerBits)], hash
+}
+
+// note notes that the caller has made an inode, or opened it for writing.
+func (w *writers) note(c *call, ino rfs.InodeID) {
+	at, hash := w.place(ino, w.writing.of(c.pid, c.began).id)
+	at.Store(hash)
+}
+
+// remover returns the process that removes an inode, or 0, and whether it is one of the inode's writers.
+func (w *writers) remover(c *call, ino rfs.InodeID) (process uint32, own bool) {
+	p := w.removing.of(c.pid, c.began)
+	at, hash := w.place(ino, p.id)
+	return p.id, p.id != 0 && !p.onlyRemoves && at.Load() == hash
+}
+
+// threadProcesses remembers the processes of threads, as threadUsers does their users.
+type threadProcesses [1024]atomic.Pointer[threadProcess]
+
+type threadProcess struct {
+	tid, id     uint32
+	onlyRemoves bool // it runs one of removingPrograms
+	until       time.Time
+}
+
+// removingPrograms have no files of their own.
+var removingPrograms = []string{"rm", "rmdir", "unlink", "find"}
+
+// of returns the process of a thread. A thread that /proc does not show counts as a process.
+func (ps *threadProcesses) of(tid uint32, now time.Time) *threadProcess {
+	slot := &ps[tid%uint32(len(ps))]
+	if p := slot.Load(); p != nil && p.tid == tid && now.Before(p.until) {
+		return p
+	}
+	p := &threadProcess{tid: tid, id: tid, until: now.Add(userTime)}
+	if tid != 0 && door.OwnProc() {
+		if ids := threadIDs(tid, "Tgid"); len(ids) == 1 {
+			p.id = ids[0]
+		}
+		name, _ := os.ReadFile("/proc/" + strconv.Itoa(int(tid)) + "/comm")
+		p.onlyRemoves = slices.Contains(removingPrograms, strings.TrimSpace(string(name)))
+	}
+	slot.Store(p)
+	return p
+}
