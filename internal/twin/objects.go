@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/raftmeta/attr"
 )
 
 // On the twin the calls of S3 are the system calls that docs/s3.md likens them to. So the kernel judges the permissions, and gives new files their
@@ -113,14 +115,68 @@ func (c *caller) storeObject(key string, b []byte) error {
 	}
 	defer os.Remove(next)
 	// Of several reasons for a refusal, a gateway names a directory first and a taken name last.
-	var dir, old unix.Stat_t
-	switch taken, me := unix.Stat(path.Dir(key), &dir) == nil && unix.Lstat(key, &old) == nil, uint32(os.Getuid()); {
-	case taken && old.Mode&unix.S_IFMT == unix.S_IFDIR:
-		return unix.EISDIR
-	case taken && c.Call == "s3create" && (dir.Mode&unix.S_ISVTX == 0 || me == 0 || me == dir.Uid || me == old.Uid):
-		return unix.EEXIST
+	var old unix.Stat_t
+	switch taken := unix.Lstat(key, &old) == nil; {
+	case old.Mode&unix.S_IFMT == unix.S_IFDIR:
+		err = removeBare(key)
+	case taken && c.Call == "s3create" && passesSticky(key):
+		err = unix.EEXIST
+	case old.Mode&unix.S_IFMT == unix.S_IFREG:
+		err = copyAccess(key, &old, next)
+	}
+	if err != nil {
+		return err
 	}
 	return unix.Rename(next, key)
+}
+
+// passesSticky reports whether the sticky bit of its directory, if any, lets the program remove a name.
+func passesSticky(name string) bool {
+	var dir, file unix.Stat_t
+	me := uint32(os.Getuid())
+	return unix.Stat(path.Dir(name), &dir) == nil && unix.Lstat(name, &file) == nil &&
+		(dir.Mode&unix.S_ISVTX == 0 || me == 0 || me == dir.Uid || me == file.Uid)
+}
+
+// removeBare removes a tree of directories. It fails with EISDIR, and removes nothing, unless all of it can go.
+func removeBare(top string) error {
+	var dirs []string
+	err := filepath.WalkDir(top, func(name string, e os.DirEntry, err error) error {
+		if err != nil || !e.IsDir() || !passesSticky(name) || unix.Access(path.Dir(name), unix.W_OK|unix.X_OK) != nil {
+			return unix.EISDIR
+		}
+		dirs = append(dirs, name)
+		return nil
+	})
+	for _, dir := range slices.Backward(dirs) {
+		if err == nil {
+			err = unix.Rmdir(dir)
+		}
+	}
+	return err
+}
+
+// copyAccess gives a file the permissions of another, and its owner and group as far as the kernel allows.
+func copyAccess(from string, old *unix.Stat_t, to string) error {
+	_ = unix.Chown(to, int(old.Uid), -1) // only root may
+	ofGroup := uint32(7)
+	if unix.Chown(to, -1, int(old.Gid)) != nil {
+		ofGroup &= old.Mode
+	}
+	value := make([]byte, 4096)
+	n, err := unix.Getxattr(from, attr.ACLAccess, value)
+	if errors.Is(err, unix.ENODATA) {
+		return errors.Join(unix.Setxattr(to, attr.ACLAccess, attr.ACL{}.Encode(), 0), unix.Chmod(to, old.Mode&(0o707|ofGroup<<3)))
+	} else if err != nil {
+		return err
+	}
+	acl, _ := attr.DecodeACL(value[:n]) // the kernel has checked it
+	for i, e := range acl {
+		if e.Tag == attr.ACLGroupObj {
+			acl[i].Perm &= uint16(ofGroup)
+		}
+	}
+	return unix.Setxattr(to, attr.ACLAccess, acl.Encode(), 0)
 }
 
 func (c *caller) getObject() error {

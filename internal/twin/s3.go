@@ -332,8 +332,8 @@ func (q *request) list() error {
 	}
 }
 
-// madeUp matches the ETags of objects whose MD5 the gateway does not know.
-var madeUp = regexp.MustCompile(`^rfs[0-9a-f]+-1$`)
+// madeUp matches the ETags of objects whose MD5 the gateway does not know. The third release has the prefix.
+var madeUp = regexp.MustCompile(`^(rfs)?[0-9a-f]{24}-1$`)
 
 // A twinVersion is the bytes of a file of the twin between two changes.
 type twinVersion struct {

@@ -114,7 +114,7 @@ func TestETagsFollowTheBytes(t *testing.T) {
 				s.ok(errors.Join(err, second(f.WriteAt([]byte{byte(len(seen))}, 5)), f.Close(), os.Chtimes(s.path("l"), then, then)))
 			}
 			etag := *s.head(key).ETag
-			if seen[etag] || !strings.HasPrefix(etag, `"rfs`) || *s.at(site.gateways[1]).head(key).ETag != etag {
+			if seen[etag] || !madeUp.MatchString(etag) || *s.at(site.gateways[1]).head(key).ETag != etag {
 				t.Errorf("%s of %d bytes has the ETag %s after %v", key, size, etag, seen)
 			}
 			seen[etag] = true

@@ -2,11 +2,9 @@ package gateway
 
 import (
 	"cmp"
-	"net/http"
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
@@ -16,7 +14,7 @@ import (
 	"rfs/s3/internal/objects"
 )
 
-// The metadata, checksums and conditions of requests.
+// The metadata and checksums of requests.
 
 // defaultType is the content type of an object that has none.
 const defaultType = "binary/octet-stream"
@@ -96,66 +94,4 @@ func checksumType(c objects.Checksum) types.ChecksumType {
 		return types.ChecksumTypeComposite
 	}
 	return types.ChecksumTypeFullObject
-}
-
-// conditions are those of a request, or of its source if it copies.
-type conditions struct {
-	match, noneMatch     string
-	modified, unmodified time.Time
-}
-
-// conditions returns those in the headers whose names have a prefix.
-func (r *request) conditions(prefix string) (c conditions) {
-	header := func(name string) string { return string(r.http.Request.Header.Peek(prefix + name)) }
-	c.match, c.noneMatch = header("If-Match"), header("If-None-Match")
-	for name, t := range map[string]*time.Time{"If-Modified-Since": &c.modified, "If-Unmodified-Since": &c.unmodified} {
-		if text := header(name); text != "" {
-			*t, _ = http.ParseTime(text) // a date that is none is ignored
-		}
-	}
-	return c
-}
-
-// matches reports whether a list of ETags has that of an object.
-func matches(list string, o *objects.Object) bool {
-	for etag := range strings.SplitSeq(list, ",") {
-		if etag = strings.Trim(etag, `" `); etag == "*" || etag == o.ETag {
-			return true
-		}
-	}
-	return false
-}
-
-var errNotModified = s3err.GetAPIError(s3err.ErrNotModified)
-
-// forRead evaluates the conditions in the order of RFC 9110, section 13.2.2.
-func (c conditions) forRead(o *objects.Object) error {
-	modified := o.Modified.Truncate(time.Second)
-	switch {
-	case c.match != "" && !matches(c.match, o):
-		return s3err.GetPreconditionFailedErr(s3err.ConditionIfMatch)
-	case c.match == "" && !c.unmodified.IsZero() && modified.After(c.unmodified):
-		return s3err.GetPreconditionFailedErr(s3err.ConditionIfUnmodifiedSince)
-	case c.noneMatch != "" && matches(c.noneMatch, o), c.noneMatch == "" && !c.modified.IsZero() && !modified.After(c.modified):
-		return errNotModified
-	}
-	return nil
-}
-
-// forWrite returns the function for objects.Target.If.
-func (c conditions) forWrite() func(*objects.Object) error {
-	if c.match == "" && c.noneMatch == "" {
-		return nil
-	}
-	return func(o *objects.Object) error {
-		switch {
-		case c.match != "" && o == nil:
-			return s3err.GetAPIError(s3err.ErrNoSuchKey)
-		case c.match != "" && !matches(c.match, o):
-			return s3err.GetPreconditionFailedErr(s3err.ConditionIfMatch)
-		case c.noneMatch != "" && o != nil && matches(c.noneMatch, o):
-			return s3err.GetPreconditionFailedErr(s3err.ConditionIfNoneMatch)
-		}
-		return nil
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -32,14 +31,18 @@ type excerpt struct {
 
 // excerpt checks the conditions of a GET or HEAD, and returns which bytes it wants.
 func (r *request) excerpt(o *objects.Object, byteRange *string, part *int32) (x excerpt, err error) {
-	if err := r.conditions("").forRead(o); err != nil {
-		r.http.Response.Header.Set("ETag", *quoted(o.ETag))
-		r.http.Response.Header.Set("Last-Modified", o.Modified.UTC().Format(http.TimeFormat))
+	if err := r.checkRead(o); err != nil {
 		return x, err
+	}
+	if !r.wantsRange(o) {
+		byteRange = nil
 	}
 	if part == nil {
 		if x.off, x.n, x.ranged, err = vgw.ParseObjectRange(o.Size, aws.ToString(byteRange)); x.n == o.Size {
 			x.checksum = o.Checksum
+		}
+		if err != nil { // a client that resumes a download learns that it has all
+			r.http.Response.Header.Set("Content-Range", fmt.Sprint("bytes */", o.Size))
 		}
 		return x, err
 	}
@@ -188,6 +191,9 @@ func (d *download) WriteTo(w io.Writer) (int64, error) {
 func (*backend) GetObjectAttributes(ctx context.Context, in *s3.GetObjectAttributesInput) (out s3response.GetObjectAttributesResponse, err error) {
 	err = inBucket(ctx, *in.Bucket, func(r *request) error {
 		o, err := r.bucket.Stat(r, strings.Clone(*in.Key))
+		if err == nil {
+			err = r.checkRead(o)
+		}
 		if err != nil {
 			return err
 		}

@@ -4,15 +4,17 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/hex"
+	"encoding/xml"
 	"errors"
 	"io"
+	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	vgw "github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3api/middlewares"
 	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
@@ -74,27 +76,42 @@ func (*backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 }
 
 // openCopied opens the source of a copy, and checks the conditions for it. It returns its bucket and key.
+//
+// To S3 a plus in the source is a space, and s5cmd sends it so. If there is no such object, the plus stands for itself,
+// as clients mean it that encode the source like a path.
 func (r *request) openCopied(source string) (bucket, key string, err error) {
-	bucket, key, version, err := vgw.ParseCopySource(strings.ReplaceAll(source, "+", "%2B")) // it is a path, where a plus is no space
-	if err != nil {
-		return "", "", err
-	} else if version != "" && version != "null" {
-		return "", "", s3err.GetNoSuchVersionErr(key, version)
+	path, version, _ := strings.Cut(source, "?versionId=") // in a key the question mark is encoded
+	if version != "" && version != "null" {
+		return "", "", s3err.GetNoSuchVersionErr(path, version)
 	}
-	from, err := r.g.store.Bucket(r, r.user, strings.Clone(bucket))
-	if err == nil {
-		err = r.openSource(from, key)
+	bucket, key, err = r.openEncoded(path)
+	if no, ok := errors.AsType[s3err.S3Error](err); ok && no.StatusCode() == http.StatusNotFound && strings.Contains(path, "+") {
+		bucket, key, err = r.openEncoded(strings.ReplaceAll(path, "+", "%2B"))
 	}
 	if err != nil {
 		return "", "", err
-	}
-	if owner := r.http.Request.Header.Peek("X-Amz-Source-Expected-Bucket-Owner"); len(owner) > 0 && string(owner) != ownerID(from.Owner()) {
-		return "", "", s3err.GetAPIError(s3err.ErrAccessDenied)
 	}
 	if err = r.conditions("X-Amz-Copy-Source-").forRead(r.source.Object); errors.Is(err, errNotModified) {
 		err = s3err.GetAPIError(s3err.ErrPreconditionFailed)
 	}
 	return bucket, key, err
+}
+
+// openEncoded opens the source BUCKET/KEY, which is encoded like a value in a query.
+func (r *request) openEncoded(source string) (bucket, key string, _ error) {
+	path, err := url.QueryUnescape(source)
+	if err != nil {
+		return "", "", s3err.GetInvalidArgumentErr(s3err.InvalidArgCopySourceEncoding, source)
+	}
+	bucket, key, _ = strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	from, err := r.g.store.Bucket(r, r.user, strings.Clone(bucket))
+	if err != nil {
+		return "", "", err
+	}
+	if owner := r.header("X-Amz-Source-Expected-Bucket-Owner"); owner != "" && owner != ownerID(from.Owner()) {
+		return "", "", s3err.GetAPIError(s3err.ErrAccessDenied)
+	}
+	return bucket, key, r.openSource(from, key)
 }
 
 func (*backend) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (out s3response.CopyObjectOutput, err error) {
@@ -142,23 +159,13 @@ func (b *backend) DeleteObjectTagging(ctx context.Context, bucket, key, _ string
 	return b.PutObjectTagging(ctx, bucket, key, "", nil)
 }
 
-// deletion returns the deletion of an object that has some ETag, size and time, as far as these are given.
-func deletion(key string, etag *string, size *int64, modified *time.Time) objects.Deletion {
-	d := objects.Deletion{Key: strings.Clone(key)}
-	if etag != nil || size != nil || modified != nil {
-		d.If = func(o *objects.Object) error {
-			if etag != nil && !matches(*etag, o) {
-				return s3err.GetPreconditionFailedErr(s3err.ConditionIfMatch)
-			}
-			return vgw.EvaluateObjectDeletePreconditions("", o.Modified, o.Size, vgw.ObjectDeletePreconditions{IfMatchLastModTime: modified, IfMatchSize: size})
-		}
-	}
-	return d
-}
-
 func (*backend) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3.DeleteObjectOutput, error) {
 	return &s3.DeleteObjectOutput{}, inBucket(ctx, *in.Bucket, func(r *request) error {
-		return r.bucket.Delete(r, deletion(*in.Key, in.IfMatch, in.IfMatchSize, in.IfMatchLastModifiedTime))[0]
+		size, modified, err := r.sizeAndTime()
+		if err != nil {
+			return err
+		}
+		return r.bucket.Delete(r, r.conditions("").deletion(*in.Key, size, modified))[0]
 	})
 }
 
@@ -167,7 +174,8 @@ const maxDeleted = 1000
 
 func (b *backend) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (out s3response.DeleteResult, err error) {
 	err = inBucket(ctx, *in.Bucket, func(r *request) error {
-		if len(in.Delete.Objects) > maxDeleted {
+		var mode struct{ Quiet bool } // versitygw does not pass it on
+		if len(in.Delete.Objects) > maxDeleted || xml.Unmarshal(r.http.Request.Body(), &mode) != nil {
 			return s3err.GetAPIError(s3err.ErrMalformedXML)
 		}
 		var ids []types.ObjectIdentifier
@@ -176,13 +184,13 @@ func (b *backend) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) 
 			if key, version := aws.ToString(id.Key), aws.ToString(id.VersionId); version != "" && version != "null" {
 				out.Error = append(out.Error, s3err.ObjectDeleteError(id.Key, id.VersionId, s3err.GetNoSuchVersionErr(key, version)))
 			} else {
-				ids, all = append(ids, id), append(all, deletion(key, id.ETag, id.Size, id.LastModifiedTime))
+				ids, all = append(ids, id), append(all, conditions{match: aws.ToString(id.ETag)}.deletion(key, id.Size, id.LastModifiedTime))
 			}
 		}
 		for i, err := range r.bucket.Delete(r, all...) {
 			if id := ids[i]; err != nil {
 				out.Error = append(out.Error, s3err.ObjectDeleteError(id.Key, id.VersionId, b.explain(err)))
-			} else {
+			} else if !mode.Quiet {
 				out.Deleted = append(out.Deleted, types.DeletedObject{Key: id.Key, VersionId: id.VersionId})
 			}
 		}

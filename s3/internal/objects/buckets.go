@@ -16,7 +16,6 @@ import (
 	"rfs"
 	"rfs/internal/permit"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/session"
 )
 
 // A BucketInfo is a line of the list of buckets.
@@ -133,12 +132,21 @@ func (b *Bucket) Remove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = b.removeBare(ctx, &root.top, b.name, &b.top, false)
+	tree, err := b.appendBare(ctx, nil, &root.top, &attr.DirEntry{Name: b.name, Attr: &b.top}, func(name string, dir *attr.Attr) error {
+		if strings.HasPrefix(name, uploadPrefix) {
+			return errPassOver
+		}
+		x, err := b.s.xattrs(ctx, dir)
+		if x[etagName] != nil && dir.Inode != b.top.Inode { // it was put as an object
+			return rfs.ErrNotEmpty
+		}
+		return err
+	})
 	if err == nil {
 		err = b.s.endUploads(ctx, b.uploadKey(""), func(*Upload) bool { return true })
 	}
 	if err == nil {
-		err = b.removeBare(ctx, &root.top, b.name, &b.top, true)
+		err = b.s.removeBare(ctx, tree)
 	}
 	switch {
 	case errors.Is(err, rfs.ErrNotEmpty):
@@ -149,34 +157,4 @@ func (b *Bucket) Remove(ctx context.Context) error {
 		return err
 	}
 	return b.s.FS.SyncDir(ctx, root.top.Inode)
-}
-
-// removeBare removes a tree that has only directories, none of which was put as an object. Without really it only checks that it could.
-func (b *Bucket) removeBare(ctx context.Context, parent *attr.Attr, name string, listed *attr.Attr, really bool) error {
-	now, err := b.s.withPermissions(ctx, *listed)
-	if err != nil {
-		return err
-	}
-	dir := &now
-	failed := b.mayRemove(ctx, parent, dir)
-	err = b.s.each(ctx, dir.Inode, true, func(e *attr.DirEntry) bool {
-		switch {
-		case failed != nil || strings.HasPrefix(e.Name, uploadPrefix):
-		case !e.Attr.IsDir() || b.may(ctx, dir, permit.Read) != nil:
-			failed = rfs.ErrNotEmpty
-		default:
-			var x attr.Xattrs
-			if x, failed = b.s.xattrs(ctx, e.Attr); x[etagName] != nil {
-				failed = rfs.ErrNotEmpty
-			} else if failed == nil {
-				failed = b.removeBare(ctx, dir, e.Name, e.Attr, really)
-			}
-		}
-		return failed == nil
-	})
-	if err = cmp.Or(failed, err); err != nil || !really {
-		return err
-	}
-	_, err = b.s.FS.Rmdir(session.WithChecked(ctx, session.Checked{Inode: dir.Inode}), parent.Inode, name)
-	return err
 }

@@ -13,16 +13,19 @@ import (
 // A Deletion is an object that is to be deleted.
 type Deletion struct {
 	Key string
-	// If is as in Target, but gets only an object that exists.
+	// If is as in Target.
 	If func(*Object) error
 }
 
-// Delete deletes objects durably, and returns an error for each. A key without an object is no error.
+// Delete deletes objects durably, and returns an error for each. A key without an object is an error only to a condition.
 func (b *Bucket) Delete(ctx context.Context, all ...Deletion) []error {
 	errs, ways := make([]error, len(all)), make([]*way, len(all))
 	for i, d := range all {
 		errs[i] = b.again(ctx, func() (err error) {
 			ways[i], err = b.unlink(ctx, d)
+			if ways[i] == nil && err == nil && d.If != nil {
+				return d.If(nil)
+			}
 			return err
 		})
 		if errors.Is(errs[i], rfs.ErrUnavailable) { // each further key would wait as long

@@ -25,6 +25,7 @@
 // # Unfinished uploads
 //
 // The parts are files in the directory .rfs-upload-ID, named by their numbers in 5 digits. Its attribute trusted.rfs.no-trash keeps them out of the trash.
+// Everybody may list it. The parts have the permissions of the object, by a default ACL if that replaces a file.
 // A record of the cluster leads to that directory:
 //
 //	upload/BUCKET/KEY 0 ID   BUCKET is the inode, in 16 hexadecimal digits; the value is JSON

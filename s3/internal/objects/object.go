@@ -58,11 +58,17 @@ type Checksum struct {
 	Value     string // in base64; that of a multipart upload may end with "-" and the number of parts
 }
 
-// madeUp begins the ETags that are no MD5.
-const madeUp = "rfs"
+// HasMD5 reports whether the ETag is S3's. One that objectOf makes up has fewer digits.
+func (d *Digest) HasMD5() bool {
+	digits, _, _ := strings.Cut(d.ETag, "-")
+	return len(digits) == len(emptyMD5)
+}
 
-// HasMD5 reports whether the ETag is S3's.
-func (d *Digest) HasMD5() bool { return d.ETag != "" && !strings.HasPrefix(d.ETag, madeUp) }
+// HasETag reports whether a client names this ETag. Gateways of the third release put "rfs" before those that are no
+// MD5, and clients may have kept them.
+func (d *Digest) HasETag(etag string) bool {
+	return etag == d.ETag || !d.HasMD5() && strings.TrimPrefix(etag, "rfs") == d.ETag
+}
 
 func (d *Digest) encode() []byte {
 	text := "-"
@@ -102,14 +108,14 @@ func decodeDigest(value []byte, a *attr.Attr) (d Digest, ok bool) {
 const emptyMD5 = "d41d8cd98f00b204e9800998ecf8427e"
 
 // objectOf returns the object of a file. Without an MD5 its ETag follows from the version of the bytes. That ETag has one dash, as clients
-// expect of those that they cannot check.
+// expect of those that they cannot check, and is hexadecimal, since s3fs takes it for a number.
 func objectOf(key string, a *attr.Attr, x attr.Xattrs) *Object {
 	o := &Object{Key: key, Size: a.Size, Modified: time.Unix(0, a.Mtime), Owner: a.UID, Meta: Meta(x), attr: *a}
 	if a.IsDir() {
 		o.Size, o.ETag = 0, emptyMD5
-	} else if o.Digest, o.stored = decodeDigest(x[etagName], a); o.ETag == "" {
+	} else if o.Digest, o.stored = decodeDigest(x[etagName], a); !o.HasMD5() {
 		sum := sha256.Sum256([]byte(attr.Stamp(a.Inode, a.Content) + " " + strconv.FormatInt(a.Size, 10)))
-		o.ETag = madeUp + hex.EncodeToString(sum[:12]) + "-1"
+		o.ETag = hex.EncodeToString(sum[:12]) + "-1"
 	}
 	if !a.IsDir() && !o.stored && x[etagName] != nil {
 		o.Meta = maps.Clone(o.Meta)
@@ -286,11 +292,11 @@ func (b *Bucket) object(ctx context.Context, key string) (*Object, error) {
 	return o, err
 }
 
-// readable is object for a user who needs to read it.
+// readable is object for a user who needs to read it. A directory has no bytes, and describe hides its metadata.
 func (b *Bucket) readable(ctx context.Context, key string) (*Object, error) {
 	o, err := b.object(ctx, key)
-	if err != nil {
-		return nil, err
+	if err != nil || o.attr.IsDir() {
+		return o, err
 	}
 	return o, b.may(ctx, &o.attr, permit.Read)
 }

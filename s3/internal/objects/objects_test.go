@@ -60,7 +60,7 @@ func FuzzXattrs(f *testing.F) {
 	f.Fuzz(func(t *testing.T, etag, parts string, sums []byte, size int64) {
 		a := &attr.Attr{Inode: 7, Mode: attr.TypeFile, Size: size, Content: 2}
 		o := objectOf("k", a, attr.Xattrs{etagName: []byte(etag + attr.Stamp(a.Inode, a.Content)), partsName: []byte(parts), sumsName: sums})
-		if o.ETag == "" || strings.Trim(strings.TrimPrefix(o.ETag, madeUp), "0123456789abcdef-") != "" {
+		if o.ETag == "" || strings.Trim(o.ETag, "0123456789abcdef-") != "" {
 			t.Errorf("the ETag is %q", o.ETag)
 		}
 		spans, end := o.Spans(), int64(0)

@@ -162,7 +162,7 @@ func (p *Parts) choose(ctx context.Context, wanted []Part) (parts []*Object, _ e
 		switch {
 		case i > 0 && w.Number <= wanted[i-1].Number:
 			return nil, s3err.GetAPIError(s3err.ErrInvalidPartOrder)
-		case o == nil || !o.stored || o.ETag != w.ETag || w.Checksum.Value != "" && w.Checksum != o.Checksum:
+		case o == nil || !o.stored || !o.HasETag(w.ETag) || w.Checksum.Value != "" && w.Checksum != o.Checksum:
 			return nil, s3err.GetInvalidPartErr(p.ID, int32(w.Number), w.ETag)
 		case i < len(wanted)-1 && o.Size < minPart:
 			return nil, s3err.GetEntityTooSmallErr(o.Size, minPart)

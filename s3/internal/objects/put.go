@@ -77,9 +77,9 @@ func checkNewKey(key string, size int64) error {
 func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fill func(*resume.File) (Digest, error)) (o *Object, err error) {
 	var f *resume.File
 	err = b.again(ctx, func() error {
-		w, _, err := b.aim(ctx, t, true)
+		at, err := b.aim(ctx, t, true)
 		if err == nil { // the directories that are missing will pass on what this one passes on
-			f, _, err = b.s.FS.Create(ctx, w.dir().Inode, "", attr.CreateSpec{Mode: 0o666, Umask: b.u.Umask, UID: b.u.UID, GID: b.u.GID}, client.OpenWrite|flags)
+			f, _, err = b.s.FS.Create(ctx, at.dir().Inode, "", attr.CreateSpec{Mode: 0o666, Umask: b.u.Umask, UID: b.u.UID, GID: b.u.GID}, client.OpenWrite|flags)
 		}
 		if errors.Is(err, rfs.ErrNotFound) {
 			return rfs.ErrStale
@@ -112,62 +112,73 @@ func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fi
 // discard closes a file that got no name. Its client has had an answer, and does not wait for a cluster that is away.
 func (b *Bucket) discard(f *resume.File) { _ = f.Close(context.Background()) }
 
+// A site is where a new object goes.
+type site struct {
+	way
+	file *metapb.Published
+	old  *attr.Attr // has the name now; nil: nothing has, or aim has not looked
+	bare bareTree   // if old is a directory
+}
+
 // aim finds where an object goes, and checks that the user may put it there. With look it also looks the name up, which the service otherwise does.
-func (b *Bucket) aim(ctx context.Context, t Target, look bool) (way, *metapb.Published, error) {
-	w, err := b.walk(ctx, t.Key)
-	if errors.Is(err, rfs.ErrNotDir) {
-		return w, nil, errParentIsFile
+func (b *Bucket) aim(ctx context.Context, t Target, look bool) (at site, err error) {
+	if at.way, err = b.walk(ctx, t.Key); errors.Is(err, rfs.ErrNotDir) {
+		return at, errParentIsFile
 	} else if err != nil {
-		return w, nil, err
+		return at, err
 	}
-	f := &metapb.Published{Path: []byte(w.rest), Caller: b.u.ToPB(), Umask: b.u.Umask}
-	if !w.arrives() {
-		f.DirXattrs = []*metapb.Xattr{{Name: []byte(impliedName), Value: []byte("1")}}
+	at.file = &metapb.Published{Path: []byte(at.rest), Caller: b.u.ToPB(), Umask: b.u.Umask}
+	if !at.arrives() {
+		at.file.DirXattrs = []*metapb.Xattr{{Name: []byte(impliedName), Value: []byte("1")}}
 	}
-	if w.rest == "" {
-		return w, f, rfs.ErrExist
+	if at.rest == "" {
+		return at, rfs.ErrExist
 	}
-	if err := b.may(ctx, w.dir(), permit.Write|permit.Search); err != nil || !look && t.If == nil {
-		return w, f, err
+	if err := b.may(ctx, at.dir(), permit.Write|permit.Search); err != nil || !look && t.If == nil {
+		return at, err
 	}
-	a, o, err := b.find(ctx, &w)
-	switch {
+	a, o, err := b.find(ctx, &at.way)
+	if at.old = a; err == nil && a != nil && a.IsDir() {
+		at.bare, err = b.bareAt(ctx, &at.way, a)
+	}
+	switch free := a == nil || a.IsDir(); {
 	case err != nil:
-	case a == nil && t.If != nil:
-		f.Replaces, err = new(uint64(0)), t.If(nil)
-	case a == nil:
-	case a.IsDir():
-		err = errIsDirectory
-	case !b.u.PassesSticky(w.dir(), a):
+	case free && t.If != nil:
+		at.file.Replaces, err = new(uint64(0)), t.If(nil)
+	case free:
+	case !b.u.PassesSticky(at.dir(), a):
 		err = rfs.ErrAccess
 	case t.If != nil || a.IsLinked():
 		o = cmp.Or(o, objectOf(t.Key, a, nil))
-		if f.Replaces, f.Content = new(uint64(a.Inode)), o.attr.Content; t.If != nil {
+		if at.file.Replaces, at.file.Content = new(uint64(a.Inode)), o.attr.Content; t.If != nil {
 			err = t.If(o)
 		}
 	}
-	return w, f, err
+	return at, err
 }
 
 // publish has send give an object its name, again while other clients change the way there.
 func (b *Bucket) publish(ctx context.Context, t Target, d Digest, send func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error)) (o *Object, err error) {
 	look := false
 	err = b.again(ctx, func() error {
-		w, f, err := b.aim(ctx, t, look)
+		at, err := b.aim(ctx, t, look)
 		if look = true; err != nil {
 			return err
 		}
-		f.Xattrs = t.Meta.with(&d)
-		a, err := send(w.dir(), f)
+		at.file.Xattrs = t.Meta.with(&d)
+		var a attr.Attr
+		if err = b.s.removeBare(ctx, at.bare); err == nil {
+			a, err = send(at.dir(), at.file)
+		}
 		switch {
 		case err == nil:
 			if o = objectOf(t.Key, &a, nil); d.HasMD5() {
 				o.ETag = d.ETag
 			}
 			o.Checksum = d.Checksum
-		case errors.Is(err, rfs.ErrExist):
+		case errors.Is(err, rfs.ErrExist), errors.Is(err, rfs.ErrIsDir):
 			return rfs.ErrStale
-		case errors.Is(err, rfs.ErrIsDir):
+		case errors.Is(err, rfs.ErrNotEmpty):
 			return errIsDirectory
 		case errors.Is(err, rfs.ErrNotDir):
 			return errParentIsFile
@@ -178,6 +189,9 @@ func (b *Bucket) publish(ctx context.Context, t Target, d Digest, send func(dir 
 }
 
 // putDirectory makes a directory that is an object itself, or makes one of a directory that exists.
+//
+// Libraries put each directory on the way to their files. As for mkdir -p, one that exists needs no permission. It
+// stays as it is then, so the request must have no metadata, tags or condition.
 func (b *Bucket) putDirectory(ctx context.Context, t Target, d Digest) (*Object, error) {
 	o, err := b.publish(ctx, t, d, func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error) { return b.s.FS.Publish(ctx, dir, f) })
 	if !errors.Is(err, rfs.ErrExist) {
@@ -194,7 +208,11 @@ func (b *Bucket) putDirectory(ctx context.Context, t Target, d Digest) (*Object,
 		if err != nil {
 			return err
 		}
-		return b.replaceMeta(ctx, w.dir(), t.Meta, d.encode())
+		err = b.replaceMeta(ctx, w.dir(), t.Meta, d.encode())
+		if errors.Is(err, rfs.ErrAccess) && t.If == nil && len(t.Meta.User())+len(t.Meta.Tags()) == 0 {
+			return nil
+		}
+		return err
 	})
 	return &Object{Key: t.Key, Modified: time.Now(), Digest: d}, err
 }

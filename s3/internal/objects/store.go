@@ -71,7 +71,7 @@ var (
 	errParentIsFile = s3err.APIError{Code: "ObjectParentIsFile", HTTPStatusCode: http.StatusConflict,
 		Description: `The key needs a directory where there is a file or a symbolic link: "a/b" cannot stand beside "a". Delete that, or choose another key.`}
 	errIsDirectory = s3err.APIError{Code: "ExistingObjectIsDirectory", HTTPStatusCode: http.StatusConflict,
-		Description: `The key is the name of a directory: "a" cannot stand beside "a/b". Delete the keys below it, or choose another key.`}
+		Description: `The key is the name of a directory that has files, uploads or snapshots, or that you may not list and remove: "a" cannot stand beside "a/b". Delete the keys below it, or choose another key.`}
 )
 
 // Bucket finds a bucket.

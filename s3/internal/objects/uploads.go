@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/versity/versitygw/s3err"
+	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/permit"
@@ -61,11 +62,11 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 	}
 	u.record = b.uploadKey(t.Key) + "\x00" + u.ID
 	err = b.again(ctx, func() error {
-		w, _, err := b.aim(ctx, t, true)
+		at, err := b.aim(ctx, t, true)
 		if err != nil {
 			return err
 		}
-		u.Holder = w.dir().Inode
+		u.Holder = at.dir().Inode
 		value, err := json.Marshal(u)
 		if err == nil {
 			err = b.s.Meta.PutRecord(ctx, u.record, value)
@@ -73,9 +74,12 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 		if err != nil {
 			return err
 		}
-		dir, err := b.mkdir(ctx, w.dir(), uploadPrefix+u.ID)
+		dir, err := b.mkdir(ctx, at.dir(), uploadPrefix+u.ID)
 		if err == nil { // else a restore of the object would bring its parts back, too
 			err = b.s.FS.Setxattr(ctx, dir.Inode, attr.NoTrash, []byte("1"), 0)
+		}
+		if err == nil {
+			err = b.openUp(ctx, &dir, at.old)
 		}
 		if err != nil && !errors.Is(err, rfs.ErrUnavailable) {
 			_ = b.s.end(ctx, u) // else it expires
@@ -86,6 +90,31 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 		return err
 	})
 	return u.ID, err
+}
+
+// openUp lets everybody list the new directory of an upload, so that it stops no program that walks the tree. The parts
+// get the permissions that the object will have. If that replaces a file, a default ACL passes these on, whichever
+// gateway takes a part.
+func (b *Bucket) openUp(ctx context.Context, dir, old *attr.Attr) error {
+	set := attr.SetAttr{Mode: new(dir.Mode&unix.S_ISGID | 0o755)}
+	if old != nil && old.IsRegular() {
+		value, err := b.s.FS.Getxattr(ctx, old.Inode, attr.ACLAccess)
+		if err != nil && !errors.Is(err, rfs.ErrNoAttr) {
+			return err
+		}
+		acl, ok := attr.DecodeACL(value)
+		if !ok {
+			acl = nil
+		}
+		kept := b.u.Replacing(old, acl, dir.GID)
+		kept.ACL.Chmod(kept.ACL.Mode() | 0o600) // the completion reads the parts as their owner
+		if err := b.s.FS.Setxattr(ctx, dir.Inode, attr.ACLDefault, kept.ACL.Encode(), 0); err != nil {
+			return err
+		}
+		set.GID, *set.Mode = &kept.GID, *set.Mode|unix.S_ISGID
+	}
+	_, err := b.s.FS.Setattr(ctx, dir.Inode, set)
+	return err
 }
 
 // uploads yields the uploads whose records have a prefix, from a record on. It leaves those of later releases out.
@@ -105,7 +134,7 @@ func (s *Store) uploads(ctx context.Context, prefix, from string) iter.Seq2[*Upl
 	}
 }
 
-// owns reports whether the user may use an upload, as only its owner and root may enter its directory.
+// owns reports whether the user may use an upload, as only its owner and root may change its directory.
 func (b *Bucket) owns(u *Upload) bool { return b.u.ActsAsOwner(&attr.Attr{UID: u.Owner}) }
 
 // Parts is the directory of an upload, as the user of a request sees it.

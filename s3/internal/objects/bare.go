@@ -1,0 +1,77 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+
+	"rfs"
+	"rfs/internal/permit"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+// A bareTree is a tree without files, as a job leaves one behind when its files are deleted. S3 has no directories, so
+// such a tree gives way to a key, and to the removal of its bucket. Each directory follows those within it.
+//
+// The whole tree is checked before any of it is removed. A file that arrives meanwhile is safe, since rmdir fails.
+type bareTree []bareDir
+
+type bareDir struct {
+	parent, inode rfs.InodeID
+	name          string
+}
+
+// errPassOver is returned by the filter of appendBare for a directory that its caller removes by itself.
+var errPassOver = errors.New("pass over the directory")
+
+// appendBare appends a directory and all below it. It fails with rfs.ErrNotEmpty at a file, with rfs.ErrAccess at a
+// directory that the user may not remove, and with the error of filter, which gets each directory.
+func (b *Bucket) appendBare(ctx context.Context, t bareTree, parent *attr.Attr, e *attr.DirEntry, filter func(string, *attr.Attr) error) (bareTree, error) {
+	dir, err := b.s.withPermissions(ctx, *e.Attr)
+	if err == nil {
+		err = cmp.Or(filter(e.Name, &dir), b.mayRemove(ctx, parent, &dir))
+	}
+	if errors.Is(err, errPassOver) {
+		return t, nil
+	} else if err != nil {
+		return nil, err
+	}
+	var failed error
+	err = b.s.each(ctx, dir.Inode, true, func(e *attr.DirEntry) bool {
+		if failed = rfs.ErrNotEmpty; e.Attr.IsDir() && b.may(ctx, &dir, permit.Read) == nil {
+			t, failed = b.appendBare(ctx, t, &dir, e, filter)
+		}
+		return failed == nil
+	})
+	return append(t, bareDir{parent.Inode, dir.Inode, e.Name}), cmp.Or(failed, err)
+}
+
+// bareAt returns the tree of the directory that has the name of a new object, or errIsDirectory if that has to stay.
+func (b *Bucket) bareAt(ctx context.Context, w *way, dir *attr.Attr) (bareTree, error) {
+	t, err := b.appendBare(ctx, nil, w.dir(), &attr.DirEntry{Name: w.rest, Attr: dir}, func(name string, dir *attr.Attr) error {
+		if strings.HasPrefix(name, uploadPrefix) || attr.IsSnapshot(dir.Inode) {
+			return rfs.ErrNotEmpty
+		}
+		return b.may(ctx, dir, permit.Read)
+	})
+	switch {
+	case errors.Is(err, rfs.ErrNotEmpty), errors.Is(err, rfs.ErrAccess):
+		return nil, errIsDirectory
+	case isMissing(err):
+		return nil, rfs.ErrStale
+	}
+	return t, err
+}
+
+// removeBare removes a tree. Other requests may remove it at the same time.
+func (s *Store) removeBare(ctx context.Context, t bareTree) error {
+	for _, d := range t {
+		_, err := s.FS.Rmdir(session.WithChecked(ctx, session.Checked{Inode: d.inode}), d.parent, d.name)
+		if err != nil && !isMissing(err) {
+			return err
+		}
+	}
+	return nil
+}
