@@ -46,7 +46,8 @@ var rights = map[string]right{
 	"Setxattr": sessions, "Removexattr": sessions, "SetLayout": sessions, "Lock": sessions, "Settle": sessions,
 	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions, "Publish": sessions,
 	"StampHashes": clients, "RecordHashes": clients, "SetStock": members,
-	"SubtreeCommand": clients, "AgeRule": members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
+	"SubtreeCommand": clients, // the policy of the account decides further (raftmeta/state/policy.go)
+	"AgeRule":        members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
 	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Record": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,

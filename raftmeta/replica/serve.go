@@ -86,6 +86,9 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	}
 	switch k := m.GetKind().(type) {
 	case *metapb.Request_Command:
+		if op := k.Command.GetSubtree(); op != nil { // the state decides by the policy of the account
+			op.Client = !req.Peer().Role.IsMember() && r.st.Version() >= placement.Version7
+		}
 		return r.serveCommand(ctx, l, k.Command)
 	case *metapb.Request_Query:
 		return r.serveQuery(ctx, l, k.Query)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -17,6 +18,7 @@ import (
 //	CreateSnapshot -> writers yield -> EndPause -> taken -> the targets flush -> SnapshotsSynced -> ready -> RemoveSnapshot -> DropVersions, ... -> gone
 type catalog struct {
 	*store
+	policies *policies
 
 	sets    map[rfs.InodeID]*metapb.SnapshotSet // by account
 	tags    map[uint32]rfs.InodeID              // the account of each snapshot
@@ -53,7 +55,7 @@ func (c *catalog) touch(t *Tx, account rfs.InodeID) {
 // flush stores the sets that the batch has changed. One that says nothing ends.
 func (c *catalog) flush(t *Tx) {
 	for account := range c.changed {
-		if set := c.sets[account]; len(set.GetAll()) > 0 || set.GetRule() != nil || set.GetFailure() != "" {
+		if set := c.sets[account]; len(set.GetAll()) > 0 || set.GetRule() != nil || set.GetFailure() != "" || set.GetBegan() != 0 || len(set.GetEvictions()) > 0 {
 			t.setMessage(keyOf(t.half, kSnapshots).ino(account), set)
 		} else {
 			delete(c.sets, account)
@@ -139,8 +141,9 @@ func (c *catalog) forget(account rfs.InodeID, i int) {
 	set.All = slices.Delete(set.All, i, i+1)
 }
 
-// end removes the snapshots and the rule of an account that ends.
+// end removes the snapshots, the rule and the policy of an account that ends.
 func (c *catalog) end(t *Tx, account rfs.InodeID) {
+	c.policies.put(t, account, nil)
 	set := c.sets[account]
 	if set == nil {
 		return
@@ -148,23 +151,25 @@ func (c *catalog) end(t *Tx, account rfs.InodeID) {
 	for _, s := range set.GetAll() {
 		s.Removed = true
 	}
-	set.Rule, set.Tried, set.Failed, set.Failure = nil, 0, nil, ""
+	c.sets[account] = &metapb.SnapshotSet{Account: set.GetAccount(), All: set.GetAll(), Held: set.GetHeld()}
 	c.touch(t, account)
 }
 
-// described returns a copy of an account's set, with its bound.
+// described returns a copy of an account's set, with its bound and its policy.
 func (s *Machine) described(account rfs.InodeID) *metapb.SnapshotSet {
 	set := proto.CloneOf(cmp.Or(s.catalog.sets[account], &metapb.SnapshotSet{Account: uint64(account)}))
-	set.Bound = cmp.Or(set.GetRule().GetMost(), s.accounts.limitOf(account).Bytes)
+	if set.Bound = s.snapshots.bound(account); s.cluster.has(placement.Version7) {
+		set.Policy = s.policies.stored.Of(account)
+	}
 	return set
 }
 
-// SnapshotSets returns copies of the sets for which want is true. want must not keep its argument, which lacks the bound.
+// SnapshotSets returns copies of the sets for which want is true. want must not keep its argument, which lacks the bound and the policy.
 func (s *Machine) SnapshotSets(want func(set *metapb.SnapshotSet, bound int64) bool) (all []*metapb.SnapshotSet) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for account, set := range s.catalog.sets {
-		if want(set, cmp.Or(set.GetRule().GetMost(), s.accounts.limitOf(account).Bytes)) {
+		if want(set, s.snapshots.bound(account)) {
 			all = append(all, s.described(account))
 		}
 	}

@@ -362,6 +362,9 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 func (s *Machine) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 	d := t.readNode(rfs.InodeID(op.GetInode()))
 	moves := d != nil && d.Inode != rfs.RootInode && op.GetRemove() == (d.Account == d.Inode)
+	if no := s.policies.mayEnd(rfs.InodeID(op.GetInode())); no != nil && moves {
+		return no
+	}
 	switch {
 	case !moves || !s.catalog.hasSnapshots(d.Account):
 	case op.GetRemove():

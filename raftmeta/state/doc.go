@@ -53,6 +53,8 @@
 //	X inode 8 | end 8         extent of a file
 //	O object 8                sealed object, or pack to which extents or versions refer
 //	Q                         how many of these there are 8
+//	0 pack 8 | inode 8        piece: the bytes of one file in a pack, if versions refer to them; the value is that of an object
+//	Z inode 8                 policy of an account
 //	H inode 8                 snapshots of an account
 //	V account 8 | key | 0 | index 8  version: the value that a key i, d, x or X had at the snapshot with a Raft index
 //	W index 8 | key           the keys of a snapshot's versions
@@ -92,7 +94,9 @@
 //	rule      version 1 | metapb.AgeRule
 //	change    version 1 | kind 4 | time 8 | inode 8 | owner of its directory 4 | depth 4 | depth x directory 8, below the account's | path
 //	extent    version 1 | length 8 | object 8 | start 4 | offset in the object 8 | flags 1 (1: it has no holes)
-//	object    version 1 | references 4 | bytes 8 | bytes that files refer to 8 | layout 16 | stripes that may have shards 1 | n x (account 8 | references of its versions 4)
+//	object    version 1 | references 4 | bytes 8 | bytes that files refer to 8 | layout 16 | stripes that may have shards 1 | n x (account 8 | references of its versions 4 |
+//	          with bit 31 of these, since cluster version 7: bytes that they refer to 8)
+//	policy    version 1 | metapb.Policy
 //	snapshots version 1 | metapb.SnapshotSet
 //	version   1 | the value; or 0, if there was none
 //	pause     version 1 | metapb.Pause

@@ -56,6 +56,8 @@ const (
 	kLeaves      = 'J'
 	kStock       = 'I'
 	kPublic      = 'Y'
+	kPolicy      = 'Z'
+	kPiece       = '0'
 	kMap         = 'M'
 	kCounter     = 'C'
 	kApplied     = 'F'

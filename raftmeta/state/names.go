@@ -417,6 +417,9 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	case n.IsDir() && !ns.isEmpty(t, n):
 		return notEmpty(n)
 	}
+	if no := ns.catalog.policies.mayEnd(n.Inode); no != nil {
+		return no
+	}
 	ns.trash.keepAs(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
 	ns.remove(t, d, p, n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
@@ -566,7 +569,7 @@ func (ns *names) exchange(t *Tx, d, nd, n, old *Inode, from, to place) *metapb.R
 	case old.IsDir() && d != nd && t.within(d, old.Inode):
 		return metapb.Refused(wire.StatusInvalid)
 	}
-	if no := cmp.Or(ns.accounts.mayMove(t, n, d, nd), ns.accounts.mayMove(t, old, nd, d)); no != nil {
+	if no := cmp.Or(ns.mayMove(t, n, d, nd), ns.mayMove(t, old, nd, d)); no != nil {
 		return no
 	}
 	ns.reparent(t, n, d, nd)
@@ -582,6 +585,11 @@ func (ns *names) exchange(t *Tx, d, nd, n, old *Inode, from, to place) *metapb.R
 	ns.streams.note(t, unix.IN_MOVED_TO, nd, to.ent.name, n)
 	ns.streams.note(t, unix.IN_MOVED_TO, d, from.ent.name, old)
 	return &metapb.Response{Entries: append(movedDir(n), movedDir(old)...)}
+}
+
+// mayMove checks whether the policies and the quotas let an inode move between two directories.
+func (ns *names) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
+	return cmp.Or(ns.catalog.policies.mayMove(t, n, from, to), ns.accounts.mayMove(t, n, from, to))
 }
 
 // movedDir lists n in an answer if it is a directory. It may be delegated to the session that asked, which then has old
@@ -635,10 +643,13 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 	case old.IsDir() && !ns.isEmpty(t, old):
 		return notEmpty(old)
 	}
-	if no := ns.accounts.mayMove(t, n, d, nd); no != nil {
+	if no := ns.mayMove(t, n, d, nd); no != nil {
 		return no
 	}
 	if old != nil {
+		if no := ns.catalog.policies.mayEnd(old.Inode); no != nil {
+			return no
+		}
 		ns.trash.keepAs(t, nd, op.GetNewName(), old, removal{})
 	}
 	ns.reparent(t, n, d, nd)

@@ -146,8 +146,8 @@ func (ps *packs) count(t *Tx, n *Inode) {
 		return
 	}
 	t.keep(n)
-	ps.objects.addLive(t, is.Pack, is.size)
-	ps.objects.addLive(t, was.Pack, -was.size)
+	ps.objects.addLive(t, is.Pack, n.Inode, is.size)
+	ps.objects.addLive(t, was.Pack, n.Inode, -was.size)
 	if is.Pack != 0 {
 		x := cmp.Or(t.readPack(is.Pack), &pack{first: n.Inode, layout: is.Layout(n.Layout)})
 		x.files++

@@ -24,8 +24,13 @@ func (tr *trash) settingsOf(t *Tx, dir *Inode) []byte {
 		s.Purge = new(metapb.AgeRule)
 		t.fail(decodeMessage(v, s.Purge))
 	}
-	if set := tr.catalog.sets[dir.Inode]; set.GetRule() != nil || set.GetOwnersMost() > 0 {
-		s.Snapshots = &metapb.SnapshotSet{Rule: set.Rule, OwnersMost: set.OwnersMost, AdminsSchedule: set.AdminsSchedule}
+	set := tr.catalog.sets[dir.Inode]
+	s.Snapshots = &metapb.SnapshotSet{
+		Rule: set.GetRule(), OwnersMost: set.GetOwnersMost(), AdminsSchedule: set.GetAdminsSchedule(), Began: set.GetBegan(),
+		Policy: tr.catalog.policies.stored[dir.Inode],
+	}
+	if proto.Size(s.Snapshots) == 0 {
+		s.Snapshots = nil
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(s)
 	t.fail(err)
@@ -55,6 +60,8 @@ func (u *undelete) restoreSettings(t *Tx, g *ghost, dir *Inode) {
 		u.aging.putRule(t, rule)
 	}
 	if s.GetSnapshots() != nil {
+		u.catalog.policies.put(t, dir.Inode, s.Snapshots.GetPolicy())
+		s.Snapshots.Policy = nil
 		proto.Merge(u.catalog.setOf(t, dir.Inode), s.GetSnapshots())
 	}
 	if s.GetPublic() {

@@ -20,6 +20,7 @@ type snapshots struct {
 	cluster  *cluster
 	accounts *accounts
 	lineage  *lineage
+	policies *policies
 	catalog  *catalog
 	pauses   *pauses
 }
@@ -29,6 +30,9 @@ const (
 	maxSnapshots = 256
 	// leastEvery is the shortest time between scheduled snapshots.
 	leastEvery = time.Second
+	// usersTags is how many snapshots the cluster may have when a user makes one, once there is any policy. The other
+	// tags are left for the admin.
+	usersTags = 28000
 )
 
 // mayManage refuses a command about the snapshots of a directory, unless that is the top of an account and the caller's.
@@ -42,7 +46,7 @@ func mayManage(v visitor, dir *Inode) *metapb.Response {
 	return nil
 }
 
-func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnapshot) *metapb.Response {
+func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnapshot, admin bool) *metapb.Response {
 	if no := cmp.Or(mayManage(v, dir), ss.notYet(t, dir)); no != nil {
 		return no
 	}
@@ -50,6 +54,12 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 	s := &metapb.Snapshot{Name: op.GetName(), Tag: ss.catalog.freeTag(t.index), Time: t.served, Scheduled: op.GetScheduled(), Losses: losses(ss.cluster.cmap)}
 	if len(s.Name) == 0 {
 		s.Name = freeName(set, t.served)
+	}
+	if ss.cluster.has(placement.Version7) {
+		s.Scheduled = s.Scheduled && admin // only the leader follows the schedule
+		if !admin || s.Scheduled && !set.GetAdminsSchedule() && !ss.policies.protects(dir.Inode) {
+			s.User = new(dir.UID)
+		}
 	}
 	var no *metapb.Response
 	switch {
@@ -61,6 +71,8 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 		no = metapb.Refuse(wire.StatusTooManyLinks, "it has %d snapshots, which is the most: remove some (rfs snapshot rm)", maxSnapshots)
 	case s.Tag == 0:
 		no = metapb.Refuse(wire.StatusTooManyLinks, "the cluster has %d snapshots, which is the most: remove some (rfs snapshot rm)", len(ss.catalog.tags))
+	case s.User != nil && len(ss.policies.stored) > 0:
+		no = ss.mayAdd(set, s)
 	}
 	if s.Scheduled && set.GetRule() != nil {
 		if set.Tried = t.served; no != nil {
@@ -70,9 +82,57 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 	if no != nil {
 		return no
 	}
+	if s.User != nil && ss.policies.stored.Of(dir.Inode).GetInterval() > 0 {
+		set.Began = t.served
+	}
+	ss.spare(t, dir.Inode) // the leader may not have looked since the bound was passed
 	set.All, ss.catalog.tags[s.Tag] = append(set.All, s), dir.Inode
 	ss.pauses.put(t, &metapb.Pause{Object: uint64(dir.Inode), Index: t.index, Account: true})
 	return &metapb.Response{Subtree: &metapb.SubtreeReply{Snapshot: proto.CloneOf(s)}}
+}
+
+// mayAdd refuses a user's snapshot that the policy does not allow. Only one that comes too soon gets StatusQuota.
+func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot) *metapb.Response {
+	account := rfs.InodeID(set.GetAccount())
+	policy, keep := ss.policies.stored.Of(account), set.GetRule().GetKeep()
+	all, scheduled := countOf(set, func(*metapb.Snapshot) bool { return true }), countOf(set, (*metapb.Snapshot).GetScheduled)
+	tooMany := func(format string, n uint32) *metapb.Response {
+		return metapb.Refuse(wire.StatusTooManyLinks, format+": remove some (rfs snapshot rm), or ask an admin", n)
+	}
+	switch since := s.GetTime() - set.GetBegan(); {
+	case s.GetScheduled() && scheduled >= keep: // it replaces one
+	case policy.GetSnapshots() > 0 && all >= policy.GetSnapshots():
+		return tooMany("the admin allows it %d snapshots", policy.GetSnapshots())
+	case policy.GetUserSnapshots() > 0 && ss.countOfUser(s.GetUser()) >= policy.GetUserSnapshots():
+		return tooMany("the admin allows %d snapshots in all directories of one owner", policy.GetUserSnapshots())
+	case len(ss.catalog.tags) >= usersTags:
+		return tooMany("the cluster has %d snapshots, and the rest is the admin's", usersTags)
+	case policy.GetProtect() && all-scheduled+keep+1 >= maxSnapshots:
+		return isProtected("takes the room that its schedule needs")
+	case policy.GetProtect() && ss.isOverBound(account):
+		return isProtected("makes more snapshots while they hold more than their bound")
+	case !s.GetScheduled() && set.GetBegan() != 0 && since >= 0 && since < policy.GetInterval(): // the leader spaces the others
+		left := time.Duration(policy.GetInterval()-since).Truncate(time.Second) + time.Second
+		return metapb.Refuse(wire.StatusQuota, "the admin allows it one snapshot in %v: try again in %v", time.Duration(policy.GetInterval()), left)
+	}
+	return nil
+}
+
+// countOf counts some of the snapshots that are not removed.
+func countOf(set *metapb.SnapshotSet, counts func(*metapb.Snapshot) bool) (n uint32) {
+	for _, s := range set.GetAll() {
+		if !s.GetRemoved() && counts(s) {
+			n++
+		}
+	}
+	return n
+}
+
+func (ss *snapshots) countOfUser(uid uint32) (n uint32) {
+	for _, set := range ss.catalog.sets {
+		n += countOf(set, func(s *metapb.Snapshot) bool { return s.User != nil && s.GetUser() == uid })
+	}
+	return n
 }
 
 // notYet refuses a snapshot while the one before is being taken, and while inodes below the directory are changed in steps.
@@ -160,7 +220,7 @@ func (ss *snapshots) synced(t *Tx, op *metapb.SnapshotsSynced) *metapb.Response 
 	return &metapb.Response{}
 }
 
-func (ss *snapshots) remove(t *Tx, v visitor, dir *Inode, op *metapb.RemoveSnapshot) *metapb.Response {
+func (ss *snapshots) remove(t *Tx, v visitor, dir *Inode, op *metapb.RemoveSnapshot, admin bool) *metapb.Response {
 	if no := mayManage(v, dir); no != nil {
 		return no
 	}
@@ -168,7 +228,9 @@ func (ss *snapshots) remove(t *Tx, v visitor, dir *Inode, op *metapb.RemoveSnaps
 	if s == nil {
 		return noSnapshot(op.GetName())
 	}
-	s.Removed = true
+	if s.Removed = true; admin && op.GetReason() != metapb.Eviction_NONE {
+		ss.noteEviction(t, dir.Inode, op)
+	}
 	ss.catalog.touch(t, dir.Inode)
 	return &metapb.Response{}
 }
@@ -177,29 +239,70 @@ func noSnapshot(name []byte) *metapb.Response {
 	return metapb.Refuse(wire.StatusNotFound, "it has no snapshot %.255q: `rfs snapshot ls` lists them", name)
 }
 
-// setRule replaces the rule of an account. Only an admin lets snapshots hold more than the quota.
-func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, op *metapb.SnapshotRule, admin bool) *metapb.Response {
+// setRule replaces the rule of an account. A bound that a key sets is the admin's, and users can only lower it.
+func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, cmd *metapb.SubtreeCommand) *metapb.Response {
+	op, old := cmd.GetSnapshotRule(), ss.catalog.sets[dir.Inode].GetRule()
 	if no := cmp.Or(mayManage(v, dir), badTime(op.GetEvery())); no != nil {
 		return no
 	}
-	limit, had := ss.accounts.limitOf(dir.Inode).Bytes, ss.catalog.sets[dir.Inode].GetRule().GetMost()
-	switch every := time.Duration(op.GetEvery()); {
-	case every > 0 && (every < leastEvery || op.GetKeep() == 0 || op.GetKeep() >= maxSnapshots) || op.GetMost() < 0:
+	if every := time.Duration(op.GetEvery()); every > 0 && (every < leastEvery || op.GetKeep() == 0 || op.GetKeep() >= maxSnapshots) || op.GetMost() < 0 {
 		return metapb.Refuse(wire.StatusInvalid, "a snapshot every %v, of which %d are kept: want at least %v, and 1 to %d", every, op.GetKeep(), leastEvery, maxSnapshots-1)
-	case limit > 0 && op.GetMost() > max(limit, had) && !admin:
-		return metapb.Refuse(wire.StatusPermission, "only an admin lets snapshots hold more than the quota of %d bytes", limit)
 	}
-	set := ss.catalog.setOf(t, dir.Inode)
-	if set.Rule = proto.CloneOf(op); op.GetEvery() == 0 && op.GetMost() == 0 {
+	if no := ss.mayHaveRule(dir.Inode, cmd); no != nil {
+		return no
+	}
+	set, rule := ss.catalog.setOf(t, dir.Inode), proto.CloneOf(op)
+	if ss.cluster.has(placement.Version7) {
+		if !sameSchedule(op, old) || isAdmins(cmd) && proto.Equal(op, old) { // an admin adopts one by setting it again
+			set.AdminsSchedule = isAdmins(cmd) && op.GetEvery() > 0
+		}
+		switch changed := op.GetMost() != old.GetMost(); {
+		case cmd.GetCaller() != nil && changed:
+			rule.Most, set.OwnersMost = old.GetMost(), op.GetMost()
+		case cmd.GetCaller() != nil, changed:
+			set.OwnersMost = 0
+		}
+	}
+	if set.Rule = rule; rule.GetEvery() == 0 && rule.GetMost() == 0 && set.GetOwnersMost() == 0 {
 		set.Rule, set.Tried = nil, 0
 	}
 	return &metapb.Response{}
 }
 
-// listSnapshots answers ListSnapshots.
-func (s *Machine) listSnapshots(v visitor, dir *Inode, op *metapb.ListSnapshots, room int) (*metapb.Response, error) {
-	account := home(dir.Account)
+func sameSchedule(a, b *metapb.SnapshotRule) bool {
+	return a.GetEvery() == b.GetEvery() && a.GetKeep() == b.GetKeep()
+}
+
+// mayHaveRule refuses the changes of a rule that pass the admin's bounds.
+func (ss *snapshots) mayHaveRule(account rfs.InodeID, cmd *metapb.SubtreeCommand) *metapb.Response {
+	op, set, policy := cmd.GetSnapshotRule(), ss.catalog.sets[account], ss.policies.stored.Of(account)
+	quota, ceiling, byUser := ss.accounts.limitOf(account).Bytes, ss.ceiling(account), cmd.GetCaller() != nil
+	switch {
+	case isAdmins(cmd):
+	case !ss.cluster.has(placement.Version7):
+		if quota > 0 && op.GetMost() > max(quota, ceiling) {
+			return metapb.Refuse(wire.StatusPermission, "only an admin lets snapshots hold more than the quota of %d bytes", quota)
+		}
+	case byUser && ceiling > 0 && op.GetMost() > max(ceiling, set.GetOwnersMost()),
+		!byUser && policy.GetHeld() > 0 && op.GetMost() > max(ceiling, policy.GetHeld()):
+		return metapb.Refuse(wire.StatusPermission, "only an admin lets its snapshots hold more than %d bytes", ceiling)
+	case op.GetEvery() == 0 || sameSchedule(op, set.GetRule()):
+	case op.GetEvery() < policy.GetInterval():
+		return metapb.Refuse(wire.StatusPermission, "the admin allows it one snapshot in %v: give --every at least that", time.Duration(policy.GetInterval()))
+	case policy.GetSnapshots() > 0 && op.GetKeep() > policy.GetSnapshots():
+		return metapb.Refuse(wire.StatusPermission, "the admin allows it %d snapshots: give --keep at most that", policy.GetSnapshots())
+	}
+	return nil
+}
+
+// listSnapshots answers ListSnapshots. The answer has names from above the directory, so it is only for a caller who
+// can go up to the top of the account.
+func (s *Machine) listSnapshots(v visitor, dir *Inode, q *metapb.SubtreeQuery, room int) (*metapb.Response, error) {
+	account, op := home(dir.Account), q.GetListSnapshots()
 	at, err := v.spot(dir.Inode, map[rfs.InodeID]*spot{})
+	if q.GetCaller() != nil && !v.mayClimb(at, account) {
+		return metapb.Refuse(wire.StatusAccess, "its snapshots are those of a directory above, which you may not enter"), err
+	}
 	rep := &metapb.SubtreeReply{}
 	for ; at != nil && at.dir != account; at = at.up {
 		rep.Way = append(rep.Way, at.name)
@@ -207,7 +310,9 @@ func (s *Machine) listSnapshots(v visitor, dir *Inode, op *metapb.ListSnapshots,
 	slices.Reverse(rep.Way)
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	rep.Snapshots = s.described(account)
+	if rep.Snapshots = s.described(account); q.GetCaller() != nil && rep.Snapshots.GetOwnersMost() > 0 {
+		rep.Snapshots.Rule.Most = rep.Snapshots.GetOwnersMost() // the owner sends the rule back with a change
+	}
 	all := rep.Snapshots.GetAll()
 	rep.Snapshots.All = nil
 	room -= proto.Size(rep)

@@ -215,7 +215,7 @@ func TestAPauseKeepsWritersAway(t *testing.T) {
 func TestValuesOfSharedBytes(t *testing.T) {
 	n := &Inode{Attr: attr.Attr{Inode: 5, Shared: attr.Shared{Object: 2, Bytes: 3, Version: 4}}, past: past{content: 1}}
 	x := attr.Extent{Off: 6, Len: 1, Object: 2, Start: 3, At: 4, Whole: true}
-	o := &object{refs: 1, size: 2, stored: 7, live: 3, layout: goldenLayout, stripes: 4, keepers: []keeper{{5, 6}}}
+	o := &object{refs: 1, size: 2, stored: 7, live: 3, layout: goldenLayout, stripes: 4, keepers: []keeper{{account: 5, refs: 6}}}
 	k := reader{half: HalfA}.extentKey(5, x.End())
 	for want, got := range map[string][]byte{
 		"02c0" + "0100000000000000" + "0200000000000000" + "0300000000000000" + "0400000000000000":                                                                n.encode()[:34],

@@ -32,8 +32,9 @@ import (
 //	versions   V W        old values of keys, for snapshots; each change of a key passes here
 //	extents    X          the bytes of files that lie in sealed objects
 //	packs      p b        which packs have files, and how full they are
-//	objects    O Q        references to sealed objects
+//	objects    O Q 0      references to sealed objects
 //	catalog    H          the snapshots of each account
+//	policies   Z          the admin's bounds and protection of each account
 //	accounts   u U w g h  quotas and reservations
 //	answers    a r        each command takes effect once
 //	fileLocks  l          flock and POSIX locks
@@ -56,8 +57,9 @@ type Machine struct {
 	fileLocks
 	answers
 	accounts
-	catalog catalog
-	objects objects
+	policies policies
+	catalog  catalog
+	objects  objects
 	packs
 	extents  extents
 	versions versions
@@ -89,14 +91,14 @@ func New(db *pebble.DB) *Machine {
 	s.fileLocks = fileLocks{store: st, cluster: c, sessions: ss, lapses: &s.lapses, grants: g}
 	s.answers = answers{store: st, sessions: ss, fileLocks: &s.fileLocks}
 	s.accounts = accounts{store: st, cluster: c, sessions: ss, grants: g}
-	s.catalog.store = st
-	s.objects = objects{store: st, catalog: &s.catalog}
+	s.catalog = catalog{store: st, policies: &s.policies}
+	s.objects = objects{store: st, cluster: c, catalog: &s.catalog}
 	s.packs = packs{store: st, cluster: c, queue: q, grants: g, objects: &s.objects}
 	s.extents = extents{cluster: c, queue: q, objects: &s.objects, packs: &s.packs}
 	s.versions = versions{catalog: &s.catalog, extents: &s.extents}
 	s.pauses = pauses{store: st, grants: g}
 	s.lineage = lineage{store: st}
-	s.streams = streams{store: st, lineage: &s.lineage}
+	s.streams = streams{store: st, policies: &s.policies, lineage: &s.lineage}
 	s.trash = trash{store: st, cluster: &s.cluster, lineage: &s.lineage, catalog: &s.catalog}
 	s.names = names{
 		cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk,
@@ -108,7 +110,7 @@ func New(db *pebble.DB) *Machine {
 		catalog: &s.catalog, aging: &s.aging, stock: &s.stock,
 	}
 	s.clones = clones{grants: g, catalog: &s.catalog, extents: &s.extents, pauses: &s.pauses, streams: &s.streams}
-	s.snapshots = snapshots{cluster: c, accounts: &s.accounts, lineage: &s.lineage, catalog: &s.catalog, pauses: &s.pauses}
+	s.snapshots = snapshots{cluster: c, policies: &s.policies, accounts: &s.accounts, lineage: &s.lineage, catalog: &s.catalog, pauses: &s.pauses}
 	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}
 	s.publisher = publisher{cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names}
 	s.stock = stock{store: st, cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names, clones: &s.clones, aging: &s.aging}
@@ -124,7 +126,7 @@ func (s *Machine) OpenHalf(half byte) error {
 	for _, load := range []func(reader) error{
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
-		s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load, s.stock.load,
+		s.policies.load, s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load, s.stock.load,
 	} {
 		if err := load(r); err != nil {
 			return err

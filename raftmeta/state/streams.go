@@ -20,7 +20,8 @@ import (
 // A stream is a ring of the last ringSize changes. Readers keep their own cursors, so the state knows nothing of them.
 type streams struct {
 	*store
-	lineage *lineage
+	lineage  *lineage
+	policies *policies
 
 	byAccount map[rfs.InodeID]*stream
 	changed   map[rfs.InodeID]struct{} // by the batch
@@ -105,8 +106,9 @@ func (ss *streams) flush(t *Tx) {
 	clear(ss.changed)
 }
 
-// open begins or prolongs the stream of an account around a directory.
-func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream) *metapb.Response {
+// open begins or prolongs the stream of an account around a directory. Where the policy leaves that to the admin,
+// others may read the stream while it lasts.
+func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream, admin bool) *metapb.Response {
 	at, account := ss.lineage.spotOf(t, dir.Inode), rfs.InodeID(op.GetCursor().GetAccount())
 	switch {
 	case !v.mayList(dir):
@@ -125,22 +127,32 @@ func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream) *me
 	case !ss.byAccount[account].has(op.GetCursor().GetNumber()) || !at.isWithin(account):
 		return &metapb.Response{Subtree: &metapb.SubtreeReply{Behind: true}}
 	}
-	s := ss.byAccount[account]
-	if s == nil {
+	s, allowed := ss.byAccount[account], admin || !ss.policies.stored[account].GetNoWatch()
+	if s == nil && !allowed {
+		return metapb.Refuse(wire.StatusPermission, "the admin has turned watching off here: use the space of a job, or ask for a directory with a quota of its own")
+	} else if s == nil {
 		first := t.index << 16 // no entry of the log has that many changes
 		s = &stream{first: first, next: first}
 		ss.byAccount[account] = s
 	}
-	s.until, ss.changed[account] = t.served+streamLife, struct{}{}
+	if allowed {
+		s.until, ss.changed[account] = t.served+streamLife, struct{}{}
+	}
 	return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: &metapb.StreamCursor{Account: uint64(account), Number: s.next}}}
 }
 
 // dropEnded ends the streams whose time is over, or whose directories are gone.
 func (ss *streams) dropEnded(t *Tx) {
 	for account, s := range ss.byAccount {
-		if s.until > t.served && t.readNode(account) != nil {
-			continue
+		if s.until <= t.served || t.readNode(account) == nil {
+			ss.end(t, account)
 		}
+	}
+}
+
+// end drops the stream of an account, if it has one.
+func (ss *streams) end(t *Tx, account rfs.InodeID) {
+	if ss.byAccount[account] != nil {
 		delete(ss.byAccount, account)
 		t.del(keyOf(t.half, kStream).ino(account))
 		ring := keyOf(t.half, kChange).ino(account)

@@ -42,6 +42,16 @@ func (v visitor) may(n *Inode, each ...uint32) bool {
 
 func (v visitor) mayList(dir *Inode) bool { return v.may(dir, permit.Read, permit.Search) }
 
+// mayClimb reports whether the caller may enter each directory above a spot, up to top. One that cannot be read is closed.
+func (v visitor) mayClimb(at *spot, top rfs.InodeID) bool {
+	for ; at != nil && at.dir != top && at.up != nil; at = at.up {
+		if up, _ := v.node(at.up.dir); up == nil || !v.may(up, permit.Search) {
+			return false
+		}
+	}
+	return at != nil
+}
+
 // seesGhost reports whether the trash shows the caller a removed name of n. The permissions of today do not tell who could read the
 // file before its removal, so only the owners count.
 func (v visitor) seesGhost(dir, n *Inode) bool {
@@ -74,7 +84,7 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 	case *metapb.SubtreeQuery_GetRules:
 		return rulesAt(v, top, op.GetRules)
 	case *metapb.SubtreeQuery_ListSnapshots:
-		return s.listSnapshots(v, top, op.ListSnapshots, room)
+		return s.listSnapshots(v, top, q, room)
 	case *metapb.SubtreeQuery_Diff:
 		return diff(v, top, op.Diff, room)
 	case *metapb.SubtreeQuery_ListHashes:
@@ -154,22 +164,30 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
-	v := visitor{t.reader, permit.FromPB(cmd.GetCaller())}
+	v, admin := visitor{t.reader, permit.FromPB(cmd.GetCaller())}, isAdmins(cmd)
+	if no := s.adminsOnly(t, top, cmd); no != nil && !admin {
+		return no
+	}
 	switch op := cmd.GetOp().(type) {
 	case *metapb.SubtreeCommand_SetTrash:
 		return s.setTrash(t, v, top, op.SetTrash)
 	case *metapb.SubtreeCommand_Restore:
 		return eachRoute(op.Restore, func(r *metapb.Route) *metapb.Response { return s.undelete.restore(t, v, top.Inode, r) })
 	case *metapb.SubtreeCommand_Forget:
-		return eachRoute(op.Forget, func(r *metapb.Route) *metapb.Response { return s.undelete.forget(t, v, top, r) })
+		return eachRoute(op.Forget, func(r *metapb.Route) *metapb.Response { return s.undelete.forget(t, v, top, r, admin) })
 	case *metapb.SubtreeCommand_OpenStream:
-		return s.streams.open(t, v, top, op.OpenStream)
+		return s.streams.open(t, v, top, op.OpenStream, admin)
 	case *metapb.SubtreeCommand_CreateSnapshot:
-		return s.snapshots.create(t, v, top, op.CreateSnapshot)
+		return s.snapshots.create(t, v, top, op.CreateSnapshot, admin)
 	case *metapb.SubtreeCommand_RemoveSnapshot:
-		return s.snapshots.remove(t, v, top, op.RemoveSnapshot)
+		return s.snapshots.remove(t, v, top, op.RemoveSnapshot, admin)
 	case *metapb.SubtreeCommand_SnapshotRule:
-		return s.snapshots.setRule(t, v, top, op.SnapshotRule, cmd.GetCaller() == nil)
+		return s.snapshots.setRule(t, v, top, cmd)
+	case *metapb.SubtreeCommand_SpareSnapshot:
+		s.snapshots.spare(t, top.Inode)
+		return &metapb.Response{}
+	case *metapb.SubtreeCommand_SetPolicy:
+		return s.setPolicy(t, top, op.SetPolicy)
 	case *metapb.SubtreeCommand_TakeStock:
 		return s.stock.take(t, v, top, op.TakeStock)
 	case *metapb.SubtreeCommand_AddStock:

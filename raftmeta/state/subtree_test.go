@@ -29,6 +29,7 @@ type user struct {
 	*fs
 	dir    uint64
 	caller *metapb.Caller
+	client bool   // it has a client's key
 	bytes  uint32 // of a page
 }
 
@@ -85,7 +86,7 @@ func (u user) ask(q *metapb.SubtreeQuery) *metapb.Response {
 }
 
 func (u user) change(cmd *metapb.SubtreeCommand) *metapb.Response {
-	cmd.Dir, cmd.Caller = u.dir, u.caller
+	cmd.Dir, cmd.Caller, cmd.Client = u.dir, u.caller, u.client
 	return u.do(0, &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}})
 }
 

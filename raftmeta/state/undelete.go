@@ -144,7 +144,7 @@ func (u *undelete) renumber(t *Tx, n *Inode) {
 }
 
 // forget frees the ghost at the end of a route. A directory stays while it has ghosts, which may be of other users.
-func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route) *metapb.Response {
+func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route, admin bool) *metapb.Response {
 	names := namesOf(r)
 	for i, name := range names {
 		if !dir.IsDir() || !v.may(dir, permit.Search) {
@@ -159,6 +159,8 @@ func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route) *metapb
 		}
 		switch {
 		case g == nil || !v.seesGhost(dir, n):
+		case !admin && u.catalog.policies.protects(rfs.InodeID(u.trash.binOf(g).GetAccount())):
+			return metapb.Refused(wire.StatusPermission)
 		case n.IsDir() && t.hasGhosts(n.origin()):
 			return metapb.Refused(wire.StatusNotEmpty)
 		default:

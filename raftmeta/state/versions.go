@@ -107,30 +107,31 @@ func (t *Tx) delVersion(m moment, subject []byte) {
 
 // refer counts the reference of a version to a sealed object or a pack, if it has one.
 func (vs *versions) refer(t *Tx, account rfs.InodeID, subject, value []byte, sign int) {
-	object, owner, err := referenceOf(subject, value)
-	if t.fail(err); object == 0 || err != nil {
+	r, owner, err := referenceOf(subject, value)
+	if t.fail(err); r.object == 0 || err != nil {
 		return
 	}
 	if owner != nil && sign > 0 {
 		vs.extents.seal(t, owner)
 	}
-	vs.extents.refer(t, reference{object: object, account: account}, sign)
+	r.account = account
+	vs.extents.refer(t, r, sign)
 }
 
-// referenceOf returns the object or pack to which a version refers, or 0, and the inode if that is its own object.
-func referenceOf(subject, value []byte) (object rfs.InodeID, owner *Inode, err error) {
+// referenceOf returns the reference of a version, which may have no object, and the inode if it refers to its own object.
+func referenceOf(subject, value []byte) (r reference, owner *Inode, err error) {
 	switch subject[0] {
 	case kExtent:
 		x, err := decodeExtent(subject[1:], value)
-		return x.Object, nil, err
+		return reference{object: x.Object, bytes: x.Len}, nil, err
 	case kInode:
 		n, err := decodeNode(inoAt(subject[1:]), value)
 		if n.ownsBytes() {
-			return n.Object(), n, err
+			return reference{object: n.Object(), bytes: n.Size - n.Shared.Bytes}, n, err
 		}
-		return n.Place.Pack, nil, err
+		return reference{object: n.Place.Pack, bytes: n.Size, packed: n.Inode}, nil, err
 	}
-	return 0, nil, nil
+	return r, nil, nil
 }
 
 // inSnapshot reports whether a snapshot may have an inode.

@@ -125,17 +125,28 @@ func (t *term) syncSnapshots() rest {
 	if err != nil {
 		t.Log.Debug("snapshots not durable yet", "err", err)
 	}
-	return goOnIf(err == nil)
+	next := goOnIf(err == nil)
+	next.least = max(next.least, time.Duration(t.State.Policies().Of(rfs.RootInode).GetFlushInterval()))
+	return next
 }
 
-// tendSnapshots makes scheduled snapshots, removes those that are too many or hold too much, and drops their versions.
-func (t *term) tendSnapshots() rest {
-	began := time.Now()
-	sets := t.State.SnapshotSets(func(set *metapb.SnapshotSet, bound int64) bool { return t.nextFor(set, bound, began) != nil })
+// A tender makes scheduled snapshots, removes those that are too many or hold too much, and drops their versions.
+type tender struct {
+	*term
+	trash *Trash
+}
+
+func (t tender) pass() rest {
+	c := conditions{now: time.Now(), policies: t.State.Policies(), crowded: t.Crowded(), short: t.trash.cannotHelp(), spares: t.State.Version() >= placement.Version7}
+	sets := t.State.SnapshotSets(func(set *metapb.SnapshotSet, bound int64) bool { return c.nextFor(set, bound) != nil })
 	err := parallel.Each(sets, setsParallel, func(set *metapb.SnapshotSet) error {
-		cmd := t.nextFor(set, set.GetBound(), began)
-		if name := cmd.GetSubtree().GetRemoveSnapshot().GetName(); name != nil && isOverBound(set, set.GetBound()) {
-			t.Log.Warn("snapshots hold more than they may: the oldest goes", "account", set.GetAccount(), "name", string(name), "held", set.GetHeld(), "most", set.GetBound())
+		cmd := c.nextFor(set, set.GetBound())
+		if op := cmd.GetSubtree().GetRemoveSnapshot(); op.GetReason() != metapb.Eviction_NONE {
+			t.Log.Warn("snapshots hold more than they may: the oldest goes", "account", set.GetAccount(), "name", string(op.GetName()),
+				"held", set.GetHeld(), "most", set.GetBound(), "reason", op.GetReason())
+			if !c.spares {
+				op.Reason = metapb.Eviction_NONE
+			}
 		}
 		return errorOf(t.Leader.Execute(t.ctx, cmd))
 	})
@@ -145,37 +156,104 @@ func (t *term) tendSnapshots() rest {
 	if len(sets) == 0 || err != nil {
 		return rest{linger, time.Second}
 	}
-	return goOnIf(true).after(began)
+	return goOnIf(true).after(c.now)
 }
 
-func isOverBound(set *metapb.SnapshotSet, bound int64) bool {
-	return bound > 0 && set.GetHeld() > bound
+// conditions has all that a pass of the tender goes by, besides the sets of snapshots.
+type conditions struct {
+	now      time.Time
+	policies state.Policies
+	crowded  bool // the disks of the replicas are nearly full
+	short    bool // the cluster is short of space
+	spares   bool // the cluster's version knows spared snapshots and evictions
 }
 
-// nextFor returns the next command for the snapshots of an account, or nil. Scheduled ones come at the multiples of their interval since 1970.
-func (t *term) nextFor(set *metapb.SnapshotSet, bound int64, now time.Time) *metapb.Command {
-	var first, firstScheduled *metapb.Snapshot
-	scheduled, removing, taking := uint32(0), false, false
+// A census sorts the snapshots of an account. Those that it names can be read.
+type census struct {
+	newest, spared        *metapb.Snapshot
+	first, firstScheduled *metapb.Snapshot // that are not spared
+	scheduled             uint32           // likewise
+	removing, taking      bool
+}
+
+func censusOf(set *metapb.SnapshotSet) (n census) {
 	for _, s := range set.GetAll() {
-		removing, taking = removing || s.GetRemoved(), taking || !s.GetRemoved() && !s.GetReady()
-		if s.GetReady() && !s.GetRemoved() {
-			if first = cmp.Or(first, s); s.GetScheduled() {
-				firstScheduled, scheduled = cmp.Or(firstScheduled, s), scheduled+1
-			}
+		n.removing, n.taking = n.removing || s.GetRemoved(), n.taking || !s.GetRemoved() && !s.GetReady()
+		if !s.GetReady() || s.GetRemoved() {
+			continue
+		}
+		if n.newest = s; s.GetSpared() != 0 {
+			n.spared = s
+		} else if n.first = cmp.Or(n.first, s); s.GetScheduled() {
+			n.firstScheduled, n.scheduled = cmp.Or(n.firstScheduled, s), n.scheduled+1
 		}
 	}
+	return n
+}
+
+// nextFor returns the next command for the snapshots of an account, or nil.
+func (c *conditions) nextFor(set *metapb.SnapshotSet, bound int64) *metapb.Command {
+	n, policy := censusOf(set), c.policies.Of(rfs.InodeID(set.GetAccount()))
+	over := bound > 0 && set.GetHeld() > bound
 	cmd := &metapb.SubtreeCommand{Dir: set.GetAccount()}
-	switch every := set.GetRule().GetEvery(); {
-	case every > 0 && now.UnixNano()/every != set.GetTried()/every && !taking && !t.Crowded():
+	remove := func(s *metapb.Snapshot, why metapb.Eviction_Reason) {
+		cmd.Op = &metapb.SubtreeCommand_RemoveSnapshot{RemoveSnapshot: &metapb.RemoveSnapshot{Name: s.GetName(), Reason: why}}
+	}
+	switch {
+	case c.spares && n.newest != nil && over != (n.spared != nil) && !n.removing:
+		cmd.Op = &metapb.SubtreeCommand_SpareSnapshot{SpareSnapshot: &metapb.SpareSnapshot{}}
+	case c.isDue(set, policy) && !n.taking && !c.crowded:
 		cmd.Op = &metapb.SubtreeCommand_CreateSnapshot{CreateSnapshot: &metapb.CreateSnapshot{Scheduled: true}}
-	case every > 0 && scheduled > set.GetRule().GetKeep():
-		cmd.Op = &metapb.SubtreeCommand_RemoveSnapshot{RemoveSnapshot: &metapb.RemoveSnapshot{Name: firstScheduled.GetName()}}
-	case removing: // which lowers what is held
+	case set.GetRule().GetEvery() > 0 && n.scheduled > set.GetRule().GetKeep():
+		remove(n.firstScheduled, metapb.Eviction_NONE)
+	case set.GetRule().GetEvery() > 0 && n.scheduled == set.GetRule().GetKeep() && n.spared.GetScheduled() &&
+		n.spared.GetIndex() < n.firstScheduled.GetIndex() && c.isGraceOver(n.spared, policy): // also if it is protected
+		remove(n.spared, metapb.Eviction_GRACE_OVER)
+	case n.removing: // which lowers what is held
 		return &metapb.Command{Op: &metapb.Command_DropVersions{DropVersions: &metapb.DropVersions{Account: set.GetAccount()}}}
-	case first != nil && isOverBound(set, bound):
-		cmd.Op = &metapb.SubtreeCommand_RemoveSnapshot{RemoveSnapshot: &metapb.RemoveSnapshot{Name: first.GetName()}}
-	default:
+	case over:
+		if s, why := c.victim(n, policy, set.GetHeld()-bound); s != nil {
+			remove(s, why)
+		}
+	}
+	if cmd.Op == nil {
 		return nil
 	}
 	return &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}}
+}
+
+// isDue reports whether a schedule makes a snapshot. These come at the multiples of its interval since 1970. A user's
+// schedule also waits for a multiple of the policy's interval, since it may be older than the policy, or be set anew.
+func (c *conditions) isDue(set *metapb.SnapshotSet, policy *metapb.Policy) bool {
+	hasTurned := func(since, interval int64) bool { return c.now.UnixNano()/interval != since/interval }
+	every, least := set.GetRule().GetEvery(), policy.GetInterval()
+	return every > 0 && hasTurned(set.GetTried(), every) &&
+		(least == 0 || set.GetAdminsSchedule() || policy.GetProtect() || hasTurned(set.GetBegan(), least))
+}
+
+func (c *conditions) isGraceOver(spared *metapb.Snapshot, policy *metapb.Policy) bool {
+	return c.now.UnixNano()-spared.GetSpared() >= policy.GetGrace()
+}
+
+// victim returns the snapshot that goes from an account which holds excess bytes too many, or nil.
+//
+// The oldest goes first. A spared one stays for its time of grace (raftmeta/state/held.go). Later ones stay with it as
+// long as its own files can explain the excess, and the newest always does.
+func (c *conditions) victim(n census, policy *metapb.Policy, excess int64) (*metapb.Snapshot, metapb.Eviction_Reason) {
+	oldest := n.first
+	if oldest == nil || n.spared != nil && n.spared.GetIndex() < oldest.GetIndex() {
+		oldest = n.spared
+	}
+	switch {
+	case c.short && (policy.GetProtect() || oldest == n.spared):
+		return oldest, metapb.Eviction_SHORT_OF_SPACE
+	case policy.GetProtect():
+	case oldest != n.spared:
+		return oldest, metapb.Eviction_OVER_BOUND
+	case c.isGraceOver(n.spared, policy):
+		return n.spared, metapb.Eviction_GRACE_OVER
+	case n.first != n.newest && excess > n.spared.GetBytes():
+		return n.first, metapb.Eviction_OVER_BOUND
+	}
+	return nil, metapb.Eviction_NONE
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -95,14 +96,26 @@ func (tr *Trash) tick(u *state.Upkeep) error {
 	return nil
 }
 
-// shortage returns how many bytes of files the trash has to give up. Files use all slots, so the fullest target decides.
-func (tr *Trash) shortage() int64 {
-	m, least, capacity := tr.State.Map(), 1.0, int64(0)
+// space returns the free part of the fullest target, and the capacity of all. Files use all slots, so that one decides.
+func (tr *Trash) space() (least float64, capacity int64) {
+	m, least := tr.State.Map(), 1.0
 	for id, s := range tr.targets.Spaces() {
 		if m.IsUp(id) {
 			least, capacity = min(least, 1-float64(s.Used)/float64(s.Capacity)), capacity+s.Capacity
 		}
 	}
+	return least, capacity
+}
+
+// cannotHelp reports whether space is short, and the trash has nothing to give up or does not keep pace.
+func (tr *Trash) cannotHelp() bool {
+	least, _ := tr.space()
+	return least < shortBelow/2 || (least < shortBelow || tr.Crowded()) && !tr.Freeing()
+}
+
+// shortage returns how many bytes of files the trash has to give up.
+func (tr *Trash) shortage() int64 {
+	least, capacity := tr.space()
 	if starved := tr.starved.Swap(false); least >= shortBelow && !starved && !tr.Crowded() {
 		return 0
 	}
@@ -110,6 +123,7 @@ func (tr *Trash) shortage() int64 {
 }
 
 // makeRoom frees the kept copies of the stock, and then the oldest files of all trashes, until they make so many bytes.
+// Protected trashes come last.
 func (tr *Trash) makeRoom(need int64) {
 	tr.freeing.Store(true)
 	tr.Log.Warn("space is short: kept copies of staged files, and then the oldest files in the trash, go before their time", "bytes", need)
@@ -117,6 +131,11 @@ func (tr *Trash) makeRoom(need int64) {
 		bins := slices.DeleteFunc(tr.State.Upkeep().Trash, func(bin *metapb.Trash) bool { return bin.GetFiles() == 0 })
 		if len(bins) == 0 {
 			break
+		}
+		policies := tr.State.Policies()
+		isProtected := func(bin *metapb.Trash) bool { return policies[rfs.InodeID(bin.GetAccount())].GetProtect() }
+		if others := slices.DeleteFunc(slices.Clone(bins), isProtected); len(others) > 0 {
+			bins = others
 		}
 		slices.SortFunc(bins, func(a, b *metapb.Trash) int { return cmp.Compare(a.GetOldest(), b.GetOldest()) })
 		op := &metapb.FreeTrash{Account: bins[0].GetAccount(), Until: math.MaxInt64, Bytes: need}

@@ -1,0 +1,70 @@
+package keeper
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+)
+
+// Each account has a bound of 100 bytes, and scheduled snapshots of 1000. One with a star was spared at the time 1.
+func TestWhichSnapshotGoes(t *testing.T) {
+	for _, c := range []struct {
+		all, facts string
+		held       int64
+		keep       uint32
+		want       string
+	}{
+		{"a b", "", 100, 9, ""},
+		{"a b", "", 101, 9, "spare"},
+		{"a b*", "", 100, 9, "spare"},
+		{"a b* c", "", 101, 9, "a OVER_BOUND"},
+		{"b*", "", 5000, 9, ""},
+		{"b* c d", "", 1100, 9, ""},
+		{"b* c d", "", 1101, 9, "c OVER_BOUND"},
+		{"b* d", "", 5000, 9, ""},
+		{"b* c d", "", 101, 1, "c NONE"},
+		{"b* c", "", 101, 1, ""},
+		{"b* c", "late", 101, 9, "b* GRACE_OVER"},
+		{"b* c", "short", 101, 9, "b* SHORT_OF_SPACE"},
+		{"a b", "short", 100, 9, ""},
+		{"", "short late", 101, 9, ""},
+		{"a b*", "protected late", 101, 9, ""},
+		{"b* c", "protected late", 101, 1, "b* GRACE_OVER"},
+		{"a b*", "protected short", 101, 9, "a SHORT_OF_SPACE"},
+		{"a", "version 6", 101, 9, "a OVER_BOUND"},
+	} {
+		is := func(fact string) bool { return strings.Contains(c.facts, fact) }
+		now := conditions{now: time.Unix(86399, 0), short: is("short"), spares: !is("version 6"), policies: state.Policies{7: {Protect: new(is("protected"))}}}
+		if is("late") {
+			now.now = time.Unix(86401, 0)
+		}
+		set := &metapb.SnapshotSet{Account: 7, Held: c.held, Rule: &metapb.SnapshotRule{Every: 1 << 60, Keep: c.keep}}
+		for i, name := range strings.Fields(c.all) {
+			set.All = append(set.All, &metapb.Snapshot{Name: []byte(name), Index: uint64(i + 1), Ready: true, Scheduled: true, Bytes: 1000, Spared: int64(len(name) - 1)})
+		}
+		cmd, got := now.nextFor(set, 100).GetSubtree(), ""
+		if op := cmd.GetRemoveSnapshot(); op != nil {
+			got = fmt.Sprintf("%s %v", op.GetName(), op.GetReason())
+		} else if cmd.GetSpareSnapshot() != nil {
+			got = "spare"
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestAUsersScheduleWaitsForThePolicy(t *testing.T) {
+	set, policy := &metapb.SnapshotSet{Rule: &metapb.SnapshotRule{Every: 1e9}, Began: 61e9}, &metapb.Policy{Interval: new(int64(time.Minute))}
+	isDue := func(second int64) bool { return (&conditions{now: time.Unix(second, 0)}).isDue(set, policy) }
+	if isDue(119) || !isDue(120) {
+		t.Error("a user's schedule does not follow the policy")
+	}
+	if set.AdminsSchedule = true; !isDue(62) {
+		t.Error("the admin's schedule waits")
+	}
+}

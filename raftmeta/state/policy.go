@@ -1,0 +1,171 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// policies owns the admin's policies (policy.proto). A policy binds all requests but the admin's: those of users
+// through any mount, and those of programs with a client's key.
+//
+// An account takes the bounds that it lacks from the root, and not from the accounts between. So an owner cannot shed
+// a bound by moving a directory.
+//
+// Protection closes each way by which such a request could end snapshots or ghosts:
+//
+//	RemoveSnapshot, Forget                 are refused
+//	a shorter schedule, bound or keep      is refused, and so is a new trash further in
+//	snapshots that pose as scheduled       count as made by hand, and so push none out of the schedule
+//	removing files to pass the bound       stops new snapshots of users, and removes none (keeper/snapshots.go)
+//	removing the directory                 is refused, also in a Batch
+//	moving it into a space that will end   is refused, like each move into another account
+type policies struct {
+	stored Policies // a change replaces the map and the policy, so that readers may keep both
+}
+
+// Policies has the policies that are set, by account.
+type Policies map[rfs.InodeID]*metapb.Policy
+
+const (
+	// defaultGrace is Policy.grace where no policy has one.
+	defaultGrace = int64(24 * time.Hour)
+	// longestFlushInterval bounds Policy.flush_interval, for which each new snapshot may wait.
+	longestFlushInterval = time.Minute
+)
+
+// Of returns all that applies to an account. The caller must not change it.
+func (ps Policies) Of(account rfs.InodeID) *metapb.Policy {
+	var none metapb.Policy
+	own, root := cmp.Or(ps[account], &none), cmp.Or(ps[rfs.RootInode], &none)
+	return &metapb.Policy{
+		Interval: cmp.Or(own.Interval, root.Interval), Snapshots: cmp.Or(own.Snapshots, root.Snapshots),
+		Held: cmp.Or(own.Held, root.Held), Grace: cmp.Or(own.Grace, root.Grace, new(defaultGrace)),
+		UserSnapshots: root.UserSnapshots, FlushInterval: root.FlushInterval,
+		Protect: own.Protect, NoWatch: own.NoWatch,
+	}
+}
+
+// Policies returns the present policies. The caller may keep them, and must not change them.
+func (s *Machine) Policies() Policies {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.policies.stored
+}
+
+func (ps *policies) load(r reader) error {
+	ps.stored = Policies{}
+	return r.loadAll(loader{kPolicy, func(k, v []byte) error {
+		ps.stored[inoAt(k)] = new(metapb.Policy)
+		return decodeMessage(v, ps.stored[inoAt(k)])
+	}})
+}
+
+// isAdmins reports whether a command has come with a member's key, and not on behalf of a user.
+func isAdmins(cmd *metapb.SubtreeCommand) bool { return cmd.GetCaller() == nil && !cmd.GetClient() }
+
+func (s *Machine) setPolicy(t *Tx, dir *Inode, op *metapb.SetPolicy) *metapb.Response {
+	old, p := s.policies.stored[dir.Inode], new(metapb.Policy)
+	if !op.GetAnew() {
+		proto.Merge(p, old)
+	}
+	proto.Merge(p, op.GetPolicy())
+	if no := cmp.Or(noAccount(dir), badPolicy(dir.Inode, p)); no != nil {
+		return no
+	}
+	if p.GetNoWatch() && !old.GetNoWatch() {
+		s.streams.end(t, dir.Inode)
+	}
+	s.policies.put(t, dir.Inode, p)
+	return &metapb.Response{}
+}
+
+func badPolicy(account rfs.InodeID, p *metapb.Policy) *metapb.Response {
+	switch flush := time.Duration(p.GetFlushInterval()); {
+	case account != rfs.RootInode && (p.UserSnapshots != nil || p.FlushInterval != nil):
+		return metapb.Refuse(wire.StatusInvalid, "--max-user-snapshots and --flush-interval are for the whole cluster: set them at /")
+	case flush < 0 || flush > longestFlushInterval:
+		return metapb.Refuse(wire.StatusInvalid, "a flush interval of %v: want 0 to %v", flush, longestFlushInterval)
+	case p.GetSnapshots() > maxSnapshots:
+		return metapb.Refuse(wire.StatusInvalid, "%d snapshots of an account: want up to %d", p.GetSnapshots(), maxSnapshots)
+	case p.GetHeld() < 0:
+		return metapb.Refuse(wire.StatusInvalid, "snapshots that hold %d bytes: want 0 (no bound) or more", p.GetHeld())
+	}
+	return cmp.Or(badTime(p.GetInterval()), badTime(p.GetGrace()))
+}
+
+// put replaces the policy of an account. A nil or empty one ends it.
+func (ps *policies) put(t *Tx, account rfs.InodeID, p *metapb.Policy) {
+	if p == nil && ps.stored[account] == nil {
+		return
+	}
+	ps.stored, t.effects.Queued = maps.Clone(ps.stored), true
+	if k := keyOf(t.half, kPolicy).ino(account); proto.Size(p) == 0 {
+		delete(ps.stored, account)
+		t.del(k)
+	} else {
+		ps.stored[account] = p
+		t.setMessage(k, p)
+	}
+}
+
+func (ps *policies) protects(account rfs.InodeID) bool { return ps.stored[account].GetProtect() }
+
+// adminsOnly refuses a command that only an admin may give in a directory. Forget is judged for each ghost.
+func (s *Machine) adminsOnly(t *Tx, dir *Inode, cmd *metapb.SubtreeCommand) *metapb.Response {
+	protected := s.policies.protects(dir.Inode)
+	switch cmd.GetOp().(type) {
+	case *metapb.SubtreeCommand_SetPolicy, *metapb.SubtreeCommand_SpareSnapshot:
+		return metapb.Refuse(wire.StatusPermission, "only an admin with a member's cluster key sets a policy")
+	case *metapb.SubtreeCommand_RemoveSnapshot, *metapb.SubtreeCommand_SnapshotRule:
+		if protected {
+			return isProtected("removes its snapshots or changes their settings")
+		}
+	case *metapb.SubtreeCommand_SetTrash:
+		if protected || s.policies.protects(rfs.InodeID(s.trash.around(t, dir.Inode, 0).GetAccount())) {
+			return isProtected("sets its trash")
+		}
+	}
+	return nil
+}
+
+func isProtected(action string) *metapb.Response {
+	return metapb.Refuse(wire.StatusPermission, "it is protected: only an admin with a member's cluster key %s", action)
+}
+
+// mayEnd refuses the removal of a protected directory, or of its quota.
+func (ps *policies) mayEnd(dir rfs.InodeID) *metapb.Response {
+	if !ps.protects(dir) {
+		return nil
+	}
+	return metapb.Refuse(wire.StatusPermission, "it is protected: an admin ends that first (rfs policy set DIR --protect=false)")
+}
+
+// mayMove refuses to take a protected directory, or one above it, into another account. Nor does a directory
+// below it change its account, since it takes its ghosts along. mv(1) then copies it, unless it has a quota.
+func (ps *policies) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
+	if len(ps.stored) == 0 || !n.IsDir() || from.Account == to.Account {
+		return nil
+	}
+	for account, p := range ps.stored {
+		if p.GetProtect() && t.lineage.spotOf(t, account).isWithin(n.Inode) {
+			return ps.mayEnd(account)
+		}
+	}
+	for at := t.lineage.spotOf(t, from.Inode); at != nil; at = at.up {
+		switch {
+		case !ps.protects(at.dir):
+		case n.Account == n.Inode:
+			return ps.mayEnd(at.dir)
+		default:
+			return metapb.Refuse(wire.StatusCrossDevice, "directory %v is in a protected account, and the new place has another quota: copy it", n.Inode)
+		}
+	}
+	return nil
+}
