@@ -118,6 +118,16 @@ func (d *Door) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out 
 	if d.meta == nil {
 		return 0, unix.ENOTTY
 	}
+	v, err := d.begin(ctx, tid, ino)
+	if err != nil {
+		return 0, err
+	}
+	v.opened, v.idles = ino, idles
+	return v.serve(in, out)
+}
+
+// serve answers a message, of which the user has written each byte.
+func (v *visit) serve(in, out []byte) (_ int, err error) {
 	var m message
 	if in, _, _ = bytes.Cut(in, []byte{0}); json.Unmarshal(in, &m) != nil {
 		return 0, rfs.ErrInvalid
@@ -126,12 +136,7 @@ func (d *Door) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out 
 	if handle == nil {
 		return 0, rfs.ErrUnsupported
 	}
-	v, err := d.begin(ctx, tid, ino)
-	if err == nil {
-		v.opened, v.idles = ino, idles
-		v.at, err = v.walk(m.Below)
-	}
-	if err != nil {
+	if v.at, err = v.walk(m.Below); err != nil {
 		return 0, err
 	}
 	answer, err := handle(v, m.Args)
@@ -186,7 +191,8 @@ func (v *visit) may(a *attr.Attr, want uint32) error {
 
 func (v *visit) owns(a *attr.Attr) bool { return v.caller != nil && v.caller.Owns(a) }
 
-// walk goes down from at, as far as the caller may. It follows no symbolic link.
+// walk goes down from at, as far as the caller may. It follows no symbolic link. A client that has a directory delegated
+// reports its chmod later, as a writer does a size, and only Getattr waits for these.
 func (v *visit) walk(names [][]byte) (at attr.Attr, err error) {
 	at = v.at
 	for _, b := range names {
@@ -197,10 +203,13 @@ func (v *visit) walk(names [][]byte) (at attr.Attr, err error) {
 		if !at.IsDir() {
 			return at, rfs.ErrNotDir
 		}
-		if err = v.may(v.fresh(&at), permit.Search); err != nil { // the client that has it delegated may have changed its mode
+		if err = v.may(&at, permit.Search); err != nil {
 			return at, err
 		}
-		if at, err = v.files.Lookup(v.ctx, at.Inode, name); err != nil {
+		if at, err = v.files.Lookup(v.ctx, at.Inode, name); err == nil && at.Writers {
+			at, err = v.files.Getattr(v.ctx, at.Inode)
+		}
+		if err != nil {
 			return at, err
 		}
 	}

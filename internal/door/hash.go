@@ -86,7 +86,7 @@ func (v *visit) readableFile(name []byte) (a attr.Attr, err error) {
 	if !a.IsRegular() {
 		return a, unix.EAGAIN // it was one when it was listed
 	}
-	return *v.fresh(&a), v.may(&a, permit.Read)
+	return a, v.may(&a, permit.Read)
 }
 
 func (v *visit) hashSeal(struct{}) (none struct{}, err error) {

@@ -70,7 +70,7 @@ func (v *visit) pathOfSpace(j *attr.JobSpace) (path string, err error) {
 		path = "/" + j.Name
 	}
 	dir, err := v.walk(bytes.Split([]byte(path[1:]), []byte("/")))
-	if err == nil && dir.Inode != j.Inode {
+	if err == nil && dir.Inode != j.Inode || errors.Is(err, rfs.ErrNotDir) { // else the error would give the job away
 		err = rfs.ErrNotFound
 	}
 	if err != nil {

@@ -53,7 +53,7 @@ type layoutArgs struct {
 }
 
 func (v *visit) layout(args layoutArgs) (Layout, error) {
-	return layoutOf(v.files.Map(), v.fresh(&v.at), args, new(page).fits)
+	return layoutOf(v.files.Map(), &v.at, args, new(page).fits)
 }
 
 func layoutOf(m *placement.Map, a *attr.Attr, args layoutArgs, fits func(any) bool) (out Layout, err error) {
