@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -72,10 +73,15 @@ func (d *dir) fetch(ctx context.Context, c *resume.FS, off uint64, plus bool) (e
 			return err
 		}
 	}
-	for more := d.batch; !d.eof && len(more) > 0; d.batch = slices.Concat(d.batch, more) {
-		if more, d.eof, err = c.ReadDir(ctx, d.ino, more[len(more)-1].Cookie, 0, plus); err != nil {
-			return err
+	if !d.eof && len(d.batch) > 0 {
+		d.batch = slices.Clip(d.batch) // the client may share the page
+		for e, err := range paging.Dir(ctx, c.ReadDir, d.ino, plus).After(d.batch[len(d.batch)-1]).All() {
+			if err != nil {
+				return err
+			}
+			d.batch = append(d.batch, e)
 		}
+		d.eof = true
 	}
 	if sorted, distinct := sortByInode(d.batch); distinct || !start {
 		d.batch = sorted

@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/internal/stock"
 	"rfs/internal/testseed"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -33,13 +34,12 @@ func testTheStockMakesRoomBeforeTheTrash(t *testing.T) {
 	x.remove("removed")
 	x.ok(x.root.SetTrash(ctx, 0))
 	time.Sleep(2 * time.Second) // the targets hear that there is trash
-	key := stock.NewKey(x.FS, meta)
-	defer key.Stop()
+	key := access.NewCluster(x.FS, meta)
 	for i := range files {
 		f := &stock.File{Name: fmt.Sprint(i), Size: size - int64(i)}
 		x.ok(x.put(rfs.RootInode, f.Name, int(f.Size)))
 		time.Sleep(100 * time.Millisecond) // the service hears of the close
-		if x.ok(key.Dir(ctx, rfs.RootInode, nil, 1).Add(ctx, []*stock.File{f}, func() {})); f.Outcome != wire.StatusOK {
+		if x.ok(stock.In(ctx, key.Dir(rfs.RootInode), 1).Add(ctx, []*stock.File{f}, func() {})); f.Outcome != wire.StatusOK {
 			t.Fatalf("file %d: %v", i, f.Outcome)
 		}
 		x.remove(f.Name)

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -26,7 +27,7 @@ type File struct {
 
 	mu      sync.Mutex
 	offset  int64
-	listing listing
+	listing *paging.Cursor[attr.DirEntry] // how far ReadDir has come; nil at the start
 }
 
 // call is Client.call for an open file.
@@ -155,7 +156,7 @@ func (f *File) Seek(offset int64, whence int) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	f.offset, f.listing = offset, listing{}
+	f.offset, f.listing = offset, nil
 	return offset, nil
 }
 

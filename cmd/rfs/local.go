@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +18,7 @@ import (
 )
 
 const localHelp = `With a readable cluster key, paths are those of the cluster. Without one, or with --local, they are local paths on a mount
-of rfs, and the mount shows what your permissions allow.`
+of rfs, and the mount shows what your permissions allow. "rfs --help" has the rule for paths.`
 
 // mountPoints lists the mounts that commands ask. Tests replace it, so that they leave those of other tests alone.
 var mountPoints = mount.Mounts
@@ -55,7 +54,7 @@ func (o *options) lacksKey() error {
 // askMounts prints what ask learns from the mounts of this node, also if it has failed for some paths.
 func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), ask func(*admin.Mounts) ([]T, error)) error {
 	var all []T
-	err := o.withMounts(c, cmp.Or(o.timeout, admin.AskTimeout), func(m *admin.Mounts) (err error) {
+	err := o.withMounts(c, o.askTimeout(), func(m *admin.Mounts) (err error) {
 		all, err = ask(m)
 		return err
 	})

@@ -14,19 +14,20 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/hashtree"
 	"rfs/internal/mountd"
 	"rfs/internal/pause"
+	"rfs/internal/tree/access"
 )
 
 const locationHelp = `A path is local, and needs no key. NAME:/path is in the cluster whose client configuration is NAME.toml, in $RFS_CLUSTERS, else in
 ~/.config/rfs/clusters or /etc/rfs/clusters. :/path is in the cluster of --config. These need the cluster's key, and no mount.`
 
 // locate returns the locations of some arguments. It connects to their clusters, until end is called.
-func (o *options) locate(c *cobra.Command, args []string) (all []hashtree.Location, end func() error, _ error) {
-	clusters, ends := map[string]*hashtree.Cluster{}, []func() error(nil)
+func (o *options) locate(c *cobra.Command, args []string) (all []access.Location, end func() error, _ error) {
+	clusters, ends := map[string]*access.Cluster{}, []func() error(nil)
 	end = func() (err error) {
 		for _, end := range ends {
 			err = errors.Join(err, end())
@@ -39,8 +40,8 @@ func (o *options) locate(c *cobra.Command, args []string) (all []hashtree.Locati
 		switch _, missing := os.Lstat(arg); {
 		case arg == "":
 			err = cli.Usage("a path is empty")
-		case !found || strings.Contains(name, "/") || !strings.HasPrefix(path, "/") && missing == nil:
-			all = append(all, hashtree.Location{Path: arg})
+		case !found || strings.Contains(name, "/") || !strings.HasPrefix(path, "/") && (missing == nil || o.local):
+			all = append(all, access.Location{Path: arg})
 			continue
 		case !strings.HasPrefix(path, "/"):
 			err = cli.Usage("%s: a path in a cluster begins with a slash, as in %s:/proj. For a local one write ./%[1]s", cli.Name(arg), cli.Name(name))
@@ -53,13 +54,13 @@ func (o *options) locate(c *cobra.Command, args []string) (all []hashtree.Locati
 		if err != nil {
 			return nil, nil, errors.Join(err, end())
 		}
-		all = append(all, hashtree.Location{Cluster: clusters[name], Path: path})
+		all = append(all, access.Location{Cluster: clusters[name], Path: path})
 	}
 	return all, end, nil
 }
 
 // openCluster opens a session that outlasts a broken link. It says why, whenever it has to wait for the cluster.
-func (o *options) openCluster(c *cobra.Command, name string) (_ *hashtree.Cluster, end func() error, err error) {
+func (o *options) openCluster(c *cobra.Command, name string) (_ *access.Cluster, end func() error, err error) {
 	if name != "" {
 		o = &options{timeout: o.timeout, verbose: o.verbose}
 		if o.config, err = configOfCluster(name); err != nil {
@@ -84,7 +85,7 @@ func (o *options) openCluster(c *cobra.Command, name string) (_ *hashtree.Cluste
 		return nil, nil, fmt.Errorf("cluster %s: %w", cli.Name(name), err)
 	}
 	files := resume.New(fs.FS, true, func(rfs.InodeID) {}, o.logger()) // no kernel keeps pages that a recall must drop
-	return &hashtree.Cluster{Name: name, Files: files, Meta: fs.Cluster.Meta}, func() error { defer quiet(); files.Stop(); return fs.End() }, nil
+	return &access.Cluster{Name: name, Files: files, Meta: fs.Cluster.Meta}, func() error { defer quiet(); files.Stop(); return fs.End() }, nil
 }
 
 // configOfCluster returns the file with the configuration of a cluster that has a name.
@@ -102,4 +103,26 @@ func configOfCluster(name string) (string, error) {
 		}
 	}
 	return "", cli.Usage("no cluster has the name %s: put its client configuration as %[1]s.toml into %s", cli.Name(name), strings.Join(dirs, " or "))
+}
+
+// withLocations runs do for each path until one fails. The paths are in the cluster, or with --local on a mount.
+func (o *options) withLocations(c *cobra.Command, paths []string, do func(context.Context, access.Location) error) error {
+	if !o.local {
+		return o.withFiles(c, paths, func(ctx context.Context, fs *admin.Files, p string) error { return do(ctx, fs.At(p)) })
+	}
+	return o.withMounts(c, o.askTimeout(), func(m *admin.Mounts) error {
+		for _, p := range paths {
+			_, err := access.LeaveBehind(c.Context(), 0, func() (none struct{}, _ error) {
+				at, err := m.At(c.Context(), p)
+				if err != nil {
+					return none, err
+				}
+				return none, do(c.Context(), at)
+			})
+			if err != nil {
+				return fmt.Errorf("%s %s: %w", c.Name(), cli.Name(p), err)
+			}
+		}
+		return nil
+	})
 }

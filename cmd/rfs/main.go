@@ -38,7 +38,8 @@ and shows and changes the cluster itself.
 
 It finds the cluster through a configuration file: --config, else $RFS_CONFIG, else
 /etc/rfs/client.toml. The file lists the metadata replicas and names the cluster's key file.
-Paths in the cluster begin at the root of its file system, not at a mount point or the working directory.
+
+` + pathsHelp + `
 
 Without a key, "quota ls", "du", "stat", "job show", "find", "trash", "purge ls", "snapshot", "clone", "watch" and "wait" ask a
 mount. They take local paths then, and do what your permissions allow. "hash", "diff" and "sync" take local paths, or NAME:/path.
@@ -77,5 +78,6 @@ mount. They take local paths then, and do what your permissions allow. "hash", "
 	group("cluster", remote(newStatus(o)), newTop(o), remote(newTrace(o)), remote(newPool(o)), remote(newTarget(o)), remote(newNode(o)), remote(newMeta(o)), remote(newClients(o)), remote(newCluster(o)), remote(newFsck(o)), newConfig(o), newNet(o), newDoctor(o))
 	group("play", newDev(), newDemo())
 	root.AddCommand(newVersion(), cli.ManCommand("1"))
+	o.applyPathRules(root)
 	return root
 }

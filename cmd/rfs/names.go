@@ -2,19 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"io"
-	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
-	"rfs"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
-	"rfs/mount"
+	"rfs/internal/tree/access"
 )
 
 func newMkdir(o *options) *cobra.Command {
@@ -26,8 +20,11 @@ func newMkdir(o *options) *cobra.Command {
 		Example: "  rfs mkdir -p /jobs/4711/out\n  rfs mkdir --pool wide /data",
 		Args:    cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
+			if pool == "" {
+				return o.withLocations(c, args, func(ctx context.Context, at access.Location) error { return admin.MakeDir(ctx, at, parents) })
+			}
 			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
-				return admin.MakeDir(ctx, fs, p, parents, pool)
+				return admin.MakeDirInPool(ctx, fs, p, parents, pool)
 			})
 		},
 	}
@@ -42,17 +39,14 @@ func newRm(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rm PATH...",
 		Short: "Remove files, and with -r directories",
-		Long: `Remove files, and with -r directories. Paths begin at the root of the file system, whatever the working
-directory is. Inside a mount the command refuses a relative path that names another file there.`,
-		Example: "  rfs rm /jobs/4711/core\n  rfs rm -r /jobs/4711",
+		Long: `Remove files, and with -r directories. Without --local, paths begin at the root of the file system, whatever the
+working directory is. Inside a mount the command refuses a relative path that names another file there.`,
+		Example: "  rfs rm /jobs/4711/core\n  rfs rm -r :/jobs/4711\n  rfs rm -r --local ./tmp",
 		Args:    cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
-			if i := slices.IndexFunc(args, isAmbiguous); i >= 0 {
-				return cli.Usage("%s: paths begin at the root of the file system, and this directory has another file of that name: give the whole path, or use rm(1)", args[i])
-			}
-			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
-				err := admin.Remove(ctx, fs, p, recursive)
-				if force && errors.Is(err, rfs.ErrNotFound) {
+			return o.withLocations(c, args, func(ctx context.Context, at access.Location) error {
+				err := admin.Remove(ctx, at, recursive)
+				if force && access.IsMissing(err) {
 					return nil
 				}
 				return err
@@ -64,17 +58,6 @@ directory is. Inside a mount the command refuses a relative path that names anot
 	return c
 }
 
-// isAmbiguous reports whether p is relative, and exists in a working directory that lies in a mount of rfs, below the file system's root.
-func isAmbiguous(p string) bool {
-	var here, there unix.Stat_t
-	cwd, err := unix.Getwd()
-	if err != nil || filepath.IsAbs(p) || unix.Stat(".", &here) != nil || here.Ino == uint64(rfs.RootInode) || unix.Lstat(p, &there) != nil {
-		return false
-	}
-	points, _ := mount.Mounts() // without /proc there is none
-	return slices.ContainsFunc(points, func(point string) bool { return strings.HasPrefix(cwd+"/", point+"/") })
-}
-
 func newLs(o *options) *cobra.Command {
 	var long bool
 	c := &cobra.Command{
@@ -82,7 +65,19 @@ func newLs(o *options) *cobra.Command {
 		Short:   "List directories and files",
 		Example: "  rfs ls -l /jobs\n  rfs ls --json / | jq '.[].name'",
 		RunE: func(c *cobra.Command, args []string) error {
-			return listPaths(o, c, args, func(w io.Writer, all []admin.Entry) { admin.ShowEntries(w, all, long) }, admin.List)
+			if len(args) == 0 {
+				args = []string{map[bool]string{true: ".", false: "/"}[o.local]}
+			}
+			all := []admin.Entry{}
+			err := o.withLocations(c, args, func(ctx context.Context, at access.Location) error {
+				found, err := admin.List(ctx, at)
+				all = append(all, found...)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return o.print(c.OutOrStdout(), all, func(w io.Writer) { admin.ShowEntries(w, all, long) })
 		},
 	}
 	c.Flags().BoolVarP(&long, "long", "l", false, "show modes, owners, sizes and times")
@@ -110,7 +105,6 @@ func newStat(o *options) *cobra.Command {
 		},
 	}
 	c.Flags().IntVar(&stripes, "stripes", 4, "show the targets of the first `N` stripes (-1: all)")
-	o.localFlag(c)
 	return c
 }
 
@@ -141,6 +135,5 @@ read are named and left out, and the exit code is 1.`,
 	}
 	c.Flags().StringVar(&by, "by", "", "split the sums by `user` or age")
 	_ = c.RegisterFlagCompletionFunc("by", cobra.FixedCompletions([]string{"user", "age"}, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
-	o.localFlag(c)
 	return c
 }

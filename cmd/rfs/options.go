@@ -30,7 +30,7 @@ type options struct {
 	timeout time.Duration
 	json    bool
 	verbose bool
-	local   bool // only the commands that a mount answers have the flag
+	local   bool // see paths.go
 }
 
 func (o *options) flags(root *cobra.Command) {
@@ -79,6 +79,9 @@ func (o *options) configPath() string {
 	return path
 }
 
+// askTimeout returns how long a command waits for an answer, unless it mounts or copies files.
+func (o *options) askTimeout() time.Duration { return cmp.Or(o.timeout, admin.AskTimeout) }
+
 // connect returns the cluster for a command that shows or changes it, with a context
 // that ends after --timeout or admin.AskTimeout.
 func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, context.CancelFunc, error) {
@@ -91,7 +94,7 @@ func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, 
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.timeout, admin.AskTimeout))
+	ctx, cancel := context.WithTimeout(ctx, o.askTimeout())
 	return c, ctx, func() { cancel(); _ = c.Close() }, nil
 }
 
@@ -211,7 +214,7 @@ func listPaths[T any](o *options, c *cobra.Command, paths []string, show func(io
 
 // withFiles runs do for each path. It gives up after --timeout or admin.AskTimeout.
 func (o *options) withFiles(c *cobra.Command, paths []string, do func(ctx context.Context, fs *admin.Files, path string) error) (err error) {
-	o.timeout = cmp.Or(o.timeout, admin.AskTimeout)
+	o.timeout = o.askTimeout()
 	fs, err := o.files(c.Context())
 	if err != nil {
 		return err
@@ -220,7 +223,7 @@ func (o *options) withFiles(c *cobra.Command, paths []string, do func(ctx contex
 	for _, p := range paths {
 		if err := do(c.Context(), fs, p); err != nil {
 			if errors.Is(err, rfs.ErrNotFound) && isLocal(p) {
-				err = fmt.Errorf("%w: paths begin at the root of the file system, not of this node: leave the mount point out", err)
+				err = fmt.Errorf("%w: paths begin at the root of the file system, not of this node: leave the mount point out, or give --local", err)
 			}
 			return fmt.Errorf("%s %s: %w", c.Name(), p, err)
 		}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -65,8 +67,13 @@ func stageCommand(o *options, in bool, c *cobra.Command) *cobra.Command {
 			return err
 		}
 		order.Job, order.Inside, order.Outside = args[0], args[1], args[2]
+		typed := c.Flags().Arg(2)
 		if in {
-			order.Outside, order.Inside = args[1], args[2]
+			order.Outside, order.Inside, typed = args[1], args[2], c.Flags().Arg(1)
+		}
+		order.Args = slices.Clone(os.Args[1:])
+		if i := slices.Index(order.Args, typed); i >= 0 { // the job's owner has no key to translate :/path
+			order.Args[i] = order.Outside
 		}
 		order.Connect = func(ctx context.Context) (*admin.Files, rfs.InodeID, error) { return o.jobFiles(ctx, order.Job) }
 		return order.Run(c.Context(), mountFlags(o), func(s *transfer.Staging) error { return stage(c, o, s, quiet) })

@@ -16,6 +16,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/config"
+	"rfs/internal/tree/access"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -28,6 +29,7 @@ type Files struct {
 	*client.FS
 	Cluster *node.Cluster
 	ctx     context.Context // ends when the user interrupts
+	direct  *access.Cluster // made by At
 }
 
 // End writes unwritten data and ends the session. It takes at most a minute, or 5 s
@@ -68,13 +70,3 @@ func OpenJob(ctx context.Context, cfg config.Client, job string, log *slog.Logge
 
 // IgnoreInterrupt gives End its whole minute after an interrupt, too.
 func (f *Files) IgnoreInterrupt() { f.ctx = context.WithoutCancel(f.ctx) }
-
-// fresh returns a with the newest size of a file that is being written: Getattr asks its writers.
-func (f *Files) fresh(ctx context.Context, a attr.Attr) attr.Attr {
-	if a.Writers {
-		if fresh, err := f.Getattr(ctx, a.Inode); err == nil {
-			return fresh
-		}
-	}
-	return a
-}

@@ -18,6 +18,7 @@ import (
 	"rfs/internal/diskcache"
 	"rfs/internal/door"
 	"rfs/internal/parallel"
+	"rfs/internal/tree/access"
 )
 
 // CacheStatus describes the cache of the mount that has a path.
@@ -129,7 +130,7 @@ type warmStep struct {
 func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *Progress) (Warmed, error) {
 	w := &warming{progress: progress, room: map[string]int64{}}
 	for _, path := range paths {
-		p, err := leaveBehind(ctx, 0, func() (*door.Place, error) { return w.plan(path) })
+		p, err := access.LeaveBehind(ctx, 0, func() (*door.Place, error) { return w.plan(path) })
 		if err != nil {
 			return Warmed{}, fmt.Errorf("cache warm %s: %w", cli.Name(path), err)
 		}
@@ -138,7 +139,7 @@ func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *P
 	progress.Planned(w.Files, w.planned)
 	err := parallel.For(len(w.steps), jobs, func(i int) error {
 		s := w.steps[i]
-		kept, err := leaveBehind(ctx, m.Timeout, func() (int64, error) { return s.at.Warm(s.path, s.off, s.n) })
+		kept, err := access.LeaveBehind(ctx, m.Timeout, func() (int64, error) { return s.at.Warm(s.path, s.off, s.n) })
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

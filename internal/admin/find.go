@@ -14,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/door"
 	"rfs/internal/hostuser"
 	"rfs/internal/subtree"
 	"rfs/raftmeta/attr"
@@ -182,19 +183,13 @@ func (s *Search) Shares(ctx context.Context, p *subtree.Place, byAge bool) (all 
 			by.Times = append(by.Times, time.Now().Add(-time.Duration(days)*24*time.Hour).UnixNano())
 		}
 	}
-	sums, linked := map[uint32]attr.Quota{}, map[uint64]bool{}
-	add := func(x *metapb.Sum) {
-		sums[x.GetKey()] = sums[x.GetKey()].Add(attr.Quota{Bytes: x.GetBytes(), Files: x.GetFiles()})
-	}
+	tally := door.NewTally()
 	err := s.scan(ctx, p, &metapb.Scan{Kind: &metapb.Scan_Sums{Sums: by}}, func(h subtree.Hit) error {
-		if x := h.GetFacts(); !linked[x.GetInode()] {
-			linked[x.GetInode()] = true
-			add(&metapb.Sum{Key: h.GetKey(), Bytes: countedBytes(x), Files: 1})
-		}
+		tally.AddLinked(h.GetKey(), rfs.InodeID(h.GetFacts().GetInode()), attr.Quota{Bytes: countedBytes(h.GetFacts()), Files: 1})
 		return nil
-	}, add)
-	for _, key := range slices.Sorted(maps.Keys(sums)) {
-		x := Share{Path: p.Path, Quota: sums[key]}
+	}, func(x *metapb.Sum) { tally.Add(x.GetKey(), attr.Quota{Bytes: x.GetBytes(), Files: x.GetFiles()}) })
+	for _, key := range slices.Sorted(maps.Keys(tally.Sums)) {
+		x := Share{Path: p.Path, Quota: tally.Sums[key]}
 		switch i := int(key); {
 		case !byAge:
 			x.User, x.UID = hostuser.Name(key), new(key)

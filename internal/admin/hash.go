@@ -13,6 +13,7 @@ import (
 	"rfs/internal/hashtree"
 	"rfs/internal/merkle"
 	"rfs/internal/reconcile"
+	"rfs/internal/tree/access"
 )
 
 // A Hasher hashes and compares trees for `rfs hash` and `rfs diff`.
@@ -86,7 +87,7 @@ func (c *Compared) Show(w io.Writer, zero bool) {
 func withTrees[T any](ctx context.Context, h *Hasher, paths []hashtree.Location, skip func(hashtree.Path, bool) bool, use func([]*hashtree.Tree) (T, error)) (T, error) {
 	work := newTally(h.Progress, h.Quiet)
 	defer work.end()
-	return leaveBehind(ctx, 0, func() (none T, _ error) {
+	return access.LeaveBehind(ctx, 0, func() (none T, _ error) {
 		var trees []*hashtree.Tree
 		for _, path := range paths {
 			t, err := hashtree.Open(ctx, path, hashtree.Options{Jobs: h.Jobs, Progress: work.add, Skip: skip})

@@ -18,6 +18,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/door"
 	"rfs/internal/parallel"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -29,49 +30,33 @@ type Mounts struct {
 	Notes   io.Writer     // for what is missing from an answer
 }
 
-// askAt returns what ask learns at the place of a path. It gives up when ctx ends or the mount is silent. ask is left
-// behind then, since only the end of the process ends its system call.
-func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask func(*door.Place) ([]T, error)) (list []T, err error) {
-	silence := time.NewTimer(m.Timeout)
-	defer silence.Stop()
-	var answer []T
-	done := make(chan error, 1)
-	go func() {
-		p, err := (&door.Client{Answered: func() { silence.Reset(m.Timeout) }}).Open(path, follow)
-		if err == nil {
-			answer, err = ask(p)
-			p.Close()
+// askAt returns what ask learns at the place of a path. It gives up when ctx ends or the mount is silent.
+func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask func(*door.Place) (T, error)) (T, error) {
+	answer, err := access.WhileAnswered(ctx, m.Timeout, func(c *door.Client) (none T, _ error) {
+		p, err := c.Open(path, follow)
+		if err != nil {
+			return none, err
 		}
-		done <- err
-	}()
-	select {
-	case err = <-done:
-		list = answer
-	case <-silence.C:
-		err = silentFor(m.Timeout)
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
+		defer p.Close()
+		return ask(p)
+	})
 	if err != nil {
 		err = fmt.Errorf("%s: %w", cli.Name(path), err)
 	}
-	return list, err
+	return answer, err
 }
 
 // askEach is askAt for several paths, whose symbolic links it does not follow.
 func askEach[T any](ctx context.Context, m *Mounts, command string, paths []string, ask func(*door.Place) (T, error)) (all []T, err error) {
 	var errs []error
 	for _, path := range paths {
-		one, err := askAt(ctx, m, path, false, func(p *door.Place) ([]T, error) {
-			v, err := ask(p)
-			return []T{v}, err
-		})
+		one, err := askAt(ctx, m, path, false, ask)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		} else if err != nil {
 			errs = append(errs, fmt.Errorf("%s %w", command, err))
 		} else {
-			all = append(all, one...)
+			all = append(all, one)
 		}
 	}
 	return all, errors.Join(errs...)

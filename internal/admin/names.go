@@ -2,105 +2,127 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"path"
-	"sync"
 
 	"rfs"
+	"rfs/internal/cli"
 	"rfs/internal/door"
+	"rfs/internal/parallel"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
-	"rfs/transfer"
 )
 
-// MakeDir makes a directory, and with parents those above it. pool, unless empty, stores the files below it.
-func MakeDir(ctx context.Context, fs *Files, p string, parents bool, pool string) error {
-	mp := fs.Map().PoolByName(pool)
-	if mp == nil && pool != "" {
-		return fmt.Errorf("pool %s: %w: `rfs pool ls` lists them", pool, rfs.ErrNotFound)
+// MakeDir makes a directory, and with parents those above it.
+func MakeDir(ctx context.Context, at access.Location, parents bool) error {
+	if parents && isDir(ctx, at) {
+		return nil
 	}
-	p = path.Clean("/" + p)
-	dir, name := path.Split(p)
-	if name == "" {
-		if parents {
-			return nil
-		}
+	mode := uint32(0o777) // the kernel applies the umask
+	if at.Cluster != nil {
+		at.Path, mode = path.Clean("/"+at.Path), 0o755
+	}
+	dir, name := at.Split()
+	if name == "" || dir == at {
 		return rfs.ErrExist
 	}
 	if parents {
-		if a, err := fs.Walk(ctx, p); err == nil && a.IsDir() && pool == "" {
-			return nil
-		}
-		if err := MakeDir(ctx, fs, path.Clean(dir), true, ""); err != nil {
+		if err := MakeDir(ctx, dir, true); err != nil {
 			return err
 		}
 	}
-	parent, err := fs.Walk(ctx, dir)
+	v, err := dir.OpenVolume(ctx)
 	if err != nil {
 		return err
 	}
-	a, err := fs.Mkdir(ctx, parent.Inode, name, 0o755, uint32(os.Getuid()), uint32(os.Getgid()))
-	if errors.Is(err, rfs.ErrExist) && parents {
-		a, err = fs.Walk(ctx, p)
+	defer v.Close()
+	err = v.Mknod(ctx, name, attr.MknodSpec{Mode: attr.TypeDir | mode})
+	if parents && isDir(ctx, at) { // also if another process was quicker
+		return nil
 	}
-	if err != nil || pool == "" {
+	return err
+}
+
+func isDir(ctx context.Context, at access.Location) bool {
+	f, _, err := at.Stat(ctx, true)
+	return err == nil && f.IsDir()
+}
+
+// MakeDirInPool is MakeDir for a directory whose new files go to a pool.
+func MakeDirInPool(ctx context.Context, fs *Files, p string, parents bool, pool string) error {
+	mp := fs.Map().PoolByName(pool)
+	if mp == nil {
+		return fmt.Errorf("pool %s: %w: `rfs pool ls` lists them", pool, rfs.ErrNotFound)
+	}
+	p = path.Clean("/" + p)
+	if err := MakeDir(ctx, fs.At(p), parents); err != nil || p == "/" {
+		return err
+	}
+	a, err := fs.Walk(ctx, p)
+	if err != nil {
 		return err
 	}
 	return fs.Cluster.Meta.SetPool(ctx, a.Inode, mp.ID)
 }
 
-// Remove removes a file, or with recursive a directory and all below it.
-func Remove(ctx context.Context, fs *Files, p string, recursive bool) error {
-	dir, name := path.Split(path.Clean("/" + p))
+// Remove removes a file, or with recursive a directory and all below it. It enters no other mount.
+func Remove(ctx context.Context, at access.Location, recursive bool) (err error) {
+	if _, name := at.Split(); at.Cluster != nil {
+		at.Path = path.Clean("/" + at.Path)
+	} else if name == "." || name == ".." {
+		there, missing, err := resolveLocal(at.Path)
+		if at.Path = path.Join(there, missing); err != nil {
+			return err
+		}
+	}
+	dir, name := at.Split()
 	if name == "" {
 		return fmt.Errorf("%w: it is the root directory", rfs.ErrPermission)
 	}
-	parent, err := fs.Walk(ctx, dir)
+	v, err := dir.OpenVolume(ctx)
 	if err != nil {
 		return err
 	}
-	a, err := fs.Lookup(ctx, parent.Inode, name)
-	if err != nil {
+	defer v.Close()
+	f, err := v.Lstat(ctx, name)
+	switch {
+	case err != nil:
 		return err
-	}
-	if !a.IsDir() {
-		_, err = fs.Unlink(ctx, parent.Inode, name)
-		return err
-	}
-	if !recursive {
+	case !f.IsDir():
+		return v.Remove(ctx, name, false)
+	case !recursive:
 		return fmt.Errorf("%w: give -r to remove it and everything below it", rfs.ErrIsDir)
 	}
-	return removeTree(ctx, fs, parent.Inode, name, a.Inode)
+	return removeTree(ctx, dir, v, name)
 }
 
-// removeTree removes a directory and everything below it, up to 16 files at once.
-func removeTree(ctx context.Context, fs *Files, parent rfs.InodeID, name string, dir rfs.InodeID) error {
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	var errs []error
-	slots := make(chan struct{}, 16)
-	err := transfer.ForEachEntry(ctx, fs.FS, dir, func(e attr.DirEntry) error {
-		if e.Type == attr.TypeDir {
-			return removeTree(ctx, fs, dir, e.Name, e.Inode)
-		}
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			if _, err := fs.Unlink(ctx, dir, e.Name); err != nil && !errors.Is(err, rfs.ErrNotFound) {
-				mu.Lock()
-				errs = append(errs, err)
-				mu.Unlock()
-			}
-		})
-		return nil
-	})
-	wg.Wait()
-	if err = errors.Join(err, errors.Join(errs...)); err != nil {
+// removeTree removes a directory of the volume at top and everything below it, up to 16 files at once.
+func removeTree(ctx context.Context, top access.Location, v access.Volume, dir string) error {
+	if at := top.Below([]string{dir}); at.IsMountPoint() {
+		return fmt.Errorf("%s is a mount point: unmount it, or name what is in it: %w", cli.Name(at.Path), rfs.ErrPermission)
+	}
+	all, err := v.List(ctx, dir)
+	if err != nil {
 		return err
 	}
-	_, err = fs.Rmdir(ctx, parent, name)
-	return err
+	var files []string
+	for name, f := range all {
+		if !f.IsDir() {
+			files = append(files, name)
+		} else if err := removeTree(ctx, top, v, path.Join(dir, name)); err != nil && !access.IsMissing(err) {
+			return err
+		}
+	}
+	err = parallel.Each(files, 16, func(name string) error {
+		if err := v.Remove(ctx, path.Join(dir, name), false); !access.IsMissing(err) {
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return v.Remove(ctx, dir, true)
 }
 
 // pathsOf returns the paths of inodes in the cluster.

@@ -4,16 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/door"
 	"rfs/internal/subtree"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/metapb"
 	"rfs/transport"
 )
 
@@ -30,12 +28,12 @@ func (f *Files) Places() subtree.Opener {
 // Places returns the Opener for local paths. Without a Timeout it waits for as long as the mount does.
 func (m *Mounts) Places() subtree.Opener {
 	return func(ctx context.Context, path string, follow bool) (*subtree.Place, error) {
-		p, err := leaveBehind(ctx, m.Timeout, func() (*door.Place, error) { return (&door.Client{Answered: func() {}}).Open(path, follow) })
+		p, err := access.LeaveBehind(ctx, m.Timeout, func() (*door.Place, error) { return (&door.Client{Answered: func() {}}).Open(path, follow) })
 		if err != nil {
 			return nil, err
 		}
 		return &subtree.Place{
-			Service: throughMount{p, m.Timeout}, Path: path, Below: p.Below(), IsDir: p.Stat.Mode&unix.S_IFMT == unix.S_IFDIR, Mount: p.Stat.Mnt_id, Close: p.Close,
+			Service: access.ThroughMount(p, m.Timeout), Path: path, Below: p.Below(), IsDir: p.Stat.Mode&unix.S_IFMT == unix.S_IFDIR, Mount: p.Stat.Mnt_id, Close: p.Close,
 			InSnapshot: attr.IsSnapshot(rfs.InodeID(p.Stat.Ino)),
 		}, nil
 	}
@@ -54,44 +52,22 @@ type plain struct{ *transport.StatusError }
 func (p plain) Error() string { return cmp.Or(p.Detail, p.Status.String()) }
 func (p plain) Unwrap() error { return p.StatusError }
 
-// throughMount is a subtree.Service whose calls end with their contexts.
-type throughMount struct {
-	place   *door.Place
-	timeout time.Duration
-}
-
-func (m throughMount) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
-	return leaveBehind(ctx, m.timeout, func() (*metapb.SubtreeReply, error) { return m.place.AskSubtree(q) })
-}
-
-func (m throughMount) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
-	return leaveBehind(ctx, m.timeout, func() (*metapb.SubtreeReply, error) { return m.place.ChangeSubtree(cmd) })
-}
-
-// leaveBehind returns the result of a call to a mount, or gives up when ctx ends or after a time; 0: never. The call is left behind then,
-// since only the end of the process ends its system call.
-func leaveBehind[T any](ctx context.Context, timeout time.Duration, call func() (T, error)) (none T, _ error) {
-	var silence <-chan time.Time
-	if timeout > 0 {
-		silence = time.After(timeout)
+// At returns the location of a path in the cluster. Only one goroutine may call it.
+func (f *Files) At(path string) access.Location {
+	if f.direct == nil {
+		f.direct = access.NewCluster(f.FS, f.Cluster.Meta)
 	}
-	var result T
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		result, err = call()
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return result, err
-	case <-silence:
-		return none, silentFor(timeout)
-	case <-ctx.Done():
-		return none, ctx.Err()
-	}
+	return access.Location{Cluster: f.direct, Path: path}
 }
 
-func silentFor(timeout time.Duration) error {
-	return fmt.Errorf("its mount has not answered for %v: %w; --timeout waits longer", timeout, rfs.ErrUnavailable)
+// At returns the location of a local path, which need not exist. It fails unless that is on a mount of rfs.
+func (m *Mounts) At(ctx context.Context, path string) (access.Location, error) {
+	at := access.Location{Path: path}
+	if dir, name := at.Split(); name != "" && name != ".." && !at.IsMountPoint() { // the name may be a link to anywhere
+		if _, err := m.splitAtMount(ctx, dir.Path); err == nil {
+			return at, nil
+		}
+	}
+	_, err := m.splitAtMount(ctx, path)
+	return at, err
 }

@@ -13,10 +13,10 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/door"
 	"rfs/internal/hostuser"
 	"rfs/node"
 	"rfs/raftmeta/attr"
-	"rfs/transfer"
 )
 
 // ParseLimit reads the two limits of a quota, like "2TiB" and "5M".
@@ -160,13 +160,8 @@ func SizeOfTree(ctx context.Context, fs *Files, p string) ([]TreeSize, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := summer{fs: fs, accounts: map[rfs.InodeID]*attr.Account{}, below: map[rfs.InodeID][]rfs.InodeID{}, linked: map[rfs.InodeID]bool{}}
-	for i := range as {
-		s.accounts[as[i].Dir] = &as[i]
-		s.below[as[i].Around] = append(s.below[as[i].Around], as[i].Dir)
-	}
-	err = s.add(ctx, a)
-	return []TreeSize{{Path: p, Quota: s.sum}}, err
+	sum, err := door.SumOf(ctx, fs.FS, as, &a)
+	return []TreeSize{{Path: p, Quota: sum}}, err
 }
 
 // ShowTreeSizes prints a table of sums.
@@ -176,54 +171,4 @@ func ShowTreeSizes(w io.Writer, sums []TreeSize) {
 		t.AppendRow([]any{cli.Bytes(s.Bytes), s.Files, cli.Name(s.Path)})
 	}
 	t.Render()
-}
-
-// summer adds up a tree.
-type summer struct {
-	fs       *Files
-	accounts map[rfs.InodeID]*attr.Account
-	below    map[rfs.InodeID][]rfs.InodeID // accounts by the one around them
-	linked   map[rfs.InodeID]bool          // files with several names that were counted
-	sum      attr.Quota
-}
-
-func (s *summer) add(ctx context.Context, a attr.Attr) error {
-	if q, ok := s.counted(a.Inode); ok {
-		s.sum = s.sum.Add(q)
-		return nil
-	}
-	a = s.fs.fresh(ctx, a)
-	if a.Nlink > 1 && !a.IsDir() {
-		if s.linked[a.Inode] {
-			return nil
-		}
-		s.linked[a.Inode] = true
-	}
-	s.sum = s.sum.Add(a.Counts())
-	if !a.IsDir() {
-		return nil
-	}
-	err := transfer.ForEachEntry(ctx, s.fs.FS, a.Inode, func(e attr.DirEntry) error { return s.add(ctx, *e.Attr) })
-	if err != nil {
-		return fmt.Errorf("inode %v: %w", a.Inode, err)
-	}
-	return nil
-}
-
-// counted returns what the quota of a directory and those below it count. It reports false if the directory has none, or if
-// one of them is not counted yet.
-func (s *summer) counted(dir rfs.InodeID) (attr.Quota, bool) {
-	a := s.accounts[dir]
-	if a == nil || a.Counting {
-		return attr.Quota{}, false
-	}
-	sum := a.Used
-	for _, below := range s.below[dir] {
-		q, ok := s.counted(below)
-		if !ok {
-			return q, false
-		}
-		sum = sum.Add(q)
-	}
-	return sum, true
 }

@@ -13,6 +13,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/door"
 	"rfs/internal/hostuser"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 	"rfs/transfer"
 )
@@ -122,23 +123,20 @@ func typeName(t uint32) string {
 }
 
 // List returns the entries of a directory, or one entry for any other file.
-func List(ctx context.Context, fs *Files, p string) ([]Entry, error) {
-	a, err := fs.WalkNoFollow(ctx, p)
+func List(ctx context.Context, at access.Location) (out []Entry, _ error) {
+	add := func(name string, f *access.Facts, target string) {
+		e := entryOf(name, &attr.Attr{Inode: rfs.InodeID(f.ID.Ino), Mode: f.Mode, Nlink: f.Nlink, UID: f.UID, GID: f.GID, Size: f.Size, Mtime: f.Mtime})
+		e.Link = target
+		out = append(out, e)
+	}
+	f, target, err := at.Stat(ctx, false)
 	if err != nil {
 		return nil, err
+	} else if !f.IsDir() {
+		add(at.Path, &f, target)
+		return out, nil
 	}
-	if !a.IsDir() {
-		e, err := newEntry(ctx, fs, p, a)
-		return []Entry{e}, err
-	}
-	var out []Entry
-	err = transfer.ForEachEntry(ctx, fs.FS, a.Inode, func(d attr.DirEntry) error {
-		e, err := newEntry(ctx, fs, d.Name, fs.fresh(ctx, *d.Attr))
-		if err == nil {
-			out = append(out, e)
-		}
-		return err
-	})
+	err = at.List(ctx, add)
 	slices.SortFunc(out, func(a, b Entry) int { return cmp.Compare(a.Name, b.Name) })
 	return out, err
 }

@@ -63,11 +63,10 @@ func MakePublic(ctx context.Context, fs *Files, path string, out io.Writer, quie
 	if err := fs.Cluster.Meta.SetStock(ctx, &metapb.SetStock{Public: []uint64{uint64(dir.Inode)}}); err != nil {
 		return r, Plain(err)
 	}
-	key, line := stock.NewKey(fs.FS, fs.Cluster.Meta), newTally(out, quiet)
-	defer key.Stop()
+	line := newTally(out, quiet)
 	defer line.end()
 	r.PathText = pathText(path)
-	r.Announced, err = key.Announce(ctx, dir.Inode, func(now stock.Announced) {
+	r.Announced, err = stock.Announce(ctx, fs.At(path).Cluster, dir.Inode, func(now stock.Announced) {
 		line.add(hashtree.Counts{Names: now.Files - r.Files, Read: now.Bytes - r.Announced.Bytes})
 		r.Announced = now
 	})

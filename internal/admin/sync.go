@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rfs/internal/cli"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 	"rfs/transfer"
 )
@@ -62,7 +63,7 @@ func (s *Syncer) Sync(ctx context.Context) (Synced, error) {
 	patient, giveUp := context.WithCancel(context.WithoutCancel(ctx))
 	defer giveUp()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(2*time.Second, giveUp) })()
-	done, err := leaveBehind(patient, 0, func() (transfer.SyncResult, error) { return s.Run(ctx) })
+	done, err := access.LeaveBehind(patient, 0, func() (transfer.SyncResult, error) { return s.Run(ctx) })
 	say(func() { over = true })
 	p.End(err)
 	r.SyncResult, r.Seconds = done, time.Since(began).Seconds()

@@ -5,6 +5,7 @@ import (
 	"path"
 
 	"rfs"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -46,16 +47,12 @@ func Paths(ctx context.Context, meta Names, top rfs.InodeID, inodes map[rfs.Inod
 // namesIn returns the names of some inodes in a directory.
 func namesIn(ctx context.Context, meta Names, dir rfs.InodeID, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
 	found := map[rfs.InodeID]string{}
-	for cookie, end := uint64(0), false; !end && len(found) < len(inodes); {
-		var entries []attr.DirEntry
-		var err error
-		if entries, end, err = meta.Readdir(ctx, dir, cookie, 0, false); err != nil || len(entries) == 0 {
-			break
+	for e, err := range paging.Dir(ctx, meta.Readdir, dir, false).All() {
+		if err == nil && inodes[e.Inode] {
+			found[e.Inode] = e.Name
 		}
-		for _, e := range entries {
-			if cookie = e.Cookie; inodes[e.Inode] {
-				found[e.Inode] = e.Name
-			}
+		if len(found) == len(inodes) {
+			break
 		}
 	}
 	return found

@@ -2,17 +2,13 @@ package door
 
 import (
 	"errors"
-	"path/filepath"
-	"slices"
-
-	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/permit"
 	"rfs/raftmeta/attr"
 )
 
-// The mount sums up the files of one directory, and the client walks the tree. So the memory that grows with a tree is the caller's.
+// The mount sums up the files of one directory, and the client walks the tree (du.go).
 
 var sumPage = define("sum", (*visit).sum)
 
@@ -26,6 +22,8 @@ type partialSum struct {
 	Dirs   [][]byte     // names of directories
 	Linked []linkedFile // files with several names
 	Next   uint64       // 0: this is the last page
+
+	attrs []*attr.Attr // of Dirs; they do not leave the process
 }
 
 type linkedFile struct {
@@ -34,32 +32,38 @@ type linkedFile struct {
 }
 
 func (v *visit) sum(args sumArgs) (s partialSum, err error) {
-	if args.Cookie == 0 {
-		s.Sum = v.fresh(&v.at).Counts()
-	}
-	if !v.at.IsDir() {
-		return s, nil
-	}
-	if err := v.mayList(&v.at); err != nil {
-		return s, err
+	if v.at.IsDir() {
+		if err := v.mayList(&v.at); err != nil {
+			return s, err
+		}
 	}
 	if args.Counters {
 		if sum, ok, err := v.counted(); ok || err != nil {
 			return partialSum{Sum: sum}, err
 		}
 	}
-	entries, last, err := v.files.ReadDir(v.ctx, v.at.Inode, args.Cookie, pageWork, true)
-	var room page
+	return v.sumAfter(args.Cookie, new(page).fits)
+}
+
+// sumAfter returns the page after a cookie. It checks no permission.
+func (v *visit) sumAfter(cookie uint64, fits func(any) bool) (s partialSum, _ error) {
+	if cookie == 0 {
+		s.Sum = v.fresh(&v.at).Counts()
+	}
+	if !v.at.IsDir() {
+		return s, nil
+	}
+	entries, last, err := v.files.ReadDir(v.ctx, v.at.Inode, cookie, pageWork, true)
 	for _, e := range entries {
 		switch a := v.fresh(e.Attr); {
 		case a.IsDir():
-			if !room.fits([]byte(e.Name)) {
+			if !fits([]byte(e.Name)) {
 				return s, nil
 			}
-			s.Dirs = append(s.Dirs, []byte(e.Name))
+			s.Dirs, s.attrs = append(s.Dirs, []byte(e.Name)), append(s.attrs, a)
 		case a.Nlink > 1:
 			f := linkedFile{a.Inode, a.Counts()}
-			if !room.fits(f) {
+			if !fits(f) {
 				return s, nil
 			}
 			s.Linked = append(s.Linked, f)
@@ -92,18 +96,47 @@ func (v *visit) counted() (sum attr.Quota, ok bool, err error) {
 		return sum, false, err
 	}
 	defer done()
-	tree := slices.DeleteFunc(all.within(v.at.Inode), func(a attr.Account) bool { return attr.IsOwner(a.Dir) })
-	if len(tree) == 0 || len(tree) > pageWork {
-		return sum, false, nil
-	}
-	for _, account := range tree {
-		dir, err := v.meta.GetattrLazy(v.ctx, account.Dir)
-		if err != nil || account.Counting || !v.owns(&dir) {
-			return sum, false, unlessHidden(err)
+	work := 0
+	sum, ok = newCounters(all).below(v.at.Inode, func(account rfs.InodeID) bool {
+		var dir attr.Attr
+		dir, err = v.meta.GetattrLazy(v.ctx, account)
+		work++
+		return err == nil && v.owns(&dir) && work <= pageWork
+	})
+	return sum, ok, unlessHidden(err)
+}
+
+// counters has the accounts of a cluster as a tree.
+type counters struct {
+	of    map[rfs.InodeID]*attr.Account
+	inner map[rfs.InodeID][]rfs.InodeID
+}
+
+func newCounters(all []attr.Account) counters {
+	c := counters{map[rfs.InodeID]*attr.Account{}, map[rfs.InodeID][]rfs.InodeID{}}
+	for i := range all {
+		if a := &all[i]; !attr.IsOwner(a.Dir) {
+			c.of[a.Dir], c.inner[a.Around] = a, append(c.inner[a.Around], a.Dir)
 		}
-		sum = sum.Add(account.Used)
 	}
-	return sum, true, nil
+	return c
+}
+
+// below returns what the account of a directory and those within it count. It reports false if the directory has none,
+// or if one of them is not counted yet, or is not accepted.
+func (c counters) below(dir rfs.InodeID, accept func(account rfs.InodeID) bool) (sum attr.Quota, ok bool) {
+	a := c.of[dir]
+	if a == nil || a.Counting || !accept(dir) {
+		return sum, false
+	}
+	for _, inner := range c.inner[dir] {
+		q, ok := c.below(inner, accept)
+		if !ok {
+			return q, false
+		}
+		sum = sum.Add(q)
+	}
+	return sum.Add(a.Used), true
 }
 
 // unlessHidden returns nil for the error of something that is gone, or closed to the caller.
@@ -112,66 +145,4 @@ func unlessHidden(err error) error {
 		return nil
 	}
 	return err
-}
-
-// Sum adds up the files at and below the place, on its mount. It calls closed with each directory that the user may not read, and goes on.
-func (p *Place) Sum(closed func(path string)) (attr.Quota, error) {
-	s := summer{linked: map[rfs.InodeID]bool{}, closed: closed}
-	err := s.add(p, sumArgs{Counters: true})
-	return s.sum, err
-}
-
-type summer struct {
-	sum    attr.Quota
-	linked map[rfs.InodeID]bool // files with several names that were counted
-	closed func(path string)
-}
-
-func (s *summer) add(p *Place, args sumArgs) error {
-	for {
-		part, err := sumPage.ask(p, args)
-		if err != nil {
-			return s.skip(p.Path, err)
-		}
-		s.sum = s.sum.Add(part.Sum)
-		for _, f := range part.Linked {
-			if !s.linked[f.Inode] {
-				s.linked[f.Inode], s.sum = true, s.sum.Add(f.Quota)
-			}
-		}
-		for _, name := range part.Dirs {
-			if err := s.addDir(p, string(name)); err != nil {
-				return err
-			}
-		}
-		if args = (sumArgs{Cookie: part.Next}); part.Next == 0 {
-			return nil
-		}
-	}
-}
-
-func (s *summer) addDir(in *Place, name string) error {
-	p := &Place{Path: filepath.Join(in.Path, name), Stat: in.Stat, client: in.client}
-	var err error
-	if p.fd, err = open(in.fd, name, unix.O_DIRECTORY|unix.O_NOFOLLOW); err != nil {
-		return s.skip(p.Path, err)
-	}
-	defer p.Close()
-	if !p.shares(p.fd, "") {
-		return nil
-	}
-	return s.add(p, sumArgs{})
-}
-
-// skip passes over a directory that is closed, or that was removed or replaced since it was listed.
-func (s *summer) skip(path string, err error) error {
-	switch {
-	case errors.Is(err, unix.EACCES):
-		s.sum.Files++
-		s.closed(path)
-	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ESTALE), errors.Is(err, unix.ENOTDIR):
-	default:
-		return err
-	}
-	return nil
 }

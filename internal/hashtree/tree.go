@@ -1,8 +1,7 @@
 // Package hashtree hashes and compares the trees of files that a user names (package merkle has the definition).
 //
-//	rfs hash, diff, sync -> Tree -> local     reads all bytes through the kernel
-//	                             -> mounted   takes the hashes that are recorded, and has the mount compute and record the others (package recorder)
-//	                             -> remote    does the same with a client of its own, which needs the cluster's key
+// A Tree on rfs takes the hashes that are recorded, and has its access.Place compute and record the others. Any other
+// Tree lists its names through an access.Volume, and reads all bytes.
 package hashtree
 
 import (
@@ -10,15 +9,14 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 
-	"rfs/internal/door"
 	"rfs/internal/merkle"
 	"rfs/internal/parallel"
 	"rfs/internal/recorder"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
 
@@ -69,17 +67,6 @@ func (p Path) String() string {
 	return strings.Join(p, "/")
 }
 
-// A source reads a tree. It follows no symbolic link below the top. Several goroutines may call at once.
-type source interface {
-	stat(ctx context.Context, at Path) (Entry, error)
-	list(ctx context.Context, dir Path) ([]Entry, error)
-	// leaves hashes one span of some files in a directory, as door.Place.HashLeaves does.
-	leaves(ctx context.Context, dir Path, files []*Entry, span int) (all []door.Leaves, read int64, err error)
-	// seal is called for a directory, or a file with several spans, when all its parts are hashed.
-	seal(ctx context.Context, at Path) error
-	close()
-}
-
 // Counts is the work that a Tree has done.
 type Counts struct {
 	Names int64 `json:"names"`      // that were listed
@@ -98,27 +85,11 @@ type Options struct {
 	Pace func(ctx context.Context, bytes int64)
 }
 
-// A Location is a path in a cluster, or a local one if there is no cluster.
-type Location struct {
-	Cluster *Cluster
-	Path    string
-}
-
-// String returns the location as users write it.
-func (l Location) String() string {
-	if l.Cluster == nil {
-		return l.Path
-	}
-	return l.Cluster.Name + ":" + l.Path
-}
-
-// Below returns the location of a path below l. It does not clean l: a ".." there may follow a symbolic link.
-func (l Location) Below(at Path) Location {
-	if len(at) > 0 && !strings.HasSuffix(l.Path, "/") {
-		l.Path += "/"
-	}
-	return Location{l.Cluster, l.Path + filepath.Join(at...)}
-}
+// A Location names a tree, and a Cluster has it.
+type (
+	Location = access.Location
+	Cluster  = access.Cluster
+)
 
 // A Tree is a file, or a directory with all below it. Its methods may be called from any goroutine. Their errors are *fs.PathError, or that of ctx.
 type Tree struct {
@@ -128,7 +99,10 @@ type Tree struct {
 	Records bool
 	Location
 
-	source
+	place   access.Place // nil where this process reads the files through the kernel
+	reader  *merkle.Reader
+	shown   func(dir Path) []Entry // see Showing
+	absent  bool                   // see Empty
 	options Options
 	spare   parallel.Spare
 	work    *work
@@ -138,14 +112,12 @@ type work struct{ names, read atomic.Int64 }
 
 // Open returns the tree at a location. It follows a symbolic link at the path's end.
 func Open(ctx context.Context, at Location, o Options) (*Tree, error) {
-	t := &Tree{Location: at, Records: true, options: o, spare: make(parallel.Spare, o.Jobs-1), work: new(work)}
-	var err error
+	t := &Tree{Location: at, reader: merkle.NewReader(o.Jobs), options: o, spare: make(parallel.Spare, o.Jobs-1), work: new(work)}
 	if at.Cluster != nil {
-		t.source, t.Records, err = openRemote(ctx, at, o)
-	} else if t.source, err = openMounted(at.Path); err != nil {
-		t.source, t.Records, err = local{at.Path, merkle.NewReader(o.Jobs)}, false, nil
+		t.reader.Pace = o.Pace
 	}
-	if err != nil {
+	var err error
+	if t.place, t.Records, err = at.OpenPlace(ctx, t.reader); err != nil {
 		return nil, t.failed(nil, err)
 	}
 	if t.Top, err = t.Stat(ctx, nil); err == nil && !t.Top.IsFile() && !t.Top.IsDir() { // the hash of /dev/stdin would say nothing of its bytes
@@ -159,7 +131,11 @@ func Open(ctx context.Context, at Location, o Options) (*Tree, error) {
 }
 
 // Close ends the use of the tree.
-func (t *Tree) Close() { t.close() }
+func (t *Tree) Close() {
+	if t.place != nil {
+		t.place.Close()
+	}
+}
 
 // Stat returns the entry at a path.
 func (t *Tree) Stat(ctx context.Context, at Path) (Entry, error) {
@@ -173,7 +149,7 @@ func (t *Tree) Stat(ctx context.Context, at Path) (Entry, error) {
 // List returns the entries of a directory in the order of their names.
 func (t *Tree) List(ctx context.Context, dir Path) ([]Entry, error) {
 	all, err := t.list(ctx, dir)
-	if _, shown := t.source.(shown); !shown {
+	if t.shown == nil {
 		t.count(Counts{Names: int64(len(all))})
 	}
 	if skip := t.options.Skip; skip != nil {
@@ -186,28 +162,16 @@ func (t *Tree) List(ctx context.Context, dir Path) ([]Entry, error) {
 // Showing returns a tree that has the files of t, and takes its listings from a function. It is open for as long as t is.
 func (t *Tree) Showing(list func(dir Path) []Entry) *Tree {
 	other := *t
-	other.source, other.Top.Sum = shown{t.source, list}, merkle.Sum{}
+	other.shown, other.Top.Sum = list, merkle.Sum{}
 	return &other
 }
 
 // Empty returns a directory without names, in the place of one that is still to be made.
 func Empty(at Location) *Tree {
-	t := &Tree{Location: at, source: empty{}, work: new(work)}
+	t := &Tree{Location: at, absent: true, work: new(work)}
 	t.Top.Mode = attr.TypeDir
 	return t
 }
-
-type empty struct{ local }
-
-func (empty) stat(context.Context, Path) (Entry, error)   { return Entry{}, fs.ErrNotExist }
-func (empty) list(context.Context, Path) ([]Entry, error) { return nil, nil }
-
-type shown struct {
-	source
-	entries func(Path) []Entry
-}
-
-func (s shown) list(_ context.Context, dir Path) ([]Entry, error) { return s.entries(dir), nil }
 
 // Counts returns the work so far.
 func (t *Tree) Counts() Counts { return Counts{t.work.names.Load(), t.work.read.Load()} }

@@ -5,6 +5,7 @@ import (
 
 	"rfs"
 	"rfs/internal/merkle"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -56,24 +57,20 @@ func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Reco
 		return none, context.Cause(ctx)
 	}
 	var d Directory
-	for op := new(metapb.ListHashes); len(d.entries) <= mostEntries; {
-		page, err := r.meta.AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(a.Inode), Bytes: 256 << 10, Op: &metapb.SubtreeQuery_ListHashes{ListHashes: op}})
+	for x, err := range paging.Hashes(func(op *metapb.ListHashes) (*metapb.SubtreeReply, error) {
+		return r.meta.AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(a.Inode), Bytes: 256 << 10, Op: &metapb.SubtreeQuery_ListHashes{ListHashes: op}})
+	}).All() {
 		if err != nil {
 			return none, err
 		}
-		for _, x := range page.GetHashed() {
-			e := EntryOf(x)
-			if !e.Sum.Known() || x.GetLinked() {
-				return none, nil
-			}
-			d.Add(&e)
-			op.Cookie, rec.Readers = x.GetCookie(), attr.CommonReaders(rec.GetReaders(), x.GetReaders())
+		e := EntryOf(x)
+		if !e.Sum.Known() || x.GetLinked() || len(d.entries) > mostEntries {
+			return none, nil
 		}
-		if !page.GetMore() {
-			sum, attrs := d.Sums()
-			rec.Attrs = attrs[:]
-			return sum, nil
-		}
+		d.Add(&e)
+		rec.Readers = attr.CommonReaders(rec.GetReaders(), x.GetReaders())
 	}
-	return none, nil
+	sum, attrs := d.Sums()
+	rec.Attrs = attrs[:]
+	return sum, nil
 }

@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/stock"
+	"rfs/internal/tree/access"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -28,14 +29,13 @@ func stocked(prefix string, all map[string][]byte) (files []*stock.File) {
 }
 
 // inStock makes one call on the story's directory, and checks that all files have an outcome. meta may stand in for the actor's service.
-func (a actor) inStock(meta stock.Meta, files []*stock.File, want wire.Status, call func(*stock.Dir, []*stock.File) error) {
+func (a actor) inStock(meta access.Meta, files []*stock.File, want wire.Status, call func(*stock.Dir, []*stock.File) error) {
 	a.s.Helper()
 	if meta == nil {
-		meta = a.Meta().(stock.Meta)
+		meta = a.Meta().(access.Meta)
 	}
-	key := stock.NewKey(a.FS, meta)
-	defer key.Stop()
-	a.s.must(call(key.Dir(a.s.ctx, a.s.dir, nil, 1), files))
+	key := access.NewCluster(a.FS, meta)
+	a.s.must(call(stock.In(a.s.ctx, key.Dir(a.s.dir), 1), files))
 	for _, f := range files {
 		if f.Outcome != want {
 			a.s.Fatalf("%s: %v, want %v", f.Name, f.Outcome, want)
@@ -80,7 +80,7 @@ func TestKeptCopiesOutlastPowerCutsAndTheirFiles(t *testing.T) {
 
 // overwriting is a metadata service at whose first stamps a file is overwritten.
 type overwriting struct {
-	stock.Meta
+	access.Meta
 	overwrite, recorded func()
 }
 
@@ -107,17 +107,16 @@ func overwriteWhileHashed(t *testing.T, untilRead time.Duration) {
 		a.putAll()
 		time.Sleep(100 * time.Millisecond)
 		fresh := map[string][]byte{"f4": bytes.Repeat([]byte("n"), 100)}
-		a.inStock(overwriting{a.Meta().(stock.Meta), func() {
+		a.inStock(overwriting{a.Meta().(access.Meta), func() {
 			f, err := a.OpenPath(s.ctx, "/d/f4", client.OpenWrite|client.OpenTruncate)
 			s.must(err)
 			_, err = f.WriteAt(s.ctx, fresh["f4"], 0)
 			s.must(errors.Join(err, f.Close(s.ctx)))
 			time.Sleep(untilRead)
 		}, func() {
-			key := stock.NewKey(b.FS, b.Meta().(stock.Meta))
-			defer key.Stop()
+			key := access.NewCluster(b.FS, b.Meta().(access.Meta))
 			files := stocked("", fresh)
-			if s.must(key.Dir(s.ctx, rfs.RootInode, nil, 2).Take(files)); files[0].Outcome != wire.StatusNotFound {
+			if s.must(stock.In(s.ctx, key.Dir(rfs.RootInode), 2).Take(files)); files[0].Outcome != wire.StatusNotFound {
 				t.Errorf("a take of the new bytes: %v", files[0].Outcome)
 			}
 		}}, stocked("", fresh), wire.StatusNotFound, s.addClosed)

@@ -41,7 +41,8 @@ const (
 )
 
 // stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space. The snapshot may be empty.
-func stageAsOwner(ctx context.Context, mountFlags []string, job, manifest, snapshot string) (err error) {
+func (order Order) stageAsOwner(ctx context.Context, mountFlags []string, snapshot string) (err error) {
+	job, manifest := order.Job, order.Manifest
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	runtime.LockOSThread() // Pdeathsig comes when this thread ends
@@ -72,7 +73,7 @@ func stageAsOwner(ctx context.Context, mountFlags []string, job, manifest, snaps
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, exe, os.Args[1:]...)
+	cmd := exec.CommandContext(ctx, exe, order.Args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, []*os.File{space}
 	cmd.Env = append(os.Environ(), JobDir+"="+passedSpace, CopierEnv+"=1", snapshotEnv+"="+snapshot, "HOME="+home) // with the keys for S3
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}

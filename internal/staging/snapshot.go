@@ -72,7 +72,7 @@ func (order Order) stageSnapshotAsOwner(ctx context.Context, mountFlags []string
 	began := false
 	err = withSnapshot(ctx, &subtree.Place{Service: fs.Cluster.Meta, Dir: space, IsDir: true}, func(name string) error {
 		began = true
-		return stageAsOwner(ctx, mountFlags, order.Job, order.Manifest, name)
+		return order.stageAsOwner(ctx, mountFlags, name)
 	})
 	if !began {
 		return errors.Join(err, dropManifest(order.Manifest, false))

@@ -29,13 +29,14 @@ const JobDir = "RFS_JOB_DIR"
 // An Order says what a staging copies.
 type Order struct {
 	Job             string
-	Inside, Outside string // a path in the job's space, and one elsewhere
-	In              bool   // the copy goes into the space
-	Manifest        string // see transfer.Staging
-	Share           string // like "2/8"; "": that of this process in its srun step
-	Jobs            int    // files that are copied at once
-	Fresh           bool   // a stage-in clones nothing
-	Snapshot        bool   // the copy comes from a snapshot, which exists for that time
+	Inside, Outside string   // a path in the job's space, and one elsewhere
+	In              bool     // the copy goes into the space
+	Manifest        string   // see transfer.Staging
+	Share           string   // like "2/8"; "": that of this process in its srun step
+	Jobs            int      // files that are copied at once
+	Fresh           bool     // a stage-in clones nothing
+	Snapshot        bool     // the copy comes from a snapshot, which exists for that time
+	Args            []string // of the command that root runs again as the owner
 	// Connect returns a client and the inode of the job's space. Root needs it for a snapshot.
 	Connect func(context.Context) (*admin.Files, rfs.InodeID, error)
 }
@@ -60,7 +61,7 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 		if order.Snapshot {
 			return order.stageSnapshotAsOwner(ctx, mountFlags)
 		}
-		return stageAsOwner(ctx, mountFlags, order.Job, order.Manifest, "")
+		return order.stageAsOwner(ctx, mountFlags, "")
 	}
 	space, err := spaceOf(order.Job)
 	if err != nil {
@@ -93,6 +94,12 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 
 // prepare sets both sides of a staging, given the directory where the space is mounted.
 func (order Order) prepare(s *transfer.Staging, space string) error {
+	if typed := order.Inside; strings.HasPrefix(typed, ":/") {
+		var within bool
+		if order.Inside, within = strings.CutPrefix(filepath.Clean(typed[1:])+"/.", "/jobs/"+order.Job+"/"); !within {
+			return cli.Usage("%s is not in the job's space, which is :/jobs/%s", cli.Name(typed), cli.Name(order.Job))
+		}
+	}
 	rel := filepath.Clean(strings.TrimLeft(order.Inside, "/"))
 	if !filepath.IsLocal(rel) {
 		return cli.Usage("path %q leads out of the job's space", order.Inside)

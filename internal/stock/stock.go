@@ -19,6 +19,7 @@ import (
 
 	"rfs/internal/door"
 	"rfs/internal/merkle"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -35,23 +36,12 @@ type File struct {
 	// Each call sets Outcome, as stock.proto lists them. Find also sets Other, the staging that has the turn.
 	Outcome wire.Status
 	Other   uint64
-
-	inode uint64 // only a key knows and needs it
-}
-
-// A place is a directory, as a mount or a key reaches it.
-type place interface {
-	AskSubtree(*metapb.SubtreeQuery) (*metapb.SubtreeReply, error)
-	ChangeSubtree(*metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
-	// hash has one span of the first files recorded, and returns how many these are.
-	hash(files []*File, span int) (int, error)
-	// seal has the hash of a file recorded, after all its spans.
-	seal(*File) error
 }
 
 // A Dir is a staging's use of a directory. Renew may be called during the other methods.
 type Dir struct {
-	place
+	ctx     context.Context
+	place   access.Place
 	staging uint64
 
 	mu    sync.Mutex
@@ -69,12 +59,17 @@ func Has(dir *os.File) bool {
 
 // Mounted returns an open directory for which Has holds. The number of the staging is the same in all its tries, and tells it from others.
 func Mounted(dir *os.File, staging uint64) *Dir {
-	return &Dir{place: mounted{door.At(dir)}, staging: staging}
+	return In(context.Background(), access.ThroughMount(door.At(dir), 0), staging)
+}
+
+// In is Mounted for any place of a directory. The calls of the Dir end with ctx.
+func In(ctx context.Context, dir access.Place, staging uint64) *Dir {
+	return &Dir{ctx: ctx, place: dir, staging: staging}
 }
 
 func (d *Dir) ask(op *metapb.FindStock) (*metapb.SubtreeReply, error) {
 	op.Staging = max(d.staging, 1)
-	return d.AskSubtree(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_FindStock{FindStock: op}})
+	return d.place.AskSubtree(d.ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_FindStock{FindStock: op}})
 }
 
 // Find asks for files. The staging has the turns of those that are not found until Release.
@@ -135,8 +130,8 @@ func (d *Dir) Take(files []*File) error {
 // Add has the hashes of files recorded that are written and closed, and has copies kept. The outcome is StatusOK if a file is durable, and the targets have returned
 // bytes with its Sum. Add calls hashed after each step.
 func (d *Dir) Add(ctx context.Context, files []*File, hashed func()) error {
-	if m, ok := d.place.(mounted); ok && len(files) > 0 {
-		if err := m.AwaitClosed(namesOf(files)); err != nil {
+	if len(files) > 0 {
+		if err := d.place.AwaitClosed(ctx, namesOf(files)); err != nil {
 			return err
 		}
 	}
@@ -162,7 +157,7 @@ func (d *Dir) record(ctx context.Context, files []*File, hashed func()) error {
 			hashed()
 		}
 		if err == nil && merkle.Spans(f.Size) > 1 {
-			err = d.seal(f)
+			err = d.place.SealHash(ctx, []string{f.Name})
 		}
 		if err != nil {
 			return err
@@ -191,7 +186,7 @@ func (d *Dir) change(files []*File, command func([]*metapb.Wanted) *metapb.Subtr
 			f := files[len(all)]
 			all, room = append(all, &metapb.Wanted{Name: []byte(f.Name), Size: f.Size, Sum: f.sum(), Mode: f.Mode, Gid: f.GID, Mtime: f.Mtime}), room-len(f.Name)-80
 		}
-		page, err := d.ChangeSubtree(command(all))
+		page, err := d.place.ChangeSubtree(d.ctx, command(all))
 		if n := len(page.GetOutcomes()); err != nil || n == 0 || n > len(all) {
 			return cmp.Or(err, errOutcomes(page, files))
 		}
@@ -220,12 +215,12 @@ func namesOf(files []*File) (names []string) {
 	return names
 }
 
-// mounted is a directory that a user has open.
-type mounted struct{ *door.Place }
-
-func (m mounted) hash(files []*File, span int) (int, error) {
-	all, _, err := m.HashLeaves(namesOf(files), span, 0)
+// hash has one span of the first files recorded, and returns how many these are.
+func (d *Dir) hash(files []*File, span int) (int, error) {
+	names := make([]access.ToHash, len(files))
+	for i, f := range files {
+		names[i].Name = f.Name
+	}
+	all, _, err := d.place.HashLeaves(d.ctx, nil, names, span)
 	return len(all), err
 }
-
-func (m mounted) seal(f *File) error { return m.Within([]string{f.Name}).SealHash() }

@@ -5,32 +5,26 @@
 //	                        Opener: path -> Place <---------'
 //	                            |
 //	   with a key: session.Client ----------------------+--> metadata service, which checks the permissions
-//	   without: door.Place -> the mount adds the ids ---'
+//	   without: access.Place, and the mount adds ids ---'
 package subtree
 
 import (
 	"bytes"
 	"context"
 	"errors"
-	"io/fs"
 	"path"
 	"slices"
 	"strings"
 
 	"rfs"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
-// Service carries requests to the metadata service.
-type Service interface {
-	AskSubtree(context.Context, *metapb.SubtreeQuery) (*metapb.SubtreeReply, error)
-	ChangeSubtree(context.Context, *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
-}
-
 // A Place is a path, as a directory and the names that lead from there to it.
 type Place struct {
-	Service    Service
+	Service    access.Service
 	Path       string // as the user gave it
 	Dir        rfs.InodeID
 	Below      [][]byte
@@ -44,7 +38,7 @@ type Place struct {
 type Opener func(ctx context.Context, path string, follow bool) (*Place, error)
 
 // ByNames returns the Opener of a client that has a key, and looks paths up with walk.
-func ByNames(s Service, walk func(ctx context.Context, path string, follow bool) (attr.Attr, error)) Opener {
+func ByNames(s access.Service, walk func(ctx context.Context, path string, follow bool) (attr.Attr, error)) Opener {
 	return func(ctx context.Context, name string, follow bool) (*Place, error) {
 		p := &Place{Service: s, Path: name, Close: func() {}}
 		a, err := walk(ctx, name, follow)
@@ -68,10 +62,6 @@ func split(name string) (dir, last string) {
 		dir = "."
 	}
 	return dir, last
-}
-
-func isMissing(err error) bool {
-	return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, fs.ErrNotExist)
 }
 
 // Nearest returns the place of a path that need not exist. Its directory is the nearest one on the way that does.
@@ -120,16 +110,13 @@ func (p *Place) Name(found string) string {
 	return strings.TrimSuffix(p.Path, "/") + "/" + rest
 }
 
-// pageBytes is the size of an answer. A mount asks for less.
-const pageBytes = 256 << 10
-
 var errInSnapshot = errors.New("it is in a snapshot: name the path that it has in the present")
 
 func (p *Place) ask(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	if p.InSnapshot {
 		return nil, errInSnapshot
 	}
-	q.Dir, q.Bytes = uint64(p.Dir), pageBytes
+	q.Dir, q.Bytes = uint64(p.Dir), access.PageBytes
 	return p.Service.AskSubtree(ctx, q)
 }
 
@@ -169,3 +156,5 @@ func (p *Place) Itself() error {
 	}
 	return nil
 }
+
+func isMissing(err error) bool { return access.IsMissing(err) }

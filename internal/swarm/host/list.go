@@ -11,6 +11,7 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/permit"
 	"rfs/internal/swarm"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -60,24 +61,19 @@ func (l *lister) add(ctx context.Context, a *attr.Attr, name string) error {
 }
 
 func (l *lister) addEntries(ctx context.Context, dir rfs.InodeID, name string) error {
-	for cookie, end := uint64(0), false; !end; {
-		var entries []attr.DirEntry
-		var err error
-		if entries, end, err = l.files.ReadDir(ctx, dir, cookie, 0, true); err != nil || len(entries) == 0 {
+	for e, err := range paging.Dir(ctx, l.files.ReadDir, dir, true).All() {
+		if err != nil {
 			return unlessRemoved(name, err)
 		}
-		cookie = entries[len(entries)-1].Cookie
-		for _, e := range entries {
-			a := e.Attr
-			if a == nil || a.Writers {
-				fresh, err := l.files.Getattr(ctx, e.Inode)
-				if a = &fresh; unlessRemoved(name, err) != nil {
-					return unlessRemoved(path.Join(name, e.Name), err)
-				}
+		a := e.Attr
+		if a == nil || a.Writers {
+			fresh, err := l.files.Getattr(ctx, e.Inode)
+			if a = &fresh; unlessRemoved(name, err) != nil {
+				return unlessRemoved(path.Join(name, e.Name), err)
 			}
-			if err := l.add(ctx, a, path.Join(name, e.Name)); err != nil {
-				return err
-			}
+		}
+		if err := l.add(ctx, a, path.Join(name, e.Name)); err != nil {
+			return err
 		}
 	}
 	return nil

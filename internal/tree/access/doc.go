@@ -1,2 +1,11 @@
-// Package access reaches a tree of files in the same way through a mount and with a cluster key.
+// Package access reaches a tree of files in the same way through a mount and with a cluster key, so that the packages
+// above it are written once for both.
+//
+//	                                          local path                  path in a Cluster
+//	Location --> Volume: names and bytes      system calls                the process's own client
+//	        \--> Place: hashes, scans, the    requests to the mount       requests to the metadata service;
+//	             trash, snapshots, the stock  (package door)              the process hashes by itself
+//
+// Any file system has volumes, and only rfs has places. On a local path the user's permissions apply. With a key the
+// process is trusted as a mount is, and nothing checks permissions.
 package access

@@ -1,0 +1,153 @@
+package access
+
+import (
+	"context"
+	"path"
+	"slices"
+
+	"rfs"
+	"rfs/internal/door"
+	"rfs/internal/merkle"
+	"rfs/internal/parallel"
+	"rfs/internal/recorder"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// directPlace is a Place in a Cluster.
+type directPlace struct {
+	*Cluster
+	inode   rfs.InodeID
+	dir     rfs.InodeID // of the requests
+	below   [][]byte
+	hashes  *recorder.Recorder
+	records bool // not in a snapshot, and not in an older cluster
+}
+
+// Dir returns the place of a directory.
+func (c *Cluster) Dir(dir rfs.InodeID) Place { return c.place(dir) }
+
+func (c *Cluster) place(ino rfs.InodeID) *directPlace {
+	return &directPlace{Cluster: c, inode: ino, dir: ino, hashes: recorder.New(c.Files, c.Meta), records: true}
+}
+
+func (l Location) openDirect(ctx context.Context, reader *merkle.Reader) (_ Place, records bool, _ error) {
+	files := l.Cluster.Files
+	top, err := files.Walk(ctx, l.Path)
+	if err != nil {
+		return nil, false, err
+	}
+	p := l.Cluster.place(top.Inode)
+	p.hashes.Reader, p.records = reader, !attr.IsSnapshot(top.Inode) && files.Map().Has(placement.Version6)
+	if top.IsDir() || !p.records {
+		return p, p.records, nil
+	}
+	above, name := path.Split(l.Path) // the service takes only a directory for the start
+	dir, err := files.Walk(ctx, above)
+	if err != nil {
+		return nil, false, err
+	}
+	named, err := files.Lookup(ctx, dir.Inode, name)
+	p.dir, p.below, p.records = dir.Inode, [][]byte{[]byte(name)}, named.Inode == top.Inode // else it is a symbolic link
+	return p, p.records, err
+}
+
+func (p *directPlace) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+	q.Dir = uint64(p.dir)
+	return p.Meta.AskSubtree(ctx, q)
+}
+
+func (p *directPlace) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+	cmd.Dir = uint64(p.dir)
+	return p.Meta.ChangeSubtree(ctx, cmd)
+}
+
+func (p *directPlace) HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (leaves []door.Leaves, read int64, _ error) {
+	all, err := p.spans(ctx, dir, files)
+	if err != nil {
+		return nil, 0, err
+	}
+	if !p.records {
+		read = p.hashes.Read(ctx, all, span)
+	} else if read, err = p.hashes.Leaves(ctx, all, span); err != nil {
+		return nil, read, err
+	}
+	all, err = untilError(all)
+	for _, x := range all {
+		leaves = append(leaves, door.Leaves{Size: x.Size, Sums: x.Sums})
+	}
+	return leaves, read, err
+}
+
+func (p *directPlace) Stamp(ctx context.Context, dir []string, files []ToHash) error {
+	all, err := p.spans(ctx, dir, files)
+	if err == nil {
+		err = p.hashes.Stamp(ctx, all)
+	}
+	for i := 0; i < len(all) && err == nil; i++ {
+		files[i].Inode, files[i].Seen.Stamp = all[i].Inode, all[i].Seen.Stamp
+	}
+	return err
+}
+
+func (p *directPlace) SealHash(ctx context.Context, at []string) error {
+	a, err := p.walk(ctx, at)
+	if err != nil {
+		return err
+	}
+	return p.hashes.Seal(ctx, a.Inode)
+}
+
+func (p *directPlace) AwaitClosed(context.Context, []string) error { return nil } // no kernel delays a close
+func (p *directPlace) Below() [][]byte                             { return p.below }
+func (p *directPlace) Close()                                      {}
+
+func (p *directPlace) walk(ctx context.Context, at []string) (a attr.Attr, err error) {
+	if a.Inode = p.inode; len(at) == 0 {
+		return p.Files.Getattr(ctx, p.inode)
+	}
+	for i := 0; i < len(at) && err == nil; i++ {
+		a, err = p.Files.Lookup(ctx, a.Inode, at[i])
+	}
+	return a, err
+}
+
+// spans returns the spans of some files in a directory, up to the first that is none.
+func (p *directPlace) spans(ctx context.Context, dir []string, files []ToHash) ([]recorder.Span, error) {
+	d, err := p.walk(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	all := make([]recorder.Span, min(len(files), attr.MaxHashed))
+	_ = parallel.For(len(all), len(all), func(i int) (err error) { // each file keeps its error
+		a := d
+		if files[i].Name != "" {
+			a, err = p.Files.Lookup(ctx, d.Inode, files[i].Name)
+		}
+		if err == nil && a.Writers { // they know the size
+			a, err = p.Files.Getattr(ctx, a.Inode)
+		}
+		if err == nil && !a.IsRegular() {
+			err = merkle.ErrChanged
+		}
+		all[i] = recorder.Span{Inode: a.Inode, Size: a.Size, Like: files[i].Like, Err: err}
+		if a.Inode == files[i].Inode { // all files of one command have the same stamp
+			all[i].Seen = files[i].Seen
+		}
+		return nil
+	})
+	return untilError(all)
+}
+
+// untilError returns the spans before the first that has failed, or else the error of the first.
+func untilError(all []recorder.Span) ([]recorder.Span, error) {
+	switch i := slices.IndexFunc(all, func(x recorder.Span) bool { return x.Err != nil }); i {
+	case -1:
+		return all, nil
+	case 0:
+		return nil, all[0].Err
+	default:
+		return all[:i], nil
+	}
+}

@@ -1,0 +1,155 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"os"
+	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/client"
+	"rfs/client/resume"
+	"rfs/internal/recorder"
+	"rfs/raftmeta/attr"
+)
+
+// Meta is the metadata service, as session.Client has it.
+type Meta interface {
+	Service
+	recorder.Meta
+}
+
+// A Cluster is one of which this process is a client.
+type Cluster struct {
+	Name  string // as in NAME:/path
+	Files *resume.FS
+	Meta  Meta
+}
+
+// NewCluster returns the Cluster of a client, for as long as its session lasts. It needs no end of its own.
+func NewCluster(of *client.FS, meta Meta) *Cluster {
+	return &Cluster{Files: resume.New(of, false, func(rfs.InodeID) {}, slog.New(slog.DiscardHandler)), Meta: meta}
+}
+
+// A Location is a path in a cluster, or a local one if there is no cluster.
+type Location struct {
+	Cluster *Cluster
+	Path    string
+}
+
+// String returns the location as users write it.
+func (l Location) String() string {
+	if l.Cluster == nil {
+		return l.Path
+	}
+	return l.Cluster.Name + ":" + l.Path
+}
+
+// Below returns the location to which names lead from l. It does not clean l: a ".." there may follow a symbolic link.
+func (l Location) Below(names []string) Location {
+	if len(names) > 0 && !strings.HasSuffix(l.Path, "/") {
+		l.Path += "/"
+	}
+	return Location{l.Cluster, l.Path + path.Join(names...)}
+}
+
+// Split returns the location of the directory that has l, and the name there. The root has no name.
+func (l Location) Split() (dir Location, name string) {
+	above, name := path.Split(strings.TrimRight(l.Path, "/"))
+	if name == "" {
+		return l, ""
+	}
+	return Location{l.Cluster, cmp.Or(above, ".")}, name
+}
+
+// OpenVolume opens the directory at the location. New names belong to the user of this process.
+func (l Location) OpenVolume(ctx context.Context) (Volume, error) {
+	if l.Cluster == nil {
+		return OpenVolume(ctx, nil, l.Path, false)
+	}
+	return OpenVolume(ctx, l.Cluster.Files, l.Path, false)
+}
+
+// Stat describes the file at the location. With follow it follows a symbolic link at the path's end. Without, it
+// returns the link's target. Unlike a Volume it needs no permission to read the directory.
+func (l Location) Stat(ctx context.Context, follow bool) (f Facts, target string, err error) {
+	if l.Cluster != nil {
+		a, err := l.walk(ctx, follow)
+		if err == nil && a.Type() == attr.TypeLink {
+			target, err = l.Cluster.Files.Readlink(ctx, a.Inode)
+		}
+		return factsOfAttr(&a), target, err
+	}
+	stat := os.Lstat
+	if follow {
+		stat = os.Stat
+	}
+	info, err := stat(l.Path)
+	if err != nil {
+		return f, "", err
+	}
+	if f = factsOfInfo(info); f.Kind() == attr.TypeLink {
+		target, err = os.Readlink(l.Path)
+	}
+	return f, target, err
+}
+
+// walk looks a location up in its cluster.
+func (l Location) walk(ctx context.Context, follow bool) (attr.Attr, error) {
+	dir, name := path.Split(l.Path)
+	if follow || name == "" || name == "." {
+		dir, name = l.Path, ""
+	}
+	a, err := l.Cluster.Files.Walk(ctx, dir)
+	if err == nil && name != "" {
+		a, err = l.Cluster.Files.Lookup(ctx, a.Inode, name)
+	}
+	if err == nil && a.Writers { // they know the size
+		return l.Cluster.Files.Getattr(ctx, a.Inode)
+	}
+	return a, err
+}
+
+// List calls found with each name in the directory at the location, in no order. Only a symbolic link has a target.
+func (l Location) List(ctx context.Context, found func(name string, f *Facts, target string)) error {
+	v, err := l.OpenVolume(ctx)
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	all, err := v.List(ctx, ".")
+	if err != nil {
+		return err
+	}
+	for name, f := range all {
+		var target string
+		if f.Kind() == attr.TypeLink {
+			if target, err = v.Readlink(ctx, name); IsMissing(err) {
+				continue
+			} else if err != nil {
+				return err
+			}
+		}
+		found(name, &f, target)
+	}
+	return nil
+}
+
+// IsMountPoint reports whether a file system, or a part of one, is mounted at the location.
+func (l Location) IsMountPoint() bool {
+	if l.Cluster != nil {
+		return false
+	}
+	const flags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_STATX_DONT_SYNC
+	var st, above unix.Statx_t
+	dir, _ := l.Split()
+	if unix.Statx(unix.AT_FDCWD, l.Path, flags, 0, &st) != nil || unix.Statx(unix.AT_FDCWD, dir.Path, flags, 0, &above) != nil {
+		return false
+	}
+	// Linux has the attribute since 5.8.
+	return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 || st.Dev_major != above.Dev_major || st.Dev_minor != above.Dev_minor
+}
