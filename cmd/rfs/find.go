@@ -15,6 +15,7 @@ import (
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/exclude"
 	"rfs/internal/subtree"
 	"rfs/internal/when"
 	"rfs/raftmeta/attr"
@@ -99,7 +100,11 @@ func (f *filterFlags) parse(older, newer when.Moment) (out *metapb.Filter, err e
 		if strings.Contains(name, "/") {
 			return nil, cli.Usage("--name %s: a name has no slash: give the directory as PATH", cli.Name(name))
 		}
-		out.Names = append(out.Names, pattern(name))
+		pattern, err := exclude.Portable(name)
+		if err != nil {
+			return nil, fmt.Errorf("--name %q is no pattern: %w", name, err)
+		}
+		out.Names = append(out.Names, pattern)
 	}
 	for _, letter := range f.types {
 		if out.Types = append(out.Types, fileTypes[letter]); fileTypes[letter] == 0 {
@@ -138,9 +143,6 @@ func limitSize(f *metapb.Filter, text string) error {
 	}
 	return nil
 }
-
-// pattern returns a pattern of the shell as one of path.Match.
-func pattern(s string) []byte { return []byte(strings.NewReplacer(`\[`, `\[`, "[!", "[^").Replace(s)) }
 
 // ids returns the numbers of the users and of the groups.
 func (q *quotaOwners) ids() (uids, gids []uint32, _ error) {

@@ -73,7 +73,7 @@ The exit code is 0 if A and B are equal and 1 if they differ, as that of diff(1)
 		Args:    cli.Args(cobra.ExactArgs(2)),
 		RunE: func(c *cobra.Command, args []string) error {
 			var r admin.Compared
-			if err := cmp.Or(flags.check(o, c), excludes.read(&flags.Exclude)); err != nil {
+			if err := cmp.Or(flags.check(o, c), excludes.read(c, &flags.Exclude, treeOfSides(args, false))); err != nil {
 				return err
 			}
 			places, end, err := o.locate(c, args)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"path"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -54,36 +52,36 @@ A new or changed rule removes nothing for the time of --warn, and for 2 minutes 
 			if rule.ExemptUids, rule.ExemptGids, err = owners.ids(); err != nil {
 				return err
 			}
-			for _, p := range exempt {
-				if rest, ok := strings.CutPrefix(p, path.Join("/", args[0])+"/"); ok {
-					return cli.Usage("--exempt %s: paths begin at %s: write /%s, or .%[1]s if it has such a path", cli.Name(p), cli.Name(args[0]), cli.Name(rest))
-				}
-				if strings.HasPrefix(p, "./") {
-					p = p[1:]
-				}
-				rule.Exempt = append(rule.Exempt, pattern(strings.TrimRight(p, "/")))
+			if rule.Exempt, err = exemptions(c, exempt, args[0]); err != nil {
+				return err
 			}
 			if rule.Older > 0 && older < 2*24*time.Hour {
 				fmt.Fprintln(c.ErrOrStderr(), "rfs: warning: mounts without strictatime report the reads of a file once a day, so this rule also removes files that are in use")
 			}
-			if dryRun && rule.Older > 0 {
-				return o.tryPurge(c, args, rule)
-			} else if dryRun {
+			if dryRun && rule.Older == 0 {
 				return cli.Usage("purge set: --older 0 removes no file, so there is nothing to try")
 			}
-			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, name string) error {
+			err = o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, name string) error {
 				dir, err := fs.Walk(ctx, name)
 				if err != nil {
 					return err
 				}
+				warnOfExemptions(ctx, c, fs, name, rule.GetExempt())
+				if dryRun {
+					return nil
+				}
 				rules, err := admin.SetPurge(ctx, fs, dir.Inode, rule)
 				return answer(o, c, []admin.Settings{admin.SettingsOf(name, rules)}, admin.Plain(err), func(w io.Writer, _ []admin.Settings) { admin.ShowRules(w, rules) })
 			})
+			if err == nil && dryRun {
+				return o.tryPurge(c, args, rule)
+			}
+			return err
 		},
 	}
 	c.Flags().Var(when.Span(&older, 0), "older", "remove files that nobody has read or changed for `TIME`, like 60d; 0 ends the purge")
 	c.Flags().Var(when.Span(&warn, 7*24*time.Hour), "warn", "show files in \"rfs purge ls\" for `TIME` before they go")
-	c.Flags().StringArrayVar(&exempt, "exempt", nil, "spare the files and directories whose names match `PATTERN` or, if it has a slash, their paths from DIR; can be repeated")
+	c.Flags().StringArrayVar(&exempt, "exempt", nil, "spare the files and directories that match `PATTERN`, as rsync's --exclude has it: '*.keep', /software (in DIR), '/out/**.h5'; can be repeated")
 	c.Flags().StringArrayVar(&owners.users, "exempt-user", nil, "spare the files of the user `NAME`, or of a number; can be repeated")
 	c.Flags().StringArrayVar(&owners.groups, "exempt-group", nil, "spare the files of the group `NAME`, or of a number; can be repeated")
 	c.Flags().BoolVar(&noTrash, "no-trash", false, "remove files for good")

@@ -60,7 +60,7 @@ type syncFlags struct {
 
 func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
 	var excluded exclude.List
-	if err := cmp.Or(checkJobs(f.Copier.Jobs), f.excludes.read(&excluded), f.readRate()); err != nil {
+	if err := cmp.Or(checkJobs(f.Copier.Jobs), f.excludes.read(c, &excluded, treeOfSync(args, f.Delete, f.BothWays)), f.readRate()); err != nil {
 		return err
 	}
 	f.List, o.verbose = f.List || o.verbose, false // as with rsync -v
@@ -92,28 +92,6 @@ func (f *syncFlags) readRate() error {
 	size, err := config.ParseSize(text)
 	if f.Rate = size.Bytes; err != nil {
 		return cli.Usage("--bwlimit %s: want bytes a second like 500K or 1.5G, or a number of KiB", cli.Name(f.rate))
-	}
-	return nil
-}
-
-// excludeFlags are flags of sync and diff.
-type excludeFlags struct{ patterns, files []string }
-
-func (f *excludeFlags) add(c *cobra.Command) {
-	c.Flags().StringArrayVar(&f.patterns, "exclude", nil, "leave out the names that match `PATTERN`, as rsync does: '*.o', tmp/, /build, 'a/**/b'")
-	c.Flags().StringArrayVar(&f.files, "exclude-from", nil, "read such patterns from `FILE`, one in each line")
-}
-
-func (f *excludeFlags) read(into *exclude.List) error {
-	for _, p := range f.patterns {
-		if err := into.Add(p); err != nil {
-			return cli.Usage("--exclude %w", err)
-		}
-	}
-	for _, name := range f.files {
-		if err := into.AddFile(name); err != nil {
-			return cli.Usage("--exclude-from: %w", err)
-		}
 	}
 	return nil
 }

@@ -1,16 +1,24 @@
-// Package exclude matches paths against the patterns of --exclude, which are those of rsync.
+// Package exclude has the one matcher of names and paths. It serves --exclude of sync and diff, --exempt of the purge,
+// and --name of find and the trash. Patterns for paths are those of rsync, and patterns for names those of find(1). The
+// tests compare them with these two programs.
 //
-//	*.o        a name at any depth. * ? and [a-z] do not match a slash
+//	*.o        a name at any depth. * ? [a-z] and [[:digit:]] do not match a slash
 //	tmp/       a directory
 //	out/*.log  the end of a path
 //	/build     a path from the top
-//	a/**/b     ** between slashes stands for any number of directories
+//	/out/**.h5 ** is any text, also with slashes. So a/**/b does not match a/b
+//	out/***    a directory and all in it
+//
+// A backslash escapes only in a pattern that has a wildcard. ./build and a//b match nothing in rsync; here they are
+// /build and a/b. Patterns protect files from removal. So one that cannot match is an error, and one that is most likely
+// a mistake raises a Doubt.
 package exclude
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"path"
+	"os"
 	"slices"
 	"strings"
 
@@ -18,87 +26,126 @@ import (
 )
 
 // A List has patterns. The zero List matches nothing.
-type List struct{ all []pattern }
+type List struct{ all []rule }
 
-type pattern struct {
-	names    []string // a pattern that does not begin at the top begins with **
-	dirsOnly bool
+// A rule is a pattern for paths.
+type rule struct {
+	text, origin string // as it was written, and "FILE:LINE: " if that was in a file
+	glob         Glob   // for the last name or, with whole, for the path with a slash before it
+	whole        bool
+	dirsOnly     bool
+	itself       bool // it ends with ***, so that a directory counts as if a slash followed it
 }
 
 // Add adds a pattern.
-func (l *List) Add(text string) error {
-	if strings.HasPrefix(text, "+ ") {
-		return fmt.Errorf("%q: rules that include are not supported: name only what to leave out", text)
+func (l *List) Add(text string) error { return l.add(text, "") }
+
+func (l *List) add(text, origin string) error {
+	r, err := parse(strings.TrimPrefix(text, "- "))
+	if strings.HasPrefix(text, "+ ") || text == "!" {
+		err = errors.New("rules that include are not supported: name only what to leave out")
 	}
-	rest := strings.TrimPrefix(text, "- ")
-	if dir, ok := strings.CutSuffix(rest, "/***"); ok {
-		rest = dir + "/"
+	if err != nil {
+		return fmt.Errorf("%s%q: %w", origin, text, err)
 	}
-	p := pattern{dirsOnly: strings.HasSuffix(rest, "/")}
-	if !strings.HasPrefix(rest, "/") {
-		p.names = []string{"**"}
-	}
-	names := strings.FieldsFunc(strings.ReplaceAll(rest, "[!", "[^"), func(r rune) bool { return r == '/' })
-	if len(names) > 1 && names[0] == "." { // find(1) and shells write ./build
-		p.names, names = nil, names[1:]
-	}
-	if len(names) == 0 {
-		return fmt.Errorf("%q: the pattern is empty", text)
-	}
-	for _, name := range names {
-		if _, err := path.Match(name, ""); err != nil {
-			return fmt.Errorf(`%q: a [ is not closed, or a \ ends it: write \[ and \\ for these characters`, text)
-		}
-	}
-	if p.names = append(p.names, names...); names[len(names)-1] == "**" { // all in a directory, but not that itself
-		p.names = append(p.names, "*")
-	}
-	l.all = append(l.all, p)
+	r.origin = origin
+	l.all = append(l.all, r)
 	return nil
 }
 
 // AddFile adds the patterns of a file, one in each line. Empty lines, and those that begin with # or ;, do not count.
+// The name - stands for standard input.
 func (l *List) AddFile(name string) (all error) {
-	text, err := textfile.Read(name, 1<<20)
+	text, err := read(name)
 	if err != nil {
 		return err
 	}
-	for i, line := range strings.Split(string(textfile.Plain(text)), "\n") {
-		if line = strings.TrimRight(line, "\r"); strings.TrimSpace(line) == "" || line[0] == '#' || line[0] == ';' {
-			continue
-		}
-		if err := l.Add(line); err != nil {
-			all = errors.Join(all, fmt.Errorf("%s:%d: %w", name, i+1, err))
+	if text = textfile.Plain(text); bytes.IndexByte(text, 0) >= 0 {
+		return fmt.Errorf("%s has zero bytes: want a text with one pattern in each line", name)
+	}
+	// Files that were joined can have several kinds of line ends, and more byte order marks.
+	for i, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), "\n") {
+		if line = strings.TrimPrefix(line, "\ufeff"); strings.TrimSpace(line) != "" && line[0] != '#' && line[0] != ';' {
+			all = errors.Join(all, l.add(line, fmt.Sprintf("%s:%d: ", name, i+1)))
 		}
 	}
 	return all
 }
 
+func read(name string) ([]byte, error) {
+	const limit = 1 << 20
+	if name == "-" {
+		return textfile.ReadFrom(os.Stdin, "standard input", limit)
+	}
+	return textfile.Read(name, limit)
+}
+
+func parse(text string) (r rule, err error) {
+	body, err := clean(text)
+	if err != nil {
+		return r, err
+	}
+	r = rule{text: text, dirsOnly: strings.HasSuffix(text, "/"), itself: strings.HasSuffix(body, "***")}
+	if !HasWildcard(body) {
+		body = strings.ReplaceAll(body, `\`, `\\`)
+	}
+	r.whole = strings.Contains(body, "/") || strings.Contains(body, "**")
+	if r.whole && body[0] != '/' && !strings.HasPrefix(body, "**") {
+		body = "**/" + body
+	}
+	r.glob, err = compile(body, false)
+	return r, err
+}
+
+// HasWildcard reports whether a pattern is more than a name or a path.
+func HasWildcard(text string) bool { return strings.ContainsAny(text, "*?[") }
+
+// clean returns a pattern with single slashes, and with none at its end.
+func clean(text string) (string, error) {
+	names, top := strings.FieldsFunc(text, func(r rune) bool { return r == '/' }), ""
+	if len(names) > 1 && names[0] == "." { // find(1) and shells write ./build
+		names, top = names[1:], "/"
+	} else if strings.HasPrefix(text, "/") {
+		top = "/"
+	}
+	switch {
+	case len(names) == 0:
+		return "", errors.New("the pattern is empty")
+	case slices.Contains(names, ".") || slices.Contains(names, ".."):
+		return "", errors.New("no path in a tree has the name . or ..: write the path from its top, like /out/logs")
+	}
+	return top + strings.Join(names, "/"), nil
+}
+
 // Match reports whether a pattern matches the path with these names. It does not look at the directories above.
 func (l *List) Match(names []string, isDir bool) bool {
-	return slices.ContainsFunc(l.all, func(p pattern) bool { return (isDir || !p.dirsOnly) && p.match(names) })
+	if len(l.all) == 0 || len(names) == 0 {
+		return false
+	}
+	path := make([]byte, 0, usualPath)
+	for _, name := range names {
+		path = append(append(path, '/'), name...)
+	}
+	return l.match(append(path, '/'), isDir)
 }
 
-// match goes back only to the last **, so that it takes at most len(p.names) * len(names) steps.
-func (p pattern) match(names []string) bool {
-	i, star, from := 0, -1, 0
-	for k := 0; k < len(names); {
-		switch {
-		case i < len(p.names) && p.names[i] == "**":
-			i, star, from = i+1, i, k
-		case i < len(p.names) && matches(p.names[i], names[k]):
-			i, k = i+1, k+1
-		case star < 0:
-			return false
-		default:
-			from++
-			i, k = star+1, from
+// usualPath is the length up to which a path is put together on the stack.
+const usualPath = 256
+
+// match takes a path with a slash at both ends.
+func (l *List) match(closed []byte, isDir bool) bool {
+	path := closed[:len(closed)-1]
+	name := path[bytes.LastIndexByte(path, '/')+1:]
+	for i := range l.all {
+		r, text := &l.all[i], name
+		if r.itself && isDir {
+			text = closed
+		} else if r.whole {
+			text = path
+		}
+		if (isDir || !r.dirsOnly) && r.glob.Match(text) {
+			return true
 		}
 	}
-	return i == len(p.names)
-}
-
-func matches(pattern, name string) bool {
-	ok, _ := path.Match(pattern, name) // Add has checked it
-	return ok
+	return false
 }
