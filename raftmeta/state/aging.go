@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bytes"
 	"cmp"
 	"path"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/exclude"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -220,31 +220,22 @@ func dueTime(rule *metapb.AgeRule, n *Inode) int64 {
 // A scope is a rule during a scan.
 type scope struct {
 	*metapb.AgeRule
-	from int // where the paths from its directory begin in the scan's
+	from   int // where the paths from its directory begin in the scan's
+	exempt *exclude.Exemptions
 }
 
-// spares reports whether a rule exempts a name, at the end of the scan's path.
-func (s scope) spares(whole, name []byte) bool {
-	return slices.ContainsFunc(s.GetExempt(), func(pattern []byte) bool {
-		if bytes.IndexByte(pattern, '/') < 0 {
-			return matches(pattern, name)
-		}
-		return matches(bytes.TrimPrefix(pattern, []byte("/")), whole[s.from:])
-	})
+func newScope(rule *metapb.AgeRule, from int) scope {
+	return scope{rule, from, exclude.Exempt(rule.GetExempt())}
 }
 
 func (s scope) sparesOwner(n *Inode) bool {
 	return slices.Contains(s.GetExemptUids(), n.UID) || slices.Contains(s.GetExemptGids(), n.GID)
 }
 
-func matches(pattern, name []byte) bool {
-	ok, _ := path.Match(string(pattern), string(name)) // badPatterns has checked it
-	return ok
-}
-
 // maxPatterns bounds the bytes of the patterns in a request.
 const maxPatterns = 4096
 
+// badPatterns decides about log entries, so it must give the same answer in all releases. exclude.Portable passes it.
 func badPatterns(patterns [][]byte) *metapb.Response {
 	size := 0
 	for _, p := range patterns {

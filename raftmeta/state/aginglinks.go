@@ -76,9 +76,9 @@ func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error
 	case end.file == nil || rule.sparesOwner(end.file):
 		return 0, err
 	}
-	whole := slices.Clone(s.path[:rule.from])
-	for _, name := range end.path {
-		if whole = append(whole, name...); rule.spares(whole, []byte(name)) {
+	var whole []byte
+	for i, name := range end.path {
+		if whole = append(whole, name...); rule.exempt.Match(whole, i+1 < len(end.path)) {
 			return 0, nil
 		}
 		whole = append(whole, '/')

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/internal/exclude"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -15,7 +16,7 @@ import (
 func (s *scanner) wantsName(name []byte, typ uint32) bool {
 	f := s.op.GetFilter()
 	return (typ == 0 || holds(f.GetTypes(), typ)) &&
-		(len(f.GetNames()) == 0 || slices.ContainsFunc(f.GetNames(), func(pattern []byte) bool { return matches(pattern, name) }))
+		(len(s.globs) == 0 || slices.ContainsFunc(s.globs, func(g exclude.Glob) bool { return g.Match(name) }))
 }
 
 func holds(list []uint32, v uint32) bool { return len(list) == 0 || slices.Contains(list, v) }
@@ -130,8 +131,8 @@ func (s *scanner) due(op *metapb.Due, dir, n *Inode, rules []scope) (first int64
 }
 
 // notSparing returns the rules that do not exempt the name at the end of the path.
-func (s *scanner) notSparing(rules []scope, name []byte) []scope {
-	spares := func(rule scope) bool { return rule.spares(s.path, name) }
+func (s *scanner) notSparing(rules []scope, isDir bool) []scope {
+	spares := func(rule scope) bool { return rule.exempt.Match(s.path[rule.from:], isDir) }
 	if slices.ContainsFunc(rules, spares) {
 		return slices.DeleteFunc(slices.Clone(rules), spares)
 	}
@@ -155,7 +156,7 @@ func (s *scanner) rulesIn(dir rfs.InodeID, around []scope) (rules []scope, goOn 
 	if own, err := s.message(keyOf(s.half, kAgeRule).ino(dir), rule); !own || has && isLive(space) {
 		return around, true, err
 	}
-	return append(slices.Clip(around), scope{rule, len(s.path)}), true, nil
+	return append(slices.Clip(around), newScope(rule, len(s.path))), true, nil
 }
 
 // rulesAbove returns the rules inside the directory of the query. For those above it, it puts the way from the root into the path.
@@ -165,7 +166,7 @@ func (s *scanner) rulesAbove(top *Inode) (rules []scope, no *metapb.Response, er
 		return nil, nil, nil
 	}
 	if only := due.GetOnly(); only != nil {
-		rules, _, err = s.rulesIn(top.Inode, []scope{{only, 0}})
+		rules, _, err = s.rulesIn(top.Inode, []scope{newScope(only, 0)})
 		return rules, cmp.Or(badTime(only.GetOlder()), noAccount(top)), err
 	}
 	c, err := s.clock()
@@ -181,7 +182,7 @@ func (s *scanner) rulesAbove(top *Inode) (rules []scope, no *metapb.Response, er
 			return nil, stillNaming(), nil
 		}
 		s.path = append(s.path, dir.name...)
-		rules = s.notSparing(rules, dir.name)
+		rules = s.notSparing(rules, true)
 		s.path = append(s.path, '/')
 		if rules, _, err = s.rulesIn(dir.dir, rules); err != nil {
 			break

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
+	"rfs/internal/exclude"
 	"rfs/internal/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -22,6 +23,7 @@ import (
 type scanner struct {
 	visitor
 	op    *metapb.Scan
+	globs []exclude.Glob // the names of its filter
 	rep   *metapb.SubtreeReply
 	room  int  // bytes that the page has left
 	attrs bool // the inodes of all names are needed, not only of directories
@@ -80,6 +82,13 @@ func scanTree(v visitor, top *Inode, op *metapb.Scan, room int) (_ *metapb.Respo
 	}
 	s := &scanner{visitor: v, op: op, rep: &metapb.SubtreeReply{}, room: room, sums: map[uint32]*metapb.Sum{}}
 	s.attrs = op.GetAttrs() || op.GetKind() != nil || len(f.GetUids())+len(f.GetGids()) > 0 || f.GetLeastSize() > 0 || f != nil && f.MostSize != nil || f.GetBefore()|f.GetAfter() != 0
+	for _, pattern := range f.GetNames() {
+		g, err := exclude.Name(string(pattern))
+		if err != nil {
+			return metapb.Refuse(wire.StatusInvalid, "%q is no pattern: %v", pattern, err), nil
+		}
+		s.globs = append(s.globs, g)
+	}
 	rules, no, err := s.rulesAbove(top)
 	if no != nil || err != nil {
 		return no, err
@@ -150,7 +159,7 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 
 // step looks at a name, unless an earlier page has, and goes into it if it is a directory.
 func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position, rules []scope) error {
-	rules = s.notSparing(rules, x.name)
+	rules = s.notSparing(rules, x.node != nil && x.node.IsDir())
 	if x.wanted && len(resume) == 0 && (x.number == 0 || s.seesGhost(dir, x.node)) {
 		if err := s.visit(dir, x, rules); err != nil {
 			return err
