@@ -75,14 +75,21 @@ func (fs *FS) recall(r attr.Recall) {
 		return
 	}
 	ino.mu.Lock()
+	buffered := ino.lease.Mode == grant.Write
+	ino.mu.Unlock()
+	dropPages := fs.onRecall.Load()
+	if dropPages != nil && buffered { // a kernel writes dirty pages one by one, and without the lease each would wait for the targets
+		(*dropPages)(r.Inode)
+	}
+	ino.mu.Lock()
 	lost := ino.setCache(r.Mode, r.At)
 	if lost {
 		fs.counts.Recalls.Inc()
 	}
 	ino.buffers.Recalled(lost)
 	ino.mu.Unlock()
-	if f := fs.onRecall.Load(); f != nil {
-		(*f)(r.Inode)
+	if dropPages != nil {
+		(*dropPages)(r.Inode)
 	}
 	// The client also writes if it lost the lease before: a new leader recalls it again, and its answer means that all bytes are written.
 	ino.tellAll()

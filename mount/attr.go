@@ -18,6 +18,12 @@ const (
 	dirBlockSize = 64 << 10
 )
 
+// tellAttr writes a into an answer. If the size is new to the kernel, it clears the rest of the last page.
+func (fs *fileSystem) tellAttr(out *fuse.Attr, a *attr.Attr) {
+	fs.pins.Clears(a.Inode, a.Size, math.MaxInt64)
+	fillAttr(out, a)
+}
+
 // fillAttr writes a into the kernel's form.
 func fillAttr(out *fuse.Attr, a *attr.Attr) {
 	out.Ino = uint64(a.Inode)
@@ -76,7 +82,7 @@ func (fs *fileSystem) fillEntry(out *fuse.EntryOut, a *attr.Attr, kept time.Dura
 	out.NodeId, out.Generation = uint64(a.Inode), 1
 	out.SetEntryTimeout(max(fs.opts.EntryTimeout, kept))
 	out.SetAttrTimeout(max(fs.attrTimeout(a), kept))
-	fillAttr(&out.Attr, a)
+	fs.tellAttr(&out.Attr, a)
 	fs.noACL.note(a)
 }
 
@@ -131,7 +137,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 			_ = fs.raiseSize(c, &a) // a read reports why the file's end cannot be read
 		}
 	}
-	fillAttr(&out.Attr, &a)
+	fs.tellAttr(&out.Attr, &a)
 	if !a.IsDir() {
 		out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
 	} else if !fs.nodes.noteAttr(in.NodeId, &out.Attr) {
@@ -161,7 +167,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 		fs.privileged.Add(1)
 	}
 	out.SetTimeout(fs.attrTimeout(&a))
-	fillAttr(&out.Attr, &a)
+	fs.tellAttr(&out.Attr, &a)
 	fs.noACL.note(&a)
 	return fuse.OK
 }
@@ -182,6 +188,9 @@ func (fs *fileSystem) setAttr(c *call, in *fuse.SetAttrIn) (set attr.SetAttr, er
 			return set, rfs.ErrFileTooBig
 		}
 		set.Size = new(int64(size))
+		if err := fs.pins.BeforeChange(c, node(in.NodeId), *set.Size, math.MaxInt64); err != nil {
+			return set, err
+		}
 	}
 	if t, ok := in.GetATime(); ok {
 		set.Atime = new(nanoseconds(t))

@@ -33,6 +33,8 @@ type device struct {
 	root uint64 // the inode of the directory that is mounted
 	caps uint64 // abilities of the kernel, fuse.CAP_...
 
+	maxRetrieve int // bytes in whole pages that the kernel retrieves at once
+	retriever   retriever
 	crew
 	large invariants.Pool // *[largeSize]byte
 }
@@ -57,12 +59,26 @@ func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, log *slog.Logg
 	if err == nil {
 		err = w.await()
 	}
+	if err == nil {
+		err = d.retriever.open()
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("the kernel's first request: %w", err), d.file.Close())
 	}
 	d.caps = (*fuse.InitIn)(unsafe.Pointer(unsafe.SliceData(w.small))).Flags64()
-	w.answer()
+	w.answerInit()
 	return d, nil
+}
+
+// answerInit answers INIT. It bounds WRITEs to what the retriever can pass; go-fuse's option would bound READs, too.
+func (w *worker) answerInit() {
+	d, out := w.d, w.small[pageSize-outHeader:]
+	n, _ := d.fs.HandleRequest([][]byte{w.in}, [][]byte{out})
+	answer := (*fuse.InitOut)(unsafe.Pointer(&out[outHeader]))
+	answer.MaxWrite = min(answer.MaxWrite, d.retriever.maxWrite)
+	d.maxRetrieve = int(answer.MaxWrite) &^ (unix.Getpagesize() - 1)
+	_, err := unix.Write(d.fd, out[:n])
+	d.checkAnswer(err)
 }
 
 // invalidate makes the kernel write, and then drop, the pages of n bytes of an inode from off on (0: all). It returns when
@@ -75,7 +91,7 @@ func (d *device) invalidate(ino uint64, off, n int64) {
 	const size = unsafe.Sizeof(m)
 	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_INVAL_INODE
 	m.body = fuse.NotifyInvalInodeOut{Ino: ino, Off: off, Length: n}
-	d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size))
+	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
 }
 
 // store puts one byte into the kernel's page cache, and makes the inode that long at least. It may wait as invalidate does.
@@ -88,12 +104,13 @@ func (d *device) store(ino uint64, off int64, b byte) {
 	const size = unsafe.Offsetof(m.b) + 1
 	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_STORE_CACHE
 	m.body, m.b = fuse.NotifyStoreOut{Nodeid: ino, Offset: uint64(off), Size: 1}, b
-	d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size))
+	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
 }
 
 // notify sends the kernel a message that is no answer, unless the device is closed. The writes of an os.File would wait for each other.
-func (d *device) notify(m []byte) {
-	_ = d.wait.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), m) }) // ENOENT: the kernel has forgotten the inode
+func (d *device) notify(m []byte) (err error) {
+	closed := d.wait.Control(func(fd uintptr) { _, err = unix.Write(int(fd), m) })
+	return cmp.Or(closed, err)
 }
 
 // neverPoll makes the kernel ask once whether files can be polled. go-fuse says no for a file of this name. Otherwise the kernel

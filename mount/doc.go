@@ -31,7 +31,8 @@
 // could be stale or that could write back bytes nobody wrote. What is mapped, or sent by sendfile(2), goes
 // through the page cache. The kernel writes and drops a file's pages when another client opens it and one of them writes.
 // From then on it drops each page 0.2 ms after reading it, and the writes of other clients wait for that. The mount writes only the changed
-// bytes of a dirty page (pages.go). A WRITE's bytes are copied once, from FUSE's buffer into the stripe's; a READ's are
+// bytes of a dirty page (pages.go). It saves the bytes that a direct read puts into a mapped page after its drop (pins.go).
+// A WRITE's bytes are copied once, from FUSE's buffer into the stripe's; a READ's are
 // put by the client into the reply. Programs that use a ring send their reads and writes past the kernel (ring.go).
 //
 // # Privileges

@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"math"
@@ -15,6 +16,7 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/ring/hub"
 	"rfs/internal/zerocopy"
+	"rfs/mount/internal/pinned"
 	"rfs/raftmeta/attr"
 )
 
@@ -109,6 +111,9 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 		if err := fs.dropPrivileges(c, in.Mode&fuse.OPEN_KILL_SUIDGID != 0); err != nil {
 			return c.inodeStatus(err)
 		}
+		if err := fs.pins.BeforeChange(c, node(in.NodeId), 0, math.MaxInt64); err != nil {
+			return c.inodeStatus(err)
+		}
 	}
 	f, err := fs.c.Open(c, node(in.NodeId), fs.openFlags(in.Flags))
 	if err != nil {
@@ -167,8 +172,17 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	}
 	var n int
 	forCache, writable := in.ReadFlags&fuse.READ_LOCKOWNER == 0, in.Flags&unix.O_ACCMODE == unix.O_RDWR
-	if forCache {
+	defer fs.pins.EndRead(fs.pins.BeginRead())
+	if off := int64(in.Offset); forCache {
 		f.kept.paged.Store(true)
+		err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))
+	} else {
+		err = fs.pins.BeforeRead(c, f.Inode(), off, off+int64(len(buf)))
+	}
+	if errors.Is(err, pinned.ErrReadAhead) {
+		return nil, fuse.EAGAIN
+	} else if err != nil {
+		return nil, c.status(err)
 	}
 	if forCache && writable {
 		fs.sizes.noteMapped(f.Inode())
@@ -203,6 +217,11 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 
 func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	mapped := in.WriteFlags&fuse.WRITE_CACHE != 0 // from a mapping: the bytes keep their offset, also with O_APPEND
+	if !mapped {
+		if err := c.fs.pins.BeforeChange(c, f.Inode(), int64(in.Offset), int64(in.Offset)+int64(len(data))); err != nil {
+			return 0, err
+		}
+	}
 	if in.Flags&unix.O_APPEND != 0 && !mapped {
 		off, n, err := f.Append(c, data)
 		c.fs.pages.wroteAround(f.Inode(), f.direct, off, n)
@@ -212,7 +231,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 		return 0, rfs.ErrFileTooBig
 	}
 	if mapped {
-		return c.fs.pages.write(c, f, data, int64(in.Offset))
+		return c.fs.writeMapped(c, f, data, int64(in.Offset))
 	}
 	n, err = f.WriteAt(c, data, int64(in.Offset))
 	c.fs.pages.wroteAround(f.Inode(), f.direct, int64(in.Offset), n)
@@ -245,6 +264,12 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fu
 			return err
 		}
 		off, n := int64(in.Offset), int64(in.Length)
+		if in.Mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
+			if err := fs.pins.BeforeChange(c, f.Inode(), off, off+n); err != nil {
+				return err
+			}
+			fs.pins.Clears(f.Inode(), off, off+n)
+		}
 		switch in.Mode {
 		case 0:
 			return f.Allocate(c, client.AllocateExtend, off, n)
@@ -277,8 +302,12 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 		if err := fs.beforeWrite(c, dst, !isRoot(in.Pid)); err != nil {
 			return err
 		}
-		if n, err = src.CloneRange(c, int64(in.OffIn), dst.File, int64(in.OffOut), int64(min(in.Len, cloneChunk))); errors.Is(err, rfs.ErrUnsupported) {
-			n, err = src.CopyRange(c, int64(in.OffIn), dst.File, int64(in.OffOut), int64(min(in.Len, copyChunk)))
+		from, to, most := int64(in.OffIn), int64(in.OffOut), int64(min(in.Len, cloneChunk))
+		if err := cmp.Or(fs.pins.BeforeRead(c, src.Inode(), from, from+most), fs.pins.BeforeChange(c, dst.Inode(), to, to+most)); err != nil {
+			return err
+		}
+		if n, err = src.CloneRange(c, from, dst.File, to, most); errors.Is(err, rfs.ErrUnsupported) {
+			n, err = src.CopyRange(c, from, dst.File, to, min(most, copyChunk))
 		}
 		if n > 0 {
 			return nil
@@ -293,6 +322,7 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 	return fs.withFile("flush", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
 		c.isFlush, c.owner = true, in.LockOwner
 		_ = f.Unbind(c) // if the caller is gone, Flush fails for the same reason
+		late := fs.pins.sync(c, f)
 		// A process that closes a file loses its locks of it.
 		if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) {
 			_ = fs.rings.fence(c)
@@ -301,7 +331,7 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 		if f.flocked.Load() || fs.locks.heldThrough(f) {
 			defer fs.closing.add(f)
 		}
-		err := f.Flush(c)
+		err := cmp.Or(f.Flush(c), late)
 		if f.oldAtime.Load() {
 			fs.pages.drop(in.NodeId, -1, 0) // only the attributes
 		}
@@ -313,7 +343,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 }
 
 func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	return fs.withFile("fsync", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error { return f.Sync(c) })
+	return fs.withFile("fsync", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
+		return cmp.Or(fs.pins.sync(c, f), f.Sync(c))
+	})
 }
 
 // releaseFlock in ReleaseIn.ReleaseFlags says that the handle took a lock by flock(2) (FUSE_RELEASE_FLOCK_UNLOCK).
@@ -330,7 +362,8 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	if c.uid = f.opener; f.closed != nil {
 		f.closed()
 	}
-	_ = f.Unbind(c) // it fails only when the mount is cut off
+	_ = f.Unbind(c)                // it fails only when the mount is cut off
+	c.status(fs.releasePins(c, f)) // for the log
 	unlocked := fs.closing.release(f)
 	for _, o := range fs.locks.endFile(f) {
 		fs.unlock(c, o)

@@ -49,6 +49,7 @@ type fileSystem struct {
 	locks   lockOwners
 	closing closingFiles
 	pages   pages
+	pins    pins
 	kept    keptPages
 	sizes   sizes
 	noACL   withoutACL
@@ -74,7 +75,7 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 		logs:    limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
 		locks:   lockOwners{files: map[lockOwner]map[*file]struct{}{}, ending: map[lockOwner]chan struct{}{}},
 		closing: closingFiles{files: map[rfs.InodeID][]*closingFile{}},
-		pages:   pages{was: map[page][]byte{}, reads: map[rfs.InodeID]int{}, whole: map[rfs.InodeID]int{}},
+		pages:   pages{was: map[page][]byte{}, reads: map[rfs.InodeID]int{}, whole: map[rfs.InodeID]int{}, moved: map[rfs.InodeID]time.Time{}},
 		kept:    keptPages{files: map[rfs.InodeID]*keptFile{}},
 		retries: retries{isBlocked: isBlocked},
 		nodes:   dirNodes{of: map[rfs.InodeID]*knownDir{}},
@@ -97,6 +98,7 @@ const closeTime = 10 * time.Second
 func (fs *fileSystem) close() {
 	fs.cutOff()
 	fs.rings.close()
+	fs.pins.Close()
 	if fs.swarms != nil {
 		fs.swarms.Close()
 	}

@@ -31,6 +31,18 @@ func (h *handles[T]) get(id uint64) (T, bool) {
 	return v, ok
 }
 
+// find returns any handle that matches.
+func (h *handles[T]) find(matches func(T) bool) (none T, ok bool) {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	for _, v := range h.all {
+		if matches(v) {
+			return v, true
+		}
+	}
+	return none, false
+}
+
 func (h *handles[T]) remove(id uint64) (T, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -218,12 +218,18 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 // no other client can use them without a recall. It is a call of its own, since only a signal that kills may end it.
 func (fs *fileSystem) dropGuarded(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status {
 	ino := node(h.NodeId)
-	if fs.opts.Cache == CacheNone && !fs.pages.hasReads(ino) {
+	drop := fs.opts.Cache != CacheNone || fs.pages.hasReads(ino)
+	if !drop && !fs.pins.Has(ino) {
 		return fuse.OK
 	}
 	c := fs.begin("drop_pages", cancel, h)
 	defer c.end()
-	return c.status(pause.Await(c, fs.pages.startDrop(ino)))
+	if drop {
+		if err := pause.Await(c, fs.pages.startDrop(ino)); err != nil {
+			return c.status(err)
+		}
+	}
+	return c.status(fs.pins.Sync(c, ino))
 }
 
 // unlock releases all locks of o, for as long as that takes. A caller that is being killed does not wait for the end.

@@ -91,6 +91,7 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
 	s.fs.answerLent = s.dev.answerLent
 	s.fs.pages.afterWrites = s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0
+	s.fs.pins.start(s.fs, s.dev)
 	s.fs.rings.start(s.fs)
 	watchdog := make(chan func(), 1)
 	go func() {
@@ -129,9 +130,8 @@ func (s *Server) guard() (stop func()) {
 // recalled is called when another client opens a file that is open here, and one of them writes.
 func (s *Server) recalled(ino rfs.InodeID) {
 	s.fs.recent.noteChange(uint64(ino))
-	// The kernel first writes and drops the pages that programs have mapped. It may need the answer to another request for that, which itself
-	// waits for the recall: so the wait has a limit.
-	pause.Until(context.Background(), time.Second, s.fs.pages.startDrop(ino))
+	s.fs.pages.recall(ino)
+	s.fs.pins.Loosen(ino)
 }
 
 // protocol returns the options of the FUSE protocol that the mount offers the kernel.

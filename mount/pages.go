@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/pause"
 )
 
 // pages are the pages of files in the kernel's page cache that other clients may change. Also with direct I/O the kernel
@@ -29,9 +30,10 @@ type pages struct {
 	afterWrites bool
 
 	mu    sync.Mutex
-	was   map[page][]byte     // guarded by mu
-	reads map[rfs.InodeID]int // READs that are under way, or whose pages are still to be dropped; guarded by mu
-	whole map[rfs.InodeID]int // drops of all pages that are under way; guarded by mu
+	was   map[page][]byte           // guarded by mu
+	reads map[rfs.InodeID]int       // READs that are under way, or whose pages are still to be dropped; guarded by mu
+	whole map[rfs.InodeID]int       // drops of all pages that are under way; guarded by mu
+	moved map[rfs.InodeID]time.Time // during such a drop, when a WRITE of whole pages last began or ended; guarded by mu
 }
 
 type page struct {
@@ -156,10 +158,41 @@ func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} {
 	ps.add(ps.whole, ino, 1)
 	go func() {
 		defer close(dropped)
+		defer ps.noteMove(ino)
 		defer ps.add(ps.whole, ino, -1)
 		ps.dropAll(ino, 0, 0)
 	}()
 	return dropped
+}
+
+// A drop may need the answer to a request that itself waits for the recall. So a recall waits for recallWait if the kernel
+// writes no pages, and else until it has written none for recallStall.
+const (
+	recallWait  = time.Second
+	recallStall = 10 * time.Second
+)
+
+// recall has the kernel write and drop a file's pages before another client uses it. Pages from the time of the lease are
+// written whole, so that a late one would overwrite that client's bytes.
+func (ps *pages) recall(ino rfs.InodeID) {
+	dropped := ps.startDrop(ino)
+	for wait := recallWait; wait > 0 && !isClosed(dropped); {
+		pause.Until(context.Background(), wait, dropped)
+		ps.mu.Lock()
+		wait = time.Until(ps.moved[ino].Add(recallStall))
+		ps.mu.Unlock()
+	}
+}
+
+// noteMove notes that the drops of a whole file make progress, or have ended.
+func (ps *pages) noteMove(ino rfs.InodeID) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.whole[ino] > 0 {
+		ps.moved[ino] = time.Now()
+	} else {
+		delete(ps.moved, ino)
+	}
 }
 
 func (ps *pages) hasReads(ino rfs.InodeID) bool   { return ps.add(ps.reads, ino, 0) }
@@ -186,6 +219,8 @@ func (ps *pages) write(ctx context.Context, f *file, data []byte, off int64) (n 
 	}()
 	was := ps.before(f.Inode(), off, data)
 	if was == nil {
+		ps.noteMove(f.Inode())
+		defer ps.noteMove(f.Inode())
 		return f.WriteMapped(ctx, data, off)
 	}
 	if err := f.WriteChanged(ctx, data, was, off); err != nil {

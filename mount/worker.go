@@ -47,6 +47,7 @@ func (d *device) serve(over func()) error {
 	<-d.ended
 	over()
 	d.workers.Wait()
+	d.retriever.pipe.Close()
 	return d.file.Close()
 }
 
@@ -174,7 +175,7 @@ func (w *worker) poll(uintptr) bool {
 func (w *worker) read() {
 	w.large = w.d.large.Get().(*[largeSize]byte)
 	b := w.large[pageSize-writeIn:] // a WRITE's payload begins on a page
-	n, err := unix.Read(w.d.fd, b)
+	n, err := w.d.retriever.read(w.d.fd, b)
 	w.err = err
 	if err != nil {
 		n = 0

@@ -1,0 +1,130 @@
+package pinned
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"rfs/internal/pause"
+)
+
+const (
+	tickTime   = 50 * time.Millisecond
+	lifeTicks  = 200 // for which a page is watched
+	leastTicks = 3   // the same, if newer pages need its memory. All READs of its first tick have ended by then
+)
+
+// A clock stands still while a READ of the mount is stuck, since that READ may have pinned any page. It counts the READs
+// under way by the tick in which they began.
+type clock struct {
+	turn  atomic.Uint32
+	reads [2]atomic.Int32
+}
+
+// BeginRead notes a READ of any file. The caller passes the result to EndRead.
+func (c *clock) BeginRead() uint32 {
+	turn := c.turn.Load() % 2
+	c.reads[turn].Add(1)
+	return turn
+}
+
+// EndRead notes the end of a READ.
+func (c *clock) EndRead(turn uint32) { c.reads[turn].Add(-1) }
+
+// advance begins the next tick, unless a READ of the tick before this one is still under way.
+func (c *clock) advance() bool {
+	if c.reads[(c.turn.Load()+1)%2].Load() > 0 {
+		return false
+	}
+	c.turn.Add(1)
+	return true
+}
+
+// run ticks for as long as there are shelves.
+func (w *Watch) run() {
+	for more := true; more && pause.For(w.ctx, tickTime); {
+		if w.advance() {
+			w.tick()
+		}
+		w.mu.Lock()
+		more = len(w.shelves) > 0
+		w.ticking = more
+		w.mu.Unlock()
+	}
+}
+
+// tick rescues for programs that make no further request. Most calls are short, so it looks at a shelf after 4, 8, 16 and
+// so on ticks.
+func (w *Watch) tick() {
+	w.adding.Lock() // afterwards none of these shelves gets another page
+	w.mu.Lock()
+	w.ticks++
+	now, shelves := w.ticks, slices.Clone(w.shelves)
+	w.mu.Unlock()
+	w.adding.Unlock()
+	for _, s := range shelves {
+		if age := now - s.born; age > leastTicks && age&(age-1) == 0 || age >= lifeTicks {
+			w.rescueShelf(s, age >= lifeTicks)
+		}
+	}
+	w.sweep(func(s *shelf) bool { return s.watched == 0 || now-s.born >= lifeTicks })
+}
+
+// makeRoom ends the oldest shelves while there are too many. It waits for a young one, though not without end: the READ
+// that stops the clock may itself wait for this WRITE.
+func (w *Watch) makeRoom() {
+	for {
+		w.mu.Lock()
+		if len(w.shelves) <= w.cfg.Shelves {
+			w.mu.Unlock()
+			return
+		}
+		oldest := w.shelves[0]
+		isYoung := oldest.watched > 0 && w.ticks-oldest.born < leastTicks && time.Since(oldest.made) < lifeTicks*tickTime
+		w.mu.Unlock()
+		if !isYoung || !pause.For(w.ctx, tickTime/10) {
+			w.rescueShelf(oldest, true)
+			w.sweep(func(s *shelf) bool { return s.watched == 0 || s == oldest })
+		}
+	}
+}
+
+// rescueShelf rescues from the loose pages of a shelf, and at the last look from all.
+func (w *Watch) rescueShelf(s *shelf, last bool) {
+	byFile := map[*file][]*page{}
+	w.mu.Lock()
+	for _, p := range s.pages {
+		if p.was != nil && (p.loose || last) {
+			byFile[p.file] = append(byFile[p.file], p)
+		}
+	}
+	w.mu.Unlock()
+	for f, pages := range byFile {
+		if err := w.rescue(w.ctx, f, pages); err != nil && w.ctx.Err() == nil {
+			w.cfg.Warn(err)
+		}
+	}
+}
+
+// sweep closes some shelves, and forgets their pages.
+func (w *Watch) sweep(isOver func(*shelf) bool) {
+	w.adding.Lock()
+	defer w.adding.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.shelves = slices.DeleteFunc(w.shelves, func(s *shelf) bool {
+		if !isOver(s) {
+			return false
+		}
+		for _, p := range s.pages {
+			p.forget()
+			w.tidy(p.file)
+		}
+		s.pipe.Close()
+		return true
+	})
+	if len(w.shelves) == 0 && w.lens != nil {
+		w.lens.close()
+		w.lens = nil
+	}
+}

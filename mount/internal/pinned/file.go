@@ -1,0 +1,131 @@
+package pinned
+
+import (
+	"iter"
+	"slices"
+	"sync"
+
+	"rfs"
+)
+
+// maxCopies bounds how many dropped pages of one offset a READ or a change looks at. Two nodes that share a counter
+// drop its page a thousand times a second. Sync and the clock look at the older ones, too.
+const maxCopies = 16
+
+// A file has the watched pages of an inode.
+type file struct {
+	ino rfs.InodeID
+	// order keeps rescues apart from each other and from the kernel's WRITEs, which hold it for reading. Otherwise older
+	// bytes could overwrite newer ones.
+	order sync.RWMutex
+
+	handle Handle            // rescues write through it
+	writes int               // WRITEs under way
+	queue  []*page           // the oldest first, and so the loose ones. The first one is watched; others may not be
+	at     map[int64][]*page // by offset, the newest last
+	// The kernel drops a whole file without a word, from its start on. So the pages that are not loose are still in its
+	// cache if the first and the lowest of them are. These are the two offsets, or none.
+	witnesses []int64
+	stale     map[int64][]*change // by offset, the rescued bytes that the kernel's present page may lack
+	lost      error               // of a rescue, until Watch.Lost has reported it
+}
+
+// A change has the bytes of a page before and after late ones arrived.
+type change struct {
+	page     *page
+	was, now []byte
+}
+
+func (f *file) add(p *page) {
+	copies := append(f.at[p.off], p)
+	f.at[p.off], f.queue = copies[max(0, len(copies)-maxCopies):], append(f.queue, p)
+	if f.witnesses == nil {
+		f.witnesses = []int64{p.off, p.off}
+	}
+	f.witnesses[1] = min(f.witnesses[1], p.off)
+	p.shelf.watched++
+}
+
+// forget ends the watch of a page.
+func (p *page) forget() {
+	if p.was == nil {
+		return
+	}
+	p.was = nil
+	p.shelf.watched--
+	f := p.file
+	if f.at[p.off] = slices.DeleteFunc(f.at[p.off], func(q *page) bool { return q == p }); len(f.at[p.off]) == 0 {
+		delete(f.at, p.off)
+	}
+	for len(f.queue) > 0 && f.queue[0].was == nil {
+		f.queue[0], f.queue = nil, f.queue[1:]
+	}
+}
+
+func (f *file) newest(off int64) *page {
+	if copies := f.at[off]; len(copies) > 0 {
+		return copies[len(copies)-1]
+	}
+	return nil
+}
+
+// loosen notes that the kernel may have dropped any page that is watched now.
+func (f *file) loosen() {
+	for i := len(f.queue) - 1; i >= 0 && !f.queue[i].loose; i-- {
+		f.queue[i].loose = true
+	}
+	f.witnesses = nil
+}
+
+// within returns the pages that overlap [off, end). Those of one offset come in the order of their age.
+func (f *file) within(off, end int64) (all []*page) {
+	for _, copies := range overlapping(f.at, off, end) {
+		all = append(all, copies...)
+	}
+	return all
+}
+
+// dropped notes that the kernel lacks, or is about to drop, the pages of [off, end), and returns the watched ones.
+func (f *file) dropped(off, end int64) []*page {
+	all := f.within(off, end)
+	isInside := func(at int64) bool { return off < at+int64(pageSize) && at < end }
+	if slices.ContainsFunc(all, func(p *page) bool { return !p.loose }) || slices.ContainsFunc(f.witnesses, isInside) {
+		f.loosen()
+	}
+	return all
+}
+
+// correct puts rescued bytes into a WRITE of pages that the kernel had read before the rescue.
+func (f *file) correct(data []byte, off int64) {
+	for at, changes := range overlapping(f.stale, off, off+int64(len(data))) {
+		for _, c := range changes {
+			b := data[at-off:]
+			for i := range min(len(b), len(c.was)) {
+				if b[i] == c.was[i] {
+					b[i] = c.now[i]
+				}
+			}
+		}
+	}
+}
+
+// overlapping yields the entries of the pages that overlap [off, end), in time that is bounded by the size of the map.
+func overlapping[T any](m map[int64]T, off, end int64) iter.Seq2[int64, T] {
+	size := int64(pageSize)
+	first := off - off%size
+	return func(yield func(int64, T) bool) {
+		if (end-first)/size > int64(len(m)) {
+			for at, v := range m {
+				if first <= at && at < end && !yield(at, v) {
+					return
+				}
+			}
+			return
+		}
+		for at := first; first <= at && at < end; at += size { // the sum overflows after the last possible page
+			if v, ok := m[at]; ok && !yield(at, v) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package pinned
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// ShelfSize is the most bytes of pages that one pipe keeps.
+const ShelfSize = 512 << 10
+
+var pageSize = os.Getpagesize()
+
+// A Pipe has the descriptors of a pipe that never blocks.
+type Pipe struct{ Out, In int }
+
+// NewPipe returns a pipe with room for size bytes in whole pages.
+func NewPipe(size int) (Pipe, error) {
+	var fds [2]int
+	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC|unix.O_NONBLOCK); err != nil {
+		return Pipe{}, fmt.Errorf("make a pipe: %w", err)
+	}
+	p := Pipe{Out: fds[0], In: fds[1]}
+	if _, err := unix.FcntlInt(uintptr(p.In), unix.F_SETPIPE_SZ, size); err != nil {
+		p.Close()
+		return Pipe{}, fmt.Errorf("make a pipe of %d KiB (see the sysctls fs.pipe-*): %w", size>>10, err)
+	}
+	return p, nil
+}
+
+// Close ends the pipe, and with it the references to its pages.
+func (p Pipe) Close() {
+	_, _ = unix.Close(p.Out), unix.Close(p.In)
+}
+
+// A shelf is a pipe with references to pages. Nothing is taken out of it: it is closed as a whole.
+type shelf struct {
+	pipe    Pipe
+	made    time.Time
+	born    int     // the tick of the clock in which it got its pages
+	pages   []*page // in the order of the pipe, also those that are no longer watched
+	size    int     // bytes in the pipe
+	watched int     // of the pages
+}
+
+func (s *shelf) room() int { return ShelfSize - len(s.pages)*pageSize }
+
+// A lens reads the present bytes of pages on shelves. It duplicates the references with tee(2), and reads the
+// duplicates.
+type lens struct {
+	pipe Pipe
+	null int // /dev/null, which takes the duplicates that nobody wants without a copy
+	buf  []byte
+}
+
+func newLens() (*lens, error) {
+	pipe, err := NewPipe(ShelfSize)
+	if err != nil {
+		return nil, err
+	}
+	null, err := unix.Open(os.DevNull, unix.O_WRONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		pipe.Close()
+		return nil, fmt.Errorf("open %s: %w", os.DevNull, err)
+	}
+	return &lens{pipe, null, make([]byte, ShelfSize)}, nil
+}
+
+// read returns the bytes [from, to) of a shelf. They are valid until the next call.
+func (l *lens) read(s *shelf, from, to int) ([]byte, error) {
+	b := l.buf[:to-from]
+	_, err := unix.Tee(s.pipe.Out, l.pipe.In, to, unix.SPLICE_F_NONBLOCK)
+	if err == nil && from > 0 {
+		err = l.skip(from)
+	}
+	if err == nil {
+		var n int
+		if n, err = unix.Read(l.pipe.Out, b); err == nil && n < len(b) {
+			err = io.ErrUnexpectedEOF
+		}
+	}
+	if err != nil {
+		_ = l.skip(ShelfSize) // the next call must find the pipe empty
+		return nil, fmt.Errorf("read pages of a mapping from their pipe: %w", err)
+	}
+	return b, nil
+}
+
+// skip discards n bytes. A signal interrupts splice(2) even if that does not wait.
+func (l *lens) skip(n int) error {
+	for n > 0 {
+		k, err := unix.Splice(l.pipe.Out, nil, l.null, nil, n, unix.SPLICE_F_NONBLOCK)
+		if err != nil && !errors.Is(err, unix.EINTR) {
+			return err
+		}
+		n -= max(int(k), 0)
+	}
+	return nil
+}
+
+func (l *lens) close() {
+	l.pipe.Close()
+	_ = unix.Close(l.null)
+}

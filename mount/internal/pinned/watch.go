@@ -1,0 +1,230 @@
+package pinned
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+)
+
+// A Handle is a file that is open for reading and writing.
+type Handle interface {
+	Inode() rfs.InodeID
+	Size() int64
+	// WriteChanged writes those bytes of p that differ from was.
+	WriteChanged(ctx context.Context, p, was []byte, off int64) error
+}
+
+// Config connects a Watch to its mount.
+type Config struct {
+	// Retrieve puts references to the cached pages of up to n bytes into a pipe, and returns how many bytes these have.
+	// It stops at the first page that the kernel lacks. Without a pipe it only counts.
+	Retrieve func(ino rfs.InodeID, off int64, n int, to *Pipe) (int, error)
+	// Drop returns when the kernel has written and dropped some pages.
+	Drop func(ino rfs.InodeID, off, n int64)
+	// Wrote reports the bytes that were rescued from the kernel's newest copy of a page.
+	Wrote func(ino rfs.InodeID, off int64, data []byte)
+	// Shelves bounds the memory: each shelf keeps ShelfSize bytes of pages, as many of copies, and two descriptors.
+	Shelves int
+	// LargeFolios says that the kernel may cache several pages as one, which it cannot read one by one.
+	LargeFolios bool
+	// Warn reports an error for which no request waits.
+	Warn func(error)
+}
+
+// A Watch keeps the pages that the kernel has written from mappings. All methods may be called at once.
+//
+// The lock order is file.order, then adding, then mu.
+type Watch struct {
+	cfg Config
+	ctx context.Context
+	clock
+	// trusted says that Retrieve never returns a page that the kernel has yet to fill. See Trust.
+	trusted atomic.Bool
+	files   sync.Map // by inode, the *file; changed under mu
+	count   atomic.Int32
+
+	adding sync.Mutex // is held while a shelf gets pages
+
+	mu      sync.Mutex // guards all below, the shelves, the pages, and the files but for their order
+	shelves []*shelf   // the oldest first
+	lens    *lens      // nil while there is no shelf
+	ticks   int
+	ticking bool
+}
+
+// A page is one page of memory that stood for an offset of a file when the kernel wrote it.
+type page struct {
+	file  *file
+	off   int64
+	shelf *shelf
+	pos   int    // in the shelf's pipe
+	was   []byte // the bytes that were written from it; nil when it is no longer watched
+
+	loose    bool // the kernel may have dropped it
+	replaced bool // the kernel has dropped it, and has read the offset into another page
+	refused  bool // a read-ahead over it was refused, and no READ has followed
+	// The kernel itself may have cleared the bytes [clearedFrom, clearedTo), so that zeros there are no program's.
+	clearedFrom, clearedTo int
+}
+
+// Start readies the Watch for its first Write. It ends with ctx, and the caller then calls Close.
+func (w *Watch) Start(ctx context.Context, cfg Config) { w.ctx, w.cfg = ctx, cfg }
+
+// Trust says that the kernel either keeps a page until its WRITE is answered, or retrieves only filled pages. Otherwise
+// Retrieve could return a new page with the bytes of a stranger. So until then a page is watched only if it has the bytes
+// of its WRITE, and only until the next READ of its offset.
+func (w *Watch) Trust() { w.trusted.Store(true) }
+
+// find returns the entry of a file, or nil. It costs one load on a mount without watched pages.
+func (w *Watch) find(ino rfs.InodeID) *file {
+	if w.count.Load() == 0 {
+		return nil
+	}
+	x, _ := w.files.Load(ino)
+	f, _ := x.(*file)
+	return f
+}
+
+// Has reports whether pages of a file are watched.
+func (w *Watch) Has(ino rfs.InodeID) bool { return w.find(ino) != nil }
+
+// Write carries out a WRITE of mapped pages by calling write, and watches these pages. It may change data before.
+// With fleeting, the mount is about to drop the pages.
+func (w *Watch) Write(h Handle, data []byte, off int64, fleeting bool, write func() error) error {
+	w.makeRoom()
+	f := w.enter(h)
+	defer w.leave(f)
+	f.order.RLock()
+	defer f.order.RUnlock()
+	for at := 0; at < len(data); {
+		n, err := w.hold(f, data[at:], off+int64(at))
+		if err != nil {
+			w.cfg.Warn(err)
+			break
+		}
+		at += max(n, pageSize) // a kernel that writes from copies may have dropped a page already
+	}
+	w.mu.Lock()
+	if fleeting {
+		f.loosen()
+	}
+	f.correct(data, off)
+	w.mu.Unlock()
+	return write()
+}
+
+// enter returns the entry of a file, which stays until leave.
+func (w *Watch) enter(h Handle) *file {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f := w.find(h.Inode())
+	if f == nil {
+		f = &file{ino: h.Inode(), at: map[int64][]*page{}, stale: map[int64][]*change{}}
+		w.files.Store(f.ino, f)
+		w.count.Add(1)
+	}
+	f.handle = h
+	f.writes++
+	return f
+}
+
+func (w *Watch) leave(f *file) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f.writes--
+	w.tidy(f)
+}
+
+// tidy removes the entry of a file that needs none. mu is held.
+func (w *Watch) tidy(f *file) {
+	if f.writes == 0 && len(f.queue) == 0 && len(f.stale) == 0 && f.lost == nil && w.files.CompareAndDelete(f.ino, f) {
+		w.count.Add(-1)
+	}
+}
+
+// hold puts the first pages of data on the newest shelf, and returns how many bytes they have.
+func (w *Watch) hold(f *file, data []byte, off int64) (int, error) {
+	w.adding.Lock()
+	defer w.adding.Unlock()
+	s, err := w.openShelf()
+	if err != nil {
+		return 0, err
+	}
+	n, err := w.cfg.Retrieve(f.ino, off, min(len(data), s.room()), &s.pipe)
+	was := bytes.Clone(data[:n])
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	first := len(s.pages)
+	for part := range slices.Chunk(was, pageSize) {
+		if old := f.newest(off); old != nil && !old.replaced { // it is the same page
+			old.forget()
+		}
+		p := &page{file: f, off: off, shelf: s, pos: s.size, was: part}
+		f.add(p)
+		s.pages, s.size, off = append(s.pages, p), s.size+len(part), off+int64(len(part))
+	}
+	if err == nil && !w.trusted.Load() {
+		_, err = w.compare(s.pages[first:], func(p *page, _ []byte) { p.forget() })
+	}
+	return n, err
+}
+
+// openShelf returns a shelf of this tick that has room for a page. adding is held.
+func (w *Watch) openShelf() (_ *shelf, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if n := len(w.shelves); n > 0 && w.shelves[n-1].born == w.ticks && w.shelves[n-1].room() > 0 {
+		return w.shelves[n-1], nil
+	}
+	if w.lens == nil {
+		if w.lens, err = newLens(); err != nil {
+			return nil, err
+		}
+	}
+	s := &shelf{made: time.Now(), born: w.ticks}
+	if s.pipe, err = NewPipe(ShelfSize); err != nil {
+		return nil, err
+	}
+	w.shelves = append(w.shelves, s)
+	if !w.ticking {
+		w.ticking = true
+		go w.run()
+	}
+	return s, nil
+}
+
+// Release is called before a handle is closed. If the Watch writes through that one, it asks for another. Without
+// another the file has no mapping that can be stored into, and its watch ends.
+func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) error {
+	f := w.find(h.Inode())
+	if f == nil {
+		return nil
+	}
+	err := w.rescueLoose(ctx, f)
+	f.order.Lock()
+	defer f.order.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if f.handle != h {
+		return err
+	}
+	if f.handle = another(); f.handle == nil {
+		for _, p := range slices.Clone(f.queue) {
+			p.forget()
+		}
+		err, f.lost = errors.Join(err, f.lost), nil
+		w.tidy(f)
+	}
+	return err
+}
+
+// Close releases all pages. No request may be under way.
+func (w *Watch) Close() {
+	w.sweep(func(*shelf) bool { return true })
+}

@@ -1,0 +1,93 @@
+package mount
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/mount/internal/pinned"
+)
+
+// pins is the mount's watch over mapped pages that may be the buffer of a call. Package pinned explains it.
+type pins struct {
+	pinned.Watch
+	dev    *device
+	probed atomic.Bool
+}
+
+// watchedBytes bounds the watched pages. The kernel cannot reclaim them, and they count for the memory limit of their job.
+const watchedBytes = 64 << 20
+
+func (p *pins) start(fs *fileSystem, dev *device) {
+	shelves := watchedBytes / pinned.ShelfSize
+	if os.Geteuid() != 0 { // all pipes of a user may have 64 MiB together
+		shelves /= 2
+	}
+	var once sync.Once
+	p.dev = dev
+	p.Start(fs.base, pinned.Config{
+		Retrieve: dev.retrieve, Drop: fs.pages.dropAll, Wrote: fs.pages.wrote, Shelves: shelves,
+		LargeFolios: kernelFrom(7, 4), // FUSE is known to have none before
+		Warn: func(err error) {
+			once.Do(func() { fs.log.Warn("bytes that a direct read puts into a shared mapping may be lost", "err", err) })
+		},
+	})
+	if kernelFrom(6, 16) { // it writes from the cached page itself, and not from a copy
+		p.probed.Store(true)
+		p.Trust()
+	}
+}
+
+// kernelFrom reports whether Linux has at least this version.
+func kernelFrom(major, minor int) bool {
+	var u unix.Utsname
+	_ = unix.Uname(&u) // it fails only for a bad pointer
+	is := make([]int, 2)
+	_, _ = fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &is[0], &is[1]) // else it counts as old
+	return slices.Compare(is, []int{major, minor}) >= 0
+}
+
+// beforeFill is Watch.BeforeFill. The first read-ahead also shows whether the kernel retrieves pages that it has yet to
+// fill: updates of old kernels have ended that.
+func (p *pins) beforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int) error {
+	if n > unix.Getpagesize() && p.probed.CompareAndSwap(false, true) {
+		if got, err := p.dev.retrieve(ino, off, 1, nil); got == 0 && err == nil {
+			p.Trust()
+		}
+	}
+	return p.BeforeFill(ctx, ino, off, n)
+}
+
+// sync is Watch.Sync for an fsync or a close.
+func (p *pins) sync(ctx context.Context, f *file) error {
+	if err := p.Sync(ctx, f.Inode()); err != nil || f.access == unix.O_RDONLY {
+		return err
+	}
+	return p.Lost(f.Inode())
+}
+
+// writeMapped carries out a WRITE of pages that were changed through a mapping.
+func (fs *fileSystem) writeMapped(ctx context.Context, f *file, data []byte, off int64) (n int, err error) {
+	fs.sizes.noteMapped(f.Inode()) // the kernel may have read the pages through another handle
+	err = fs.pins.Write(f, data, off, f.Shared() || fs.pages.hasReads(f.Inode()), func() error {
+		n, err = fs.pages.write(ctx, f, data, off)
+		return err
+	})
+	return n, err
+}
+
+// releasePins is Watch.Release, for a handle that has left fs.files.
+func (fs *fileSystem) releasePins(ctx context.Context, f *file) error {
+	return fs.pins.Release(ctx, f, func() pinned.Handle {
+		if g, ok := fs.files.find(func(g *file) bool { return g.access == unix.O_RDWR && g.kept == f.kept }); ok {
+			return g
+		}
+		return nil
+	})
+}

@@ -1,0 +1,139 @@
+package mount_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func mapShared(t *testing.T, fd, n int) []byte {
+	t.Helper()
+	m, err := unix.Mmap(fd, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	check(t, err)
+	t.Cleanup(func() { check(t, unix.Munmap(m)) })
+	return m
+}
+
+// A mapping is the buffer of a direct read on another file system, which answers only after the pages were dropped.
+func TestMappingAsBuffer(t *testing.T) {
+	const size, from, to = 256 << 10, 5000, 200_000
+	type scene struct {
+		here, there string
+		fd          int
+		m, want     []byte
+	}
+	mapAgain := func(t *testing.T, s *scene) { mapShared(t, open(t, s.here, unix.O_RDWR), 4096) }
+	drops := map[string]func(*testing.T, *scene){
+		"another mmap":   mapAgain,
+		"msync and mmap": func(t *testing.T, s *scene) { check(t, unix.Msync(s.m, unix.MS_SYNC)); mapAgain(t, s) },
+		"longer file": func(t *testing.T, s *scene) {
+			check(t, unix.Ftruncate(s.fd, size+1))
+			s.want = append(s.want, 0)
+		},
+		"write beside it": func(t *testing.T, s *scene) {
+			check(t, write(s.fd, []byte("near"), from-4))
+			copy(s.want[from-4:], "near")
+		},
+		"another client": func(t *testing.T, s *scene) {
+			check(t, write(open(t, s.there, unix.O_RDWR), []byte("far"), to))
+			copy(s.want[to:], "far")
+		},
+		"read-ahead": func(t *testing.T, s *scene) { mapAgain(t, s); s.m[0], s.want[0] = 7, 7 },
+	}
+	ends := map[string]func(*testing.T, *scene){
+		"load": func(t *testing.T, s *scene) {
+			if !bytes.Equal(s.m, s.want[:size]) {
+				t.Errorf("the mapping differs at %d", differ(s.m, s.want))
+			}
+		},
+		"read": func(t *testing.T, s *scene) { check(t, same(s.here, s.want, "this client")) },
+		"msync": func(t *testing.T, s *scene) {
+			check(t, unix.Msync(s.m, unix.MS_SYNC))
+			check(t, same(s.there, s.want, "the other client"))
+		},
+	}
+	a, b := two(t)
+	slow := newSlowFile(t)
+	run := func(name string, drop, end func(*testing.T, *scene)) {
+		t.Run(name, func(t *testing.T) {
+			s := &scene{here: a + "/" + name, there: b + "/" + name, want: random(1, size)}
+			s.fd = open(t, create(t, s.here, s.want...), unix.O_RDWR)
+			s.m = mapShared(t, s.fd, size)
+			copy(s.want[from:to], random(2, to-from))
+			clear(s.want[from+100:][:9000])
+			check(t, slow.read(s.m[from:to], bytes.Clone(s.want[from:to]), func() { drop(t, s) }))
+			end(t, s)
+		})
+	}
+	for why, drop := range drops {
+		for how, end := range ends {
+			run(why+", "+how, drop, end)
+		}
+	}
+	run("store into the same page", func(t *testing.T, s *scene) { mapAgain(t, s); s.m[from-1], s.want[from-1] = 7, 7 },
+		func(t *testing.T, s *scene) { ends["msync"](t, s); ends["load"](t, s) })
+	run("no further call", drops["another client"], func(t *testing.T, s *scene) {
+		eventually(t, "the other client has the bytes", func() bool { return same(s.there, s.want, "") == nil })
+	})
+	run("overwritten", mapAgain, func(t *testing.T, s *scene) {
+		check(t, write(s.fd, []byte("later"), 50_000))
+		check(t, unix.Fallocate(s.fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 60_000, 10_000))
+		check(t, errors.Join(unix.Ftruncate(s.fd, 100_000), unix.Ftruncate(s.fd, size)))
+		copy(s.want[50_000:], "later")
+		clear(s.want[60_000:70_000])
+		clear(s.want[100_000:])
+		ends["msync"](t, s)
+	})
+}
+
+// The kernel clears parts of watched pages for a truncation. These zeros are nobody's write.
+func TestClearedBytesAreNotWritten(t *testing.T) {
+	a, b := two(t)
+	want := random(3, 8192)
+	fd := open(t, create(t, a+"/f", make([]byte, len(want))...), unix.O_RDWR)
+	m := mapShared(t, fd, len(want))
+	copy(m, want)
+	check(t, errors.Join(unix.Msync(m, unix.MS_SYNC), unix.Ftruncate(fd, 5000)))
+	check(t, write(open(t, b+"/f", unix.O_RDWR), want[5000:], 5000))
+	fstat(t, fd)
+	check(t, unix.Fsync(fd))
+	check(t, same(b+"/f", want, "the other client"))
+}
+
+// mergeRole reads the file os.Args[1] into its place os.Args[3] in a mapping of os.Args[2].
+func mergeRole() error {
+	var off int
+	in, err1 := os.Open(os.Args[1])
+	out, err2 := os.OpenFile(os.Args[2], os.O_RDWR, 0)
+	_, err3 := fmt.Sscan(os.Args[3], &off)
+	m, err4 := unix.Mmap(int(out.Fd()), 0, off+mergedPart, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
+		return err
+	}
+	_, err := in.ReadAt(m[off:], 0)
+	return errors.Join(err, out.Close())
+}
+
+const mergedPart = 200_001
+
+// Workers on two clients read their inputs straight into one mapped file. Neighbours share a page.
+func TestWorkersMergeIntoAMapping(t *testing.T) {
+	const workers = 8
+	a, b := two(t)
+	want := random(4, workers*mergedPart)
+	check(t, os.Truncate(create(t, a+"/out"), int64(len(want))))
+	for i := range workers {
+		create(t, fmt.Sprint(a, "/", i), want[i*mergedPart:][:mergedPart]...)
+	}
+	for i := range workers {
+		dir := []string{a, a, b}[i%3]
+		worker := play(t, "merge", fmt.Sprint(dir, "/", i), dir+"/out", fmt.Sprint(i*mergedPart))
+		check(t, worker.Start())
+		defer func() { check(t, worker.Wait()) }()
+	}
+	t.Cleanup(func() { check(t, same(b+"/out", want, "the merged file")) })
+}

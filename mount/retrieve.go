@@ -1,0 +1,123 @@
+package mount
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"unsafe"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/mount/internal/pinned"
+)
+
+// A retriever gets references to pages of the kernel's cache. The kernel answers FUSE_NOTIFY_RETRIEVE with a request that
+// carries the pages. read(2) would copy them, but splice(2) puts the pages themselves into a pipe. Any worker may get that
+// request, so all workers read through the pipe while one is awaited.
+type retriever struct {
+	// maxWrite is the longest WRITE that fits into the pipe. The kernel would fail a longer one.
+	maxWrite uint32
+	turn     sync.Mutex // is held for the whole of a retrieval
+
+	gate   sync.RWMutex // workers hold it for reading while they read a request
+	wanted *retrieval   // guarded by gate
+
+	piping sync.Mutex // guards the pipe, which is empty between two requests
+	pipe   pinned.Pipe
+}
+
+type retrieval struct {
+	to   *pinned.Pipe // nil: the bytes are only counted
+	done chan struct{}
+	n    int
+	err  error
+}
+
+// open makes the pipe. A WRITE of MaxIO bytes and its header need one of 2 MiB, which takes CAP_SYS_RESOURCE or a larger
+// fs.pipe-max-size than the default.
+func (r *retriever) open() (err error) {
+	for size := 2 * MaxIO; size >= 16*unix.Getpagesize(); size /= 2 {
+		if r.pipe, err = pinned.NewPipe(size); err == nil {
+			r.maxWrite = uint32(size - 2*unix.Getpagesize()) // one for the header, and the payload may begin within a page
+			break
+		}
+	}
+	return err
+}
+
+// retrieve is pinned.Config.Retrieve.
+func (d *device) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (int, error) {
+	r, want := &d.retriever, &retrieval{to: to, done: make(chan struct{})}
+	r.turn.Lock()
+	defer r.turn.Unlock()
+	r.await(want)
+	defer r.await(nil)
+	var m struct {
+		head fuse.OutHeader
+		body fuse.NotifyRetrieveOut
+	}
+	const size = unsafe.Sizeof(m)
+	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_RETRIEVE_CACHE
+	m.body = fuse.NotifyRetrieveOut{Nodeid: uint64(ino), Offset: uint64(off), Size: uint32(min(n, d.maxRetrieve))}
+	if err := d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)); err != nil {
+		return 0, fmt.Errorf("retrieve pages of %v: %w", ino, err)
+	}
+	d.relieve()
+	select {
+	case <-want.done:
+		return want.n, want.err
+	case <-d.ended:
+		return 0, unix.ENODEV
+	}
+}
+
+func (r *retriever) await(want *retrieval) {
+	r.gate.Lock()
+	defer r.gate.Unlock()
+	r.wanted = want
+}
+
+// read reads the next request of a device, other than the answer to a retrieval. It does not wait.
+func (r *retriever) read(device int, b []byte) (int, error) {
+	r.gate.RLock()
+	defer r.gate.RUnlock()
+	if r.wanted == nil {
+		return unix.Read(device, b)
+	}
+	r.piping.Lock()
+	defer r.piping.Unlock()
+	n, err := unix.Splice(device, nil, r.pipe.In, nil, len(b), unix.SPLICE_F_NONBLOCK)
+	if err != nil {
+		return 0, err
+	}
+	const opNotifyReply = 41
+	head, err := unix.Read(r.pipe.Out, b[:unsafe.Sizeof(fuse.NotifyRetrieveIn{})])
+	if err != nil {
+		return 0, err
+	}
+	rest := b[head:n]
+	if (*fuse.InHeader)(unsafe.Pointer(&b[0])).Opcode == opNotifyReply {
+		r.deliver(rest)
+		return unix.Read(device, b)
+	}
+	_, err = unix.Read(r.pipe.Out, rest)
+	return int(n), err
+}
+
+// deliver passes the pages in the pipe on. They have as many bytes as spare, into which it reads those that nobody takes.
+func (r *retriever) deliver(spare []byte) {
+	want := r.wanted
+	defer close(want.done)
+	var moved int64
+	if want.n = len(spare); want.to != nil {
+		moved, want.err = unix.Splice(r.pipe.Out, nil, want.to.In, nil, len(spare), unix.SPLICE_F_NONBLOCK)
+		moved = max(moved, 0)
+		want.n = int(moved)
+	}
+	if int(moved) < len(spare) {
+		_, err := unix.Read(r.pipe.Out, spare)
+		want.err = errors.Join(want.err, err)
+	}
+}
