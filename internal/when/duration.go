@@ -37,6 +37,7 @@ var (
 
 	errDuration = errors.New("want a number and a unit, like 90s, 10min, 12h, 3d, 2weeks or 3months")
 	errCapitalM = errors.New("the unit M can mean two things: write min or months")
+	errNegative = errors.New("want a time above 0")
 	errTooLong  = errors.New("want at most 292 years")
 )
 
@@ -45,6 +46,9 @@ func ParseDuration(text string) (sum time.Duration, _ error) {
 	text = slurmTime.ReplaceAllString(strings.TrimSpace(text), "${1}d${2}h${3}m${4}s")
 	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
 		return d, nil
+	}
+	if strings.HasPrefix(text, "-") {
+		return 0, errNegative
 	}
 	for more := true; more; more = text != "" {
 		m := numberWithUnit.FindStringSubmatch(text)
