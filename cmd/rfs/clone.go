@@ -31,9 +31,7 @@ A name that fails does not keep the others from being cloned. The command names 
 		Args:    cli.Args(cobra.MinimumNArgs(2)),
 		RunE: func(c *cobra.Command, args []string) error {
 			from, to := args[:len(args)-1], args[len(args)-1]
-			if to == "" {
-				return cli.Usage("clone: the destination is an empty path")
-			} else if len(from) > 1 { // it must be a directory
+			if len(from) > 1 { // it must be a directory
 				to = strings.TrimSuffix(to, "/") + "/."
 			}
 			return flags.run(o, c, from, "cloned", func(cl *admin.Cloner, from string) (admin.Cloned, error) {
@@ -41,7 +39,6 @@ A name that fails does not keep the others from being cloned. The command names 
 			})
 		},
 	}
-	o.localFlag(c)
 	flags.add(c)
 	c.Flags().BoolVarP(&recursive, "recursive", "r", false, "clone directories and everything below them, and follow no symbolic link")
 	return c
@@ -71,9 +68,6 @@ func (f *cloneFlags) run(o *options, c *cobra.Command, paths []string, done stri
 	err := o.withPlacesAndFiles(c, true, func(open subtree.Opener, fs *client.FS) (failed error) {
 		f.Open, f.FS = open, fs
 		for _, path := range paths {
-			if path == "" {
-				return cli.Usage("a path is empty")
-			}
 			r, err := do(&f.Cloner, path)
 			if c.Context().Err() != nil {
 				return c.Context().Err()
@@ -84,7 +78,7 @@ func (f *cloneFlags) run(o *options, c *cobra.Command, paths []string, done stri
 				err = fmt.Errorf("%s failed", cli.Count(len(r.Failed), "name"))
 			}
 			if err != nil {
-				failed = errors.Join(failed, fmt.Errorf("%s %s: %w", strings.TrimPrefix(c.CommandPath(), "rfs "), cli.Name(path), admin.Plain(err)))
+				failed = errors.Join(failed, fmt.Errorf("%s %s: %w", commandName(c), cli.Name(path), admin.Plain(err)))
 			}
 			if cli.ExitCode(err) == cli.ExitUsage {
 				break

@@ -119,7 +119,7 @@ paths. A mount of one job shows that job only.`,
 			})
 		},
 	}
-	o.localFlag(c)
+	c.Flags().BoolVar(&o.local, "local", false, "ask a mount, with your own permissions (default without a readable cluster key)")
 	return c
 }
 

@@ -283,7 +283,7 @@ func (r *pathReader) checkRelative(arg string) error {
 		if dir, err := r.translate((*admin.Mounts).InCluster, "."); err == nil {
 			here = path.Join(dir, arg)
 		}
-		return cli.Usage("paths begin at the root of the file system, so this would be %s. For the one in the working directory, write `--local %s` or `%s`",
+		return cli.Usage("paths begin at the root of the file system, so this would be %s. For the one in the working directory, write `--local %s`, or give the whole path `%s`",
 			taken, cli.Name(arg), cli.Name(":"+here))
 	}
 	if !r.warned {

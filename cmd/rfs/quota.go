@@ -165,7 +165,6 @@ The list has your own user and groups then, and the directories that you can ent
 			return answer(o, c, lines, err, admin.ShowQuotas)
 		},
 	}
-	o.localFlag(c)
 	owners.addFlags(c)
 	return c
 }

@@ -29,9 +29,6 @@ The owner of DIR or an admin makes and removes its snapshots.`,
 		Example: "  rfs snapshot create /scratch/physics before-update\n  rfs snapshot diff /scratch/physics before-update\n  rfs snapshot restore before-update /scratch/physics/run7",
 	}
 	c.AddCommand(newSnapshotCreate(o), newSnapshotLs(o), newSnapshotRm(o), newSnapshotDiff(o), newSnapshotRestore(o))
-	for _, sub := range c.Commands() {
-		o.localFlag(sub)
-	}
 	return c
 }
 
@@ -114,7 +111,7 @@ func newSnapshotLs(o *options) *cobra.Command {
 		Use: "ls [PATH...]", Short: "List snapshots, their schedule and the space that they hold",
 		Long: `List the snapshots that have PATH, the oldest first: those of the nearest directory around it with a quota, or of the root. Files and size
 are what that quota counted at the time.`,
-		Example: "  rfs snapshot ls /scratch/physics\n  rfs snapshot ls --json . | jq '.[0].held_bytes'",
+		Example: "  rfs snapshot ls /scratch/physics\n  rfs snapshot ls --json --local . | jq '.[0].held_bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
 			var all []admin.Snapshots
 			err := o.search(c, args, true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Place) error {
@@ -156,7 +153,7 @@ func newSnapshotRm(o *options) *cobra.Command {
 	return &cobra.Command{
 		Use: "rm DIR NAME...", Short: "Remove snapshots",
 		Long:    `Remove snapshots of DIR for good. Programs that read them get errors. The space comes back in the background.`,
-		Example: "  rfs snapshot rm /scratch/physics before-update\n  rfs snapshot ls -0 . | xargs -0 rfs snapshot rm . --",
+		Example: "  rfs snapshot rm /scratch/physics before-update\n  rfs snapshot ls -0 --local . | xargs -0 rfs snapshot rm --local . --",
 		Args:    cli.Args(cobra.MinimumNArgs(2)), ValidArgsFunction: o.completeAfterDir(256),
 		RunE: func(c *cobra.Command, args []string) error {
 			removed := []string{}

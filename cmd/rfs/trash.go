@@ -27,9 +27,6 @@ You see and restore what you own, and what was in a directory that you own.`,
 		Example: "  rfs trash set /scratch --keep 3d\n  rfs trash ls run7\n  rfs trash restore run7 --since 10m",
 	}
 	c.AddCommand(newTrashSet(o), newTrashShow(o), newTrashLs(o), newUndelete(o, false), newUndelete(o, true))
-	for _, sub := range c.Commands() {
-		o.localFlag(sub)
-	}
 	return c
 }
 

@@ -54,7 +54,6 @@ of a move), %k (the cursor), %n (a new line), %0 (a zero byte) and %%.
 			})
 		},
 	}
-	o.localFlag(c)
 	f := c.Flags()
 	f.BoolVarP(&w.recursive, "recursive", "r", false, "also watch all directories below")
 	f.StringSliceVarP(&w.events, "event", "e", nil, "print only `EVENTS`, with commas; can be repeated")
@@ -168,7 +167,6 @@ command does not poll. A file whose writer has died counts as closed. If the tim
 			})
 		},
 	}
-	o.localFlag(c)
 	c.Flags().Var(when.Until(&limit), "for", "give up after `TIME`, like 10m (default never)")
 	return c
 }

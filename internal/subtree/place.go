@@ -67,7 +67,7 @@ func split(name string) (dir, last string) {
 // Nearest returns the place of a path that need not exist. Its directory is the nearest one on the way that does.
 func (open Opener) Nearest(ctx context.Context, name string, follow bool) (*Place, error) {
 	p, err := open(ctx, name, follow)
-	if _, last := split(name); !isMissing(err) || last == "" {
+	if _, last := split(name); !access.IsMissing(err) || last == "" {
 		return p, err
 	}
 	return open.inParent(ctx, name)
@@ -156,5 +156,3 @@ func (p *Place) Itself() error {
 	}
 	return nil
 }
-
-func isMissing(err error) bool { return access.IsMissing(err) }

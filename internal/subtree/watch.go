@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/pause"
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/metapb"
 )
 
@@ -73,7 +74,7 @@ func (w *Watcher) open(ctx context.Context) error {
 
 func streamError(rep *metapb.SubtreeReply, err error) error {
 	switch {
-	case errors.Is(err, rfs.ErrStale), errors.Is(err, unix.ESTALE), isMissing(err):
+	case errors.Is(err, rfs.ErrStale), errors.Is(err, unix.ESTALE), access.IsMissing(err):
 		return ErrGone
 	case rep.GetBehind():
 		return ErrBehind
