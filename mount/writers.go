@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/door"
+	"rfs/internal/subtree"
 )
 
 // writers remembers which processes have made an inode or opened it for writing. A process that removes such an inode
@@ -33,34 +34,33 @@ func (w *writers) place(ino rfs.InodeID, process uint32) (_ *atomic.Uint64, hash
 
 // note notes that the caller has made an inode, or opened it for writing.
 func (w *writers) note(c *call, ino rfs.InodeID) {
-	at, hash := w.place(ino, w.writing.of(c.pid, c.began).id)
+	at, hash := w.place(ino, w.writing.of(c.pid, c.began))
 	at.Store(hash)
 }
 
 // remover returns the process that removes an inode, or 0, and whether it is one of the inode's writers.
 func (w *writers) remover(c *call, ino rfs.InodeID) (process uint32, own bool) {
-	p := w.removing.of(c.pid, c.began)
-	at, hash := w.place(ino, p.id)
-	return p.id, p.id != 0 && !p.onlyRemoves && at.Load() == hash
+	process = w.removing.of(c.pid, c.began)
+	at, hash := w.place(ino, process)
+	return process, process != 0 && process != subtree.AnyRm && at.Load() == hash
 }
 
 // threadProcesses remembers the processes of threads, as threadUsers does their users.
 type threadProcesses [1024]atomic.Pointer[threadProcess]
 
 type threadProcess struct {
-	tid, id     uint32
-	onlyRemoves bool // it runs one of removingPrograms
-	until       time.Time
+	tid, id uint32
+	until   time.Time
 }
 
-// removingPrograms have no files of their own.
+// removingPrograms count as the process subtree.AnyRm.
 var removingPrograms = []string{"rm", "rmdir", "unlink", "find"}
 
 // of returns the process of a thread. A thread that /proc does not show counts as a process.
-func (ps *threadProcesses) of(tid uint32, now time.Time) *threadProcess {
+func (ps *threadProcesses) of(tid uint32, now time.Time) uint32 {
 	slot := &ps[tid%uint32(len(ps))]
 	if p := slot.Load(); p != nil && p.tid == tid && now.Before(p.until) {
-		return p
+		return p.id
 	}
 	p := &threadProcess{tid: tid, id: tid, until: now.Add(userTime)}
 	if tid != 0 && door.OwnProc() {
@@ -68,8 +68,10 @@ func (ps *threadProcesses) of(tid uint32, now time.Time) *threadProcess {
 			p.id = ids[0]
 		}
 		name, _ := os.ReadFile("/proc/" + strconv.Itoa(int(tid)) + "/comm")
-		p.onlyRemoves = slices.Contains(removingPrograms, strings.TrimSpace(string(name)))
+		if slices.Contains(removingPrograms, strings.TrimSpace(string(name))) {
+			p.id = subtree.AnyRm
+		}
 	}
 	slot.Store(p)
-	return p
+	return p.id
 }

@@ -21,7 +21,7 @@ t = threading.Thread(target=lambda: open("run/lock", "w").close()); t.start(); t
 says 1 '*db-journal: left in the trash: its own*run/lock: left*--all*1 older version*2 names stayed*' user trash restore run
 work sh -c 'echo 1 > run/out; exec rm run/out'
 says 0 '*"names": 1,*"skipped":*"path": "run/lock", "why": "own"*' user trash restore run --json
-work rm -r run
+work touch run/merge; py 'os.remove("run/merge")'; work rm -r run
 says 0 '*run/lock: left*run: 3 names, * to be restored*' user trash restore run --dry-run
 says 0 '*run: 3 names, * restored' user trash restore run
 says 0 'db out' ls run; says 0 2 rows

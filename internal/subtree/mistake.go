@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"math"
 	"path"
 	"slices"
 	"strings"
@@ -23,11 +24,16 @@ import (
 // A program can also be wrong about its own files. Those that it has removed in one go with their directory come back
 // with that directory. A directory that is still there does not tell when the mistake was, so nothing in it is Earlier.
 
+// AnyRm is the process that a mount reports for rm(1) and its like. These have no files of their own, and one mistake
+// can start many of them.
+const AnyRm = math.MaxUint32
+
 // A Reason says why a restore leaves a name in the trash.
 type Reason string
 
 const (
-	// Own was removed by a process that had written it, or was in such a directory.
+	// Own was removed by a process that had written it, or by a program before rm took its tree. So is all
+	// that was in such a directory.
 	Own Reason = "own"
 	// Earlier was already gone when the removal of its directory began.
 	Earlier Reason = "earlier"
@@ -84,6 +90,8 @@ func reasons(sorted []Hit, named string, guess bool) map[uint64]Reason {
 		}
 	}
 	for _, tree := range removedTrees(sorted) {
+		slices.SortFunc(tree, func(a, b Hit) int { return cmp.Compare(b.number(), a.number()) })
+		markBeforeRm(tree, why)
 		if earlier := lastRemoval(tree, why); guess {
 			for _, h := range earlier {
 				why[h.number()] = cmp.Or(why[h.number()], Earlier)
@@ -118,11 +126,26 @@ func removedTrees(sorted []Hit) map[string][]Hit {
 	return trees
 }
 
+// markBeforeRm marks as Own what other programs had removed from a tree in which rm then still found files. A program
+// may have several processes: one of git's writes MERGE_HEAD, and the next removes it. The newest ghost comes first.
+func markBeforeRm(tree []Hit, why map[uint64]Reason) {
+	found := false
+	for _, h := range tree {
+		switch by := h.GetProcess(); {
+		case by != AnyRm && h.Path == tree[0].Path:
+			return
+		case by == AnyRm:
+			found = found || !h.is(attr.TypeDir)
+		case found && by != 0:
+			why[h.number()] = Own
+		}
+	}
+}
+
 // lastRemoval follows the removal of a tree back in time, and returns the ghosts from before its beginning. It takes
 // the Own ones out of why that went in one go with the tree. A removal has at least one file, so that `rm run/*` is
 // a part of a later `rmdir run`.
 func lastRemoval(tree []Hit, why map[uint64]Reason) (earlier []Hit) {
-	slices.SortFunc(tree, func(a, b Hit) int { return cmp.Compare(b.number(), a.number()) })
 	var top Hit
 	var began, swept int64
 	hasFile := false
@@ -160,7 +183,8 @@ func (p *Place) isStaleJournal(ctx context.Context, h Hit) (bool, error) {
 
 // wentWith reports whether a journal was removed together with a database, which then needs it.
 func (h Hit) wentWith(db *metapb.Found) bool {
-	byOne := h.GetProcess() != 0 && h.GetProcess() == db.GetProcess()
+	byOne := h.GetProcess() != 0 && h.GetProcess() == db.GetProcess() &&
+		db.GetFacts().GetMtime() <= h.GetFacts().GetUsed() // the removal was the journal's last use
 	apart := max(h.GetTime()-db.GetTime(), db.GetTime()-h.GetTime())
 	if !strings.HasSuffix(h.Path, "-journal") { // a write-ahead log only repeats commits
 		return byOne || apart <= removalGap

@@ -22,7 +22,7 @@ type story struct {
 // newStory reads removals, each as "SECOND PROCESS PATH". A directory ends with a slash. The word "own" may follow, and
 // "idle" for a file that was last written long before.
 func newStory(t *testing.T, text string) (s story) {
-	for i, line := range strings.Split(text, ";") {
+	for i, line := range strings.Split(strings.ReplaceAll(text, " rm ", fmt.Sprintf(" %d ", uint32(AnyRm))), ";") {
 		h := Hit{Found: &metapb.Found{Numbers: []uint64{uint64(i + 1)}, Facts: &metapb.Facts{Mode: attr.TypeFile}}}
 		if _, err := fmt.Sscan(line, &h.Time, &h.Process, &h.Path); err != nil {
 			t.Fatal(err)
@@ -65,21 +65,23 @@ func TestWhatAMistakeTook(t *testing.T) {
 		removals, left string
 		filter         *metapb.Filter
 	}{
-		"a lock":                   {"1 7 run/lock own; 1 8 run/a; 1 8 run/", "run/lock:own", nil},
-		"a directory that stayed":  {"1 6 run/a; 500 7 run/lock own; 900 8 run/b", "run/lock:own", nil},
-		"a temporary directory":    {"1 7 run/tmp/a; 1 7 run/tmp/b own; 1 7 run/tmp/ own", "run/tmp:own run/tmp/a:own run/tmp/b:own", nil},
-		"a program's own mistake":  {"1 7 run/lock own; 9 7 run/d/a own; 9 7 run/d/ own; 10 7 run/ own", "run/lock:own", nil},
-		"an earlier removal":       {"1 6 run/old; 100 7 run/a; 150 8 run/b; 200 9 run/", "run/old:earlier", nil},
-		"the same with a time":     {"1 6 run/old; 100 7 run/a; 100 7 run/", "", since},
-		"a late rmdir":             {"1 6 run/a; 500 7 run/", "", nil},
-		"an earlier directory":     {"1 6 run/a; 1 6 run/; 2 7 run/b; 2 7 run/; 3 8 run/", "run/a:earlier", nil},
-		"a directory made anew":    {"1 6 run/a; 1 6 run/; 500 7 run/b", "", nil},
-		"a commit, and rmtree":     {"1 7 run/db-journal own; 1 7 run/db own; 1 7 run/", "run/db-journal:journal", nil},
-		"a crash, and rm":          {"1 7 run/db-journal; 1 7 run/db; 1 7 run/", "", nil},
-		"a commit on an old mount": {"1 0 run/db-journal; 1 0 run/db; 1 0 run/", "run/db-journal:journal", nil},
-		"a crash on an old mount":  {"1 0 run/db-journal idle; 2 0 run/db; 2 0 run/x-wal; 2 0 run/x", "", nil},
-		"no database":              {"1 0 run/lab-journal", "", nil},
-		"names and patterns":       {"1 7 run/lock own; 1 7 run/live-wal own; 1 7 run/live-journal own", "run/live-journal:journal", names},
+		"a lock":                     {"1 7 run/lock own; 1 8 run/a; 1 8 run/", "run/lock:own", nil},
+		"a directory that stayed":    {"1 6 run/a; 500 7 run/lock own; 900 8 run/b", "run/lock:own", nil},
+		"a temporary directory":      {"1 7 run/tmp/a; 1 7 run/tmp/b own; 1 7 run/tmp/ own", "run/tmp:own run/tmp/a:own run/tmp/b:own", nil},
+		"a program's own mistake":    {"1 7 run/lock own; 9 7 run/d/a own; 9 7 run/d/ own; 10 7 run/ own", "run/lock:own", nil},
+		"an earlier removal":         {"1 6 run/old; 100 7 run/a; 150 8 run/b; 200 9 run/", "run/old:earlier", nil},
+		"the same with a time":       {"1 6 run/old; 100 7 run/a; 100 7 run/", "", since},
+		"a program of two processes": {"1 6 run/MERGE_HEAD; 2 rm run/a; 2 rm run/", "run/MERGE_HEAD:own", since},
+		"a program, and rmdir":       {"1 6 run/a; 2 rm run/", "", nil},
+		"a late rmdir":               {"1 6 run/a; 500 7 run/", "", nil},
+		"an earlier directory":       {"1 6 run/a; 1 6 run/; 2 7 run/b; 2 7 run/; 3 8 run/", "run/a:earlier", nil},
+		"a directory made anew":      {"1 6 run/a; 1 6 run/; 500 7 run/b", "", nil},
+		"a commit, and rmtree":       {"1 7 run/db-journal own; 1 7 run/db own; 1 7 run/", "run/db-journal:journal", nil},
+		"a crash, and rm":            {"1 7 run/db-journal; 1 7 run/db; 1 7 run/", "", nil},
+		"a commit on an old mount":   {"1 0 run/db-journal; 1 0 run/db; 1 0 run/", "run/db-journal:journal", nil},
+		"a crash on an old mount":    {"1 0 run/db-journal idle; 2 0 run/db; 2 0 run/x-wal; 2 0 run/x", "", nil},
+		"no database":                {"1 0 run/lab-journal", "", nil},
+		"names and patterns":         {"1 7 run/lock own; 1 7 run/live-wal own; 1 7 run/live-journal own", "run/live-journal:journal", names},
 	} {
 		s := newStory(t, x.removals)
 		p := &Place{Service: s, Below: [][]byte{[]byte("run")}}
