@@ -27,6 +27,7 @@ and deletions under way are not reported. The check changes nothing, and says wh
 
 --repair rebuilds missing shards, corrects sizes and counts, puts files without a name into
 /lost+found, and deletes data of files that do not exist. It deletes nothing that a name stands for.
+Files in the trash that no path reaches get a directory in /lost+found, where "rfs trash" finds them.
 After a recovery of the metadata from an old backup, run the check without --repair first: a newer
 backup may still know the files whose data --repair would delete.
 

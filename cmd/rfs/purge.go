@@ -19,7 +19,8 @@ func newPurge(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use: "purge", Short: "Remove old files automatically",
 		Long: `A purge removes the files below a directory that nobody has read or changed for some time. It leaves directories, open files and
-the spaces of live jobs alone. Reading through a mount with noatime or ro does not keep a file young.`,
+the spaces of live jobs alone. Reading through a mount with noatime or ro does not keep a file young.
+FIFOs, sockets and devices stay, and a symbolic link stays as long as it may lead to something.`,
 		Example: "  rfs purge set /scratch --older 60d --warn 7d\n  rfs purge ls",
 	}
 	c.AddCommand(newPurgeSet(o), newPurgeLs(o))

@@ -9,13 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
 // A story is a trash, and the service that answers scans for one path of it. Its only live file is run/live.
 type story struct {
-	Service
+	access.Service
 	ghosts []Hit
 }
 

@@ -189,7 +189,7 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 			return no
 		}
 		if !rule.GetNoTrash() {
-			ag.trash.keepAs(t, dir, p.ent.name, n, removal{purged: true})
+			ag.trash.keep(t, dir, p.ent.name, n, removal{purged: true})
 		}
 		ag.names.remove(t, dir, p, n)
 		return nil

@@ -420,7 +420,7 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	if no := ns.catalog.policies.mayEnd(n.Inode); no != nil {
 		return no
 	}
-	ns.trash.keepAs(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
+	ns.trash.keep(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
 	ns.remove(t, d, p, n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
@@ -650,7 +650,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 		if no := ns.catalog.policies.mayEnd(old.Inode); no != nil {
 			return no
 		}
-		ns.trash.keepAs(t, nd, op.GetNewName(), old, removal{})
+		ns.trash.keep(t, nd, op.GetNewName(), old, removal{})
 	}
 	ns.reparent(t, n, d, nd)
 	n.Ctime = t.now

@@ -301,7 +301,7 @@ func (pb *publisher) name(t *Tx, n *Inode, f *metapb.Published, to *destination)
 	rep, kinds, added := published(n), uint32(unix.IN_CREATE), int64(1)
 	if to.old != nil {
 		kinds, added = unix.IN_MOVED_TO, 0
-		pb.trash.keep(t, d, name, to.old, false)
+		pb.trash.keep(t, d, name, to.old, removal{})
 	} else if f.GetInode() == 0 {
 		kinds |= unix.IN_CLOSE_WRITE
 	}

@@ -70,12 +70,12 @@ type Machine struct {
 	trash
 	names
 	jobs
-	undelete  undelete
 	clones    clones
 	snapshots snapshots
 	aging
 	publisher publisher
 	stock     stock
+	undelete  undelete
 }
 
 // New returns a state machine on a store. It is empty until OpenHalf.

@@ -204,11 +204,7 @@ func (tr *trash) around(t *Tx, dir, except rfs.InodeID) *metapb.Trash {
 }
 
 // keep makes a ghost of a name that n is about to lose, if there is a trash for it. The caller stores n.
-func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, purged bool) {
-	tr.keepAs(t, dir, name, n, removal{purged: purged})
-}
-
-func (tr *trash) keepAs(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
+func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
 	bin := tr.bins[n.Inode] // a directory goes where its files went
 	if bin == nil || bin.GetOff() {
 		bin = tr.around(t, dir.Inode, 0)
