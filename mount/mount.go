@@ -82,7 +82,7 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(door.Meta)
 	s.fs.door = door.New(s.fs.c, meta, cfg.Network)
-	s.fs.door.Detached = cfg.Options.Detached
+	s.fs.door.Detached, s.fs.door.Root = cfg.Options.Detached, cfg.Root
 	s.fs.openCache(cfg.FS, cfg.Network)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
 		s.fs.close()
@@ -290,7 +290,7 @@ func Mounts() ([]string, error) {
 	var points []string
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) > 2 && f[2] == fsType {
-			points = append(points, unescape(f[1]))
+			points = append(points, door.Unescape(f[1]))
 		}
 	}
 	return points, nil

@@ -16,6 +16,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/door"
 )
 
 // fsType is the type of the file system in /proc/mounts.
@@ -138,22 +140,12 @@ func findMount(mountinfo io.Reader, dir string) (last mounted, ok bool) {
 		if !found || len(l) < 6 || len(r) < 2 {
 			continue
 		}
-		if m := (mounted{unescape(l[4]), l[5], r[0], unescape(r[1])}); m.point == dir {
+		if m := (mounted{door.Unescape(l[4]), l[5], r[0], door.Unescape(r[1])}); m.point == dir {
 			last, ok = m, true
 		}
 	}
 	return last, ok
 }
-
-// unescape undoes the kernel's \040 for blanks in paths.
-func unescape(s string) string {
-	return octal.ReplaceAllStringFunc(s, func(digits string) string {
-		n, _ := strconv.ParseUint(digits[1:], 8, 8)
-		return string([]byte{byte(n)})
-	})
-}
-
-var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)
 
 // A mountUser is a process that keeps a mount busy.
 type mountUser struct {

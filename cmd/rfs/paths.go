@@ -86,6 +86,7 @@ var pathRules = map[string]pathRule{
 	"stat": readsPaths, "du": readsPaths, "find": readsPaths, "watch": readsPaths, "wait": readsPaths,
 
 	"quota ls": readsPaths, "quota set": setsWithKey, "quota remove": setsWithKey,
+	"policy show": readsPaths, "policy set": setsWithKey,
 	"purge ls": readsPaths, "purge set": setsWithKey,
 	"trash ls": readsPaths, "trash show": readsPaths,
 	"trash set": replacesPaths, "trash restore": replacesPaths, "trash empty": replacesPaths,

@@ -26,6 +26,7 @@ var pathUses = []string{
 	"! purge set @ --older 60d", "purge ls @", "! stock public @/d", "! stock private @/d",
 	"snapshot create @ s", "! snapshot create @ --max-held 1GiB", "snapshot ls @", "snapshot diff @ s",
 	"! snapshot restore --delete s @/d", "! snapshot restore --as-of now @/d", "! snapshot rm @ s",
+	"! policy set @ --max-snapshots 9", "policy show @",
 	"cache warm @/d", "cache status @", "cache drop @",
 	"job stage-in 7 @/d @/../jobs/7/in", "job stage-out 7 @/../jobs/7/in @/out",
 	"job broadcast 7 @/d --nodes localhost --launch 'env N={node}'",

@@ -41,7 +41,8 @@ node, and is durable when the command ends. Writers pause until their dirty byte
 If a client does not answer, the command fails and names it.
 
 With --every, --keep or --max-held the command changes these settings of DIR instead. A new schedule begins at once. It removes only its
-own snapshots, and --every 0 leaves them. Above --max-held the oldest snapshots are removed, also those that were made by hand.`,
+own snapshots, and --every 0 leaves them. Above --max-held the oldest snapshots are removed, also those that were made by hand, but
+the newest stays for a day ("rfs policy"). A --max-held that is set with a key is the admin's, and the owner can only lower it.`,
 		Example: "  rfs snapshot create /scratch/physics before-update\n  rfs snapshot create /scratch/physics --every 1h --keep 24 --max-held 5TiB\n  rfs snapshot create /scratch/physics --every 0",
 		Args:    cli.Args(cobra.RangeArgs(1, 2)), ValidArgsFunction: o.completeAfterDir(0),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -60,7 +61,7 @@ own snapshots, and --every 0 leaves them. Above --max-held the oldest snapshots 
 	}
 	c.Flags().Var(when.Span(&rule.every, 0), "every", "make a snapshot at each multiple of `TIME`, like 1h; 0: end the schedule")
 	c.Flags().Uint32Var(&rule.keep, "keep", 0, "keep the last `NUMBER` of scheduled snapshots, up to 255")
-	c.Flags().StringVar(&rule.most, "max-held", "", "let snapshots hold up to `SIZE` that no file has any more; 0: as much as the quota allows to files")
+	c.Flags().StringVar(&rule.most, "max-held", "", "let snapshots hold up to `SIZE` that no file has any more; 0: as much as the admin or the quota allows")
 	return c
 }
 
@@ -110,7 +111,7 @@ func newSnapshotLs(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use: "ls [PATH...]", Short: "List snapshots, their schedule and the space that they hold",
 		Long: `List the snapshots that have PATH, the oldest first: those of the nearest directory around it with a quota, or of the root. Files and size
-are what that quota counted at the time.`,
+are what that quota counted at the time. The last lines name the snapshots that were removed because they held too much.`,
 		Example: "  rfs snapshot ls /scratch/physics\n  rfs snapshot ls --json --local . | jq '.[0].held_bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
 			var all []admin.Snapshots

@@ -37,23 +37,35 @@ type Snapshots struct {
 	Bound   int64       `json:"max_held_bytes"` // 0: none
 	Failed  string      `json:"failed,omitempty"`
 	Failure string      `json:"failure,omitempty"`
+	Policy  Policy      `json:"policy"`
+	Evicted []Eviction  `json:"evicted"` // the last ones, the oldest first
+}
+
+// An Eviction says that a snapshot was removed because those of its account held too much.
+type Eviction struct {
+	Name   string    `json:"name"`
+	Time   time.Time `json:"time"`
+	Reason string    `json:"reason"` // over_bound, grace_over or short_of_space
+	Held   int64     `json:"held_bytes"`
+	Bound  int64     `json:"max_held_bytes"`
 }
 
 // A Snapshot is a line of `rfs snapshot ls`. The root counts no files and bytes.
 type Snapshot struct {
-	Name      string    `json:"name"`
-	Raw       []byte    `json:"name_base64,omitempty"` // if the name is not UTF-8
-	Time      time.Time `json:"time"`
-	Ready     bool      `json:"ready"`
-	Scheduled bool      `json:"scheduled"`
-	Files     int64     `json:"files"`
-	Bytes     int64     `json:"bytes"`
+	Name        string    `json:"name"`
+	Raw         []byte    `json:"name_base64,omitempty"` // if the name is not UTF-8
+	Time        time.Time `json:"time"`
+	Ready       bool      `json:"ready"`
+	Scheduled   bool      `json:"scheduled"`
+	Files       int64     `json:"files"`
+	Bytes       int64     `json:"bytes"`
+	SparedUntil time.Time `json:"spared_until,omitzero"` // it stays so long although the snapshots hold too much
 }
 
 // SnapshotOf converts a snapshot.
 func SnapshotOf(s *metapb.Snapshot) Snapshot {
 	name := pathText(string(s.GetName()))
-	return Snapshot{name.Path, name.Bytes, time.Unix(0, s.GetTime()), s.GetReady(), s.GetScheduled(), s.GetFiles(), s.GetBytes()}
+	return Snapshot{name.Path, name.Bytes, time.Unix(0, s.GetTime()), s.GetReady(), s.GetScheduled(), s.GetFiles(), s.GetBytes(), time.Time{}}
 }
 
 // ListSnapshots returns the snapshots that have a place.
@@ -62,10 +74,18 @@ func ListSnapshots(ctx context.Context, p *subtree.Place) (Snapshots, error) {
 	s := Snapshots{
 		PathText: pathText(p.Path), Account: rfs.InodeID(set.GetAccount()), Top: path.Clean(dirOf(p) + strings.Repeat("/..", len(way))), All: []Snapshot{},
 		Every: time.Duration(set.GetRule().GetEvery()).Seconds(), Keep: set.GetRule().GetKeep(), Held: set.GetHeld(), Bound: set.GetBound(),
-		Failed: string(set.GetFailed()), Failure: set.GetFailure(),
+		Failed: string(set.GetFailed()), Failure: set.GetFailure(), Policy: policyOf(set.GetPolicy()), Evicted: []Eviction{},
 	}
 	for _, x := range set.GetAll() {
-		s.All = append(s.All, SnapshotOf(x))
+		line := SnapshotOf(x)
+		if x.GetSpared() != 0 && !s.Policy.Protect {
+			line.SparedUntil = time.Unix(0, x.GetSpared()+set.GetPolicy().GetGrace())
+		}
+		s.All = append(s.All, line)
+	}
+	for _, x := range set.GetEvictions() {
+		reason := strings.ToLower(x.GetReason().String())
+		s.Evicted = append(s.Evicted, Eviction{pathText(string(x.GetName())).Path, time.Unix(0, x.GetTime()), reason, x.GetHeld(), x.GetBound()})
 	}
 	return s, err
 }
@@ -79,7 +99,7 @@ func dirOf(p *subtree.Place) string {
 	return cmp.Or(dir, ".")
 }
 
-// Show prints a table of the snapshots, and their rule.
+// Show prints a table of the snapshots, their rule, and those that it has removed.
 func (s *Snapshots) Show(w io.Writer) {
 	if len(s.All) == 0 {
 		fmt.Fprintf(w, "%s has no snapshots.\n", cli.Name(s.Top))
@@ -98,12 +118,17 @@ func (s *Snapshots) Show(w io.Writer) {
 		t.Render()
 	}
 	s.ShowRule(w)
+	besides := map[string]string{"grace_over": ", and its time of grace was over", "short_of_space": ", and the cluster was short of space"}
+	for _, x := range s.Evicted {
+		fmt.Fprintf(w, "%s was removed at %s: snapshots held %s of %s%s.\n",
+			cli.Name(x.Name), x.Time.Format(time.DateTime), cli.Bytes(x.Held), cli.Bytes(x.Bound), besides[x.Reason])
+	}
 }
 
 // ShowRule prints the schedule, the bytes that the snapshots hold, and the last failure.
 func (s *Snapshots) ShowRule(w io.Writer) {
 	if s.Every > 0 {
-		fmt.Fprintf(w, "The schedule makes a snapshot every %s, and keeps the last %d.\n", Days(int64(s.Every*float64(time.Second))), s.Keep)
+		fmt.Fprintf(w, "The schedule makes a snapshot every %s, and keeps the last %d.\n", inDays(s.Every), s.Keep)
 	} else {
 		fmt.Fprintln(w, "No schedule makes snapshots.")
 	}
@@ -111,6 +136,15 @@ func (s *Snapshots) ShowRule(w io.Writer) {
 		fmt.Fprintf(w, "Snapshots hold %s that no file has any more. Above %s the oldest are removed.\n", cli.Bytes(s.Held), cli.Bytes(s.Bound))
 	} else {
 		fmt.Fprintf(w, "Snapshots hold %s that no file has any more, without a bound.\n", cli.Bytes(s.Held))
+	}
+	switch i := slices.IndexFunc(s.All, func(x Snapshot) bool { return !x.SparedUntil.IsZero() }); {
+	case s.Policy.Protect:
+		fmt.Fprintln(w, "They are protected: only an admin or the schedule removes them, or a bound when the cluster is short of space.")
+	case i >= 0:
+		fmt.Fprintf(w, "They hold too much: %s stays until %s, unless the cluster is short of space. Restore what you need by then.\n",
+			cli.Name(s.All[i].Name), s.All[i].SparedUntil.Format(time.DateTime))
+	case s.Bound > 0 && s.Policy.Grace > 0:
+		fmt.Fprintf(w, "The newest then stays for %s, unless the cluster is short of space.\n", inDays(s.Policy.Grace))
 	}
 	if s.Failure != "" {
 		fmt.Fprintf(w, "The last snapshot, %s, has failed: %s.\n", cli.Name(s.Failed), s.Failure)

@@ -144,6 +144,8 @@ func (s *Search) Undelete(ctx context.Context, p *subtree.Place, all []subtree.H
 			left.Why = "it has left the trash meanwhile"
 		case st == wire.StatusNotEmpty:
 			left.Why = "the trash has other files of this directory"
+		case st == wire.StatusPermission && forget:
+			left.Why = "its trash is protected: only an admin with a member's cluster key empties it"
 		case st == wire.StatusQuota:
 			left.Why = "a quota has no room for it (rfs quota ls)"
 		case st == wire.StatusCrossDevice:

@@ -2,6 +2,7 @@ package door
 
 import (
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -72,9 +73,10 @@ func readIDMap(tid uint32, name string) permit.IDMap {
 
 // A view says how a process sees a file system.
 type view struct {
-	fsType   string // empty: it has no mount of it
-	idmapped bool   // one of its mounts maps ids
-	readOnly bool   // one of its mounts is read-only
+	fsType   string   // empty: it has no mount of it
+	idmapped bool     // one of its mounts maps ids
+	readOnly bool     // one of its mounts is read-only
+	roots    []string // the directory that each of its mounts shows
 }
 
 // viewOf reads a mountinfo file (proc_pid_mountinfo(5)).
@@ -86,9 +88,20 @@ func viewOf(mountinfo string, dev uint64) (v view, err error) {
 		left, right, _ := strings.Cut(line, " - ")
 		if f := strings.Split(left, " "); len(f) >= 6 && f[2] == device {
 			v.fsType, _, _ = strings.Cut(right, " ")
+			v.roots = append(v.roots, Unescape(f[3]))
 			v.idmapped = v.idmapped || strings.Contains(f[5], "idmapped")
 			v.readOnly = v.readOnly || strings.HasPrefix(f[5]+",", "ro,")
 		}
 	}
 	return v, err
 }
+
+// Unescape undoes the kernel's \040 for blanks in the paths of mountinfo.
+func Unescape(s string) string {
+	return octal.ReplaceAllStringFunc(s, func(digits string) string {
+		n, _ := strconv.ParseUint(digits[1:], 8, 8)
+		return string([]byte{byte(n)})
+	})
+}
+
+var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)

@@ -9,7 +9,8 @@
 //	               <----------------- at most 16 KiB of JSON ------
 //
 // The kernel resolves paths, so symbolic links, bind mounts and mount namespaces mean what they mean to the caller. A request
-// reaches what is at or below the open directory, and nothing else.
+// reaches what is at or below the open directory, and nothing else. Answers about the account around it have no names
+// that the caller could not find by itself (above.go).
 //
 // The mount keeps nothing between two requests. A long answer comes in pages, and the caller holds the cursor. So a caller that
 // is killed or stops reading costs nothing.

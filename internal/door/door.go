@@ -92,6 +92,8 @@ type Meta interface {
 type Door struct {
 	// Detached says that the mount is in no directory tree, so that no caller sees it. It is set before the first call.
 	Detached bool
+	// Root is the directory that the mount shows; 0: the cluster's root. It is set before the first call.
+	Root rfs.InodeID
 
 	files  Files
 	meta   Meta    // nil: the mount's client has none, and the door stays shut
@@ -157,7 +159,8 @@ type visit struct {
 	// caller is nil if the mount cannot tell the ids: the thread is outside the mount's pid namespace, or may have come through
 	// an idmapped mount. The kernel tells neither the mount nor the map.
 	caller   *permit.Caller
-	readOnly bool // the caller has a read-only mount of the file system
+	readOnly bool     // the caller has a read-only mount of the file system
+	roots    []string // of the caller's mounts
 	idles    func()
 	opened   rfs.InodeID // the caller has it open for reading
 	at       attr.Attr   // the inode that the request is about
@@ -170,7 +173,7 @@ func (d *Door) begin(ctx context.Context, tid uint32, ino rfs.InodeID) (v *visit
 		if sees.fsType == "" && !d.Detached { // chroot(2) can hide a mount that maps ids
 			return nil, rfs.ErrAccess
 		}
-		if v.readOnly = sees.readOnly; !sees.idmapped {
+		if v.readOnly, v.roots = sees.readOnly, sees.roots; !sees.idmapped {
 			v.caller = &c
 		}
 	}

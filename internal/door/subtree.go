@@ -39,7 +39,9 @@ func (v *visit) askSubtree(request []byte) (passed, error) {
 	if q.GetReadStream() != nil {
 		v.idles()
 	}
-	return pass(v.meta.AskSubtree(v.ctx, q))
+	rep, err := v.meta.AskSubtree(v.ctx, q)
+	v.hideAbove(rep)
+	return pass(rep, err)
 }
 
 func (v *visit) changeSubtree(request []byte) (passed, error) {

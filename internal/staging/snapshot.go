@@ -7,9 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"rfs"
 	"rfs/internal/admin"
+	"rfs/internal/pause"
 	"rfs/internal/random"
 	"rfs/internal/subtree"
 	"rfs/raftmeta/attr"
@@ -22,6 +24,9 @@ const snapshotEnv = "RFS_STAGING_SNAPSHOT"
 func withSnapshot(ctx context.Context, space *subtree.Place, use func(name string) error) error {
 	name := fmt.Sprintf("stage-out-%08x", uint32(random.Uint64()))
 	_, err := space.CreateSnapshot(ctx, name)
+	for errors.Is(err, rfs.ErrQuota) && pause.For(ctx, time.Second) { // the policy wants more time between two snapshots
+		_, err = space.CreateSnapshot(ctx, name)
+	}
 	made := err == nil
 	if made {
 		err = use(name)

@@ -30,6 +30,7 @@ func (p *Place) Snapshots(ctx context.Context) (set *metapb.SnapshotSet, way [][
 
 // CreateSnapshot makes a snapshot of the account that begins at the place, and returns when it is durable. Without a name it gets that of its time.
 // It waits while the files of a new quota are counted. If ctx ends, the snapshot may still come.
+// One that comes sooner than the policy allows fails with rfs.ErrQuota.
 func (p *Place) CreateSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
 	var s *metapb.Snapshot
 	for wait := 2 * time.Millisecond; ; wait = min(wait*3/2, 250*time.Millisecond) {
@@ -79,6 +80,12 @@ func (p *Place) RemoveSnapshot(ctx context.Context, name string) error {
 // SetSnapshotRule replaces the rule of the account that begins at the place.
 func (p *Place) SetSnapshotRule(ctx context.Context, rule *metapb.SnapshotRule) error {
 	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SnapshotRule{SnapshotRule: rule}})
+	return err
+}
+
+// SetPolicy changes the policy of the account that begins at the place. It takes a member's key.
+func (p *Place) SetPolicy(ctx context.Context, op *metapb.SetPolicy) error {
+	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SetPolicy{SetPolicy: op}})
 	return err
 }
 
