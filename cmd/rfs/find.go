@@ -58,7 +58,6 @@ The default is the working directory then. Directories that you may not read are
 			}), list.End())
 		},
 	}
-	o.localFlag(c)
 	filter.add(c)
 	c.Flags().Var(&older, "older", "only what nobody has read or changed since `TIME`, like 30d, 3months or 2027-03-02")
 	c.Flags().Var(&newer, "newer", "only what was read or changed since `TIME`, like 10m, 14:00 or yesterday")
@@ -165,7 +164,7 @@ func (o *options) withPlaces(c *cobra.Command, patient bool, do func(subtree.Ope
 // withPlacesAndFiles is withPlaces that also passes the client. That is nil if the paths are local.
 func (o *options) withPlacesAndFiles(c *cobra.Command, patient bool, do func(subtree.Opener, *client.FS) error) (err error) {
 	if !patient {
-		o.timeout = cmp.Or(o.timeout, admin.AskTimeout)
+		o.timeout = o.askTimeout()
 	}
 	if o.asksMount() {
 		return o.withMounts(c, o.timeout, func(m *admin.Mounts) error { return do(m.Places(), nil) })
@@ -203,7 +202,7 @@ func (o *options) search(c *cobra.Command, paths []string, strict bool, locate l
 	if len(paths) == 0 {
 		paths = []string{map[bool]string{true: ".", false: "/"}[o.asksMount()]}
 	}
-	command, closed := strings.TrimPrefix(c.CommandPath(), "rfs "), 0
+	command, closed := commandName(c), 0
 	err := o.withPlaces(c, false, func(open subtree.Opener) (failed error) {
 		for _, path := range paths {
 			p, err := locate(open, c.Context(), path)

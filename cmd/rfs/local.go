@@ -23,12 +23,7 @@ of rfs, and the mount shows what your permissions allow. "rfs --help" has the ru
 // mountPoints lists the mounts that commands ask. Tests replace it, so that they leave those of other tests alone.
 var mountPoints = mount.Mounts
 
-// localFlag marks a command that a mount can answer.
-func (o *options) localFlag(c *cobra.Command) {
-	c.Flags().BoolVar(&o.local, "local", false, "ask a mount, with local paths and your own permissions (default without a readable cluster key)")
-}
-
-// asksMount reports whether such a command asks a mount, and not the cluster.
+// asksMount reports whether a command that a mount can answer asks one, and not the cluster.
 func (o *options) asksMount() bool { return o.local || o.lacksKey() != nil }
 
 // lacksKey returns why the user has no key: the configuration or its key is missing, or closed to the user. Other faults, and those of

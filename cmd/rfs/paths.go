@@ -133,7 +133,7 @@ func (o *options) applyPathRules(c *cobra.Command) {
 	if !ok {
 		return
 	}
-	if usage := localUsage[slices.Max(append([]pathForm{rule.rest, rule.last}, rule.first...))]; usage != "" && c.Flags().Lookup("local") == nil {
+	if usage := localUsage[slices.Max(append([]pathForm{rule.rest, rule.last}, rule.first...))]; usage != "" {
 		c.Flags().BoolVar(&o.local, "local", false, usage)
 	}
 	run := c.RunE

@@ -134,5 +134,12 @@ user mkdir --local -p mine/x; says 0 1234 stat -c %u mine/x
 mkdir -p sum/{a,b,q}; admin quota set :/ada/sum/q; head -c 100 /dev/zero | tee sum/a/f > sum/q/f; ln sum/a/f sum/b/f
 sync sum/*/f sum/* sum; admin wait --local sum/*/f
 for way in :/ada/sum '--local sum' '--local :/ada/sum' '--by user :/ada/sum'; do says 0 '* 200 B 6 *' admin du $way; done
+
+# Each way to a tree gives the same hash.
+mkdir tree; echo x > tree/f; ln -s f tree/link; mkfifo tree/pipe; cp -a tree /mnt; admin snapshot create :/ada s
+for p in tree tree/f tree/link; do
+	admin hash {/mnt,.,:/ada,.snapshots/s,:/ada/.snapshots/s}/$p > /mnt/sums
+	says 0 ' 5 +([^ ])' eval 'cut -d " " -f 1 /mnt/sums | uniq -c'
+done
 `)
 }

@@ -127,7 +127,6 @@ from which the file may go.
 			})
 		},
 	}
-	o.localFlag(c)
 	filter.add(c)
 	c.Flags().Var(when.Until(&within), "within", "list what goes in the next `TIME` (default the time of warning of each rule)")
 	zeroFlag(c, &list.Zero)
