@@ -5,240 +5,255 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path"
 	"slices"
-	"syscall"
-	"time"
+	"strings"
+	"sync"
 
 	"rfs"
-	"rfs/internal/random"
+	"rfs/client/resume"
 	"rfs/internal/tree/access"
-	"rfs/raftmeta/attr"
+	"rfs/transfer/internal/plan"
 )
 
-// cloneStep is the most bytes of one call. Where they are copied after all, it bounds the wait after an interrupt.
-const cloneStep = 1 << 30
+// A Cloning makes a file or a tree of rfs equal to another one, with files that share their bytes: `rfs clone` and
+// `rfs snapshot restore`. The result is what cp -a makes. A name that fails does not keep the others from their
+// changes. A Cloning has one plan, which changes nothing until it is run. It must be closed.
+type Cloning struct {
+	// FS has the paths, and all owners are kept. If it is nil, paths are local, and the permissions of the process count.
+	FS *resume.FS
+	// Scanned is called for each name that the plan looks at, and Skipped as in a Copier. They may be nil.
+	Scanned func()
+	Skipped func(path, why string)
 
-// Run carries the plan out, with the Jobs, Planned and Moved of a Copier. It returns an error only if ctx ends: Changes has the names that have failed.
+	plan     *plan.Plan
+	cluster  *access.Cluster // of FS
+	restores bool
+
+	mu     sync.Mutex // guards failed, and the calls of the user's functions
+	failed []Change
+}
+
+// A Change is what a Cloning does to a name, or why it cannot.
+type Change struct {
+	Path string
+	// Action is "create", "replace", "attributes" or "remove". It is empty if the name has failed.
+	Action string
+	Mode   uint32 // st_mode
+	Size   int64  // of a regular file
+	Err    error
+}
+
+func (c *Cloning) options() plan.Options {
+	if c.FS != nil {
+		c.cluster = &access.Cluster{Files: c.FS}
+	}
+	o := plan.Options{Compare: c.compare, Jobs: smallJobs, Report: c.report, Skipped: serial(c.Skipped)}
+	o.Displaces = func(want, have *access.Facts) bool { return !have.IsDir() && (c.restores || !want.IsDir()) }
+	o.Keep = plan.Keep{
+		Owners: c.FS != nil || access.KeepsOwners(), Atime: !c.restores, // snapshots have no access times
+		HardLinks: true, Specials: true, StripsACLs: true, StripsXattrs: true, Exact: true,
+	}
+	if c.Scanned != nil {
+		o.Scanned = func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.Scanned()
+		}
+	}
+	return o
+}
+
+// PlanClone plans a clone of from. If to is a directory, the clone goes into it, as with cp. Only a recursive clone
+// takes a directory, and leaves a symbolic link at the end of from as it is.
+func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool) error {
+	c.plan = plan.New(c.options())
+	top, passed, err := c.plan.Named(ctx, c.cluster, from, !recursive)
+	if err != nil {
+		return err
+	} else if top.Want.IsDir() && !recursive {
+		return fmt.Errorf("%w: give -r to clone it and everything below it", rfs.ErrIsDir)
+	}
+	if there, err := plan.Stat(ctx, c.cluster, to); err == nil && there.IsDir() {
+		if _, name := plan.Split(from); name != ".." {
+			to = strings.TrimSuffix(to, "/") + "/" + name
+		}
+	} else if strings.HasSuffix(to, "/") && !top.Want.IsDir() {
+		return fmt.Errorf("%s: %w", to, rfs.ErrNotDir)
+	}
+	dir, name := plan.Split(to)
+	if err := c.aim(ctx, top, dir, name); err != nil {
+		return err
+	}
+	if top.Have.Exists() && slices.Contains(passed, top.Have.ID) {
+		return fmt.Errorf("it is the same file as %s: name another destination: %w", to, rfs.ErrInvalid)
+	}
+	return c.plan.Add(ctx, top)
+}
+
+// PlanRestore plans to make a name below the directory to as it is below the directory from, which is in a snapshot.
+// Without names that is the directory itself. Directories on the way come back if they are missing. Files stay that
+// have their old bytes.
+//
+// Names that from lacks stay if removes is nil. Else they go, except in other accounts and mounts, and in the
+// directories for which it returns false. It is asked about those that are new.
+func (c *Cloning) PlanRestore(ctx context.Context, from, to string, names []string, removes func(dir string) (bool, error)) error {
+	c.restores = true
+	o := c.options()
+	if o.Removes = removes != nil; o.Removes {
+		o.MayEmpty = func(dir string) (bool, error) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return removes(dir)
+		}
+	}
+	c.plan = plan.New(o)
+	top, _, err := c.plan.Named(ctx, c.cluster, from, true)
+	if err == nil && len(names) > 0 {
+		_, err = top.From.Lstat(ctx, path.Join(names...))
+	}
+	if err == nil {
+		top.Way, err = names, c.aim(ctx, top, to, ".")
+	}
+	if err != nil {
+		return err
+	}
+	return c.plan.Add(ctx, top)
+}
+
+func (c *Cloning) aim(ctx context.Context, top *plan.Step, dir, name string) error {
+	to, err := c.plan.Open(ctx, c.cluster, dir)
+	if err != nil {
+		return fmt.Errorf("%s: %w", dir, plan.Plain(err))
+	}
+	return top.Onto(ctx, to, name)
+}
+
+// compare replaces all files of a clone, and those of a restore that have other bytes.
+func (c *Cloning) compare(ctx context.Context, s *plan.Step) (action string, _ error) {
+	switch want, have := &s.Want, &s.Have; {
+	case !want.IsDir() && !c.restores:
+		return plan.Replace, nil
+	case plan.IsSameInode(want, have) && want.Ctime == have.Ctime && want.Mtime == have.Mtime && want.Size == have.Size:
+		return "", nil
+	case !want.IsDir() && (want.Mtime != have.Mtime || s.IsOtherwiseLinked() || !s.SameContent(ctx)):
+		return plan.Replace, nil
+	case want.Mode != have.Mode || want.GID != have.GID || want.UID != have.UID && c.plan.Owners:
+		return plan.Attributes, nil
+	}
+	return c.plan.CompareXattrs(ctx, s)
+}
+
+// Close ends the use of both trees.
+func (c *Cloning) Close() {
+	if c.plan != nil {
+		c.plan.Close()
+	}
+}
+
+// Run carries the plan out, with the Jobs, Planned and Moved of a Copier. It returns an error only if ctx ends: Changes
+// has the names that have failed.
 func (c *Cloning) Run(ctx context.Context, copier *Copier) error {
-	var files, links []job
-	for i := range c.steps {
-		s := &c.steps[i]
-		j := job{files: 1, size: s.bytes(), run: func(ctx context.Context) (Result, error) {
-			c.fail(s, c.place(ctx, s, copier))
+	if c.plan == nil {
+		return ctx.Err()
+	}
+	c.plan.Copy(ctx, func(ctx context.Context, files []*plan.Step) {
+		copier.planned(files)
+		_ = copier.runJobs(ctx, jobsFor(files, func(ctx context.Context, s *plan.Step) error { // they fail only with ctx
+			c.plan.Done(ctx, s, c.plan.InWritable(ctx, s, func() error { return c.clone(ctx, s, copier) }))
 			copier.moved(1, 0)
-			return Result{}, nil
-		}}
-		switch {
-		case s.action == "" || s.action == actRemove || s.want.IsDir():
-		case s.same > 0:
-			links = append(links, j)
-		default:
-			files = append(files, j)
-		}
-	}
-	copier.planned(slices.Concat(files, links))
-	unlocked := c.unlockDirs(ctx)
-	for i := 0; i < len(c.steps) && ctx.Err() == nil; i++ {
-		c.fail(&c.steps[i], c.shape(ctx, &c.steps[i]))
-	}
-	for _, jobs := range [][]job{files, links} {
-		_, _ = copier.runJobs(ctx, jobs, bySize) // they fail only with ctx
-	}
-	c.lockDirs(ctx, unlocked)
-	for i := len(c.steps) - 1; i >= 0 && ctx.Err() == nil; i-- {
-		if s := &c.steps[i]; s.want.IsDir() && !s.onTheWay && !s.failed {
-			c.fail(s, c.sealDir(ctx, s))
-		}
-	}
+			return nil
+		}), bySize)
+	})
+	c.plan.Finish(ctx)
 	return ctx.Err()
 }
 
-// fail notes the error of a step, if there is one.
-func (c *Cloning) fail(s *step, err error) {
+func (c *Cloning) report(s *plan.Step) {
+	if s.Err != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.failed = append(c.failed, Change{Path: s.To.Show(s.Dst()), Mode: s.Mode(), Err: plan.Plain(s.Err)})
+	}
+}
+
+// Changes returns the changes of the plan, without those that have failed, and then the failures. It also returns how
+// many names stay that the source lacks; a directory counts as one.
+func (c *Cloning) Changes() (all []Change, kept int) {
+	if c.plan == nil {
+		return nil, 0
+	}
+	steps := plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.Action != "" && !(s.Action == plan.Remove && s.Stays) })
+	for i, s := range steps {
+		x := Change{Path: s.To.Show(s.Dst()), Action: s.Action, Mode: s.Mode()}
+		if s.Carries() {
+			x.Size = s.Want.Size
+		} else if s.Want.IsDir() && i > 0 && s.Old == steps[i-1] { // a directory in the place of a file is one change
+			all, x.Action = all[:len(all)-1], plan.Replace
+		}
+		all = append(all, x)
+	}
+	slices.SortStableFunc(c.failed, func(a, b Change) int { return cmp.Compare(a.Path, b.Path) })
+	return append(all, c.failed...), len(c.plan.Kept)
+}
+
+func (c *Cloning) clone(ctx context.Context, s *plan.Step, copier *Copier) error {
+	part := c.plan.NewPart(s)
+	err := cloneFile(ctx, s, part, copier)
 	if err == nil {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s.failed = true
-	c.failed = append(c.failed, Change{Path: c.show(s.path), Mode: cmp.Or(s.want.Mode, s.have.Mode), Err: plainError(err)})
-}
-
-// plainError returns an error of package os without its paths, which are of part files or begin in a volume.
-func plainError(err error) error {
-	if e, ok := errors.AsType[*fs.PathError](err); ok {
-		return e.Err
-	} else if e, ok := errors.AsType[*os.LinkError](err); ok {
-		return e.Err
-	}
-	return err
-}
-
-// unlockDirs lets the owner change the read-only directories in which names change, and returns these. If it cannot, the changes fail and say so.
-func (c *Cloning) unlockDirs(ctx context.Context) (unlocked []*step) {
-	changed := map[string]bool{}
-	for i := range c.steps {
-		if s := &c.steps[i]; s.action != "" && s.action != actAttributes && s.path != "." {
-			changed[path.Dir(s.path)] = true
-		}
-	}
-	for i := range c.steps {
-		s := &c.steps[i]
-		if changed[s.path] && s.have.IsDir() && s.have.Mode&0o200 == 0 && !s.onTheWay && !c.Owners &&
-			c.Dst.Setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.Mode&^attr.TypeMask | 0o200)}) == nil {
-			unlocked = append(unlocked, s)
-		}
-	}
-	return unlocked
-}
-
-// lockDirs undoes unlockDirs.
-func (c *Cloning) lockDirs(ctx context.Context, unlocked []*step) {
-	for _, s := range unlocked {
-		ctx, cancel := toCleanUp(ctx)
-		if err := c.Dst.Setattr(ctx, c.dst(s.path), attr.SetAttr{Mode: new(s.have.Mode &^ attr.TypeMask)}); !access.IsMissing(err) {
-			c.fail(s, err)
-		}
-		cancel()
-	}
-}
-
-// toCleanUp returns the context for a call that is also made after an interrupt.
-func toCleanUp(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Err() == nil {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-}
-
-// shape removes a name or makes a directory, if that is what the step does.
-func (c *Cloning) shape(ctx context.Context, s *step) error {
-	makes := s.want.IsDir() && (s.action == actCreate || s.action == actReplace)
-	if s.action == actRemove || makes && s.have.Exists() {
-		if err := c.Dst.Remove(ctx, c.dst(s.path), s.have.IsDir()); err != nil && !access.IsMissing(err) {
-			return err
-		}
-	}
-	if !makes {
-		return nil
-	}
-	return c.Dst.Mknod(ctx, c.dst(s.path), attr.MknodSpec{Mode: attr.TypeDir | 0o700}) // until it is sealed
-}
-
-// place carries out the step of a name that is no directory. The name has its old file until the new one is complete.
-func (c *Cloning) place(ctx context.Context, s *step, copier *Copier) (err error) {
-	name := c.dst(s.path)
-	if s.action == actAttributes {
-		return c.copyAttrs(ctx, s, name)
-	}
-	part := path.Join(path.Dir(name), fmt.Sprintf(".rfs-part-%016x", random.Uint64()))
-	switch {
-	case s.same > 0 && c.steps[s.same-1].failed:
-		return fmt.Errorf("it is another name of %s, which has failed", c.show(c.steps[s.same-1].path))
-	case s.same > 0:
-		err = c.Dst.Link(ctx, c.dst(c.steps[s.same-1].path), part)
-	case s.want.Kind() == attr.TypeFile:
-		err = c.cloneFile(ctx, s, part, copier)
-	default:
-		spec := attr.MknodSpec{Mode: s.want.Kind() | 0o600, Rdev: s.want.Rdev}
-		if s.want.Kind() == attr.TypeLink {
-			spec.Target, err = c.Src.Readlink(ctx, c.src(s.path))
-		}
-		if err == nil {
-			err = c.Dst.Mknod(ctx, part, spec)
-		}
-	}
-	if err == nil && s.same == 0 {
-		err = c.copyAttrs(ctx, s, part)
-	}
-	if err == nil {
-		err = c.Dst.Rename(ctx, part, name)
+		err = c.plan.Publish(ctx, s, &s.Want, part)
 	}
 	if err != nil {
-		ctx, cancel := toCleanUp(ctx)
-		defer cancel()
-		_ = c.Dst.Remove(ctx, part, false) // it may not exist
+		s.Discard(ctx, part)
 	}
-	if s.action == actReplace && (errors.Is(err, syscall.EDQUOT) || errors.Is(err, rfs.ErrQuota)) {
+	if s.Action == plan.Replace && isOverQuota(err) {
 		return errors.New("the quota has no room for it beside the file that it replaces: remove that first")
 	}
 	return err
 }
 
-// cloneFile makes the part file of a step. That of a file which it replaces is durable.
-func (c *Cloning) cloneFile(ctx context.Context, s *step, part string, copier *Copier) (err error) {
-	in, err := c.Src.Open(ctx, c.src(s.path))
+// cloneFile makes the part of a step. That of a file which it replaces is durable.
+func cloneFile(ctx context.Context, s *plan.Step, part string, copier *Copier) (err error) {
+	in, err := s.From.Open(ctx, s.Src())
 	if err != nil {
-		return err
+		return plan.Unreadable(err)
 	}
 	defer in.Close(ctx)
-	if !c.restores { // it may have changed since the plan
-		now, err := c.Src.Lstat(ctx, c.src(s.path))
-		if err != nil || now.Kind() != attr.TypeFile {
-			return cmp.Or(err, errors.New("it is no longer a regular file"))
-		}
-		s.want = now
+	now, err := in.Stat(ctx) // it may have changed since the plan
+	if err != nil {
+		return plan.Unreadable(err)
 	}
-	out, err := c.Dst.Create(ctx, part)
+	s.Want = now
+	out, err := s.To.Create(ctx, part)
 	if err != nil {
 		return err
 	}
 	defer func() { err = cmp.Or(err, out.Close(ctx)) }()
-	end, err := cloneBytes(ctx, in, out, &s.want, copier)
-	if err == nil && end < s.want.Size { // a hole
-		copier.moved(0, s.want.Size-end)
-		err = out.Truncate(ctx, s.want.Size)
-	}
-	if err == nil && s.action == actReplace {
+	if err = cloneBytes(ctx, in, out, &s.Want, copier); err == nil && s.Action == plan.Replace {
 		err = out.Sync(ctx)
 	}
 	return err
 }
 
-// cloneBytes clones all but the holes, and returns where the last data ends.
-func cloneBytes(ctx context.Context, in, out access.File, of *access.Facts, copier *Copier) (end int64, err error) {
-	for end < of.Size {
-		from, to := end, of.Size
-		if of.Sparse {
-			if from, err = in.SeekData(ctx, end); err == nil {
-				to, err = in.SeekHole(ctx, from)
-			}
-			if errors.Is(err, io.EOF) || err == nil && from >= of.Size {
-				return end, nil
-			} else if err != nil {
-				return end, err
-			}
+// cloneStep is the most bytes of one call. Where they are copied after all, it bounds the wait after an interrupt.
+const cloneStep = 1 << 30
+
+// cloneBytes clones all but the holes.
+func cloneBytes(ctx context.Context, in, out access.File, of *access.Facts, copier *Copier) error {
+	for end := int64(0); end < of.Size; {
+		from := plan.NextData(ctx, in, of, end)
+		if from == of.Size {
+			copier.moved(0, from-end)
+			return out.Truncate(ctx, of.Size)
 		}
-		for to = min(to, of.Size); from < to; {
+		for to := plan.NextHole(ctx, in, of, from); from < to; end = from {
 			n, err := in.CloneTo(ctx, out, from, min(to-from, cloneStep))
 			if err = cmp.Or(err, ctx.Err()); err != nil || n == 0 {
-				return end, cmp.Or(err, errors.New("it was truncated while it was cloned"))
+				return cmp.Or(err, errors.New("it was truncated while it was cloned"))
 			}
 			from += n
 			copier.moved(0, from-end)
-			end = from
 		}
 	}
-	return end, nil
-}
-
-// copyAttrs gives a name the attributes of a step's source.
-func (c *Cloning) copyAttrs(ctx context.Context, s *step, name string) error {
-	return c.Pair.CopyAttrs(ctx, c.src(s.path), &s.want, name, !c.restores) // snapshots have no access times
-}
-
-// sealDir gives a directory its attributes, when all names in it are there.
-func (c *Cloning) sealDir(ctx context.Context, s *step) error {
-	if s.action != "" {
-		return c.copyAttrs(ctx, s, c.dst(s.path))
-	}
-	have, err := c.Dst.Lstat(ctx, c.dst(s.path))
-	if err == nil && have.Mtime != s.want.Mtime && (c.Owners || int(have.UID) == os.Geteuid()) { // only its owner may set a time
-		err = c.Dst.Setattr(ctx, c.dst(s.path), attr.SetAttr{Mtime: &s.want.Mtime})
-	}
-	return err
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/internal/tree/access"
 )
 
 func ok(t *testing.T, err error) {
@@ -23,18 +24,18 @@ func TestLinksLeadNowhere(t *testing.T) {
 	victim := filepath.Join(dir, "victim")
 	ok(t, os.WriteFile(victim, []byte("precious"), 0o644))
 	ok(t, os.Mkdir(filepath.Join(dir, "tree"), 0o755))
-	in, err := trees{}.open(filepath.Join(dir, "tree"))
+	in, err := access.OpenRoot(filepath.Join(dir, "tree"))
 	ok(t, err)
 	defer in.Close()
 	for _, name := range []string{"dir", "part", "file", "link"} {
 		ok(t, in.Symlink(map[string]string{"dir": ".."}[name]+"../victim", name))
 	}
 
-	if made, err := in.EnsureDir("dir"); err != nil || !made {
-		t.Errorf("mkdir in the place of a link: %v, %v", made, err)
-	}
-	if made, err := in.EnsureDir("dir"); err != nil || made {
-		t.Errorf("mkdir of what is there: %v, %v", made, err)
+	from := t.TempDir()
+	sh(t, "cd "+from+"; mkdir dir; echo new > dir/f; ln -s elsewhere link")
+	_, err = (&Staging{From: from, To: in.Name()}).Run(t.Context())
+	if info, statErr := in.Lstat("dir"); err != nil || statErr != nil || !info.IsDir() {
+		t.Errorf("a directory in the place of a link: %v, %v", err, statErr)
 	}
 	part, err := in.OpenPart("part")
 	ok(t, err)
@@ -50,7 +51,6 @@ func TestLinksLeadNowhere(t *testing.T) {
 	if _, _, err := in.OpenRegular("file"); err == nil {
 		t.Error("a link is read as the file that it was")
 	}
-	ok(t, in.EnsureSymlink("elsewhere", "link"))
 	if to, err := in.Readlink("link"); err != nil || to != "elsewhere" {
 		t.Errorf("the link leads to %q, %v", to, err)
 	}
@@ -72,7 +72,7 @@ func TestLinksLeadNowhere(t *testing.T) {
 	if _, _, err := in.OpenRegular("pipe"); !errors.Is(err, rfs.ErrInvalid) {
 		t.Errorf("a pipe is read: %v", err)
 	}
-	if _, err := in.EnsureDir("part"); !errors.Is(err, rfs.ErrNotDir) {
+	if _, err := new(Copier).Get(t.Context(), []string{from}, in.Name()+"/part", true); !errors.Is(err, rfs.ErrNotDir) {
 		t.Errorf("a directory in the place of a file: %v", err)
 	}
 }

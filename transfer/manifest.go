@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,6 +17,7 @@ import (
 
 	"rfs"
 	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
 )
 
 // An Entry is a line of a manifest: one name of a staged tree.
@@ -44,20 +44,24 @@ type Entry struct {
 }
 
 // isOf reports whether the source still has the size and the time that it had when it was copied.
-func (e *Entry) isOf(info fs.FileInfo) bool {
+func (e *Entry) isOf(source *access.Facts) bool {
 	at := e.Mtime
 	if !e.Listed.IsZero() {
 		at = e.Listed
 	}
-	return e.Size == sizeOf(info) && at.Equal(info.ModTime())
+	return e.Size == sizeOf(source) && at.Equal(timeOf(source.Mtime))
 }
 
-// newEntry returns the entry of a local file without its sum or target.
-func newEntry(path string, info fs.FileInfo) Entry {
-	return Entry{Path: path, Raw: raw(path), Type: cmp.Or(entryTypes[info.Mode().Type()], "device"), Size: sizeOf(info), Mode: fmt.Sprintf("%04o", modeBits(info)), Mtime: info.ModTime().UTC()}
+// newEntry returns the entry of a name without its sum or target.
+func newEntry(path string, of *access.Facts) Entry {
+	return Entry{Path: path, Raw: raw(path), Type: cmp.Or(entryTypes[of.Kind()], "device"), Size: sizeOf(of), Mode: octal(of.Mode), Mtime: timeOf(of.Mtime)}
 }
 
-var entryTypes = map[fs.FileMode]string{0: "file", fs.ModeDir: "dir", fs.ModeSymlink: "link", fs.ModeNamedPipe: "pipe", fs.ModeSocket: "socket"}
+func octal(mode uint32) string { return fmt.Sprintf("%04o", mode&^attr.TypeMask) }
+
+func timeOf(ns int64) time.Time { return time.Unix(0, ns).UTC() }
+
+var entryTypes = map[uint32]string{attr.TypeFile: "file", attr.TypeDir: "dir", attr.TypeLink: "link", attr.TypeFIFO: "pipe", attr.TypeSocket: "socket"}
 
 // raw returns the bytes of a name that JSON cannot express, or nil.
 func raw(name string) []byte {
@@ -68,16 +72,12 @@ func raw(name string) []byte {
 }
 
 // sizeOf returns the size of a regular file, and 0 for all others.
-func sizeOf(info fs.FileInfo) int64 {
-	if !info.Mode().IsRegular() {
+func sizeOf(f *access.Facts) int64 {
+	if !f.IsFile() {
 		return 0
 	}
-	return info.Size()
+	return f.Size
 }
-
-func changeTime(info fs.FileInfo) time.Time { return time.Unix(access.StatOf(info).Ctim.Unix()).UTC() }
-
-func modeBits(info fs.FileInfo) uint32 { return access.StatOf(info).Mode & 0o7777 }
 
 // name returns the exact path.
 func (e *Entry) name() string {

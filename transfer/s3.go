@@ -24,6 +24,7 @@ import (
 	"rfs"
 	"rfs/internal/textfile"
 	"rfs/internal/tree/access"
+	"rfs/transfer/internal/plan"
 )
 
 // A bucket is a place in S3, s3://BUCKET/PREFIX: one side of a staging. Uploads carry the mode, the mtime and the SHA-256 as
@@ -133,42 +134,27 @@ func readAWSFile(path string) ([]byte, error) {
 	return text, nil
 }
 
-// An object is the fs.FileInfo of an object, or of a directory that its key implies.
-type object struct {
-	path  string
-	size  int64
-	mtime time.Time
-	stat  syscall.Stat_t
+// newObject returns the facts of an object, or of a directory that its key implies.
+func newObject(size int64, mtime time.Time, mode uint32) access.Facts {
+	return access.Facts{Mode: mode, UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), Nlink: 1, Plain: true, Size: size, Mtime: mtime.UnixNano()}
 }
 
-func (o *object) Name() string       { return path.Base(o.path) }
-func (o *object) Size() int64        { return o.size }
-func (o *object) Mode() fs.FileMode  { return access.FileMode(o.stat.Mode) }
-func (o *object) ModTime() time.Time { return o.mtime }
-func (o *object) IsDir() bool        { return o.Mode().IsDir() }
-func (o *object) Sys() any           { return &o.stat }
-
-func newObject(path string, size int64, mtime time.Time, mode uint32) *object {
-	return &object{path: path, size: size, mtime: mtime,
-		stat: syscall.Stat_t{Mode: mode, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid()), Nlink: 1}}
+// view lists all objects, and shows them to a plan as a tree.
+func (b *bucket) view(ctx context.Context) (plan.View, error) {
+	dirs := map[string][]*plan.Step{}
+	err := b.walk(ctx, func(at string, f access.Facts) {
+		dirs[path.Dir(at)] = append(dirs[path.Dir(at)], &plan.Step{Name: path.Base(at), Want: f})
+	})
+	return func(ctx context.Context, dir *plan.Step) ([]*plan.Step, error) {
+		return plan.LookUp(ctx, dir, dirs[dir.Path]), nil
+	}, err
 }
 
-// walk calls visit for all objects, and before them for the directories that their keys imply. If there are none, the prefix is the
+// walk calls visit for all objects, and for the directories that their keys imply. If there are none, the prefix is the
 // key of an object, which is copied alone.
-func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileInfo) error) error {
+func (b *bucket) walk(ctx context.Context, visit func(path string, f access.Facts)) error {
 	empty := true
 	dirs := map[string]bool{".": true}
-	var mkdirs func(dir string, at time.Time) error
-	mkdirs = func(dir string, at time.Time) error {
-		if dirs[dir] {
-			return nil
-		}
-		dirs[dir] = true
-		if err := mkdirs(path.Dir(dir), at); err != nil {
-			return err
-		}
-		return visit(dir, newObject(dir, 0, at, syscall.S_IFDIR|0o755))
-	}
 	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix, Recursive: true}) {
 		if o.Err != nil {
 			return o.Err
@@ -183,10 +169,11 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 		if path.Clean(key) != key || !fs.ValidPath(key) {
 			return fmt.Errorf("object %q: its key is no path: %w", o.Key, rfs.ErrInvalid)
 		}
-		if err := mkdirs(path.Dir(key), o.LastModified); err != nil {
-			return err
+		for dir := path.Dir(key); !dirs[dir]; dir = path.Dir(dir) {
+			dirs[dir] = true
+			visit(dir, newObject(0, o.LastModified, syscall.S_IFDIR|0o755))
 		}
-		info := newObject(key, o.Size, o.LastModified, syscall.S_IFREG|0o644) // a list has no metadata: open finds out about symbolic links
+		info := newObject(o.Size, o.LastModified, syscall.S_IFREG|0o644) // a list has no metadata: open finds out about symbolic links
 		if strings.HasSuffix(o.Key, "/") {
 			dirs[key] = true
 			if i, err := b.client.StatObject(ctx, b.name, o.Key, minio.StatObjectOptions{}); err == nil {
@@ -194,11 +181,9 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 			} else if minio.ToErrorResponse(err).Code != minio.NoSuchKey { // some servers list directories that are no objects
 				return fmt.Errorf("object %q: %w", o.Key, err)
 			}
-			info = describeObject(key, &o)
+			info = describeObject(&o)
 		}
-		if err := visit(key, info); err != nil {
-			return err
-		}
+		visit(key, info)
 	}
 	if ctx.Err() != nil || !empty || b.prefix == "" {
 		return ctx.Err()
@@ -209,21 +194,22 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, info fs.FileI
 		return fmt.Errorf("no object there: %w", errors.Join(err, rfs.ErrNotFound))
 	}
 	b.prefix = strings.TrimSuffix(key, path.Base(key))
-	return visit(path.Base(key), newObject(key, o.Size, o.LastModified, syscall.S_IFREG|0o644))
+	visit(path.Base(key), newObject(o.Size, o.LastModified, syscall.S_IFREG|0o644))
+	return nil
 }
 
 // describeObject returns what the metadata of an object says.
-func describeObject(path string, i *minio.ObjectInfo) *object {
+func describeObject(i *minio.ObjectInfo) access.Facts {
 	mode := i.UserMetadata[metaMode]
 	// s3fs also stores pipes, sockets and devices, which become empty files here. The mode of a pipe looks like permissions in octal.
-	if n, err := strconv.ParseUint(mode, 10, 16); err == nil && isOfS3fs(i) && mode[0] != '0' && uncopyable(access.FileMode(uint32(n))) != "" {
+	if n, err := strconv.ParseUint(mode, 10, 16); err == nil && isOfS3fs(i) && mode[0] != '0' && plan.Special(uint32(n)) != "" {
 		mode = fmt.Sprintf("%04o", n&0o777)
 	}
-	o := newObject(path, i.Size, i.LastModified, parseMode(mode, strings.HasSuffix(i.Key, "/")))
+	o := newObject(i.Size, i.LastModified, parseMode(mode, strings.HasSuffix(i.Key, "/")))
 	sec, frac, _ := strings.Cut(i.UserMetadata[metaMtime], ".")
 	s, err := strconv.ParseInt(sec, 10, 64)
 	if ns, nerr := strconv.ParseInt((frac + "000000000")[:9], 10, 64); err == nil && nerr == nil {
-		o.mtime = time.Unix(s, ns)
+		o.Mtime = access.Nano(syscall.Timespec{Sec: s, Nsec: ns})
 	}
 	return o
 }
@@ -262,7 +248,7 @@ func (b *bucket) open(ctx context.Context, path string) (*original, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &download{info: describeObject(path, &i), get: func(off int64) (io.ReadCloser, error) {
+	d := &download{get: func(off int64) (io.ReadCloser, error) {
 		var o minio.GetObjectOptions
 		err := o.SetMatchETag(i.ETag)
 		if err == nil && off > 0 {
@@ -274,28 +260,26 @@ func (b *bucket) open(ctx context.Context, path string) (*original, error) {
 		body, _, _, err := b.client.GetObject(ctx, b.name, b.prefix+path, o)
 		return body, err
 	}}
-	if isOfS3fs(&i) { // it keeps the sum when it changes the bytes
-		return &original{content: d, info: d.info}, nil
+	in := &original{ReaderAt: d, Facts: describeObject(&i), close: d.close}
+	if !isOfS3fs(&i) { // it keeps the sum when it changes the bytes
+		in.sum = i.UserMetadata[metaSum]
 	}
-	return &original{d, d.info, i.UserMetadata[metaSum]}, nil
+	return in, nil
 }
 
 // A download is an object that one goroutine reads. Reads that follow each other share one GET.
 type download struct {
-	info fs.FileInfo
 	get  func(off int64) (io.ReadCloser, error) // returns the bytes from off to the end
 	body io.ReadCloser                          // of the GET under way, or nil
 	next int64                                  // the offset of body's next byte
 }
-
-func (d *download) Stat() (fs.FileInfo, error) { return d.info, nil } // GET asks for one ETag, so the object cannot change
 
 // ReadAt reads bytes that lie within the object. If the connection breaks after it has delivered some, another GET goes on.
 func (d *download) ReadAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
 		fresh := d.body == nil || d.next != off+int64(n)
 		if fresh {
-			d.Close()
+			d.close()
 			d.next = off + int64(n)
 			if d.body, err = d.get(d.next); err != nil {
 				return n, err
@@ -304,7 +288,7 @@ func (d *download) ReadAt(p []byte, off int64) (n int, err error) {
 		k, err := io.ReadFull(d.body, p[n:])
 		n, d.next = n+k, d.next+int64(k)
 		if err != nil {
-			d.Close()
+			d.close()
 			if fresh && k == 0 {
 				return n, err
 			}
@@ -313,24 +297,25 @@ func (d *download) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-func (d *download) Close() error {
+func (d *download) close() {
 	if d.body != nil {
 		d.body.Close()
 		d.body = nil
 	}
-	return nil
 }
 
 // downloadLink makes the symbolic link that an object stands for.
-func (c *stageCopy) downloadLink(in *original, e *Entry) error {
-	if in.info.Size() >= syscall.PathMax {
-		return fmt.Errorf("its mode says that it is a symbolic link, but it has %d bytes: %w", in.info.Size(), rfs.ErrInvalid)
+func (c *stageCopy) downloadLink(ctx context.Context, s *plan.Step, in *original, e *Entry) error {
+	if in.Size == 0 || in.Size >= syscall.PathMax {
+		return fmt.Errorf("its mode says that it is a symbolic link, but it has %d bytes: %w", in.Size, rfs.ErrInvalid)
 	}
-	target := make([]byte, in.info.Size())
+	target := make([]byte, in.Size)
 	if _, err := in.ReadAt(target, 0); err != nil {
 		return err
 	}
-	c.copier.moved(0, in.info.Size())
+	c.copier.moved(0, in.Size)
 	e.Target, e.RawTarget = string(target), raw(string(target))
-	return c.symlink(e.Target, staged{path: e.name(), info: in.info})
+	link := *s
+	link.Want, link.Link = in.Facts, e.Target
+	return c.plan.Place(ctx, &link)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"rfs"
+	"rfs/transfer/internal/plan"
 )
 
 const (
@@ -28,15 +29,13 @@ const (
 )
 
 // uploadName stores a directory or a symbolic link.
-func (c *stageCopy) uploadName(ctx context.Context, n staged) (e Entry, err error) {
-	e = newEntry(n.path, n.info)
-	if e.Type == "link" {
-		if e.Target, err = c.from.Readlink(n.path); err != nil {
-			return e, err
-		}
-		e.RawTarget = raw(e.Target)
+func (c *stageCopy) uploadName(ctx context.Context, s *plan.Step) (e Entry, err error) {
+	if err := s.ReadLink(ctx); err != nil {
+		return e, err
 	}
-	if n.path == "." && (c.up.prefix == "" || len(c.names) > 1) { // the keys below it say that it exists
+	e = newEntry(s.Dst(), &s.Want)
+	e.Mode, e.Target, e.RawTarget = octal(s.From.ModeWithoutACL(ctx, s.Src(), s.Want.Mode)), s.Link, raw(s.Link)
+	if e.Path == "." && (c.up.prefix == "" || len(c.plan.Steps) > 1) { // the keys below it say that it exists
 		return e, nil
 	}
 	stored := e

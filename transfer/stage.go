@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/tree/access"
+	"rfs/transfer/internal/plan"
 )
 
 // A Staging copies a tree from one mounted file system to another: into a job's space before the job, and out of it after.
@@ -70,21 +70,15 @@ type StageResult struct {
 	ClonedBytes int64 `json:"cloned_bytes"`
 }
 
-// A staged is one name of the source tree.
-type staged struct {
-	path string
-	info fs.FileInfo
-	same string // path of an earlier name of the same file
-}
-
 // Run copies the tree. If files could not be copied, the error names the first ones, and the result all of them.
 func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	s.Shares = cmp.Or(s.Shares, 1)
 	if s.Share < 0 || s.Share >= s.Shares {
 		return r, fmt.Errorf("share %d of %d: %w", s.Share, s.Shares, rfs.ErrInvalid)
 	}
-	c := &stageCopy{Staging: s, linked: map[access.FileID]string{}, failed: map[string]bool{}, group: -1}
-	c.copier = Copier{Jobs: s.Jobs, Planned: s.Planned, Moved: s.Moved, Skipped: s.Skipped}
+	c := &stageCopy{Staging: s, failed: map[string]bool{}}
+	c.copier = Copier{Jobs: s.Jobs, Planned: s.Planned, Moved: s.Moved}
+	c.plan = plan.New(c.options())
 	defer c.close()
 	if err := c.open(ctx); err != nil {
 		return r, fmt.Errorf("stage: %w", err)
@@ -92,7 +86,7 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	if c.journal, err = openJournal(c.journalPath(s.Share)); err != nil {
 		return r, fmt.Errorf("stage to %s: %w", s.To, err)
 	}
-	if err := cmp.Or(withoutUmask(func() error { return c.plan(ctx) }), c.checkManifest()); err != nil {
+	if err := c.prepare(ctx); err != nil {
 		c.journal.removeIfEmpty()
 		if c.topIsCopy && errors.Is(err, rfs.ErrInvalid) { // no later try will come
 			os.Remove(c.topMark())
@@ -100,13 +94,13 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 		return r, fmt.Errorf("stage %s: %w", s.From, err)
 	}
 	mine := c.share()
-	c.copier.planned(c.jobs(mine))
+	c.copier.planned(mine)
 	err = c.files(ctx, mine)
 	if err == nil && (c.Shares > 1 || c.journaled) {
 		err = c.journal.end(s.Attempt)
 	}
 	if err == nil {
-		err = c.seal(ctx)
+		err = c.seal(ctx, mine)
 	}
 	return c.result, errors.Join(err, failure(c.result.Failed))
 }
@@ -127,17 +121,15 @@ func failure(failed []string) error {
 // stageCopy is a Staging under way.
 type stageCopy struct {
 	*Staging
-	copier       Copier                   // without FS
-	key          string                   // stands for the ID in the names of journals and part files
-	dir, only    string                   // the local source: a directory, and its only name that is copied, if any
-	from, to     *access.Root             // one of them is nil if
-	download, up *bucket                  // the source or the destination is in S3
-	top          fs.FileInfo              // of the local destination
-	topIsCopy    bool                     // the destination is the copy of the source's top directory, and gets its attributes
-	group        int                      // that a set-group-ID destination gives to all copies, or -1
-	names        []staged                 // parents come before their children
-	linked       map[access.FileID]string // the first names of files that have several
-	dropped      sync.Map                 // names of attributes for which Dropped was called
+	copier       Copier // without FS
+	key          string // stands for the ID in the names of journals and part files
+	plan         *plan.Plan
+	source       *plan.Step // the top of the plan
+	only         string     // the name that the source has in the destination; empty: its names go there
+	to           *plan.Dir
+	download, up *bucket      // the source or the destination is in S3
+	top          access.Facts // of the local destination
+	topIsCopy    bool         // the destination is the copy of the source's top directory, and gets its attributes
 	journal      *journal
 
 	mu        sync.Mutex // guards what follows, and the journal
@@ -145,6 +137,24 @@ type stageCopy struct {
 	failed    map[string]bool // the paths in result.Failed
 	journaled bool            // this try has written to the journal
 }
+
+func (c *stageCopy) options() plan.Options {
+	o := plan.Options{Durable: true, Jobs: cmp.Or(c.Jobs, 4), MaxPath: maxPath, Skipped: serial(c.Skipped)}
+	o.Keep = plan.Keep{Owners: access.KeepsOwners(), HardLinks: !InS3(c.To), Specials: !InS3(c.To), StripsACLs: true, StripsXattrs: true}
+	o.Report = func(s *plan.Step) {
+		if s.Err != nil {
+			c.fail(s.Dst(), s.Err)
+		}
+	}
+	o.Refused = func(s *plan.Step, _ string, err error) { c.fail(s.Dst(), err) } // the bytes still arrive
+	if c.Dropped != nil {
+		o.Dropped = func(s *plan.Step, key string) { c.Dropped(s.Dst(), key) }
+	}
+	return o
+}
+
+// copiesTop reports whether the names of a local directory go to another one.
+func (c *stageCopy) copiesTop() bool { return !InS3(c.From) && !InS3(c.To) && c.only == "" }
 
 // notes is the start of the paths of the files that exist until the staging is complete. They stand beside the manifest, or in the destination.
 func (c *stageCopy) notes() string {
@@ -158,10 +168,10 @@ func (c *stageCopy) journalPath(share int) string {
 
 // topMark names the empty file that tells other shares and later tries that the destination is the copy of the source's top directory.
 // The inode's number keeps it from speaking for another destination with the same manifest.
-func (c *stageCopy) topMark() string { return fmt.Sprint(c.notes(), "top-", access.StatOf(c.top).Ino) }
+func (c *stageCopy) topMark() string { return fmt.Sprint(c.notes(), "top-", c.top.ID.Ino) }
 
 func (c *stageCopy) topIsMarked() bool {
-	if c.from == nil || c.to == nil || c.only != "" {
+	if !c.copiesTop() {
 		return false
 	}
 	_, err := os.Lstat(c.topMark())
@@ -169,14 +179,12 @@ func (c *stageCopy) topIsMarked() bool {
 }
 
 // isShared reports whether one of the shares copies the name. The others are left to the process that seals.
-func (c *stageCopy) isShared(n staged) bool {
-	return c.up != nil || n.info.Mode().IsRegular() && n.same == ""
-}
+func (c *stageCopy) isShared(s *plan.Step) bool { return c.up != nil || s.Carries() }
 
 // share returns the files that this process copies. The largest ones are dealt out first, so that the shares are about equal.
-func (c *stageCopy) share() (mine []staged) {
-	files := slices.DeleteFunc(slices.Clone(c.names), func(n staged) bool { return !c.isShared(n) })
-	slices.SortStableFunc(files, func(a, b staged) int { return cmp.Compare(sizeOf(b.info), sizeOf(a.info)) })
+func (c *stageCopy) share() (mine []*plan.Step) {
+	files := plan.Select(c.plan.Steps, c.isShared)
+	slices.SortStableFunc(files, func(a, b *plan.Step) int { return cmp.Compare(sizeOf(&b.Want), sizeOf(&a.Want)) })
 	for i := c.Share; i < len(files); i += c.Shares {
 		mine = append(mine, files[i])
 	}
@@ -189,7 +197,7 @@ func (c *stageCopy) fail(path string, err error) {
 	defer c.mu.Unlock()
 	if !c.failed[path] {
 		c.failed[path] = true
-		c.result.Failed = append(c.result.Failed, fmt.Sprintf("%s: %v", path, err))
+		c.result.Failed = append(c.result.Failed, fmt.Sprintf("%s: %v", path, plan.Plain(err)))
 	}
 }
 
@@ -209,8 +217,8 @@ func (c *stageCopy) open(ctx context.Context) (err error) {
 	}
 	local := !InS3(c.From) && !InS3(c.To)
 	if local { // first, because the removal of a manifest in the destination changes its mtime, and needs it writable
-		if err = c.openSource(); err == nil {
-			err = c.openDestination()
+		if err = c.openSource(ctx); err == nil {
+			err = c.openDestination(ctx)
 		}
 	}
 	if err := errors.Join(err, RemoveManifest(c.Manifest)); err != nil || local {
@@ -219,85 +227,69 @@ func (c *stageCopy) open(ctx context.Context) (err error) {
 	if InS3(c.From) {
 		c.download, err = openBucket(ctx, c.From)
 	} else {
-		err = c.openSource()
+		err = c.openSource(ctx)
 	}
 	if err != nil {
 		return err
 	}
 	if InS3(c.To) {
+		c.to = &plan.Dir{Path: c.To}
 		c.up, err = openBucket(ctx, c.To)
 		return err
 	}
-	return c.openDestination()
+	return c.openDestination(ctx)
 }
 
 func (c *stageCopy) close() {
-	for _, t := range []*access.Root{c.from, c.to} {
-		if t != nil {
-			t.Close()
-		}
-	}
+	c.plan.Close()
 	if c.journal != nil {
 		c.journal.f.Close()
 	}
 }
 
-// jobs returns a job for each name. Only regular files count.
-func (c *stageCopy) jobs(names []staged) []job {
-	jobs := make([]job, len(names))
-	for i, n := range names {
-		jobs[i].run = func(ctx context.Context) (Result, error) { return Result{}, c.note(ctx, n) }
-		if n.info.Mode().IsRegular() {
-			jobs[i].files, jobs[i].size = 1, n.info.Size()
-		}
-	}
-	return jobs
-}
-
 // files copies files, through the stock as far as it can. On the plain way each takes a whole place, however small it is.
-func (c *stageCopy) files(ctx context.Context, names []staged) (err error) {
+func (c *stageCopy) files(ctx context.Context, names []*plan.Step) (err error) {
 	if s := c.newStocker(); s != nil {
 		if names, err = s.run(ctx, names); err != nil {
 			return err
 		}
 	}
-	_, err = c.copier.runJobs(ctx, c.jobs(names), func(job) int64 { return smallJobs })
-	return err
+	return c.copier.runJobs(ctx, jobsFor(names, c.note), func(job) int64 { return smallJobs })
 }
 
 // note copies a file and notes it in the journal, or among the failures. It returns an error if the staging cannot go on.
-func (c *stageCopy) note(ctx context.Context, f staged) error {
+func (c *stageCopy) note(ctx context.Context, f *plan.Step) error {
 	c.mu.Lock()
-	had, known := c.journal.done[f.path]
+	had, known := c.journal.done[f.Dst()]
 	c.mu.Unlock()
 	var e Entry
 	var r Result
 	var err error
-	skip := known && had.isOf(f.info) && had.Changed.Equal(changeTime(f.info)) && c.has(ctx, &had)
+	skip := known && had.isOf(&f.Want) && had.Changed.Equal(timeOf(f.Want.Ctime)) && c.has(ctx, &had)
 	if skip {
 		e, r = had, Result{Same: 1}
 		c.copier.moved(0, had.Size)
 	} else {
-		err = c.inWritable(f.path, func() (err error) {
-			e, r, err = c.file(ctx, f)
-			return err
-		})
+		e, r, err = c.file(ctx, f)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		c.fail(f.path, err)
+		c.plan.Done(ctx, f, err)
 		return nil
 	}
 	return c.count(f, e, r, false, !skip)
 }
 
 // count adds a file that is copied and verified to the result, and with write to the journal's file.
-func (c *stageCopy) count(f staged, e Entry, r Result, cloned, write bool) error {
+func (c *stageCopy) count(f *plan.Step, e Entry, r Result, cloned, write bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f.info.Mode().IsRegular() {
+	if c.failed[f.Dst()] { // it lacks an attribute
+		return nil
+	}
+	if f.Want.IsFile() {
 		c.result.add(Result{1, r.Same, e.Size, r.Resumed})
 		c.copier.moved(1, 0)
 	}
@@ -305,7 +297,7 @@ func (c *stageCopy) count(f staged, e Entry, r Result, cloned, write bool) error
 		c.result.Cloned, c.result.ClonedBytes = c.result.Cloned+1, c.result.ClonedBytes+e.Size
 	}
 	if !write {
-		c.journal.done[f.path] = e
+		c.journal.done[f.Dst()] = e
 		return nil
 	}
 	c.journaled = true

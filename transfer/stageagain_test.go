@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"rfs/internal/textfile"
+	"rfs/transfer/internal/plan"
 )
 
 // smallTree makes a directory with three files, an old mtime and a mode that no new directory has.
@@ -97,9 +98,13 @@ func TestJournalsHaveLimits(t *testing.T) {
 			}
 		}
 	}
-	c := stageCopy{failed: map[string]bool{}}
-	info, err := os.Stat(path)
-	if ok(t, errors.Join(err, c.add(longest+"x", info))); len(c.names) > 0 || len(c.result.Failed) != 1 {
+	c := stageCopy{Staging: new(Staging), failed: map[string]bool{}}
+	p := plan.New(c.options())
+	defer p.Close()
+	top, _, err := p.Named(t.Context(), nil, path, true)
+	ok(t, err)
+	ok(t, top.Into(t.Context(), new(plan.Dir), longest+"x"))
+	if ok(t, p.Add(t.Context(), top)); len(p.Steps) > 0 || len(c.result.Failed) != 1 {
 		t.Error("a path that is too long is planned")
 	}
 }

@@ -239,7 +239,7 @@ func TestStagingIntoASetGroupIDDirectory(t *testing.T) {
 		}
 		ok(t, os.Remove(filepath.Join(from, "d/second")))
 	}
-	if info, err := os.Stat(project); err != nil || modeBits(info) != 0o2775 {
+	if info, err := os.Stat(project); err != nil || access.StatOf(info).Mode&0o7777 != 0o2775 {
 		t.Errorf("the project's directory is changed: %+v, %v", info, err)
 	}
 }

@@ -1,66 +1,82 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/tree/access"
+	"rfs/transfer/internal/plan"
 )
 
-// seal ends the staging once all shares have tried their files: it adds the names that are no files of their own, and gives
-// directories their attributes. If nothing has failed, it writes the manifest.
-func (c *stageCopy) seal(ctx context.Context) error {
-	// The share that made the destination may have marked it after this one began. Another one that seals removes the mark after the journals.
-	c.topIsCopy = c.topIsCopy || c.topIsMarked()
+// seal ends the staging once all shares have tried their files: it adds the names that are no files of their own, and
+// gives directories their attributes. If nothing has failed, it writes the manifest.
+func (c *stageCopy) seal(ctx context.Context, mine []*plan.Step) error {
+	// The share that made the destination may have marked it after this one began. Another one that seals removes the
+	// mark after the journals.
+	if !c.topIsCopy && c.topIsMarked() {
+		c.topIsCopy, c.source.Passive, c.source.Action = true, false, plan.Attributes
+	}
 	done, ended, err := c.allShares()
 	if err != nil || !ended {
 		return err
 	}
-	if err := c.copyMissing(ctx, done); err != nil {
+	if err := c.copyMissing(ctx, done, mine); err != nil {
 		return err
 	}
-	entries := make([]Entry, len(c.names))
-	for i, n := range c.names {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		err := c.inWritable(n.path, func() (err error) {
-			entries[i], err = c.name(n, done)
-			return err
-		})
-		if err != nil {
-			c.fail(n.path, err)
-		}
-		entries[i].Listed, entries[i].Changed = time.Time{}, time.Time{}
-	}
 	if c.up == nil {
-		if err := c.sealDirs(); err != nil {
-			return err
+		c.plan.PlaceOthers(ctx, c.plan.Steps)
+		c.plan.SealDirs(ctx, plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.Dst() != "." }))
+		err = c.syncAll()
+	}
+	if err = cmp.Or(ctx.Err(), err); err != nil || len(c.failed) > 0 {
+		return err
+	}
+	return c.finish(ctx, c.entries(done))
+}
+
+func (c *stageCopy) syncAll() error {
+	d, err := access.OpenDir(c.to.Volume, ".")
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	return errors.Join(access.SyncOpenDir(d), unix.Syncfs(int(d.Fd()))) // syncfs does not reach rfs
+}
+
+// entries returns the lines of the manifest. done has those of the shares.
+func (c *stageCopy) entries(done map[string]Entry) (all []Entry) {
+	for _, s := range plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.Want.Exists() && (s != c.source || c.download == nil) }) {
+		first := cmp.Or(s.First, s)
+		e := done[first.Dst()]
+		if !c.isShared(first) {
+			e = newEntry(first.Dst(), &first.Want)
+			e.Target, e.RawTarget = first.Link, raw(first.Link)
 		}
+		if s != first {
+			e.Path, e.Raw, e.Same, e.RawSame = s.Dst(), raw(s.Dst()), first.Dst(), raw(first.Dst())
+		}
+		e.Listed, e.Changed = time.Time{}, time.Time{}
+		all = append(all, e)
 	}
-	if len(c.failed) > 0 {
-		return nil
-	}
-	return c.finish(slices.DeleteFunc(entries, func(e Entry) bool { return e.Path == "" }))
+	return all
 }
 
 // finish gives the top directory its attributes, writes the manifest and removes the notes. If those are in the top directory, that comes last.
-func (c *stageCopy) finish(entries []Entry) error {
-	in, err := os.Stat(filepath.Dir(c.notes()))
-	inTop := err == nil && c.topIsCopy && os.SameFile(in, c.top)
+func (c *stageCopy) finish(ctx context.Context, entries []Entry) error {
+	in, err := plan.Stat(ctx, nil, filepath.Dir(c.notes()))
+	inTop := err == nil && c.topIsCopy && in.ID == c.top.ID
 	if inTop {
-		c.makeWritable(".")
-	} else if err := c.sealTop(); err != nil {
+		c.plan.Unlock(ctx, c.source)
+	} else if err := c.sealTop(ctx); err != nil {
 		return err
 	}
 	if c.Manifest != "" {
@@ -72,7 +88,7 @@ func (c *stageCopy) finish(entries []Entry) error {
 		return err
 	}
 	if inTop {
-		if err := c.sealTop(); err != nil {
+		if err := c.sealTop(ctx); err != nil {
 			return errors.Join(err, RemoveManifest(c.Manifest))
 		}
 	}
@@ -80,12 +96,14 @@ func (c *stageCopy) finish(entries []Entry) error {
 	return nil
 }
 
-func (c *stageCopy) sealTop() error {
+func (c *stageCopy) sealTop(ctx context.Context) error {
 	if !c.topIsCopy {
 		return nil
 	}
-	if err := c.sealDir(c.names[0]); err != nil {
+	if err := c.plan.Seal(ctx, c.source); err != nil {
 		return fmt.Errorf("%s: %w", c.To, err)
+	} else if c.failed["."] {
+		return fmt.Errorf("%s lacks an attribute of its source", c.To)
 	}
 	return nil
 }
@@ -136,130 +154,25 @@ func (c *stageCopy) allShares() (done map[string]Entry, ended bool, err error) {
 }
 
 // copyMissing copies what the other shares have left: they failed, or saw another tree, or ended so long ago that their copies are gone.
-func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry) error {
+func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry, share []*plan.Step) error {
 	mine := map[string]bool{}
-	for _, n := range c.share() {
-		mine[n.path] = true
+	for _, n := range share {
+		mine[n.Dst()] = true
 	}
-	var missing []staged
-	for _, n := range c.names {
-		if !c.isShared(n) || mine[n.path] {
+	var missing []*plan.Step
+	for _, n := range plan.Select(c.plan.Steps, c.isShared) {
+		if mine[n.Dst()] {
 			continue
 		}
 		// The journals of this attempt are fresh, and a look at each of their files would take as long as a share.
-		e, ok := done[n.path]
-		if !ok || !e.isOf(n.info) || c.Attempt == "" && e.Type == "file" && !c.has(ctx, &e) {
+		e, ok := done[n.Dst()]
+		if !ok || !e.isOf(&n.Want) || c.Attempt == "" && e.Type == "file" && !c.has(ctx, &e) {
 			missing = append(missing, n)
 		}
 	}
 	err := c.files(ctx, missing)
 	for _, n := range missing {
-		done[n.path] = c.journal.done[n.path]
+		done[n.Dst()] = c.journal.done[n.Dst()]
 	}
 	return err
-}
-
-// name returns the manifest's entry of a name, and makes it if it is a link or a special file. The entry is empty if the name is skipped.
-func (c *stageCopy) name(n staged, done map[string]Entry) (e Entry, err error) {
-	e = newEntry(n.path, n.info)
-	switch {
-	case c.isShared(n):
-		return done[n.path], nil
-	case n.info.IsDir():
-		return e, nil
-	case c.failed[n.same]:
-		return e, fmt.Errorf("it is another name of %s", n.same)
-	case n.same != "":
-		if e = done[n.same]; e.Path == "" {
-			c.copier.skipped(n.path, uncopyable(n.info.Mode()))
-			return e, nil
-		}
-		e.Path, e.Raw, e.Same, e.RawSame = n.path, raw(n.path), n.same, raw(n.same)
-		return e, c.hardLink(n)
-	case e.Type == "link":
-		if e.Target, err = c.from.Readlink(n.path); err == nil {
-			e.RawTarget, err = raw(e.Target), c.symlink(e.Target, n)
-		}
-	default:
-		// Only root makes devices, and some file systems have no special files. These have no results.
-		if err = c.special(n); errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
-			c.copier.skipped(n.path, uncopyable(n.info.Mode()))
-			e, err = Entry{}, nil
-		}
-	}
-	done[n.path] = e // for its other names
-	return e, err
-}
-
-func (c *stageCopy) hardLink(n staged) error {
-	want, err := c.to.Lstat(n.same)
-	if err != nil {
-		return err
-	}
-	if have, err := c.to.Lstat(n.path); err == nil && os.SameFile(have, want) {
-		return nil
-	}
-	return c.to.Replace(n.path, func(path string) error { return c.to.Link(n.same, path) })
-}
-
-func (c *stageCopy) symlink(target string, n staged) error {
-	if err := c.to.ForceSymlink(target, n.path); err != nil {
-		return err
-	}
-	return c.copyNameAttrs(n)
-}
-
-// special makes a pipe, a socket or a device.
-func (c *stageCopy) special(n staged) error {
-	st := access.StatOf(n.info)
-	if have, err := c.to.Lstat(n.path); err != nil || have.Mode().Type() != n.info.Mode().Type() || access.StatOf(have).Rdev != st.Rdev {
-		dir, err := c.to.Open(filepath.Dir(n.path))
-		if err != nil {
-			return err
-		}
-		defer dir.Close()
-		err = c.to.Replace(n.path, func(path string) error {
-			return unix.Mknodat(int(dir.Fd()), filepath.Base(path), st.Mode&syscall.S_IFMT|0o600, int(st.Rdev))
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return c.copyNameAttrs(n)
-}
-
-// sealDirs gives the directories below the top their attributes, and makes all new names durable.
-func (c *stageCopy) sealDirs() error {
-	for _, n := range slices.Backward(c.names) { // a parent's mode may shut out its owner
-		if n.info.IsDir() && n.path != "." && !c.failed[n.path] {
-			if err := c.sealDir(n); err != nil {
-				c.fail(n.path, err)
-			}
-		}
-	}
-	d, err := c.to.Open(".")
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return errors.Join(access.SyncOpenDir(d), unix.Syncfs(int(d.Fd())))
-}
-
-func (c *stageCopy) sealDir(n staged) error {
-	var source content
-	if c.from != nil {
-		f, err := c.from.OpenFile(n.path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		source = f
-	}
-	d, err := c.to.OpenFile(n.path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	// syncfs does not reach a file system in user space, such as rfs.
-	return errors.Join(c.copyAttrs(n.path, source, n.info, d), access.SyncOpenDir(d))
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"rfs/internal/stock"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
+	"rfs/transfer/internal/plan"
 	"rfs/transport/wire"
 )
 
@@ -43,17 +43,17 @@ type stocker struct {
 
 // A stocked is a file on that way.
 type stocked struct {
-	staged
+	step *plan.Step
+	path string // in the destination
 	stock.File
 	in    *directory
-	e     Entry       // of the source as it was read,
-	read  os.FileInfo // and its attributes then
-	shown int64       // bytes that count as moved
-	tries int         // how often it has waited in vain
+	e     Entry        // of the source as it was read,
+	read  access.Facts // and its attributes then
+	shown int64        // bytes that count as moved
+	tries int          // how often it has waited in vain
 
 	onlyMode bool // see hasOnlyMode
 	resumed  int64
-	failure  error // of its attributes or its name
 }
 
 // A directory is one of the destination.
@@ -79,10 +79,10 @@ const (
 
 // newStocker returns nil if the destination has no stock.
 func (c *stageCopy) newStocker() *stocker {
-	if !c.Stock || c.to == nil {
+	if !c.Stock || c.up != nil {
 		return nil
 	}
-	top, err := c.to.Open(".")
+	top, err := access.OpenDir(c.to.Volume, ".")
 	if err != nil {
 		return nil
 	}
@@ -90,8 +90,8 @@ func (c *stageCopy) newStocker() *stocker {
 	if !stock.Has(top) {
 		return nil
 	}
-	s := &stocker{stageCopy: c, id: numberOf(c.key, c.Share, access.StatOf(c.top).Ino), origin: c.From, places: make(chan struct{}, cmp.Or(c.Jobs, 4))}
-	if abs, err := filepath.Abs(c.dir); err == nil && c.from != nil {
+	s := &stocker{stageCopy: c, id: numberOf(c.key, c.Share, c.top.ID.Ino), origin: c.From, places: make(chan struct{}, cmp.Or(c.Jobs, 4))}
+	if abs, err := filepath.Abs(c.source.From.Path); err == nil && c.download == nil {
 		s.origin = abs
 	}
 	return s
@@ -103,25 +103,25 @@ func numberOf(parts ...any) uint64 {
 }
 
 // run stages files, and returns those that are left for the plain way.
-func (s *stocker) run(ctx context.Context, names []staged) (plain []staged, _ error) {
+func (s *stocker) run(ctx context.Context, names []*plan.Step) (plain []*plan.Step, _ error) {
 	s.waiting, s.plain = nil, nil
 	dirs := map[string]*directory{}
 	for _, n := range names {
-		if sizeOf(n.info) == 0 {
+		if n.Want.Size == 0 {
 			plain = append(plain, n)
 			continue
 		}
-		path := filepath.Dir(n.path)
+		path := filepath.Dir(n.Dst())
 		if dirs[path] == nil {
-			dirs[path] = &directory{path, sync.OnceValue(func() asFound { return s.prepare(path) })}
+			dirs[path] = &directory{path, sync.OnceValue(func() asFound { return s.lookAt(ctx, n.Parent, path) })}
 		}
-		f := stock.File{Size: n.info.Size(), Source: numberOf(s.origin, n.path, n.info.Size(), n.info.ModTime().UnixNano())}
-		s.waiting = append(s.waiting, &stocked{staged: n, File: f, in: dirs[path]})
+		f := stock.File{Size: n.Want.Size, Source: numberOf(s.origin, n.Dst(), n.Want.Size, n.Want.Mtime)}
+		s.waiting = append(s.waiting, &stocked{step: n, path: n.Dst(), File: f, in: dirs[path]})
 	}
 	for wait := leastPause; len(s.waiting) > 0; wait = min(2*wait, longestPause) {
 		round := s.waiting
 		s.waiting = nil
-		if _, err := s.copier.runJobs(ctx, s.batches(round), batchWeight); err != nil {
+		if err := s.copier.runJobs(ctx, s.batches(round), batchWeight); err != nil {
 			return nil, err
 		}
 		if len(s.waiting) < len(round) {
@@ -133,31 +133,34 @@ func (s *stocker) run(ctx context.Context, names []staged) (plain []staged, _ er
 	}
 	for _, x := range s.plain {
 		s.show(x, -x.shown)
-		plain = append(plain, x.staged)
+		plain = append(plain, x.step)
 	}
 	return plain, nil
 }
 
-// prepare makes a directory writable that an earlier run has sealed, and looks at it.
-func (s *stocker) prepare(path string) asFound {
-	if path != "." || s.topIsCopy {
-		s.makeWritable(path)
-	}
+// lookAt makes a directory writable that an earlier run has sealed, and looks at it.
+func (s *stocker) lookAt(ctx context.Context, dir *plan.Step, path string) asFound {
+	s.plan.Unlock(ctx, dir)
 	found := asFound{names: map[string]bool{}}
-	if d, err := s.openDir(path); err == nil {
+	if d, err := access.OpenDir(s.to.Volume, path); err == nil {
 		defer d.Close()
 		names, _ := d.Readdirnames(0) // a name that is missing here costs a plain copy
 		for _, name := range names {
 			found.names[name] = true
 		}
-		found.givesNothing = s.givesNothing(d)
+		found.givesNothing = s.givesNothing(ctx, path)
 	}
 	return found
 }
 
-// openDir does not wait for a pipe that has the name of a directory.
-func (s *stocker) openDir(path string) (*os.File, error) {
-	return s.to.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+// givesNothing reports whether new files inherit no ACL from a directory, and no group that they should not have.
+func (s *stocker) givesNothing(ctx context.Context, dir string) bool {
+	f, err := s.to.Lstat(ctx, dir)
+	if group := s.plan.Group; err != nil || f.Mode&syscall.S_ISGID != 0 && (group == nil || f.GID != *group) {
+		return false
+	}
+	all, err := s.to.Xattrs(ctx, dir)
+	return err == nil && all[access.DefaultACL] == nil
 }
 
 // batches returns the jobs of a round: the largest files first, and the small ones in the order in which programs will read them.
@@ -171,7 +174,7 @@ func (s *stocker) batches(all []*stocked) (jobs []job) {
 			size += all[n].Size
 		}
 		files := slices.Clone(all[:n])
-		jobs, all = append(jobs, job{n, size, func(ctx context.Context) (Result, error) { return Result{}, s.batch(ctx, files) }}), all[n:]
+		jobs, all = append(jobs, job{n, size, func(ctx context.Context) error { return s.batch(ctx, files) }}), all[n:]
 	}
 	return jobs
 }
@@ -181,13 +184,13 @@ func batchWeight(j job) int64 { return max(bySize(j), int64(j.files)*smallJobs/(
 
 // batch stages some files of one directory, as far as it can. It returns an error if the staging cannot go on.
 func (s *stocker) batch(ctx context.Context, files []*stocked) error {
-	open, err := s.openDir(files[0].in.path)
+	open, err := access.OpenDir(s.to.Volume, files[0].in.path)
 	if err != nil {
 		s.leave(&s.plain, files...)
 		return nil
 	}
 	defer open.Close()
-	if info, err := open.Stat(); err != nil || access.StatOf(info).Dev != access.StatOf(s.top).Dev { // another file system is mounted there
+	if info, err := open.Stat(); err != nil || access.StatOf(info).Dev != s.top.ID.Dev { // another file system is mounted there
 		s.leave(&s.plain, files...)
 		return nil
 	}
@@ -278,7 +281,7 @@ func (s *stocker) each(ctx context.Context, files []*stocked, step func(context.
 		case errs[i] == nil:
 			passed = append(passed, x)
 		case isFull(errs[i]):
-			s.fail(x.path, errs[i])
+			s.plan.Done(ctx, x.step, errs[i])
 		default:
 			s.leave(&s.plain, x)
 		}

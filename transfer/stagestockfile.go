@@ -22,11 +22,6 @@ var errPlain = errors.New("the file needs no stock")
 
 func (x *stocked) base() string { return filepath.Base(x.path) }
 
-// part names the part file as the plain way does.
-func (s *stocker) part(x *stocked) string {
-	return partName(s.key+x.base(), x.e.Size, x.e.Mtime.UnixNano())
-}
-
 // isNew returns errPlain for a file of which the destination seems to have a copy.
 func (s *stocker) isNew(ctx context.Context, x *stocked) error {
 	if !x.in.found().names[x.base()] || x.Sum.Known() {
@@ -35,19 +30,19 @@ func (s *stocker) isNew(ctx context.Context, x *stocked) error {
 	s.mu.Lock()
 	had, known := s.journal.done[x.path]
 	s.mu.Unlock()
-	old, err := s.to.Lstat(x.path)
+	old, err := s.to.Lstat(ctx, x.path)
 	switch {
-	case known && had.isOf(x.info) || err == nil && old.IsDir():
+	case known && had.isOf(&x.step.Want) || err == nil && old.IsDir():
 		return errPlain
-	case s.Fresh || err != nil || old.Size() != x.Size:
+	case s.Fresh || err != nil || old.Size != x.Size:
 		return nil
 	}
-	in, err := s.source(ctx, x.path) // S3 lists another mtime
+	in, err := s.openFile(ctx, x.step) // S3 lists another mtime
 	if err != nil {
 		return err
 	}
-	defer in.Close()
-	if isTimeOf(old.ModTime(), in.info.ModTime()) {
+	defer in.close()
+	if isTimeOf(old.Mtime, in.Mtime) {
 		return errPlain
 	}
 	return nil
@@ -69,26 +64,27 @@ func (h *sums) Write(p []byte) (int, error) {
 
 // open opens the source of a file, and notes what it is like now.
 func (s *stocker) open(ctx context.Context, x *stocked) (*original, error) {
-	in, err := s.source(ctx, x.path)
+	in, err := s.openFile(ctx, x.step)
 	if err != nil {
 		return nil, err
 	}
-	if sizeOf(in.info) == 0 { // such as a link in S3
-		return nil, errors.Join(errPlain, in.Close())
+	if sizeOf(&in.Facts) == 0 { // such as a link in S3
+		in.close()
+		return nil, errPlain
 	}
-	x.e, x.read = s.entryOf(x.staged, in), in.info
+	x.e, x.read = s.entryOf(x.step, in), in.Facts
 	x.Size, x.Mtime = x.e.Size, x.e.Mtime.UnixNano()
 	s.show(x, -x.shown)
 	return in, nil
 }
 
 // pass has move take all of a source through a stream, and notes the sums.
-func (s *stocker) pass(x *stocked, in *original, out io.WriterAt, move func(*stream) error) error {
-	st := newStream(&Copier{Moved: func(_ int, n int64) { s.show(x, n) }}, out, complete{in}, x.Size)
+func (s *stocker) pass(ctx context.Context, x *stocked, in *original, out io.WriterAt, move func(*stream) error) error {
+	st := newStream(&Copier{Moved: func(_ int, n int64) { s.show(x, n) }}, out, in)
 	defer st.free()
 	h := &sums{Hash: st.sum, whole: s.Manifest != "" || in.sum != ""}
 	st.sum = h
-	if err := cmp.Or(move(st), in.unchanged()); err != nil {
+	if err := cmp.Or(move(st), in.unchanged(ctx)); err != nil {
 		return err
 	}
 	if x.Sum = h.tree.Root(); h.whole {
@@ -108,23 +104,32 @@ func (s *stocker) hash(ctx context.Context, x *stocked) error {
 	if err != nil {
 		return err
 	}
-	defer in.Close()
-	x.onlyMode = hasOnlyMode(in)
-	return s.pass(x, in, nowhere{}, func(st *stream) error { return copyData(ctx, st, in) })
+	defer in.close()
+	x.onlyMode = hasOnlyMode(ctx, x)
+	return s.pass(ctx, x, in, nowhere{}, func(st *stream) error { return st.copy(ctx, in.Size) })
+}
+
+// hasOnlyMode reports whether permissions, a group and an mtime are all that a new file of this process would get.
+func hasOnlyMode(ctx context.Context, x *stocked) bool {
+	if x.read.Mode&0o7000 != 0 || access.KeepsOwners() && (x.read.UID != 0 || int(x.read.GID) != os.Getegid()) {
+		return false
+	} else if x.read.Plain {
+		return true
+	}
+	all, err := x.step.From.Xattrs(ctx, x.step.Src())
+	return err == nil && len(all) == 0
 }
 
 // cloneAll makes clones. Most get their names and all their attributes with that one command, and the others begin as part files.
 func (s *stocker) cloneAll(ctx context.Context, dir *stock.Dir, files []*stocked) error {
 	for _, x := range files {
 		found := x.in.found()
-		if x.Name, x.Mode, x.GID = s.part(x), 0o600, access.StatOf(x.read).Gid; s.group >= 0 {
-			x.GID = uint32(s.group)
-		}
+		x.Name, x.Mode, x.GID = s.partOf(x.step, &x.read), 0o600, *cmp.Or(s.plan.Group, &x.read.GID)
 		if found.names[x.Name] {
-			_ = s.to.Remove(filepath.Join(x.in.path, x.Name)) // if it stays, the plain way goes on with it
+			x.step.Discard(ctx, x.step.Beside(x.Name)) // if it stays, the plain way goes on with it
 		}
 		if x.onlyMode && found.givesNothing && !found.names[x.base()] {
-			x.Name, x.Mode = x.base(), modeBits(x.read)
+			x.Name, x.Mode = x.base(), x.read.Mode&0o777
 		}
 	}
 	_ = dir.Take(wanted(files)) // the outcomes tell
@@ -137,7 +142,7 @@ func (s *stocker) cloneAll(ctx context.Context, dir *stock.Dir, files []*stocked
 			x.tries++
 			s.leave(&s.waiting, x)
 		case wire.StatusQuota:
-			s.fail(x.path, syscall.EDQUOT)
+			s.plan.Done(ctx, x.step, syscall.EDQUOT)
 		default:
 			s.leave(&s.plain, x)
 		}
@@ -166,26 +171,18 @@ func (s *stocker) write(ctx context.Context, x *stocked) error {
 	if err != nil {
 		return err
 	}
-	defer in.Close()
-	to, _, err := s.to.Enter(x.path)
+	defer in.close()
+	x.Name = s.partOf(x.step, &x.read)
+	out, err := s.to.Edit(ctx, x.step.Beside(x.Name))
 	if err != nil {
 		return err
 	}
-	defer s.to.Leave(to)
-	x.Name = s.part(x)
-	out, err := to.OpenPart(x.Name)
-	if err != nil {
-		return err
-	}
-	err = s.pass(x, in, out, func(st *stream) (err error) {
-		x.resumed, err = fill(ctx, st, in, out)
+	err = s.pass(ctx, x, in, bound{ctx: ctx, f: out}, func(st *stream) (err error) {
+		x.resumed, err = st.fill(ctx, out)
 		return err
 	})
-	if info, statErr := out.Stat(); err == nil && (statErr != nil || info.Size() != x.Size) { // the last bytes may be a hole, and an old part may be longer
-		err = out.Truncate(x.Size)
-	}
-	if err = cmp.Or(err, out.Close()); isFull(err) { // smaller files may still fit
-		return errors.Join(err, to.Remove(x.Name))
+	if err = cmp.Or(err, out.Close(ctx)); isFull(err) {
+		x.step.Discard(ctx, x.step.Beside(x.Name))
 	}
 	return err
 }
@@ -196,48 +193,20 @@ func (s *stocker) finishAll(ctx context.Context, files []*stocked, cloned bool) 
 		if x.Name == x.base() {
 			return nil
 		}
-		if x.failure = s.finishFile(ctx, x); errors.Is(x.failure, syscall.EACCES) { // another staging has sealed the directory meanwhile
-			return errPlain
+		part := x.step.Beside(x.Name)
+		if s.download == nil {
+			if now, err := x.step.From.Lstat(ctx, x.step.Src()); err != nil || now.Size != x.read.Size || now.Mtime != x.read.Mtime {
+				x.step.Discard(ctx, part)
+				return errPlain
+			}
 		}
-		return nil
+		return s.plan.Publish(ctx, x.step, &x.read, part)
 	})
 	for _, x := range files {
-		if x.failure != nil {
-			s.fail(x.path, x.failure)
-			continue
-		}
 		// Only other shares need a clone's line: a later try finds the file itself. So a staging of clones writes nothing, and works in a full pool.
-		if err := s.count(x.staged, x.e, Result{Resumed: x.resumed}, cloned, !cloned || s.Shares > 1); err != nil {
+		if err := s.count(x.step, x.e, Result{Resumed: x.resumed}, cloned, !cloned || s.Shares > 1); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
-}
-
-// finishFile gives a part file its attributes and its name. It does not open it for writing, which would void its hash.
-func (s *stocker) finishFile(ctx context.Context, x *stocked) error {
-	to, name, err := s.to.Enter(x.path)
-	if err != nil {
-		return err
-	}
-	defer s.to.Leave(to)
-	out, err := to.OpenFile(x.Name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return err
-	}
-	defer out.Close()
-	in := &original{info: x.read}
-	if s.from != nil { // an object in S3 has no extended attributes
-		again, err := s.source(ctx, x.path)
-		if err != nil {
-			return errors.Join(err, to.Remove(x.Name))
-		}
-		defer again.Close()
-		in.content = again.content
-	}
-	// The bytes arrive even if an attribute does not.
-	if err = errors.Join(s.copyAttrs(x.path, in.content, in.info, out), to.Rename(x.Name, name)); err == nil && s.from != nil {
-		err = in.unchanged()
-	}
-	return err
 }

@@ -8,38 +8,41 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"math"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/tree/access"
+	"rfs/transfer/internal/plan"
 )
 
 // A stream moves the bytes of one file from its source to its copy, a chunk at a time, and sums them up. Put, Get and a
 // Staging all copy by it, and verify by one without a copy.
 type stream struct {
-	in  io.ReaderAt
+	in  *original
 	out io.WriterAt // nil: the bytes are only summed
 	c   *Copier     // hears of the bytes that are written
 	off int64       // the bytes before it are in sum
+	end int64       // of the last bytes that were written
 	sum hash.Hash   // SHA-256
 
 	buf   []byte
-	small *[smallFile + 1]byte // from smallBuffers, if buf is a part of it
+	small *[smallFile]byte // from smallBuffers, if buf is a part of it
 }
 
-// smallBuffers has buffers for smallFile bytes and one more.
-var smallBuffers = sync.Pool{New: func() any { return new([smallFile + 1]byte) }}
+// smallBuffers has buffers for smallFile bytes.
+var smallBuffers = sync.Pool{New: func() any { return new([smallFile]byte) }}
 
-// newStream returns a stream for a file of about size bytes. The caller frees it.
-func newStream(c *Copier, out io.WriterAt, in io.ReaderAt, size int64) *stream {
+// newStream returns a stream for a file. The caller frees it.
+func newStream(c *Copier, out io.WriterAt, in *original) *stream {
+	size := in.Size
 	s := &stream{in: in, out: out, c: c, sum: sha256.New()}
 	if size > smallFile {
-		s.buf = make([]byte, min(size+1, chunk)) // one more byte shows the end
+		s.buf = make([]byte, min(size, chunk))
 	} else {
-		s.small = smallBuffers.Get().(*[smallFile + 1]byte)
-		s.buf = s.small[:size+1]
+		s.small = smallBuffers.Get().(*[smallFile]byte)
+		s.buf = s.small[:size]
 	}
 	return s
 }
@@ -53,19 +56,52 @@ func (s *stream) free() {
 // hex returns the sum of the bytes so far.
 func (s *stream) hex() string { return hex.EncodeToString(s.sum.Sum(nil)) }
 
-// copy copies the bytes up to the offset end, or to the end of the source if that comes first.
-func (s *stream) copy(ctx context.Context, end int64) error { return s.move(ctx, s.out, s.in, end) }
-
 // resume skips the first n bytes, which an earlier try has copied. It reads them for the sum, from the source or from the copy.
 func (s *stream) resume(ctx context.Context, from io.ReaderAt, n int64) error {
 	if err := s.move(ctx, nil, from, n); err != nil {
 		return err
 	}
-	if s.off < n {
-		return io.ErrUnexpectedEOF
-	}
 	s.c.moved(0, n)
 	return nil
+}
+
+// copy copies the bytes up to the offset end, and leaves holes out.
+func (s *stream) copy(ctx context.Context, end int64) (err error) {
+	for in := s.in; err == nil && s.off < end; {
+		if err = s.hole(ctx, min(end, plan.NextData(ctx, in.file, &in.Facts, s.off))); err == nil && s.off < end {
+			err = s.move(ctx, s.out, in, min(end, plan.NextHole(ctx, in.file, &in.Facts, s.off)))
+		}
+	}
+	return err
+}
+
+// fill copies what a part lacks, and returns how many bytes it had. An earlier try wrote the part from its start on,
+// so all below its end is there but the last chunk, perhaps.
+func (s *stream) fill(ctx context.Context, part access.File) (resumed int64, err error) {
+	had, err := part.Stat(ctx)
+	if err != nil {
+		return 0, err
+	}
+	resumed = min(had.Size, s.in.Size) / chunk * chunk
+	var begun io.ReaderAt = s.in
+	if s.in.sum != "" || s.in.isFar { // these bytes need no second download, and a recorded sum checks them
+		begun = bound{ctx: ctx, f: part}
+	}
+	if err = s.resume(ctx, begun, resumed); err == nil {
+		err = s.copy(ctx, s.in.Size)
+	}
+	if err == nil {
+		err = s.trim(ctx, part, had.Size)
+	}
+	return resumed, err
+}
+
+// trim gives a part that had some bytes the size of the source. That may end in a hole, and an old part may be longer.
+func (s *stream) trim(ctx context.Context, part access.File, had int64) error {
+	if max(had, s.end) == s.in.Size {
+		return nil
+	}
+	return part.Truncate(ctx, s.in.Size)
 }
 
 func (s *stream) move(ctx context.Context, out io.WriterAt, in io.ReaderAt, end int64) error {
@@ -73,21 +109,21 @@ func (s *stream) move(ctx context.Context, out io.WriterAt, in io.ReaderAt, end 
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		n, err := in.ReadAt(s.buf[:min(int64(len(s.buf)), end-s.off)], s.off)
-		if out != nil && n > 0 {
-			if _, err := out.WriteAt(s.buf[:n], s.off); err != nil {
+		b := s.buf[:min(int64(len(s.buf)), end-s.off)]
+		if n, err := in.ReadAt(b, s.off); n < len(b) && (err == nil || errors.Is(err, io.EOF)) {
+			return fmt.Errorf("it ends at byte %d of %d: copy it again when nobody writes to it", s.off+int64(n), s.in.Size)
+		} else if n < len(b) {
+			return plan.Unreadable(err)
+		}
+		if out != nil {
+			if _, err := out.WriteAt(b, s.off); err != nil {
 				return err
 			}
-			s.c.moved(0, int64(n))
+			s.end = s.off + int64(len(b))
+			s.c.moved(0, int64(len(b)))
 		}
-		s.sum.Write(s.buf[:n])
-		s.off += int64(n)
-		if err == io.EOF || err == nil && n == 0 {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+		s.sum.Write(b)
+		s.off += int64(len(b))
 	}
 	return nil
 }
@@ -107,7 +143,7 @@ func (s *stream) hole(ctx context.Context, end int64) error {
 
 // sumOf returns the SHA-256 of the first size bytes of a file, in hex.
 func sumOf(ctx context.Context, f io.ReaderAt, size int64) (string, error) {
-	s := newStream(nil, nil, f, size)
+	s := newStream(new(Copier), nil, &original{ReaderAt: f, Facts: access.Facts{Size: size}})
 	defer s.free()
 	err := s.copy(ctx, size)
 	return s.hex(), err
@@ -121,39 +157,68 @@ func compareSums(have, want string) error {
 	return nil
 }
 
-// A remote is an open file of rfs, for a stream. It counts its reads and writes for the statistics of jobs.
-type remote struct {
-	ctx context.Context
-	c   *Copier
-	f   *client.File
+// An original is an open source, with what its copy must have.
+type original struct {
+	io.ReaderAt
+	access.Facts             // when it was opened. Bytes that come later are not copied
+	file         access.File // nil for an object in S3
+	isFar        bool        // a client reads it
+	sum          string      // in hex, if the source records one
+	close        func()
 }
 
-func (r remote) ReadAt(p []byte, off int64) (int, error) {
-	began := time.Now()
-	n, err := r.f.ReadAt(r.ctx, p, off)
-	r.c.did("read", n, began)
-	return n, err
-}
-
-func (r remote) WriteAt(p []byte, off int64) (int, error) {
-	defer r.c.did("write", len(p), time.Now())
-	return r.f.WriteAt(r.ctx, p, off)
-}
-
-// read opens a file of rfs, and has a stream copy it from where that stands to its end.
-func (c *Copier) read(ctx context.Context, ino rfs.InodeID, s *stream) error {
-	f, err := c.FS.Open(ctx, ino, client.OpenRead)
-	if err != nil {
-		return err
+// open opens a regular file. In a cluster that is the one with some facts, and it is read ahead.
+func (c *Copier) open(ctx context.Context, in *plan.Dir, name string, of *access.Facts) (_ *original, err error) {
+	var f access.File
+	if in.Cluster == nil {
+		f, err = in.Open(ctx, name)
+	} else {
+		direct := access.DirectFile{FS: in.Cluster.Files}
+		direct.File, err = in.Cluster.Files.Open(ctx, rfs.InodeID(of.ID.Ino), client.OpenRead)
+		f = direct
 	}
-	s.in = remote{ctx, c, f}
-	return errors.Join(s.copy(ctx, math.MaxInt64), f.Close(context.WithoutCancel(ctx)))
+	if err != nil {
+		return nil, err
+	}
+	o := &original{ReaderAt: c.bind(ctx, f), file: f, isFar: in.Cluster != nil, close: func() { _ = closeLate(ctx, f) }} // nothing was written
+	if o.Facts, err = f.Stat(ctx); err != nil {
+		o.close()
+		return nil, err
+	}
+	o.Sparse = o.Sparse || !o.isFar && o.Size > smallFile // the count of blocks may not show all holes
+	return o, nil
 }
 
-// readSum reads a file of rfs that should have size bytes. It returns how many it has, and their SHA-256 in hex.
-func (c *Copier) readSum(ctx context.Context, ino rfs.InodeID, size int64) (n int64, sum string, err error) {
-	s := newStream(c, nil, nil, size)
-	defer s.free()
-	err = c.read(ctx, ino, s)
-	return s.off, s.hex(), err
+// closeLate closes a file, also after an interrupt.
+func closeLate(ctx context.Context, f access.File) error {
+	ctx, cancel := plan.ToCleanUp(ctx)
+	defer cancel()
+	return f.Close(ctx)
+}
+
+// A bound is an open file with the methods of package io.
+type bound struct {
+	ctx context.Context
+	f   access.File
+	did func(op string, bytes int, took time.Duration) // may be nil
+}
+
+// bind has the reads and writes of a client's file counted for the statistics of jobs.
+func (c *Copier) bind(ctx context.Context, f access.File) bound {
+	if _, direct := f.(access.DirectFile); direct {
+		return bound{ctx, f, c.Did}
+	}
+	return bound{ctx: ctx, f: f}
+}
+
+func (b bound) ReadAt(p []byte, off int64) (int, error)  { return b.do("read", b.f.ReadAt, p, off) }
+func (b bound) WriteAt(p []byte, off int64) (int, error) { return b.do("write", b.f.WriteAt, p, off) }
+
+func (b bound) do(op string, call func(context.Context, []byte, int64) (int, error), p []byte, off int64) (int, error) {
+	began := time.Now()
+	n, err := call(b.ctx, p, off)
+	if b.did != nil {
+		b.did(op, n, time.Since(began))
+	}
+	return n, err
 }

@@ -88,7 +88,7 @@ func TestSyncMakesAnyTreeLikeAnother(t *testing.T) {
 	for i := range testseed.Steps(3, 30) {
 		from := filepath.Join(dir, fmt.Sprint(i))
 		generate(t, r, from)
-		s := Syncing{Delete: true, Checksum: i%2 == 1, DryRun: true}
+		s := Syncing{Delete: true, ACLs: true, Xattrs: true, Checksum: i%2 == 1, DryRun: true}
 		_, planned, err := trySync(t.Context(), s, from+"/", to)
 		ok(t, err)
 		s.DryRun = false

@@ -18,6 +18,7 @@ import (
 	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
+	"rfs/transfer/internal/plan"
 )
 
 // A partner is a side of a sync both ways. Package reconcile decides what it gets, and a mirror makes the changes.
@@ -34,12 +35,12 @@ func (r *syncRun) bothWays(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	wasEmpty := [2]bool{both[0].state.IsEmpty(), both[1].state.IsEmpty()}
+	had := [2]int{both[0].weigh(ctx), both[1].weigh(ctx)}
 	if err := r.scan(ctx, both[:], true); err != nil {
 		return err
 	}
 	for i, p := range both {
-		if p.state.IsEmpty() && !wasEmpty[i] && !both[1-i].state.IsEmpty() && !r.Force {
+		if p.weigh(ctx) < min(had[i], both[1-i].weigh(ctx)) && !r.Force {
 			return fmt.Errorf("%v has been emptied: --force removes its files from %v, too. To get them back instead, remove its %s and give --force", p.Location, both[1-i].Location, reconcile.File)
 		}
 	}
@@ -72,12 +73,15 @@ func (r *syncRun) bothWays(ctx context.Context) error {
 	return r.save(ctx, both)
 }
 
+// weigh returns the weightiest type that the last scan has found, without the names that are excluded now.
+func (p *partner) weigh(ctx context.Context) int { return weigh(ctx, p.Showing(p.state.Has), nil) }
+
 // openPartners opens and locks both sides, and reads their states.
 func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error) {
-	places := [2]hashtree.Location{r.From, r.To}
+	places := [2]access.Location{r.From, r.To}
 	for i, at := range places {
 		both[i] = &partner{name: nameOf(at)}
-		if both[i].side, err = r.open(ctx, at); err != nil && (!access.IsMissing(err) || i == 1 && both[0].side == nil) {
+		if both[i].side, err = r.open(ctx, at, ""); err != nil && (!access.IsMissing(err) || i == 1 && both[0].side == nil) {
 			return both, err
 		}
 	}
@@ -89,7 +93,7 @@ func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error
 	}
 	for i, p := range both {
 		if p.side == nil {
-			if p.side, err = r.make(ctx, places[i], both[1-i].Top.Mode); err != nil {
+			if p.side, err = r.makeTop(ctx, places[i], both[1-i].files.ModeWithoutACL(ctx, ".", both[1-i].Top.Mode)); err != nil {
 				return both, err
 			}
 		}
@@ -123,13 +127,13 @@ func (r *syncRun) checkMounted(ctx context.Context, both [2]*partner) error {
 		if err := other.load(ctx, new(reconcile.History)); err != nil {
 			return err
 		} else if slices.Contains(other.state.Partners, p.name) {
-			return fmt.Errorf("%v was synced with %v before, and has no %s now: is it mounted? --force fills it again", [2]hashtree.Location{r.From, r.To}[i], other.Location, reconcile.File)
+			return fmt.Errorf("%v was synced with %v before, and has no %s now: is it mounted? --force fills it again", [2]access.Location{r.From, r.To}[i], other.Location, reconcile.File)
 		}
 	}
 	return nil
 }
 
-func nameOf(at hashtree.Location) string {
+func nameOf(at access.Location) string {
 	if abs, err := filepath.Abs(at.Path); err == nil {
 		at.Path = abs
 	}
@@ -139,7 +143,7 @@ func nameOf(at hashtree.Location) string {
 func (p *partner) statePath() string { return p.Below(hashtree.Path{reconcile.File}).String() }
 
 func (p *partner) load(ctx context.Context, history *reconcile.History) error {
-	if p.state, p.uid, p.gid = history.NewState(), p.Top.UID, p.Top.GID; p.files == nil {
+	if p.state, p.uid, p.gid = history.NewState(), p.Top.UID, p.Top.GID; p.files.Volume == nil {
 		return nil
 	}
 	f, err := p.files.Lstat(ctx, reconcile.File)
@@ -157,9 +161,9 @@ func (p *partner) load(ctx context.Context, history *reconcile.History) error {
 	case errors.Is(err, reconcile.ErrDamaged):
 		return fmt.Errorf("%s: %w: remove it and give --force. No file is lost by that, and those removed since the last sync come back", p.statePath(), err)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%s: %w: it belongs to user %d, so sync as that user or as root", p.statePath(), plainError(err), f.UID)
+		return fmt.Errorf("%s: %w: it belongs to user %d, so sync as that user or as root", p.statePath(), plan.Plain(err), f.UID)
 	case err != nil:
-		return fmt.Errorf("%s: %w", p.statePath(), plainError(err))
+		return fmt.Errorf("%s: %w", p.statePath(), plan.Plain(err))
 	}
 	return nil
 }
@@ -208,7 +212,7 @@ func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
 		}
 		if err != nil {
 			_ = p.files.Remove(ctx, part, false) // else the next run does
-			return fmt.Errorf("%s: %w", p.statePath(), plainError(err))
+			return fmt.Errorf("%s: %w", p.statePath(), plan.Plain(err))
 		}
 		return nil
 	})
@@ -232,7 +236,7 @@ func (r *syncRun) scan(ctx context.Context, sides []*partner, report bool) error
 			p.lost = append(p.lost, at)
 			r.mu.Unlock()
 			if report {
-				r.report(ctx, SyncChange{Change: Change{Path: p.Below(at).String(), Err: plainError(err)}})
+				r.report(ctx, SyncChange{Change: Change{Path: p.Below(at).String(), Err: plan.Plain(err)}})
 			}
 		}}).Scan(ctx, p.state)
 		return err
@@ -256,12 +260,12 @@ func (r *syncRun) merge(ctx context.Context, both [2]*partner) error {
 		}
 		var err error
 		if !r.DryRun {
-			if err = cmp.Or(p.checkUnchanged(ctx, old, c.Entry), p.checkUnchanged(ctx, aside, nil)); err == nil {
+			if err = cmp.Or(p.files.CheckUnchanged(ctx, old.String(), factsOf(c.Entry)), p.files.CheckUnchanged(ctx, aside.String(), access.Facts{})); err == nil {
 				err = p.files.Rename(ctx, old.String(), aside.String())
 			}
 		}
 		if err != nil {
-			r.report(ctx, SyncChange{Change: Change{Path: p.Below(old).String(), Mode: c.Entry.Mode, Err: fmt.Errorf("both sides have changed it: %w", plainError(err))}})
+			r.report(ctx, SyncChange{Change: Change{Path: p.Below(old).String(), Mode: c.Entry.Mode, Err: fmt.Errorf("both sides have changed it: %w: sync again", plan.Plain(err))}})
 			continue
 		}
 		r.report(ctx, SyncChange{Change{Path: p.Below(aside).String(), Action: actConflict, Mode: c.Entry.Mode, Size: c.Entry.Size}, p.Below(old).String()})
@@ -296,13 +300,10 @@ func (r *syncRun) mirrorTo(ctx context.Context, to, from *partner) error {
 		lost[at.String()] = true
 	}
 	showing := func(p *partner, list func(hashtree.Path) []hashtree.Entry) *side {
-		return &side{files: p.files, Tree: p.Showing(func(dir hashtree.Path) []hashtree.Entry {
+		return &side{files: p.files, skippedIn: p.skippedIn, Tree: p.Showing(func(dir hashtree.Path) []hashtree.Entry {
 			return slices.DeleteFunc(list(dir), func(e hashtree.Entry) bool { return len(lost) > 0 && lost[dir.With(e.Name).String()] })
 		})}
 	}
 	src, dst := showing(from, to.state.Wants), showing(to, to.state.Has)
-	m := r.newMirror(src, dst)
-	return m.run(ctx, func() ([]difference, error) {
-		return m.rules().Compare(ctx, src.Tree, dst.Tree, new(dst.Top), new(dst.Top))
-	})
+	return r.mirrorAll(ctx, []*source{{mirror: &mirror{syncRun: r, src: src, dst: dst}}})
 }

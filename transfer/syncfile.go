@@ -4,22 +4,21 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path"
 	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
 
-	"rfs"
 	"rfs/internal/hashtree"
 	"rfs/internal/merkle"
-	"rfs/internal/random"
-	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/transfer/internal/plan"
 )
 
 const (
@@ -29,28 +28,17 @@ const (
 	mostParts, mostPartBytes = 1024, 16 << 20
 )
 
-// A part is a new name of the destination, until it is complete.
+// A part is a new file of the destination, until it is complete.
 type part struct {
-	*mirror
-	*difference
-	dir, from hashtree.Path
-	name      string // of the part
-	path      string
-	earlier   *hashtree.Entry // the part of an earlier run, or nil
-	source    access.Facts    // as the copy found it
-	leaves    []merkle.Sum    // that the part must have
-	like      uint64          // the inode that it is a clone of
-	whole     bool            // all its bytes were read from the source, and written to a new file
-}
-
-// partsOf begins the names of the parts for a name. Each ends with a number of its own, so that no two runs write to one.
-func partsOf(name string) string {
-	return fmt.Sprintf("%s%.8x-", reconcile.PartPrefix, sha256.Sum256([]byte(name)))
-}
-
-func (m *mirror) newPart(dir hashtree.Path, d *difference) *part {
-	name := fmt.Sprintf("%s%.8x", partsOf(cmp.Or(m.as, d.A.Name)), uint32(random.Uint64()))
-	return &part{mirror: m, difference: d, dir: dir, from: dir.With(d.A.Name), name: name, path: dir.With(name).String()}
+	*found
+	step   *plan.Step
+	path   string
+	want   *access.Facts // of the source, as the copy found it
+	leaves []merkle.Sum  // that the part must have
+	like   uint64        // the inode that it is a clone of
+	whole  bool          // all its bytes were read from the source, and written to a new file
+	grown  bool          // the source has more bytes by now
+	err    error
 }
 
 func small(int) int64 { return 1 }
@@ -72,40 +60,76 @@ func (r *syncRun) eachDir(ctx context.Context, n int, do func(i int)) {
 	_ = r.dirs.For(ctx, n, func(_ context.Context, i int) error { do(i); return nil }) // only ctx ends it
 }
 
-// copyFiles copies regular files of a directory. A file that fails keeps its error in its difference. earlier has the parts of earlier runs, by partsOf.
-func (m *mirror) copyFiles(ctx context.Context, dir hashtree.Path, all []*difference, earlier map[string]*hashtree.Entry) {
-	slices.SortStableFunc(all, func(a, b *difference) int { return cmp.Compare(a.A.Inode, b.A.Inode) }) // neighbours share packs
-	all = m.moveFiles(ctx, dir, all)
-	var batches [][]*part
-	var size int64
-	for i, d := range all {
-		if size += d.A.Size; i == 0 || len(batches[len(batches)-1]) == mostParts || size > mostPartBytes {
-			batches, size = append(batches, nil), d.A.Size
+// copyFiles is the Carrier.
+func (r *syncRun) copyFiles(ctx context.Context, files []*plan.Step) {
+	if len(files) > 0 {
+		r.Copier.planned(files)
+	}
+	type directory struct {
+		*mirror
+		step *plan.Step
+	}
+	dirs, byDir := []directory(nil), map[directory][]*plan.Step{}
+	for _, s := range files {
+		dir := directory{foundOf(s).mirror, s.Parent}
+		if byDir[dir] = append(byDir[dir], s); len(byDir[dir]) == 1 {
+			dirs = append(dirs, dir)
 		}
-		p := m.newPart(dir, d)
-		p.earlier, batches[len(batches)-1] = earlier[partsOf(cmp.Or(m.as, d.A.Name))], append(batches[len(batches)-1], p)
+	}
+	r.eachDir(ctx, len(dirs), func(i int) { dirs[i].copyDir(ctx, byDir[dirs[i]]) })
+}
+
+// copyDir copies regular files of one directory.
+func (m *mirror) copyDir(ctx context.Context, all []*plan.Step) {
+	dir := foundOf(all[0]).dir
+	slices.SortStableFunc(all, func(a, b *plan.Step) int { return cmp.Compare(a.Want.ID.Ino, b.Want.ID.Ino) }) // neighbours share packs
+	var batches [][]*plan.Step
+	var size int64
+	for i, s := range m.moveFiles(ctx, dir, all) {
+		if size += s.Want.Size; i == 0 || len(batches[len(batches)-1]) == mostParts || size > mostPartBytes {
+			batches, size = append(batches, nil), s.Want.Size
+		}
+		batches[len(batches)-1] = append(batches[len(batches)-1], s)
 	}
 	m.eachDir(ctx, len(batches), func(i int) {
-		batch := batches[i]
-		if !m.DryRun {
-			m.copyBatch(ctx, dir, batch)
+		for try, left := 1, batches[i]; len(left) > 0; try++ {
+			left = m.tryBatch(ctx, dir, left, try == plan.Tries)
 		}
-		for _, p := range batch {
-			if m.DryRun {
-				m.copied(p.A.Size)
-			}
-			m.note(ctx, dir, p.A, actionOf(p.difference), p.Err)
-		}
-		m.Copier.moved(len(batch), 0)
+		m.Copier.moved(len(batches[i]), 0)
 	})
+}
+
+// tryBatch copies and reports some files. Unless the try is the last, it returns those that have lost their parts.
+func (m *mirror) tryBatch(ctx context.Context, dir hashtree.Path, all []*plan.Step, last bool) (again []*plan.Step) {
+	batch := make([]*part, len(all))
+	for i, s := range all {
+		if batch[i] = (&part{found: foundOf(s), step: s, path: m.plan.NewPart(s), want: &s.Want}); m.DryRun {
+			m.copied(s.Want.Size)
+		}
+	}
+	if !m.DryRun {
+		m.copyBatch(ctx, dir, batch)
+	}
+	for _, p := range batch {
+		lost := plan.IsLost(p.err)
+		if p.err != nil && ctx.Err() == nil && (p.want.Size <= leastPatched || lost || isFull(p.err) || errors.Is(p.err, ErrMismatch)) {
+			p.step.Discard(ctx, p.path)
+		}
+		if lost && !last {
+			again = append(again, p.step)
+		} else {
+			m.plan.Done(ctx, p.step, p.err)
+		}
+	}
+	return again
 }
 
 // copyBatch gives no file its name before its bytes are durable and verified.
 func (m *mirror) copyBatch(ctx context.Context, dir hashtree.Path, batch []*part) {
 	left := slices.Clone(batch)
 	step := func(weight func(int) int64, do func(*part, context.Context) error) {
-		m.each(ctx, len(left), weight, func(i int) { left[i].Err = do(left[i], ctx) })
-		left = slices.DeleteFunc(left, func(p *part) bool { return p.Err != nil })
+		m.each(ctx, len(left), weight, func(i int) { left[i].err = do(left[i], ctx) })
+		left = slices.DeleteFunc(left, func(p *part) bool { return p.err != nil })
 	}
 	recordSources := m.watchSources(ctx, dir, batch)
 	step(func(i int) int64 { return bySize(job{size: left[i].A.Size}) }, (*part).write)
@@ -114,18 +138,13 @@ func (m *mirror) copyBatch(ctx context.Context, dir hashtree.Path, batch []*part
 	defer recording.Wait()
 	err := m.verify(ctx, dir, left)
 	named := false
-	if left = slices.DeleteFunc(left, func(p *part) bool { return p.Err != nil }); err == nil {
+	if left = slices.DeleteFunc(left, func(p *part) bool { return p.err != nil }); err == nil {
 		step(small, (*part).publish)
 		named = ctx.Err() == nil
 	}
 	for _, p := range left {
 		if !named {
-			p.Err = cmp.Or(err, ctx.Err())
-		}
-	}
-	for _, p := range batch { // smaller files may still fit
-		if p.Err != nil && ctx.Err() == nil && (p.A.Size <= leastPatched || isFull(p.Err) || errors.Is(p.Err, rfs.ErrNoSpace) || errors.Is(p.Err, rfs.ErrQuota) || errors.Is(p.Err, ErrMismatch)) {
-			_ = m.Dst.Remove(ctx, p.path, false) // it may not exist
+			p.err = cmp.Or(err, ctx.Err())
 		}
 	}
 }
@@ -139,12 +158,12 @@ func (m *mirror) verify(ctx context.Context, dir hashtree.Path, all []*part) err
 	names, copies, whole := make([]string, len(all)), make([]hashtree.Entry, len(all)), []*hashtree.Entry(nil)
 	for i, p := range all {
 		e := &copies[i]
-		names[i], e.Name, e.Mode, e.Size, e.Hints = p.name, p.name, p.source.Mode, p.source.Size, &hashtree.Hints{Like: p.like}
+		names[i], e.Name, e.Mode, e.Size, e.Hints = path.Base(p.path), path.Base(p.path), p.want.Mode, p.want.Size, &hashtree.Hints{Like: p.like}
 		if p.whole && !m.Copier.Verify {
 			e.Hints.Seen.Leaves, whole = p.leaves, append(whole, e)
 		}
 	}
-	if err := m.Dst.Flush(ctx, dir.String(), names); err != nil {
+	if err := m.dst.files.Flush(ctx, dir.String(), names); err != nil {
 		return err
 	}
 	m.dst.Stamp(ctx, dir, whole)
@@ -152,7 +171,7 @@ func (m *mirror) verify(ctx context.Context, dir hashtree.Path, all []*part) err
 		return err
 	}
 	for i, p := range all {
-		p.Err = cmp.Or(plainError(copies[i].Err), compareSums(copies[i].Sum.String(), merkle.Root(p.leaves).String()))
+		p.err = cmp.Or(plan.Plain(copies[i].Err), compareSums(copies[i].Sum.String(), merkle.Root(p.leaves).String()))
 	}
 	return nil
 }
@@ -168,7 +187,7 @@ func (m *mirror) watchSources(ctx context.Context, dir hashtree.Path, batch []*p
 	m.src.Stamp(ctx, dir, sources)
 	return func() {
 		for i, p := range batch {
-			if sources[i].Hints.Seen.Leaves = p.leaves; !p.whole || p.source.ID.Ino != sources[i].Inode {
+			if sources[i].Hints.Seen.Leaves = p.leaves; !p.whole || p.grown || p.want.ID.Ino != sources[i].Inode {
 				sources[i] = nil
 			}
 		}
@@ -176,41 +195,16 @@ func (m *mirror) watchSources(ctx context.Context, dir hashtree.Path, batch []*p
 	}
 }
 
-// lookAtSource notes the attributes that the part is to get.
-func (p *part) lookAtSource(ctx context.Context) (err error) {
-	if p.source, err = p.Pair.Src.Lstat(ctx, p.from.String()); err != nil || p.source.Kind() != p.A.Kind() {
-		return p.unreadable(p.from, cmp.Or(err, errChangedThere))
-	}
-	if p.BothWays {
-		p.source.Mode = p.source.Mode&^0o777 | p.A.Mode&0o777
-	}
-	return nil
-}
-
-// publish gives the part its attributes, and then its name.
-func (p *part) publish(ctx context.Context) error {
-	name := p.target(p.dir, p.A)
-	err := p.CopyAttrs(ctx, p.from.String(), &p.source, p.path, false)
-	if err == nil {
-		err = p.checkUnchanged(ctx, name, p.B)
-	}
-	if err == nil {
-		err = p.Dst.Rename(ctx, p.path, name.String())
-	}
-	if err != nil && !p.A.IsFile() {
-		_ = p.Dst.Remove(ctx, p.path, p.A.IsDir()) // else the next run does
-	}
-	return err
-}
+func (p *part) publish(ctx context.Context) error { return p.plan.Publish(ctx, p.step, p.want, p.path) }
 
 // write makes the part of a regular file, and sets the hash that it must have.
 func (p *part) write(ctx context.Context) (err error) {
-	if err := p.lookAtSource(ctx); err != nil {
+	if err := p.lookAtSource(ctx, p.step); err != nil {
 		return err
 	}
-	in, err := p.Pair.Src.Open(ctx, p.from.String())
+	in, err := p.src.files.Open(ctx, p.step.Src())
 	if err != nil {
-		return p.unreadable(p.from, err)
+		return plan.Unreadable(err)
 	}
 	defer in.Close(ctx)
 	out, had, size, err := p.begin(ctx)
@@ -218,34 +212,68 @@ func (p *part) write(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = cmp.Or(err, out.Close(ctx)) }()
-	leaves := make([]merkle.Sum, (p.source.Size+merkle.LeafSize-1)/merkle.LeafSize)
+	if p.want.Size > leastPatched { // see leftovers
+		unlock, ok := out.TryLock(ctx)
+		if !ok { // another sync is taking it
+			return fs.ErrNotExist
+		}
+		defer unlock()
+	}
+	p.leaves, p.whole = make([]merkle.Sum, (p.want.Size+merkle.LeafSize-1)/merkle.LeafSize), false
 	if len(had) > 0 {
 		now := *p.A
-		now.Size = p.source.Size
-		if leaves, err = p.src.Leaves(ctx, p.dir, &now); err != nil {
-			return err
+		now.Size = p.want.Size
+		if leaves, err := p.src.Leaves(ctx, p.dir, &now); err == nil {
+			p.leaves = leaves
+		} else if !errors.Is(err, merkle.ErrChanged) { // else all chunks are copied
+			return plan.Unreadable(err)
 		}
 	}
-	if err := p.copyChunks(ctx, in, out, leaves, had, size); err != nil {
+	if err := p.copyChunks(ctx, in, out, p.leaves, had, size); err != nil {
 		return err
 	}
-	if size > p.source.Size || p.source.Sparse { // the last bytes may be a hole
-		if err := out.Truncate(ctx, p.source.Size); err != nil {
+	if size > p.want.Size || p.want.Sparse { // the last bytes may be a hole
+		if err := out.Truncate(ctx, p.want.Size); err != nil {
 			return err
 		}
 	}
-	after, err := p.Pair.Src.Lstat(ctx, p.from.String())
-	if err != nil || after.ID != p.source.ID || after.Size != p.source.Size || after.Mtime != p.source.Mtime || p.BothWays && merkle.Root(leaves) != p.A.Sum {
-		return p.unreadable(p.from, cmp.Or(err, errChangedThere))
+	err = p.checkSource(ctx, in)
+	p.whole = err == nil && len(had) == 0
+	return plan.Unreadable(err)
+}
+
+// checkSource fails unless the part has a state that its source has had. A file that has only grown, such as a log,
+// still begins with the bytes of the part. Its copy gets the earlier size and mtime, so the next sync brings the rest.
+func (p *part) checkSource(ctx context.Context, in access.File) error {
+	now, err := in.Stat(ctx)
+	if err != nil || now.ID != p.want.ID || now.Size < p.want.Size || p.BothWays && merkle.Root(p.leaves) != p.A.Sum {
+		return cmp.Or(err, errChangedThere)
 	}
-	p.leaves, p.whole = leaves, len(had) == 0
+	if p.grown = now.Size != p.want.Size || now.Mtime != p.want.Mtime; !p.grown || p.BothWays {
+		return nil
+	}
+	again, reader := make([]merkle.Sum, len(p.leaves)), merkle.NewReader(chunk/merkle.LeafSize)
+	if p.src.Cluster != nil {
+		reader.Pace = p.pace
+	}
+	if _, err := reader.Fill(ctx, again, 0, p.want.Size, in.ReadAt); err != nil || !slices.Equal(again, p.leaves) {
+		return cmp.Or(err, errChangedThere)
+	}
 	return nil
+}
+
+func (p *part) create(ctx context.Context) (out access.File, err error) {
+	err = p.plan.InWritable(ctx, p.step, func() (err error) {
+		out, err = p.dst.files.Create(ctx, p.path)
+		return err
+	})
+	return out, err
 }
 
 // begin opens the part, and returns the leaves and the size that it has. A large file goes on with an earlier part, or begins as a clone of its old copy.
 func (p *part) begin(ctx context.Context) (out access.File, had []merkle.Sum, size int64, err error) {
 	var basis *spare
-	if p.source.Size > leastPatched {
+	if p.want.Size > leastPatched {
 		if out, had, size = p.resume(ctx); out != nil {
 			return out, had, size, nil
 		}
@@ -253,34 +281,38 @@ func (p *part) begin(ctx context.Context) (out access.File, had []merkle.Sum, si
 			basis = &spare{dir: p.dir, Entry: *p.B}
 		}
 	}
-	if out, err = p.Dst.Create(ctx, p.path); err != nil || basis == nil {
+	if out, err = p.create(ctx); err != nil || basis == nil {
 		return out, nil, 0, err
 	}
 	if had, err = p.cloneFrom(ctx, basis, out); err == nil {
 		p.like = basis.Inode
 		return out, had, basis.Size, nil
 	}
-	_, _ = out.Close(ctx), p.Dst.Remove(ctx, p.path, false) // the source has all bytes
-	out, err = p.Dst.Create(ctx, p.path)
+	_, _ = out.Close(ctx), p.dst.files.Remove(ctx, p.path, false) // the source has all bytes
+	out, err = p.create(ctx)
 	return out, nil, 0, err
 }
 
 // resume is begin for the part of an earlier run, if that can be used. It takes the part's name away, since that run may not have ended.
 func (p *part) resume(ctx context.Context) (access.File, []merkle.Sum, int64) {
-	if p.earlier == nil || p.Dst.Rename(ctx, p.dir.With(p.earlier.Name).String(), p.path) != nil {
+	take := func(x *leftover) bool {
+		return x.IsFile() && x.Size > 0 && !p.isInUse(ctx, x) &&
+			p.plan.InWritable(ctx, p.step, func() error { return p.dst.files.Rename(ctx, x.at.String(), p.path) }) == nil
+	}
+	if !slices.ContainsFunc(p.left.of(p.step), take) {
 		return nil, nil, 0
 	}
-	if old, err := p.Dst.Lstat(ctx, p.path); err == nil && old.Kind() == p.source.Kind() && old.Nlink == 1 && old.Size > 0 && int(old.UID) == os.Geteuid() {
+	if old, err := p.dst.files.Lstat(ctx, p.path); err == nil && old.Kind() == p.want.Kind() && old.Nlink == 1 && old.Size > 0 && int(old.UID) == os.Geteuid() {
 		e := hashtree.Entry{Size: old.Size}
-		e.Name = p.name
+		e.Name = path.Base(p.path)
 		if had, err := p.dst.Leaves(ctx, p.dir, &e); err == nil {
-			if out, err := p.Dst.Edit(ctx, p.path); err == nil {
+			if out, err := p.dst.files.Edit(ctx, p.path); err == nil {
 				return out, had, old.Size
 			}
 		}
 	}
 	if ctx.Err() == nil {
-		_ = p.Dst.Remove(ctx, p.path, false) // else the new part fails, and says so
+		_ = p.dst.files.Remove(ctx, p.path, false) // else the new part fails, and says so
 	}
 	return nil, nil, 0
 }
@@ -292,20 +324,16 @@ func (p *part) cloneFrom(ctx context.Context, basis *spare, out access.File) ([]
 		return nil, err
 	}
 	name := basis.dir.With(basis.Name).String()
-	old, err := p.Dst.Lstat(ctx, name)
+	old, err := p.dst.files.Lstat(ctx, name)
 	if err != nil || old.Size != basis.Size {
-		return nil, cmp.Or(err, errChangedHere)
+		return nil, cmp.Or(err, plan.ErrChanged)
 	}
-	in, err := p.Dst.Open(ctx, name)
+	in, err := p.dst.files.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	defer in.Close(ctx)
-	end, err := cloneBytes(ctx, in, out, &old, &Copier{})
-	if err == nil && end < old.Size {
-		err = out.Truncate(ctx, old.Size)
-	}
-	return leaves, err
+	return leaves, cloneBytes(ctx, in, out, &old, &Copier{})
 }
 
 var chunks = sync.Pool{New: func() any { return new([chunk]byte) }}
@@ -319,13 +347,13 @@ func (p *part) copyChunks(ctx context.Context, in, out access.File, leaves, had 
 	close(turn)
 	for first, data := 0, int64(0); first < len(leaves); first += perChunk {
 		mine, off := leaves[first:min(first+perChunk, len(leaves))], int64(first)*merkle.LeafSize
-		n := min(p.source.Size-off, chunk)
+		n := min(p.want.Size-off, chunk)
 		if first+len(mine) <= len(had) && slices.Equal(mine, had[first:first+len(mine)]) {
 			p.Copier.moved(0, n)
 			continue
 		}
-		if p.source.Sparse && data <= off {
-			data = nextData(ctx, in, off, p.source.Size)
+		if p.want.Sparse && data <= off {
+			data = plan.NextData(ctx, in, p.want, off)
 		}
 		if err := p.memory.Acquire(ctx, n); err != nil {
 			g.Go(func() error { return err }) // the first error stays
@@ -340,7 +368,7 @@ func (p *part) copyChunks(ctx context.Context, in, out access.File, leaves, had 
 			defer free()
 			err := p.readChunk(ctx, in, b, off, mine, isHole)
 			if <-before; err == nil {
-				err = writeChunk(ctx, out, b, off, p.source.Sparse && off >= size)
+				err = writeChunk(ctx, out, b, off, p.want.Sparse && off >= size)
 			}
 			p.Copier.moved(0, n)
 			return err
@@ -351,7 +379,7 @@ func (p *part) copyChunks(ctx context.Context, in, out access.File, leaves, had 
 
 func bufferOf(n int64) (_ []byte, free func()) {
 	if n <= smallFile {
-		b := smallBuffers.Get().(*[smallFile + 1]byte)
+		b := smallBuffers.Get().(*[smallFile]byte)
 		return b[:n], func() { smallBuffers.Put(b) }
 	} else if n < chunk/4 {
 		return make([]byte, n), func() {}
@@ -366,9 +394,9 @@ func (p *part) readChunk(ctx context.Context, in access.File, b []byte, off int6
 	} else {
 		p.pace(ctx, int64(len(b)))
 		if n, err := in.ReadAt(ctx, b, off); n < len(b) && (err == nil || errors.Is(err, io.EOF)) {
-			return p.unreadable(p.from, errChangedThere)
+			return plan.Unreadable(errChangedThere)
 		} else if n < len(b) {
-			return p.unreadable(p.from, err)
+			return plan.Unreadable(err)
 		}
 		p.copied(int64(len(b)))
 	}
@@ -393,7 +421,7 @@ func writeChunk(ctx context.Context, out access.File, b []byte, off int64, holes
 			continue
 		}
 		if _, err := out.WriteAt(ctx, b[from:to], off+int64(from)); err != nil {
-			return fmt.Errorf("write: %w", plainError(err))
+			return fmt.Errorf("write: %w", plan.Plain(err))
 		}
 		from = to
 	}

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,50 +14,144 @@ import (
 	"rfs/internal/random"
 	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transfer/internal/plan"
 )
 
-// checkApart refuses a path, which need not exist, that is inside a side. The copy would never end, or would remove its source.
-// It also sees through two ways to one cluster, on which a directory has the same number and times.
-func (r *syncRun) checkApart(ctx context.Context, inner hashtree.Location, outer *side) error {
+// checkApart refuses a path, which need not exist, that is inside one of some sides. The copy would never end, or would
+// remove its source.
+func (r *syncRun) checkApart(ctx context.Context, inner access.Location, outer ...*side) error {
 	var below access.Facts
-	for at, missing := inner.Path, 0; outer != nil && outer.files != nil; {
-		v, err := access.OpenVolume(ctx, filesOf(inner), at, true)
+	for at, missing := inner.Path, 0; len(outer) > 0; {
+		here, err := plan.Stat(ctx, inner.Cluster, at)
 		if access.IsMissing(err) && !below.Exists() && missing < 2 { // a sync makes up to two directories
-			at, _ = splitPath(at)
+			at, _ = plan.Split(at)
 			missing++
 			continue
-		} else if err != nil {
+		} else if err != nil || here.ID == below.ID {
 			break
 		}
-		here, err := v.Lstat(ctx, ".")
-		v.Close()
-		top, topErr := outer.files.Lstat(ctx, ".")
-		if err != nil || topErr != nil || here.ID == below.ID {
-			break
-		}
-		if here.ID.Ino == top.ID.Ino && (here.ID.Dev == top.ID.Dev && here.ID.Dev != 0 || here.Ctime == top.Ctime && here.Mtime == top.Mtime) {
-			return fmt.Errorf("%v is inside %v: name directories that are apart: %w", inner, outer.Location, rfs.ErrInvalid)
+		if i := slices.IndexFunc(outer, func(x *side) bool { return x.is(ctx, &here) }); i >= 0 {
+			return fmt.Errorf("%v is inside %v: name directories that are apart: %w", inner, outer[i].Location, rfs.ErrInvalid)
 		}
 		below, at = here, at+"/.."
 	}
 	return nil //nolint:nilerr // a directory that cannot be read is no side
 }
 
-// checkNotEmpty keeps an empty source, such as a mount point without its mount, from emptying the destination.
-func (r *syncRun) checkNotEmpty(ctx context.Context, from, to *side) error {
-	if !r.Delete || r.Force {
-		return nil
+// is reports whether there is a side, and it is a directory. It also sees through two ways to one cluster, on which a
+// directory has the same number and times.
+func (x *side) is(ctx context.Context, dir *access.Facts) bool {
+	if x == nil || x.files.Volume == nil || x.files.ID.Ino != dir.ID.Ino {
+		return false
 	}
-	if all, err := from.List(ctx, nil); err != nil || slices.ContainsFunc(all, isVersion) {
-		return err
-	}
-	if all, err := to.List(ctx, nil); err != nil || !slices.ContainsFunc(all, isVersion) {
-		return err
-	}
-	return fmt.Errorf("%v is empty, so all in %v would be removed: is it mounted? --force goes on", from.Location, to.Location)
+	top, err := x.files.Lstat(ctx, ".")
+	return err == nil && (dir.ID.Dev == top.ID.Dev && top.ID.Dev != 0 || dir.Ctime == top.Ctime && dir.Mtime == top.Mtime)
 }
 
-func isVersion(e hashtree.Entry) bool { return !reconcile.IsPart(e.Name) }
+// checkSurvives refuses a source that Delete would remove from one of the destinations.
+func (r *syncRun) checkSurvives(ctx context.Context, s *source, dsts []*side) error {
+	if !r.Delete || s.src.isInSnapshot(ctx) {
+		return nil
+	}
+	return r.checkApart(ctx, s.src.Location, dsts...)
+}
+
+// isInSnapshot does not rely on the inode's number alone, which means something else on other file systems.
+func (x *side) isInSnapshot(ctx context.Context) bool {
+	return attr.IsSnapshot(rfs.InodeID(x.Top.Inode)) && x.files.PresentPath(ctx, ".") != ""
+}
+
+// A side counts as emptied if it has lost all names of the weightiest type that it had. A purge and rm leave
+// directories and symbolic links behind.
+const (
+	noName = iota
+	onlyDirs
+	noRegularFile
+	regularFiles
+)
+
+func weightOf(name string, mode uint32) int {
+	switch kind := mode & attr.TypeMask; {
+	case reconcile.IsPart(name):
+		return noName
+	case kind == attr.TypeDir:
+		return onlyDirs
+	case kind == attr.TypeFile:
+		return regularFiles
+	}
+	return noRegularFile
+}
+
+// weigh returns the weightiest type below a directory. It lists directories until it finds a regular file.
+func weigh(ctx context.Context, t *hashtree.Tree, dir hashtree.Path) (most int) {
+	all, _ := t.List(ctx, dir) // what cannot be listed shows no file
+	for _, e := range all {
+		most = max(most, weightOf(e.Name, e.Mode))
+	}
+	for _, e := range all {
+		if e.IsDir() && most < regularFiles {
+			most = max(most, weigh(ctx, t, dir.With(e.Name)))
+		}
+	}
+	return most
+}
+
+// checkRemovals keeps an emptied source, such as a mount point without its mount, from emptying the destination. It
+// also warns of a purge, and applies MaxDelete.
+func (r *syncRun) checkRemovals(ctx context.Context, all []*source) error {
+	if !r.plan.Removes {
+		return nil
+	}
+	for _, s := range all {
+		if s.file == "" {
+			r.warnOfPurge(ctx, s.src, ".")
+			r.warnOfPurge(ctx, s.dst, ".")
+		}
+	}
+	removals, lost, asked := r.plan.Removals(), map[*side]int{}, map[*plan.Step]bool{}
+	for _, s := range removals {
+		f := foundOf(s)
+		if lost[f.dst] = max(lost[f.dst], weightOf(s.Name, s.Have.Mode)); s.Parent.Want.Exists() && !asked[s.Parent] {
+			asked[s.Parent] = true
+			r.warnOfPurge(ctx, f.src, s.Parent.Src()) // an account further in may have a rule of its own
+		}
+	}
+	for _, s := range all {
+		if s.file != "" || r.Force || r.BothWays || lost[s.dst] == noName {
+			continue
+		}
+		if has := weigh(ctx, s.src.Tree, nil); has < lost[s.dst] {
+			what := map[bool]string{true: "is empty", false: "has no files"}[has == noName]
+			return fmt.Errorf("%v %s, so all in %v would be removed: is it mounted? --force goes on", s.src.Location, what, s.dst.Location)
+		}
+	}
+	if r.MaxDelete != nil && len(removals) > *r.MaxDelete {
+		err := fmt.Errorf("nothing is removed, since --max-delete is %d and the names to remove are %d: list them with -n and without that flag", *r.MaxDelete, len(removals))
+		r.report(ctx, SyncChange{Change: Change{Path: foundOf(removals[0]).dst.String(), Mode: attr.TypeDir, Err: err}})
+		r.plan.RemoveNothing()
+	}
+	return nil
+}
+
+// warnOfPurge calls Purged if a rule applies to a directory, once for each side.
+func (r *syncRun) warnOfPurge(ctx context.Context, x *side, dir string) {
+	if r.Purged == nil || r.purged[x.String()] {
+		return
+	}
+	at, _, err := x.Below(hashtree.Path{dir}).OpenPlace(ctx, nil)
+	if err != nil || at == nil { // it is not on rfs
+		return
+	}
+	defer at.Close()
+	query := &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: at.Below()}}}
+	if rep, err := at.AskSubtree(ctx, query); err == nil && len(rep.GetRules()) > 0 {
+		first := slices.MinFunc(rep.GetRules(), func(a, b *metapb.AgeRule) int { return cmp.Compare(a.GetOlder(), b.GetOlder()) })
+		r.purged[x.String()] = true
+		r.Purged(x.show(dir), time.Duration(first.GetOlder()))
+	}
+}
 
 // lock waits until it has the locks of a name in some sides. It never waits with one of them, so that the syncs of a ring of sites cannot block each other.
 func (r *syncRun) lock(ctx context.Context, name string, sides ...*side) error {
@@ -66,7 +161,7 @@ func (r *syncRun) lock(ctx context.Context, name string, sides ...*side) error {
 			r.unlocks, i = append(r.unlocks, unlock), i+1
 			continue
 		} else if !errors.Is(err, rfs.ErrWouldBlock) {
-			return fmt.Errorf("lock %v: %w", sides[i].Location, plainError(err))
+			return fmt.Errorf("lock %v: %w", sides[i].Location, plan.Plain(err))
 		}
 		if r.unlock(); !said && r.Waits != nil {
 			r.Waits(sides[i].String())

@@ -8,32 +8,35 @@ import (
 	"rfs/internal/hashtree"
 	"rfs/internal/merkle"
 	"rfs/internal/reconcile"
+	"rfs/transfer/internal/plan"
 )
 
-// A file that was renamed in the source is at the destination already, under a name that the source lacks. If that is to be removed, it is moved. Else a
-// large file is cloned from it.
+// A file that was renamed in the source is at the destination already, under a name that the source lacks. If that is
+// to be removed, it is moved. Else a large file is cloned from it.
 
 // A spare is such a name.
 type spare struct {
 	dir hashtree.Path
 	hashtree.Entry
+	removal *plan.Step // counts only if the plan removes names
 }
 
-// moveDirs moves the directories whose recorded hash is that of a new one. It takes them out of the differences, and reports whether there were any.
-func (m *mirror) moveDirs(ctx context.Context, all []difference) (moved bool) {
-	if !m.byHash() || !m.Delete {
+// moveDirs moves the directories whose recorded hash is that of a new one. It marks their differences with actMove, and
+// reports whether there were any.
+func (s *source) moveDirs(ctx context.Context) (moved bool) {
+	if !s.byHash() || !s.Delete || s.isMerged() || s.MaxDelete != nil && *s.MaxDelete == 0 {
 		return false
 	}
-	type found struct {
+	type named struct {
 		dir hashtree.Path
 		d   *difference
 	}
-	old, fresh := map[merkle.Sum]found{}, []found(nil)
-	hashtree.Walk(nil, all, func(dir hashtree.Path, d *difference) {
+	old, fresh := map[merkle.Sum]named{}, []named(nil)
+	hashtree.Walk(nil, s.top.Below, func(dir hashtree.Path, d *difference) {
 		if d.A == nil && d.B.IsDir() && d.B.Sum.Known() && d.B.Sum != merkle.Dir(nil) {
-			old[d.B.Sum] = found{dir, d}
+			old[d.B.Sum] = named{dir, d}
 		} else if d.B == nil && d.A.IsDir() {
-			fresh = append(fresh, found{dir, d})
+			fresh = append(fresh, named{dir, d})
 		}
 	})
 	for _, to := range fresh {
@@ -42,46 +45,50 @@ func (m *mirror) moveDirs(ctx context.Context, all []difference) (moved bool) {
 		}
 		at, sum := to.dir.With(to.d.A.Name), to.d.A.Sum
 		if !sum.Known() { // a rename voids it
-			below, _ := m.src.List(ctx, at) // the copy meets the error again
+			below, _ := s.src.List(ctx, at) // the copy meets the error again
 			sum, _ = hashtree.SumOf(below)
 		}
 		from, ok := old[sum]
-		if !ok || m.do(func() error { return m.Dst.Rename(ctx, from.dir.With(from.d.B.Name).String(), at.String()) }) != nil {
+		if delete(old, sum); !ok {
 			continue
 		}
-		m.noteMove(ctx, &spare{from.dir, *from.d.B}, at)
-		delete(old, sum)
-		from.d.Kind, to.d.Kind, moved = "", "", true
-	}
-	if moved && m.DryRun {
-		dropMoved(all)
+		was := from.dir.With(from.d.B.Name)
+		if s.hasExcluded(ctx, was) || !s.DryRun && s.dst.files.Rename(ctx, was.String(), at.String()) != nil {
+			continue
+		}
+		s.noteMove(ctx, &spare{dir: from.dir, Entry: *from.d.B}, at.String())
+		from.d.Kind, to.d.Kind, moved = actMove, actMove, true
 	}
 	return moved
 }
 
-func dropMoved(all []difference) {
-	for i := range all {
-		all[i].Below = slices.DeleteFunc(all[i].Below, func(d difference) bool { return d.Kind == "" && (d.A == nil || d.B == nil) })
-		dropMoved(all[i].Below)
+// hasExcluded reports whether a directory of the destination may have names that must stay where they are.
+func (m *mirror) hasExcluded(ctx context.Context, dir hashtree.Path) bool {
+	if m.Exclude == nil {
+		return false
 	}
+	all, err := m.dst.List(ctx, dir)
+	_, has := m.dst.skippedIn.Load(dir.String())
+	return has || err != nil || slices.ContainsFunc(all, func(e hashtree.Entry) bool { return e.IsDir() && m.hasExcluded(ctx, dir.With(e.Name)) })
 }
 
-func (m *mirror) noteMove(ctx context.Context, from *spare, to hashtree.Path) {
-	c := Change{Path: m.dst.Below(to).String(), Action: actMove, Mode: from.Mode}
+func (m *mirror) noteMove(ctx context.Context, from *spare, to string) {
+	c := Change{Path: m.dst.show(to), Action: actMove, Mode: from.Mode}
 	if from.IsFile() {
 		c.Size = from.Size
 	}
 	m.report(ctx, SyncChange{c, m.dst.Below(from.dir.With(from.Name)).String()})
 }
 
-// spares has the spare files. Directories are listed when the first file may be among them. A file is hashed when a new one has its size and mtime.
+// spares has the spare files of a mirror. Directories that stay are listed when the first file may be among them. A
+// file is hashed when a new one has its size and mtime.
 type spares struct {
-	listed func()
+	tops   []spare
+	listed sync.Once
 	alike  map[likeness]func() // each hashes its files, once
 
 	mu    sync.Mutex
 	bySum map[merkle.Sum][]*spare
-	moved map[string]bool
 }
 
 // A likeness has the mtime in seconds, which each file system keeps.
@@ -89,17 +96,25 @@ type likeness struct{ size, mtime int64 }
 
 func likenessOf(e *hashtree.Entry) likeness { return likeness{e.Size, e.Mtime / 1e9} }
 
-func (m *mirror) findSpares(ctx context.Context, all []difference) *spares {
-	s := &spares{alike: map[likeness]func(){}, bySum: map[merkle.Sum][]*spare{}, moved: map[string]bool{}}
-	var tops []spare
-	hashtree.Walk(nil, all, func(dir hashtree.Path, d *difference) {
-		if d.A == nil {
-			tops = append(tops, spare{dir, *d.B})
-		}
-	})
-	s.listed = sync.OnceFunc(func() {
+// collectSpares gives the mirrors the files that the plan removes or, if it removes nothing, the names that it keeps.
+func (r *syncRun) collectSpares() {
+	all := r.plan.Kept
+	if r.plan.Removes {
+		all = plan.Select(r.plan.Removals(), func(s *plan.Step) bool { return s.Have.IsFile() })
+	}
+	for _, s := range all {
+		f := foundOf(s)
+		f.spares.tops = append(f.spares.tops, spare{f.dir, *f.B, s})
+	}
+}
+
+// hashAlike hashes the spares that are like a file, and reports whether there are any.
+func (m *mirror) hashAlike(ctx context.Context, e *hashtree.Entry) bool {
+	s := &m.spares
+	s.listed.Do(func() {
+		s.alike = map[likeness]func(){}
 		groups := map[likeness][]*spare{}
-		m.listSpares(ctx, tops, func(x *spare) {
+		m.listSpares(ctx, s.tops, func(x *spare) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			groups[likenessOf(&x.Entry)] = append(groups[likenessOf(&x.Entry)], x)
@@ -113,20 +128,24 @@ func (m *mirror) findSpares(ctx context.Context, all []difference) *spares {
 			})
 		}
 	})
-	return s
+	hash := s.alike[likenessOf(e)]
+	if hash != nil {
+		hash()
+	}
+	return hash != nil
 }
 
 // listSpares calls add, from any goroutine, for each file at or below some names. What cannot be listed has no spares.
 func (m *mirror) listSpares(ctx context.Context, all []spare, add func(*spare)) {
 	m.eachDir(ctx, len(all), func(i int) {
-		if x := &all[i]; x.IsFile() && x.Size > 0 && !reconcile.IsPart(x.Name) {
+		if x := &all[i]; x.IsFile() && x.Size > 0 && !reconcile.IsPart(x.Name) && (x.removal == nil || !x.removal.Gone) {
 			add(x)
 		} else if x.IsDir() {
 			at := x.dir.With(x.Name)
 			entries, _ := m.dst.List(ctx, at)
 			below := make([]spare, len(entries))
 			for k, e := range entries {
-				below[k] = spare{at, e}
+				below[k] = spare{dir: at, Entry: e}
 			}
 			m.listSpares(ctx, below, add)
 		}
@@ -136,6 +155,9 @@ func (m *mirror) listSpares(ctx context.Context, all []spare, add func(*spare)) 
 func (s *spares) add(x *spare) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.bySum == nil {
+		s.bySum = map[merkle.Sum][]*spare{}
+	}
 	if x.Sum.Known() {
 		s.bySum[x.Sum] = append(s.bySum[x.Sum], x)
 	}
@@ -161,62 +183,52 @@ func (s *spares) take(sum merkle.Sum) (x *spare) {
 	return x
 }
 
-func (s *spares) noteMoved(at hashtree.Path) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.moved[at.String()] = true
-}
-
-func (s *spares) hasMoved(at hashtree.Path) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.moved[at.String()]
-}
-
 // moveFiles moves spares to the new files of a directory that they are equal to, and returns the other files.
-func (m *mirror) moveFiles(ctx context.Context, dir hashtree.Path, all []*difference) []*difference {
+func (m *mirror) moveFiles(ctx context.Context, dir hashtree.Path, all []*plan.Step) (rest []*plan.Step) {
 	var likely []*hashtree.Entry
-	for _, d := range all {
-		// Without removals a destination may keep millions of old names. These are listed only for a large file that an earlier run has hashed.
-		if m.removes() || d.A.Size > leastPatched && d.A.Sum.Known() {
-			if m.spares.listed(); m.spares.alike[likenessOf(d.A)] != nil {
-				m.spares.alike[likenessOf(d.A)]()
-				likely = append(likely, d.A)
-			}
+	for _, s := range all {
+		// Without removals a destination may keep millions of old names. These are listed only for a large file that an
+		// earlier run has hashed.
+		if e := foundOf(s).A; (m.plan.Removes || e.Size > leastPatched && e.Sum.Known()) && m.hashAlike(ctx, e) {
+			likely = append(likely, e)
 		}
 	}
-	if len(likely) == 0 || m.src.HashFiles(ctx, dir, likely) != nil || !m.removes() {
+	if len(likely) == 0 || m.src.HashFiles(ctx, dir, likely) != nil || !m.plan.Removes {
 		return all
 	}
 	moved := make([]bool, len(all))
-	m.each(ctx, len(all), small, func(i int) { moved[i] = m.moveFile(ctx, dir, all[i]) })
-	var rest []*difference
-	for i, d := range all {
+	m.each(ctx, len(all), small, func(i int) { moved[i] = m.moveFile(ctx, all[i]) })
+	for i, s := range all {
 		if moved[i] {
-			m.Copier.moved(1, d.A.Size)
+			m.Copier.moved(1, s.Want.Size)
 		} else {
-			rest = append(rest, d)
+			rest = append(rest, s)
 		}
 	}
 	return rest
 }
 
 // moveFile reports whether it has moved a spare to a name. If not, a copy follows, and meets any error again.
-func (m *mirror) moveFile(ctx context.Context, dir hashtree.Path, d *difference) bool {
-	x := m.spares.take(d.A.Sum)
+func (m *mirror) moveFile(ctx context.Context, s *plan.Step) bool {
+	x := m.spares.take(foundOf(s).A.Sum)
 	if x == nil {
 		return false
 	}
-	old, name := x.dir.With(x.Name), m.target(dir, d.A)
-	if !m.DryRun {
-		f, err := m.Dst.Lstat(ctx, old.String())
-		if err != nil || f.Nlink > 1 || f.Size != x.Size || f.Mtime != x.Mtime || m.checkUnchanged(ctx, name, d.B) != nil || m.Dst.Rename(ctx, old.String(), name.String()) != nil {
-			return false
-		}
+	old := x.removal.Dst()
+	if f, err := s.To.Lstat(ctx, old); err != nil || f.Nlink > 1 || f.Size != x.Size || f.Mtime != x.Mtime {
+		return false
 	}
-	m.spares.noteMoved(old)
-	if m.noteMove(ctx, x, name); !m.alike(d.A, &x.Entry) {
-		m.fail(ctx, dir, d.A, m.do(func() error { return m.setAttrs(ctx, dir, d.A) }))
+	if !m.DryRun {
+		m.plan.Unlock(ctx, x.removal.Parent)
+	}
+	if m.plan.Rename(ctx, s, old) != nil {
+		return false
+	}
+	x.removal.Gone = true
+	if m.noteMove(ctx, x, s.Dst()); !m.DryRun {
+		if err := m.plan.Update(ctx, s); err != nil {
+			m.plan.Done(ctx, s, err)
+		}
 	}
 	return true
 }

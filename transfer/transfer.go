@@ -1,24 +1,14 @@
-// Package transfer copies files between the local file system and rfs, through
-// the client library and without a mount: `rfs put` and `rfs get`.
+// Package transfer copies files and trees. One planner (internal/plan) walks the trees, makes and removes the names and
+// sets the attributes for all commands. Each command gives it options, and brings the bytes of regular files:
 //
-//	put   local file --read, SHA-256--> .rfs-part-XXXX in the directory --rename--> name
-//	get   rfs file   --read, SHA-256--> .rfs-part-XXXX in the directory --rename--> name
+//	Copier    rfs put, get        reads and writes with a client, and compares SHA-256              copy*.go
+//	Staging   rfs job stage-*     shares the files among processes, with journals, the stock and S3   stage*.go, s3*.go
+//	Cloning   rfs clone, restore  shares the bytes within rfs                                       clone.go
+//	Syncing   rfs sync            copies what differs by the hashes                                 sync*.go
 //
-// A destination has either its old content or all of the new. An interrupted copy
-// leaves a part file, whose name is a hash of the source's name, size and mtime. The
-// same copy, started again, resumes the part after its durable bytes. A source that
-// changed in between gets a new part.
-//
-// Put records the SHA-256 of the copied bytes in the attribute user.rfs.sha256,
-// with the file's size and mtime. Get compares its copy with this sum if the file
-// still has that size and mtime.
-//
-// A Staging copies between mounted file systems and S3 in the same way: with a Copier for its
-// files and its progress, and a stream for the bytes of each. A Cloning stays within rfs, and moves no bytes.
-// A Syncing copies what differs between any two trees.
-//
-// Copies that root makes belong to their sources' owners. Symbolic links inside a
-// tree are copied, and never followed on either side.
+// The bytes go to a part file beside their name, which is renamed when it is complete. So a destination has either its
+// old content or all of the new. Copies that root makes belong to their sources' owners. Symbolic links inside a tree
+// are copied, and never followed on either side.
 package transfer
 
 import (
@@ -28,9 +18,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
-	"strings"
-	"sync"
+	"io/fs"
+	"slices"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -38,7 +28,10 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/tree/access"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
+	"rfs/transfer/internal/plan"
 )
 
 const (
@@ -55,7 +48,11 @@ var ErrMismatch = fmt.Errorf("the copy differs from its source: %w", rfs.ErrCorr
 
 // A Copier copies files.
 type Copier struct {
+	// FS has the paths in rfs. If it is nil, these are local, too.
 	FS *client.FS
+	// Archive makes Put and Get also keep hard links, special files, groups and set-ID bits, and set the attributes of
+	// the names that exist already, as cp -a does.
+	Archive bool
 	// Jobs is the number of files of 4 MiB or more that are copied at once, 0 means 4. Of the smallest, smallJobs times as many are.
 	Jobs int
 	// Verify makes a put read each file back, and a get without a recorded sum read
@@ -69,6 +66,8 @@ type Copier struct {
 	Did func(op string, bytes int, took time.Duration)
 	// Skipped is called for each file that cannot be copied, such as a device or a socket. May be nil.
 	Skipped func(path, why string)
+	// Dropped is called by Put and Get as in a Staging. May be nil.
+	Dropped func(path, attribute string)
 }
 
 // Result counts the files and bytes of a copy.
@@ -87,7 +86,7 @@ func (r *Result) add(more Result) {
 type job struct {
 	files int
 	size  int64
-	run   func(context.Context) (Result, error)
+	run   func(context.Context) error
 }
 
 // smallJobs is how many of the smallest files are copied in the place of a large one: they wait for answers, not for bytes.
@@ -96,41 +95,45 @@ const smallJobs = 16
 // bySize is the part of a place that a job takes, in units of the smallest file.
 func bySize(j job) int64 { return 1 + (smallJobs-1)*min(j.size, chunk)/chunk }
 
-// planned tells Planned the size of the jobs.
-func (c *Copier) planned(jobs []job) {
+// places is how many of the smallest files are copied at once.
+func (c *Copier) places() int { return cmp.Or(c.Jobs, 4) * smallJobs }
+
+// planned tells Planned the size of the regular files among some steps.
+func (c *Copier) planned(all []*plan.Step) {
 	files, bytes := 0, int64(0)
-	for _, j := range jobs {
-		files += j.files
-		bytes += j.size
+	for _, s := range all {
+		if s.Want.IsFile() {
+			files, bytes = files+1, bytes+s.Want.Size
+		}
 	}
 	if c.Planned != nil {
 		c.Planned(files, bytes)
 	}
 }
 
+// jobsFor returns a job for each step.
+func jobsFor(all []*plan.Step, run func(context.Context, *plan.Step) error) []job {
+	jobs := make([]job, len(all))
+	for i, s := range all {
+		jobs[i] = job{1, sizeOf(&s.Want), func(ctx context.Context) error { return run(ctx, s) }}
+	}
+	return jobs
+}
+
 // runJobs runs the jobs, several at once, each with its weight. The first error ends the others.
-func (c *Copier) runJobs(ctx context.Context, jobs []job, weight func(job) int64) (Result, error) {
+func (c *Copier) runJobs(ctx context.Context, jobs []job, weight func(job) int64) error {
 	g, inner := errgroup.WithContext(ctx)
-	places := semaphore.NewWeighted(int64(cmp.Or(c.Jobs, 4)) * smallJobs)
-	var mu sync.Mutex // guards total
-	var total Result
+	places := semaphore.NewWeighted(int64(c.places()))
 	for _, j := range jobs {
 		if places.Acquire(inner, weight(j)) != nil {
 			break
 		}
 		g.Go(func() error {
 			defer places.Release(weight(j))
-			r, err := j.run(inner)
-			if err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				total.add(r)
-			}
-			return err
+			return j.run(inner)
 		})
 	}
-	err := g.Wait()
-	return total, errors.Join(err, ctx.Err())
+	return cmp.Or(g.Wait(), ctx.Err())
 }
 
 func (c *Copier) moved(files int, bytes int64) {
@@ -139,55 +142,37 @@ func (c *Copier) moved(files int, bytes int64) {
 	}
 }
 
-// did counts an operation that began some time ago.
-func (c *Copier) did(op string, bytes int, began time.Time) {
-	if c.Did != nil {
-		c.Did(op, bytes, time.Since(began))
-	}
-}
-
-func (c *Copier) skipped(path, why string) {
-	if c.Skipped != nil {
-		c.Skipped(path, why)
-	}
-}
-
-// partName names the part file of a copy.
+// partName names a part file that the same copy, started again, goes on with. A source that has changed gets a new one.
 func partName(name string, size, mtime int64) string {
 	h := sha256.Sum256(fmt.Appendf(nil, "%s\x00%d\x00%d", name, size, mtime))
 	return ".rfs-part-" + hex.EncodeToString(h[:8])
 }
 
-// uncopyable returns the kind of a file that cannot be copied, or "" if it can.
-func uncopyable(mode os.FileMode) string {
-	switch {
-	case mode.IsRegular(), mode.IsDir(), mode&os.ModeSymlink != 0:
-		return ""
-	case mode&os.ModeDevice != 0:
-		return "a device"
-	case mode&os.ModeSocket != 0:
-		return "a socket"
-	case mode&os.ModeNamedPipe != 0:
-		return "a pipe"
-	}
-	return "not a regular file"
+// isFull reports whether an error says that a file does not fit. Its part is removed then, since smaller ones may.
+func isFull(err error) bool {
+	return isOverQuota(err) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, rfs.ErrNoSpace)
 }
 
-// isLocalDir reports whether the local path p is a directory.
-func isLocalDir(p string) bool {
-	info, err := os.Stat(p)
-	return err == nil && info.IsDir()
+func isOverQuota(err error) bool {
+	return errors.Is(err, syscall.EDQUOT) || errors.Is(err, rfs.ErrQuota)
 }
 
-// recordedSum returns the SHA-256 that put recorded, or "" if there is none or the file was changed since.
-func (c *Copier) recordedSum(ctx context.Context, a attr.Attr) string {
-	v, err := c.FS.Getxattr(ctx, a.Inode, sumAttr)
-	if err != nil {
-		return ""
-	}
-	f := strings.Fields(string(v))
-	if len(f) != 3 || f[1] != fmt.Sprint(a.Size) || f[2] != fmt.Sprint(a.Mtime) {
-		return ""
-	}
-	return f[0]
+// isOutage reports whether an error says that a side does not answer, so that the other names would fail, too.
+func isOutage(err error) bool {
+	return errors.Is(err, rfs.ErrUnavailable) || errors.Is(err, syscall.ENOTCONN) || errors.Is(err, attr.ErrEvicted)
+}
+
+// isTimeOf reports whether a copy has the mtime of its source, as exactly as file systems keep it.
+func isTimeOf(have, want int64) bool {
+	return slices.ContainsFunc([]time.Duration{1, 100, time.Microsecond, time.Millisecond, time.Second}, func(unit time.Duration) bool {
+		return have == time.Unix(0, want).Truncate(unit).UnixNano()
+	})
+}
+
+// FileMode turns st_mode into Go's.
+func FileMode(mode uint32) fs.FileMode { return access.FileMode(mode) }
+
+// ForEachEntry calls do for every entry of a directory of rfs, with its attributes.
+func ForEachEntry(ctx context.Context, files *client.FS, dir rfs.InodeID, do func(attr.DirEntry) error) error {
+	return paging.Dir(ctx, files.ReadDir, dir, true).Each(do)
 }

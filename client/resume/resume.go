@@ -83,11 +83,14 @@ func (t *term) awaitCalls() {
 
 // New takes c over. With renew it replaces c when its session is lost, and nobody else may use c but to close it, after Stop.
 // recall is the function of client.FS.OnRecall. It is also called for each file that is taken back.
+// Without renew it may be nil, and c then keeps the function that it has.
 func New(c *client.FS, renew bool, recall func(rfs.InodeID), log *slog.Logger) *FS {
 	fs := &FS{log: log, recall: recall, files: map[rfs.InodeID]*openFile{}, unreported: map[rfs.InodeID]struct{}{}}
 	t := newTerm(c)
 	fs.term.Store(t)
-	c.OnRecall(fs.recalled)
+	if recall != nil {
+		c.OnRecall(fs.recalled)
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	fs.stop = stop
 	if renew && c.ExpectRenewal() {

@@ -28,7 +28,8 @@ An interrupted put resumes when it is started again and the source is unchanged.
 already with the same size and mtime are skipped. The SHA-256 of each file is stored with it, and
 "rfs get" compares with it.
 
-Copies that root makes have the owner and mode of the source. Symbolic links in a tree are copied, never followed.
+Copies have the permissions, mtimes, ACLs, extended attributes and holes of their sources, and from root the owners.
+Symbolic links in a tree are copied, never followed. A name that fails does not keep the others from being copied.
 
 ` + cli.ExitHelp,
 		Example: "  rfs put result.h5 /jobs/4711/\n  rfs put -r --verify dataset /data",
@@ -46,7 +47,8 @@ An interrupted get resumes when it is started again and the source is unchanged.
 already with the same size and mtime are skipped. Each copy is compared with the SHA-256 that
 "rfs put" stored, unless the file was changed since.
 
-Copies that root makes have the owner and mode of the source. Symbolic links in a tree are copied, never followed.
+Copies have the permissions, mtimes, ACLs, extended attributes and holes of their sources, and from root the owners.
+Symbolic links in a tree are copied, never followed. A name that fails does not keep the others from being copied.
 
 ` + cli.ExitHelp,
 		Example: "  rfs get /jobs/4711/result.h5 .\n  rfs get -r /data/run7 /local/scratch",
@@ -55,8 +57,8 @@ Copies that root makes have the owner and mode of the source. Symbolic links in 
 
 // copyFlags are the flags of put and get.
 type copyFlags struct {
-	recursive, verify, quiet bool
-	jobs                     int
+	recursive, archive, verify, quiet bool
+	jobs                              int
 }
 
 // copyCommand gives c the arguments and flags of put and get. verify is the help of --verify.
@@ -65,10 +67,11 @@ func copyCommand(o *options, do func(t *transfer.Copier, ctx context.Context, fr
 	c.Args = cli.Args(cobra.MinimumNArgs(2))
 	c.RunE = func(c *cobra.Command, args []string) error {
 		return f.run(c, o, func(t *transfer.Copier) (transfer.Result, error) {
-			return do(t, c.Context(), args[:len(args)-1], args[len(args)-1], f.recursive)
+			return do(t, c.Context(), args[:len(args)-1], args[len(args)-1], f.recursive || f.archive)
 		})
 	}
 	c.Flags().BoolVarP(&f.recursive, "recursive", "r", false, "copy directories and everything below them")
+	c.Flags().BoolVarP(&f.archive, "archive", "a", false, "as -r, but also keep hard links, special files and groups, and set the attributes of names that exist")
 	c.Flags().BoolVar(&f.verify, "verify", false, verify)
 	c.Flags().BoolVarP(&f.quiet, "quiet", "q", false, "show no progress")
 	c.Flags().IntVarP(&f.jobs, "jobs", "j", 4, "number of large files to copy at once, or up to 16 times as many small ones")
@@ -101,6 +104,7 @@ func (f *copyFlags) run(c *cobra.Command, o *options, do func(*transfer.Copier) 
 		return all
 	})
 	r, err := do(&transfer.Copier{FS: fs.FS, Jobs: f.jobs, Verify: f.verify, Planned: p.Planned, Moved: p.Moved, Skipped: p.Skipped,
+		Archive: f.archive, Dropped: p.Dropped,
 		Did: func(op string, bytes int, took time.Duration) { usage.Add(uid, op, bytes, took) }})
 	p.End(err)
 	if err = errors.Join(err, fs.End()); err != nil {

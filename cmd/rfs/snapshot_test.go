@@ -48,7 +48,7 @@ same run; [[ $(stat -c %i run/holes run/mode) == "$inode" ]]
 
 there "$damage"; mkdir run/new/own; admin quota set /jobs/1/run/new/own; touch run/new/own/f; chown 1234 run/new/own
 says 0 '*restored from s1; 3 names removed; 1 name kept*' admin snapshot restore s1 --delete /jobs/1/run
-says 0 'run: 0 names, 0 B restored from s1; 1 name kept*' user snapshot restore s1 --delete run
+says 0 '*run/new/own is a directory with its own quota, which the snapshot lacks: passed over run: 0 names, 0 B restored from s1; 1 name kept*' user snapshot restore s1 --delete run
 rm run/new/own/f; rmdir run/new/own run/new; touch -r .snapshots/s1/run run; same run
 there 'chmod 600 run/a/b/f run/a/b run/a'
 says 0 'run/a/: 3 names, 0 B restored from s1' user snapshot restore s1 run/a/; same run

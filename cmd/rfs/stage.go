@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -93,13 +92,7 @@ func stageCommand(o *options, in bool, c *cobra.Command) *cobra.Command {
 // stage runs a staging, and shows its progress and its result.
 func stage(c *cobra.Command, o *options, s *transfer.Staging, quiet bool) error {
 	p := admin.NewProgress(c.ErrOrStderr(), "files", quiet || o.json)
-	var printing sync.Mutex
-	s.Planned, s.Moved, s.Skipped = p.Planned, p.Moved, p.Skipped
-	s.Dropped = func(path, attribute string) {
-		printing.Lock()
-		defer printing.Unlock()
-		p.Printf("the destination does not take the attribute %s: %s and others are copied without it", cli.Name(attribute), cli.Name(path))
-	}
+	s.Planned, s.Moved, s.Skipped, s.Dropped = p.Planned, p.Moved, p.Skipped, p.Dropped
 	start := time.Now()
 	r, err := s.Run(c.Context())
 	p.End(err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,12 +20,12 @@ import (
 func newSync(o *options) *cobra.Command {
 	var f syncFlags
 	c := &cobra.Command{
-		Use: "sync SOURCE DESTINATION", Short: "Make a tree like another one, and copy only what differs",
+		Use: "sync SOURCE... DESTINATION", Short: "Make a tree like another one, and copy only what differs",
 		Long: `Make DESTINATION like SOURCE, as "rsync -a" does. With a slash at its end, SOURCE stands for all in it; without one, it goes into DESTINATION.
 A file keeps its old bytes until the new ones are durable and verified. An interrupted sync resumes when it is started again.
 
 Where both sides are on rfs, recorded hashes find the changes, so that a run costs what has changed. Elsewhere files with the same size and mtime
-count as equal. With --delete, what was renamed is moved and not copied.
+count as equal. With --delete, what was renamed is moved and not copied. A file that grows meanwhile is copied as far as it was.
 
 With --both-ways each of two directories gets the changes of the other. Where both have changed a file, both versions stay and the conflict is
 named. A change wins over a removal. Each directory keeps its state in the file .rfs-sync.
@@ -32,8 +33,8 @@ named. A change wins over a removal. Each directory keeps its state in the file 
 A name that fails does not keep the others from their changes. The command names it, and the exit code is 1.
 
 ` + locationHelp,
-		Example: "  rfs sync -n --delete run7/ /proj/run7          # what would change?\n  rfs sync --exclude '*.tmp' --bwlimit 100M run7 other:/proj\n  rfs sync --both-ways /scratch/proj other:/proj",
-		Args:    cli.Args(cobra.ExactArgs(2)),
+		Example: "  rfs sync -n --delete run7/ /proj/run7          # what would change?\n  rfs sync --exclude '*.tmp' --bwlimit 100M run7 other:/proj\n  rfs sync -avHP run7 run8 notes.txt /proj\n  rfs sync --both-ways --max-delete 100 /scratch/proj other:/proj",
+		Args:    cli.Args(cobra.MinimumNArgs(2)),
 		RunE:    func(c *cobra.Command, args []string) error { return f.run(o, c, args) },
 	}
 	flags := c.Flags()
@@ -47,20 +48,36 @@ A name that fails does not keep the others from their changes. The command names
 	flags.StringVar(&f.rate, "bwlimit", "", "move at most `RATE` a second, like 100M; a number alone is in KiB")
 	flags.BoolVarP(&f.Quiet, "quiet", "q", false, "show no progress")
 	flags.IntVarP(&f.Copier.Jobs, "jobs", "j", 4, "number of large files to copy at once, or up to 16 times as many small ones; each has 16 MiB under way")
-	flags.BoolP("archive", "a", false, "do nothing: the command always works as rsync does with this flag")
+	flags.IntVar(&f.maxDelete, "max-delete", 0, "remove nothing on a side, and fail, if more than `N` names would go there (default: no bound)")
+	flags.BoolVarP(&f.Update, "update", "u", false, "leave the files alone that are newer in DESTINATION")
+	flags.BoolVarP(&f.HardLinks, "hard-links", "H", false, "keep hard links; each run then lists all directories")
+	flags.BoolVarP(&f.ACLs, "acls", "A", false, "compare the ACLs of all names, and remove those that SOURCE lacks")
+	flags.BoolVarP(&f.Xattrs, "xattrs", "X", false, "compare the extended attributes of all names, and remove those that SOURCE lacks")
+	flags.BoolP("compress", "z", false, "do nothing: the bytes are not compressed")
+	for name, letter := range rsyncDefaults {
+		flags.BoolP(name, letter, false, "do nothing: the command always works as rsync does with this flag")
+		flags.Lookup(name).Hidden = !slices.Contains([]string{"a", "P", "S"}, letter)
+	}
 	f.excludes.add(c)
 	return c
 }
 
+// rsyncDefaults has the flags of rsync that ask for what a sync always does.
+var rsyncDefaults = map[string]string{
+	"archive": "a", "recursive": "r", "perms": "p", "times": "t", "group": "g", "owner": "o", "devices": "D", "sparse": "S",
+	"progress": "P", "partial": "", "links": "", "specials": "", "numeric-ids": "", "stats": "",
+}
+
 type syncFlags struct {
 	admin.Syncer
-	excludes excludeFlags
-	rate     string
+	excludes  excludeFlags
+	rate      string
+	maxDelete int
 }
 
 func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
 	var excluded exclude.List
-	if err := cmp.Or(checkJobs(f.Copier.Jobs), f.excludes.read(c, &excluded, treeOfSync(args, f.Delete, f.BothWays)), f.readRate()); err != nil {
+	if err := cmp.Or(checkJobs(f.Copier.Jobs), f.excludes.read(c, &excluded, treeOfSync(args, f.Delete, f.BothWays)), f.readRate(), f.readLimits(c, args)); err != nil {
 		return err
 	}
 	f.List, o.verbose = f.List || o.verbose, false // as with rsync -v
@@ -68,8 +85,12 @@ func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	f.From, f.To, f.Errors, f.Quiet, f.List = places[0], places[1], c.ErrOrStderr(), f.Quiet || o.json, f.List || f.DryRun
-	if f.Exclude = excluded.Match; !o.json {
+	f.From, f.Also, f.To = places[0], places[1:len(places)-1], places[len(places)-1]
+	f.Errors, f.Quiet, f.List = c.ErrOrStderr(), f.Quiet || o.json, f.List || f.DryRun
+	if c.Flags().Changed("exclude") || c.Flags().Changed("exclude-from") {
+		f.Exclude = excluded.Match
+	}
+	if !o.json {
 		f.Out = c.OutOrStdout()
 	}
 	r, err := f.Sync(c.Context())
@@ -82,6 +103,17 @@ func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
 		}
 	}
 	return errors.Join(err, o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, f.DryRun) }))
+}
+
+// readLimits reads --max-delete, and refuses what a sync both ways cannot do.
+func (f *syncFlags) readLimits(c *cobra.Command, args []string) error {
+	if c.Flags().Changed("max-delete") {
+		f.MaxDelete = new(max(f.maxDelete, 0)) // rsync takes -1 for 0
+	}
+	if f.BothWays && (len(args) > 2 || f.HardLinks || f.ACLs || f.Xattrs || f.Update) {
+		return cli.Usage("--both-ways takes two directories, and none of -H, -A, -X and -u")
+	}
+	return nil
 }
 
 func (f *syncFlags) readRate() error {

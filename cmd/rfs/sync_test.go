@@ -20,7 +20,7 @@ costs() { says 0 "$1; $2 copied, $3 name?(s) listed and $4 hashed in *" admin sy
 says 0 '7 created; 21.8 MiB copied,*' user sync local/ near/t
 says 0 'no change; 0 B copied,* 0 B hashed*' user sync local/ near/t
 costs '8 created' '21.8 MiB' '*' '0 B'
-costs 'no change' '0 B' 2 '0 B'
+costs 'no change' '0 B' 0 '0 B'
 change 'echo 2 > a/b/f'; costs '1 replaced' '2 B' '*' '2 B'
 change 'printf x | dd of=a/big bs=1 seek=9000000 conv=notrunc status=none'; costs '1 replaced' '4.00 MiB' '*' '6.00 MiB'
 change 'chmod 600 a/b/f'; costs '1 with other attributes' '0 B' '*' '0 B'
@@ -67,3 +67,40 @@ func TestSyncBetweenClusters(t *testing.T) {
 	far, _ := newStory(t, smallCluster)
 	runAsUsers(t, "FAR="+far.config+syncScript)
 }
+
+// safeScript has what a source cannot show, a purge, and the ACLs of put and get.
+const safeScript = `
+trap 'cd /; umount -l /mnt/m/p/disk /mnt/m 2> /dev/null || true' EXIT
+mkdir m; admin --key-file "$CLIENT_KEY" mount -o log=/mnt/m.log --background m
+mkdir -p m/p/a/student m/p/disk; admin quota set /p; admin quota set /p/a/student; mount -t tmpfs tmp m/p/disk
+echo good > m/p/f; echo thesis > m/p/a/student/f; echo other > m/p/disk/f
+says 0 '* 7 created; *' admin sync -avzP m/p/ home
+says 0 'no change; *' admin sync --delete m/p/ home
+admin snapshot create /p one > /dev/null; echo spoilt > m/p/f; mkdir m/p/new home/new
+lacks='*p/a/student is a directory with its own quota, which the snapshot lacks*'
+for to in home m/p; do
+	says 0 "$lacks*p/disk is a mount point*1 removed; *" admin sync --delete m/p/.snapshots/one/ $to
+	says 0 'good thesis other' cat $to/f $to/a/student/f $to/disk/f
+done
+says 0 "$lacks no change; *" admin sync --delete :/p/.snapshots/one/ :/p
+says 0 "$lacks" admin get -r /p/.snapshots/one got
+says 0 "$lacks" admin clone -r /p/.snapshots/one /cloned
+umount m/p/disk
+
+admin purge set /p/a/student --older 30d > /dev/null; rm m/p/a/student/f
+for from in m :; do
+	says 1 "*$from/p/a/student is under a purge of files that are unused for 30 days*nothing is removed*" admin sync --delete --max-delete 1 $from/p/ home
+done
+says 0 '*is under a purge*' admin sync -n --both-ways home/a/student m/p/a/student
+says 2 '*--both-ways takes two directories*' admin sync --both-ways -H home m/p
+
+# A renamed directory is not moved away with an excluded name in it.
+mkdir -p m/s/d; echo 1 > m/s/d/keep; admin sync :/s/ :/t > /dev/null; mv m/s/d m/s/e
+says 0 '*2 created; *' admin sync --delete --exclude /d/keep :/s/ :/t; test -e m/t/d/keep
+
+echo secret > private; chmod 600 private; setfacl -m u:77:rw private; truncate -s 64M private
+admin put private /private > /dev/null; admin get /private back > /dev/null
+for copy in m/private back; do [[ $(getfacl -c $copy) == $(getfacl -c private) ]]; (( $(stat -c %b $copy) < 20000 )); cmp private $copy; done
+`
+
+func TestCopiesLoseNothing(t *testing.T) { runAsUsers(t, safeScript) }

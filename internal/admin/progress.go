@@ -3,6 +3,7 @@ package admin
 import (
 	"fmt"
 	"io"
+	"sync"
 	"sync/atomic"
 
 	"github.com/vbauerster/mpb/v8"
@@ -21,6 +22,7 @@ type Progress struct {
 	files, done atomic.Int64
 	bytes, all  atomic.Int64
 	note        func() string // follows the bar; may be nil
+	printing    sync.Mutex
 }
 
 // NewProgress returns a Progress that counts things, such as "files", and their bytes.
@@ -73,8 +75,18 @@ func (p *Progress) Moved(files int, bytes int64) {
 // Skipped names a file that is not copied, and says what kind it is.
 func (p *Progress) Skipped(path, kind string) { p.Printf("%s is %s: not copied", cli.Name(path), kind) }
 
+// PassedOver says that a name is neither copied nor removed.
+func (p *Progress) PassedOver(path, why string) { p.Printf("%s is %s: passed over", cli.Name(path), why) }
+
+// Dropped says that copies lack an extended attribute.
+func (p *Progress) Dropped(path, attribute string) {
+	p.Printf("the destination does not take the attribute %s: %s and others are copied without it", cli.Name(attribute), cli.Name(path))
+}
+
 // Printf prints a line above the bar.
 func (p *Progress) Printf(format string, args ...any) {
+	p.printing.Lock()
+	defer p.printing.Unlock()
 	if p.bars != nil {
 		fmt.Fprintf(p.bars, format+"\n", args...)
 	} else {

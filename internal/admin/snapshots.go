@@ -277,7 +277,7 @@ func (c *Cloner) Restore(ctx context.Context, name string, asOf time.Time, at st
 	}
 	var removes func(string) (bool, error)
 	if remove {
-		removes = func(dir string) (bool, error) { return c.isInAccount(ctx, dir, p.Mount, set.GetAccount()) }
+		removes = func(string) (bool, error) { return true, nil } // the plan leaves other accounts out
 	}
 	r, err := c.run(ctx, at, func(t *transfer.Cloning) error {
 		err := t.PlanRestore(ctx, from, dirOf(p), below, removes)
@@ -324,20 +324,6 @@ func (c *Cloner) inodeOf(ctx context.Context, name string) (rfs.InodeID, error) 
 	return rfs.InodeID(info.Sys().(*syscall.Stat_t).Ino), nil
 }
 
-func (c *Cloner) isInAccount(ctx context.Context, dir string, mount, account uint64) (bool, error) {
-	p, err := c.Open(ctx, dir, false)
-	if errors.Is(err, door.ErrNotMounted) {
-		return false, nil
-	} else if err != nil {
-		return false, err
-	}
-	defer p.Close()
-	if err := p.Itself(); err != nil || p.Mount != mount {
-		return false, err
-	}
-	set, _, err := p.Snapshots(ctx)
-	return set.GetAccount() == account, err
-}
 
 // run plans and clones. It does so again while directories get back the modes that let the user in.
 func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloning) error) (Cloned, error) {
@@ -364,6 +350,7 @@ func opensDirs(all []transfer.Change) bool {
 func (c *Cloner) runOnce(ctx context.Context, plan func(*transfer.Cloning) error) (all []transfer.Change, kept int, _ error) {
 	counter := NewCounter(c.Progress, "names scanned", c.Quiet)
 	t := &transfer.Cloning{Scanned: func() { counter.Add(1) }}
+	t.Skipped = (&Progress{out: c.Progress, bars: counter.bars}).PassedOver
 	if c.FS != nil {
 		t.FS = resume.New(c.FS, false, func(rfs.InodeID) {}, slog.New(slog.DiscardHandler))
 		defer t.FS.Stop()

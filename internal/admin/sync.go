@@ -50,13 +50,15 @@ func (s *Syncer) Sync(ctx context.Context) (Synced, error) {
 		}
 	}
 	s.Scanned, s.Copier.Planned, s.Copier.Moved = work.add, p.Planned, p.Moved
-	s.Copier.Skipped = func(path, why string) { say(func() { p.Printf("%s is %s: passed over", cli.Name(path), why) }) }
+	s.Copier.Skipped = func(path, why string) { say(func() { p.PassedOver(path, why) }) }
 	s.Waits = func(dir string) {
 		say(func() { p.Printf("rfs: another sync is at work in %s; this one waits for its end", cli.Name(dir)) })
 	}
-	s.Dropped = func(path, attribute string) {
+	s.Dropped = func(path, attribute string) { say(func() { p.Dropped(path, attribute) }) }
+	s.Purged = func(dir string, after time.Duration) {
 		say(func() {
-			p.Printf("the destination does not take the attribute %s: %s and others are copied without it", cli.Name(attribute), cli.Name(path))
+			p.Printf("rfs: warning: %s is under a purge of files that are unused for %s. What the purge takes from a source, this sync removes from its copy; --max-delete bounds that",
+				cli.Name(dir), Days(int64(after)))
 		})
 	}
 	s.Changed = func(x transfer.SyncChange) { say(func() { s.note(&r, p, x) }) }

@@ -52,6 +52,7 @@ var layers = [][]string{
 	{"rfs/internal/tree/access"},
 	{"rfs/internal/subtree", "rfs/internal/stock", "rfs/internal/hashtree"},
 	{"rfs/internal/reconcile"},
+	{"rfs/transfer/internal/plan"},
 	{"rfs/mount/...", "rfs/transfer/...", "rfs/fsck/..."},
 	{"rfs/internal/sim/...", "rfs/bench/...", "rfs/ondemand/...", "rfs/rfsclient", "rfs/internal/clusterbench/...", "rfs/internal/pastbench", "rfs/internal/swarmbench", "rfs/internal/s3bench", "rfs/internal/syncbench", "rfs/librfs/test"},
 	{"rfs/internal/admin"},

@@ -81,6 +81,8 @@ type Options struct {
 	Progress func(Counts)
 	// Skip reports whether listings leave a name out. May be nil.
 	Skip func(at Path, isDir bool) bool
+	// WithMounts reads a local tree through the kernel, since recorded hashes know nothing of the mounts inside it.
+	WithMounts bool
 	// Pace is that of merkle.Reader, for a tree in a Cluster.
 	Pace func(ctx context.Context, bytes int64)
 }
@@ -117,8 +119,10 @@ func Open(ctx context.Context, at Location, o Options) (*Tree, error) {
 		t.reader.Pace = o.Pace
 	}
 	var err error
-	if t.place, t.Records, err = at.OpenPlace(ctx, t.reader); err != nil {
-		return nil, t.failed(nil, err)
+	if !o.WithMounts {
+		if t.place, t.Records, err = at.OpenPlace(ctx, t.reader); err != nil {
+			return nil, t.failed(nil, err)
+		}
 	}
 	if t.Top, err = t.Stat(ctx, nil); err == nil && !t.Top.IsFile() && !t.Top.IsDir() { // the hash of /dev/stdin would say nothing of its bytes
 		err = t.failed(nil, errors.New("it is neither a regular file nor a directory"))

@@ -50,7 +50,7 @@ func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, ste
 	var files []*hashtree.Entry
 	for i := range all {
 		e, was := &all[i], old.kid(all[i].Name)
-		if e.IsFile() && !e.Sum.Known() && !e.Writers && !sc.Tree.Records && was != nil && was.IsFile() && was.Ctime < steady &&
+		if e.IsFile() && !e.Sum.Known() && !e.Writers && !sc.Tree.Records && was != nil && was.IsFile() && was.Sum.Known() && was.Ctime < steady &&
 			was.Inode == e.Inode && was.Size == e.Size && was.Mtime == e.Mtime && was.Ctime == e.Ctime {
 			e.Sum = was.Sum
 		} else if !IsPart(e.Name) {

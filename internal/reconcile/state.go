@@ -11,6 +11,9 @@
 package reconcile
 
 import (
+	"crypto/sha256"
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -31,8 +34,19 @@ func IsState(name string) bool { return name == File || name == LockFile }
 // PartPrefix begins the names of the files that a sync has not finished. They belong to no version.
 const PartPrefix = File + "-"
 
-// IsPart reports whether a name is that of an unfinished file.
-func IsPart(name string) bool { return strings.HasPrefix(name, PartPrefix) }
+// PartsOf returns the beginning of the names of the parts for a name.
+func PartsOf(name string) string { return fmt.Sprintf("%s%.8x-", PartPrefix, sha256.Sum256([]byte(name))) }
+
+// NewPart returns a name for a part. It ends with a number of its own, so that no two runs write to one.
+func NewPart(name string) string { return fmt.Sprintf("%s%08x", PartsOf(name), uint32(random.Uint64())) }
+
+// IsPart reports whether a name is that of an unfinished file or state. Others, such as .rfs-sync-exclude, are a user's.
+func IsPart(name string) bool {
+	number, ok := strings.CutPrefix(name, PartPrefix)
+	return ok && partNumber.MatchString(number)
+}
+
+var partNumber = regexp.MustCompile(`^[0-9a-f]{16}(-[0-9a-f]{8})?$`)
 
 // A State is what one side knows.
 type State struct {
@@ -123,16 +137,12 @@ func (n *node) list(dir hashtree.Path, merged *node) (all []hashtree.Entry) {
 	return all
 }
 
-// Has returns the entries of a directory as the last scan found them. It is for use after Merge.
+// Has returns the entries of a directory as the last scan found them, without those that Merge has left undecided.
 func (s *State) Has(dir hashtree.Path) []hashtree.Entry { return s.root.list(dir, s.next) }
 
 // Wants returns the entries that a directory should get. It is for use after Merge.
 func (s *State) Wants(dir hashtree.Path) []hashtree.Entry { return s.next.list(dir, s.next) }
 
-// IsEmpty reports whether the last scan found no name.
-func (s *State) IsEmpty() bool {
-	return !slices.ContainsFunc(s.root.kids, func(k *node) bool { return k.Mode != 0 && !IsPart(k.Name) })
-}
 
 // A History numbers the runs of the states that are merged. The zero History is ready. Only one goroutine may use it at a time.
 type History struct {

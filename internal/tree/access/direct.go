@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"path"
 	"slices"
@@ -28,8 +29,9 @@ type direct struct {
 	groups   []int     // that names can get; nil: any
 }
 
-func factsOfAttr(a *attr.Attr) Facts {
-	return Facts{FileID{Ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Size, a.Atime, a.Mtime, a.Ctime}
+// FactsOfAttr returns the facts of a file in a cluster.
+func FactsOfAttr(a *attr.Attr) Facts {
+	return Facts{FileID{Ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Plain, a.Size, a.Atime, a.Mtime, a.Ctime}
 }
 
 // in calls do with the directory of a path, and the name there.
@@ -65,15 +67,15 @@ func (d direct) at(ctx context.Context, name string, do func(*attr.Attr) error) 
 }
 
 func (d direct) Lstat(ctx context.Context, name string) (f Facts, err error) {
-	err = d.at(ctx, name, func(a *attr.Attr) error { f = factsOfAttr(a); return nil })
+	err = d.at(ctx, name, func(a *attr.Attr) error { f = FactsOfAttr(a); return nil })
 	return f, err
 }
 
 func (d direct) List(ctx context.Context, dir string) (map[string]Facts, error) {
 	all := map[string]Facts{}
-	return all, d.at(ctx, dir, func(a *attr.Attr) error {
+	err := d.at(ctx, dir, func(a *attr.Attr) error {
 		return paging.Dir(ctx, d.fs.ReadDir, a.Inode, true).Each(func(e attr.DirEntry) (err error) {
-			if all[e.Name] = factsOfAttr(e.Attr); e.Attr.Writers {
+			if all[e.Name] = FactsOfAttr(e.Attr); e.Attr.Writers {
 				all[e.Name], err = d.Lstat(ctx, path.Join(dir, e.Name))
 			}
 			if IsMissing(err) {
@@ -83,6 +85,10 @@ func (d direct) List(ctx context.Context, dir string) (map[string]Facts, error) 
 			return err
 		})
 	})
+	if err != nil {
+		return nil, err
+	}
+	return all, nil
 }
 
 func (d direct) Readlink(ctx context.Context, name string) (target string, err error) {
@@ -99,10 +105,16 @@ func (d direct) Xattrs(ctx context.Context, name string) (map[string][]byte, err
 		if a.Plain {
 			return nil
 		}
-		keys, err := d.fs.Listxattr(ctx, a.Inode)
+		values, err := d.fs.Xattrs(ctx, a.Inode)
+		keys := slices.Collect(maps.Keys(values))
+		if len(keys) == 0 && err == nil { // an older service tells no values
+			keys, err = d.fs.Listxattr(ctx, a.Inode)
+		}
 		for _, key := range keys {
 			if err == nil && !isOfPlace(key) && (d.groups == nil || isCopied(key)) {
-				all[key], err = d.fs.Getxattr(ctx, a.Inode, key)
+				if all[key] = values[key]; len(values) == 0 {
+					all[key], err = d.fs.Getxattr(ctx, a.Inode, key)
+				}
 			}
 		}
 		return err
@@ -114,13 +126,25 @@ func (d direct) Open(ctx context.Context, name string) (File, error) {
 }
 
 func (d direct) Edit(ctx context.Context, name string) (File, error) {
-	return d.openFor(ctx, name, client.OpenWrite)
+	f, err := d.Create(ctx, name)
+	if !errors.Is(err, rfs.ErrExist) {
+		return f, err
+	}
+	if old, err := d.Lstat(ctx, name); err == nil && old.IsFile() && old.Nlink == 1 {
+		return d.openFor(ctx, name, client.OpenWrite)
+	} else if err != nil {
+		return nil, err
+	}
+	if err := d.Remove(ctx, name, false); err != nil {
+		return nil, err
+	}
+	return d.Create(ctx, name)
 }
 
 func (d direct) openFor(ctx context.Context, name string, flags client.OpenFlags) (f File, err error) {
 	err = d.at(ctx, name, func(a *attr.Attr) error {
 		file, err := d.fs.Open(ctx, a.Inode, flags)
-		f = directFile{file}
+		f = DirectFile{file, d.fs}
 		return err
 	})
 	return f, err
@@ -129,7 +153,7 @@ func (d direct) openFor(ctx context.Context, name string, flags client.OpenFlags
 func (d direct) Create(ctx context.Context, name string) (f File, err error) {
 	err = d.in(ctx, name, func(dir rfs.InodeID, name string) error {
 		file, _, err := d.fs.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o600, UID: d.uid, GID: d.gid, Excl: true}, client.OpenWrite)
-		f = directFile{file}
+		f = DirectFile{file, d.fs}
 		return err
 	})
 	return f, err
@@ -216,18 +240,36 @@ func (d direct) Lock(ctx context.Context, name string) (func(), error) {
 			return nil, err
 		}
 	}
+	return flock(ctx, d.fs, ino)
+}
+
+func flock(ctx context.Context, files *resume.FS, ino rfs.InodeID) (unlock func(), _ error) {
 	spec := attr.LockSpec{Owner: random.Uint64(), Flock: true, Type: attr.WriteLock, End: math.MaxInt64}
-	err := d.fs.Lock(ctx, ino, spec, false)
+	err := files.Lock(ctx, ino, spec, false)
 	spec.Type = attr.Unlock
-	return func() { _ = d.fs.Lock(ctx, ino, spec, false) }, err // it also ends with the session
+	return func() { _ = files.Lock(ctx, ino, spec, false) }, err // it also ends with the session
 }
 
 func (direct) Close() {}
 
-type directFile struct{ *resume.File }
+// A DirectFile is a File of a client.
+type DirectFile struct {
+	*resume.File
+	FS *resume.FS
+}
 
-func (d directFile) CloneTo(ctx context.Context, to File, off, n int64) (int64, error) {
-	out := to.(directFile).File
+func (d DirectFile) Stat(ctx context.Context) (Facts, error) {
+	a, err := d.FS.Getattr(ctx, d.Inode())
+	return FactsOfAttr(&a), err
+}
+
+func (d DirectFile) TryLock(ctx context.Context) (func(), bool) {
+	unlock, err := flock(ctx, d.FS, d.Inode())
+	return unlock, !errors.Is(err, rfs.ErrWouldBlock)
+}
+
+func (d DirectFile) CloneTo(ctx context.Context, to File, off, n int64) (int64, error) {
+	out := to.(DirectFile).File
 	done, err := d.CloneRange(ctx, off, out, off, n)
 	if errors.Is(err, rfs.ErrUnsupported) {
 		return d.CopyRange(ctx, off, out, off, n)

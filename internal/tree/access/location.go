@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/recorder"
@@ -32,7 +31,7 @@ type Cluster struct {
 
 // NewCluster returns the Cluster of a client, for as long as its session lasts. It needs no end of its own.
 func NewCluster(of *client.FS, meta Meta) *Cluster {
-	return &Cluster{Files: resume.New(of, false, func(rfs.InodeID) {}, slog.New(slog.DiscardHandler)), Meta: meta}
+	return &Cluster{Files: resume.New(of, false, nil, slog.New(slog.DiscardHandler)), Meta: meta}
 }
 
 // A Location is a path in a cluster, or a local one if there is no cluster.
@@ -82,7 +81,7 @@ func (l Location) Stat(ctx context.Context, follow bool) (f Facts, target string
 		if err == nil && a.Type() == attr.TypeLink {
 			target, err = l.Cluster.Files.Readlink(ctx, a.Inode)
 		}
-		return factsOfAttr(&a), target, err
+		return FactsOfAttr(&a), target, err
 	}
 	stat := os.Lstat
 	if follow {
@@ -92,7 +91,7 @@ func (l Location) Stat(ctx context.Context, follow bool) (f Facts, target string
 	if err != nil {
 		return f, "", err
 	}
-	if f = factsOfInfo(info); f.Kind() == attr.TypeLink {
+	if f = FactsOfInfo(info); f.Kind() == attr.TypeLink {
 		target, err = os.Readlink(l.Path)
 	}
 	return f, target, err

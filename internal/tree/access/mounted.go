@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -14,15 +15,17 @@ import (
 
 	"rfs"
 	"rfs/internal/parallel"
+	"rfs/internal/syscalls"
 	"rfs/raftmeta/attr"
 )
 
 // mounted is a volume on a mount. The kernel checks the permissions.
 type mounted struct{ root *Root }
 
-func factsOfInfo(info fs.FileInfo) Facts {
+// FactsOfInfo returns the facts of a local file.
+func FactsOfInfo(info fs.FileInfo) Facts {
 	st := StatOf(info)
-	return Facts{FileID{st.Dev, st.Ino}, st.Mode, st.Uid, st.Gid, uint32(st.Nlink), uint32(st.Rdev), st.Blocks*512 < st.Size, st.Size, Nano(st.Atim), Nano(st.Mtim), st.Ctim.Nano()}
+	return Facts{FileID{st.Dev, st.Ino}, st.Mode, st.Uid, st.Gid, uint32(st.Nlink), uint32(st.Rdev), st.Blocks*512 < st.Size, false, st.Size, Nano(st.Atim), Nano(st.Mtim), st.Ctim.Nano()}
 }
 
 // in calls do with the directory of a path, and the name there.
@@ -51,7 +54,7 @@ func (m mounted) Lstat(_ context.Context, name string) (f Facts, err error) {
 	err = m.in(name, func(dir *Folder, name string) error {
 		info, err := dir.Lstat(name)
 		if err == nil {
-			f = factsOfInfo(info)
+			f = FactsOfInfo(info)
 		}
 		return err
 	})
@@ -59,7 +62,7 @@ func (m mounted) Lstat(_ context.Context, name string) (f Facts, err error) {
 }
 
 func (m mounted) List(ctx context.Context, dir string) (map[string]Facts, error) {
-	f, err := m.root.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	f, err := OpenDir(m, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -70,13 +73,11 @@ func (m mounted) List(ctx context.Context, dir string) (map[string]Facts, error)
 	}
 	all := make(map[string]Facts, len(names))
 	for _, name := range names {
-		if x, err := m.Lstat(ctx, path.Join(dir, name)); err == nil {
-			all[name] = x
-		} else if !IsMissing(err) {
-			return nil, err
+		if x, failed := m.Lstat(ctx, path.Join(dir, name)); !IsMissing(failed) {
+			all[name], err = x, cmp.Or(err, failed)
 		}
 	}
-	return all, nil
+	return all, err
 }
 
 func (m mounted) Readlink(_ context.Context, name string) (string, error) {
@@ -85,7 +86,7 @@ func (m mounted) Readlink(_ context.Context, name string) (string, error) {
 
 func (m mounted) Xattrs(_ context.Context, name string) (all map[string][]byte, err error) {
 	err = m.at(name, func(f *os.File) (err error) {
-		all, err = XattrsOf(f)
+		all, err = xattrsOf(f)
 		return err
 	})
 	return all, err
@@ -140,8 +141,14 @@ func (m mounted) Rename(_ context.Context, old, name string) error {
 	return m.in(name, func(dir *Folder, name string) error { return dir.Rename(path.Base(old), name) })
 }
 
-func (m mounted) Remove(_ context.Context, name string, _ bool) error {
-	return m.in(name, func(dir *Folder, name string) error { return dir.Remove(name) })
+func (m mounted) Remove(_ context.Context, name string, isDir bool) error {
+	return m.at(path.Dir(name)+"/.", func(dir *os.File) error {
+		flags := 0
+		if isDir {
+			flags = unix.AT_REMOVEDIR
+		}
+		return syscalls.Again(func() error { return unix.Unlinkat(int(dir.Fd()), path.Base(name), flags) })
+	})
 }
 
 func (m mounted) Setattr(_ context.Context, name string, set attr.SetAttr) error {
@@ -150,14 +157,14 @@ func (m mounted) Setattr(_ context.Context, name string, set attr.SetAttr) error
 			err = unix.Fchownat(int(f.Fd()), "", int(*set.UID), int(*set.GID), unix.AT_EMPTY_PATH)
 		}
 		if set.Mode != nil && err == nil {
-			err = unix.Chmod(PathOf(f), *set.Mode)
+			err = unix.Chmod(pathOf(f), *set.Mode)
 		}
 		if set.Mtime != nil && err == nil {
 			times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(*set.Mtime)}
 			if set.Atime != nil {
 				times[0] = unix.NsecToTimespec(*set.Atime)
 			}
-			err = unix.UtimesNano(PathOf(f), times)
+			err = unix.UtimesNano(pathOf(f), times)
 		}
 		return err
 	})
@@ -165,7 +172,7 @@ func (m mounted) Setattr(_ context.Context, name string, set attr.SetAttr) error
 
 func (m mounted) SetXattr(_ context.Context, name, key string, value []byte) error {
 	return m.at(name, func(f *os.File) error {
-		return ChangeXattr(f, key, func(p string) error {
+		return changeXattr(f, key, func(p string) error {
 			if value == nil {
 				return unix.Removexattr(p, key)
 			}
@@ -178,7 +185,7 @@ func (m mounted) SetXattr(_ context.Context, name, key string, value []byte) err
 const flushJobs = 16
 
 func (m mounted) Flush(_ context.Context, dir string, files []string) error {
-	d, err := m.root.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	d, err := OpenDir(m, dir)
 	if err != nil {
 		return err
 	}
@@ -215,7 +222,7 @@ func (m mounted) lockTop() (func(), error) {
 	return func() { f.Close() }, nil // also where the file system has no such locks
 }
 
-func (m mounted) Lock(_ context.Context, name string) (func(), error) {
+func (m mounted) Lock(ctx context.Context, name string) (func(), error) {
 	if name == "." {
 		return m.lockTop()
 	}
@@ -223,12 +230,13 @@ func (m mounted) Lock(_ context.Context, name string) (func(), error) {
 	if err != nil {
 		return nil, err
 	}
-	if errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) { // other errors say that the file system has no such locks
+	unlock, ok := MountedFile{f}.TryLock(ctx)
+	if !ok {
 		f.Close()
 		return nil, rfs.ErrWouldBlock
 	}
 	return func() {
-		_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // rfs would hear of the close later
+		unlock()
 		f.Close()
 	}, nil
 }
@@ -267,6 +275,19 @@ func (m MountedFile) Sync(context.Context) error { return m.F.Sync() }
 
 func (m MountedFile) Close(context.Context) error { return m.F.Close() }
 
+func (m MountedFile) Stat(context.Context) (Facts, error) {
+	info, err := m.F.Stat()
+	if err != nil {
+		return Facts{}, err
+	}
+	return FactsOfInfo(info), nil
+}
+
+func (m MountedFile) TryLock(context.Context) (func(), bool) {
+	err := unix.Flock(int(m.F.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	return func() { _ = unix.Flock(int(m.F.Fd()), unix.LOCK_UN) }, !errors.Is(err, unix.EWOULDBLOCK) // rfs would hear of a close later
+}
+
 // CloneTo relies on os.File.ReadFrom, which calls copy_file_range(2), and copies by itself between two mounts.
 func (m MountedFile) CloneTo(_ context.Context, to File, off, n int64) (int64, error) {
 	out := to.(MountedFile).F
@@ -286,4 +307,9 @@ func Nano(t syscall.Timespec) int64 {
 		return math.MinInt64
 	}
 	return t.Nano()
+}
+
+// OpenDir opens a directory of a local volume. It does not wait for a pipe that has the name.
+func OpenDir(local Volume, dir string) (*os.File, error) {
+	return local.(mounted).root.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 }

@@ -9,12 +9,8 @@ import (
 	"slices"
 	"sync"
 	"syscall"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/random"
 	"rfs/raftmeta/attr"
 )
 
@@ -126,78 +122,6 @@ func (t *Root) OpenPart(path string) (*os.File, error) {
 	return t.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
-// EnsureDir makes a directory unless it exists, and reports whether it did. It replaces a symbolic link of this name.
-func (t *Root) EnsureDir(path string) (made bool, err error) {
-	info, err := t.Lstat(path)
-	switch {
-	case err != nil:
-	case info.IsDir():
-		return false, nil
-	case info.Mode()&fs.ModeSymlink == 0:
-		return false, fmt.Errorf("%s is a file where the copy has a directory: %w", filepath.Join(t.Name(), path), rfs.ErrNotDir)
-	default:
-		if err := t.Remove(path); err != nil {
-			return false, err
-		}
-	}
-	return true, t.Mkdir(path, 0o700)
-}
-
-// EnsureSymlink makes a symbolic link. It replaces another symbolic link of this name.
-func (t *Root) EnsureSymlink(target, path string) error {
-	if info, err := t.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink == 0 {
-		return fmt.Errorf("%s exists where the copy has a symbolic link: %w", filepath.Join(t.Name(), path), rfs.ErrExist)
-	}
-	return t.ForceSymlink(target, path)
-}
-
-// ForceSymlink is link, but replaces anything that is no directory.
-func (t *Root) ForceSymlink(target, path string) error {
-	if have, err := t.Readlink(path); err == nil && have == target {
-		return nil
-	}
-	return t.Replace(path, func(path string) error { return t.Symlink(target, path) })
-}
-
-// Replace has create make a name. If the name exists and is no directory, the new one takes its place in one step.
-func (t *Root) Replace(path string, create func(path string) error) error {
-	if err := create(path); !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	part := filepath.Join(filepath.Dir(path), fmt.Sprintf(".rfs-link-%x", random.Uint64()))
-	if err := create(part); err != nil {
-		return err
-	}
-	defer func() { _ = t.Remove(part) }() // rename also leaves it if both are names of one file
-	return t.Rename(part, path)
-}
-
-// SetLinkTime sets the mtime of a symbolic link itself.
-func (t *Root) SetLinkTime(path string, mtime int64) error {
-	dir, err := t.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(mtime)}
-	return unix.UtimesNanoAt(int(dir.Fd()), filepath.Base(path), times, unix.AT_SYMLINK_NOFOLLOW)
-}
-
-// SetAttrs gives a local file or directory the permissions and the mtime that it has in rfs. Copies that root makes also get the owner.
-func (t *Root) SetAttrs(path string, a *attr.Attr) error {
-	mode := fs.FileMode(a.Mode).Perm()
-	if KeepsOwners() {
-		if err := t.Lchown(path, int(a.UID), int(a.GID)); err != nil {
-			return err
-		}
-		mode = FileMode(a.Mode)
-	}
-	if err := t.Chmod(path, mode); err != nil {
-		return err
-	}
-	return t.Chtimes(path, time.Time{}, time.Unix(0, a.Mtime))
-}
-
 // KeepsOwners reports whether copies belong to their sources' owners. Copies that root makes do, as with cp -a, tar and
 // rsync -a. Copies of other users belong to them, and lose their set-user-ID bits, which meant the old owner.
 func KeepsOwners() bool { return os.Geteuid() == 0 }
@@ -223,5 +147,5 @@ func SyncOpenDir(d *os.File) error {
 	return nil
 }
 
-// PathOf returns a path of an open file. The calls that take a descriptor refuse one of O_PATH.
-func PathOf(f *os.File) string { return fmt.Sprint("/proc/self/fd/", f.Fd()) }
+// pathOf returns a path of an open file. The calls that take a descriptor refuse one of O_PATH.
+func pathOf(f *os.File) string { return fmt.Sprint("/proc/self/fd/", f.Fd()) }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"syscall"
 
 	"rfs"
 	"rfs/client/resume"
@@ -18,13 +19,15 @@ type FileID struct{ Dev, Ino uint64 }
 // path, or leaves the volume. Several goroutines may call at once.
 type Volume interface {
 	Lstat(ctx context.Context, name string) (Facts, error)
+	// If List fails only for some names, it still returns all, and these with zero facts.
 	List(ctx context.Context, dir string) (map[string]Facts, error)
 	Readlink(ctx context.Context, name string) (string, error)
 	Xattrs(ctx context.Context, name string) (map[string][]byte, error)
 	// Open opens a regular file for reading, and create makes one that only its owner can use.
 	Open(ctx context.Context, name string) (File, error)
 	Create(ctx context.Context, name string) (File, error)
-	// Edit opens a regular file with one name for writing.
+	// Edit opens a regular file for writing, or makes it. It replaces a link or a file with several names, which would
+	// lead the bytes elsewhere.
 	Edit(ctx context.Context, name string) (File, error)
 	// Mknod makes a name of any other type.
 	Mknod(ctx context.Context, name string, spec attr.MknodSpec) error
@@ -72,6 +75,9 @@ type File interface {
 	Truncate(ctx context.Context, size int64) error
 	Sync(ctx context.Context) error
 	Close(ctx context.Context) error
+	Stat(ctx context.Context) (Facts, error)
+	// TryLock takes the flock of the file, unless another has it. Where a file system has no locks, nobody has.
+	TryLock(ctx context.Context) (unlock func(), ok bool)
 	// CloneTo shares or copies up to n bytes to the same offset of a file of the same kind. It returns 0 at the end.
 	CloneTo(ctx context.Context, to File, off, n int64) (int64, error)
 }
@@ -80,7 +86,8 @@ type File interface {
 type Facts struct {
 	ID                          FileID
 	Mode, UID, GID, Nlink, Rdev uint32
-	Sparse                      bool
+	Sparse                      bool // it may have holes
+	Plain                       bool // it surely has no extended attributes
 	Size, Atime, Mtime, Ctime   int64
 }
 
@@ -88,8 +95,16 @@ func (f *Facts) Kind() uint32 { return f.Mode & attr.TypeMask }
 
 func (f *Facts) IsDir() bool { return f.Kind() == attr.TypeDir }
 
+// IsFile reports whether the name is a regular file.
+func (f *Facts) IsFile() bool { return f.Kind() == attr.TypeFile }
+
 func (f *Facts) Exists() bool { return f.Mode != 0 }
 
 func IsMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, rfs.ErrNotFound)
+}
+
+// IsNotDir reports whether an error says that a name on a path is no directory.
+func IsNotDir(err error) bool {
+	return errors.Is(err, syscall.ENOTDIR) || errors.Is(err, rfs.ErrNotDir)
 }

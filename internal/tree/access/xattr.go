@@ -1,7 +1,6 @@
 package access
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -16,12 +15,12 @@ const (
 	DefaultACL = "system.posix_acl_default"
 )
 
-// ChangeXattr calls change. The attributes of users need a writable file, so it makes a read-only one writable for its owner.
-func ChangeXattr(f *os.File, name string, change func(path string) error) error {
-	err := change(PathOf(f))
+// changeXattr calls change. The attributes of users need a writable file, so it makes a read-only one writable for its owner.
+func changeXattr(f *os.File, name string, change func(path string) error) error {
+	err := change(pathOf(f))
 	if errors.Is(err, syscall.EACCES) {
-		if info, serr := f.Stat(); serr == nil && os.Chmod(PathOf(f), info.Mode()|0o200) == nil {
-			err = change(PathOf(f))
+		if info, serr := f.Stat(); serr == nil && os.Chmod(pathOf(f), info.Mode()|0o200) == nil {
+			err = change(pathOf(f))
 		}
 	}
 	if err != nil {
@@ -30,19 +29,7 @@ func ChangeXattr(f *os.File, name string, change func(path string) error) error 
 	return nil
 }
 
-// GroupPermissions returns what an ACL gives the file's group. The group bits of the mode show the ACL's mask, which can be more.
-// An ACL is a version of 4 bytes, and entries of a tag (2 bytes), permissions (2) and an ID (4).
-func GroupPermissions(acl []byte) uint32 {
-	const groupTag = 4
-	for i := 4; i+8 <= len(acl); i += 8 {
-		if binary.LittleEndian.Uint16(acl[i:]) == groupTag {
-			return uint32(acl[i+2] & 7)
-		}
-	}
-	return 0
-}
-
-// isCopied reports whether a staging copies the extended attribute of this name.
+// isCopied reports whether a copy gets the extended attribute of this name.
 func isCopied(name string) bool {
 	switch {
 	case isOfPlace(name):
@@ -56,9 +43,9 @@ func isCopied(name string) bool {
 // isOfPlace reports whether an extended attribute describes the place of a file, and not the file.
 func isOfPlace(name string) bool { return name == "user.rfs.expires" || name == "security.selinux" }
 
-// XattrsOf returns the extended attributes that a staging copies.
-func XattrsOf(f *os.File) (map[string][]byte, error) {
-	path := PathOf(f)
+// xattrsOf returns the extended attributes that a copy gets.
+func xattrsOf(f *os.File) (map[string][]byte, error) {
+	path := pathOf(f)
 	names, err := sized(func(b []byte) (int, error) { return unix.Listxattr(path, b) })
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return nil, fmt.Errorf("list attributes: %w", err)

@@ -1,0 +1,187 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"strings"
+	"sync"
+
+	"rfs"
+	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
+	"rfs/transfer/internal/plan"
+)
+
+// Put copies local files, and with recursive also whole trees, to a path in rfs. If that is a directory, the copies go
+// into it; else the path is the copy's name. A name that fails does not keep the others from being copied.
+func (c *Copier) Put(ctx context.Context, from []string, to string, recursive bool) (Result, error) {
+	return (&copyRun{Copier: c, verb: "put", isPut: true, recursive: recursive}).run(ctx, from, to)
+}
+
+// Get is Put the other way round. It makes the missing directories above a local path.
+func (c *Copier) Get(ctx context.Context, from []string, to string, recursive bool) (Result, error) {
+	return (&copyRun{Copier: c, verb: "get", recursive: recursive}).run(ctx, from, to)
+}
+
+// copyRun is a Put or a Get under way.
+type copyRun struct {
+	*Copier
+	verb             string
+	isPut, recursive bool
+	src, dst         *access.Cluster // nil: that side is local
+	plan             *plan.Plan
+	stop             context.CancelFunc
+
+	mu      sync.Mutex // guards what follows, and the calls of Dropped
+	result  Result
+	failed  []error
+	dropped map[string]bool
+}
+
+func (r *copyRun) run(outer context.Context, from []string, to string) (Result, error) {
+	bind := context.WithCancel
+	if r.FS != nil {
+		files := access.NewCluster(r.FS, nil)
+		if bind, r.src = r.FS.Bind, files; r.isPut {
+			r.src, r.dst = nil, files
+		}
+	}
+	ctx, stop := bind(outer)
+	defer stop()
+	r.stop, r.dropped, r.plan = stop, map[string]bool{}, plan.New(r.options())
+	defer r.plan.Close()
+	if err := r.addAll(ctx, from, to); err != nil {
+		return Result{}, errors.Join(append(r.failed, err)...)
+	}
+	r.plan.Copy(ctx, r.copyFiles)
+	r.plan.Finish(ctx)
+	if len(r.failed) == 0 {
+		return r.result, context.Cause(ctx)
+	}
+	return r.result, errors.Join(append(r.failed, outer.Err())...)
+}
+
+func (r *copyRun) options() plan.Options {
+	o := plan.Options{LeavesDirs: !r.Archive, OpensDirs: true, Durable: r.isPut, Jobs: r.places(), Report: r.report, Skipped: serial(r.Skipped)}
+	o.Keep = plan.Keep{
+		Owners: access.KeepsOwners(), OnlyPermissions: !access.KeepsOwners() && !r.Archive,
+		HardLinks: r.Archive, Specials: r.Archive, Ignored: []string{sumAttr, partAttr},
+		Dropped: r.drop, Refused: func(s *plan.Step, key string, _ error) { r.drop(s, key) },
+	}
+	if !r.Archive { // a symbolic link replaces no file
+		o.Displaces = func(want, have *access.Facts) bool { return want.Kind() != attr.TypeLink && plan.Displaces(want, have) }
+	}
+	return o
+}
+
+// serial returns a function that any goroutine may call. It returns nil for nil.
+func serial(skipped func(path, why string)) func(path, why string) {
+	if skipped == nil {
+		return nil
+	}
+	var mu sync.Mutex
+	return func(path, why string) {
+		mu.Lock()
+		defer mu.Unlock()
+		skipped(path, why)
+	}
+}
+
+// addAll plans the copies of all sources. It changes nothing if one of them is missing.
+func (r *copyRun) addAll(ctx context.Context, from []string, to string) error {
+	if r.dst != nil {
+		to = cmp.Or(to, "/")
+	}
+	there, err := plan.Stat(ctx, r.dst, to)
+	if err != nil && !access.IsMissing(err) {
+		return fmt.Errorf("%s to %s: %w", r.verb, to, plan.Plain(err))
+	} else if len(from) > 1 && !there.IsDir() {
+		return fmt.Errorf("%s to %s: %w: several files need an existing directory: %s", r.verb, to, rfs.ErrNotDir, r.mkdir(to))
+	}
+	byName := map[string]*plan.Step{}
+	for _, source := range from {
+		top, err := r.top(ctx, source, to, there.IsDir())
+		if err != nil {
+			return fmt.Errorf("%s %s: %w", r.verb, source, err)
+		}
+		switch other := byName[top.Target]; {
+		case other == nil || other.Want.ID != top.Want.ID && other.Want.IsDir() && top.Want.IsDir():
+			byName[top.Target], err = top, r.plan.Add(ctx, top)
+		case other.Want.ID != top.Want.ID:
+			err = fmt.Errorf("it would replace the copy of %s: copy it under another name: %w", other.From.Show(other.Source), rfs.ErrExist)
+		}
+		if err != nil {
+			return fmt.Errorf("%s %s: %w", r.verb, source, err)
+		}
+	}
+	return nil
+}
+
+// mkdir returns the command that makes a directory of the destination.
+func (r *copyRun) mkdir(dir string) string {
+	if r.dst != nil {
+		return "rfs mkdir " + dir
+	}
+	return "mkdir " + dir
+}
+
+// top returns the step of a source. With into, to is a directory.
+func (r *copyRun) top(ctx context.Context, from, to string, into bool) (*plan.Step, error) {
+	if r.src != nil && !path.IsAbs(from) {
+		from = "/" + from
+	}
+	top, _, err := r.plan.Named(ctx, r.src, from, true)
+	switch {
+	case err != nil:
+		return nil, plan.Plain(err)
+	case top.Want.IsDir() && !r.recursive:
+		return nil, fmt.Errorf("%w: give -r to copy it and everything below it", rfs.ErrIsDir)
+	case !top.Want.IsDir() && !into && strings.HasSuffix(to, "/"):
+		return nil, fmt.Errorf("%s: %w: %s", to, rfs.ErrNotDir, r.mkdir(to))
+	}
+	dir, name := plan.Split(to)
+	if into { // the content of "/", "." and ".." goes into the directory itself
+		dir = to
+		_, name = plan.Split(path.Clean("/" + from))
+	} else if !r.isPut {
+		if err := os.MkdirAll(dir, 0o777); err != nil {
+			return nil, err
+		}
+	}
+	dst, err := r.plan.Open(ctx, r.dst, dir)
+	if err != nil {
+		return nil, err
+	}
+	return top, top.Into(ctx, dst, name)
+}
+
+// mostFailures is after how many names a Put or a Get gives up.
+const mostFailures = 100
+
+func (r *copyRun) report(s *plan.Step) {
+	if s.Err == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.failed = append(r.failed, fmt.Errorf("%s %s to %s: %w", r.verb, s.From.Show(s.Src()), s.To.Show(s.Dst()), plan.Plain(s.Err)))
+	if len(r.failed) == mostFailures {
+		r.failed = append(r.failed, errors.New("too many names have failed; the same command copies the rest"))
+		r.stop()
+	} else if isOutage(s.Err) || errors.Is(s.Err, rfs.ErrSessionLost) {
+		r.stop()
+	}
+}
+
+func (r *copyRun) drop(s *plan.Step, key string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.dropped[key] && r.Dropped != nil {
+		r.Dropped(s.From.Show(s.Src()), key)
+	}
+	r.dropped[key] = true
+}

@@ -1,0 +1,287 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"rfs"
+	"rfs/internal/parallel"
+	"rfs/internal/tree/access"
+	"rfs/transfer/internal/plan"
+)
+
+// The bytes of Put and Get:
+//
+//	file --read, SHA-256--> .rfs-part-XXXX --sync, verify--> rename
+//
+// Put records the SHA-256 in sumAttr, with the file's size and mtime. Get compares its copy with this sum if the file
+// still has that size and mtime. An interrupted copy leaves its part, and the same copy goes on with it.
+
+const (
+	// Put copies files of up to smallFile bytes in batches. A batch is made durable together, so that its files share
+	// packs, and a flush of the targets' disks.
+	smallFile             = 128 << 10
+	leastBatch, mostBatch = 32, 256
+	// finishing is how many files of a batch get their names at a time.
+	finishing = 8
+)
+
+// copyFiles is the Carrier.
+func (r *copyRun) copyFiles(ctx context.Context, files []*plan.Step) {
+	if r.planned(files); r.dst != nil {
+		defer r.FS.DelayNames()()
+	}
+	if !r.isPut { // files that were made one after the other share packs, and those of one directory its descriptor
+		dirOf := func(s *plan.Step) uint64 { return cmp.Or(s.Parent, s).Want.ID.Ino }
+		slices.SortStableFunc(files, func(a, b *plan.Step) int {
+			return cmp.Or(cmp.Compare(dirOf(a), dirOf(b)), cmp.Compare(a.Want.ID.Ino, b.Want.ID.Ino))
+		})
+	}
+	var jobs []job
+	add := func(batch ...*plan.Step) {
+		j := job{files: len(batch), run: func(ctx context.Context) error { r.copyBatch(ctx, batch, plan.Tries); return nil }}
+		for _, s := range batch {
+			j.size += s.Want.Size
+		}
+		jobs = append(jobs, j)
+	}
+	var batched []*plan.Step
+	for _, s := range files {
+		if r.isPut && s.Want.Size <= smallFile {
+			batched = append(batched, s)
+		} else {
+			add(s)
+		}
+	}
+	for batch := range slices.Chunk(batched, min(max(len(batched)/r.places(), leastBatch), mostBatch)) { // one for each place
+		add(batch...)
+	}
+	_ = r.runJobs(ctx, jobs, bySize) // they fail only with ctx
+}
+
+// A fileCopy is a file of a Put or a Get on its way.
+type fileCopy struct {
+	*copyRun
+	*plan.Step
+	part     string
+	out      access.Facts // of the part, when it was opened
+	sum      string       // SHA-256 of the copied bytes, in hex
+	recorded string       // that of the source, if Put has recorded one
+	marked   bool         // the part may have partAttr
+	counts   Result
+	err      error
+}
+
+// copyBatch copies files. All their bytes are durable before the first copy gets its name.
+func (r *copyRun) copyBatch(ctx context.Context, batch []*plan.Step, tries int) {
+	var all, written []*fileCopy
+	for _, s := range batch {
+		f := &fileCopy{copyRun: r, Step: s}
+		if all, f.err = append(all, f), f.write(ctx); f.err == nil && f.counts.Same == 0 {
+			written = append(written, f)
+		}
+	}
+	err := r.flush(ctx, written)
+	_ = parallel.Each(written, finishing, func(f *fileCopy) error { // each file keeps its error
+		if f.err = err; err == nil {
+			f.err = f.finish(ctx)
+		}
+		return nil
+	})
+	for _, f := range all {
+		if plan.IsLost(f.err) && tries > 1 {
+			r.moved(0, -f.Want.Size)
+			r.copyBatch(ctx, []*plan.Step{f.Step}, tries-1)
+			continue
+		}
+		if f.err == nil {
+			r.count(f)
+		} else if f.part != "" && (isFull(f.err) || errors.Is(f.err, ErrMismatch)) {
+			f.Discard(ctx, f.part)
+		}
+		r.plan.Done(ctx, f.Step, f.err)
+	}
+}
+
+func (r *copyRun) count(f *fileCopy) {
+	r.moved(1, 0)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.result.add(Result{1, f.counts.Same, f.Want.Size, f.counts.Resumed})
+}
+
+// flush makes the parts of a Put durable. Those of a Get are.
+func (r *copyRun) flush(ctx context.Context, all []*fileCopy) (err error) {
+	if !r.isPut || len(all) == 0 {
+		return nil
+	}
+	inodes, names := make([]rfs.InodeID, len(all)), map[string][]string{}
+	for i, f := range all {
+		dir := path.Dir(f.part)
+		inodes[i], names[dir] = rfs.InodeID(f.out.ID.Ino), append(names[dir], path.Base(f.part))
+	}
+	if r.dst != nil { // the service need not hear of the parts' names
+		return r.FS.SyncFiles(ctx, inodes)
+	}
+	for dir, parts := range names {
+		err = cmp.Or(err, all[0].To.Flush(ctx, dir, parts))
+	}
+	return err
+}
+
+// write fills the part, unless an earlier copy is there.
+func (f *fileCopy) write(ctx context.Context) (err error) {
+	if same, err := f.keepOld(ctx); same || err != nil {
+		return err
+	}
+	in, err := f.open(ctx, f.From, f.Src(), &f.Want)
+	if err != nil {
+		return plan.Unreadable(err)
+	}
+	defer in.close()
+	if f.Want = in.Facts; !f.isPut {
+		in.sum = recordedSum(ctx, f.From, f.Src(), &f.Want)
+	}
+	f.recorded, f.part = in.sum, f.Beside(partName(path.Base(f.Dst()), in.Size, in.Mtime))
+	out, err := openPart(ctx, f.plan, f.Step, f.part)
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, closeLate(ctx, out)) }()
+	s := newStream(f.Copier, f.bind(ctx, out), in)
+	defer s.free()
+	if f.isPut {
+		err = f.fillMarked(ctx, s, out)
+	} else if f.counts.Resumed, err = s.fill(ctx, out); err == nil {
+		err = out.Sync(ctx)
+	}
+	f.sum = s.hex()
+	return err
+}
+
+// openPart opens the part of an earlier try, or makes it.
+func openPart(ctx context.Context, p *plan.Plan, s *plan.Step, part string) (out access.File, err error) {
+	err = p.InWritable(ctx, s, func() (err error) {
+		out, err = s.To.Edit(ctx, part)
+		return err
+	})
+	return out, err
+}
+
+// keepOld reports whether the destination has a copy with the size and the mtime of the source.
+func (f *fileCopy) keepOld(ctx context.Context) (bool, error) {
+	f.Have, _ = f.To.Lstat(ctx, f.Dst()) // the part meets the error again
+	switch old := &f.Have; {
+	case old.IsDir():
+		return false, plan.ErrDirInTheWay
+	case !old.IsFile() || old.Size != f.Want.Size || old.Mtime != f.Want.Mtime || f.Archive && f.IsOtherwiseLinked():
+		return false, ctx.Err()
+	case f.isPut && recordedSum(ctx, f.To, f.Dst(), old) == "":
+		return false, nil
+	}
+	f.counts.Same, f.Action = 1, plan.Attributes
+	if f.moved(0, f.Want.Size); !f.plan.Owners && !f.Archive {
+		f.Action = ""
+	}
+	return true, nil
+}
+
+// recordedSum returns the SHA-256 that Put has recorded, or "" if there is none or the file was changed since. It notes
+// in the facts if the file has no other attribute, which spares the plan a look.
+func recordedSum(ctx context.Context, in *plan.Dir, name string, of *access.Facts) string {
+	if of.Plain {
+		return ""
+	}
+	all, err := in.Xattrs(ctx, name)
+	record := strings.Fields(string(all[sumAttr]))
+	delete(all, sumAttr)
+	of.Plain = err == nil && len(all) == 0
+	if len(record) != 3 || record[1] != fmt.Sprint(of.Size) || record[2] != fmt.Sprint(of.Mtime) {
+		return ""
+	}
+	return record[0]
+}
+
+// fillMarked fills a part in rfs, whose size does not tell which bytes are durable. After each saveEvery bytes, and
+// after an error, it makes the part durable and notes its length in partAttr.
+func (f *fileCopy) fillMarked(ctx context.Context, s *stream, out access.File) (err error) {
+	if f.out, err = out.Stat(ctx); err != nil {
+		return err
+	}
+	if f.marked = f.out.Size > 0; f.marked {
+		all, _ := f.To.Xattrs(ctx, f.part) // without them the copy begins anew
+		if off, _ := strconv.ParseInt(string(all[partAttr]), 10, 64); off > 0 && off <= min(f.Want.Size, f.out.Size) {
+			f.counts.Resumed = off
+		}
+	}
+	for err = s.resume(ctx, s.in, f.counts.Resumed); err == nil && s.off < f.Want.Size; {
+		saved := s.off
+		if err = s.copy(ctx, min(saved+saveEvery, f.Want.Size)); s.off < f.Want.Size && s.end > saved {
+			err = cmp.Or(err, f.save(ctx, out, s.end))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.trim(ctx, out, f.out.Size)
+}
+
+// save also works after an interrupt, since the next try goes on with the part.
+func (f *fileCopy) save(ctx context.Context, out access.File, off int64) error {
+	ctx, cancel := plan.ToCleanUp(ctx)
+	defer cancel()
+	if err := out.Sync(ctx); err != nil {
+		return err
+	}
+	f.marked = true
+	return f.note(ctx, partAttr, strconv.AppendInt(nil, off, 10))
+}
+
+// note sets or removes an attribute of the part, where the file system has attributes.
+func (f *fileCopy) note(ctx context.Context, key string, value []byte) error {
+	err := f.To.SetXattr(ctx, f.part, key, value)
+	if errors.Is(err, rfs.ErrNoAttr) || errors.Is(err, syscall.ENODATA) || errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
+}
+
+// finish verifies the part, which is durable, and gives it its attributes and its name.
+func (f *fileCopy) finish(ctx context.Context) error {
+	err := f.verify(ctx)
+	if err == nil && f.marked {
+		err = f.note(ctx, partAttr, nil)
+	}
+	if err == nil && f.isPut {
+		err = f.note(ctx, sumAttr, fmt.Appendf(nil, "%s %d %d", f.sum, f.Want.Size, f.Want.Mtime))
+	}
+	if err != nil {
+		return err
+	}
+	return f.plan.Publish(ctx, f.Step, &f.Want, f.part)
+}
+
+// verify compares the copied bytes with the recorded sum. If there is none, Verify has the file in rfs read once more.
+func (f *fileCopy) verify(ctx context.Context) error {
+	if f.recorded != "" || !f.Verify {
+		return compareSums(f.sum, cmp.Or(f.recorded, f.sum))
+	}
+	side, name, facts := f.From, f.Src(), &f.Want
+	if f.isPut {
+		side, name, facts = f.To, f.part, &f.out
+	}
+	again, err := f.open(ctx, side, name, facts)
+	if err != nil {
+		return err
+	}
+	defer again.close()
+	sum, err := sumOf(ctx, again, min(again.Size, f.Want.Size))
+	return cmp.Or(err, compareSums(sum, f.sum))
+}

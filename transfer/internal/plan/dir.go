@@ -1,0 +1,144 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+	"sync"
+
+	"rfs"
+	"rfs/client/resume"
+	"rfs/internal/mountinfo"
+	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
+)
+
+// A Dir is an open directory at one end of a copy. Its Volume is nil if it is in S3, or a dry run has not made it.
+type Dir struct {
+	access.Volume
+	Cluster *access.Cluster // nil: Path is local
+	Path    string
+	Prefix  string // stands before Path for people, as in "far:"
+	ID      access.FileID
+
+	once   sync.Once
+	mounts map[string]bool
+}
+
+// An identity tells files apart, also in several clusters.
+type identity struct {
+	cluster *access.Cluster
+	access.FileID
+}
+
+// OpenDir opens a directory. With owners, names in a cluster can get any owner.
+func OpenDir(ctx context.Context, at access.Location, owners bool) (*Dir, error) {
+	var files *resume.FS
+	if at.Cluster != nil {
+		files = at.Cluster.Files
+	}
+	v, err := access.OpenVolume(ctx, files, strings.TrimSuffix(at.Path, "/")+"/", owners) // a pipe would block
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: at.String(), Err: Plain(err)}
+	}
+	top, _ := v.Lstat(ctx, ".") // the names in it meet the error again
+	return &Dir{Volume: v, Cluster: at.Cluster, Path: at.Path, ID: top.ID}, nil
+}
+
+// Open opens a directory until the plan is closed. Thousands of sources in one directory share it.
+func (p *Plan) Open(ctx context.Context, cluster *access.Cluster, dir string) (*Dir, error) {
+	at := access.Location{Cluster: cluster, Path: dir}
+	if p.dirs[at] == nil {
+		d, err := OpenDir(ctx, at, p.Owners)
+		if err != nil {
+			return nil, err
+		}
+		p.dirs[at] = d
+	}
+	return p.dirs[at], nil
+}
+
+// Close closes the directories.
+func (p *Plan) Close() {
+	for _, d := range p.dirs {
+		d.Close()
+	}
+}
+
+// Show returns the path of a name as the user would write it.
+func (d *Dir) Show(name string) string { return d.Prefix + d.join(name) }
+
+// join does not clean the path, since ".." may follow a symbolic link.
+func (d *Dir) join(name string) string {
+	if name == "." {
+		return d.Path
+	} else if d.Path == "." {
+		return name
+	}
+	return strings.TrimSuffix(d.Path, "/") + "/" + name
+}
+
+// Mounts returns the paths of the mount points below the directory.
+func (d *Dir) Mounts() map[string]bool {
+	d.once.Do(func() {
+		if d.Cluster == nil {
+			d.mounts = mountinfo.Below(d.Path)
+		}
+	})
+	return d.mounts
+}
+
+// Split is access.Location.Split for a plain path. The name of the root is ".".
+func Split(p string) (dir, name string) {
+	above, name := access.Location{Path: p}.Split()
+	return above.Path, cmp.Or(name, ".")
+}
+
+// Stat returns the facts of a path in a cluster, or of a local one. It follows symbolic links.
+func Stat(ctx context.Context, cluster *access.Cluster, name string) (access.Facts, error) {
+	f, _, err := access.Location{Cluster: cluster, Path: name}.Stat(ctx, true)
+	if err != nil {
+		return access.Facts{}, err
+	}
+	return f, nil
+}
+
+// Named returns the top step of a source that the user has named, without its destination and its View. With follow it
+// is the file or directory to which symbolic links lead. passed has these links, and the source itself.
+func (p *Plan) Named(ctx context.Context, cluster *access.Cluster, at string, follow bool) (_ *Step, passed []access.FileID, _ error) {
+	dir, name := Split(at)
+	if follow || name == ".." || strings.HasSuffix(at, "/") {
+		f, err := Stat(ctx, cluster, at)
+		switch {
+		case err != nil:
+			return nil, nil, err
+		case f.IsDir() || strings.HasSuffix(at, "/"): // the directory above it may be closed
+			dir, name = at, "."
+		case !f.IsFile() && !p.Exact:
+			return nil, nil, fmt.Errorf("it is %s: name a file or a directory: %w", Special(f.Mode), rfs.ErrInvalid)
+		}
+	}
+	const maxLinks = 40
+	for range maxLinks {
+		from, err := p.Open(ctx, cluster, dir)
+		if err != nil {
+			return nil, nil, err
+		}
+		s := &Step{Root: &Root{From: from, Source: name}}
+		s.Want, err = from.Lstat(ctx, name)
+		if passed = append(passed, s.Want.ID); err != nil || !follow || s.Want.Kind() != attr.TypeLink {
+			return s, passed, err
+		}
+		if err := s.ReadLink(ctx); err != nil {
+			return nil, nil, err
+		}
+		if !path.IsAbs(s.Link) {
+			s.Link = from.join(s.Link)
+		}
+		dir, name = Split(s.Link)
+	}
+	return nil, nil, fmt.Errorf("too many levels of symbolic links: %w", rfs.ErrInvalid)
+}

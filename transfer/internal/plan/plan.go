@@ -1,0 +1,209 @@
+// Package plan is the one copier behind put, get, staging, clone, restore and sync. It decides what happens to each
+// name of a tree, and makes all changes but one: the command brings the bytes of regular files.
+//
+//	Add      walks a source and its destination side by side, and changes nothing          walk.go, protect.go
+//	Copy     removes what is in the way, and makes the directories                         run.go
+//	         the command's Carrier writes part files, and calls Publish for each
+//	         makes symbolic links and special files, and then hard links                   name.go
+//	Finish   removes what the source lacks, and gives directories their attributes         run.go, attrs.go
+//
+// These rules hold for every command. All that differs between them is in Options.
+//
+//   - A name keeps its old file until the new one is complete.
+//   - A name that fails or is skipped is reported, its copy is left alone, and the others go on.
+//   - A name is removed only if the source could have shown it.
+//   - No symbolic link below a root is followed, on either side.
+//   - A copy that loses its ACL gives nobody more rights than the ACL did.
+package plan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"sync"
+
+	"rfs/internal/parallel"
+	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
+)
+
+// The actions of a step.
+const Create, Replace, Attributes, Remove = "create", "replace", "attributes", "remove"
+
+// Options are the habits of a command. Their functions are called from any goroutine, and all but Report may be nil.
+type Options struct {
+	Keep
+	// Compare returns the action for a name that has the same type on both sides. The default is to replace regular
+	// files, since their Carrier knows best which it has copied, and other names if their content differs.
+	Compare func(context.Context, *Step) (action string, err error)
+	// Displaces reports whether a name may take the place of one of another type. A directory that has names needs
+	// Removes instead. The default lets a directory replace only a symbolic link, and nothing replace a directory.
+	Displaces func(want, have *access.Facts) bool
+	// Removes makes the names go that the source lacks: before the copies, or with RemovesLast after them.
+	Removes, RemovesLast bool
+	// MayEmpty is asked before names are removed in a directory that is not the one of the source's snapshot.
+	MayEmpty func(dir string) (bool, error)
+	// LeavesDirs keeps the attributes of the directories that the destination has already.
+	LeavesDirs bool
+	// OpensDirs gives a new directory its attributes at once. Else only its owner can use it until it is sealed.
+	OpensDirs bool
+	// Durable flushes each directory when it is sealed.
+	Durable bool
+	// Lazy lists new directories only while Copy runs, so that their files are never all in memory.
+	Lazy   bool
+	DryRun bool
+	// Jobs is how many names are looked at or changed at once.
+	Jobs int
+	// MaxPath bounds the bytes of a path below a root. 0: nothing does.
+	MaxPath int
+	// Guarded is for a destination in which every change counts as a user's. A name then appears only with its
+	// attributes, and is replaced or removed only if it is still as the plan found it. Of the attributes of a name
+	// that stays, only the permissions change.
+	Guarded bool
+	// PartName returns a new name for the unfinished copy of a step. The default is a random .rfs-part-XXXX.
+	PartName func(*Step) string
+
+	// Report hears of each step that is done or has failed.
+	Report func(*Step)
+	// Skipped hears of each name that is passed over, with words that follow "it is".
+	Skipped func(path, why string)
+	// Scanned is called for each name of a source that the walk looks at.
+	Scanned func()
+}
+
+// A Plan has the steps of one command. It must be closed.
+type Plan struct {
+	Options
+	// Steps has directories before their names, unless they are removed. A Lazy plan drops the files that are done.
+	Steps []*Step
+	// Kept has the names that stay although the source lacks them. A directory counts as one.
+	Kept []*Step
+	// Around is the directory that holds all roots, if these have several destinations. See Root.Within.
+	Around access.Volume
+
+	spare    parallel.Spare
+	dirs     map[access.Location]*Dir
+	linked   map[identity]*Step // the first names of files that have several
+	unlisted []*Step            // the new directories of a Lazy plan
+	unlocked sync.Map           // the modes of read-only directories by their steps, while they are writable
+	dropped  sync.Map           // the attributes of which Dropped has heard
+}
+
+// New returns a plan without steps.
+func New(o Options) *Plan {
+	p := &Plan{Options: o, dirs: map[access.Location]*Dir{}, linked: map[identity]*Step{}}
+	p.spare = make(parallel.Spare, max(o.Jobs-1, 0))
+	return p
+}
+
+// A Root is a source that the user has named, with the place of its copy.
+type Root struct {
+	From, To       *Dir
+	Source, Target string // names in From and To, or "."
+	View           View
+	// Way leads from the root to the only name that counts. Directories on it are made if they are missing.
+	Way []string
+	// Within is the name of To in Plan.Around, or empty if it is that directory itself.
+	Within string
+
+	hidden map[string]bool // the paths of the directories that the source's snapshot lacks; nil: it is in none
+}
+
+// A View returns the names in a directory, on either side, in their order. It may leave out those that need no change.
+type View func(ctx context.Context, dir *Step) ([]*Step, error)
+
+// A Step is one name of a source or of a destination.
+type Step struct {
+	// A View sets these fields.
+	Name       string
+	Want, Have access.Facts // of the source and of the destination; zero: it lacks the name
+	Err        error        // why the name has failed
+	Passive    bool         // the directory is entered, but neither made nor given attributes
+	Stays      bool         // the directory has names that are not removed
+	Data       any          // belongs to the command
+
+	*Root
+	Parent *Step
+	Path   string // from the root, which is "."
+	Action string // empty: none
+	First  *Step  // an earlier name of the same file
+	Old    *Step  // the removal of a name of another type that is in the way
+	Link   string // the target of a symbolic link, once it is read
+	Gone   bool   // the name to remove is no longer there
+	Passed bool   // the name is skipped
+
+	depth    int
+	below    []*Step // until they are in Plan.Steps
+	inTheWay bool    // it is the Old of a step, or below one
+	shielded bool    // nothing is removed at or below it
+}
+
+// Src returns the path of the name in From.
+func (s *Step) Src() string { return path.Join(s.Source, s.Path) }
+
+// Dst returns the path of the name in To.
+func (s *Step) Dst() string { return path.Join(s.Target, s.Path) }
+
+// Beside returns the path in To of another name in the same directory.
+func (s *Step) Beside(name string) string { return path.Join(path.Dir(s.Dst()), name) }
+
+// Mode returns the st_mode of the source, or of the name that is removed.
+func (s *Step) Mode() uint32 { return cmp.Or(s.Want.Mode, s.Have.Mode) }
+
+// Makes reports whether the step puts a new file of any type under its name.
+func (s *Step) Makes() bool { return s.Action == Create || s.Action == Replace }
+
+// Carries reports whether the step needs the bytes of a regular file.
+func (s *Step) Carries() bool { return s.Makes() && s.Want.IsFile() && s.First == nil }
+
+// Pending reports whether neither the name nor a directory above it has failed or was skipped.
+func (s *Step) Pending() bool { return s == nil || s.Err == nil && !s.Passed && s.Parent.Pending() }
+
+// ReadLink sets Link.
+func (s *Step) ReadLink(ctx context.Context) (err error) {
+	if s.Link == "" && s.Want.Kind() == attr.TypeLink {
+		s.Link, err = s.From.Readlink(ctx, s.Src())
+	}
+	return Unreadable(err)
+}
+
+// Done reports a step with its error, if it has one. Errors after the end of ctx are not the name's.
+func (p *Plan) Done(ctx context.Context, s *Step, err error) {
+	if s.Err = err; err == nil || ctx.Err() == nil {
+		p.Report(s)
+	}
+}
+
+func (p *Plan) skip(path, why string) {
+	if p.Skipped != nil {
+		p.Skipped(path, why)
+	}
+}
+
+type sourceError struct{ error }
+
+func (e sourceError) Unwrap() error { return e.error }
+
+// Unreadable marks an error as one of the source. It returns nil for nil.
+func Unreadable(err error) error {
+	if err == nil {
+		return nil
+	}
+	return sourceError{err}
+}
+
+// IsUnreadable reports whether an error is one of the source.
+func IsUnreadable(err error) bool { return errors.As(err, new(sourceError)) }
+
+// Plain returns an error of package os without its paths, which are of part files or begin in a volume.
+func Plain(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		return e.Err
+	} else if e, ok := errors.AsType[*os.LinkError](err); ok {
+		return e.Err
+	}
+	return err
+}

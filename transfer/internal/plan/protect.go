@@ -1,0 +1,187 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"rfs"
+	"rfs/internal/door"
+	"rfs/internal/mountinfo"
+	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// A name that the source does not show is not always absent. A snapshot lacks the accounts and the mounts inside its
+// directory. The plan looks for these in the present directory, names them, and leaves their copies alone, wherever
+// those are. It also leaves a mount point of the destination that the source lacks, and from a snapshot an account.
+
+const (
+	aMount    = "a mount point"
+	anAccount = "a directory with its own quota"
+)
+
+// shield finds out whether names may be removed at and below a step.
+func (p *Plan) shield(ctx context.Context, s *Step) (err error) {
+	if s.shielded = s.shielded || s.hidden[s.Path]; s.shielded || s.Want.Exists() && IsSameInode(&s.Want, &s.Have) {
+		return nil
+	}
+	var why string
+	switch {
+	case s.Want.Exists():
+	case s.hidden != nil && s.Have.IsDir():
+		why, err = s.To.apart(ctx, s.Dst())
+	case s.To.Mounts()[s.Dst()]:
+		why = aMount
+	}
+	if s.shielded = why != ""; s.shielded {
+		p.skip(s.To.Show(s.Dst()), why+" that the source does not show")
+	} else if err == nil && p.MayEmpty != nil && s.Have.IsDir() {
+		var may bool
+		may, err = p.MayEmpty(s.To.Show(s.Dst()))
+		s.shielded = !may
+	}
+	return err
+}
+
+// apart says why no snapshot of its parent has a directory, or returns "".
+func (d *Dir) apart(ctx context.Context, name string) (string, error) {
+	if d.Mounts()[name] {
+		return aMount, nil
+	}
+	if is, err := d.isAccount(ctx, name); !is || err != nil {
+		return "", err
+	}
+	return anAccount, nil
+}
+
+func (d *Dir) isAccount(ctx context.Context, name string) (bool, error) {
+	if d.Cluster != nil {
+		a, err := d.Cluster.Files.Walk(ctx, d.join(name))
+		return a.Account == a.Inode, err
+	}
+	at, err := (&door.Client{Answered: func() {}}).Open(d.join(name), false)
+	if errors.Is(err, door.ErrNotMounted) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	defer at.Close()
+	if len(at.Below()) > 0 {
+		return false, fs.ErrPermission
+	}
+	rep, err := at.AskSubtree(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: new(metapb.ListSnapshots)}})
+	return len(rep.GetWay()) == 0, err
+}
+
+// findHidden sets Root.hidden if the source is in a snapshot.
+func (p *Plan) findHidden(ctx context.Context, top *Step) error {
+	if !top.Want.IsDir() || !attr.IsSnapshot(rfs.InodeID(top.Want.ID.Ino)) {
+		return nil
+	}
+	top.hidden = map[string]bool{}
+	at := top.From.PresentPath(ctx, top.Source)
+	if at == "" {
+		return nil
+	}
+	present, err := p.Open(ctx, top.From.Cluster, at)
+	search := hiddenSearch{Plan: p, root: top.Root, present: present, found: map[string]string{}}
+	if start := path.Join(".", path.Join(top.Way...)); err == nil {
+		var now access.Facts
+		if now, err = present.Lstat(ctx, start); err == nil {
+			err = search.visit(ctx, start, now)
+		}
+	}
+	if !isOutOfSight(err) {
+		return fmt.Errorf("look in %s for directories that its snapshot lacks: %w", at, Plain(err))
+	}
+	for _, name := range slices.Sorted(maps.Keys(search.found)) {
+		top.hidden[name] = true
+		p.skip(top.From.Prefix+present.join(name), search.found[name]+", which the snapshot lacks")
+	}
+	return nil
+}
+
+// isOutOfSight reports whether there is no error, or only one of a directory that is gone or closed to the user.
+func isOutOfSight(err error) bool {
+	return err == nil || access.IsMissing(err) || access.IsNotDir(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, rfs.ErrAccess)
+}
+
+// PresentPath returns the path of a source without its .snapshots/NAME, or "" if it has none, as on a snapshot's mount.
+func (d *Dir) PresentPath(ctx context.Context, source string) string {
+	at := d.join(source)
+	if d.Cluster == nil {
+		at = mountinfo.RealPath(at)
+	}
+	names := strings.Split(path.Clean("/"+at), "/")
+	for i, name := range names[:len(names)-1] {
+		if name != attr.SnapshotsDir && name != attr.OtherSnapshotsDir {
+			continue
+		}
+		if f, err := Stat(ctx, d.Cluster, strings.Join(names[:i+2], "/")); err == nil && attr.IsSnapshot(rfs.InodeID(f.ID.Ino)) {
+			return "/" + path.Join(slices.Delete(names, i, i+2)...)
+		}
+	}
+	return ""
+}
+
+// A hiddenSearch goes through the present directories of a source that is in a snapshot.
+type hiddenSearch struct {
+	*Plan
+	root    *Root
+	present *Dir
+
+	mu    sync.Mutex
+	found map[string]string // by their paths, with the reason
+}
+
+func (h *hiddenSearch) visit(ctx context.Context, name string, now access.Facts) error {
+	if !now.IsDir() {
+		return nil
+	}
+	if then, err := h.root.From.Lstat(ctx, path.Join(h.root.Source, name)); err != nil || !IsSameInode(&then, &now) {
+		why, err := h.present.apart(ctx, name)
+		if err != nil {
+			return err
+		} else if why != "" {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.found[name] = why
+			return nil
+		}
+	}
+	if now.Nlink == 2 { // it has no directories
+		return nil
+	}
+	all, err := h.present.List(ctx, name)
+	if all == nil {
+		return err
+	}
+	names := slices.Collect(maps.Keys(all))
+	return h.spare.For(ctx, len(names), func(ctx context.Context, i int) error {
+		if err := h.visit(ctx, path.Join(name, names[i]), all[names[i]]); !isOutOfSight(err) {
+			return err
+		}
+		return nil
+	})
+}
+
+// Removals returns the steps that Options.Removes has added. A file or an empty directory in the way is none.
+func (p *Plan) Removals() []*Step {
+	return Select(p.Steps, func(s *Step) bool { return s.Action == Remove && (!s.inTheWay || s.Parent != nil && s.Parent.inTheWay) })
+}
+
+// RemoveNothing takes the Removals back. A file then fails if a directory with names is in its way.
+func (p *Plan) RemoveNothing() {
+	for _, s := range p.Removals() {
+		s.Action, s.Parent.Stays = "", true
+	}
+	p.Removes = false
+}

@@ -1,0 +1,258 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"rfs"
+	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
+)
+
+// A Carrier brings the bytes of regular files. For each step it fills a part file, and calls Publish and Done.
+// If it finds a copy there already, it may change the action to Attributes, or to none.
+type Carrier func(ctx context.Context, files []*Step)
+
+// roundSteps is how many steps a Lazy plan collects before it carries them out.
+const roundSteps = 1 << 15
+
+// Copy makes and replaces all names. Finish must follow, also if ctx has ended.
+func (p *Plan) Copy(ctx context.Context, carry Carrier) {
+	for done := 0; ctx.Err() == nil; done = len(p.Steps) {
+		p.listMore(ctx, done+roundSteps)
+		round := p.Steps[done:]
+		p.MakeDirs(ctx, round)
+		carry(ctx, Select(round, (*Step).Carries))
+		if p.PlaceOthers(ctx, round); len(p.unlisted) == 0 {
+			return
+		}
+		round = slices.DeleteFunc(round, func(s *Step) bool { return s.Want.Exists() && !s.Want.IsDir() })
+		p.Steps = p.Steps[:done+len(round)]
+	}
+}
+
+// listMore lists new directories until the plan has some steps.
+func (p *Plan) listMore(ctx context.Context, steps int) {
+	for len(p.unlisted) > 0 && len(p.Steps) < steps && ctx.Err() == nil {
+		n := min(len(p.unlisted), cap(p.spare)+1)
+		dirs := Select(p.unlisted[:n], (*Step).Pending)
+		p.unlisted = p.unlisted[n:]
+		p.each(ctx, dirs, func(s *Step) {
+			if err := p.descend(ctx, s); err != nil {
+				p.Done(ctx, s, err)
+			}
+		})
+		for _, s := range dirs {
+			p.orderBelow(s)
+		}
+	}
+}
+
+// Finish ends what Copy has begun.
+func (p *Plan) Finish(ctx context.Context) {
+	p.removeAll(ctx, Select(p.Steps, func(s *Step) bool { return s.Action == Remove && !p.removesFirst(s) }))
+	p.lockAgain(ctx)
+	p.SealDirs(ctx, p.Steps)
+}
+
+func (p *Plan) removesFirst(s *Step) bool {
+	return s.Action == Remove && (s.inTheWay || !p.RemovesLast)
+}
+
+// Select returns the pending steps for which a function is true.
+func Select(all []*Step, is func(*Step) bool) (some []*Step) {
+	for _, s := range all {
+		if is(s) && s.Pending() {
+			some = append(some, s)
+		}
+	}
+	return some
+}
+
+// each calls do for some steps at a time, until ctx ends.
+func (p *Plan) each(ctx context.Context, all []*Step, do func(*Step)) {
+	_ = p.spare.For(ctx, len(all), func(_ context.Context, i int) error { // steps keep their errors
+		if all[i].Pending() {
+			do(all[i])
+		}
+		return nil
+	})
+}
+
+// levels groups steps by their depth. The steps of a level do not depend on each other.
+func levels(all []*Step) (byDepth [][]*Step) {
+	for _, s := range all {
+		for len(byDepth) <= s.depth {
+			byDepth = append(byDepth, nil)
+		}
+		byDepth[s.depth] = append(byDepth[s.depth], s)
+	}
+	return byDepth
+}
+
+// MakeDirs clears the way for some steps, and makes their directories.
+func (p *Plan) MakeDirs(ctx context.Context, all []*Step) {
+	p.removeAll(ctx, Select(all, p.removesFirst))
+	for _, s := range Select(all, func(s *Step) bool { return s.Old != nil && !s.Old.Gone && s.Old.Have.IsDir() }) {
+		p.Done(ctx, s, ErrDirInTheWay)
+	}
+	for _, level := range levels(Select(all, func(s *Step) bool { return s.Want.IsDir() && s.Makes() })) {
+		p.each(ctx, level, func(s *Step) { p.Done(ctx, s, p.InWritable(ctx, s, func() error { return p.makeDir(ctx, s) })) })
+	}
+}
+
+// PlaceOthers carries out the steps that are neither directories nor a Carrier's. Hard links come last.
+func (p *Plan) PlaceOthers(ctx context.Context, all []*Step) {
+	for _, links := range []bool{false, true} {
+		isDue := func(s *Step) bool {
+			return s.Action != "" && s.Want.Exists() && !s.Want.IsDir() && !s.Carries() && (s.First != nil) == links
+		}
+		p.each(ctx, Select(all, isDue), func(s *Step) {
+			if err := p.Place(ctx, s); s.Passed {
+				p.skip(s.From.Show(s.Src()), Special(s.Want.Mode))
+			} else {
+				p.Done(ctx, s, err)
+			}
+		})
+	}
+}
+
+func (p *Plan) removeAll(ctx context.Context, all []*Step) {
+	for _, level := range slices.Backward(levels(all)) {
+		p.each(ctx, level, func(s *Step) { p.remove(ctx, s) })
+		for _, s := range level {
+			if !s.Gone && s.Parent != nil {
+				s.Parent.Stays = true
+			}
+		}
+	}
+}
+
+func (p *Plan) remove(ctx context.Context, s *Step) {
+	if s.Gone || s.Stays {
+		return
+	}
+	err := p.InWritable(ctx, s, func() error {
+		if err := p.guard(ctx, s); err != nil {
+			return err
+		}
+		return s.To.Remove(ctx, s.Dst(), s.Have.IsDir())
+	})
+	switch {
+	case access.IsMissing(err), s.inTheWay && errors.Is(err, syscall.EISDIR): // another process was first
+		s.Gone = true
+	case !p.Exact && (errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, rfs.ErrNotEmpty)):
+		p.skip(s.To.Show(s.Dst()), withOtherNames)
+	default:
+		s.Gone = err == nil
+		p.Done(ctx, s, err)
+	}
+}
+
+// SealDirs seals the directories among some steps. The deepest come first, since a mode may shut out the owner.
+func (p *Plan) SealDirs(ctx context.Context, all []*Step) {
+	for _, level := range slices.Backward(levels(Select(all, func(s *Step) bool { return s.Want.IsDir() }))) {
+		p.each(ctx, level, func(s *Step) {
+			if err := p.Seal(ctx, s); err != nil || s.Action == Attributes {
+				p.Done(ctx, s, err)
+			}
+		})
+	}
+	flushed := map[*Dir]bool{}
+	for _, s := range Select(all, func(s *Step) bool { return s.Parent == nil && s.Target != "." && !p.DryRun }) {
+		if !flushed[s.To] && ctx.Err() == nil {
+			flushed[s.To] = true
+			if err := p.flush(ctx, s.To, "."); err != nil {
+				p.Done(ctx, s, err)
+			}
+		}
+	}
+}
+
+// Seal gives a directory its attributes when all names in it are there, and makes these durable.
+func (p *Plan) Seal(ctx context.Context, s *Step) (err error) {
+	switch {
+	case p.DryRun:
+		return nil
+	case s.Passive:
+	case s.Action != "":
+		err = p.Update(ctx, s)
+	case !p.Guarded: // only its owner may set a time
+		var now access.Facts
+		if now, err = s.To.Lstat(ctx, s.Dst()); err == nil && now.Mtime != s.Want.Mtime && (p.Owners || int(now.UID) == os.Geteuid()) {
+			err = p.Update(ctx, s)
+		}
+	}
+	return errors.Join(err, p.flush(ctx, s.To, s.Dst()))
+}
+
+func (p *Plan) flush(ctx context.Context, in *Dir, dir string) error {
+	if !p.Durable {
+		return nil
+	}
+	if err := in.Flush(ctx, dir, nil); !errors.Is(err, fs.ErrPermission) { // the user may only be allowed to write there
+		return err
+	}
+	return nil
+}
+
+// InWritable calls change, which changes the directory of a step, unless this is a dry run. If that is refused, it
+// tries again with Unlock: an earlier run has sealed the directory as read-only, or another does so at this moment.
+func (p *Plan) InWritable(ctx context.Context, s *Step, change func() error) error {
+	if p.DryRun {
+		return nil
+	}
+	err := change()
+	for tries := 0; tries < 3 && errors.Is(err, syscall.EACCES) && !IsUnreadable(err); tries++ {
+		p.Unlock(ctx, s.Parent)
+		err = change()
+	}
+	return err
+}
+
+// Unlock lets the owner change a directory until Finish. If it cannot, the changes fail and say so. dir may be nil.
+func (p *Plan) Unlock(ctx context.Context, dir *Step) {
+	if dir == nil {
+		return
+	}
+	now, err := dir.To.Lstat(ctx, dir.Dst())
+	if errors.Is(err, syscall.EACCES) {
+		p.Unlock(ctx, dir.Parent)
+		now, err = dir.To.Lstat(ctx, dir.Dst())
+	}
+	isCopy := !dir.Passive || p.LeavesDirs && dir.Want.Mode&0o200 == 0 // else the user has closed it
+	if mode := now.Mode &^ attr.TypeMask; err == nil && isCopy && now.IsDir() && mode&0o700 != 0o700 &&
+		dir.To.Setattr(ctx, dir.Dst(), attr.SetAttr{Mode: new(mode | 0o700)}) == nil {
+		p.unlocked.Store(dir, mode)
+	}
+}
+
+// lockAgain undoes Unlock.
+func (p *Plan) lockAgain(ctx context.Context) {
+	var all []*Step
+	for dir := range p.unlocked.Range {
+		all = append(all, dir.(*Step))
+	}
+	for _, s := range slices.Backward(slices.Concat(levels(all)...)) {
+		if mode, _ := p.unlocked.LoadAndDelete(s); !s.Gone {
+			late, cancel := ToCleanUp(ctx)
+			if err := s.To.Setattr(late, s.Dst(), attr.SetAttr{Mode: new(mode.(uint32))}); err != nil && !access.IsMissing(err) {
+				p.Done(ctx, s, err)
+			}
+			cancel()
+		}
+	}
+}
+
+// ToCleanUp returns the context for a call that is also made after an interrupt, when the cluster may not answer.
+func ToCleanUp(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() == nil {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+}

@@ -1,0 +1,105 @@
+package transfer
+
+import (
+	"context"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"rfs/internal/hashtree"
+	"rfs/internal/reconcile"
+	"rfs/transfer/internal/plan"
+)
+
+// A part in the destination was left by an earlier sync, or belongs to one on another node that is still at work. So a
+// sync removes only the parts for the names that it has copied itself, those that nobody has touched for a day, and
+// with Delete all. It never takes a part whose writer holds its lock, as those of large files do. If two syncs copy
+// the same name and one loses its part in spite of that, it copies the file again.
+
+const abandoned = 24 * time.Hour
+
+// leftovers has the parts that a mirror has found, by their paths up to their own numbers.
+type leftovers struct {
+	listed sync.Once
+
+	mu  sync.Mutex
+	all map[string][]*leftover
+}
+
+type leftover struct {
+	*hashtree.Entry
+	in             *plan.Step // nil: the source is a file
+	at             hashtree.Path
+	copied, failed bool // the name that it was for, in this run
+}
+
+func (l *leftovers) add(in *plan.Step, dir hashtree.Path, e *hashtree.Entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.all == nil {
+		l.all = map[string][]*leftover{}
+	}
+	key := dir.With(e.Name[:strings.LastIndex(e.Name, "-")+1]).String()
+	l.all[key] = append(l.all[key], &leftover{Entry: e, in: in, at: dir.With(e.Name)})
+}
+
+// of returns the parts for the name of a step.
+func (l *leftovers) of(s *plan.Step) []*leftover {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.all) == 0 {
+		return nil
+	}
+	return l.all[s.Beside(reconcile.PartsOf(path.Base(s.Dst())))]
+}
+
+func (l *leftovers) noteCopy(s *plan.Step) {
+	for _, x := range l.of(s) {
+		x.copied, x.failed = s.Err == nil, s.Err != nil
+	}
+}
+
+// findLeftovers looks for the parts of sources that are files.
+func (m *mirror) findLeftovers(ctx context.Context) {
+	m.left.listed.Do(func() {
+		all, _ := m.dst.List(ctx, nil) // without them the copy begins anew
+		for _, e := range all {
+			if reconcile.IsPart(e.Name) {
+				m.left.add(nil, nil, &e)
+			}
+		}
+	})
+}
+
+func (m *mirror) removeLeftovers(ctx context.Context) {
+	all := slices.Concat(slices.Collect(maps.Values(m.left.all))...)
+	m.left.all = nil
+	m.each(ctx, len(all), small, func(i int) {
+		x := all[i]
+		extra := m.plan.Removes && !m.BothWays && !m.excludes(slices.Concat(m.dst.within, x.at), x.IsDir())
+		old := x.Ctime != 0 && time.Since(timeOf(x.Ctime)) > abandoned
+		if !m.DryRun && (x.copied || x.in != nil && !x.failed && (extra || old)) && !m.isInUse(ctx, x) {
+			m.plan.Unlock(ctx, x.in)
+			_ = m.dst.files.Remove(ctx, x.at.String(), x.IsDir()) // it may be gone, or another user's
+		}
+	})
+}
+
+func (m *mirror) isInUse(ctx context.Context, x *leftover) bool {
+	if !x.IsFile() {
+		return false
+	}
+	f, err := m.dst.files.Open(ctx, x.at.String())
+	if err != nil {
+		return false
+	}
+	defer f.Close(ctx)
+	unlock, free := f.TryLock(ctx)
+	if free {
+		unlock()
+	}
+	return !free
+}
