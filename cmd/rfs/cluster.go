@@ -69,7 +69,7 @@ The command can be repeated, and counts the time anew. "rfs status" shows how lo
 		Args:    cli.Args(cobra.ExactArgs(1)), ValidArgsFunction: o.complete(inMap(nodeNames)),
 		PreRunE: func(*cobra.Command, []string) error {
 			switch {
-			case end == (length != 0) || length < 0:
+			case end == (length != 0):
 				return cli.Usage("node maintenance: say how long it lasts, like --for 1h, or --end")
 			case length > longestMaintenance:
 				return cli.Usage("node maintenance: --for %v: want at most %v: drain the targets of a node that is away for longer", length, longestMaintenance)

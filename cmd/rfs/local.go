@@ -61,9 +61,6 @@ func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), a
 
 // withMounts runs do with the mounts of this node, and explains the errors of paths that were meant for the cluster.
 func (o *options) withMounts(c *cobra.Command, timeout time.Duration, do func(*admin.Mounts) error) error {
-	if o.timeout < 0 {
-		return cli.Usage("--timeout %v: want a time above 0", o.timeout)
-	}
 	points, err := mountPoints()
 	if err != nil {
 		return err

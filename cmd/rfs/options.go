@@ -46,9 +46,6 @@ func (o *options) flags(root *cobra.Command) {
 // client returns the configuration that the flags name.
 func (o *options) client() (config.Client, error) {
 	cfg := config.DefaultClient()
-	if o.timeout < 0 {
-		return cfg, cli.Usage("--timeout %v: want a time above 0", o.timeout)
-	}
 	if path := o.configPath(); path != "" {
 		var err error
 		if cfg, err = config.LoadClient(path); err != nil {

@@ -21,6 +21,7 @@ for bad in 'out ' '' / ../p/out; do says 2 'rfs: --exempt *' admin purge set /p 
 printf '# results\r\nrun7 \r\n' > list
 says 2 '*list:2: "run7 ": it matches only names with that blank*' admin sync --delete --exclude-from list src/ all/p
 says 1 'rfs: warning: *list:2: *' admin diff --exclude-from list src all/p
+says 0 'rfs: warning: */dev/null: the file has no pattern' admin diff --exclude-from /dev/null src src
 says 2 '*write /run7, or ./mnt/all/p/run7 if*' admin sync --delete --exclude /mnt/all/p/run7 src/ all/p
 says 0 '*paths begin with /src, since*' admin sync -n --exclude /out src all/p
 admin sync --delete --exclude-from - src/ all/p <<< $'/out/**.h5\nrun[[:digit:]]*'

@@ -55,7 +55,7 @@ The exit code is the program's. It is 126 if the program cannot be run, and 127 
   rfs run --debug -- dd if=/scratch/big of=/dev/null bs=1M`,
 		Args: cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
-			if poll < 0 || poll > 250*time.Millisecond || poll > 0 && poll < time.Microsecond {
+			if poll > 250*time.Millisecond || poll > 0 && poll < time.Microsecond {
 				return cli.Usage("run: --poll %v: want 1us to 250ms, like 50us, or 0", poll)
 			}
 			self, err := os.Executable()

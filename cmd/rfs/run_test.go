@@ -31,7 +31,7 @@ func TestRun(t *testing.T) {
 		{`echo 'echo $1' >bin/my-job; rfs run my-job`, `rfs: run: "my-job": permission denied =126`},
 		{`chmod +x bin/my-job; rfs run my-job --help`, "--help =0"},
 		{`rfs run no-such-command`, `rfs: run: "no-such-command": command not found =127`},
-		{`rfs run --poll -1s true`, "rfs: run: --poll -1s: want 1us to 250ms, like 50us, or 0 =2"},
+		{`rfs run --poll 1min true`, "rfs: run: --poll 1m0s: want 1us to 250ms, like 50us, or 0 =2"},
 	} {
 		if got := sh(step[0]); got != step[1] {
 			t.Errorf("%s\nprints %s\nwant   %s", step[0], got, step[1])

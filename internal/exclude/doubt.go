@@ -50,8 +50,11 @@ type Tree struct {
 	Removes bool
 }
 
-// Doubts returns at most one Doubt for each pattern.
+// Doubts returns at most one Doubt for each pattern, and one for each file without any.
 func (l *List) Doubts(t Tree) (all []Doubt) {
+	for _, name := range l.empty {
+		all = append(all, Doubt{text: name + ": the file has no pattern"})
+	}
 	for i := range l.all {
 		if d := l.doubtOf(&l.all[i], t); d.text != "" {
 			all = append(all, d)

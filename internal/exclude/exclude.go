@@ -26,7 +26,10 @@ import (
 )
 
 // A List has patterns. The zero List matches nothing.
-type List struct{ all []rule }
+type List struct {
+	all   []rule
+	empty []string // the files that had no pattern
+}
 
 // A rule is a pattern for paths.
 type rule struct {
@@ -63,11 +66,15 @@ func (l *List) AddFile(name string) (all error) {
 	if text = textfile.Plain(text); bytes.IndexByte(text, 0) >= 0 {
 		return fmt.Errorf("%s has zero bytes: want a text with one pattern in each line", name)
 	}
+	before := len(l.all)
 	// Files that were joined can have several kinds of line ends, and more byte order marks.
 	for i, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), "\n") {
 		if line = strings.TrimPrefix(line, "\ufeff"); strings.TrimSpace(line) != "" && line[0] != '#' && line[0] != ';' {
 			all = errors.Join(all, l.add(line, fmt.Sprintf("%s:%d: ", name, i+1)))
 		}
+	}
+	if len(l.all) == before {
+		l.empty = append(l.empty, name)
 	}
 	return all
 }
