@@ -275,7 +275,7 @@ func (r *pathReader) translate(into translation, name string) (string, error) {
 
 // checkRelative refuses a plain path in the cluster, or warns of it, if the user may mean the working directory.
 func (r *pathReader) checkRelative(arg string) error {
-	if path.IsAbs(arg) || !door.WorksBelowRoot() {
+	if path.IsAbs(arg) || !door.WorksBelowRoot() || r.o.lacksKey() != nil { // without a key the command says that it needs one
 		return nil
 	}
 	taken := cli.Name(":" + path.Clean("/"+arg))

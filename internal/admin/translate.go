@@ -68,6 +68,8 @@ func resolveLocal(local string) (there, missing string, _ error) {
 	}
 }
 
+var errNamesNoCluster = errors.New("is a mount of an older release, which does not name its cluster")
+
 // InCluster returns the path in a cluster of a local path. It fails unless that is on a mount of this cluster.
 func (m *Mounts) InCluster(ctx context.Context, cl *node.Cluster, local string) (string, error) {
 	at, err := m.splitAtMount(ctx, local)
@@ -75,7 +77,9 @@ func (m *Mounts) InCluster(ctx context.Context, cl *node.Cluster, local string) 
 		return "", err
 	}
 	mounted, err := askAt(ctx, m, at.point, true, (*door.Place).Cluster)
-	if err != nil {
+	if errors.Is(err, door.ErrOldMount) {
+		return "", fmt.Errorf("%s %w: write :/PATH, or mount it anew", cli.Name(at.point), errNamesNoCluster)
+	} else if err != nil {
 		return "", err
 	}
 	ours, err := cl.Meta.RefreshMap(ctx)
@@ -101,8 +105,8 @@ func (m *Mounts) OnNode(ctx context.Context, cl *node.Cluster, name string) (str
 		top, err := m.InCluster(ctx, cl, point)
 		if rest, ok := cutDir(path.Clean(name), top); err == nil && ok {
 			return withEndOf(name, filepath.Join(point, rest)), nil
-		} else if errors.Is(err, door.ErrOldMount) {
-			hint = fmt.Sprintf(" (%s is of an older release, and does not name its cluster)", cli.Name(point))
+		} else if errors.Is(err, errNamesNoCluster) {
+			hint = fmt.Sprintf(" (%s %v)", cli.Name(point), errNamesNoCluster)
 		} else if ctx.Err() != nil {
 			return "", fmt.Errorf("%s: %w", cli.Name(point), ctx.Err())
 		}
