@@ -32,6 +32,9 @@ rm big; while [[ $(user snapshot ls) != *'was removed'* ]]; do :; done
 says 0 '*new stays until 20* old was removed at 20*: snapshots held 575 KiB of 1.00 KiB.' user snapshot ls
 user snapshot restore new big > /dev/null; seq 100000 | cmp - big
 
+admin policy set /jobs/1 --snapshot-interval 2s > /dev/null; mkdir -m 777 /mnt/out
+for i in 1 2; do says 0 '* file*' as env RFS_JOB_DIR="$PWD" /mnt/rfs job stage-out 1 --snapshot small /mnt/out/$i; done # waits for its turn
+
 admin trash set /jobs/1 --keep 1d > /dev/null; rm small; sync .
 says 0 '*protect true*' admin policy set /jobs/1 --protect
 says 1 '*protected*' node snapshot rm /jobs/1 new

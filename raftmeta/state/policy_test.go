@@ -126,6 +126,20 @@ func TestAPolicyBoundsTheSnapshotsOfUsers(t *testing.T) {
 	f.checkBatched()
 }
 
+func TestUsersLeaveRoomForTheAdminsSnapshots(t *testing.T) {
+	f := newFS(t)
+	p, q := f.project("p"), f.project("q")
+	p.setSchedule(day, maxSnapshots-2, 0)
+	p.setPolicy(&metapb.Policy{Protect: new(true)})
+	p.as(5).snapshot("1")
+	f.want(p.as(5).beginSnapshot("2"), wire.StatusPermission)
+	for tag := range uint32(usersTags) {
+		f.s.catalog.tags[attr.LastTag-tag] = rfs.RootInode
+	}
+	f.want(q.as(5).beginSnapshot("1"), wire.StatusTooManyLinks)
+	f.want(p.beginScheduled(), wire.StatusOK)
+}
+
 func TestAPolicyLeavesAStreamToTheAdmin(t *testing.T) {
 	f := newFS(t)
 	f.play("mkdir plain; chmod plain 755")

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -67,4 +69,44 @@ func TestAUsersScheduleWaitsForThePolicy(t *testing.T) {
 	if set.AdminsSchedule = true; !isDue(62) {
 		t.Error("the admin's schedule waits")
 	}
+}
+
+// When space is short, a protected trash gives way after the others, and spared snapshots after all trashes.
+func TestTheOrderOfGivingWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		if r.beat(0, 93<<40/100); !r.Trash.cannotHelp() {
+			t.Error("7% are free and there is no trash, but space is not short")
+		}
+		if r.beat(0, 0); r.Trash.cannotHelp() {
+			t.Error("an empty cluster is short of space")
+		}
+		synctest.Wait() // no pass of the keeper goes by the old figures
+		id := r.must(&metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: &metapb.OpenSession{}}}).GetSession()
+		for i, protect := range []bool{true, false} {
+			name, size := fmt.Append(nil, protect), int64(100+i)
+			dir := r.must(&metapb.Command{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: 1, Name: name, Mode: attr.TypeDir}}}).GetAttr().GetInode()
+			r.must(&metapb.Command{Op: &metapb.Command_SetQuota{SetQuota: &metapb.SetQuota{Inode: dir}}})
+			for _, cmd := range []*metapb.SubtreeCommand{
+				{Dir: dir, Op: &metapb.SubtreeCommand_SetTrash{SetTrash: &metapb.SetTrash{Keep: int64(time.Hour)}}},
+				{Dir: dir, Op: &metapb.SubtreeCommand_SetPolicy{SetPolicy: &metapb.SetPolicy{Policy: &metapb.Policy{Protect: &protect}}}},
+			} {
+				r.must(&metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}})
+			}
+			r.must(&metapb.Command{Session: id, Op: &metapb.Command_Create{Create: &metapb.Create{Parent: dir, Name: name, Commit: &metapb.Commit{Size: size, Written: &size}}}})
+			r.must(&metapb.Command{Session: id, Op: &metapb.Command_Unlink{Unlink: &metapb.Unlink{Parent: dir, Name: name}}})
+		}
+		trash := &Trash{term: r.term, targets: r.Targets} // beside the one that the keeper runs
+		for _, left := range []int64{100, 0} {
+			if trash.makeRoom(1); r.st.InTrash().Bytes != left {
+				t.Errorf("the trashes have %d bytes, want %d", r.st.InTrash().Bytes, left)
+			}
+		}
+		if r.beat(0, 93<<40/100); trash.cannotHelp() {
+			t.Error("snapshots give way while the trash still frees space")
+		}
+		if r.beat(0, 96<<40/100); !trash.cannotHelp() {
+			t.Error("4% are free, but space is not short")
+		}
+	})
 }
