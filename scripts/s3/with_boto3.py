@@ -94,7 +94,9 @@ class Boto3(unittest.TestCase):
             s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=Config(signature_version=version))
             key, data = f"{version}/a b/c+d", os.urandom(MIB)
             put = s3.generate_presigned_url("put_object", {**self.at(key), "ContentType": "image/png", "Metadata": {"run": "7"}})
-            urllib.request.urlopen(urllib.request.Request(put, data, {"Content-Type": "image/png", "x-amz-meta-run": "7"}, method="PUT")).close()
+            urllib.request.urlopen(
+                urllib.request.Request(put, data, {"Content-Type": "image/png", "x-amz-meta-run": "7"}, method="PUT")
+            ).close()
             self.holds(key, data)
             get = s3.generate_presigned_url("get_object", {**self.at(key), "ResponseContentDisposition": 'attachment; filename="a b"'})
             with urllib.request.urlopen(get) as answer:

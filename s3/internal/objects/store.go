@@ -14,6 +14,7 @@ import (
 	"rfs"
 	"rfs/client/resume"
 	"rfs/internal/permit"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )
@@ -267,18 +268,10 @@ func (b *Bucket) gone() error {
 
 // each calls f with the entries of a directory, in no order, until it returns false.
 func (s *Store) each(ctx context.Context, dir rfs.InodeID, plus bool, f func(e *attr.DirEntry) bool) error {
-	for cookie := uint64(0); ; {
-		page, last, err := s.FS.ReadDir(ctx, dir, cookie, 0, plus)
-		if err != nil {
+	for e, err := range paging.Dir(ctx, s.FS.ReadDir, dir, plus).All() {
+		if err != nil || !f(&e) {
 			return err
 		}
-		for i := range page {
-			if cookie = page[i].Cookie; !f(&page[i]) {
-				return nil
-			}
-		}
-		if last {
-			return nil
-		}
 	}
+	return nil
 }
