@@ -89,8 +89,18 @@ func (w *Watcher) Next(ctx context.Context) (all []Change, _ error) {
 func (w *Watcher) Cursor() string { return w.from.Cursor() }
 
 // Wait returns when a file or directory exists, and no program has it open for writing, or when ctx ends. Its directories need not exist yet.
+// It follows symbolic links, and notices within about a second that a link or a directory on the way was replaced.
 func (c *Client) Wait(ctx context.Context, name string) error {
-	return pathError("wait", name, c.await(ctx, func(ctx context.Context) error { return c.places().Wait(ctx, name) }))
+	return pathError("wait", name, c.await(ctx, func(ctx context.Context) error { return c.places().Wait(ctx, name, c.linkTarget) }))
+}
+
+// linkTarget is a subtree.Readlink.
+func (c *Client) linkTarget(ctx context.Context, path string) (string, error) {
+	e, err := c.find(path, false)
+	if err != nil || e.attr.Type() != attr.TypeLink {
+		return "", err
+	}
+	return c.files.Readlink(ctx, e.attr.Inode)
 }
 
 func (c *Client) places() subtree.Opener {

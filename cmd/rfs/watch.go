@@ -10,6 +10,7 @@ import (
 	"github.com/lestrrat-go/strftime"
 	"github.com/spf13/cobra"
 
+	"rfs/client"
 	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/subtree"
@@ -144,17 +145,20 @@ func newWait(o *options) *cobra.Command {
 	var limit time.Duration
 	c := &cobra.Command{
 		Use: "wait PATH...", Short: "Wait until files are there and closed",
-		Long: `Return when each PATH has existed while no program on any node had it open for writing. Its directories need not exist yet. The
-command does not poll. A file whose writer has died counts as closed. If the time of --for is over first, the exit code is 4.
+		Long: `Return when each PATH has existed while no program on any node had it open for writing. Its directories need not exist yet.
+A file whose writer has died counts as closed. If the time of --for is over first, the exit code is 4.
+
+The command follows symbolic links, also those that lead to nothing yet. It hears of a closed file at once, and within about a second
+of a link or a directory on the way that was replaced. Links with absolute paths of a mount need --local.
 
 ` + localHelp,
 		Example: "  rfs wait --local out/step3/result.h5 --for 10m && postprocess", Args: cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.withPlaces(c, true, func(open subtree.Opener) error {
+			return o.withPlacesAndFiles(c, true, func(open subtree.Opener, fs *client.FS) error {
 				ctx, stop := endAfter(c.Context(), limit)
 				defer stop()
 				for _, path := range args {
-					if err := open.Wait(ctx, path); err != nil && errors.Is(context.Cause(ctx), errTimeUp) {
+					if err := open.Wait(ctx, path, admin.Readlink(fs, o.timeout)); err != nil && errors.Is(context.Cause(ctx), errTimeUp) {
 						return cli.WithCode(fmt.Errorf("wait %s: it is not there and closed after %v", cli.Name(path), limit), cli.ExitNotFound)
 					} else if err != nil {
 						return fmt.Errorf("wait %s: %w", cli.Name(path), admin.Plain(err))

@@ -90,83 +90,37 @@ func (w *Watcher) cursorAt(number uint64) string {
 }
 
 // Next waits for changes, and returns them in their order. After an error it goes on at the same cursor.
-func (w *Watcher) Next(ctx context.Context) (changes []Change, _ error) {
+func (w *Watcher) Next(ctx context.Context) (changes []Change, err error) {
+	for len(changes) == 0 && err == nil {
+		changes, err = w.read(ctx)
+	}
+	return changes, err
+}
+
+// read is Next for one request, which the service answers after a second even without changes.
+func (w *Watcher) read(ctx context.Context) (changes []Change, _ error) {
 	file := w.place.below()
-	for len(changes) == 0 {
-		if wait := time.Until(w.next); wait > 0 && !pause.For(ctx, wait) || ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		if time.Since(w.opened) > renewEvery {
-			if err := w.open(ctx); err != nil {
-				return nil, err
-			}
-		}
-		w.next = time.Now().Add(gather)
-		op := &metapb.ReadStream{Cursor: w.at, Recursive: w.recursive || len(w.place.Below) > 1}
-		rep, err := w.place.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ReadStream{ReadStream: op}})
-		if err = streamError(rep, err); err != nil {
+	if wait := time.Until(w.next); wait > 0 && !pause.For(ctx, wait) || ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if time.Since(w.opened) > renewEvery {
+		if err := w.open(ctx); err != nil {
 			return nil, err
 		}
-		if w.at = rep.GetStream(); rep.GetMore() {
-			w.next = time.Time{}
-		}
-		for _, c := range rep.GetChanges() {
-			if path := string(c.GetPath()); file == "" || strings.HasPrefix(file+"/", path+"/") {
-				changes = append(changes, Change{c.GetKind(), path, rfs.InodeID(c.GetInode()), time.Unix(0, c.GetTime()), w.cursorAt(c.GetNumber() + 1)})
-			}
+	}
+	w.next = time.Now().Add(gather)
+	op := &metapb.ReadStream{Cursor: w.at, Recursive: w.recursive || len(w.place.Below) > 1}
+	rep, err := w.place.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ReadStream{ReadStream: op}})
+	if err = streamError(rep, err); err != nil {
+		return nil, err
+	}
+	if w.at = rep.GetStream(); rep.GetMore() {
+		w.next = time.Time{}
+	}
+	for _, c := range rep.GetChanges() {
+		if path := string(c.GetPath()); file == "" || strings.HasPrefix(file+"/", path+"/") {
+			changes = append(changes, Change{c.GetKind(), path, rfs.InodeID(c.GetInode()), time.Unix(0, c.GetTime()), w.cursorAt(c.GetNumber() + 1)})
 		}
 	}
 	return changes, nil
-}
-
-// Wait returns when a path exists, and no program has it open for writing.
-func (open Opener) Wait(ctx context.Context, path string) error {
-	for {
-		p, err := open.Nearest(ctx, path, true)
-		if err != nil {
-			return err
-		}
-		done, err := p.await(ctx)
-		if p.Close(); done || err != nil && !errors.Is(err, ErrBehind) && !errors.Is(err, ErrGone) {
-			return err
-		}
-	}
-}
-
-// await reports whether the place is there and closed. If it is not, await returns when the path has to be looked up anew.
-func (p *Place) await(ctx context.Context) (done bool, err error) {
-	if done, err = p.isClosed(ctx); done || err != nil { // that needs no stream
-		return done, err
-	}
-	w, err := p.Watch(ctx, false, "")
-	for look := true; err == nil; {
-		if look {
-			if done, err = p.isClosed(ctx); done || err != nil {
-				break
-			}
-		}
-		var changes []Change
-		changes, err = w.Next(ctx)
-		look = false
-		for _, c := range changes {
-			if c.Path != p.below() && c.Kind&(unix.IN_CREATE|unix.IN_MOVED_TO) != 0 { // it may be a symbolic link
-				return false, nil
-			}
-			look = look || c.Kind&(unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_CLOSE_WRITE) != 0
-		}
-	}
-	return done, err
-}
-
-func (p *Place) isClosed(ctx context.Context) (closed bool, _ error) {
-	err := p.Scan(ctx, &metapb.Scan{Depth: new(uint32(0)), Attrs: true}, func(rep *metapb.SubtreeReply) error {
-		for _, f := range rep.GetFound() {
-			if f.GetClosed() {
-				return rfs.ErrAccess
-			}
-			closed = !f.GetFacts().GetWriters()
-		}
-		return nil
-	})
-	return closed, streamError(nil, err)
 }
