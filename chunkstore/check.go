@@ -247,7 +247,7 @@ func (k *checker) header(key rfs.ShardKey, r record, durable bool) error {
 	g := k.s.segment(r.extent().seg)
 	got := make([]byte, len(want))
 	off := int64(r.extent().block) * slotSize
-	if err := readFull(g.head, got, off); err != nil {
+	if err := k.s.readHead(g, got, off); err != nil {
 		return diskError("check", err)
 	}
 	if bytes.Equal(got, want) {
@@ -270,9 +270,7 @@ func (k *checker) rewrite(g *segment, head []byte, off int64) error {
 		return nil
 	}
 	k.rep.Repaired++
-	g.headDirty.Store(true)
-	_, err := g.head.WriteAt(head, off)
-	return diskError("repair extent header", err)
+	return diskError("repair extent header", k.s.writeHead(g, head, off))
 }
 
 // slots finds slot entries of shards without versions.
@@ -294,7 +292,7 @@ func (k *checker) slots() (failed error) {
 
 // segment finds headers of extents that the index does not have.
 func (k *checker) segment(g *segment) error {
-	return eachHeader(g, k.s.alloc.blocks, k.progress, func(block uint32, head []byte) error {
+	return k.s.eachHeader(g, k.progress, func(block uint32, head []byte) error {
 		if k.heads[g.id].has(block) {
 			return nil // compared with the index already
 		}
@@ -308,13 +306,13 @@ func (k *checker) segment(g *segment) error {
 
 // eachHeader calls f for each header in g's head file, in the order of blocks. It tells
 // them by their first bytes; f must check them.
-func eachHeader(g *segment, blocks uint32, progress func(int64) error, f func(block uint32, head []byte) error) error {
+func (s *Store) eachHeader(g *segment, progress func(int64) error, f func(block uint32, head []byte) error) error {
 	const chunk = 1 << 20
 	buf := make([]byte, chunk+maxHeader)
-	size := int64(blocks) * slotSize
+	size := int64(s.alloc.blocks) * slotSize
 	for at := int64(0); at < size; at += chunk {
 		part := buf[:min(chunk+maxHeader, size-at)]
-		if err := readFull(g.head, part, at); err != nil {
+		if err := s.readHead(g, part, at); err != nil {
 			return diskError("read extent headers", err)
 		}
 		for off := 0; off < len(part) && off < chunk; off += slotSize {

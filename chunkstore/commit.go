@@ -35,10 +35,9 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	g := s.segment(e.seg)
 	s.barrier.RLock()
 	defer s.barrier.RUnlock()
-	if _, err := g.head.WriteAt(completeMark, int64(e.block)*slotSize+4); err != nil {
+	if err := s.writeHead(g, completeMark, int64(e.block)*slotSize+4); err != nil {
 		return s.writeFailed("commit "+key.String(), err)
 	}
-	g.headDirty.Store(true)
 	w.key = appendVersionKey(w.key[:0], key, tag, kind)
 	b := s.db.NewBatch()
 	defer b.Close()

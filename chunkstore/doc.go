@@ -9,6 +9,7 @@
 //	  clean                  exists only after a clean close, until the next open: the boot id, and in the next line
 //	                         the synced seq, which shows whether the index has lost its end (the first release wrote no second line)
 //	  scrub                  how far the scrub is, and what it found: JSON (ScrubState); it may be missing
+//	  selftest.data          exists for a moment after a failed read (media.go)
 //	  segments/00000000.data extents; 1 GiB (less on a small target), preallocated
 //	  segments/00000000.head the extents' headers, sparse
 //	  index/                 Pebble

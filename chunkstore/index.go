@@ -232,7 +232,7 @@ func (l indexLog) Fatalf(format string, args ...any) {
 	for _, a := range args {
 		if cause, ok := a.(error); ok {
 			text = strings.TrimSuffix(text, ": "+cause.Error())
-			if pebble.IsCorruptionError(cause) {
+			if pebble.IsCorruptionError(cause) || vfs.Unreadable(cause) != "" {
 				cause = fmt.Errorf("%w: %w", ErrBadIndex, cause)
 			}
 			l.fail(diskError(text, cause))

@@ -2,7 +2,6 @@ package chunkstore
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"sort"
 
@@ -245,8 +244,9 @@ func (s *Store) readPieces(key rfs.ShardKey, r record, src source, first, last u
 	start, _ := src.piece(first)
 	off := e.offset() + int64(src.pos) + int64(start-src.Off)
 	if err := g.read(off, dst); err != nil {
-		s.stats.readErrors.Add(1)
-		return fmt.Errorf("chunkstore: read %v: %s offset %d: %w", key, s.path(dataName(g.id)), off, err)
+		if err = s.readAgain(key, r, dst, off, err); err != nil {
+			return err
+		}
 	}
 	return s.checkPieces(key, r, src, first, last, dst)
 }

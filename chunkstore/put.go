@@ -106,7 +106,7 @@ func (s *Store) writeVersion(w *scratch, key rfs.ShardKey, v Version, payload []
 	v.ext = ext
 	g := s.segment(ext.seg)
 	if len(payload) > 0 {
-		if err := g.write(ext.offset(), payload); err != nil {
+		if err := s.writePayload(g, payload, ext.offset()); err != nil {
 			err = s.writeFailed("put "+key.String(), err)
 			if errors.Is(err, rfs.ErrNoSpace) || errors.Is(err, rfs.ErrReadOnly) {
 				s.unallocate(ext)
@@ -197,9 +197,8 @@ func (s *Store) writeHeader(w *scratch, key rfs.ShardKey, r record) error {
 	e := r.extent()
 	g := s.segment(e.seg)
 	w.head = appendHeader(w.head[:0], s.id.Target, key, r)
-	if _, err := g.head.WriteAt(w.head, int64(e.block)*slotSize); err != nil {
+	if err := s.writeHead(g, w.head, int64(e.block)*slotSize); err != nil {
 		return s.writeFailed("write extent header of "+key.String(), err)
 	}
-	g.headDirty.Store(true)
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 // ErrGone means that a version asked for by its tag is not stored, or not any more.
 var ErrGone = errors.New("version is not stored")
 
-// A CorruptError names a block on disk whose checksum does not match. It unwraps to rfs.ErrCorrupt.
+// A CorruptError names a block on disk whose checksum does not match, or that cannot be read although the disk works.
+// Shard and Block are set only for a wrong checksum. It unwraps to rfs.ErrCorrupt.
 type CorruptError struct {
 	Key    rfs.ShardKey
 	Tag    rfs.Tag
@@ -19,14 +20,22 @@ type CorruptError struct {
 	Block  uint32 // number in that shard
 	Path   string // the segment's file
 	Offset int64  // of the block in that file
+
+	unreadable error // of the disk; nil: the checksum is wrong
 }
 
 func (e *CorruptError) Error() string {
+	if e.unreadable != nil {
+		return fmt.Sprintf("chunkstore: %v %v %v: bad sector at offset %d: %v", e.Key, e.Tag, e.Kind, e.Offset, e.unreadable)
+	}
 	return fmt.Sprintf("chunkstore: %v %v %v: block %d of shard %d, %s offset %d: %v",
 		e.Key, e.Tag, e.Kind, e.Block, e.Shard, e.Path, e.Offset, rfs.ErrCorrupt)
 }
 
 func (e *CorruptError) Unwrap() error { return rfs.ErrCorrupt }
+
+// Is matches the disk's error for a block that cannot be read.
+func (e *CorruptError) Is(target error) bool { return errors.Is(e.unreadable, target) }
 
 // ReadAt is a range of a shard to read.
 type ReadAt struct {
@@ -104,7 +113,7 @@ func (s *Store) readOptimistic(w *scratch, key rfs.ShardKey, read func() error) 
 		}
 		if r != nil && r.seq() == seq {
 			s.stats.crcFailures.Add(1)
-			s.log.Error("block has a wrong checksum", "err", err)
+			s.log.Error("block has a wrong checksum or cannot be read", "err", err)
 			return err
 		}
 	}

@@ -67,7 +67,7 @@ func Rebuild(ctx context.Context, o Options, progress func(done, total int64)) (
 
 // unmarkClean durably removes the mark of a clean close, if there is one.
 func (s *Store) unmarkClean() error {
-	if !s.recovery.Clean {
+	if _, err := s.o.FS.Stat(s.path(cleanName)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err := s.o.FS.Remove(s.path(cleanName)); err != nil {
@@ -148,7 +148,7 @@ func (b *rebuilder) run() error {
 // one is live: it got the block after the earlier version was durably gone.
 func (b *rebuilder) scan(g *segment) ([]foundHeader, error) {
 	var all []foundHeader
-	err := eachHeader(g, b.s.alloc.blocks, b.progress, func(block uint32, head []byte) error {
+	err := b.s.eachHeader(g, b.progress, func(block uint32, head []byte) error {
 		target, key, r, err := parseHeader(slices.Clone(head))
 		switch {
 		case err != nil:

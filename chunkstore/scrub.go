@@ -56,6 +56,7 @@ type FullVersion struct {
 
 // Scrub reads the complete versions of the shards from a place on, and checks each block. It stops
 // after about n bytes. It reads past the page cache, which may have bytes that the disk has lost.
+// It writes headers again that are wrong or lost.
 func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 	if err := s.usable(); err != nil {
 		return res, err
@@ -83,7 +84,13 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 		n -= blockSize // a shard costs time even if there is nothing to read
 		for _, r := range w.live {
 			// A shard that moved to another slot is read in that one.
-			if !r.complete() || r.payload() == 0 || r.pool() != place.Pool || r.slot() != place.Slot {
+			if !r.complete() || r.pool() != place.Pool || r.slot() != place.Slot {
+				continue
+			}
+			if err := s.scrubHeader(place.Key, r); err != nil {
+				return res, err
+			}
+			if r.payload() == 0 {
 				continue
 			}
 			blocks := int64(rfs.Blocks(0, r.payload()))
@@ -98,6 +105,9 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 			}
 			bad := BadVersion{Pool: place.Pool, Slot: place.Slot, Key: place.Key, Tag: r.tag(), Kind: r.kind()}
 			if bad.Err = s.verify(bad.Key, bad.Tag, bad.Kind, r.seq()); bad.Err != nil && !errors.Is(bad.Err, ErrGone) {
+				if vfs.BadMedia(bad.Err) && !errors.Is(bad.Err, rfs.ErrCorrupt) { // the disk or the index has failed
+					return res, bad.Err
+				}
 				s.log.Error("scrub found a bad version", "err", bad.Err)
 				res.Bad = append(res.Bad, bad)
 			}
@@ -116,7 +126,7 @@ func parseScrubPlace(b []byte) (p ScrubPlace, err error) {
 }
 
 // Verify reads a version from the disk, past the page cache, and checks it. It returns a *CorruptError for a bad
-// block, the disk's error if the version cannot be read, and ErrGone if there is no such version.
+// block, the disk's error if the disk fails, and ErrGone if there is no such version.
 func (s *Store) Verify(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	return s.verify(key, tag, kind, 0)
 }
@@ -151,10 +161,11 @@ func (s *Store) verify(key rfs.ShardKey, tag rfs.Tag, kind Kind, failed uint64) 
 // checkStored reads the payload of r from the disk into buf, which is of MaxPayload aligned bytes, and checks it.
 func (s *Store) checkStored(key rfs.ShardKey, r record, buf []byte) error {
 	e := r.extent()
-	g := s.segment(e.seg)
-	if err := g.readDisk(e.offset(), buf[:rfs.Blocks(0, r.payload())*blockSize]); err != nil {
-		s.stats.readErrors.Add(1)
-		return diskError(fmt.Sprintf("read %v: %s offset %d", key, s.path(dataName(g.id)), e.offset()), err)
+	p := buf[:rfs.Blocks(0, r.payload())*blockSize]
+	if err := s.segment(e.seg).readDisk(e.offset(), p); err != nil {
+		if err = s.readAgain(key, r, p, e.offset(), err); err != nil {
+			return err
+		}
 	}
 	return s.checkPayload(key, r, buf)
 }

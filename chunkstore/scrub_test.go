@@ -63,8 +63,8 @@ func TestScrub(t *testing.T) {
 				t.Fatal(err)
 			}
 		}},
-		{"unreadable", []uint32{0}, func(_ *testing.T, d *vfs.Disk) {
-			d.Inject(vfs.Rule{Op: vfs.OpRead, Path: "*.data", Times: 2, Err: syscall.EIO})
+		{"unreadable", []uint32{0}, func(t *testing.T, d *vfs.Disk) {
+			must(t, d.Spoil(dataFile, 5000, syscall.EIO))
 		}},
 	} {
 		t.Run(x.name, func(t *testing.T) {

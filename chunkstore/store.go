@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"golang.org/x/sync/singleflight"
 
 	"rfs"
 	"rfs/internal/vfs"
@@ -137,7 +138,7 @@ func format(o Options, id Identity) error {
 
 // A Store is an open target directory. Its methods may be called from any goroutine.
 //
-// Locks are taken in this order: keys[...], barrier, then any one of allocMu, dropMu, floorMu, or those of records.
+// Locks are taken in this order: keys[...], barrier, then any one of allocMu, dropMu, floorMu, zeroMu, or those of records.
 type Store struct {
 	o    Options
 	id   Identity
@@ -190,6 +191,10 @@ type Store struct {
 	floors  map[rfs.InodeID][]floor
 
 	completed completed
+
+	testing singleflight.Group // of selfTest
+	zeroMu  sync.Mutex         // held while lost blocks are zeroed, so that no writer erases what another has put there
+	zeroed  bool               // there was such a block
 
 	group     syncGroup
 	flushed   uint64        // changes that the last flush made durable; only flush uses it
@@ -305,8 +310,11 @@ func badIndex(dir string, err error) error {
 }
 
 // Damaged reports whether err says that a store's index or segments are lost or damaged, and not that the disk fails.
-// Rebuild then makes a new index of what is left.
+// Rebuild then makes a new index of what is left. A file of the index that cannot be read counts as damaged.
 func Damaged(err error) bool {
+	if errors.Is(err, ErrBadIndex) && vfs.Unreadable(err) != "" {
+		return true
+	}
 	var sys syscall.Errno
 	if errors.As(err, &sys) && sys != syscall.ENOENT || errors.Is(err, fs.ErrClosed) {
 		return false
@@ -316,15 +324,16 @@ func Damaged(err error) bool {
 
 // readMarks finds out whether the last user closed the store, which leaves the file clean,
 // and whether the machine has restarted since: the file boot names the boot of the last Open.
+// A mark that cannot be read counts as missing, which assumes the worst.
 func (s *Store) readMarks() error {
 	boot, err := vfs.ReadFile(s.o.FS, s.path(bootName))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !s.isLost(err) {
 		return diskError("open target "+s.o.Dir, err)
 	}
 	s.recovery.SameBoot = string(boot) == s.o.FS.BootID()
 	clean, err := vfs.ReadFile(s.o.FS, s.path(cleanName))
 	s.recovery.Clean = err == nil
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || s.isLost(err) {
 		err = nil
 	}
 	if _, seq, ok := strings.Cut(string(clean), "\n"); ok { // the first release wrote only the boot id

@@ -169,10 +169,9 @@ func (s *Store) syncIndex(seq uint64, drops []drop) error {
 func (s *Store) freeDrops(drops []drop) error {
 	for _, d := range drops {
 		g := s.segment(d.ext.seg)
-		if _, err := g.head.WriteAt(voidMagic, int64(d.ext.block)*slotSize); err != nil {
+		if err := s.writeHead(g, voidMagic, int64(d.ext.block)*slotSize); err != nil {
 			return s.writeFailed("void extent header", err)
 		}
-		g.headDirty.Store(true)
 	}
 	s.dropMu.Lock()
 	for _, d := range drops {

@@ -71,6 +71,10 @@ const (
 	reportEvery = 2 * time.Second
 )
 
+// Go ends a process that has more threads than a limit, by default baseThreads. A target's queues (server/queue.go) and
+// its background work occupy fewer than threadsPerTarget, so a node with many disks raises the limit by these.
+const baseThreads, threadsPerTarget = 10_000, 200
+
 // diskTimeout is the default of config.Target.Timeout.
 const diskTimeout = 20 * time.Second
 
@@ -86,11 +90,10 @@ func newBay(d *Daemon, cfg config.Target) *bay {
 // run serves the target until ctx ends, opening it again after each failure. The target is closed when run returns.
 func (b *bay) run(ctx context.Context) {
 	first := sync.OnceFunc(func() { close(b.attempted) })
-	damaged := false
+	var err error
 	for rest := firstPause; ctx.Err() == nil; rest = min(2*rest, lastPause) {
 		begin := time.Now()
-		err := b.openAndServe(ctx, damaged, first)
-		if damaged = chunkstore.Damaged(err); ctx.Err() == nil {
+		if err = b.openAndServe(ctx, err, first); ctx.Err() == nil {
 			b.setFailure(err)
 		}
 		first()
@@ -101,9 +104,9 @@ func (b *bay) run(ctx context.Context) {
 	}
 }
 
-// openAndServe opens the target, calls opened, and serves the target until it fails. A target that is damaged, or found damaged
+// openAndServe opens the target, calls opened, and serves the target until it fails. A target whose last failure was damage, or that is found damaged
 // now, gets a new index before.
-func (b *bay) openAndServe(ctx context.Context, damaged bool, opened func()) error {
+func (b *bay) openAndServe(ctx context.Context, last error, opened func()) error {
 	disk := vfs.NewGuard(b.d.disk)
 	over := make(chan struct{})
 	var watch sync.WaitGroup
@@ -112,9 +115,10 @@ func (b *bay) openAndServe(ctx context.Context, damaged bool, opened func()) err
 	defer close(over)
 	var x *served
 	var err error
+	damaged := needsIndex(disk, last)
 	if !damaged {
 		x, err = b.open(disk)
-		damaged = chunkstore.Damaged(err)
+		damaged = needsIndex(disk, err)
 	}
 	if damaged {
 		if err = b.rebuildIndex(ctx, disk, err); err == nil {
@@ -272,7 +276,7 @@ func (b *bay) setFailure(why error) {
 
 // remedy returns the remedy for errors that hold only the system's message.
 func remedy(err error) string {
-	for _, e := range []error{syscall.EIO, syscall.ENXIO, syscall.ENODEV, syscall.ENOTCONN, syscall.EUCLEAN, syscall.ESTALE} {
+	for _, e := range []error{syscall.EIO, syscall.ENODATA, syscall.ENXIO, syscall.ENODEV, syscall.ENOTCONN, syscall.EUCLEAN, syscall.ESTALE} {
 		if errors.Is(err, e) {
 			return ": the disk or its file system is broken, see dmesg: repair the file system and mount it again, or replace the disk"
 		}

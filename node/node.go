@@ -28,6 +28,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -309,6 +310,7 @@ func (d *Daemon) startStorage() (err error) {
 	}
 	d.frames.meta.Store(d.meta)
 	d.peers.T = observed(d.network.Transport)
+	debug.SetMaxThreads(baseThreads + threadsPerTarget*len(d.cfg.Storage.Targets))
 	d.caches = newStoreCaches(&d.cfg)
 	// Data requests get half of the memory, repair and metadata a quarter each, so that data cannot block them.
 	mem := d.cfg.Transport.Arena.Bytes

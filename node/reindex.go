@@ -12,6 +12,13 @@ import (
 
 var errRebuilding = errors.New(health.NewIndex)
 
+// needsIndex reports whether a target that failed with err needs a new index. After a failed read it does only if the
+// file is still unreadable: a disk that was away for a moment keeps its index.
+func needsIndex(disk vfs.FS, err error) bool {
+	name := vfs.Unreadable(err)
+	return chunkstore.Damaged(err) && (name == "" || vfs.Unreadable(vfs.ReadThrough(disk, name)) != "")
+}
+
 // rebuildIndex makes a new index of the target from the headers in its segments. What these do not have any more comes
 // back from the other targets: the target counts as one that may have lost writes, and scrubs all that it has.
 func (b *bay) rebuildIndex(ctx context.Context, disk vfs.FS, why error) error {

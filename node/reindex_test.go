@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -97,6 +98,21 @@ func testIndexFailsWhileServed(t *testing.T) {
 	waitFor(t, "the target has a new index", func() bool { return b.rebuilds.Load() == 1 && b.current.Load() != nil && b.failure() == nil })
 	waitSynced(t, d)
 	mustRead(t, connectFS(t, d), "/one", one)
+}
+
+// A bad sector in the index asks for a new one. A read that failed only once does not.
+func TestOnlyALastingReadErrorCostsTheIndex(t *testing.T) {
+	disk := vfs.NewDisk(0)
+	if err := errors.Join(vfs.WriteFile(disk, "", "1.sst", make([]byte, 1<<16)), disk.Spoil("/1.sst", 50_000, syscall.EIO)); err != nil {
+		t.Fatal(err)
+	}
+	failure := errors.Join(chunkstore.ErrBadIndex, vfs.ReadThrough(disk, "/1.sst"))
+	if !needsIndex(disk, failure) {
+		t.Error("no new index after", failure)
+	}
+	if err := disk.Spoil("/1.sst", 50_000, 0); err != nil || needsIndex(disk, failure) {
+		t.Error("a new index although the old one can be read:", err)
+	}
 }
 
 // An old copy of a target's directory is put back while the target is stopped. It does not serve what is old: it gets the files that were

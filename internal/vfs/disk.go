@@ -55,6 +55,8 @@ type node struct {
 	// forgotten are the sectors that a Sync failed to write. As on Linux, the page cache has them and marks them clean, so
 	// that only reads with O_DIRECT, or after a crash, find the durable bytes.
 	forgotten map[int64]bool
+	// bad are the sectors that cannot be read, with their errors.
+	bad map[int64]syscall.Errno
 
 	// Current and durable names of a directory, and the changes in between, in order. A
 	// crash keeps a prefix of the changes, as on file systems that journal names. If it

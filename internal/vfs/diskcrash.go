@@ -65,7 +65,7 @@ func (c *crash) names(n, m *node) {
 }
 
 func (c *crash) bytes(n, m *node) {
-	m.size = n.durableSize
+	m.size, m.bad = n.durableSize, maps.Clone(n.bad)
 	if len(n.pendingSizes) > 0 && c.keeps() {
 		m.size = n.pendingSizes[c.rng.IntN(len(n.pendingSizes))]
 	}
@@ -109,7 +109,7 @@ func (n *node) fork(done map[*node]*node) *node {
 	for i, writes := range m.pending {
 		m.pending[i] = slices.Clip(writes)
 	}
-	m.pendingSizes = slices.Clip(n.pendingSizes)
+	m.pendingSizes, m.bad = slices.Clip(n.pendingSizes), maps.Clone(n.bad)
 	m.names, m.durableNames, m.journal = maps.Clone(n.names), maps.Clone(n.durableNames), slices.Clone(n.journal)
 	for name, c := range m.names {
 		m.names[name] = c.fork(done)

@@ -133,6 +133,48 @@ func (d *Disk) FlipBit(name string, off int64, bit uint) error {
 	return nil
 }
 
+// Spoil makes the sector at an offset of a file bad. Reads of its page fail with errno, and so do writes of a part of
+// that page, until the page is written whole. With errno 0 the sector is good again.
+func (d *Disk) Spoil(name string, off int64, errno syscall.Errno) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n, err := d.file("spoil", name)
+	if err != nil {
+		return err
+	}
+	if n.bad == nil {
+		n.bad = map[int64]syscall.Errno{}
+	}
+	n.bad[off/SectorSize] = errno
+	return nil
+}
+
+// Written returns the offsets of the sectors of a file that were ever written, in order.
+func (d *Disk) Written(name string) (offsets []int64, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n, err := d.file("list sectors", name)
+	if err != nil {
+		return nil, err
+	}
+	for i := range n.now {
+		offsets = append(offsets, i*SectorSize)
+	}
+	slices.Sort(offsets)
+	return offsets, nil
+}
+
+// unreadable returns the error of the first bad sector between two offsets, which it widens to whole pages.
+func (n *node) unreadable(off, end int64) error {
+	const mask = DirectAlign - 1
+	for at := off &^ mask; len(n.bad) > 0 && at < (end+mask)&^mask; at += SectorSize {
+		if errno := n.bad[at/SectorSize]; errno != 0 {
+			return errno
+		}
+	}
+	return nil
+}
+
 // begin begins an operation: it calls OnOp's function, waits while the disk hangs, and
 // applies the rules. It is called without the lock, and returns with it.
 func (d *Disk) begin(op Op, name string) (short bool, err error) {

@@ -32,6 +32,9 @@ func (f *diskFile) ReadAt(p []byte, off int64) (int, error) {
 		return 0, io.EOF
 	}
 	n := int(min(int64(len(p)), f.n.size-off))
+	if err := f.n.unreadable(off, off+int64(n)); err != nil {
+		return 0, f.err("read", err)
+	}
 	for done := 0; done < n; {
 		at := off + int64(done)
 		from := f.n.now
@@ -117,6 +120,11 @@ func (f *diskFile) Size() (int64, error) {
 func (f *diskFile) Close() error { return nil }
 
 func (d *Disk) writeAt(n *node, p []byte, off int64) (int, error) {
+	for _, edge := range []int64{off, off + int64(len(p))} { // the kernel reads a page before it changes a part of it
+		if err := n.unreadable(edge, edge); err != nil {
+			return 0, err
+		}
+	}
 	n.mod = time.Now()
 	done := 0
 	for done < len(p) {
@@ -146,6 +154,7 @@ func (d *Disk) put(n *node, i int64, s sector) error {
 	n.pending[i] = append(n.pending[i], s)
 	n.now[i] = s
 	delete(n.forgotten, i)
+	delete(n.bad, i)
 	return nil
 }
 

@@ -1,0 +1,166 @@
+package chunkstore
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"syscall"
+
+	"rfs"
+	"rfs/internal/vfs"
+)
+
+// A drive fails each read of a bad sector until the sector is written whole; then it takes a spare one. A dead disk
+// gives the same errors, so the store tells the two apart by a self-test. If the disk passes it, only the block is lost:
+//
+//	payload           the read returns a CorruptError, and the cluster repairs the version
+//	headers           they read as zeros, and the scrub writes them again from the index
+//	a partial write   it fails because the kernel reads the block first: the store zeroes the block, and writes again
+//	the index         the error counts as Damaged, and Rebuild makes a new one
+//
+// The kernel reads more than it is asked for, so that a sector can fail the reads of its neighbours. A block
+// therefore counts as lost only if it cannot be read alone, past the page cache.
+
+const selfTestName = "selftest.data"
+
+// selfTest returns an error unless the disk can store a new block and read it back. Concurrent callers share one test.
+func (s *Store) selfTest() error {
+	_, err, _ := s.testing.Do("", func() (any, error) {
+		block := alignedBytes(blockSize)
+		setOnes(block)
+		if err := vfs.WriteFile(s.o.FS, s.o.Dir, selfTestName, block); err != nil {
+			return nil, err
+		}
+		return nil, cmp.Or(s.readBlock(selfTestName, block, 0), s.o.FS.Remove(s.path(selfTestName)))
+	})
+	if err = diskError("the disk fails a self-test", err); errors.Is(err, rfs.ErrNoSpace) {
+		return nil // a full disk has not failed
+	}
+	return err
+}
+
+// isLost reports whether err is that of a bad sector on a disk that works.
+func (s *Store) isLost(err error) bool { return vfs.BadMedia(err) && s.selfTest() == nil }
+
+// readBlock reads an aligned block of a file, past the page cache if the file system can do that.
+func (s *Store) readBlock(name string, block []byte, off int64) (err error) {
+	for _, mode := range []vfs.Mode{vfs.Direct, vfs.ReadOnly} {
+		var f vfs.File
+		if f, err = s.o.FS.Open(s.path(name), mode); err == nil {
+			err = cmp.Or(readFull(f, block, off), f.Close())
+		}
+		if !errors.Is(err, syscall.EINVAL) {
+			break
+		}
+	}
+	return err
+}
+
+// salvage fills p from a file block by block, with zeros for lost blocks. It calls lost with the offset of each of
+// these, and ends if that returns an error.
+func (s *Store) salvage(name string, p []byte, off int64, lost func(at int64, why error) error) error {
+	block := alignedBytes(blockSize)
+	for at := off - off%blockSize; len(p) > 0; at += blockSize {
+		err := s.readBlock(name, block, at)
+		if why := err; vfs.BadMedia(why) {
+			clear(block)
+			if err = s.selfTest(); err == nil {
+				err = lost(at, why)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		p = p[copy(p, block[max(off-at, 0):]):]
+	}
+	return nil
+}
+
+// readAgain follows a failed read of p, which is payload of r at off of its data file. It returns nil if it has
+// filled p after all, and a *CorruptError for a lost block.
+func (s *Store) readAgain(key rfs.ShardKey, r record, p []byte, off int64, err error) error {
+	s.stats.readErrors.Add(1)
+	name := dataName(r.extent().seg)
+	if vfs.BadMedia(err) {
+		err = s.salvage(name, p, off, func(at int64, why error) error {
+			return &CorruptError{Key: key, Tag: r.tag(), Kind: r.kind(), Path: s.path(name), Offset: at, unreadable: why}
+		})
+	}
+	if errors.Is(err, rfs.ErrCorrupt) {
+		return err
+	}
+	return diskError(fmt.Sprintf("read %v: %s offset %d", key, s.path(name), off), err)
+}
+
+// writeAgain follows a failed write of p at off of a file. If lost blocks are the reason, it zeroes them and writes p.
+func (s *Store) writeAgain(f vfs.File, name string, p []byte, off int64, failure error) error {
+	if !vfs.BadMedia(failure) {
+		return failure
+	}
+	s.zeroMu.Lock()
+	defer s.zeroMu.Unlock()
+	err := s.salvage(name, make([]byte, len(p)), off, func(at int64, why error) error {
+		s.stats.readErrors.Add(1)
+		s.log.Warn("block cannot be read: it is overwritten", "file", name, "offset", at, "err", why)
+		s.zeroed = true
+		_, err := f.WriteAt(make([]byte, blockSize), at)
+		return err
+	})
+	if err != nil || !s.zeroed { // another writer may have zeroed the block since the failure
+		return failure
+	}
+	_, err = f.WriteAt(p, off)
+	return err
+}
+
+// writePayload stores p at off of a data file.
+func (s *Store) writePayload(g *segment, p []byte, off int64) error {
+	if err := g.write(off, p); err != nil {
+		return s.writeAgain(g.data, dataName(g.id), p, off, err)
+	}
+	return nil
+}
+
+// writeHead stores p at off of a head file.
+func (s *Store) writeHead(g *segment, p []byte, off int64) error {
+	_, err := g.head.WriteAt(p, off)
+	if err != nil {
+		err = s.writeAgain(g.head, headName(g.id), p, off, err)
+	}
+	g.headDirty.Store(true)
+	return err
+}
+
+// readHead fills p from off of a head file, with zeros for lost blocks.
+func (s *Store) readHead(g *segment, p []byte, off int64) error {
+	if err := readFull(g.head, p, off); !vfs.BadMedia(err) {
+		return err
+	}
+	s.stats.readErrors.Add(1)
+	return s.salvage(headName(g.id), p, off, func(at int64, why error) error {
+		s.log.Warn("extent headers cannot be read", "file", headName(g.id), "offset", at, "err", why)
+		return nil
+	})
+}
+
+// scrubHeader writes the header of a version again if it differs from the index.
+func (s *Store) scrubHeader(key rfs.ShardKey, r record) error {
+	w := scratches.Get().(*scratch)
+	defer scratches.Put(w)
+	w.head = appendHeader(w.head[:0], s.id.Target, key, r)
+	got, e := make([]byte, len(w.head)), r.extent()
+	if err := s.readHead(s.segment(e.seg), got, int64(e.block)*slotSize); err != nil || bytes.Equal(got, w.head) {
+		return diskError("read extent header", err)
+	}
+	defer s.lockKey(key).Unlock()
+	s.barrier.RLock() // no Sync frees the extent of a version that is live now
+	defer s.barrier.RUnlock()
+	if err := s.load(w, key); err != nil {
+		return err
+	}
+	if r = find(w.live, r.tag(), r.kind()); r == nil {
+		return nil
+	}
+	return s.writeHeader(w, key, r)
+}
