@@ -18,12 +18,14 @@ const (
 	toLeader                          // inSlot, and the target is the slot's leader
 	liveSession                       // its client's session, and that of each other client whose bytes it has, has not ended
 	takesWrites                       // the target is not taking the slot over from another one
+	atIndex                           // it has a place in the queue of the index, for which admit waits
 )
 
 // admit checks a request in this order, and answers it if a check fails:
 //
 //	its header decodes, which the caller has tried     else BAD-REQUEST
 //	inSlot                                             else STALE-EPOCH or UNAVAILABLE
+//	atIndex                                            else CANCELLED
 //	toLeader                                           else NOT-LEADER
 //	liveSession                                        else SESSION-LOST
 //	takesWrites                                        else UNAVAILABLE
@@ -37,6 +39,14 @@ func (s *Server) admit(ctx context.Context, q *request, malformed error, need co
 	st := wire.StatusOK
 	if need&(inSlot|toLeader) != 0 {
 		sl, st = s.locateNewest(ctx, &q.c)
+	}
+	if need&atIndex != 0 && st == wire.StatusOK {
+		if !q.enterQueue(q.t.queues.index) {
+			return sl, false
+		}
+		if need&inSlot != 0 { // the map may have changed meanwhile
+			sl, st = s.locate(&q.c)
+		}
 	}
 	return sl, q.answerUnmet(s.unmet(q, sl, st, need), sl, st)
 }

@@ -28,10 +28,10 @@ func (s *Server) commit(ctx context.Context, q *request) {
 func (s *Server) admitEntries(ctx context.Context, q *request) (entries wire.Entries, ok bool) {
 	c, entries, err := wire.DecodeCommit(q.Header())
 	if c.Session != 0 {
-		_, ok = s.admit(ctx, q, err, 0)
+		_, ok = s.admit(ctx, q, err, atIndex)
 		return entries, ok
 	}
-	_, ok = s.admit(ctx, q, err, inSlot)
+	_, ok = s.admit(ctx, q, err, inSlot|atIndex)
 	return entries, ok && s.beginChange(q, inSlot)
 }
 
@@ -84,7 +84,7 @@ func (t *target) drop(e wire.CommitEntry) error {
 // retag gives a prepared version a higher tag.
 func (s *Server) retag(ctx context.Context, q *request) {
 	r, err := wire.DecodeRetag(q.Header())
-	if _, ok := s.admit(ctx, q, err, inSlot|liveSession); !ok || !s.beginChange(q, inSlot|liveSession|takesWrites) {
+	if _, ok := s.admit(ctx, q, err, inSlot|liveSession|atIndex); !ok || !s.beginChange(q, inSlot|liveSession|takesWrites) {
 		return
 	}
 	verdict, highest, err := q.t.retagLocked(&r)
@@ -125,7 +125,7 @@ func (t *target) retagLocked(r *wire.Retag) (stripe.Verdict, rfs.Tag, error) {
 // the tag: that may have bytes which the TRIM should have dropped. Later folds do not, because their leader hears of the TRIM.
 func (s *Server) trim(ctx context.Context, q *request) {
 	r, err := wire.DecodeTagRequest(q.Header())
-	if _, ok := s.admit(ctx, q, err, liveSession); !ok {
+	if _, ok := s.admit(ctx, q, err, liveSession|atIndex); !ok {
 		return
 	}
 	if err := q.t.store.Trim(r.Key.Inode, r.Key.Stripe, r.Tag); err != nil {

@@ -24,7 +24,7 @@ const (
 
 // delete drops all shards of an inode, and remembers it.
 func (s *Server) delete(ctx context.Context, q *request) {
-	if _, ok := s.admit(ctx, q, nil, liveSession); !ok {
+	if _, ok := s.admit(ctx, q, nil, liveSession|atIndex); !ok {
 		return
 	}
 	inode := q.c.Key.Inode

@@ -13,7 +13,7 @@ func (s *Server) extent(ctx context.Context, q *request) {
 	e, err := wire.DecodeExtent(q.Header())
 	layout := rfs.Layout{Pool: e.Pool, K: e.K, M: e.M, Unit: e.Unit, Cell: e.Cell}
 	if e.Flags&wire.FlagMissing == 0 {
-		if _, ok := s.admit(ctx, q, err, 0); ok {
+		if _, ok := s.admit(ctx, q, err, atIndex); ok {
 			end, err := q.t.store.Extent(e.Key.Inode, layout)
 			q.answer(wire.AppendExtentReply(q.head[:0], end), err)
 		}

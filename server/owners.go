@@ -37,12 +37,14 @@ func (o *owners) init(meta Meta) {
 }
 
 // ownsSession reports whether the peer may use the session that the request names. Else it refuses the request.
-// A session that has ended is left to the request's handler.
+// A session that has ended belongs to nobody.
 func (q *request) ownsSession(ctx context.Context) bool {
 	s, id, nonce := q.s, q.c.Session, wire.Nonce(q.Header())
-	if id == 0 || q.Peer().Role.IsMember() || s.owners.meta == nil || !s.cmap.Load().Has(placement.Version3) ||
-		s.owners.has(id, nonce) || s.ended.has(id) {
+	if id == 0 || q.Peer().Role.IsMember() || s.owners.meta == nil || !s.cmap.Load().Has(placement.Version3) || s.owners.has(id, nonce) {
 		return true
+	}
+	if s.ended.has(id) {
+		return q.answerUnmet(liveSession, slot{}, wire.StatusOK)
 	}
 	switch owner, begun, err := s.owners.ask(ctx, id, nonce); {
 	case err != nil:
@@ -51,7 +53,7 @@ func (q *request) ownsSession(ctx context.Context) bool {
 		q.fail(wire.StatusSessionLost, fmt.Errorf("there is no session %d", id))
 	case owner == 0: // a heartbeat would tell that too late for this request
 		s.endSessions([]rfs.SessionID{id})
-		return true
+		return q.answerUnmet(liveSession, slot{}, wire.StatusOK)
 	case owner != nonce:
 		q.fail(wire.StatusPermission, fmt.Errorf("session %d belongs to another client than %s", id, q.Peer().Node))
 	default:

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )
@@ -84,6 +85,11 @@ func testATargetChecksWhoseSessionARequestNames(t *testing.T) {
 	gather := wire.Gather{Common: head(mine), Tag: rfs.Tag{HLC: 1, Session: theirs}}
 	send("with another client's tag", wire.StatusPermission, from(wire.OpGather, wire.AppendGather(nil, &gather, []wire.Segment{{Len: 1}}), 101))
 	prepare("under a session whose end no heartbeat has told", wire.StatusSessionLost, ended, 101)
+	for op := range wire.OpMeta {
+		if h := head(ended); attr.PermitData(rfs.KeyClient, op, &h) == nil {
+			send("under an ended session", wire.StatusSessionLost, from(op, wire.AppendCommit(nil, &h, nil), 101))
+		}
+	}
 	prepare("under a session that is still to begin", wire.StatusSessionLost, future, 101)
 
 	q := &request{Request: from(wire.OpSync, wire.AppendCommon(nil, new(head(mine))), 101), s: d.s, c: head(mine)}

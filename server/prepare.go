@@ -21,7 +21,7 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 	if err == nil {
 		q.others = wire.SessionsOf(q.Header())
 	}
-	sl, ok := s.admit(ctx, q, err, inSlot|liveSession|takesWrites)
+	sl, ok := s.admit(ctx, q, err, inSlot|liveSession|takesWrites|atIndex)
 	if !ok {
 		return
 	}
@@ -33,6 +33,7 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 	defer scratches.Put(w)
 	// The tag is checked before the payload is pulled, and again when it is stored.
 	verdict, highest, err := q.t.admitTag(w, &p)
+	q.leaveQueue()
 	if err == nil && verdict == stripe.Held && mayReplace(&p) {
 		verdict, err = q.t.admitRepair(ctx, s, &p)
 	}
@@ -140,7 +141,7 @@ func (q *request) refuse(v stripe.Verdict, highest rfs.Tag) {
 // store admits p once more and puts it. It holds the gate and the stripe's lock, so that no newer
 // epoch and no promise comes in between.
 func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segments, payload []byte, crcs []uint32) {
-	if !s.beginChange(q, inSlot|liveSession|takesWrites) {
+	if !q.enterQueue(q.t.queues.writes) || !s.beginChange(q, inSlot|liveSession|takesWrites) {
 		return
 	}
 	verdict, highest, err := q.t.putLocked(w, p, segs, payload, crcs)

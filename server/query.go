@@ -13,13 +13,14 @@ import (
 // query returns to a leader the versions that this member stores of a stripe, and promises the floor that it asks for.
 func (s *Server) query(ctx context.Context, q *request) {
 	r, err := wire.DecodeTagRequest(q.Header())
-	sl, ok := s.admit(ctx, q, err, inSlot)
+	sl, ok := s.admit(ctx, q, err, inSlot|atIndex)
 	if !ok {
 		return
 	}
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
 	floor, err := q.t.promiseAndLoad(w, r.Key, r.Tag)
+	q.leaveQueue()
 	if err != nil {
 		q.failStore(err)
 		return
@@ -81,16 +82,16 @@ func (p *page) version(v *chunkstore.Version) {
 
 // list returns the shards that this target stores of a slot, in the order of stripes. A client gets those of one file.
 func (s *Server) list(ctx context.Context, q *request) {
-	l, err := wire.DecodeList(q.Header())
-	sl, ok := s.admit(ctx, q, err, inSlot)
-	if !ok {
-		return
-	}
 	out := newPage(ctx, s, q)
 	if out == nil {
 		return
 	}
 	defer out.buf.Release()
+	l, err := wire.DecodeList(q.Header())
+	sl, ok := s.admit(ctx, q, err, inSlot|atIndex)
+	if !ok {
+		return
+	}
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
 	var rep wire.ListReply

@@ -29,6 +29,9 @@ func (s *Server) readRanges(ctx context.Context, q *request) {
 		return
 	}
 	defer buf.Release()
+	if !q.takePlaces(q.t.queues.reads, len(b.reads)) {
+		return
+	}
 	b.run(q, buf.Bytes())
 	b.head = b.head[:0]
 	for i := range b.reads {
@@ -63,7 +66,7 @@ func (p *rangePart) Reply(st wire.Status, hdr []byte, _ transport.Buf, n int) er
 	return nil
 }
 
-// run reads all ranges into dst.
+// run reads all ranges into dst. Each has a place in the queue of reads, which its answer gives back.
 func (b *rangeRead) run(q *request, dst []byte) {
 	for i := range b.reads {
 		p, n := &b.parts[i], b.reads[i].N
@@ -74,6 +77,9 @@ func (b *rangeRead) run(q *request, dst []byte) {
 	b.readers.Add(1)
 	b.read(q)
 	b.readers.Wait()
+	if left := len(b.reads) - int(b.taken.Load()); left > 0 { // after a panic
+		q.t.queues.reads.Release(int64(left))
+	}
 }
 
 // read reads ranges until none is left. A reader of a disk first starts the next reader. So all ranges wait for the
@@ -89,6 +95,7 @@ func (b *rangeRead) read(whole *request) {
 	q, w := requests.Get().(*request), scratches.Get().(*scratch)
 	defer requests.Put(q)
 	defer scratches.Put(w)
+	defer q.leaveQueue()
 	q.ctx, q.s, q.t, q.op, q.others = whole.ctx, s, whole.t, whole.op, nil
 	for last := !whole.t.store.OnDisk(); ; last = true {
 		i := int(b.taken.Add(1)) - 1
@@ -100,7 +107,7 @@ func (b *rangeRead) read(whole *request) {
 			go b.read(whole)
 		}
 		r, p := &b.reads[i], &b.parts[i]
-		if q.Request, q.c = p, r.Common; s.admitRead(q.ctx, q, nil) {
+		if q.Request, q.c, q.queue = p, r.Common, q.t.queues.reads; s.admitRead(q.ctx, q, nil) {
 			s.readMerged(q, r, w, nil, p.dst)
 		}
 	}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 
 	"rfs/chunkstore"
-	"rfs/server/internal/peer"
-	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -42,6 +40,13 @@ func (s *Server) read(ctx context.Context, q *request) {
 		}
 		defer buf.Release()
 		dst = buf.Bytes()[:n]
+	}
+	queue := q.t.queues.reads
+	if r.Session == 0 {
+		queue = q.t.queues.writes
+	}
+	if !q.enterQueue(queue) || !s.admitRead(ctx, q, nil) { // the slot may have left the target meanwhile
+		return
 	}
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
@@ -144,15 +149,11 @@ func (s *Server) pushSegments(q *request, w *scratch, rep *wire.ReadReply, segs 
 	q.push(wire.StatusOK, hdr, buf, n)
 }
 
-// failRead answers a read that failed. If a block had a wrong checksum, it starts its repair.
+// failRead answers a read that failed.
 func (q *request) failRead(err error) {
 	if errors.Is(err, chunkstore.ErrGone) {
 		q.reply(wire.StatusGone, nil)
 		return
-	}
-	if bad := new(chunkstore.CorruptError); errors.As(err, &bad) {
-		s, t, c := q.s, q.t, q.c
-		s.wg.Go(func() { s.healer.RepairCorrupt(&t.chores, c, stripe.ID{Tag: bad.Tag, Kind: peer.WireKind(bad.Kind)}) })
 	}
 	q.failStore(err)
 }

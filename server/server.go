@@ -15,6 +15,7 @@
 //	access.go            refuses what the peer's key does not allow
 //	owners.go            refuses requests that name the session of another client
 //	commit.go, read.go, query.go   the other requests
+//	queue.go             bounds the requests that are at a disk
 //	ranges.go            a READ of many short ranges
 //	leader.go            the requests to a slot's leader
 //	agent.go             registration, heartbeats, fencing
@@ -35,7 +36,7 @@
 //
 // The leader of a stripe rebuilds a shard from k others, or copies it if another target has it:
 //
-//   - At once, when a read or the scrub finds a block with a wrong checksum.
+//   - At once, when a read or the scrub finds a block that has a wrong checksum or cannot be read.
 //   - When a target comes back that was down, or lost data in a crash: its heal.Resync compares
 //     its slots with the other members, and the leader repairs the stripes that differ.
 //   - When a slot gets a new target, because it has too few live members to be written,
@@ -63,6 +64,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"rfs"
 	"rfs/chunkstore"
@@ -131,7 +134,7 @@ type Options struct {
 	Tick time.Duration
 	// SyncStripes is how many stripes of a slot are synced at a time. Default 4.
 	SyncStripes int
-	// MaxErrors is the number of disk errors in a row that takes a target out of service. Default 5.
+	// MaxErrors is the number of disk errors in a row that takes a target out of service. Bad sectors do not count. Default 5.
 	MaxErrors int
 	// ScrubEvery is the time in which a target reads and checks all that it stores. Default: it does so only when an admin asks.
 	ScrubEvery time.Duration
@@ -340,6 +343,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 	if c.Session != 0 && q.op != wire.OpAwait { // AWAIT waits for clients
 		t.traffic.begun.Add(1)
 	}
+	defer q.leaveQueue()
 	defer q.endChange() // after a panic; a gate that stays locked would block the heartbeats
 	if int(q.op) >= len(handlers) || handlers[q.op] == nil {
 		q.reply(wire.StatusUnknownOp, nil)
@@ -391,12 +395,14 @@ type request struct {
 	bytes  int
 	head   [512]byte // room for reply headers
 
-	changing bool // the request holds s.gate shared: see beginChange
+	changing bool                // the request holds s.gate shared: see beginChange
+	queue    *semaphore.Weighted // in which it has a place, or nil: see enterQueue
 }
 
 func (q *request) reply(st wire.Status, hdr []byte) { q.push(st, hdr, nil, 0) }
 
 func (q *request) push(st wire.Status, hdr []byte, buf transport.Buf, n int) {
+	q.leaveQueue()
 	q.status = st
 	q.bytes += n
 	if err := q.Reply(st, hdr, buf, n); err != nil {
@@ -415,8 +421,11 @@ func (q *request) fail(st wire.Status, err error) {
 	q.reply(st, nil)
 }
 
-// failStore answers with the status of an error of the store.
-func (q *request) failStore(err error) { q.fail(q.t.statusOf(q.s, err), err) }
+// failStore answers with the status of an error of the store. For a bad block it starts the repair.
+func (q *request) failStore(err error) {
+	q.s.healer.RepairSoon(&q.t.chores, q.c, err)
+	q.fail(q.t.statusOf(q.s, err), err)
+}
 
 // answer answers with hdr, or with the status of an error of the store.
 func (q *request) answer(hdr []byte, err error) {

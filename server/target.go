@@ -50,6 +50,7 @@ type target struct {
 
 	probing sync.Mutex // held by the one probe of the disk
 
+	queues  diskQueues
 	traffic traffic
 	stripes [1024]sync.Mutex // see Server's Locks
 
@@ -63,7 +64,7 @@ type target struct {
 // all those that the target made before its restart were below the clock.
 func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t := &target{
-		id: o.Store.Identity().Target, name: o.Name, weight: o.Weight, store: o.Store,
+		id: o.Store.Identity().Target, name: o.Name, weight: o.Weight, store: o.Store, queues: newDiskQueues(),
 		floors: stripe.NewFloors(maxFloors), turns: make(map[stripe.Stripe]stripe.Turn),
 	}
 	t.label = t.id.String()[:8]

@@ -11,6 +11,8 @@ import (
 const (
 	// readTime is how long a caller waits for a read of the disk.
 	readTime = 2 * time.Second
+	// maxReads is how many reads may be at the disk, where each occupies a thread.
+	maxReads = 256
 	// nearTime is the longest that a read from the kernel's page cache takes.
 	nearTime = 100 * time.Microsecond
 	// oneRead is the most bytes between checksums and their blocks that are read to save a second call.
@@ -116,10 +118,11 @@ func (s *Store) unlocked(do func() error) error {
 // A diskRead is one read of the disk. It has its own goroutine and memory, so that the caller can give it up.
 type diskRead struct {
 	Request
-	file File
-	off  int64 // of the piece's bytes
-	buf  *Buffer
-	done chan struct{}
+	file   File
+	off    int64 // of the piece's bytes
+	buf    *Buffer
+	done   chan struct{}
+	atDisk chan struct{} // of the Store
 
 	// These are set when done is closed.
 	bytes []byte
@@ -132,7 +135,7 @@ var errChecksum = errors.New("a checksum does not match")
 func (s *Store) readAt(ctx context.Context, r Request, at place) (p []byte, b *Buffer, again bool) {
 	g := s.segments[at.segment]
 	s.noteHit(g, r, &at)
-	d := &diskRead{Request: r, file: g.data, off: int64(at.off), done: make(chan struct{})}
+	d := &diskRead{Request: r, file: g.data, off: int64(at.off), atDisk: s.atDisk, done: make(chan struct{})}
 	far, began := s.far, time.Now()
 	switch err := s.unlocked(func() error { return d.await(ctx, far) }); {
 	case errors.Is(err, errHangs):
@@ -177,6 +180,8 @@ func (d *diskRead) await(ctx context.Context, far bool) error {
 // run reads and checks the blocks that the request touches.
 func (d *diskRead) run() {
 	defer close(d.done)
+	d.atDisk <- struct{}{}
+	defer func() { <-d.atDisk }()
 	first := d.Off / blockSize
 	from, to := first*blockSize, min(blocks(d.Off+d.Len)*blockSize, d.Size)
 	gap := (blocks(d.Size)-first)*sumSize + from // from the first checksum to its block

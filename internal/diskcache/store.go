@@ -51,6 +51,7 @@ var (
 
 // A Store is a cache on one disk. Its methods may be called from any goroutine. A disk that fails makes it lack pieces, and nothing else.
 type Store struct {
+	atDisk      chan struct{} // has a token for each read that is at the disk
 	cfg         Config
 	segmentSize int64
 	stop        context.CancelFunc
@@ -111,7 +112,7 @@ func Open(cfg Config) *Store {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).With("dir", cfg.Name)
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Store{
-		cfg: cfg, segmentSize: min(max(cfg.Size/512, min(cfg.Size/16, 4<<20)), 1<<30), stop: stop,
+		cfg: cfg, segmentSize: min(max(cfg.Size/512, min(cfg.Size/16, 4<<20)), 1<<30), stop: stop, atDisk: make(chan struct{}, maxReads),
 		wake: make(chan struct{}, 1), ended: make(chan struct{}), down: errOpening, arriving: map[Key]*arrival{},
 	}
 	s.room.clock = apart * s.segmentSize // later than the use of the segments on the disk

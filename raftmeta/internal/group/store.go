@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cockroachdb/crlib/fifo"
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -28,12 +29,16 @@ const storeFormat = pebble.FormatValueSeparation
 
 func storeOptions(fs vfs.FS) *pebble.Options {
 	p := &pebble.Options{FS: fs, FormatMajorVersion: storeFormat, MemTableSize: 16 << 20, CacheSize: 64 << 20}
+	p.LoadBlockSema = fifo.NewSemaphore(diskReads)
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = blockSize
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // most keys are hashes, so that a table of each level spans each key
 	}
 	return p
 }
+
+// diskReads is how many reads of a store may be at the disk. Each occupies a thread, and each request may need one.
+const diskReads = 256
 
 // blockSize is four times Pebble's default, so that its cache has fewer blocks: when a compaction has replaced a table, some reader drops the table's
 // blocks one by one, at 2 us or more each. A look-up that hits the cache is as fast as with the default, and one that misses takes 2 us longer.

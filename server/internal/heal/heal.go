@@ -15,11 +15,14 @@ package heal
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"rfs"
+	"rfs/chunkstore"
 	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/server/internal/chore"
@@ -32,6 +35,8 @@ import (
 const (
 	// copiesPerLeader is how many stripes a target repairs at a time in the background, as their leader.
 	copiesPerLeader = 2
+	// maxFound is how many repairs of versions that requests found corrupt may be under way or wait.
+	maxFound = 256
 	// queryRoom is the first size of the buffer for the answer to a QUERY, in bytes: enough for some 800 overlays.
 	queryRoom = 64 << 10
 )
@@ -44,6 +49,14 @@ type Healer struct {
 	corrupt chore.Locks[corruptShard]      // one repair of a shard at a time
 
 	Repairs, RepairBytes, RepairErrors atomic.Int64
+
+	mu    sync.Mutex
+	found map[corruptVersion]bool // the repairs that RepairSoon has begun
+}
+
+type corruptVersion struct {
+	corruptShard
+	id stripe.ID
 }
 
 type corruptShard struct {
@@ -53,14 +66,37 @@ type corruptShard struct {
 
 // New returns the Healer of a server with these targets. Servers that share memory share heavy.
 func New(h *chore.Host, heavy chan struct{}, targets iter.Seq[rfs.TargetID]) *Healer {
-	x := &Healer{host: h, heavy: heavy, copies: make(map[rfs.TargetID]chan struct{})}
+	x := &Healer{host: h, heavy: heavy, copies: make(map[rfs.TargetID]chan struct{}), found: map[corruptVersion]bool{}}
 	for id := range targets {
 		x.copies[id] = make(chan struct{}, copiesPerLeader)
 	}
 	return x
 }
 
-// RepairCorrupt rebuilds a version on t whose bytes have a wrong checksum. c names the shard, and the epoch of its slot.
+// RepairSoon runs RepairCorrupt in the background if an error of t's store names a bad block, once for all readers of
+// the version. Beyond maxFound it leaves the version to its next reader, or to the scrub.
+func (h *Healer) RepairSoon(t *chore.Target, c wire.Common, err error) {
+	bad, ok := errors.AsType[*chunkstore.CorruptError](err)
+	if !ok {
+		return
+	}
+	id := stripe.ID{Tag: bad.Tag, Kind: peer.WireKind(bad.Kind)}
+	v := corruptVersion{corruptShard{t.ID, c.Key}, id}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.found[v] || len(h.found) >= maxFound {
+		return
+	}
+	h.found[v] = true
+	h.host.Go(func() {
+		h.RepairCorrupt(t, c, id)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		delete(h.found, v)
+	})
+}
+
+// RepairCorrupt rebuilds a version on t whose bytes are wrong or cannot be read. c names the shard, and the epoch of its slot.
 func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
 	if h.host.Ctx.Err() != nil {
 		return
@@ -118,6 +154,13 @@ func (j *Job) IsBackground() bool { return j.background != 0 }
 // Common returns the common part of a request to a member.
 func (j *Job) Common(member int) wire.Common {
 	return j.Slot.Common(j.Targets[member], j.Stripe, j.View.Members[member].Pos)
+}
+
+// RepairSoon is Healer.RepairSoon for t's shard of the stripe.
+func (j *Job) RepairSoon(t *chore.Target, err error) {
+	if member := slices.Index(j.Targets, t.ID); member >= 0 {
+		j.healer.RepairSoon(t, j.Common(member), err)
+	}
 }
 
 // AllReadable reports whether each position has one member, which is in sync.

@@ -268,6 +268,7 @@ func (f *folding) applyOverlay(ctx context.Context, o stripe.Version) error {
 	defer buf.Release()
 	p := buf.Bytes()
 	if _, _, err := f.t.Store.ReadVersion(f.key, o.Tag, peer.StoreKind(o.Kind), p); err != nil {
+		f.RepairSoon(f.t, err)
 		return err
 	}
 	for i, g := range o.Segments {

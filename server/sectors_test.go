@@ -1,0 +1,71 @@
+package server
+
+import (
+	"math/rand/v2"
+	"slices"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/internal/vfs"
+	"rfs/transport/wire"
+)
+
+// spoil makes a sector of a member's disk unreadable in the middle of the bytes b.
+func spoil(t *testing.T, d *daemon, b []byte) {
+	t.Helper()
+	if err := d.disk.Spoil(diskData, find(t, d.disk, b)+int64(len(b)/2), syscall.ENODATA); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestTheScrubRepairsBadSectors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4)
+		rng, model := rand.New(rand.NewPCG(1, 2)), c.model()
+		w := c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).send().commit()
+		w.apply(model)
+		for pos := range c.n() {
+			spoil(t, c.member(pos), w.shards[pos])
+			if r := c.scrubNow(c.member(pos)); r.Last.Bad != 1 || r.Last.Repaired != 1 {
+				t.Errorf("position %d: %+v", pos, r)
+			}
+		}
+		c.check(one, model)
+	})
+}
+
+func TestReadsRepairABadSector(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4)
+		rng, model, d := rand.New(rand.NewPCG(1, 2)), c.model(), c.member(0)
+		w := c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).send().commit()
+		w.apply(model)
+		spoil(t, d, w.shards[0])
+		r := wire.Read{Common: c.common(one, 0), Off: unit / 2, N: rfs.BlockSize}
+		if got, _ := c.readRanges(slices.Repeat([]wire.Read{r}, 20)); !slices.Contains(got, wire.StatusCorrupt) || d.s.Err() != nil {
+			t.Fatalf("%v, and the target's failure is %v", got, d.s.Err())
+		}
+		c.until("the shard is repaired", func() bool { return d.s.targets[d.id].store.Verify(r.Key, w.tag, chunkstore.Full) == nil })
+		c.check(one, model)
+	})
+}
+
+// A fold gets past a bad sector in the base or in an overlay of any member, although nobody reads the stripe.
+func TestFoldsRepairBadSectors(t *testing.T) {
+	for i := range 8 {
+		synctest.Test(t, func(t *testing.T) {
+			c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4, func(o *Options) { o.Fold.Idle = time.Second })
+			rng, model, pos := rand.New(rand.NewPCG(1, 2)), c.model(), i/2
+			w, over := c.full(one, [][]byte{random(rng, unit), random(rng, unit)}).send().commit(), random(rng, 5000)
+			w.apply(model)
+			c.partial(one, seg(uint8(pos%2), 0, 5000), over).send().commit().apply(model)
+			spoil(t, c.member(pos), [][]byte{w.shards[pos], over}[i%2])
+			c.until("the stripe is folded", func() bool { return c.member(c.leader()).s.Stats().Folds > 0 })
+			c.check(one, model)
+		})
+	}
+}
