@@ -181,6 +181,27 @@ func TestNoReadGoesAroundWhenMostTargetsAreSlow(t *testing.T) {
 	})
 }
 
+// Jobs ask for far more than the disks deliver, all of a sudden. They wait, also beyond CallTimeout, and each read costs
+// as many READs as ever.
+func TestOverloadMakesReadersWait(t *testing.T) {
+	for _, x := range []struct {
+		jobs int
+		each time.Duration
+	}{{200, lame}, {200, time.Second}, {40, 15 * time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newModel(t, 4, 2, 64<<10, 16<<10, 6)
+			j := startJobs(t, c, x.jobs, 4096)
+			j.run(t, 5*time.Millisecond)
+			for _, s := range c.Stores {
+				s.Take(wire.OpRead, x.each)
+			}
+			if r := j.run(t, 100*x.each); sum(r.reads) > int(r.n)*21/20 {
+				t.Errorf("%+v: %d reads cost %d READs", x, r.n, sum(r.reads))
+			}
+		})
+	}
+}
+
 // A program that reads a file a second time through the same handle gets read-ahead again.
 func TestReadAheadAfterRewind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

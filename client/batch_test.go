@@ -266,6 +266,19 @@ func TestBatchLeavesTheReadsOfAFaultyTarget(t *testing.T) {
 	})
 }
 
+// When all targets are overloaded, a batch waits for them, and does not leave its reads to be sent one by one.
+func TestBatchWaitsForOverloadedTargets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBatchScene(t, client.Config{ReadAhead: -1})
+		s.instead = func(_ context.Context, _ wire.Common, _ transport.Buf, call func() (transport.Reply, error)) (transport.Reply, error) {
+			time.Sleep(12 * time.Second)
+			return call()
+		}
+		s.leaves("the overload begins", s.blocks())
+		s.leaves("it lasts", s.blocks())
+	})
+}
+
 func TestBatchWithATargetDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newBatchScene(t, client.Config{ReadAhead: -1, Soft: 100 * time.Millisecond, SlowRead: time.Hour})

@@ -43,11 +43,11 @@ type Config struct {
 	// before it fails with rfs.ErrUnavailable. 0 (hard) waits as long as it takes.
 	Soft time.Duration
 	// CallTimeout is how long a target may take for one answer. After that the client reports it and
-	// goes on without it. Writes wait longer for a target that answers other requests. Default: 10 s.
+	// goes on without it. Reads and writes wait longer for a target that answers other requests. Default: 10 s.
 	CallTimeout time.Duration
 	// SlowRead is the least time that a READ gets. If a target takes longer, and four times as long as usual,
 	// the client gives the READ up and rebuilds the bytes from other targets. Targets that are slow for some
-	// time are not asked at all. Default: 250 ms.
+	// time are not asked at all. If the others take longer than SlowRead, too, the READ waits. Default: 250 ms.
 	SlowRead time.Duration
 	// WriteBehind is the age at which the client writes dirty bytes by itself. Default: 5 s.
 	WriteBehind time.Duration

@@ -404,9 +404,7 @@ func TestReadOfASlowTargetWithoutSpares(t *testing.T) {
 		c.Kill(id)
 	}
 	_, s := c.targetOf(f.Inode(), 0, 0)
-	s.Mu.Lock()
-	s.Slow = true
-	s.Mu.Unlock()
+	s.Take(wire.OpRead, lame)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	got := make([]byte, len(data))

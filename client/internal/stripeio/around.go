@@ -44,6 +44,7 @@ func sizeClass(n uint32) int {
 // A pace is how fast a target answers READs of one size class. Of two updates at the same time one may be lost.
 type pace struct {
 	mean     atomic.Int64 // time to an answer in ns, exponentially weighted; 0: there was none yet
+	last     atomic.Int64 // time to the last answer in ns
 	inFlight atomic.Int64 // READs that wait for an answer
 	silent   atomic.Int64 // since when none has come for READs that wait or were given up, in ns since 1970; 0: it has
 	slow     atomic.Bool
@@ -62,6 +63,7 @@ func (p *pace) answered(now time.Time, took time.Duration) {
 	} else {
 		p.silent.Store(0)
 	}
+	p.last.Store(int64(took))
 	p.weigh(took)
 }
 
@@ -83,6 +85,7 @@ func (p *pace) gaveUp(took time.Duration) {
 // probed notes the answer to a probe, which counts as much as all before.
 func (p *pace) probed(took time.Duration) {
 	p.silent.Store(0)
+	p.last.Store(int64(took))
 	p.mean.Store((p.mean.Load() + int64(took)) / 2)
 }
 
@@ -155,7 +158,7 @@ func (r *Fetch) forecast() {
 		}
 	}
 	k := int(r.obj.Layout.K)
-	if len(r.sorted) <= k { // all are needed
+	if len(r.sorted) <= k || r.ts.delayOf(r.detour()) > r.ts.cfg.SlowRead { // all are needed, or the others are overloaded
 		return
 	}
 	slices.Sort(r.sorted)

@@ -2,7 +2,6 @@ package stripeio
 
 import (
 	"context"
-	"errors"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -16,7 +15,7 @@ import (
 )
 
 // A Batch is the first try of many short reads, with one READ for each target. It is the first round of a Fetch and no more:
-// Object.Read has to repeat a read that needs a rebuild, a new map, the slot's leader, or patience. One goroutine uses a Batch, once.
+// Object.Read has to repeat a read that needs a rebuild, a new map, or the slot's leader. One goroutine uses a Batch, once.
 type Batch struct {
 	ts       *Targets
 	m        *placement.Map
@@ -25,6 +24,8 @@ type Batch struct {
 	messages []*message                // beyond its length are those of earlier batches
 	open     map[rfs.TargetID]*message // the last one to each target
 	fast     map[rfs.TargetID]bool
+	asked    []rfs.TargetID // of the messages
+	detour   detour         // of the slot that is expected to take longest, which stands for all
 	sending  sync.WaitGroup
 }
 
@@ -109,7 +110,7 @@ func (b *Batch) Add(id int, o *Object, stripe uint32, in int64, p []byte, must E
 	return true
 }
 
-// isFast reports whether a Fetch would ask a member of a slot, and wait no longer for it than a batch does. A target's first read in the batch decides.
+// isFast reports whether a Fetch would ask a member of a slot. A target's first read in the batch decides.
 func (b *Batch) isFast(o *Object, slot *placement.Slot, shard uint8) bool {
 	fast, known := b.fast[slot.Members[shard]]
 	if !known {
@@ -117,7 +118,9 @@ func (b *Batch) isFast(o *Object, slot *placement.Slot, shard uint8) bool {
 		defer r.Free()
 		r.m, r.slot = b.m, slot
 		r.forecast()
-		fast = !r.slow.Has(shard) && r.slowAfter() <= b.ts.cfg.SlowRead
+		if fast = !r.slow.Has(shard); fast && r.slowAfter() > b.detour.after {
+			b.detour = r.detour()
+		}
 		b.fast[slot.Members[shard]] = fast
 	}
 	return fast
@@ -136,7 +139,7 @@ func (b *Batch) messageFor(req *wire.Read) *message {
 	}
 	m.to, m.parts, m.bytes = req.Target, m.parts[:0], 0
 	m.hdr = wire.AppendRead(m.hdr[:0], &wire.Read{Common: wire.Common{Target: m.to, Flags: wire.FlagRanges, Session: req.Session}})
-	b.messages, b.open[m.to] = append(b.messages, m), m
+	b.messages, b.asked, b.open[m.to] = append(b.messages, m), append(b.asked, m.to), m
 	return m
 }
 
@@ -154,8 +157,8 @@ func (b *Batch) Run(ctx context.Context, to Reader) {
 	if len(b.messages) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, b.ts.cfg.SlowRead, errSlow)
-	defer cancel()
+	ctx, w := b.ts.watch(ctx, b.detour, b.asked...)
+	defer w.end()
 	defer b.sending.Wait()
 	for _, m := range b.messages[1:] {
 		b.sending.Add(1)
@@ -206,7 +209,7 @@ func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) 
 	switch {
 	case err == nil:
 		m.rep = rep.Header
-	case errors.Is(context.Cause(ctx), errSlow):
+	case wasSlow(ctx):
 		ts.counts.Hedged.Inc()
 	default:
 		ts.report(m.to, err)
@@ -263,5 +266,6 @@ func (b *Batch) free() {
 	clear(b.open)
 	clear(b.fast)
 	b.ts, b.m, b.reads, b.parts, b.messages = nil, nil, b.reads[:0], b.parts[:0], b.messages[:0]
+	b.asked, b.detour = b.asked[:0], detour{}
 	batches.Put(b)
 }

@@ -29,8 +29,9 @@ type Fetch struct {
 	budget      *semaphore.Weighted
 	reserved    int64 // of budget
 	done        chan int
-	sentCommits bool   // this client's COMMITs were sent: the leader has to decide about the rest
-	pages       *Pages // nil: the bytes are not for a kernel's page cache
+	asked       []rfs.TargetID // memory for the targets of a watch
+	sentCommits bool           // this client's COMMITs were sent: the leader has to decide about the rest
+	pages       *Pages         // nil: the bytes are not for a kernel's page cache
 
 	// of the map that the round uses
 	m    *placement.Map
@@ -241,14 +242,28 @@ func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 		r.readAlone(ctx, last)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.ts.cfg.CallTimeout)
-	defer cancel()
+	ctx, w := r.ts.watch(ctx, detour{}, r.targetsOf(pieceSent)...)
+	defer w.end()
 	for i := range r.pieces {
 		if r.pieces[i].state == pieceSent {
 			go func() { r.readPiece(ctx, i); r.done <- i }()
 		}
 	}
-	r.await(cancel, news, open)
+	r.await(w, news, open)
+	if wasSlow(ctx) {
+		r.ts.counts.Hedged.Inc()
+	}
+}
+
+// targetsOf returns the targets of the pieces in a state. The result is valid until the next call.
+func (r *Fetch) targetsOf(s pieceState) []rfs.TargetID {
+	r.asked = r.asked[:0]
+	for i := range r.pieces {
+		if r.pieces[i].state == s {
+			r.asked = append(r.asked, r.slot.Members[i])
+		}
+	}
+	return r.asked
 }
 
 var (
@@ -258,35 +273,28 @@ var (
 
 // readAlone sends the round's only READ.
 func (r *Fetch) readAlone(ctx context.Context, i int) {
-	ctx, cancel := context.WithTimeoutCause(ctx, r.slowAfter(), errSlow)
-	defer cancel()
+	ctx, w := r.ts.watch(ctx, r.detour(), r.slot.Members[i])
+	defer w.end()
 	r.readPiece(ctx, i)
-	if errors.Is(context.Cause(ctx), errSlow) {
+	if wasSlow(ctx) {
 		r.ts.counts.Hedged.Inc()
 	}
 }
 
 // await waits for open READs. When only few are out and they take much longer
 // than these targets do, they are cancelled, and rebuilt like lost ones; so are all when the slot changes.
-func (r *Fetch) await(cancel context.CancelFunc, news <-chan struct{}, open int) {
-	slow := time.NewTimer(r.slowAfter())
-	defer slow.Stop()
-	late, given := false, false
-	for open > 0 {
-		if late && !given && open <= r.spare() {
-			given = true
-			r.ts.counts.Hedged.Inc()
-			cancel()
+func (r *Fetch) await(w *watch, news <-chan struct{}, open int) {
+	for spare := r.spare(); open > 0; {
+		if open <= spare {
+			w.allow(r.detour())
 		}
 		select {
 		case <-r.done:
 			open--
-		case <-slow.C:
-			late = true
 		case <-news:
 			news = r.ts.nextMap()
 			if r.obj.outdated(r.stripe, r.slot) {
-				cancel()
+				w.cancel(nil)
 			}
 		}
 	}
@@ -303,7 +311,7 @@ func (r *Fetch) spare() int {
 	return n
 }
 
-// slowAfter is how long a target may take for a READ: four times as long as is usual in the slot.
+// slowAfter is the least time that a READ gets: four times as long as is usual in the slot.
 func (r *Fetch) slowAfter() time.Duration { return max(r.ts.cfg.SlowRead, 4*r.usual) }
 
 // readPiece asks a data target for its piece, and checks the answer.
@@ -317,7 +325,7 @@ func (r *Fetch) readPiece(ctx context.Context, i int) {
 	pc.rep = rep.Header
 	if err != nil {
 		pc.state, pc.why = pieceLost, err
-		if !errors.Is(context.Cause(ctx), errSlow) {
+		if !wasSlow(ctx) {
 			r.ts.report(t, err)
 		}
 		return

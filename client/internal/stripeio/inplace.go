@@ -63,8 +63,8 @@ func (o *Object) readInPlace(ctx context.Context, stripe uint32, in int64, p []b
 	if r.remap(ctx) != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(r.slowAfter(), r.ts.cfg.CallTimeout))
-	defer cancel()
+	ctx, w := r.ts.watch(ctx, r.detour(), r.targetsOf(pieceIdle)...)
+	defer w.end()
 	r.cut(in, p, must)
 	rdma, shards := r.expose(ctx, to)
 	if shards == 0 || !rdma && len(r.cells) > shards { // on a socket one more READ costs more than the copy

@@ -19,6 +19,7 @@ import (
 //	readInPlace   one READ for each cell, into a program's buffer (inplace.go); else
 //	Fetch.run     one READ to each data target, in parallel, into arena memory; checksums (fetch.go)
 //	  goAround    leaves out targets that have become slow (around.go)
+//	  watch       decides whether a late READ is given up (patience.go)
 //	  rebuild     shards that are missing, slow or corrupt, from the others (rebuild.go)
 //	  repair      rewrites corrupt shards in the background (repair.go)
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"sync"
-	"time"
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
@@ -67,10 +66,10 @@ type base struct {
 }
 
 func (r *Fetch) rebuildOnce(ctx context.Context, pc *piece) error {
-	ctx, cancel := context.WithTimeout(ctx, r.ts.cfg.CallTimeout)
+	soon, cancel := context.WithTimeout(ctx, r.ts.cfg.CallTimeout)
 	defer cancel()
 	need := int64(r.obj.Layout.K+1) * stripebuf.ClassSize(pc.end-pc.off)
-	if _, err := r.ts.window.begin(ctx, nil, need, nil); err != nil {
+	if _, err := r.ts.window.begin(soon, nil, need, nil); err != nil {
 		return err
 	}
 	defer r.ts.window.end(need)
@@ -125,19 +124,21 @@ func (o *overlaid) apply(pc *piece) {
 // overlays asks the parity targets, one after the other, for the base and the overlays of the piece.
 func (r *Fetch) overlays(ctx context.Context, pc *piece) (b base, o overlaid, err error) {
 	err = noParity(r.slot)
-	for _, limit := range [2]time.Duration{r.slowAfter(), r.ts.cfg.CallTimeout} { // a slow target gets its full time only if no other answers
+	for _, d := range [2]detour{r.detour(), {}} { // a slow target gets its full time only if no other answers
+		slow := false
 		for p := range r.slowLast(int(r.obj.Layout.K)) {
-			attempt, cancel := context.WithTimeout(ctx, limit)
-			b, o, err = r.overlaysAt(attempt, pc, uint8(p))
-			cancel()
-			if errors.Is(err, errScattered) {
-				b, o, err = r.overlaysInParts(ctx, pc, uint8(p))
+			attempt, w := r.ts.watch(ctx, d, r.slot.Members[p])
+			if b, o, err = r.overlaysAt(attempt, pc, uint8(p)); errors.Is(err, errScattered) {
+				w.allow(detour{})
+				b, o, err = r.overlaysInParts(attempt, pc, uint8(p))
 			}
+			slow = slow || wasSlow(attempt)
+			w.end()
 			if err == nil || errors.Is(err, errUnresolved) || ctx.Err() != nil {
 				return b, o, err
 			}
 		}
-		if !errors.Is(err, context.DeadlineExceeded) {
+		if !slow {
 			break
 		}
 	}
@@ -270,7 +271,7 @@ func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 	}
 	var errs []error
 	var slow rfs.ShardSet
-	limit := r.slowAfter()
+	d := r.detour()
 	for count < int(l.K) {
 		next := r.nextSources(&tried, int(l.K)-count)
 		if len(next) == 0 && !slow.IsEmpty() { // only the slow targets are left: wait for them
@@ -279,17 +280,17 @@ func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 					tried.Remove(i)
 				}
 			}
-			slow, limit, errs = rfs.ShardSet{}, r.ts.cfg.CallTimeout, nil
+			slow, d, errs = rfs.ShardSet{}, detour{}, nil
 			continue
 		}
 		if len(next) == 0 {
 			return tooFew(count, int(l.K), errs)
 		}
-		r.readBase(ctx, limit, pc, b, next)
+		r.readBase(ctx, d, pc, b, next)
 		for _, s := range next {
 			if s.err != nil {
 				errs = append(errs, s.err)
-				if errors.Is(s.err, context.DeadlineExceeded) && limit < r.ts.cfg.CallTimeout {
+				if errors.Is(s.err, errSlow) {
 					slow.Add(s.shard)
 				}
 				continue
@@ -365,13 +366,21 @@ func (r *Fetch) slowLast(first int) iter.Seq[int] {
 	}
 }
 
-// readBase reads the piece's range of the base from each source, at once, within the time limit.
-func (r *Fetch) readBase(ctx context.Context, limit time.Duration, pc *piece, b base, from []*source) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
+// readBase reads the piece's range of the base from each source, at once.
+func (r *Fetch) readBase(ctx context.Context, d detour, pc *piece, b base, from []*source) {
+	r.asked = r.asked[:0]
+	for _, s := range from {
+		r.asked = append(r.asked, r.slot.Members[s.shard])
+	}
+	ctx, w := r.ts.watch(ctx, d, r.asked...)
+	defer w.end()
 	var wg sync.WaitGroup
 	for _, s := range from {
-		wg.Go(func() { s.err = r.readSource(ctx, pc, b, s) })
+		wg.Go(func() {
+			if s.err = r.readSource(ctx, pc, b, s); s.err != nil && wasSlow(ctx) {
+				s.err = errSlow
+			}
+		})
 	}
 	wg.Wait()
 }

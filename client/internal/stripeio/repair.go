@@ -9,18 +9,23 @@ import (
 	"rfs/transport/wire"
 )
 
+// maxRepairs is how many repairs a client has under way. It leaves further shards to their targets.
+const maxRepairs = 64
+
 // repair rewrites a corrupt shard on its target, in the
 // background. It rebuilds the base's bytes from the other shards and stores them as the same version. The next fold
 // removes corrupt overlays.
 func (o *Object) repair(stripe uint32, shard uint8) {
 	key := o.key(stripe, shard)
-	if o.ts.work.Ctx.Err() != nil {
+	if o.ts.work.Ctx.Err() != nil || !o.ts.repairs.TryAcquire(1) {
 		return
 	}
 	if _, already := o.ts.repairing.LoadOrStore(key, true); already {
+		o.ts.repairs.Release(1)
 		return
 	}
 	o.ts.work.Go(func() {
+		defer o.ts.repairs.Release(1)
 		err := o.repairNow(stripe, shard)
 		if err != nil {
 			o.ts.log.Warn("could not repair a corrupt shard", "shard", key, "err", err)

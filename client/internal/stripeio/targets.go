@@ -71,8 +71,10 @@ type Targets struct {
 
 	lines             transport.Lines     // one connection for each node
 	fetches, versions sync.Pool           // of *Fetch and *version
+	watches           sync.Pool           // of *watch
 	readers           [2]readers          // by size class
 	repairing         sync.Map            // the rfs.ShardKey of each repair under way
+	repairs           *semaphore.Weighted // bounds these
 	awaits            *semaphore.Weighted // AWAITs under way
 	pageReads         atomic.Uint32       // numbers Pages
 
@@ -96,7 +98,7 @@ func New(cfg Config) *Targets {
 	}
 	ts := &Targets{
 		cfg: cfg, work: cfg.Work, counts: cfg.Counts, log: cfg.Logger, Clock: hlc.New(cfg.Clock),
-		awaits: semaphore.NewWeighted(maxAwaits),
+		awaits: semaphore.NewWeighted(maxAwaits), repairs: semaphore.NewWeighted(maxRepairs),
 	}
 	ts.lines.T = cfg.Transport
 	ts.news.changed.Store(new(make(chan struct{})))
@@ -233,6 +235,7 @@ type target struct {
 	prepare, read, sync prometheus.Observer
 	around              prometheus.Counter
 	answered            atomic.Int64 // when the last answer came, in ns since 1970
+	pinged              atomic.Bool  // a ping is under way
 	paces               [2]pace      // by size class
 	flushes             trace.Task   // sends the SYNCs
 

@@ -243,8 +243,7 @@ func (w *version) patience(began time.Time) time.Duration {
 		if l.state != legSent {
 			continue
 		}
-		heard := max(w.ts.target(l.target).answered.Load(), began.UnixNano())
-		left := w.ts.cfg.CallTimeout - time.Since(time.Unix(0, heard))
+		left := w.ts.cfg.CallTimeout - w.ts.silence(l.target, began)
 		if left <= 0 || time.Since(began) >= maxPatience*w.ts.cfg.CallTimeout {
 			w.ts.report(l.target, errSilent)
 			return 0

@@ -55,7 +55,6 @@ type Target struct {
 	Calls  map[wire.Op]int
 	answer func(wire.Op, wire.Common, []byte) (wire.Status, []byte, bool)
 	Silent bool                      // answers nothing
-	Slow   bool                      // answers only calls that wait a second or more
 	takes  map[wire.Op]time.Duration // that a request keeps it busy
 	turn   chan struct{}             // full while it is busy
 	ended  map[rfs.SessionID]bool
@@ -135,7 +134,7 @@ func (c *Cluster) Kill(id rfs.TargetID) {
 func (c *Cluster) Heal() {
 	for _, s := range c.Stores {
 		s.Mu.Lock()
-		s.answer, s.Silent, s.Slow = nil, false, false
+		s.answer, s.Silent = nil, false
 		s.Mu.Unlock()
 	}
 }
@@ -172,8 +171,7 @@ func (m *conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transp
 	}
 	t := m.c.Stores[c.Target]
 	t.Mu.Lock()
-	end, bounded := ctx.Deadline()
-	if t.Silent || t.Slow && bounded && time.Until(end) < time.Second {
+	if t.Silent {
 		t.Mu.Unlock()
 		<-ctx.Done()
 		return transport.Reply{}, ctx.Err()

@@ -1,0 +1,157 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/transport/wire"
+)
+
+// A READ has no timeout. A READ that is given up loses its place in the target's queue, and a rebuild sends k+1 others
+// in its stead, so timeouts would multiply the load just when the disks cannot bear it. A watch looks at late READs
+// now and then, and gives them up only if that helps:
+//
+//	slow     k members of the slot answer within SlowRead, and four times as fast as these READs
+//	silent   a target has answered nothing for CallTimeout, not even a ping, which passes the queues of its disk
+//	down     the map says so
+type watch struct {
+	ts *Targets
+
+	mu      sync.Mutex // guards all below
+	timer   *time.Timer
+	cancel  context.CancelCauseFunc // nil: the watch is not in use
+	began   time.Time
+	targets []rfs.TargetID
+	detour  detour
+}
+
+// A detour is the way around slow READs: a rebuild from k members of a slot. The zero value is no way.
+type detour struct {
+	slot     *placement.Slot
+	k, class int
+	after    time.Duration // the least time that the READs get
+}
+
+func (r *Fetch) detour() detour { return detour{r.slot, int(r.obj.Layout.K), r.class, r.slowAfter()} }
+
+// watch returns the context for READs to some targets. The caller ends the watch when they have returned.
+func (ts *Targets) watch(ctx context.Context, d detour, targets ...rfs.TargetID) (context.Context, *watch) {
+	w, _ := ts.watches.Get().(*watch)
+	if w == nil {
+		w = &watch{ts: ts}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	ctx, w.cancel = context.WithCancelCause(ctx)
+	w.began, w.detour, w.targets = time.Now(), d, append(w.targets[:0], targets...)
+	if w.timer == nil {
+		w.timer = time.AfterFunc(w.interval(), w.look)
+	} else {
+		w.timer.Reset(w.interval())
+	}
+	return ctx, w
+}
+
+func (w *watch) interval() time.Duration { return min(w.ts.cfg.SlowRead, w.ts.cfg.CallTimeout/4) }
+
+// allow gives the READs a detour from now on.
+func (w *watch) allow(d detour) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.detour = d
+}
+
+func (w *watch) end() {
+	w.mu.Lock()
+	w.timer.Stop()
+	w.cancel(nil)
+	w.cancel, w.detour = nil, detour{}
+	w.mu.Unlock()
+	w.ts.watches.Put(w)
+}
+
+// look gives the READs up, or looks again later. A late call for an earlier use of the watch does no harm.
+func (w *watch) look() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.cancel == nil {
+		return
+	}
+	if why := w.verdict(); why != nil {
+		w.cancel(why)
+		return
+	}
+	w.timer.Reset(w.interval())
+}
+
+// verdict returns the reason to give the READs up, or nil.
+func (w *watch) verdict() error {
+	ts := w.ts
+	if ts.isFaster(w.detour, time.Since(w.began)) {
+		return errSlow
+	}
+	for _, id := range w.targets {
+		switch silence := ts.silence(id, w.began); {
+		case !ts.Map().IsUp(id):
+			return unreadable(id)
+		case silence >= ts.cfg.CallTimeout:
+			ts.report(id, errSilent)
+			return errSilent
+		case silence >= ts.cfg.CallTimeout/2:
+			ts.ping(id)
+		}
+	}
+	return nil
+}
+
+// wasSlow reports whether the watch of ctx has given its READs up for a detour.
+func wasSlow(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errSlow) }
+
+// isFaster reports whether a detour is better than READs that have waited for some time.
+func (ts *Targets) isFaster(d detour, waited time.Duration) bool {
+	if d.slot == nil || waited < d.after {
+		return false
+	}
+	others := ts.delayOf(d)
+	return others <= ts.cfg.SlowRead && 4*others <= waited
+}
+
+// delayOf returns how long the slowest member of a detour takes at present. Above SlowRead the slot is overloaded.
+func (ts *Targets) delayOf(d detour) time.Duration {
+	m, now, delays := ts.Map(), time.Now().UnixNano(), make([]int64, 0, 32)
+	for i, id := range d.slot.Members {
+		if p := &ts.target(id).paces[d.class]; m.Readable(d.slot, i) {
+			delays = append(delays, max(p.expected(now), p.last.Load())) // the mean lags behind a queue that grows
+		}
+	}
+	if len(delays) < d.k {
+		return 0 // the map has changed, and the next round uses the new one
+	}
+	slices.Sort(delays)
+	return time.Duration(delays[d.k-1])
+}
+
+// silence returns for how long a target has answered nothing, counted from began at the earliest.
+func (ts *Targets) silence(id rfs.TargetID, began time.Time) time.Duration {
+	return min(time.Since(began), time.Since(time.Unix(0, ts.target(id).answered.Load())))
+}
+
+// ping asks a target for a sign of life in the background, unless such a request is under way.
+func (ts *Targets) ping(id rfs.TargetID) {
+	seen := ts.target(id)
+	if ts.work.Ctx.Err() != nil || seen.pinged.Swap(true) {
+		return
+	}
+	ts.work.Go(func() {
+		defer seen.pinged.Store(false)
+		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
+		defer cancel()
+		hdr := wire.AppendCommon(nil, &wire.Common{Target: id, Session: ts.Session()})
+		_, _ = ts.call(ctx, id, wire.OpTargetStat, hdr, nil, nil) // any answer ends the silence
+	})
+}
