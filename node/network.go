@@ -12,7 +12,6 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/metrics"
 	"rfs/rdma"
-	"rfs/transport"
 	"rfs/transport/arena"
 	"rfs/transport/tcp"
 	"rfs/transport/wire"
@@ -35,7 +34,8 @@ type Network struct {
 	why       error          // reason why fabric is nil
 	ports     *dpdk.Carriers // of the fabric; nil if it has none
 
-	roce *roceMetrics // nil if there is no RoCE in software
+	fabricConfig rdma.Config
+	roce         *roceMetrics // nil if there is no RoCE in software
 }
 
 // roceMetrics shows RoCE in software in /metrics until remove is called.
@@ -120,6 +120,7 @@ func (n *Network) openFabric(cfg config.Transport, name string, log *slog.Logger
 	if p, ok := fc.Provider.(*roce.Provider); ok {
 		n.roce = &roceMetrics{p.AllStats, metrics.AddSource(func(emit metrics.Emit) { measureRoCE(emit, name, p.AllStats()) })}
 	}
+	n.fabricConfig = fc
 	n.fabric, err = rdma.Open(fc)
 	if cfg.Mode == config.ModeRDMA {
 		if err == nil {
@@ -264,15 +265,6 @@ func (n *Network) Close() error {
 func (n *Network) Links() (rdma, tcp int64, whyTCP string) {
 	st := n.Transport.Stats()
 	return st.LinksRDMA, st.LinksTCP, n.reason(n.Transport, "tcp")
-}
-
-// Private returns a transport for links between clients, and the arena of its payload (tcp.Transport.Derive). It is for rfs's own mount.
-func (n *Network) Private(label string) (transport.Transport, *arena.Arena, error) {
-	t, err := n.Transport.Derive(label)
-	if err != nil {
-		return nil, nil, err
-	}
-	return t, n.Arena, nil
 }
 
 // reason returns the reason why a connection, or the transport, has this carrier.

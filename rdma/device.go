@@ -77,17 +77,19 @@ func (d *device) register() error {
 	defer d.mu.Unlock()
 	regions := slices.Clone(*d.regions.Load())
 	var err error
+	access := verbs.LocalWrite | verbs.RemoteRead | verbs.RemoteWrite
 	add := func(mem []byte) {
 		if _, known := d.find(mem); known || err != nil {
 			return
 		}
 		var mr *verbs.MR
-		if mr, err = d.pd.RegMR(mem, verbs.LocalWrite|verbs.RemoteRead|verbs.RemoteWrite); err == nil {
+		if mr, err = d.pd.RegMR(mem, access); err == nil {
 			regions = append(regions, newRegion(mr))
 			d.f.stats.regions.Add(1)
 		}
 	}
 	d.f.cfg.Memory.Chunks(add)
+	access = verbs.LocalWrite // no peer needs to reach the messages of all queue pairs
 	d.f.messages.Chunks(add)
 	d.setRegions(regions)
 	return err

@@ -37,7 +37,16 @@ func New(c Carriers) *Provider { return &Provider{carriers: c, devices: map[stri
 func (p *Provider) Devices() ([]string, error) { return p.carriers.Names() }
 
 // Open implements verbs.Provider. A device may be open several times: then they share the carrier, unless that has failed.
-func (p *Provider) Open(name string) (verbs.DeviceProvider, error) {
+func (p *Provider) Open(name string) (verbs.DeviceProvider, error) { return p.open(name, false) }
+
+// Copying returns the same devices for memory that is unmapped before they are closed. No Lender gets to know it, so its payload is copied.
+func (p *Provider) Copying() verbs.Provider { return copying{p} }
+
+type copying struct{ *Provider }
+
+func (c copying) Open(name string) (verbs.DeviceProvider, error) { return c.open(name, true) }
+
+func (p *Provider) open(name string, copies bool) (verbs.DeviceProvider, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d := p.devices[name]
@@ -51,7 +60,7 @@ func (p *Provider) Open(name string) (verbs.DeviceProvider, error) {
 		d.wg.Go(d.receive)
 	}
 	d.opens++
-	return &handle{device: d, events: make(chan verbs.EventProvided, 64)}, nil
+	return &handle{device: d, copies: copies, events: make(chan verbs.EventProvided, 64)}, nil
 }
 
 // device is an open carrier with its queue pairs and regions.
@@ -191,6 +200,7 @@ func (d *device) fail() {
 // handle is a device as one caller of Open has it. It implements verbs.DeviceProvider.
 type handle struct {
 	*device
+	copies bool // see Copying
 	events chan verbs.EventProvided
 }
 
@@ -277,7 +287,7 @@ func (p *domain) RegMR(mem []byte, access verbs.Access) (verbs.MRProvider, error
 	if access&(verbs.RemoteRead|verbs.RemoteWrite) == verbs.RemoteWrite {
 		return &sink{r, p.h.device}, nil
 	}
-	if l, ok := p.h.carrier.(Lender); ok {
+	if l, ok := p.h.carrier.(Lender); ok && !p.h.copies {
 		l.Lend(mem)
 	}
 	return r, nil

@@ -30,7 +30,6 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
-	"rfs/transport/arena"
 )
 
 const (
@@ -38,14 +37,7 @@ const (
 	lease = 10 * time.Second
 	// mostOfUser and mostOfMount bound the broadcasts that run at once.
 	mostOfUser, mostOfMount = 8, 64
-	// memory is the most of the arena that all broadcasts take for each direction, in bytes.
-	memory = 32 << 20
 )
-
-// Network is a node.Network.
-type Network interface {
-	Private(label string) (transport.Transport, *arena.Arena, error)
-}
 
 // Swarms has the broadcasts of one mount. Its methods may be called from any goroutine.
 type Swarms struct {
@@ -53,9 +45,9 @@ type Swarms struct {
 	net   Network
 	wg    sync.WaitGroup
 
-	mu      sync.Mutex
-	all     map[string]*part // by address; nil after Close
-	in, out *arena.Budget    // nil until the first broadcast
+	mu    sync.Mutex
+	all   map[string]*part        // by address; nil after Close
+	users map[uint32]*userNetwork // of those with a running member
 }
 
 // A part is the mount's part in one broadcast.
@@ -71,7 +63,7 @@ type part struct {
 
 // New returns the broadcasts of a mount with a cache.
 func New(files *resume.FS, meta recorder.Meta, store *diskcache.Store, net Network) *Swarms {
-	return &Swarms{cache: cache{store, files, meta}, net: net, all: map[string]*part{}}
+	return &Swarms{cache: cache{store, files, meta}, net: net, all: map[string]*part{}, users: map[uint32]*userNetwork{}}
 }
 
 // Open begins the mount's part in a broadcast of a user's job, and returns its address.
@@ -147,34 +139,35 @@ func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top 
 	} else if p.member != nil || role.Spent < 0 {
 		return rfs.ErrInvalid
 	}
-	t, mem, err := s.net.Private(p.label(addr))
+	n, t, err := s.join(p.uid, p.label(addr))
 	if err != nil {
 		return err
 	}
-	if s.in == nil {
-		size := min(max(mem.Stats().Limit/8, transport.MaxPayload), memory)
-		s.in, s.out = mem.Budget(size), mem.Budget(size)
-	}
 	size := s.cache.Status().Size
-	cfg := swarm.Config{Role: role, Cache: s.cache, In: s.in, Out: s.out, Room: size - size/10} // the cache makes room in large steps
-	cfg.Dial = func(ctx context.Context, to string) (transport.Conn, error) { return s.dial(ctx, p, to) }
+	cfg := swarm.Config{Role: role, Cache: s.cache, In: n.in, Out: n.out, Room: size - size/10} // the cache makes room in large steps
+	cfg.Dial = func(ctx context.Context, to string) (transport.Conn, error) { return n.dial(ctx, p, to) }
 	if role.Tracker == addr {
 		cfg.List = func(ctx context.Context, plan *swarm.Plan) error {
 			return (&lister{s.cache.files, caller, plan, cfg.Room, map[rfs.InodeID]bool{}}).list(ctx, &top)
 		}
 	}
 	p.member = swarm.New(cfg)
-	s.wg.Go(func() { p.member.Run(p.ctx) })
-	s.wg.Go(func() { _ = t.Serve(p.ctx, p.listener, p.member) }) // the peers name a node that does not serve
+	s.wg.Go(func() {
+		defer s.leave(p.uid)
+		var serving sync.WaitGroup
+		defer serving.Wait()
+		serving.Go(func() { _ = t.Serve(p.ctx, p.listener, p.member) }) // the peers name a node that does not serve
+		p.member.Run(p.ctx)
+	})
 	return nil
 }
 
-func (s *Swarms) dial(ctx context.Context, p *part, addr string) (transport.Conn, error) {
+func (n *userNetwork) dial(ctx context.Context, p *part, addr string) (transport.Conn, error) {
 	port, _, _ := strings.Cut(addr, "/")
 	if _, err := netip.ParseAddrPort(port); err != nil { // a name could lead elsewhere than on the node that it belongs to
 		return nil, fmt.Errorf("%w: %w", transport.ErrRefused, err)
 	}
-	t, _, err := s.net.Private(p.label(addr))
+	t, _, err := n.Private(p.label(addr))
 	if err != nil {
 		return nil, err
 	}

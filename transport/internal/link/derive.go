@@ -15,8 +15,13 @@ import (
 // Its keys prove nothing to a server. So it may dial an address that a user has named, who could pass the set-up on to anybody and then take the stream
 // over. Since the label says who is meant, a certificate need not name the host. It has one link for each rail, and does not follow later changes of t's keys.
 func (t *Transport) Derive(label string) (*Transport, error) {
+	return t.DeriveOver(label, t.cfg.Fabric)
+}
+
+// DeriveOver is Derive with another Fabric, which may be nil.
+func (t *Transport) DeriveOver(label string, fabric Fabric) (*Transport, error) {
 	cfg, sec := t.cfg, t.security.Load()
-	cfg.Key, cfg.Keys, cfg.OnFailedSetUp, cfg.Streams = nil, nil, nil, 1
+	cfg.Key, cfg.Keys, cfg.OnFailedSetUp, cfg.Streams, cfg.Fabric = nil, nil, nil, 1, fabric
 	for _, k := range *t.keys.Load() {
 		if k.Role != rfs.KeyScheduler {
 			m := hmac.New(sha256.New, k.Secret)

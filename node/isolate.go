@@ -1,0 +1,50 @@
+package node
+
+import (
+	"errors"
+
+	"rfs/rdma"
+	"rfs/transport"
+	"rfs/transport/arena"
+	"rfs/transport/tcp"
+	"rfs/verbs/roce"
+)
+
+// Isolate returns a network for links between clients, with an arena of its own. An RDMA key opens a whole chunk of an
+// arena, and is valid on all queue pairs of a protection domain. So the network has its own domains, too: its peers
+// reach none of n's memory, whatever key they use. It must be closed before n. It is for rfs's own mount.
+func (n *Network) Isolate() (interface {
+	Private(label string) (transport.Transport, *arena.Arena, error)
+	Close() error
+}, error) {
+	a, err := arena.New(arena.Config{Bytes: n.Arena.Stats().Limit}) // it maps only what is used
+	if err != nil {
+		return nil, err
+	}
+	own := &Network{Arena: a, Transport: n.Transport}
+	if n.fabric != nil {
+		fc := n.fabricConfig
+		fc.Memory, fc.Busy, fc.Changed = a, false, nil // the busy processor and the news of ports stay with n
+		if p, ok := fc.Provider.(*roce.Provider); ok {
+			fc.Provider = p.Copying()
+		}
+		if own.fabric, err = rdma.Open(fc); err != nil {
+			return nil, errors.Join(err, own.Close())
+		}
+	}
+	return own, nil
+}
+
+// Private returns a transport for links between clients, and the arena of its payload (tcp.Transport.Derive).
+// By RDMA its peers can reach all of that arena: see Isolate.
+func (n *Network) Private(label string) (transport.Transport, *arena.Arena, error) {
+	var fabric tcp.Fabric
+	if n.fabric != nil { // a nil *Fabric in the interface would not be nil
+		fabric = n.fabric
+	}
+	t, err := n.Transport.DeriveOver(label, fabric)
+	if err != nil {
+		return nil, nil, err
+	}
+	return t, n.Arena, nil
+}
