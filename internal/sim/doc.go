@@ -33,6 +33,7 @@
 //   - Every call ends once the faults have ended.
 //   - A scan and the stream after it give the final tree. Small files come back from the trash with their bytes (past.go).
 //   - A snapshot or a clone shows one moment between its call and its return, and never changes (snapshots.go).
+//   - No target leaves because of bad sectors, and its scrub repairs them (sectors.go).
 //   - No target keeps shards of files that were removed.
 //   - All slots get in sync. Targets are then lost for good, one after the other, until as many are left as a slot needs. Each
 //     time the cluster rebuilds the slots by itself. When m more are lost at once, all bytes are still there.

@@ -97,7 +97,8 @@ func (c *cluster) fillDisks(ctx context.Context, rng *rand.Rand) error {
 	return c.heal(ctx)
 }
 
-// breakStores crashes up to m storage daemons, or cuts them off from all hosts or from the replicas only, or fills all disks.
+// breakStores crashes up to m storage daemons, or cuts them off from all hosts or from the replicas only, or fills all disks,
+// or spoils sectors of one.
 // All slots are in sync before: an outage of the metadata can leave some without a member, and they would lose more than m.
 func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 	if rng.IntN(4) == 0 && !c.anyReleased() {
@@ -116,6 +117,9 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 			break
 		}
 		time.Sleep(unsure)
+	}
+	if c.hasBadSectors() && rng.IntN(2) == 0 {
+		return c.spoilForAWhile(rng)
 	}
 	var unnoticed time.Duration // how long the map may call a target up that was cut off
 	for _, i := range rng.Perm(targets + 1)[:1+rng.IntN(m)] {

@@ -107,6 +107,11 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 			return err
 		}
 	}
+	if c.hasBadSectors() { // the losses below show whether all was repaired
+		if err := c.spoilAndScrub(ctx, rng); err != nil {
+			return err
+		}
+	}
 	order := rng.Perm(targets + 1)
 	for _, i := range order[:targets+1-width] {
 		if err := c.lose(ctx, c.stores[i], rng); err != nil {

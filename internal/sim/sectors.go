@@ -1,0 +1,97 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"syscall"
+	"time"
+
+	"rfs/internal/pause"
+	"rfs/server"
+	"rfs/transport/wire"
+)
+
+// hasBadSectors is true for every third seed, once the daemons of earlier releases are gone.
+func (c *cluster) hasBadSectors() bool { return c.seed%3 == 0 && !c.anyReleased() }
+
+// spoil makes sectors of a storage daemon's payload and headers unreadable. The function returned makes them good again.
+func (c *cluster) spoil(d *daemon, rng *rand.Rand) (mend func()) {
+	c.log.Info("sim: bad sectors", "at", d.name)
+	names, err := d.disk.List("t/segments")
+	c.must(d.name, err)
+	bad := map[string][]int64{}
+	for _, name := range names {
+		name = "t/segments/" + name
+		written, err := d.disk.Written(name)
+		c.must(d.name, err)
+		for _, off := range written {
+			if rng.IntN(50) == 0 {
+				bad[name] = append(bad[name], off)
+			}
+		}
+	}
+	set := func(errno syscall.Errno) {
+		for name, offsets := range bad {
+			for _, off := range offsets {
+				c.must(d.name, d.disk.Spoil(name, off, errno))
+			}
+		}
+	}
+	set([]syscall.Errno{syscall.EIO, syscall.ENODATA}[rng.IntN(2)])
+	return func() { set(0) }
+}
+
+// spoilForAWhile has clients, folds and deletions meet bad sectors on one target. Those that nobody has met become
+// good again, since the next fault may take m other targets.
+func (c *cluster) spoilForAWhile(rng *rand.Rand) error {
+	d := c.stores[rng.IntN(len(c.stores))]
+	defer c.spoil(d, rng)()
+	time.Sleep(millis(rng, 4000))
+	return d.inService()
+}
+
+// spoilAndScrub gives each target in turn bad sectors for good, and waits for its scrub.
+func (c *cluster) spoilAndScrub(ctx context.Context, rng *rand.Rand) error {
+	for _, d := range c.stores {
+		c.spoil(d, rng)
+		if err := errors.Join(c.scrub(ctx, d), d.inService()); err != nil {
+			return fmt.Errorf("scrub of %s: %w", d.name, err)
+		}
+	}
+	return nil
+}
+
+// scrub asks a target for a pass, and waits for its end.
+func (c *cluster) scrub(ctx context.Context, d *daemon) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Hour)
+	defer cancel()
+	conn, err := c.transport(c.metas[0].run.host).Dial(ctx, d.node.Addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for flags := uint8(wire.FlagScrub); pause.For(ctx, 200*time.Millisecond) && d.inService() == nil; {
+		rep, err := conn.Call(ctx, wire.OpScrub, wire.AppendCommon(nil, &wire.Common{Target: d.id, Flags: flags}), nil, nil)
+		if err != nil {
+			return err
+		}
+		if rep.Status != wire.StatusOK { // it has not found a new metadata leader yet
+			continue
+		}
+		if r, err := wire.DecodeScrubReply(rep.Header); err != nil || !r.Asked {
+			return err
+		}
+		flags = 0
+	}
+	return ctx.Err()
+}
+
+// inService returns an error if the target has left for another reason than a full disk.
+func (d *daemon) inService() error {
+	if err := d.run.failure(); err != nil && !errors.Is(err, server.ErrCrowded) {
+		return fmt.Errorf("%s has left because of bad sectors: %w", d.name, err)
+	}
+	return nil
+}
