@@ -17,12 +17,18 @@ import (
 //	            counts there, it is overdue, and now stays
 //	End         makes all later operations fail; closes files, and locks after the last operation
 //
+// An overloaded disk has overdue operations too, but it goes on answering others that have waited. It gets busyTicks
+// more. Quick answers prove nothing: they may come from the page cache.
+//
 // The guard adds two atomic additions to each operation.
 type Guard struct {
 	FS
 	inFlight [GuardTicks]atomic.Int64
 	now      atomic.Uint32
 	ended    atomic.Bool
+	ticks    atomic.Int64 // calls of Tick
+	busyTo   atomic.Int64 // up to this tick the disk counts as overloaded
+	stalled  int          // ticks for which now has stayed; only Tick uses it
 
 	mu   sync.Mutex
 	open map[io.Closer]bool // files, and, with true, locks
@@ -31,16 +37,20 @@ type Guard struct {
 // GuardTicks is the number of calls of Tick after which an operation is overdue.
 const GuardTicks = 8
 
+const busyTicks = 5 * GuardTicks
+
 // NewGuard returns a guard of fsys.
 func NewGuard(fsys FS) *Guard { return &Guard{FS: fsys, open: map[io.Closer]bool{}} }
 
 // Tick reports whether an operation has been under way for the time of 7 to 8
-// calls of Tick. One goroutine calls it, at even intervals.
+// calls of Tick, or longer on an overloaded disk. One goroutine calls it, at even intervals.
 func (g *Guard) Tick() (overdue bool) {
-	next := (g.now.Load() + 1) % GuardTicks
+	tick, next := g.ticks.Add(1), (g.now.Load()+1)%GuardTicks
 	if g.inFlight[next].Load() > 0 {
-		return true
+		g.stalled++
+		return tick >= g.busyTo.Load() || g.stalled > busyTicks
 	}
+	g.stalled = 0
 	g.now.Store(next)
 	return false
 }
@@ -88,7 +98,12 @@ func guarded[T any](g *Guard, op, name string, f func() (T, error)) (none T, err
 	if g.ended.Load() {
 		return none, &os.PathError{Op: op, Path: name, Err: os.ErrClosed}
 	}
-	return f()
+	began := g.ticks.Load()
+	result, err := f()
+	if tick := g.ticks.Load(); err == nil && tick > began+1 { // it has waited for a whole tick
+		g.busyTo.Store(tick + GuardTicks)
+	}
+	return result, err
 }
 
 func (g *Guard) do(op, name string, f func() error) error {

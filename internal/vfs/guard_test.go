@@ -133,3 +133,27 @@ type quiet struct{}
 func (quiet) Infof(string, ...any)  {}
 func (quiet) Errorf(string, ...any) {}
 func (quiet) Fatalf(string, ...any) {}
+
+// One operation waits and waits. The disk gets more time only while it answers others that have waited, too.
+func TestGuardTellsOverloadFromAHang(t *testing.T) {
+	for othersTake, want := range map[int]int{1: GuardTicks, 2: GuardTicks + busyTicks} {
+		g, ticks, first := NewGuard(NewDisk(0)), 0, 0
+		other := func() error {
+			for range othersTake {
+				if ticks++; g.Tick() && first == 0 {
+					first = ticks
+				}
+			}
+			return nil
+		}
+		_ = g.do("read", "stuck", func() error {
+			for range 100 {
+				_ = g.do("read", "other", other)
+			}
+			return nil
+		})
+		if first != want {
+			t.Errorf("other operations take %d ticks: overdue at tick %d, want %d", othersTake, first, want)
+		}
+	}
+}
