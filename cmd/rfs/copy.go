@@ -90,24 +90,16 @@ func (f *copyFlags) run(c *cobra.Command, o *options, do func(*transfer.Copier) 
 	if err := checkJobs(f.jobs); err != nil {
 		return err
 	}
-	fs, err := o.files(c.Context())
+	t := &transfer.Copier{Jobs: f.jobs, Verify: f.verify, Archive: f.archive}
+	end, err := o.connectCopier(c.Context(), t)
 	if err != nil {
 		return err
 	}
-	p := admin.NewProgress(c.ErrOrStderr(), "files", f.quiet || o.json)
-	start, uid, usage := time.Now(), uint32(os.Geteuid()), new(mount.Usage)
-	fs.Cluster.Meta.CountBy(func() []attr.OpCount {
-		all := usage.Counts()
-		for i := range all {
-			all[i].Way = "copy"
-		}
-		return all
-	})
-	r, err := do(&transfer.Copier{FS: fs.FS, Jobs: f.jobs, Verify: f.verify, Planned: p.Planned, Moved: p.Moved, Skipped: p.Skipped,
-		Archive: f.archive, Dropped: p.Dropped,
-		Did: func(op string, bytes int, took time.Duration) { usage.Add(uid, op, bytes, took) }})
+	p, start := admin.NewProgress(c.ErrOrStderr(), "files", f.quiet || o.json), time.Now()
+	t.Planned, t.Moved, t.Skipped, t.Dropped = p.Planned, p.Moved, p.Skipped, p.Dropped
+	r, err := do(t)
 	p.End(err)
-	if err = errors.Join(err, fs.End()); err != nil {
+	if err = errors.Join(err, end()); err != nil {
 		return err
 	}
 	return o.print(c.OutOrStdout(), r, func(w io.Writer) {
@@ -121,4 +113,25 @@ func (f *copyFlags) run(c *cobra.Command, o *options, do func(*transfer.Copier) 
 		}
 		fmt.Fprintln(w)
 	})
+}
+
+// connectCopier gives a Copier a client that reports its work to the cluster. With --local a mount does both.
+func (o *options) connectCopier(ctx context.Context, t *transfer.Copier) (end func() error, _ error) {
+	if o.local {
+		return func() error { return nil }, nil
+	}
+	fs, err := o.files(ctx)
+	if err != nil {
+		return nil, err
+	}
+	uid, usage := uint32(os.Geteuid()), new(mount.Usage)
+	fs.Cluster.Meta.CountBy(func() []attr.OpCount {
+		all := usage.Counts()
+		for i := range all {
+			all[i].Way = "copy"
+		}
+		return all
+	})
+	t.FS, t.Did = fs.FS, func(op string, bytes int, took time.Duration) { usage.Add(uid, op, bytes, took) }
+	return fs.End, nil
 }

@@ -110,19 +110,11 @@ func (o *options) withLocations(c *cobra.Command, paths []string, do func(contex
 	if !o.local {
 		return o.withFiles(c, paths, func(ctx context.Context, fs *admin.Files, p string) error { return do(ctx, fs.At(p)) })
 	}
-	return o.withMounts(c, o.askTimeout(), func(m *admin.Mounts) error {
-		for _, p := range paths {
-			_, err := access.LeaveBehind(c.Context(), 0, func() (none struct{}, _ error) {
-				at, err := m.At(c.Context(), p)
-				if err != nil {
-					return none, err
-				}
-				return none, do(c.Context(), at)
-			})
-			if err != nil {
-				return fmt.Errorf("%s %s: %w", c.Name(), cli.Name(p), err)
-			}
+	for _, p := range paths {
+		_, err := access.LeaveBehind(c.Context(), 0, func() (none struct{}, _ error) { return none, do(c.Context(), access.Location{Path: p}) })
+		if err != nil {
+			return fmt.Errorf("%s %s: %w", c.Name(), cli.Name(p), err)
 		}
-		return nil
-	})
+	}
+	return nil
 }

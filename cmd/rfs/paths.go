@@ -76,8 +76,8 @@ var pathRules = map[string]pathRule{
 	"ls":    {rest: keyOrFlag},
 	"mkdir": {rest: keyOrFlag, with: map[string]pathRule{"pool": setsWithKey}},
 	"rm":    {rest: keyOrFlag, replaces: true},
-	"put":   {rest: onNode, last: inCluster, replaces: true},
-	"get":   {rest: inCluster, last: onNode, replaces: true},
+	"put":   {rest: onNode, last: keyOrFlag, replaces: true},
+	"get":   {rest: keyOrFlag, last: onNode, replaces: true},
 	"clone": replacesPaths,
 	"sync":  {rest: anywhere, replaces: true},
 	"hash":  {rest: anywhere},
@@ -174,7 +174,7 @@ func (o *options) readPaths(c *cobra.Command, rule pathRule, args []string) ([]s
 		if read[i], err = r.read(arg, form); err != nil {
 			return nil, fmt.Errorf("%s %s: %w", commandName(c), cli.Name(arg), err)
 		}
-		local = local && form != inCluster && form != inJobSpace
+		local = local && form != inJobSpace
 	}
 	o.local = local
 	return read, nil
@@ -205,6 +205,8 @@ type pathReader struct {
 
 func (r *pathReader) read(arg string, form pathForm) (string, error) {
 	switch {
+	case form == keyOrFlag && r.o.local && !strings.HasPrefix(arg, ":/"): // a lost mount must not lead to the node's disk
+		return arg, r.mounts().Check(r.c.Context(), arg)
 	case form == keyOrFlag && r.o.local, form == keyOrMount && r.o.asksMount():
 		form = onNode
 	case form == keyOrFlag, form == keyOrMount:
@@ -247,11 +249,15 @@ func (r *pathReader) fromLocal(arg string, form pathForm) (string, error) {
 	case form == inCluster:
 		return r.translate((*admin.Mounts).InCluster, arg)
 	case form == inJobSpace:
-		return (&admin.Mounts{Timeout: r.o.askTimeout()}).InSpace(r.c.Context(), r.args[0], arg)
+		return r.mounts().InSpace(r.c.Context(), r.args[0], arg)
 	case form == spaceOrNode && arg != "":
 		return filepath.Abs(arg)
 	}
 	return arg, nil
+}
+
+func (r *pathReader) mounts(points ...string) *admin.Mounts {
+	return &admin.Mounts{Points: points, Timeout: r.o.askTimeout()}
 }
 
 type translation func(*admin.Mounts, context.Context, *node.Cluster, string) (string, error)
@@ -270,7 +276,7 @@ func (r *pathReader) translate(into translation, name string) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.c.Context(), r.o.askTimeout())
 	defer cancel()
-	return into(&admin.Mounts{Points: points, Timeout: r.o.askTimeout()}, ctx, r.cluster, name)
+	return into(r.mounts(points...), ctx, r.cluster, name)
 }
 
 // checkRelative refuses a plain path in the cluster, or warns of it, if the user may mean the working directory.

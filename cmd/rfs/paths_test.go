@@ -128,6 +128,8 @@ says 0 '' admin rm -rf --local link/ nothing/there
 says 0 f user ls --local ../bob
 says 1 '*permission denied' user rm --local closed/f
 user mkdir --local -p mine/x; says 0 1234 stat -c %u mine/x
+user put --local /mnt/file mine/x; user get --local mine/x/file mine/x/back; cmp /mnt/file mine/x/back
+says 1 '*not on a mount of rfs' admin put --local /mnt/file /mnt/job/
 (cd mine; says 0 x user ls --local; user rm -r --local .); says 0 'closed t' ls
 
 # All ways to du count a file with two names once, and add inner accounts.

@@ -32,8 +32,8 @@ type Hashed struct {
 }
 
 // Hash returns the hash of a file or directory.
-func (h *Hasher) Hash(ctx context.Context, at hashtree.Location) (Hashed, error) {
-	return withTrees(ctx, h, []hashtree.Location{at}, nil, func(trees []*hashtree.Tree) (Hashed, error) {
+func (h *Hasher) Hash(ctx context.Context, at access.Location) (Hashed, error) {
+	return withTrees(ctx, h, []access.Location{at}, nil, func(trees []*hashtree.Tree) (Hashed, error) {
 		sum, err := trees[0].Hash(ctx)
 		return Hashed{pathText(at.String()), sum, trees[0].Counts()}, err
 	})
@@ -53,11 +53,11 @@ type Difference struct {
 }
 
 // Diff compares two files or directories, without the files of `rfs sync` in them.
-func (h *Hasher) Diff(ctx context.Context, a, b hashtree.Location) (Compared, error) {
+func (h *Hasher) Diff(ctx context.Context, a, b access.Location) (Compared, error) {
 	skip := func(at hashtree.Path, isDir bool) bool {
 		return reconcile.IsState(at[len(at)-1]) || reconcile.IsPart(at[len(at)-1]) || h.Exclude.Match(at, isDir)
 	}
-	return withTrees(ctx, h, []hashtree.Location{a, b}, skip, func(trees []*hashtree.Tree) (Compared, error) {
+	return withTrees(ctx, h, []access.Location{a, b}, skip, func(trees []*hashtree.Tree) (Compared, error) {
 		found, err := hashtree.Rules{}.Compare(ctx, trees[0], trees[1], &trees[0].Top, &trees[1].Top)
 		x, y := trees[0].Counts(), trees[1].Counts()
 		c := Compared{[]Difference{}, hashtree.Counts{Names: x.Names + y.Names, Read: x.Read + y.Read}}
@@ -84,7 +84,7 @@ func (c *Compared) Show(w io.Writer, zero bool) {
 }
 
 // withTrees calls use with the trees at some paths, and shows their progress.
-func withTrees[T any](ctx context.Context, h *Hasher, paths []hashtree.Location, skip func(hashtree.Path, bool) bool, use func([]*hashtree.Tree) (T, error)) (T, error) {
+func withTrees[T any](ctx context.Context, h *Hasher, paths []access.Location, skip func(hashtree.Path, bool) bool, use func([]*hashtree.Tree) (T, error)) (T, error) {
 	work := newTally(h.Progress, h.Quiet)
 	defer work.end()
 	return access.LeaveBehind(ctx, 0, func() (none T, _ error) {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -60,14 +62,19 @@ func (f *Files) At(path string) access.Location {
 	return access.Location{Cluster: f.direct, Path: path}
 }
 
-// At returns the location of a local path, which need not exist. It fails unless that is on a mount of rfs.
-func (m *Mounts) At(ctx context.Context, path string) (access.Location, error) {
-	at := access.Location{Path: path}
-	if dir, name := at.Split(); name != "" && name != ".." && !at.IsMountPoint() { // the name may be a link to anywhere
-		if _, err := m.splitAtMount(ctx, dir.Path); err == nil {
-			return at, nil
+// Check returns an error if a local path, which need not exist, is not on a mount of rfs.
+func (m *Mounts) Check(ctx context.Context, path string) error {
+	info, err := access.LeaveBehind(ctx, m.Timeout, func() (os.FileInfo, error) { return os.Lstat(strings.TrimRight(path, "/")) })
+	if errors.Is(err, rfs.ErrUnavailable) {
+		return err
+	} else if err == nil && info.Mode().Type() == os.ModeSymlink {
+		dir, _ := access.Location{Path: path}.Split()
+		if _, err := m.splitAtMount(ctx, dir.Path); err == nil { // the link is on rfs, wherever it leads
+			return nil
 		}
 	}
-	_, err := m.splitAtMount(ctx, path)
-	return at, err
+	if _, err := m.splitAtMount(ctx, path); !access.IsMissing(err) { // else the command reports it
+		return err
+	}
+	return nil
 }

@@ -87,19 +87,13 @@ type Options struct {
 	Pace func(ctx context.Context, bytes int64)
 }
 
-// A Location names a tree, and a Cluster has it.
-type (
-	Location = access.Location
-	Cluster  = access.Cluster
-)
-
 // A Tree is a file, or a directory with all below it. Its methods may be called from any goroutine. Their errors are *fs.PathError, or that of ctx.
 type Tree struct {
 	// Top is the entry of the tree itself, without a name.
 	Top Entry
 	// Records says that hashes are recorded there, so that the next run need not read the files again.
 	Records bool
-	Location
+	access.Location
 
 	place   access.Place // nil where this process reads the files through the kernel
 	reader  *merkle.Reader
@@ -113,7 +107,7 @@ type Tree struct {
 type work struct{ names, read atomic.Int64 }
 
 // Open returns the tree at a location. It follows a symbolic link at the path's end.
-func Open(ctx context.Context, at Location, o Options) (*Tree, error) {
+func Open(ctx context.Context, at access.Location, o Options) (*Tree, error) {
 	t := &Tree{Location: at, reader: merkle.NewReader(o.Jobs), options: o, spare: make(parallel.Spare, o.Jobs-1), work: new(work)}
 	if at.Cluster != nil {
 		t.reader.Pace = o.Pace
@@ -171,7 +165,7 @@ func (t *Tree) Showing(list func(dir Path) []Entry) *Tree {
 }
 
 // Empty returns a directory without names, in the place of one that is still to be made.
-func Empty(at Location) *Tree {
+func Empty(at access.Location) *Tree {
 	t := &Tree{Location: at, absent: true, work: new(work)}
 	t.Top.Mode = attr.TypeDir
 	return t
