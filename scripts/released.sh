@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# usage: scripts/released.sh build [N]    build the programs of release N (1), once, and print their folder; "metrics" there has the names of its metrics
+# usage: scripts/released.sh build [N]    build the programs and libraries of release N (1), once, and print their folder;
+#                                         "metrics" there has the names of its metrics
 #        scripts/released.sh source [N]   print a folder with its source code
 #        scripts/released.sh api          compare the exported Go API with that of each release: what breaks is printed, exit status 1
 #
@@ -7,8 +8,11 @@
 # They stay in ~/.cache/rfs, outside the tree. The exit status is 3 if git lacks the release.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-# Release N brought cluster version N.
-commits=([1]=3a83b2a5324b837e90286bf97de3c264d04b0b2c [2]=0d5818a4f73aa1d34efbf4669955ac2d32d8eb54)
+commits=(
+	[1]=3a83b2a5324b837e90286bf97de3c264d04b0b2c # cluster version 1
+	[2]=0d5818a4f73aa1d34efbf4669955ac2d32d8eb54 # cluster version 2
+	[3]=cbc9a0421071b0d1c360b9bd4c90ea73c4c5aa78 # cluster version 6
+)
 
 # choose N sets commit and dir.
 choose() {
@@ -41,10 +45,24 @@ once() {
 }
 
 build() {
-	(cd "$dir/src" && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X rfs/internal/version.version=${commit::12}" -o "$dir/new/" ./cmd/...) >&2
+	rm -rf "$dir/new"
+	for module in "$dir/src" "$dir/src/s3"; do
+		[ ! -e "$module/go.mod" ] || CGO_ENABLED=0 go build -C "$module" -trimpath -buildvcs=false \
+			-ldflags "-s -w -X rfs/internal/version.version=${commit::12}" -o "$dir/new/" ./cmd/... >&2
+	done
+	[ ! -d "$dir/src/librfs" ] || build_libraries >&2
 	grep -oh 'rfs_[a-z_]*' "$dir"/src/internal/metrics/*.go | sort -u >"$dir/new/metrics"
 	mv "$dir/new" "$dir/bin"
 }
+
+# build_libraries adds the C libraries and the Python module, and the release's own tests as programs that use them.
+build_libraries() (
+	cd "$dir/src/librfs"
+	make -s OUT="$dir/new" CFLAGS=-O0
+	cc -w -pthread -I . -o "$dir/new/test-library" test/testdata/library.c -L "$dir/new" -lrfs
+	cc -w -pthread -o "$dir/new/test-preload" test/testdata/preload.c
+	cp -r python "$dir/new/"
+)
 
 source_code() { mv "$dir/src" "$dir/source"; }
 

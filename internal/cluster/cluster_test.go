@@ -63,6 +63,13 @@ func onClient() (int, error) {
 	if err := command("go", "build", "-o", tmp+"/bin/", "rfs/cmd/...").Run(); err != nil {
 		return 1, fmt.Errorf("build the daemons: %w", err)
 	}
+	if err := command("go", "build", "-C", "../../s3", "-o", tmp+"/bin/", "./cmd/...").Run(); err != nil {
+		return 1, fmt.Errorf("build the gateway: %w", err)
+	}
+	const libraries = `cd ../../librfs; make -s OUT="$RFS_BIN" CFLAGS=-O0; cp -r python "$RFS_BIN"`
+	if err := command("sh", "-ec", libraries).Run(); err != nil {
+		return 1, fmt.Errorf("build the libraries: %w", err)
+	}
 	up := command(script, "up")
 	old, err := buildReleases()
 	if err != nil {

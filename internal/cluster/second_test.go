@@ -79,7 +79,11 @@ func (s *secondAged) look(rfs string) string {
 			Used, Limit amount
 		}
 		mounttest.Check(s.t, json.Unmarshal([]byte(run(s.t, ".", rfs, listing, "ls", "--json")), &all))
-		out += fmt.Sprintln(all)
+		for _, account := range all {
+			if !strings.Contains(account.Path, "/third") {
+				out += fmt.Sprintln(account)
+			}
+		}
 	}
 	return out
 }

@@ -29,14 +29,14 @@ var releases = filepath.SplitList(os.Getenv("RFS_RELEASED"))
 
 // buildReleases returns what becomes releases.
 func buildReleases() (folders []string, err error) {
-	for v := placement.Version1; v <= placement.Version2; v++ {
-		cmd := exec.Command("../../scripts/released.sh", "build", fmt.Sprint(v))
+	for n := 1; n <= 3; n++ {
+		cmd := exec.Command("../../scripts/released.sh", "build", fmt.Sprint(n))
 		cmd.Stderr = os.Stderr
 		out, err := cmd.Output()
 		if cmd.ProcessState.ExitCode() == 3 {
 			return nil, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("build release %d: %w", v, err)
+			return nil, fmt.Errorf("build release %d: %w", n, err)
 		}
 		folders = append(folders, strings.TrimSpace(string(out)))
 	}
@@ -74,17 +74,18 @@ type aged struct {
 //	1                 first release, one by one today's    first release
 //	2                 back to the second release           second release
 //	2                 one by one today's                   second release, then today's
+//	6                 back to the third release            third release
+//	6                 one by one today's                   third release, then today's
 //	newest            today's                              today's
 func (m *machines) upgrade() {
 	if len(releases) == 0 {
 		return
 	}
-	first, second, today := releases[0], releases[1], os.Getenv("RFS_BIN")
+	first, second, third, today := releases[0], releases[1], releases[2], os.Getenv("RFS_BIN")
 	m.healthy()
 	a := &aged{t: m.t, files: map[string][]byte{}}
 	a.store("whole")
-	m.do("kill", "store7")
-	mounttest.Eventually(m.t, "the lost target is down", func() bool { return m.up() == 6 })
+	m.loseLast()
 	a.store("degraded")
 	a.check()
 	keys := jsonKeys(m.t, first+"/rfs", firstListings)
@@ -98,24 +99,36 @@ func (m *machines) upgrade() {
 	a.check()
 	s := storeSecond(m, second)
 	maps.Copy(keys, jsonKeys(m.t, second+"/rfs", secondListings))
-	m.do("kill", "store7")
-	mounttest.Eventually(m.t, "the lost target is down", func() bool { return m.up() == 6 })
+	m.loseLast()
 	m.exchangeDaemons(a, "second")
 	s.check()
 
 	m.exchange(today, "client")
 	a.check()
 	s.check()
+
+	m.exchange(third, "client")
+	m.raise(placement.Version6)
+	m.exchange(third, daemons...)
+	m.healthy()
+	th := storeThird(m, third, today)
+	maps.Copy(keys, jsonKeys(m.t, third+"/rfs", thirdListings))
+	th.use(commandsFirst)
+	m.loseLast()
+	m.exchangeDaemons(a, "third")
+	m.exchange(today, "client")
+	th.use(oldCommands)
+	th.use(notUpgraded)
+
 	m.raise(placement.Newest)
 	a.check()
 	s.check()
 	a.write("upgraded", content(10, 3<<20))
-	now := jsonKeys(m.t, "rfs", secondListings)
-	for k := range keys {
-		if !now[k] {
-			m.t.Errorf("%s was in the JSON of a release and is not in today's", k)
-		}
-	}
+	keysStay(m.t, keys, jsonKeys(m.t, "rfs", thirdListings))
+	th.use(oldCommandsUpgraded)
+	th.use(allUpgraded)
+	keysStay(m.t, th.jsonKeys(oldCommands), th.jsonKeys(allUpgraded))
+	th.remove()
 	m.shareAged(a, s)
 	s.useUp()
 }
@@ -132,6 +145,12 @@ func (m *machines) exchange(folder string, nodes ...string) {
 	}
 }
 
+// loseLast kills store7.
+func (m *machines) loseLast() {
+	m.do("kill", "store7")
+	mounttest.Eventually(m.t, "the lost target is down", func() bool { return m.up() == 6 })
+}
+
 // exchangeDaemons starts today's daemons one by one, under the mount of a release. store7 is down, and comes last.
 func (m *machines) exchangeDaemons(a *aged, release string) {
 	for _, n := range daemons[:len(daemons)-1] {
@@ -139,8 +158,12 @@ func (m *machines) exchangeDaemons(a *aged, release string) {
 		m.do("start", n)
 		mounttest.Eventually(m.t, n+" has caught up", m.caughtUp)
 		if n == "meta2" { // all daemons are asked for an id that no replica knows, and eight are of the release
+			silent, replicas := 8, 1
+			if release == "third" { // it knows the question, so only store7 is silent
+				silent, replicas = 1, 0
+			}
 			out, _ := exec.Command("rfs", "trace", "1").CombinedOutput()
-			if s := string(out); !strings.Contains(s, "no daemon knows") || strings.Count(s, "did not answer") != 8 || strings.Count(s, "; replica") != 1 {
+			if s := string(out); !strings.Contains(s, "no daemon knows") || strings.Count(s, "did not answer") != silent || strings.Count(s, "; replica") != replicas {
 				m.t.Errorf("rfs trace beside daemons of the %s release: %s", release, out)
 			}
 		}
@@ -254,6 +277,7 @@ func (a *aged) unlock() {
 var (
 	firstListings  = []string{"status", "pool ls", "target ls", "meta members", "ls /aged/whole", "stat /aged/whole/4096", "version", "config show"}
 	secondListings = append(slices.Clip(firstListings), "quota ls", "job ls", "job show aged", "du /second", "stat /second/small/7")
+	thirdListings  = append(slices.Clip(secondListings), "client ls", "stock show", "stat --stripes 1 /aged/whole/130000")
 )
 
 // jsonKeys returns the paths of all fields in a program's JSON listings.
@@ -268,6 +292,15 @@ func jsonKeys(t *testing.T, program string, listings []string) map[string]bool {
 		addKeys(keys, c, v)
 	}
 	return keys
+}
+
+func keysStay(t *testing.T, released, today map[string]bool) {
+	t.Helper()
+	for k := range released {
+		if !today[k] {
+			t.Errorf("%s was in the JSON of a release and is not in today's", k)
+		}
+	}
 }
 
 func addKeys(keys map[string]bool, at string, v any) {
@@ -296,7 +329,10 @@ func eachRelease(t *testing.T, test func(t *testing.T, released string)) {
 
 func commandsStay(t *testing.T, released string) {
 	flag := regexp.MustCompile(`\\fB(--?[a-z0-9-]+)\\fP`)
-	for _, program := range []string{"rfs", "rfsd", "rfs-bench"} {
+	for _, program := range []string{"rfs", "rfsd", "rfs-bench", "rfs-s3"} {
+		if program == "rfs-s3" && slices.Contains(releases[:2], released) {
+			continue
+		}
 		old, now := t.TempDir(), t.TempDir()
 		run(t, ".", filepath.Join(released, program), "man", old)
 		run(t, ".", program, "man", now)

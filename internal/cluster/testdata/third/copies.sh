@@ -1,0 +1,28 @@
+# Put, get and staging know the release's copies as finished, and a stage-in clones from its stock.
+
+job=third-$TRIAL
+
+store() {
+	$CONNECTS || return 0
+	mkdir -p "$LOCAL"/{source/deep,got}
+	{ echo "$TRIAL" && data 300K; } >"$LOCAL/source/large"
+	echo small >"$LOCAL/source/deep/small"
+	rfs put -r "$LOCAL/source" "$HERE"
+	rfs get -r "$HERE/source" "$LOCAL/got"
+	rfs job create "$job" --owner 0:0 --size 1GiB --ttl 3d
+	rfs job stage-in "$job" "$LOCAL/source" in
+	rfs job stage-out "$job" in "$LOCAL/out" --manifest "$LOCAL/manifest.json"
+}
+
+use() {
+	$CONNECTS || return 0
+	json put put -r "$LOCAL/source" "$HERE"
+	json get get -r "$HERE/source" "$LOCAL/got"
+	json out job stage-out "$job" in "$LOCAL/out" --manifest "$LOCAL/manifest.json"
+	is "$(field put same) $(field get same) $(field out same)" "2 2 2"
+	rfs rm -r "/jobs/$job/in"
+	json in job stage-in "$job" "$LOCAL/source" again
+	[ "$(field in cloned_bytes)" -gt $((300 << 10)) ]
+	rfs diff "$LOCAL/source" ":/jobs/$job/again"
+	rfs job end "$job"
+}
