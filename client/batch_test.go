@@ -271,7 +271,7 @@ func TestBatchWaitsForOverloadedTargets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newBatchScene(t, client.Config{ReadAhead: -1})
 		s.instead = func(_ context.Context, _ wire.Common, _ transport.Buf, call func() (transport.Reply, error)) (transport.Reply, error) {
-			time.Sleep(12 * time.Second)
+			time.Sleep(8 * time.Second)
 			return call()
 		}
 		s.leaves("the overload begins", s.blocks())

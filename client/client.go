@@ -43,7 +43,7 @@ type Config struct {
 	// before it fails with rfs.ErrUnavailable. 0 (hard) waits as long as it takes.
 	Soft time.Duration
 	// CallTimeout is how long a target may take for one answer. After that the client reports it and
-	// goes on without it. Reads and writes wait longer for a target that answers other requests. Default: 10 s.
+	// goes on without it. Reads and writes wait longer for a target that is connected. Default: 10 s.
 	CallTimeout time.Duration
 	// SlowRead is the least time that a READ gets. If a target takes longer, and four times as long as usual,
 	// the client gives the READ up and rebuilds the bytes from other targets. Targets that are slow for some

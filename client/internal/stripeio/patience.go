@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/carrier"
 	"rfs/placement"
-	"rfs/transport/wire"
 )
 
 // A READ has no timeout. A READ that is given up loses its place in the target's queue, and a rebuild sends k+1 others
@@ -17,8 +17,8 @@ import (
 // now and then, and gives them up only if that helps:
 //
 //	slow     k members of the slot answer within SlowRead, and four times as fast as these READs
-//	silent   a target has answered nothing for CallTimeout, not even a ping, which passes the queues of its disk
-//	down     the map says so
+//	silent   a target has answered nothing for CallTimeout, and no link to its node is up
+//	down     the map says so, also of a disk that hangs
 type watch struct {
 	ts *Targets
 
@@ -96,14 +96,12 @@ func (w *watch) verdict() error {
 		return errSlow
 	}
 	for _, id := range w.targets {
-		switch silence := ts.silence(id, w.began); {
+		switch {
 		case !ts.Map().IsUp(id):
 			return unreadable(id)
-		case silence >= ts.cfg.CallTimeout:
+		case ts.silence(id, w.began) >= ts.cfg.CallTimeout:
 			ts.report(id, errSilent)
 			return errSilent
-		case silence >= ts.cfg.CallTimeout/2:
-			ts.ping(id)
 		}
 	}
 	return nil
@@ -136,22 +134,21 @@ func (ts *Targets) delayOf(d detour) time.Duration {
 	return time.Duration(delays[d.k-1])
 }
 
-// silence returns for how long a target has answered nothing, counted from began at the earliest.
+// silence returns for how long a target has answered nothing, counted from began at the earliest. It returns 0 instead
+// of CallTimeout or more while a link to its node is up: the transport's keepalives pass all queues, and end a dead link.
 func (ts *Targets) silence(id rfs.TargetID, began time.Time) time.Duration {
-	return min(time.Since(began), time.Since(time.Unix(0, ts.target(id).answered.Load())))
+	d := min(time.Since(began), time.Since(time.Unix(0, ts.target(id).answered.Load())))
+	if d >= ts.cfg.CallTimeout && ts.isLinked(id) {
+		return 0
+	}
+	return d
 }
 
-// ping asks a target for a sign of life in the background, unless such a request is under way.
-func (ts *Targets) ping(id rfs.TargetID) {
-	seen := ts.target(id)
-	if ts.work.Ctx.Err() != nil || seen.pinged.Swap(true) {
-		return
-	}
-	ts.work.Go(func() {
-		defer seen.pinged.Store(false)
-		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
-		defer cancel()
-		hdr := wire.AppendCommon(nil, &wire.Common{Target: id, Session: ts.Session()})
-		_, _ = ts.call(ctx, id, wire.OpTargetStat, hdr, nil, nil) // any answer ends the silence
-	})
+// isLinked reports whether a link to a target's node is known to be up.
+func (ts *Targets) isLinked(id rfs.TargetID) bool {
+	ended, cancel := context.WithCancel(ts.work.Ctx)
+	cancel() // so that it waits for no dial
+	conn, err := ts.conn(ended, id)
+	by := carrier.Of(conn)
+	return err == nil && by != "" && by != "unknown"
 }

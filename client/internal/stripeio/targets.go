@@ -235,7 +235,6 @@ type target struct {
 	prepare, read, sync prometheus.Observer
 	around              prometheus.Counter
 	answered            atomic.Int64 // when the last answer came, in ns since 1970
-	pinged              atomic.Bool  // a ping is under way
 	paces               [2]pace      // by size class
 	flushes             trace.Task   // sends the SYNCs
 

@@ -151,18 +151,32 @@ func (c *Cluster) ReportTarget(context.Context, rfs.TargetID, string) error { re
 
 // Dial and Serve make the cluster a transport.
 func (c *Cluster) Dial(_ context.Context, a transport.Addr) (transport.Conn, error) {
-	return &conn{c, make(chan struct{})}, nil
+	return &conn{c, a.Address, make(chan struct{})}, nil
 }
 
 func (*Cluster) Serve(context.Context, net.Listener, transport.Handler) error { return nil }
 
 type conn struct {
 	c    *Cluster
+	to   string
 	done chan struct{}
 }
 
 func (m *conn) Close() error          { return nil }
 func (m *conn) Done() <-chan struct{} { return m.done }
+
+// Carrier says that the link to a silent target is down.
+func (m *conn) Carrier() string {
+	for id, t := range m.c.Stores {
+		t.Mu.Lock()
+		silent := t.Silent
+		t.Mu.Unlock()
+		if silent && id.String() == m.to {
+			return ""
+		}
+	}
+	return "model"
+}
 
 func (m *conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 	c, err := wire.DecodeCommon(hdr)
