@@ -100,6 +100,7 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 func (c *Cloning) PlanRestore(ctx context.Context, from, to string, names []string, removes func(dir string) (bool, error)) error {
 	c.restores = true
 	o := c.options()
+	o.TrustsSnapshots = true // the destination is the present directory
 	if o.Removes = removes != nil; o.Removes {
 		o.MayEmpty = func(dir string) (bool, error) {
 			c.mu.Lock()
@@ -138,10 +139,8 @@ func (c *Cloning) compare(ctx context.Context, s *plan.Step) (action string, _ e
 		return "", nil
 	case !want.IsDir() && (want.Mtime != have.Mtime || s.IsOtherwiseLinked() || !s.SameContent(ctx)):
 		return plan.Replace, nil
-	case want.Mode != have.Mode || want.GID != have.GID || want.UID != have.UID && c.plan.Owners:
-		return plan.Attributes, nil
 	}
-	return c.plan.CompareXattrs(ctx, s)
+	return c.plan.CompareAttrs(ctx, s)
 }
 
 // Close ends the use of both trees.

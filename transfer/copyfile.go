@@ -176,7 +176,7 @@ func openPart(ctx context.Context, p *plan.Plan, s *plan.Step, part string) (out
 }
 
 // keepOld reports whether the destination has a copy with the size and the mtime of the source.
-func (f *fileCopy) keepOld(ctx context.Context) (bool, error) {
+func (f *fileCopy) keepOld(ctx context.Context) (_ bool, err error) {
 	f.Have, _ = f.To.Lstat(ctx, f.Dst()) // the part meets the error again
 	switch old := &f.Have; {
 	case old.IsDir():
@@ -186,11 +186,11 @@ func (f *fileCopy) keepOld(ctx context.Context) (bool, error) {
 	case f.isPut && recordedSum(ctx, f.To, f.Dst(), old) == "":
 		return false, nil
 	}
-	f.counts.Same, f.Action = 1, plan.Attributes
-	if f.moved(0, f.Want.Size); !f.plan.Owners && !f.Archive {
-		f.Action = ""
+	f.counts.Same, f.Action = 1, ""
+	if f.moved(0, f.Want.Size); f.plan.Owners || f.Archive {
+		f.Action, err = f.plan.CompareAttrs(ctx, f.Step)
 	}
-	return true, nil
+	return true, err
 }
 
 // recordedSum returns the SHA-256 that Put has recorded, or "" if there is none or the file was changed since. It notes

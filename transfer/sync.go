@@ -36,6 +36,8 @@ type Syncing struct {
 	BothWays, DryRun, Delete, Checksum, Force bool
 	// HardLinks, ACLs, Xattrs and Update are rsync's -H, -A, -X and -u. They, and Also, are not for BothWays.
 	HardLinks, ACLs, Xattrs, Update bool
+	// Sparse makes holes of the zeros in all files, and not only in those that have holes.
+	Sparse bool
 	// MaxDelete keeps all names of a side if more than that many would be removed, and counts as a failure. May be nil.
 	MaxDelete *int
 	// Exclude reports whether a name is left out, with all below it. May be nil.

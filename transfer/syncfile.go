@@ -219,13 +219,14 @@ func (p *part) write(ctx context.Context) (err error) {
 		}
 		defer unlock()
 	}
-	p.leaves, p.whole = make([]merkle.Sum, (p.want.Size+merkle.LeafSize-1)/merkle.LeafSize), false
+	p.leaves = p.newLeaves()
 	if len(had) > 0 {
 		now := *p.A
 		now.Size = p.want.Size
-		if leaves, err := p.src.Leaves(ctx, p.dir, &now); err == nil {
-			p.leaves = leaves
-		} else if !errors.Is(err, merkle.ErrChanged) { // else all chunks are copied
+		if p.leaves, err = p.src.Leaves(ctx, p.dir, &now); errors.Is(err, merkle.ErrChanged) {
+			p.leaves, err = p.readLeaves(ctx, in)
+		}
+		if err != nil {
 			return plan.Unreadable(err)
 		}
 	}
@@ -252,14 +253,24 @@ func (p *part) checkSource(ctx context.Context, in access.File) error {
 	if p.grown = now.Size != p.want.Size || now.Mtime != p.want.Mtime; !p.grown || p.BothWays {
 		return nil
 	}
-	again, reader := make([]merkle.Sum, len(p.leaves)), merkle.NewReader(chunk/merkle.LeafSize)
-	if p.src.Cluster != nil {
-		reader.Pace = p.pace
-	}
-	if _, err := reader.Fill(ctx, again, 0, p.want.Size, in.ReadAt); err != nil || !slices.Equal(again, p.leaves) {
+	if again, err := p.readLeaves(ctx, in); err != nil || !slices.Equal(again, p.leaves) {
 		return cmp.Or(err, errChangedThere)
 	}
 	return nil
+}
+
+func (p *part) newLeaves() []merkle.Sum {
+	return make([]merkle.Sum, (p.want.Size+merkle.LeafSize-1)/merkle.LeafSize)
+}
+
+// readLeaves hashes as much of a growing source as the part is to have.
+func (p *part) readLeaves(ctx context.Context, in access.File) ([]merkle.Sum, error) {
+	leaves, reader := p.newLeaves(), merkle.NewReader(chunk/merkle.LeafSize)
+	if p.src.Cluster != nil {
+		reader.Pace = p.pace
+	}
+	_, err := reader.Fill(ctx, leaves, 0, p.want.Size, in.ReadAt)
+	return leaves, err
 }
 
 func (p *part) create(ctx context.Context) (out access.File, err error) {

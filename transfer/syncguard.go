@@ -52,15 +52,10 @@ func (x *side) is(ctx context.Context, dir *access.Facts) bool {
 
 // checkSurvives refuses a source that Delete would remove from one of the destinations.
 func (r *syncRun) checkSurvives(ctx context.Context, s *source, dsts []*side) error {
-	if !r.Delete || s.src.isInSnapshot(ctx) {
+	if !r.Delete || s.src.files.IsSnapshot(s.src.files.ID) {
 		return nil
 	}
 	return r.checkApart(ctx, s.src.Location, dsts...)
-}
-
-// isInSnapshot does not rely on the inode's number alone, which means something else on other file systems.
-func (x *side) isInSnapshot(ctx context.Context) bool {
-	return attr.IsSnapshot(rfs.InodeID(x.Top.Inode)) && x.files.PresentPath(ctx, ".") != ""
 }
 
 // A side counts as emptied if it has lost all names of the weightiest type that it had. A purge and rm leave

@@ -60,7 +60,7 @@ func (r *syncRun) options(ctx context.Context) plan.Options {
 	o := plan.Options{
 		Compare: r.action, Displaces: func(_, _ *access.Facts) bool { return true },
 		Removes: r.Delete || r.BothWays, RemovesLast: true, OpensDirs: true, Durable: true,
-		DryRun: r.DryRun, Guarded: r.BothWays, Jobs: r.Copier.places(),
+		DryRun: r.DryRun, TrustsSnapshots: r.Force, Guarded: r.BothWays, Jobs: r.Copier.places(),
 		PartName: func(s *plan.Step) string { return reconcile.NewPart(path.Base(s.Dst())) },
 		Report:   func(s *plan.Step) { r.note(ctx, s) }, Skipped: r.skipped,
 	}

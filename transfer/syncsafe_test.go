@@ -242,3 +242,10 @@ func TestSeveralSourcesAsInRsync(t *testing.T) {
 	}
 	expectSync(t, Syncing{Also: also("missing/"), Delete: true}, "a/", "old", "open missing/: no such file or directory")
 }
+
+func TestSparseMakesHoles(t *testing.T) {
+	t.Chdir(memoryDir(t))
+	sh(t, "(echo 1; head -c 1M /dev/zero) > a")
+	expectSync(t, Syncing{Sparse: true}, "a", "b", "create ./b")
+	sh(t, "cmp a b; test $(du -k b | cut -f 1) -le 128")
+}

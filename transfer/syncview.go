@@ -172,6 +172,7 @@ func (f *found) lookAtSource(ctx context.Context, step *plan.Step) error {
 			now.Size, now.Mtime = f.A.Size, f.A.Mtime
 		}
 	}
+	now.Sparse = now.Sparse || f.Sparse && now.Size >= int64(len(zeroChunk))
 	step.Want = now
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -44,7 +43,7 @@ A name that fails does not keep the others from their changes. The command names
 	flags.BoolVarP(&f.Checksum, "checksum", "c", false, "compare the bytes of files that have the same size and mtime, too")
 	flags.BoolVar(&f.Copier.Verify, "verify", false, "read new files in a NAME: cluster again, as it is done everywhere else")
 	flags.BoolVar(&f.BothWays, "both-ways", false, "give each directory the changes of the other")
-	flags.BoolVar(&f.Force, "force", false, "go on although a side is empty, or seems not to be mounted")
+	flags.BoolVar(&f.Force, "force", false, "go on although a side has no files or seems not to be mounted, and remove the directories that a mounted snapshot lacks")
 	flags.StringVar(&f.rate, "bwlimit", "", "move at most `RATE` a second, like 100M; a number alone is in KiB")
 	flags.BoolVarP(&f.Quiet, "quiet", "q", false, "show no progress")
 	flags.IntVarP(&f.Copier.Jobs, "jobs", "j", 4, "number of large files to copy at once, or up to 16 times as many small ones; each has 16 MiB under way")
@@ -53,10 +52,11 @@ A name that fails does not keep the others from their changes. The command names
 	flags.BoolVarP(&f.HardLinks, "hard-links", "H", false, "keep hard links; each run then lists all directories")
 	flags.BoolVarP(&f.ACLs, "acls", "A", false, "compare the ACLs of all names, and remove those that SOURCE lacks")
 	flags.BoolVarP(&f.Xattrs, "xattrs", "X", false, "compare the extended attributes of all names, and remove those that SOURCE lacks")
+	flags.BoolVarP(&f.Sparse, "sparse", "S", false, "make holes of long runs of zeros, also in files that have no holes")
 	flags.BoolP("compress", "z", false, "do nothing: the bytes are not compressed")
 	for name, letter := range rsyncDefaults {
 		flags.BoolP(name, letter, false, "do nothing: the command always works as rsync does with this flag")
-		flags.Lookup(name).Hidden = !slices.Contains([]string{"a", "P", "S"}, letter)
+		flags.Lookup(name).Hidden = letter != "a" && letter != "P"
 	}
 	f.excludes.add(c)
 	return c
@@ -64,7 +64,7 @@ A name that fails does not keep the others from their changes. The command names
 
 // rsyncDefaults has the flags of rsync that ask for what a sync always does.
 var rsyncDefaults = map[string]string{
-	"archive": "a", "recursive": "r", "perms": "p", "times": "t", "group": "g", "owner": "o", "devices": "D", "sparse": "S",
+	"archive": "a", "recursive": "r", "perms": "p", "times": "t", "group": "g", "owner": "o", "devices": "D",
 	"progress": "P", "partial": "", "links": "", "specials": "", "numeric-ids": "", "stats": "",
 }
 

@@ -83,11 +83,14 @@ for to in home m/p; do
 	says 0 'good thesis other' cat $to/f $to/a/student/f $to/disk/f
 done
 says 0 "$lacks no change; *" admin sync --delete :/p/.snapshots/one/ :/p
+ln -s .snapshots/one m/p/latest
+says 0 '*home/a/student is perhaps a directory with its own quota* no change; *' admin sync --delete :/p/latest/ home
+says 0 '* 4 removed; *' admin sync -n --force --delete :/p/latest/ home
 says 0 "$lacks" admin get -r /p/.snapshots/one got
 says 0 "$lacks" admin clone -r /p/.snapshots/one /cloned
 umount m/p/disk
 
-admin purge set /p/a/student --older 30d > /dev/null; rm m/p/a/student/f
+admin purge set /p/a/student --older 30d --no-trash > /dev/null; rm m/p/a/student/f
 for from in m :; do
 	says 1 "*$from/p/a/student is under a purge of files that are unused for 30 days*nothing is removed*" admin sync --delete --max-delete 1 $from/p/ home
 done

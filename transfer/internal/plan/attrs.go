@@ -129,6 +129,14 @@ func (p *Plan) modeFor(s *Step, want, have *access.Facts, uid, gid uint32) uint3
 	return mode
 }
 
+// CompareAttrs returns the action for a name that has the content and the mtime of its source.
+func (p *Plan) CompareAttrs(ctx context.Context, s *Step) (action string, _ error) {
+	if s.Want.Mode != s.Have.Mode || s.Want.GID != s.Have.GID || s.Want.UID != s.Have.UID && p.Owners {
+		return Attributes, nil
+	}
+	return p.CompareXattrs(ctx, s)
+}
+
 // CompareXattrs returns the action for a name that is like its source but for extended attributes and ACLs, perhaps.
 func (p *Plan) CompareXattrs(ctx context.Context, s *Step) (action string, _ error) {
 	changes, err := p.xattrChanges(ctx, s, &s.Want, &s.Have, s.Dst())

@@ -46,6 +46,8 @@ type Options struct {
 	Removes, RemovesLast bool
 	// MayEmpty is asked before names are removed in a directory that is not the one of the source's snapshot.
 	MayEmpty func(dir string) (bool, error)
+	// TrustsSnapshots removes the directories that a snapshot lacks even if its present directory is not known.
+	TrustsSnapshots bool
 	// LeavesDirs keeps the attributes of the directories that the destination has already.
 	LeavesDirs bool
 	// OpensDirs gives a new directory its attributes at once. Else only its owner can use it until it is sealed.
@@ -110,6 +112,7 @@ type Root struct {
 	Within string
 
 	hidden map[string]bool // the paths of the directories that the source's snapshot lacks; nil: it is in none
+	blind  bool            // the present directory of that snapshot is not known
 }
 
 // A View returns the names in a directory, on either side, in their order. It may leave out those that need no change.

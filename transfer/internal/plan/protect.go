@@ -22,6 +22,7 @@ import (
 // A name that the source does not show is not always absent. A snapshot lacks the accounts and the mounts inside its
 // directory. The plan looks for these in the present directory, names them, and leaves their copies alone, wherever
 // those are. It also leaves a mount point of the destination that the source lacks, and from a snapshot an account.
+// If the present directory is out of reach, as on the mount of a snapshot, any directory may be such a copy.
 
 const (
 	aMount    = "a mount point"
@@ -35,7 +36,11 @@ func (p *Plan) shield(ctx context.Context, s *Step) (err error) {
 	}
 	var why string
 	switch {
-	case s.Want.Exists():
+	case s.Want.Exists() && (s.Parent == nil || s.hidden == nil || !s.blind && !p.Exact):
+	case s.blind && !p.TrustsSnapshots && !s.Want.Exists() && s.Have.IsDir():
+		s.shielded = true
+		p.skip(s.To.Show(s.Dst()), "perhaps "+anAccount+", which no snapshot has (--force removes it)")
+		return nil
 	case s.hidden != nil && s.Have.IsDir():
 		why, err = s.To.apart(ctx, s.Dst())
 	case s.To.Mounts()[s.Dst()]:
@@ -78,17 +83,29 @@ func (d *Dir) isAccount(ctx context.Context, name string) (bool, error) {
 		return false, fs.ErrPermission
 	}
 	rep, err := at.AskSubtree(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: new(metapb.ListSnapshots)}})
-	return len(rep.GetWay()) == 0, err
+	return rep.GetSnapshots().GetAccount() == at.Stat.Ino, err
+}
+
+// IsSnapshot reports whether a file at or below the directory is in a snapshot.
+func (d *Dir) IsSnapshot(id access.FileID) bool {
+	if is := attr.IsSnapshot(rfs.InodeID(id.Ino)); !is || d.Cluster != nil {
+		return is
+	}
+	at, err := (&door.Client{Answered: func() {}}).Open(d.Path, true)
+	if err == nil {
+		at.Close()
+	}
+	return !errors.Is(err, door.ErrNotMounted) // the number means something else on other file systems
 }
 
 // findHidden sets Root.hidden if the source is in a snapshot.
 func (p *Plan) findHidden(ctx context.Context, top *Step) error {
-	if !top.Want.IsDir() || !attr.IsSnapshot(rfs.InodeID(top.Want.ID.Ino)) {
+	if !top.Want.IsDir() || !top.From.IsSnapshot(top.Want.ID) {
 		return nil
 	}
 	top.hidden = map[string]bool{}
-	at := top.From.PresentPath(ctx, top.Source)
-	if at == "" {
+	at := top.From.presentPath(ctx, top.Source)
+	if top.blind = at == ""; top.blind {
 		return nil
 	}
 	present, err := p.Open(ctx, top.From.Cluster, at)
@@ -104,7 +121,7 @@ func (p *Plan) findHidden(ctx context.Context, top *Step) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(search.found)) {
 		top.hidden[name] = true
-		p.skip(top.From.Prefix+present.join(name), search.found[name]+", which the snapshot lacks")
+		p.skip(top.From.Prefix+present.Show(name), search.found[name]+", which the snapshot lacks")
 	}
 	return nil
 }
@@ -114,8 +131,8 @@ func isOutOfSight(err error) bool {
 	return err == nil || access.IsMissing(err) || access.IsNotDir(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, rfs.ErrAccess)
 }
 
-// PresentPath returns the path of a source without its .snapshots/NAME, or "" if it has none, as on a snapshot's mount.
-func (d *Dir) PresentPath(ctx context.Context, source string) string {
+// presentPath returns the path of a source without its .snapshots/NAME, or "" if it has none, as on a snapshot's mount.
+func (d *Dir) presentPath(ctx context.Context, source string) string {
 	at := d.join(source)
 	if d.Cluster == nil {
 		at = mountinfo.RealPath(at)
