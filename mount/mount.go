@@ -22,6 +22,7 @@ import (
 	"rfs/internal/door"
 	"rfs/internal/hostfuse"
 	"rfs/internal/metrics"
+	"rfs/internal/mountinfo"
 	"rfs/internal/pause"
 )
 
@@ -290,7 +291,7 @@ func Mounts() ([]string, error) {
 	var points []string
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) > 2 && f[2] == fsType {
-			points = append(points, door.Unescape(f[1]))
+			points = append(points, mountinfo.Unescape(f[1]))
 		}
 	}
 	return points, nil

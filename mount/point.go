@@ -1,11 +1,9 @@
 package mount
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/door"
+	"rfs/internal/mountinfo"
 )
 
 // fsType is the type of the file system in /proc/mounts.
@@ -55,7 +53,7 @@ func preparePoint(dir string) (string, error) {
 	}
 	if m, ok := mountedAt(abs); ok {
 		return "", fmt.Errorf("mount point %s is busy: %s of type %s is mounted there; unmount it with `umount %s`, or name another directory",
-			dir, m.source, m.fsType, quote(abs))
+			dir, m.Source, m.Type, quote(abs))
 	}
 	return abs, nil
 }
@@ -63,9 +61,9 @@ func preparePoint(dir string) (string, error) {
 // clearDead unmounts the mount at dir, whose serving process has died, if it is one of rfs.
 func clearDead(dir string) error {
 	m, ok := mountedAt(dir)
-	if !ok || m.fsType != fsType {
+	if !ok || m.Type != fsType {
 		return fmt.Errorf("mount point %s is below a dead mount (%s, type %s): its process is gone; clear it with `umount -l %s`",
-			dir, m.source, m.fsType, quote(dir))
+			dir, m.Source, m.Type, quote(dir))
 	}
 	if err := detach(dir); err != nil {
 		return fmt.Errorf("mount point %s has a dead mount of rfs, left by a process that died, and it cannot be cleared: %w; clear it with `umount -l %s` as root",
@@ -115,33 +113,17 @@ func mountError(dir string, root bool, err error) error {
 	return fmt.Errorf("mount on %s: %w", dir, err)
 }
 
-// A mounted is a line of /proc/self/mountinfo; see proc(5).
-type mounted struct {
-	point, words, fsType, source string // words are the mount options
-}
+// A mounted is a mount of this process.
+type mounted mountinfo.Mount
 
 // mountedAt returns the topmost mount at exactly dir.
-func mountedAt(dir string) (mounted, bool) {
-	f, err := os.Open("/proc/self/mountinfo")
-	if err != nil {
-		return mounted{}, false
-	}
-	defer f.Close()
-	return findMount(f, dir)
-}
+func mountedAt(dir string) (mounted, bool) { return findMount(mountinfo.Self, dir) }
 
-func findMount(mountinfo io.Reader, dir string) (last mounted, ok bool) {
-	lines := bufio.NewScanner(mountinfo)
-	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
-		// 36 35 98:0 /root /point options optional... - type source superoptions
-		left, right, found := strings.Cut(lines.Text(), " - ")
-		l, r := strings.Fields(left), strings.Fields(right)
-		if !found || len(l) < 6 || len(r) < 2 {
-			continue
-		}
-		if m := (mounted{door.Unescape(l[4]), l[5], r[0], door.Unescape(r[1])}); m.point == dir {
-			last, ok = m, true
+func findMount(table, dir string) (last mounted, ok bool) {
+	all, _ := mountinfo.Read(table) // without /proc there is none
+	for _, m := range all {
+		if m.Point == dir {
+			last, ok = mounted(m), true
 		}
 	}
 	return last, ok

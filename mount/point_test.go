@@ -14,11 +14,15 @@ func TestFindMount(t *testing.T) {
 37 36 0:51 / /mnt/my\040dir rw - tmpfs none rw
 garbage
 `
-	m, ok := findMount(strings.NewReader(info), "/mnt/my dir")
-	if want := (mounted{"/mnt/my dir", "rw", "tmpfs", "none"}); !ok || m != want {
+	table := filepath.Join(t.TempDir(), "mountinfo")
+	if err := os.WriteFile(table, []byte(info), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	m, ok := findMount(table, "/mnt/my dir")
+	if want := (mounted{Device: "0:51", Root: "/", Point: "/mnt/my dir", Options: "rw", Type: "tmpfs", Source: "none"}); !ok || m != want {
 		t.Errorf("the topmost mount is %+v, %v, want %+v", m, ok, want)
 	}
-	if _, ok := findMount(strings.NewReader(info), "/mnt"); ok {
+	if _, ok := findMount(table, "/mnt"); ok {
 		t.Error("a directory above a mount point counts as one")
 	}
 }

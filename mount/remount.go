@@ -19,7 +19,7 @@ func Remount(dir, opts string, sloppy bool) error {
 		return fmt.Errorf("remount %s: %w", dir, err)
 	}
 	m, ok := mountedAt(abs)
-	if !ok || m.fsType != fsType {
+	if !ok || m.Type != fsType {
 		return fmt.Errorf("remount %s: no rfs is mounted there; mount it without the option remount: %w", dir, rfs.ErrNotFound)
 	}
 	o, err := ParseOptions(m.options(), opts, sloppy)
@@ -30,7 +30,7 @@ func Remount(dir, opts string, sloppy bool) error {
 	if !o.NoAtime {
 		flags |= unix.MS_RELATIME // without a flag for access times the kernel keeps the old one
 	}
-	if err := unix.Mount(m.source, abs, m.fsType, flags|unix.MS_REMOUNT, ""); errors.Is(err, unix.EPERM) {
+	if err := unix.Mount(m.Source, abs, m.Type, flags|unix.MS_REMOUNT, ""); errors.Is(err, unix.EPERM) {
 		return fmt.Errorf("remount %s: %w: only root can", dir, err)
 	} else if err != nil {
 		return fmt.Errorf("remount %s: %w", dir, err)
@@ -42,7 +42,7 @@ func Remount(dir, opts string, sloppy bool) error {
 func (m *mounted) options() Options {
 	o := DefaultOptions(true)
 	o.Suid, o.Dev = true, true
-	for word := range strings.SplitSeq(m.words, ",") {
+	for word := range strings.SplitSeq(m.Options, ",") {
 		if set, ok := setters[word]; ok {
 			set(&o)
 		}

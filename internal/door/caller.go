@@ -2,13 +2,13 @@ package door
 
 import (
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/mountinfo"
 	"rfs/internal/permit"
 )
 
@@ -79,29 +79,16 @@ type view struct {
 	roots    []string // the directory that each of its mounts shows
 }
 
-// viewOf reads a mountinfo file (proc_pid_mountinfo(5)).
-func viewOf(mountinfo string, dev uint64) (v view, err error) {
-	text, err := os.ReadFile(mountinfo)
+// viewOf reads the table of a process's mounts.
+func viewOf(table string, dev uint64) (v view, err error) {
+	all, err := mountinfo.Read(table)
 	device := strconv.Itoa(int(unix.Major(dev))) + ":" + strconv.Itoa(int(unix.Minor(dev)))
-	for line := range strings.Lines(string(text)) {
-		// 36 35 98:0 /root /point options optional... - type source superoptions
-		left, right, _ := strings.Cut(line, " - ")
-		if f := strings.Split(left, " "); len(f) >= 6 && f[2] == device {
-			v.fsType, _, _ = strings.Cut(right, " ")
-			v.roots = append(v.roots, Unescape(f[3]))
-			v.idmapped = v.idmapped || strings.Contains(f[5], "idmapped")
-			v.readOnly = v.readOnly || strings.HasPrefix(f[5]+",", "ro,")
+	for _, m := range all {
+		if m.Device == device {
+			v.fsType, v.roots = m.Type, append(v.roots, m.Root)
+			v.idmapped = v.idmapped || strings.Contains(m.Options, "idmapped")
+			v.readOnly = v.readOnly || strings.HasPrefix(m.Options+",", "ro,")
 		}
 	}
 	return v, err
 }
-
-// Unescape undoes the kernel's \040 for blanks in the paths of mountinfo.
-func Unescape(s string) string {
-	return octal.ReplaceAllStringFunc(s, func(digits string) string {
-		n, _ := strconv.ParseUint(digits[1:], 8, 8)
-		return string([]byte{byte(n)})
-	})
-}
-
-var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)

@@ -16,6 +16,7 @@ const Self = "/proc/self/mountinfo"
 // A Mount is a line of the table.
 type Mount struct {
 	Device                       string // major:minor
+	Root                         string // the directory of the file system that it shows
 	Point, Options, Type, Source string
 }
 
@@ -26,7 +27,7 @@ func Read(table string) (all []Mount, _ error) {
 		// 36 35 98:0 /root /point options optional... - type source superoptions
 		left, right, _ := strings.Cut(line, " - ")
 		if l, r := strings.Split(left, " "), strings.Split(right, " "); len(l) >= 6 && len(r) >= 2 {
-			all = append(all, Mount{l[2], Unescape(l[4]), l[5], r[0], Unescape(r[1])})
+			all = append(all, Mount{l[2], Unescape(l[3]), Unescape(l[4]), l[5], r[0], Unescape(r[1])})
 		}
 	}
 	return all, err
