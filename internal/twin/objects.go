@@ -11,8 +11,6 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-
-	"rfs/raftmeta/attr"
 )
 
 // On the twin the calls of S3 are the system calls that docs/s3.md likens them to. So the kernel judges the permissions, and gives new files their
@@ -163,20 +161,20 @@ func copyAccess(from string, old *unix.Stat_t, to string) error {
 	if unix.Chown(to, -1, int(old.Gid)) != nil {
 		ofGroup &= old.Mode
 	}
+	const acl = "system.posix_acl_access"
 	value := make([]byte, 4096)
-	n, err := unix.Getxattr(from, attr.ACLAccess, value)
+	n, err := unix.Getxattr(from, acl, value)
 	if errors.Is(err, unix.ENODATA) {
-		return errors.Join(unix.Setxattr(to, attr.ACLAccess, attr.ACL{}.Encode(), 0), unix.Chmod(to, old.Mode&(0o707|ofGroup<<3)))
+		return errors.Join(unix.Setxattr(to, acl, nil, 0), unix.Chmod(to, old.Mode&(0o707|ofGroup<<3)))
 	} else if err != nil {
 		return err
 	}
-	acl, _ := attr.DecodeACL(value[:n]) // the kernel has checked it
-	for i, e := range acl {
-		if e.Tag == attr.ACLGroupObj {
-			acl[i].Perm &= uint16(ofGroup)
+	for entry := range slices.Chunk(value[4:n], 8) { // as in setACL
+		if entry[0] == 0x04 {
+			entry[2] &= byte(ofGroup)
 		}
 	}
-	return unix.Setxattr(to, attr.ACLAccess, acl.Encode(), 0)
+	return unix.Setxattr(to, acl, value[:n], 0)
 }
 
 func (c *caller) getObject() error {
