@@ -50,7 +50,8 @@ func newCacheWarm(o *options) *cobra.Command {
 		Long: `Read the files at and below each path into the cache of its mount, if you may read them. A full cache gives up what was
 not used for the longest time. Of more than nine tenths of the cache's size, the first files are taken.
 
-The command fails if bytes are left out: they do not fit, their file is being written, or the cache has a problem.`,
+The command follows symbolic links within the file system, and names what it leaves out. It fails if bytes are missing: they do not
+fit, their file is being written, a link leads to nothing, or the cache has a problem.`,
 		Example: "  rfs cache warm /scratch/imagenet\n  srun --ntasks-per-node 1 rfs cache warm --quiet /scratch/model.safetensors",
 		Args:    cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, paths []string) error {

@@ -24,6 +24,14 @@ says 1 '*secret: permission denied 1 file, 0 B of 7 B in the cache*1 path could 
 says 0 'mount cache used size pieces hit missed evicted damaged /mnt/all /mnt/nvme/rfs-cache-0 2.91 MiB 16.0 MiB 4 0 B 2.86 MiB 0 0' user cache status
 says 2 '*Permission denied' as ls nvme/rfs-cache-0
 
+mkdir -p job/{model,odd,away}; ln -s ../set/large job/model/a; ln -s /mnt/all/set/d job/model/b; ln -s a job/model/c; ln -s . job/model/d
+ln -s .. job/odd/above; mkfifo job/odd/pipe; ln -s /bin/sh job/away/sh
+says 0 '2 files, 2.86 MiB of 2.86 MiB in the cache' user cache warm all/model
+says 0 '*odd/above: *directory above*odd/pipe: *neither*away/sh: *another file system 3 files,*' user cache warm all/{odd,away,model,set}
+says 1 '*away/sh: *all is left out*' user cache warm all/away
+ln -s none job/model/e; ln -s f job/model/f; ln -s ../secret job/model/g
+says 1 '*model/e: *leads to nothing*model/f: too many levels*model/g: permission denied*3 paths could not be read' user cache warm all/model
+
 admin umount all; cached all
 cmp want all/set/large
 says 0 '*"pieces": 4, "hit_bytes": 3000000, "missed_bytes": 0,*' user cache status --json all/set
@@ -31,12 +39,12 @@ cached bound
 says 0 '*bound: *another mount uses it*' user cache status bound
 cmp want bound/set/large
 
-says 1 '*"bytes": 20971520, "cached_bytes": 14680064 *6.00 MiB do not fit*' user cache warm --json all/big
+says 1 '*big/f: it does not fit*"bytes": 20971520, "cached_bytes": 14680064 *6.00 MiB do not fit*' user cache warm --json all/big
 says 1 '*only root and the user of the mount*' user cache drop all
 says 0 'all: dropped * pieces, *' admin cache drop all
 says 0 '' ls nvme/rfs-cache-0
 exec 3>> job/set/large
-says 1 '*2.86 MiB are left out: their files are being written*' user cache warm all/set/large
+says 1 '*set/large: it is being written*2.86 MiB are left out: their files are being written*' user cache warm all/set/large
 exec 3>&-
 `
 

@@ -32,6 +32,7 @@ func newJobBroadcast(o *options) *cobra.Command {
 the pieces on to each other and check them, so that the targets send them once, and after faults at most twice. The command needs no key.
 
 PATH is a path on the nodes, in which {node} stands for the node's name. A relative one lies in the job's space.
+The command follows symbolic links within the file system, and names what it leaves out.
 
 Slurm names the job's nodes, and srun starts a process on each. Elsewhere, give --nodes and --launch. rfs must be installed at the same
 path on all nodes, and these must reach each other on any TCP port.

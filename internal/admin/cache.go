@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
@@ -19,6 +17,7 @@ import (
 	"rfs/internal/door"
 	"rfs/internal/parallel"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/reach"
 )
 
 // CacheStatus describes the cache of the mount that has a path.
@@ -110,27 +109,30 @@ func ShowWarmed(w io.Writer, r Warmed) {
 type warming struct {
 	progress *Progress
 	room     map[string]int64 // the bytes that are left of each cache, by its directory
+	walker   reach.Walker
 	steps    []warmStep
 	planned  int64 // their bytes
 
-	mu sync.Mutex // guards the next two
+	mu sync.Mutex // guards all below
 	Warmed
 	failures int
+	named    map[string]bool // the paths that are left out
 }
 
 // A warmStep is one request to a mount.
 type warmStep struct {
-	at     *door.Place
-	path   string
-	off, n int64
+	at         *door.Place
+	name, path string // as in reach.Entry
+	off, n     int64
 }
 
 // Warm reads the files at and below some paths into the caches of their mounts, as far as they fit. It has so many requests under way, and goes on
 // after a file that fails. It is an error if a byte is left out.
 func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *Progress) (Warmed, error) {
-	w := &warming{progress: progress, room: map[string]int64{}}
+	w := &warming{progress: progress, room: map[string]int64{}, named: map[string]bool{}}
+	w.walker.Skip = w.skip
 	for _, path := range paths {
-		p, err := access.LeaveBehind(ctx, 0, func() (*door.Place, error) { return w.plan(path) })
+		p, err := access.LeaveBehind(ctx, 0, func() (*door.Place, error) { return w.plan(ctx, path) })
 		if err != nil {
 			return Warmed{}, fmt.Errorf("cache warm %s: %w", cli.Name(path), err)
 		}
@@ -153,11 +155,7 @@ func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *P
 }
 
 // plan adds the steps for the files at and below a path.
-func (w *warming) plan(path string) (*door.Place, error) {
-	path, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return nil, errors.Unwrap(err)
-	}
+func (w *warming) plan(ctx context.Context, path string) (*door.Place, error) {
 	p, err := (&door.Client{Answered: func() {}}).Open(path, true)
 	if err != nil {
 		return nil, err
@@ -173,36 +171,31 @@ func (w *warming) plan(path string) (*door.Place, error) {
 	if _, known := w.room[s.Dir]; !known {
 		w.room[s.Dir] = s.Size - s.Size/10 // the cache makes room in large steps, which must not take what was just warmed
 	}
-	return p, filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
-		var info fs.FileInfo
-		if err == nil && e.Type().IsRegular() {
-			info, err = e.Info()
-		}
-		switch {
-		case err != nil:
-			w.fail(path, errors.Unwrap(err))
-		case e.IsDir() && !p.Shares(path):
-			return filepath.SkipDir
-		case info != nil:
-			w.add(p, s.Dir, path, info.Size())
+	w.walker.Visit = func(e reach.Entry) error {
+		if !e.IsDir {
+			w.add(p, s.Dir, e)
 		}
 		return nil
-	})
+	}
+	w.walker.Walk(ctx, path)
+	return p, nil
 }
 
 // add adds the steps for the pieces of a file that the cache has room for.
-func (w *warming) add(p *door.Place, cache, path string, size int64) {
+func (w *warming) add(p *door.Place, cache string, e reach.Entry) {
+	size := e.Size
 	w.Files, w.Bytes = w.Files+1, w.Bytes+size
 	var end int64
 	for end < size {
 		n := min(size-end, diskcache.MaxPiece)
 		if w.room[cache] < diskcache.Cost(int(n)) {
+			w.skip(e.Name, errNoRoom)
 			break
 		}
 		w.room[cache], end = w.room[cache]-diskcache.Cost(int(n)), end+n
 	}
 	for off := int64(0); off < end; off += door.WarmStep {
-		w.steps = append(w.steps, warmStep{p, path, off, min(end-off, door.WarmStep)})
+		w.steps = append(w.steps, warmStep{p, e.Name, e.Path, off, min(end-off, door.WarmStep)})
 	}
 	if w.planned += end; end == 0 {
 		w.progress.Moved(1, 0)
@@ -211,7 +204,9 @@ func (w *warming) add(p *door.Place, cache, path string, size int64) {
 
 func (w *warming) note(s warmStep, kept int64, err error) {
 	if err != nil {
-		w.fail(s.path, err)
+		w.skip(s.name, err)
+	} else if kept < s.n {
+		w.skip(s.name, errNotKept)
 	}
 	if w.progress.Moved(0, s.n); s.off == 0 {
 		w.progress.Moved(1, 0)
@@ -221,11 +216,23 @@ func (w *warming) note(s warmStep, kept int64, err error) {
 	w.Cached += kept
 }
 
-func (w *warming) fail(path string, err error) {
+// The verdict counts the bytes of these files.
+var (
+	errNoRoom  = errors.New("it does not fit")
+	errNotKept = errors.New("it is being written, or the cache has not kept it")
+)
+
+// skip names a path of which something is left out, once.
+func (w *warming) skip(path string, why error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.failures++
-	w.progress.Printf("rfs: cache warm %s: %v", cli.Name(path), err)
+	if w.named[path] {
+		return
+	}
+	if w.named[path] = true; !reach.Harmless(why) && !errors.Is(why, errNoRoom) && !errors.Is(why, errNotKept) {
+		w.failures++
+	}
+	w.progress.Printf("rfs: cache warm %s: %v", cli.Name(path), why)
 }
 
 func (w *warming) verdict() error {
@@ -236,6 +243,8 @@ func (w *warming) verdict() error {
 		return fmt.Errorf(`cache warm: %s are left out: their files are being written, or "rfs cache status" shows a problem`, cli.Bytes(w.Bytes-w.Cached))
 	case w.planned < w.Bytes:
 		return fmt.Errorf("cache warm: %s do not fit: raise cache_size, or warm less", cli.Bytes(w.Bytes-w.planned))
+	case w.Files == 0 && len(w.named) > 0:
+		return errors.New("cache warm: all is left out: name files that lie on the mount")
 	}
 	return nil
 }

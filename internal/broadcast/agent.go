@@ -8,8 +8,10 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/door"
 	"rfs/internal/swarm"
@@ -24,6 +26,9 @@ type order struct {
 	Names  []string // of these
 	Leader int      // among these
 	Spent  int64
+
+	// Of the third, which asks the leader for all that is left out:
+	Missed map[rfs.InodeID]string // as in swarm.Status
 }
 
 // A note is a line of an agent.
@@ -32,6 +37,10 @@ type note struct {
 	Addr   string        `json:",omitempty"` // its mount listens
 	Status *swarm.Status `json:",omitempty"`
 	Err    string        `json:",omitempty"` // it has ended
+
+	Surveys bool     `json:",omitempty"` // comes with Addr: it knows the third order
+	Skipped *Skipped `json:",omitempty"`
+	Told    bool     `json:",omitempty"` // it has named all that is left out
 }
 
 // An Agent stands between the command and the mount of one node.
@@ -45,7 +54,7 @@ type Agent struct {
 func (a Agent) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	orders := make(chan order, 2)
+	orders := make(chan order, 3)
 	go func() {
 		defer cancel()
 		for lines := json.NewDecoder(in); ; {
@@ -56,7 +65,13 @@ func (a Agent) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 			orders <- o
 		}
 	}()
-	say := func(n note) error { n.Node = a.Node; return json.NewEncoder(out).Encode(n) }
+	var mu sync.Mutex
+	say := func(n note) error {
+		mu.Lock()
+		defer mu.Unlock()
+		n.Node = a.Node
+		return json.NewEncoder(out).Encode(n)
+	}
 	select {
 	case o := <-orders:
 		if err := a.serve(ctx, o, orders, say); err != nil && ctx.Err() == nil {
@@ -82,11 +97,18 @@ func (a Agent) serve(ctx context.Context, first order, orders <-chan order, say 
 		return err
 	}
 	defer func() { _ = p.EndBroadcast(addr) }() // else the mount ends it by itself
-	if err := say(note{Addr: addr}); err != nil {
+	if err := say(note{Addr: addr, Surveys: true}); err != nil {
 		return err
 	}
-	if err := a.start(ctx, p, addr, orders); err != nil {
+	leads, err := a.start(ctx, p, addr, orders)
+	if err != nil {
 		return err
+	}
+	if leads {
+		var fail context.CancelCauseFunc
+		ctx, fail = context.WithCancelCause(ctx)
+		defer fail(nil)
+		go func() { fail(lead(ctx, p, addr, orders, say)) }()
 	}
 	var last string
 	for said := time.Now(); ctx.Err() == nil; {
@@ -100,24 +122,24 @@ func (a Agent) serve(ctx context.Context, first order, orders <-chan order, say 
 			}
 		}
 	}
-	return nil
+	return context.Cause(ctx)
 }
 
 // start waits for the addresses of the others, and starts the mount's member.
-func (a Agent) start(ctx context.Context, p *door.Place, addr string, orders <-chan order) error {
+func (a Agent) start(ctx context.Context, p *door.Place, addr string, orders <-chan order) (leads bool, _ error) {
 	for {
 		select {
 		case o := <-orders:
 			i := slices.Index(o.Names, a.Node)
 			if i < 0 || len(o.Peers) != len(o.Names) || o.Leader < 0 || o.Leader >= len(o.Peers) {
-				return errors.New("it was ready too late")
+				return false, errors.New("it was ready too late")
 			}
-			return p.StartBroadcast(addr, swarm.Role{Node: o.Peers[i].Node, Peers: swarm.Neighbours(o.Peers, i), Tracker: o.Peers[o.Leader].Addr, Spent: o.Spent})
+			return i == o.Leader, p.StartBroadcast(addr, swarm.Role{Node: o.Peers[i].Node, Peers: swarm.Neighbours(o.Peers, i), Tracker: o.Peers[o.Leader].Addr, Spent: o.Spent})
 		case <-ctx.Done():
-			return ctx.Err()
+			return false, ctx.Err()
 		case <-time.After(beat):
 			if _, err := p.BroadcastStatus(addr); err != nil {
-				return err
+				return false, err
 			}
 		}
 	}

@@ -5,7 +5,10 @@
 //	job and path ----------------------------->  OpenBroadcast ------>  listens
 //	             <------------------- address
 //	all addresses, and who leads ------------->  StartBroadcast ----->  pulls, seeds and serves
+//	                        the leader's survey  AddToBroadcast ----->  lists the targets of symbolic links, too
 //	swarm.Judge  <------ status, each second --  BroadcastStatus
+//	files that nodes could not read ---------->
+//	             <-- names of all that is left out
 //	end of the stream ------------------------>  EndBroadcast ------->  closes its port
 //
 // If the leader dies, the other nodes do another round. They keep what they have.
@@ -20,6 +23,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os/exec"
 	"slices"
 	"strings"
@@ -27,6 +31,7 @@ import (
 	"syscall"
 	"time"
 
+	"rfs"
 	"rfs/internal/launch"
 	"rfs/internal/pause"
 	"rfs/internal/swarm"
@@ -53,7 +58,7 @@ type Order struct {
 
 // Run broadcasts. The error says why nothing could be, and Report.Err what is missing.
 func (o Order) Run(ctx context.Context) (*Report, error) {
-	report, began := &Report{Nodes: len(o.Nodes), Named: []Named{}}, time.Now()
+	report, began := &Report{Nodes: len(o.Nodes), Named: []Named{}, Skipped: []Skipped{}}, time.Now()
 	for {
 		r := &round{Order: o, spent: report.FromTargets, notes: make(chan note, len(o.Nodes)), over: make(chan struct{})}
 		verdicts, again, err := r.run(ctx)
@@ -61,6 +66,7 @@ func (o Order) Run(ctx context.Context) (*Report, error) {
 			return nil, err
 		}
 		if o.Nodes = report.add(o.Nodes, verdicts, r.judge.Plan(), again); !again {
+			report.Skipped = append(report.Skipped, r.skipped...)
 			report.Seconds = r.ended.Sub(began).Seconds()
 			return report, nil
 		}
@@ -79,6 +85,7 @@ type round struct {
 	judge   *swarm.Judge
 	leader  int
 	ended   time.Time
+	skipped []Skipped
 }
 
 func (r *round) run(ctx context.Context) (_ []swarm.Verdict, again bool, _ error) {
@@ -102,7 +109,42 @@ func (r *round) run(ctx context.Context) (_ []swarm.Verdict, again bool, _ error
 	if leader := verdicts[r.leader]; leader.Plan == nil && !again {
 		return nil, false, fmt.Errorf("node %s: %s", r.Nodes[r.leader], cmp.Or(leader.Err, "it does not answer"))
 	}
-	return verdicts, again, nil
+	if ready[r.leader].Surveys && !again {
+		err = r.askSkipped(ctx, verdicts)
+	}
+	return verdicts, again, err
+}
+
+// askSkipped has the leader name all that is left out.
+func (r *round) askSkipped(ctx context.Context, verdicts []swarm.Verdict) error {
+	o := order{Missed: map[rfs.InodeID]string{}}
+	for _, v := range verdicts {
+		maps.Copy(o.Missed, v.Missed)
+	}
+	r.tell(o)
+	silent := time.NewTimer(lateTime)
+	defer silent.Stop()
+	for gone := verdicts[r.leader].Gone; !gone; {
+		select {
+		case n := <-r.notes:
+			if n.Node != r.Nodes[r.leader] {
+				continue
+			}
+			if silent.Reset(lateTime); n.Skipped != nil {
+				r.skipped = append(r.skipped, *n.Skipped)
+			}
+			if gone = n.Err != ""; n.Told {
+				slices.SortFunc(r.skipped, func(a, b Skipped) int { return cmp.Compare(a.Path, b.Path) })
+				return nil
+			}
+		case <-silent.C:
+			gone = true
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	r.skipped = append(r.skipped, Skipped{r.Path, "perhaps parts of it: the leading node has ended before it could name them", true})
+	return nil
 }
 
 // launch starts the agents. When a command ends, each of its nodes gets a note with its last words.

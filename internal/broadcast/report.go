@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,15 +15,16 @@ import (
 
 // A Report says what a broadcast has done.
 type Report struct {
-	Files       int     `json:"files"`
-	Bytes       int64   `json:"bytes"`
-	Nodes       int     `json:"nodes"`
-	Complete    int     `json:"complete_nodes"` // have all that could be read
-	FromTargets int64   `json:"bytes_from_targets"`
-	LeftOut     int64   `json:"left_out_bytes"`   // could not be read into a cache
-	Unreadable  int     `json:"unreadable_paths"` // by the user; they count in no other number
-	Seconds     float64 `json:"seconds"`
-	Named       []Named `json:"named"`
+	Files       int       `json:"files"`
+	Bytes       int64     `json:"bytes"`
+	Nodes       int       `json:"nodes"`
+	Complete    int       `json:"complete_nodes"` // have all that could be read
+	FromTargets int64     `json:"bytes_from_targets"`
+	LeftOut     int64     `json:"left_out_bytes"`   // could not be read into a cache
+	Unreadable  int       `json:"unreadable_paths"` // by the user; they count in no other number
+	Seconds     float64   `json:"seconds"`
+	Named       []Named   `json:"named"`
+	Skipped     []Skipped `json:"skipped"`
 
 	skipped, unreadable string // examples
 }
@@ -32,6 +34,13 @@ type Named struct {
 	Node    string `json:"node"`
 	Problem string `json:"problem"`
 	Cached  int64  `json:"cached_bytes"`
+}
+
+// Skipped is a path that the broadcast has left out.
+type Skipped struct {
+	Path     string `json:"path"` // on the leading node
+	Reason   string `json:"reason"`
+	Harmless bool   `json:"harmless"` // it is no failure, like a link to another file system
 }
 
 // add notes the end of a round. With again it returns the nodes of the next one.
@@ -97,6 +106,9 @@ func (r *Report) Show(w io.Writer) {
 	for _, n := range r.Named {
 		fmt.Fprintf(w, "%s has %s: %s\n", cli.Name(n.Node), cli.Bytes(n.Cached), cli.Name(n.Problem))
 	}
+	for _, s := range r.Skipped {
+		fmt.Fprintf(w, "left out %s: %s\n", cli.Name(s.Path), cli.Name(s.Reason))
+	}
 }
 
 // Err says what is missing, or returns nil.
@@ -107,6 +119,10 @@ func (r *Report) Err() error {
 	}
 	if r.LeftOut > 0 {
 		all = append(all, fmt.Errorf("%s left out, such as %s", cli.Bytes(r.LeftOut), r.skipped))
+	}
+	if i := slices.IndexFunc(r.Skipped, func(s Skipped) bool { return !s.Harmless || r.Files == 0 }); i >= 0 && all == nil {
+		s := r.Skipped[i]
+		all = append(all, fmt.Errorf("%s left out, such as %s: %s", cli.Count(len(r.Skipped), "path"), cli.Name(s.Path), cli.Name(s.Reason)))
 	}
 	if n := r.Nodes - r.Complete; n > 0 {
 		all = append(all, fmt.Errorf("%s will read the rest from the targets", cli.Count(n, "node")))

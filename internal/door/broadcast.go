@@ -16,6 +16,8 @@ func (d *Door) SetSwarms(s *host.Swarms) { d.swarms = s }
 var (
 	swarmOpen   = define("broadcast open", inSwarm((*visit).openSwarm))
 	swarmStart  = define("broadcast start", inSwarm((*visit).startSwarm))
+	swarmAdd    = define("broadcast add", inSwarm((*visit).addToSwarm))
+	swarmSeal   = define("broadcast seal", inSwarm((*visit).sealSwarm))
 	swarmStatus = define("broadcast status", inSwarm((*visit).swarmStatus))
 	swarmEnd    = define("broadcast end", inSwarm((*visit).endSwarm))
 )
@@ -24,6 +26,7 @@ type swarmArgs struct {
 	Job  string
 	Addr string
 	Role swarm.Role
+	Adds bool // the leader's list takes more files, until it is sealed
 }
 
 type swarmAnswer struct {
@@ -57,7 +60,17 @@ func (v *visit) openSwarm(args swarmArgs) (a swarmAnswer, err error) {
 
 // startSwarm leaves the check of permissions to the leader's listing.
 func (v *visit) startSwarm(args swarmArgs) (a swarmAnswer, _ error) {
-	return a, v.swarms.Start(v.caller, args.Addr, args.Role, *v.fresh(&v.at))
+	return a, v.swarms.Start(v.caller, args.Addr, args.Role, v.at, args.Adds)
+}
+
+func (v *visit) addToSwarm(args swarmArgs) (a swarmAnswer, _ error) {
+	v.idles()
+	return a, v.swarms.Add(v.ctx, v.caller, args.Addr, &v.at)
+}
+
+func (v *visit) sealSwarm(args swarmArgs) (a swarmAnswer, _ error) {
+	v.idles()
+	return a, v.swarms.Add(v.ctx, v.caller, args.Addr, nil)
 }
 
 func (v *visit) swarmStatus(args swarmArgs) (a swarmAnswer, err error) {
@@ -84,9 +97,26 @@ func (p *Place) OpenBroadcast(job string) (addr string, _ error) {
 	return a.Addr, err
 }
 
-// StartBroadcast has the mount begin. The leader's place is what is broadcast.
+// StartBroadcast has the mount begin. The leader's place is what is broadcast, with all that is added until SealBroadcast.
 func (p *Place) StartBroadcast(addr string, r swarm.Role) error {
-	_, err := orRefusal(swarmStart.ask(p, swarmArgs{Addr: addr, Role: r}))
+	_, err := orRefusal(swarmStart.ask(p, swarmArgs{Addr: addr, Role: r, Adds: true}))
+	return err
+}
+
+// AddToBroadcast has the leader also broadcast a file or a tree on the place's file system.
+func (p *Place) AddToBroadcast(addr, path string) error {
+	more, err := p.beside(path)
+	if err != nil {
+		return err
+	}
+	defer more.Close()
+	_, err = orRefusal(swarmAdd.ask(more, swarmArgs{Addr: addr}))
+	return err
+}
+
+// SealBroadcast tells the leader that nothing more is added.
+func (p *Place) SealBroadcast(addr string) error {
+	_, err := orRefusal(swarmSeal.ask(p.top(), swarmArgs{Addr: addr}))
 	return err
 }
 

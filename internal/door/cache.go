@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -86,16 +87,24 @@ func statusOf(s *diskcache.Status, err error) (diskcache.Status, error) {
 
 // Warm is Cache.Warm for a file on the place's mount, and up to WarmStep bytes. It may be called from any goroutine.
 func (p *Place) Warm(path string, off, n int64) (kept int64, err error) {
-	file := &Place{Path: path, Stat: p.Stat, client: p.client}
-	if file.fd, err = open(unix.AT_FDCWD, path, unix.O_NOFOLLOW|unix.O_NONBLOCK); err != nil {
+	file, err := p.beside(path)
+	if err != nil {
 		return 0, err
 	}
 	defer file.Close()
-	if !file.shares(file.fd, "") {
-		return 0, ErrNotMounted
-	}
 	return cacheWarm.ask(file, warmArgs{off, n})
 }
 
-// Shares reports whether a path is on the place's mount.
-func (p *Place) Shares(path string) bool { return p.shares(unix.AT_FDCWD, path) }
+// beside opens a file or directory that the same mount serves, also through another bind mount.
+func (p *Place) beside(path string) (_ *Place, err error) {
+	file := &Place{Path: path, client: p.client}
+	if file.fd, err = open(unix.AT_FDCWD, path, unix.O_NOFOLLOW|unix.O_NONBLOCK); err != nil {
+		return nil, err
+	}
+	st, err := statx(file.fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC)
+	if err != nil || st.Dev_major != p.Stat.Dev_major || st.Dev_minor != p.Stat.Dev_minor {
+		file.Close()
+		return nil, cmp.Or(err, ErrNotMounted)
+	}
+	return file, nil
+}

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -50,7 +51,7 @@ const ada, bob = 61501, 61502
 const secret = "s3cr3t-of-bob"
 
 // home is the directory that ada has open.
-const home = "/" + secret + "/home"
+const home = "/" + secret + "/" + secret + "/home"
 
 // A house is a cluster with files of ada and bob. Its door has no swarms, so that no message makes it dial an address.
 type house struct {
@@ -73,8 +74,9 @@ func newHouse(tb testing.TB) *house {
 	})
 	h := &house{Door: New(files, here.Meta, nil), ctx: ctx, conn: there, other: other}
 	h.Detached = true
-	top := h.make("..", attr.TypeDir|0o711, bob)
+	top := h.make("../..", attr.TypeDir|0o711, bob)
 	must(0, there.Meta.SetQuota(ctx, top, attr.Quota{}))
+	h.make("..", attr.TypeDir|0o700, bob)
 	h.opened = h.make(".", attr.TypeDir|0o755, bob)
 	h.make("own", attr.TypeDir|0o700, ada)
 	h.make("closed", attr.TypeDir|0o700, bob)
@@ -348,12 +350,12 @@ func TestIdentify(t *testing.T) {
 func TestViews(t *testing.T) {
 	for lines, want := range map[string]view{
 		`1 1 0:77 / /0:7\040-\040fuse.rfs rw - fuse.rfs rfs rw`:                              {},
-		`1 1 0:7 /ro, /idmapped\040-\040x rw,nodev shared:1 - fuse.rfs rfs ro`:               {"fuse.rfs", false, false},
-		"1 1 0:7 / /a ro,idmapped - fuse.rfs rfs rw\n2 1 0:7 / /b rw - fuse.rfs rfs rw\n3 1": {"fuse.rfs", true, true},
+		`1 1 0:7 /ro, /idmapped\040-\040x rw,nodev shared:1 - fuse.rfs rfs ro`:               {fsType: "fuse.rfs", roots: []string{"/ro,"}},
+		"1 1 0:7 / /a ro,idmapped - fuse.rfs rfs rw\n2 1 0:7 / /b rw - fuse.rfs rfs rw\n3 1": {fsType: "fuse.rfs", idmapped: true, readOnly: true, roots: []string{"/", "/"}},
 	} {
 		file := filepath.Join(t.TempDir(), "mountinfo")
 		must(0, os.WriteFile(file, []byte(lines), 0o600))
-		if got := must(viewOf(file, unix.Mkdev(0, 7))); got != want {
+		if got := must(viewOf(file, unix.Mkdev(0, 7))); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, want %+v", lines, got, want)
 		}
 	}

@@ -30,7 +30,7 @@ func FuzzMessages(f *testing.F) {
 			for depth := range 3 {
 				one := m.ProtoReflect().New()
 				fill(one, ops.Get(i), depth)
-				for _, below := range []string{"", "own", "closed", "blind", "private", ".snapshots|own"} {
+				for _, below := range []string{"", "own", "closed"} {
 					f.Add(below, must(proto.Marshal(one.Interface())))
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -46,9 +47,9 @@ type Cache interface {
 
 // Seeded is the result of Cache.Seed.
 type Seeded struct {
-	Pieces  []Piece // of the parts that could be read
-	Read    int64   // the bytes that came from the targets
-	Skipped error   // why another part could not be read
+	Pieces  []Piece               // of the parts that could be read
+	Read    int64                 // the bytes that came from the targets
+	Skipped map[rfs.InodeID]error // the files of the other parts, and why they could not be read
 }
 
 // A Peer is a member as others know it.
@@ -105,11 +106,27 @@ type Status struct {
 	Found  int64 // of these: were in the cache before
 	Read   int64 // from the targets
 
-	Busy       bool        `json:",omitempty"` // it waits for the cluster
-	Done       bool        `json:",omitempty"` // it has all bundles
-	Err        string      `json:",omitempty"` // why it has given up
-	Skipped    string      `json:",omitempty"` // why it has left a piece out of a table
-	Complaints []Complaint `json:",omitempty"`
+	Busy       bool                   `json:",omitempty"` // it waits for the cluster
+	Done       bool                   `json:",omitempty"` // it has all bundles
+	Err        string                 `json:",omitempty"` // why it has given up
+	Skipped    string                 `json:",omitempty"` // why it has left a piece out of a table
+	Missed     map[rfs.InodeID]string `json:",omitempty"` // the same for each of the first files
+	Complaints []Complaint            `json:",omitempty"`
+}
+
+// mostMissed bounds Status.Missed, since a status must fit into one answer of a mount.
+const mostMissed = 64
+
+// noteSkipped notes files that could not be read.
+func (s *Status) noteSkipped(files map[rfs.InodeID]error) {
+	for ino, why := range files {
+		if s.Skipped = fmt.Sprintf("inode %d: %v", uint64(ino), why); s.Missed == nil {
+			s.Missed = map[rfs.InodeID]string{}
+		}
+		if len(s.Missed) < mostMissed {
+			s.Missed[ino] = fmt.Sprintf("%.100v", why)
+		}
+	}
 }
 
 // A Member is one node of a swarm. Its methods may be called from any goroutine.
@@ -299,7 +316,7 @@ func (m *Member) Status(ctx context.Context) Status {
 	}
 	m.await(ctx, ended)
 	s := m.status
-	s.Complaints = slices.Clone(s.Complaints)
+	s.Complaints, s.Missed = slices.Clone(s.Complaints), maps.Clone(s.Missed)
 	s.Busy = m.tracker != nil && s.Plan == nil || slices.ContainsFunc(m.attempts, func(a *attempt) bool { return a.cancel == nil })
 	return s
 }

@@ -99,8 +99,8 @@ func (m *Member) seed(ctx context.Context, tracker transport.Conn, i uint32, par
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.status.Read += s.Read; s.Skipped != nil && ctx.Err() == nil {
-		m.status.Skipped = s.Skipped.Error()
+	if m.status.Read += s.Read; ctx.Err() == nil {
+		m.status.noteSkipped(s.Skipped)
 	}
 	if m.finish(a, sealed, found) {
 		m.bundles[i].unsent = true

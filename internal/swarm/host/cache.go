@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/diskcache"
@@ -50,14 +51,15 @@ func (c cache) Seed(ctx context.Context, parts []swarm.Part) (s swarm.Seeded, _ 
 		files, rest = append(files, rest[:n]), rest[n:]
 	}
 	var mu sync.Mutex
-	_ = parallel.Each(files, seedFiles, func(parts []swarm.Part) error { // the result has the first error
+	s.Skipped = map[rfs.InodeID]error{}
+	_ = parallel.Each(files, seedFiles, func(parts []swarm.Part) error { // the result has the errors
 		pieces, read, err := c.seedFile(ctx, parts)
 		mu.Lock()
 		defer mu.Unlock()
 		if s.Read += read; err == nil {
 			s.Pieces = append(s.Pieces, pieces...)
-		} else if s.Skipped == nil {
-			s.Skipped = fmt.Errorf("inode %d: %w", uint64(parts[0].Inode), err)
+		} else {
+			s.Skipped[parts[0].Inode] = err
 		}
 		return nil
 	})

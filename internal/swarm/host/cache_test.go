@@ -73,7 +73,7 @@ func TestSeedComparesWithTheRecordedTree(t *testing.T) {
 			{swarm.Part{Inode: 1 << 30, Size: 3}, rfs.ErrStale},
 		} {
 			s := must(c.Seed(ctx, []swarm.Part{x.part}))
-			if passed := len(s.Pieces) == 1 && s.Pieces[0].Leaf == merkle.Leaf([]byte("abc")); !errors.Is(s.Skipped, x.skipped) || passed != (x.skipped == nil) {
+			if passed := len(s.Pieces) == 1 && s.Pieces[0].Leaf == merkle.Leaf([]byte("abc")); !errors.Is(s.Skipped[x.part.Inode], x.skipped) || passed != (x.skipped == nil) {
 				t.Errorf("%+v: %+v, want %v", x.part, s, x.skipped)
 			}
 		}

@@ -2,6 +2,7 @@
 //
 //	Open     listens on a new port, and returns the member's address: IP:PORT/NONCE
 //	Start    runs a swarm.Member there
+//	Add      gives the leader's list the target of a symbolic link, or ends that list
 //	Status   keeps it alive. It ends when its caller is killed, or has not asked for some time
 //	End      closes the port
 //
@@ -59,6 +60,7 @@ type part struct {
 	ctx      context.Context
 	end      context.CancelFunc
 	member   *swarm.Member // nil before Start
+	more     *additions    // nil unless it leads, and its user adds files
 }
 
 // New returns the broadcasts of a mount with a cache.
@@ -130,7 +132,8 @@ func (p *part) label(addr string) string {
 }
 
 // Start runs the member of an address. If it is the leader, the broadcast has the files at and below top that the caller may read.
-func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top attr.Attr) error {
+// With adds it also waits for those of Add.
+func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top attr.Attr, adds bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p, err := s.find(caller.UID, addr)
@@ -147,8 +150,11 @@ func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top 
 	cfg := swarm.Config{Role: role, Cache: s.cache, In: n.in, Out: n.out, Room: size - size/10} // the cache makes room in large steps
 	cfg.Dial = func(ctx context.Context, to string) (transport.Conn, error) { return n.dial(ctx, p, to) }
 	if role.Tracker == addr {
+		if adds {
+			p.more = &additions{make(chan addition), make(chan struct{})}
+		}
 		cfg.List = func(ctx context.Context, plan *swarm.Plan) error {
-			return (&lister{s.cache.files, caller, plan, cfg.Room, map[rfs.InodeID]bool{}}).list(ctx, &top)
+			return (&lister{s.cache.files, caller, plan, cfg.Room, map[rfs.InodeID]bool{}}).list(ctx, &top, p.more)
 		}
 	}
 	p.member = swarm.New(cfg)
@@ -172,6 +178,26 @@ func (n *userNetwork) dial(ctx context.Context, p *part, addr string) (transport
 		return nil, err
 	}
 	return t.Dial(ctx, transport.Addr{Network: "tcp", Address: port})
+}
+
+// Add adds the files at and below top that the caller may read. It waits until the leader has listed the earlier ones.
+// A nil top ends the list.
+func (s *Swarms) Add(ctx context.Context, caller *permit.Caller, addr string, top *attr.Attr) error {
+	s.mu.Lock()
+	p, err := s.find(caller.UID, addr)
+	if err == nil && p.more == nil {
+		err = rfs.ErrInvalid
+	}
+	s.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	select {
+	case p.more.next <- addition{caller, top}:
+	case <-p.more.ended: // the status says why
+	case <-ctx.Done():
+	}
+	return ctx.Err()
 }
 
 // Status is that of the member of an address, after a short wait. The part ends if ctx does meanwhile.

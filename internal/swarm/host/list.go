@@ -21,23 +21,51 @@ type lister struct {
 	caller *permit.Caller
 	plan   *swarm.Plan
 	room   int64                // of the leader's cache, which so bounds the plan's memory
-	linked map[rfs.InodeID]bool // the files with several names that the plan has
+	seen   map[rfs.InodeID]bool // links may lead to any file or directory again
 }
 
-// list adds a file, or all below a directory.
-func (l *lister) list(ctx context.Context, top *attr.Attr) error {
+// additions are the targets of symbolic links, which the user's process has resolved and opened.
+type additions struct {
+	next  chan addition
+	ended chan struct{} // is closed when the lister takes no more
+}
+
+type addition struct {
+	caller *permit.Caller
+	top    *attr.Attr // nil: the list is complete
+}
+
+// list adds a file, or all below a directory, and then the additions, unless these are nil.
+func (l *lister) list(ctx context.Context, top *attr.Attr, more *additions) error {
+	if more != nil {
+		defer close(more.ended)
+	}
 	if !top.IsDir() && !top.IsRegular() {
 		return errors.New("it is neither a file nor a directory")
 	}
-	return l.add(ctx, top, ".")
+	err := l.add(ctx, top, ".")
+	for err == nil && more != nil {
+		select {
+		case next := <-more.next:
+			if l.caller = next.caller; next.top == nil {
+				return nil
+			}
+			err = l.add(ctx, next.top, "...")
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	}
+	return err
 }
 
 func (l *lister) add(ctx context.Context, a *attr.Attr, name string) error {
+	if l.seen[a.Inode] || !a.IsDir() && !a.IsRegular() {
+		return nil
+	}
+	l.seen[a.Inode] = true
 	want := uint32(permit.Read)
 	if a.IsDir() {
 		want |= permit.Search
-	} else if !a.IsRegular() || l.linked[a.Inode] {
-		return nil
 	}
 	switch err := l.caller.May(ctx, l.files, a, want); {
 	case errors.Is(err, rfs.ErrAccess):
@@ -51,8 +79,6 @@ func (l *lister) add(ctx context.Context, a *attr.Attr, name string) error {
 		return l.addEntries(ctx, a.Inode, name)
 	case a.Size > l.room-l.plan.Cost:
 		return swarm.ErrNoRoom
-	case a.Nlink > 1:
-		l.linked[a.Inode] = true
 	}
 	if l.plan.Add(a.Inode, a.Size); l.plan.Cost > l.room {
 		return swarm.ErrNoRoom
