@@ -5,6 +5,7 @@ import (
 	"path"
 
 	"rfs"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -65,13 +66,12 @@ func (c *checker) pathInSnapshot(ctx context.Context, known map[rfs.InodeID]stri
 		known[id] = path.Join(above, attr.SnapshotsDir)
 		return known[id]
 	}
-	for cookie, last := uint64(0), above == ""; !last && err == nil; {
-		var list []attr.DirEntry
-		list, last, err = c.cfg.Meta.Readdir(ctx, a.Parent, cookie, 0, false)
-		for _, e := range list {
-			if cookie = e.Cookie; e.Inode == id || e.Type == attr.TypeDir || known[e.Inode] == wanted {
-				known[e.Inode] = path.Join(above, e.Name)
-			}
+	if above == "" {
+		return ""
+	}
+	for e, err := range paging.Dir(ctx, c.cfg.Meta.Readdir, a.Parent, false).All() {
+		if err == nil && (e.Inode == id || e.Type == attr.TypeDir || known[e.Inode] == wanted) {
+			known[e.Inode] = path.Join(above, e.Name)
 		}
 	}
 	return known[id]

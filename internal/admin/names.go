@@ -31,7 +31,7 @@ func MakeDir(ctx context.Context, at access.Location, parents bool) error {
 			return err
 		}
 	}
-	v, err := dir.OpenVolume(ctx)
+	v, err := dir.OpenVolume(ctx, false)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func Remove(ctx context.Context, at access.Location, recursive bool) (err error)
 	if name == "" {
 		return fmt.Errorf("%w: it is the root directory", rfs.ErrPermission)
 	}
-	v, err := dir.OpenVolume(ctx)
+	v, err := dir.OpenVolume(ctx, false)
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ var layers = [][]string{
 	{"rfs/transport/tcp"},
 	{"rfs/rdma/..."},
 	{"rfs/erasure/...", "rfs/placement/..."},
-	{"rfs/raftmeta/...", "rfs/internal/permit", "rfs/chunkstore/..."},
+	{"rfs/raftmeta/...", "rfs/internal/permit", "rfs/internal/tree/paging", "rfs/chunkstore/..."},
 	{"rfs/client/internal/work", "rfs/client/internal/counts", "rfs/client/internal/stripebuf"},
 	{"rfs/client/internal/stripeio", "rfs/client/internal/targettest"},
 	{"rfs/client/internal/cache"},
@@ -43,7 +43,7 @@ var layers = [][]string{
 	{"rfs/server/internal/leader"},
 	{"rfs/server/internal/scrub"},
 	{"rfs/client/...", "rfs/server/..."},
-	{"rfs/node/health", "rfs/internal/tree/paging"},
+	{"rfs/node/health"},
 	{"rfs/internal/overview"},
 	{"rfs/node/..."},
 	{"rfs/internal/recorder", "rfs/internal/swarm"},
@@ -66,7 +66,7 @@ var layers = [][]string{
 
 // rooms are the packages of raftmeta, lowest first: each may import those before it.
 var rooms = []string{
-	"rfs/raftmeta/metapb", "rfs/raftmeta/attr", "rfs/internal/permit", "rfs/raftmeta/codec", "rfs/raftmeta/locks", "rfs/raftmeta/metatest",
+	"rfs/raftmeta/metapb", "rfs/raftmeta/attr", "rfs/internal/permit", "rfs/internal/tree/paging", "rfs/raftmeta/codec", "rfs/raftmeta/locks", "rfs/raftmeta/metatest",
 	"rfs/raftmeta/internal/group", "rfs/raftmeta/state", "rfs/raftmeta/internal/keeper", "rfs/raftmeta/replica",
 	"rfs/raftmeta/internal/remote", "rfs/raftmeta/internal/dircache", "rfs/raftmeta/session", "rfs/raftmeta",
 }

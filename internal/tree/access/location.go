@@ -65,14 +65,6 @@ func (l Location) Split() (dir Location, name string) {
 	return Location{l.Cluster, cmp.Or(above, ".")}, name
 }
 
-// OpenVolume opens the directory at the location. New names belong to the user of this process.
-func (l Location) OpenVolume(ctx context.Context) (Volume, error) {
-	if l.Cluster == nil {
-		return OpenVolume(ctx, nil, l.Path, false)
-	}
-	return OpenVolume(ctx, l.Cluster.Files, l.Path, false)
-}
-
 // Stat describes the file at the location. With follow it follows a symbolic link at the path's end. Without, it
 // returns the link's target. Unlike a Volume it needs no permission to read the directory.
 func (l Location) Stat(ctx context.Context, follow bool) (f Facts, target string, err error) {
@@ -115,7 +107,7 @@ func (l Location) walk(ctx context.Context, follow bool) (attr.Attr, error) {
 
 // List calls found with each name in the directory at the location, in no order. Only a symbolic link has a target.
 func (l Location) List(ctx context.Context, found func(name string, f *Facts, target string)) error {
-	v, err := l.OpenVolume(ctx)
+	v, err := l.OpenVolume(ctx, false)
 	if err != nil {
 		return err
 	}

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"strings"
 	"sync"
 	"syscall"
 
 	"rfs"
-	"rfs/client/resume"
 	"rfs/raftmeta/attr"
 )
 
@@ -45,20 +45,22 @@ type Volume interface {
 	Close()
 }
 
-// OpenVolume opens a directory of a cluster, or a local one if there is none. With owners, names in a cluster can get any owner.
-func OpenVolume(ctx context.Context, cluster *resume.FS, dir string, owners bool) (Volume, error) {
-	if cluster == nil {
-		t, err := OpenRoot(dir)
+// OpenVolume opens the directory at the location. With owners, names in a cluster can get any owner.
+func (l Location) OpenVolume(ctx context.Context, owners bool) (Volume, error) {
+	if l.Cluster == nil && l.Path == "" {
+		return nil, fs.ErrNotExist
+	} else if l.Cluster == nil {
+		t, err := OpenRoot(strings.TrimSuffix(l.Path, "/") + "/") // without the slash a pipe would block
 		if err != nil {
 			return nil, err
 		}
 		return mounted{t}, nil
 	}
-	a, err := cluster.Walk(ctx, dir)
+	a, err := l.Cluster.Files.Walk(ctx, l.Path)
 	if err == nil && !a.IsDir() {
 		err = rfs.ErrNotDir
 	}
-	d := direct{fs: cluster, top: a.Inode, dirs: new(sync.Map)}
+	d := direct{fs: l.Cluster.Files, top: a.Inode, dirs: new(sync.Map)}
 	if !owners {
 		groups, _ := os.Getgroups()
 		d.uid, d.gid, d.groups = uint32(os.Geteuid()), uint32(os.Getegid()), append(groups, os.Getegid())
@@ -66,7 +68,7 @@ func OpenVolume(ctx context.Context, cluster *resume.FS, dir string, owners bool
 	return d, err
 }
 
-// An File has the methods of client.File that a copy needs.
+// A File has the methods of client.File that a copy needs.
 type File interface {
 	WriteAt(ctx context.Context, p []byte, off int64) (int, error)
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)

@@ -82,6 +82,15 @@ func (c *Cursor[E]) Each(do func(E) error) error {
 	return nil
 }
 
+// Page returns the next entries, for a reader that takes a lock for each page.
+func (c *Cursor[E]) Page() (page []E, last bool, err error) {
+	if len(c.left) == 0 && !c.last {
+		err = c.fetch()
+	}
+	page, c.left = c.left, nil
+	return page, c.last, err
+}
+
 func (c *Cursor[E]) fetch() error {
 	page, last, err := c.read(c.cookie)
 	if err != nil {

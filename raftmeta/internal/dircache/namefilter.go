@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/internal/bloom"
+	"rfs/internal/tree/paging"
 )
 
 // A nameFilter is a Bloom filter that tells which names a directory surely lacks. It needs 10 bits a name, where a name with its attributes
@@ -117,12 +118,11 @@ func (c *Cache) filterHere(ctx context.Context, dir rfs.InodeID, d *localDir) {
 	f := newNameFilter(d.attr.Size)
 	d.coming = f
 	c.mu.Unlock()
-	for cookie, last := uint64(0), false; !last; {
-		list, end, err := c.readdir(ctx, dir, cookie, 0, false)
+	for pages, last := paging.Dir(ctx, c.readdir, dir, false), false; !last; {
+		list, end, err := pages.Page()
 		c.mu.Lock()
 		for _, e := range list {
 			f.add(e.Name)
-			cookie = e.Cookie
 		}
 		last = end || err != nil || d.coming != f || c.dirs[dir] != d
 		if last && end && err == nil && d.coming == f {

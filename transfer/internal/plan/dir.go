@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/client/resume"
 	"rfs/internal/mountinfo"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
@@ -36,11 +35,7 @@ type identity struct {
 
 // OpenDir opens a directory. With owners, names in a cluster can get any owner.
 func OpenDir(ctx context.Context, at access.Location, owners bool) (*Dir, error) {
-	var files *resume.FS
-	if at.Cluster != nil {
-		files = at.Cluster.Files
-	}
-	v, err := access.OpenVolume(ctx, files, strings.TrimSuffix(at.Path, "/")+"/", owners) // a pipe would block
+	v, err := at.OpenVolume(ctx, owners)
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: at.String(), Err: Plain(err)}
 	}
