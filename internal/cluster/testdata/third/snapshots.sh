@@ -26,7 +26,7 @@ holds_nothing() { json none snapshot ls --local && [ "$(field none held_bytes)" 
 use() {
 	rfs snapshot ls --local -0 | cmp - "$LOCAL/names"
 	json ls snapshot ls --local
-	is "$(field ls keep) $(field ls max_held_bytes)" "3 $((2 << 30))"
+	is "$(field ls keep) $(field ls max_held_bytes | sed -n 1p)" "3 $((2 << 30))"
 	if $CONNECTS; then json ls-by-key snapshot ls "$HERE"; fi
 	json diff snapshot diff --local run first second
 	is "$(rfs snapshot diff --local run first second | sort)" "modified run/large removed run/removed renamed run/moved -> run/there"
