@@ -1,4 +1,4 @@
-# Put, get and staging know the release's copies as finished, and a stage-in clones from its stock.
+# Put, get and staging know the release's finished copies, and complete its others. A stage-in clones from its stock.
 
 job=third-$TRIAL
 
@@ -11,7 +11,7 @@ store() {
 	rfs get -r "$HERE/source" "$LOCAL/got"
 	rfs job create "$job" --owner 0:0 --size 1GiB --ttl 3d
 	rfs job stage-in "$job" "$LOCAL/source" in
-	rfs job stage-out "$job" in "$LOCAL/out" --manifest "$LOCAL/manifest.json"
+	exits 1 prlimit --fsize=200000 rfs job stage-out "$job" in "$LOCAL/out" --manifest "$LOCAL/manifest.json"
 }
 
 use() {
@@ -19,7 +19,9 @@ use() {
 	json put put -r "$LOCAL/source" "$HERE"
 	json get get -r "$HERE/source" "$LOCAL/got"
 	json out job stage-out "$job" in "$LOCAL/out" --manifest "$LOCAL/manifest.json"
-	is "$(field put same) $(field get same) $(field out same)" "2 2 2"
+	is "$(field put same) $(field get same) $(field out same)" "2 2 1"
+	diff -r "$LOCAL/source" "$LOCAL/out"
+	is "$(find "$LOCAL" -name '*.part-*')" ""
 	rfs rm -r "/jobs/$job/in"
 	json in job stage-in "$job" "$LOCAL/source" again
 	[ "$(field in cloned_bytes)" -gt $((300 << 10)) ]
