@@ -169,9 +169,9 @@ func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born plac
 	var err error
 	c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
 	c.must("arena", err)
-	if c.born = born; born != 0 && born < placement.Version3 { // later ones are no releases, and run today's code
+	if c.born = born; slices.Contains(releasedVersions, born) { // the other versions run today's code
 		if releases[born] == nil {
-			t.Fatalf("this binary lacks release %d: git fetch --unshallow, and build it again", born)
+			t.Fatalf("this binary lacks the release of version %d: git fetch --unshallow, and build it again", born)
 		}
 		c.released, c.mixed = releases[born](c), true
 		c.logEntries, c.logBytes = 20, 4<<10 // so few that replicas send each other snapshots

@@ -61,6 +61,8 @@
 //
 // The logs of the replicas are so short that both releases send each other snapshots. One history of both storms is
 // checked. Disks fill up only after the exchange, as the first release then loses bytes that write had taken.
+// With the third release, the trash, the stream, snapshots and clones are there in both storms. Today's clients make the
+// snapshots and clones, and the clients of both releases write to the files that share their bytes.
 //
 // # Planted bugs
 //

@@ -19,6 +19,9 @@ type release interface {
 	close() error
 }
 
+// releasedVersions has the cluster version that each earlier release brought, in their order.
+var releasedVersions = []placement.Version{placement.Version1, placement.Version2, placement.Version6}
+
 // releases has the earlier releases, by the cluster version that each brought. It is empty in a binary without their code.
 var releases = map[placement.Version]func(*cluster) release{}
 

@@ -15,8 +15,8 @@ import (
 
 // addReleases adds the code of the earlier releases to the binary of the seeds. It reports false if git does not have them.
 func addReleases(t *testing.T, dir string, overlay map[string]string) bool {
-	for v := placement.Version1; v <= placement.Version2; v++ {
-		out, err := exec.CommandContext(t.Context(), "../../scripts/released.sh", "source", fmt.Sprint(v)).Output()
+	for i, v := range releasedVersions {
+		out, err := exec.CommandContext(t.Context(), "../../scripts/released.sh", "source", fmt.Sprint(i+1)).Output()
 		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 3 {
 			t.Logf("clusters cannot begin with an earlier release: %s", exit.Stderr)
 			return false
@@ -25,7 +25,7 @@ func addReleases(t *testing.T, dir string, overlay map[string]string) bool {
 			err = addRelease(v, strings.TrimSpace(string(out)), dir, overlay)
 		}
 		if err != nil {
-			t.Fatalf("release %d: %v", v, err)
+			t.Fatalf("release %d: %v", i+1, err)
 		}
 	}
 	return true
@@ -81,7 +81,7 @@ const adapter = "testdata/released.go"
 //	                     a pause: simulated time would stand still, and the hand-over never end
 //	server/stripe        a RETAG takes a version away that a leader is completing, and a read gets older bytes; in the second release, too
 //
-// The second release gets the settings that today's daemons have here, and that the first lacks. And:
+// In the second:
 //
 //	server/target.go     background work pauses at multiples of 4 s from the real time at which the process began: here from the
 //	                     beginning of the bubble, so that a seed replays
@@ -95,24 +95,28 @@ var releasedEdits = map[placement.Version][]releasedEdit{placement.Version1: {
 		"	links := slices.SortedFunc(maps.Keys(s.links), func(a, b *link) int { return s.links[a] - s.links[b] })\n"},
 	{"raftmeta/cleaner.go", "		c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}})\n	}\n	return more\n",
 		"		more = c.l.r.order(c.l.ctx, &metapb.Command{Op: &metapb.Command_Purged{Purged: op}}).GetStatus() == 0 && more\n	}\n	return more\n"},
-}, placement.Version2: {
+}, placement.Version2: append([]releasedEdit{
 	keepPromised,
 	{"server/target.go", "var started = time.Now()", "var started = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)"},
+}, laterSettings...), placement.Version6: laterSettings}
+
+// laterSettings give a release the settings that today's daemons have here, and that the first release lacks.
+var laterSettings = []releasedEdit{
 	{adapter, "LogBytes: r.logBytes", "LogBytes: r.logBytes, RebuildAfter: rebuildAfter, PackRest: packRest"},
 	{adapter, "	releasedmeta \"", "	releasedattr \"rfs/internal/sim/released/raftmeta/attr\"\n	releasedmeta \""},
 	{adapter, "		return &released{", "		releasedattr.Slack = releasedattr.Quota(attr.Slack)\n		return &released{"},
-}}
+}
 
 type releasedEdit struct{ file, old, new string }
 
 var keepPromised = releasedEdit{"server/stripe/admit.go", "	case !highest.Less(next):\n", "	case highest.Less(next) && !floor.Less(old.Tag):\n		return Gone, highest\n	case !highest.Less(next):\n"}
 
 // testMixed runs clusters that begin with an earlier release.
-func testMixed(t *testing.T, bin string, v placement.Version, hasReleased bool) {
+func testMixed(t *testing.T, bin string, release int, hasReleased bool) {
 	if !hasReleased {
 		t.Skip("git does not have the earlier releases")
 	}
-	born := fmt.Sprint("-release=", v)
+	born := fmt.Sprint("-release=", release)
 	testReplay(t, bin, born)
 	testAll(t, bin, (*seedsFlag+7)/8, born)
 }

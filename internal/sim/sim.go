@@ -50,6 +50,11 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	newWorker := func(name string, i int, noCache bool) *worker {
 		return &worker{c: c, h: h, name: name, rng: c.rand(100 + i), ids: ids, number: i, noCache: noCache}
 	}
+	if c.shares() && c.version() >= placement.Version4 {
+		if err := c.beginSharing(ctx); err != nil {
+			return err
+		}
+	}
 	if c.mixed {
 		if err := c.workInStorm(ctx, newWorker); err != nil {
 			return err
@@ -57,13 +62,12 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		c.mixed = false
 	}
 	if c.shares() && c.version() < placement.Version4 { // a storm of its own upgrades the cluster
-		err = c.workInStorm(ctx, newWorker)
-	}
-	if c.shares() && err == nil {
-		err = c.beginSharing(ctx)
-	}
-	if err != nil {
-		return err
+		if err := c.workInStorm(ctx, newWorker); err != nil {
+			return err
+		}
+		if err := c.beginSharing(ctx); err != nil {
+			return err
+		}
 	}
 	if err := c.workInStorm(ctx, newWorker); err != nil {
 		return err

@@ -23,7 +23,7 @@ var (
 	seedsFlag = flag.Int("seeds", 0, "run this many seeds")
 	firstFlag = flag.Int("first", 1, "the first of these seeds")
 	logFlag   = flag.Bool("log", false, "print what all processes log")
-	bornFlag  = flag.Int("release", 0, "begin with this earlier release: 1 or 2")
+	bornFlag  = flag.Int("release", 0, "begin with this earlier release: 1, 2 or 3")
 	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy or hasty-snapshot")
 )
 
@@ -43,6 +43,8 @@ func logger() *slog.Logger {
 // TestSeeds runs seeds, each in a process of its own, as many at a time as there are CPUs.
 func TestSeeds(t *testing.T) {
 	switch {
+	case *bornFlag < 0 || *bornFlag > len(releasedVersions):
+		t.Fatalf("-release %d: want 1 to %d", *bornFlag, len(releasedVersions))
 	case replays != "":
 		life(t, uint64(*seedFlag))
 		return
@@ -60,8 +62,8 @@ func TestSeeds(t *testing.T) {
 	}
 	testAll(t, bin, *seedsFlag)
 	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
-	for v := placement.Version1; v <= placement.Version2; v++ {
-		t.Run(fmt.Sprint("release ", v), func(t *testing.T) { testMixed(t, bin, v, hasReleased) })
+	for i := range releasedVersions {
+		t.Run(fmt.Sprint("release ", i+1), func(t *testing.T) { testMixed(t, bin, i+1, hasReleased) })
 	}
 	if testing.Short() { // the search for a planted bug takes up to 200 seeds
 		return
@@ -124,8 +126,12 @@ func search(t *testing.T, bin string, first, n int, flags []string, failed func(
 
 // life runs one seed.
 func life(t *testing.T, seed uint64) {
+	var born placement.Version
+	if *bornFlag > 0 {
+		born = releasedVersions[*bornFlag-1]
+	}
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
-		t.Logf("network: %016x", run(t.Context(), t, seed, bug(*bugFlag), placement.Version(*bornFlag), logger()))
+		t.Logf("network: %016x", run(t.Context(), t, seed, bug(*bugFlag), born, logger()))
 	})
 }

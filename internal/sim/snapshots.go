@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/subtree"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -41,7 +42,10 @@ const (
 	marks = 4
 )
 
-func (c *cluster) shares() bool { return c.seed%3 == 0 }
+// shares holds for two thirds of the runs whose earlier release has snapshots, since these runs are few.
+func (c *cluster) shares() bool {
+	return c.seed%3 == 0 || c.seed%3 == 2 && c.released != nil && c.born >= placement.Version4
+}
 
 // beginSharing needs version 4.
 func (c *cluster) beginSharing(ctx context.Context) error {

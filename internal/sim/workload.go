@@ -194,7 +194,7 @@ func (w *worker) randomStep(ctx context.Context) error {
 			return err
 		}
 	}
-	if w.c.sharing != nil && w.rng.IntN(4) == 0 {
+	if _, can := w.m.fileSystem.(todays); can && w.c.sharing != nil && w.rng.IntN(4) == 0 {
 		if err := w.share(ctx); err != nil {
 			return err
 		}

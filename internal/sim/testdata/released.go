@@ -1,4 +1,4 @@
-// This file is compiled once for each earlier release, whose number is then appended to the word "released" everywhere.
+// This file is compiled once for each earlier release, whose cluster version is then appended to the word "released" everywhere.
 // It uses the API of the first release, which all later ones keep.
 
 package sim
