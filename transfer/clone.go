@@ -25,6 +25,9 @@ type Cloning struct {
 	// Scanned is called for each name that the plan looks at, and Skipped as in a Copier. They may be nil.
 	Scanned func()
 	Skipped func(path, why string)
+	// After is the clone of the source before, into the same directory. Hard links between the sources are kept then.
+	// It may be nil, or closed.
+	After *Cloning
 
 	plan     *plan.Plan
 	cluster  *access.Cluster // of FS
@@ -76,7 +79,7 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 	}
 	if there, err := plan.Stat(ctx, c.cluster, to); err == nil && there.IsDir() {
 		if _, name := plan.Split(from); name != ".." {
-			to = strings.TrimSuffix(to, "/") + "/" + name
+			to = strings.TrimSuffix(strings.TrimSuffix(to, "/."), "/") + "/" + name
 		}
 	} else if strings.HasSuffix(to, "/") && !top.Want.IsDir() {
 		return fmt.Errorf("%s: %w", to, rfs.ErrNotDir)
@@ -87,6 +90,9 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 	}
 	if top.Have.Exists() && slices.Contains(passed, top.Have.ID) {
 		return fmt.Errorf("it is the same file as %s: name another destination: %w", to, rfs.ErrInvalid)
+	}
+	if c.After != nil && c.After.plan != nil {
+		c.plan.TakeLinks(c.After.plan, top)
 	}
 	return c.plan.Add(ctx, top)
 }

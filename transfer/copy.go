@@ -57,6 +57,9 @@ func (r *copyRun) run(outer context.Context, from []string, to string) (Result, 
 	if err := r.addAll(ctx, from, to); err != nil {
 		return Result{}, errors.Join(append(r.failed, err)...)
 	}
+	if r.Archive && len(from) > 1 {
+		r.refuseTwins(ctx)
+	}
 	r.plan.Copy(ctx, r.copyFiles)
 	r.plan.Finish(ctx)
 	if len(r.failed) == 0 {
@@ -112,13 +115,29 @@ func (r *copyRun) addAll(ctx context.Context, from []string, to string) error {
 		case other == nil || other.Want.ID != top.Want.ID && other.Want.IsDir() && top.Want.IsDir():
 			byName[top.Target], err = top, r.plan.Add(ctx, top)
 		case other.Want.ID != top.Want.ID:
-			err = fmt.Errorf("it would replace the copy of %s: copy it under another name: %w", other.From.Show(other.Source), rfs.ErrExist)
+			err = wouldReplace(other)
 		}
 		if err != nil {
 			return fmt.Errorf("%s %s: %w", r.verb, source, err)
 		}
 	}
 	return nil
+}
+
+// refuseTwins fails a file whose name one of an earlier source gets. The hard links of that one would get its bytes.
+func (r *copyRun) refuseTwins(ctx context.Context) {
+	taken := map[string]*plan.Step{}
+	for _, s := range plan.Select(r.plan.Steps, func(s *plan.Step) bool { return s.Want.Exists() && !s.Want.IsDir() }) {
+		if other := taken[s.Dst()]; other != nil {
+			r.plan.Done(ctx, s, wouldReplace(other))
+		} else {
+			taken[s.Dst()] = s
+		}
+	}
+}
+
+func wouldReplace(other *plan.Step) error {
+	return fmt.Errorf("it would replace the copy of %s: copy it under another name: %w", other.From.Show(other.Src()), rfs.ErrExist)
 }
 
 // mkdir returns the command that makes a directory of the destination.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"rfs"
 	"rfs/internal/parallel"
 	"rfs/internal/tree/access"
@@ -89,9 +91,11 @@ func (r *copyRun) copyBatch(ctx context.Context, batch []*plan.Step, tries int) 
 		}
 	}
 	err := r.flush(ctx, written)
-	_ = parallel.Each(written, finishing, func(f *fileCopy) error { // each file keeps its error
-		if f.err = err; err == nil {
-			f.err = f.finish(ctx)
+	_ = parallel.For(min(len(written), finishing), finishing, func(first int) error { // each file keeps its error
+		for i := first; i < len(written); i += finishing {
+			if written[i].err = err; err == nil {
+				written[i].err = written[i].finish(ctx)
+			}
 		}
 		return nil
 	})
@@ -148,6 +152,8 @@ func (f *fileCopy) write(ctx context.Context) (err error) {
 	defer in.close()
 	if f.Want = in.Facts; !f.isPut {
 		in.sum = recordedSum(ctx, f.From, f.Src(), &f.Want)
+	} else if n, err := unix.Flistxattr(int(in.file.(access.MountedFile).F.Fd()), nil); err == nil {
+		f.Want.Plain = n == 0 // it spares the plan a second open
 	}
 	f.recorded, f.part = in.sum, f.Beside(partName(path.Base(f.Dst()), in.Size, in.Mtime))
 	out, err := openPart(ctx, f.plan, f.Step, f.part)

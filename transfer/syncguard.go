@@ -81,7 +81,7 @@ func weightOf(name string, mode uint32) int {
 
 // weigh returns the weightiest type below a directory. It lists directories until it finds a regular file.
 func weigh(ctx context.Context, t *hashtree.Tree, dir hashtree.Path) (most int) {
-	all, _ := t.List(ctx, dir) // what cannot be listed shows no file
+	all, _ := t.List(ctx, dir) // a directory that cannot be listed shows no file
 	for _, e := range all {
 		most = max(most, weightOf(e.Name, e.Mode))
 	}

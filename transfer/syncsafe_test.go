@@ -107,6 +107,11 @@ func TestNoCopyReplacesAnotherOfTheSameCommand(t *testing.T) {
 	if r, err := new(Copier).Put(t.Context(), []string{"a/f", "a/f"}, "to", false); err != nil || r.Files != 1 {
 		t.Errorf("one file, named twice: %+v, %v", r, err)
 	}
+	sh(t, "mkdir a/d b/d; ln a/f a/d/f; ln a/f a/d/g; mv b/f b/d")
+	if _, err := (&Copier{Archive: true}).Put(t.Context(), []string{"a/d", "b/d"}, "to", true); !errors.Is(err, rfs.ErrExist) {
+		t.Errorf("two files with one name in merged directories: %v", err)
+	}
+	sh(t, "diff -r a/d to/d")
 }
 
 func TestDeleteLeavesWhatIsExcludedOrMounted(t *testing.T) {

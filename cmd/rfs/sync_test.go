@@ -84,8 +84,8 @@ for to in home m/p; do
 done
 says 0 "$lacks no change; *" admin sync --delete :/p/.snapshots/one/ :/p
 ln -s .snapshots/one m/p/latest
-says 0 '*home/a/student is perhaps a directory with its own quota* no change; *' admin sync --delete :/p/latest/ home
-says 0 '* 4 removed; *' admin sync -n --force --delete :/p/latest/ home
+says 0 '*home/a/student is perhaps of an inner account* no change; *' admin sync --delete :/p/latest/ home
+says 0 '* 3 removed; *' admin sync -n --force --delete :/p/latest/ home
 says 0 "$lacks" admin get -r /p/.snapshots/one got
 says 0 "$lacks" admin clone -r /p/.snapshots/one /cloned
 umount m/p/disk
@@ -100,6 +100,9 @@ says 2 '*--both-ways takes two directories*' admin sync --both-ways -H home m/p
 # A renamed directory is not moved away with an excluded name in it.
 mkdir -p m/s/d; echo 1 > m/s/d/keep; admin sync :/s/ :/t > /dev/null; mv m/s/d m/s/e
 says 0 '*2 created; *' admin sync --delete --exclude /d/keep :/s/ :/t; test -e m/t/d/keep
+
+mkdir m/one m/two m/both; echo 1 > m/one/f; ln m/one/f m/two/g
+says 0 '*create /both/two/g *' admin clone -rl /one /two /both; test m/both/one/f -ef m/both/two/g
 
 echo secret > private; chmod 600 private; setfacl -m u:77:rw private; truncate -s 64M private
 admin put private /private > /dev/null; admin get /private back > /dev/null

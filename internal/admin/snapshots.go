@@ -232,6 +232,8 @@ type Cloner struct {
 	DryRun, Quiet bool
 	List          bool // the result has each change
 	Progress      io.Writer
+
+	last *transfer.Cloning // of the source before
 }
 
 // Clone is `rfs clone` for one source.
@@ -243,7 +245,14 @@ func (c *Cloner) Clone(ctx context.Context, from, to string, recursive bool) (Cl
 			p.Close()
 		}
 	}
-	return c.run(ctx, from, func(t *transfer.Cloning) error { return t.PlanClone(ctx, from, to, recursive) })
+	return c.run(ctx, from, func(t *transfer.Cloning) error {
+		t.After = c.last
+		err := t.PlanClone(ctx, from, to, recursive)
+		if t.After = nil; err == nil {
+			c.last = t
+		}
+		return err
+	})
 }
 
 // Restore makes a path as it was in the snapshot that subtree.Choose finds. With remove, newer names go, but nothing in other accounts, which the snapshot lacks.

@@ -141,6 +141,7 @@ type Step struct {
 	depth    int
 	below    []*Step // until they are in Plan.Steps
 	inTheWay bool    // it is the Old of a step, or below one
+	covered  bool    // it may be a mount point in a blind root
 	shielded bool    // nothing is removed at or below it
 }
 

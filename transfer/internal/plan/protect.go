@@ -34,12 +34,13 @@ func (p *Plan) shield(ctx context.Context, s *Step) (err error) {
 	if s.shielded = s.shielded || s.hidden[s.Path]; s.shielded || s.Want.Exists() && IsSameInode(&s.Want, &s.Have) {
 		return nil
 	}
+	s.covered = s.blind && s.Want.IsDir() && s.isEmptyInSource(ctx)
 	var why string
 	switch {
 	case s.Want.Exists() && (s.Parent == nil || s.hidden == nil || !s.blind && !p.Exact):
-	case s.blind && !p.TrustsSnapshots && !s.Want.Exists() && s.Have.IsDir():
+	case s.blind && !p.TrustsSnapshots && !s.Want.Exists() && (s.Have.IsDir() || s.Parent.covered):
 		s.shielded = true
-		p.skip(s.To.Show(s.Dst()), "perhaps "+anAccount+", which no snapshot has (--force removes it)")
+		p.skip(s.To.Show(s.Dst()), "perhaps of an inner account or mount, which no snapshot has (--force removes it)")
 		return nil
 	case s.hidden != nil && s.Have.IsDir():
 		why, err = s.To.apart(ctx, s.Dst())
@@ -54,6 +55,12 @@ func (p *Plan) shield(ctx context.Context, s *Step) (err error) {
 		s.shielded = !may
 	}
 	return err
+}
+
+// isEmptyInSource reports whether a directory may be a mount point, of which a snapshot has only the covered side.
+func (s *Step) isEmptyInSource(ctx context.Context) bool {
+	all, err := s.From.List(ctx, s.Src())
+	return err != nil || len(all) == 0
 }
 
 // apart says why no snapshot of its parent has a directory, or returns "".

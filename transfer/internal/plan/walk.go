@@ -228,6 +228,16 @@ func (p *Plan) orderBelow(dir *Step) {
 	dir.below = nil
 }
 
+// TakeLinks lets the names below a top step become hard links to the copies that an earlier plan has made beside it.
+func (p *Plan) TakeLinks(earlier *Plan, top *Step) {
+	for id, s := range earlier.linked {
+		if s.To.ID == top.To.ID && s.Target != top.Target && s.Target != "." && top.Target != "." && s.Pending() {
+			s.To, id.cluster = top.To, top.From.Cluster
+			p.linked[id] = s
+		}
+	}
+}
+
 // link makes a step a hard link if the plan has an earlier name of its file.
 func (p *Plan) link(s *Step) {
 	if !p.HardLinks || s.Want.Nlink < 2 {
