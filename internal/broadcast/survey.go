@@ -16,7 +16,7 @@ type survey struct {
 	names   map[rfs.InodeID]string // of the files
 }
 
-var errOldMount = errors.New("the leading node's mount is of an older release, which follows no symbolic link: ask an admin to mount it anew")
+const oldMount = "the leading node's mount is of an older release, which follows no symbolic link: ask an admin to mount it anew"
 
 // lead takes the survey, and tells of it when the command asks. It returns with an error, or when ctx ends.
 func lead(ctx context.Context, p *door.Place, addr string, orders <-chan order, say func(note) error) error {
@@ -38,6 +38,7 @@ func lead(ctx context.Context, p *door.Place, addr string, orders <-chan order, 
 
 func takeSurvey(ctx context.Context, p *door.Place, addr string) *survey {
 	s := &survey{names: map[rfs.InodeID]string{}}
+	unfollowed := map[uint64][]string{} // links by their targets, which may still turn up in the tree itself
 	w := reach.Walker{
 		Visit: func(e reach.Entry) error {
 			err := e.MayRead()
@@ -45,15 +46,24 @@ func takeSurvey(ctx context.Context, p *door.Place, addr string) *survey {
 				err = p.AddToBroadcast(addr, e.Path)
 			}
 			if errors.Is(err, door.ErrOldMount) {
-				return errOldMount
+				unfollowed[e.Inode] = append(unfollowed[e.Inode], e.Name)
+			} else {
+				delete(unfollowed, e.Inode)
 			}
 			return err
 		},
 		Skip: func(name string, why error) {
-			s.skipped = append(s.skipped, Skipped{name, why.Error(), reach.Harmless(why)})
+			if !errors.Is(why, door.ErrOldMount) {
+				s.skipped = append(s.skipped, Skipped{name, why.Error(), reach.Harmless(why)})
+			}
 		},
 	}
 	w.Walk(ctx, p.Path)
+	for _, names := range unfollowed {
+		for _, name := range names {
+			s.skipped = append(s.skipped, Skipped{Path: name, Reason: oldMount})
+		}
+	}
 	return s
 }
 
