@@ -23,7 +23,7 @@ func (n *Network) Isolate() (interface {
 	}
 	own := &Network{Arena: a, Transport: n.Transport}
 	if n.fabric != nil {
-		fc := n.fabricConfig
+		fc := *n.fabricConfig
 		fc.Memory, fc.Busy, fc.Changed = a, false, nil // the busy processor and the news of ports stay with n
 		if p, ok := fc.Provider.(*roce.Provider); ok {
 			fc.Provider = p.Copying()

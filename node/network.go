@@ -34,7 +34,7 @@ type Network struct {
 	why       error          // reason why fabric is nil
 	ports     *dpdk.Carriers // of the fabric; nil if it has none
 
-	fabricConfig rdma.Config
+	fabricConfig *rdma.Config // a pointer, so that a Network stays comparable
 	roce         *roceMetrics // nil if there is no RoCE in software
 }
 
@@ -120,7 +120,7 @@ func (n *Network) openFabric(cfg config.Transport, name string, log *slog.Logger
 	if p, ok := fc.Provider.(*roce.Provider); ok {
 		n.roce = &roceMetrics{p.AllStats, metrics.AddSource(func(emit metrics.Emit) { measureRoCE(emit, name, p.AllStats()) })}
 	}
-	n.fabricConfig = fc
+	n.fabricConfig = &fc
 	n.fabric, err = rdma.Open(fc)
 	if cfg.Mode == config.ModeRDMA {
 		if err == nil {
