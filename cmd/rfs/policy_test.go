@@ -45,6 +45,13 @@ says 1 '*not permitted*' mv /mnt/all/jobs/1 "$(admin job create 2 --owner 0:0 > 
 user trash restore small > /dev/null; [[ -s small ]]
 says 0 '*1 snapshot removed' admin snapshot rm /jobs/1 new
 
+# Only the snapshot of a user's stage-out is not protected.
+admin policy set /jobs/1 --snapshot-interval 0 > /dev/null; admin snapshot create /jobs/1 --max-held 1GiB > /dev/null
+says 0 '* file*' as env RFS_JOB_DIR="$PWD" /mnt/rfs job stage-out 1 --snapshot small /mnt/out/3
+says 0 '!(*stage-out-*)' user snapshot ls
+says 0 mine user snapshot create . mine; says 0 stage-out-1 admin snapshot create /jobs/1 stage-out-1
+for name in mine stage-out-1; do says 1 '*protected*' user snapshot rm . $name; done
+
 # A container that has one directory learns no names of others.
 admin purge set / --older 60d --no-trash --exempt /merger/plans --exempt '*.keep' > /dev/null
 cd /mnt; mount --bind all/jobs/1/secret/in bound

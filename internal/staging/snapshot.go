@@ -15,6 +15,7 @@ import (
 	"rfs/internal/random"
 	"rfs/internal/subtree"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/state"
 )
 
 // snapshotEnv tells the process that copies which snapshot root has made for it. Its mount is in no directory tree, so that no path finds it for a command.
@@ -22,7 +23,7 @@ const snapshotEnv = "RFS_STAGING_SNAPSHOT"
 
 // withSnapshot makes a snapshot of a space, calls use with its name, and removes it, also after an error or an interrupt.
 func withSnapshot(ctx context.Context, space *subtree.Place, use func(name string) error) error {
-	name := fmt.Sprintf("stage-out-%08x", uint32(random.Uint64()))
+	name := fmt.Sprintf("%s%08x", state.StageOutPrefix, uint32(random.Uint64()))
 	_, err := space.CreateSnapshot(ctx, name)
 	for errors.Is(err, rfs.ErrQuota) && pause.For(ctx, time.Second) { // the policy wants more time between two snapshots
 		_, err = space.CreateSnapshot(ctx, name)

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"maps"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,7 +21,7 @@ import (
 //
 // Protection closes each way by which such a request could end snapshots or ghosts:
 //
-//	RemoveSnapshot, Forget                 are refused
+//	RemoveSnapshot, Forget                 are refused, but for the snapshot of a user's stage-out
 //	a shorter schedule, bound or keep      is refused, and so is a new trash further in
 //	snapshots that pose as scheduled       count as made by hand, and so push none out of the schedule
 //	removing files to pass the bound       stops new snapshots of users, and removes none (keeper/snapshots.go)
@@ -124,7 +125,7 @@ func (s *Machine) adminsOnly(t *Tx, dir *Inode, cmd *metapb.SubtreeCommand) *met
 	case *metapb.SubtreeCommand_SetPolicy, *metapb.SubtreeCommand_SpareSnapshot:
 		return metapb.Refuse(wire.StatusPermission, "only an admin with a member's cluster key sets a policy")
 	case *metapb.SubtreeCommand_RemoveSnapshot, *metapb.SubtreeCommand_SnapshotRule:
-		if protected {
+		if protected && !isTemporary(named(s.catalog.sets[dir.Inode], cmd.GetRemoveSnapshot().GetName())) {
 			return isProtected("removes its snapshots or changes their settings")
 		}
 	case *metapb.SubtreeCommand_SetTrash:
@@ -133,6 +134,14 @@ func (s *Machine) adminsOnly(t *Tx, dir *Inode, cmd *metapb.SubtreeCommand) *met
 		}
 	}
 	return nil
+}
+
+// StageOutPrefix begins the name of a snapshot that exists only while `rfs job stage-out` copies from it.
+const StageOutPrefix = "stage-out-"
+
+// isTemporary reports whether protection leaves a snapshot out. Its maker has chosen that, since names never change.
+func isTemporary(s *metapb.Snapshot) bool {
+	return strings.HasPrefix(string(s.GetName()), StageOutPrefix) && s.User != nil
 }
 
 func isProtected(action string) *metapb.Response {
