@@ -25,13 +25,14 @@ type Cloning struct {
 	// Scanned is called for each name that the plan looks at, and Skipped as in a Copier. They may be nil.
 	Scanned func()
 	Skipped func(path, why string)
-	// After is the clone of the source before, into the same directory. Hard links between the sources are kept then.
-	// It may be nil, or closed.
+	// After is the clone of the source before, into the same directory. Hard links between the sources are kept then,
+	// and no file replaces the clone of an earlier one. It may be nil, or closed.
 	After *Cloning
 
 	plan     *plan.Plan
 	cluster  *access.Cluster // of FS
 	restores bool
+	tops     map[string]*plan.Step // the sources so far that are no directories, by the paths of their clones
 
 	mu     sync.Mutex // guards failed, and the calls of the user's functions
 	failed []Change
@@ -70,7 +71,7 @@ func (c *Cloning) options() plan.Options {
 // PlanClone plans a clone of from. If to is a directory, the clone goes into it, as with cp. Only a recursive clone
 // takes a directory, and leaves a symbolic link at the end of from as it is.
 func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool) error {
-	c.plan = plan.New(c.options())
+	c.plan, c.tops = plan.New(c.options()), map[string]*plan.Step{}
 	top, passed, err := c.plan.Named(ctx, c.cluster, from, !recursive)
 	if err != nil {
 		return err
@@ -91,8 +92,14 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 	if top.Have.Exists() && slices.Contains(passed, top.Have.ID) {
 		return fmt.Errorf("it is the same file as %s: name another destination: %w", to, rfs.ErrInvalid)
 	}
-	if c.After != nil && c.After.plan != nil {
+	if c.After != nil && c.After.tops != nil {
 		c.plan.TakeLinks(c.After.plan, top)
+		c.tops = c.After.tops
+	}
+	if other := c.tops[to]; other != nil && other.Pending() && other.Want.ID != top.Want.ID {
+		return wouldReplace(other)
+	} else if !top.Want.IsDir() {
+		c.tops[to] = top
 	}
 	return c.plan.Add(ctx, top)
 }

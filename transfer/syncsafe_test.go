@@ -98,6 +98,37 @@ func mountAt(t *testing.T, dir, kind string) {
 	t.Cleanup(func() { ok(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 }
 
+func TestSyncFollowsNoLinkInTheDestination(t *testing.T) {
+	t.Chdir(memoryDir(t))
+	sh(t, "mkdir -p a/1 a/2 to; echo 1 > a/1/f; echo 2 > a/2/g; ln -s 1 a/last; cp -a a b; ln -sfn 2 a/last")
+	expectSync(t, Syncing{Delete: true, Also: also("a/2", "a/last")}, "a/1", "b", "replace b/last")
+	sh(t, "ln -s ../b/2 to/1; touch to/2")
+	for _, dry := range []bool{true, false} {
+		expectSync(t, Syncing{Delete: true, DryRun: dry, Also: also("a/2")}, "a/1", "to",
+			"create to/1, create to/1/f, create to/2, create to/2/g, remove to/1, remove to/2")
+	}
+	sh(t, "diff -r --no-dereference a b")
+}
+
+func TestNoLinkReplacesItsTarget(t *testing.T) {
+	t.Chdir(memoryDir(t))
+	sh(t, `mkdir -p home/d job; echo 1 | tee home/abs home/rel home/d/f job/out; ln -s "$PWD/home/abs" ../home/rel job`)
+	_, err := (&Staging{From: "job", To: "home"}).Run(t.Context())
+	ok(t, err)
+	sh(t, "ln -s ../home/d job")
+	s, said := skipping(Syncing{Delete: true})
+	if expectSync(t, s, "job/", "home", ""); strings.Count(said(), "would replace") != 3 {
+		t.Errorf("skipped: %s", said())
+	}
+	sh(t, "cat home/abs home/rel home/d/f home/out")
+
+	expectSync(t, Syncing{BothWays: true}, "home/d", "both", "create both, create both/f")
+	sh(t, `ln -sf "$PWD/home/d/f" both`)
+	for range 2 {
+		expectSync(t, Syncing{BothWays: true, Force: true}, "home/d", "both", "failed home/d/f: a symbolic link*")
+	}
+}
+
 func TestNoCopyReplacesAnotherOfTheSameCommand(t *testing.T) {
 	t.Chdir(memoryDir(t))
 	sh(t, "mkdir a b to; echo 1 > a/f; echo 2 > b/f")

@@ -70,6 +70,28 @@ func (r *syncRun) make(ctx context.Context, at access.Location, within string, m
 	if !access.IsMissing(err) {
 		return x, err
 	}
+	return r.makeNew(ctx, at, within, mode)
+}
+
+// makeBelow is make for a name in To. A file of that name gives way, as it does further down. So does a symbolic link,
+// which would lead the copies and the removals into a directory that the user has not named.
+func (r *syncRun) makeBelow(ctx context.Context, top *side, name string) (*side, error) {
+	at := top.Below(hashtree.Path{name})
+	old, _, err := at.Stat(ctx, false)
+	if err != nil || old.IsDir() || top.files.Volume == nil || r.sides[sideKey{at, name}] != nil {
+		return r.make(ctx, at, name, 0o700)
+	}
+	if !r.DryRun {
+		if err := top.files.Remove(ctx, name, false); err != nil && !access.IsMissing(err) {
+			return nil, &fs.PathError{Op: "replace", Path: at.String(), Err: plan.Plain(err)}
+		}
+	}
+	r.report(ctx, SyncChange{Change: Change{Path: at.String(), Action: plan.Remove, Mode: old.Mode, Size: sizeOf(&old)}})
+	return r.makeNew(ctx, at, name, 0o700)
+}
+
+// makeNew is make for a directory that was missing.
+func (r *syncRun) makeNew(ctx context.Context, at access.Location, within string, mode uint32) (x *side, err error) {
 	if x = newSide(at, within, &plan.Dir{Cluster: at.Cluster, Path: at.Path}); !r.DryRun {
 		dir, name := at.Split()
 		above, failed := plan.OpenDir(ctx, dir, access.KeepsOwners())

@@ -3,10 +3,12 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"io/fs"
 	"path"
 	"slices"
 	"strings"
 
+	"rfs"
 	"rfs/internal/hashtree"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
@@ -64,7 +66,9 @@ func (r *syncRun) openSource(ctx context.Context, from access.Location) (_ *sour
 	if name != "." && name != ".." {
 		s.name = name
 	}
-	if s.src, err = r.open(ctx, from, s.name); err == nil {
+	if len(r.Also) > 0 && s.name != "" && isLink(ctx, from) { // dir/* must bring what dir/ does
+		err = &fs.PathError{Op: "open", Path: from.String(), Err: rfs.ErrNotDir}
+	} else if s.src, err = r.open(ctx, from, s.name); err == nil {
 		s.src.isSource = true
 		return s, r.checkApart(ctx, r.To.Below(hashtree.Path{}.With(s.name)), s.src)
 	} else if s.name == "" || !access.IsNotDir(err) && !access.IsMissing(err) { // a symbolic link may lead nowhere
@@ -80,14 +84,19 @@ func (r *syncRun) openSource(ctx context.Context, from access.Location) (_ *sour
 	return s, nil
 }
 
+func isLink(ctx context.Context, at access.Location) bool {
+	f, _, err := at.Stat(ctx, false)
+	return err == nil && f.Kind() == attr.TypeLink
+}
+
 // openDestination makes To, and the copy of a directory in it. The only file gets the name of a To that is no directory.
 func (r *syncRun) openDestination(ctx context.Context, s *source) (err error) {
 	switch {
 	case s.name == "":
 		s.dst, err = r.make(ctx, r.To, "", 0o700)
 	case s.file == "":
-		if _, err = r.makeTop(ctx, r.To, 0o755); err == nil {
-			s.dst, err = r.make(ctx, r.To.Below(hashtree.Path{s.name}), s.name, 0o700)
+		if s.dst, err = r.makeTop(ctx, r.To, 0o755); err == nil {
+			s.dst, err = r.makeBelow(ctx, s.dst, s.name)
 		}
 	case len(r.Also) > 0 || strings.HasSuffix(r.To.Path, "/"):
 		s.dst, err = r.makeTop(ctx, r.To, 0o755)

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"rfs"
 	"rfs/internal/admin"
@@ -33,7 +36,7 @@ A name that fails does not keep the others from their changes. The command names
 
 ` + locationHelp,
 		Example: "  rfs sync -n --delete run7/ /proj/run7          # what would change?\n  rfs sync --exclude '*.tmp' --bwlimit 100M run7 other:/proj\n  rfs sync -avHP run7 run8 notes.txt /proj\n  rfs sync --both-ways --max-delete 100 /scratch/proj other:/proj",
-		Args:    cli.Args(cobra.MinimumNArgs(2)),
+		Args:    syncArgs,
 		RunE:    func(c *cobra.Command, args []string) error { return f.run(o, c, args) },
 	}
 	flags := c.Flags()
@@ -58,8 +61,21 @@ A name that fails does not keep the others from their changes. The command names
 		flags.BoolP(name, letter, false, "do nothing: the command always works as rsync does with this flag")
 		flags.Lookup(name).Hidden = letter != "a" && letter != "P"
 	}
+	flags.Bool("help", false, "help for sync; so is -h, unless it comes with a flag like -a")
+	flags.BoolP("human-readable", "h", false, "do nothing: sizes always have units")
+	flags.Lookup("human-readable").Hidden = true
 	f.excludes.add(c)
 	return c
+}
+
+// syncArgs checks the arguments. -h asks for the help as in all commands, but not among rsync's flags: `sync -avh` must
+// not end with exit code 0 and no copy.
+func syncArgs(c *cobra.Command, args []string) error {
+	ofRsync := slices.AppendSeq([]string{"compress", "update", "hard-links", "acls", "xattrs", "sparse"}, maps.Keys(rsyncDefaults))
+	if given := c.Flags().Changed; given("human-readable") && (len(args) < 2 || !slices.ContainsFunc(ofRsync, given)) {
+		return pflag.ErrHelp
+	}
+	return cli.Args(cobra.MinimumNArgs(2))(c, args)
 }
 
 // rsyncDefaults has the flags of rsync that ask for what a sync always does.

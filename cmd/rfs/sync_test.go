@@ -74,7 +74,8 @@ trap 'cd /; umount -l /mnt/m/p/disk /mnt/m 2> /dev/null || true' EXIT
 mkdir m; admin --key-file "$CLIENT_KEY" mount -o log=/mnt/m.log --background m
 mkdir -p m/p/a/student m/p/disk; admin quota set /p; admin quota set /p/a/student; mount -t tmpfs tmp m/p/disk
 echo good > m/p/f; echo thesis > m/p/a/student/f; echo other > m/p/disk/f
-says 0 '* 7 created; *' admin sync -avzP m/p/ home
+says 0 '*Usage:*' admin sync --delete m/p/ home -h
+says 0 '* 7 created; *' admin sync -avhzP m/p/ home
 says 0 'no change; *' admin sync --delete m/p/ home
 admin snapshot create /p one > /dev/null; echo spoilt > m/p/f; mkdir m/p/new home/new
 lacks='*p/a/student is a directory with its own quota, which the snapshot lacks*'
@@ -103,6 +104,13 @@ says 0 '*2 created; *' admin sync --delete --exclude /d/keep :/s/ :/t; test -e m
 
 mkdir m/one m/two m/both; echo 1 > m/one/f; ln m/one/f m/two/g
 says 0 '*create /both/two/g *' admin clone -rl /one /two /both; test m/both/one/f -ef m/both/two/g
+echo 2 > m/two/f; says 1 '*would replace the copy of /one/f*' admin clone /one/f /two/g /two/f /both; says 0 1 cat m/both/f
+
+# No link leads a sync elsewhere, or replaces its own target.
+ln -s ../two m/t/one; says 0 '2 created, 1 removed; *' admin sync --delete :/one :/t; test -e m/two/g
+mkdir m/links; ln -s /mnt/m/one/f m/links
+says 0 '*the name that it would replace*' admin sync :/links/ :/one
+says 1 '*a symbolic link that leads to it*' admin clone -r /links/f /one; says 0 1 cat m/one/f
 
 echo secret > private; chmod 600 private; setfacl -m u:77:rw private; truncate -s 64M private
 admin put private /private > /dev/null; admin get /private back > /dev/null

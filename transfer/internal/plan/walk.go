@@ -29,6 +29,7 @@ var (
 	ErrDirInTheWay  = clash{"a directory has the name of this file: move it away", rfs.ErrIsDir}
 	errFileInTheWay = clash{"a file has the name of this directory: move it away", rfs.ErrNotDir}
 	errOtherType    = clash{"a file of another type has this name: move it away", rfs.ErrExist}
+	errOwnTarget    = clash{"a symbolic link that leads to it would replace it: move that link away", rfs.ErrExist}
 )
 
 // Add plans the changes at and below the top step of a root. It returns an error if the plan cannot go on.
@@ -139,6 +140,13 @@ func (p *Plan) displace(ctx context.Context, s *Step) error {
 	old := new(*s)
 	old.Want, old.inTheWay = access.Facts{}, true
 	switch {
+	case (may || p.Removes) && s.leadsToItsCopy(ctx):
+		if p.Exact || p.Guarded {
+			return errOwnTarget
+		}
+		s.Passed = true
+		p.skip(s.From.Show(s.Src()), "a symbolic link to the name that it would replace")
+		return nil
 	case s.Have.IsDir():
 		if may || p.Removes {
 			s.Old = old
@@ -161,6 +169,21 @@ func (p *Plan) displace(ctx context.Context, s *Step) error {
 	}
 	s.Action, s.Have = Create, access.Facts{}
 	return nil
+}
+
+// leadsToItsCopy reports whether the source is a symbolic link to the name that it would replace. That is so when a job
+// links its input into its directory, and that directory is copied back. Numbers and times tell the file, since the
+// link may reach it through another mount.
+func (s *Step) leadsToItsCopy(ctx context.Context) bool {
+	if s.Want.Kind() != attr.TypeLink || s.From.Volume == nil || s.ReadLink(ctx) != nil {
+		return false
+	}
+	have, err := s.To.Lstat(ctx, s.Dst())
+	isAt := func(cluster *access.Cluster, name string) bool {
+		f, err := Stat(ctx, cluster, name)
+		return err == nil && f.ID.Ino == have.ID.Ino && f.Ctime == have.Ctime && f.Mtime == have.Mtime
+	}
+	return err == nil && (isAt(s.From.Cluster, s.From.join(s.Src())) || path.IsAbs(s.Link) && isAt(nil, s.Link))
 }
 
 // visitExtra decides about a name that only the destination has.
