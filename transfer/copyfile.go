@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/parallel"
 	"rfs/internal/tree/access"
 	"rfs/transfer/internal/plan"
 )
@@ -90,15 +90,7 @@ func (r *copyRun) copyBatch(ctx context.Context, batch []*plan.Step, tries int) 
 			written = append(written, f)
 		}
 	}
-	err := r.flush(ctx, written)
-	_ = parallel.For(min(len(written), finishing), finishing, func(first int) error { // each file keeps its error
-		for i := first; i < len(written); i += finishing {
-			if written[i].err = err; err == nil {
-				written[i].err = written[i].finish(ctx)
-			}
-		}
-		return nil
-	})
+	r.finishAll(ctx, written)
 	for _, f := range all {
 		if plan.IsLost(f.err) && tries > 1 {
 			r.moved(0, -f.Want.Size)
@@ -112,6 +104,24 @@ func (r *copyRun) copyBatch(ctx context.Context, batch []*plan.Step, tries int) 
 		}
 		r.plan.Done(ctx, f.Step, f.err)
 	}
+}
+
+// finishAll finishes some files at a time: where other clients work, too, the service is asked for each.
+func (r *copyRun) finishAll(ctx context.Context, all []*fileCopy) {
+	err := r.flush(ctx, all)
+	finishFrom := func(first int) {
+		for i := first; i < len(all); i += finishing {
+			if all[i].err = err; err == nil {
+				all[i].err = all[i].finish(ctx)
+			}
+		}
+	}
+	var wg sync.WaitGroup
+	for first := 1; first < min(len(all), finishing); first++ {
+		wg.Go(func() { finishFrom(first) })
+	}
+	finishFrom(0)
+	wg.Wait()
 }
 
 func (r *copyRun) count(f *fileCopy) {

@@ -14,6 +14,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
 	"rfs/transfer/internal/plan"
 )
 
@@ -169,23 +170,25 @@ type original struct {
 
 // open opens a regular file. In a cluster that is the one with some facts, and it is read ahead.
 func (c *Copier) open(ctx context.Context, in *plan.Dir, name string, of *access.Facts) (_ *original, err error) {
-	var f access.File
-	if in.Cluster == nil {
-		f, err = in.Open(ctx, name)
-	} else {
-		direct := access.DirectFile{FS: in.Cluster.Files}
-		direct.File, err = in.Cluster.Files.Open(ctx, rfs.InodeID(of.ID.Ino), client.OpenRead)
-		f = direct
+	o := &original{isFar: in.Cluster != nil}
+	o.close = func() { _ = closeLate(ctx, o.file) } // nothing was written
+	if o.isFar {
+		var a attr.Attr
+		f := access.DirectFile{FS: in.Cluster.Files}
+		if a, err = c.FS.Getattr(ctx, rfs.InodeID(of.ID.Ino)); err == nil {
+			f.File, err = f.FS.Open(ctx, a.Inode, client.OpenRead)
+		}
+		o.file, o.Facts = f, access.FactsOfAttr(&a)
+	} else if o.file, err = in.Open(ctx, name); err == nil {
+		if o.Facts, err = o.file.Stat(ctx); err != nil {
+			o.close()
+		}
+		o.Sparse = o.Sparse || o.Size > smallFile // the count of blocks may not show all holes
 	}
 	if err != nil {
 		return nil, err
 	}
-	o := &original{ReaderAt: c.bind(ctx, f), file: f, isFar: in.Cluster != nil, close: func() { _ = closeLate(ctx, f) }} // nothing was written
-	if o.Facts, err = f.Stat(ctx); err != nil {
-		o.close()
-		return nil, err
-	}
-	o.Sparse = o.Sparse || !o.isFar && o.Size > smallFile // the count of blocks may not show all holes
+	o.ReaderAt = c.bind(ctx, o.file)
 	return o, nil
 }
 

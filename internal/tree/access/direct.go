@@ -74,6 +74,9 @@ func (d direct) Lstat(ctx context.Context, name string) (f Facts, err error) {
 func (d direct) List(ctx context.Context, dir string) (map[string]Facts, error) {
 	all := map[string]Facts{}
 	err := d.at(ctx, dir, func(a *attr.Attr) error {
+		if a.IsDir() { // else all who then use its names look it up at once
+			d.dirs.Store(dir, a.Inode)
+		}
 		return paging.Dir(ctx, d.fs.ReadDir, a.Inode, true).Each(func(e attr.DirEntry) (err error) {
 			if all[e.Name] = FactsOfAttr(e.Attr); e.Attr.Writers {
 				all[e.Name], err = d.Lstat(ctx, path.Join(dir, e.Name))

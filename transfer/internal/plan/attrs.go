@@ -155,7 +155,10 @@ func (p *Plan) xattrChanges(ctx context.Context, s *Step, want, have *access.Fac
 	if err != nil {
 		return nil, Unreadable(err)
 	}
-	had, err := s.To.xattrs(ctx, name, have)
+	var had map[string][]byte // the look may cost a request for each file
+	if len(wanted) > 0 && name == s.Dst() || p.StripsXattrs || !have.Plain && p.strips(ctx, s, access.AccessACL) {
+		had, err = s.To.xattrs(ctx, name, have)
+	}
 	changes := map[string][]byte{}
 	for key := range had {
 		if _, is := wanted[key]; !is && p.strips(ctx, s, key) {
@@ -188,8 +191,13 @@ func (p *Plan) strips(ctx context.Context, s *Step, key string) bool {
 	} else if p.StripsACLs || !s.Makes() || s.Parent == nil {
 		return p.StripsACLs
 	}
-	above, err := s.From.xattrs(ctx, s.Parent.Src(), &s.Parent.Want)
-	return err != nil || above[access.DefaultACL] != nil
+	has, known := p.defaults.Load(s.Parent)
+	if !known {
+		above, err := s.From.xattrs(ctx, s.Parent.Src(), &s.Parent.Want)
+		has = err != nil || above[access.DefaultACL] != nil
+		p.defaults.Store(s.Parent, has)
+	}
+	return has.(bool)
 }
 
 // setXattrs returns the mode for the copy, which is narrower if its ACL is lost.

@@ -91,6 +91,7 @@ type Plan struct {
 	linked   map[identity]*Step // the first names of files that have several
 	unlisted []*Step            // the new directories of a Lazy plan
 	unlocked sync.Map           // the modes of read-only directories by their steps, while they are writable
+	defaults sync.Map           // whether the sources of directories have default ACLs, by their steps
 	dropped  sync.Map           // the attributes of which Dropped has heard
 }
 

@@ -252,7 +252,7 @@ func (p *Plan) lockAgain(ctx context.Context) {
 // ToCleanUp returns the context for a call that is also made after an interrupt, when the cluster may not answer.
 func ToCleanUp(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
-		return context.WithCancel(ctx)
+		return ctx, func() {}
 	}
 	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 }
