@@ -200,6 +200,7 @@ func (s scene) plant(t *testing.T, top string, r route, isDestination bool) {
 	write(innerMount+"/new", "goes to the mount")
 	write(innerAccount+"/new", "goes to the account")
 	write(syncState, "of an inner directory")
+	write("/a"+topFile, "sync --delete refuses a source without files")
 	write(topFile, "a source by itself")
 }
 
@@ -305,7 +306,8 @@ func (x *trial) rsync(more ...string) treetest.Tree {
 	args := slices.Concat([]string{"-aHAXS", "--numeric-ids"}, x.rsyncFlags, more, x.sources(x.original, "/"), []string{twin})
 	const someNamesFailed = 23
 	if code, out := x.start(0, "rsync", args...); code == someNamesFailed {
-		x.fails = true
+		// rsync also fails to read ACLs through a link that it has replaced, with the right result.
+		x.fails = x.fails || strings.Contains(out, "could not make way")
 		x.t.Log(out)
 	} else if code != 0 {
 		x.t.Fatalf("rsync %q: exit %d: %s", args, code, out)
