@@ -108,7 +108,8 @@ func TestCopiersAgainstRsync(t *testing.T) {
 	}
 	seed := testseed.Of(t)
 	if testBinary != "/mnt/rfs" {
-		_, subtests, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
+		_, subtests, _ := strings.Cut(flag.Lookup("test.run").Value.String(), t.Name()+"/")
+		subtests, _, _ = strings.Cut(subtests, "|Test")
 		runAsUsers(t, fmt.Sprintf(judgedScript, t.TempDir(), subtests, testseed.Steps("", fmt.Sprint("-seed=", seed))))
 		return
 	}
@@ -218,7 +219,7 @@ type trial struct {
 	t                  *testing.T
 	original, src, dst string // rsync's source, and the copier's sides as local paths
 	source, before     treetest.Tree
-	plain              treetest.Tree // what files inherit that rsync writes anew, without -A and -X
+	plain              treetest.Tree // rsync's result without -A and -X, in which all files are new and have inherited
 
 	// The differences that are meant change these.
 	rsyncFlags []string
