@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"rfs"
+	"rfs/internal/permit"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/metatest"
 	"rfs/transport/wire"
 )
 
@@ -138,6 +140,48 @@ func TestUsersLeaveRoomForTheAdminsSnapshots(t *testing.T) {
 	}
 	f.want(q.as(5).beginSnapshot("1"), wire.StatusTooManyLinks)
 	f.want(p.beginScheduled(), wire.StatusOK)
+}
+
+// The policy has the numbers of docs/deploy.md.
+func TestOneOwnersSpacesUseUpAllSnapshotsOnlyWithoutAPolicy(t *testing.T) {
+	for _, c := range []struct {
+		policy    *metapb.Policy
+		taken     int
+		neighbour wire.Status
+	}{
+		{nil, attr.LastTag - attr.FirstTag + 1, wire.StatusTooManyLinks},
+		{&metapb.Policy{Snapshots: new(uint32(32)), UserSnapshots: new(uint32(128))}, 128, wire.StatusOK},
+	} {
+		f := newFS(t)
+		f.want(f.admin().setPolicy(c.policy), wire.StatusOK)
+		for i := range 128 {
+			f.project(fmt.Sprint(i)).as(5).takeAllSnapshots()
+		}
+		if taken := len(f.s.catalog.tags); taken != c.taken {
+			t.Errorf("with the policy {%v} one owner has %d snapshots, want %d", c.policy, taken, c.taken)
+		}
+		f.want(f.project("admin").beginSnapshot("s"), c.neighbour)
+		f.want(f.admin().as(0).beginSnapshot("neighbour"), c.neighbour)
+	}
+}
+
+// takeAllSnapshots makes snapshots until one is refused. It stores them at once, which is far quicker than commands.
+func (u user) takeAllSnapshots() {
+	u.s.mu.Lock()
+	defer u.s.mu.Unlock()
+	t := u.s.begin()
+	dir := t.readNode(rfs.InodeID(u.dir))
+	for {
+		u.index++
+		t.index = u.index
+		op := &metapb.CreateSnapshot{Name: fmt.Append(nil, u.index)}
+		if rep := u.s.snapshots.create(t, visitor{t.reader, permit.FromPB(u.caller)}, dir, op, false); rep.GetSubtree() == nil {
+			u.want(rep, wire.StatusTooManyLinks)
+			break
+		}
+		u.s.snapshots.endPause(t, &metapb.EndPause{Object: u.dir, Index: u.index})
+	}
+	metatest.OK(u.t, u.s.commit(t, u.index, 1))
 }
 
 func TestAPolicyLeavesAStreamToTheAdmin(t *testing.T) {
