@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/exclude"
+	"rfs/placement"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -174,6 +175,7 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 	if rule == nil || rule.GetFrom() != op.GetFrom() || ag.clock.owed > 0 {
 		return metapb.Refused(wire.StatusStale)
 	}
+	compiled := pycaches{}
 	return eachRoute(op.GetFiles(), func(r *metapb.Route) *metapb.Response {
 		dir, p := ag.follow(t, rule, r)
 		n := t.readNode(p.ent.inode)
@@ -185,7 +187,7 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 		case !rule.GetNoTrash() && ag.trash.around(t, dir.Inode, 0) == nil: // the directory has been moved
 			return metapb.Refused(wire.StatusInvalid)
 		}
-		if no := cmp.Or(ag.mayExpire(t, dir, r.GetPath(), n), ag.grants.recallFirst(t, dir, n)); no != nil {
+		if no := cmp.Or(ag.mayExpire(t, compiled, rule, dir, r.GetPath(), n), ag.grants.recallFirst(t, dir, n)); no != nil {
 			return no
 		}
 		if !rule.GetNoTrash() {
@@ -194,6 +196,17 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 		ag.names.remove(t, dir, p, n)
 		return nil
 	})
+}
+
+// mayExpire refuses the removal of what may be in use without a trace. way leads from the rule's directory to n.
+func (ag *aging) mayExpire(t *Tx, ps pycaches, rule *metapb.AgeRule, dir *Inode, way []byte, n *Inode) *metapb.Response {
+	switch {
+	case !ag.trash.cluster.has(placement.Version7):
+		return nil
+	case n.IsRegular():
+		return ag.mayExpireSource(t, ps, rule, dir, path.Base(string(way)), n)
+	}
+	return ag.mayExpireLink(t, dir, way, n)
 }
 
 // follow returns the entry at the end of a route, and its directory. It returns none in the space of a live job.

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"rfs/internal/permit"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -25,7 +24,7 @@ const maxLinkSteps = 256
 // A linkEnd says where a symbolic link leads. The zero value stands for a place that keeps the link.
 type linkEnd struct {
 	missingIn *Inode   // this directory lacks the next name, so the link dangles
-	file      *Inode   // or it leads to this regular file,
+	file, dir *Inode   // or it leads to this regular file in this directory,
 	path      []string // which has these names from the top
 }
 
@@ -39,7 +38,7 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 		case n.IsDir() && len(rest) > 0:
 			dir = n
 		case n.IsRegular() && len(rest) == 0:
-			return linkEnd{file: n, path: names}, nil
+			return linkEnd{file: n, dir: dir, path: names}, nil
 		default:
 			return linkEnd{}, nil
 		}
@@ -83,14 +82,12 @@ func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error
 		}
 		whole = append(whole, '/')
 	}
-	return max(dueTime(rule.AgeRule, link), dueTime(rule.AgeRule, end.file), now+1), nil
+	target, _, err := s.pycaches.dueTime(s.reader, rule.AgeRule, end.dir, end.path[len(end.path)-1], end.file)
+	return max(dueTime(rule.AgeRule, link), target, now+1), err
 }
 
-// mayExpire refuses the removal of what may be in use without a trace. path leads from the rule's directory to n.
-func (ag *aging) mayExpire(t *Tx, dir *Inode, path []byte, n *Inode) *metapb.Response {
-	if n.IsRegular() || !ag.trash.cluster.has(placement.Version7) {
-		return nil
-	}
+// mayExpireLink refuses the removal of anything but a link that dangles.
+func (ag *aging) mayExpireLink(t *Tx, dir *Inode, path []byte, n *Inode) *metapb.Response {
 	end, err := visitor{t.reader, permit.FromPB(nil)}.endOfLink(dir, path, n)
 	if t.fail(err); end.missingIn == nil {
 		return metapb.Refused(wire.StatusStale)

@@ -40,7 +40,7 @@ func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 	n, when, key := x.node, x.time, uint32(0)
 	switch kind := s.op.GetKind().(type) {
 	case *metapb.Scan_Due:
-		if when, err = s.due(kind.Due, dir, n, rules); when == 0 {
+		if when, err = s.due(kind.Due, dir, x, rules); when == 0 {
 			return err
 		}
 	case *metapb.Scan_Sums:
@@ -107,7 +107,8 @@ func (s *scanner) add(key uint32, n *Inode) {
 }
 
 // due returns when the first of some rules removes a file, if that is within the time that the scan asks for. Else it returns 0.
-func (s *scanner) due(op *metapb.Due, dir, n *Inode, rules []scope) (first int64, err error) {
+func (s *scanner) due(op *metapb.Due, dir *Inode, x *item, rules []scope) (first int64, err error) {
+	n := x.node
 	for _, rule := range rules {
 		when, within := dueTime(rule.AgeRule, n), max(rule.GetWarn(), leastWarning)
 		if op.Within != nil {
@@ -116,12 +117,15 @@ func (s *scanner) due(op *metapb.Due, dir, n *Inode, rules []scope) (first int64
 		if n.IsDir() || rule.sparesOwner(n) || when-op.GetNow() > within {
 			continue
 		}
-		if !n.IsRegular() {
-			if when, err = s.linkDue(rule, dir, n, op.GetNow()); err != nil {
-				return 0, err
-			} else if when == 0 {
-				continue
-			}
+		if n.IsRegular() {
+			when, _, err = s.pycaches.dueTime(s.reader, rule.AgeRule, dir, string(x.name), n)
+		} else {
+			when, err = s.linkDue(rule, dir, n, op.GetNow())
+		}
+		if err != nil {
+			return 0, err
+		} else if when == 0 {
+			continue
 		}
 		if when = max(when, s.resumes); when-op.GetNow() <= within {
 			first = min(cmp.Or(first, when), when)

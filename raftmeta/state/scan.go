@@ -35,6 +35,7 @@ type scanner struct {
 	last         []byte // the path that was found last
 	sums         map[uint32]*metapb.Sum
 	resumes      int64 // when a pause of the purge ends
+	pycaches     pycaches
 }
 
 // A level is a directory on the way down.
@@ -80,7 +81,7 @@ func scanTree(v visitor, top *Inode, op *metapb.Scan, room int) (_ *metapb.Respo
 	case len(op.GetSums().GetTimes()) > maxTimes:
 		return metapb.Refused(wire.StatusInvalid), nil
 	}
-	s := &scanner{visitor: v, op: op, rep: &metapb.SubtreeReply{}, room: room, sums: map[uint32]*metapb.Sum{}}
+	s := &scanner{visitor: v, op: op, rep: &metapb.SubtreeReply{}, room: room, sums: map[uint32]*metapb.Sum{}, pycaches: pycaches{}}
 	s.attrs = op.GetAttrs() || op.GetKind() != nil || len(f.GetUids())+len(f.GetGids()) > 0 || f.GetLeastSize() > 0 || f != nil && f.MostSize != nil || f.GetBefore()|f.GetAfter() != 0
 	for _, pattern := range f.GetNames() {
 		g, err := exclude.Name(string(pattern))

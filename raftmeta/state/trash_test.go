@@ -194,14 +194,7 @@ func TestPurgeOfLinks(t *testing.T) {
 	}
 	u = u.in("s")
 	f.limit(u.dir, 0)
-	rule := &metapb.AgeRule{Account: u.dir, Older: 10 * day, NoTrash: true, Exempt: [][]byte{[]byte("*.keep")}}
-	rule = f.want(f.do(0, &metapb.Command{Op: &metapb.Command_AgeRule{AgeRule: rule}}), wire.StatusOK).GetSubtree().GetRules()[0]
-	due := func(within int64) *metapb.Scan {
-		return &metapb.Scan{Kind: &metapb.Scan_Due{Due: &metapb.Due{Now: f.clock, Within: &within}}}
-	}
-	expire := func(all []hit) *metapb.Response {
-		return f.do(0, &metapb.Command{Op: &metapb.Command_Expire{Expire: &metapb.Expire{Account: u.dir, From: rule.GetFrom(), Files: routes(all)}}})
-	}
+	due, expire := u.purgeAfterTenDays()
 	f.wait(11 * day)
 	f.shut(f.ino("s/lib/used"), attr.Accessed, 0)
 	u.wantScan(due(day), "dangling lib/old old")
@@ -214,4 +207,39 @@ func TestPurgeOfLinks(t *testing.T) {
 	f.wantOutcomes(expire(u.wantScan(due(0), "old")), "ok")
 	expire(u.scan(&metapb.Scan{Attrs: true})[1:6])
 	u.wantScan(&metapb.Scan{Depth: new(uint32(1))}, ". absolute chain dangling device dir exempt lib loop outside snapshot used")
+}
+
+// purgeAfterTenDays sets a rule, and returns the two steps that the leader takes for it.
+func (u user) purgeAfterTenDays() (due func(within int64) *metapb.Scan, expire func([]hit) *metapb.Response) {
+	rule := &metapb.AgeRule{Account: u.dir, Older: 10 * day, NoTrash: true, Exempt: [][]byte{[]byte("*.keep")}}
+	rule = u.want(u.do(0, &metapb.Command{Op: &metapb.Command_AgeRule{AgeRule: rule}}), wire.StatusOK).GetSubtree().GetRules()[0]
+	due = func(within int64) *metapb.Scan {
+		return &metapb.Scan{Kind: &metapb.Scan_Due{Due: &metapb.Due{Now: u.clock, Within: &within}}}
+	}
+	expire = func(all []hit) *metapb.Response {
+		return u.do(0, &metapb.Command{Op: &metapb.Command_Expire{Expire: &metapb.Expire{Account: u.dir, From: rule.GetFrom(), Files: routes(all)}}})
+	}
+	return due, expire
+}
+
+func TestPurgeSparesTheSourcesOfUsedBytecode(t *testing.T) {
+	f := newFS(t)
+	u := f.admin()
+	used, late, start := "__pycache__/m.cpython-312.opt-1.pyc", "__pycache__/late.pypy39.pyc", "encodings/__pycache__/__init__.cpython-312.pyc"
+	f.play("mkdir __pycache__; mkdir encodings; mkdir encodings/__pycache__; symlink link m.py")
+	for _, name := range []string{used, late, start, "__pycache__/m.a.pyc", "__pycache__/mm.a.pyc", "m.py", "mm.py", "late.py", "os.py", "script.py"} {
+		f.play("touch " + name)
+	}
+	due, expire := u.purgeAfterTenDays()
+	f.wait(11 * day)
+	f.shut(f.ino(used), attr.Accessed, 0)
+	f.shut(f.ino(start), attr.Accessed, 0)
+	all := u.wantScan(due(day), late+" __pycache__/m.a.pyc __pycache__/mm.a.pyc late.py mm.py script.py")
+	f.shut(f.ino(late), attr.Accessed, 0)
+	f.wantOutcomes(expire(all), "stale inode, ok, ok, stale inode, ok, ok")
+
+	f.wait(11 * day)
+	expire(u.scan(due(0)))
+	u.wantScan(&metapb.Scan{}, ". __pycache__ encodings encodings/__pycache__ link")
+	f.checkBatched()
 }
