@@ -1,8 +1,8 @@
 package mount
 
 import (
+	"cmp"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -34,44 +34,49 @@ func (w *writers) place(ino rfs.InodeID, process uint32) (_ *atomic.Uint64, hash
 
 // note notes that the caller has made an inode, or opened it for writing.
 func (w *writers) note(c *call, ino rfs.InodeID) {
-	at, hash := w.place(ino, w.writing.of(c.pid, c.began))
+	at, hash := w.place(ino, w.writing.of(c.pid, c.began).countsAs)
 	at.Store(hash)
 }
 
 // remover returns the process that removes an inode, or 0, and whether it is one of the inode's writers.
 func (w *writers) remover(c *call, ino rfs.InodeID) (process uint32, own bool) {
-	process = w.removing.of(c.pid, c.began)
-	at, hash := w.place(ino, process)
-	return process, process != 0 && process != subtree.AnyRm && at.Load() == hash
+	wrote := func(process uint32) bool {
+		at, hash := w.place(ino, process)
+		return at.Load() == hash
+	}
+	p := w.removing.of(c.pid, c.began)
+	// The writes of `git pull > log` are noted under its id, since the first came from the shell.
+	return p.countsAs, p.id != 0 && p.countsAs != subtree.AnyRm && (wrote(p.countsAs) || wrote(p.id))
 }
 
 // threadProcesses remembers the processes of threads, as threadUsers does their users.
 type threadProcesses [1024]atomic.Pointer[threadProcess]
 
 type threadProcess struct {
-	tid, id uint32
-	until   time.Time
+	tid, id  uint32
+	countsAs uint32 // id, unless oneProcess has its program
+	until    time.Time
 }
 
-// removingPrograms count as the process subtree.AnyRm.
-var removingPrograms = []string{"rm", "rmdir", "unlink", "find"}
+// oneProcess has the programs whose processes all count as one.
+var oneProcess = map[string]uint32{
+	"rm": subtree.AnyRm, "rmdir": subtree.AnyRm, "unlink": subtree.AnyRm, "find": subtree.AnyRm, "git": subtree.AnyGit,
+}
 
 // of returns the process of a thread. A thread that /proc does not show counts as a process.
-func (ps *threadProcesses) of(tid uint32, now time.Time) uint32 {
+func (ps *threadProcesses) of(tid uint32, now time.Time) *threadProcess {
 	slot := &ps[tid%uint32(len(ps))]
 	if p := slot.Load(); p != nil && p.tid == tid && now.Before(p.until) {
-		return p.id
+		return p
 	}
-	p := &threadProcess{tid: tid, id: tid, until: now.Add(userTime)}
+	p := &threadProcess{tid: tid, id: tid, countsAs: tid, until: now.Add(userTime)}
 	if tid != 0 && door.OwnProc() {
 		if ids := threadIDs(tid, "Tgid"); len(ids) == 1 {
 			p.id = ids[0]
 		}
 		name, _ := os.ReadFile("/proc/" + strconv.Itoa(int(tid)) + "/comm")
-		if slices.Contains(removingPrograms, strings.TrimSpace(string(name))) {
-			p.id = subtree.AnyRm
-		}
+		p.countsAs = cmp.Or(oneProcess[strings.TrimSpace(string(name))], p.id)
 	}
 	slot.Store(p)
-	return p.id
+	return p
 }

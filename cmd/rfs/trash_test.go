@@ -37,6 +37,15 @@ says 0 'own: 3 names, 0 B restored' user trash restore own
 py 'open("own/tmp", "w").close(); os.remove("own/tmp")'
 says 0 'own: 1 name, 0 B restored' user trash restore own --all
 
+# Git's processes clean up after each other, also on two nodes. What git clean takes is the user's.
+git=(env -i git -c user.name=a -c user.email=a@b -C repo)
+work mkdir repo; work "${git[@]}" init --template= -b main; work "${git[@]}" commit --allow-empty -m 1
+work "${git[@]}" checkout -b side; work touch repo/theirs; work "${git[@]}" add .; work "${git[@]}" commit -m 2
+work "${git[@]}" checkout main; work "${git[@]}" merge --no-ff --no-commit side
+as "${git[@]}" merge --quit; sync .; work "${git[@]}" reset --hard
+work touch repo/mine; work "${git[@]}" clean -f
+says 0 '*MERGE_HEAD: left*repo: 1 name, 0 B restored' user trash restore repo; says 0 mine ls repo
+
 cd /mnt; rm -r one/group; sync one; says 0 'checked *' admin fsck
 admin trash restore /group/p; says 0 2 rows
 says 0 'The trash keeps files for 3 days*' admin trash show /group/p
@@ -44,8 +53,10 @@ says 1 '*quota exceeded*' as touch two/group/p/{1..100}
 `
 
 func TestRestoreGivesBackWhatAMistakeTook(t *testing.T) {
-	if _, err := os.Stat("/usr/bin/python3"); err != nil {
-		t.Skip("the programs need /usr/bin/python3")
+	for _, program := range []string{"/usr/bin/python3", "/usr/bin/git"} {
+		if _, err := os.Stat(program); err != nil {
+			t.Skip("the test needs", program)
+		}
 	}
 	runAsUsers(t, restoreScript)
 }

@@ -28,6 +28,10 @@ import (
 // can start many of them.
 const AnyRm = math.MaxUint32
 
+// AnyGit is that for git(1), whose processes clean up after each other. A MERGE_HEAD that came back would make the next
+// commit a merge.
+const AnyGit = AnyRm - 1
+
 // A Reason says why a restore leaves a name in the trash.
 type Reason string
 
@@ -85,7 +89,9 @@ func (p *Place) Mistaken(ctx context.Context, sorted []Hit, f *metapb.Filter) (b
 func reasons(sorted []Hit, named string, guess bool) map[uint64]Reason {
 	why := map[uint64]Reason{}
 	for _, h := range sorted {
-		if h.GetOwn() && h.Path != named {
+		// No mount knows the writers on other nodes, but all in .git is git's.
+		own := h.GetOwn() || h.GetProcess() == AnyGit && strings.Contains(h.Path, ".git/")
+		if own && h.Path != named {
 			why[h.number()] = Own
 		}
 	}
@@ -127,7 +133,7 @@ func removedTrees(sorted []Hit) map[string][]Hit {
 }
 
 // markBeforeRm marks as Own what other programs had removed from a tree in which rm then still found files. A program
-// may have several processes: one of git's writes MERGE_HEAD, and the next removes it. The newest ghost comes first.
+// may have several processes: one writes a marker, and the next removes it. The newest ghost comes first.
 func markBeforeRm(tree []Hit, why map[uint64]Reason) {
 	found := false
 	for _, h := range tree {
