@@ -70,12 +70,13 @@ func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, log *slog.Logg
 	return d, nil
 }
 
-// answerInit answers INIT. It bounds WRITEs to what the retriever can pass; go-fuse's option would bound READs, too.
+// answerInit answers INIT. It bounds requests to what the retriever can pass.
 func (w *worker) answerInit() {
 	d, out := w.d, w.small[pageSize-outHeader:]
 	n, _ := d.fs.HandleRequest([][]byte{w.in}, [][]byte{out})
 	answer := (*fuse.InitOut)(unsafe.Pointer(&out[outHeader]))
-	answer.MaxWrite = min(answer.MaxWrite, d.retriever.maxWrite)
+	answer.MaxPages = min(answer.MaxPages, uint16(d.retriever.maxPages))
+	answer.MaxWrite = min(answer.MaxWrite, uint32(d.retriever.maxPages*unix.Getpagesize()))
 	d.maxRetrieve = int(answer.MaxWrite) &^ (unix.Getpagesize() - 1)
 	_, err := unix.Write(d.fd, out[:n])
 	d.checkAnswer(err)

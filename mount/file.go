@@ -34,6 +34,7 @@ type file struct {
 	direct        bool        // it was opened with FOPEN_DIRECT_IO
 	noFlush       bool        // it was opened with FOPEN_NOFLUSH
 	oldAtime      atomic.Bool // it was read from kept pages or by a ring, so that the kernel does not expect a new access time
+	mapped        atomic.Bool // pages were read through it for a mapping that can store
 	flocked       atomic.Bool // flock(2) was called for it
 	interrupted   atomic.Bool // a READ has failed for a drop of pages (pages.read)
 	opener        uint32      // the user, since the kernel names none in a RELEASE
@@ -147,7 +148,7 @@ func (fs *fileSystem) withFile(op string, cancel <-chan struct{}, h *fuse.InHead
 }
 
 func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	if fs.opts.Debug || !worthLoan(in) { // the log would lack the answer
+	if fs.opts.Debug || !fs.worthLoan(in) { // the log would lack the answer
 		return fs.read(cancel, in, buf, nil)
 	}
 	a := lentAnswers.Get().(*lentAnswer)
@@ -186,6 +187,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	}
 	if forCache && writable {
 		fs.sizes.noteMapped(f.Inode())
+		f.learnShare(in.Pid)
 	}
 	if forCache && fs.opts.Cache == CacheNone {
 		n, err = fs.pages.read(c, &fs.sizes, f, writable, buf, int64(in.Offset))

@@ -42,6 +42,7 @@ type fileSystem struct {
 	slow       *trace.Client
 	relieve    func()                             // device.relieve
 	answerLent func(unique uint64, a *lentAnswer) // of the device
+	fullRead   int                                // bytes of the most pages that a request may have
 
 	recent  recent
 	files   handles[*file]

@@ -26,6 +26,7 @@ type keptFile struct {
 
 	paged    atomic.Bool  // the kernel may have pages that a mapping can reach
 	mappable atomic.Int32 // handles through which a mapping can store into them
+	share    atomic.Int32 // for pinned.Watch.Write
 }
 
 func (f *keptFile) mayBeDirty() bool { return f.paged.Load() && f.mappable.Load() > 0 }

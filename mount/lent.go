@@ -24,9 +24,9 @@ const answered fuse.Status = 1 << 20
 
 // worthLoan reports whether a READ is faster from the arena. The arena's cells have no skew, so the kernel's copy is fast only
 // if its destination begins on a page. That is known of the page cache, and of a request that fills the most pages that it may have.
-func worthLoan(in *fuse.ReadIn) bool {
+func (fs *fileSystem) worthLoan(in *fuse.ReadIn) bool {
 	forCache := in.ReadFlags&fuse.READ_LOCKOWNER == 0
-	return (in.Size == MaxIO || forCache && in.Size > smallFile) && in.Offset%pageSize <= pageSize-skew
+	return (int(in.Size) == fs.fullRead || forCache && in.Size > smallFile) && in.Offset%pageSize <= pageSize-skew
 }
 
 // answerLent writes an answer. The kernel has copied the cells when it returns.

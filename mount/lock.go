@@ -229,7 +229,7 @@ func (fs *fileSystem) dropGuarded(cancel <-chan struct{}, h *fuse.InHeader) fuse
 			return c.status(err)
 		}
 	}
-	return c.status(fs.pins.Sync(c, ino))
+	return c.status(fs.pins.Sync(c, ino, h.Pid))
 }
 
 // unlock releases all locks of o, for as long as that takes. A caller that is being killed does not wait for the end.

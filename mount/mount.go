@@ -90,7 +90,7 @@ func Mount(cfg Config) (*Server, error) {
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))
 	}
 	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
-	s.fs.answerLent = s.dev.answerLent
+	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, min(MaxIO, s.dev.retriever.maxPages*unix.Getpagesize())
 	s.fs.pages.afterWrites = s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0
 	s.fs.pins.start(s.fs, s.dev)
 	s.fs.rings.start(s.fs)

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/door"
+	"rfs/internal/hostmem"
 	"rfs/mount/internal/pinned"
 )
 
@@ -22,7 +24,21 @@ type pins struct {
 }
 
 // watchedBytes bounds the watched pages. The kernel cannot reclaim them, and they count for the memory limit of their job.
-const watchedBytes = 64 << 20
+// So a small job gets only 1/jobParts of that limit, or it would be killed for writing a large mapping.
+const watchedBytes, jobParts = 64 << 20, 16
+
+// learnShare finds out, once for a handle, how much of its file may be watched. The pages count for the job of the thread
+// that reads them; a WRITE names none. That thread's page fault does not wait for the kernel's locks of cgroups.
+func (f *file) learnShare(tid uint32) {
+	if f.mapped.Swap(true) || !door.OwnProc() {
+		return
+	}
+	go func() {
+		if share := hostmem.LimitOf(int(tid)) / jobParts; share < watchedBytes {
+			f.kept.share.Store(int32(max(share, pinned.ShelfSize)))
+		}
+	}()
+}
 
 func (p *pins) start(fs *fileSystem, dev *device) {
 	shelves := watchedBytes / pinned.ShelfSize
@@ -66,7 +82,7 @@ func (p *pins) beforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int
 
 // sync is Watch.Sync for an fsync or a close.
 func (p *pins) sync(ctx context.Context, f *file) error {
-	if err := p.Sync(ctx, f.Inode()); err != nil || f.access == unix.O_RDONLY {
+	if err := p.Sync(ctx, f.Inode(), 0); err != nil || f.access == unix.O_RDONLY {
 		return err
 	}
 	return p.Lost(f.Inode())
@@ -75,7 +91,7 @@ func (p *pins) sync(ctx context.Context, f *file) error {
 // writeMapped carries out a WRITE of pages that were changed through a mapping.
 func (fs *fileSystem) writeMapped(ctx context.Context, f *file, data []byte, off int64) (n int, err error) {
 	fs.sizes.noteMapped(f.Inode()) // the kernel may have read the pages through another handle
-	err = fs.pins.Write(f, data, off, f.Shared() || fs.pages.hasReads(f.Inode()), func() error {
+	err = fs.pins.Write(f, data, off, int(f.kept.share.Load()), f.Shared() || fs.pages.hasReads(f.Inode()), func() error {
 		n, err = fs.pages.write(ctx, f, data, off)
 		return err
 	})

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -74,8 +76,15 @@ func TestMappingAsBuffer(t *testing.T) {
 			run(why+", "+how, drop, end)
 		}
 	}
-	run("store into the same page", func(t *testing.T, s *scene) { mapAgain(t, s); s.m[from-1], s.want[from-1] = 7, 7 },
-		func(t *testing.T, s *scene) { ends["msync"](t, s); ends["load"](t, s) })
+	storeBeside := func(t *testing.T, s *scene) { mapAgain(t, s); s.m[from-1], s.want[from-1] = 7, 7 }
+	run("store into the same page", storeBeside, func(t *testing.T, s *scene) { ends["msync"](t, s); ends["load"](t, s) })
+	run("store over the late bytes", storeBeside, func(t *testing.T, s *scene) {
+		for old := random(1, size)[from]; s.want[from] == old || s.want[from] == random(2, to-from)[0]; {
+			s.want[from]++
+		}
+		s.m[from] = s.want[from]
+		ends["msync"](t, s)
+	})
 	run("no further call", drops["another client"], func(t *testing.T, s *scene) {
 		eventually(t, "the other client has the bytes", func() bool { return same(s.there, s.want, "") == nil })
 	})
@@ -102,6 +111,30 @@ func TestClearedBytesAreNotWritten(t *testing.T) {
 	fstat(t, fd)
 	check(t, unix.Fsync(fd))
 	check(t, same(b+"/f", want, "the other client"))
+}
+
+// While the mount retrieves a page all requests pass through a pipe, where each part of a writev takes a place.
+func TestManyShortPartsBesideAMapping(t *testing.T) {
+	a, _ := two(t)
+	m := mapShared(t, open(t, create(t, a+"/mapped", 0), unix.O_RDWR), 1)
+	fd, want := open(t, create(t, a+"/parts"), unix.O_RDWR), random(5, 3000)
+	zero := open(t, "/dev/zero", unix.O_RDONLY)
+	var stop atomic.Bool
+	ended := make(chan error, 1)
+	go func() {
+		var err error
+		for more := true; more; more = err == nil && !stop.Load() {
+			_, err = unix.Pwritev(fd, slices.Collect(slices.Chunk(want, 3)), 0)
+		}
+		ended <- err
+	}()
+	var err error
+	for i := 0; i < 100 && err == nil; i++ {
+		_, err = unix.Read(zero, m) // a store that raises no signal if the mount has ended
+		err = errors.Join(err, unix.Msync(m, unix.MS_SYNC))
+	}
+	stop.Store(true)
+	check(t, errors.Join(err, <-ended, same(a+"/parts", want, "the parts")))
 }
 
 // mergeRole reads the file os.Args[1] into its place os.Args[3] in a mapping of os.Args[2].

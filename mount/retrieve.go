@@ -17,8 +17,9 @@ import (
 // carries the pages. read(2) would copy them, but splice(2) puts the pages themselves into a pipe. Any worker may get that
 // request, so all workers read through the pipe while one is awaited.
 type retriever struct {
-	// maxWrite is the longest WRITE that fits into the pipe. The kernel would fail a longer one.
-	maxWrite uint32
+	// maxPages is how many pages fit into the pipe beside a header. The kernel would fail a request with more, and each
+	// part of a writev(2) counts as a page, however short it is.
+	maxPages int
 	turn     sync.Mutex // is held for the whole of a retrieval
 
 	gate   sync.RWMutex // workers hold it for reading while they read a request
@@ -38,9 +39,9 @@ type retrieval struct {
 // open makes the pipe. A WRITE of MaxIO bytes and its header need one of 2 MiB, which takes CAP_SYS_RESOURCE or a larger
 // fs.pipe-max-size than the default.
 func (r *retriever) open() (err error) {
-	for size := 2 * MaxIO; size >= 16*unix.Getpagesize(); size /= 2 {
+	for size := 2 * MaxIO; size >= max(128<<10, 16*unix.Getpagesize()); size /= 2 {
 		if r.pipe, err = pinned.NewPipe(size); err == nil {
-			r.maxWrite = uint32(size - 2*unix.Getpagesize()) // one for the header, and the payload may begin within a page
+			r.maxPages = size/unix.Getpagesize() - 1
 			break
 		}
 	}
@@ -88,7 +89,8 @@ func (r *retriever) read(device int, b []byte) (int, error) {
 	}
 	r.piping.Lock()
 	defer r.piping.Unlock()
-	n, err := unix.Splice(device, nil, r.pipe.In, nil, len(b), unix.SPLICE_F_NONBLOCK)
+	room := min(len(b), (r.maxPages+1)*unix.Getpagesize()) // a BATCH_FORGET fills all of it
+	n, err := unix.Splice(device, nil, r.pipe.In, nil, room, unix.SPLICE_F_NONBLOCK)
 	if err != nil {
 		return 0, err
 	}

@@ -17,14 +17,17 @@ import (
 var Total = sync.OnceValue(func() int64 {
 	var info unix.Sysinfo_t
 	_ = unix.Sysinfo(&info) // it fails only for a bad pointer
-	return min(int64(info.Totalram)*int64(info.Unit), cgroupLimit(os.DirFS("/")))
+	return min(int64(info.Totalram)*int64(info.Unit), cgroupLimit(os.DirFS("/"), "self"))
 })
 
-// cgroupLimit returns the lowest limit of the process's cgroup and of those above it, in version 1 or 2. A container
+// LimitOf returns the limit of another process's cgroup in bytes, or a huge number if it has none or has ended.
+func LimitOf(pid int) int64 { return cgroupLimit(os.DirFS("/"), strconv.Itoa(pid)) }
+
+// cgroupLimit returns the lowest limit of a process's cgroup and of those above it, in version 1 or 2. A container
 // may see its own cgroup as the root, under a name that does not exist there.
-func cgroupLimit(root fs.FS) int64 {
+func cgroupLimit(root fs.FS, process string) int64 {
 	limit := int64(math.MaxInt64)
-	text, _ := fs.ReadFile(root, "proc/self/cgroup") // a kernel without cgroups has no limit
+	text, _ := fs.ReadFile(root, "proc/"+process+"/cgroup") // a kernel without cgroups has no limit
 	for line := range strings.Lines(string(text)) {
 		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
 		controllers, group, _ := strings.Cut(line, ":")

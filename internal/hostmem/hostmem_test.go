@@ -24,7 +24,7 @@ func TestCgroupLimit(t *testing.T) {
 		for name, text := range c.files {
 			root["sys/fs/cgroup/"+name] = &fstest.MapFile{Data: []byte(text)}
 		}
-		if got := cgroupLimit(root); got != c.want {
+		if got := cgroupLimit(root, "self"); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}

@@ -59,6 +59,8 @@ func (w *Watch) tick() {
 	w.adding.Lock() // afterwards none of these shelves gets another page
 	w.mu.Lock()
 	w.ticks++
+	close(w.ticked)
+	w.ticked = make(chan struct{})
 	now, shelves := w.ticks, slices.Clone(w.shelves)
 	w.mu.Unlock()
 	w.adding.Unlock()
@@ -72,21 +74,51 @@ func (w *Watch) tick() {
 
 // makeRoom ends the oldest shelves while there are too many. It waits for a young one, though not without end: the READ
 // that stops the clock may itself wait for this WRITE.
-func (w *Watch) makeRoom() {
-	for {
-		w.mu.Lock()
-		if len(w.shelves) <= w.cfg.Shelves {
-			w.mu.Unlock()
+//
+// It comes between a WRITE and its answer. A job that is short of memory waits for pages that are being written, but it
+// is killed if it finds only clean ones that it cannot reclaim.
+func (w *Watch) makeRoom(share int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for began := w.ticks; ; w.mu.Lock() {
+		s := w.surplus(share)
+		if s == nil || s.born > began { // later WRITEs wait for their own shelves
 			return
 		}
-		oldest := w.shelves[0]
-		isYoung := oldest.watched > 0 && w.ticks-oldest.born < leastTicks && time.Since(oldest.made) < lifeTicks*tickTime
+		left, ticked := lifeTicks*tickTime-time.Since(s.made), w.ticked
+		isYoung := s.watched > 0 && w.ticks-s.born < leastTicks && left > 0
 		w.mu.Unlock()
-		if !isYoung || !pause.For(w.ctx, tickTime/10) {
-			w.rescueShelf(oldest, true)
-			w.sweep(func(s *shelf) bool { return s.watched == 0 || s == oldest })
+		if isYoung && w.ctx.Err() == nil {
+			pause.Until(w.ctx, left, ticked)
+		} else {
+			w.evict(s)
 		}
 	}
+}
+
+// surplus returns the oldest shelf if there are too many, or the oldest of a share that is exceeded, or nil. It is never
+// the one that gets new pages. mu is held.
+func (w *Watch) surplus(share int) (oldest *shelf) {
+	if len(w.shelves) > w.cfg.Shelves {
+		return w.shelves[0]
+	}
+	size := 0
+	for i := len(w.shelves) - 1; i >= 0 && share > 0; i-- {
+		if s := w.shelves[i]; slices.Contains(s.shares, share) {
+			if size += len(s.pages) * pageSize; size > share {
+				oldest = s
+			}
+		}
+	}
+	return oldest
+}
+
+// evict ends a shelf before its time.
+func (w *Watch) evict(old *shelf) {
+	w.evicting.Lock()
+	defer w.evicting.Unlock()
+	w.rescueShelf(old, true)
+	w.sweep(func(s *shelf) bool { return s.watched == 0 || s == old })
 }
 
 // rescueShelf rescues from the loose pages of a shelf, and at the last look from all.
@@ -121,6 +153,7 @@ func (w *Watch) sweep(isOver func(*shelf) bool) {
 			w.tidy(p.file)
 		}
 		s.pipe.Close()
+		shelfCopies.Put(s.copies)
 		return true
 	})
 	if len(w.shelves) == 0 && w.lens != nil {

@@ -12,6 +12,9 @@ import (
 // drop its page a thousand times a second. Sync and the clock look at the older ones, too.
 const maxCopies = 16
 
+// maxThreads bounds file.synced. A thread that is forgotten looks at all pages again.
+const maxThreads = 1024
+
 // A file has the watched pages of an inode.
 type file struct {
 	ino rfs.InodeID
@@ -27,6 +30,8 @@ type file struct {
 	// cache if the first and the lowest of them are. These are the two offsets, or none.
 	witnesses []int64
 	stale     map[int64][]*change // by offset, the rescued bytes that the kernel's present page may lack
+	added     int                 // pages so far
+	synced    map[uint32]int      // by thread, added at its last Sync
 	lost      error               // of a rescue, until Watch.Lost has reported it
 }
 
@@ -38,7 +43,11 @@ type change struct {
 
 func (f *file) add(p *page) {
 	copies := append(f.at[p.off], p)
-	f.at[p.off], f.queue = copies[max(0, len(copies)-maxCopies):], append(f.queue, p)
+	if len(copies) > maxCopies {
+		copies[0].buried, copies = true, copies[1:]
+	}
+	f.added++
+	p.number, f.at[p.off], f.queue = f.added, copies, append(f.queue, p)
 	if f.witnesses == nil {
 		f.witnesses = []int64{p.off, p.off}
 	}
@@ -83,6 +92,11 @@ func (f *file) within(off, end int64) (all []*page) {
 		all = append(all, copies...)
 	}
 	return all
+}
+
+// replaced returns the pages of [off, end) whose offset the kernel has read again.
+func (f *file) replaced(off, end int64) []*page {
+	return slices.DeleteFunc(f.within(off, end), func(p *page) bool { return !p.replaced })
 }
 
 // dropped notes that the kernel lacks, or is about to drop, the pages of [off, end), and returns the watched ones.

@@ -110,12 +110,15 @@ func (w *Watch) Loosen(ino rfs.InodeID) {
 
 // Sync returns when the file has all bytes that have reached its dropped pages, and its mappings show them. The caller's
 // request must not keep the kernel from writing and dropping pages.
-func (w *Watch) Sync(ctx context.Context, ino rfs.InodeID) error {
+//
+// A lock names its thread, and others pass 0. The calls of a thread lie between its requests, so it need not look again at
+// the thousands of copies that its earlier locks have left of a page. It still looks at the newest, for asynchronous calls.
+func (w *Watch) Sync(ctx context.Context, ino rfs.InodeID, thread uint32) error {
 	f := w.find(ino)
 	if f == nil {
 		return nil
 	}
-	err := w.rescueLoose(ctx, f)
+	err := w.rescueLoose(ctx, f, thread)
 	w.mu.Lock()
 	var stale []*change
 	for _, changes := range f.stale {
@@ -139,7 +142,7 @@ func (w *Watch) Lost(ino rfs.InodeID) (err error) {
 }
 
 // rescueLoose rescues from all pages that the kernel may have dropped. It writes the others by itself.
-func (w *Watch) rescueLoose(ctx context.Context, f *file) error {
+func (w *Watch) rescueLoose(ctx context.Context, f *file, thread uint32) error {
 	w.mu.Lock()
 	witnesses := slices.Compact(slices.Clone(f.witnesses))
 	w.mu.Unlock()
@@ -152,9 +155,21 @@ func (w *Watch) rescueLoose(ctx context.Context, f *file) error {
 		f.loosen()
 	}
 	var pages []*page
+	seen, added := f.synced[thread], f.added
 	for i := 0; i < len(f.queue) && f.queue[i].loose; i++ {
-		pages = append(pages, f.queue[i])
+		if p := f.queue[i]; !p.buried || p.number > seen {
+			pages = append(pages, p)
+		}
 	}
 	w.mu.Unlock()
-	return w.rescue(ctx, f, pages)
+	if err := w.rescue(ctx, f, pages); err != nil || thread == 0 {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(f.synced) > maxThreads {
+		clear(f.synced)
+	}
+	f.synced[thread] = added
+	return nil
 }

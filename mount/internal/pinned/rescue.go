@@ -21,7 +21,7 @@ func (w *Watch) rescue(ctx context.Context, f *file, pages []*page) error {
 	var changes []*change
 	var h Handle
 	err := w.compareAll(changed, func(p *page, now []byte) {
-		h, changes = f.handle, append(changes, &change{p, p.was, bytes.Clone(now)})
+		h, changes = f.handle, append(changes, &change{p, bytes.Clone(p.was), bytes.Clone(now)})
 	})
 	for err == nil && len(changes) > 0 {
 		n := 1

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -41,11 +42,15 @@ func (p Pipe) Close() {
 type shelf struct {
 	pipe    Pipe
 	made    time.Time
-	born    int     // the tick of the clock in which it got its pages
-	pages   []*page // in the order of the pipe, also those that are no longer watched
-	size    int     // bytes in the pipe
-	watched int     // of the pages
+	born    int              // the tick of the clock in which it got its pages
+	pages   []*page          // in the order of the pipe, also those that are no longer watched
+	size    int              // bytes in the pipe
+	watched int              // of the pages
+	shares  []int            // of the WRITEs that it has pages of
+	copies  *[ShelfSize]byte // the memory of page.was, which another shelf gets after this one
 }
+
+var shelfCopies = sync.Pool{New: func() any { return new([ShelfSize]byte) }}
 
 func (s *shelf) room() int { return ShelfSize - len(s.pages)*pageSize }
 

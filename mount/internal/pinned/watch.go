@@ -1,7 +1,6 @@
 package pinned
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -39,7 +38,7 @@ type Config struct {
 
 // A Watch keeps the pages that the kernel has written from mappings. All methods may be called at once.
 //
-// The lock order is file.order, then adding, then mu.
+// The lock order is evicting, then file.order, then adding, then mu.
 type Watch struct {
 	cfg Config
 	ctx context.Context
@@ -49,32 +48,38 @@ type Watch struct {
 	files   sync.Map // by inode, the *file; changed under mu
 	count   atomic.Int32
 
-	adding sync.Mutex // is held while a shelf gets pages
+	evicting sync.Mutex // is held while a shelf ends early, so that only one of the waiting WRITEs looks at it
+	adding   sync.Mutex // is held while a shelf gets pages
 
 	mu      sync.Mutex // guards all below, the shelves, the pages, and the files but for their order
 	shelves []*shelf   // the oldest first
 	lens    *lens      // nil while there is no shelf
 	ticks   int
+	ticked  chan struct{} // is closed and replaced at each tick
 	ticking bool
 }
 
 // A page is one page of memory that stood for an offset of a file when the kernel wrote it.
 type page struct {
-	file  *file
-	off   int64
-	shelf *shelf
-	pos   int    // in the shelf's pipe
-	was   []byte // the bytes that were written from it; nil when it is no longer watched
+	file   *file
+	off    int64
+	number int // among the pages of its file, from 1 on
+	shelf  *shelf
+	pos    int    // in the shelf's pipe
+	was    []byte // the bytes that were written from it; nil when it is no longer watched
 
 	loose    bool // the kernel may have dropped it
 	replaced bool // the kernel has dropped it, and has read the offset into another page
+	buried   bool // its offset has had maxCopies newer pages
 	refused  bool // a read-ahead over it was refused, and no READ has followed
 	// The kernel itself may have cleared the bytes [clearedFrom, clearedTo), so that zeros there are no program's.
 	clearedFrom, clearedTo int
 }
 
 // Start readies the Watch for its first Write. It ends with ctx, and the caller then calls Close.
-func (w *Watch) Start(ctx context.Context, cfg Config) { w.ctx, w.cfg = ctx, cfg }
+func (w *Watch) Start(ctx context.Context, cfg Config) {
+	w.ctx, w.cfg, w.ticked = ctx, cfg, make(chan struct{})
+}
 
 // Trust says that the kernel either keeps a page until its WRITE is answered, or retrieves only filled pages. Otherwise
 // Retrieve could return a new page with the bytes of a stranger. So until then a page is watched only if it has the bytes
@@ -95,15 +100,20 @@ func (w *Watch) find(ino rfs.InodeID) *file {
 func (w *Watch) Has(ino rfs.InodeID) bool { return w.find(ino) != nil }
 
 // Write carries out a WRITE of mapped pages by calling write, and watches these pages. It may change data before.
-// With fleeting, the mount is about to drop the pages.
-func (w *Watch) Write(h Handle, data []byte, off int64, fleeting bool, write func() error) error {
-	w.makeRoom()
+// With fleeting, the mount is about to drop the pages. A share other than 0 is a tighter limit than Config.Shelves, in bytes,
+// for all WRITEs that name this share. It is at least ShelfSize.
+func (w *Watch) Write(h Handle, data []byte, off int64, share int, fleeting bool, write func() error) error {
+	defer w.makeRoom(share)
 	f := w.enter(h)
 	defer w.leave(f)
+	// A program may have stored over the late bytes of an earlier copy, so these go first.
+	if err := w.rescueRange(w.ctx, f.ino, off, off+int64(len(data)), (*file).replaced); err != nil {
+		w.cfg.Warn(err)
+	}
 	f.order.RLock()
 	defer f.order.RUnlock()
 	for at := 0; at < len(data); {
-		n, err := w.hold(f, data[at:], off+int64(at))
+		n, err := w.hold(f, data[at:], off+int64(at), share)
 		if err != nil {
 			w.cfg.Warn(err)
 			break
@@ -125,7 +135,7 @@ func (w *Watch) enter(h Handle) *file {
 	defer w.mu.Unlock()
 	f := w.find(h.Inode())
 	if f == nil {
-		f = &file{ino: h.Inode(), at: map[int64][]*page{}, stale: map[int64][]*change{}}
+		f = &file{ino: h.Inode(), at: map[int64][]*page{}, stale: map[int64][]*change{}, synced: map[uint32]int{}}
 		w.files.Store(f.ino, f)
 		w.count.Add(1)
 	}
@@ -149,7 +159,7 @@ func (w *Watch) tidy(f *file) {
 }
 
 // hold puts the first pages of data on the newest shelf, and returns how many bytes they have.
-func (w *Watch) hold(f *file, data []byte, off int64) (int, error) {
+func (w *Watch) hold(f *file, data []byte, off int64, share int) (int, error) {
 	w.adding.Lock()
 	defer w.adding.Unlock()
 	s, err := w.openShelf()
@@ -157,9 +167,13 @@ func (w *Watch) hold(f *file, data []byte, off int64) (int, error) {
 		return 0, err
 	}
 	n, err := w.cfg.Retrieve(f.ino, off, min(len(data), s.room()), &s.pipe)
-	was := bytes.Clone(data[:n])
+	was := s.copies[s.size:][:n]
+	copy(was, data)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if !slices.Contains(s.shares, share) {
+		s.shares = append(s.shares, share)
+	}
 	first := len(s.pages)
 	for part := range slices.Chunk(was, pageSize) {
 		if old := f.newest(off); old != nil && !old.replaced { // it is the same page
@@ -191,6 +205,7 @@ func (w *Watch) openShelf() (_ *shelf, err error) {
 	if s.pipe, err = NewPipe(ShelfSize); err != nil {
 		return nil, err
 	}
+	s.copies = shelfCopies.Get().(*[ShelfSize]byte)
 	w.shelves = append(w.shelves, s)
 	if !w.ticking {
 		w.ticking = true
@@ -206,7 +221,7 @@ func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) er
 	if f == nil {
 		return nil
 	}
-	err := w.rescueLoose(ctx, f)
+	err := w.rescueLoose(ctx, f, 0)
 	f.order.Lock()
 	defer f.order.Unlock()
 	w.mu.Lock()

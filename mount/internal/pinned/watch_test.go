@@ -19,6 +19,7 @@ type rig struct {
 	*Watch
 	t     *testing.T
 	cache []byte
+	share int
 
 	mu      sync.Mutex
 	stored  []byte
@@ -73,7 +74,7 @@ func (r *rig) WriteChanged(_ context.Context, p, was []byte, off int64) error {
 // writeBack sends a WRITE of zeros, and returns the bytes that reach the client.
 func (r *rig) writeBack(off, n int) []byte {
 	data := make([]byte, n)
-	r.check(r.Write(r, data, int64(off), true, func() error { return nil }))
+	r.check(r.Write(r, data, int64(off), r.share, true, func() error { return nil }))
 	return data
 }
 
@@ -111,16 +112,48 @@ func TestStuckReadKeepsPagesWatched(t *testing.T) {
 func TestFullWatchMakesWritesWait(t *testing.T) {
 	withRig(t, func(r *rig) {
 		read := r.BeginRead()
-		r.writeBack(0, 2*ShelfSize)
+		r.writeBack(0, ShelfSize)
 		time.AfterFunc(5*time.Second, func() { copy(r.cache, "late"); r.EndRead(read) })
 		r.writeBack(2*ShelfSize, ShelfSize)
 		r.want(0, "late")
 		r.BeginRead() // it never ends
 		r.writeBack(3*ShelfSize, ShelfSize)
 		r.writeBack(0, ShelfSize)
-		if synctest.Wait(); len(r.shelves) != 2 {
-			r.t.Errorf("%d shelves, want one beside that of the last WRITE", len(r.shelves))
+		if synctest.Wait(); len(r.shelves) != 1 {
+			r.t.Errorf("%d shelves, want only that of the last WRITE", len(r.shelves))
 		}
+	})
+}
+
+func TestSmallJobKeepsItsShare(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.cfg.Shelves = 100
+		r.writeBack(0, ShelfSize)
+		r.share = ShelfSize
+		time.AfterFunc(tickTime/2, func() { copy(r.cache[ShelfSize:], "late") })
+		r.writeBack(ShelfSize, 3*ShelfSize)
+		r.want(ShelfSize, "late")
+		if synctest.Wait(); len(r.shelves) != 2 || r.shelves[0].pages[0].off != 0 {
+			r.t.Errorf("%d shelves, want that of the other job and one more", len(r.shelves))
+		}
+	})
+}
+
+func TestUnlockFindsItsThreadsPageBelowManyCopies(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.writeBack(pageSize, pageSize)
+		r.check(r.Sync(r.ctx, ino, 1))
+		buffer := r.cache
+		for range 2 * maxCopies {
+			r.writeBack(0, pageSize)
+			r.cache = r.cache[pageSize:]
+			r.check(errors.Join(r.BeforeFill(r.ctx, ino, 0, pageSize), r.Sync(r.ctx, ino, 2)))
+		}
+		copy(buffer, "late")
+		r.check(r.Sync(r.ctx, ino, 2))
+		r.want(0, "\x00") // the other thread does not pay for old copies
+		r.check(r.Sync(r.ctx, ino, 1))
+		r.want(0, "late")
 	})
 }
 
@@ -159,7 +192,7 @@ func TestUnfilledPagesOfOldKernelsAreNeverWritten(t *testing.T) {
 		r.check(r.BeforeFill(r.ctx, ino, int64(pageSize), pageSize))
 		copy(r.cache[pageSize:], "filled")
 		copy(r.cache[2*pageSize:], "late")
-		r.check(r.Sync(r.ctx, ino))
+		r.check(r.Sync(r.ctx, ino, 0))
 		r.want(0, "\x00")
 		r.want(pageSize, "\x00")
 		r.want(2*pageSize, "late")
