@@ -161,7 +161,7 @@ func (f *fileCopy) write(ctx context.Context) (err error) {
 	}
 	defer in.close()
 	if f.Want = in.Facts; !f.isPut {
-		in.sum = recordedSum(ctx, f.From, f.Src(), &f.Want)
+		in.sum = f.recordedSum(ctx, f.From, f.Src(), &f.Want)
 	} else if n, err := unix.Flistxattr(int(in.file.(access.MountedFile).F.Fd()), nil); err == nil {
 		f.Want.Plain = n == 0 // it spares the plan a second open
 	}
@@ -199,7 +199,7 @@ func (f *fileCopy) keepOld(ctx context.Context) (_ bool, err error) {
 		return false, plan.ErrDirInTheWay
 	case !old.IsFile() || old.Size != f.Want.Size || old.Mtime != f.Want.Mtime || f.Archive && f.IsOtherwiseLinked():
 		return false, ctx.Err()
-	case f.isPut && recordedSum(ctx, f.To, f.Dst(), old) == "":
+	case f.isPut && f.recordedSum(ctx, f.To, f.Dst(), old) == "":
 		return false, nil
 	}
 	f.counts.Same, f.Action = 1, ""
@@ -211,14 +211,20 @@ func (f *fileCopy) keepOld(ctx context.Context) (_ bool, err error) {
 
 // recordedSum returns the SHA-256 that Put has recorded, or "" if there is none or the file was changed since. It notes
 // in the facts if the file has no other attribute, which spares the plan a look.
-func recordedSum(ctx context.Context, in *plan.Dir, name string, of *access.Facts) string {
+func (c *Copier) recordedSum(ctx context.Context, in *plan.Dir, name string, of *access.Facts) string {
 	if of.Plain {
 		return ""
 	}
-	all, err := in.Xattrs(ctx, name)
+	var all map[string][]byte
+	var err error
+	if in.Cluster != nil { // the inode needs no look-up
+		all, err = c.FS.Xattrs(ctx, rfs.InodeID(of.ID.Ino))
+	}
+	if len(all) == 0 { // the file is local, or the service is too old to tell the values
+		all, err = in.Xattrs(ctx, name)
+	}
 	record := strings.Fields(string(all[sumAttr]))
-	delete(all, sumAttr)
-	of.Plain = err == nil && len(all) == 0
+	of.Plain = err == nil && (len(all) == 0 || len(all) == 1 && len(record) > 0)
 	if len(record) != 3 || record[1] != fmt.Sprint(of.Size) || record[2] != fmt.Sprint(of.Mtime) {
 		return ""
 	}
