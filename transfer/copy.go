@@ -57,8 +57,8 @@ func (r *copyRun) run(outer context.Context, from []string, to string) (Result, 
 	if err := r.addAll(ctx, from, to); err != nil {
 		return Result{}, errors.Join(append(r.failed, err)...)
 	}
-	if r.Archive && len(from) > 1 {
-		r.refuseTwins(ctx)
+	if len(from) > 1 {
+		r.settleTwins(ctx)
 	}
 	r.plan.Copy(ctx, r.copyFiles)
 	r.plan.Finish(ctx)
@@ -124,15 +124,20 @@ func (r *copyRun) addAll(ctx context.Context, from []string, to string) error {
 	return nil
 }
 
-// refuseTwins fails a file whose name one of an earlier source gets. The hard links of that one would get its bytes.
-func (r *copyRun) refuseTwins(ctx context.Context) {
+// settleTwins leaves one file for each name in merged directories, since two could share a part. The last source wins,
+// as with cp. With Archive it fails instead: the hard links of the earlier file would get its bytes.
+func (r *copyRun) settleTwins(ctx context.Context) {
 	taken := map[string]*plan.Step{}
 	for _, s := range plan.Select(r.plan.Steps, func(s *plan.Step) bool { return s.Want.Exists() && !s.Want.IsDir() }) {
-		if other := taken[s.Dst()]; other != nil {
+		if other := taken[s.Dst()]; other != nil && r.Archive {
 			r.plan.Done(ctx, s, wouldReplace(other))
-		} else {
-			taken[s.Dst()] = s
+			continue
+		} else if other != nil {
+			if other.Passed = true; r.Skipped != nil {
+				r.Skipped(other.From.Show(other.Src()), "overridden by "+s.From.Show(s.Src()))
+			}
 		}
+		taken[s.Dst()] = s
 	}
 }
 

@@ -139,7 +139,7 @@ type stageCopy struct {
 }
 
 func (c *stageCopy) options() plan.Options {
-	o := plan.Options{Durable: true, Jobs: cmp.Or(c.Jobs, 4), MaxPath: maxPath, Skipped: serial(c.Skipped)}
+	o := plan.Options{Durable: true, Jobs: cmp.Or(c.Jobs, 4), MaxPath: maxPath}
 	o.Keep = plan.Keep{Owners: access.KeepsOwners(), HardLinks: !InS3(c.To), Specials: !InS3(c.To), StripsACLs: true, StripsXattrs: true}
 	o.Report = func(s *plan.Step) {
 		if s.Err != nil {
@@ -147,6 +147,9 @@ func (c *stageCopy) options() plan.Options {
 		}
 	}
 	o.Refused = func(s *plan.Step, _ string, err error) { c.fail(s.Dst(), err) } // the bytes still arrive
+	if c.Skipped != nil { // the path of a job's space may be one that only this process has
+		o.Skipped = serial(func(path, why string) { c.Skipped(strings.TrimPrefix(path, c.source.From.Show("")), why) })
+	}
 	if c.Dropped != nil {
 		o.Dropped = func(s *plan.Step, key string) { c.Dropped(s.Dst(), key) }
 	}

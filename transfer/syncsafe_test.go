@@ -112,20 +112,23 @@ func TestSyncFollowsNoLinkInTheDestination(t *testing.T) {
 
 func TestNoLinkReplacesItsTarget(t *testing.T) {
 	t.Chdir(memoryDir(t))
-	sh(t, `mkdir -p home/d job; echo 1 | tee home/abs home/rel home/d/f job/out; ln -s "$PWD/home/abs" ../home/rel job`)
-	_, err := (&Staging{From: "job", To: "home"}).Run(t.Context())
-	ok(t, err)
-	sh(t, "ln -s ../home/d job")
-	s, said := skipping(Syncing{Delete: true})
-	if expectSync(t, s, "job/", "home", ""); strings.Count(said(), "would replace") != 3 {
+	sh(t, `mkdir -p proj/d job; echo 1 | tee proj/abs proj/rel proj/d/f job/out; ln -s "$PWD/proj/abs" ../proj/rel job`)
+	s, said := skipping(Syncing{})
+	_, err := (&Staging{From: "job", To: "proj", Skipped: s.Copier.Skipped}).Run(t.Context())
+	if err != nil || !strings.HasPrefix(said(), "abs is a symbolic link") {
+		t.Errorf("a staging skips %q: %v", said(), err)
+	}
+	sh(t, "ln -s ../proj/d job")
+	s, said = skipping(Syncing{Delete: true})
+	if expectSync(t, s, "job/", "proj", ""); strings.Count(said(), "would replace") != 3 {
 		t.Errorf("skipped: %s", said())
 	}
-	sh(t, "cat home/abs home/rel home/d/f home/out")
+	sh(t, "cat proj/abs proj/rel proj/d/f proj/out")
 
-	expectSync(t, Syncing{BothWays: true}, "home/d", "both", "create both, create both/f")
-	sh(t, `ln -sf "$PWD/home/d/f" both`)
+	expectSync(t, Syncing{BothWays: true}, "proj/d", "both", "create both, create both/f")
+	sh(t, `ln -sf "$PWD/proj/d/f" both`)
 	for range 2 {
-		expectSync(t, Syncing{BothWays: true, Force: true}, "home/d", "both", "failed home/d/f: a symbolic link*")
+		expectSync(t, Syncing{BothWays: true, Force: true}, "proj/d", "both", "failed proj/d/f: a symbolic link*")
 	}
 }
 
@@ -142,7 +145,12 @@ func TestNoCopyReplacesAnotherOfTheSameCommand(t *testing.T) {
 	if _, err := (&Copier{Archive: true}).Put(t.Context(), []string{"a/d", "b/d"}, "to", true); !errors.Is(err, rfs.ErrExist) {
 		t.Errorf("two files with one name in merged directories: %v", err)
 	}
-	sh(t, "diff -r a/d to/d")
+	sh(t, "diff -r a/d to/d; rm -r to/d; touch -r a/d/f b/d/f")
+	s, said := skipping(Syncing{})
+	if _, err := s.Copier.Put(t.Context(), []string{"a/d", "b/d"}, "to", true); err != nil || said() != "a/d/f is overridden by b/d/f" {
+		t.Errorf("without Archive: %q, %v", said(), err)
+	}
+	sh(t, "cmp b/d/f to/d/f")
 }
 
 func TestDeleteLeavesWhatIsExcludedOrMounted(t *testing.T) {

@@ -205,6 +205,8 @@ type pathReader struct {
 
 func (r *pathReader) read(arg string, form pathForm) (string, error) {
 	switch {
+	case r.o.local && commandName(r.c) == "rm" && path.Base(arg) == "..": // most shells expand .* to it
+		return "", cli.Usage(`as in rm(1), ".." is refused: give the name of that directory`)
 	case form == keyOrFlag && r.o.local && !strings.HasPrefix(arg, ":/"): // a lost mount must not lead to the node's disk
 		return arg, r.mounts().Check(r.c.Context(), arg)
 	case form == keyOrFlag && r.o.local, form == keyOrMount && r.o.asksMount():

@@ -123,7 +123,8 @@ says 2 '*needs the cluster?s key*--local*' user trash empty :/ada
 
 mkdir -p t/inner closed; touch ../bob/f closed/f; ln -s ../bob link; mount --bind ../bob t/inner
 says 1 '*t/inner is a mount point*' admin rm -r --local t
-says 1 '*is a mount point*' admin rm -r --local ..
+says 1 '*is a mount point*' admin rm -r --local "${PWD%/*}"
+says 2 '*".." is refused*' admin rm -rf --local . ..
 says 0 '' admin rm -rf --local link/ nothing/there
 says 0 f user ls --local ../bob
 says 1 '*permission denied' user rm --local closed/f

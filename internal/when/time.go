@@ -9,7 +9,8 @@ import (
 
 // layouts are the forms of a time with its date. Seconds may have a fraction in each.
 var layouts = func() []string {
-	all := []string{time.DateOnly, time.UnixDate, time.RFC1123, "2006-01-02T150405Z07:00", "2006/01/02 15:04:05"}
+	all := []string{time.DateOnly, time.UnixDate, time.RFC1123Z, time.RFC1123,
+		"2006-01-02T150405Z07:00", "2006/01/02 15:04:05"}
 	for _, clock := range []string{"T15:04:05", " 15:04:05", "T15:04", " 15:04"} {
 		for _, zone := range []string{"", "Z07:00", "Z0700", " Z07:00", " Z0700", " MST"} {
 			all = append(all, time.DateOnly+clock+zone)
