@@ -75,6 +75,9 @@ func (r *copyRun) options() plan.Options {
 		HardLinks: r.Archive, Specials: r.Archive, Ignored: []string{sumAttr, partAttr},
 		Dropped: r.drop, Refused: func(s *plan.Step, key string, _ error) { r.drop(s, key) },
 	}
+	if !r.isPut { // a client caches more of the directories that it lists one after the other
+		o.Jobs = 1
+	}
 	if !r.Archive { // a symbolic link replaces no file
 		o.Displaces = func(want, have *access.Facts) bool { return want.Kind() != attr.TypeLink && plan.Displaces(want, have) }
 	}
