@@ -34,7 +34,7 @@ var differences = []difference{
 	}},
 	{name: "a file and a directory of one name", commands: []string{"put -r", "put -a", "get -r", "get -a", "clone -r", "stage-in", "stage-out"}, ask: func(x *trial) {
 		x.fail(func(source, before treetest.Facts) bool {
-			return before["type"] != "L" && before.IsDir() != source.IsDir()
+			return before.IsDir() != source.IsDir() && (before["type"] != "L" || x.is("clone"))
 		})
 	}},
 	{name: "a symbolic link in the place of a file", commands: []string{"put -r", "get -r"}, ask: func(x *trial) {
@@ -121,7 +121,7 @@ func (x *trial) keepOtherAttributes() {
 		byInode[before["inode"]] = before
 	}
 	for _, path := range slices.Sorted(maps.Keys(x.want)) {
-		want, first := x.want[path], x.want[path]["first name"]
+		want, first := x.want[path], x.got[path]["first name"]
 		dir := first[:max(strings.LastIndex(first, "/"), 0)]
 		if old := byInode[x.got[path]["inode"]]; old.Agree(want, "type", "content") {
 			want.AddAttributes(old)
