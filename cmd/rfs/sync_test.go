@@ -112,6 +112,10 @@ mkdir m/links; ln -s /mnt/m/one/f m/links
 says 0 '*the name that it would replace*' admin sync :/links/ :/one
 says 1 '*a symbolic link that leads to it*' admin clone -r /links/f /one; says 0 1 cat m/one/f
 
+# The link of a colleague has another mtime, which only its owner could set.
+mkdir -m 777 m/team; ln -s /mnt/m/one/f m/team; touch -h -d 2001-01-01 m/team/f
+says 0 '1 with other attributes; *' user sync m/links/ m/team; says 0 'no change; *' user sync m/links/ m/team
+
 echo secret > private; chmod 600 private; setfacl -m u:77:rw private; truncate -s 64M private
 admin put private /private > /dev/null; admin get /private back > /dev/null
 for copy in m/private back; do [[ $(getfacl -c $copy) == $(getfacl -c private) ]]; (( $(stat -c %b $copy) < 20000 )); cmp private $copy; done

@@ -129,7 +129,10 @@ func (p *Plan) Place(ctx context.Context, s *Step) error {
 	return p.InWritable(ctx, s, func() error {
 		switch {
 		case s.Action == Attributes:
-			return p.Update(ctx, s)
+			err := p.Update(ctx, s)
+			if s.Want.Kind() != attr.TypeLink || !errors.Is(err, syscall.EPERM) { // a colleague's link is made anew
+				return err
+			}
 		case s.First != nil:
 			return p.hardLink(ctx, s)
 		}
