@@ -103,6 +103,8 @@ var calls = map[string]call{
 	"copy":      {"snsnn", (*caller).copyRange},                               // H OFFSET H OFFSET LENGTH
 	"load":      {"snn", (*caller).load},                                      // H OFFSET LENGTH
 	"store":     {"snnnn", (*caller).store},                                   // H OFFSET LENGTH STRIDE SEED
+	"readinto":  {"snnsn", (*caller).readInto},                                // H OFFSET LENGTH H OFFSET
+	"writefrom": {"snnsn", (*caller).writeFrom},                               // H OFFSET LENGTH H OFFSET
 	"flock":     {"ss", (*caller).flock},                                      // H r|w|u
 	"lock":      {"sssnn", (*caller).lock},                                    // H set|get|ofdset|ofdget r|w|u OFFSET LENGTH
 	"request":   {"snsp", (*caller).request},                                  // H OFFSET H PATH
@@ -116,6 +118,7 @@ var calls = map[string]call{
 	"fetch":   {"p", (*caller).fetch},
 	"paint":   {"psnnn", (*caller).paint}, // PATH write|map OFFSET LENGTH COLOUR
 	"view":    {"pnn", (*caller).view},    // PATH OFFSET LENGTH
+	"merge":   {"psnnn", (*caller).merge}, // PATH mount|disk OFFSET LENGTH SEED
 	"count":   {"ps", (*caller).count},    // PATH flock|fcntl
 	"claim":   {"p", (*caller).claim},
 	"crowd":   {"pnn", (*caller).crowd}, // DIRECTORY SEED FIRST

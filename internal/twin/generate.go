@@ -347,6 +347,7 @@ func (g *generator) transfer(who, h string) {
 		g.addFor(who, "copy", h, g.size(), pick(g, g.open[who]...), g.size(), pick(g, g.size(), 4*stripe))
 	case 11:
 		g.addFor(who, "load", h, g.size(), g.size())
+		g.addFor(who, pick(g, "readinto", "readinto", "writefrom"), h, pick(g, 0, g.size()), g.IntN(100_000), pick(g, g.open[who]...), pick(g, 0, g.size()))
 	case 12:
 		g.addFor(who, "store", h, g.size(), g.IntN(20000), pick(g, 1, 1, 700), g.next())
 	case 13:

@@ -20,6 +20,7 @@ import (
 //	log, tail        a file of records, which each say what bytes they have
 //	publish, fetch   a file of one record, which is replaced by rename and has its head as an attribute; s3publish and s3fetch use it as an object
 //	paint, view      a file whose bytes each say their offset, and who wrote them
+//	merge            a mapped file, into whose parts the programs read their inputs (buffers.go)
 //	count            a number that grows under a lock
 //	claim            a file that only one program can make, also by s3create
 //	crowd            a directory in which all make and remove many files (crowd.go)
@@ -47,7 +48,7 @@ func generateTogether(g *generator) {
 			}
 		}
 		g.who = pick(g, "a", "b", "c")
-		switch g.IntN(14) {
+		switch g.IntN(15) {
 		case 0:
 			g.add("log", "log", g.IntN(pick(g, 100, 100, 70000)), g.next())
 		case 1:
@@ -85,6 +86,8 @@ func generateTogether(g *generator) {
 			g.add("s3put", name(), pick(g, g.IntN(5000), g.size()), g.next())
 			g.add(pick(g, "s3delete", "s3head"), name())
 			g.add("s3list", pick(g, "x", "y/"), pick(g, "/", "none"), 2)
+		case 14:
+			g.addMerge()
 		}
 	}
 }
@@ -180,7 +183,7 @@ func (r *run) prepareTogether(steps []Step) error {
 			if err := os.MkdirAll(filepath.Join(dir, s.Args[0]), 0o777); err != nil {
 				return err
 			}
-		case "paint", "view":
+		case "paint", "view", "merge":
 			if first[s.Args[0]] == nil {
 				first[s.Args[0]] = painted(0, canvas, 0)
 			}

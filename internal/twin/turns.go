@@ -51,6 +51,8 @@ func (t *turns) step(i int, s Step) error {
 		return t.cacheStep(s)
 	case "silence":
 		return t.silence(mountOf(s.Args[0]))
+	case "readinto": // a direct read makes its whole buffer dirty, also if it finds no bytes
+		clear(t.seen)
 	case "fallocate":
 		if s.num(1)&^unix.FALLOC_FL_KEEP_SIZE == 0 { // docs/posix.md: it leaves the times unless the file grows
 			clear(t.seen)
