@@ -61,9 +61,8 @@ A name that fails does not keep the others from their changes. The command names
 		flags.BoolP(name, letter, false, "do nothing: the command always works as rsync does with this flag")
 		flags.Lookup(name).Hidden = letter != "a" && letter != "P"
 	}
-	flags.Bool("help", false, "help for sync; so is -h, unless it comes with a flag like -a")
-	flags.BoolP("human-readable", "h", false, "do nothing: sizes always have units")
-	flags.Lookup("human-readable").Hidden = true
+	flags.Bool("help", false, "help for sync")
+	flags.BoolP("human-readable", "h", false, "show the help; beside a flag like -a do nothing, since sizes always have units")
 	f.excludes.add(c)
 	return c
 }
