@@ -147,7 +147,7 @@ func (c *stageCopy) options() plan.Options {
 		}
 	}
 	o.Refused = func(s *plan.Step, _ string, err error) { c.fail(s.Dst(), err) } // the bytes still arrive
-	if c.Skipped != nil { // the path of a job's space may be one that only this process has
+	if c.Skipped != nil {                                                        // the path of a job's space may be one that only this process has
 		o.Skipped = serial(func(path, why string) { c.Skipped(strings.TrimPrefix(path, c.source.From.Show("")), why) })
 	}
 	if c.Dropped != nil {

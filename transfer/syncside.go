@@ -102,7 +102,7 @@ func (r *syncRun) makeNew(ctx context.Context, at access.Location, within string
 		if x, err = r.open(ctx, at, within); err != nil {
 			return nil, &fs.PathError{Op: "make", Path: at.String(), Err: plan.Plain(cmp.Or(failed, err))}
 		} else if failed != nil {
-			return x, nil //nolint:nilerr // another has made it
+			return x, nil // another has made it
 		}
 	}
 	x.isNew, r.sides[sideKey{at, within}] = true, x

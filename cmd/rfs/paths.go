@@ -283,8 +283,8 @@ func (r *pathReader) translate(into translation, name string) (string, error) {
 
 // checkRelative refuses a plain path in the cluster, or warns of it, if the user may mean the working directory.
 func (r *pathReader) checkRelative(arg string) error {
-	if path.IsAbs(arg) || !door.WorksBelowRoot() || r.o.lacksKey() != nil { // without a key the command says that it needs one
-		return nil
+	if path.IsAbs(arg) || !door.WorksBelowRoot() || r.o.lacksKey() != nil {
+		return nil //nolint:nilerr // without a key the command says that it needs one
 	}
 	taken := cli.Name(":" + path.Clean("/"+arg))
 	if r.replaces && isDotted(arg) || commandName(r.c) == "rm" && isLocal(arg) {

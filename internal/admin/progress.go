@@ -76,7 +76,9 @@ func (p *Progress) Moved(files int, bytes int64) {
 func (p *Progress) Skipped(path, kind string) { p.Printf("%s is %s: not copied", cli.Name(path), kind) }
 
 // PassedOver says that a name is neither copied nor removed.
-func (p *Progress) PassedOver(path, why string) { p.Printf("%s is %s: passed over", cli.Name(path), why) }
+func (p *Progress) PassedOver(path, why string) {
+	p.Printf("%s is %s: passed over", cli.Name(path), why)
+}
 
 // Dropped says that copies lack an extended attribute.
 func (p *Progress) Dropped(path, attribute string) {

@@ -333,7 +333,6 @@ func (c *Cloner) inodeOf(ctx context.Context, name string) (rfs.InodeID, error) 
 	return rfs.InodeID(info.Sys().(*syscall.Stat_t).Ino), nil
 }
 
-
 // run plans and clones. It does so again while directories get back the modes that let the user in.
 func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloning) error) (Cloned, error) {
 	r := Cloned{PathText: pathText(name)}

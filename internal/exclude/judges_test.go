@@ -118,7 +118,7 @@ func TestPathsAsRsync(t *testing.T) {
 // The names are in ASCII, since for others find's answer depends on the locale and on the version of the C library.
 func TestNamesAsFind(t *testing.T) {
 	r, top := rand.New(rand.NewPCG(testseed.Of(t), 0)), t.TempDir()
-	names := slices.DeleteFunc(grow(t, r, top, "", len(someNames)), func(name string) bool { return strings.ContainsAny(name, "é\xff") })
+	names := slices.DeleteFunc(grow(t, r, top, "", len(someNames)), func(name string) bool { return strings.Contains(name, "é") || strings.Contains(name, "\xff") })
 	patterns, args := make([]string, testseed.Steps(500, 2000)), []string{top, "-true"}
 	for i := range patterns {
 		patterns[i] = blur(r, pick(r, names...))

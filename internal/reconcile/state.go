@@ -35,10 +35,14 @@ func IsState(name string) bool { return name == File || name == LockFile }
 const PartPrefix = File + "-"
 
 // PartsOf returns the beginning of the names of the parts for a name.
-func PartsOf(name string) string { return fmt.Sprintf("%s%.8x-", PartPrefix, sha256.Sum256([]byte(name))) }
+func PartsOf(name string) string {
+	return fmt.Sprintf("%s%.8x-", PartPrefix, sha256.Sum256([]byte(name)))
+}
 
 // NewPart returns a name for a part. It ends with a number of its own, so that no two runs write to one.
-func NewPart(name string) string { return fmt.Sprintf("%s%08x", PartsOf(name), uint32(random.Uint64())) }
+func NewPart(name string) string {
+	return fmt.Sprintf("%s%08x", PartsOf(name), uint32(random.Uint64()))
+}
 
 // IsPart reports whether a name is that of an unfinished file or state. Others, such as .rfs-sync-exclude, are a user's.
 func IsPart(name string) bool {
@@ -142,7 +146,6 @@ func (s *State) Has(dir hashtree.Path) []hashtree.Entry { return s.root.list(dir
 
 // Wants returns the entries that a directory should get. It is for use after Merge.
 func (s *State) Wants(dir hashtree.Path) []hashtree.Entry { return s.next.list(dir, s.next) }
-
 
 // A History numbers the runs of the states that are merged. The zero History is ready. Only one goroutine may use it at a time.
 type History struct {
