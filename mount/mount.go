@@ -113,6 +113,9 @@ func Mount(cfg Config) (*Server, error) {
 	if cfg.Options.Cache == CacheNone && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
 		cfg.Log.Warn("this kernel (before Linux 6.6) maps no file shared that is read and written directly: programs that need it, such as SQLite with a WAL, need the mount option cache=page")
 	}
+	if s.fs.fullRead < cfg.Options.MaxRead {
+		cfg.Log.Info("reads and writes of 1 MiB take two requests each, which is slower: give the mount CAP_SYS_RESOURCE, or set the sysctl fs.pipe-max-size to 2097152")
+	}
 	cfg.Log.Info("mounted", "point", point, "source", cfg.Source, "cache", cfg.Options.Cache.String(), "max_io", cfg.Options.MaxRead)
 	return s, nil
 }
