@@ -39,6 +39,9 @@ type file struct {
 type change struct {
 	page     *page
 	was, now []byte
+	// refreshed says that the kernel has dropped the copy that lacked these bytes. Before Linux 6.16 its WRITE may still
+	// come, so the change stays until the next READ of the offset, or the end of the page's watch.
+	refreshed bool
 }
 
 func (f *file) add(p *page) {
@@ -66,6 +69,7 @@ func (p *page) forget() {
 	if f.at[p.off] = slices.DeleteFunc(f.at[p.off], func(q *page) bool { return q == p }); len(f.at[p.off]) == 0 {
 		delete(f.at, p.off)
 	}
+	f.prune(p.off)
 	for len(f.queue) > 0 && f.queue[0].was == nil {
 		f.queue[0], f.queue = nil, f.queue[1:]
 	}
@@ -107,6 +111,26 @@ func (f *file) dropped(off, end int64) []*page {
 		f.loosen()
 	}
 	return all
+}
+
+// prune removes the changes at an offset that no WRITE needs any more.
+func (f *file) prune(off int64) {
+	if left := slices.DeleteFunc(f.stale[off], func(c *change) bool { return c.refreshed && c.page.was == nil }); len(left) > 0 {
+		f.stale[off] = left
+	} else {
+		delete(f.stale, off)
+	}
+}
+
+// supersede ends the correction of the bytes [off, end), which get newer values than the rescued ones.
+func (f *file) supersede(off, end int64) {
+	for at, changes := range overlapping(f.stale, off, end) {
+		for _, c := range changes {
+			to := min(end-at, int64(len(c.was)))
+			from := min(max(off-at, 0), to)
+			copy(c.was[from:to], c.now[from:to])
+		}
+	}
 }
 
 // correct puts rescued bytes into a WRITE of pages that the kernel had read before the rescue.

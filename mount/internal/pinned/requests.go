@@ -63,7 +63,13 @@ func (w *Watch) BeforeRead(ctx context.Context, ino rfs.InodeID, off, end int64)
 
 // BeforeChange is called before the bytes [off, end) of a file are changed by anything but a mapping.
 func (w *Watch) BeforeChange(ctx context.Context, ino rfs.InodeID, off, end int64) error {
-	return w.rescueRange(ctx, ino, off, end, (*file).dropped)
+	err := w.rescueRange(ctx, ino, off, end, (*file).dropped)
+	if f := w.find(ino); f != nil && err == nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		f.supersede(off, end)
+	}
+	return err
 }
 
 func (w *Watch) rescueRange(ctx context.Context, ino rfs.InodeID, off, end int64, pick func(*file, int64, int64) []*page) error {
@@ -124,6 +130,7 @@ func (w *Watch) Sync(ctx context.Context, ino rfs.InodeID, thread uint32) error 
 	for _, changes := range f.stale {
 		stale = append(stale, changes...)
 	}
+	stale = slices.DeleteFunc(stale, func(c *change) bool { return c.refreshed })
 	w.mu.Unlock()
 	w.refresh(f, stale)
 	return err

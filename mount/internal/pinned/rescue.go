@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"slices"
 )
 
 // rescue writes the bytes that have reached some pages of a file since they were last written.
@@ -21,7 +20,7 @@ func (w *Watch) rescue(ctx context.Context, f *file, pages []*page) error {
 	var changes []*change
 	var h Handle
 	err := w.compareAll(changed, func(p *page, now []byte) {
-		h, changes = f.handle, append(changes, &change{p, bytes.Clone(p.was), bytes.Clone(now)})
+		h, changes = f.handle, append(changes, &change{page: p, was: bytes.Clone(p.was), now: bytes.Clone(now)})
 	})
 	for err == nil && len(changes) > 0 {
 		n := 1
@@ -123,11 +122,9 @@ func (w *Watch) refresh(f *file, stale []*change) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range stale {
-		off := c.page.off
-		f.dropped(off, c.end())
-		if f.stale[off] = slices.DeleteFunc(f.stale[off], func(x *change) bool { return x == c }); len(f.stale[off]) == 0 {
-			delete(f.stale, off)
-		}
+		c.refreshed = true
+		f.dropped(c.page.off, c.end())
+		f.prune(c.page.off)
 	}
 	w.tidy(f)
 }

@@ -184,6 +184,23 @@ func TestWriteOfASecondCopyIsCorrected(t *testing.T) {
 	})
 }
 
+// A kernel that writes from copies drops a page while its WRITE is still on the way.
+func TestWriteAfterItsDropIsCorrected(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.writeBack(0, pageSize)
+		r.check(r.BeforeFill(r.ctx, ino, 0, pageSize))
+		copy(r.cache, "late")
+		r.check(r.BeforeChange(r.ctx, ino, 1, 2))
+		synctest.Wait()
+		if got := r.writeBack(0, pageSize); !bytes.HasPrefix(got, []byte("l\x00te\x00")) {
+			r.t.Errorf("the WRITE has %q", got[:5])
+		}
+		if pass(time.Minute); r.Has(ino) {
+			r.t.Error("the watch has not ended")
+		}
+	})
+}
+
 func TestUnfilledPagesOfOldKernelsAreNeverWritten(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.trusted.Store(false)
