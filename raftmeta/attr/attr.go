@@ -190,6 +190,8 @@ type RenameFlags uint32
 const (
 	RenameNoReplace RenameFlags = 1
 	RenameExchange  RenameFlags = 2
+	// RenameWhiteout leaves the character device 0:0 under the old name, as overlayfs needs it. It takes cluster version 7.
+	RenameWhiteout RenameFlags = 4
 	// RenameHold keeps a file that is replaced open for the session that renames.
 	RenameHold RenameFlags = 1 << 31
 )

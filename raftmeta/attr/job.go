@@ -45,6 +45,7 @@ type JobSpace struct {
 	Removed uint64      `json:"removed,omitempty"` // files and directories, so far
 	Limit   Quota       `json:"limit"`             // 0: none
 	Used    Quota       `json:"used"`
+	Flow    Flow        `json:"flow,omitzero"` // of its files, since the leader leads
 }
 
 // JobFromPB returns a space as an answer has it.
@@ -54,6 +55,9 @@ func JobFromPB(x *metapb.Job) JobSpace {
 		UID: x.GetUid(), GID: x.GetGid(), Pool: rfs.PoolID(x.GetPool()), Created: time.Unix(0, x.GetMade()),
 		Force: x.GetForce(), Mounts: int(x.GetMounts()), Removed: x.GetRemoved(),
 		Limit: Quota{x.GetLimitBytes(), x.GetLimitFiles()}, Used: Quota{x.GetUsedBytes(), x.GetUsedFiles()},
+	}
+	if f := x.GetFlow(); f != nil {
+		j.Flow = Flow{f.GetReads(), f.GetRead(), f.GetFetched(), f.GetWrites(), f.GetWritten(), f.GetStored()}
 	}
 	if x.GetUntil() > 0 {
 		j.Expires = new(time.Unix(0, x.GetUntil()))

@@ -15,6 +15,16 @@ type OpCount struct {
 	For string `json:"-"`
 }
 
+// A Flow compares the bytes that programs used in some files with those that clients moved for them.
+type Flow struct {
+	Reads   int64 `json:"reads"`         // calls that reached a client; the kernel's page cache answers others
+	Read    int64 `json:"read_bytes"`    // by these calls
+	Fetched int64 `json:"fetched_bytes"` // from targets
+	Writes  int64 `json:"writes"`
+	Written int64 `json:"written_bytes"`
+	Stored  int64 `json:"stored_bytes"` // on targets, in whole blocks and without parity
+}
+
 // A Way has the bytes that all clients have read and written in one way, since the leader leads.
 type Way struct {
 	Name    string `json:"name"` // fuse, ring, s3, or copy for `rfs put` and `rfs get`

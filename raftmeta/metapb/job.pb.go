@@ -381,6 +381,7 @@ type Job struct {
 	LimitFiles    int64  `protobuf:"varint,15,opt,name=limit_files,json=limitFiles,proto3" json:"limit_files,omitempty"`
 	UsedBytes     int64  `protobuf:"varint,16,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	UsedFiles     int64  `protobuf:"varint,17,opt,name=used_files,json=usedFiles,proto3" json:"used_files,omitempty"`
+	Flow          *Flow  `protobuf:"bytes,18,opt,name=flow,proto3" json:"flow,omitempty"` // since the leader leads
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -534,6 +535,106 @@ func (x *Job) GetUsedFiles() int64 {
 	return 0
 }
 
+func (x *Job) GetFlow() *Flow {
+	if x != nil {
+		return x.Flow
+	}
+	return nil
+}
+
+// Flow compares the bytes that programs used in the files of an account with those that clients moved for them (attr.Flow).
+type Flow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Account       uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
+	Reads         int64                  `protobuf:"varint,2,opt,name=reads,proto3" json:"reads,omitempty"`
+	Read          int64                  `protobuf:"varint,3,opt,name=read,proto3" json:"read,omitempty"`
+	Fetched       int64                  `protobuf:"varint,4,opt,name=fetched,proto3" json:"fetched,omitempty"`
+	Writes        int64                  `protobuf:"varint,5,opt,name=writes,proto3" json:"writes,omitempty"`
+	Written       int64                  `protobuf:"varint,6,opt,name=written,proto3" json:"written,omitempty"`
+	Stored        int64                  `protobuf:"varint,7,opt,name=stored,proto3" json:"stored,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Flow) Reset() {
+	*x = Flow{}
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Flow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Flow) ProtoMessage() {}
+
+func (x *Flow) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Flow.ProtoReflect.Descriptor instead.
+func (*Flow) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Flow) GetAccount() uint64 {
+	if x != nil {
+		return x.Account
+	}
+	return 0
+}
+
+func (x *Flow) GetReads() int64 {
+	if x != nil {
+		return x.Reads
+	}
+	return 0
+}
+
+func (x *Flow) GetRead() int64 {
+	if x != nil {
+		return x.Read
+	}
+	return 0
+}
+
+func (x *Flow) GetFetched() int64 {
+	if x != nil {
+		return x.Fetched
+	}
+	return 0
+}
+
+func (x *Flow) GetWrites() int64 {
+	if x != nil {
+		return x.Writes
+	}
+	return 0
+}
+
+func (x *Flow) GetWritten() int64 {
+	if x != nil {
+		return x.Written
+	}
+	return 0
+}
+
+func (x *Flow) GetStored() int64 {
+	if x != nil {
+		return x.Stored
+	}
+	return 0
+}
+
 // OpCount is what clients did for a user by one operation.
 type OpCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -550,7 +651,7 @@ type OpCount struct {
 
 func (x *OpCount) Reset() {
 	*x = OpCount{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +663,7 @@ func (x *OpCount) String() string {
 func (*OpCount) ProtoMessage() {}
 
 func (x *OpCount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +676,7 @@ func (x *OpCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpCount.ProtoReflect.Descriptor instead.
 func (*OpCount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OpCount) GetUid() uint32 {
@@ -638,7 +739,7 @@ type TopJobs struct {
 
 func (x *TopJobs) Reset() {
 	*x = TopJobs{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -650,7 +751,7 @@ func (x *TopJobs) String() string {
 func (*TopJobs) ProtoMessage() {}
 
 func (x *TopJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -663,7 +764,7 @@ func (x *TopJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopJobs.ProtoReflect.Descriptor instead.
 func (*TopJobs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TopJobs) GetMost() uint32 {
@@ -694,7 +795,7 @@ type Period struct {
 
 func (x *Period) Reset() {
 	*x = Period{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +807,7 @@ func (x *Period) String() string {
 func (*Period) ProtoMessage() {}
 
 func (x *Period) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +820,7 @@ func (x *Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Period.ProtoReflect.Descriptor instead.
 func (*Period) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Period) GetEnd() int64 {
@@ -772,7 +873,7 @@ type JobLoad struct {
 
 func (x *JobLoad) Reset() {
 	*x = JobLoad{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +885,7 @@ func (x *JobLoad) String() string {
 func (*JobLoad) ProtoMessage() {}
 
 func (x *JobLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +898,7 @@ func (x *JobLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLoad.ProtoReflect.Descriptor instead.
 func (*JobLoad) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JobLoad) GetJob() string {
@@ -871,7 +972,7 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\vRemoveFiles\x12\x14\n" +
 	"\x05space\x18\x01 \x01(\x04R\x05space\"\x1e\n" +
 	"\bListJobs\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x99\x03\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xbf\x03\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12\x14\n" +
@@ -894,7 +995,16 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\x10 \x01(\x03R\tusedBytes\x12\x1d\n" +
 	"\n" +
-	"used_files\x18\x11 \x01(\x03R\tusedFiles\"\x8f\x01\n" +
+	"used_files\x18\x11 \x01(\x03R\tusedFiles\x12$\n" +
+	"\x04flow\x18\x12 \x01(\v2\x10.rfs.metapb.FlowR\x04flow\"\xae\x01\n" +
+	"\x04Flow\x12\x18\n" +
+	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x14\n" +
+	"\x05reads\x18\x02 \x01(\x03R\x05reads\x12\x12\n" +
+	"\x04read\x18\x03 \x01(\x03R\x04read\x12\x18\n" +
+	"\afetched\x18\x04 \x01(\x03R\afetched\x12\x16\n" +
+	"\x06writes\x18\x05 \x01(\x03R\x06writes\x12\x18\n" +
+	"\awritten\x18\x06 \x01(\x03R\awritten\x12\x16\n" +
+	"\x06stored\x18\a \x01(\x03R\x06stored\"\x8f\x01\n" +
 	"\aOpCount\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x14\n" +
@@ -932,7 +1042,7 @@ func file_raftmeta_metapb_job_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_job_proto_rawDescData
 }
 
-var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_raftmeta_metapb_job_proto_goTypes = []any{
 	(*CreateJob)(nil),   // 0: rfs.metapb.CreateJob
 	(*EndJob)(nil),      // 1: rfs.metapb.EndJob
@@ -940,18 +1050,20 @@ var file_raftmeta_metapb_job_proto_goTypes = []any{
 	(*RemoveFiles)(nil), // 3: rfs.metapb.RemoveFiles
 	(*ListJobs)(nil),    // 4: rfs.metapb.ListJobs
 	(*Job)(nil),         // 5: rfs.metapb.Job
-	(*OpCount)(nil),     // 6: rfs.metapb.OpCount
-	(*TopJobs)(nil),     // 7: rfs.metapb.TopJobs
-	(*Period)(nil),      // 8: rfs.metapb.Period
-	(*JobLoad)(nil),     // 9: rfs.metapb.JobLoad
+	(*Flow)(nil),        // 6: rfs.metapb.Flow
+	(*OpCount)(nil),     // 7: rfs.metapb.OpCount
+	(*TopJobs)(nil),     // 8: rfs.metapb.TopJobs
+	(*Period)(nil),      // 9: rfs.metapb.Period
+	(*JobLoad)(nil),     // 10: rfs.metapb.JobLoad
 }
 var file_raftmeta_metapb_job_proto_depIdxs = []int32{
-	6, // 0: rfs.metapb.JobLoad.count:type_name -> rfs.metapb.OpCount
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	6, // 0: rfs.metapb.Job.flow:type_name -> rfs.metapb.Flow
+	7, // 1: rfs.metapb.JobLoad.count:type_name -> rfs.metapb.OpCount
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_job_proto_init() }
@@ -965,7 +1077,7 @@ func file_raftmeta_metapb_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_job_proto_rawDesc), len(file_raftmeta_metapb_job_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2039,6 +2039,7 @@ type Rename struct {
 	Flags         uint32                 `protobuf:"varint,5,opt,name=flags,proto3" json:"flags,omitempty"`                       // RenameFlags
 	Inode         uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                       // that the name must have; 0: any
 	NewInode      uint64                 `protobuf:"varint,7,opt,name=new_inode,json=newInode,proto3" json:"new_inode,omitempty"` // that the new name must have; 0: any, or none
+	Whiteout      *Mknod                 `protobuf:"bytes,8,opt,name=whiteout,proto3" json:"whiteout,omitempty"`                  // since version 7: the old name becomes the character device 0:0; only uid and gid are set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2120,6 +2121,13 @@ func (x *Rename) GetNewInode() uint64 {
 		return x.NewInode
 	}
 	return 0
+}
+
+func (x *Rename) GetWhiteout() *Mknod {
+	if x != nil {
+		return x.Whiteout
+	}
+	return nil
 }
 
 type Setattr struct {
@@ -8784,6 +8792,7 @@ type EventsRequest struct {
 	Nonce         uint64                 `protobuf:"varint,24,opt,name=nonce,proto3" json:"nonce,omitempty"`                   // as in Query
 	SlowOps       []*SlowOp              `protobuf:"bytes,25,rep,name=slow_ops,json=slowOps,proto3" json:"slow_ops,omitempty"` // since the last poll that was answered
 	Delayed       int64                  `protobuf:"varint,26,opt,name=delayed,proto3" json:"delayed,omitempty"`               // ns since their ages were taken: the client has tried other replicas
+	Flows         []*Flow                `protobuf:"bytes,30,rep,name=flows,proto3" json:"flows,omitempty"`                    // a part of the report, like counts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8907,6 +8916,13 @@ func (x *EventsRequest) GetDelayed() int64 {
 		return x.Delayed
 	}
 	return 0
+}
+
+func (x *EventsRequest) GetFlows() []*Flow {
+	if x != nil {
+		return x.Flows
+	}
+	return nil
 }
 
 type Event struct {
@@ -10846,7 +10862,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x03dir\x18\x03 \x01(\bR\x03dir\x12\x14\n" +
 	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aprocess\x18\x05 \x01(\rR\aprocess\x12\x10\n" +
-	"\x03own\x18\x06 \x01(\bR\x03own\"\xb7\x01\n" +
+	"\x03own\x18\x06 \x01(\bR\x03own\"\xe6\x01\n" +
 	"\x06Rename\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1d\n" +
@@ -10855,7 +10871,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bnew_name\x18\x04 \x01(\fR\anewName\x12\x14\n" +
 	"\x05flags\x18\x05 \x01(\rR\x05flags\x12\x14\n" +
 	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x1b\n" +
-	"\tnew_inode\x18\a \x01(\x04R\bnewInode\"\xf7\x02\n" +
+	"\tnew_inode\x18\a \x01(\x04R\bnewInode\x12-\n" +
+	"\bwhiteout\x18\b \x01(\v2\x11.rfs.metapb.MknodR\bwhiteout\"\xf7\x02\n" +
 	"\aSetattr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x17\n" +
 	"\x04mode\x18\x02 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +
@@ -11390,7 +11407,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"endedBelow\x12\x12\n" +
 	"\x04open\x18\t \x03(\rR\x04open\x12\x18\n" +
 	"\afreeing\x18\n" +
-	" \x01(\bR\afreeing\"\xf4\x02\n" +
+	" \x01(\bR\afreeing\"\x9c\x03\n" +
 	"\rEventsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\x12\x12\n" +
@@ -11404,7 +11421,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06report\x18\x11 \x01(\x04R\x06report\x12\x14\n" +
 	"\x05nonce\x18\x18 \x01(\x04R\x05nonce\x12-\n" +
 	"\bslow_ops\x18\x19 \x03(\v2\x12.rfs.metapb.SlowOpR\aslowOps\x12\x18\n" +
-	"\adelayed\x18\x1a \x01(\x03R\adelayed\"\x90\x01\n" +
+	"\adelayed\x18\x1a \x01(\x03R\adelayed\x12&\n" +
+	"\x05flows\x18\x1e \x03(\v2\x10.rfs.metapb.FlowR\x05flows\"\x90\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\x06recall\x18\x02 \x01(\v2\x12.rfs.metapb.RecallH\x00R\x06recall\x129\n" +
@@ -11719,7 +11737,8 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Stock)(nil),           // 155: rfs.metapb.Stock
 	(*Shared)(nil),          // 156: rfs.metapb.Shared
 	(*OpCount)(nil),         // 157: rfs.metapb.OpCount
-	(*ListSlowOps)(nil),     // 158: rfs.metapb.ListSlowOps
+	(*Flow)(nil),            // 158: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 159: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11793,131 +11812,133 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	18,  // 68: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
 	2,   // 69: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
 	9,   // 70: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	40,  // 71: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 72: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 73: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 74: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 75: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 76: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 77: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 78: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 79: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 80: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 81: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 82: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 83: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 84: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 85: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 86: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 87: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 88: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 89: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	91,  // 90: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	60,  // 91: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 92: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	70,  // 93: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	72,  // 94: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	73,  // 95: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	74,  // 96: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	75,  // 97: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	76,  // 98: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	77,  // 99: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	78,  // 100: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	79,  // 101: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	80,  // 102: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	83,  // 103: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	85,  // 104: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	81,  // 105: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	82,  // 106: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	69,  // 107: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	142, // 108: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	143, // 109: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	67,  // 110: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	66,  // 111: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	65,  // 112: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	64,  // 113: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	144, // 114: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	145, // 115: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	146, // 116: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	147, // 117: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	148, // 118: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	63,  // 119: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	68,  // 120: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	68,  // 121: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	71,  // 122: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 123: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	84,  // 124: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	90,  // 125: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	93,  // 126: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	94,  // 127: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 128: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	97,  // 129: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	98,  // 130: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	99,  // 131: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 132: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	96,  // 133: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	101, // 134: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	117, // 135: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	90,  // 136: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	86,  // 137: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	114, // 138: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	89,  // 139: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	88,  // 140: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 141: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	149, // 142: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	150, // 143: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	151, // 144: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	152, // 145: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 146: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	87,  // 147: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	153, // 148: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	154, // 149: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	138, // 150: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	95,  // 151: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	155, // 152: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	68,  // 153: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 154: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 155: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	91,  // 156: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	92,  // 157: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 158: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 159: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	156, // 160: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 161: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	90,  // 162: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	95,  // 163: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	157, // 164: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	152, // 165: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	102, // 166: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	103, // 167: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 168: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 169: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	107, // 170: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	108, // 171: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	109, // 172: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	110, // 173: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	112, // 174: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	111, // 175: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	113, // 176: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	158, // 177: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	116, // 178: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 179: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	115, // 180: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 181: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	116, // 182: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	122, // 183: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	84,  // 184: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	120, // 185: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	121, // 186: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	119, // 187: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	149, // 188: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	88,  // 189: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	118, // 190: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	191, // [191:191] is the sub-list for method output_type
-	191, // [191:191] is the sub-list for method input_type
-	191, // [191:191] is the sub-list for extension type_name
-	191, // [191:191] is the sub-list for extension extendee
-	0,   // [0:191] is the sub-list for field type_name
+	10,  // 71: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	40,  // 72: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 73: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 74: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 75: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 76: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 77: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 78: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 79: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 80: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 81: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 82: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 83: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 84: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 85: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 86: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 87: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 88: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 89: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 90: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	91,  // 91: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	60,  // 92: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 93: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	70,  // 94: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	72,  // 95: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	73,  // 96: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	74,  // 97: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	75,  // 98: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	76,  // 99: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	77,  // 100: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	78,  // 101: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	79,  // 102: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	80,  // 103: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	83,  // 104: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	85,  // 105: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	81,  // 106: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	82,  // 107: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	69,  // 108: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	142, // 109: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	143, // 110: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	67,  // 111: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	66,  // 112: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	65,  // 113: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	64,  // 114: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	144, // 115: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	145, // 116: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	146, // 117: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	147, // 118: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	148, // 119: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	63,  // 120: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	68,  // 121: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	68,  // 122: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	71,  // 123: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 124: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	84,  // 125: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	90,  // 126: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	93,  // 127: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	94,  // 128: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 129: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	97,  // 130: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	98,  // 131: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	99,  // 132: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 133: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	96,  // 134: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	101, // 135: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	117, // 136: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	90,  // 137: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	86,  // 138: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	114, // 139: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	89,  // 140: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	88,  // 141: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 142: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	149, // 143: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	150, // 144: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	151, // 145: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	152, // 146: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 147: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	87,  // 148: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	153, // 149: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	154, // 150: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	138, // 151: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	95,  // 152: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	155, // 153: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	68,  // 154: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 155: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 156: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	91,  // 157: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	92,  // 158: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 159: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 160: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	156, // 161: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 162: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	90,  // 163: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	95,  // 164: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	157, // 165: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	152, // 166: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	158, // 167: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	102, // 168: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	103, // 169: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 170: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 171: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	107, // 172: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	108, // 173: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	109, // 174: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	110, // 175: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	112, // 176: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	111, // 177: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	113, // 178: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	159, // 179: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	116, // 180: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 181: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	115, // 182: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 183: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	116, // 184: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	122, // 185: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	84,  // 186: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	120, // 187: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	121, // 188: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	119, // 189: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	149, // 190: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	88,  // 191: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	118, // 192: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	193, // [193:193] is the sub-list for method output_type
+	193, // [193:193] is the sub-list for method input_type
+	193, // [193:193] is the sub-list for extension type_name
+	193, // [193:193] is the sub-list for extension extendee
+	0,   // [0:193] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
