@@ -70,8 +70,8 @@ type Attr struct {
 	Regain bool
 	// Plain says that the inode surely has no extended attributes.
 	Plain bool
-	// Overwritable says that the targets have no shards under the file's own number, and that no session has it open. Only the session
-	// that has the file's directory for changes is told so.
+	// Overwritable says that no other session has the file open and, before cluster version 7, that it has never had
+	// shards of its own. Only the session that has the file's directory for changes is told so.
 	Overwritable bool
 	// Filled is the beginning of a regular file that has no holes.
 	Filled Filled

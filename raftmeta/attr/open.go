@@ -23,6 +23,9 @@ const (
 	// Accessed, with a close, says that the session has read the file: the access time becomes the command's time, or stays if it
 	// is later. No other session loses its cache for that.
 	Accessed OpenMode = 16
+	// Kept, with a close that ends no open, says that a program has closed the file after writing. The session keeps
+	// its open for the next one. It needs cluster version 7.
+	Kept OpenMode = 32
 )
 
 // CacheMode is what a session may do with a file that it has open.

@@ -1584,13 +1584,16 @@ type Create struct {
 	Open   uint32                 `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"` // OpenMode
 	Made   *Made                  `protobuf:"bytes,8,opt,name=made,proto3" json:"made,omitempty"`
 	Umask  uint32                 `protobuf:"varint,9,opt,name=umask,proto3" json:"umask,omitempty"`   // comes off the mode, unless the directory has a default ACL
-	Commit *Commit                `protobuf:"bytes,10,opt,name=commit,proto3" json:"commit,omitempty"` // of a small file that was written and closed before the service heard of its name
+	Commit *Commit                `protobuf:"bytes,10,opt,name=commit,proto3" json:"commit,omitempty"` // of a file that was written and closed before the service heard of its name
 	Pack   bool                   `protobuf:"varint,11,opt,name=pack,proto3" json:"pack,omitempty"`    // the client may have written a pack whose last file this is
 	// The session's next changes of the new file: Setattr without a size, Setxattr of a user attribute, and Rename in the directory. If one is refused, Response.batch
 	// has their answers.
 	Then []*Command `protobuf:"bytes,12,rep,name=then,proto3" json:"then,omitempty"`
 	// A file of the directory that is emptied instead, for an open with O_TRUNC. The command has no name, and made.inode only numbers its pack. Since version 3.
-	Over          uint64 `protobuf:"varint,13,opt,name=over,proto3" json:"over,omitempty"`
+	Over uint64 `protobuf:"varint,13,opt,name=over,proto3" json:"over,omitempty"`
+	// If set, the emptied file gets made.inode as its object, and so it may have shards. The session may have sent so many stripes to the old
+	// object, as in Commit.stripes.
+	OldStripes    *uint32 `protobuf:"varint,14,opt,name=old_stripes,json=oldStripes,proto3,oneof" json:"old_stripes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1712,6 +1715,13 @@ func (x *Create) GetThen() []*Command {
 func (x *Create) GetOver() uint64 {
 	if x != nil {
 		return x.Over
+	}
+	return 0
+}
+
+func (x *Create) GetOldStripes() uint32 {
+	if x != nil && x.OldStripes != nil {
+		return *x.OldStripes
 	}
 	return 0
 }
@@ -10822,7 +10832,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"EndSession\x12\x1a\n" +
 	"\bsessions\x18\x01 \x03(\rR\bsessions\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x16\n" +
-	"\x06silent\x18\x03 \x01(\bR\x06silent\"\xcd\x02\n" +
+	"\x06silent\x18\x03 \x01(\bR\x06silent\"\x83\x03\n" +
 	"\x06Create\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x12\n" +
@@ -10837,7 +10847,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\v2\x12.rfs.metapb.CommitR\x06commit\x12\x12\n" +
 	"\x04pack\x18\v \x01(\bR\x04pack\x12'\n" +
 	"\x04then\x18\f \x03(\v2\x13.rfs.metapb.CommandR\x04then\x12\x12\n" +
-	"\x04over\x18\r \x01(\x04R\x04over\"P\n" +
+	"\x04over\x18\r \x01(\x04R\x04over\x12$\n" +
+	"\vold_stripes\x18\x0e \x01(\rH\x00R\n" +
+	"oldStripes\x88\x01\x01B\x0e\n" +
+	"\f_old_stripes\"P\n" +
 	"\x04Made\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\x1c\n" +
@@ -12023,6 +12036,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_RecordHashes)(nil),
 		(*Command_SetStock)(nil),
 	}
+	file_raftmeta_metapb_meta_proto_msgTypes[8].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[63].OneofWrappers = []any{
