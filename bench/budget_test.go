@@ -191,7 +191,7 @@ func TestBudget(t *testing.T) {
 			continue
 		}
 		after, _ := OwnUsage()
-		u, n := after.minus(before), int64(c.n)
+		u, n := after.Minus(before), int64(c.n)
 		t.Logf("| %s | %.1f | %d | %d |", c.what, float64(u.Syscalls)/float64(n), u.Copied/n, u.Allocs/n)
 		n += 4 * (rebuilt() - rebuiltBefore) // on a busy machine a client reads around a target that seems slow, from four others
 		if u.Syscalls > n*c.budget.Syscalls || u.Copied > n*c.budget.Copied || u.Allocs > n*c.budget.Allocs {

@@ -17,6 +17,7 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/diskcache"
+	"rfs/internal/testbed"
 	"rfs/node"
 )
 
@@ -59,24 +60,26 @@ func (o CacheOptions) Measure(ctx context.Context) (out []Measurement, err error
 	if local, err = filepath.Abs(local); err != nil {
 		return nil, err
 	}
-	onDisk := starter{start: func(ctx context.Context, dir string) (system, error) { return newNullOn(ctx, dir, local+"/null") }}
-	cached := starter{start: func(ctx context.Context, dir string) (system, error) {
-		c, err := newClusterOf(ctx, dir, node.DevOptions{})
+	onDisk := testbed.Starter{Start: func(ctx context.Context, dir string) (testbed.System, error) {
+		return newNullOn(ctx, dir, local+"/null")
+	}}
+	cached := testbed.Starter{Start: func(ctx context.Context, dir string) (testbed.System, error) {
+		c, err := testbed.NewCluster(ctx, dir, node.DevOptions{})
 		if err == nil {
-			c.cacheDir, c.cacheSize = local, max(usualCache, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost))
+			c.CacheDir, c.CacheSize = local, max(usualCache, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost))
 		}
 		return c, err
 	}}
-	err = onDisk.use(ctx, "/dev/shm", func(floor system, _ string) error {
-		return cached.use(ctx, "/dev/shm", func(ours system, _ string) (err error) {
-			out, err = o.byTurns(ctx, local, map[string]system{nullWay: floor, cacheWay: ours})
+	err = onDisk.Use(ctx, "/dev/shm", func(floor testbed.System, _ string) error {
+		return cached.Use(ctx, "/dev/shm", func(ours testbed.System, _ string) (err error) {
+			out, err = o.byTurns(ctx, local, map[string]testbed.System{nullWay: floor, cacheWay: ours})
 			return err
 		})
 	})
 	return out, err
 }
 
-func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[string]system) (out []Measurement, err error) {
+func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[string]testbed.System) (out []Measurement, err error) {
 	for _, s := range systems { // the files, and the first epoch
 		for _, step := range []string{"stream write", "small write", "stream read", "small random"} {
 			if _, err := o.epoch(ctx, s, step); err != nil {
@@ -111,24 +114,24 @@ func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[str
 }
 
 // epoch carries out a step on a new mount.
-func (o CacheOptions) epoch(ctx context.Context, s system, step string) (m Measurement, err error) {
+func (o CacheOptions) epoch(ctx context.Context, s testbed.System, step string) (m Measurement, err error) {
 	n := &workers{count: o.Files, procs: 4, limit: time.Hour, made: slices.Repeat([]int{o.Files / 4}, 4)}
 	large := step == "stream write" || step == "stream read"
 	if large {
 		n = &workers{count: o.MiB, procs: 1, limit: time.Hour}
 	}
-	dirs, err := s.mount(ctx, 1)
+	dirs, err := s.Mount(ctx, 1)
 	if err != nil {
 		return m, err
 	}
-	traffic := trafficOf(s)
-	before, err1 := s.usage()
+	traffic := testbed.CountsOf(s)
+	before, err1 := s.Usage()
 	m.Work, err = n.step(step)(ctx, dirs...)
-	after, err2 := s.usage()
-	if m.Usage, m.Reads = after.minus(before), trafficOf(s).since(traffic).Reads; large {
+	after, err2 := s.Usage()
+	if m.Usage, m.Reads = after.Minus(before), trafficSince(s, traffic).Reads; large {
 		m.Bytes = m.Ops << 20
 	}
-	if err = errors.Join(err, err1, err2, s.unmount()); err != nil {
+	if err = errors.Join(err, err1, err2, s.Unmount()); err != nil {
 		return m, fmt.Errorf("%s: %w", step, err)
 	}
 	return m, nil

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"rfs/internal/testbed"
 )
 
 // fio holds the arguments of a fio job.
@@ -56,7 +58,7 @@ func (f fio) latency(ctx context.Context, dir string) (Latency, error) {
 
 func (f fio) command(ctx context.Context, dir string, more ...string) *exec.Cmd {
 	common := []string{"--name=rfs-bench", "--directory=" + dir, "--output-format=json", "--group_reporting", "--fallocate=none", "--thread"}
-	return command(ctx, "fio", slices.Concat(common, more, f)...)
+	return testbed.Command(ctx, "fio", slices.Concat(common, more, f)...)
 }
 
 // fioResult is what fio reports of the reads, or of the writes, of a job.

@@ -24,6 +24,7 @@ import (
 	"rfs/client"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/testbed"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -76,7 +77,7 @@ type growthCluster struct {
 	procs []*exec.Cmd
 	names int
 	files int
-	mounted
+	testbed.Client
 }
 
 // Measure grows one cluster to each size in turn.
@@ -127,12 +128,12 @@ func (g *growthCluster) create(ctx context.Context) error {
 		return err
 	}
 	// The daemons answer only after their start, and register later still.
-	err := retry(ctx, func() error { _, err := g.conn.Meta.ClusterInit(ctx); return err })
+	err := testbed.Retry(ctx, func() error { _, err := g.Conn.Meta.ClusterInit(ctx); return err })
 	if err != nil {
 		return err
 	}
-	err = retry(ctx, func() error {
-		m, err := g.conn.Meta.RefreshMap(ctx)
+	err = testbed.Retry(ctx, func() error {
+		m, err := g.Conn.Meta.RefreshMap(ctx)
 		if err == nil && len(m.Targets) < growthTargets {
 			err = fmt.Errorf("%d of %d targets have registered", len(m.Targets), growthTargets)
 		}
@@ -141,20 +142,11 @@ func (g *growthCluster) create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = g.conn.Meta.CreatePool(ctx, attr.PoolSpec{Name: "default", Scheme: placement.Scheme{K: 4, M: 2}, Slots: 64})
+	_, err = g.Conn.Meta.CreatePool(ctx, attr.PoolSpec{Name: "default", Scheme: placement.Scheme{K: 4, M: 2}, Slots: 64})
 	if err == nil {
-		g.fs, err = g.conn.Files(ctx)
+		g.FS, err = g.Conn.Files(ctx)
 	}
 	return err
-}
-
-// retry calls do until it succeeds, for a minute.
-func retry(ctx context.Context, do func() error) error {
-	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
-		if err := do(); err == nil || ctx.Err() != nil || time.Since(began) > time.Minute {
-			return err
-		}
-	}
 }
 
 func (g *growthCluster) path(name string) string { return filepath.Join(g.o.Dir, name) }
@@ -231,14 +223,14 @@ func (g *growthCluster) client(memory int64) (*node.Cluster, error) {
 }
 
 func (g *growthCluster) connect() (err error) {
-	g.conn, err = g.client(128 << 20)
+	g.Conn, err = g.client(128 << 20)
 	return err
 }
 
 func (g *growthCluster) disconnect() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	return g.mounted.disconnect(ctx)
+	return g.Disconnect(ctx)
 }
 
 // memory returns the resident bytes of the metadata daemon, and of all storage daemons.
@@ -266,7 +258,7 @@ func (g *growthCluster) memory() (meta, storage int64, err error) {
 func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 	firstName, firstFile := g.names, g.files
 	stat := func(int) error {
-		_, err := g.fs.Lookup(ctx, rfs.RootInode, fmt.Sprint("n", rand.IntN(max(g.names, 1))))
+		_, err := g.FS.Lookup(ctx, rfs.RootInode, fmt.Sprint("n", rand.IntN(max(g.names, 1))))
 		return err
 	}
 	get := func(int) error { return g.get(ctx, rand.IntN(max(g.files, 1))) }
@@ -277,7 +269,7 @@ func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 		do   func(i int) error
 	}{
 		{"create", n - n/10 - firstName, &r.Create, func(i int) error {
-			_, err := g.fs.Mknod(ctx, rfs.RootInode, fmt.Sprint("n", firstName+i), attr.MknodSpec{Mode: attr.TypeFile | 0o644})
+			_, err := g.FS.Mknod(ctx, rfs.RootInode, fmt.Sprint("n", firstName+i), attr.MknodSpec{Mode: attr.TypeFile | 0o644})
 			return err
 		}},
 		{"stat", min(n, growthSample), &r.Stat, stat},
@@ -288,8 +280,8 @@ func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 		{"get", min(n/10, growthSample), &r.WarmGet, get},
 	}
 	for _, s := range steps {
-		if err = g.fs.Close(ctx); err == nil { // each step has a new client, which has cached nothing
-			g.fs, err = g.conn.Files(ctx)
+		if err = g.FS.Close(ctx); err == nil { // each step has a new client, which has cached nothing
+			g.FS, err = g.Conn.Files(ctx)
 		}
 		if err != nil {
 			return r, err
@@ -336,7 +328,7 @@ func (g *growthCluster) runWorkers(ctx context.Context, n int, do func(i int) er
 }
 
 func (g *growthCluster) put(ctx context.Context, i int) error {
-	f, err := g.fs.CreatePath(ctx, fmt.Sprint("/f", i), attr.CreateSpec{Mode: 0o644, Excl: true}, client.OpenWrite)
+	f, err := g.FS.CreatePath(ctx, fmt.Sprint("/f", i), attr.CreateSpec{Mode: 0o644, Excl: true}, client.OpenWrite)
 	if err != nil {
 		return err
 	}
@@ -345,7 +337,7 @@ func (g *growthCluster) put(ctx context.Context, i int) error {
 }
 
 func (g *growthCluster) get(ctx context.Context, i int) error {
-	f, err := g.fs.OpenPath(ctx, fmt.Sprint("/f", i), client.OpenRead)
+	f, err := g.FS.OpenPath(ctx, fmt.Sprint("/f", i), client.OpenRead)
 	if err != nil {
 		return err
 	}
@@ -393,7 +385,7 @@ func (g *growthCluster) restart(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	var err error
-	if g.fs, err = g.conn.Files(ctx); err == nil {
+	if g.FS, err = g.Conn.Files(ctx); err == nil {
 		err = g.get(ctx, 0)
 	}
 	return time.Since(began), err

@@ -18,6 +18,7 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/pause"
+	"rfs/internal/testbed"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/placement"
@@ -56,7 +57,7 @@ type Latency struct {
 
 // A healer is a file system that can lose a target.
 type healer interface {
-	system
+	testbed.System
 	// share is the part of the files' bytes that the target has which is lost first.
 	share() float64
 	// lose takes the next target away, and its data. It returns how much that was.
@@ -72,28 +73,28 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
-	systems := []starter{{"rfs " + strings.TrimPrefix(o.Scheme.String(), "ec:"), o.newCluster}}
+	systems := []testbed.Starter{{Name: "rfs " + strings.TrimPrefix(o.Scheme.String(), "ec:"), Start: o.newCluster}}
 	if o.Simulate {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it cannot use simulated disks")
 	} else if o.Scheme != (placement.Scheme{K: 4, M: 2}) {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it is measured with ec:4+2")
-	} else if canRun("glusterd") {
-		systems = append(systems, starter{"GlusterFS 4+2", newHealGluster})
+	} else if testbed.CanRun("glusterd") {
+		systems = append(systems, testbed.Starter{Name: "GlusterFS 4+2", Start: newHealGluster})
 	} else {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it needs root and the package glusterfs-server")
 	}
 	for _, mib := range o.Sizes {
 		for _, s := range systems {
-			if !hasWord(s.name, o.Only) {
+			if !testbed.HasWord(s.Name, o.Only) {
 				continue
 			}
-			err := s.use(ctx, tmp, func(sys system, dir string) error {
-				list, err := o.measure(ctx, s.name, sys.(healer), dir, mib)
+			err := s.Use(ctx, tmp, func(sys testbed.System, dir string) error {
+				list, err := o.measure(ctx, s.Name, sys.(healer), dir, mib)
 				out = append(out, list...)
 				return err
 			})
 			if err != nil {
-				return out, fmt.Errorf("%s: %w", s.name, err)
+				return out, fmt.Errorf("%s: %w", s.Name, err)
 			}
 		}
 	}
@@ -101,7 +102,7 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 }
 
 func (o HealOptions) measure(ctx context.Context, name string, s healer, dir string, mib int) (out []Heal, err error) {
-	dirs, err := s.mount(ctx, 1)
+	dirs, err := s.Mount(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -116,10 +117,10 @@ func (o HealOptions) measure(ctx context.Context, name string, s healer, dir str
 	if err != nil {
 		return nil, err
 	}
-	if err := s.unmount(); err != nil { // so that reads come from the targets
+	if err := s.Unmount(); err != nil { // so that reads come from the targets
 		return nil, err
 	}
-	if dirs, err = s.mount(ctx, 1); err != nil {
+	if dirs, err = s.Mount(ctx, 1); err != nil {
 		return nil, err
 	}
 	disks := int64(0)
@@ -130,7 +131,7 @@ func (o HealOptions) measure(ctx context.Context, name string, s healer, dir str
 	}
 	reads := append(data, "--bs=4k", "--rw=randread", "--direct=1", "--norandommap", fmt.Sprintf("--rate_iops=%d", max(1, o.Rate/4)))
 	for _, busy := range []bool{false, true}[:min(1+o.Rate, 2)] {
-		if _, err := waitIdle(ctx, s, 6*time.Second); err != nil {
+		if _, err := testbed.WaitIdle(ctx, s, 6*time.Second); err != nil {
 			return out, err
 		}
 		h := Heal{System: name, Busy: busy, Disks: disks}
@@ -182,23 +183,23 @@ func (o HealOptions) rebuildRate(ctx context.Context, dir string) (int64, error)
 
 // A healCluster loses its targets from the last to the first.
 type healCluster struct {
-	*cluster
+	*testbed.Cluster
 	scheme placement.Scheme
 	left   int
 	lost   rfs.TargetID
 }
 
-func (o HealOptions) newCluster(ctx context.Context, dir string) (system, error) {
+func (o HealOptions) newCluster(ctx context.Context, dir string) (testbed.System, error) {
 	dev := node.DevOptions{Targets: o.Targets, Scheme: o.Scheme.String()}
 	if o.Simulate {
 		dev.Capacity = int64(slices.Max(o.Sizes)) << 20 * 4
 		dev.Disk = vfs.NewRepeats(vfs.OS, dev.Capacity*int64(o.Targets))
 	}
-	s, err := newClusterOf(ctx, dir, dev)
+	s, err := testbed.NewCluster(ctx, dir, dev)
 	if err != nil {
 		return nil, err
 	}
-	return &healCluster{cluster: s, scheme: o.Scheme, left: o.Targets}, nil
+	return &healCluster{Cluster: s, scheme: o.Scheme, left: o.Targets}, nil
 }
 
 func (c *healCluster) share() float64 {
@@ -207,8 +208,8 @@ func (c *healCluster) share() float64 {
 
 func (c *healCluster) lose(ctx context.Context) (n int64, err error) {
 	c.left--
-	host := c.dev.Target(c.left).Node().ID
-	m, err := c.dev.Admin().Meta.RefreshMap(ctx)
+	host := c.Dev.Target(c.left).Node().ID
+	m, err := c.Dev.Admin().Meta.RefreshMap(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -217,47 +218,47 @@ func (c *healCluster) lose(ctx context.Context) (n int64, err error) {
 			c.lost, n = t.ID, t.Used
 		}
 	}
-	err = errors.Join(c.dev.StopTarget(c.left), os.RemoveAll(filepath.Join(c.dev.Dir(), fmt.Sprint("node", c.left+1))))
+	err = errors.Join(c.Dev.StopTarget(c.left), os.RemoveAll(filepath.Join(c.Dev.Dir(), fmt.Sprint("node", c.left+1))))
 	if err == nil {
-		_, err = c.dev.WaitMap(ctx, func(m *placement.Map) bool { return !m.IsUp(c.lost) })
+		_, err = c.Dev.WaitMap(ctx, func(m *placement.Map) bool { return !m.IsUp(c.lost) })
 	}
 	return n, err
 }
 
 // heal does not wait for the time after which a target counts as lost.
 func (c *healCluster) heal(ctx context.Context) error {
-	if err := c.dev.Admin().Meta.Drain(ctx, c.lost, false); err != nil {
+	if err := c.Dev.Admin().Meta.Drain(ctx, c.lost, false); err != nil {
 		return err
 	}
-	_, err := c.dev.WaitMap(ctx, func(m *placement.Map) bool { return m.Degraded() == 0 })
+	_, err := c.Dev.WaitMap(ctx, func(m *placement.Map) bool { return m.Degraded() == 0 })
 	return err
 }
 
 // A healGluster is a volume whose bricks are replaced by new ones.
 type healGluster struct {
-	*gluster
+	*testbed.Gluster
 	next int
 	size int64 // of the brick that was lost
 }
 
-func newHealGluster(ctx context.Context, dir string) (system, error) {
-	s, err := newGluster(ctx, dir)
+func newHealGluster(ctx context.Context, dir string) (testbed.System, error) {
+	s, err := testbed.NewGluster(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	return &healGluster{gluster: s.(*gluster)}, nil
+	return &healGluster{Gluster: s.(*testbed.Gluster)}, nil
 }
 
 func (g *healGluster) share() float64 { return 1. / 4 }
 
-func (g *healGluster) brick(i int) string { return filepath.Join(g.dir, fmt.Sprint("brick", i)) }
+func (g *healGluster) brick(i int) string { return filepath.Join(g.Dir, fmt.Sprint("brick", i)) }
 
 // lose ends the process of the brick.
 func (g *healGluster) lose(context.Context) (n int64, err error) {
 	if g.size, err = treeSize(g.brick(g.next)); err != nil {
 		return 0, err
 	}
-	for _, pid := range g.processes() {
+	for _, pid := range g.Processes() {
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		if slices.Contains(strings.Split(string(args), "\x00"), g.brick(g.next)) {
 			return g.size, syscall.Kill(pid, syscall.SIGKILL)
@@ -274,13 +275,13 @@ func (g *healGluster) heal(ctx context.Context) error {
 	}
 	old, brick := g.brick(g.next), g.brick(g.next)+"new"
 	g.next++
-	if err := g.command(ctx, "volume", "replace-brick", "v", host+":"+old, host+":"+brick, "commit", "force"); err != nil {
+	if err := g.Command(ctx, "volume", "replace-brick", "v", host+":"+old, host+":"+brick, "commit", "force"); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(old); err != nil {
 		return err
 	}
-	if err := g.command(ctx, "volume", "heal", "v", "full"); err != nil {
+	if err := g.Command(ctx, "volume", "heal", "v", "full"); err != nil {
 		return err
 	}
 	for {

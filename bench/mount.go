@@ -1,9 +1,7 @@
 package bench
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -16,7 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/internal/pause"
+	"rfs/internal/testbed"
 )
 
 // MountOptions say how much Mount measures.
@@ -27,11 +25,18 @@ type MountOptions struct {
 	Clients  []int         // numbers of clients that read the small files at once, a pair of jobs for each
 	Limit    time.Duration // time limit of each of these steps, and of each random job
 	Dir      string        // the folder for the data of all file systems; empty: memory
+	Space    bool          // rfs is measured in the space of a job, with limits on bytes and files
 	Only     []string      // measure only file systems whose name has one of these words; none: all
 	Jobs     []string      // run only jobs whose name has one of these words; none: all
 	Profile  string        // path for a CPU profile of this process during the last job; empty: none
 	Progress io.Writer     // gets a line for each measurement
 }
+
+// Usage counts the resources that processes have used so far.
+type Usage = testbed.Usage
+
+// OwnUsage returns the usage of this process.
+func OwnUsage() (Usage, error) { return testbed.OwnUsage() }
 
 // Work counts the operations and bytes of a job, and its time.
 type Work struct {
@@ -82,19 +87,16 @@ func (o MountOptions) jobs() (list []job) {
 	for _, step := range []string{"create", "stat", "unlink"} {
 		list = append(list, job{name: step + " x4", run: n.step(step), needs: "create"})
 	}
-	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: foldAfter})
+	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: testbed.FoldAfter})
 	list = slices.Concat(list, o.newerJobs(), o.cliffJobs(), o.toolJobs())
 	want := slices.Clone(o.Jobs)
 	for _, j := range slices.Backward(list) {
-		if len(want) > 0 && j.needs != "" && hasWord(j.name, want) {
+		if len(want) > 0 && j.needs != "" && testbed.HasWord(j.name, want) {
 			want = append(want, j.needs)
 		}
 	}
-	return slices.DeleteFunc(list, func(j job) bool { return !hasWord(j.name, want) })
+	return slices.DeleteFunc(list, func(j job) bool { return !testbed.HasWord(j.name, want) })
 }
-
-// foldAfter is when rfs has begun to fold the overlays of a job.
-const foldAfter = 6 * time.Second
 
 // newerJobs are the jobs with small files, locks, and a file that two clients write.
 func (o MountOptions) newerJobs() []job {
@@ -103,7 +105,7 @@ func (o MountOptions) newerJobs() []job {
 	locks := &workers{count: 1 << 20, procs: 1, limit: o.Limit / 5}
 	shared := &workers{count: o.MiB << 20 / recordSize, procs: 2, limit: o.Limit / 2}
 	const write = "small files write x4"
-	list := []job{{name: write, run: small.step("small write"), background: foldAfter}}
+	list := []job{{name: write, run: small.step("small write"), background: testbed.FoldAfter}}
 	twice := func(name, suffix string, clients int, first, again func(context.Context, ...string) (Work, error)) {
 		list = append(list, job{name: name + suffix, run: first, clients: clients, remount: true, needs: write},
 			job{name: name + " again" + suffix, run: again, clients: clients, needs: name + suffix})
@@ -116,36 +118,13 @@ func (o MountOptions) newerJobs() []job {
 		twice("small files read", fmt.Sprintf(", %d clients", n), n, first, again)
 	}
 	list = append(list,
-		job{name: "small files synced x4", run: synced.step("small sync"), background: foldAfter},
+		job{name: "small files synced x4", run: synced.step("small sync"), background: testbed.FoldAfter},
 		job{name: "locks x1", run: locks.step("lock")},
 		job{name: "locks: write 4 KiB x1", run: locks.step("write 4 KiB")})
 	for _, how := range []string{"strided", "segments", "separate"} {
-		list = append(list, job{name: "shared file " + how + " x2", run: inRecords(shared.step(how)), clients: 2, background: foldAfter})
+		list = append(list, job{name: "shared file " + how + " x2", run: inRecords(shared.step(how)), clients: 2, background: testbed.FoldAfter})
 	}
 	return list
-}
-
-func hasWord(name string, words []string) bool {
-	return len(words) == 0 || slices.ContainsFunc(words, func(w string) bool { return strings.Contains(name, w) })
-}
-
-// A starter starts a file system below an empty directory in memory.
-type starter struct {
-	name  string
-	start func(ctx context.Context, dir string) (system, error)
-}
-
-func (o MountOptions) systems() []starter {
-	list := []starter{{o.bare(), newBare}, {"null FUSE", newNull}, {"rfs 4+2", newCluster}}
-	if canRun("glusterd") {
-		list = append(list, starter{"GlusterFS 4+2", newGluster})
-	} else {
-		fmt.Fprintln(o.Progress, "GlusterFS is left out: it needs root and the package glusterfs-server")
-	}
-	if canRun("mfsmaster", "mfschunkserver", "mfsmount", "ip") {
-		list = append(list, starter{"MooseFS x3", newMoose})
-	}
-	return slices.DeleteFunc(list, func(s starter) bool { return !hasWord(s.name, o.Only) })
 }
 
 // bare names the file system that the others store their data on.
@@ -162,9 +141,10 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 	if slices.ContainsFunc(o.Clients, func(n int) bool { return n < 1 }) {
 		return nil, fmt.Errorf("%v clients: want at least one: %w", o.Clients, rfs.ErrInvalid)
 	}
-	systems := o.systems()
-	if len(systems) == 0 {
-		return nil, fmt.Errorf("no file system here has one of the words %q in its name: %w", o.Only, rfs.ErrInvalid)
+	all := []testbed.Starter{{Name: o.bare(), Start: testbed.NewBare}, {Name: "null FUSE", Start: newNull}, testbed.RFS(o.Space)}
+	systems, err := testbed.Only(append(all, testbed.Peers(o.Progress)...), o.Only)
+	if err != nil {
+		return nil, err
 	}
 	if len(o.jobs()) == 0 {
 		var names []string
@@ -173,53 +153,30 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 		}
 		return nil, fmt.Errorf("no job has one of the words %q in its name; the jobs are %s: %w", o.Jobs, strings.Join(names, ", "), rfs.ErrInvalid)
 	}
-	tmp, err := os.MkdirTemp(cmp.Or(o.Dir, "/dev/shm"), "rfs-bench-")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	for round := range o.Rounds {
 		for _, s := range systems {
 			report := func(m Measurement) {
-				m.Round, m.System = round+1, s.name
+				m.Round, m.System = round+1, s.Name
 				fmt.Fprintf(o.Progress, "%-14s %-34s %s%s\n", m.System, m.Job, m.text(), m.counts())
 				out = append(out, m)
 			}
-			err := s.use(ctx, tmp, func(sys system, _ string) error { return o.runJobs(ctx, sys, report) })
+			err := s.Use(ctx, o.Dir, func(sys testbed.System, _ string) error { return o.runJobs(ctx, sys, report) })
 			if err != nil {
-				return out, fmt.Errorf("%s: %w", s.name, err)
+				return out, fmt.Errorf("%s: %w", s.Name, err)
 			}
 		}
 	}
 	return out, nil
 }
 
-// use starts the file system in a new directory below tmp, calls do, and removes all of it again.
-func (st starter) use(ctx context.Context, tmp string, do func(s system, dir string) error) (err error) {
-	dir, err := os.MkdirTemp(tmp, "")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	s, err := st.start(ctx, dir)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	return do(s, dir)
-}
-
 // runJobs runs all jobs on one file system.
-func (o MountOptions) runJobs(ctx context.Context, s system, report func(Measurement)) (err error) {
+func (o MountOptions) runJobs(ctx context.Context, s testbed.System, report func(Measurement)) (err error) {
 	var dirs []string
 	_, flat := s.(*null)
 	jobs := slices.DeleteFunc(o.jobs(), func(j job) bool { return flat && j.dirs })
 	for i, j := range jobs {
 		if clients := max(j.clients, 1); j.remount || len(dirs) != clients {
-			if err := s.unmount(); err != nil {
-				return err
-			}
-			if dirs, err = s.mount(ctx, clients); err != nil {
+			if dirs, err = testbed.Remount(ctx, s, clients); err != nil {
 				return err
 			}
 		}
@@ -230,8 +187,8 @@ func (o MountOptions) runJobs(ctx context.Context, s system, report func(Measure
 			}
 			defer stop()
 		}
-		traffic := trafficOf(s)
-		before, err := s.usage()
+		traffic := testbed.CountsOf(s)
+		before, err := s.Usage()
 		if err != nil {
 			return err
 		}
@@ -239,32 +196,13 @@ func (o MountOptions) runJobs(ctx context.Context, s system, report func(Measure
 		if err != nil {
 			return fmt.Errorf("%s: %w", j.name, err)
 		}
-		after, err := waitIdle(ctx, s, j.background)
+		after, err := testbed.WaitIdle(ctx, s, j.background)
 		if err != nil {
 			return err
 		}
-		report(Measurement{Job: j.name, Work: w, Usage: after.minus(before), Traffic: trafficOf(s).since(traffic)})
+		report(Measurement{Job: j.name, Work: w, Usage: after.Minus(before), Traffic: trafficSince(s, traffic)})
 	}
 	return nil
-}
-
-// waitIdle waits until the file system has finished the background work of the last job, and
-// returns its usage by then. So the work counts for that job, and does not slow the next one.
-// The file system is idle if it hardly used the CPU in the last interval, and the time in which
-// background work begins has passed.
-func waitIdle(ctx context.Context, s system, background time.Duration) (Usage, error) {
-	const interval, idleCPU, timeout = 250 * time.Millisecond, 25 * time.Millisecond, 30 * time.Second
-	last, err := s.usage()
-	began := time.Now()
-	for idle := false; err == nil && !(idle && time.Since(began) > background) && time.Since(began) < timeout; {
-		if !pause.For(ctx, interval) {
-			return last, context.Cause(ctx)
-		}
-		var now Usage
-		now, err = s.usage()
-		idle, last = now.CPU-last.CPU < idleCPU, now
-	}
-	return last, err
 }
 
 func profile(path string) (stop func(), err error) {
@@ -298,7 +236,7 @@ func MountTable(w io.Writer, list []Measurement) {
 			systems = append(systems, m.System)
 		}
 		s := sum[[2]string{m.Job, m.System}]
-		sum[[2]string{m.Job, m.System}] = Measurement{Work: Work{s.Ops + m.Ops, s.Bytes + m.Bytes, s.Time + m.Time}, Usage: s.Usage.plus(m.Usage)}
+		sum[[2]string{m.Job, m.System}] = Measurement{Work: Work{s.Ops + m.Ops, s.Bytes + m.Bytes, s.Time + m.Time}, Usage: s.Usage.Plus(m.Usage)}
 	}
 	header := []any{"job"}
 	for _, s := range systems {

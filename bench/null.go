@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"rfs/internal/testbed"
 )
 
 // null is a FUSE file system with one directory and no bytes. It shows the cost of a mount with nothing
@@ -37,14 +39,14 @@ type nullFile struct {
 	at   atomic.Int64 // in the store
 }
 
-func newNull(_ context.Context, dir string) (system, error) {
+func newNull(_ context.Context, dir string) (testbed.System, error) {
 	n := &null{RawFileSystem: fuse.NewDefaultRawFileSystem(), point: dir}
 	n.last.Store(fuse.FUSE_ROOT_ID)
 	return n, nil
 }
 
 // newNullOn is newNull with a store.
-func newNullOn(ctx context.Context, dir, store string) (system, error) {
+func newNullOn(ctx context.Context, dir, store string) (testbed.System, error) {
 	s, err := newNull(ctx, dir)
 	if err == nil {
 		s.(*null).store, err = os.Create(store)
@@ -52,17 +54,17 @@ func newNullOn(ctx context.Context, dir, store string) (system, error) {
 	return s, err
 }
 
-func (n *null) close() error {
+func (n *null) Close() error {
 	if n.store != nil {
 		defer n.store.Close()
 	}
-	return n.unmount()
+	return n.Unmount()
 }
 
-func (n *null) usage() (Usage, error) { return OwnUsage() }
+func (n *null) Usage() (Usage, error) { return OwnUsage() }
 
-// mount gives all clients the same mount: nothing is behind it that they could share.
-func (n *null) mount(_ context.Context, clients int) (_ []string, err error) {
+// Mount gives all clients the same mount: nothing is behind it that they could share.
+func (n *null) Mount(_ context.Context, clients int) (_ []string, err error) {
 	n.srv, err = fuse.NewServer(n, n.point, &fuse.MountOptions{FsName: "null", Name: "null", MaxWrite: 1 << 20, MaxBackground: 64,
 		DisableSplice: true, DirectMount: os.Geteuid() == 0,
 		ExtraCapabilities: fuse.CAP_ASYNC_DIO | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_HANDLE_KILLPRIV_V2})
@@ -73,7 +75,7 @@ func (n *null) mount(_ context.Context, clients int) (_ []string, err error) {
 	return slices.Repeat([]string{n.point}, clients), n.srv.WaitMount()
 }
 
-func (n *null) unmount() error {
+func (n *null) Unmount() error {
 	if n.srv == nil {
 		return nil
 	}

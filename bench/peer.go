@@ -17,6 +17,7 @@ import (
 
 	"rfs/internal/config"
 	"rfs/internal/cputime"
+	"rfs/internal/testbed"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/transport"
@@ -186,7 +187,7 @@ func startPeer(ctx context.Context, name string, args []string) (_ *peerProcess,
 	if err != nil {
 		return nil, err
 	}
-	p.cmd = command(ctx, args[0], append(args[1:], "--transport", name, "--listen", listen, "--key-file", key)...)
+	p.cmd = testbed.Command(ctx, args[0], append(args[1:], "--transport", name, "--listen", listen, "--key-file", key)...)
 	p.cmd.Stderr = os.Stderr
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return nil, err

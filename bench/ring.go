@@ -15,6 +15,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/testbed"
 )
 
 // RingOptions say how much Measure measures of a mount's ring.
@@ -50,15 +51,15 @@ func (o RingOptions) Measure(ctx context.Context) (out []Measurement, err error)
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	for round := range o.Rounds {
 		for _, s := range []struct {
-			start func(context.Context, string) (system, error)
+			start func(context.Context, string) (testbed.System, error)
 			jobs  []ringJob
 		}{
-			{newBare, []ringJob{{writeJob, floorWay, "floor write", 0}, {readJob, floorWay, "floor read", 0}}},
+			{testbed.NewBare, []ringJob{{writeJob, floorWay, "floor write", 0}, {readJob, floorWay, "floor read", 0}}},
 			{newNull, []ringJob{{"", "", "stream write", 0}, {loneJob, floorWay, "random read", 1}}},
-			{newCluster, []ringJob{{writeJob, fuseWay, "stream write", 0}, {readJob, fuseWay, "stream read", 0}, {loneJob, fuseWay, "random read", 1}}},
-			{newCluster, []ringJob{{writeJob, ringWay, "ring write", 0}, {readJob, ringWay, "ring read", 0}, {loneJob, ringWay, "ring random", 1}, {deepJob, ringWay, "ring deep", ringDepth / 2}}},
+			{testbed.RFS(false).Start, []ringJob{{writeJob, fuseWay, "stream write", 0}, {readJob, fuseWay, "stream read", 0}, {loneJob, fuseWay, "random read", 1}}},
+			{testbed.RFS(false).Start, []ringJob{{writeJob, ringWay, "ring write", 0}, {readJob, ringWay, "ring read", 0}, {loneJob, ringWay, "ring random", 1}, {deepJob, ringWay, "ring deep", ringDepth / 2}}},
 		} {
-			err := starter{start: s.start}.use(ctx, tmp, func(sys system, dir string) error {
+			err := testbed.Starter{Start: s.start}.Use(ctx, tmp, func(sys testbed.System, dir string) error {
 				for _, j := range s.jobs {
 					m, err := o.run(ctx, sys, dir, j)
 					if err != nil {
@@ -80,18 +81,18 @@ func (o RingOptions) Measure(ctx context.Context) (out []Measurement, err error)
 }
 
 // run runs a job on a new mount.
-func (o RingOptions) run(ctx context.Context, s system, dir string, j ringJob) (m Measurement, err error) {
-	if err = s.unmount(); err == nil && j.job == writeJob {
+func (o RingOptions) run(ctx context.Context, s testbed.System, dir string, j ringJob) (m Measurement, err error) {
+	if err = s.Unmount(); err == nil && j.job == writeJob {
 		err = warm(dir, 2*o.MiB)
 	}
 	if err != nil {
 		return m, err
 	}
-	dirs, err := s.mount(ctx, 1)
+	dirs, err := s.Mount(ctx, 1)
 	if err != nil {
 		return m, err
 	}
-	before, err := waitIdle(ctx, s, 0)
+	before, err := testbed.WaitIdle(ctx, s, 0)
 	if err != nil {
 		return m, err
 	}
@@ -110,8 +111,8 @@ func (o RingOptions) run(ctx context.Context, s system, dir string, j ringJob) (
 	if err != nil {
 		return m, err
 	}
-	after, err := waitIdle(ctx, s, 0)
-	m = Measurement{System: j.way, Job: j.job, Work: Work{Ops: int64(done.Done * max(j.ops, 1)), Time: done.End.Sub(done.Start)}, Usage: after.minus(before)}
+	after, err := testbed.WaitIdle(ctx, s, 0)
+	m = Measurement{System: j.way, Job: j.job, Work: Work{Ops: int64(done.Done * max(j.ops, 1)), Time: done.End.Sub(done.Start)}, Usage: after.Minus(before)}
 	if m.CPU += done.CPU; j.ops == 0 {
 		m.Bytes = m.Ops << 20
 	}

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"rfs/internal/testbed"
 )
 
 // perDir is how many files a directory of the tree has, and how many subdirectories one of the upper two levels has.
@@ -56,16 +57,11 @@ func writeLog(p place) (task, error) {
 	}}, err
 }
 
-// inShell returns a command that runs a line of the shell in a directory. The shell changes to it: this process may serve the mount, and cannot between fork and exec.
-func inShell(ctx context.Context, dir, line string) *exec.Cmd {
-	return exec.CommandContext(ctx, "sh", "-c", `cd "$0" && `+line, dir)
-}
-
 // shell returns the job in which a line of the shell works on all parts that were made.
 func (n *workers) shell(line string) func(context.Context, ...string) (Work, error) {
 	return func(ctx context.Context, dirs ...string) (Work, error) {
 		began := time.Now()
-		if out, err := inShell(ctx, dirs[0], line).CombinedOutput(); err != nil {
+		if out, err := testbed.Shell(ctx, dirs[0], line).CombinedOutput(); err != nil {
 			return Work{}, fmt.Errorf("%w: %s", err, out)
 		}
 		return Work{Ops: int64(n.made[0]), Time: time.Since(began)}, nil
@@ -82,7 +78,7 @@ func (n *workers) watched(step, line string) func(context.Context, ...string) (W
 		if line == "" {
 			return n.step(step)(ctx, dir)
 		}
-		watcher := inShell(ctx, filepath.Join(dirs[1], filepath.Base(dir)), line)
+		watcher := testbed.Shell(ctx, filepath.Join(dirs[1], filepath.Base(dir)), line)
 		watcher.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		if err := watcher.Start(); err != nil {
 			return Work{}, err

@@ -3,8 +3,7 @@ package bench
 import (
 	"fmt"
 
-	"rfs/internal/metrics"
-	"rfs/transport/wire"
+	"rfs/internal/testbed"
 )
 
 // Traffic is what a job has asked of a cluster of rfs.
@@ -14,33 +13,10 @@ type Traffic struct {
 	Stored   int64 `json:"stored_bytes,omitempty"` // more raw space is used on the targets
 }
 
-// trafficOf returns the sums so far, from the metrics of this process.
-func trafficOf(s system) (t Traffic) {
-	if _, ours := s.(*cluster); !ours {
-		return t
-	}
-	families, _ := metrics.Registry.Gather() // after an error it still has all that could be gathered
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			label := map[string]string{}
-			for _, l := range m.GetLabel() {
-				label[l.GetName()] = l.GetValue()
-			}
-			switch name := f.GetName(); {
-			case name == "rfs_raft_applied_index":
-				t.Commands = max(t.Commands, int64(m.GetGauge().GetValue()))
-			case name == "rfs_requests_total" && label["side"] == metrics.Client && label["op"] == wire.OpRead.String():
-				t.Reads += int64(m.GetCounter().GetValue())
-			case name == "rfs_target_bytes" && label["kind"] == "used":
-				t.Stored += int64(m.GetGauge().GetValue())
-			}
-		}
-	}
-	return t
-}
-
-func (t Traffic) since(u Traffic) Traffic {
-	return Traffic{t.Commands - u.Commands, t.Reads - u.Reads, t.Stored - u.Stored}
+// trafficSince returns the traffic of a file system since it had the given counts.
+func trafficSince(s testbed.System, before testbed.Counts) Traffic {
+	n := testbed.CountsOf(s).Since(before)
+	return Traffic{n.Commands, n.Reads, n.Stored}
 }
 
 func (t Traffic) counts() string {

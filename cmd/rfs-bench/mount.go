@@ -31,7 +31,7 @@ no longer than three writes of 4 KiB. Two clients write records of 47008 bytes i
 64 threads write and read a checkpoint each. Four processes write small files over those of a first run, by O_TRUNC and by rename.
 Two clients make and remove files in one directory. cp, ls, chmod, sed and rm work on a tree, and one client writes while another watches.
 The table shows the rate of each job and the CPU time of the file system's own processes.`,
-		Example: "  rfs-bench mount\n  rfs-bench mount --only rfs --rounds 1 --cpuprofile rfs.prof\n  rfs-bench mount --dir /var/tmp --jobs locks,'small files synced'",
+		Example: "  rfs-bench mount\n  rfs-bench mount --space\n  rfs-bench mount --only rfs --rounds 1 --cpuprofile rfs.prof\n  rfs-bench mount --dir /var/tmp --jobs locks,'small files synced'",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
 			r, err := bench.Mount(c.Context(), o)
@@ -44,6 +44,7 @@ The table shows the rate of each job and the CPU time of the file system's own p
 	c.Flags().IntSliceVar(&o.Clients, "clients", []int{2, 16}, "`NUMBERS` of clients that read all small files at once, or share a directory")
 	c.Flags().Var(when.Span(&o.Limit, 5*time.Second), "limit", "end each of these steps, and each random job, after `TIME` at the latest")
 	c.Flags().StringVar(&o.Dir, "dir", "", "keep the data of all file systems below `DIR`, on a disk, instead of in memory")
+	c.Flags().BoolVar(&o.Space, "space", false, "measure rfs in the space of a job, with limits on bytes and files")
 	c.Flags().StringSliceVar(&o.Only, "only", nil, "measure only file systems whose names contain one of these `WORDS`")
 	c.Flags().StringSliceVar(&o.Jobs, "jobs", nil, "run only jobs whose names contain one of these `WORDS`")
 	c.Flags().StringVar(&o.Profile, "cpuprofile", "", "write a CPU profile of this process, in which rfs runs, to `FILE` during the last job")

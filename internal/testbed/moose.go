@@ -1,4 +1,4 @@
-package bench
+package testbed
 
 import (
 	"context"
@@ -27,12 +27,12 @@ const (
 	mooseDaemon = "WORKING_USER = root\nWORKING_GROUP = root\nNICE_LEVEL = 0\nDISABLE_OOM_KILLER = 0\nDATA_PATH = %s\n"
 )
 
-func newMoose(ctx context.Context, dir string) (_ system, err error) {
+func newMoose(ctx context.Context, dir string) (_ System, err error) {
 	m := &moose{dir: dir}
 	defer func() {
 		if err != nil {
 			log, _ := os.ReadFile(dir + "/log")
-			err = fmt.Errorf("MooseFS does not start: %w\n%s", errors.Join(err, m.close()), log)
+			err = fmt.Errorf("MooseFS does not start: %w\n%s", errors.Join(err, m.Close()), log)
 		}
 	}()
 	err = m.startServer("mfsmaster", map[string]string{
@@ -50,7 +50,7 @@ func newMoose(ctx context.Context, dir string) (_ system, err error) {
 		err = awaitFile(ctx, dir+"/log", "chunkserver register end", 3)
 	}
 	if err == nil {
-		_, err = m.mount(ctx, 1)
+		_, err = m.Mount(ctx, 1)
 	}
 	if err == nil {
 		err = errors.Join(m.run(ctx, "mfssetgoal", "3", m.points[0]), m.run(ctx, "mfssettrashtime", "0", m.points[0]))
@@ -93,7 +93,7 @@ func (m *moose) start(list *[]*exec.Cmd, args ...string) error {
 	}
 	defer log.Close()
 	args = m.inside(args)
-	c := command(context.Background(), args[0], args[1:]...)
+	c := Command(context.Background(), args[0], args[1:]...)
 	c.Stdout, c.Stderr = log, log
 	if err = c.Start(); err == nil {
 		*list = append(*list, c)
@@ -103,7 +103,7 @@ func (m *moose) start(list *[]*exec.Cmd, args ...string) error {
 
 // awaitFile waits until a file has a text n times.
 func awaitFile(ctx context.Context, path, text string, n int) error {
-	return retry(ctx, func() error {
+	return Retry(ctx, func() error {
 		if b, _ := os.ReadFile(path); strings.Count(string(b), text) < n {
 			return fmt.Errorf("%s does not say %q", path, text)
 		}
@@ -111,7 +111,7 @@ func awaitFile(ctx context.Context, path, text string, n int) error {
 	})
 }
 
-func (m *moose) mount(ctx context.Context, clients int) ([]string, error) {
+func (m *moose) Mount(ctx context.Context, clients int) ([]string, error) {
 	for i := range clients {
 		point := fmt.Sprintf("%s/mnt%d", m.dir, i)
 		err := errors.Join(os.MkdirAll(point, 0o755), m.start(&m.clients, "mfsmount", "-f", "-H", mooseHost, "-o", "mfsnice=0", point))
@@ -126,7 +126,7 @@ func (m *moose) mount(ctx context.Context, clients int) ([]string, error) {
 	return m.points, nil
 }
 
-func (m *moose) unmount() (err error) {
+func (m *moose) Unmount() (err error) {
 	for _, p := range m.points {
 		err = errors.Join(err, syscall.Unmount(p, syscall.MNT_DETACH))
 	}
@@ -135,9 +135,9 @@ func (m *moose) unmount() (err error) {
 	return err
 }
 
-func (m *moose) close() error {
+func (m *moose) Close() error {
 	defer endAll(m.servers, syscall.SIGKILL)
-	return m.unmount()
+	return m.Unmount()
 }
 
 func endAll(all []*exec.Cmd, sig syscall.Signal) {
@@ -149,7 +149,7 @@ func endAll(all []*exec.Cmd, sig syscall.Signal) {
 	}
 }
 
-func (m *moose) usage() (Usage, error) {
+func (m *moose) Usage() (Usage, error) {
 	var pids []int
 	for _, c := range slices.Concat(m.servers, m.clients) {
 		pids = append(pids, c.Process.Pid)

@@ -1,4 +1,4 @@
-package bench
+package testbed
 
 import (
 	"errors"
@@ -18,12 +18,14 @@ type Usage struct {
 	Allocs   int64         `json:"allocs"`   // objects on the heap; only of this process
 }
 
-func (u Usage) plus(v Usage) Usage {
+// Plus returns the sum of two usages.
+func (u Usage) Plus(v Usage) Usage {
 	return Usage{u.CPU + v.CPU, u.Syscalls + v.Syscalls, u.Copied + v.Copied, u.Allocs + v.Allocs}
 }
 
-func (u Usage) minus(v Usage) Usage {
-	return u.plus(Usage{-v.CPU, -v.Syscalls, -v.Copied, -v.Allocs})
+// Minus returns the usage since an earlier one.
+func (u Usage) Minus(v Usage) Usage {
+	return u.Plus(Usage{-v.CPU, -v.Syscalls, -v.Copied, -v.Allocs})
 }
 
 // OwnUsage returns the usage of this process.
@@ -54,7 +56,7 @@ func usageOf(pids []int) (sum Usage, err error) {
 			return sum, err
 		}
 		u.CPU = time.Duration(s.CPUTime() * float64(time.Second))
-		sum = sum.plus(u)
+		sum = sum.Plus(u)
 	}
 	return sum, nil
 }
