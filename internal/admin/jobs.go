@@ -49,6 +49,9 @@ func ShowJob(w io.Writer, j *attr.JobSpace, pool string) {
 	}
 	fmt.Fprintf(w, "  %s in %s files and directories\n", usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files))
 	fmt.Fprintf(w, "  path %s, mounted by %d clients\n", cli.Name(j.Path), j.Mounts)
+	for _, line := range flowLines(j) {
+		fmt.Fprintln(w, " ", line)
+	}
 }
 
 // jobEnds returns how long a space still lasts.

@@ -39,6 +39,7 @@ type lead struct {
 	synced  syncedReports
 	news    mapNews
 	loads   loads
+	flows   flows
 	history history
 	ways    ways
 	grants  grants

@@ -104,7 +104,7 @@ func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsReques
 	if h, ok := req.(transport.Hangup); ok {
 		x.hangup = h.HungUp()
 	}
-	if newCounts = len(m.GetCounts()) > 0 && m.GetReport() > x.report; newCounts {
+	if newCounts = len(m.GetCounts())+len(m.GetFlows()) > 0 && m.GetReport() > x.report; newCounts {
 		x.report = m.GetReport()
 	}
 	return since, newCounts

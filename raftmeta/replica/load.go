@@ -91,21 +91,11 @@ func (l *loads) add(job string, report []*metapb.OpCount, over time.Duration, no
 		k := loadKey{cmp.Or(job, x.GetJob()), x.GetUid(), x.GetOp()}
 		s := l.sums[k]
 		if s == nil {
-			if len(l.sums) >= maxLoads {
-				l.forget()
-			}
+			makeRoom(l.sums, func(s *load) time.Time { return s.at })
 			s = &load{at: now}
 			l.sums[k] = s
 		}
 		s.add(x, part, now)
-	}
-}
-
-// forget drops a quarter of the sums.
-func (l *loads) forget() {
-	keys := slices.SortedFunc(maps.Keys(l.sums), func(a, b loadKey) int { return l.sums[a].at.Compare(l.sums[b].at) })
-	for _, k := range keys[:len(keys)/4] {
-		delete(l.sums, k)
 	}
 }
 

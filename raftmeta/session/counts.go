@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/flow"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -19,16 +20,22 @@ func (c *Client) CountBy(f func() []attr.OpCount) {
 	c.counted.sums = f
 }
 
-// maxCounts bounds the counts of a report, which must fit a header. The others come with the next one.
+// Flows returns the meter whose counts go with the reports, for rfs's own client.
+func (c *Client) Flows() *flow.Meter { return &c.counted.meter }
+
+// maxCounts bounds the counts and flows of a report, which must fit a header. The others come with the next one.
 const maxCounts = 100
 
 // counted makes the reports. A report has what was done since the one before. It is sent unchanged until a leader has answered it, so that the leader
 // knows by its number whether it has counted it.
 type counted struct {
+	meter flow.Meter
+
 	mu     sync.Mutex
 	sums   func() []attr.OpCount // nil: nothing is counted
 	told   map[countKey]attr.OpCount
 	report []*metapb.OpCount // that is not answered
+	flows  []*metapb.Flow    // of the report
 	number uint64            // of the report
 }
 
@@ -38,13 +45,22 @@ type countKey struct {
 }
 
 // next returns the report that is to be sent, and its number.
-func (n *counted) next() ([]*metapb.OpCount, uint64) {
+func (n *counted) next() ([]*metapb.OpCount, []*metapb.Flow, uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.sums == nil || len(n.report) > 0 {
-		return n.report, n.number
+	if len(n.report)+len(n.flows) > 0 {
+		return n.report, n.flows, n.number
 	}
-	sums := n.sums()
+	for account, x := range n.meter.Take(maxCounts / 2) {
+		n.flows = append(n.flows, &metapb.Flow{
+			Account: uint64(account), Reads: x[flow.Reads], Read: x[flow.Read], Fetched: x[flow.Fetched],
+			Writes: x[flow.Writes], Written: x[flow.Written], Stored: x[flow.Stored],
+		})
+	}
+	var sums []attr.OpCount
+	if n.sums != nil {
+		sums = n.sums()
+	}
 	n.forget(sums)
 	for _, x := range sums {
 		k := keyOf(x)
@@ -54,14 +70,14 @@ func (n *counted) next() ([]*metapb.OpCount, uint64) {
 		}
 		n.told[k] = x
 		n.report = append(n.report, &metapb.OpCount{Uid: x.UID, Op: x.Op, Way: x.Way, Job: x.For, Calls: x.Calls - old.Calls, Bytes: x.Bytes - old.Bytes, Time: int64(x.Time - old.Time)})
-		if len(n.report) == maxCounts {
+		if len(n.report)+len(n.flows) == maxCounts {
 			break
 		}
 	}
-	if len(n.report) > 0 {
+	if len(n.report)+len(n.flows) > 0 {
 		n.number++
 	}
-	return n.report, n.number
+	return n.report, n.flows, n.number
 }
 
 // forget drops what was told of sums that the client no longer has, as a gateway does for jobs that have ended. mu is held.
@@ -80,14 +96,14 @@ func (n *counted) answered(number uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if number == n.number {
-		n.report = nil
+		n.report, n.flows = nil, nil
 	}
 }
 
 // addCounts adds the next report to a poll. Leaders of the first version do not count.
 func (c *Client) addCounts(req *metapb.EventsRequest) {
 	if c.service.Has(placement.Version2) {
-		req.Counts, req.Report = c.counted.next()
+		req.Counts, req.Flows, req.Report = c.counted.next()
 	}
 }
 
@@ -95,7 +111,7 @@ func (c *Client) addCounts(req *metapb.EventsRequest) {
 func (c *Client) lastCounts(ctx context.Context, id rfs.SessionID) {
 	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(id), Version: uint32(placement.Newest)}
 	c.addCounts(req)
-	if c.addSlowOps(req); len(req.GetCounts())+len(req.GetSlowOps()) == 0 {
+	if c.addSlowOps(req); len(req.GetCounts())+len(req.GetFlows())+len(req.GetSlowOps()) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
