@@ -48,7 +48,7 @@ var rights = map[string]right{
 	"StampHashes": clients, "RecordHashes": clients, "SetStock": members,
 	"SubtreeCommand": clients, // the policy of the account decides further (raftmeta/state/policy.go)
 	"AgeRule":        members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
-	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Record": members,
+	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Freed": members, "Record": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,
 	"Maintenance": members, "Repair": members, "ResetClock": members,

@@ -15,8 +15,9 @@ import (
 //	sealed 17    |-------------|############|-----------|
 //	own 52                     |------------|           |-------|
 //
-// A stripe with extents has no bytes of its own. A client that changes it first copies it to the file's object, makes the copy durable, and has the
-// service drop these extents (metapb.Unshare). So a file never gains extents while its object stays the same.
+// An extent hides all that the own object has in its place. A client that changes such bytes writes them to the own
+// object, makes them durable, and has the service drop that part of the extent (metapb.Unshare). So a file never gains
+// extents while its object stays the same.
 
 // Shared is the part of a file's attributes that says where its bytes lie. It is zero for a file that has always had the object of its own number.
 type Shared struct {
@@ -24,6 +25,13 @@ type Shared struct {
 	Bytes   int64       // in extents
 	Version uint64      // counts the changes of the object and the extents
 }
+
+// VersionBytewise is the bit of Shared.Version that Bytewise reports. It is never cleared.
+const VersionBytewise = 1 << 62
+
+// Bytewise reports whether a stripe may have both extents and bytes of its own. Else writers copy a whole stripe before
+// they change it, as before cluster version 7. All writers must do the same, so it changes only while there is none.
+func (s Shared) Bytewise() bool { return s.Version&VersionBytewise != 0 }
 
 // Object returns the number under which targets keep the file's own stripes.
 func (a *Attr) Object() rfs.InodeID { return cmp.Or(a.Shared.Object, a.Inode) }

@@ -279,6 +279,7 @@ type Command struct {
 	//	*Command_StampHashes
 	//	*Command_RecordHashes
 	//	*Command_SetStock
+	//	*Command_Freed
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -944,6 +945,15 @@ func (x *Command) GetSetStock() *SetStock {
 	return nil
 }
 
+func (x *Command) GetFreed() *Freed {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Freed); ok {
+			return x.Freed
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1200,6 +1210,10 @@ type Command_SetStock struct {
 	SetStock *SetStock `protobuf:"bytes,100,opt,name=set_stock,json=setStock,proto3,oneof"`
 }
 
+type Command_Freed struct {
+	Freed *Freed `protobuf:"bytes,110,opt,name=freed,proto3,oneof"`
+}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_EndSession) isCommand_Op() {}
@@ -1325,6 +1339,8 @@ func (*Command_StampHashes) isCommand_Op() {}
 func (*Command_RecordHashes) isCommand_Op() {}
 
 func (*Command_SetStock) isCommand_Op() {}
+
+func (*Command_Freed) isCommand_Op() {}
 
 // Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
 type Cleared struct {
@@ -10730,7 +10746,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xa8\x1c\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xd3\x1c\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10816,7 +10832,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06record\x18a \x01(\v2\x12.rfs.metapb.RecordH\x00R\x06record\x12<\n" +
 	"\fstamp_hashes\x18b \x01(\v2\x17.rfs.metapb.StampHashesH\x00R\vstampHashes\x12?\n" +
 	"\rrecord_hashes\x18c \x01(\v2\x18.rfs.metapb.RecordHashesH\x00R\frecordHashes\x123\n" +
-	"\tset_stock\x18d \x01(\v2\x14.rfs.metapb.SetStockH\x00R\bsetStockB\x04\n" +
+	"\tset_stock\x18d \x01(\v2\x14.rfs.metapb.SetStockH\x00R\bsetStock\x12)\n" +
+	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freedB\x04\n" +
 	"\x02op\"3\n" +
 	"\aCleared\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
@@ -11734,24 +11751,25 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*StampHashes)(nil),     // 139: rfs.metapb.StampHashes
 	(*RecordHashes)(nil),    // 140: rfs.metapb.RecordHashes
 	(*SetStock)(nil),        // 141: rfs.metapb.SetStock
-	(*ListJobs)(nil),        // 142: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 143: rfs.metapb.TopJobs
-	(*GetExtents)(nil),      // 144: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 145: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 146: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 147: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 148: rfs.metapb.GetStock
-	(*Job)(nil),             // 149: rfs.metapb.Job
-	(*JobLoad)(nil),         // 150: rfs.metapb.JobLoad
-	(*Period)(nil),          // 151: rfs.metapb.Period
-	(*SlowOp)(nil),          // 152: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 153: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 154: rfs.metapb.Extents
-	(*Stock)(nil),           // 155: rfs.metapb.Stock
-	(*Shared)(nil),          // 156: rfs.metapb.Shared
-	(*OpCount)(nil),         // 157: rfs.metapb.OpCount
-	(*Flow)(nil),            // 158: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 159: rfs.metapb.ListSlowOps
+	(*Freed)(nil),           // 142: rfs.metapb.Freed
+	(*ListJobs)(nil),        // 143: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 144: rfs.metapb.TopJobs
+	(*GetExtents)(nil),      // 145: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 146: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 147: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 148: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 149: rfs.metapb.GetStock
+	(*Job)(nil),             // 150: rfs.metapb.Job
+	(*JobLoad)(nil),         // 151: rfs.metapb.JobLoad
+	(*Period)(nil),          // 152: rfs.metapb.Period
+	(*SlowOp)(nil),          // 153: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 154: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 155: rfs.metapb.Extents
+	(*Stock)(nil),           // 156: rfs.metapb.Stock
+	(*Shared)(nil),          // 157: rfs.metapb.Shared
+	(*OpCount)(nil),         // 158: rfs.metapb.OpCount
+	(*Flow)(nil),            // 159: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 160: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11821,137 +11839,138 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	139, // 64: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
 	140, // 65: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
 	141, // 66: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	9,   // 67: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 68: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 69: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 70: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	10,  // 71: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	40,  // 72: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 73: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 74: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 75: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 76: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 77: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 78: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 79: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 80: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 81: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 82: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 83: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 84: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 85: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 86: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 87: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 88: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 89: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 90: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	91,  // 91: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	60,  // 92: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 93: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	70,  // 94: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	72,  // 95: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	73,  // 96: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	74,  // 97: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	75,  // 98: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	76,  // 99: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	77,  // 100: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	78,  // 101: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	79,  // 102: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	80,  // 103: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	83,  // 104: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	85,  // 105: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	81,  // 106: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	82,  // 107: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	69,  // 108: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	142, // 109: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	143, // 110: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	67,  // 111: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	66,  // 112: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	65,  // 113: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	64,  // 114: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	144, // 115: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	145, // 116: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	146, // 117: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	147, // 118: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	148, // 119: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	63,  // 120: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	68,  // 121: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	68,  // 122: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	71,  // 123: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 124: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	84,  // 125: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	90,  // 126: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	93,  // 127: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	94,  // 128: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 129: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	97,  // 130: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	98,  // 131: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	99,  // 132: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 133: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	96,  // 134: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	101, // 135: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	117, // 136: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	90,  // 137: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	86,  // 138: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	114, // 139: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	89,  // 140: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	88,  // 141: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 142: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	149, // 143: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	150, // 144: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	151, // 145: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	152, // 146: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 147: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	87,  // 148: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	153, // 149: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	154, // 150: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	138, // 151: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	95,  // 152: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	155, // 153: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	68,  // 154: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 155: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 156: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	91,  // 157: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	92,  // 158: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 159: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 160: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	156, // 161: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 162: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	90,  // 163: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	95,  // 164: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	157, // 165: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	152, // 166: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	158, // 167: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	102, // 168: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	103, // 169: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 170: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 171: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	107, // 172: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	108, // 173: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	109, // 174: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	110, // 175: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	112, // 176: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	111, // 177: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	113, // 178: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	159, // 179: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	116, // 180: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 181: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	115, // 182: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 183: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	116, // 184: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	122, // 185: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	84,  // 186: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	120, // 187: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	121, // 188: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	119, // 189: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	149, // 190: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	88,  // 191: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	118, // 192: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	193, // [193:193] is the sub-list for method output_type
-	193, // [193:193] is the sub-list for method input_type
-	193, // [193:193] is the sub-list for extension type_name
-	193, // [193:193] is the sub-list for extension extendee
-	0,   // [0:193] is the sub-list for field type_name
+	142, // 67: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	9,   // 68: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 69: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 70: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 71: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	10,  // 72: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	40,  // 73: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 74: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 75: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 76: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 77: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 78: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 79: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 80: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 81: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 82: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 83: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 84: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 85: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 86: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 87: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 88: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 89: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 90: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 91: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	91,  // 92: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	60,  // 93: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 94: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	70,  // 95: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	72,  // 96: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	73,  // 97: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	74,  // 98: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	75,  // 99: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	76,  // 100: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	77,  // 101: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	78,  // 102: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	79,  // 103: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	80,  // 104: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	83,  // 105: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	85,  // 106: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	81,  // 107: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	82,  // 108: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	69,  // 109: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	143, // 110: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	144, // 111: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	67,  // 112: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	66,  // 113: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	65,  // 114: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	64,  // 115: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	145, // 116: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	146, // 117: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	147, // 118: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	148, // 119: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	149, // 120: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	63,  // 121: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	68,  // 122: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	68,  // 123: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	71,  // 124: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 125: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	84,  // 126: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	90,  // 127: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	93,  // 128: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	94,  // 129: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 130: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	97,  // 131: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	98,  // 132: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	99,  // 133: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 134: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	96,  // 135: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	101, // 136: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	117, // 137: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	90,  // 138: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	86,  // 139: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	114, // 140: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	89,  // 141: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	88,  // 142: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 143: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	150, // 144: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	151, // 145: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	152, // 146: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	153, // 147: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 148: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	87,  // 149: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	154, // 150: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	155, // 151: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	138, // 152: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	95,  // 153: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	156, // 154: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	68,  // 155: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 156: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 157: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	91,  // 158: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	92,  // 159: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 160: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 161: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	157, // 162: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 163: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	90,  // 164: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	95,  // 165: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	158, // 166: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	153, // 167: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	159, // 168: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	102, // 169: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	103, // 170: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 171: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 172: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	107, // 173: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	108, // 174: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	109, // 175: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	110, // 176: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	112, // 177: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	111, // 178: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	113, // 179: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	160, // 180: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	116, // 181: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 182: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	115, // 183: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 184: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	116, // 185: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	122, // 186: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	84,  // 187: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	120, // 188: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	121, // 189: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	119, // 190: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	150, // 191: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	88,  // 192: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	118, // 193: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	194, // [194:194] is the sub-list for method output_type
+	194, // [194:194] is the sub-list for method input_type
+	194, // [194:194] is the sub-list for extension type_name
+	194, // [194:194] is the sub-list for extension extendee
+	0,   // [0:194] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -12035,6 +12054,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_StampHashes)(nil),
 		(*Command_RecordHashes)(nil),
 		(*Command_SetStock)(nil),
+		(*Command_Freed)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[8].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}

@@ -72,7 +72,7 @@ func (x Eviction_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Eviction_Reason.Descriptor instead.
 func (Eviction_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{9, 0}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{10, 0}
 }
 
 type Difference_Kind int32
@@ -124,7 +124,7 @@ func (x Difference_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Difference_Kind.Descriptor instead.
 func (Difference_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{19, 0}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{20, 0}
 }
 
 // Shared is attr.Shared.
@@ -388,10 +388,13 @@ func (x *Extents) GetTo() int64 {
 
 // Unshare drops the extents in one stripe of a file. The session has copied their bytes to the file's object, and made them durable.
 type Unshare struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Object        uint64                 `protobuf:"varint,2,opt,name=object,proto3" json:"object,omitempty"`
-	Stripe        uint32                 `protobuf:"varint,3,opt,name=stripe,proto3" json:"stripe,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Inode  uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Object uint64                 `protobuf:"varint,2,opt,name=object,proto3" json:"object,omitempty"`
+	Stripe uint32                 `protobuf:"varint,3,opt,name=stripe,proto3" json:"stripe,omitempty"`
+	// Since version 7, for a file that is attr.Shared.Bytewise. The stripe is then the last one with such bytes.
+	Only          []*Extent `protobuf:"bytes,4,rep,name=only,proto3" json:"only,omitempty"`    // the offsets and lengths of the bytes to drop
+	Clock         uint64    `protobuf:"varint,5,opt,name=clock,proto3" json:"clock,omitempty"` // as in Commit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -447,6 +450,65 @@ func (x *Unshare) GetStripe() uint32 {
 	return 0
 }
 
+func (x *Unshare) GetOnly() []*Extent {
+	if x != nil {
+		return x.Only
+	}
+	return nil
+}
+
+func (x *Unshare) GetClock() uint64 {
+	if x != nil {
+		return x.Clock
+	}
+	return 0
+}
+
+// Freed says that the targets have freed what nothing refers to of some loose ranges of sealed objects. Since version 7.
+type Freed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          [][]byte               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Freed) Reset() {
+	*x = Freed{}
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Freed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Freed) ProtoMessage() {}
+
+func (x *Freed) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Freed.ProtoReflect.Descriptor instead.
+func (*Freed) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Freed) GetKeys() [][]byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 // Clone has a file share bytes of another one. The session alone uses the file, and has written and reported all that it had of it.
 // Response.offset says how many bytes are shared, which may be fewer.
 type Clone struct {
@@ -463,7 +525,7 @@ type Clone struct {
 
 func (x *Clone) Reset() {
 	*x = Clone{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +537,7 @@ func (x *Clone) String() string {
 func (*Clone) ProtoMessage() {}
 
 func (x *Clone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +550,7 @@ func (x *Clone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clone.ProtoReflect.Descriptor instead.
 func (*Clone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Clone) GetInode() uint64 {
@@ -546,7 +608,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -558,7 +620,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -571,7 +633,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Pause) GetObject() uint64 {
@@ -614,7 +676,7 @@ type EndPause struct {
 
 func (x *EndPause) Reset() {
 	*x = EndPause{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -626,7 +688,7 @@ func (x *EndPause) String() string {
 func (*EndPause) ProtoMessage() {}
 
 func (x *EndPause) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +701,7 @@ func (x *EndPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPause.ProtoReflect.Descriptor instead.
 func (*EndPause) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EndPause) GetObject() uint64 {
@@ -686,7 +748,7 @@ type SnapshotSet struct {
 
 func (x *SnapshotSet) Reset() {
 	*x = SnapshotSet{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -698,7 +760,7 @@ func (x *SnapshotSet) String() string {
 func (*SnapshotSet) ProtoMessage() {}
 
 func (x *SnapshotSet) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -711,7 +773,7 @@ func (x *SnapshotSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSet.ProtoReflect.Descriptor instead.
 func (*SnapshotSet) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SnapshotSet) GetAccount() uint64 {
@@ -819,7 +881,7 @@ type Eviction struct {
 
 func (x *Eviction) Reset() {
 	*x = Eviction{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -831,7 +893,7 @@ func (x *Eviction) String() string {
 func (*Eviction) ProtoMessage() {}
 
 func (x *Eviction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -844,7 +906,7 @@ func (x *Eviction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Eviction.ProtoReflect.Descriptor instead.
 func (*Eviction) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Eviction) GetName() []byte {
@@ -903,7 +965,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +977,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +990,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Snapshot) GetName() []byte {
@@ -1034,7 +1096,7 @@ type SnapshotRule struct {
 
 func (x *SnapshotRule) Reset() {
 	*x = SnapshotRule{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +1108,7 @@ func (x *SnapshotRule) String() string {
 func (*SnapshotRule) ProtoMessage() {}
 
 func (x *SnapshotRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +1121,7 @@ func (x *SnapshotRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRule.ProtoReflect.Descriptor instead.
 func (*SnapshotRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SnapshotRule) GetEvery() int64 {
@@ -1094,7 +1156,7 @@ type CreateSnapshot struct {
 
 func (x *CreateSnapshot) Reset() {
 	*x = CreateSnapshot{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1168,7 @@ func (x *CreateSnapshot) String() string {
 func (*CreateSnapshot) ProtoMessage() {}
 
 func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1181,7 @@ func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshot.ProtoReflect.Descriptor instead.
 func (*CreateSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CreateSnapshot) GetName() []byte {
@@ -1146,7 +1208,7 @@ type RemoveSnapshot struct {
 
 func (x *RemoveSnapshot) Reset() {
 	*x = RemoveSnapshot{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1158,7 +1220,7 @@ func (x *RemoveSnapshot) String() string {
 func (*RemoveSnapshot) ProtoMessage() {}
 
 func (x *RemoveSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1171,7 +1233,7 @@ func (x *RemoveSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSnapshot.ProtoReflect.Descriptor instead.
 func (*RemoveSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemoveSnapshot) GetName() []byte {
@@ -1197,7 +1259,7 @@ type SpareSnapshot struct {
 
 func (x *SpareSnapshot) Reset() {
 	*x = SpareSnapshot{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1271,7 @@ func (x *SpareSnapshot) String() string {
 func (*SpareSnapshot) ProtoMessage() {}
 
 func (x *SpareSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1284,7 @@ func (x *SpareSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpareSnapshot.ProtoReflect.Descriptor instead.
 func (*SpareSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{15}
 }
 
 // ListSnapshots asks for the set of the account that has the directory. With SubtreeReply.more, later snapshots did not fit.
@@ -1235,7 +1297,7 @@ type ListSnapshots struct {
 
 func (x *ListSnapshots) Reset() {
 	*x = ListSnapshots{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1309,7 @@ func (x *ListSnapshots) String() string {
 func (*ListSnapshots) ProtoMessage() {}
 
 func (x *ListSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1322,7 @@ func (x *ListSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshots.ProtoReflect.Descriptor instead.
 func (*ListSnapshots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListSnapshots) GetAfter() uint64 {
@@ -1280,7 +1342,7 @@ type SnapshotsSynced struct {
 
 func (x *SnapshotsSynced) Reset() {
 	*x = SnapshotsSynced{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1292,7 +1354,7 @@ func (x *SnapshotsSynced) String() string {
 func (*SnapshotsSynced) ProtoMessage() {}
 
 func (x *SnapshotsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1305,7 +1367,7 @@ func (x *SnapshotsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsSynced.ProtoReflect.Descriptor instead.
 func (*SnapshotsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SnapshotsSynced) GetTags() []uint32 {
@@ -1325,7 +1387,7 @@ type DropVersions struct {
 
 func (x *DropVersions) Reset() {
 	*x = DropVersions{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1337,7 +1399,7 @@ func (x *DropVersions) String() string {
 func (*DropVersions) ProtoMessage() {}
 
 func (x *DropVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1350,7 +1412,7 @@ func (x *DropVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropVersions.ProtoReflect.Descriptor instead.
 func (*DropVersions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DropVersions) GetAccount() uint64 {
@@ -1372,7 +1434,7 @@ type Diff struct {
 
 func (x *Diff) Reset() {
 	*x = Diff{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1446,7 @@ func (x *Diff) String() string {
 func (*Diff) ProtoMessage() {}
 
 func (x *Diff) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1459,7 @@ func (x *Diff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diff.ProtoReflect.Descriptor instead.
 func (*Diff) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Diff) GetFrom() []byte {
@@ -1434,7 +1496,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1446,7 +1508,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_share_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_share_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1459,7 +1521,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_metapb_share_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Difference) GetKind() Difference_Kind {
@@ -1521,11 +1583,15 @@ const file_raftmeta_metapb_share_proto_rawDesc = "" +
 	"\aExtents\x12*\n" +
 	"\x06shared\x18\x01 \x01(\v2\x12.rfs.metapb.SharedR\x06shared\x12$\n" +
 	"\x03all\x18\x02 \x03(\v2\x12.rfs.metapb.ExtentR\x03all\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\x03R\x02to\"O\n" +
+	"\x02to\x18\x03 \x01(\x03R\x02to\"\x8d\x01\n" +
 	"\aUnshare\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06object\x18\x02 \x01(\x04R\x06object\x12\x16\n" +
-	"\x06stripe\x18\x03 \x01(\rR\x06stripe\"\x8d\x01\n" +
+	"\x06stripe\x18\x03 \x01(\rR\x06stripe\x12&\n" +
+	"\x04only\x18\x04 \x03(\v2\x12.rfs.metapb.ExtentR\x04only\x12\x14\n" +
+	"\x05clock\x18\x05 \x01(\x04R\x05clock\"\x1b\n" +
+	"\x05Freed\x12\x12\n" +
+	"\x04keys\x18\x01 \x03(\fR\x04keys\"\x8d\x01\n" +
 	"\x05Clone\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x16\n" +
@@ -1635,7 +1701,7 @@ func file_raftmeta_metapb_share_proto_rawDescGZIP() []byte {
 }
 
 var file_raftmeta_metapb_share_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftmeta_metapb_share_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_raftmeta_metapb_share_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_raftmeta_metapb_share_proto_goTypes = []any{
 	(Eviction_Reason)(0),    // 0: rfs.metapb.Eviction.Reason
 	(Difference_Kind)(0),    // 1: rfs.metapb.Difference.Kind
@@ -1644,38 +1710,40 @@ var file_raftmeta_metapb_share_proto_goTypes = []any{
 	(*GetExtents)(nil),      // 4: rfs.metapb.GetExtents
 	(*Extents)(nil),         // 5: rfs.metapb.Extents
 	(*Unshare)(nil),         // 6: rfs.metapb.Unshare
-	(*Clone)(nil),           // 7: rfs.metapb.Clone
-	(*Pause)(nil),           // 8: rfs.metapb.Pause
-	(*EndPause)(nil),        // 9: rfs.metapb.EndPause
-	(*SnapshotSet)(nil),     // 10: rfs.metapb.SnapshotSet
-	(*Eviction)(nil),        // 11: rfs.metapb.Eviction
-	(*Snapshot)(nil),        // 12: rfs.metapb.Snapshot
-	(*SnapshotRule)(nil),    // 13: rfs.metapb.SnapshotRule
-	(*CreateSnapshot)(nil),  // 14: rfs.metapb.CreateSnapshot
-	(*RemoveSnapshot)(nil),  // 15: rfs.metapb.RemoveSnapshot
-	(*SpareSnapshot)(nil),   // 16: rfs.metapb.SpareSnapshot
-	(*ListSnapshots)(nil),   // 17: rfs.metapb.ListSnapshots
-	(*SnapshotsSynced)(nil), // 18: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 19: rfs.metapb.DropVersions
-	(*Diff)(nil),            // 20: rfs.metapb.Diff
-	(*Difference)(nil),      // 21: rfs.metapb.Difference
-	(*Policy)(nil),          // 22: rfs.metapb.Policy
+	(*Freed)(nil),           // 7: rfs.metapb.Freed
+	(*Clone)(nil),           // 8: rfs.metapb.Clone
+	(*Pause)(nil),           // 9: rfs.metapb.Pause
+	(*EndPause)(nil),        // 10: rfs.metapb.EndPause
+	(*SnapshotSet)(nil),     // 11: rfs.metapb.SnapshotSet
+	(*Eviction)(nil),        // 12: rfs.metapb.Eviction
+	(*Snapshot)(nil),        // 13: rfs.metapb.Snapshot
+	(*SnapshotRule)(nil),    // 14: rfs.metapb.SnapshotRule
+	(*CreateSnapshot)(nil),  // 15: rfs.metapb.CreateSnapshot
+	(*RemoveSnapshot)(nil),  // 16: rfs.metapb.RemoveSnapshot
+	(*SpareSnapshot)(nil),   // 17: rfs.metapb.SpareSnapshot
+	(*ListSnapshots)(nil),   // 18: rfs.metapb.ListSnapshots
+	(*SnapshotsSynced)(nil), // 19: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 20: rfs.metapb.DropVersions
+	(*Diff)(nil),            // 21: rfs.metapb.Diff
+	(*Difference)(nil),      // 22: rfs.metapb.Difference
+	(*Policy)(nil),          // 23: rfs.metapb.Policy
 }
 var file_raftmeta_metapb_share_proto_depIdxs = []int32{
 	2,  // 0: rfs.metapb.Extents.shared:type_name -> rfs.metapb.Shared
 	3,  // 1: rfs.metapb.Extents.all:type_name -> rfs.metapb.Extent
-	12, // 2: rfs.metapb.SnapshotSet.all:type_name -> rfs.metapb.Snapshot
-	13, // 3: rfs.metapb.SnapshotSet.rule:type_name -> rfs.metapb.SnapshotRule
-	22, // 4: rfs.metapb.SnapshotSet.policy:type_name -> rfs.metapb.Policy
-	11, // 5: rfs.metapb.SnapshotSet.evictions:type_name -> rfs.metapb.Eviction
-	0,  // 6: rfs.metapb.Eviction.reason:type_name -> rfs.metapb.Eviction.Reason
-	0,  // 7: rfs.metapb.RemoveSnapshot.reason:type_name -> rfs.metapb.Eviction.Reason
-	1,  // 8: rfs.metapb.Difference.kind:type_name -> rfs.metapb.Difference.Kind
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	3,  // 2: rfs.metapb.Unshare.only:type_name -> rfs.metapb.Extent
+	13, // 3: rfs.metapb.SnapshotSet.all:type_name -> rfs.metapb.Snapshot
+	14, // 4: rfs.metapb.SnapshotSet.rule:type_name -> rfs.metapb.SnapshotRule
+	23, // 5: rfs.metapb.SnapshotSet.policy:type_name -> rfs.metapb.Policy
+	12, // 6: rfs.metapb.SnapshotSet.evictions:type_name -> rfs.metapb.Eviction
+	0,  // 7: rfs.metapb.Eviction.reason:type_name -> rfs.metapb.Eviction.Reason
+	0,  // 8: rfs.metapb.RemoveSnapshot.reason:type_name -> rfs.metapb.Eviction.Reason
+	1,  // 9: rfs.metapb.Difference.kind:type_name -> rfs.metapb.Difference.Kind
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_share_proto_init() }
@@ -1684,14 +1752,14 @@ func file_raftmeta_metapb_share_proto_init() {
 		return
 	}
 	file_raftmeta_metapb_policy_proto_init()
-	file_raftmeta_metapb_share_proto_msgTypes[10].OneofWrappers = []any{}
+	file_raftmeta_metapb_share_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_share_proto_rawDesc), len(file_raftmeta_metapb_share_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

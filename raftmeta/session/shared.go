@@ -19,8 +19,13 @@ func (c *Client) Extents(ctx context.Context, ino rfs.InodeID, from int64) (all 
 
 // Unshare drops the extents in a stripe of a file, whose bytes the caller has copied to the file's object and made durable.
 func (c *Client) Unshare(ctx context.Context, ino, object rfs.InodeID, stripe uint32) (attr.Attr, error) {
-	rep, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_Unshare{Unshare: &metapb.Unshare{Inode: uint64(ino), Object: uint64(object), Stripe: stripe}}})
-	return attr.FromPB(rep.GetAttr()), inode("unshare a stripe of", ino, err)
+	return c.UnshareBytes(ctx, &metapb.Unshare{Inode: uint64(ino), Object: uint64(object), Stripe: stripe})
+}
+
+// UnshareBytes drops some bytes from the extents of a file. The caller has made them durable in the file's object.
+func (c *Client) UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr.Attr, error) {
+	rep, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_Unshare{Unshare: op}})
+	return attr.FromPB(rep.GetAttr()), inode("unshare bytes of", rfs.InodeID(op.GetInode()), err)
 }
 
 // Clone has a file share a range of another, from an offset on, and returns how many bytes it shares now. It fails with rfs.ErrUnsupported if they have to be

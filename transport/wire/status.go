@@ -133,6 +133,7 @@ const (
 	OpRepack                   // copy what is left of a pack of small files into a new one
 	OpGather                   // have the slot's leader write a stripe of which several clients have parts
 	OpProbe                    // measure the network or the target's disk
+	OpFree                     // free stripes of a sealed object that nothing refers to
 )
 
 // Metadata operations carry protobuf messages (raftmeta/metapb).
@@ -157,6 +158,7 @@ var opNames = map[Op]string{
 	OpDelete: "delete", OpList: "list", OpExtent: "extent", OpTargetStat: "target-stat",
 	OpDropped: "dropped", OpAwait: "await", OpScrub: "scrub",
 	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
+	OpFree: "free",
 	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin", OpTrace: "trace",
 	OpSwarm: "swarm",
 }
