@@ -69,9 +69,9 @@ when the run ends, also by Ctrl-C or a crash. The run loads the whole cluster, s
 				return err
 			}
 			if asCSV {
-				return errors.Join(err, r.CSV(c.OutOrStdout()), writePage(page, r))
+				return errors.Join(err, r.CSV(c.OutOrStdout()), writePage(page, r.Page))
 			}
-			return errors.Join(err, report(c, r, nil, func(w io.Writer, r *results.Report) { r.Table(w) }), writePage(page, r))
+			return errors.Join(err, report(c, r, nil, func(w io.Writer, r *results.Report) { r.Table(w) }), writePage(page, r.Page))
 		},
 	}
 	f := c.Flags()
@@ -110,7 +110,7 @@ func checkWritable(path string) error {
 	return cmp.Or(err, f.Close())
 }
 
-func writePage(path string, r *results.Report) error {
+func writePage(path string, page func(io.Writer) error) error {
 	if path == "" {
 		return nil
 	}
@@ -118,7 +118,7 @@ func writePage(path string, r *results.Report) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.Page(f), f.Close())
+	return errors.Join(page(f), f.Close())
 }
 
 // sizeFlag takes sizes as IOR does, like 4k, 1m or 4096, and as the configuration does.

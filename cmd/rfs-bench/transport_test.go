@@ -17,11 +17,12 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/clusterbench"
 	"rfs/internal/config"
+	"rfs/internal/sweep"
 )
 
 // TestMain lets the test binary be rfs-bench: it starts itself as the peer, and as a worker.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && (os.Args[1] == "transport" || os.Args[1] == bench.NamesWorker || os.Args[1] == clusterbench.WorkerCommand) {
+	if len(os.Args) > 1 && (os.Args[1] == "transport" || os.Args[1] == bench.NamesWorker || os.Args[1] == clusterbench.WorkerCommand || os.Args[1] == sweep.WorkerCommand) {
 		main()
 	}
 	os.Exit(m.Run())

@@ -13,13 +13,18 @@ import (
 //go:embed page.html
 var pageText string
 
+// Style is the style sheet of the pages of rfs-bench.
+//
+//go:embed style.css
+var Style template.CSS
+
 // Page writes the report as one page of HTML, which loads nothing and has no script.
 func (r *Report) Page(w io.Writer) error {
 	t, err := template.New("page").Parse(pageText)
 	if err != nil {
 		return err
 	}
-	p := page{Report: r, Summary: r.summary(), Columns: columns, Timelines: r.timelines(), Scalings: r.scalings()}
+	p := page{Report: r, Style: Style, Summary: r.summary(), Columns: columns, Timelines: r.timelines(), Scalings: r.scalings()}
 	for i := range r.Results {
 		res := &r.Results[i]
 		row := row{Cells: r.cells(res), First: i > 0 && res.Layer != r.Results[i-1].Layer}
@@ -47,6 +52,7 @@ func (r *Report) Page(w io.Writer) error {
 
 type page struct {
 	*Report
+	Style               template.CSS
 	Summary             string
 	Columns             []string
 	Rows                []row
