@@ -6,13 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/cli"
@@ -95,9 +92,9 @@ func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[str
 					step = "small random"
 				}
 				if j.cold {
-					ready = dropPages
+					ready = testbed.DropPages
 				}
-				if err := eachFileIn(local, ready); err != nil {
+				if err := testbed.EachFileIn(local, ready); err != nil {
 					return out, err
 				}
 				m, err := o.epoch(ctx, systems[way], step)
@@ -135,24 +132,6 @@ func (o CacheOptions) epoch(ctx context.Context, s testbed.System, step string) 
 		return m, fmt.Errorf("%s: %w", step, err)
 	}
 	return m, nil
-}
-
-func eachFileIn(dir string, do func(*os.File) error) error {
-	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
-			return err
-		}
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		return do(f)
-	})
-}
-
-func dropPages(f *os.File) error {
-	return cmp.Or(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 }
 
 func loadPages(f *os.File) error {

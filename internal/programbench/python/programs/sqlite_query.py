@@ -1,0 +1,23 @@
+"""SQLite: 1 000 queries by key"""
+
+import random
+import sqlite3
+from contextlib import closing
+
+from kit import KB, got, local, move_in, noise, scaled
+
+ROWS = scaled(30_000)
+
+
+def prepare() -> None:
+    with closing(sqlite3.connect(local("genes.db"))) as db:
+        db.execute("create table genes (id integer primary key, value)")
+        db.executemany("insert into genes values (?, ?)", ((i, noise(KB)) for i in range(ROWS)))
+        db.commit()
+    move_in("genes.db")
+
+
+def run() -> None:
+    with closing(sqlite3.connect("genes.db")) as db:
+        for _ in range(scaled(1000)):
+            got(db.execute("select value from genes where id = ?", (random.randrange(ROWS),)).fetchone()[0])

@@ -1,0 +1,20 @@
+"""tar: extract 400 source files"""
+
+from kit import call, count, local, need, read_files, scaled, source_tree, tree_bytes
+
+need("tar")
+FILES = scaled(400)
+
+
+def prepare() -> None:
+    source_tree(local("source"), FILES)
+    call("tar", "-cf", "source.tar", "-C", local(""), "source")
+
+
+def run() -> None:
+    call("tar", "-xf", "source.tar")
+    count(2 * tree_bytes(FILES))
+
+
+def check() -> None:
+    read_files("source/*/*")

@@ -1,0 +1,24 @@
+"""zipfile: 500 random members of 20 KB"""
+
+import io
+import random
+import zipfile
+from pathlib import Path
+
+from kit import KB, got, noise, scaled
+
+MEMBERS = scaled(5000)
+
+
+def prepare() -> None:
+    image = io.BytesIO()
+    with zipfile.ZipFile(image, "w") as archive:
+        for i in range(MEMBERS):
+            archive.writestr(f"{i}.jpg", noise(20 * KB))
+    Path("images.zip").write_bytes(image.getbuffer())
+
+
+def run() -> None:
+    with zipfile.ZipFile("images.zip") as archive:
+        for _ in range(scaled(500)):
+            got(archive.read(f"{random.randrange(MEMBERS)}.jpg"))
