@@ -174,7 +174,7 @@ func TestNoReadGoesAroundWhenMostTargetsAreSlow(t *testing.T) {
 				continue
 			}
 			j.run(t, time.Second)
-			if r := j.run(t, 2*time.Second); sum(r.reads) > int(r.n)*3/2 {
+			if r := j.run(t, 2*time.Second); sum(r.reads) > int(r.n)*11/10 {
 				t.Errorf("%d targets are slow: %d reads cost %d READs", n+1, r.n, sum(r.reads))
 			}
 		}

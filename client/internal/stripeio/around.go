@@ -45,6 +45,7 @@ func sizeClass(n uint32) int {
 type pace struct {
 	mean     atomic.Int64 // time to an answer in ns, exponentially weighted; 0: there was none yet
 	last     atomic.Int64 // time to the last answer in ns
+	busy     atomic.Int64 // as mean, but without the time in which the target answered earlier READs of this client
 	inFlight atomic.Int64 // READs that wait for an answer
 	silent   atomic.Int64 // since when none has come for READs that wait or were given up, in ns since 1970; 0: it has
 	slow     atomic.Bool
@@ -58,21 +59,22 @@ func (p *pace) begin(now time.Time) {
 
 // answered notes the time of an answer. A single late one changes little.
 func (p *pace) answered(now time.Time, took time.Duration) {
+	weigh(&p.busy, min(took, time.Duration(now.UnixNano()-p.silent.Load())))
 	if p.inFlight.Add(-1) > 0 {
 		p.silent.Store(now.UnixNano())
 	} else {
 		p.silent.Store(0)
 	}
 	p.last.Store(int64(took))
-	p.weigh(took)
+	weigh(&p.mean, took)
 }
 
-func (p *pace) weigh(took time.Duration) {
-	old, d := p.mean.Load(), max(int64(took), 1)
+func weigh(mean *atomic.Int64, took time.Duration) {
+	old, d := mean.Load(), max(int64(took), 1)
 	if old == 0 {
 		old = d
 	}
-	p.mean.Store(old + (min(d, 4*old)-old)/8)
+	mean.Store(old + (min(d, 4*old)-old)/8)
 }
 
 // gaveUp notes that the client waits no longer. If it waited much longer than usual, the target stays silent.
@@ -87,11 +89,14 @@ func (p *pace) probed(took time.Duration) {
 	p.silent.Store(0)
 	p.last.Store(int64(took))
 	p.mean.Store((p.mean.Load() + int64(took)) / 2)
+	p.busy.Store((p.busy.Load() + int64(took)/(p.inFlight.Load()+1)) / 2)
 }
 
 // expected returns how long the next READ will take, in ns: at least as long as the target is silent already.
-func (p *pace) expected(now int64) int64 {
-	d := p.mean.Load()
+func (p *pace) expected(now int64) int64 { return p.orSilence(p.mean.Load(), now) }
+
+// orSilence returns d, or for how long the target is silent if that is longer.
+func (p *pace) orSilence(d, now int64) int64 {
 	if since := p.silent.Load(); since != 0 {
 		d = max(d, now-since)
 	}
@@ -127,7 +132,7 @@ func (ts *Targets) readAs(ctx context.Context, class int, id rfs.TargetID, hdr [
 		return rep, err
 	}
 	p.answered(now, took)
-	ts.readers[class].all.weigh(took)
+	weigh(&ts.readers[class].all.mean, took)
 	return rep, err
 }
 
@@ -167,6 +172,7 @@ func (r *Fetch) forecast() {
 	for i, p := range r.paces {
 		was, t := p.slow.Load(), r.times[i]
 		slow := t > work*others && t > 2*others+int64(worthwhile) || was && 3*t > 2*work*others
+		slow = slow && (others <= int64(worthwhile) || r.isOutpaced(p))
 		if slow != was {
 			p.slow.Store(slow)
 		}
@@ -176,6 +182,18 @@ func (r *Fetch) forecast() {
 			r.usual = max(r.usual, time.Duration(t))
 		}
 	}
+}
+
+// isOutpaced reports whether k members of the slot get through READs twice as fast as a target. If they do not, the target
+// is late only because this client's READs happen to queue there, and reads around it would move a longer queue elsewhere.
+func (r *Fetch) isOutpaced(p *pace) bool {
+	busy, faster := p.orSilence(p.busy.Load(), time.Now().UnixNano()), 0
+	for i, other := range r.paces {
+		if other != p && r.m.Readable(r.slot, i) && 2*other.busy.Load() < busy {
+			faster++
+		}
+	}
+	return faster >= int(r.obj.Layout.K)
 }
 
 // expect fills in how long each member of the fetch's slot is expected to take.
