@@ -206,7 +206,7 @@ func TestBatchLeavesStreamsToReadAhead(t *testing.T) {
 		for i := range 6 {
 			reads = append(reads, short{s.f, s.want, i * unit, unit})
 		}
-		s.leaves("in sequence", reads, 3, 4, 5)
+		s.leaves("in sequence", reads, 1, 2, 3, 4, 5)
 		direct := openPath(t, s.fs, "/f", client.OpenRead|client.OpenDirect)
 		for i := range reads {
 			reads[i].f = direct

@@ -141,10 +141,10 @@ func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy
 	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
 	ino.mu.Lock()
 	ahead, shared := ahead && f.flags&OpenDirect == 0 && !f.exact.Load() && ino.size.place.Pack == 0, ino.shares.Bytes > 0
-	inOrder := f.ahead.Advance(off, len(p), size, ahead && ino.cached() && ino.shares.IsOwn(off, off+1))
+	fc := f.ahead.Advance(off, len(p), size, ahead && ino.cached() && ino.shares.IsOwn(off, off+1))
 	ino.mu.Unlock()
-	if inOrder && ahead && shared {
-		f.readAheadShared(ctx, off, size)
+	if fc.Want.Len() > 0 && ahead && shared {
+		f.readAheadShared(ctx, fc)
 	}
 	return f.readStripes(ctx, p, off, nil, to)
 }

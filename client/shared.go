@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"rfs/client/internal/cache"
 	"rfs/client/internal/extent"
 	"rfs/client/internal/stripeio"
 	"rfs/internal/zerocopy"
@@ -159,13 +160,12 @@ func (ino *inode) readExtent(ctx context.Context, r *extent.Reader, x attr.Exten
 	return failed
 }
 
-// readAheadShared fetches the extents that a handle will read next, after a read from off on.
-func (f *File) readAheadShared(ctx context.Context, off, size int64) {
+// readAheadShared fetches the extents that a handle will read next.
+func (f *File) readAheadShared(ctx context.Context, fc cache.Forecast) {
 	ino, fs := f.ino, f.ino.fs
-	end := min(size, off+int64(fs.cfg.ReadAhead+1)*ino.layout.StripeSize())
 	var few [4]attr.Extent
-	if all, err := ino.locate(ctx, few[:0], off, end); err == nil { // else the read fails by itself
-		f.sealed.Ahead(fs.cache, fs.targets, ino.layout, all, off-ino.layout.StripeSize()/2, off, end)
+	if all, err := ino.locate(ctx, few[:0], fc.Want.Off, fc.Want.End); err == nil { // else the read fails by itself
+		f.sealed.Ahead(fs.cache, fs.targets, ino.layout, all, fc)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/internal/pause"
 	"rfs/internal/trace"
@@ -18,8 +20,13 @@ import (
 
 // A Stream is the read-ahead of one handle. Its methods may be called from any goroutine, after Init.
 //
-// For a handle that reads in sequence, the client fetches the current stripe and the next few whole, and the reads copy from those.
-// File.Invalidate makes the fetched bytes void: a write of this client has ended, or the lease that allows to keep them was recalled.
+// For a handle that reads in sequence, the client fetches a window (window.go) in parts of up to a stripe, and the reads
+// copy from those. A write of this client makes only its own bytes void there. File.Invalidate makes all void: the file
+// was truncated, or the lease that allows to keep them was recalled.
+//
+// Each fetch is paid from the stream's credit, which begins at firstWindow. A read adds its length, and adds it again if
+// it needs no fetch of its own. So a handle fetches at most twice the blocks that it reads, and firstWindow, whatever its
+// pattern is and however often its bytes are evicted or made void.
 //
 // Streams never take stripes from each other that these are about to read. One that finds no memory reads less ahead, or fetches only what each read asks for.
 type Stream struct {
@@ -30,19 +37,23 @@ type Stream struct {
 	open   atomic.Int64 // bytes of the reads between Enter and Leave
 	others atomic.Int64 // the most of them that a read has found under way. Such reads come in any order
 
-	mu     sync.Mutex // guards all below, and each ahead
-	next   int64      // offset of the next read in sequence
-	run    int        // bytes read in sequence
-	long   bool       // one of these reads was long. The kernel cuts a short rest off such reads
-	late   bool       // the last read lay behind the stream, and was ignored
-	gen    uint64     // of the file, when the stripes were fetched
-	stripe []*ahead   // in order
+	credit atomic.Int64 // bytes that may be fetched ahead
+	payer  *Stream      // has the credit: this stream, or that of the handle whose extent it reads
+	listed bool         // it is in File.streams; guarded by the file's lock
+
+	mu    sync.Mutex // guards all below, and each ahead
+	run   run
+	gen   uint64   // of the file, when the parts were fetched
+	parts []*ahead // they do not overlap
 
 	entered, took time.Duration // when the stream came to its stripe, and how long it was in the one before
 }
 
-// ahead is one stripe, fetched or being fetched.
+// ahead is a part of one stripe, fetched or being fetched.
 type ahead struct {
+	Span                          // in the file
+	void stripebuf.Extents[int64] // bytes that this client has written since the fetch began
+
 	of     *Stream
 	stripe uint32
 	ready  chan struct{}   // closed when the fetch has ended
@@ -63,11 +74,6 @@ const (
 )
 
 const (
-	// streamRun is how many bytes in sequence make a stream.
-	streamRun = 256 << 10
-	// jump is how far from the expected offset a read of a stream may be: several
-	// requests of one read(2) arrive in any order.
-	jump = 2 << 20
 	// longRead is the size from which reads are worth memory of Memory.Streams only if the file has more than longWay stripes. A stripe
 	// that comes whole saves a third of the CPU time, but new memory costs what up to three stripes save.
 	longRead, longWay = 512 << 10, 2
@@ -79,80 +85,171 @@ const (
 )
 
 // Init makes s a stream of the file.
-func (s *Stream) Init(f *File) { s.file = f }
+func (s *Stream) Init(f *File) {
+	s.file, s.payer = f, s
+	s.credit.Store(firstWindow)
+}
 
-// Advance notes a read of n bytes at off, in a file of a size. If allowed is set, it fetches the stripes that it predicts.
-// It reports whether the reads are worth that. The file's lock is held.
-func (s *Stream) Advance(off int64, n int, size int64, allowed bool) (inOrder bool) {
-	f, l := s.file, s.file.layout
+// A Forecast is what a handle is expected to read. Want is empty if its reads are not worth read-ahead.
+type Forecast struct {
+	Read Span // the read at hand
+	Want Span // that read and its window
+	Keep Span // fetched bytes outside are of no more use
+
+	payer *Stream
+}
+
+// Within returns the forecast for a part of the file, in the offsets of another object that has this part from at on.
+func (fc Forecast) Within(part Span, at int64) Forecast {
+	move := func(x Span) Span { return Span{x.Off + at - part.Off, x.End + at - part.Off} }
+	return Forecast{move(fc.Read), move(fc.Want.clip(part)), move(fc.Keep), fc.payer}
+}
+
+// InitFor is Init for an object with a part of the file of which fc is a forecast.
+func (s *Stream) InitFor(f *File, fc Forecast) { s.file, s.payer = f, fc.payer }
+
+// Advance notes a read of n bytes at off, in a file of a size. If allowed is set, it fetches the bytes that it predicts.
+// The file's lock is held.
+func (s *Stream) Advance(off int64, n int, size int64, allowed bool) Forecast {
+	f, stripe := s.file, s.file.layout.StripeSize()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if gen := f.gen.Load(); s.gen != gen {
-		s.dropBelow(math.MaxUint32)
+	read, others, limit := blocks(off, n), s.others.Load(), s.limit()
+	s.earn(read.Len())
+	window, jumped := s.run.follow(read, others, limit)
+	if gen := f.gen.Load(); s.gen != gen || jumped && s.find(off) == nil {
+		s.keep(Span{})
 		s.gen = gen
 	}
-	depth, others := f.cache.cfg.ReadAhead, s.others.Load()
-	if inOrder = s.follow(off, n, others) && depth >= 0; !inOrder || !allowed {
-		return inOrder
+	if window == 0 {
+		return Forecast{}
 	}
-	first, in := l.Stripe(off)
-	if in > 0 && s.find(first) == nil && s.run == n {
-		first++ // a first read in the middle: its own fetch is enough
+	start := off - off%stripe
+	fc := Forecast{Read: read, Keep: Span{read.End - jump - others, math.MaxInt64}, payer: s}
+	fc.Want = s.run.wanted(window, stripe, size).clip(Span{start + stripe - limit, start + limit})
+	if fc.Keep.Off = min(fc.Keep.Off, read.Off); s.run.backward() {
+		fc.Keep = Span{0, read.End + jump + others}
 	}
-	last, _ := l.Stripe(size - 1)
-	back, _ := l.Stripe(max(s.next-jump-others, 0))
-	s.dropBelow(back)
-	s.enter(first, off+int64(n) >= size)
+	if !allowed {
+		return fc
+	}
+	if !s.listed {
+		s.listed, f.streams = true, append(f.streams, s)
+	}
+	end := off + int64(n)
+	if a := s.find(off); a != nil && a.void.Covers(off, end+1) { // the program reads on in bytes that it has written
+		s.remove(a)
+	}
 	u := needed
-	if s.long && last < longWay {
+	if s.run.long && size <= longWay*stripe {
 		u = useful
 	}
-	for stripe := first; stripe <= min(last, first+uint32(depth)); stripe, u = stripe+1, early {
-		if !f.Has(stripe) { // else its write would make the fetched bytes void
-			s.begin(stripe, 0, size, u)
-		}
-	}
-	return true
+	s.cover(fc, u, end >= size)
+	return fc
 }
 
-// Cover is Advance for a caller that predicts the reads itself, of a file that never changes. It fetches the stripes with bytes from off to end,
-// but no bytes outside first to last. It drops the stripes before back.
-func (s *Stream) Cover(first, last, back, off, end int64) {
-	l := s.file.layout
+// limit returns the widest window.
+func (s *Stream) limit() int64 {
+	return int64(max(s.file.cache.cfg.ReadAhead+1, 0)) * s.file.layout.StripeSize()
+}
+
+// earn adds to the credit. A handle saves up for two windows only, so that a long stream pays for no later waste.
+func (s *Stream) earn(n int64) {
+	if credit := &s.payer.credit; credit.Load() < 2*s.limit() {
+		credit.Add(n)
+	}
+}
+
+// Cover fetches the bytes of a forecast, from an object that never changes.
+func (s *Stream) Cover(fc Forecast) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	passed, _ := l.Stripe(back)
-	s.dropBelow(passed)
-	stripe, _ := l.Stripe(off)
-	s.enter(stripe, false)
-	for u := needed; int64(stripe)*l.StripeSize() < end; stripe, u = stripe+1, early {
-		s.begin(stripe, first, last, u)
+	s.cover(fc, needed, false)
+}
+
+// cover fetches the wanted bytes that the stream lacks, the nearest stripe first, as far as the credit goes. u is the
+// urge of that stripe. mu is held.
+func (s *Stream) cover(fc Forecast, u urge, atEnd bool) {
+	size := s.file.layout.StripeSize()
+	at, step := fc.Want.Off/size, int64(1)
+	if fc.Want.Off < fc.Read.Off {
+		at, step = (fc.Want.End-1)/size, -1
+	}
+	s.keep(fc.Keep)
+	s.enter(uint32(at), atEnd)
+	for ; ; at, u = at+step, early {
+		want := fc.Want.clip(Span{at * size, (at + 1) * size})
+		if want.Len() == 0 {
+			return
+		}
+		for x := s.lacks(want, u); x.Len() > 0 && !s.file.isWriting(x.Off); x = s.lacks(Span{x.End, want.End}, u) {
+			if x = s.affordable(x, fc.Read); x.Len() == 0 || !s.begin(x, u) {
+				return
+			}
+		}
 	}
 }
 
-// follow moves the stream to a read, and reports whether its reads are in sequence. mu is held.
-func (s *Stream) follow(off int64, n int, others int64) bool {
-	d, reach, jumped := off-s.next, jump+2*others, false
-	if s.late = d < -reach && others > 0 && !s.late; s.late { // its goroutine may have waited for a processor
-		return false
+// lacks returns the first bytes of x that no part has. A fetch that got nothing is tried again only with a higher urge.
+// mu is held.
+func (s *Stream) lacks(x Span, u urge) Span {
+	for a := s.find(x.Off); a != nil && x.Len() > 0; a = s.find(x.Off) {
+		if a.urge < u && a.failed() {
+			s.remove(a)
+		} else {
+			x.Off = a.End
+		}
 	}
-	if d < -reach || d > reach {
-		s.dropBelow(math.MaxUint32)
-		jumped = s.run > 0 // one long read in a new place makes no stream: the program may read at random
-		s.run, s.next, s.long = 0, off, false
+	for _, a := range s.parts {
+		if a.Off > x.Off {
+			x.End = min(x.End, a.Off)
+		}
 	}
-	s.run += n
-	s.long = s.long || n >= longRead
-	s.next = max(off+int64(n), s.next)
-	return !jumped && int64(s.run) >= streamRun+2*others
+	return x
 }
 
-// Continues reports whether follow would find a read of n bytes at off in sequence, and changes nothing.
+// affordable returns x if the credit suffices, with what the read at hand is about to add. Else it returns the bytes of
+// x around that read. All others can wait until the credit allows for one long fetch.
+func (s *Stream) affordable(x, read Span) Span {
+	credit := s.payer.credit.Load() / rfs.BlockSize * rfs.BlockSize
+	switch {
+	case x.Len() <= credit+read.Len():
+		return x
+	case credit < 0 || !x.overlaps(read):
+		return Span{}
+	case x.Off < read.Off:
+		return x.clip(Span{read.Off - credit, read.End})
+	}
+	return x.clip(Span{read.Off, read.End + credit})
+}
+
+// isWriting reports whether a fetch from an offset on would get bytes that a write is about to make void.
+func (f *File) isWriting(off int64) bool {
+	stripe, in := f.layout.Stripe(off)
+	b := f.Dirty(stripe)
+	return f.inFlight[stripe] != nil || b != nil && b.Covers(in, int(min(rfs.BlockSize, f.layout.StripeSize()-in)))
+}
+
+// overwritten makes the bytes void that b has, after a try to write it. The file's lock is held.
+func (s *Stream) overwritten(b *Buffer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, a := range s.parts {
+		if a.stripe == b.Stripe {
+			for off, end := range b.Ranges {
+				a.void.Add(max(off, a.Off), min(end, a.End))
+			}
+		}
+	}
+}
+
+// Continues reports whether Advance would read ahead for a read of n bytes at off, and changes nothing.
 func (s *Stream) Continues(off int64, n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	slack := 2 * s.others.Load()
-	return s.file.cache.cfg.ReadAhead >= 0 && max(off-s.next, s.next-off) <= jump+slack && int64(s.run+n) >= streamRun+slack
+	r := s.run
+	window, _ := r.follow(blocks(off, n), s.others.Load(), s.limit())
+	return window > 0
 }
 
 // Enter begins a read of n bytes by a program that may have many under way. Leave ends it.
@@ -168,7 +265,7 @@ func (s *Stream) Leave(n int) { s.open.Add(-int64(n)) }
 func (s *Stream) Waits(off int64, n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.others.Load() == 0 && s.run > 0 && off == s.next && int64(n) < s.file.layout.StripeSize()
+	return s.others.Load() == 0 && off > 0 && blocks(off, 0).End == s.run.End && int64(n) < s.file.layout.StripeSize()
 }
 
 // enter notes a read in a stripe. mu is held.
@@ -195,26 +292,23 @@ func (s *Stream) Fetch(size int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.enter(0, false)
-	return s.file.cache.cfg.ReadAhead >= 0 && s.begin(0, 0, size, needed)
+	x := s.lacks(Span{0, size}, needed)
+	return s.limit() > 0 && x.Len() > 0 && s.begin(x, needed)
 }
 
-// begin fetches a stripe's bytes from the file's offset first up to its size, unless the stream has it. A fetch that got nothing is tried again only with a higher urge. mu is held.
-func (s *Stream) begin(stripe uint32, first, size int64, u urge) bool {
-	c, l := s.file.cache, s.file.layout
-	start := int64(stripe) * l.StripeSize()
-	in := max(first-start, 0)
-	n := min(l.StripeSize(), size-start) - in
-	if a := s.find(stripe); a != nil && a.urge < u && a.failed() {
-		s.remove(a)
-	}
-	if s.find(stripe) != nil || n <= 0 || c.cfg.Work.Ctx.Err() != nil {
+// begin fetches bytes of one stripe, unless the client is closing. mu is held.
+func (s *Stream) begin(x Span, u urge) bool {
+	c := s.file.cache
+	if c.cfg.Work.Ctx.Err() != nil {
 		return false
 	}
-	a := &ahead{of: s, stripe: stripe, ready: make(chan struct{}), users: 2, urge: u}
+	stripe, in := s.file.layout.Stripe(x.Off)
+	a := &ahead{Span: x, of: s, stripe: stripe, ready: make(chan struct{}), users: 2, urge: u}
 	a.task.Begin(c.cfg.Work.Ctx, c.cfg.Targets.WriteBack().ID)
-	s.stripe = append(s.stripe, a)
+	s.parts = append(s.parts, a)
+	s.payer.credit.Add(-x.Len())
 	idle := max(leastIdle, s.took)
-	c.cfg.Work.Go(func() { s.fetch(a, in, int(n), idle) })
+	c.cfg.Work.Go(func() { s.fetch(a, in, int(x.Len()), idle) })
 	return true
 }
 
@@ -243,6 +337,7 @@ func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 				a.apart = true
 				return mem.Streams
 			case !c.evictAhead(func(x *ahead) bool { return x.of.idle() > idle && (!x.apart || a.urge == needed) }):
+				s.payer.credit.Add(a.Len())
 				return nil
 			}
 		}
@@ -251,7 +346,7 @@ func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 	defer s.mu.Unlock()
 	a.r = r
 	close(a.ready)
-	if r != nil && s.find(a.stripe) == a {
+	if r != nil && s.find(a.Off) == a {
 		c.ahead.add(a)
 	}
 	a.leave()
@@ -261,24 +356,58 @@ func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 // After that it calls check, which returns what the targets must have, and whether cached bytes may be used. The file's lock is not held.
 // If there is a loan, that gets the bytes instead of p.
 func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, loan *zerocopy.Loan, check func() (stripeio.Expected, bool)) (hit bool, err error) {
-	s.mu.Lock()
-	a, gen := s.find(stripe), s.gen
-	if a == nil || gen != s.file.gen.Load() {
-		s.mu.Unlock()
+	off := int64(stripe)*s.file.layout.StripeSize() + in
+	x := Span{off, off + int64(len(p))}
+	var few [4]*ahead
+	parts, gen := s.use(few[:0], x)
+	if len(parts) == 0 {
 		return false, nil
 	}
-	a.users++
-	s.mu.Unlock()
-	if err = a.await(ctx); err == nil {
-		must, ok := check()
-		if hit = ok && a.r != nil && gen == s.file.gen.Load() && a.r.Read(in, p, must, loan); hit {
-			s.file.cache.cfg.Counts.Hits.Inc()
+	defer s.release(parts)
+	for _, a := range parts {
+		if err := a.await(ctx); err != nil || a.r == nil {
+			return false, err
 		}
 	}
+	must, ok := check()
+	if !ok || gen != s.file.gen.Load() {
+		return false, nil
+	}
+	for _, a := range parts {
+		if y := x.clip(a.Span); !a.r.Read(in+y.Off-off, p[y.Off-off:y.End-off], must, loan) {
+			loan.Return()
+			return false, nil
+		}
+	}
+	s.file.cache.cfg.Counts.Hits.Inc()
+	s.earn(blocks(off, len(p)).Len())
+	return true, nil
+}
+
+// use appends the parts that have x, in order, and keeps them until release. It returns none if a byte is missing or
+// void. A write that lands later is among the read's Pins, or has begun after the read.
+func (s *Stream) use(parts []*ahead, x Span) (_ []*ahead, gen uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	a.leave()
-	return hit, err
+	for x.Len() > 0 {
+		a := s.find(x.Off)
+		if a == nil || a.void.Overlaps(x.Off, x.End) || s.gen != s.file.gen.Load() {
+			return nil, 0
+		}
+		parts, x.Off = append(parts, a), a.End
+	}
+	for _, a := range parts {
+		a.users++
+	}
+	return parts, s.gen
+}
+
+func (s *Stream) release(parts []*ahead) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, a := range parts {
+		a.leave()
+	}
 }
 
 // await waits for the end of the fetch.
@@ -292,16 +421,20 @@ func (a *ahead) await(ctx context.Context) error {
 	return pause.Await(ctx, a.ready)
 }
 
-// Drop frees the stream's stripes.
+// Drop frees the stream's bytes. The file's lock is held if the stream has had an Advance.
 func (s *Stream) Drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dropBelow(math.MaxUint32)
+	s.keep(Span{})
+	if f := s.file; s.listed {
+		s.listed, f.streams = false, slices.DeleteFunc(f.streams, func(x *Stream) bool { return x == s })
+	}
 }
 
-func (s *Stream) dropBelow(stripe uint32) {
-	for _, a := range slices.Backward(s.stripe) {
-		if a.stripe < stripe {
+// keep drops the parts outside x. mu is held.
+func (s *Stream) keep(x Span) {
+	for _, a := range slices.Backward(s.parts) {
+		if !a.overlaps(x) {
 			s.remove(a)
 		}
 	}
@@ -309,8 +442,8 @@ func (s *Stream) dropBelow(stripe uint32) {
 
 // remove drops a, if the stream still has it. mu is held.
 func (s *Stream) remove(a *ahead) {
-	if i := slices.Index(s.stripe, a); i >= 0 {
-		s.stripe = slices.Delete(s.stripe, i, i+1)
+	if i := slices.Index(s.parts, a); i >= 0 {
+		s.parts = slices.Delete(s.parts, i, i+1)
 		s.file.cache.ahead.remove(a)
 		a.leave()
 	}
@@ -334,9 +467,10 @@ func (c *Cache) evictAhead(pick func(*ahead) bool) bool {
 	return a != nil
 }
 
-func (s *Stream) find(stripe uint32) *ahead {
-	for _, a := range s.stripe {
-		if a.stripe == stripe {
+// find returns the part with the byte at an offset, or nil. mu is held.
+func (s *Stream) find(off int64) *ahead {
+	for _, a := range s.parts {
+		if a.Off <= off && off < a.End {
 			return a
 		}
 	}

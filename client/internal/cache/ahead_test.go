@@ -12,9 +12,9 @@ func TestLongReadsKeepTheirMemoryToTheEnd(t *testing.T) {
 		readers := newReaders(t, o, 16)
 		for off := int64(0); off < stripes*stripeSize; off += stripeSize / 4 {
 			for i, r := range readers {
-				r.long = true
+				r.run.long = true
 				r.Advance(off, stripeSize/4, stripes*stripeSize, true)
-				if synctest.Wait(); r.find(uint32(off / stripeSize)).failed() {
+				if synctest.Wait(); r.find(off).failed() {
 					t.Fatalf("reader %d lacks the stripe at %d", i, off)
 				}
 			}

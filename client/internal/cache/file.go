@@ -41,6 +41,7 @@ type File struct {
 	inFlight   map[uint32]*Buffer // buffers whose write is under way or was refused
 	lastSerial uint64             // of the last Buffer
 	tries      uint64             // tries to write a stripe
+	streams    []*Stream          // that have read ahead
 
 	refusedCount   int       // of inFlight, the buffers that the targets refused
 	suspended      bool      // refused buffers are not tried again now

@@ -256,12 +256,16 @@ func TestStream(t *testing.T) {
 			hit, _ := s.Read(t.Context(), stripe, 0, make([]byte, 100), nil, func() (stripeio.Expected, bool) { return stripeio.Expected{}, valid })
 			return hit
 		}
-		if s.Advance(0, streamRun/2, 100*stripeSize, true); hits(0) {
+		if s.Advance(0, streamRead/2, 100*stripeSize, true); hits(0) {
 			t.Error("one short read has started a stream")
 		}
-		o.put(1, 0, "dirty")
-		if s.Advance(streamRun/2, streamRun/2, 100*stripeSize, true); !hits(0) || hits(1) || !hits(2) || hits(3) {
-			t.Error("want stripes 0 and 2, and not the dirty one between them")
+		o.put(3, 0, half)
+		for off := int64(streamRead / 2); off <= 2*stripeSize; off += streamRead / 2 {
+			s.earn(streamRead / 2) // as a hit does
+			s.Advance(off, streamRead/2, 100*stripeSize, true)
+		}
+		if !hits(2) || hits(3) || !hits(4) || hits(5) {
+			t.Error("want stripes 2 and 4, and not the dirty one between them")
 		}
 		if valid = false; hits(2) {
 			t.Error("a hit without a lease")
@@ -270,6 +274,7 @@ func TestStream(t *testing.T) {
 		if o.Invalidate(); hits(2) {
 			t.Error("a hit of void bytes")
 		}
+		synctest.Wait()
 		if s.Drop(); !c.cfg.Memory.AheadShare.TryAcquire(2 << 20) {
 			t.Error("the stream has not given all memory back")
 		}

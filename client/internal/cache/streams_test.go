@@ -141,7 +141,8 @@ func newReaders(t *testing.T, o *owner, n int) (all []*reader) {
 	for range n {
 		r := &reader{t: t}
 		r.Init(o.File)
-		r.run = streamRun
+		r.run = run{Span: Span{0, rfs.BlockSize}, earned: r.limit()} // it has earned its window
+		r.credit.Store(r.limit())
 		t.Cleanup(r.Drop)
 		all = append(all, r)
 	}
@@ -165,7 +166,7 @@ func TestReadersKeepTheirStripes(t *testing.T) {
 			readers, had := newReaders(t, o, n), make([]bool, n)
 			for round := range 16 {
 				for i, r := range readers {
-					kept := r.find(uint32(round/4)) != nil
+					kept := r.find(r.off) != nil
 					hit := r.read()
 					if !hit && n == 16 || round%4 > 0 && had[i] && (!hit || !kept) {
 						t.Fatalf("reader %d of %d has missed in round %d", i, n, round)
@@ -223,7 +224,7 @@ func TestLongReadsTakeMemoryForLongFiles(t *testing.T) {
 		story(t, func(t *testing.T, c *Cache, o *owner) {
 			got := 0
 			for _, r := range newReaders(t, o, 16) {
-				r.long = true
+				r.run.long = true
 				r.Advance(0, stripeSize/4, stripes*stripeSize, true)
 				if synctest.Wait(); !r.find(0).failed() {
 					got++

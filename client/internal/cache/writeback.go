@@ -47,7 +47,9 @@ func (f *File) Land(b *Buffer, err error) {
 	c := f.cache
 	f.Stripes().NoteWriteBack(err)
 	f.mu.Lock()
-	f.Invalidate() // bytes that were read ahead are older than these
+	for _, s := range f.streams {
+		s.overwritten(b)
+	}
 	again := b.err != nil && err == nil
 	b.tries, b.err = b.tries+1, err
 	switch {

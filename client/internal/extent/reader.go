@@ -36,13 +36,15 @@ func Object(ts *stripeio.Targets, l rfs.Layout, x attr.Extent) *stripeio.Object 
 	return ts.Object(x.Object, x.Layout(l))
 }
 
-// Ahead begins to fetch the bytes from off to end of the extents, for a handle that reads in order. It drops the bytes of those that end before back.
-func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all []attr.Extent, back, off, end int64) {
+// Ahead begins to fetch the bytes of a forecast, which lie in these extents. It drops the bytes that are of no more use.
+func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all []attr.Extent, fc cache.Forecast) {
 	all = all[:min(len(all), maxAhead)]
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	near := l.StripeSize() / 2 // reads arrive out of order
 	r.streams = slices.DeleteFunc(r.streams, func(s *stream) bool {
-		stays := s.End() > back && s.End() <= off || slices.Contains(all, s.Extent)
+		stays := s.End() > fc.Want.Off-near && s.End() <= fc.Want.Off ||
+			s.Off >= fc.Want.End && s.Off < fc.Want.End+near || slices.Contains(all, s.Extent)
 		if !stays {
 			s.ahead.Drop()
 		}
@@ -52,11 +54,10 @@ func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all [
 		i := slices.IndexFunc(r.streams, func(s *stream) bool { return s.Extent == x })
 		if i < 0 {
 			s := &stream{Extent: x, stripes: Object(ts, l, x)}
-			s.ahead.Init(c.NewFile(s.stripes, nil, new(sync.Mutex))) // nobody writes it, so that it needs no owner
+			s.ahead.InitFor(c.NewFile(s.stripes, nil, new(sync.Mutex)), fc) // nobody writes it, so that it needs no owner
 			i, r.streams = len(r.streams), append(r.streams, s)
 		}
-		want := x.Clip(off, end)
-		r.streams[i].ahead.Cover(x.At, x.At+x.Len, x.Clip(back, end).At, want.At, want.At+want.Len)
+		r.streams[i].ahead.Cover(fc.Within(cache.Span{Off: x.Off, End: x.End()}, x.At))
 	}
 }
 
