@@ -75,7 +75,7 @@ func testAReplacedFileCountsOnlyWhileItIsOpen(t *testing.T) {
 	for range 5 {
 		f := createFile(t, fs, "/rotate/new")
 		writeAt(t, f, make([]byte, 100), 0)
-		if err := errors.Join(f.Close(t.Context()), fs.Rename(t.Context(), dir, "new", dir, "saved", 0)); err != nil {
+		if err := errors.Join(f.Close(t.Context()), fs.Rename(t.Context(), dir, "new", dir, "saved", 0), fs.SyncDir(t.Context(), dir)); err != nil {
 			t.Fatal(err)
 		}
 		if u := used(); u != (attr.Quota{Bytes: 100, Files: 2}) {

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 )
 
@@ -153,10 +154,6 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.meta.Settle(ctx, dir)
 }
 
-// replacedTime is how long a file outlives the rename that replaced it: a program may have looked up its
-// name, and be about to open it.
-const replacedTime = 2 * time.Second
-
 // Rename moves a name, and replaces the file or empty directory that has the new one unless flags say otherwise. Concurrent opens of the new
 // name always find a file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
@@ -170,7 +167,7 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 // releaseReplaced closes a file later that the service has opened for the client when it lost its name; 0: none.
 func (fs *FS) releaseReplaced(replaced rfs.InodeID) {
 	if replaced != 0 {
-		time.AfterFunc(replacedTime, func() {
+		time.AfterFunc(grant.ReplacedTime, func() {
 			if fs.ctx.Err() == nil { // else Meta may have another session by now
 				fs.meta.Release(replaced, attr.OpenRead)
 			}

@@ -53,6 +53,11 @@ func (w *worker) makeSmall(ctx context.Context) error {
 	for range 1 + w.rng.IntN(smallFiles-1) {
 		name := fmt.Sprint("s", h.write())
 		a, written, err := w.makeFull(ctx, dir, name, 0, smallSize, 0)
+		if err == nil && w.rng.IntN(4) == 0 { // as a job replaces its checkpoint
+			if a, written, err = w.makeFull(ctx, dir, name+"~", 0, smallSize, 0); err == nil {
+				err = w.m.Rename(ctx, dir, name+"~", dir, name, 0)
+			}
+		}
 		if errors.Is(err, rfs.ErrQuota) {
 			break
 		}

@@ -23,6 +23,8 @@ type grants struct {
 	core    *grant.Leader
 	polls   watch[rfs.SessionID]
 	answers watch[uint64] // by the number of the recall
+
+	overdue map[rfs.SessionID]uint64 // by holder, a recall of changes that was not answered in time (room.go)
 }
 
 // step hands one event to the core.

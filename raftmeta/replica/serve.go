@@ -138,6 +138,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		}
 		return execute()
 	})
+	rep = l.collectRoom(ctx, rfs.SessionID(cmd.GetSession()), rep)
 	if rep.GetStatus() != 0 || rep.GetPending() {
 		return rep
 	}

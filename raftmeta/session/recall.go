@@ -48,6 +48,8 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 		done := &metapb.EventDone{Number: r.Number}
 		_ = c.backlog.Flush(ctx, r.Object)
 		switch {
+		case attr.ReservedIn(r.Object) != 0: // a quota is full, and the session may have freed room there
+			_ = c.backlog.Flush(ctx)
 		case r.Kind == grant.Size && ev.SizeWanted != nil:
 			ev.SizeWanted(r.Object)
 		case r.Kind == grant.Range && ev.RangesWanted != nil:

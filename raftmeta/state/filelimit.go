@@ -26,7 +26,11 @@ func (ac *accounts) reservedFiles(a *account, except rfs.SessionID) (sum int64) 
 
 // shareOfFiles returns how many files a session may have reserved in an account with a limit of files. A result below need is a refusal.
 func (ac *accounts) shareOfFiles(a *account, id rfs.SessionID, need int64) int64 {
-	return min(need+attr.Slack.Files, (a.limit.Files-a.used.Files-ac.reservedFiles(a, id))/2)
+	free, spare := a.limit.Files-a.used.Files-ac.reservedFiles(a, id), attr.Slack.Files
+	if ac.cluster.has(placement.Version7) { // a session stands still for each Reserve, so it gets more far from the limit
+		spare = max(spare, min(free/64, 16*spare))
+	}
+	return min(need+spare, free/2)
 }
 
 // allReserved reports whether reservations take all files that an account has left.

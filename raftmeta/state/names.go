@@ -216,8 +216,12 @@ func (ns *names) fillNew(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Create) *
 	if c := op.GetCommit(); c != nil {
 		n.Commit(c)
 		ns.packs.count(t, n)
+		written := n.Size
+		if op.GetOver() != 0 && ns.cluster.has(placement.Version7) { // putNode spends the bytes past the old size
+			written = min(written, n.counted.amount.Bytes)
+		}
 		for _, id := range n.Accounts() {
-			ns.accounts.spend(t, id, attr.Quota{Bytes: n.Size})
+			ns.accounts.spend(t, id, attr.Quota{Bytes: written})
 		}
 	}
 	if op.GetPack() {
@@ -668,6 +672,9 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 		}
 		if open := new(metapb.OpenResult); flags&attr.RenameHold != 0 && ns.hold(t, id, old, open) {
 			rep.Attr, rep.Open = attr.ToPB(&old.Attr), open
+			if t.told && ns.cluster.has(placement.Version7) { // the answer to a Batch keeps only this field
+				rep.Committed = []*metapb.Attr{{Inode: uint64(old.Inode)}}
+			}
 		}
 		ns.dropLink(t, old)
 	}

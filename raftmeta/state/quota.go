@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -175,13 +176,22 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 	}
 	switch sum := a.used.Add(more); {
 	case more.Files > 0 && a.limit.Files > 0 && sum.Files > a.limit.Files:
-		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
+		return ac.refuse(id, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
 	case more.Bytes > 0 && a.limit.Bytes > 0 && sum.Bytes > a.limit.Bytes:
-		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)
+		return ac.refuse(id, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)
 	case more.Files > 0 && ac.allReserved(a):
 		return &metapb.Response{Delegated: uint64(attr.ReservedFiles(id))}
 	}
 	return nil
+}
+
+// refuse returns the answer of a full account. It names the account for the leader (replica/room.go).
+func (ac *accounts) refuse(id rfs.InodeID, format string, args ...any) *metapb.Response {
+	no := metapb.Refuse(wire.StatusQuota, format, args...)
+	if ac.cluster.has(placement.Version7) {
+		no.Quotas = []*metapb.Quota{{Account: uint64(id), Used: attr.QuotaToPB(ac.usedBy(id))}}
+	}
+	return no
 }
 
 // allowsNew refuses a new inode in dir that would pass a limit.

@@ -1,6 +1,9 @@
 package state
 
 import (
+	"maps"
+	"slices"
+
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -118,13 +121,23 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	}
 	switch {
 	case q.Bytes < need.Bytes:
-		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d bytes, and %d are used: remove files, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Bytes, a.used.Bytes)
+		return ac.refuse(dir, "the quota of %s is %d bytes, and %d are used: remove files, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Bytes, a.used.Bytes)
 	case q.Files < need.Files:
 		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d files, and %d are there: remove some, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Files, a.used.Files)
 	}
 	a.reserve(id, q)
 	ac.changedReserved[reservation{dir, id}] = struct{}{}
 	return &metapb.Response{Reserved: attr.QuotaToPB(q)}
+}
+
+// Reservers returns the sessions that have got a reservation in an account, and what counts there.
+func (ac *accounts) Reservers(id rfs.InodeID) (sessions []rfs.SessionID, used attr.Quota) {
+	ac.mu.RLock()
+	defer ac.mu.RUnlock()
+	if a := ac.byID[id]; a != nil {
+		return slices.Sorted(maps.Keys(a.reserved)), a.used
+	}
+	return nil, used
 }
 
 // isSettled reports whether a session has ended, and the sizes of its files are known.

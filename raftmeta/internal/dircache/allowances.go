@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -143,6 +144,29 @@ func (as *allowances) takeFile(of attr.Accounts) bool {
 		a.left--
 	}
 	return true
+}
+
+// mayFree reports whether the session may empty or replace a file without the service. It needs a reservation in the
+// file's accounts, even one that is used up: the leader then asks for its changes before it refuses another session.
+func (c *Cache) mayFree(file *attr.Attr) bool {
+	as, of, asked := &c.allowances, c.Limited(file.Accounts()), c.service.Has(placement.Version7)
+	as.mu.Lock()
+	defer as.mu.Unlock()
+	reserved := func(k allowanceKey) bool { return asked && as.has(as.at(k), 0) }
+	for _, account := range of {
+		if account != 0 && !reserved(allowanceKey{account, true}) && !reserved(allowanceKey{account, false}) {
+			return false
+		}
+	}
+	return true
+}
+
+// prepareFree is mayFree that first asks for the reservations that the session lacks.
+func (c *Cache) prepareFree(ctx context.Context, file *attr.Attr) bool {
+	if !c.mayFree(file) && c.service.Has(placement.Version7) {
+		c.LearnLimits(ctx, file.Accounts())
+	}
+	return c.mayFree(file)
 }
 
 // Grow lets the session add bytes to the files of an account before it reports that. unreported returns how many the session has

@@ -613,11 +613,12 @@ func (c *Cache) mayWorkAlone() bool { return c.backlog.hasRoom() && c.service.Le
 // postpone puts a command that was carried out here into the backlog. It has changed the directories d and nd, which may
 // be the same, and an inode in them. The command gets the present time unless it has one. mu is held.
 func (c *Cache) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID) {
-	c.postponeOn(cmd, d, nd, concerns{d.attr.Inode, nd.attr.Inode, ino})
+	c.postponeChange(deferred{cmd: cmd, on: concerns{d.attr.Inode, nd.attr.Inode, ino}}, d, nd)
 }
 
-func (c *Cache) postponeOn(cmd *metapb.Command, d, nd *localDir, on concerns) {
-	if f := c.files[on[2]]; f != nil {
+func (c *Cache) postponeChange(change deferred, d, nd *localDir) {
+	cmd := change.cmd
+	if f := c.files[change.on[2]]; f != nil {
 		f.changed = true
 	}
 	if cmd.Time == 0 {
@@ -631,6 +632,6 @@ func (c *Cache) postponeOn(cmd *metapb.Command, d, nd *localDir, on concerns) {
 	if d.changedHere(names); nd != d {
 		nd.changedHere(names)
 	}
-	merges := c.isVersion2() && (d.joint == nil || cmd.GetRename() == nil) // a merged rename sets the directory's times
-	c.backlog.add(deferred{cmd: cmd, on: on, merges: merges})
+	change.merges = c.isVersion2() && (d.joint == nil || cmd.GetRename() == nil) // a merged rename sets the directory's times
+	c.backlog.add(change)
 }

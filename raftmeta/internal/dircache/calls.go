@@ -177,7 +177,10 @@ func (c *Cache) Make(ctx context.Context, cmd *metapb.Command, op attr.Creation)
 	dir := rfs.InodeID(at.Inode)
 	c.awaitCount(ctx, dir)
 	res, ok := c.makeHere(cmd, op)
-	if !ok && len(at.Name) > 0 && (c.prepareHere(ctx, dir, string(at.Name)) || c.allowFiles(ctx, dir, op)) {
+	if !ok && len(at.Name) > 0 && c.prepareHere(ctx, dir, string(at.Name)) {
+		res, ok = c.makeHere(cmd, op)
+	}
+	if !ok && len(at.Name) > 0 && c.allowFiles(ctx, dir, op) {
 		res, ok = c.makeHere(cmd, op)
 	}
 	if ok {
@@ -248,7 +251,8 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 	c.awaitCount(ctx, dir)
 	rep, ok := c.moveHere(cmd)
 	if !ok {
-		if from, to := c.prepareHere(ctx, dir, string(op.GetName())), c.prepareHere(ctx, newDir, string(op.GetNewName())); from || to {
+		from, to := c.prepareHere(ctx, dir, string(op.GetName())), c.prepareHere(ctx, newDir, string(op.GetNewName()))
+		if c.prepareReplace(ctx, newDir, string(op.GetNewName())) || from || to {
 			rep, ok = c.moveHere(cmd)
 		}
 	}

@@ -1,7 +1,11 @@
 package dircache
 
 import (
+	"context"
+	"time"
+
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -27,11 +31,16 @@ func (c *Cache) moveHere(cmd *metapb.Command) (rep *metapb.Response, ok bool) {
 		on[3], added = old.attr.Inode, 0
 	}
 	c.tellOpens(func(ino, _ rfs.InodeID) bool { return ino == on[2] || ino == on[3] })
-	if old != nil && old.attr.IsRegular() && flags&attr.RenameHold != 0 {
-		c.tellOpen(old.attr.Inode, nd.attr.Inode) // the service would not say whether it has opened the file by itself
+	change := deferred{cmd: cmd, on: on}
+	switch {
+	case old == nil || !old.attr.IsRegular() || flags&attr.RenameHold == 0:
+	case c.Limited(old.attr.Accounts()) != attr.Accounts{}:
+		c.closeIfHeld(&change)
+	default:
+		c.tellOpen(old.attr.Inode, nd.attr.Inode)
 		rep = &metapb.Response{Attr: &metapb.Attr{Inode: uint64(old.attr.Inode)}, Open: &metapb.OpenResult{}}
 	}
-	c.postponeOn(cmd, d, nd, on)
+	c.postponeChange(change, d, nd)
 	moved := *f
 	moved.dir, moved.name, moved.attr.Parent, moved.attr.Ctime = nd, string(op.GetNewName()), nd.attr.Inode, cmd.Time
 	d.attr.Touch(-1, cmd.Time)
@@ -41,15 +50,40 @@ func (c *Cache) moveHere(cmd *metapb.Command) (rep *metapb.Response, ok bool) {
 	return rep, true
 }
 
+// closeIfHeld leaves it to the service to open the file that a rename replaces, because such an open does not count for
+// quotas. If the answer says that it did, the session closes the file after grant.ReplacedTime. mu is held.
+func (c *Cache) closeIfHeld(rename *deferred) {
+	answer, session := make(chan Closed, 1), c.session
+	rename.done, rename.told = answer, func() {
+		held := (<-answer).Attr.Inode
+		if held == 0 {
+			return
+		}
+		time.AfterFunc(grant.ReplacedTime, func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if c.session == session {
+				f := &metapb.CloseOne{Inode: uint64(held), Mode: uint32(attr.OpenRead)}
+				c.backlog.add(deferred{cmd: closeCommand(f, time.Now().UnixNano()), on: concerns{0, 0, held}})
+			}
+		})
+	}
+}
+
 // isPlainFile reports whether f is known to be no directory, to have one name, and to be the inode that the caller expects. mu is held.
 func (c *Cache) isPlainFile(f *localFile, expected uint64) bool {
 	at, _ := c.attr(f.attr.Inode)
 	return at != nil && !at.IsLinked() && !at.IsDir() && attr.IsExpected(at.Inode, expected)
 }
 
-// mayReplace reports whether a rename can replace old without the service. The service replaces files under a quota, because these must
-// stop counting at once. mu is held.
+// mayReplace reports whether a rename can replace old without the service. mu is held.
 func (c *Cache) mayReplace(old *localFile, op *metapb.Rename) bool {
 	return attr.RenameFlags(op.GetFlags())&^attr.RenameHold == 0 && c.isVersion2() && c.isPlainFile(old, op.GetNewInode()) &&
-		c.Limited(old.attr.Accounts()) == attr.Accounts{}
+		c.mayFree(&old.attr)
+}
+
+// prepareReplace is prepareFree for the file that has a name, if the session knows it.
+func (c *Cache) prepareReplace(ctx context.Context, dir rfs.InodeID, name string) bool {
+	old, known := c.getattrHere(c.inodeOf(dir, name))
+	return known && c.prepareFree(ctx, &old)
 }

@@ -27,7 +27,7 @@ func (c *Cache) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (res attr.OpenRes
 	defer c.mu.Unlock()
 	at, d := c.attr(ino)
 	if at == nil || !at.Overwritable || d.shared || d.isGroup() || c.opens.has(ino) || c.backlog.concerns(ino) || !c.mayWorkAlone() ||
-		c.numbers.next() == 0 || c.Limited(at.Accounts()) != (attr.Accounts{}) || !c.service.Has(placement.Version3) {
+		c.numbers.next() == 0 || !c.mayFree(at) || !c.service.Has(placement.Version3) {
 		return res, 0
 	}
 	op := &metapb.Create{Parent: uint64(d.attr.Inode), Over: uint64(ino), Open: uint32(mode), Made: &metapb.Made{Inode: c.useNumber()}}
@@ -50,7 +50,7 @@ func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 		return false
 	}
 	a, err := c.Getattr(ctx, ino, false)
-	if err != nil || a.Place.Pack == 0 || a.IsLinked() || a.Writers || c.Limited(a.Accounts()) != (attr.Accounts{}) {
+	if err != nil || a.Place.Pack == 0 || a.IsLinked() || a.Writers || !c.prepareFree(ctx, &a) {
 		return false
 	}
 	c.mu.Lock()

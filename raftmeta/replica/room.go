@@ -1,0 +1,81 @@
+package replica
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// Sessions empty, replace and remove files in their delegated directories, and report that later. Another session must
+// not be refused the room meanwhile. So a refusal names the full account (Response.quotas), and the leader holds it
+// back until the sessions with a reservation there have reported their changes. Clients try once more after a refusal.
+//
+// The request for these reports is the recall of a size, with the number attr.ReservedFiles in the place of a file.
+
+// collectRoom returns the answer to a command of session id, after the reports for the accounts that have refused it.
+func (l *lead) collectRoom(ctx context.Context, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
+	if full := fullAccount(rep); full != nil {
+		l.recallChanges(ctx, id, full.Dir)
+	}
+	var asked []rfs.InodeID
+	for i, file := range rep.GetBatch() { // of a Publish, whose sender tries again only after StatusStale
+		full := fullAccount(file)
+		if full == nil {
+			continue
+		}
+		if !slices.Contains(asked, full.Dir) {
+			rep, asked = proto.CloneOf(rep), append(asked, full.Dir)
+			l.recallChanges(ctx, id, full.Dir)
+		}
+		if _, used := l.r.st.Reservers(full.Dir); used.Bytes < full.Used.Bytes || used.Files < full.Used.Files {
+			rep.Batch[i] = metapb.Refused(wire.StatusStale)
+		}
+	}
+	return rep
+}
+
+// fullAccount returns the account that has refused a command, or nil.
+func fullAccount(rep *metapb.Response) *attr.Account {
+	if wire.Status(rep.GetStatus()) != wire.StatusQuota || len(rep.GetQuotas()) == 0 {
+		return nil
+	}
+	return new(attr.AccountFromPB(rep.GetQuotas()[0]))
+}
+
+// recallChanges has the sessions other than id report their changes, if they have a reservation in an account. A
+// session that takes longer than pendingAfter may be dead, and is not asked again until it has answered.
+func (l *lead) recallChanges(ctx context.Context, id rfs.SessionID, account rfs.InodeID) {
+	g := &l.grants
+	holders, _ := l.r.st.Reservers(account)
+	var recalls []grant.Recall
+	g.step(func(core *grant.Leader) {
+		maps.DeleteFunc(g.overdue, func(holder rfs.SessionID, number uint64) bool { return !core.Awaits(holder, number) })
+		for _, holder := range holders {
+			if holder != id && g.overdue[holder] == 0 {
+				x := grant.Grant{Holder: holder, Object: attr.ReservedFiles(account), Scope: grant.Scope{Kind: grant.Size}}
+				recalls = append(recalls, core.Recall(x, grant.Write, 0))
+			}
+		}
+	})
+	wait, cancel := context.WithTimeout(ctx, pendingAfter)
+	defer cancel()
+	if l.awaitAnswers(wait, recalls) || ctx.Err() != nil {
+		return
+	}
+	g.step(func(*grant.Leader) {
+		if g.overdue == nil {
+			g.overdue = map[rfs.SessionID]uint64{}
+		}
+		for _, r := range recalls {
+			g.overdue[r.Holder] = r.Number
+		}
+	})
+}
