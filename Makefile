@@ -49,7 +49,7 @@ LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo performance bench-mount bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site test-s3 fuzz vet lint lint-python api fmt formats man clean
+.PHONY: help build install packages demo performance bench-mount bench-programs bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site test-s3 fuzz vet lint lint-python api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
@@ -74,10 +74,15 @@ demo: ## a cluster in one process: copy, verify, lose two targets, verify again
 bench-mount: ## a mount beside tmpfs, a null FUSE and GlusterFS: GB/s, IOPS, creates/s, CPU time
 	@scripts/deps.sh bench
 	@$(MAKE) --no-print-directory build
-	@bin/rfs-bench mount
+	@bin/rfs-bench mount --space
+
+bench-programs: ## real programs in a job's space, beside GlusterFS and MooseFS where these are installed
+	@scripts/deps.sh programs
+	@$(MAKE) --no-print-directory build
+	@bin/rfs-bench programs
 
 performance: ## measure the tables of docs/performance.md again; takes root, an idle machine and 45 minutes; ONLY=WORD for the commands with that word
-	@scripts/deps.sh bench && scripts/deps.sh test && scripts/rig/deps.sh
+	@scripts/deps.sh bench && scripts/deps.sh programs && scripts/deps.sh test && scripts/rig/deps.sh
 	@$(MAKE) --no-print-directory build
 	PATH=$(CURDIR)/bin:$$PATH go run ./scripts/figures $(ONLY)
 
@@ -157,8 +162,9 @@ lint-python: ## mypy, and ruff where it is installed
 	@scripts/deps.sh lint
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy librfs/python examples/python
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-s3 --ignore-missing-imports --no-site-packages scripts/s3
+	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-bench --ignore-missing-imports --no-site-packages internal/programbench/python
 	@if ! command -v ruff >/dev/null; then echo 'lint: ruff is left out: pipx install ruff'; else for do in check 'format --diff'; do \
-		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python scripts/s3 || exit 1; done; fi
+		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python scripts/s3 internal/programbench/python || exit 1; done; fi
 
 $(LINT):
 	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)

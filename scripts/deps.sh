@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|s3|packages]
+# usage: scripts/deps.sh [demo|bench|programs|test|lint|slurm|site|s3|packages]
 # Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make lint`, `make test-slurm`, `make test-site`, `make test-s3` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 set -euo pipefail
@@ -11,6 +11,10 @@ lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy"
 case $for_what in
 demo) ;;
 bench) need+=("fio:fio:fio") ;;
+programs) # Debian has no pyarrow
+	need+=("py.numpy:python3-numpy:python3-numpy" "py.h5py:python3-h5py:python3-h5py" "py.netCDF4:python3-netcdf4:python3-netcdf4"
+		"gcc:gcc libc6-dev:gcc glibc-devel" "gfortran:gfortran:gcc-gfortran" "samtools:samtools:samtools" "git:git:git" "tar:tar:tar")
+	;;
 site) need+=("sshd:openssh-server:openssh-server" "ssh:openssh-client:openssh-clients" "tc:iproute2:iproute iproute-tc" "mkfs.ext4:e2fsprogs:e2fsprogs" "pgrep:procps:procps-ng" "jq:jq:jq") ;&
 slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge") ;;
 s3) need+=("curl:curl:curl" "aws:awscli:awscli2" "rclone:rclone:rclone" "s3cmd:s3cmd:s3cmd" "py.boto3:python3-boto3:python3-boto3") ;; # Debian has no pyarrow
@@ -31,7 +35,7 @@ test)
 	;;
 lint) need=("${lint[@]}") ;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|test|lint|slurm|site|s3|packages]" >&2
+	echo "usage: scripts/deps.sh [demo|bench|programs|test|lint|slurm|site|s3|packages]" >&2
 	exit 2
 	;;
 esac
