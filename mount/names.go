@@ -105,7 +105,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 	c := fs.begin("rename", cancel, &in.InHeader)
 	defer c.end()
 	defer fs.recent.noteChangeOfAny()
-	if in.Flags&^(unix.RENAME_NOREPLACE|unix.RENAME_EXCHANGE) != 0 { // RENAME_WHITEOUT is for overlays
+	if in.Flags&^(unix.RENAME_NOREPLACE|unix.RENAME_EXCHANGE|unix.RENAME_WHITEOUT) != 0 {
 		return c.status(rfs.ErrInvalid)
 	}
 	// As in remove, the inodes must be those that the kernel has found. If it found nothing at the new name, nothing is replaced.
@@ -121,7 +121,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		}
 		return fs.c.Rename(session.WithChecked(c, is), node(in.NodeId), name, node(in.Newdir), newName, flags)
 	}
-	is := session.Checked{Inode: moved, New: old.Inode}
+	is := session.Checked{Inode: moved, New: old.Inode, UID: in.Uid, GID: in.Gid}
 	dentries := is // the kernel moves what it has found, also if the mount renames other inodes in the end
 	if in.NodeId != in.Newdir && moved == 0 {
 		dentries.Inode = fs.inodeAt(c, in.NodeId, name)

@@ -58,7 +58,8 @@ func (fs *FS) afterLoss(heard uint64) error {
 	return lost("earlier changes of this client may be lost")
 }
 
-// Rename is client.FS.Rename. An exchange is never repeated, since that could undo it.
+// Rename is client.FS.Rename. An exchange is never repeated, since that could undo it. Nor is a rename with a whiteout,
+// which could put the whiteout in the place of the file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
 	repeated := false
 	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error {
@@ -67,6 +68,9 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 		}
 		if repeated && flags&attr.RenameExchange != 0 {
 			return lost("%q and %q may have been exchanged", name, newName)
+		}
+		if repeated && flags&attr.RenameWhiteout != 0 {
+			return lost("%q may have been renamed", name)
 		}
 		err := c.Rename(ctx, dir, name, newDir, newName, flags)
 		if repeated && (errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) || errors.Is(err, rfs.ErrExist)) {

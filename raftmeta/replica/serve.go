@@ -215,6 +215,8 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	case *metapb.Command_Mknod, *metapb.Command_Link, *metapb.Command_Setxattr, *metapb.Command_Delegate, *metapb.Command_Clone, *metapb.Command_Publish,
 		*metapb.Command_StampHashes, *metapb.Command_RecordHashes:
 		return true
+	case *metapb.Command_Rename:
+		return op.Rename.GetWhiteout() != nil
 	case *metapb.Command_Record:
 		return len(op.Record.GetValue()) > 0
 	case *metapb.Command_Subtree:
@@ -293,6 +295,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	}
 	rep := l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })
 	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1)
+	l.flows.describe(rep.GetJobs())
 	return rep
 }
 
@@ -381,6 +384,7 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 		l.loads.add(r.st.JobOf(id), m.GetCounts(), since, time.Now())
 		l.history.add(m.GetCounts(), since, time.Now())
 		l.ways.add(m.GetCounts())
+		l.flows.add(m.GetFlows(), time.Now())
 	}
 	r.keepSlowOps(m)
 	wait, cancel := context.WithTimeout(ctx, min(max(time.Duration(m.GetWait()), 0), r.opts.SessionLease/3))

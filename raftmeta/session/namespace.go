@@ -204,10 +204,17 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 		return nil, err
 	}
 	is := c.checked(ctx)
-	rep, err := c.names.Rename(ctx, &metapb.Rename{
-		Parent: uint64(dir), Name: []byte(n), NewParent: uint64(newDir), NewName: []byte(newName), Flags: uint32(flags),
+	op := &metapb.Rename{
+		Parent: uint64(dir), Name: []byte(n), NewParent: uint64(newDir), NewName: []byte(newName), Flags: uint32(flags &^ attr.RenameWhiteout),
 		Inode: uint64(is.Inode), NewInode: uint64(is.New),
-	})
+	}
+	if flags&attr.RenameWhiteout != 0 {
+		if flags&attr.RenameExchange != 0 || !c.service.Has(placement.Version7) {
+			return nil, entry("rename with a whiteout", dir, n, rfs.ErrInvalid)
+		}
+		op.Whiteout = &metapb.Mknod{Uid: is.UID, Gid: is.GID}
+	}
+	rep, err := c.names.Rename(ctx, op)
 	return rep, entry("rename", dir, n, err)
 }
 
@@ -279,6 +286,8 @@ type Checked struct {
 	// for writing. The trash keeps both, so that a restore can tell a program's own cleanup from a mistake.
 	Process uint32
 	Own     bool
+	// UID and GID are the caller of Rename, who owns the device that attr.RenameWhiteout leaves.
+	UID, GID uint32
 }
 
 type checkedKey struct{}

@@ -654,6 +654,12 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 		if no := ns.catalog.policies.mayEnd(old.Inode); no != nil {
 			return no
 		}
+	}
+	whiteout, no := ns.newWhiteout(t, d, op)
+	if no != nil {
+		return no
+	}
+	if old != nil {
 		ns.trash.keep(t, nd, op.GetNewName(), old, removal{})
 	}
 	ns.reparent(t, n, d, nd)
@@ -678,7 +684,12 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 		}
 		ns.dropLink(t, old)
 	}
-	t.touchBoth(d, nd, -1, come)
+	gone := int64(-1)
+	if whiteout != nil {
+		gone = 0
+		ns.putWhiteout(t, d, op.GetName(), whiteout)
+	}
+	t.touchBoth(d, nd, gone, come)
 	return rep
 }
 

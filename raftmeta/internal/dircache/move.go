@@ -15,6 +15,9 @@ import (
 // The answer names a replaced file that the session now has open (attr.RenameHold), and is nil without one.
 func (c *Cache) moveHere(cmd *metapb.Command) (rep *metapb.Response, ok bool) {
 	op, flags := cmd.GetRename(), attr.RenameFlags(cmd.GetRename().GetFlags())
+	if op.GetWhiteout() != nil { // only the service makes whiteouts
+		return nil, false
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d, f, known := c.find(rfs.InodeID(op.GetParent()), string(op.GetName()))

@@ -1,0 +1,27 @@
+package state
+
+import (
+	"golang.org/x/sys/unix"
+
+	"rfs/raftmeta/metapb"
+)
+
+// A whiteout is the character device 0:0. In the upper layer of an overlay it hides a name of the lower layers. A rename
+// leaves one under the old name in the same command, so that no crash brings the hidden file back. The kernel refuses a
+// network file system without such renames as an upper layer.
+
+// newWhiteout returns the whiteout that a rename out of d asks for, or nil. No refusal may follow it.
+func (ns *names) newWhiteout(t *Tx, d *Inode, op *metapb.Rename) (*Inode, *metapb.Response) {
+	w := op.GetWhiteout()
+	if w == nil {
+		return nil, nil
+	}
+	return ns.newNode(t, d, unix.S_IFCHR, &metapb.Mknod{Uid: w.GetUid(), Gid: w.GetGid()})
+}
+
+// putWhiteout gives a whiteout the name that a rename has just vacated. The caller stores the directory.
+func (ns *names) putWhiteout(t *Tx, d *Inode, name []byte, w *Inode) {
+	t.putEntry(d.Inode, t.findEntry(d.Inode, name), name, w)
+	t.putNode(w)
+	ns.streams.note(t, unix.IN_CREATE, d, name, w)
+}
