@@ -98,7 +98,7 @@ func (b *readBatch) Done(i int, ok bool) {
 	r, got := &b.reads[i], 0
 	if ok {
 		got = len(r.p)
-		r.file.ino.fs.counts.Read.Add(int64(got))
+		r.file.ino.countRead(got)
 		r.file.NoteRead()
 	}
 	r.file.ino.endUse()

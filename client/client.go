@@ -133,6 +133,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	}
 	fs.ctx = fs.work.Ctx
 	fs.meta, fs.complete = serviceOf(cfg.Meta)
+	fs.counts.Flows = meterOf(cfg.Meta)
 	mem := cache.Divide(cfg.Arena, cfg.Memory, max(cfg.StreamMemory, 0))
 	fs.targets = stripeio.New(stripeio.Config{
 		Maps: cfg.Meta, Transport: cfg.Transport, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger,

@@ -76,7 +76,7 @@ func newInode(fs *FS, a *attr.Attr, o origin) *inode {
 		syncs:   syncs{turn: semaphore.NewWeighted(1)},
 		filled:  filled{Filled: a.Filled},
 	}
-	ino.buffers = fs.cache.NewFile(fs.targets.Object(a.Inode, a.Layout), ino, &ino.mu)
+	ino.buffers = fs.cache.NewFile(fs.targets.Object(a.Inode, a.Layout).For(a.Account), ino, &ino.mu)
 	ino.adoptShared(a.Shared)
 	ino.cuts.from.Store(noCut)
 	ino.quota.learn(a)

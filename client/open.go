@@ -130,6 +130,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: res.Attr.Mode}
 	f.ahead.Init(ino.buffers)
+	f.sealed.Account = ino.stripes().Account()
 	f.noteLosses()
 	if ino.opens == 1 && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
 		f.opened = res.Attr.Change

@@ -83,7 +83,7 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 	}
 	n = int(min(max(size-off, 0), int64(len(p))))
 	n += len(bytes.TrimRight(p[n:], "\x00"))
-	ino.fs.counts.Read.Add(int64(n))
+	ino.countRead(n)
 	f.NoteRead()
 	if n < len(p) {
 		return n, io.EOF

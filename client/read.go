@@ -127,7 +127,7 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	if err := f.Confirm(ctx); err != nil {
 		return 0, err
 	}
-	ino.fs.counts.Read.Add(int64(len(p)))
+	ino.countRead(len(p))
 	f.NoteRead()
 	if eof {
 		return len(p), io.EOF

@@ -173,7 +173,7 @@ func (w *writer) finish(ctx context.Context, off int64, n int, err error) (int, 
 			return 0, err // a caller that got a count would pass over the error
 		}
 	}
-	w.ino.fs.counts.Written.Add(int64(n))
+	w.ino.countWrite(n)
 	return n, err
 }
 

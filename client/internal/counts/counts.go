@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"rfs/internal/flow"
 	"rfs/internal/metrics"
 )
 
@@ -32,6 +33,8 @@ func (c *Count) Load() int64 { return c.n.Load() }
 type Counts struct {
 	Written, Read, Copied, Full, Partial, Gathered, Lost, Retags, Orders, Retries, Degraded,
 	Hedged, Around, CRCFailures, Repairs, Resolves, Hits, Recalls, Ranges Count
+
+	Flows *flow.Meter // by account; may be nil
 }
 
 // clientEvents counts what the client library did.

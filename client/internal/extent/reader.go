@@ -20,6 +20,8 @@ const maxAhead = 64
 // Sealed bytes never change, so that they need no lease. But an object goes with its last reference, and then reads as zeros or as absent.
 // After such a result the caller checks that the file still has the extent.
 type Reader struct {
+	Account rfs.InodeID // counts the bytes; it is set before the first call
+
 	mu      sync.Mutex
 	streams []*stream // in the order of the file
 }
@@ -53,7 +55,7 @@ func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all [
 	for _, x := range all {
 		i := slices.IndexFunc(r.streams, func(s *stream) bool { return s.Extent == x })
 		if i < 0 {
-			s := &stream{Extent: x, stripes: Object(ts, l, x)}
+			s := &stream{Extent: x, stripes: Object(ts, l, x).For(r.Account)}
 			s.ahead.InitFor(c.NewFile(s.stripes, nil, new(sync.Mutex)), fc) // nobody writes it, so that it needs no owner
 			i, r.streams = len(r.streams), append(r.streams, s)
 		}
@@ -92,7 +94,7 @@ func (r *Reader) Read(ctx context.Context, ts *stripeio.Targets, l rfs.Layout, x
 	}
 	s := r.find(x)
 	if s == nil {
-		return Object(ts, l, x).ReadZeroCopy(ctx, stripe, in, p, must, to)
+		return Object(ts, l, x).For(r.Account).ReadZeroCopy(ctx, stripe, in, p, must, to)
 	}
 	if hit, err := s.ahead.Read(ctx, stripe, in, p, to.Loan, func() (stripeio.Expected, bool) { return must, true }); hit || err != nil {
 		return err

@@ -58,7 +58,7 @@ func (r *Reader) Read(ctx context.Context, file *stripeio.Object, at attr.Place,
 
 // ReadAlone is Read that fetches no byte of the file's neighbours.
 func (r *Reader) ReadAlone(ctx context.Context, file *stripeio.Object, at attr.Place, p []byte, off int64) error {
-	return r.Targets.Object(at.Pack, at.Layout(file.Layout)).Read(ctx, 0, at.Off+off, p, whole, nil)
+	return r.Targets.Object(at.Pack, at.Layout(file.Layout)).For(file.Account()).Read(ctx, 0, at.Off+off, p, whole, nil)
 }
 
 // visit returns the pack of a file that is about to be read. It begins to fetch all of the pack if the file has enough neighbours that were read.
@@ -69,7 +69,7 @@ func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 		p = r.last[i]
 		r.last = slices.Delete(r.last, i, i+1)
 	} else {
-		p = &remembered{stripes: r.Targets.Object(at.Pack, at.Layout(file.Layout))}
+		p = &remembered{stripes: r.Targets.Object(at.Pack, at.Layout(file.Layout)).For(file.Account())}
 		p.ahead.Init(r.Cache.NewFile(p.stripes, nil, new(sync.Mutex))) // nobody writes it, so that it needs no owner
 	}
 	if r.last = append(r.last, p); len(r.last) > rememberedPacks {

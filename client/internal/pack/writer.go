@@ -15,6 +15,7 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/flow"
 	"rfs/internal/parallel"
 	"rfs/raftmeta/attr"
 	"rfs/transport/wire"
@@ -228,6 +229,7 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 		if !m.copyTo(b) {
 			return false
 		}
+		m.File.Stripes().Count(flow.Stored, int(m.Content.Size)) // a pack may have files of several accounts
 		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().ID
 	}
 	return w.Names.BeginPack(last.Stripes().ID) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil

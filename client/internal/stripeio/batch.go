@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
+	"rfs/internal/flow"
 	"rfs/internal/ring"
 	"rfs/placement"
 	"rfs/transport"
@@ -106,6 +107,7 @@ func (b *Batch) Add(id int, o *Object, stripe uint32, in int64, p []byte, must E
 		req := wire.Read{Common: o.common(slot, stripe, x.shard), Off: off, N: end - off}
 		m := b.messageFor(&req)
 		m.hdr, m.parts, m.bytes = wire.AppendReadRange(m.hdr, &req), append(m.parts, i), m.bytes+req.N
+		o.Count(flow.Fetched, int(req.N))
 	}
 	return true
 }

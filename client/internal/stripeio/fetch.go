@@ -160,6 +160,7 @@ func (r *Fetch) copyTo(p []byte, in int64, loan *zerocopy.Loan) {
 // A piece that its target cannot give is rebuilt from the others. A piece of a
 // version that is not known complete waits for the leader's decision.
 func (r *Fetch) run(ctx context.Context) error {
+	r.countFetched()
 	back := retryPause
 	for rounds := 1; ; rounds++ {
 		news := r.ts.nextMap()

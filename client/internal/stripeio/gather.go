@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs/client/internal/stripebuf"
+	"rfs/internal/flow"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -130,6 +131,7 @@ func (w *version) awaitGathered(ctx context.Context, g *wire.Gather, segs []wire
 		}
 	}
 	w.ts.counts.Gathered.Inc()
+	o.Count(flow.Stored, int(payloadOf(segs)))
 	o.touch(changeIn(g.Slot, g.Epoch))
 	return nil
 }

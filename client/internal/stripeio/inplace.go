@@ -70,6 +70,7 @@ func (o *Object) readInPlace(ctx context.Context, stripe uint32, in int64, p []b
 	if shards == 0 || !rdma && len(r.cells) > shards { // on a socket one more READ costs more than the copy
 		return false
 	}
+	r.countFetched()
 	r.failed.Store(false)
 	for i := range r.cells[1:] {
 		r.open.Go(func() { r.readCell(ctx, &r.cells[i+1], to) })

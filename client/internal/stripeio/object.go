@@ -27,6 +27,7 @@ type Object struct {
 	// WriteBack is the context in which buffered bytes are written. It ends with the client.
 	WriteBack trace.Task
 
+	account rfs.InodeID   // see For
 	stripes atomic.Uint32 // see Stripes; stored with mu held
 
 	mu      sync.Mutex
@@ -46,7 +47,7 @@ func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
 
 // Successor returns the object that takes the place of o in its file. The next SYNC covers both.
 func (o *Object) Successor(id rfs.InodeID) *Object {
-	next := o.ts.Object(id, o.Layout)
+	next := o.ts.Object(id, o.Layout).For(o.account)
 	next.File, next.touched = o.File, o.TakeTouched()
 	return next
 }

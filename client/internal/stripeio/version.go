@@ -370,6 +370,7 @@ func (w *version) committed(in placement.Epochs) {
 	} else {
 		w.ts.counts.Partial.Inc()
 	}
+	w.countStored()
 	w.change = change{w.slot.ID, in}
 	w.obj.touch(w.change)
 }
