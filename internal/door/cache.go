@@ -65,7 +65,11 @@ func (v *visit) warm(args warmArgs) (int64, error) {
 	if err := v.may(&v.at, permit.Read); err != nil {
 		return 0, err
 	}
-	v.idles()
+	leave, err := v.enterBulk()
+	if err != nil {
+		return 0, err
+	}
+	defer leave()
 	return v.cache.Warm(v.ctx, v.at.Inode, args.Off, args.Len)
 }
 

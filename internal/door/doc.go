@@ -13,7 +13,7 @@
 // that the caller could not find by itself (above.go).
 //
 // The mount keeps nothing between two requests. A long answer comes in pages, and the caller holds the cursor. So a caller that
-// is killed or stops reading costs nothing.
+// is killed or stops reading costs nothing. Only a bounded number of requests is at work (lanes.go).
 //
 // # A new request
 //

@@ -102,12 +102,12 @@ type Door struct {
 	hashes *recorder.Recorder
 	swarms *host.Swarms // nil without a cache
 	dev    atomic.Uint64
-	lists  chan struct{} // bounds how many requests hold the list of all quotas
+	lanes  lanes
 }
 
 // New returns the door of a mount.
 func New(files *resume.FS, meta Meta, net Network) *Door {
-	return &Door{files: files, meta: meta, net: net, hashes: recorder.New(files, meta), lists: make(chan struct{}, 4)}
+	return &Door{files: files, meta: meta, net: net, hashes: recorder.New(files, meta), lanes: newLanes()}
 }
 
 // SetDevice tells the door the device number of the mount. Until then it refuses all callers.
@@ -120,11 +120,19 @@ func (d *Door) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out 
 	if d.meta == nil {
 		return 0, unix.ENOTTY
 	}
-	v, err := d.begin(ctx, tid, ino)
+	v, err := d.identify(ctx, tid)
 	if err != nil {
 		return 0, err
 	}
-	v.opened, v.idles = ino, idles
+	leave, err := v.userLane().enter(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer leave()
+	v.opened, v.idles = ino, func() { leave(); idles() }
+	if v.at, err = d.files.Getattr(ctx, ino); err != nil {
+		return 0, err
+	}
 	return v.serve(in, out)
 }
 
@@ -166,8 +174,14 @@ type visit struct {
 	at       attr.Attr   // the inode that the request is about
 }
 
-func (d *Door) begin(ctx context.Context, tid uint32, ino rfs.InodeID) (v *visit, err error) {
-	v = &visit{Door: d, ctx: ctx}
+// identify begins a visit: it finds out who asks.
+func (d *Door) identify(ctx context.Context, tid uint32) (*visit, error) {
+	leave, err := d.lanes.procs.enter(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	v := &visit{Door: d, ctx: ctx}
 	if c, ok := Identify(tid); ok {
 		sees, _ := viewOf(procFile(tid, "mountinfo"), d.dev.Load())
 		if sees.fsType == "" && !d.Detached { // chroot(2) can hide a mount that maps ids
@@ -177,8 +191,7 @@ func (d *Door) begin(ctx context.Context, tid uint32, ino rfs.InodeID) (v *visit
 			v.caller = &c
 		}
 	}
-	v.at, err = d.files.Getattr(ctx, ino)
-	return v, err
+	return v, nil
 }
 
 // may is Caller.May. An unknown caller gets what everybody gets, and for the open inode what all get who can open it.

@@ -127,7 +127,8 @@ func (c onlyFile) Warm(_ context.Context, ino rfs.InodeID, off, n int64) (int64,
 
 // visit returns a visit of ada to home.
 func (h *house) visit(ctx context.Context) *visit {
-	v := must(h.begin(h.ctx, 0, h.opened))
+	v := must(h.identify(h.ctx, 0))
+	v.at = must(h.files.Getattr(h.ctx, h.opened))
 	v.ctx, v.opened, v.idles, v.caller = ctx, h.opened, func() {}, &permit.Caller{UID: ada, GID: ada}
 	return v
 }

@@ -54,7 +54,11 @@ func (v *visit) hashLeaves(args leavesArgs) (p leavesPage, err error) {
 		}
 		files = append(files, recorder.Span{Inode: a.Inode, Size: a.Size, Like: args.Like})
 	}
-	v.idles()
+	leave, err := v.enterBulk()
+	if err != nil {
+		return p, err
+	}
+	defer leave()
 	if p.Read, err = v.hashes.Leaves(v.ctx, files, args.Span); err != nil {
 		return p, err
 	}
@@ -96,7 +100,11 @@ func (v *visit) hashSeal(struct{}) (none struct{}, err error) {
 	if err := v.may(&v.at, permit.Read); err != nil {
 		return none, err
 	}
-	v.idles()
+	leave, err := v.enterBulk()
+	if err != nil {
+		return none, err
+	}
+	defer leave()
 	return none, v.hashes.Seal(v.ctx, v.at.Inode)
 }
 

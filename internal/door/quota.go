@@ -240,12 +240,9 @@ type accounts []attr.Account
 
 // accounts returns all accounts of the cluster. The caller calls done when it needs them no more.
 func (v *visit) accounts() (all accounts, done func(), err error) {
-	select {
-	case v.lists <- struct{}{}:
-	case <-v.ctx.Done():
-		return nil, nil, v.ctx.Err()
+	if done, err = v.lanes.lists.enter(v.ctx); err != nil {
+		return nil, nil, err
 	}
-	done = func() { <-v.lists }
 	if all, err = v.meta.Accounts(v.ctx); err != nil {
 		done()
 	}
@@ -277,7 +274,10 @@ func (d *Door) Limits(ctx context.Context, tid uint32, ino rfs.InodeID, ofDir *a
 	if d.meta == nil || ofDir == nil && d.meta.Limited(attr.Accounts{attr.UserAccount(nobody)}) == (attr.Accounts{}) {
 		return all, nil
 	}
-	v, err := d.begin(ctx, tid, ino)
+	v, err := d.identify(ctx, tid)
+	if err == nil {
+		v.at, err = d.files.Getattr(ctx, ino)
+	}
 	if err != nil {
 		return nil, unlessHidden(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -33,7 +34,7 @@ const (
 	LastPause  = 500 * time.Millisecond
 )
 
-// MaxLockWaits bounds the waits for locks that are at the service, each for a second at a time. A replica takes 256 requests of
+// MaxLockWaits bounds the waits for locks and streams that are at the service, each for a second at a time. A replica takes 256 requests of
 // a client at once, and heartbeats, unlocks and all other calls need some of these.
 const MaxLockWaits = 192
 
@@ -90,7 +91,7 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		switch {
 		case err == nil && rep.GetPending():
 			answered()
-			fails = 0
+			said[p], fails = errPending, 0
 			continue
 		case err == nil && st == wire.StatusNotLeader:
 			said[p] = errors.New(cmp.Or(rep.GetDetail(), "does not lead"))
@@ -129,9 +130,9 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 	return s.unavailable(ctx, op, said)
 }
 
-// takeTurn delays a wait for a lock while too many others are at the service, or until ctx ends. Other requests pass.
+// takeTurn delays a wait for a lock or a stream while too many others are at the service, or until ctx ends. Other requests pass.
 func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) {
-	if r, _ := req.(*metapb.Request); r.GetWait() != nil {
+	if r, _ := req.(*metapb.Request); r.GetWait() != nil || r.GetQuery().GetSubtree().GetReadStream() != nil {
 		select {
 		case s.lockWaits <- struct{}{}:
 			return func() { <-s.lockWaits }
@@ -155,23 +156,30 @@ func (s *Service) refused(op wire.Op, said map[*Peer]error) error {
 	return fmt.Errorf("metadata %v: %w", op, last)
 }
 
+var errPending = errors.New("leads, and still waits, as for a client that has died until its lease ends")
+
 // unavailable is the error of a call that ended without an answer.
 func (s *Service) unavailable(ctx context.Context, op wire.Op, said map[*Peer]error) error {
 	var b strings.Builder
+	headline := "no leader answered"
 	s.mu.Lock()
 	for _, p := range s.peers {
 		what := "did not answer in time"
 		if err := said[p]; err != nil {
 			what = err.Error()
 		}
+		if errors.Is(said[p], errPending) {
+			headline = "the leader has not finished it"
+		}
 		fmt.Fprintf(&b, "; replica %v: %s", p.Addr, what)
 	}
 	s.mu.Unlock()
 	cause := context.Cause(ctx)
+	maps.DeleteFunc(said, func(_ *Peer, err error) bool { return errors.Is(err, errPending) })
 	if errors.Is(cause, context.Canceled) && len(said) == 0 {
 		return fmt.Errorf("metadata %v: %w", op, cause) // the caller gave up: nothing is known to be wrong
 	}
-	return fmt.Errorf("metadata %v: %w: no leader answered%s (%w)", op, rfs.ErrUnavailable, b.String(), cause)
+	return fmt.Errorf("metadata %v: %w: %s%s (%w)", op, rfs.ErrUnavailable, headline, b.String(), cause)
 }
 
 // ask sends req to one replica, once.
