@@ -41,6 +41,9 @@ written have the size of their last fsync or close. Symbolic links are not follo
 The default is the working directory then. Directories that you may not read are named and left out, and the exit code is 1.`,
 		Example: "  rfs find /scratch --user ada --older 30d --size +1G --name '*.tmp'\n  rfs find --local . --type f --older 7d -0 | xargs -0 rm --\n  rfs find -l /jobs/4711 --newer 10m",
 		RunE: func(c *cobra.Command, args []string) error {
+			if older.IsZeroAgo() { // the list often goes to rm
+				return cli.Usage("--older %s would list every file: give an age like 30d, or leave --older out", older.String())
+			}
 			f, err := filter.parse(older, newer)
 			if err != nil {
 				return err

@@ -31,7 +31,10 @@ and "rfs job broadcast" needs none.`,
   rfs mount --job 4711 /scratch
   rfs job end 4711`,
 	}
-	c.AddCommand(newJobCreate(o), newJobLs(o), newJobShow(o), newJobExtend(o), newJobEnd(o), newJobSweep(o), newStageIn(o), newStageOut(o), newJobTop(o),
+	for _, sub := range []*cobra.Command{newJobCreate(o), newJobLs(o), newJobShow(o), newJobExtend(o), newJobEnd(o), newJobSweep(o)} {
+		c.AddCommand(o.withRecalls(sub))
+	}
+	c.AddCommand(newStageIn(o), newStageOut(o), newJobTop(o),
 		newJobBroadcast(o), newJobBroadcastNode())
 	return c
 }
@@ -94,7 +97,8 @@ func newJobLs(o *options) *cobra.Command {
 func newJobShow(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use: "show JOB", Short: "Show the space of a job, and those that were kept",
-		Long: `Show the space of a job, and those that were kept.
+		Long: `Show the space of a job, and those that were kept. It compares the bytes that programs have read and written there
+with those that the nodes have fetched and stored for them, and says what to change where these are far more.
 
 Without a readable cluster key, or with --local, the mounts of this node answer. They show the spaces that you may enter, with local
 paths. A mount of one job shows that job only.`,

@@ -31,6 +31,7 @@ type options struct {
 	json    bool
 	verbose bool
 	local   bool // see paths.go
+	recalls bool // see withRecalls
 }
 
 func (o *options) flags(root *cobra.Command) {
@@ -87,11 +88,15 @@ func (o *options) connect(ctx context.Context) (*node.Cluster, context.Context, 
 		return nil, nil, nil, err
 	}
 	cfg.Transport.DPDK = nil // a port belongs to one process: the mount
+	limit := o.askTimeout()
+	if o.recalls && o.timeout == 0 {
+		cfg.Soft, cfg.Timeout, limit = true, config.Duration{Duration: limit}, recallTime
+	}
 	c, err := node.Connect(cfg, o.logger())
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, o.askTimeout())
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	return c, ctx, func() { cancel(); _ = c.Close() }, nil
 }
 
@@ -159,6 +164,21 @@ func (o *options) withCluster(do clusterFunc) func(*cobra.Command, []string) err
 		defer done()
 		return do(ctx, c, cluster, args)
 	}
+}
+
+// recallTime bounds a command of withRecalls. It is ten times the default lease of a session.
+const recallTime = 5 * time.Minute
+
+// withRecalls marks a command that may need a directory which a client has. If that client has died, the leader waits
+// for the end of its lease, which is longer than admin.AskTimeout. Without --timeout the command waits, too, while the
+// leader answers that it is at work.
+func (o *options) withRecalls(c *cobra.Command) *cobra.Command {
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		o.recalls = true
+		return run(c, args)
+	}
+	return c
 }
 
 // listing returns a command that prints the answer of ask.

@@ -62,6 +62,7 @@ type trail struct {
 	links   []link
 	end     string // the file, or the first name that is missing
 	arrives bool   // no name follows end
+	dir     bool   // end must be a directory, as in "a/" and "a/."
 }
 
 type link struct{ path, target string }
@@ -72,9 +73,9 @@ func (readlink Readlink) follow(ctx context.Context, rest string) (t trail, _ er
 		if path.IsAbs(rest) {
 			t.end = "/"
 		}
-		name, after, _ := strings.Cut(strings.TrimLeft(rest, "/"), "/")
+		name, after, slash := strings.Cut(strings.TrimLeft(rest, "/"), "/")
 		t.end, rest = path.Join(t.end, name), strings.TrimLeft(after, "/")
-		t.arrives = rest == ""
+		t.arrives, t.dir = rest == "", slash || name == "."
 		switch target, err := readlink(ctx, t.end); {
 		case access.IsMissing(err):
 			return t, nil
@@ -84,7 +85,10 @@ func (readlink Readlink) follow(ctx context.Context, rest string) (t trail, _ er
 			return t, unix.ELOOP
 		case target != "":
 			t.links = append(t.links, link{t.end, target})
-			t.end, rest = path.Dir(t.end), target+"/"+rest
+			if slash {
+				target += "/"
+			}
+			t.end, rest = path.Dir(t.end), target+rest
 		}
 	}
 	return t, nil
@@ -146,6 +150,9 @@ func (w *waiter) openEnd(ctx context.Context) (*Place, error) {
 		return nil, err
 	}
 	if w.places = append(w.places, p); there && w.arrives && p.InSnapshot {
+		if w.dir && !p.IsDir {
+			return nil, rfs.ErrNotDir
+		}
 		return nil, nil
 	}
 	return p, nil
@@ -237,6 +244,9 @@ func (w *waiter) look(ctx context.Context, end *Place) (done bool, _ error) {
 		if now, err := w.readlink(ctx, l.path); now != l.target {
 			return false, cmp.Or(err, errMoved)
 		}
+	}
+	if f != nil && w.dir && f.GetMode()&attr.TypeMask != attr.TypeDir {
+		return false, rfs.ErrNotDir
 	}
 	return f != nil && !f.GetWriters(), nil
 }
