@@ -27,8 +27,8 @@ From there it walks along one axis at a time:
     order    forward, backward, strided, random
     way      syscall (read and write), stdio (the same behind a buffer of st_blksize), mmap
     open     O_RDONLY, O_WRONLY, O_RDWR, O_TRUNC, O_APPEND, O_DIRECT
-    age      new (made by this mount), old (by an earlier one), synced (with fsync), cloned (as by cp),
-             snapshot (read in a snapshot, or written after one)
+    age      absent (the writer creates it), new (made by this mount), old (by an earlier one), synced (with fsync),
+             cloned (as by cp), snapshot (read in a snapshot, or written after one)
     place    plain, job (a job's space with limits), user (under a user's quota)
     second   another client: none, has-read (has read the files), reader or writer (still has them open)
 

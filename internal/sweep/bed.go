@@ -12,7 +12,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A bed prepares a file system for one point after the other, and measures them.
+// A bed prepares a file system for one point after the other, and measures them. They come inOrder.
 type bed struct {
 	system testbed.System
 	worker *worker
@@ -50,11 +50,8 @@ func (b *bed) isBare() bool {
 	return bare
 }
 
-// measure runs a point on a new mount, in a new directory. It returns nil if the file system does not have the point.
+// measure runs a point on a new mount, in a new directory. It returns nil if the file system refuses its way.
 func (b *bed) measure(ctx context.Context, p Point) (*Result, error) {
-	if !b.has(p) {
-		return nil, nil
-	}
 	b.serial++
 	name := fmt.Sprint("p", b.serial)
 	if err := b.prepare(ctx, p, name); err != nil {
@@ -76,8 +73,9 @@ func (b *bed) measure(ctx context.Context, p Point) (*Result, error) {
 
 // prepare makes the files of a point, gives them their age, and replaces the mount.
 func (b *bed) prepare(ctx context.Context, p Point, name string) error {
+	aged := p.Age != absent && p.Age != fresh
 	err := b.moveTo(ctx, p.Place)
-	if err == nil && p.Age != fresh {
+	if err == nil && aged {
 		err = b.do(p, 0, name, stepMake)
 		if err == nil && b.isBare() {
 			err = b.do(p, 0, name, stepEvict)
@@ -93,7 +91,7 @@ func (b *bed) prepare(ctx context.Context, p Point, name string) error {
 	if p.Second != nobody {
 		clients = 2
 	}
-	if err := b.remount(ctx, clients); err != nil || p.Age != fresh {
+	if err := b.remount(ctx, clients); err != nil || aged {
 		return err
 	}
 	return b.do(p, 0, name, stepMake)
@@ -119,22 +117,16 @@ func (b *bed) run(p Point, dir string) (*Result, error) {
 	return res, err
 }
 
-// moveTo has the mounts show a place.
-func (b *bed) moveTo(ctx context.Context, place string) (err error) {
-	if place == b.place {
+// moveTo has the mounts show a place. A user's quota stays.
+func (b *bed) moveTo(ctx context.Context, place string) error {
+	switch place {
+	case b.place:
 		return nil
-	}
-	if c := b.cluster; c != nil {
-		if c.Job = ""; place == inJob {
-			c.Job = jobName
-		}
-		switch meta, user := c.Dev.Admin().Meta, attr.UserAccount(uint32(os.Geteuid())); userQuota {
-		case place:
-			err = meta.SetQuota(ctx, user, testbed.Limit)
-		case b.place:
-			err = meta.RemoveQuota(ctx, user)
-		}
-		if err != nil {
+	case inJob:
+		b.cluster.Job = jobName
+	case userQuota:
+		b.cluster.Job = ""
+		if err := b.cluster.Dev.Admin().Meta.SetQuota(ctx, attr.UserAccount(uint32(os.Geteuid())), testbed.Limit); err != nil {
 			return err
 		}
 	}

@@ -28,8 +28,8 @@ const (
 	syscalls, stdio, mapping           = "syscall", "stdio", "mmap"
 	readOnly, writeOnly, readWrite     = "O_RDONLY", "O_WRONLY", "O_RDWR"
 	truncate, appending, direct        = "O_TRUNC", "O_APPEND", "O_DIRECT"
-	fresh, old, synced                 = "new", "old", "synced"
-	cloned, snapshot                   = "cloned", "snapshot"
+	absent, fresh, old                 = "absent", "new", "old"
+	synced, cloned, snapshot           = "synced", "cloned", "snapshot"
 	plain, inJob, userQuota            = "plain", "job", "user"
 	nobody, hasRead, reader, writer    = "none", "has-read", "reader", "writer"
 )
@@ -54,9 +54,9 @@ var workloads = []workload{
 	{"read-files", 16 * kib, mib, forward, readOnly, old, kib, 8 * mib, 1024, false},
 	{"read-stream", 16 * mib, mib, forward, readOnly, old, 8 * mib, gib, 1024, false},
 	{"read-samples", 16 * mib, block, random, readOnly, old, mib, gib, 128, true},
-	{"write-files", 16 * kib, mib, forward, writeOnly, fresh, kib, 8 * mib, 1024, false},
+	{"write-files", 16 * kib, mib, forward, writeOnly, absent, kib, 8 * mib, 1024, false},
 	{"overwrite-files", 16 * kib, mib, forward, truncate, old, kib, 8 * mib, 1024, false},
-	{"write-stream", 16 * mib, mib, forward, writeOnly, fresh, 8 * mib, gib, 1024, false},
+	{"write-stream", 16 * mib, mib, forward, writeOnly, absent, 8 * mib, gib, 1024, false},
 	{"update", 16 * mib, block, random, readWrite, old, mib, gib, 128, true},
 	{"append-lines", 16 * kib, 64, forward, appending, old, kib, 8 * mib, 1, true},
 }
@@ -95,7 +95,7 @@ func (p Point) files() int {
 
 // possible reports whether a program can do what the point says.
 func (p Point) possible() bool {
-	if p.Age == snapshot && !p.writes() && (p.Open == readWrite || p.Second == writer) {
+	if !p.writes() && (p.Age == absent || p.Age == snapshot && (p.Open == readWrite || p.Second == writer)) {
 		return false
 	}
 	switch p.Open {
@@ -128,7 +128,7 @@ var axes = []axis{
 	{name: "way", word: func(p *Point) *string { return &p.Way }, words: []string{syscalls, stdio, mapping}},
 	{name: "open", word: func(p *Point) *string { return &p.Open },
 		words: []string{readOnly, writeOnly, readWrite, truncate, appending, direct}},
-	{name: "age", word: func(p *Point) *string { return &p.Age }, words: []string{fresh, old, synced, cloned, snapshot}},
+	{name: "age", word: func(p *Point) *string { return &p.Age }, words: []string{absent, fresh, old, synced, cloned, snapshot}},
 	{name: "place", word: func(p *Point) *string { return &p.Place }, words: []string{plain, inJob, userQuota}},
 	{name: "second", word: func(p *Point) *string { return &p.Second }, words: []string{nobody, hasRead, reader, writer}},
 }

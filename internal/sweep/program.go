@@ -110,7 +110,7 @@ func (g *program) makeAll(p Point, dir string) error {
 		first += sources
 		err = errors.Join(err, os.Mkdir(first, 0o755))
 	}
-	for i := 0; i < p.files() && err == nil && (p.Age != fresh || !p.writes()); i++ {
+	for i := 0; i < p.files() && err == nil && p.Age != absent; i++ {
 		if err = g.makeFile(fileIn(first, i), i, p.Size, p.Age == synced); err == nil && p.Age == cloned {
 			err = clone(fileIn(first, i), fileIn(dir, i))
 		}
@@ -252,7 +252,7 @@ func (g *program) check(p Point, dir string) error {
 	first, last := spans[0], spans[len(spans)-1]
 	var base int64 // of the spans in the file
 	if p.Open == appending {
-		if base = int64(p.opens()/p.files()-1) * (last.off + last.len); p.Age != fresh {
+		if base = int64(p.opens()/p.files()-1) * (last.off + last.len); p.Age != absent {
 			base += p.Size
 		}
 	}

@@ -23,7 +23,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/cli"
 	"rfs/internal/testbed"
 )
 
@@ -37,7 +36,7 @@ type Options struct {
 	MaxSize   int64     // of a file, in bytes
 	Rounds    int       // measurements that confirm a cliff
 	ByCounts  bool      // compare the counts of rfs instead of times
-	Progress  io.Writer // gets a line for each workload and round
+	Progress  io.Writer // gets a line every few seconds
 }
 
 // A Report has the results of Run.
@@ -82,13 +81,8 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	r := &Report{Began: time.Now(), ByCounts: o.ByCounts, lines: lines}
 	for _, st := range o.Systems {
 		m := &Map{System: st.Name, Points: []*Result{}}
-		err := st.Use(ctx, o.Store, func(s testbed.System, _ string) error {
-			b, err := newBed(ctx, s)
-			if err != nil {
-				return err
-			}
-			err = o.sweep(m, lines, func(p Point) (*Result, error) { return b.measure(ctx, p) })
-			return errors.Join(err, b.worker.stop())
+		err := o.sweep(m, lines, func(due []Point) error {
+			return st.Use(ctx, o.Store, func(s testbed.System, _ string) error { return o.round(ctx, s, m, due) })
 		})
 		if err != nil {
 			if len(r.Maps) == 0 {
@@ -147,35 +141,58 @@ func choose[T any](kind string, asked, names []string, all []T) (list []T, _ err
 	return list, nil
 }
 
-// sweep measures all points once, and then the doubtful ones until none is left.
-// measure returns no result for a point that the file system does not have.
-func (o Options) sweep(m *Map, lines []line, measure func(Point) (*Result, error)) error {
+// sweep has all points measured in a first round, and the doubtful ones in more rounds until none is left.
+func (o Options) sweep(m *Map, lines []line, round func(due []Point) error) error {
 	var due []Point
 	for _, l := range lines {
 		due = append(due, l.points...)
 	}
-	for round := 1; len(due) > 0; round++ {
-		for _, w := range workloads {
-			began, done := time.Now(), map[Point]bool{}
-			for _, p := range due {
-				if p.Workload != w.name || done[p] {
-					continue
-				}
-				res, err := measure(p)
-				if err != nil {
-					return fmt.Errorf("%s at %s: %w", p.Workload, p.Settings(), err)
-				}
-				if res != nil {
-					m.add(res)
-					done[p] = true
-				}
-			}
-			if len(done) > 0 {
-				fmt.Fprintf(o.Progress, "%-14s round %d  %-16s %10s in %.1f s\n", m.System, round, w.name, cli.Count(len(done), "point"), time.Since(began).Seconds())
-			}
+	for ; len(due) > 0; due = m.doubtful(lines, o.Rounds) {
+		if err := round(inOrder(due)); err != nil {
+			return err
 		}
 		m.findCliffs(lines, o.ByCounts)
-		due = m.doubtful(lines, o.Rounds)
+	}
+	return nil
+}
+
+// inOrder returns each point once, place by place. A user's quota comes last, since it changes a cluster for good.
+func inOrder(points []Point) (list []Point) {
+	for _, place := range []string{plain, inJob, userQuota} {
+		for _, p := range points {
+			if p.Place == place && !slices.Contains(list, p) {
+				list = append(list, p)
+			}
+		}
+	}
+	return list
+}
+
+// round measures points on a file system that has just started, and adds them to its map.
+func (o Options) round(ctx context.Context, s testbed.System, m *Map, due []Point) (err error) {
+	b, err := newBed(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.worker.stop()) }()
+	doing := "measuring"
+	if len(m.Points) > 0 {
+		doing = "confirming"
+	}
+	due = slices.DeleteFunc(due, func(p Point) bool { return !b.has(p) })
+	var shown time.Time
+	for i, p := range due {
+		if time.Since(shown) > 10*time.Second {
+			fmt.Fprintf(o.Progress, "%s: %s point %d of %d (%s)\n", m.System, doing, i+1, len(due), p.Workload)
+			shown = time.Now()
+		}
+		res, err := b.measure(ctx, p)
+		if err != nil {
+			return fmt.Errorf("%s at %s: %w", p.Workload, p.Settings(), err)
+		}
+		if res != nil {
+			m.add(res)
+		}
 	}
 	return nil
 }
