@@ -162,14 +162,18 @@ func TestQuotas(t *testing.T) {
 	s.same(s.names("q"), "[a]")
 }
 
-// A directory that was made for a key keeps its quota or pool when the last key goes.
+// A directory that was made for a key keeps its quota or pool when the last key goes, and no object takes its place.
 func TestQuotasAndPoolsOutlastKeys(t *testing.T) {
 	s := newStory(t)
 	s.ok(s.put("q/a/k", nil))
 	s.ok(site.Admin().Meta.SetQuota(s.Context(), rfs.InodeID(s.stat("q").Ino), attr.Quota{Bytes: 1000}))
 	s.ok(s.delete("q/a/k"))
 	s.same([]any{s.names("q"), s.list("", "/", 9)}, "[[] []]")
+	s.fails("ExistingObjectIsDirectory", s.put("q", nil))
 	s.fails("QuotaExceeded", s.put("q/k", make([]byte, 1001)))
+	s.ok(s.put("around/q/", nil))
+	s.ok(site.Admin().Meta.SetQuota(s.Context(), rfs.InodeID(s.stat("around/q").Ino), attr.Quota{Files: 9}))
+	s.fails("ExistingObjectIsDirectory", s.put("around", make([]byte, 1<<20)))
 
 	s.ok(s.put("p/k", nil))
 	c, err := site.Connect()
@@ -179,6 +183,7 @@ func TestQuotasAndPoolsOutlastKeys(t *testing.T) {
 	s.ok(err)
 	s.ok(errors.Join(c.Meta.SetPool(s.Context(), rfs.InodeID(s.stat("p").Ino), pool), c.Meta.CloseSession(s.Context()), c.Close()))
 	s.ok(errors.Join(s.put("p/a/k", nil), s.delete("p/k"), s.delete("p/a/k")))
+	s.fails("ExistingObjectIsDirectory", s.put("p", nil))
 	s.same(s.names("p"), "[]")
 }
 

@@ -51,7 +51,7 @@ func (b *Bucket) appendBare(ctx context.Context, t bareTree, parent *attr.Attr, 
 // bareAt returns the tree of the directory that has the name of a new object, or errIsDirectory if that has to stay.
 func (b *Bucket) bareAt(ctx context.Context, w *way, dir *attr.Attr) (bareTree, error) {
 	t, err := b.appendBare(ctx, nil, w.dir(), &attr.DirEntry{Name: w.rest, Attr: dir}, func(name string, dir *attr.Attr) error {
-		if strings.HasPrefix(name, uploadPrefix) || attr.IsSnapshot(dir.Inode) {
+		if strings.HasPrefix(name, uploadPrefix) || attr.IsSnapshot(dir.Inode) || hasSettings(dir, w.dir()) {
 			return rfs.ErrNotEmpty
 		}
 		return b.may(ctx, dir, permit.Read)
@@ -63,6 +63,12 @@ func (b *Bucket) bareAt(ctx context.Context, w *way, dir *attr.Attr) (bareTree, 
 		return nil, rfs.ErrStale
 	}
 	return t, err
+}
+
+// hasSettings reports whether a directory has a quota, or another pool than one above it. Only a DELETE of such a
+// directory, or of its bucket, removes it.
+func hasSettings(dir, above *attr.Attr) bool {
+	return dir.Account == dir.Inode || dir.Layout.Pool != above.Layout.Pool
 }
 
 // removeBare removes a tree. Other requests may remove it at the same time.

@@ -122,7 +122,7 @@ func (b *Bucket) prune(ctx context.Context, w way) {
 	for len(w.dirs) > 1 {
 		up, dir := w.up()
 		dir, err := b.s.FS.Getattr(ctx, dir.Inode)
-		if err != nil || dir.Account == dir.Inode || dir.Layout.Pool != up.dir().Layout.Pool {
+		if err != nil || hasSettings(&dir, up.dir()) {
 			return
 		}
 		if left, _ := b.s.isLeftOver(ctx, &dir); !left || b.rmdir(ctx, &up, &dir) != nil || b.s.FS.SyncDir(ctx, up.dir().Inode) != nil {

@@ -94,7 +94,7 @@ func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fi
 		err = f.Sync(ctx)
 	}
 	if err != nil {
-		go b.discard(f)
+		b.discard(f)
 		return nil, err
 	}
 	o, err = b.publish(ctx, t, d, func(dir *attr.Attr, as *metapb.Published) (attr.Attr, error) {
@@ -102,15 +102,29 @@ func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fi
 		return b.s.FS.Publish(ctx, dir, as)
 	})
 	if err != nil {
-		go b.discard(f)
+		b.discard(f)
 		return nil, err
 	}
 	// If the gateway died with the file open, the service would give its bytes a new version, and the object would lose its ETag.
 	return o, cmp.Or(f.Close(ctx), b.s.FS.SyncDir(ctx, f.Inode()))
 }
 
-// discard closes a file that got no name. Its client has had an answer, and does not wait for a cluster that is away.
-func (b *Bucket) discard(f *resume.File) { _ = f.Close(context.Background()) }
+// maxDiscards bounds the files that are closed in the background.
+const maxDiscards = 256
+
+// discard closes a file that got no name. Its request does not wait for a cluster that is away, unless too many closes do.
+// It then keeps its place among the gateway's transfers, so that further clients are told to slow down.
+func (b *Bucket) discard(f interface{ Close(context.Context) error }) {
+	end := func() {
+		_ = f.Close(context.Background())
+		b.s.discards.Add(-1)
+	}
+	if b.s.discards.Add(1) > maxDiscards {
+		end()
+	} else {
+		go end()
+	}
+}
 
 // A site is where a new object goes.
 type site struct {

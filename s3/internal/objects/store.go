@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/versity/versitygw/s3err"
@@ -28,8 +29,9 @@ type Store struct {
 	// UploadTime is how long an unfinished upload is kept.
 	UploadTime time.Duration
 
-	sorted sortedNames
-	md5s   md5s
+	sorted   sortedNames
+	md5s     md5s
+	discards atomic.Int32 // files that got no name, and are being closed
 }
 
 // A User is the user of a mount whose permissions a request has.
