@@ -51,10 +51,6 @@ func (o *Options) Run(ctx context.Context, out io.Writer, verbose bool) (err err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 
-	// A worker that waits in a system call on the mount keeps its processor until Go's monitor thread takes it away, a millisecond or more
-	// later. This process also answers the call, and so needs processors beside those of the workers.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + min(max(o.Workers, 1), maxWaiting)))
-
 	run := bench.NewRun(os.Stderr)
 	var d *node.DevCluster
 	err = do(ctx, run, "start 3 replicas, 7 targets", 0, 0, func(ctx context.Context, _ bench.Progress) (err error) {
@@ -84,6 +80,7 @@ func (o *Options) Run(ctx context.Context, out io.Writer, verbose bool) (err err
 	}()
 	fmt.Fprintf(run.Out, "mounted on %s; the cluster's data is in %s\n", point, filepath.Join(tmp, "c"))
 
+	warm(ctx, tree)
 	if err := o.phases(ctx, run, d, tree, point, big); err != nil {
 		return err
 	}
@@ -98,11 +95,10 @@ func (o *Options) Run(ctx context.Context, out io.Writer, verbose bool) (err err
 // phases runs the steps that the table shows.
 func (o *Options) phases(ctx context.Context, run *bench.Run, d *node.DevCluster, tree *bench.Tree, point string, big int64) error {
 	n, copied, file := len(tree.Files), filepath.Join(point, "tree"), filepath.Join(point, "big")
-	var sum, more bench.Sum
+	first, more := newBigFile(file, big, 1), newBigFile(file+"2", big/4, 2)
 	verify := func(ctx context.Context, p bench.Progress) error { return tree.Verify(ctx, copied, o.Workers, p) }
-	verifyBig := func(ctx context.Context, p bench.Progress) error {
-		return bench.VerifyFile(ctx, file, big, sum, nil, p)
-	}
+	processors := runtime.GOMAXPROCS(0)
+	defer runtime.GOMAXPROCS(processors)
 	for _, s := range []struct {
 		name  string
 		files int
@@ -112,24 +108,20 @@ func (o *Options) phases(ctx context.Context, run *bench.Run, d *node.DevCluster
 		{"copy the source tree", n, tree.Bytes, func(ctx context.Context, p bench.Progress) error {
 			return tree.Copy(ctx, copied, o.Workers, p)
 		}},
-		{"write one big file", 1, big, func(ctx context.Context, p bench.Progress) (err error) {
-			sum, err = bench.WriteFile(ctx, file, big, 1, p)
-			return err
-		}},
+		{"write one big file", 1, big, first.write},
 		{"verify the source tree", n, tree.Bytes, verify},
-		{"verify the big file", 1, big, verifyBig},
+		{"verify the big file", 1, big, first.verify},
 		{"stop two targets, until noticed", 0, 0, func(ctx context.Context, _ bench.Progress) error { return stopTwo(ctx, d) }},
 		{"verify the tree, two of seven lost", n, tree.Bytes, verify},
-		{"verify the big file, two lost", 1, big, verifyBig},
-		{"write more, two lost", 1, big / 4, func(ctx context.Context, p bench.Progress) (err error) {
-			more, err = bench.WriteFile(ctx, file+"2", big/4, 2, p)
-			return err
-		}},
-		{"verify that too", 1, big / 4, func(ctx context.Context, p bench.Progress) error {
-			return bench.VerifyFile(ctx, file+"2", big/4, more, nil, p)
-		}},
+		{"verify the big file, two lost", 1, big, first.verify},
+		{"write more, two lost", 1, more.size, more.write},
+		{"verify that too", 1, more.size, more.verify},
 		{"start them again, until in sync", 0, 0, func(ctx context.Context, _ bench.Progress) error { return startAgain(ctx, d) }},
 	} {
+		// A worker that waits in a system call on the mount keeps its processor until Go's monitor thread takes it away, a
+		// millisecond or more later. This process also answers the call, and so needs one more processor for each worker.
+		// Further ones would only spin.
+		runtime.GOMAXPROCS(processors + min(max(o.Workers, 1), s.files, maxWaiting))
 		if err := do(ctx, run, s.name, s.files, s.bytes, s.do); err != nil {
 			return err
 		}
@@ -173,6 +165,19 @@ func (o *Options) scan() (*bench.Tree, error) {
 		err = cli.Usage("demo: %s has no files", o.Source)
 	}
 	return t, err
+}
+
+// warm reads a tree into the page cache, so that its copy does not measure the local disk. The copy reports any error.
+func warm(ctx context.Context, t *bench.Tree) {
+	if t.Bytes > available()/4 {
+		return
+	}
+	for i := 0; i < len(t.Files) && ctx.Err() == nil; i++ {
+		if f, err := os.Open(filepath.Join(t.Root, t.Files[i].Path)); err == nil {
+			_, _ = io.Copy(io.Discard, f)
+			_ = f.Close()
+		}
+	}
 }
 
 // workDir returns the directory for the cluster's data: in memory if there is enough, else on the disk.
