@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/config"
+	"rfs/node"
 )
 
 // usersPrelude begins a script in which the user 1234, without key or configuration, asks mounts that have a client's key.
@@ -80,12 +81,13 @@ admin quota set --user 1234 --files 4; says 0 '* user 1234 * 4 4 full' user quot
 
 func TestUsersSeeTheirOwn(t *testing.T) { runAsUsers(t, usersScript) }
 
-func runAsUsers(t *testing.T, script string) {
+func runAsUsers(t *testing.T, script string) { runAsUsersOn(t, smallCluster, script) }
+
+func runAsUsersOn(t *testing.T, o node.DevOptions, script string) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
 		t.Skip("mounting needs root and /dev/fuse")
 	}
 	t.Parallel()
-	o := smallCluster
 	o.Dir = t.TempDir()
 	id, _, err := config.NewIdentity().Add(rfs.KeyClient, time.Now())
 	if err != nil {

@@ -35,6 +35,7 @@ for none in --since=0 --since=0d --before=@0 --before=1970-01-01 "--before=$remo
 done
 says 2 '*would free everything*' admin trash empty /p --before 0d
 says 0 '' admin find /p --newer 0
+for zero in 0 0d '0 days ago'; do says 2 '*would list every file*' admin find /p --older "$zero"; done
 says 2 '*write min or months*' admin purge set /p --older 3M
 `
 

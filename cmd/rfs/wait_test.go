@@ -18,7 +18,11 @@ exec 3>&-
 admin wait /p/out/link
 says 1 '*too many levels of symbolic links*' user wait two/p/loop
 says 1 '*permission denied*' user wait two/p/secret
-says 1 '*not a directory*' user wait two/p/g/x
+ln -s g/ one/p/slash; ln -s s2 one/p/dir; user wait two/p/s2/; user wait two/p/dir/
+for file in g/x g/ g/. out/link/ slash; do
+	says 1 '*not a directory*' user wait two/p/$file
+	says 1 '*not a directory*' admin wait :/p/$file
+done
 says 1 '*not on a mount of rfs*' user wait /etc/none
 kill -0 $relinked; kill -0 $rotated
 ln -sfn /mnt/two/p/s2 latest; mv one/p/out one/p/old; mkdir one/p/out; echo 1 > one/p/out/r

@@ -55,3 +55,34 @@ func testManyWaitForALock(t *testing.T) {
 	metatest.OK(t, holder.Lock(ctx, ino, attr.LockSpec{Type: attr.Unlock, End: 9}, false))
 	all.Wait()
 }
+
+// Hundreds of programs that wait for a change leave room for other requests, too.
+func TestManyWaitForAStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var at atomic.Int64
+		tap := func(_ transport.Addr, call metatest.Call) metatest.Call {
+			return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+				if req := new(metapb.Request); op == wire.OpMeta && proto.Unmarshal(hdr, req) == nil && req.GetQuery().GetSubtree() != nil {
+					at.Add(1)
+					<-ctx.Done() // as if nothing changed
+				}
+				return call(ctx, op, hdr, src, dst)
+			}
+		}
+		c := began(t, 1, nil)
+		cl := c.client(func(cfg *Config) { cfg.Transport = metatest.Tap(cfg.Transport, tap) })
+		metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "waiters", attr.Events{}))
+		ctx, kill := context.WithCancel(c.Ctx())
+		var all sync.WaitGroup
+		defer all.Wait()
+		defer kill()
+		for range 300 {
+			all.Go(func() {
+				_, _ = cl.AskSubtree(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ReadStream{ReadStream: &metapb.ReadStream{}}})
+			})
+		}
+		if synctest.Wait(); at.Load() != remote.MaxLockWaits {
+			t.Errorf("%d waits are at the service", at.Load())
+		}
+	})
+}
