@@ -4,6 +4,8 @@
 /* A refusal by the mount costs a copy and a round trip, and usually lasts. So many calls do not try again. */
 enum { REST = 64 };
 
+const char why_cached[] = "the kernel answers from its page cache";
+
 static const char *explain(int64_t refusal)
 {
 	switch (refusal) {
@@ -11,6 +13,10 @@ static const char *explain(int64_t refusal)
 		return "the file is mapped for writing, or in the page cache (mount option cache=page)";
 	case PRIVILEGED:
 		return "the file has set-ID bits or capabilities";
+	case CACHED:
+		return why_cached;
+	case -EOPNOTSUPP:
+		return "the mount is of an earlier release";
 	case UNBOUND:
 	case -EBADF:
 		return "other descriptors of the file keep being closed";

@@ -59,6 +59,7 @@ extern const struct library {
 struct call {
 	uint64_t blocked; /* the program's signal mask */
 	int64_t next_check; /* when a wait looks for signals and for the mount's death; 0 before the first wait */
+	int64_t spin_us; /* a wait spins at least so long before it sleeps */
 };
 
 void call_begin(struct call *c);
@@ -75,7 +76,7 @@ int64_t now_us(void);
 struct file {
 	int fd, flags;
 	uint32_t mode, block_size;
-	uint64_t dev, ino, size; /* size is the kernel's last knowledge */
+	uint64_t dev, ino;
 };
 
 extern const char why_foreign[];
@@ -157,6 +158,8 @@ bool session_find_region(struct session *s, const void *p, size_t len, struct re
 
 /* binding.c: the numbers of open files */
 
+extern const char why_cached[];
+
 const char *binding_get(const struct call *c, struct session *s, const struct file *f, uint32_t *id);
 const char *binding_refused(struct session *s, int fd, int64_t result);
 
@@ -176,8 +179,7 @@ struct mount {
 
 struct process {
 	_Atomic int pid; /* of the sessions' owner; a child of vfork has another */
-	_Atomic unsigned effort; /* the preload library counts calls here, and bytes by way and operation */
-	_Atomic uint64_t moved[2][2];
+	_Atomic uint64_t moved[2][2]; /* the preload library counts bytes here, by way and operation */
 	struct own own[MAX_OWN];
 
 	pthread_mutex_t mu; /* nobody waits for a mount under it */
@@ -221,6 +223,7 @@ struct transfer {
 	int count;
 	size_t len; /* the sum of iov; at most MAX_CALL */
 	int64_t offset; /* or AT_POSITION */
+	bool hurry; /* it is one of many short calls: see HURRY */
 
 	ssize_t result; /* bytes, or a negative errno */
 	size_t by_ring; /* the bytes of result that took the ring */

@@ -13,12 +13,12 @@ const char why_foreign[] = "the file is not on a mount of rfs that /proc/self/mo
 const char *file_identify(struct file *f, int fd)
 {
 	struct statx st;
-	long result = fd < 0 ? -EBADF : sys(statx, fd, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_TYPE | STATX_MODE | STATX_INO | STATX_SIZE, &st);
+	long result = fd < 0 ? -EBADF : sys(statx, fd, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_TYPE | STATX_MODE | STATX_INO, &st);
 	if (result < 0)
 		return result == -EBADF ? "the descriptor is not open" : "statx(2) fails for the descriptor";
 	if (st.stx_dev_major != 0 || !(S_ISREG(st.stx_mode) || S_ISDIR(st.stx_mode)))
 		return why_foreign;
-	*f = (struct file){.fd = fd, .mode = st.stx_mode, .block_size = st.stx_blksize, .dev = st.stx_dev_minor, .ino = st.stx_ino, .size = st.stx_size};
+	*f = (struct file){.fd = fd, .mode = st.stx_mode, .block_size = st.stx_blksize, .dev = st.stx_dev_minor, .ino = st.stx_ino};
 	return NULL;
 }
 

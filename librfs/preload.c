@@ -1,12 +1,14 @@
 /* The functions of libc that librfs-preload.so takes.
  *
- * Short calls go straight to libc. For the others, a table has a hint for each descriptor. It only saves work:
- * a wrong hint sends a call through FUSE, or makes the library look at the descriptor in vain.
+ * Long calls go straight to libc: the ring would copy their bytes once, as FUSE does, but into the cache of another processor.
+ * Short calls take the way that wins the race (race.h). A table has a hint for each descriptor. It only saves work: a wrong hint
+ * sends a call through FUSE, or makes the library look at the descriptor in vain.
  *
- *   0 ... WARM-1   the effort of the calls so far, which went to libc without a look; close, dup2 and a short vector start it again
- *   WARM           each call looks at the descriptor, and takes the ring if it can
- *   TO_LIBC        the file is not for the ring */
+ *   0 ... WARM   the short calls so far, which went to libc without a look; close, dup2 and a long vector start it again
+ *   IN_RACE      the file may be on rfs
+ *   TO_LIBC      the file is not for the ring */
 #include "preload.h"
+#include "race.h"
 
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -19,17 +21,14 @@
 
 const struct library library = {.mark = 32, .entries = 1, .bounce = 2 * PIECE + (64 << 10)}; /* whole pages, also where they have 64 KiB */
 
-/* A call that is not short is an effort of 1 for each 64 KiB. A binding pays after WARM, and a session after WARM_PROCESS. */
-enum { WARM = 16, WARM_PROCESS = 128, TO_LIBC = 255 };
-enum { SMALL_FILE = 128 << 10 }; /* as in mount/file.go */
-/* The ring saves the kernel's work on each page of a buffer. It costs a copy that another processor then has to fetch, and for a write
- * two messages to the kernel. Below SHORT_CALL that is a loss. */
-enum { SHORT_CALL = 512 << 10 };
+enum { WARM = 250, IN_RACE, TO_LIBC };
+enum { SHORT_CALL = 32 << 10 };
 
+static _Thread_local struct race race __attribute__((tls_model("initial-exec"))); /* other models may call malloc */
 static _Atomic uint8_t hints[BINDINGS];
 static bool eager;
 static _Atomic bool started;
-static _Atomic bool looks_late; /* short calls and the first ones pass without a look; false before the start */
+static _Atomic bool looks_late; /* early_refusal comes before a look; false before the start */
 
 #define FUNCTIONS(X) X(read) X(write) X(pread) X(pwrite) X(readv) X(writev) X(preadv) X(pwritev) X(preadv2) X(pwritev2) \
 	X(close) X(dup2) X(dup3) X(fopen) X(fdopen) X(fclose) X(_exit)
@@ -72,8 +71,6 @@ static void set_hint(int fd, unsigned value)
 		atomic_store_explicit(&hints[fd], (uint8_t)value, memory_order_relaxed);
 }
 
-static unsigned effort(size_t len) { return len < SHORT_CALL ? 0 : (unsigned)MIN(len >> 16, WARM_PROCESS); }
-
 bool file_is_on_rfs(const struct file *f)
 {
 	struct call c;
@@ -85,16 +82,41 @@ bool file_is_on_rfs(const struct file *f)
 	return is_rfs;
 }
 
-/* lasting_refusal says why the calls of a file are better left to the kernel until it is closed. */
-static const char *lasting_refusal(const struct file *f)
+static bool may_take_ring(const struct file *f) { return S_ISREG(f->mode) && may_be_rfs(f); }
+
+static __attribute__((noinline)) void end_warm_up(int fd)
 {
-	if (!S_ISREG(f->mode) || !may_be_rfs(f))
-		return why_foreign;
-	if (eager || (f->flags & (O_ACCMODE | O_DIRECT)) != O_RDONLY)
+	struct file f;
+	int saved = errno;
+	set_hint(fd, !file_identify(&f, fd) && may_take_ring(&f) ? IN_RACE : TO_LIBC);
+	errno = saved;
+}
+
+static __attribute__((noinline)) void end_leg(void) { race_end_leg(&race, now_us()); }
+
+static const char why_long[] = "calls that move more than 32 KiB are no faster by ring";
+
+/* early_refusal counts a call, and says why it is better left to the kernel. */
+static inline const char *early_refusal(int fd, size_t len)
+{
+	static const char why_first[] = "the ring pays only after the first calls";
+	if (len > SHORT_CALL)
+		return why_long;
+	unsigned now = hint(fd);
+	if (now == TO_LIBC)
+		return why_cached; /* only files of rfs are explained */
+	if (now != IN_RACE) {
+		if (now == WARM)
+			end_warm_up(fd);
+		else
+			set_hint(fd, now + 1);
+		return why_first;
+	}
+	if (++race.calls >= LEG)
+		end_leg();
+	if (race_is_on_ring(&race))
 		return NULL;
-	if (f->size <= SMALL_FILE)
-		return "the kernel caches files of up to 128 KiB";
-	return f->mode & 0111 ? "the kernel caches executable files" : NULL;
+	return race.losses ? "the ring was no faster: it needs a spare processor, and a mount that answers from memory" : why_first;
 }
 
 /* measure sums the lengths of a vector. It returns false if the kernel would cut the call short, or refuse it. */
@@ -108,23 +130,10 @@ static bool measure(struct transfer *t, bool is_vector)
 	return is_range(t->len, t->offset == AT_POSITION ? 0 : t->offset);
 }
 
-/* warm_up counts a call of a file that may be on rfs. It returns NULL if the ring pays for it. */
-static const char *warm_up(const struct transfer *t)
-{
-	unsigned more = effort(t->op == RFS_READ ? MIN(t->len, t->file.size) : t->len), sum = more ? MIN(hint(t->file.fd) + more, WARM) : 0;
-	set_hint(t->file.fd, sum);
-	if (!more)
-		return "calls that move less than 512 KiB are no faster by ring";
-	struct process *p = process();
-	if (p && p->effort < WARM_PROCESS)
-		p->effort += more;
-	return sum == WARM && p && p->effort >= WARM_PROCESS ? NULL : "the ring pays only after the first calls";
-}
-
 /* try_ring returns false if libc has to make the call. */
 static bool try_ring(int fd, struct transfer *t, bool is_vector)
 {
-	if ((t->why = file_look(&t->file, fd)) || (t->why = lasting_refusal(&t->file))) {
+	if ((t->why = file_look(&t->file, fd)) || !may_take_ring(&t->file)) {
 		set_hint(fd, debug ? 0 : TO_LIBC); /* the counts need each call */
 		return false;
 	}
@@ -134,11 +143,18 @@ static bool try_ring(int fd, struct transfer *t, bool is_vector)
 	}
 	if (!measure(t, is_vector))
 		return false;
-	if (!eager && (t->why = warm_up(t)))
+	t->hurry = !eager;
+	if (t->hurry && t->len > SHORT_CALL) {
+		if (is_vector)
+			set_hint(fd, 0);
+		t->why = why_long;
+		return false;
+	}
+	if (t->hurry && debug && (t->why = early_refusal(fd, t->len)))
 		return false;
 	pthread_testcancel();
 	bool done = transfer(t);
-	if (t->why == why_foreign && !debug)
+	if (t->why == why_cached || (t->why == why_foreign && !debug))
 		set_hint(fd, TO_LIBC);
 	return done;
 }
@@ -146,7 +162,11 @@ static bool try_ring(int fd, struct transfer *t, bool is_vector)
 /* take returns true if it has carried out a call, with its result and errno. */
 static bool take(int fd, int op, const struct iovec *iov, int count, bool is_vector, int64_t offset, ssize_t *result)
 {
-	start();
+	if (!started) {
+		set_up();
+		if (looks_late)
+			return false;
+	}
 	int saved = errno;
 	struct transfer t = {.op = op, .iov = iov, .count = count, .offset = offset};
 	bool done = try_ring(fd, &t, is_vector);
@@ -170,18 +190,7 @@ static ssize_t counted(int fd, int op, ssize_t result)
 }
 
 /* passes reports whether a call goes to libc without a look at its descriptor. */
-static inline bool passes(int fd, unsigned more)
-{
-	if (!more)
-		return looks_late;
-	unsigned now = hint(fd), sum = now + more;
-	if (now == TO_LIBC)
-		return true;
-	if (sum >= WARM || !looks_late)
-		return false;
-	set_hint(fd, sum);
-	return true;
-}
+static inline bool passes(int fd, size_t len) { return looks_late ? early_refusal(fd, len) != NULL : !debug && hint(fd) == TO_LIBC; }
 
 /* TAKE defines a function that moves bytes. For most descriptors it is a look-up and a jump. */
 #define TAKE(name, parameters, arguments, op, kind, offset) \
@@ -190,11 +199,11 @@ static inline bool passes(int fd, unsigned more)
 		ssize_t result; \
 		return take(fd, op, kind##_BYTES, offset, &result) ? result : counted(fd, op, libc.name arguments); \
 	} \
-	EXPORT ssize_t name parameters { return passes(fd, kind##_EFFORT) ? libc.name arguments : try_##name arguments; }
+	EXPORT ssize_t name parameters { return passes(fd, kind##_LEN) ? libc.name arguments : try_##name arguments; }
 #define BUFFER_BYTES &(struct iovec){(void *)buf, len}, 1, false
-#define BUFFER_EFFORT effort(len)
+#define BUFFER_LEN len
 #define VECTOR_BYTES iov, count, true
-#define VECTOR_EFFORT 1 /* a guess, since its address may be bad */
+#define VECTOR_LEN 1 /* a guess, since its address may be bad */
 
 /* These give an offset that is_range refuses for what only the kernel can answer. */
 #define AT(offset) ((offset) < 0 ? INT64_MIN : (offset))
@@ -278,15 +287,15 @@ EXPORT void _exit(int status)
 }
 
 /* enlarge gives a new stream on rfs a larger buffer, and reports whether it may be on rfs. The calls of stdio stay inside glibc, and so go
- * through FUSE, 8 KiB at a time whatever st_blksize says. A stream that reads gets less, since it fills its buffer after each seek. */
+ * through FUSE, 8 KiB at a time whatever st_blksize says. It is for streams that only write: others fill their buffer after each seek. */
 static bool enlarge(FILE *stream)
 {
 	enum { USER_BUFFER = 1 }; /* _IO_USER_BUF: glibc does not free the buffer */
 	struct file f;
 	int saved = errno;
 	bool on_rfs = !file_identify(&f, fileno(stream)) && may_be_rfs(&f);
-	if (on_rfs && S_ISREG(f.mode) && (__fwritable(stream) || f.size > SMALL_FILE) && (on_rfs = file_is_on_rfs(&f))) {
-		size_t size = __freadable(stream) ? 64 << 10 : 256 << 10;
+	if (on_rfs && S_ISREG(f.mode) && (on_rfs = file_is_on_rfs(&f))) {
+		const size_t size = 256 << 10;
 		char *buffer = malloc(size);
 		if (buffer && setvbuf(stream, buffer, _IOFBF, size) == 0)
 			stream->_flags &= ~USER_BUFFER;
@@ -326,7 +335,7 @@ static __attribute__((noinline)) FILE *open_and_look(const char *path, const cha
 {
 	start();
 	FILE *stream = libc.fopen(path, mode);
-	if (stream) {
+	if (stream && !__freadable(stream)) {
 		uint64_t directory = directory_of(path), n = directory == streak_directory ? streak : 0;
 		atomic_store_explicit(&streak, enlarge(stream) ? 0 : n + 1, memory_order_release);
 		atomic_store_explicit(&streak_directory, directory, memory_order_relaxed);
@@ -337,6 +346,8 @@ static __attribute__((noinline)) FILE *open_and_look(const char *path, const cha
 /* fopen ends with a jump: a return to it after libc's system call would cost more than all its instructions. */
 EXPORT FILE *fopen(const char *path, const char *mode)
 {
+	if (started && *mode == 'r')
+		return libc.fopen(path, mode);
 	uint64_t n = streak;
 	if (n < PATIENCE || n % SAMPLE == 0 || !path || directory_of(path) != streak_directory)
 		return open_and_look(path, mode);
@@ -348,7 +359,7 @@ EXPORT FILE *fdopen(int fd, const char *mode)
 {
 	start();
 	FILE *stream = libc.fdopen(fd, mode);
-	if (stream)
+	if (stream && !__freadable(stream))
 		enlarge(stream);
 	return stream;
 }

@@ -4,8 +4,8 @@
 
 #include "core.h"
 
-/* rfs reports blocks of 1 MiB. Files with small ones are on other file systems, which saves a look at /proc/self/mountinfo. */
-static inline bool may_be_rfs(const struct file *f) { return f->block_size >= 64 << 10; }
+/* rfs reports large blocks. Files with small ones are on other file systems, which saves a look at /proc/self/mountinfo. */
+static inline bool may_be_rfs(const struct file *f) { return f->block_size >= 16 << 10; }
 
 bool file_is_on_rfs(const struct file *f);
 

@@ -20,8 +20,8 @@ struct token {
 
 enum { VERSION = 1, MAX_LENGTH = 16 << 20 };
 enum { NEW_RING = 1, NEW_REGION, FREE };
-enum { LAST = 1 };
-enum { UNBOUND = -4096, MAPPED = -4097, PRIVILEGED = -4098 };
+enum { LAST = 1, HURRY = 2 };
+enum { UNBOUND = -4096, MAPPED = -4097, PRIVILEGED = -4098, CACHED = -4099 };
 
 struct order {
 	uint32_t kind, id;

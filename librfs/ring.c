@@ -127,7 +127,7 @@ void ring_submit(struct ring *r, bool last)
 		r->added = r->submitted;
 	} else {
 		const uint64_t one = 1;
-		requests(r)[(r->added - 1) % library.entries].flags = last ? LAST : 0;
+		requests(r)[(r->added - 1) % library.entries].flags |= last ? LAST : 0;
 		r->header->submitted = r->submitted = r->added;
 		if (atomic_exchange(&r->header->asleep, 0))
 			sys(write, bell, &one, sizeof one);
@@ -174,8 +174,9 @@ void ring_wait(struct call *c, struct ring *r, uint32_t n, int fd)
 	struct header *h = r->header;
 	const struct timespec timeout = {.tv_nsec = CHECK_US * 1000};
 	uint32_t goal = r->read + MIN(n, r->submitted - r->read);
-	if (poll_us > 0)
-		spin(h, goal, now_us() + poll_us);
+	int64_t spin_us = MAX(poll_us, c->spin_us);
+	if (spin_us > 0)
+		spin(h, goal, now_us() + spin_us);
 	for (bool dead = false;;) {
 		dead |= h->ended;
 		uint32_t seen = h->completed;

@@ -7,6 +7,8 @@
 
 static const char why_buffer[] = "the buffer is not accessible memory";
 
+enum { HURRY_US = 50 }; /* enough for a mount that has to wake up first */
+
 /* A run is a transfer that has a ring. */
 struct run {
 	struct transfer *t;
@@ -78,7 +80,8 @@ static size_t await_piece(struct run *r)
 			t->why = why_ended;
 			return 0;
 		}
-		if (!is_refusal(c.result)) {
+		bool old_mount = t->hurry && c.result == -EOPNOTSUPP; /* it does not know the flag */
+		if (!is_refusal(c.result) && !old_mount) {
 			r->error = c.result < 0 ? (int)-c.result : 0;
 			return (size_t)MIN(MAX(c.result, 0), r->request.length);
 		}
@@ -161,6 +164,10 @@ static bool carry_out(struct run *r)
 		t->offset = end - (long)t->len;
 	}
 	r->request.op = (uint8_t)t->op;
+	if (t->hurry) {
+		r->request.flags = HURRY;
+		r->call.spin_us = HURRY_US;
+	}
 	r->request.region = r->ring->bounce.id;
 	r->direct = t->count == 1 && session_find_region(r->session, t->iov->iov_base, t->len, &r->request);
 	r->base = r->request.at;

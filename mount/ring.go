@@ -20,6 +20,7 @@ import (
 // rings carries out the reads and writes that programs send past the kernel (package hub), and keeps the kernel's view of their files right:
 //
 //	the kernel may have dirty pages    the program is told to use the system call
+//	the page cache would be faster     the same, for a program that is in a hurry
 //	a write would clear set-ID bits    the same: only the kernel knows the writer's capabilities
 //	a write has ended                  the kernel gets the size, and drops its attributes and these pages, before the program hears of the end
 type rings struct {
@@ -93,10 +94,12 @@ func (rs *rings) begin(ctx context.Context, op string, by hub.Program, f *file) 
 }
 
 // refusal returns the result of a request that the file's mode of opening forbids, or that has to go through the kernel; else 0.
-func (f *file) refusal(access uint32) int64 {
+func (f *file) refusal(op *hub.Op, access uint32) int64 {
 	switch {
 	case f.access != access && f.access != unix.O_RDWR:
 		return -int64(syscall.EBADF)
+	case op.Hurry && !f.direct:
+		return ring.Cached
 	case f.kept.mayBeDirty():
 		return ring.Mapped
 	}
@@ -105,7 +108,7 @@ func (f *file) refusal(access uint32) int64 {
 
 func (rs *rings) Write(ctx context.Context, by hub.Program, op *hub.Op) {
 	f := op.File.(*file) //nolint:forcetypeassert // ioctl binds nothing else
-	if result := f.refusal(unix.O_WRONLY); result != 0 || len(op.Bytes) == 0 {
+	if result := f.refusal(op, unix.O_WRONLY); result != 0 || len(op.Bytes) == 0 {
 		op.Done(result)
 		return
 	}

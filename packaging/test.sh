@@ -35,7 +35,7 @@ libraries() {
 	# shellcheck disable=SC2046 # several flags
 	cc -o /tmp/sample "$examples/librfs/sample.c" $(pkg-config --cflags --libs rfs) "$@"
 	/tmp/sample /mnt/rfs/big 2>&1 | tee /tmp/log | grep -c . | grep -qx 1 && grep -q '^read 1048576 bytes' /tmp/log &&
-		rfs run --debug -- dd if=/mnt/rfs/big of=/tmp/big bs=1M 2>/tmp/log && grep -q 'by ring: read [1-9]' /tmp/log && cmp /mnt/rfs/big /tmp/big &&
+		RFS_PRELOAD_EAGER=1 rfs run --debug -- dd if=/mnt/rfs/big of=/tmp/big bs=1M 2>/tmp/log && grep -q 'by ring: read [1-9]' /tmp/log && cmp /mnt/rfs/big /tmp/big &&
 		python3 "$examples/python/loader.py" /mnt/rfs/images >/tmp/log 2>&1 && grep -q 'way: the ring' /tmp/log ||
 		{ cat /tmp/log >&2; echo "packages: a library of $(command -v rfs) fails, or takes no ring" >&2; exit 1; }
 	rm -r /mnt/rfs/images /tmp/sample /tmp/big

@@ -36,5 +36,7 @@
 // A program may have as many requests as the ring has entries whose completions it has not read. More end its session.
 // Requests complete in any order. A result is the count of bytes, a negative errno, or one of the reasons below -4095 for which the program has to use the system call.
 // Flag 1 on the last request says that the program adds none before all have completed, which saves the mount a goroutine.
+// Flag 2 says that the request is one of many short ones, for each of which the program spins. The mount then spins for the next one, and
+// sends the request back if the page cache would be faster. A mount answers a flag that it does not know with EOPNOTSUPP.
 // A mount that dies cannot say so: a program that waits looks whether the socket has hung up, four times a second.
 package ring

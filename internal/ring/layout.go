@@ -61,10 +61,10 @@ type Request struct {
 	Unused               [10]byte
 }
 
-// The values of Request.Op, and its one flag.
+// The values of Request.Op, and its flags.
 const (
 	Read, Write = 1, 2
-	Last        = 1
+	Last, Hurry = 1, 2
 )
 
 // A Completion ends the request with the same tag.
@@ -78,6 +78,7 @@ const (
 	Unbound    = -4096 - iota // a descriptor of the file was closed since the binding; another binding may follow
 	Mapped                    // the kernel may have changed pages of the file
 	Privileged                // the file has set-ID bits or capabilities, and the kernel knows whether this write clears them
+	Cached                    // only with Hurry: the kernel's page cache answers the calls of this open file, which is faster
 )
 
 // SentBack reports whether the result tells the program to use the system call.

@@ -24,19 +24,29 @@ func TestC(t *testing.T) {
 	for _, name := range []string{"calls", "buffers", "batch", "mixed_batch"} {
 		t.Run(name, func(t *testing.T) { run(t, b.command(t, b.a, nil, b.prefix+"/library", name)) })
 	}
-	for _, name := range []string{"forms", "twin", "reuse", "doubtful", "closes", "forks", "threads", "signals", "streams"} {
+	for _, name := range []string{"forms", "twin", "reuse", "doubtful", "closes", "forks", "threads", "signals", "streams", "cached_pages", "races"} {
 		t.Run(name, func(t *testing.T) { run(t, b.command(t, b.a, b.preload(eager), b.prefix+"/preload", name)) })
 	}
 	t.Run("warm_up", func(t *testing.T) { run(t, b.command(t, b.a, b.preload(), b.prefix+"/preload", "warm_up")) })
 	t.Run("both libraries, polling", func(t *testing.T) {
 		run(t, b.command(t, b.a, b.preload(eager, "RFS_POLL_US=50"), b.prefix+"/library", "calls"))
 	})
+	t.Run("short calls", b.shortCalls)
 	t.Run("fall back", b.fallBack)
 	t.Run("example", b.example)
 	t.Run("debug", b.debug)
 	t.Run("programs", b.programs)
 	t.Run("python", b.python)
 	t.Run("dead mount", b.deadMount)
+}
+
+// shortCalls wants the ring tried for writes, whichever way wins, and never for reads that the page cache takes.
+func (b *bench) shortCalls(t *testing.T) {
+	run(t, b.command(t, b.a, b.preload(), b.prefix+"/preload", "short_calls"))
+	out := run(t, b.command(t, b.a, b.preload(debug), b.prefix+"/preload", "short_calls"))
+	if !regexp.MustCompile(`(?s)from its page cache.*by ring: read 0 bytes, wrote [1-9]`).MatchString(out) {
+		t.Errorf("the library says\n%s", out)
+	}
 }
 
 func (b *bench) fallBack(t *testing.T) {
@@ -66,13 +76,12 @@ func (b *bench) debug(t *testing.T) {
 		t.Skip("the tools are not built with the sanitizers")
 	}
 	out := run(t, b.command(t, b.a, b.preload(debug), "sh", "-ec", `
-		dd if=/dev/zero of=f bs=1M count=10 status=none; echo a >>f; echo b >>f; dd if=f of=/dev/null bs=1M status=none; echo c >"$LOCAL/f"`))
+		dd if=/dev/zero of=f bs=1M count=10 status=none; echo a >>f; echo b >>f; RFS_PRELOAD_EAGER=1 dd if=f of=/dev/null bs=1M status=none; echo c >"$LOCAL/f"`))
 	got := regexp.MustCompile(`rfs-preload: |\[\d+\]|/.*/`).ReplaceAllString(out, "")
-	want := `dd: f goes through FUSE: the ring pays only after the first calls
-dd: by ring: read 0 bytes, wrote 3145728; through FUSE: read 0 bytes, wrote 7340032
+	want := `dd: f goes through FUSE: calls that move more than 32 KiB are no faster by ring
+dd: by ring: read 0 bytes, wrote 0; through FUSE: read 0 bytes, wrote 10485760
 sh: f goes through FUSE: the file is open for appending
-dd: f goes through FUSE: the ring pays only after the first calls
-dd: by ring: read 3145732 bytes, wrote 0; through FUSE: read 7340032 bytes, wrote 0
+dd: by ring: read 10485764 bytes, wrote 0; through FUSE: read 0 bytes, wrote 0
 sh: by ring: read 0 bytes, wrote 0; through FUSE: read 0 bytes, wrote 4
 `
 	if got != want {

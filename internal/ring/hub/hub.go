@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -52,6 +53,8 @@ type Hub struct {
 	stop   context.CancelFunc
 	serves sync.WaitGroup
 	counts counts
+
+	lingering atomic.Int32 // rings
 
 	mu       sync.Mutex
 	sessions map[ring.Token]*session

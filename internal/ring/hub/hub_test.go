@@ -166,7 +166,7 @@ func TestBatchesOfAllSizes(t *testing.T) {
 func TestBadRequests(t *testing.T) {
 	p := newProgram(t, start(t, plenty), &testFile{})
 	for want, changes := range map[int64][]func(*ring.Request){
-		-int64(unix.EOPNOTSUPP): {func(q *ring.Request) { q.Op = 0 }, func(q *ring.Request) { q.Flags = 2 }, func(q *ring.Request) { q.Unused[9] = 1 }},
+		-int64(unix.EOPNOTSUPP): {func(q *ring.Request) { q.Op = 0 }, func(q *ring.Request) { q.Flags = 4 }, func(q *ring.Request) { q.Unused[9] = 1 }},
 		-int64(unix.EINVAL):     {func(q *ring.Request) { q.Length = ring.MaxLength + 1 }, func(q *ring.Request) { q.Offset = 1<<63 - 100 }},
 		-int64(unix.EFAULT):     {func(q *ring.Request) { q.At = regionSize - 99 }, func(q *ring.Request) { q.At = 1<<64 - 1 }, func(q *ring.Request) { q.Region-- }},
 		-int64(unix.EIO):        {func(q *ring.Request) { q.Offset = panicsAt }},

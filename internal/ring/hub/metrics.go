@@ -8,7 +8,7 @@ import (
 )
 
 // reasons names the results from ring.Unbound downward.
-var reasons = [...]string{0: "unbound", ring.Unbound - ring.Mapped: "mapped", ring.Unbound - ring.Privileged: "privileged"}
+var reasons = [...]string{0: "unbound", ring.Unbound - ring.Mapped: "mapped", ring.Unbound - ring.Privileged: "privileged", ring.Unbound - ring.Cached: "cached"}
 
 // counts has what the metrics need beside the limits.
 type counts struct {

@@ -21,6 +21,7 @@ type Op struct {
 	Offset int64
 	Bytes  []byte // a part of Region
 	Region *Region
+	Hurry  bool // it has the flag ring.Hurry
 
 	queue   *queue
 	tag     uint64
@@ -125,7 +126,9 @@ func (q *queue) take(ctx context.Context) bool {
 		}
 		task := ops[:n]
 		if ops = ops[n:]; len(ops) == 0 && last {
-			q.carryOut(ctx, task)
+			if q.carryOut(ctx, task); task[0].Hurry {
+				q.linger()
+			}
 		} else {
 			q.spawn(ctx, task)
 		}

@@ -162,7 +162,7 @@ func (s *session) bindings() []*binding {
 func (s *session) admit(q *ring.Request, op *Op) (refusal int64) {
 	r, b := s.regions[q.Region], s.files[q.File]
 	switch {
-	case q.Op != ring.Read && q.Op != ring.Write, q.Flags&^ring.Last != 0, q.Unused != [len(q.Unused)]byte{}:
+	case q.Op != ring.Read && q.Op != ring.Write, q.Flags&^(ring.Last|ring.Hurry) != 0, q.Unused != [len(q.Unused)]byte{}:
 		return -int64(unix.EOPNOTSUPP)
 	case q.Length > ring.MaxLength, q.Offset > math.MaxInt64-uint64(q.Length):
 		return -int64(unix.EINVAL)
@@ -174,6 +174,6 @@ func (s *session) admit(q *ring.Request, op *Op) (refusal int64) {
 	r.users.Add(1)
 	b.users.Add(1)
 	end := q.At + uint64(q.Length)
-	*op = Op{File: b.file, Offset: int64(q.Offset), Bytes: r.memory[q.At:end:end], Region: r, tag: q.Tag, binding: b}
+	*op = Op{File: b.file, Offset: int64(q.Offset), Bytes: r.memory[q.At:end:end], Region: r, Hurry: q.Flags&ring.Hurry != 0, tag: q.Tag, binding: b}
 	return 0
 }

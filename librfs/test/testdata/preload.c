@@ -1,6 +1,8 @@
 /* The cases of the preload library. All but warm_up need RFS_PRELOAD_EAGER. $LOCAL is a directory of another file system. */
 #include "check.h"
 
+#include "../../race.h"
+
 #include <malloc.h>
 #include <setjmp.h>
 #include <stdio_ext.h>
@@ -235,7 +237,7 @@ static void streams(void)
 	for (int i = 0; i < 4; i++) {
 		FILE *f = i % 2 ? fopen("f", "w") : fdopen(open("f", O_WRONLY | O_CREAT, 0644), "w");
 		CHECK(f && fwrite(data, 1, 200 * K, f) == 200 * K && __fbufsize(f) == 256 * K && fclose(f) == 0);
-		CHECK((f = fopen64("f", "r")) && fseek(f, 3, SEEK_SET) == 0 && fread(got, 1, M, f) == 200 * K - 3 && __fbufsize(f) == 64 * K);
+		CHECK((f = fopen64("f", "r")) && fseek(f, 3, SEEK_SET) == 0 && fread(got, 1, M, f) == 200 * K - 3 && __fbufsize(f) <= BUFSIZ);
 		CHECK(memcmp(got, data + 3, 200 * K - 3) == 0 && freopen("g", "w", f) && setvbuf(f, NULL, _IONBF, 0) == 0 && fclose(f) == 0);
 		size_t used = (size_t)(mallinfo().uordblks + mallinfo().hblkhd);
 		CHECK(i == 0 || used < before + 64 * K);
@@ -253,7 +255,7 @@ static void streams(void)
 	CHECK((f = fopen("directory-a/f", "w")) && __fbufsize(f) == 256 * K);
 }
 
-/* warm_up wants no session for small files or short calls, and the ring for a stream. */
+/* warm_up wants no session for small files, long calls or a few short ones. */
 static void warm_up(void)
 {
 	int own[64];
@@ -266,11 +268,59 @@ static void warm_up(void)
 	struct iovec record = {data, 47008}, piece = {data, M};
 	for (int i = 0; i < 200; i++)
 		CHECK(write(fd, data, 47008) == 47008 && writev(fd, &record, 1) == 47008);
-	CHECK(own_descriptors(own) == 0);
 	for (int i = 0; i < 24; i++)
 		CHECK(pwritev(fd, &piece, 1, 0) == M);
-	BY_RING(pwritev(fd, &piece, 1, 0) == M && write(fd, data, 512 * K) == 512 * K);
-	BY_KERNEL(write(fd, data, 512 * K - 1) == 512 * K - 1);
+	for (int i = 0; i < 500; i++)
+		CHECK(write(fd, data, 10) == 10);
+	CHECK(own_descriptors(own) == 0);
+}
+
+/* short_calls goes on past the ring's first trial. It reads each record back through the page cache, which the ring must leave alone. */
+static void short_calls(void)
+{
+	enum { RECORD = 20, RECORDS = FIRST_REST * LEG / 2 + 500 };
+	int fd = open("f", O_WRONLY | O_CREAT, 0644), cached = open("f", O_RDONLY);
+	for (int at = 0; at < RECORDS * RECORD; at += RECORD)
+		CHECK(write(fd, data + at, RECORD) == RECORD && read(cached, got + at, 2 * RECORD) == RECORD);
+	CHECK(memcmp(got, data, RECORDS * RECORD) == 0 && lseek(fd, 0, SEEK_CUR) == RECORDS * RECORD);
+}
+
+/* cached_pages has the ring change a file whose pages another descriptor and a mapping have. Writes end at each place around a page's start. */
+static void cached_pages(void)
+{
+	int fd = open("f", O_WRONLY | O_CREAT, 0644);
+	CHECK(write(fd, got, 32 * K) == 32 * K);
+	int cached = open("f", O_RDONLY);
+	const char *mapped = mmap(NULL, M, PROT_READ, MAP_SHARED, cached, 0);
+	CHECK(mapped != MAP_FAILED);
+	for (int i = 0, size = 32 * K; i < 48; i++) {
+		int end = (1 + i / 3) * 4 * K + i % 3, len = 1 + 50 * i;
+		memcpy(got + end - len, data + i, len);
+		size = end > size ? end : size;
+		CHECK(pwrite(fd, data + i, len, end - len) == len && memcmp(mapped, got, size) == 0 && has(cached, got, size, 0));
+	}
+}
+
+/* raced returns the time of 20 000 legs, in thousandths of that of the faster way. The program pauses in some. */
+static int64_t raced(struct race *r, int fuse_us, int ring_us)
+{
+	int64_t sum = 0;
+	for (int i = 0; i < 20000; i++) {
+		int us = race_is_on_ring(r) ? ring_us : fuse_us;
+		race_end_leg(r, r->began + us * LEG + (i % 16 == 15 ? 1000000 : 0));
+		sum += us;
+	}
+	return sum / 20 / MIN(fuse_us, ring_us);
+}
+
+static void races(void)
+{
+	struct race r = {0};
+	CHECK(raced(&r, 1, 5) == 1000); /* the page cache */
+	CHECK(raced(&r, 20, 5) < 1040); /* a spare processor */
+	CHECK(raced(&r, 20, 90) < 1010); /* none any more */
+	CHECK(raced(&r, 20, 5) < 1400); /* one again */
+	CHECK(raced(&r, 4, 5) < 1010); /* FUSE has become faster */
 }
 
 int main(int argc, char **argv)
@@ -287,5 +337,8 @@ int main(int argc, char **argv)
 	CASE(signals);
 	CASE(streams);
 	CASE(warm_up);
+	CASE(short_calls);
+	CASE(cached_pages);
+	CASE(races);
 	return 2;
 }
