@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# usage: scripts/ior.sh [ROUNDS [bench | preload [RANKS]]]
+# usage: scripts/ior.sh [ROUNDS [bench | preload [RANKS] | calls]]
 # Runs the phases of rfs-bench cluster in turns with IOR and mdtest, on four mounts of `rfs dev` with one rank each, and prints the medians
 # of the rounds (default 7) in Markdown. It needs root, jq, Open MPI, and ior, mdtest, rfs and rfs-bench in PATH.
 # With `preload` it runs IOR without and with the preload library instead, with 1 to 4 ranks (default 4).
+# With `calls` one process of fio takes the place of IOR, and the figures are calls a second. That needs neither IOR nor MPI.
 set -euo pipefail
 dir=$(mktemp -d /dev/shm/rfs-ior.XXXXXX)
 rfs dev --dir "$dir/cluster" >"$dir/log" 2>&1 </dev/null &
@@ -45,11 +46,23 @@ preload() {
 		prefix=(rfs run --) && run_ior "${words[@]}" | sed 's/ peer / own /'
 	done
 }
+run_fio() {
+	"${prefix[@]}" fio --name=f --directory="$dir/m0" --rw="$1" --bs="$2" --size="$3" --fallocate=none --unlink=1 --output-format=json |
+		sed -n '/^{/,$p' | jq -r --arg row "$2-$1 $4" '.jobs[0] | "\($row) \(.read.iops + .write.iops)"'
+}
+calls() {
+	for options in "write 256 32m" "write 4k 256m" "rw 256 32m" "read 256 32m" "write 1m 512m" "read 1m 512m"; do
+		read -ra words <<<"$options"
+		prefix=() && run_fio "${words[@]}" peer
+		prefix=(rfs run --) && run_fio "${words[@]}" own
+	done
+}
 
 prefix=() mode=${2:-bench} ranks=4 columns="IOR, mdtest | rfs-bench"
 [ "$mode" = bench ] || ranks=${3:-4} columns="IOR through FUSE | with \`rfs run\`"
+[ "$mode" != calls ] || columns=${columns/IOR/fio}
 for _ in $(seq "${1:-7}"); do
-	if [ "$mode" = bench ]; then bench; else preload; fi
+	case $mode in bench) bench ;; calls) calls ;; *) preload ;; esac
 done | jq -Rrn --arg columns "$columns" '
 	def median: sort | .[length / 2 | floor];
 	"| phase | \($columns) | ratio |", "| --- | --- | --- | --- |",
