@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 )
@@ -49,7 +48,7 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 		return err
 	}
 	defer ino.io.Release(alone)
-	if err := cmp.Or(ino.awaitOverwrite(ctx), ino.unpack(ctx)); err != nil {
+	if err := ino.unpack(ctx); err != nil {
 		return err
 	}
 	defer ino.buffers.Resume()

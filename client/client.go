@@ -104,6 +104,7 @@ type FS struct {
 	copier    *extent.Copier
 	renewal   renewal
 	patience  patience
+	recent    recentOpens
 	disk      diskCache
 
 	mu           sync.Mutex // guards the next five; taken before an inode's mu, never inside it
@@ -143,7 +144,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.cache = cache.New(cache.Config{
 		Memory: mem, Targets: fs.targets, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger, WriteBehind: cfg.WriteBehind, ReadAhead: cfg.ReadAhead,
 	})
-	fs.readPacks = pack.Reader{Targets: fs.targets, Cache: fs.cache, Valid: fs.leaseHolds}
+	fs.readPacks = pack.Reader{Targets: fs.targets, Cache: fs.cache, Valid: fs.leaseHolds, Turn: semaphore.NewWeighted(1)}
 	fs.packs = pack.Writer{Names: fs.meta, Targets: fs.targets, Cache: fs.cache, Work: fs.work, End: fs.endPacked, Turn: semaphore.NewWeighted(1)}
 	fs.publisher = pack.Publisher{Targets: fs.targets, Cache: fs.cache, Work: fs.work, Send: fs.publish}
 	fs.copier = extent.NewCopier(fs.targets, fs.cache, cfg.Memory/4)

@@ -103,7 +103,7 @@ func (ino *inode) prepareClone(ctx context.Context, end int64) (grown func(), er
 	if shared {
 		return nil, rfs.ErrUnsupported
 	}
-	if err := cmp.Or(ino.awaitOverwrite(ctx), ino.unpack(ctx), ino.flushToClose(ctx), ino.refusal(), ino.commitAttr(ctx)); err != nil {
+	if err := cmp.Or(ino.unpack(ctx), ino.flushToClose(ctx), ino.refusal(), ino.commitAttr(ctx)); err != nil {
 		return nil, err
 	}
 	ino.fs.targets.PushCommits(ctx)

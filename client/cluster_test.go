@@ -289,6 +289,8 @@ func extend(p []byte, n int) []byte {
 // A gate carries all requests of one client to the targets. A test lets the client die
 // there: after a given PREPARE nothing leaves the gate any more.
 type gate struct {
+	noService atomic.Bool // calls to the metadata service wait
+
 	left atomic.Int64 // PREPAREs until it dies; negative: it lives on
 	dead atomic.Bool
 }
@@ -306,6 +308,9 @@ func (g *gate) waitDead(t *testing.T) {
 func (g *gate) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
 	if op == wire.OpPrepare && g.left.Load() >= 0 && g.left.Add(-1) < 0 {
 		g.dead.Store(true)
+	}
+	for op == wire.OpMeta && g.noService.Load() && !g.dead.Load() && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
 	}
 	if g.dead.Load() {
 		<-ctx.Done()

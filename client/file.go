@@ -36,6 +36,8 @@ type File struct {
 	mode         uint32 // when it was opened
 	losses       uint64 // of its pool then (ondisk.go)
 
+	borrowed bool // it has no open of its own at the service (reopen.go)
+
 	exact atomic.Bool // it fetches only the bytes that are asked for (WarmPiece)
 }
 
@@ -134,7 +136,7 @@ func (f *File) Flush(ctx context.Context) error {
 		f.reportAccess()
 		return nil
 	}
-	if f.waitForPack(false) {
+	if f.closeBehind(false) {
 		return nil
 	}
 	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
@@ -244,7 +246,7 @@ func (f *File) Close(ctx context.Context) (err error) {
 }
 
 func (f *File) close(ctx context.Context) error {
-	if f.waitForPack(true) {
+	if f.closeBehind(true) {
 		return nil
 	}
 	ino := f.ino

@@ -26,8 +26,7 @@ type inode struct {
 	fs     *FS
 	id     rfs.InodeID
 	layout rfs.Layout
-	made   int64  // when the file was made, in ns
-	origin origin // of its content
+	made   int64 // when the file was made, in ns
 
 	// Both semaphores are held while their holder waits for targets or the service, so callers wait for them with a context.
 	//
@@ -58,15 +57,16 @@ type inode struct {
 	quota   quota       // the accounts that count the file
 	cuts    cuts        // unfinished truncations
 	appends appends     // the turns of appends
+	reopens reopens     // opens that handles share
 	syncs   syncs       // fsync
 	filled  filled      // the bytes that the targets must have
 	hidden  hidden      // writes that close has to sync
 	disk    onDisk      // its version in the cache on the node's disk
 }
 
-func newInode(fs *FS, a *attr.Attr, o origin) *inode {
+func newInode(fs *FS, a *attr.Attr) *inode {
 	ino := &inode{
-		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime, origin: o,
+		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime,
 		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1),
 		lease:   grant.NewHolder(),
 		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},

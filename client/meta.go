@@ -67,12 +67,14 @@ type service interface {
 	// packs (pack.go), and the order of names and bytes
 	HoldName(ino rfs.InodeID) bool
 	ReleaseName(ino rfs.InodeID)
+	Reopened(ino rfs.InodeID)
 	BeginPack(last rfs.InodeID) bool
 	PackFiles(files []session.PackedFile) map[rfs.InodeID]bool
 	DelayNames() (end func())
 	Precede(ctx context.Context, ino rfs.InodeID) error
 
-	// small files that are written anew (overwrite.go)
+	// files that are written anew (overwrite.go)
+	Empty(ino rfs.InodeID, stripes uint32) (attr.Attr, bool)
 	Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID)
 	PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool
 	AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error
@@ -124,6 +126,8 @@ func (m onlyMeta) Trace() *trace.Client { return m.unreported }
 
 func (onlyMeta) HoldName(rfs.InodeID) bool                                    { return false }
 func (onlyMeta) ReleaseName(rfs.InodeID)                                      {}
+func (onlyMeta) Reopened(rfs.InodeID)                                         {}
+func (onlyMeta) Empty(rfs.InodeID, uint32) (attr.Attr, bool)                  { return attr.Attr{}, false }
 func (onlyMeta) BeginPack(rfs.InodeID) bool                                   { return false }
 func (onlyMeta) PackFiles([]session.PackedFile) map[rfs.InodeID]bool          { return nil }
 func (onlyMeta) DelayNames() (end func())                                     { return func() {} }

@@ -31,9 +31,9 @@ func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
 }
 
 // withOpen puts the newer size and times into a that this client has if the file is open here. a is the answer to a question.
-func (fs *FS) withOpen(question uint64, a attr.Attr, err error) (attr.Attr, error) {
+func (fs *FS) withOpen(a attr.Attr, err error) (attr.Attr, error) {
 	if err == nil && a.IsRegular() {
-		if ino := fs.lookupOpen(a.Inode); ino != nil && question >= ino.origin.question {
+		if ino := fs.lookupOpen(a.Inode); ino != nil {
 			ino.merge(&a)
 		}
 	}
@@ -46,6 +46,9 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	defer done()
 	if set.Size != nil {
 		return fs.resize(ctx, id, set)
+	}
+	if set.Mtime != nil {
+		defer fs.stopKeeping(ctx, id)
 	}
 	fs.learnLimits(ctx, &set)
 	a, err := fs.setattr(ctx, id, set)
@@ -60,8 +63,7 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 
 // setattr is Setattr without a size.
 func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
-	q := fs.beginQuestion()
-	defer fs.endQuestion(q)
+	defer fs.endQuestion(fs.beginQuestion())
 	told := func(attr.Attr) {}
 	if ino := fs.lookupOpen(id); ino != nil { // the new times must replace those of earlier writes, so these are reported first
 		defer ino.access.changed()
@@ -75,7 +77,7 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	if err == nil {
 		told(a)
 	}
-	return fs.withOpen(q, a, err)
+	return fs.withOpen(a, err)
 }
 
 // resize is Setattr with a size: the file is opened for writing, unless it is.
@@ -126,10 +128,9 @@ func (fs *FS) Readlink(ctx context.Context, id rfs.InodeID) (string, error) {
 func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	q := fs.beginQuestion()
-	defer fs.endQuestion(q)
+	defer fs.endQuestion(fs.beginQuestion())
 	a, err := fs.meta.Link(ctx, id, dir, name)
-	return fs.withOpen(q, a, err)
+	return fs.withOpen(a, err)
 }
 
 // Unlink removes a name that is not a directory's, and returns the attributes of what had it. A file that is open
@@ -137,7 +138,9 @@ func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.
 func (fs *FS) Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	return fs.meta.Unlink(ctx, dir, name)
+	a, err := fs.meta.Unlink(ctx, dir, name)
+	fs.stopKeeping(ctx, a.Inode)
+	return a, err
 }
 
 // Rmdir removes an empty directory, and returns its last attributes.
@@ -181,12 +184,11 @@ func (fs *FS) releaseReplaced(replaced rfs.InodeID) {
 func (fs *FS) ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	q := fs.beginQuestion()
-	defer fs.endQuestion(q)
+	defer fs.endQuestion(fs.beginQuestion())
 	list, last, err := fs.meta.Readdir(ctx, dir, cookie, limit, plus)
 	for i := range list {
 		if a := list[i].Attr; a != nil {
-			*a, _ = fs.withOpen(q, *a, nil)
+			*a, _ = fs.withOpen(*a, nil)
 		}
 	}
 	return list, last, err

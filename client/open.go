@@ -19,6 +19,9 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File,
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	defer fs.beginOpen(id)()
+	if f := fs.reopen(ctx, id, flags); f != nil {
+		return f.ready(ctx, false)
+	}
 	res, err := fs.open(ctx, id, flags)
 	if err != nil {
 		return nil, err
@@ -102,7 +105,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	fs.mu.Lock()
 	ino := fs.inodes[res.Attr.Inode]
 	if ino == nil {
-		ino = newInode(fs, &res.Attr, origin{})
+		ino = newInode(fs, &res.Attr)
 		fs.inodes[ino.id] = ino
 		if u, ok := fs.unsynced[ino.id]; ok {
 			ino.stripes().Touch(u.touched)
@@ -116,7 +119,9 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	ino.opens++
 	if openMode(flags)&attr.OpenWrite != 0 {
-		ino.writers++
+		if ino.writers++; !res.Created {
+			ino.reopens.keepFor = fs.recent.note(ino.id)
+		}
 	}
 	ino.adopt(&res.Attr)
 	ino.access.learn(&res.Attr) // another client may have changed a file that this one still remembers
@@ -128,17 +133,32 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	if res.Created {
 		ino.blank.emptyFrom = 0
 	}
-	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: res.Attr.Mode}
-	f.ahead.Init(ino.buffers)
-	f.sealed.Account = ino.stripes().Account()
-	f.noteLosses()
+	ino.reopens.mode = res.Attr.Mode
+	f := ino.newHandle(flags)
 	if ino.opens == 1 && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
 		f.opened = res.Attr.Change
 	}
 	ino.mu.Unlock()
 	fs.mu.Unlock()
+	return f.ready(ctx, res.Created)
+}
 
-	if err := f.prepare(ctx, &res); err != nil {
+// newHandle returns a handle that the caller has counted. mu is held.
+func (ino *inode) newHandle(flags OpenFlags) *File {
+	if flags&(OpenAppend|OpenTruncate) != 0 {
+		flags |= OpenWrite
+	}
+	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: ino.reopens.mode}
+	f.ahead.Init(ino.buffers)
+	f.sealed.Account = ino.stripes().Account()
+	f.noteLosses()
+	return f
+}
+
+// ready returns a new handle after prepare, or closes it.
+func (f *File) ready(ctx context.Context, created bool) (*File, error) {
+	if err := f.prepare(ctx, created); err != nil {
+		fs := f.ino.fs
 		fs.work.Go(func() { _ = f.Close(fs.ctx) }) // in the background: the caller may have given up because the service is away
 		return nil, err
 	}
@@ -158,13 +178,12 @@ func (fs *FS) canUse(l rfs.Layout) error {
 }
 
 // prepare finishes truncations of others, and truncates the file if the open asks for it, before the first use of a new handle.
-func (f *File) prepare(ctx context.Context, res *attr.OpenResult) error {
+func (f *File) prepare(ctx context.Context, created bool) error {
 	ino := f.ino
-	if f.flags&(OpenWrite|OpenAppend|OpenTruncate) == 0 {
+	if f.flags&OpenWrite == 0 {
 		return nil
 	}
-	f.flags |= OpenWrite
-	if f.flags&OpenTruncate != 0 && !res.Created {
+	if f.flags&OpenTruncate != 0 && !created {
 		_, err := ino.truncate(ctx, attr.SetAttr{Size: new(int64(0))})
 		return err
 	}
@@ -179,9 +198,9 @@ func (f *File) prepare(ctx context.Context, res *attr.OpenResult) error {
 	return nil
 }
 
-// release ends one open of the inode; the last one ends the inode. Unreported size
+// endOpen ends one open of the inode; the last one ends the inode. Unreported size
 // and mtime go with the close. Until the service has them this client remembers the file, and the service answers others after that.
-func (fs *FS) release(ctx context.Context, f *File) error {
+func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	ino, flags := f.ino, f.flags
 	defer fs.beginOpen(ino.id)()
 	between := work.Acquire(ctx, ino.io, 1) == nil // a truncation needs the file open
@@ -199,6 +218,7 @@ func (fs *FS) release(ctx context.Context, f *File) error {
 	ino.opens--
 	if mode&attr.OpenWrite != 0 {
 		ino.writers--
+		ino.reopens.ending--
 	}
 	if ino.opens == 0 {
 		ino.buffers.Discard()

@@ -19,23 +19,28 @@ import (
 // names to remove files.
 const nameTime = 30 * time.Second
 
-// A smallFile is a handle that waits for a pack (package pack).
-type smallFile File
+// A heldFile is a handle of a new or overwritten file whose name waits for its bytes (package pack).
+type heldFile File
 
-// waitForPack leaves the bytes of a new small file where they are until the next report of names. It returns false if the file is to be written like
-// others. If closed is set, the client closes the handle by then.
-func (f *File) waitForPack(closed bool) bool {
+// closeBehind lets close(2) of a new file return before the targets have its bytes. Those of a small file stay where they
+// are until the next report of names. It returns false if the caller has to wait for the targets. If closed is set, the
+// client closes the handle before that report.
+func (f *File) closeBehind(closed bool) bool {
 	ino := f.ino
 	if f.flags&(OpenWrite|OpenSync) != OpenWrite {
 		return false
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if f.closed || ino.packContent().Buffer == nil || !ino.fs.packs.Add((*smallFile)(f), ino.size.now, closed) {
+	small := ino.packContent().Buffer != nil
+	if f.closed || !small && !ino.isWrittenInOrder() || !ino.fs.packs.Add((*heldFile)(f), ino.size.now, closed) {
 		return false
 	}
 	if !ino.stripes().Owed.Swap(true) {
 		ino.packSince = time.Now()
+	}
+	if !small {
+		ino.buffers.LaunchAll()
 	}
 	if closed {
 		f.closed = true
@@ -44,56 +49,104 @@ func (f *File) waitForPack(closed bool) bool {
 	return true
 }
 
-// packContent returns the content of a file that could go into a pack: a new or overwritten one, open once, of which the targets and other clients know nothing. mu is held.
-func (ino *inode) packContent() pack.Content {
-	b := ino.buffers.Dirty(0)
-	dirty, inFlight := ino.buffers.Count()
+// mayOwe reports whether a file has one handle in the cluster, and the targets can be expected to take its bytes. mu is held.
+func (ino *inode) mayOwe() bool {
 	tight, refused := ino.stripes().Refusal()
+	return ino.opens == 1 && ino.writers == 1 && ino.buffers.Err() == nil && ino.Alone() && !ino.cuts.unfinished() && refused == nil && !tight
+}
+
+// isWrittenInOrder is mayOwe for a file with shards of its own, whose close has no holes to report, nothing to sync
+// (hidden.go), and no error to tell. mu is held.
+func (ino *inode) isWrittenInOrder() bool {
+	return ino.size.now > 0 && ino.hidden.writes == 0 && ino.buffers.Lost.Count == 0 && ino.buffers.Refusal() == nil && ino.mayOwe() && ino.worksAlone()
+}
+
+// packContent returns the content of a file that could go into a pack: a small new or overwritten one, of which the
+// targets know nothing. mu is held.
+func (ino *inode) packContent() pack.Content {
+	b, m := ino.buffers.Dirty(0), ino.fs.Map()
+	dirty, inFlight := ino.buffers.Count()
 	switch {
-	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes().Sent():
-	case ino.opens != 1 || ino.writers != 1 || ino.buffers.Err() != nil || !ino.Alone() || ino.blank.emptyFrom > 0 || ino.cuts.unfinished():
-	case ino.size.now > int64(ino.layout.Cell) || !b.Shards[0].Dirty.Covers(0, uint32(ino.size.now)) || refused != nil || tight || !ino.fs.Map().Has(placement.Version2):
+	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes().Sent() || ino.blank.emptyFrom > 0 || !ino.mayOwe():
+	case ino.size.now > pack.Largest(m, ino.layout) || !b.Covers(0, int(ino.size.now)) || !m.Has(placement.Version2):
 	default:
 		return pack.Content{Buffer: b, Size: ino.size.now, Edits: ino.size.edits}
 	}
 	return pack.Content{}
 }
 
-func (f *smallFile) Stripes() *stripeio.Object { return f.ino.stripes() }
+// writeOwed writes the bytes that closeBehind has left, since the file is about to change again. It reports whether the
+// targets have them.
+func (ino *inode) writeOwed(ctx context.Context) bool {
+	o := ino.stripes()
+	if o.Owed.Load() {
+		ino.fs.packs.WriteNow(ctx, o)
+	}
+	return !o.Owed.Load()
+}
 
-func (f *smallFile) Content(do func(pack.Content)) {
+func (f *heldFile) Stripes() *stripeio.Object { return f.ino.stripes() }
+
+func (f *heldFile) Content(do func(pack.Content)) {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	do(f.ino.packContent())
 }
 
-func (f *smallFile) Number() rfs.InodeID { return cmp.Or(f.ino.origin.number, f.ino.id) }
-
-func (f *smallFile) WriteAlone(ctx context.Context, closed bool) error {
-	if fs := f.ino.fs; f.ino.origin.number != 0 && fs.ctx.Err() == nil {
-		fs.work.Go(func() { f.writeAfterReport(closed) })
-		return nil
-	}
-	return f.writeAlone(ctx, closed)
-}
-
-// writeAlone fails while the targets do not take the bytes, but no longer than nameTime.
-func (f *smallFile) writeAlone(ctx context.Context, closed bool) error {
+// WriteAlone fails while the targets do not take the bytes, but no longer than nameTime.
+func (f *heldFile) WriteAlone(ctx context.Context, closed bool) error {
 	ino, fs := f.ino, f.ino.fs
 	err := ino.flushAll(ctx)
+	if err == nil && closed && f.endWritten() {
+		return nil
+	}
 	ino.mu.Lock()
+	defer ino.mu.Unlock()
 	late := ino.buffers.Err() != nil || time.Since(ino.packSince) > nameTime
-	ino.mu.Unlock()
 	if err != nil && !late && fs.ctx.Err() == nil {
 		return err
 	}
 	fs.meta.ReleaseName(ino.id)
-	if closed {
-		fs.finish((*File)(f))
-	} else if err == nil {
+	if err == nil {
 		ino.stripes().Owed.Store(false)
 	}
+	if closed {
+		fs.finish((*File)(f))
+	}
 	return nil
+}
+
+// endWritten closes a file whose own shards are on the targets, with the command that makes it. It returns false if the
+// file needs a close of its own.
+func (f *heldFile) endWritten() bool {
+	ino, fs := f.ino, f.ino.fs
+	if !ino.reporting.TryAcquire(1) {
+		return false
+	}
+	defer ino.reporting.Release(1)
+	fs.mu.Lock() // no open begins
+	defer fs.mu.Unlock()
+	defer fs.forgetLater(ino.id)
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if fs.opening[ino.id] > 0 || !ino.isWrittenInOrder() || !ino.buffers.Clean() {
+		return false
+	}
+	x, o := f.report(), ino.stripes()
+	x.Spec.Clock, x.Spec.Stripes = fs.targets.Tag().HLC, new(o.Stripes())
+	x.Spec.Run = cmp.Or(ino.filled.run, attr.Run{To: ino.filled.End, Last: ino.filled.Last})
+	if !fs.meta.PackFiles([]session.PackedFile{x})[ino.id] {
+		return false
+	}
+	o.Reported(o.UnreportedClock())
+	f.closeAt(attr.Place{})
+	return true
+}
+
+// report returns what the service must hear of the file, apart from where its bytes lie. mu is held.
+func (f *heldFile) report() session.PackedFile {
+	s := &f.ino.size
+	return session.PackedFile{Inode: f.ino.id, Settled: !s.edited(), Spec: attr.CommitSpec{Size: s.now, Mtime: s.mtime, Written: new(s.written)}}
 }
 
 // finish closes, in the background, a handle whose program does not wait for that any more. It first tries to write the bytes until the targets
@@ -125,19 +178,22 @@ func (fs *FS) endPacked(p *pack.Pack) {
 	defer fs.mu.Unlock()
 	var list []session.PackedFile
 	for _, m := range p.Members {
-		ino := m.File.(*smallFile).ino
+		f := m.File.(*heldFile)
+		ino := f.ino
 		ino.mu.Lock()
 		if fs.opening[ino.id] == 0 && ino.packContent() == m.Content {
-			spec := attr.CommitSpec{Size: ino.size.now, Mtime: ino.size.mtime, Written: new(ino.size.written), Place: new(m.Place)}
-			list = append(list, session.PackedFile{Inode: ino.id, Settled: !ino.size.edited(), Spec: spec})
+			x := f.report()
+			x.Spec.Place = new(m.Place)
+			list = append(list, x)
 		}
 	}
 	done := fs.meta.PackFiles(list)
 	for i := range p.Members {
 		m := &p.Members[i]
-		f := m.File.(*smallFile)
+		f := m.File.(*heldFile)
 		if m.Ended = done[f.ino.id]; m.Ended {
-			f.closeAt(p.Stripes, m.Place)
+			f.Stripes().MovedTo(p.Stripes)
+			f.closeAt(m.Place)
 		}
 		f.ino.mu.Unlock()
 		if m.Ended {
@@ -146,11 +202,10 @@ func (fs *FS) endPacked(p *pack.Pack) {
 	}
 }
 
-// closeAt closes the handle of a file whose name has a place in a pack. mu is held.
-func (f *smallFile) closeAt(in *stripeio.Object, at attr.Place) {
+// closeAt closes the handle of a file whose name has got its size and place. mu is held.
+func (f *heldFile) closeAt(at attr.Place) {
 	ino := f.ino
 	ino.buffers.Discard()
-	ino.stripes().MovedTo(in)
 	ino.stripes().Owed.Store(false)
 	ino.size.packed(at)
 	ino.opens, ino.writers, ino.filled.run, f.left = 0, 0, attr.Run{}, ino.size.change

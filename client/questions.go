@@ -69,22 +69,18 @@ func (fs *FS) forgetClosed() {
 // attrOf asks the service for attributes. If the answer is older than a change that this client has made, attrOf asks once more: the answer lacks the
 // new times.
 func (fs *FS) attrOf(ask func() (attr.Attr, error)) (attr.Attr, error) {
-	q := fs.beginQuestion()
-	defer fs.endQuestion(q)
+	defer fs.endQuestion(fs.beginQuestion())
 	a, err := ask()
-	merged, _ := fs.withOpen(q, a, err) // before the check, since a close may be answered at any time
-	if ino := fs.lookupOpen(a.Inode); err != nil || ino == nil || q >= ino.origin.question && !ino.isNewer(&a) {
+	merged, _ := fs.withOpen(a, err) // before the check, since a close may be answered at any time
+	if ino := fs.lookupOpen(a.Inode); err != nil || ino == nil || !ino.isNewer(&a) {
 		return merged, err
 	}
-	q = fs.beginQuestion()
-	defer fs.endQuestion(q)
-	a, err = ask()
-	return fs.withOpen(q, a, err)
+	return fs.withOpen(ask())
 }
 
 // isNewer reports whether the client has newer attributes from the service than a.
 func (ino *inode) isNewer(a *attr.Attr) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return a.Change < ino.size.change
+	return ino.size.isNewer(a)
 }

@@ -75,7 +75,7 @@ func (f *File) Remains() Remains {
 	if f.seen != ino.buffers.Lost.Count || errors.Is(ino.buffers.Lost.Last, rfs.ErrSessionLost) { // a call that is repeated may have taken that report
 		left.Lost = ino.buffers.Lost.Last
 	}
-	if err := ino.awaitOverwrite(ino.fs.ctx); err != nil { // later writes would lie over the old content
+	if ino.fs.meta.AwaitOverwrite(ino.fs.ctx, ino.id) != nil { // later writes would lie over the old content
 		left.Lost = fmt.Errorf("the truncation of %v may be lost: %w", ino.id, rfs.ErrSessionLost)
 	}
 	for _, p := range pieces {

@@ -30,6 +30,16 @@ func (fs *FS) sizeWanted(id rfs.InodeID) {
 
 // commitAttr reports size and mtime to the metadata service, if they changed.
 func (ino *inode) commitAttr(ctx context.Context) error {
+	return ino.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return ino.fs.meta.Commit(ctx, ino.id, spec) })
+}
+
+// commitInBatch is commitAttr by a close that ends no open. That shares a command with the session's other changes, and
+// the session goes on answering for the file's attributes. It needs cluster version 7.
+func (ino *inode) commitInBatch(ctx context.Context, mode attr.OpenMode) error {
+	return ino.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return ino.fs.meta.CloseFile(ctx, ino.id, mode, spec) })
+}
+
+func (ino *inode) commitBy(ctx context.Context, send func(attr.CommitSpec) (attr.Attr, error)) error {
 	if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
 		return err
 	}
@@ -38,7 +48,7 @@ func (ino *inode) commitAttr(ctx context.Context) error {
 	if spec == nil {
 		return nil
 	}
-	a, err := ino.fs.meta.Commit(ctx, ino.id, *spec)
+	a, err := send(*spec)
 	if err != nil {
 		return fmt.Errorf("commit the size of %v: %w", ino.id, err)
 	}

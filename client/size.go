@@ -20,6 +20,7 @@ type sizes struct {
 	change   uint64 // Attr.Change of the newest attributes from the service
 	reported int64  // the size in these
 	shrunk   uint64 // Attr.Change of the last truncation that the client has heard of, or a later one
+	emptied  uint64 // attr.Shared.Version since this client last emptied the file by itself; 0: it has not
 
 	edits         uint64 // changes of size and mtime
 	reportedEdits uint64
@@ -68,6 +69,16 @@ func (s *sizes) endReport(r report) {
 	s.reportedEdits, s.reportedBytes, s.reportingEnd = r.edits, r.written, 0
 }
 
+// empty notes that the session has emptied the file, which makes all unreported changes void.
+func (s *sizes) empty(version uint64) {
+	*s = sizes{change: s.change, shrunk: s.shrunk, emptied: version, edits: s.edits, reportedEdits: s.edits}
+}
+
+// isNewer reports whether a is older than the attributes that the client has.
+func (s *sizes) isNewer(a *attr.Attr) bool {
+	return a.Change < s.change || a.Shared.Version < s.emptied
+}
+
 // packed notes that the service has heard of all changes, together with the file's place in a pack.
 func (s *sizes) packed(at attr.Place) {
 	s.reportedEdits, s.reportedBytes, s.unreportedEnd = s.edits, s.written, 0
@@ -80,7 +91,7 @@ func (s *sizes) packed(at attr.Place) {
 // While this client alone may write the file, the size only grows: a was perhaps on its way when the session took note of a larger
 // size, of which the service hears later. Only a truncation makes it smaller.
 func (s *sizes) adopt(a *attr.Attr, alone bool) bool {
-	if a.Change < s.change {
+	if s.isNewer(a) {
 		return false
 	}
 	if s.shrunk = max(s.shrunk, a.Shrunk); len(a.Trims) > 0 {

@@ -114,8 +114,16 @@ func (ino *inode) precede(ctx context.Context) error {
 }
 
 // tellAttr returns when the metadata service has durably stored size and mtime, and the file's names.
-func (ino *inode) tellAttr(ctx context.Context) error {
-	if err := ino.commitAttr(ctx); err != nil {
+func (ino *inode) tellAttr(ctx context.Context) (err error) {
+	ino.mu.Lock()
+	batched := ino.worksAlone()
+	ino.mu.Unlock()
+	if batched {
+		err = ino.commitInBatch(ctx, 0)
+	} else {
+		err = ino.commitAttr(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	return ino.fs.meta.Settle(ctx, ino.id)

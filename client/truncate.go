@@ -15,7 +15,8 @@ import (
 // truncate sets the size, and the other attributes of set. The file must be open for writing, so that the leases of other clients are
 // recalled; else it fails with ErrClosed.
 //
-// Where no byte can be past the new size, it only reports that to the metadata service.
+// Where no byte can be past the new size, it only reports that to the metadata service. A file that this client alone
+// uses is emptied by a new object (overwrite.go).
 //
 // To make the file shorter, it waits for all writes. The metadata service then
 // records the new size and a tag above theirs, and the targets drop all bytes past the size
@@ -45,6 +46,10 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 		ino.mu.Unlock()
 		if !open {
 			return a, ErrClosed
+		}
+		if size == 0 && !clean && ino.empty(ctx) {
+			set.Size = nil
+			return ino.fs.setattr(ctx, ino.id, set)
 		}
 		if size > 0 {
 			if err := cmp.Or(ino.unpack(ctx), ino.unshareEnd(ctx, size)); err != nil {

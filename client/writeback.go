@@ -52,7 +52,7 @@ func (ino *inode) plan(b *cache.Buffer) plan {
 	case ino.Alone() && start >= ino.blank.zerosFrom && stripeio.CheaperFull(&b.Buffer):
 		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < ino.blank.emptyFrom}
 	}
-	p.changes = ino.size.reported > 0 && !ino.stripes().Owed.Load() // the report of a closed small file waits for its bytes
+	p.changes = ino.size.reported > 0 && !ino.stripes().Owed.Load() // the report of a closed new file waits for its bytes
 	p.gaps = ino.hidden.gaps && !ino.filled.Gaps && !ino.stripes().Owed.Load()
 	end := start + b.End()
 	ino.blank = blank{max(ino.blank.zerosFrom, end), max(ino.blank.emptyFrom, end)}
@@ -64,9 +64,6 @@ func (ino *inode) writeStripe(b *cache.Buffer, p plan) error {
 	fs := ino.fs
 	ctx, done := fs.work.Call(&ino.stripes().WriteBack)
 	defer done()
-	if err := ino.awaitOverwrite(ctx); err != nil {
-		return err
-	}
 	if p.gaps {
 		if err := ino.reportGaps(ctx); err != nil {
 			return err

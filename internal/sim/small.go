@@ -92,10 +92,13 @@ func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []
 	can = can && (w.c.born != placement.Version1 || fs.Map().Has(placement.Version2))
 	for _, ino := range all {
 		written := true
-		if can && w.rng.IntN(2) == 0 {
+		for can && w.rng.IntN(2) == 0 {
 			f, err := w.m.Open(ctx, ino, client.OpenWrite|client.OpenTruncate)
 			if err == nil {
-				written, err = w.fill(ctx, f, ino, smallSize, 0)
+				written, err = w.fill(ctx, f, ino, smallSize<<(2*w.rng.IntN(2)), 0)
+			}
+			for err == nil && written && w.rng.IntN(2) == 0 {
+				err = w.lengthen(ctx, ino)
 			}
 			if err == nil && w.rng.IntN(4) == 0 {
 				if f, err = w.m.Open(ctx, ino, client.OpenRead); err == nil {
@@ -112,6 +115,24 @@ func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []
 		}
 	}
 	return full, w.m.SyncDir(ctx, w.c.dirs[2])
+}
+
+// lengthen opens a small file to add its number once more, if the quota has room.
+func (w *worker) lengthen(ctx context.Context, ino rfs.InodeID) error {
+	f, err := w.m.Open(ctx, ino, client.OpenWrite)
+	if err != nil {
+		return err
+	}
+	size, _ := w.h.sizes.Load(ino)
+	err = withRoom(ctx, func() error {
+		_, err := f.WriteAt(ctx, numbers(ino, 1), int64(size.(int)))
+		if errors.Is(err, rfs.ErrQuota) {
+			return f.Flush(ctx)
+		}
+		w.h.sizes.Store(ino, size.(int)+8)
+		return errors.Join(err, f.Flush(ctx))
+	})
+	return errors.Join(err, f.Close(ctx))
 }
 
 // linkSmall gives some of the files one more name.
@@ -160,7 +181,7 @@ func (w *worker) readSmall(ctx context.Context, i int) error {
 	ino := all[i]
 	size, _ := w.h.sizes.Load(ino)
 	f, err := w.m.Open(ctx, ino, client.OpenRead)
-	p := make([]byte, smallSize+1)
+	p := make([]byte, size.(int)+1)
 	n := 0
 	if err == nil {
 		if w.rng.IntN(4) == 0 { // its pack may be rewritten meanwhile

@@ -61,7 +61,9 @@ func (g *generator) results(own, shared string) {
 
 // work adds a step of the task.
 func (g *generator) work(own, shared string) {
-	switch f := g.file(); g.IntN(21) {
+	switch f := g.file(); g.IntN(24) {
+	case 21, 22, 23:
+		g.logLines()
 	case 19, 20:
 		source, to := g.newFile(own), pick(g, f, g.newFile(pick(g, own, shared)))
 		g.add("put", source, stripe+g.size(), g.next())

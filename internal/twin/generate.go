@@ -118,7 +118,7 @@ func (g *generator) phrases(steps int) {
 		}
 		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look, g.walk,
 			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special, g.clones, g.snapshot,
-			g.objects, g.objects)()
+			g.logLines, g.objects, g.objects)()
 	}
 }
 
@@ -144,12 +144,28 @@ func (g *generator) runAgain() {
 		if path.Dir(f) != dir || g.oneIn(4) {
 			continue
 		}
-		g.add("put", f, pick(g, g.IntN(5000), g.IntN(5000), g.IntN(5000), 0, g.size()), g.next())
+		g.add("put", f, pick(g, g.IntN(5000), g.IntN(5000), g.IntN(400<<10), 0, g.size()), g.next())
 		switch g.IntN(8) {
 		case 0:
 			g.add("get", f)
 		case 1:
 			g.setAttr(f)
+		}
+	}
+}
+
+// logLines does what a job does that opens its log or its state for each step. Its mount then keeps the file open.
+func (g *generator) logLines() {
+	f := g.file()
+	for range 3 + g.IntN(6) {
+		g.add(pick(g, "append", "append", "append", "put", "put", "putsync"), f, 1+pick(g, g.IntN(100), g.size()), g.next())
+		switch g.IntN(10) {
+		case 0:
+			g.add("truncate", f, pick(g, 0, g.size()))
+		case 1:
+			g.add("put", g.newFile(path.Dir(f)), g.size(), g.next())
+		case 2:
+			g.add("get", f)
 		}
 	}
 }

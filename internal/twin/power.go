@@ -43,7 +43,10 @@ func generatePower(g *generator) {
 	}
 	if g.oneIn(2) {
 		for range 8 {
-			g.add("append", g.file(), 1+g.IntN(100), g.next())
+			f := g.file()
+			for range pick(g, 1, 4) {
+				g.add("append", f, 1+g.IntN(100), g.next())
+			}
 		}
 	}
 	if g.oneIn(2) {

@@ -42,15 +42,26 @@ func (c *Client) BeginPack(last rfs.InodeID) bool { return c.backlog.BeginPack(l
 // written since its attributes were last changed.
 type PackedFile = dircache.PackedFile
 
-// PackFiles closes files after HoldName, once their bytes are in packs. It returns which ones: the others have changed.
+// PackFiles closes files after HoldName, once their bytes are in packs or, from cluster version 7 on, in their own
+// objects. It returns which ones: the others have changed.
 func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
 	return c.names.PackFiles(files, c.commitOf)
 }
 
-// Overwrite empties and opens a small file without the service, which hears of it as of a new file. It returns the inode number that stands for
-// the file's pack, or 0 if the file has to be opened like others. The caller calls AwaitOverwrite before it sends shards under the file's own number.
+// Reopened notes that a program has opened a file for writing once more, without the service. Precede then waits for the
+// changes that follow the file's name.
+func (c *Client) Reopened(ino rfs.InodeID) { c.backlog.Reopened(ino) }
+
+// Overwrite empties and opens a file without the service, which hears of it as of a new file. It returns the file's new
+// object, whose number also stands for its pack, or 0 if the file has to be opened like others.
 func (c *Client) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
 	return c.names.Overwrite(ino, mode)
+}
+
+// Empty is Overwrite for a file that the session has open for writing. No write or commit may be under way. stripes is
+// attr.CommitSpec.Stripes for the old object. Empty returns false if the file has to be truncated through the service.
+func (c *Client) Empty(ino rfs.InodeID, stripes uint32) (attr.Attr, bool) {
+	return c.names.Empty(ino, stripes)
 }
 
 // PrepareOverwrite asks the service for what Overwrite lacks, and reports whether another try is worthwhile.
@@ -58,7 +69,7 @@ func (c *Client) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 	return c.names.PrepareOverwrite(ctx, ino)
 }
 
-// AwaitOverwrite returns when the service knows of a file's last Overwrite. After HoldName, later changes wait for ReleaseName.
+// AwaitOverwrite returns when the service knows of a file's last Overwrite or Empty.
 func (c *Client) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
 	return c.backlog.AwaitOverwrite(ctx, ino)
 }

@@ -21,7 +21,7 @@ func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) 
 
 // CloseFile commits spec, which only writers have, and undoes one Open or Create with the same mode. The caller writes its cached bytes before:
 // afterwards other sessions may cache the file, or it may be deleted. The close shares a command with others, and waits
-// for them. Of the attributes, CloseFile returns Size and Change.
+// for them. Of the attributes, CloseFile returns Size and Change. A mode that ends no open only commits, and at once.
 func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error) {
 	s := c.sess.Load()
 	if c.Session() == 0 {
@@ -29,9 +29,16 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 	}
 	done := make(chan dircache.Closed, 1)
 	c.names.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, done)
+	stays := mode&(attr.OpenRead|attr.OpenWrite) == 0
+	if stays {
+		c.backlog.Hurry()
+	}
 	defer trace.WaitFor(ctx, &c.trace.Names).End()
 	select {
 	case r := <-done:
+		if stays {
+			c.names.Committed(ino, r.Attr.Change)
+		}
 		return r.Attr, inode("close", ino, r.Err)
 	case <-s.backlogDone:
 		return attr.Attr{}, inode("close", ino, rfs.ErrSessionLost)

@@ -44,7 +44,14 @@ func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Respon
 		}
 		if f.GetCommit() != nil {
 			a := ns.commitSize(t, f.GetCommit()).GetAttr()
-			rep.Committed = append(rep.Committed, &metapb.Attr{Size: a.GetSize(), Change: a.GetChange(), Holes: a.GetHoles(), Account: a.GetAccount()})
+			brief := &metapb.Attr{Size: a.GetSize(), Change: a.GetChange(), Holes: a.GetHoles(), Account: a.GetAccount()}
+			if ns.cluster.has(placement.Version7) { // the session may go on writing
+				brief.Filled, brief.Shared, brief.Place = a.GetFilled(), a.GetShared(), a.GetPlace()
+			}
+			rep.Committed = append(rep.Committed, brief)
+		}
+		if mode&attr.Kept != 0 && ns.cluster.has(placement.Version7) {
+			ns.streams.noteClose(t, ino)
 		}
 		if mode&attr.Accessed != 0 && ns.cluster.has(placement.Version2) {
 			t.accessed(ino)

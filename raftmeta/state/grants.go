@@ -288,14 +288,15 @@ func (g *grants) Stale(id rfs.SessionID, ino rfs.InodeID) bool {
 	return g.othersWrite(id, ino) || g.recovers(ino)
 }
 
-// noteWriters marks the files in an answer whose size other sessions may know better, and leaves Overwritable set only where it stays true. mu is held.
+// noteWriters marks the files in an answer whose size other sessions may know better, and sets Overwritable only where it stays true. mu is held.
 func (g *grants) noteWriters(rep *metapb.Response, id rfs.SessionID) {
+	anyFile := g.cluster.has(placement.Version7)
 	note := func(a *metapb.Attr) {
 		ino := rfs.InodeID(a.GetInode())
 		if g.othersWrite(id, ino) || g.recovers(ino) {
 			a.Writers = true
 		}
-		if a.GetOverwritable() {
+		if a.GetOverwritable() || anyFile && a.GetMode()&attr.TypeMask == attr.TypeFile && !attr.IsSnapshot(ino) {
 			dir := g.opens[rfs.InodeID(a.GetParent())][id]
 			a.Overwritable = dir != nil && dir.writers > 0 && !g.othersUse(id, ino)
 		}

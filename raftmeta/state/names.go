@@ -198,24 +198,51 @@ func (ns *names) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64)
 // overwrite is create for a file that the session has emptied by itself.
 func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetOver()))
-	if n == nil || !n.hasNoShards() || uint64(n.Parent) != op.GetParent() || op.GetMade() == nil || ns.grants.othersUse(id, n.Inode) {
+	if n == nil || !n.IsRegular() || op.OldStripes == nil && !n.hasNoShards() || uint64(n.Parent) != op.GetParent() || op.GetMade() == nil || ns.grants.othersUse(id, n.Inode) {
 		return metapb.Refused(wire.StatusStale)
 	}
 	ns.accounts.countAgain(t, n)
+	if op.OldStripes != nil {
+		ns.replaceObject(t, n, op)
+	}
 	t.noteContent(n)
 	empty := &metapb.Setattr{Size: new(int64(0))}
 	n.Resize(empty, t.now)
 	n.Set(empty, t.now)
 	ns.packs.count(t, n)
-	ns.streams.noteInode(t, unix.IN_MODIFY|changesOf(op), n)
+	kinds := unix.IN_MODIFY | changesOf(op)
+	if op.OldStripes != nil && ns.grants.opens[n.Inode][id].writes() { // it was emptied through an earlier open
+		kinds &^= unix.IN_CLOSE_WRITE
+	}
+	ns.streams.noteInode(t, kinds, n)
 	return ns.fillNew(t, id, n, op)
+}
+
+// replaceObject takes all bytes from a file, as its removal would, and gives it the object that its session has chosen.
+func (ns *names) replaceObject(t *Tx, n *Inode, op *metapb.Create) {
+	version := n.Shared.Version
+	t.keep(n)
+	if op.GetOldStripes() > 0 {
+		n.written = true
+		n.reaches(op.OldStripes)
+	}
+	ns.accounts.dropCut(t, n.Inode)
+	t.dropTrims(n)
+	ns.extents.cut(t, n, 0, attr.MaxFileSize)
+	ns.extents.leave(t, n)
+	n.Shared = attr.Shared{Object: rfs.InodeID(op.GetMade().GetInode()), Version: (version + 1) | attr.VersionBytewise}
+	n.written, n.reach, n.Trims, n.Filled = false, 1, nil, attr.Filled{}
 }
 
 // fillNew gives an empty file the content and the attributes of its Create, stores it, and opens it if the session has not closed it.
 func (ns *names) fillNew(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Create) *metapb.Response {
 	if c := op.GetCommit(); c != nil {
-		n.Commit(c)
-		ns.packs.count(t, n)
+		if c.GetPlace() == nil && ns.cluster.has(placement.Version7) { // the file has shards of its own
+			ns.commitTo(t, n, c)
+		} else {
+			n.Commit(c)
+			ns.packs.count(t, n)
+		}
 		written := n.Size
 		if op.GetOver() != 0 && ns.cluster.has(placement.Version7) { // putNode spends the bytes past the old size
 			written = min(written, n.counted.amount.Bytes)

@@ -6,11 +6,15 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
 	"rfs/internal/hlc"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -30,6 +34,8 @@ type Reader struct {
 	Cache   *cache.Cache
 	// Valid reports whether the session is surely alive, so that cached bytes may be used.
 	Valid func() bool
+	// Turn has a weight of 1. A copy holds it while it gets its memory, so that no two wait for each other's.
+	Turn *semaphore.Weighted
 
 	mu   sync.Mutex
 	last []*remembered // the packs that were read last, oldest first
@@ -89,6 +95,15 @@ func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 // capacity returns the most bytes that a pack has: one row of cells.
 func capacity(l rfs.Layout) int64 { return int64(l.K) * int64(l.Cell) }
 
+// Largest returns the size of the largest file that goes into a pack. A file of more than half a pack would gain nothing
+// there. Clients before cluster version 7 can only copy a file of one cell out again.
+func Largest(m *placement.Map, l rfs.Layout) int64 {
+	if !m.Has(placement.Version7) {
+		return int64(l.Cell)
+	}
+	return max(int64(l.Cell), capacity(l)/2)
+}
+
 // copyTag returns the tag with which all clients copy a file out of its pack. Its session and Seq name the write, as no session's do.
 func copyTag(ino rfs.InodeID, made int64) rfs.Tag {
 	return rfs.Tag{HLC: hlc.FromTime(time.Unix(0, made)), Session: rfs.SessionID(1<<31 | uint64(ino)>>32), Seq: uint32(ino)}
@@ -101,15 +116,34 @@ func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64,
 	if err := r.Targets.Clock.Observe(tag.HLC); err != nil {
 		return err
 	}
-	buf, ok := r.Cache.TryMemory(len(p))
-	if !ok {
-		if buf, err = r.Cache.Memory(ctx, file, 0, len(p)); err != nil {
-			return err
-		}
-	}
 	b := stripebuf.New(file.Layout, 0)
 	defer b.Release()
-	b.Shards[0].Fill(buf, uint32(copy(buf.Bytes(), p)))
+	if err := r.fill(ctx, file, b, p); err != nil {
+		return err
+	}
 	defer r.Targets.PushCommits(ctx)
 	return file.WriteAs(ctx, b, tag, above)
+}
+
+// fill copies p to the beginning of an empty buffer.
+func (r *Reader) fill(ctx context.Context, file *stripeio.Object, b *stripebuf.Buffer, p []byte) (err error) {
+	if err := work.Acquire(ctx, r.Turn, 1); err != nil {
+		return err
+	}
+	defer r.Turn.Release(1)
+	for i := range b.Layout.K {
+		n := b.Layout.ShardLen(i, int64(len(p)))
+		if n == 0 {
+			break
+		}
+		buf, ok := r.Cache.TryMemory(int(n))
+		if !ok {
+			if buf, err = r.Cache.Memory(ctx, file, 0, int(n)); err != nil {
+				return err
+			}
+		}
+		stripebuf.CopyShard(b.Layout, buf.Bytes(), i, p, 0)
+		b.Shards[i].Fill(buf, n)
+	}
+	return nil
 }

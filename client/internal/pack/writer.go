@@ -41,11 +41,10 @@ type Names interface {
 	BeginPack(last rfs.InodeID) bool
 }
 
-// A File is a handle of a new or overwritten small file. The Writer calls it without a lock.
+// A File is a handle of a new or overwritten file. The Writer calls it without a lock.
 type File interface {
+	// Stripes returns the file's object, which has a reserved inode number. Names are reported in the order of these.
 	Stripes() *stripeio.Object
-	// Number returns the inode number that was reserved for the file's name. Names are reported in the order of these.
-	Number() rfs.InodeID
 	// Content calls do with the file's content, which does not change meanwhile.
 	Content(do func(Content))
 	// WriteAlone writes the file like any other, releases its name, and closes the handle if the program has. After an error the file waits on.
@@ -54,7 +53,7 @@ type File interface {
 
 // Content is a file's bytes at one moment. It is zero if the file cannot go into a pack.
 type Content struct {
-	Buffer *cache.Buffer // has the bytes in its first shard
+	Buffer *cache.Buffer // has all bytes
 	Size   int64
 	Edits  uint64 // differs after each change
 }
@@ -100,12 +99,15 @@ type waiter struct {
 func (w *Writer) Add(f File, size int64, closed bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.bytes > maxWaiting || time.Now().Before(w.slow) || !w.Targets.HasPlenty() || !w.Names.HoldName(f.Stripes().ID) {
+	if _, again := w.waiting[f.Stripes()]; again {
+		size = 0
+	} else if f.Stripes().Owed.Load() { // a Write has the file, and is about to release its name
 		return false
 	}
-	if _, again := w.waiting[f.Stripes()]; !again {
-		w.bytes += size
+	if w.bytes+size > maxWaiting || time.Now().Before(w.slow) || !w.Targets.HasPlenty() || !w.Names.HoldName(f.Stripes().File) {
+		return false
 	}
+	w.bytes += size
 	w.put(waiter{f, closed})
 	return true
 }
@@ -137,6 +139,23 @@ func (w *Writer) Write(ctx context.Context) bool {
 	return w.write()
 }
 
+// WriteNow writes one file by itself, if it waits. After a failure it waits on.
+func (w *Writer) WriteNow(ctx context.Context, o *stripeio.Object) {
+	ctx, cancel := context.WithTimeout(ctx, writeTime)
+	defer cancel()
+	if work.Acquire(ctx, w.Turn, 1) != nil {
+		return
+	}
+	defer w.Turn.Release(1)
+	w.mu.Lock()
+	x, waits := w.waiting[o]
+	delete(w.waiting, o)
+	w.mu.Unlock()
+	if waits {
+		_ = w.writeAlone(ctx, x)
+	}
+}
+
 func (w *Writer) write() bool {
 	w.mu.Lock()
 	files := w.waiting
@@ -147,7 +166,7 @@ func (w *Writer) write() bool {
 	}
 	ctx, cancel := context.WithTimeout(w.Targets.WriteBack().In(w.Work.Ctx), writeTime)
 	defer cancel()
-	order := slices.SortedFunc(maps.Values(files), func(a, b waiter) int { return cmp.Compare(a.file.Number(), b.file.Number()) })
+	order := slices.SortedFunc(maps.Values(files), func(a, b waiter) int { return cmp.Compare(a.file.Stripes().ID, b.file.Stripes().ID) })
 	packs := w.divide(order)
 	_ = parallel.Each(packs, atOnce, func(p *Pack) error {
 		if w.send(ctx, p) {
@@ -193,7 +212,7 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 		if x.closed {
 			x.file.Content(func(c Content) { m.Content = c })
 		}
-		if m.Content.Buffer == nil || !w.Names.HoldName(o.ID) { // without its name the file was removed
+		if m.Content.Buffer == nil || !w.Names.HoldName(o.File) { // without its name the file was removed
 			continue
 		}
 		p := open[o.Layout.Pool]
@@ -210,13 +229,13 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 // takes reports whether a file of a size fits the pack.
 func (p *Pack) takes(o *stripeio.Object, size int64) bool {
 	first := p.Members[0].File.Stripes()
-	return p.size+size <= capacity(o.Layout) && o.Layout.Unit == first.Layout.Unit && max(o.ID, first.ID)-min(o.ID, first.ID) < maxSpan
+	return p.size+size <= capacity(o.Layout) && o.Layout.Unit == first.Layout.Unit && max(o.File, first.File)-min(o.File, first.File) < maxSpan
 }
 
 // send writes a pack to its targets, and reports whether they have it. The pack takes its id and its slot from its last file.
 func (w *Writer) send(ctx context.Context, p *Pack) bool {
 	last := p.Members[len(p.Members)-1].File
-	p.Stripes = w.Targets.Object(attr.PackOf(last.Number()), last.Stripes().Layout)
+	p.Stripes = w.Targets.Object(attr.PackOf(last.Stripes().ID), last.Stripes().Layout)
 	p.Stripes.Owed.Store(true)
 	b := newBuffer(w.Cache, p.Stripes.Layout, p.size)
 	if b == nil {
@@ -230,9 +249,9 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 			return false
 		}
 		m.File.Stripes().Count(flow.Stored, int(m.Content.Size)) // a pack may have files of several accounts
-		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().ID
+		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().File
 	}
-	return w.Names.BeginPack(last.Stripes().ID) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
+	return w.Names.BeginPack(last.Stripes().File) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
 }
 
 // newBuffer returns the memory for a pack of a size, or nil if that needs a wait.
@@ -256,7 +275,7 @@ func (m *Member) copyTo(b *stripebuf.Buffer) (same bool) {
 	m.File.Content(func(c Content) {
 		if same = c == m.Content; same {
 			stripebuf.EachPiece(b.Layout, m.Place.Off, int(c.Size), func(shard uint8, off uint32, at, n int) {
-				c.Buffer.Shards[0].Read(b.Shards[shard].Bytes(off, off+uint32(n)), uint32(at))
+				c.Buffer.Overlay(b.Shards[shard].Bytes(off, off+uint32(n)), int64(at))
 			})
 		}
 	})

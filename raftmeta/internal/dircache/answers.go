@@ -124,7 +124,7 @@ func (c *Cache) record(d *localDir, e *attr.DirEntry) {
 	if there && f != nil && f.known && !f.private && e.Xattrs != nil && a.Inode == f.attr.Inode && c.unchanged(spot{inode: a.Inode}) {
 		f.xattrs = e.Xattrs
 	}
-	if there && f != nil && f.known && !f.changed && a != nil && a.Overwritable && a.Inode == f.attr.Inode && a.Change == f.attr.Change && c.unchanged(spot{inode: a.Inode}) {
+	if there && f != nil && f.known && a != nil && a.Overwritable && a.Inode == f.attr.Inode && a.Change >= f.attr.Change && c.unchanged(spot{inode: a.Inode}) {
 		f.attr.Overwritable = true
 	}
 	if there && (f == nil || f.known) || !there && d.isAbsent(name) {

@@ -43,13 +43,14 @@ type Backlog struct {
 	touched map[rfs.InodeID]*metapb.Command // by directory, the last change if that is one of touch
 
 	overwrites map[rfs.InodeID]uint64 // by file, the number of a change that overwrites it, until the service has accepted that
-	writing    rfs.InodeID            // a withheld file whose Create has left: all later changes wait for its shards
 
 	waiting time.Time // since when the report waits for them
 	// packed is the number of the last change that names a file in a pack.
 	packed uint64
 	// changed is the number of the last change that other clients can see, and named that of the last change of a name.
 	changed, named uint64
+	// newest is the file that the change with the number changed makes or empties, or 0.
+	newest rfs.InodeID
 }
 
 type deferred struct {
@@ -101,7 +102,7 @@ func (q *Backlog) begin() {
 	clear(q.vacated)
 	clear(q.touched)
 	clear(q.overwrites)
-	q.packed, q.writing = 0, 0
+	q.packed = 0
 }
 
 func (q *Backlog) add(d deferred) {
@@ -125,12 +126,15 @@ func (q *Backlog) Send(cmd *metapb.Command, ino rfs.InodeID, told func()) {
 	pause.Signal(q.hurry)
 }
 
+// Hurry has the next report go at once.
+func (q *Backlog) Hurry() { pause.Signal(q.hurry) }
+
 // append adds a change with a command of its own. mu is held.
 func (q *Backlog) append(d deferred) {
 	q.ops = append(q.ops, d)
 	q.added++
 	if isVisible(d.cmd) {
-		q.changed = q.added
+		q.changed, q.newest = q.added, 0
 	}
 	if len(attr.Subjects(d.cmd)[0].Name) > 0 {
 		q.named = q.added
@@ -197,7 +201,8 @@ func (q *Backlog) awaitNews(ctx context.Context) error {
 // Precede is Flush of all changes that other clients can see, unless the service has not heard of the file: its name follows these changes.
 func (q *Backlog) Precede(ctx context.Context, ino rfs.InodeID) error {
 	q.mu.Lock()
-	wait := q.made[ino] == nil && q.told < q.changed
+	m := q.made[ino]
+	wait := (m == nil || m.reopened) && q.told < q.changed && q.newest != ino
 	q.mu.Unlock()
 	if !wait {
 		return nil
@@ -290,8 +295,8 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 			}
 			delete(q.lost, 0) // it stands for no inode, also in Flush
 		}
-		if over := op.cmd.GetCreate().GetOver(); over != 0 && r.Err == nil {
-			delete(q.overwrites, rfs.InodeID(over))
+		if over := rfs.InodeID(op.cmd.GetCreate().GetOver()); r.Err == nil && q.overwrites[over] == q.told+uint64(i)+1 {
+			delete(q.overwrites, over)
 		}
 		if op.done != nil {
 			op.done <- r

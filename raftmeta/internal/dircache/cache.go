@@ -583,7 +583,7 @@ func (c *Cache) Close(f *metapb.CloseOne, done chan<- Closed) {
 	empty := done == nil && c.backlog.closeMade(f)
 	if x := c.files[ino]; x != nil && attr.OpenMode(f.GetMode())&attr.OpenWrite != 0 {
 		x.writers--
-		x.changed, x.attr.Overwritable = true, empty && x.private
+		x.changed = true
 	}
 	if empty {
 		return
@@ -596,6 +596,15 @@ func (c *Cache) Close(f *metapb.CloseOne, done chan<- Closed) {
 		}
 	}
 	c.backlog.add(deferred{cmd: cmd, on: concerns{0, 0, ino}, done: done, told: told})
+}
+
+// Committed notes the Attr.Change in the answer to a close that left the file open. The cache has had the rest since Close.
+func (c *Cache) Committed(ino rfs.InodeID, change uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if at, _ := c.attr(ino); at != nil {
+		at.Change = max(at.Change, change)
+	}
 }
 
 func closeCommand(f *metapb.CloseOne, at int64) *metapb.Command {

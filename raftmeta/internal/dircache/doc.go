@@ -10,7 +10,7 @@
 //	Backlog: reported in batches, 10 ms later ------> Service
 //
 // A directory that many clients only read is delegated to all of them: each answers look-ups, listings and opens for reading there by itself
-// (lend.go). Files with several names are delegated by link groups (links.go). A small file that is overwritten takes the way of a new one (overwrite.go).
+// (lend.go). Files with several names are delegated by link groups (links.go). A file that is overwritten takes the way of a new one (overwrite.go).
 // One delegation for reading may cover a whole tree (trees.go), and a program that walks one gets sibling directories together (walk.go).
 // Clients that change different names of one directory have it jointly, and claim each name (joint.go).
 //

@@ -12,45 +12,72 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A small file that a program opens with O_TRUNC takes the way of a new one (pack.go), if the targets have no shards under its own number and nobody has
-// it open (attr.Attr.Overwritable). Its Create names the old file, and a reserved inode number stands for its pack.
+// The session empties a file by itself if no other one has it open (attr.Attr.Overwritable). The file then takes the way
+// of a new one (pack.go). Its Create names the old file, and gives it a reserved inode number as its new object.
 //
-// One thing differs. The service deletes the shards of a new file that it never heard of, but those of an old one would stay, and appear in it later.
-// So such shards follow the Create (AwaitOverwrite). If the file was closed, the changes after the Create wait for these shards.
+// So the new bytes need not wait for the report, and never mix with the old ones. The service deletes the old object when
+// it hears of the change. If the session dies before, it deletes the new one, and the file is as it was.
 
 // overwriteCost is how many commands the service needs to overwrite a file.
 const overwriteCost = 3
 
-// Overwrite empties and opens a file without the service, and returns the number for its pack. That is 0 if the file has to be opened like others.
-func (c *Cache) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (res attr.OpenResult, number rfs.InodeID) {
+// Overwrite empties and opens a file that the session does not have open, and returns its new object. That is 0 if the
+// file has to be opened like others.
+func (c *Cache) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (res attr.OpenResult, object rfs.InodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	at, d := c.attr(ino)
-	if at == nil || !at.Overwritable || d.shared || d.isGroup() || c.opens.has(ino) || c.backlog.concerns(ino) || !c.mayWorkAlone() ||
-		c.numbers.next() == 0 || !c.mayFree(at) || !c.service.Has(placement.Version3) {
+	if c.opens.has(ino) || c.backlog.isMade(ino) || !c.empty(ino, mode, 0) {
 		return res, 0
 	}
-	op := &metapb.Create{Parent: uint64(d.attr.Inode), Over: uint64(ino), Open: uint32(mode), Made: &metapb.Made{Inode: c.useNumber()}}
+	f := c.files[ino]
+	f.private, f.writers = true, 1
+	c.opens.told[ino]++
+	return attr.OpenResult{Attr: f.attr, Cache: attr.CacheReadWrite, Grant: c.opens.newest}, f.attr.Object()
+}
+
+// Empty is Overwrite for a file that the session has open for writing, and of which it may have sent so many stripes.
+func (c *Cache) Empty(ino rfs.InodeID, stripes uint32) (a attr.Attr, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.empty(ino, 0, stripes) {
+		return a, false
+	}
+	return c.files[ino].attr, true
+}
+
+// empty gives a file a new object, and reports whether the session may do that. mu is held.
+func (c *Cache) empty(ino rfs.InodeID, open attr.OpenMode, stripes uint32) bool {
+	at, d := c.attr(ino)
+	if at == nil || !c.files[ino].isOverwritable() || d.shared || d.isGroup() || !c.mayWorkAlone() ||
+		c.numbers.next() == 0 || !c.mayFree(at) || !c.service.Has(placement.Version7) {
+		return false
+	}
+	made := &metapb.Made{Inode: c.useNumber()}
+	op := &metapb.Create{Parent: uint64(d.attr.Inode), Over: uint64(ino), Open: uint32(open), Made: made, OldStripes: &stripes}
 	cmd := &metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Create{Create: op}}
 	c.postpone(cmd, d, d, ino)
 	overwrittenFiles.Inc()
 	empty := &metapb.Setattr{Size: new(int64(0))}
 	at.Resize(empty, cmd.Time)
 	at.Set(empty, cmd.Time)
-	f := c.files[ino]
-	f.private, f.writers = true, 1
-	c.opens.told[ino]++
-	return attr.OpenResult{Attr: *at, Cache: attr.CacheReadWrite, Grant: c.opens.newest}, rfs.InodeID(op.Made.Inode)
+	at.Shared = attr.Shared{Object: rfs.InodeID(made.Inode), Version: (at.Shared.Version + 1) | attr.VersionBytewise}
+	at.Filled = attr.Filled{}
+	return true
 }
 
-// PrepareOverwrite asks the service for what Overwrite lacks, if the file is in a pack: the directory's delegation, and whether the file is
+// isOverwritable reports whether f is a regular file that no other session has open. None opens it without a recall.
+func (f *localFile) isOverwritable() bool {
+	return f != nil && f.known && (f.attr.Overwritable || f.private && f.attr.IsRegular())
+}
+
+// PrepareOverwrite asks the service for what Overwrite and Empty lack: the directory's delegation, and whether the file is
 // overwritable. It reports whether another try is worthwhile.
 func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
-	if c.cfg.SyncNames || !c.service.Has(placement.Version3) {
+	if c.cfg.SyncNames || !c.service.Has(placement.Version7) {
 		return false
 	}
 	a, err := c.Getattr(ctx, ino, false)
-	if err != nil || a.Place.Pack == 0 || a.IsLinked() || a.Writers || !c.prepareFree(ctx, &a) {
+	if err != nil || !a.IsRegular() || a.Nlink == 0 || a.IsLinked() || a.Writers || !c.prepareFree(ctx, &a) {
 		return false
 	}
 	c.mu.Lock()
@@ -66,7 +93,7 @@ func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 	case d != nil && d.joint != nil: // the next look-ups say which files are overwritable
 		c.mu.Unlock()
 		c.claimExisting(d)
-	case d == nil || f != nil && (f.attr.Overwritable || f.changed) || c.opens.has(ino):
+	case d == nil || f.isOverwritable():
 		c.mu.Unlock()
 	case !d.listedAlone && d.attr.Size <= maxListed:
 		c.mu.Unlock()
@@ -81,20 +108,17 @@ func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 	return true
 }
 
-// concerns reports whether the service may lack a change of an inode.
-func (q *Backlog) concerns(ino rfs.InodeID) bool {
+// isMade reports whether a change that makes or empties a file waits for the next report.
+func (q *Backlog) isMade(ino rfs.InodeID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.last[ino] != 0
+	return q.made[ino] != nil
 }
 
-// AwaitOverwrite returns when the service knows of a file's last Overwrite. The file will not go into a pack.
+// AwaitOverwrite returns when the service knows of a file's last Overwrite or Empty.
 func (q *Backlog) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if m := q.made[ino]; m != nil {
-		m.awaited = true
-	}
 	for q.overwrites[ino] != 0 {
 		switch {
 		case !q.open:

@@ -2,18 +2,17 @@ package dircache
 
 import (
 	"rfs"
-	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
-// Small files in packs (attr.Place). The service hears of such a file once, when its bytes are on the targets: its Create then has the size
-// and the place, and no Open or Close follows.
+// The service hears of a new file once, when its bytes are on the targets: its Create then has the size, for a small file
+// the place in a pack (attr.Place), and no Open or Close follows.
 //
 //	HoldName       a program closes a new file: its name stays in the backlog
-//	Report         before the next batch, the client writes the bytes of all such files as packs
-//	PackFiles      puts the places into the Creates
-//	ReleaseName    the file has shards of its own, or will have
+//	Report         before the next batch, the client writes the bytes of all such files
+//	PackFiles      puts the sizes and places into the Creates
+//	ReleaseName    the file is still in use, and a Close will follow
 //
 // Of an empty file, too, the service hears once, if it is closed before the next report.
 
@@ -41,14 +40,14 @@ type madeFile struct {
 	sealed   bool              // no more changes merge into that one
 	open     bool              // for writing since it was made, and the size was not set
 	withheld bool              // its name stays in the backlog
-	awaited  bool              // it was overwritten, and its own shards wait for the report (overwrite.go)
+	reopened bool              // its next bytes must not outlive the changes that follow the Create
 	later    []*metapb.Setattr // changes of its attributes that follow
 }
 
-// A PackedFile is one file in a pack, for PackFiles.
+// A PackedFile is one written file, for PackFiles.
 type PackedFile struct {
 	Inode rfs.InodeID
-	Spec  attr.CommitSpec // has the Place
+	Spec  attr.CommitSpec // has all writes, and the Place of a file in a pack
 	// Settled says that the file was not written since its attributes were last changed.
 	Settled bool
 }
@@ -59,8 +58,8 @@ func (q *Backlog) noteMade(d *deferred) {
 	switch m := q.made[d.on[2]]; {
 	case op.GetMade() != nil:
 		q.made[d.on[2]] = &madeFile{create: op, number: q.added, open: attr.OpenMode(op.GetOpen())&attr.OpenWrite != 0}
-		if op.GetOver() != 0 {
-			q.overwrites[d.on[2]] = q.added
+		if q.newest = d.on[2]; op.GetOver() != 0 {
+			q.overwrites[d.on[2]], q.made[d.on[2]].reopened = q.added, op.GetOpen() == 0
 		}
 	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil): // a linked file may have another name
 		m.open, m.withheld = false, false
@@ -82,21 +81,17 @@ func (q *Backlog) closeMade(f *metapb.CloseOne) bool {
 	return true
 }
 
-// untilWithheld returns how many of the next n changes come before the first withheld name, and forgets the files that they make. A withheld
-// file whose shards wait for the report is its last change. mu is held.
+// untilWithheld returns how many of the next n changes come before the first withheld name, and forgets the files that they make.
+// mu is held.
 func (q *Backlog) untilWithheld(n int) int {
 	for i := range n {
 		ino := q.ops[i].on[2]
 		m := q.made[ino]
-		switch {
-		case q.writing != 0:
-			return i
-		case m == nil || m.create != q.ops[i].cmd.GetCreate():
+		if m == nil || m.create != q.ops[i].cmd.GetCreate() {
 			continue
-		case m.withheld && !m.awaited:
+		}
+		if m.withheld {
 			return i
-		case m.withheld:
-			q.writing = ino
 		}
 		delete(q.made, ino)
 	}
@@ -122,9 +117,15 @@ func (q *Backlog) ReleaseName(ino rfs.InodeID) {
 	defer q.mu.Unlock()
 	if m := q.made[ino]; m != nil {
 		m.withheld = false
-	} else if q.writing == ino {
-		q.writing = 0
-		pause.Signal(q.hurry)
+	}
+}
+
+// Reopened notes that a program has opened a file for writing once more, after ReleaseName.
+func (q *Backlog) Reopened(ino rfs.InodeID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if m := q.made[ino]; m != nil {
+		m.open, m.reopened = false, true
 	}
 }
 
@@ -140,7 +141,7 @@ func (q *Backlog) BeginPack(last rfs.InodeID) bool {
 	return false
 }
 
-// PackFiles closes files whose names are withheld, and whose bytes are in packs. It returns which ones: the others have changed.
+// PackFiles closes files whose names are withheld, and whose bytes are on the targets. It returns which ones: the others have changed.
 func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.CommitSpec) *metapb.Commit) map[rfs.InodeID]bool {
 	q := c.backlog
 	c.mu.Lock()
@@ -166,9 +167,10 @@ func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.C
 		for _, op := range m.later { // they set other times than the last write did
 			op.Commit = nil
 		}
-		q.packed = max(q.packed, m.number)
-		m.open, m.withheld = false, false
-		packedFiles.Inc()
+		if m.open, m.withheld = false, false; x.Spec.Place != nil {
+			q.packed = max(q.packed, m.number)
+			packedFiles.Inc()
+		}
 		uncount(c.opens.told, x.Inode)
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue
@@ -179,7 +181,6 @@ func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.C
 		if len(m.later) > 0 {
 			f.attr.Atime, f.attr.Mtime, f.attr.Ctime = a.Atime, a.Mtime, a.Ctime
 		}
-		f.attr.Overwritable = f.private
 		f.attr.Change++ // answers from before are older
 	}
 	return done
