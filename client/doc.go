@@ -2,7 +2,7 @@
 // their handles, sizes and leases. Its rooms under internal/ know none of these:
 //
 //	File.WriteAt, ReadAt     the lease, quotas, unfinished truncations; size and mtime go to the metadata service
-//	  pack                   small files that were closed within 50 ms share a stripe
+//	  pack                   new files are written behind their close, and small ones share a stripe
 //	  extent                 the bytes that a file shares with clones and snapshots; a stripe is copied before its first change
 //	  cache                  bytes -> the stripe's buffer, cell by cell (the one copy). A write returns here if no other client uses the file.
 //	                         The buffer is launched when it is full or old, or when memory, fsync or close ask

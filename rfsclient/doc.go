@@ -28,7 +28,7 @@
 // # Durability
 //
 //	Write, WriteAt   the bytes may be in this process only
-//	File.Close       the targets have the bytes, perhaps in memory only. A new file of up to 128 KiB follows about 50 ms later
+//	File.Close       the targets have the bytes, perhaps in memory only. A file that was just made or emptied follows about 50 ms later
 //	Client.Close     the targets have all bytes, and the metadata service has all names
 //	File.Sync        the bytes, the size and the name survive a power failure of the whole cluster
 //
