@@ -106,6 +106,7 @@ type FS struct {
 	patience  patience
 	recent    recentOpens
 	disk      diskCache
+	streak    streak
 
 	mu           sync.Mutex // guards the next five; taken before an inode's mu, never inside it
 	inodes       map[rfs.InodeID]*inode

@@ -38,7 +38,8 @@ type File struct {
 
 	borrowed bool // it has no open of its own at the service (reopen.go)
 
-	exact atomic.Bool // it fetches only the bytes that are asked for (WarmPiece)
+	stage atomic.Int32 // see upgrade.go
+	exact atomic.Bool  // it fetches only the bytes that are asked for (WarmPiece)
 }
 
 // OpenFlags say how a file is opened.
@@ -132,7 +133,7 @@ func (f *File) Flush(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
 	}
-	if f.flags&OpenWrite == 0 { // this handle wrote none of the bytes
+	if !f.IsWriter() { // this handle wrote none of the bytes
 		f.reportAccess()
 		return nil
 	}
@@ -170,7 +171,7 @@ func (f *File) Setattr(ctx context.Context, set attr.SetAttr) (attr.Attr, error)
 	if set.Size == nil {
 		return f.ino.fs.Setattr(ctx, f.ino.id, set)
 	}
-	if err := f.usable(OpenWrite); err != nil {
+	if err := f.upgrade(ctx); err != nil {
 		return attr.Attr{}, err
 	}
 	return f.ino.truncate(ctx, set)
@@ -246,6 +247,7 @@ func (f *File) Close(ctx context.Context) (err error) {
 }
 
 func (f *File) close(ctx context.Context) error {
+	f.forgoUpgrade()
 	if f.closeBehind(true) {
 		return nil
 	}
@@ -273,7 +275,7 @@ func (f *File) begin(ctx context.Context, want OpenFlags) error {
 
 // beginChange is inode.beginChange through a handle, which must be open for writing.
 func (f *File) beginChange(ctx context.Context, c change) error {
-	if err := f.usable(OpenWrite); err != nil {
+	if err := f.upgrade(ctx); err != nil {
 		return err
 	}
 	return f.ino.beginChange(ctx, c)

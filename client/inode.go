@@ -43,6 +43,7 @@ type inode struct {
 	mu sync.Mutex // guards all below, but for atomics and semaphores; never held during a call to targets or the service
 
 	opens, writers int
+	readers        []*File   // handles that may still be upgraded to writers
 	packSince      time.Time // since when the file waits for a pack
 
 	lease   grant.Holder             // of the whole file, and of ranges

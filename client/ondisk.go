@@ -32,8 +32,9 @@ const pieceSize = diskcache.MaxPiece
 
 // A version stands for all bytes of a file.
 type version struct {
-	sum  [sha256.Size]byte
-	size int64
+	sum    [sha256.Size]byte
+	former [sha256.Size]byte // the sum without Attr.Content, under which the cache may have pieces, too
+	size   int64
 }
 
 // onDisk is an inode's part. The inode's mu guards it.
@@ -60,8 +61,9 @@ func (fs *FS) UseDiskCache(s *diskcache.Store) {
 
 // learnVersion takes over the version of a grant, after setCache. mu is held.
 //
-// Attr.Change alone would not do. The session changes attributes in its delegated directories without it, and a restored backup repeats its numbers: the times tell these
-// apart. Attr.Content is not in the answer to an open. Before version 3 of the cluster, a writer that died may have left no trace in the attributes.
+// Since version 7 of the cluster Attr.Content names the bytes, whatever happens to the file's names and permissions. Where
+// that is missing, Attr.Change does. The session changes attributes in its delegated directories without it, and a restored
+// backup repeats both numbers: the times tell these apart. Before version 3, a writer that died may have left no trace.
 func (ino *inode) learnVersion(res *attr.OpenResult) {
 	fs, a, d := ino.fs, &res.Attr, &ino.disk
 	if fs.disk.store.Load() == nil {
@@ -76,11 +78,18 @@ func (ino *inode) learnVersion(res *attr.OpenResult) {
 		return
 	}
 	_, id := attr.SnapshotOf(a.Inode) // a snapshot has the pieces of the file as it was
-	b := append(make([]byte, 0, 96), m.ClusterID[:]...)
-	for _, n := range [...]int64{int64(id), int64(a.Place.Pack), int64(a.Change), a.Btime, a.Mtime, a.Ctime, a.Size} {
-		b = binary.LittleEndian.AppendUint64(b, uint64(n))
+	sum := func(change uint64, ctime int64) [sha256.Size]byte {
+		b := append(make([]byte, 0, 96), m.ClusterID[:]...)
+		for _, n := range [...]int64{int64(id), int64(a.Place.Pack), int64(change), a.Btime, a.Mtime, ctime, a.Size} {
+			b = binary.LittleEndian.AppendUint64(b, uint64(n))
+		}
+		return sha256.Sum256(b)
 	}
-	d.version = &version{sha256.Sum256(b), a.Size}
+	former := sum(a.Change, a.Ctime)
+	d.version = &version{former, former, a.Size}
+	if a.Content != 0 && m.Has(placement.Version7) {
+		d.version.sum = sum(a.Content, 0)
+	}
 }
 
 // Bytes also change without a writer: targets lose writes with their power, or the metadata is restored and the targets have later bytes. The map shows both.
@@ -156,9 +165,18 @@ func (f *File) pieces() (ps pieces, ok bool) {
 // at returns the piece with the byte at an offset, and where it begins.
 func (ps *pieces) at(off int64) (diskcache.Piece, int64) {
 	start := off - off%pieceSize
-	b := append(make([]byte, 0, 48), ps.sum[:]...)
-	sum := sha256.Sum256(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, ps.losses.count), uint64(start)))
-	return diskcache.Piece{Key: diskcache.Key(sum[:]), Size: int(min(ps.size-start, pieceSize))}, start
+	keyOf := func(sum []byte) diskcache.Key {
+		b := binary.LittleEndian.AppendUint64(append(make([]byte, 0, 48), sum...), ps.losses.count)
+		key := sha256.Sum256(binary.LittleEndian.AppendUint64(b, uint64(start)))
+		return diskcache.Key(key[:])
+	}
+	key := keyOf(ps.sum[:])
+	if ps.former != ps.sum && !ps.store.Has(key) {
+		if former := keyOf(ps.former[:]); ps.store.Has(former) {
+			key = former
+		}
+	}
+	return diskcache.Piece{Key: key, Size: int(min(ps.size-start, pieceSize))}, start
 }
 
 // usesDisk reports whether the handle's reads go through the cache.

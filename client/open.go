@@ -22,6 +22,9 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File,
 	if f := fs.reopen(ctx, id, flags); f != nil {
 		return f.ready(ctx, false)
 	}
+	if readsFirst(id, flags) {
+		return fs.openReadFirst(ctx, id, flags)
+	}
 	res, err := fs.open(ctx, id, flags)
 	if err != nil {
 		return nil, err
@@ -135,7 +138,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	ino.reopens.mode = res.Attr.Mode
 	f := ino.newHandle(flags)
-	if ino.opens == 1 && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
+	unchanged := ino.opens == 1 || ino.writers == 0 && res.Attr.Change >= ino.size.change
+	if unchanged && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
 		f.opened = res.Attr.Change
 	}
 	ino.mu.Unlock()
@@ -202,6 +206,9 @@ func (f *File) prepare(ctx context.Context, created bool) error {
 // and mtime go with the close. Until the service has them this client remembers the file, and the service answers others after that.
 func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	ino, flags := f.ino, f.flags
+	if !f.IsWriter() {
+		flags &= OpenRead
+	}
 	defer fs.beginOpen(ino.id)()
 	between := work.Acquire(ctx, ino.io, 1) == nil // a truncation needs the file open
 	var spec *attr.CommitSpec

@@ -27,7 +27,7 @@ type heldFile File
 // client closes the handle before that report.
 func (f *File) closeBehind(closed bool) bool {
 	ino := f.ino
-	if f.flags&(OpenWrite|OpenSync) != OpenWrite {
+	if !f.IsWriter() || f.flags&OpenSync != 0 {
 		return false
 	}
 	ino.mu.Lock()

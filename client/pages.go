@@ -26,7 +26,10 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 	if off < 0 {
 		return 0, nil, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
 	}
-	switch err = f.usable(OpenRead); {
+	if err = f.usable(OpenRead); err == nil {
+		err = f.ExpectStores(ctx)
+	}
+	switch {
 	case err != nil:
 	case f.flags&OpenWrite != 0: // a program may store into the pages
 		err = f.ino.beginChange(ctx, change{})

@@ -20,6 +20,7 @@ import (
 //
 //	read          clip to the size, cut at stripes; again if a truncation came between (overtaken.go)
 //	readPieces    the bytes that a cache on the node's disk has (ondisk.go)
+//	readRecent    the blocks of earlier short reads (recent.go)
 //	readShared    the bytes that lie in sealed objects (shared.go)
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	Object.Read   from the targets (package stripeio)
@@ -60,7 +61,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 			break
 		}
 	}
-	if errors.Is(err, io.EOF) && f.flags&OpenWrite == 0 {
+	if errors.Is(err, io.EOF) && !f.IsWriter() {
 		ino.mu.Lock()
 		ino.lease.ReachEnd()
 		ino.mu.Unlock()
@@ -118,6 +119,8 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	*filled = max(*filled, len(p))
 	if ps, ok := f.pieces(); ok && ps.size == size {
 		err = f.readPieces(ctx, &ps, p, off, to)
+	} else if f.remembers(len(p)) {
+		err = f.readRecent(ctx, p, off, size, to)
 	} else {
 		err = f.fetch(ctx, p, off, size, to)
 	}
@@ -140,10 +143,14 @@ func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy
 	ino := f.ino
 	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
 	ino.mu.Lock()
-	ahead, shared := ahead && f.flags&OpenDirect == 0 && !f.exact.Load() && ino.size.place.Pack == 0, ino.shares.Bytes > 0
-	fc := f.ahead.Advance(off, len(p), size, ahead && ino.cached() && ino.shares.IsOwn(off, off+1))
+	ahead, at, shared := ahead && f.flags&OpenDirect == 0 && !f.exact.Load(), ino.size.place, ino.shares.Bytes > 0
+	fc := f.ahead.Advance(off, len(p), size, ahead && at.Pack == 0 && ino.cached() && ino.shares.IsOwn(off, off+1))
 	ino.mu.Unlock()
-	if fc.Want.Len() > 0 && ahead && shared {
+	switch {
+	case fc.Want.Len() == 0 || !ahead:
+	case at.Pack != 0:
+		ino.fs.readPacks.Ahead(ino.stripes(), at, fc.Within(cache.Span{End: size}, at.Off))
+	case shared:
 		f.readAheadShared(ctx, fc)
 	}
 	return f.readStripes(ctx, p, off, nil, to)

@@ -106,7 +106,7 @@ func (ino *inode) worksAlone() bool {
 // release ends a handle whose bytes are written, and its open unless the client keeps that.
 func (fs *FS) release(ctx context.Context, f *File) error {
 	ino, r := f.ino, &f.ino.reopens
-	if f.flags&OpenWrite == 0 {
+	if !f.IsWriter() {
 		return fs.endOpen(ctx, f)
 	}
 	ino.mu.Lock()

@@ -94,6 +94,7 @@ func TestReadAheadIsEarned(t *testing.T) {
 			step := []int{n, n, n, -n, 0, n / 2, 2 * n, -2 * n, r.IntN(4 * n), r.IntN(mib)}[r.IntN(10)]
 			if r.IntN(2) == 0 {
 				l.reopen()
+				l.f.flags |= OpenReadFirst * OpenFlags(r.IntN(2))
 			}
 			for left := 1 << r.IntN(7); left > 0 && off >= 0 && off+n <= size; left, off = left-1, off+step {
 				l.read(off, n)
@@ -158,6 +159,22 @@ func TestCostOfReadPatterns(t *testing.T) {
 			if n, requests := l.fetched.Load(), l.requests.Load(); n > x.bytes || requests > x.requests {
 				t.Errorf("%s: %d KiB in %d READs, want at most %d in %d", x.name, n/kib, requests, x.bytes/kib, x.requests)
 			}
+		}
+	})
+}
+
+// Short reads at random fetch each block once, and again only after a write to it.
+func TestShortReadsAreRemembered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoader(t, small(t), 4*mib)
+		l.f.flags |= OpenReadFirst
+		for round := range 3 {
+			l.walk(100*round, 1000, 256*kib, 16)
+		}
+		l.change(10, 1)
+		l.sync()
+		if l.walk(0, 4*kib, 256*kib, 16); l.requests.Load() != 17 {
+			t.Errorf("%d READs, want 17", l.requests.Load())
 		}
 	})
 }

@@ -226,6 +226,10 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 	return n, pages, err
 }
 
+func (f *File) ExpectStores(ctx context.Context) error {
+	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.ExpectStores(ctx) })
+}
+
 func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.WriteChanged(ctx, p, was, off) })
 }

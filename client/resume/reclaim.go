@@ -172,8 +172,12 @@ func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
 func (of *openFile) reopen(ctx context.Context, c *client.FS) error {
 	for _, f := range of.handles {
 		var h *client.File
+		flags := f.flags
+		if f.handle.Load().IsWriter() { // others must not cache the file before its unwritten bytes and pages are back
+			flags &^= client.OpenReadFirst
+		}
 		err := persist(ctx, func() (err error) {
-			h, err = c.Open(ctx, of.id, f.flags)
+			h, err = c.Open(ctx, of.id, flags)
 			return err
 		})
 		switch {

@@ -55,6 +55,9 @@ type file interface {
 type todays struct{ *client.FS }
 
 func (fs todays) Open(ctx context.Context, ino rfs.InodeID, flags client.OpenFlags) (file, error) {
+	if ino%2 == 0 { // as a mount does; the other files are opened as by a library
+		flags |= client.OpenReadFirst
+	}
 	return opened(fs.FS.Open(ctx, ino, flags))
 }
 

@@ -78,7 +78,7 @@ type Attr struct {
 	// Shared says which bytes of a regular file lie in sealed objects.
 	Shared Shared
 	// Content is the version of a regular file's bytes, as far as writers have reported them. Only look-ups, Getattr and listings have it,
-	// and not for a file that the session has changed in a directory that is delegated to it.
+	// and opens since cluster version 7, but not for a file that the session has changed in a directory that is delegated to it.
 	Content uint64
 }
 

@@ -30,7 +30,7 @@ func (a *Attr) Resize(op *metapb.Setattr, now int64) {
 		written = max(op.GetSize()-a.Size, 0)
 	}
 	a.sized(op.GetSize(), written)
-	a.Mtime = now
+	a.Mtime, a.Content = now, 0
 	if op.GetSize() == 0 {
 		a.Place = Place{}
 	}
@@ -160,6 +160,9 @@ func (a *Attr) Commit(op *metapb.Commit) {
 	size := op.GetSize()
 	if !op.GetExact() {
 		size = max(size, a.Size)
+	}
+	if op.GetMtime() != 0 || op.Written == nil {
+		a.Content = 0 // only the service knows the next one
 	}
 	changed, whole := size != a.Size, a.Filled.End == a.Size
 	if a.sized(size, max(op.GetWritten(), 0)); op.Written == nil {

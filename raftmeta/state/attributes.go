@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -142,7 +143,7 @@ func (ns *names) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 // commitTo gives an inode the size and the times that its writer reports.
 func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	ns.cluster.seeClock(op.GetClock())
-	if op.GetMtime() != 0 {
+	if op.GetMtime() != 0 || op.Written == nil && ns.cluster.has(placement.Version7) { // a close that gave up reports nothing
 		t.noteContent(n)
 	}
 	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && ns.grants.hasWriters(n.Inode)

@@ -31,7 +31,9 @@ func (ns *names) open(t *Tx, id rfs.SessionID, op *metapb.Open) *metapb.Response
 	}
 	rep := &metapb.Response{Open: &metapb.OpenResult{}}
 	ns.grants.addOpener(t, id, n.Inode, mode, rep.Open)
-	rep.Attr = attr.ToPB(&n.Attr)
+	if rep.Attr = attr.ToPB(&n.Attr); ns.cluster.has(placement.Version7) {
+		rep.Attr.Content = n.past.content
+	}
 	return rep
 }
 

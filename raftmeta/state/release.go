@@ -60,7 +60,10 @@ func (fl *fileLocks) keepGrants(t *Tx, ends *session) {
 func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID) {
 	o := ns.grants.opens[ino][id]
 	if n := t.readNode(ino); o.writers > 0 && !o.idle && n != nil && n.IsRegular() && ns.cluster.has(placement.Version2) {
-		t.putNode(n) // its bytes may have changed, and clients that have some of them go by Attr.Change
+		if ns.cluster.has(placement.Version7) {
+			t.noteContent(n)
+		}
+		t.putNode(n) // its bytes may have changed, and clients that have some of them go by Attr.Change or Attr.Content
 	}
 	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink+n.past.ghosts > 0 && n.IsRegular() {
 		ns.grants.addRecover(t, n)

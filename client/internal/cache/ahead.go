@@ -114,7 +114,7 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) Forecast {
 	f, stripe := s.file, s.file.layout.StripeSize()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	read, others, limit := blocks(off, n), s.others.Load(), s.limit()
+	read, others, limit := Blocks(off, n), s.others.Load(), s.limit()
 	s.earn(read.Len())
 	window, jumped := s.run.follow(read, others, limit)
 	if gen := f.gen.Load(); s.gen != gen || jumped && s.find(off) == nil {
@@ -248,7 +248,7 @@ func (s *Stream) Continues(off int64, n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.run
-	window, _ := r.follow(blocks(off, n), s.others.Load(), s.limit())
+	window, _ := r.follow(Blocks(off, n), s.others.Load(), s.limit())
 	return window > 0
 }
 
@@ -265,7 +265,7 @@ func (s *Stream) Leave(n int) { s.open.Add(-int64(n)) }
 func (s *Stream) Waits(off int64, n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.others.Load() == 0 && off > 0 && blocks(off, 0).End == s.run.End && int64(n) < s.file.layout.StripeSize()
+	return s.others.Load() == 0 && off > 0 && Blocks(off, 0).End == s.run.End && int64(n) < s.file.layout.StripeSize()
 }
 
 // enter notes a read in a stripe. mu is held.
@@ -292,8 +292,26 @@ func (s *Stream) Fetch(size int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.enter(0, false)
-	x := s.lacks(Span{0, size}, needed)
-	return s.limit() > 0 && x.Len() > 0 && s.begin(x, needed)
+	return s.limit() > 0 && s.fetchAll(Span{0, size}, math.MaxInt64) > 0
+}
+
+// FetchFor is Fetch for the bytes that one of several handles wants, as far as its credit goes.
+func (s *Stream) FetchFor(fc Forecast) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.enter(0, false)
+	fc.payer.credit.Add(-s.fetchAll(fc.Want, fc.payer.credit.Load()))
+}
+
+// fetchAll fetches the bytes that the stream lacks of want, but no more than limit, and returns how many. mu is held.
+func (s *Stream) fetchAll(want Span, limit int64) (n int64) {
+	for {
+		x := s.lacks(want, needed)
+		if x.Len() == 0 || n+x.Len() > limit || !s.begin(x, needed) {
+			return n
+		}
+		n += x.Len()
+	}
 }
 
 // begin fetches bytes of one stripe, unless the client is closing. mu is held.
@@ -380,7 +398,7 @@ func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, lo
 		}
 	}
 	s.file.cache.cfg.Counts.Hits.Inc()
-	s.earn(blocks(off, len(p)).Len())
+	s.earn(Blocks(off, len(p)).Len())
 	return true, nil
 }
 

@@ -33,6 +33,9 @@ type Cache struct {
 	refused list // buffers that the targets refused, and that no try is writing
 	ahead   aheadList
 
+	recent      func() *recentBlocks
+	recentFiles atomic.Uint64 // the last id
+
 	trying  atomic.Int64 // tries under way, of all buffers
 	waiters atomic.Int32 // writers that wait for memory
 	stall   stall
@@ -44,6 +47,7 @@ type Cache struct {
 func New(cfg Config) *Cache {
 	c := &Cache{cfg: cfg, began: time.Now()}
 	c.stall.ctx, c.stall.end = context.WithCancel(context.Background())
+	c.recent = sync.OnceValue(func() *recentBlocks { return new(recentBlocks) })
 	c.turns.all = cfg.Memory.Dirty.Limit() / 3 * 2
 	return c
 }

@@ -1,5 +1,6 @@
-// Package cache owns the file bytes that a client keeps in memory: dirty bytes, bytes that the targets refused, and read-ahead. It divides
-// the client's memory (memory.go). It knows no size and no lease: the Owner of a file decides how a buffer is written, and whether it may be kept.
+// Package cache owns the file bytes that a client keeps in memory: dirty bytes, bytes that the targets refused, read-ahead,
+// and the blocks of short reads. It divides the client's memory (memory.go).
+// It knows no size and no lease: the Owner of a file decides how a buffer is written, and whether it may be kept.
 //
 // The way of a stripe's Buffer:
 //

@@ -42,6 +42,7 @@ type File struct {
 	lastSerial uint64             // of the last Buffer
 	tries      uint64             // tries to write a stripe
 	streams    []*Stream          // that have read ahead
+	recent     recent
 
 	refusedCount   int       // of inFlight, the buffers that the targets refused
 	suspended      bool      // refused buffers are not tried again now
@@ -74,7 +75,7 @@ func (f *File) Fail(err error) {
 	f.change.Broadcast()
 }
 
-// Invalidate makes the bytes void that were read ahead.
+// Invalidate makes the bytes void that were read ahead or remembered.
 func (f *File) Invalidate() { f.gen.Add(1) }
 
 // Has reports whether the stripe has a buffer.
@@ -154,6 +155,7 @@ func (f *File) Discard() {
 
 // Cut drops the dirty and the refused bytes from off to end, which are about to be zeros. No write may be under way.
 func (f *File) Cut(off, end int64) {
+	f.Invalidate()
 	for _, b := range f.dirty {
 		if b.listed && b.Cut(off, end) {
 			f.dropDirty(b)

@@ -38,8 +38,8 @@ func (x Span) clip(to Span) Span { return Span{max(x.Off, to.Off), min(x.End, to
 
 func (x Span) overlaps(y Span) bool { return x.clip(y).Len() > 0 }
 
-// blocks returns the blocks with n bytes at off. Targets send no less than that.
-func blocks(off int64, n int) Span {
+// Blocks returns the blocks with n bytes at off. Targets send no less than that.
+func Blocks(off int64, n int) Span {
 	const b = rfs.BlockSize
 	return Span{off / b * b, (off + int64(n) + b - 1) / b * b}
 }

@@ -50,6 +50,9 @@ func (f *File) Land(b *Buffer, err error) {
 	for _, s := range f.streams {
 		s.overwritten(b)
 	}
+	if err != nil { // remembered blocks may have its bytes
+		f.Invalidate()
+	}
 	again := b.err != nil && err == nil
 	b.tries, b.err = b.tries+1, err
 	switch {

@@ -62,6 +62,11 @@ func (r *Reader) Read(ctx context.Context, file *stripeio.Object, at attr.Place,
 	return pk.stripes.Read(ctx, 0, at.Off+off, p, whole, nil)
 }
 
+// Ahead begins to fetch the bytes of a forecast, which has the pack's offsets.
+func (r *Reader) Ahead(file *stripeio.Object, at attr.Place, fc cache.Forecast) {
+	r.visit(file, at).ahead.FetchFor(fc)
+}
+
 // ReadAlone is Read that fetches no byte of the file's neighbours.
 func (r *Reader) ReadAlone(ctx context.Context, file *stripeio.Object, at attr.Place, p []byte, off int64) error {
 	return r.Targets.Object(at.Pack, at.Layout(file.Layout)).For(file.Account()).Read(ctx, 0, at.Off+off, p, whole, nil)

@@ -1,0 +1,104 @@
+package cache
+
+import (
+	"sync"
+
+	"rfs"
+	"rfs/client/internal/stripebuf"
+)
+
+// The client remembers the blocks of short reads that no kernel keeps. One table serves all files. A file's blocks take
+// consecutive slots from a place of its own, and displace those that were there. A write removes its blocks, and
+// File.Invalidate makes all of the file's void.
+
+// recentSlots is the size of the table: 32 MiB on the heap, once all slots were used.
+const recentSlots = 8192
+
+type recentBlocks [recentSlots]recentSlot
+
+type recentSlot struct {
+	mu    sync.Mutex // may be taken inside a file's lock
+	key   blockKey
+	bytes []byte // shorter than a block at the end of the file
+}
+
+type blockKey struct {
+	file, gen uint64
+	block     int64
+}
+
+// recent is a file's part.
+type recent struct {
+	id   uint64 // 0 until the first Stamp
+	puts uint64 // writes since then
+}
+
+// A Stamp stands for the bytes that a file has at an instant. The zero value stands for none.
+type Stamp struct {
+	recent
+	gen uint64
+}
+
+// Stamp precedes the read whose bytes go to Remember.
+func (f *File) Stamp() Stamp {
+	if f.refusedCount > 0 { // the read may see bytes that are lost later
+		return Stamp{}
+	}
+	if f.recent.id == 0 {
+		f.recent.id = f.cache.recentFiles.Add(1)
+	}
+	return Stamp{f.recent, f.gen.Load()}
+}
+
+// lockSlot returns the slot for the block with an offset, which the caller unlocks, and the block's key.
+func (f *File) lockSlot(off int64) (*recentSlot, blockKey) {
+	key := blockKey{f.recent.id, f.gen.Load(), off / rfs.BlockSize}
+	s := &f.cache.recent()[(key.file*0x9e3779b97f4a7c15>>51+uint64(key.block))%recentSlots] // Fibonacci hashing
+	s.mu.Lock()
+	return s, key
+}
+
+// Remember keeps p, which begins with a block, unless the file has changed since the stamp.
+func (f *File) Remember(since Stamp, p []byte, off int64) {
+	if since.id == 0 || since != f.Stamp() {
+		return
+	}
+	for at := 0; at < len(p); at += rfs.BlockSize {
+		s, key := f.lockSlot(off + int64(at))
+		if s.bytes == nil {
+			s.bytes = make([]byte, rfs.BlockSize)
+		}
+		s.key, s.bytes = key, s.bytes[:copy(s.bytes[:rfs.BlockSize], p[at:])]
+		s.mu.Unlock()
+	}
+}
+
+// ReadRecent reads p from remembered blocks, and reports whether these had all of it.
+func (f *File) ReadRecent(p []byte, off int64) bool {
+	for n := 1; len(p) > 0 && n > 0; p, off = p[n:], off+int64(n) {
+		s, key := f.lockSlot(off)
+		if n = 0; s.key == key {
+			n = copy(p, s.bytes[min(int(off%rfs.BlockSize), len(s.bytes)):])
+		}
+		s.mu.Unlock()
+	}
+	return len(p) == 0
+}
+
+// forgetRecent removes the blocks in one shard that a write of n bytes at offset in of a stripe has changed.
+func (f *File) forgetRecent(stripe uint32, shard uint8, in int64, n int) {
+	if f.recent.id == 0 {
+		return
+	}
+	f.recent.puts++
+	start := int64(stripe)*f.layout.StripeSize() + in
+	stripebuf.EachPiece(f.layout, in, n, func(i uint8, _ uint32, at, n int) {
+		for x := Blocks(start+int64(at), n); i == shard && x.Len() > 0; x.Off += rfs.BlockSize {
+			s, key := f.lockSlot(x.Off)
+			if s.key == key {
+				s.bytes = s.bytes[:0]
+			}
+			s.mu.Unlock()
+		}
+	})
+}

@@ -1,0 +1,163 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// Fortran, NumPy and HDF5 open files for writing that they only read. A handle with OpenReadFirst is therefore a reader
+// until its first change, which upgrades it:
+//
+//	program   open         read  read  write                       write  close
+//	service   Open(read)               Open(write), Close(read)           Close(write)
+//
+// The service checks no permissions and knows open files without names, so the second open succeeds like the first.
+// In a delegated directory the first one is free. Elsewhere a program that changes file after file would wait twice for
+// each, so a client on such a streak opens the next file for writing at once.
+
+// OpenReadFirst, with OpenRead and OpenWrite, lets all clients cache the file until the handle's first change. The client
+// also remembers the bytes of the handle's short reads, for which a kernel cannot use its page cache. Create ignores
+// the former.
+const OpenReadFirst OpenFlags = 1 << 19
+
+// The stages of a handle.
+const (
+	asOpened  int32 = iota // the service knows it with the mode of its flags
+	asReader               // the service knows it as a reader; it is in inode.readers
+	predicted              // it was opened for writing on a streak, and has changed nothing yet
+)
+
+// A streak counts the handles with OpenReadFirst that have changed their files, one soon after the other.
+type streak struct {
+	mu     sync.Mutex // may be taken inside an inode's mu
+	length int
+	last   time.Time
+}
+
+const (
+	fullStreak  = 4
+	streakPause = 250 * time.Millisecond
+)
+
+func (s *streak) note(changed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !changed || time.Since(s.last) > streakPause {
+		s.length = 0
+	}
+	if changed {
+		s.length, s.last = min(s.length+1, fullStreak), time.Now()
+	}
+}
+
+// predict reports whether the next handle will change its file. A streak is wrong about one handle at most.
+func (s *streak) predict() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	full := s.length == fullStreak && time.Since(s.last) <= streakPause
+	if full {
+		s.length--
+	}
+	return full
+}
+
+// readsFirst reports whether an open may begin as one for reading. A snapshot refuses writers at once.
+func readsFirst(id rfs.InodeID, flags OpenFlags) bool {
+	const all = OpenRead | OpenWrite | OpenReadFirst
+	return flags&(all|OpenTruncate) == all && !attr.IsSnapshot(id)
+}
+
+// openReadFirst is Open where readsFirst holds.
+func (fs *FS) openReadFirst(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File, error) {
+	stage, as := asReader, OpenRead
+	if fs.streak.predict() {
+		stage, as = predicted, OpenRead|OpenWrite
+	}
+	f, err := fs.Open(ctx, id, as)
+	if err != nil {
+		return nil, err
+	}
+	f.ino.mu.Lock()
+	defer f.ino.mu.Unlock()
+	f.flags = flags
+	if f.stage.Store(stage); stage == asReader {
+		f.ino.readers = append(f.ino.readers, f)
+	}
+	return f, nil
+}
+
+// IsWriter reports whether the metadata service knows, or knew, the handle as one that writes.
+func (f *File) IsWriter() bool { return f.flags&OpenWrite != 0 && f.stage.Load() != asReader }
+
+// upgrade precedes each change. The handle swaps its open for that of a new writer.
+func (f *File) upgrade(ctx context.Context) error {
+	ino, fs := f.ino, f.ino.fs
+	if err := f.usable(OpenWrite); err != nil || f.stage.Load() == asOpened {
+		return err
+	}
+	if f.stage.CompareAndSwap(predicted, asOpened) {
+		fs.streak.note(true)
+		return nil
+	}
+	w, err := fs.Open(ctx, ino.id, OpenRead|OpenWrite)
+	if err != nil {
+		return err
+	}
+	ino.mu.Lock()
+	first := ino.dropReader(f)
+	if first {
+		ino.opens--
+		f.borrowed = w.borrowed
+		f.stage.Store(asOpened)
+		fs.meta.Release(ino.id, attr.OpenRead) // before the handle can be closed
+		fs.streak.note(true)
+	}
+	ino.mu.Unlock()
+	if first {
+		return nil
+	}
+	if err := fs.release(ctx, w); err != nil || f.IsWriter() { // another call has been faster
+		return err
+	}
+	return ErrClosed
+}
+
+// dropReader reports whether the handle was waiting for its upgrade, and ends that. mu is held.
+func (ino *inode) dropReader(f *File) bool {
+	i := slices.Index(ino.readers, f)
+	if i >= 0 {
+		ino.readers = slices.Delete(ino.readers, i, i+1)
+	}
+	return i >= 0
+}
+
+// forgoUpgrade begins the close of a handle. From now on IsWriter does not change.
+func (f *File) forgoUpgrade() {
+	if f.stage.Load() == asOpened {
+		return
+	}
+	f.ino.mu.Lock()
+	defer f.ino.mu.Unlock()
+	f.ino.dropReader(f)
+	f.ino.fs.streak.note(false)
+}
+
+// ExpectStores upgrades all of the file's handles with OpenReadFirst, since a kernel does not report the first store into
+// a mapping. It waits for recalls, also for one of this client. It is for rfs's own mount.
+func (f *File) ExpectStores(ctx context.Context) error {
+	f.ino.mu.Lock()
+	readers := slices.Clone(f.ino.readers)
+	f.ino.mu.Unlock()
+	for _, r := range readers {
+		if err := r.upgrade(ctx); err != nil && !errors.Is(err, ErrClosed) {
+			return err
+		}
+	}
+	return nil
+}
