@@ -57,6 +57,9 @@ func newSweep() *cobra.Command {
 			if o.Rounds < 1 || o.MaxSize < 1<<10 {
 				return cli.Usage("--rounds must be at least 1, and --max-size at least 1KiB")
 			}
+			if dir != "" && (o.ByCounts || o.Store != "" || len(only) > 0) {
+				return cli.Usage("--counts, --stores and --only are for the file systems that the sweep starts: leave them out with --dir")
+			}
 			if err := checkWritable(page); err != nil {
 				return cli.Usage("--html: %w", err)
 			}
@@ -87,9 +90,6 @@ func newSweep() *cobra.Command {
 	f.IntVar(&o.Rounds, "rounds", 3, "`NUMBER` of measurements in which a cliff must hold")
 	f.BoolVar(&o.ByCounts, "counts", false, "compare the requests and bytes of rfs instead of times, which also works on a busy machine")
 	f.StringVar(&page, "html", "", "also draw the map into `FILE`, a page that needs no network")
-	for _, other := range []string{"only", "stores", "counts"} {
-		c.MarkFlagsMutuallyExclusive("dir", other)
-	}
 	_, _ = c.MarkFlagDirname("dir"), c.MarkFlagDirname("stores")
 	for flag, words := range map[string][]string{"workloads": sweep.WorkloadNames(), "axes": sweep.AxisNames(), "at": sweep.Settings()} {
 		_ = c.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))

@@ -1,11 +1,10 @@
 package sweep
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
-	"rfs"
+	"rfs/internal/cli"
 	"rfs/internal/config"
 )
 
@@ -193,7 +192,7 @@ func (p *Point) set(setting string) error {
 		size, err = config.ParseSize(value + "B")
 	}
 	if most := (config.Size{Bytes: slices.Max(a.sizes)}); err != nil || size.Bytes < 1 || size.Bytes > most.Bytes {
-		return fmt.Errorf("%s: want a size from 1B to %s, like %s=4KiB: %w", setting, most, a.name, rfs.ErrInvalid)
+		return cli.Usage("%s: want a size from 1B to %s, like %s=4KiB", setting, most, a.name)
 	}
 	*a.size(p) = size.Bytes
 	return nil
@@ -202,7 +201,7 @@ func (p *Point) set(setting string) error {
 func indexOf(kind, name string, all []string) (int, error) {
 	i := slices.IndexFunc(all, func(s string) bool { return strings.EqualFold(s, strings.TrimSpace(name)) })
 	if i < 0 {
-		return 0, fmt.Errorf("there is no %s %q: want one of %s: %w", kind, name, strings.Join(all, ", "), rfs.ErrInvalid)
+		return 0, cli.Usage("there is no %s %q: want one of %s", kind, name, strings.Join(all, ", "))
 	}
 	return i, nil
 }

@@ -22,7 +22,7 @@ import (
 	"slices"
 	"time"
 
-	"rfs"
+	"rfs/internal/cli"
 	"rfs/internal/testbed"
 )
 
@@ -118,7 +118,7 @@ func (o Options) lines() (list []line, _ error) {
 		}
 	}
 	if len(list) == 0 {
-		return nil, fmt.Errorf("no two points are left to compare: allow more workloads, axes or sizes, or move the centre less: %w", rfs.ErrInvalid)
+		return nil, cli.Usage("no two points are left to compare: allow more workloads, axes or sizes, or move the centre less")
 	}
 	return list, nil
 }
@@ -147,7 +147,7 @@ func (o Options) sweep(m *Map, lines []line, round func(due []Point) error) erro
 	for _, l := range lines {
 		due = append(due, l.points...)
 	}
-	for ; len(due) > 0; due = m.doubtful(lines, o.Rounds) {
+	for ; len(due) > 0; due = o.doubtful(m, lines) {
 		if err := round(inOrder(due)); err != nil {
 			return err
 		}
@@ -198,15 +198,17 @@ func (o Options) round(ctx context.Context, s testbed.System, m *Map, due []Poin
 }
 
 // doubtful returns the points that need another measurement. Noise at the top of a cliff may have made it,
-// and noise at a centre would hide many.
-func (m *Map) doubtful(lines []line, rounds int) (list []Point) {
+// and noise in the time of a centre would hide many.
+func (o Options) doubtful(m *Map, lines []line) (list []Point) {
 	for _, l := range lines {
-		list = append(list, l.centre)
+		if !o.ByCounts {
+			list = append(list, l.centre)
+		}
 	}
 	for _, c := range m.Cliffs {
 		list = append(list, c.top.Point)
 	}
-	return slices.DeleteFunc(list, func(p Point) bool { return m.at(p) == nil || m.at(p).Rounds >= rounds })
+	return slices.DeleteFunc(list, func(p Point) bool { return m.at(p) == nil || m.at(p).Rounds >= o.Rounds })
 }
 
 // at returns the result of a point, or nil if it was not measured.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs"
+	"rfs/internal/cli"
 )
 
 func must[T any](v T, err error) T {
@@ -145,7 +145,7 @@ func TestBadOptionsNameTheRemedy(t *testing.T) {
 		"no two points":           {At: []string{"open=o_append", "way=mmap"}},
 	} {
 		o.MaxSize = gib
-		if _, err := o.lines(); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), want) {
+		if _, err := o.lines(); !errors.Is(err, cli.ErrUsage) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q in it", err, want)
 		}
 	}
