@@ -39,12 +39,29 @@ func (w *worker) crowd(ctx context.Context) error {
 		if err := w.madeStep(ctx, o); err != nil {
 			return err
 		}
+		if w.rng.IntN(16) == 0 {
+			if err := w.crowdInOrder(ctx); err != nil {
+				return err
+			}
+		}
 		if w.gateway() != nil && w.rng.IntN(32) == 0 {
 			if err := w.usePublished(ctx); err != nil {
 				return err
 			}
 		}
 		pause.For(ctx, millis(w.rng, 10))
+	}
+	return nil
+}
+
+// crowdInOrder removes all names of the client and makes them again, in their order, so that it claims them ahead.
+func (w *worker) crowdInOrder(ctx context.Context) error {
+	for _, verb := range []madeVerb{doRemove, doMake} {
+		for name := w.number % clients; name < crowdNames; name += clients {
+			if err := w.madeStep(ctx, &madeOp{name: madeNames + name, verb: verb}); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

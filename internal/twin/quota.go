@@ -29,7 +29,7 @@ func generateQuota(g *generator) {
 			g.who = pick(g, who...)
 		}
 		size := pick(g, g.IntN(5000), g.IntN(limit.bytes/2))
-		switch f := g.file(); g.IntN(12) {
+		switch f := g.file(); g.IntN(13) {
 		case 0, 1:
 			g.add("put", g.newFile("."), g.IntN(5000), g.next())
 		case 2:
@@ -47,6 +47,10 @@ func generateQuota(g *generator) {
 			g.addFor(strings.ToLower(g.who), "chown", f, pick(g, -1, 0, userID, userID), pick(g, 0, userID, userID, otherGroup))
 		case 8:
 			g.add("reserve", f, 1+size)
+		case 9: // a job writes its small results again and again
+			for i := range 6 {
+				g.add("put", fmt.Sprint("result", i%3), g.IntN(5000), g.next())
+			}
 		default: // a job replaces its checkpoint
 			g.add("put", "next", limit.bytes/3, g.next())
 			g.add("rename", "next", "checkpoint", 0)

@@ -12,6 +12,7 @@ import (
 
 // Joint delegations. Sessions that change different names of one directory have it together. Each claims a name with the look-up that precedes
 // the change, and then treats the name and its file as in a directory of its own. So a change costs one query and no command.
+// Since version 7 one Queries may claim many names, so that a session can claim ahead.
 //
 //	the state        the sessions that have the directory jointly: open for reading and writing, with CacheNames
 //	the leader       the claims, in memory

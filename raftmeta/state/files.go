@@ -62,6 +62,12 @@ func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Respon
 		if o == nil {
 			continue // closed already: the session's record was dropped with the file
 		}
+		if mode == 0 && o.isJoint() && ns.cluster.has(placement.Version7) { // the session asks what others have changed
+			if d := t.readNode(ino); d != nil {
+				rep.Committed = append(rep.Committed, attr.ToPB(&d.Attr))
+			}
+			continue
+		}
 		n := max(f.GetCount(), 1)
 		if mode&attr.OpenRead != 0 {
 			o.readers -= min(n, o.readers)

@@ -63,7 +63,8 @@ const maxQueries = 64
 
 // readAll answers Queries. Their listings share the bytes that the first may take.
 func (s *Machine) readAll(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
-	if !attr.IsPlainRead(q) {
+	other := func(q *metapb.Query) bool { return q.GetLookup() == nil }
+	if !attr.IsPlainRead(q) && slices.ContainsFunc(q.GetQueries().GetAll(), other) { // look-ups may claim their names
 		return metapb.Refuse(wire.StatusBadRequest, "Queries with more than look-ups, attributes and listings"), nil
 	}
 	rep, all, used := &metapb.Response{}, q.GetQueries().GetAll(), uint32(0)

@@ -26,6 +26,11 @@ type question struct {
 func (c *Cache) beginQuestion(at spot) question {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.newQuestion(at)
+}
+
+// newQuestion is beginQuestion with mu held.
+func (c *Cache) newQuestion(at spot) question {
 	q := question{at: at, d: c.dirs[at.inode]}
 	if at.name == "" {
 		q.f = c.files[at.inode]
@@ -88,7 +93,9 @@ func (c *Cache) recordAnswer(q question, a *attr.Attr, err error) {
 		c.shrink()
 	case err == nil && !(q.d.known && q.d.exact) && c.unchanged(q.at): // a look-up of the empty name comes here, too
 		q.d.attr, q.d.known, q.d.exact = *a, true, q.d.done == q.done
-		c.doubt(q.d)
+		if c.doubt(q.d); q.d.joint != nil {
+			q.d.joint.counting = nil
+		}
 	}
 }
 

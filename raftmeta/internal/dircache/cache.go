@@ -641,6 +641,7 @@ func (c *Cache) postponeChange(change deferred, d, nd *localDir) {
 	if d.changedHere(names); nd != d {
 		nd.changedHere(names)
 	}
+	c.claimAfter(&change, d, nd)
 	change.merges = c.isVersion2() && (d.joint == nil || cmd.GetRename() == nil) // a merged rename sets the directory's times
 	c.backlog.add(change)
 }

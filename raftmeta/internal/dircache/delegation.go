@@ -25,6 +25,7 @@ type tries struct {
 	ahead   [grant.Write + 1]bool // the modes in which the session got it before a program used it (walk.go)
 	lost    bool                  // it was recalled while the session had it for reading
 	crowded bool                  // the session had it jointly with others the last time
+	doubts  int                   // early recalls while it had claimed names ahead (series.go)
 	moving  time.Time             // the kernel gets no names to keep before
 }
 
@@ -145,6 +146,9 @@ func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answer
 	}
 	d := c.dirs[dir]
 	answered, t.crowded = d != nil && d.shared || attr.TopOf(dir) != 0, d != nil && d.joint != nil && d.joint.met
+	if d != nil && d.joint != nil && len(d.joint.guesses) > 0 && d.done < earlyRecall {
+		t.doubts = min(t.doubts+1, maxDoubts)
+	}
 	if done := c.giveBack(dir); answered {
 		c.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 		t.stayAway()

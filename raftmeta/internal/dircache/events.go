@@ -20,6 +20,7 @@ var (
 	delegatedJointly    = events.WithLabelValues("delegation_joint")
 	delegatedTrees      = events.WithLabelValues("delegation_of_tree")
 	delegatedAhead      = events.WithLabelValues("delegation_ahead")
+	claimedAhead        = events.WithLabelValues("claimed_ahead")
 	coveredByTree       = events.WithLabelValues("covered_by_tree")
 	delegationsRecalled = events.WithLabelValues("delegation_recalled")
 	toldLater           = events.WithLabelValues("told_later")

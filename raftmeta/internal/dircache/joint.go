@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/metapb"
 )
 
 // Directories that are delegated jointly (state/claims.go). The cache has only the names that the session has claimed. Each look-up claims a name
-// that does not exist, so that the change which follows needs no request.
+// that does not exist, so that the change which follows needs no request. Numbered names are claimed ahead (series.go).
 //
 // The kernel keeps none of these names. The size and times of the directory are those of the service at the last review, with this session's changes.
 const (
@@ -30,6 +31,12 @@ type joint struct {
 	existing bool            // the session has changed a name that existed since then, so look-ups claim these, too
 	met      bool            // other sessions have had the directory, too
 	alone    int             // reviews since the last sign of them
+	others   bool            // the last claim came with such a sign
+	counting chan Closed     // gets the answer to recount; nil: none is under way, or the attributes are newer
+
+	reviews int
+	series  map[pattern]series
+	guesses map[string]int // names that were claimed ahead and have not changed, with reviews then
 }
 
 type claim struct {
@@ -37,9 +44,13 @@ type claim struct {
 	used   bool   // since mark
 }
 
+func newJoint() *joint {
+	return &joint{claims: map[string]claim{}, series: map[pattern]series{}, guesses: map[string]int{}}
+}
+
 // join makes d a joint delegation. mu is held.
 func (c *Cache) join(d *localDir) {
-	d.complete, d.joint = false, &joint{claims: map[string]claim{}}
+	d.complete, d.joint = false, newJoint()
 	time.AfterFunc(reviewTime, func() { c.review(d) })
 }
 
@@ -52,14 +63,19 @@ func (j *joint) use(name string) {
 
 // lookupOf returns the query for a question about a name.
 func (c *Cache) lookupOf(q question) *metapb.Query {
-	op := &metapb.Lookup{Parent: uint64(q.at.inode), Name: []byte(q.at.name)}
-	if q.d != nil && q.d.joint != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		j := q.d.joint
-		n := min(len(j.returned), maxReturned)
-		op.Claim, op.Existing, op.Returned, j.returned = true, j.existing, j.returned[:n:n], j.returned[n:]
+	if q.d == nil || q.d.joint == nil {
+		return &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: uint64(q.at.inode), Name: []byte(q.at.name)}}}
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return q.d.joint.lookup(q.at, q.d.joint.existing)
+}
+
+// lookup returns the query that claims a name, and gives some old claims back.
+func (j *joint) lookup(at spot, existing bool) *metapb.Query {
+	op := &metapb.Lookup{Parent: uint64(at.inode), Name: []byte(at.name), Claim: true, Existing: existing}
+	n := min(len(j.returned), maxReturned)
+	op.Returned, j.returned = j.returned[:n:n], j.returned[n:]
 	return &metapb.Query{Op: &metapb.Query_Lookup{Lookup: op}}
 }
 
@@ -70,19 +86,24 @@ func (c *Cache) claimed(d *localDir, name string, rep *metapb.Response) bool {
 		return j == nil
 	}
 	j.claims[name] = claim{max(j.claims[name].number, rep.GetClaim()), true}
-	if rep.GetJoint() {
+	if j.others = rep.GetJoint(); j.others {
 		j.met, j.alone = true, 0
 	}
 	c.opens.newest = max(c.opens.newest, rep.GetOpen().GetGrant())
 	return true
 }
 
-// review gives a directory back that the session has stopped changing, or has to itself. Else it gives old claims back, and lets the directory's attributes expire.
+// review gives a directory back that the session has stopped changing, or has to itself. Else it gives old claims back, and renews the directory's attributes.
 func (c *Cache) review(d *localDir) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	dir, j := d.attr.Inode, d.joint
 	if c.dirs[dir] != d || d.kept.leaving {
+		return
+	}
+	if d.done == j.done && (d.counting != nil || c.backlog.concerns(dir)) { // its programs may be waiting for the service
+		d.exact = false
+		time.AfterFunc(reviewTime, func() { c.review(d) })
 		return
 	}
 	if j.alone++; d.done == j.done || j.alone > 1 {
@@ -94,9 +115,35 @@ func (c *Cache) review(d *localDir) {
 		c.giveBackSoon(dir, d)
 		return
 	}
+	j.expire()
 	c.returnClaims(d)
-	d.exact, j.done, j.existing = false, d.done, false
+	c.recount(d)
+	j.done, j.existing = d.done, false
 	time.AfterFunc(reviewTime, func() { c.review(d) })
+}
+
+// recount adds the changes of other sessions to the size, links and times of d. The question is a close of nothing in
+// the backlog, so its answer has exactly the session's earlier changes, and programs go on meanwhile. If the last
+// answer is overdue, the attributes expire instead. mu is held.
+func (c *Cache) recount(d *localDir) {
+	j, then := d.joint, d.attr
+	if !d.known || !d.exact || j.counting != nil || !c.service.Has(placement.Version7) {
+		d.exact = false
+		return
+	}
+	answer := make(chan Closed, 1)
+	j.counting = answer
+	cmd := closeCommand(&metapb.CloseOne{Inode: uint64(then.Inode)}, 0)
+	c.backlog.add(deferred{cmd: cmd, on: concerns{then.Inode}, done: answer, told: func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if a, at := (<-answer).Attr, &d.attr; j.counting == answer && a.Inode != 0 {
+			at.Size, at.Nlink = at.Size+a.Size-then.Size, at.Nlink+a.Nlink-then.Nlink
+			if j.counting = nil; at.Ctime == then.Ctime || at.Ctime < a.Ctime {
+				at.Mtime, at.Ctime = a.Mtime, a.Ctime
+			}
+		}
+	}})
 }
 
 // returnClaims forgets the names of which the service knows all, and whose files are closed. Other sessions must not empty a pack
@@ -110,7 +157,7 @@ func (c *Cache) returnClaims(d *localDir) {
 	}
 	for name, x := range j.claims {
 		at, f := spot{d.attr.Inode, name}, d.names[name]
-		if x.used || c.asked[at] > 0 || c.changing[at] > 0 || f != nil && c.inUse(f, q) {
+		if _, guessed := j.guesses[name]; guessed || x.used || c.asked[at] > 0 || c.changing[at] > 0 || f != nil && c.inUse(f, q) {
 			j.claims[name] = claim{number: x.number}
 			continue
 		}

@@ -91,7 +91,7 @@ func (j *jointDir) requests() (n int64) {
 	return n
 }
 
-// A new or removed name costs one query, and a small part of a command.
+// A new or removed name with a number costs a small part of a query and of a command.
 func TestManyChangeOneDirectory(t *testing.T) { synctest.Test(t, testManyChangeOneDirectory) }
 
 func testManyChangeOneDirectory(t *testing.T) {
@@ -101,7 +101,7 @@ func testManyChangeOneDirectory(t *testing.T) {
 	within := func(what string, files int, do func()) {
 		commands, requests := j.proposals(), j.requests()
 		do()
-		if c, r := j.proposals()-commands, j.requests()-requests; c > uint64(files/8) || r > int64(files*5/4) {
+		if c, r := j.proposals()-commands, j.requests()-requests; c > uint64(files/8) || r > int64(files/4) {
 			t.Errorf("%d files %s with %d commands and %d requests", files, what, c, r)
 		}
 	}
@@ -128,6 +128,60 @@ func testManyChangeOneDirectory(t *testing.T) {
 	if a := metatest.Must[attr.Attr](t)(j.clients[0].Getattr(t.Context(), j.dir)); err != nil || len(list) != want || a.Size != int64(want) {
 		t.Errorf("%d entries, and a size of %d, want %d: %v", len(list), a.Size, want, err)
 	}
+}
+
+// A name that follows no rule costs one query.
+func TestUnnumberedNamesAreClaimedOneByOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := crowded(t, 2)
+		before := j.requests()
+		j.inStep(200, func(n, i int) error {
+			_, err := j.make(j.clients[n], fmt.Sprint("tmp", i*i, "ab"[n:]))
+			return err
+		})
+		if r := j.requests() - before; r > 400*5/4 {
+			t.Errorf("400 files made with %d requests", r)
+		}
+	})
+}
+
+// A name that a client has claimed ahead is still free for another one, and one that is taken is not made again.
+func TestAGuessTakesNoName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := crowded(t, 2)
+		near, far := fileOf(0, j.made+5), fileOf(0, j.made+150)
+		if _, known, _ := j.clients[0].names.LookupHere(j.dir, near); !known {
+			t.Fatal("the name is not claimed ahead")
+		}
+		metatest.Must[attr.Attr](t)(j.make(j.clients[1], near))
+		metatest.Must[attr.Attr](t)(j.make(j.clients[1], far))
+		j.inStep(200, func(n, i int) error {
+			name := fileOf(n, j.made+i)
+			_, err := j.clients[n].Mknod(t.Context(), j.dir, name, plainFile)
+			if name != near && name != far {
+				return err
+			} else if !errors.Is(err, rfs.ErrExist) {
+				t.Errorf("%s was made again: %v", name, err)
+			}
+			return nil
+		})
+	})
+}
+
+// A kernel asks for the directory's attributes after each change. They follow the other clients without a request.
+func TestAJointDirectoryIsCountedInTheBackground(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := crowded(t, 2)
+		last := metatest.Must[attr.Attr](t)(j.clients[0].Getattr(t.Context(), j.dir))
+		for range 700 {
+			j.makeFiles(1)
+			a, known := j.clients[0].names.GetattrHere(j.dir)
+			if all := int64(lentFiles + 1 + 2*j.made); !known || a.Size <= last.Size || a.Size > all || a.Size < all-300 {
+				t.Fatalf("%d names after %d, of %d; known: %v", a.Size, last.Size, all, known)
+			}
+			last = a
+		}
+	})
 }
 
 // Of all clients that make a name, one succeeds.
