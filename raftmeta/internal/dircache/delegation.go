@@ -25,8 +25,12 @@ type tries struct {
 	ahead   [grant.Write + 1]bool // the modes in which the session got it before a program used it (walk.go)
 	lost    bool                  // it was recalled while the session had it for reading
 	crowded bool                  // the session had it jointly with others the last time
-	doubts  int                   // early recalls while it had claimed names ahead (series.go)
 	moving  time.Time             // the kernel gets no names to keep before
+
+	// of joint delegations
+	left     time.Time // when a review last gave one back
+	patience int       // reviews without a change that one lasts
+	doubts   int       // early recalls while the session had claimed names ahead (series.go)
 }
 
 // drop forgets a directory, and returns how many changes were made in it. mu is held.
@@ -276,7 +280,7 @@ func (c *Cache) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Resp
 		d = &localDir{names: map[string]*localFile{}, complete: a.Size == 0}
 		c.dirs[a.Inode] = d
 		if rep.GetJoint() {
-			c.join(d)
+			c.join(d, t)
 		}
 	}
 	d.attr, d.known, d.exact, d.shared, d.grant, d.tree = a, true, true, shared, rep.GetOpen().GetGrant(), rfs.InodeID(rep.GetTree())

@@ -18,6 +18,8 @@ const (
 	crowdedAfter = 8
 	// reviewTime is the time between two reviews. It is longer than the kernel keeps the attributes of a new file.
 	reviewTime = 200 * time.Millisecond
+	// maxPatience bounds the reviews without a change for which a session keeps the directory.
+	maxPatience = 15
 	// maxReturned bounds the claims that one look-up gives back.
 	maxReturned = 16
 )
@@ -30,6 +32,7 @@ type joint struct {
 	done     int             // localDir.done at the last review
 	existing bool            // the session has changed a name that existed since then, so look-ups claim these, too
 	met      bool            // other sessions have had the directory, too
+	idle     int             // reviews since the last change
 	alone    int             // reviews since the last sign of them
 	others   bool            // the last claim came with such a sign
 	counting chan Closed     // gets the answer to recount; nil: none is under way, or the attributes are newer
@@ -48,8 +51,13 @@ func newJoint() *joint {
 	return &joint{claims: map[string]claim{}, series: map[pattern]series{}, guesses: map[string]int{}}
 }
 
-// join makes d a joint delegation. mu is held.
-func (c *Cache) join(d *localDir) {
+// join makes d a joint delegation. A session that is back soon after it has left stays longer this time. mu is held.
+func (c *Cache) join(d *localDir, t *tries) {
+	if time.Since(t.left) < maxPatience*reviewTime {
+		t.patience = min(4*t.patience+3, maxPatience)
+	} else {
+		t.patience /= 2
+	}
 	d.complete, d.joint = false, newJoint()
 	time.AfterFunc(reviewTime, func() { c.review(d) })
 }
@@ -101,13 +109,14 @@ func (c *Cache) review(d *localDir) {
 	if c.dirs[dir] != d || d.kept.leaving {
 		return
 	}
-	if d.done == j.done && (d.counting != nil || c.backlog.concerns(dir)) { // its programs may be waiting for the service
-		d.exact = false
-		time.AfterFunc(reviewTime, func() { c.review(d) })
-		return
+	switch {
+	case d.done != j.done:
+		j.idle, j.alone = 0, j.alone+1
+	case d.counting == nil: // else its programs wait for the service
+		j.idle++
 	}
-	if j.alone++; d.done == j.done || j.alone > 1 {
-		t := c.try(dir)
+	if t := c.try(dir); j.idle > t.patience || j.alone > 1+t.patience {
+		t.left = time.Now()
 		t.changes.Lasted(int64(d.done))
 		if t.crowded = j.met && d.done == j.done; !t.crowded {
 			t.changes.Reset()
@@ -124,10 +133,10 @@ func (c *Cache) review(d *localDir) {
 
 // recount adds the changes of other sessions to the size, links and times of d. The question is a close of nothing in
 // the backlog, so its answer has exactly the session's earlier changes, and programs go on meanwhile. If the last
-// answer is overdue, the attributes expire instead. mu is held.
+// answer is overdue, or there is no change to report, the attributes expire instead. mu is held.
 func (c *Cache) recount(d *localDir) {
 	j, then := d.joint, d.attr
-	if !d.known || !d.exact || j.counting != nil || !c.service.Has(placement.Version7) {
+	if !d.known || !d.exact || j.counting != nil || d.done == j.done || !c.service.Has(placement.Version7) {
 		d.exact = false
 		return
 	}

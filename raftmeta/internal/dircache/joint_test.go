@@ -130,6 +130,24 @@ func testManyChangeOneDirectory(t *testing.T) {
 	}
 }
 
+// Clients that compute between their files keep the directory and their series.
+func TestAJointDirectoryOutlastsPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := crowded(t, 2)
+		for round := range 6 {
+			time.Sleep(500 * time.Millisecond)
+			if round > 1 {
+				j.wantJoint(j.clients...)
+			}
+			j.makeFiles(10)
+		}
+		time.Sleep(4 * time.Second)
+		if j.clients[0].names.Has(j.dir) {
+			t.Error("a client keeps the directory although it changes nothing")
+		}
+	})
+}
+
 // A name that follows no rule costs one query.
 func TestUnnumberedNamesAreClaimedOneByOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
