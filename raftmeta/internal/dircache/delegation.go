@@ -24,7 +24,7 @@ type tries struct {
 	listed  bool                  // by a program
 	ahead   [grant.Write + 1]bool // the modes in which the session got it before a program used it (walk.go)
 	lost    bool                  // it was recalled while the session had it for reading
-	crowded bool                  // the session had it jointly with others the last time
+	crowded bool                  // the session had it jointly with others the last time, or they were in the way
 	moving  time.Time             // the kernel gets no names to keep before
 
 	// of joint delegations
@@ -269,6 +269,7 @@ func (c *Cache) recordDelegation(t *tries, cmd *metapb.Command, rep *metapb.Resp
 		return nil
 	case failed:
 		t.changes.Refused()
+		t.crowded = t.crowded || errors.Is(err, rfs.ErrWouldBlock) && cmd.GetDelegate().GetMayJoin()
 		return nil
 	}
 	a := attr.FromPB(rep.GetAttr())

@@ -16,6 +16,8 @@ import (
 const (
 	// crowdedAfter is the back-off from which a session asks for a directory jointly: others have taken it away before it paid.
 	crowdedAfter = 8
+	// worthJoining is the number of changes that pay for a joint delegation which nobody recalls.
+	worthJoining = 4
 	// reviewTime is the time between two reviews. It is longer than the kernel keeps the attributes of a new file.
 	reviewTime = 200 * time.Millisecond
 	// maxPatience bounds the reviews without a change for which a session keeps the directory.
@@ -118,7 +120,7 @@ func (c *Cache) review(d *localDir) {
 	if t := c.try(dir); j.idle > t.patience || j.alone > 1+t.patience {
 		t.left = time.Now()
 		t.changes.Lasted(int64(d.done))
-		if t.crowded = j.met && d.done == j.done; !t.crowded {
+		if t.crowded = j.met && d.done == j.done; !t.crowded || d.done >= worthJoining {
 			t.changes.Reset()
 		}
 		c.giveBackSoon(dir, d)

@@ -28,14 +28,20 @@ type jointDir struct {
 
 // crowded returns a directory that n clients have jointly.
 func crowded(t *testing.T, n int) *jointDir {
+	j := uncrowded(t, n)
+	j.makeFiles(200)
+	j.wantJoint(j.clients...)
+	return j
+}
+
+// uncrowded is crowded before the clients have begun.
+func uncrowded(t *testing.T, n int) *jointDir {
 	j := &jointDir{cluster: began(t, testseed.Steps(1, 3), nil)}
 	j.dir = j.tree()
 	for range n {
 		cl, asked := j.reader(attr.Events{})
 		j.clients, j.asked = append(j.clients, cl), append(j.asked, asked)
 	}
-	j.makeFiles(200)
-	j.wantJoint(j.clients...)
 	return j
 }
 
@@ -145,6 +151,15 @@ func TestAJointDirectoryOutlastsPauses(t *testing.T) {
 		if j.clients[0].names.Has(j.dir) {
 			t.Error("a client keeps the directory although it changes nothing")
 		}
+	})
+}
+
+// Many clients that begin at the same moment soon have the directory jointly.
+func TestACrowdSettles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := uncrowded(t, 16)
+		j.makeFiles(20)
+		j.wantJoint(j.clients...)
 	})
 }
 

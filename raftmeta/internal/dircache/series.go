@@ -22,13 +22,16 @@ import (
 //	claimed ahead   out.7.0050.h5 ... out.7.0100.h5
 //
 // Each number in a name puts it into one series, and the oldest of these counts. The ranks of a node also form the
-// series out.*.0040.h5, but that is younger than out.7.*.h5, and would lead to the names of the next node.
+// series out.*.0040.h5, but that is younger than out.7.*.h5, and would lead to the names of the next node. A long
+// series counts whatever its age, since it is a program's inner loop: ranks do not keep their order for long.
 //
 // These are claims like all others, so a wrong guess only costs time: the session that wants the name recalls the
 // directory. After such an early recall a series has to be twice as long.
 const (
 	// leastSteps is how many equal steps make a series.
 	leastSteps = 3
+	// longSeries is how many times as many make it long.
+	longSeries = 4
 	// maxDoubts bounds how often early recalls double leastSteps.
 	maxDoubts = 8
 	// earlyRecall is the number of changes before which a recall is early.
@@ -38,7 +41,7 @@ const (
 	// maxGuesses bounds the unused claims in a directory, which take memory of the leader.
 	maxGuesses = 2048
 	// guessReviews is how many reviews an unused claim lasts, and seriesReviews an unused series.
-	guessReviews, seriesReviews = 15, 3
+	guessReviews, seriesReviews = 50, maxPatience
 	// maxCounters bounds the numbers in a name that may be counters.
 	maxCounters = 6
 )
@@ -107,7 +110,7 @@ func (s *series) advance(to counter) {
 // follow takes in the name of the directory's change number done. It returns the names to claim, if the name's series
 // has so many steps, and has used half of its window.
 func (j *joint) follow(name string, existing bool, done, steps int) (next []string) {
-	var oldest series
+	var best series
 	var its pattern
 	for p, n := range patternsOf(name, existing) {
 		s, known := j.series[p]
@@ -116,21 +119,22 @@ func (j *joint) follow(name string, existing bool, done, steps int) (next []stri
 		}
 		s.advance(n)
 		s.review = j.reviews
-		if j.series[p] = s; oldest.began == 0 || s.began < oldest.began {
-			oldest, its = s, p
+		j.series[p] = s
+		if long := longSeries * steps; best.steps < long && (best.began == 0 || s.began < best.began || s.steps >= long) {
+			best, its = s, p
 		}
 	}
-	window := min(2*oldest.steps, claimWindow)
-	if oldest.steps < steps || oldest.ahead > window/2 || len(j.guesses) >= maxGuesses {
+	window := min(2*best.steps, claimWindow)
+	if best.steps < steps || best.ahead > window/2 || len(j.guesses) >= maxGuesses {
 		return nil
 	}
-	for ; oldest.ahead < window; oldest.ahead++ {
-		n := oldest.last
-		if n.value += int64(oldest.ahead+1) * oldest.stride; n.value >= 0 {
+	for ; best.ahead < window; best.ahead++ {
+		n := best.last
+		if n.value += int64(best.ahead+1) * best.stride; n.value >= 0 {
 			next = append(next, its.name(n))
 		}
 	}
-	j.series[its] = oldest
+	j.series[its] = best
 	return next
 }
 

@@ -1,6 +1,7 @@
 package dircache
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -30,5 +31,23 @@ func TestSeriesOfNames(t *testing.T) {
 		if len(j.series) > 0 {
 			t.Errorf("%d series of %s stay", len(j.series), changed)
 		}
+	}
+}
+
+func TestAnInnerLoopIsFollowed(t *testing.T) {
+	j, queries, claimed, hits := newJoint(), 0, map[string]bool{}, 0
+	for i := range 3000 {
+		name := fmt.Sprint("step", i/500, "part", i%500)
+		if claimed[name] {
+			hits++
+		}
+		next := j.follow(name, false, i+1, leastSteps)
+		for _, name := range next {
+			claimed[name] = true
+		}
+		queries += min(len(next), 1)
+	}
+	if hits < 2900 || queries > 150 {
+		t.Errorf("%d of 3000 names were claimed ahead, by %d queries", hits, queries)
 	}
 }
