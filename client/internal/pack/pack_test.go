@@ -54,7 +54,7 @@ func start(t *testing.T) *rig {
 			t.Error(err)
 		}
 	})
-	r := &rig{t: t, cluster: c, reader: Reader{Targets: ts, Cache: all, Valid: func() bool { return true }}}
+	r := &rig{t: t, cluster: c, reader: Reader{Targets: ts, Cache: all, Valid: func() bool { return true }, Turn: semaphore.NewWeighted(1)}}
 	r.writer = Writer{Names: r, Targets: ts, Cache: all, Work: g, Turn: semaphore.NewWeighted(1), End: func(p *Pack) {
 		for i := range p.Members {
 			m := &p.Members[i]
