@@ -451,7 +451,6 @@ func testBatchOverTheEndOfASession(t *testing.T) {
 		s.here.TryReads(s.ctx, 1, func(int) (*resume.File, []byte, int64) { return f, p, 100 }, func(_, got int, _ bool) { text = string(p[:got]) })
 		return text
 	}
-	s.has(f, strings.Repeat("x", 40<<10))
 	h := s.cable.cut(all)
 	done := make(chan string)
 	go func() { done <- try() }()
@@ -461,8 +460,9 @@ func testBatchOverTheEndOfASession(t *testing.T) {
 	if text := <-done; text != "" {
 		t.Errorf("a batch of an ended session reads %q", text)
 	}
-	s.has(f, strings.Repeat("x", 40<<10))
+	s.ok(f.Sync(s.ctx)) // a long read would begin a stream, which batches leave to read-ahead
 	if text := try(); text != "xxx" {
 		t.Errorf("a batch of the next session reads %q", text)
 	}
+	s.has(f, strings.Repeat("x", 40<<10))
 }
