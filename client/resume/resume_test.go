@@ -460,7 +460,8 @@ func testBatchOverTheEndOfASession(t *testing.T) {
 	if text := <-done; text != "" {
 		t.Errorf("a batch of an ended session reads %q", text)
 	}
-	s.ok(f.Sync(s.ctx)) // a long read would begin a stream, which batches leave to read-ahead
+	_, err := f.ReadAt(s.ctx, make([]byte, 3), 39<<10) // a long read would begin a stream, which batches leave to read-ahead
+	s.ok(err)
 	if text := try(); text != "xxx" {
 		t.Errorf("a batch of the next session reads %q", text)
 	}
