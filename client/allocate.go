@@ -71,10 +71,7 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 	for end := min(off+n, size); off < end; {
 		stripe, in := ino.layout.Stripe(off)
 		m := min(end-off, ino.layout.StripeSize()-in)
-		if err := ino.unshare(ctx, stripe); err != nil {
-			return err
-		}
-		if err := ino.stripes().Zero(ctx, stripe, in, m); err != nil {
+		if err := ino.zero(ctx, stripe, in, m); err != nil {
 			return fmt.Errorf("punch %v: %w", ino.id, err)
 		}
 		ino.cut(off, off+m)

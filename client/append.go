@@ -232,9 +232,13 @@ func (ino *inode) lockAppends(ctx context.Context) error {
 	return ino.fs.meta.Lock(ctx, ino.id, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}, true)
 }
 
-func (ino *inode) unlockAppends() {
-	fs, unlock := ino.fs, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.Unlock}
-	for errors.Is(fs.meta.Lock(fs.ctx, ino.id, unlock, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft client's timeout
+func (ino *inode) unlockAppends() { ino.unlock(attr.LockSpec{Owner: attr.Appender, Flock: true}) }
+
+// unlock releases a lock of the client itself, however long the service is away.
+func (ino *inode) unlock(spec attr.LockSpec) {
+	fs := ino.fs
+	spec.Type = attr.Unlock
+	for errors.Is(fs.meta.Lock(fs.ctx, ino.id, spec, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft client's timeout
 	}
 }
 

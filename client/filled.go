@@ -175,18 +175,23 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (int64, error) {
 	if _, err := ino.sizeNow(ctx, last-1-in, last); err != nil { // other clients write what they keep there
 		return 0, err
 	}
-	all, err := ino.locate(ctx, nil, last-1, last)
+	all, err := ino.locate(ctx, nil, last-1-in, last)
 	if err != nil {
 		return 0, err
-	} else if len(all) == 0 {
-		return storedEndOf(ctx, ino.stripes(), last)
 	}
-	x := all[0]
+	var x attr.Extent
+	if len(all) > 0 {
+		x = all[len(all)-1]
+	}
+	if x.End() < last { // only the bytes behind the stripe's extents can be a lost append
+		end, err := storedEndOf(ctx, ino.stripes(), last)
+		return max(end, x.End()), err
+	}
 	end, err := storedEndOf(ctx, ino.objectOf(x), last-x.Off+x.At)
-	if end <= x.At {
+	if end == 0 {
 		return 0, err
 	}
-	return end - x.At + x.Off, err
+	return max(end-x.At, 0) + x.Off, err
 }
 
 // storedEndOf is storedEnd in one object. Where a shard cannot be asked for its length, the last byte tells whether the end is there, but not how much is left.

@@ -82,6 +82,9 @@ func (fs *FS) recall(r attr.Recall) {
 		(*dropPages)(r.Inode)
 	}
 	ino.mu.Lock()
+	if ino.shares.Bytes > 0 { // under the lease they need no locks of their stripes
+		ino.buffers.LaunchAll()
+	}
 	lost := ino.setCache(r.Mode, r.At)
 	if lost {
 		fs.counts.Recalls.Inc()

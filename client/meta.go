@@ -91,6 +91,7 @@ type service interface {
 	// bytes in sealed objects (shared.go)
 	Extents(ctx context.Context, ino rfs.InodeID, from int64) (all []attr.Extent, upTo int64, of attr.Shared, err error)
 	Unshare(ctx context.Context, ino, object rfs.InodeID, stripe uint32) (attr.Attr, error)
+	UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr.Attr, error)
 	Clone(ctx context.Context, ino rfs.InodeID, at int64, source rfs.InodeID, of attr.Range) (attr.Attr, int64, error)
 
 	// gateways (publish.go)
@@ -160,6 +161,10 @@ func (onlyMeta) Extents(context.Context, rfs.InodeID, int64) ([]attr.Extent, int
 }
 
 func (onlyMeta) Unshare(context.Context, rfs.InodeID, rfs.InodeID, uint32) (attr.Attr, error) {
+	return attr.Attr{}, rfs.ErrUnsupported
+}
+
+func (onlyMeta) UnshareBytes(context.Context, *metapb.Unshare) (attr.Attr, error) {
 	return attr.Attr{}, rfs.ErrUnsupported
 }
 

@@ -57,7 +57,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 			n, err = f.tryRead(ctx, p, off, to, &filled)
 			return err
 		})
-		if last, _ := ino.doubtfulEnd(); last == 0 || n == 0 {
+		if last, _ := ino.doubtfulEnd(); last == 0 || n == 0 && !errors.Is(err, stripeio.ErrAbsent) {
 			break
 		}
 	}
@@ -226,7 +226,18 @@ func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte
 // tryStripe is one try of readStripe. It reports whether p has the bytes.
 func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte, to zerocopy.Dest) (done bool, err error) {
 	ino := f.ino
-	to.Loan.Return()
+	return ino.withBuffers(stripe, in, p, to.Loan, func() error {
+		hit, err := f.ahead.Read(ctx, stripe, in, p, to.Loan, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
+		if err == nil && !hit {
+			err = ino.stripes().ReadZeroCopy(ctx, stripe, in, p, ino.mustHave(stripe), to)
+		}
+		return err
+	})
+}
+
+// withBuffers has read fetch p, unless the stripe's buffers have all of it, and lays these over the result.
+func (ino *inode) withBuffers(stripe uint32, in int64, p []byte, loan *zerocopy.Loan, read func() error) (done bool, err error) {
+	loan.Return()
 	ino.mu.Lock()
 	grant := ino.lease.Number
 	pins, done := ino.buffers.Pin(stripe, in, p)
@@ -234,14 +245,11 @@ func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte,
 	if done {
 		return true, nil
 	}
-	hit, err := f.ahead.Read(ctx, stripe, in, p, to.Loan, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
-	if err == nil && !hit {
-		err = ino.stripes().ReadZeroCopy(ctx, stripe, in, p, ino.mustHave(stripe), to)
-	}
+	err = read()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if to.Loan.Has() && (pins != cache.Pins{} || ino.buffers.Has(stripe)) { // others read the same cells, so dirty bytes go over a copy
-		ino.fs.counts.Copied.Add(int64(to.Loan.MoveTo(p)))
+	if loan.Has() && (pins != cache.Pins{} || ino.buffers.Has(stripe)) { // others read the same cells, so dirty bytes go over a copy
+		ino.fs.counts.Copied.Add(int64(loan.MoveTo(p)))
 	}
 	landed := ino.buffers.Overlay(pins, stripe, in, p)
 	return !landed || ino.lease.Number == grant && ino.Alone(), cmp.Or(err, ino.buffers.Err())

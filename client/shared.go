@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"rfs/client/internal/cache"
 	"rfs/client/internal/extent"
@@ -19,7 +20,7 @@ import (
 //
 //	locate       finds the extents in a range; it asks the service for those that the client does not know
 //	readShared   reads each piece from where it lies, and begins again if an extent has gone meanwhile
-//	unshare      copies a stripe before its first change (unshare.go)
+//	redirect     writes changed bytes to the file's own object, and takes them out of the extents (redirect.go)
 //	CloneRange   gives a file the extents of another; yield lets the service seal a file that this client writes (clone.go)
 
 // shares is where a file's bytes lie. The inode's mu guards it.
@@ -27,6 +28,10 @@ type shares struct {
 	extent.Map
 	copying map[uint32]chan struct{} // by stripe: closed when its copy has ended
 	cloning bool                     // the service may have given the file a new object, of which the client has not heard
+
+	durable extent.Ranges // bytes that the own object has durably, and that wait to be dropped from the extents
+	// dropping is held during such a command, and a share of locks with each lock of stripes. Both come with the first extent.
+	dropping, locks *semaphore.Weighted
 }
 
 // errMoved says that the bytes of a read lie elsewhere by now.
@@ -39,6 +44,9 @@ func (ino *inode) stripes() *stripeio.Object { return ino.buffers.Stripes() }
 func (ino *inode) adoptShared(s attr.Shared) {
 	if !ino.shares.Adopt(s) {
 		return
+	}
+	if s.Bytes > 0 && ino.shares.locks == nil {
+		ino.shares.dropping, ino.shares.locks = semaphore.NewWeighted(1), semaphore.NewWeighted(maxStripeLocks)
 	}
 	ino.filled.checked = 0
 	ino.buffers.Invalidate()
@@ -58,18 +66,10 @@ func (ino *inode) locate(ctx context.Context, all []attr.Extent, off, end int64)
 		} else if off > from {
 			continue
 		}
-		page, upTo, of, err := ino.fs.meta.Extents(ctx, ino.id, off)
+		page, upTo, err := ino.askExtents(ctx, off)
 		if err != nil {
 			return nil, err
 		}
-		ino.mu.Lock()
-		if !attr.IsSnapshot(ino.id) {
-			ino.adoptShared(of)
-			ino.shares.Learn(of, off, upTo, page)
-		} else {
-			ino.shares.Learn(ino.shares.Shared, off, upTo, page)
-		}
-		ino.mu.Unlock()
 		if i := slices.IndexFunc(page, func(x attr.Extent) bool { return x.Off >= end }); i >= 0 {
 			page = page[:i]
 		}
@@ -77,6 +77,22 @@ func (ino *inode) locate(ctx context.Context, all []attr.Extent, off, end int64)
 			return all, nil
 		}
 	}
+}
+
+// askExtents asks the service for the next extents that end after off, and notes them.
+func (ino *inode) askExtents(ctx context.Context, off int64) (page []attr.Extent, upTo int64, err error) {
+	page, upTo, of, err := ino.fs.meta.Extents(ctx, ino.id, off)
+	if err != nil {
+		return nil, 0, err
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if attr.IsSnapshot(ino.id) {
+		of = ino.shares.Shared
+	}
+	ino.adoptShared(of)
+	ino.shares.Learn(of, off, upTo, page)
+	return page, upTo, nil
 }
 
 // objectOf returns the stripes that have a piece of the file.
@@ -108,17 +124,41 @@ func (f *File) readShared(ctx context.Context, p []byte, off int64, pages *strip
 		if x.Object == 0 {
 			return f.readOwn(ctx, part, x.Off, pages, to)
 		}
-		return ino.readExtent(ctx, &f.sealed, x, part, to)
+		if pages != nil { // as in readStripe
+			return ino.readExtent(ctx, &f.sealed, x, part, to)
+		}
+		return f.readBelowBuffers(ctx, x, part, to)
 	})
 }
 
-// eachPiece calls read for the pieces of the bytes from off to end, several at once. Each lies in one stripe of one object.
+// readBelowBuffers is readStripe for a piece of an extent.
+func (f *File) readBelowBuffers(ctx context.Context, x attr.Extent, p []byte, to zerocopy.Dest) error {
+	ino := f.ino
+	stripe, in := ino.layout.Stripe(x.Off)
+	done, err := ino.withBuffers(stripe, in, p, to.Loan, func() error {
+		ino.mu.Lock()
+		landed := ino.shares.HasOwn(x.Off, x.End()) // a buffer may have, before it could be pinned
+		ino.mu.Unlock()
+		if landed {
+			return errMoved
+		}
+		return ino.readExtent(ctx, &f.sealed, x, p, to)
+	})
+	if !done && err == nil {
+		return errMoved
+	}
+	return err
+}
+
+// eachPiece calls read for the pieces of the bytes from off to end, several at once. Each lies in one stripe of the
+// file, and in one of its object.
 func (ino *inode) eachPiece(ctx context.Context, all []attr.Extent, off, end int64, read func(context.Context, attr.Extent) error) error {
 	var g *errgroup.Group
 	for x := range extent.Pieces(all, off, end) {
 		for x.Len > 0 {
 			_, in := ino.layout.Stripe(x.At)
-			piece := x.Clip(x.Off, x.Off+min(x.Len, ino.layout.StripeSize()-in))
+			_, inFile := ino.layout.Stripe(x.Off)
+			piece := x.Clip(x.Off, x.Off+min(x.Len, ino.layout.StripeSize()-max(in, inFile)))
 			if x = x.Clip(piece.End(), end); piece.Len == end-off {
 				return read(ctx, piece)
 			}

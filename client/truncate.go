@@ -52,7 +52,7 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 			return ino.fs.setattr(ctx, ino.id, set)
 		}
 		if size > 0 {
-			if err := cmp.Or(ino.unpack(ctx), ino.unshareEnd(ctx, size)); err != nil {
+			if err := cmp.Or(ino.unpackToResize(ctx, size), ino.unshareEnd(ctx, size)); err != nil {
 				return a, err
 			}
 		}
@@ -143,6 +143,11 @@ func (ino *inode) resize(ctx context.Context, set attr.SetAttr) (attr.Attr, erro
 		return attr.Attr{}, err
 	}
 	defer ino.reporting.Release(1)
+	unlock, err := ino.lockEnd(ctx, *set.Size)
+	if err != nil {
+		return attr.Attr{}, err
+	}
+	defer unlock()
 	var told func(attr.Attr)
 	set.Commit, told = ino.unreported()
 	a, err := ino.fs.meta.Setattr(ctx, ino.id, set)

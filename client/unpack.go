@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 
+	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -63,7 +65,7 @@ func (ino *inode) unpack(ctx context.Context) error {
 	defer done()
 	for {
 		ino.mu.Lock()
-		at, size := ino.size.place, ino.size.now
+		at, size, own := ino.size.place, ino.size.now, ino.stripes()
 		ino.mu.Unlock()
 		if at.Pack == 0 {
 			return nil
@@ -71,7 +73,7 @@ func (ino *inode) unpack(ctx context.Context) error {
 		p := make([]byte, size)
 		there, err := ino.readPacked(ctx, p, 0, at, false)
 		if err == nil && there {
-			err = ino.fs.readPacks.CopyOut(ctx, ino.stripes(), ino.made, p, func() error { return ino.checkPlace(ctx, at) })
+			err = ino.fs.readPacks.CopyOut(ctx, own, ino.made, p, func() error { return ino.checkPlace(ctx, at) })
 		}
 		if err != nil && !errors.Is(err, errUnpacked) {
 			return err
@@ -94,6 +96,18 @@ func (ino *inode) unpack(ctx context.Context) error {
 		ino.adopt(&a)
 		ino.mu.Unlock()
 	}
+}
+
+// unpackToResize is unpack before a truncation. One that does not lengthen the file goes on if the copy finds no space:
+// the service then leaves the bytes in the pack, as an extent. That is the second choice, since the pack must stay whole.
+func (ino *inode) unpackToResize(ctx context.Context, size int64) error {
+	err := ino.unpack(ctx)
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if errors.Is(err, rfs.ErrNoSpace) && size <= ino.size.now && ino.fs.complete && ino.fs.Map().Has(placement.Version7) {
+		return nil
+	}
+	return err
 }
 
 // checkPlace returns errUnpacked if the metadata service has another place for the file.

@@ -12,6 +12,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
+// Writers copy whole stripes of a file that is not attr.Shared.Bytewise, as those of earlier releases expect.
+
 // unshare precedes each change of a stripe. If extents have bytes there, it copies the stripe to the file's own object, makes the copy durable, and has
 // the service drop the extents. io is held.
 func (ino *inode) unshare(ctx context.Context, stripe uint32) error {
@@ -19,7 +21,7 @@ func (ino *inode) unshare(ctx context.Context, stripe uint32) error {
 	off := int64(stripe) * size
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	for s := &ino.shares; !s.IsOwn(off, off+size); {
+	for s := &ino.shares; !s.Bytewise() && !s.IsOwn(off, off+size); {
 		if other := s.copying[stripe]; other != nil {
 			if err := pause.Unlocked(ctx, &ino.mu, other); err != nil {
 				return err
@@ -138,7 +140,10 @@ func (ino *inode) readToLoss(ctx context.Context, all []attr.Extent, p []byte, o
 // unshareEnd precedes a truncation. All clients must copy the same bytes of a stripe, so that no truncation may take only some of its extents.
 func (ino *inode) unshareEnd(ctx context.Context, size int64) error {
 	stripe, in := ino.layout.Stripe(size)
-	if in == 0 {
+	ino.mu.Lock()
+	bytewise := ino.shares.Bytewise()
+	ino.mu.Unlock()
+	if in == 0 || bytewise {
 		return nil
 	}
 	all, err := ino.locate(ctx, nil, size, size-in+ino.layout.StripeSize())

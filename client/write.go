@@ -11,7 +11,7 @@ import (
 //
 //	enter        io shared                 finish the truncations that were given up, here or elsewhere (unfinished.go)
 //	begin        io shared                 try refused bytes again; ask for the range, and for room in quotas
-//	fillAll      io shared                 cut the bytes at stripes; copy those that the file shares (unshare.go)
+//	fillAll      io shared                 cut the bytes at stripes
 //	fill         mu                        copy them into the stripe's buffer; a long copy releases mu
 //	Launch       mu                        the buffer is full, or flush, age or memory ask for it (package cache)
 //	writeStripe  none, a goroutine         encode and send it; the buffer does not change any more (writeback.go)

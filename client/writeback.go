@@ -38,6 +38,8 @@ type plan struct {
 	changes bool
 	// gaps says that the bytes may lie behind a hole of which the metadata service has not heard.
 	gaps bool
+	// shared is not nil if extents may have some of the bytes.
+	shared *redirection
 }
 
 // plan chooses a Full version if b has every byte of the stripe, or if the missing ones are
@@ -54,6 +56,7 @@ func (ino *inode) plan(b *cache.Buffer) plan {
 	}
 	p.changes = ino.size.reported > 0 && !ino.stripes().Owed.Load() // the report of a closed new file waits for its bytes
 	p.gaps = ino.hidden.gaps && !ino.filled.Gaps && !ino.stripes().Owed.Load()
+	p.shared = ino.redirectionOf(b)
 	end := start + b.End()
 	ino.blank = blank{max(ino.blank.zerosFrom, end), max(ino.blank.emptyFrom, end)}
 	return p
@@ -73,6 +76,9 @@ func (ino *inode) writeStripe(b *cache.Buffer, p plan) error {
 		if err := fs.meta.Precede(ctx, ino.id); err != nil {
 			return err
 		}
+	}
+	if p.shared != nil {
+		return ino.writeRedirected(ctx, b, p.shared, p.Plan)
 	}
 	return ino.stripes().Write(ctx, &b.Buffer, p.Plan)
 }

@@ -85,7 +85,7 @@ func startSharing(t *testing.T, dir string) *sharing {
 	dst := open("clone")
 	_, err = src.CloneRange(ctx, 0, dst, 0, 3*stripeSize)
 	c.ok(err)
-	_, err = dst.WriteAt(ctx, bytes.Repeat([]byte("/d/source"), stripeSize)[stripeSize+5:][:100], stripeSize+5)
+	_, err = dst.WriteAt(ctx, bytes.Repeat([]byte("/d/source"), stripeSize)[stripeSize:][:stripeSize], stripeSize)
 	c.ok(errors.Join(err, dst.Sync(ctx), dst.Close(ctx), src.Close(ctx)))
 	f := open("anew")
 	c.ok(errors.Join(f.Truncate(ctx, 0), f.Close(ctx)))
@@ -216,4 +216,24 @@ func testWrongReferences(t *testing.T) {
 
 	c.damageNames(func(s store) { s.dropInode(clone.Inode) }) // its own object looks like an orphan
 	c.finds(true, "no-inode /d/clone", others[0], "orphan", others[1])
+}
+
+// Neither the freed stripes of a sealed object nor a stripe with bytes in two objects is damage.
+func TestPartlyFreedData(t *testing.T) { synctest.Test(t, testPartlyFreedData) }
+
+func testPartlyFreedData(t *testing.T) {
+	const size = 2*stripeSize + 1000
+	c, ctx := startSharing(t, ""), t.Context()
+	fs, end := c.connect()
+	defer end()
+	for path, size := range map[string]int64{"/d/source": 20, "/d/clone": size} {
+		f, err := fs.OpenPath(ctx, path, client.OpenWrite)
+		c.ok(err)
+		_, err = f.WriteAt(ctx, []byte("source"), 3)
+		c.ok(errors.Join(err, f.Truncate(ctx, size), f.Close(ctx)))
+	}
+	c.ok(c.root().RemoveSnapshot(ctx, "s"))
+	time.Sleep(time.Minute)
+	c.finds(false)
+	c.read(fs, "/d/clone", "/d/source", size)
 }

@@ -388,7 +388,7 @@ func withTenant(t *testing.T, limit attr.Quota, test func(d *DevCluster, x *tena
 	})
 }
 
-// A clone takes no space, and a change takes that of its stripe. A file of many unaligned extents is read ahead like any other.
+// A clone takes no space, and a change takes that of its bytes. A file of many unaligned extents is read ahead like any other.
 func TestClonesShareTheirBytes(t *testing.T) {
 	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
 		const parts, part = 300, smallStripe + 4099
@@ -409,7 +409,7 @@ func TestClonesShareTheirBytes(t *testing.T) {
 		}
 		_, err = dst.WriteAt(x.Context(), []byte{want[5]}, 5)
 		x.ok(errors.Join(err, dst.Close(x.Context()), src.Truncate(x.Context(), 0), src.Close(x.Context())))
-		if more := x.used() - before; more <= 0 || more > 2*smallStripe {
+		if more := x.used() - before; more <= 0 || more > 3*rfs.BlockSize {
 			x.Errorf("one changed byte takes %d", more)
 		}
 		reader := newTenant(x.T, d)

@@ -107,3 +107,11 @@ func (s *Server) repack(ctx context.Context, q *request) {
 		q.answerLed(nil, s.leader.Repack(ctx, &q.t.chores, s.healer.Job(sl.Slot, peer.StripeOf(r.Key)), &r))
 	}
 }
+
+// free frees the stripes of a sealed object that nothing refers to, for the metadata leader.
+func (s *Server) free(ctx context.Context, q *request) {
+	r, err := wire.DecodeFree(q.Header())
+	if sl, ok := s.admit(ctx, q, err, toLeader); ok {
+		q.answerLed(nil, s.leader.Free(ctx, &q.t.chores, s.healer.Job(sl.Slot, peer.StripeOf(r.Key)), &r))
+	}
+}

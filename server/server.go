@@ -368,6 +368,7 @@ var handlers = [...]func(*Server, context.Context, *request){
 	wire.OpDelete:     (*Server).delete,
 	wire.OpPurge:      (*Server).purge,
 	wire.OpRelay:      (*Server).relay,
+	wire.OpFree:       (*Server).free,
 	wire.OpRepack:     (*Server).repack,
 	wire.OpGather:     (*Server).gather,
 	wire.OpExtents:    (*Server).extents,

@@ -52,7 +52,7 @@ const (
 	falseClaim bug = "false-claim"
 	// earlyFree deletes a sealed object when its file has left it, although snapshots and clones have not.
 	earlyFree bug = "early-free"
-	// unsyncedCopy has clients commit the copy of a stripe that the targets have not flushed.
+	// unsyncedCopy has clients drop extents whose bytes the targets have not flushed to the file's own object.
 	unsyncedCopy bug = "unsynced-copy"
 	// hastySnapshot answers the recall of a directory for a snapshot before the client has reported its changes there.
 	hastySnapshot bug = "hasty-snapshot"
@@ -77,7 +77,8 @@ type tapped struct {
 	transport.Conn
 	bug       bug
 	countdown *countdown
-	copied    atomic.Bool // the last PREPARE was that of a stripe's copy
+	sealed    *sync.Map   // as in sharingMeta
+	copied    atomic.Bool // the last PREPARE was for a file with extents
 }
 
 func (c *tapped) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (rep transport.Reply, err error) {
@@ -92,7 +93,8 @@ func (c *tapped) call(ctx context.Context, op wire.Op, hdr []byte, src, dst tran
 		op = wire.OpTargetStat
 	} else if op == wire.OpPrepare && c.bug == unsyncedCopy {
 		p, _, _, _ := wire.DecodePrepare(hdr)
-		c.copied.Store(p.Tag.Session>>30 == 3)
+		_, shares := c.sealed.Load(p.Key.Inode)
+		c.copied.Store(shares)
 	}
 	rep, err := c.Conn.Call(ctx, op, hdr, src, dst)
 	switch {
@@ -310,25 +312,30 @@ func (c claimingConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst
 	return rep, err
 }
 
-// freeingMeta is the metadata service as a client sees it that deletes a file's sealed objects with its last extent.
-type freeingMeta struct {
+// sharingMeta notes which files have extents.
+type sharingMeta struct {
 	impatientMeta
-	transport transport.Transport
-	sealed    *sync.Map // the files of the objects in extents
+	sealed *sync.Map // by the own object of each file, one that it shares
 }
 
-func (m freeingMeta) Extents(ctx context.Context, ino rfs.InodeID, from int64) ([]attr.Extent, int64, attr.Shared, error) {
+func (m sharingMeta) Extents(ctx context.Context, ino rfs.InodeID, from int64) ([]attr.Extent, int64, attr.Shared, error) {
 	all, upTo, of, err := m.impatientMeta.Extents(ctx, ino, from)
 	if len(all) > 0 {
-		m.sealed.Store(ino, all[0].Object)
+		m.sealed.Store(of.Object, all[0].Object)
 	}
 	return all, upTo, of, err
 }
 
-func (m freeingMeta) Unshare(ctx context.Context, ino, object rfs.InodeID, stripe uint32) (attr.Attr, error) {
-	a, err := m.impatientMeta.Unshare(ctx, ino, object, stripe)
-	sealed, _ := m.sealed.Load(ino)
-	if cm := m.CachedMap(); err == nil && a.Shared.Bytes == 0 && sealed != nil {
+// freeingMeta is the metadata service as a client sees it that deletes a sealed object when it has written over its bytes.
+type freeingMeta struct {
+	sharingMeta
+	transport transport.Transport
+}
+
+func (m freeingMeta) UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr.Attr, error) {
+	a, err := m.impatientMeta.UnshareBytes(ctx, op)
+	sealed, _ := m.sealed.Load(a.Object())
+	if cm := m.CachedMap(); err == nil && sealed != nil {
 		for _, t := range cm.Targets {
 			if conn, err := m.transport.Dial(ctx, cm.NodeOf(t.ID).Addr); err == nil {
 				_, _ = conn.Call(ctx, wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: t.ID, Key: rfs.ShardKey{Inode: sealed.(rfs.InodeID)}, Pool: a.Layout.Pool}), nil, nil)

@@ -105,7 +105,10 @@ func (c *cluster) mount(ctx context.Context, name string, released, noCache bool
 func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error {
 	meta, name := c.metaClient(m.host), m.host.Name
 	m.meta = meta
-	tr := tap{c.transport(m.host), func(to transport.Conn) transport.Conn { return &tapped{Conn: to, bug: c.bug, countdown: m.countdown} }}
+	sharing := sharingMeta{impatientMeta{meta}, new(sync.Map)}
+	tr := tap{c.transport(m.host), func(to transport.Conn) transport.Conn {
+		return &tapped{Conn: to, bug: c.bug, countdown: m.countdown, sealed: sharing.sealed}
+	}}
 	cfg := client.Config{Meta: impatientMeta{meta}, Transport: tr, Arena: c.arena, Memory: 8 << 20, Name: name, NoCache: noCache,
 		Clock: c.clock(name), Logger: c.log.With("at", name)}
 	switch c.bug {
@@ -116,7 +119,9 @@ func (c *cluster) startClient(ctx context.Context, m *mount, noCache bool) error
 	case nearWriter:
 		cfg.Meta = nearMeta{impatientMeta{meta}}
 	case earlyFree:
-		cfg.Meta = freeingMeta{impatientMeta{meta}, tr, new(sync.Map)}
+		cfg.Meta = freeingMeta{sharing, tr}
+	case unsyncedCopy:
+		cfg.Meta = sharing
 	case rudeGuest:
 		cfg.Meta = &rudeMeta{Client: meta, idle: map[rfs.InodeID]bool{}, held: map[rfs.InodeID]int{}}
 	}

@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/subtree"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -82,9 +83,9 @@ func TestALostStripeIsWrittenAgainAfterASnapshot(t *testing.T) {
 	}
 }
 
-// The copy of a stripe can neither leave out bytes behind a loss, nor make zeros of that.
+// Before cluster version 7 a write copies its stripe. That can neither leave out bytes behind a loss, nor make zeros of that.
 func TestASharedStripeWithBytesBehindALossTakesNoWrite(t *testing.T) {
-	tell(t, func(s *story) {
+	tellSeed(t, 1, placement.Version5, func(s *story) {
 		a := s.actor("a")
 		a.putRefused("f", letters(cell))
 		a.put("f", letters(100))

@@ -30,6 +30,8 @@ func readings(cmd *metapb.Command, f func(at *uint64)) {
 		}
 	case *metapb.Command_Commit:
 		commit(op.Commit)
+	case *metapb.Command_Unshare:
+		f(&op.Unshare.Clock)
 	case *metapb.Command_Close:
 		for _, c := range op.Close.GetFiles() {
 			commit(c.GetCommit())

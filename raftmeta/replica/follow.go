@@ -35,7 +35,7 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *meta
 		return no
 	}
 	rep := r.read(rfs.SessionID(q.GetSession()), q)
-	if rep.GetDelegated() != 0 || q.GetGetattr().GetFresh() && rep.GetAttr().GetWriters() {
+	if rep.GetDelegated() != 0 || q.GetGetattr().GetFresh() && rep.GetAttr().GetWriters() || r.needsFence(q) {
 		rep = &metapb.Response{Pending: true}
 	}
 	rep.Busy = r.isBusy(q, followerShare)
@@ -69,4 +69,11 @@ func (r *readRate) count(now time.Time, n int) int {
 		r.last.Store((all - min(all, r.before.Swap(all))) / uint64(max(period-old, 1)))
 	}
 	return int(r.last.Load()) * int(time.Second/rateTime)
+}
+
+// needsFence reports whether a query is for the extents of a file whose writer has died. The answer waits until all
+// targets refuse that client: its copy of an extent must not land on a write of the asker.
+func (r *Replica) needsFence(q *metapb.Query) bool {
+	op := q.GetGetExtents()
+	return op != nil && q.GetSnapshot() == 0 && r.st.Recovers(rfs.InodeID(op.GetInode()))
 }

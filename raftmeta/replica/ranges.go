@@ -49,10 +49,11 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 	if u.Through && r.st.Recovers(u.Object) && !l.recallCaches(ctx, u.Object) { // an append begins at the end of a dead writer's bytes
 		return &metapb.Response{Pending: true}
 	}
+	read := func() *metapb.Response {
+		return r.read(id, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: op.GetInode()}}})
+	}
 	for {
-		rep := l.withNames(ctx, id, func() *metapb.Response {
-			return r.read(id, &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: op.GetInode()}}})
-		})
+		rep := l.withNames(ctx, id, read)
 		if rep.GetStatus() != 0 || rep.GetPending() {
 			return rep
 		}
@@ -61,6 +62,12 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 			lease, free = core.Ask(u, rep.GetAttr().GetSize(), len(rep.GetAttr().GetTrims()) > 0)
 		})
 		if free {
+			// A holder may have dropped extents and given its lease back since the attributes were read.
+			if was := rep.GetAttr().GetShared(); was.GetBytes() > 0 {
+				if now := read().GetAttr().GetShared(); now.GetObject() == was.GetObject() {
+					rep.Attr.Shared = now
+				}
+			}
 			if u.Mode == grant.Write {
 				rep.Ranges = leaseToPB(lease)
 			}

@@ -280,6 +280,11 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 		return r.listSessions(ctx, l, op.ListSessions)
 	case *metapb.Query_TopJobs:
 		return l.topJobs(ctx, op.TopJobs)
+	case *metapb.Query_GetExtents:
+		fenced := func() (<-chan struct{}, bool) { return l.fence.on(struct{}{}), l.keeper.Targets.Fenced() }
+		if r.needsFence(q) && !l.await(ctx, fenced) {
+			return l.pending()
+		}
 	case *metapb.Query_UseRange:
 		return l.useRange(ctx, id, op.UseRange)
 	case *metapb.Query_Subtree:

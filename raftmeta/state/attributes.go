@@ -62,6 +62,9 @@ const maxTrims = 256
 func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, tag rfs.Tag) {
 	size, end := op.GetSize(), ns.grants.writtenEnd(id, n)
 	ns.extents.thaw(t, n)
+	if size > 0 && !tag.IsZero() {
+		ns.extents.leavePlace(t, n)
+	}
 	ns.extents.cut(t, n, size, attr.MaxFileSize)
 	t.noteContent(n)
 	if !tag.IsZero() && size < n.Size {

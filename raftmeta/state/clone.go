@@ -1,6 +1,8 @@
 package state
 
 import (
+	"slices"
+
 	"golang.org/x/sys/unix"
 
 	"rfs"
@@ -98,14 +100,26 @@ func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, a
 	}
 }
 
-// unshare drops the extents of a stripe that a writer has copied.
+// unshare drops the extents of a stripe that a writer has copied, or of some bytes that it has written.
 func (c *clones) unshare(t *Tx, id rfs.SessionID, op *metapb.Unshare) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetInode()))
 	if n == nil || n.Object() != rfs.InodeID(op.GetObject()) || !c.grants.opens[n.Inode][id].writes() {
 		return metapb.Refused(wire.StatusStale)
 	}
-	size := n.Layout.StripeSize()
-	c.extents.cut(t, n, int64(op.GetStripe())*size, (int64(op.GetStripe())+1)*size)
+	if n.Shared.Bytewise() != (len(op.GetOnly()) > 0) || slices.ContainsFunc(op.GetOnly(), func(x *metapb.Extent) bool {
+		return x.GetOffset() < 0 || x.GetLength() <= 0 || x.GetLength() > attr.MaxFileSize-x.GetOffset()
+	}) {
+		return metapb.Refused(wire.StatusInvalid)
+	}
+	if size, was := n.Layout.StripeSize(), n.Shared; was.Bytewise() {
+		for _, x := range op.GetOnly() {
+			c.extents.cut(t, n, x.GetOffset(), x.GetOffset()+x.GetLength())
+		}
+		n.Shared.Version = was.Version + 1 // so the writer can tell that it has missed no other change
+		c.extents.cluster.seeClock(op.GetClock())
+	} else {
+		c.extents.cut(t, n, int64(op.GetStripe())*size, (int64(op.GetStripe())+1)*size)
+	}
 	n.reaches(new(min(op.GetStripe(), nearStripes) + 1))
 	n.written = true
 	t.noteContent(n) // a diff need not wait for the writer's report

@@ -272,6 +272,8 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.snapshots.endPause(t, op.EndPause)
 	case *metapb.Command_SnapshotsSynced:
 		return s.snapshots.synced(t, op.SnapshotsSynced)
+	case *metapb.Command_Freed:
+		return t.freed(op.Freed)
 	case *metapb.Command_DropVersions:
 		return s.versions.drop(t, rfs.InodeID(op.DropVersions.GetAccount()))
 	case *metapb.Command_Publish:

@@ -54,6 +54,8 @@
 //	O object 8                sealed object, or pack to which extents or versions refer
 //	Q                         how many of these there are 8
 //	0 pack 8 | inode 8        piece: the bytes of one file in a pack, if versions refer to them; the value is that of an object
+//	1 object 8 | from 8 | to 8  range of a sealed object: how many extents and versions of extents refer to just this one 4
+//	2 object 8 | from 8 | to 8 | index 8  loose range, which has lost a reference at a Raft index
 //	Z inode 8                 policy of an account
 //	H inode 8                 snapshots of an account
 //	V account 8 | key | 0 | index 8  version: the value that a key i, d, x or X had at the snapshot with a Raft index
@@ -82,7 +84,7 @@
 //	          flags 1 (1: the writer of the unsure bytes has died, 2: holes may be unreported), unsure bytes at that end 8, if not 0
 //	          since cluster version 4: version 2 | flags 1 (32: only ghosts name it) | cookie of its last name 8, with flag 1 | directory of that name 8, with flag 2
 //	          (else it is the parent) | last use by the leader's clock, in seconds 4, with flag 4 | ghosts 4, with flag 8 | origin 8, with flag 16 |
-//	          Raft index of the last change of its bytes 8, with flag 64 | own object 8, bytes in extents 8, their version 8, with flag 128 | all that follows version 1
+//	          Raft index of the last change of its bytes 8, with flag 64 | own object 8, bytes in extents 8, their version 8 (bit 62: attr.Shared.Bytewise), with flag 128 | all that follows version 1
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2
 //	entry     version 1 | type 1 (st_mode >> 12; 128: and others of the same hash follow) | inode 8 | name; of type 0: a place held for others of the same hash
 //	session   version 1 | nonce 8 | name

@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/internal/invariants"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -18,6 +19,7 @@ import (
 type extents struct {
 	cluster *cluster
 	queue   *queue
+	grants  *grants
 	objects *objects
 	packs   *packs
 }
@@ -143,7 +145,10 @@ func (xs *extents) refer(t *Tx, r reference, sign int) {
 		}
 		return
 	}
-	switch xs.objects.refer(t, x, r, sign); {
+	if xs.objects.refer(t, x, r, sign); p == nil && xs.cluster.has(placement.Version7) {
+		t.listReference(x, r, sign)
+	}
+	switch {
 	case p != nil && (first || x.refs == 0):
 		xs.packs.putPack(t, r.object, p, t.now)
 	case x.refs == 0:
@@ -166,7 +171,7 @@ func (xs *extents) add(t *Tx, n *Inode, x attr.Extent) {
 
 func (xs *extents) put(t *Tx, n *Inode, x attr.Extent) {
 	t.set(t.extentKey(n.Inode, x.End()), encodeExtent(x))
-	xs.refer(t, reference{object: x.Object, bytes: x.Len}, 1)
+	xs.refer(t, referenceTo(x), 1)
 	n.Shared.Bytes += x.Len
 }
 
@@ -177,7 +182,7 @@ func (xs *extents) remove(t *Tx, n *Inode, x attr.Extent) {
 
 // forget is remove for an extent whose key another one has taken.
 func (xs *extents) forget(t *Tx, n *Inode, x attr.Extent) {
-	xs.refer(t, reference{object: x.Object, bytes: x.Len}, -1)
+	xs.refer(t, referenceTo(x), -1)
 	n.Shared.Bytes -= x.Len
 }
 
@@ -203,13 +208,16 @@ func (xs *extents) cut(t *Tx, n *Inode, off, end int64) {
 
 // thaw precedes the first change of a file's bytes since it had no writer. It reports whether n has changed: it gets a new object if others refer to its own.
 func (xs *extents) thaw(t *Tx, n *Inode) bool {
-	kept := t.keep(n)
+	changed := t.keep(n)
+	if n.Shared.Bytes > 0 && xs.grants.tallies[n.Inode].writers == 0 {
+		changed = xs.makeBytewise(n) || changed
+	}
 	switch x := xs.objects.read(t, n.Object()); {
 	case x == nil:
-		return kept
+		return changed
 	case x.refs == 1:
 		xs.objects.drop(t, n.Object())
-		return kept
+		return changed
 	}
 	xs.renew(t, n)
 	return true
@@ -230,12 +238,37 @@ func (xs *extents) renew(t *Tx, n *Inode) {
 	t.dropTrims(n)
 	n.Shared.Object, n.written, n.reach, n.Trims = rfs.InodeID(xs.cluster.newInodes(1)), false, 1, nil
 	n.Shared.Version++
+	xs.makeBytewise(n)
+}
+
+// leavePlace turns the place of a packed file into an extent, so that a truncation needs no copy. The file gets a new
+// object, since the old one may have a part of such a copy.
+func (xs *extents) leavePlace(t *Tx, n *Inode) {
+	if n.Place.Pack == 0 || !xs.cluster.has(placement.Version7) {
+		return
+	}
+	all := n.appendOwn(nil, 0, n.Size)
+	xs.renew(t, n)
+	for _, x := range all {
+		xs.put(t, n, x)
+	}
+	n.Place = attr.Place{}
+	xs.packs.count(t, n)
+}
+
+// makeBytewise sets attr.Shared.Bytewise if the cluster's version allows it, and reports whether that has changed n.
+func (xs *extents) makeBytewise(n *Inode) bool {
+	if n.Shared.Bytewise() || !xs.cluster.has(placement.Version7) {
+		return false
+	}
+	n.Shared.Version |= attr.VersionBytewise
+	return true
 }
 
 // leave ends a file's use of its own object.
 func (xs *extents) leave(t *Tx, n *Inode) {
 	if x := xs.objects.read(t, n.Object()); x != nil {
-		xs.refer(t, reference{object: n.Object(), bytes: x.size}, -1)
+		xs.refer(t, n.referenceToOwn(x.size), -1)
 	} else if n.IsRegular() && n.written {
 		xs.queue.add(t, n.purge())
 	}

@@ -58,6 +58,8 @@ const (
 	kPublic      = 'Y'
 	kPolicy      = 'Z'
 	kPiece       = '0'
+	kListed      = '1'
+	kLoose       = '2'
 	kMap         = 'M'
 	kCounter     = 'C'
 	kApplied     = 'F'

@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 )
 
@@ -16,7 +17,8 @@ import (
 //	each extent of a file
 //	each version of an inode or an extent      these are kept for the snapshots of an account
 //
-// Bytes that only versions refer to count as held by the snapshots of these accounts. An object goes as a whole, with its last reference.
+// Bytes that only versions refer to count as held by the snapshots of these accounts. An object goes with its last
+// reference, and loose.go frees its parts before that.
 //
 // An account holds no more of an object than its versions refer to, since the rest may have been another account's. A
 // pack mixes the files of all accounts that a client writes, and many versions may refer to the same bytes there. So
@@ -56,6 +58,17 @@ type reference struct {
 	object, account rfs.InodeID
 	bytes           int64
 	packed          rfs.InodeID // the version is of this file, which has its place in the pack; 0: it is no such version
+	in              attr.Range  // of the object, unless packed is set
+	own             bool        // it is that of an inode to its own object
+}
+
+func referenceTo(x attr.Extent) reference {
+	return reference{object: x.Object, bytes: x.Len, in: attr.Range{From: x.At, To: x.At + x.Len}}
+}
+
+// referenceToOwn returns the reference of an inode to so many bytes of its own object.
+func (n *Inode) referenceToOwn(bytes int64) reference {
+	return reference{object: n.Object(), bytes: bytes, in: attr.Range{To: n.Size}, own: true}
 }
 
 func (x *object) encode() []byte {

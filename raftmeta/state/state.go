@@ -32,7 +32,7 @@ import (
 //	versions   V W        old values of keys, for snapshots; each change of a key passes here
 //	extents    X          the bytes of files that lie in sealed objects
 //	packs      p b        which packs have files, and how full they are
-//	objects    O Q 0      references to sealed objects
+//	objects    O Q 0 1 2  references to sealed objects
 //	catalog    H          the snapshots of each account
 //	policies   Z          the admin's bounds and protection of each account
 //	accounts   u U w g h  quotas and reservations
@@ -94,7 +94,7 @@ func New(db *pebble.DB) *Machine {
 	s.catalog = catalog{store: st, policies: &s.policies}
 	s.objects = objects{store: st, cluster: c, catalog: &s.catalog}
 	s.packs = packs{store: st, cluster: c, queue: q, grants: g, objects: &s.objects}
-	s.extents = extents{cluster: c, queue: q, objects: &s.objects, packs: &s.packs}
+	s.extents = extents{cluster: c, queue: q, grants: g, objects: &s.objects, packs: &s.packs}
 	s.versions = versions{catalog: &s.catalog, extents: &s.extents}
 	s.pauses = pauses{store: st, grants: g}
 	s.lineage = lineage{store: st}

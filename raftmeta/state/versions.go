@@ -123,11 +123,11 @@ func referenceOf(subject, value []byte) (r reference, owner *Inode, err error) {
 	switch subject[0] {
 	case kExtent:
 		x, err := decodeExtent(subject[1:], value)
-		return reference{object: x.Object, bytes: x.Len}, nil, err
+		return referenceTo(x), nil, err
 	case kInode:
 		n, err := decodeNode(inoAt(subject[1:]), value)
 		if n.ownsBytes() {
-			return reference{object: n.Object(), bytes: n.Size - n.Shared.Bytes}, n, err
+			return n.referenceToOwn(n.Size - n.Shared.Bytes), n, err
 		}
 		return reference{object: n.Place.Pack, bytes: n.Size, packed: n.Inode}, nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"rfs"
 	"rfs/transport/wire"
 )
 
@@ -28,10 +29,12 @@ func (p FoldPolicy) Behind(weight int) bool { return weight/4 > p.Overlays }
 
 // Want reports whether the leader should fold a stripe, given the versions that it
 // holds and the time since the last overlay came. A single overlay without a base stays:
-// its m+1 copies take as much space as the shard and the parity would.
+// its m+1 copies take as much space as the shard and the parity would. So do a few bytes far into a stripe that has
+// no base, as a write into a clone leaves them: a fold would store all the zeros before them.
 func (p FoldPolicy) Want(vs []Version, since time.Duration) bool {
 	base := Base(vs)
 	n, weight, bytes, shards := 0, 0, uint64(0), map[uint8]bool{}
+	end, zeros := uint32(0), false
 	for i := range vs {
 		v := &vs[i]
 		if v.Kind != wire.Partial || base != nil && v.Less(base.ID) {
@@ -42,6 +45,7 @@ func (p FoldPolicy) Want(vs []Version, since time.Duration) bool {
 		bytes += uint64(v.Length)
 		for _, g := range v.Segments {
 			shards[g.Shard] = true
+			end, zeros = max(end, g.End()), zeros || g.Zero
 		}
 	}
 	switch {
@@ -49,6 +53,8 @@ func (p FoldPolicy) Want(vs []Version, since time.Duration) bool {
 		return false
 	case weight > p.Overlays || bytes > p.Bytes:
 		return true
+	case base == nil && !zeros && bytes+uint64(n)*rfs.BlockSize < uint64(end):
+		return false
 	}
 	return since >= p.Idle && (n > 1 || base != nil || len(shards) > 1)
 }

@@ -78,6 +78,7 @@ func samples() map[string][]byte {
 		}),
 		"purge inode request": AppendInodeRequest(nil, &InodeRequest{Extent: Extent{Common: c}}),
 		"relay":               AppendRelay(nil, &Relay{Common: c, Targets: []rfs.TargetID{{1, 2}, {3}}, Inodes: PackInodes([]rfs.InodeRange{{First: 5, End: 9}}, 100)[0]}),
+		"free":                AppendFree(nil, &Free{Common: c, From: 5, To: 1 << 40}),
 		"repack":              AppendRepack(nil, &Repack{Common: c, Next: 0x204, Parts: []PackPart{{Off: 5, Len: 6}, {Off: 1 << 20, Len: 7}}}),
 		"gather":              AppendGather(nil, &Gather{Common: c, Tag: tag(11)}, sampleSegments),
 		"gather reply":        AppendGatherReply(nil, &GatherReply{Tag: tag(12), Pages: true}),
@@ -195,6 +196,9 @@ func redo(name string, b []byte) ([]byte, error) {
 	case "inode reply":
 		r, err := DecodeInodeReply(b)
 		return AppendInodeReply(nil, &r), err
+	case "free free":
+		r, err := DecodeFree(b)
+		return AppendFree(nil, &r), err
 	case "repack repack":
 		r, err := DecodeRepack(b)
 		return AppendRepack(nil, &r), err

@@ -55,6 +55,9 @@ func (f *File) newBuffer(stripe uint32) *Buffer {
 // Keep notes that a write with bytes in b has returned, so that b must be kept if the targets refuse it.
 func (b *Buffer) Keep() { b.mustKeep = true }
 
+// Awaited reports whether a write waits for b.
+func (b *Buffer) Awaited() bool { return b.waiters > 0 }
+
 // unpin releases b's memory when nobody else has it pinned.
 func (b *Buffer) unpin() {
 	if b.pins--; b.pins > 0 {

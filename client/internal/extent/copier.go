@@ -3,6 +3,7 @@ package extent
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"golang.org/x/sync/semaphore"
 
@@ -11,26 +12,63 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/parallel"
+	"rfs/raftmeta/attr"
+	"rfs/transport/wire"
 )
 
-// A Copier copies the stripes that a client is about to change. Its methods may be called from any goroutine that holds no file's lock.
-//
-// Several clients may copy a stripe at once, and one may be late. All write the same bytes with the same tag, which is below those of all
-// changes. So the copy takes effect once, and covers no change.
+// A Copier copies bytes of extents to a file's own object. Any goroutine that holds no file's lock may call it.
 type Copier struct {
 	targets *stripeio.Targets
 	cache   *cache.Cache
 	memory  *semaphore.Weighted // bounds the copies under way, so that each gets the buffers of all its shards
 	room    int64
+	onHeap  *semaphore.Weighted // bounds the calls of CopyExtents
 }
+
+// heapCopies is how many calls of CopyExtents are under way, and copyReads how many reads of each.
+const heapCopies, copyReads = 8, 8
 
 // NewCopier returns a Copier whose copies take so many bytes of the cache's memory at most, or one stripe.
 func NewCopier(ts *stripeio.Targets, c *cache.Cache, memory int64) *Copier {
-	return &Copier{ts, c, semaphore.NewWeighted(memory), memory}
+	return &Copier{ts, c, semaphore.NewWeighted(memory), memory, semaphore.NewWeighted(heapCopies)}
+}
+
+// CopyExtents writes the Neighbours of a stripe, whose bytes read gives, to the file's own object. The caller alone
+// changes these bytes, and syncs them. It is a part of a write-back, so it must not wait for the memory of buffers.
+func (c *Copier) CopyExtents(ctx context.Context, own *stripeio.Object, stripe uint32, all [][]attr.Extent, read func(attr.Extent, []byte) error) error {
+	if len(all) == 0 {
+		return nil
+	}
+	if err := work.Acquire(ctx, c.onHeap, 1); err != nil {
+		return err
+	}
+	defer c.onHeap.Release(1)
+	var mu sync.Mutex
+	b := stripebuf.New(own.Layout, stripe)
+	if err := parallel.Each(all, copyReads, func(near []attr.Extent) error {
+		span := near[0]
+		span.Len = near[len(near)-1].End() - span.Off
+		p := make([]byte, span.Len)
+		err := read(span, p)
+		mu.Lock()
+		defer mu.Unlock()
+		for _, x := range near {
+			b.WriteToHeap(p[x.Off-span.Off:][:x.Len], x.Off-b.Start())
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	// A copy that is given up on its way could land on a later write. So it ends only with the client.
+	return own.Write(&own.WriteBack, b, stripeio.Plan{Kind: wire.Partial, Masks: true, Synced: true})
 }
 
 // Copy writes the first n bytes of a stripe to a file's own object, and returns when they are durable there. read gives the bytes, and how many of them have to
 // be stored. still fails if the stripe does not need the copy any more, and that ends it.
+//
+// Several clients may copy a stripe at once, and one may be late. All write the same bytes with the same tag, which is
+// below those of all changes. So the copy takes effect once, and covers no change.
 func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, n int64, read func(p []byte) (int, error), still func() error) error {
 	share := min(2*n+int64(own.Layout.K)*rfs.BlockSize, own.Layout.StripeSize(), c.room) // buffers are rounded up
 	if err := work.Acquire(ctx, c.memory, share); err != nil {

@@ -2,5 +2,5 @@
 //
 //	Map      the extents of a file, as far as the client has asked for them
 //	Reader   reads extents for one handle, and reads ahead across their borders
-//	Copier   copies a stripe to a file's own object, and makes the copy durable
+//	Copier   copies a stripe, or some extents of it, to a file's own object; plan.go chooses these
 package extent

@@ -91,6 +91,16 @@ func (m *Map) IsOwn(off, end int64) bool {
 	return m.Bytes == 0 || m.known.Covers(off, end) && len(m.within(off, end)) == 0
 }
 
+// HasOwn reports whether the client knows of a byte from off to end that lies in no extent.
+func (m *Map) HasOwn(off, end int64) bool {
+	for x := range Pieces(m.within(off, end), off, end) {
+		if x.Object == 0 && m.known.Overlaps(x.Off, x.End()) {
+			return true
+		}
+	}
+	return m.Bytes == 0
+}
+
 // Pieces yields the parts of the bytes from off to end in order: those in extents, and with the Object 0 those between them. The extents may overlap.
 func Pieces(all []attr.Extent, off, end int64) func(yield func(attr.Extent) bool) {
 	return func(yield func(attr.Extent) bool) {

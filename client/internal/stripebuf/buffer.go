@@ -61,6 +61,18 @@ func (b *Buffer) Write(i uint8, p []byte, in int64) {
 	}
 }
 
+// WriteToHeap is Write for all shards that takes memory from the heap. Only Partial versions can carry such a buffer.
+func (b *Buffer) WriteToHeap(p []byte, in int64) {
+	for i := range b.Layout.K {
+		s := &b.Shards[i]
+		if off, end := ShardRange(b.Layout, in, len(p), i); off < end && !s.Has(off, end) {
+			base, size := s.Room(off, end, b.Layout.Unit, false)
+			s.AddWindow(make(heap, size), base)
+		}
+		b.Write(i, p, in)
+	}
+}
+
 // CopyShard copies the part of p that belongs to shard i to the beginning of dst. p begins at in.
 func CopyShard(l rfs.Layout, dst []byte, i uint8, p []byte, in int64) {
 	off, end := ShardRange(l, in, len(p), i)

@@ -22,6 +22,13 @@ type window struct {
 	base uint32
 }
 
+// heap is the memory of a window that the transport cannot send in place.
+type heap []byte
+
+func (h heap) Bytes() []byte { return h }
+func (heap) Retain()         {}
+func (heap) Release()        {}
+
 func (w *window) end() uint32 { return w.base + uint32(len(w.buf.Bytes())) }
 
 // first returns the index of the first window that ends after off.
@@ -40,10 +47,12 @@ func (s *Shard) windowOf(off, end uint32) *window {
 // Has reports whether one window has all of [off, end).
 func (s *Shard) Has(off, end uint32) bool { return s.windowOf(off, end) != nil }
 
-// InPlace returns the memory that has all of [off, end), and the offset of these bytes in it. It returns nil if no single window has them.
+// InPlace returns the arena memory that has all of [off, end), and the offset of these bytes in it. It returns nil if no single window has them.
 func (s *Shard) InPlace(off, end uint32) (buf transport.Buf, at int) {
 	if w := s.windowOf(off, end); w != nil {
-		return w.buf, int(off - w.base)
+		if _, onHeap := w.buf.(heap); !onHeap {
+			return w.buf, int(off - w.base)
+		}
 	}
 	return nil, 0
 }

@@ -51,18 +51,24 @@ func (o *Object) WriteAs(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, 
 
 // WriteDurably is WriteAs that returns when the stripe has a durable version. It fails with ErrLost or ErrAbsent if the targets have lost this one.
 func (o *Object) WriteDurably(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, above func() error) error {
-	o.tagged(b.Stripe, o.ts.Tag())
-	apart := o.ts.Object(o.ID, o.Layout) // the losses of the file's other writes do not count
-	err := apart.WriteAs(ctx, b, tag, above)
-	if o.tagged(b.Stripe, rfs.Tag{HLC: apart.UnreportedClock()}); err != nil {
-		return err
-	}
-	o.ts.PushCommits(ctx)
-	apart.TouchStripe(b.Stripe)
-	if err := o.ts.Sync(ctx, o.Layout, apart.TakeTouched()); err != nil {
+	if err := o.Durably(ctx, b.Stripe, func(o *Object) error { return o.WriteAs(ctx, b, tag, above) }); err != nil {
 		return err
 	}
 	return o.Read(ctx, b.Stripe, 0, make([]byte, 1), Expected{Unsure: 1, End: 1}, nil) // another client may have written it, before a loss
+}
+
+// Durably has write change a stripe of the object, and syncs that. It fails with ErrLost if the targets have lost it.
+func (o *Object) Durably(ctx context.Context, stripe uint32, write func(*Object) error) error {
+	o.tagged(stripe, o.ts.Tag())
+	apart := o.ts.Object(o.ID, o.Layout).For(o.account) // the losses of the file's other writes do not count
+	apart.Owed.Store(o.Owed.Load())
+	err := write(apart)
+	if o.tagged(stripe, rfs.Tag{HLC: apart.UnreportedClock()}); err != nil {
+		return err
+	}
+	o.ts.PushCommits(ctx)
+	apart.TouchStripe(stripe)
+	return o.ts.Sync(ctx, o.Layout, apart.TakeTouched())
 }
 
 // sendFull waits for the send window, makes w the Full version of b, and calls send.

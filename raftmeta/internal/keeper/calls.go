@@ -27,7 +27,7 @@ func (t *term) call(m *placement.Map, id rfs.TargetID, op wire.Op, hdr []byte) (
 	switch op {
 	case wire.OpSync, wire.OpRelay, wire.OpPurge, wire.OpResolve:
 		limit *= 4 // a flush may have much to write, and a stripe to rebuild
-	case wire.OpRepack:
+	case wire.OpRepack, wire.OpFree:
 		limit = repackTime
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, limit)

@@ -13,6 +13,7 @@
 //	Trash     frees removed files when their time is over or space is short, and moves the clock by which files get old
 //	ager      scans for old files, and has them removed
 //	purger    has the targets delete the bytes of removed files
+//	freer     has the targets free the parts of sealed objects that nothing refers to
 //
 // The other chores need no memory: they release the files of ended sessions, finish their truncations, count files for a new quota,
 // tell old inodes their names, remove the spaces of ended jobs, and rewrite sparse packs.

@@ -72,7 +72,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	for _, pass := range []func() rest{
 		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, t.noteNames,
 		purge.pass, age.pass, k.Trash.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead,
-		drain.pass, t.syncSnapshots, tender{t, k.Trash}.pass,
+		drain.pass, t.syncSnapshots, tender{t, k.Trash}.pass, (&freer{term: t}).pass,
 	} {
 		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
 	}

@@ -150,22 +150,27 @@ func (f *folding) setLengths() error {
 			f.length[m.Pos] = b.Length
 		}
 	}
-	for _, o := range f.overlays {
-		for _, g := range o.Segments {
-			switch {
-			case int(g.Shard) >= f.View.K:
-			case !g.Zero:
-				f.length[g.Shard] = max(f.length[g.Shard], g.End())
-			case g.End() >= f.length[g.Shard]:
-				f.length[g.Shard] = min(f.length[g.Shard], g.Off)
-			}
-		}
-	}
 	data, parity := f.length[:f.View.K], f.length[f.View.K:]
+	for _, o := range f.overlays {
+		followSegments(data, o.Segments)
+	}
 	for i := range parity {
 		parity[i] = slices.Max(data)
 	}
 	return nil
+}
+
+// followSegments changes the lengths of the data shards as an overlay does.
+func followSegments(lengths []uint32, segs []wire.Segment) {
+	for _, g := range segs {
+		switch {
+		case int(g.Shard) >= len(lengths):
+		case !g.Zero:
+			lengths[g.Shard] = max(lengths[g.Shard], g.End())
+		case g.End() >= lengths[g.Shard]:
+			lengths[g.Shard] = min(lengths[g.Shard], g.Off)
+		}
+	}
 }
 
 func (f *folding) free() {

@@ -1,0 +1,73 @@
+package extent
+
+import (
+	"cmp"
+	"slices"
+
+	"rfs"
+	"rfs/client/internal/stripebuf"
+	"rfs/raftmeta/attr"
+)
+
+// Ranges is a set of offsets in a file.
+type Ranges = stripebuf.Extents[int64]
+
+// MaxPerStripe is how many extents a change leaves in a stripe. With half as many, the copies would cost random writes
+// of 4 KiB three times their own bytes.
+const MaxPerStripe = 64
+
+// Compare orders extents by their offsets in the file.
+func Compare(a, b attr.Extent) int { return cmp.Compare(a.Off, b.Off) }
+
+// Split divides extents into their parts inside and outside of some ranges.
+func Split(all []attr.Extent, r Ranges) (inside, outside []attr.Extent) {
+	for _, x := range all {
+		for off := x.Off; off < x.End(); {
+			in := r.Overlaps(off, off+1)
+			part := x.Clip(off, r.Next(off, !in, x.End()))
+			if off = part.End(); in {
+				inside = append(inside, part)
+			} else {
+				outside = append(outside, part)
+			}
+		}
+	}
+	return inside, outside
+}
+
+// Excess returns the shortest extents of a stripe, without which it has MaxPerStripe. It sorts all.
+func Excess(all []attr.Extent) []attr.Extent {
+	slices.SortStableFunc(all, func(a, b attr.Extent) int { return cmp.Compare(a.Len, b.Len) })
+	return all[:max(len(all)-MaxPerStripe, 0)]
+}
+
+// Widen returns the ranges to copy before a change of a stripe with these extents: whole blocks. A change that continues
+// bytes of the file's own gets as many more, up to a cell, so that few of a program's writes in order need a copy.
+func Widen(l rfs.Layout, all []attr.Extent, changed Ranges) (wide Ranges) {
+	for _, x := range changed {
+		wide.Add(x.Off/rfs.BlockSize*rfs.BlockSize, (x.End+rfs.BlockSize-1)/rfs.BlockSize*rfs.BlockSize)
+	}
+	own := changed[0].Off / l.StripeSize() * l.StripeSize()
+	for _, x := range all {
+		if changed.Overlaps(x.Off, x.Off+1) {
+			wide.Add(x.Off, min(x.End(), x.Off+min(x.Off-own, int64(l.Cell))))
+		}
+		own = x.End()
+	}
+	return wide
+}
+
+// Neighbours groups parts of the extents so that one read fetches each group. It sorts parts.
+func Neighbours(all, parts []attr.Extent) (groups [][]attr.Extent) {
+	slices.SortFunc(parts, Compare)
+	for _, x := range all {
+		for len(parts) > 0 && parts[0].Off < x.End() {
+			n := 1
+			for n < len(parts) && parts[n].Off < min(x.End(), parts[n-1].End()+rfs.BlockSize) {
+				n++
+			}
+			groups, parts = append(groups, parts[:n]), parts[n:]
+		}
+	}
+	return groups
+}

@@ -1,0 +1,269 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/cache"
+	"rfs/client/internal/extent"
+	"rfs/client/internal/stripeio"
+	"rfs/client/internal/work"
+	"rfs/internal/zerocopy"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// A write over bytes in extents fills a buffer like any other write. Its write-back then redirects these bytes:
+//
+//	write    to the file's own object, where the extents still hide them
+//	copy     the stripe's shortest extents there too, if it would have too many
+//	sync     the extents have the only durable bytes until now
+//	drop     the service takes these bytes out of the extents; the stripes that wait meanwhile share the next command
+//
+// The buffer lands only after that. So a crash leaves the old bytes or the new ones, and all that waits for buffers
+// (fsync, close, a recall) covers the extents, too.
+//
+// A copy must not cross another client's write or truncation. A client that shares the file with others therefore locks
+// the stripe for these steps. If it writes through, it redirects a copy of the old bytes and then writes as usual: the
+// kernels of the others drop their pages when the targets get the write, and must find the new bytes from then on.
+//
+// A file that is not attr.Shared.Bytewise copies whole stripes instead (unshare.go).
+
+const (
+	// maxDropped is how many ranges a command drops.
+	maxDropped = 256
+	// maxStripeLocks is how many stripes of a file a client locks at a time. The service stores them in one value.
+	maxStripeLocks = 16
+)
+
+// A redirection is a change of one stripe that may have extents.
+type redirection struct {
+	stripe  uint32
+	changed extent.Ranges
+	alone   bool // no other client can use the file before the change has ended
+	through bool // other clients may keep pages of the changed bytes
+	// write makes the change in an object. If synced, the caller syncs it at once.
+	write func(o *stripeio.Object, synced bool) error
+}
+
+// redirectionOf returns that of a buffer, without its write, or nil if no extent has its bytes. mu is held.
+func (ino *inode) redirectionOf(b *cache.Buffer) *redirection {
+	if s := &ino.shares; !s.Bytewise() || s.IsOwn(b.Start(), b.Start()+b.End()) {
+		return nil
+	}
+	return &redirection{stripe: b.Stripe, alone: ino.Alone(), through: b.Awaited() && !ino.Keeps(b)}
+}
+
+// writeRedirected is the write-back of a buffer with a redirection.
+func (ino *inode) writeRedirected(ctx context.Context, b *cache.Buffer, r *redirection, p stripeio.Plan) error {
+	var runs []attr.Extent
+	for off, end := range b.Ranges {
+		runs = append(runs, attr.Extent{Off: off, Len: end - off})
+	}
+	slices.SortFunc(runs, extent.Compare) // a set is slow to take many ranges out of order
+	for _, x := range runs {
+		r.changed.Add(x.Off, x.End())
+	}
+	r.write = func(o *stripeio.Object, synced bool) error {
+		p.Synced, p.Together = synced, p.Together && !synced // the others wait for the lock
+		return o.Write(ctx, &b.Buffer, p)
+	}
+	return ino.redirect(ctx, r)
+}
+
+// zero makes n bytes from offset in of a stripe read as zeros. io is held alone, and no buffer is on its way.
+func (ino *inode) zero(ctx context.Context, stripe uint32, in, n int64) error {
+	if err := ino.unshare(ctx, stripe); err != nil {
+		return err
+	}
+	off := int64(stripe)*ino.layout.StripeSize() + in
+	ino.mu.Lock()
+	r := redirection{stripe: stripe, changed: extent.Ranges{{Off: off, End: off + n}}, through: !ino.Alone()}
+	ino.mu.Unlock()
+	r.write = func(o *stripeio.Object, _ bool) error { return o.Zero(ctx, stripe, in, n) }
+	return ino.redirect(ctx, &r) // with the lock, since a recall does not wait for it
+}
+
+// redirect makes a change. No other one of this client is under way in the stripe.
+func (ino *inode) redirect(ctx context.Context, r *redirection) error {
+	for {
+		all, err := ino.extentsOf(ctx, r.stripe)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(all, func(x attr.Extent) bool { return r.changed.Overlaps(x.Off, x.End()) }) {
+			return r.write(ino.stripes(), false)
+		}
+		if r.alone {
+			err = ino.replace(ctx, r, all)
+		} else {
+			err = ino.replaceLocked(ctx, r)
+		}
+		if !errors.Is(err, errMoved) && !errors.Is(err, stripeio.ErrLost) {
+			return err
+		}
+	}
+}
+
+// extentsOf returns the parts of the extents in a stripe.
+func (ino *inode) extentsOf(ctx context.Context, stripe uint32) (in []attr.Extent, err error) {
+	off, end := int64(stripe)*ino.layout.StripeSize(), (int64(stripe)+1)*ino.layout.StripeSize()
+	all, err := ino.locate(ctx, nil, off, end)
+	for x := range extent.Pieces(all, off, end) {
+		if x.Object != 0 {
+			in = append(in, x)
+		}
+	}
+	return in, err
+}
+
+// replaceLocked is replace under the stripe's lock.
+func (ino *inode) replaceLocked(ctx context.Context, r *redirection) error {
+	unlock, err := ino.lockStripes(ctx, r.stripe, r.stripe)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	all, err := ino.extentsOf(ctx, r.stripe)
+	if err != nil {
+		return err
+	}
+	return ino.replace(ctx, r, all)
+}
+
+// replace takes the changed bytes out of the stripe's extents. It fails with errMoved if the change is still to be made.
+func (ino *inode) replace(ctx context.Context, r *redirection, all []attr.Extent) error {
+	dropped, left := extent.Split(all, r.changed)
+	if len(dropped) == 0 {
+		return errMoved
+	}
+	var copied []attr.Extent
+	if r.through {
+		copied, left = extent.Split(all, extent.Widen(ino.layout, all, r.changed))
+	}
+	copied = append(copied, extent.Excess(left)...)
+	var result error
+	err := ino.stripes().Durably(ctx, r.stripe, func(o *stripeio.Object) error {
+		switch err := ino.copyExtents(ctx, o, r.stripe, extent.Neighbours(all, copied)); {
+		case errors.Is(err, rfs.ErrCorrupt), errors.Is(err, rfs.ErrNoSpace): // the change itself needs no old bytes
+		case err != nil:
+			return err
+		case r.through:
+			dropped, result = copied, errMoved
+			return nil
+		default:
+			dropped = append(dropped, copied...)
+			slices.SortFunc(dropped, extent.Compare)
+		}
+		return r.write(o, true)
+	})
+	if err == nil {
+		err = ino.dropExtents(ctx, dropped)
+	}
+	if err != nil {
+		return err
+	}
+	return result
+}
+
+// copyExtents writes the bytes of some extents of a stripe to the file's object.
+func (ino *inode) copyExtents(ctx context.Context, o *stripeio.Object, stripe uint32, all [][]attr.Extent) error {
+	return ino.fs.copier.CopyExtents(ctx, o, stripe, all, func(x attr.Extent, p []byte) error {
+		return ino.eachPiece(ctx, []attr.Extent{x}, x.Off, x.End(), func(ctx context.Context, y attr.Extent) error {
+			return ino.readExtent(ctx, new(extent.Reader), y, p[y.Off-x.Off:][:y.Len], zerocopy.Dest{})
+		})
+	})
+}
+
+// dropExtents has the service drop extents whose bytes are durable in the file's own object.
+func (ino *inode) dropExtents(ctx context.Context, all []attr.Extent) error {
+	s := &ino.shares
+	ino.mu.Lock()
+	for _, x := range all {
+		s.durable.Add(x.Off, x.End())
+	}
+	ino.mu.Unlock()
+	err := work.Acquire(ctx, s.dropping, 1)
+	if err == nil {
+		defer s.dropping.Release(1)
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	for _, x := range all {
+		for err == nil && s.durable.Overlaps(x.Off, x.End()) {
+			err = ino.dropDurable(ctx, s.durable[s.durable.Find(x.Off+1):])
+		}
+		s.durable.Cut(x.Off, x.End())
+	}
+	return err
+}
+
+// dropDurable sends one command for durable ranges, with the first of next among them. mu is held, but not meanwhile.
+func (ino *inode) dropDurable(ctx context.Context, next extent.Ranges) error {
+	s, own := &ino.shares, ino.stripes()
+	if len(next) < maxDropped {
+		next = s.durable[max(len(s.durable)-maxDropped, 0):]
+	}
+	next = slices.Clone(next[:min(len(next), maxDropped)])
+	op := &metapb.Unshare{Inode: uint64(ino.id), Object: uint64(own.ID), Clock: own.UnreportedClock()}
+	op.Stripe, _ = ino.layout.Stripe(next.End() - 1)
+	for _, x := range next {
+		op.Only = append(op.Only, &metapb.Extent{Offset: x.Off, Length: x.Len()})
+	}
+	ino.mu.Unlock()
+	a, err := ino.fs.meta.UnshareBytes(ctx, op)
+	ino.mu.Lock()
+	if err != nil {
+		return err
+	}
+	for _, x := range next {
+		s.Cut(a.Shared, x.Off, x.End)
+		s.durable.Cut(x.Off, x.End)
+	}
+	ino.buffers.Invalidate()
+	ino.adopt(&a)
+	return nil
+}
+
+// lockEnd precedes the command that truncates the file. reporting is held, for which a recall waits.
+func (ino *inode) lockEnd(ctx context.Context, size int64) (unlock func(), err error) {
+	ino.mu.Lock()
+	free := ino.Alone() || !ino.shares.Bytewise() || ino.shares.IsOwn(size, attr.MaxFileSize)
+	ino.mu.Unlock()
+	if free {
+		return func() {}, nil
+	}
+	first, _ := ino.layout.Stripe(size)
+	return ino.lockStripes(ctx, first, math.MaxUint32)
+}
+
+// lockStripes keeps other clients from the extents of some stripes. It takes a range lock of attr.Appender, which meets
+// neither the locks of programs nor that of appends.
+func (ino *inode) lockStripes(ctx context.Context, first, last uint32) (unlock func(), err error) {
+	if err := work.Acquire(ctx, ino.shares.locks, 1); err != nil {
+		return nil, err
+	}
+	spec := attr.LockSpec{Owner: attr.Appender, Type: attr.WriteLock, Start: uint64(first), End: uint64(last)}
+	unlock = func() {
+		ino.unlock(spec)
+		ino.shares.locks.Release(1)
+	}
+	// All stripes of a client have one owner, so that the service sees circles where no holder waits.
+	for err = rfs.ErrDeadlock; errors.Is(err, rfs.ErrDeadlock); {
+		if err = ino.fs.meta.Lock(ctx, ino.id, spec, true); errors.Is(err, rfs.ErrDeadlock) {
+			_ = work.Pause(ctx, 5*time.Millisecond, nil) // the next Lock fails for the same reason
+		}
+	}
+	if err == nil {
+		// This answer has the changes of the last holder. If that has died, it waits until the targets refuse its copies.
+		_, _, err = ino.askExtents(ctx, int64(first)*ino.layout.StripeSize())
+	}
+	if err != nil {
+		unlock()
+	}
+	return unlock, err
+}

@@ -1,0 +1,130 @@
+package state
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// Since cluster version 7 the parts of a sealed object are freed that nothing refers to any more. The state lists the
+// extents that refer to each object, those of snapshots too, by their offsets in it. A reference that goes leaves a
+// loose range, and the leader compares the two in the background:
+//
+//	stripes    |       |       |       |       |       |
+//	listed     |----------|               |--|
+//	loose           |----------------------------------|
+//	unused                |------------|     |---------|     each ends with a stripe: targets cannot free its middle
+//
+// New references come only from existing ones, so that unused bytes stay unused. Some references are not listed: that of
+// the file or snapshot whose own object it is, and extents from before version 7. Nothing is unused while an object has one.
+
+// listReference follows a reference that comes to a sealed object or, with the sign -1, goes.
+func (t *Tx) listReference(x *object, r reference, sign int) {
+	k, count := keyOf(t.half, kListed).ino(r.object).u64(uint64(r.in.From)).u64(uint64(r.in.To)), 0
+	if v := t.read(k); len(v) == 4 && !r.own {
+		count = int(binary.BigEndian.Uint32(v))
+	}
+	switch count += sign; {
+	case r.own || count < 0: // it has kept all of the object
+		r.in = attr.Range{To: max(r.in.To, x.size)}
+	case count == 0:
+		t.del(k)
+	default:
+		t.set(k, binary.BigEndian.AppendUint32(nil, uint32(count)))
+		return
+	}
+	if sign < 0 && x.refs > 0 {
+		t.set(keyOf(t.half, kLoose).ino(r.object).u64(uint64(r.in.From)).u64(uint64(r.in.To)).u64(t.index), nil)
+	}
+}
+
+// rangeAt reads the range in the rest of a listed or loose key.
+func rangeAt(k []byte) attr.Range {
+	return attr.Range{From: int64(binary.BigEndian.Uint64(k[8:])), To: int64(binary.BigEndian.Uint64(k[16:]))}
+}
+
+// A Loose is a sealed object that has lost references.
+type Loose struct {
+	Object rfs.InodeID
+	Layout rfs.Layout
+	Unused []attr.Range // in order
+	Keys   [][]byte     // for metapb.Freed
+}
+
+// LooseObjects returns the objects from a number on that have loose ranges, with up to most of these in all.
+func (s *Machine) LooseObjects(from rfs.InodeID, most int) (all []Loose, err error) {
+	v := s.View()
+	defer v.Close()
+	err = v.scan(keyOf(v.half, kLoose), keyOf(v.half, kLoose).ino(from), func(k, _ []byte) (bool, error) {
+		if len(all) == 0 || all[len(all)-1].Object != inoAt(k) {
+			all = append(all, Loose{Object: inoAt(k)})
+		}
+		l := &all[len(all)-1]
+		l.Keys = append(l.Keys, slices.Clone(k))
+		most--
+		return most > 0, nil
+	})
+	for i := 0; i < len(all) && err == nil; i++ {
+		err = v.findUnused(&all[i])
+	}
+	return all, err
+}
+
+// findUnused sets the layout and the unused ranges of l.
+func (r reader) findUnused(l *Loose) error {
+	v, err := r.get(keyOf(r.half, kObject).ino(l.Object))
+	if v == nil || err != nil {
+		return err
+	}
+	x, err := decodeObject(v)
+	if err != nil {
+		return err
+	}
+	gaps, err := r.unlisted(l.Object, x)
+	l.Layout = x.layout
+	size := x.layout.StripeSize()
+	for _, k := range l.Keys {
+		loose := rangeAt(k)
+		for len(gaps) > 0 && gaps[0].To <= loose.From {
+			gaps = gaps[1:]
+		}
+		for i := 0; i < len(gaps) && gaps[i].From < loose.To; i++ {
+			from, to := max(gaps[i].From, loose.From/size*size), min(gaps[i].To, (loose.To+size-1)/size*size)
+			if n := len(l.Unused); n > 0 && l.Unused[n-1].To >= from {
+				l.Unused[n-1].To = max(l.Unused[n-1].To, to)
+			} else {
+				l.Unused = append(l.Unused, attr.Range{From: from, To: to})
+			}
+		}
+	}
+	return err
+}
+
+// unlisted returns the ranges of an object that nothing refers to, each as far as it reaches the end of a stripe.
+func (r reader) unlisted(id rfs.InodeID, x *object) (gaps []attr.Range, err error) {
+	size, end, listed := x.layout.StripeSize(), int64(0), uint32(0)
+	err = r.scan(keyOf(r.half, kListed).ino(id), nil, func(k, v []byte) (bool, error) {
+		in := rangeAt(k)
+		if start := in.From / size * size; start > end {
+			gaps = append(gaps, attr.Range{From: end, To: start})
+		}
+		end, listed = max(end, in.To), listed+binary.BigEndian.Uint32(v)
+		return true, nil
+	})
+	if err != nil || listed != x.refs {
+		return nil, err
+	}
+	return append(gaps, attr.Range{From: end, To: math.MaxInt64}), nil
+}
+
+// freed drops the loose ranges that the leader has dealt with.
+func (t *Tx) freed(op *metapb.Freed) *metapb.Response {
+	for _, k := range op.GetKeys() {
+		t.del(keyOf(t.half, kLoose).bytes(k))
+	}
+	return &metapb.Response{}
+}
