@@ -3,7 +3,7 @@
 //
 //	File.WriteAt, ReadAt     the lease, quotas, unfinished truncations; size and mtime go to the metadata service
 //	  pack                   new files are written behind their close, and small ones share a stripe
-//	  extent                 the bytes that a file shares with clones and snapshots; a stripe is copied before its first change
+//	  extent                 the bytes that a file shares with clones and snapshots; a write-back takes its own out of them
 //	  cache                  bytes -> the stripe's buffer, cell by cell (the one copy). A write returns here if no other client uses the file.
 //	                         The buffer is launched when it is full or old, or when memory, fsync or close ask
 //	  stripeio               parity, checksums and a tagged PREPARE to each target of the write set; committed when all live members have it
