@@ -40,7 +40,7 @@ func TestSweepByCounts(t *testing.T) {
 		points int
 		cliffs []string
 	}{
-		{"--workloads overwrite-files --axes place --at size=1k", 3, nil},
+		{"--workloads overwrite-files --axes age,place --at size=1k", 8, nil},
 		{"--workloads update --axes way --at size=8k,call=64,order=forward", 3, []string{"update: mmap -> syscall", "update: stdio -> syscall"}},
 	} {
 		m := runSweep(t, strings.Fields("--counts "+c.args)...)
