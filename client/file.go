@@ -145,11 +145,13 @@ func (f *File) Flush(ctx context.Context) error {
 
 // Sync makes all bytes of the file durable that any client has written, and reports its size and mtime to the metadata service.
 // It returns the errors that Flush returns.
-func (f *File) Sync(ctx context.Context) error {
+func (f *File) Sync(ctx context.Context) error { return f.sync(ctx, (*inode).tellAttr) }
+
+func (f *File) sync(ctx context.Context, tell func(*inode, context.Context) error) error {
 	if err := f.usable(0); err != nil {
 		return err
 	}
-	err := f.report(f.ino.sync(ctx, true))
+	err := f.report(f.ino.syncAnd(ctx, true, tell))
 	if err == nil {
 		err = f.ino.stripes().AwaitPages(ctx)
 	}

@@ -26,6 +26,11 @@ type syncs struct {
 //
 // With whole, sync also covers what other clients have written to the file.
 func (ino *inode) sync(ctx context.Context, whole bool) error {
+	return ino.syncAnd(ctx, whole, (*inode).tellAttr)
+}
+
+// syncAnd is sync with another function for the part of the metadata service.
+func (ino *inode) syncAnd(ctx context.Context, whole bool, tell func(*inode, context.Context) error) error {
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if err := ino.precede(ctx); err != nil {
@@ -36,7 +41,7 @@ func (ino *inode) sync(ctx context.Context, whole bool) error {
 		return err
 	}
 	told := make(chan error, 1)
-	go func() { told <- ino.tellAttr(ctx) }() // the metadata's disks and those of the targets need not wait for each other
+	go func() { told <- tell(ino, ctx) }() // the metadata's disks and those of the targets need not wait for each other
 	err := ino.syncTouched(ctx, whole, hidden)
 	return cmp.Or(err, <-told)
 }
