@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/cli"
 	"rfs/internal/testbed"
 )
 
@@ -47,7 +48,7 @@ func named(words []string) (names []string, _ error) {
 	}
 	for _, w := range words {
 		if !slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, w) }) {
-			return nil, fmt.Errorf("no program has %q in its name; the programs are %s: %w", w, strings.Join(names, ", "), rfs.ErrInvalid)
+			return nil, cli.Usage("no program has %q in its name; the programs are %s", w, strings.Join(names, ", "))
 		}
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return !testbed.HasWord(name, words) }), nil

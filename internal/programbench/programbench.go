@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/cli"
 	"rfs/internal/testbed"
 )
 
@@ -103,7 +104,7 @@ func (o Options) places() ([]place, error) {
 	if len(o.Dirs) == 0 {
 		systems, err := testbed.Only(append([]testbed.Starter{testbed.RFS(true)}, testbed.Peers(o.Progress)...), o.Only)
 		if err != nil {
-			return nil, err
+			return nil, cli.Usage("--only: %v", err)
 		}
 		for _, s := range systems {
 			list = append(list, place{s, o.Stores})
