@@ -323,12 +323,12 @@ func (w *worker) endSharing(ctx context.Context) error {
 	}), w.unmount(ctx))
 }
 
-// copyAndDie makes a snapshot, and writes a grain to each file. That copies a stripe with synced bytes, and the power is about to fail.
+// copyAndDie makes a snapshot, and writes a grain to each file. Its write-back replaces synced bytes, and the power is about to fail.
 func (w *worker) copyAndDie(ctx context.Context) error {
 	err := w.step(ctx, func(ctx context.Context) error {
 		err := w.snapshot(ctx)
 		for i, f := range w.files {
-			err = errors.Join(err, w.write(ctx, i, f, 0, 1))
+			err = errors.Join(err, w.write(ctx, i, f, 0, 1), f.(*client.File).Flush(ctx))
 		}
 		return err
 	})
