@@ -28,7 +28,7 @@ var rights = map[string]right{
 	"prepare": sessions, "commit": sessions, "retag": sessions, "abort": sessions, "gather": sessions, "order": sessions, "trim": sessions,
 	"read": sessions, "resolve": sessions, "list": sessions, "sync": sessions, "dropped": sessions, "await": sessions,
 	"target-stat": clients, "scrub": clients, "probe": clients,
-	"query": members, "delete": members, "purge": members, "relay": members, "extent": members, "extents": members, "repack": members,
+	"query": members, "delete": members, "purge": members, "relay": members, "extent": members, "extents": members, "repack": members, "free": members,
 
 	// Replicas. The message decides further.
 	"meta": clients | schedulers, "admin": clients | schedulers, "events": clients, "raft": members, "snapshot": members,
