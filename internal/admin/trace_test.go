@@ -131,6 +131,7 @@ func testTraceNamesWhatWasSlow(t *testing.T) {
 	c.do(c.a, "fsync", c.dirty().Sync) // connects
 
 	f := c.dirty()
+	metatest.OK(t, c.a.SyncDir(t.Context(), rfs.RootInode)) // else the name waits for the bytes, and the close does not
 	c.slow.Store(new(vfs.OpWrite))
 	c.expect("write-back that a close waits for", c.do(c.a, "flush", f.Close), trace.Disk, "node2/t0")
 
