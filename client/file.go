@@ -264,6 +264,9 @@ func (f *File) close(ctx context.Context) error {
 		ino.fs.finish(f)
 		return err
 	}
+	if err == nil && f.closeWithName() {
+		return nil
+	}
 	return errors.Join(err, ino.fs.release(ctx, f))
 }
 

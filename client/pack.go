@@ -33,7 +33,8 @@ func (f *File) closeBehind(closed bool) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	small := ino.packContent().Buffer != nil
-	if f.closed || !small && !ino.isWrittenInOrder() || !ino.fs.packs.Add((*heldFile)(f), ino.size.now, closed) {
+	middle := ino.size.now < ino.layout.StripeSize() && ino.isWrittenInOrder() // longer ones could fill the targets unseen
+	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.now, closed) {
 		return false
 	}
 	if !ino.stripes().Owed.Swap(true) {
@@ -116,10 +117,27 @@ func (f *heldFile) WriteAlone(ctx context.Context, closed bool) error {
 	return nil
 }
 
+// closeWithName is endWritten for a handle whose close has waited for the targets.
+func (f *File) closeWithName() bool {
+	ino, meta := f.ino, f.ino.fs.meta
+	ino.mu.Lock()
+	held := ino.isWrittenInOrder() && !ino.stripes().Owed.Load() && meta.HoldName(ino.id)
+	ino.mu.Unlock()
+	ended := held && (*heldFile)(f).endWritten()
+	if held && !ended {
+		meta.ReleaseName(ino.id)
+	}
+	return ended
+}
+
 // endWritten closes a file whose own shards are on the targets, with the command that makes it. It returns false if the
 // file needs a close of its own.
 func (f *heldFile) endWritten() bool {
 	ino, fs := f.ino, f.ino.fs
+	if !ino.io.TryAcquire(alone) { // a truncation needs the file open
+		return false
+	}
+	defer ino.io.Release(alone)
 	if !ino.reporting.TryAcquire(1) {
 		return false
 	}
@@ -140,6 +158,7 @@ func (f *heldFile) endWritten() bool {
 	}
 	o.Reported(o.UnreportedClock())
 	f.closeAt(attr.Place{})
+	(*File)(f).reportAccess()
 	return true
 }
 

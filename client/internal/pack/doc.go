@@ -7,8 +7,8 @@
 //	Reader.Read      reads a file from its pack, and fetches the whole pack for programs that read its neighbours, too
 //	Reader.CopyOut   the first change copies the bytes to where the file's own layout says
 //
-// A new file that is too large for a pack waits in the Writer, too, while its own stripes are on their way. So close(2)
-// waits for the targets at no size, and the service hears of each such file once.
+// A new file that is too large for a pack, but shorter than a stripe, waits in the Writer, too, while its own shards are
+// on their way.
 //
 // A file that is opened again or synced before it is in a pack is written like all others. Packs do not change: what a client has read of one stays
 // valid as long as the file's attributes name it.
