@@ -35,7 +35,8 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *meta
 		return no
 	}
 	rep := r.read(rfs.SessionID(q.GetSession()), q)
-	if rep.GetDelegated() != 0 || q.GetGetattr().GetFresh() && rep.GetAttr().GetWriters() || r.needsFence(q) {
+	if rep.GetDelegated() != 0 || q.GetGetattr().GetFresh() && rep.GetAttr().GetWriters() || r.needsFence(q) ||
+		len(r.st.UnreportedIn(q.GetSubtree())) > 0 {
 		rep = &metapb.Response{Pending: true}
 	}
 	rep.Busy = r.isBusy(q, followerShare)

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/parallel"
 	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -291,6 +292,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && r.st.IsAtEnd(c) { // after the wait, the answer may be empty
 			l.await(ctx, func() (<-chan struct{}, bool) { return l.streams.on(rfs.InodeID(c.GetAccount())), !r.st.IsAtEnd(c) })
 		}
+		if !l.recallSizes(ctx, r.st.UnreportedIn(op.Subtree)) {
+			return l.pending()
+		}
 		if op.Subtree.GetFindStock() != nil {
 			return l.turns.find(id, op.Subtree, time.Now(), func() *metapb.Response { return r.read(id, q) })
 		}
@@ -402,4 +406,14 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 		return r.evictions.refuse(m.GetSession())
 	}
 	return &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease), OwnersLimited: r.st.OwnersLimited(), PurgeAge: r.st.PurgeAge()}
+}
+
+// recallSizes is recallSize for all writers of some files at once.
+func (l *lead) recallSizes(ctx context.Context, files []rfs.InodeID) bool {
+	return len(files) == 0 || parallel.Each(files, len(files), func(ino rfs.InodeID) error {
+		if !l.recallSize(ctx, 0, ino) {
+			return rfs.ErrWouldBlock
+		}
+		return nil
+	}) == nil
 }

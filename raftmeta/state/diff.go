@@ -73,6 +73,28 @@ func diff(v visitor, top *Inode, op *metapb.Diff, room int) (*metapb.Response, e
 	return &metapb.Response{Subtree: d.rep}, nil
 }
 
+// UnreportedIn returns the files whose writers must report before the first page of a diff to the present. These have
+// extents, and so were opened for writing since a snapshot or a clone.
+func (s *Machine) UnreportedIn(q *metapb.SubtreeQuery) (files []rfs.InodeID) {
+	if op := q.GetDiff(); op == nil || len(op.GetTo()) > 0 || len(op.GetCursor()) > 0 {
+		return nil
+	}
+	s.mu.RLock()
+	for ino, tally := range s.grants.tallies {
+		if tally.writers > 0 {
+			files = append(files, ino)
+		}
+	}
+	s.mu.RUnlock()
+	v := s.View()
+	defer v.Close()
+	top, _ := v.node(rfs.InodeID(q.GetDir())) // the diff reports what cannot be read
+	return slices.DeleteFunc(files, func(ino rfs.InodeID) bool {
+		n, _ := v.node(ino)
+		return top == nil || n == nil || n.Shared.Bytes == 0 || home(n.Account) != home(top.Account)
+	})
+}
+
 func indexBytes(s *metapb.Snapshot) []byte { return binary.BigEndian.AppendUint64(nil, s.GetIndex()) }
 
 // spans reports whether the versions of a snapshot are of changes between the two moments.
