@@ -60,7 +60,7 @@ func (o *Object) WriteDurably(ctx context.Context, b *stripebuf.Buffer, tag rfs.
 // Durably has write change a stripe of the object, and syncs that. It fails with ErrLost if the targets have lost it.
 func (o *Object) Durably(ctx context.Context, stripe uint32, write func(*Object) error) error {
 	o.tagged(stripe, o.ts.Tag())
-	apart := o.ts.Object(o.ID, o.Layout).For(o.account).For(o.account) // the losses of the file's other writes do not count
+	apart := o.ts.Object(o.ID, o.Layout).For(o.account) // the losses of the file's other writes do not count
 	apart.Owed.Store(o.Owed.Load())
 	err := write(apart)
 	if o.tagged(stripe, rfs.Tag{HLC: apart.UnreportedClock()}); err != nil {
