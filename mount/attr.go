@@ -11,11 +11,11 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// blockSize is the preferred size of I/O in stat(2): that of a request.
-// For directories it is the buffer of readdir(3).
+// blockSize is the preferred size of I/O in stat(2). Python reads that much for one byte, and the released preload library
+// takes a smaller size for another file system's. An empty file is about to be written, and has the size of a request.
 const (
-	blockSize    = MaxIO
-	dirBlockSize = 64 << 10
+	blockSize      = 64 << 10
+	emptyBlockSize = MaxIO
 )
 
 // tellAttr writes a into an answer. If the size is new to the kernel, it clears the rest of the last page.
@@ -35,8 +35,8 @@ func fillAttr(out *fuse.Attr, a *attr.Attr) {
 	out.Mode, out.Nlink = a.Mode, a.Nlink
 	out.Uid, out.Gid = a.UID, a.GID
 	out.Rdev, out.Blksize = a.Rdev, blockSize
-	if a.IsDir() {
-		out.Blksize = dirBlockSize
+	if a.IsRegular() && a.Size == 0 {
+		out.Blksize = emptyBlockSize
 	}
 }
 

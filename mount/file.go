@@ -59,6 +59,9 @@ func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 	if flags&unix.O_NOATIME != 0 {
 		f |= client.OpenNoAtime
 	}
+	if fs.opts.Cache == CacheNone {
+		f |= client.OpenReadFirst
+	}
 	if fs.opts.StrictAtime {
 		f |= client.OpenStrictAtime
 	}
@@ -82,8 +85,8 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 		f.kept.paged.Store(true)
 	}
 	// The kernel drops the pages of a file each time that it maps a handle for direct I/O. Programs and libraries are mapped by many processes,
-	// and small files are often read again.
-	cached := flags&(unix.O_ACCMODE|unix.O_DIRECT) == unix.O_RDONLY && (f.Program() || f.Size() <= smallFile) && !f.Shared()
+	// a file that was mapped is likely to be mapped again, and small files are often read again.
+	cached := flags&(unix.O_ACCMODE|unix.O_DIRECT) == unix.O_RDONLY && (f.Program() || f.kept.mapped.Load() || f.Size() <= smallFile) && !f.Shared()
 	// Files open for appending are never in the page cache: the kernel cannot know at which offset an append lands.
 	if fs.opts.Cache == CacheNone && !cached || flags&unix.O_APPEND != 0 {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
@@ -176,7 +179,12 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	defer fs.pins.EndRead(fs.pins.BeginRead())
 	if off := int64(in.Offset); forCache {
 		f.kept.paged.Store(true)
-		err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))
+		if f.direct {
+			f.kept.mapped.Store(true)
+		}
+		if err = fs.pages.upgrades.await(c, f, off, len(buf)); err == nil {
+			err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))
+		}
 	} else {
 		err = fs.pins.BeforeRead(c, f.Inode(), off, off+int64(len(buf)))
 	}

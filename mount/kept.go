@@ -27,6 +27,10 @@ type keptFile struct {
 	paged    atomic.Bool  // the kernel may have pages that a mapping can reach
 	mappable atomic.Int32 // handles through which a mapping can store into them
 	share    atomic.Int32 // for pinned.Watch.Write
+	mapped   atomic.Bool  // pages were read through a handle for direct I/O, as only mappings and sendfile(2) do
+
+	// opened counts the opens with O_RDWR, and upgraded those that are surely writers (upgrades.go).
+	opened, upgraded atomic.Uint64
 }
 
 func (f *keptFile) mayBeDirty() bool { return f.paged.Load() && f.mappable.Load() > 0 }
@@ -44,6 +48,9 @@ func (k *keptPages) open(h *file, version uint64) bool {
 	good := f.opens > 0 || version != 0 && f.version == version
 	if h.kept = f; h.access == unix.O_RDWR && f.mappable.Add(1) == 1 {
 		f.paged.Store(false) // the kernel drops all pages when it maps a handle for direct I/O
+	}
+	if h.access == unix.O_RDWR {
+		f.opened.Add(1)
 	}
 	f.opens++
 	f.version, f.forgotten = 0, false

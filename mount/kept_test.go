@@ -107,3 +107,17 @@ func mincore(m, in []byte) error {
 	}
 	return nil
 }
+
+// A large file that was mapped once keeps its pages for the next mapping, until another client writes it.
+func TestPagesOutlastASecondMapping(t *testing.T) {
+	a, b := two(t)
+	create(t, a+"/f", make([]byte, 1<<20)...)
+	eventually(t, "page that outlasts an mmap", func() bool {
+		_, had := mapped(t, b+"/f")
+		return had
+	})
+	check(t, write(open(t, a+"/f", unix.O_WRONLY), []byte{7}, 0))
+	if got, _ := mapped(t, b+"/f"); got != 7 {
+		t.Errorf("the other client wrote 7, and the page has %d", got)
+	}
+}

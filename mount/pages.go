@@ -28,6 +28,7 @@ type pages struct {
 	failed atomic.Uint64                  // writes of pages
 	// afterWrites says that the kernel keeps the pages which a direct write has made old, as it does before Linux 6.6.
 	afterWrites bool
+	upgrades    upgrades
 
 	mu    sync.Mutex
 	was   map[page][]byte           // guarded by mu
@@ -159,8 +160,10 @@ func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} {
 	go func() {
 		defer close(dropped)
 		defer ps.noteMove(ino)
-		defer ps.add(ps.whole, ino, -1)
-		ps.dropAll(ino, 0, 0)
+		ps.upgrades.dropAround(ino, ps.dropAll)
+		if !ps.add(ps.whole, ino, -1) {
+			ps.upgrades.wake(ino)
+		}
 	}()
 	return dropped
 }
