@@ -69,7 +69,7 @@ func (v *visit) hashLeaves(args leavesArgs) (p leavesPage, err error) {
 		case f.Err != nil && i == 0:
 			return p, f.Err
 		case f.Err != nil:
-			return p, nil //nolint:nilerr // the next request begins with it
+			return p, nil // the next request begins with it
 		}
 		x := fileLeaves{Size: f.Size}
 		for _, sum := range f.Sums {

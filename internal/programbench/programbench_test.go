@@ -63,9 +63,9 @@ func TestMissingCommandIsNamed(t *testing.T) {
 // Each program is compared with its own best peer, by the medians of the rounds. The reference is no peer.
 func TestVerdict(t *testing.T) {
 	var runs []Run
-	add := func(program string, seconds ...time.Duration) {
+	add := func(program string, seconds ...int) {
 		for i, system := range []string{reference, "rfs", "A", "B"} {
-			runs = append(runs, Run{System: system, Program: program, Time: seconds[i] * time.Second})
+			runs = append(runs, Run{System: system, Program: program, Time: time.Duration(seconds[i]) * time.Second})
 		}
 	}
 	add("seek", 1, 90, 16, 40)
