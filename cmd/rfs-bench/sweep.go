@@ -36,7 +36,7 @@ Each point runs on a new mount, and the bytes are checked. Its time lasts from t
 A cliff is measured again until it has held in all rounds. A cost of under 8 ms, or a few dozen requests, is no cliff.
 
 The file systems are rfs 4+2 in this process and, for root, GlusterFS 4+2 and MooseFS x3 where they are installed.
-rfs takes about two minutes, the others longer. Snapshots, places and counts exist only for this rfs.
+--workloads, --axes and --max-size shorten a run. Snapshots, places and counts exist only for this rfs.
 With --dir there is no second client, and the files leave the page cache instead of getting a new mount.
 Cliffs do not change the exit code.`
 
