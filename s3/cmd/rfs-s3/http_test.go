@@ -301,6 +301,7 @@ func (s *story) holdUp(file rfs.InodeID) (release func()) {
 	s.ok(second(c.Meta.Open(s.Context(), file, attr.OpenWrite)))
 	return func() {
 		close(released)
+		c.Meta.Release(file, attr.OpenWrite) // a session that ends with the file open may have changed its bytes
 		s.ok(c.Close())
 	}
 }
