@@ -15,7 +15,10 @@ import (
 // usersPrelude begins a script in which the user 1234, without key or configuration, asks mounts that have a client's key.
 const usersPrelude = `set -eu
 mount --make-rprivate /
-for others in $(awk '$3 == "fuse.rfs" { print $2 }' /proc/mounts); do umount -l "$others"; done
+# The namespace has copies of other tests' mounts. Each goes by itself when its test removes the mount point.
+others() { awk '$3 == "fuse.rfs" { print $2 }' /proc/mounts; }
+for m in $(others | tac); do umount -cil "$(printf %b "${m//\\/\\0}")" || true; done
+[[ -z $(others) ]] || { echo "still mounted: $(others)"; exit 1; }
 mount -t tmpfs tmp /mnt; cd /mnt; mkdir all job bound; touch rfs; mount --bind "$EXE" rfs
 admin() { /mnt/rfs --config "$CONFIG" "$@"; }
 as() { setpriv --reuid 1234 --regid 1234 --groups "$(seq -s, 5000 5050)" env RFS_CONFIG=/mnt/none "$@"; }
