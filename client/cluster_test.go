@@ -291,6 +291,7 @@ func extend(p []byte, n int) []byte {
 type gate struct {
 	noService atomic.Bool // calls to the metadata service wait
 
+	mu   sync.Mutex   // held in passes
 	left atomic.Int64 // PREPAREs until it dies; negative: it lives on
 	dead atomic.Bool
 }
@@ -306,17 +307,25 @@ func (g *gate) waitDead(t *testing.T) {
 }
 
 func (g *gate) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
-	if op == wire.OpPrepare && g.left.Load() >= 0 && g.left.Add(-1) < 0 {
-		g.dead.Store(true)
-	}
 	for op == wire.OpMeta && g.noService.Load() && !g.dead.Load() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	if g.dead.Load() {
+	if !g.passes(op) {
 		<-ctx.Done()
 		return transport.Reply{}, transport.ErrBroken
 	}
 	return send(ctx, op, hdr, src, dst)
+}
+
+// passes reports whether a request may leave. The PREPAREs of a stripe come at the same time, so it counts and decides in
+// one step: the death at a later one must not stop one that was counted.
+func (g *gate) passes(op wire.Op) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if op == wire.OpPrepare && g.left.Load() >= 0 && g.left.Add(-1) < 0 {
+		g.dead.Store(true)
+	}
+	return !g.dead.Load()
 }
 
 // mortal returns a client that can die, and its gate.

@@ -44,8 +44,9 @@ func newCachingClient(t *testing.T, d *node.DevCluster, disk *vfs.Disk, size int
 		reply, err := send(ctx, op, hdr, src, dst)
 		if op == wire.OpRead {
 			c.sent.Add(int64(reply.Pushed))
-			if c.reads.Add(1); c.held.Load() != nil {
-				<-*c.held.Load()
+			c.reads.Add(1)
+			if held := c.held.Load(); held != nil {
+				<-*held
 			}
 		}
 		return reply, err
