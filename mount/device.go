@@ -33,6 +33,7 @@ type device struct {
 	root uint64 // the inode of the directory that is mounted
 	caps uint64 // abilities of the kernel, fuse.CAP_...
 
+	fullRead    int // bytes of the most pages that a request may have
 	maxRetrieve int // bytes in whole pages that the kernel retrieves at once
 	retriever   retriever
 	crew
@@ -47,7 +48,7 @@ const (
 )
 
 // newDevice takes the descriptor of a new mount, and answers the kernel's first request, INIT.
-func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, log *slog.Logger) (*device, error) {
+func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, o Options, log *slog.Logger) (*device, error) {
 	d := &device{fd: fd, fs: fs, root: uint64(cmp.Or(root, rfs.RootInode)), log: log}
 	d.large.New = func() any { return new([largeSize]byte) }
 	err := unix.SetNonblock(fd, true)
@@ -66,17 +67,22 @@ func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, log *slog.Logg
 		return nil, errors.Join(fmt.Errorf("the kernel's first request: %w", err), d.file.Close())
 	}
 	d.caps = (*fuse.InitIn)(unsafe.Pointer(unsafe.SliceData(w.small))).Flags64()
-	w.answerInit()
+	w.answerInit(o.Cache == CachePage)
 	return d, nil
 }
 
-// answerInit answers INIT. It bounds requests to what the retriever can pass.
-func (w *worker) answerInit() {
+// answerInit answers INIT. With mustFit it bounds requests to what the retriever can pass, so that the mount needs no
+// ownFiles.
+func (w *worker) answerInit(mustFit bool) {
 	d, out := w.d, w.small[pageSize-outHeader:]
 	n, _ := d.fs.HandleRequest([][]byte{w.in}, [][]byte{out})
 	answer := (*fuse.InitOut)(unsafe.Pointer(&out[outHeader]))
-	answer.MaxPages = min(answer.MaxPages, uint16(d.retriever.maxPages))
-	answer.MaxWrite = min(answer.MaxWrite, uint32(d.retriever.maxPages*unix.Getpagesize()))
+	if mustFit {
+		answer.MaxPages = min(answer.MaxPages, uint16(d.retriever.maxPages))
+		answer.MaxWrite = min(answer.MaxWrite, uint32(d.retriever.maxPages*unix.Getpagesize()))
+	}
+	d.fullRead = min(MaxIO, int(answer.MaxPages)*unix.Getpagesize())
+	d.retriever.fits = int(answer.MaxPages) <= d.retriever.maxPages
 	d.maxRetrieve = int(answer.MaxWrite) &^ (unix.Getpagesize() - 1)
 	_, err := unix.Write(d.fd, out[:n])
 	d.checkAnswer(err)
@@ -93,6 +99,18 @@ func (d *device) invalidate(ino uint64, off, n int64) {
 	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_INVAL_INODE
 	m.body = fuse.NotifyInvalInodeOut{Ino: ino, Off: off, Length: n}
 	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
+}
+
+// dropName makes the kernel forget a name in a directory.
+func (d *device) dropName(dir uint64, name string) {
+	var m struct {
+		head fuse.OutHeader
+		body fuse.NotifyInvalEntryOut
+		name [rfs.MaxName + 1]byte
+	}
+	m.body = fuse.NotifyInvalEntryOut{Parent: dir, NameLen: uint32(copy(m.name[:], name))}
+	m.head.Length, m.head.Status = uint32(unsafe.Offsetof(m.name))+m.body.NameLen+1, -fuse.NOTIFY_INVAL_ENTRY
+	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), m.head.Length)) // ENOENT: the kernel does not know it
 }
 
 // store puts one byte into the kernel's page cache, and makes the inode that long at least. It may wait as invalidate does.

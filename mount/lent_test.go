@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/ring"
-	"rfs/mount/internal/pinned"
 	"rfs/mount/mounttest"
 )
 
@@ -23,23 +22,17 @@ func TestLongReadsWithoutCopy(t *testing.T) {
 	buf, err := unix.Mmap(-1, 0, mib, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	check(t, err)
 	defer unix.Munmap(buf)
-	full := mib
-	if p, err := pinned.NewPipe(2 * mib); err == nil {
-		p.Close()
-	} else { // the mount's requests are a page shorter
-		full -= unix.Getpagesize()
-	}
-	readAll := func(size int) {
+	readAll := func() {
 		t.Helper()
 		for off := 0; off < len(data); off += mib {
-			if n, err := unix.Pread(fd, buf[:size], int64(off)); err != nil || !bytes.Equal(buf[:n], data[off:min(off+size, len(data))]) {
+			if n, err := unix.Pread(fd, buf, int64(off)); err != nil || !bytes.Equal(buf[:n], data[off:min(off+mib, len(data))]) {
 				t.Fatalf("%d other bytes at %d: %v", n, off, err)
 			}
 		}
 	}
-	readAll(mib) // the targets hear that the writes are complete
+	readAll() // the targets hear that the writes are complete
 	before := measure(t, s)[copied]
-	readAll(full)
+	readAll()
 	w := connect(t, dir)
 	if n := w.do(ring.Read, w.bind(open(t, dir+"/f", unix.O_RDONLY|unix.O_DIRECT)), 256<<10, mib); n != 256<<10 || !bytes.Equal(w.region.Bytes[:n], data[mib:][:n]) {
 		t.Fatalf("the ring reads %d other bytes", n)
@@ -49,5 +42,5 @@ func TestLongReadsWithoutCopy(t *testing.T) {
 	}
 	copy(data[mib-2:], "dirty")
 	check(t, write(fd, []byte("dirty"), mib-2))
-	readAll(mib)
+	readAll()
 }

@@ -85,12 +85,13 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.door = door.New(s.fs.c, meta, cfg.Network)
 	s.fs.door.Detached, s.fs.door.Root = cfg.Options.Detached, cfg.Root
 	s.fs.openCache(cfg.FS, cfg.Network)
-	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(s.fs, s.protocol()), cfg.Root, cfg.Log); err != nil {
+	s.fs.pins.own = newOwnFiles(point)
+	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(&ownRequests{s.fs, s.fs.pins.own}, s.protocol()), cfg.Root, cfg.Options, cfg.Log); err != nil {
 		s.fs.close()
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))
 	}
 	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
-	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, min(MaxIO, s.dev.retriever.maxPages*unix.Getpagesize())
+	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, s.dev.fullRead
 	s.fs.pages.afterWrites = s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0
 	s.fs.pins.start(s.fs, s.dev)
 	s.fs.rings.start(s.fs)
@@ -113,8 +114,9 @@ func Mount(cfg Config) (*Server, error) {
 	if cfg.Options.Cache == CacheNone && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
 		cfg.Log.Warn("this kernel (before Linux 6.6) maps no file shared that is read and written directly: programs that need it, such as SQLite with a WAL, need the mount option cache=page")
 	}
+	s.fs.pins.own.enterDir()
 	if s.fs.fullRead < cfg.Options.MaxRead {
-		cfg.Log.Info("reads and writes of 1 MiB take two requests each, which is slower: give the mount CAP_SYS_RESOURCE, or set the sysctl fs.pipe-max-size to 2097152")
+		cfg.Log.Info("with cache=page, reads and writes of 1 MiB take two requests each, which is slower: give the mount CAP_SYS_RESOURCE, or set the sysctl fs.pipe-max-size to 2097152")
 	}
 	cfg.Log.Info("mounted", "point", point, "source", cfg.Source, "cache", cfg.Options.Cache.String(), "max_io", cfg.Options.MaxRead)
 	return s, nil

@@ -20,6 +20,7 @@ import (
 type pins struct {
 	pinned.Watch
 	dev    *device
+	own    *ownFiles
 	probed atomic.Bool
 }
 
@@ -46,19 +47,28 @@ func (p *pins) start(fs *fileSystem, dev *device) {
 		shelves /= 2
 	}
 	var once sync.Once
-	p.dev = dev
+	p.dev, p.own.dev = dev, dev
 	p.Start(fs.base, pinned.Config{
-		Retrieve: dev.retrieve, Drop: fs.pages.dropAll, Wrote: fs.pages.wrote, Shelves: shelves,
+		Retrieve: p.own.retrieve, Drop: fs.pages.dropAll, Wrote: fs.pages.wrote, Shelves: shelves,
 		LargeFolios: kernelFrom(7, 4), // FUSE is known to have none before
 		Warn: func(err error) {
 			once.Do(func() { fs.log.Warn("bytes that a direct read puts into a shared mapping may be lost", "err", err) })
 		},
 	})
-	if kernelFrom(6, 16) { // it writes from the cached page itself, and not from a copy
+	if !writesCopies() {
 		p.probed.Store(true)
 		p.Trust()
 	}
 }
+
+// Close releases all pages and descriptors. No request may be under way.
+func (p *pins) Close() {
+	p.Watch.Close()
+	p.own.close()
+}
+
+// writesCopies reports whether the kernel writes a mapped page from a copy, and not from the cached page itself.
+var writesCopies = sync.OnceValue(func() bool { return !kernelFrom(6, 16) })
 
 // kernelFrom reports whether Linux has at least this version.
 func kernelFrom(major, minor int) bool {
@@ -91,6 +101,7 @@ func (p *pins) sync(ctx context.Context, f *file) error {
 // writeMapped carries out a WRITE of pages that were changed through a mapping.
 func (fs *fileSystem) writeMapped(ctx context.Context, f *file, data []byte, off int64) (n int, err error) {
 	fs.sizes.noteMapped(f.Inode()) // the kernel may have read the pages through another handle
+	fs.pins.own.use(ctx, f, recallStall)
 	err = fs.pins.Write(f, data, off, int(f.kept.share.Load()), f.Shared() || fs.pages.hasReads(f.Inode()), func() error {
 		n, err = fs.pages.write(ctx, f, data, off)
 		return err
@@ -100,6 +111,9 @@ func (fs *fileSystem) writeMapped(ctx context.Context, f *file, data []byte, off
 
 // releasePins is Watch.Release, for a handle that has left fs.files.
 func (fs *fileSystem) releasePins(ctx context.Context, f *file) error {
+	if f.access == unix.O_RDWR {
+		fs.pins.own.release(f)
+	}
 	return fs.pins.Release(ctx, f, func() pinned.Handle {
 		if g, ok := fs.files.find(func(g *file) bool { return g.access == unix.O_RDWR && g.kept == f.kept }); ok {
 			return g

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/mount/mounttest"
 )
 
 func mapShared(t *testing.T, fd, n int) []byte {
@@ -22,6 +24,22 @@ func mapShared(t *testing.T, fd, n int) []byte {
 
 // A mapping is the buffer of a direct read on another file system, which answers only after the pages were dropped.
 func TestMappingAsBuffer(t *testing.T) {
+	a, b := two(t)
+	t.Run("default", func(t *testing.T) { testMappingAsBuffer(t, a, b) })
+	check(t, os.Mkdir(a+"/short", 0o755))
+	a, b = a+"/short", b+"/short"
+	t.Run("short requests", func(t *testing.T) { testMappingAsBuffer(t, again(t, a, "max_read=524288"), b) })
+}
+
+// again returns a directory of the shared mount in a new mount. Requests below 1 MiB fit into the retriever's pipe
+// with any privileges.
+func again(t *testing.T, dir, options string) string {
+	t.Helper()
+	s, root := mounttest.Shared(t)
+	return s.Mount(t, "again", options) + dir[len(root):]
+}
+
+func testMappingAsBuffer(t *testing.T, a, b string) {
 	const size, from, to = 256 << 10, 5000, 200_000
 	type scene struct {
 		here, there string
@@ -58,7 +76,6 @@ func TestMappingAsBuffer(t *testing.T) {
 			check(t, same(s.there, s.want, "the other client"))
 		},
 	}
-	a, b := two(t)
 	slow := newSlowFile(t)
 	run := func(name string, drop, end func(*testing.T, *scene)) {
 		t.Run(name, func(t *testing.T) {
@@ -88,6 +105,7 @@ func TestMappingAsBuffer(t *testing.T) {
 	run("no further call", drops["another client"], func(t *testing.T, s *scene) {
 		eventually(t, "the other client has the bytes", func() bool { return same(s.there, s.want, "") == nil })
 	})
+	run("removed file", func(t *testing.T, s *scene) { check(t, os.Remove(s.here)); mapShared(t, s.fd, 4096) }, ends["load"])
 	run("overwritten", mapAgain, func(t *testing.T, s *scene) {
 		check(t, write(s.fd, []byte("later"), 50_000))
 		check(t, unix.Fallocate(s.fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 60_000, 10_000))
@@ -116,6 +134,7 @@ func TestClearedBytesAreNotWritten(t *testing.T) {
 // While the mount retrieves a page all requests pass through a pipe, where each part of a writev takes a place.
 func TestManyShortPartsBesideAMapping(t *testing.T) {
 	a, _ := two(t)
+	a = again(t, a, "max_read=1044480")
 	m := mapShared(t, open(t, create(t, a+"/mapped", 0), unix.O_RDWR), 1)
 	fd, want := open(t, create(t, a+"/parts"), unix.O_RDWR), random(5, 3000)
 	zero := open(t, "/dev/zero", unix.O_RDONLY)
@@ -135,6 +154,36 @@ func TestManyShortPartsBesideAMapping(t *testing.T) {
 	}
 	stop.Store(true)
 	check(t, errors.Join(err, <-ended, same(a+"/parts", want, "the parts")))
+}
+
+// An append of 1 MiB is one request, so no other client's bytes come between its own.
+func TestAppendsOfAFullRequest(t *testing.T) {
+	const mib, each = 1 << 20, 8
+	a, b := two(t)
+	create(t, a+"/f")
+	ended := make(chan error)
+	for i, dir := range []string{a, b} {
+		fd := open(t, dir+"/f", unix.O_WRONLY|unix.O_APPEND)
+		record := mapShared(t, open(t, "/dev/zero", unix.O_RDWR), mib) // it begins on a page
+		copy(record, bytes.Repeat([]byte{byte(i + 1)}, mib))
+		go func() {
+			var err error
+			for n := 0; n < each && err == nil; n++ {
+				_, err = unix.Write(fd, record)
+			}
+			ended <- err
+		}()
+	}
+	check(t, errors.Join(<-ended, <-ended))
+	all, err := os.ReadFile(a + "/f")
+	if err != nil || len(all) != 2*each*mib {
+		t.Fatalf("the file has %d bytes: %v", len(all), err)
+	}
+	for record := range slices.Chunk(all, mib) {
+		if n := bytes.Count(record, record[:1]); n != mib {
+			t.Fatalf("a record has %d bytes of another", mib-n)
+		}
+	}
 }
 
 // mergeRole reads the file os.Args[1] into its place os.Args[3] in a mapping of os.Args[2].

@@ -16,10 +16,14 @@ import (
 // A retriever gets references to pages of the kernel's cache. The kernel answers FUSE_NOTIFY_RETRIEVE with a request that
 // carries the pages. read(2) would copy them, but splice(2) puts the pages themselves into a pipe. Any worker may get that
 // request, so all workers read through the pipe while one is awaited.
+//
+// The kernel splices nothing unless the longest request would fit into the pipe. With a smaller pipe the retriever only
+// counts pages, and ownFiles get the references.
 type retriever struct {
 	// maxPages is how many pages fit into the pipe beside a header. The kernel would fail a request with more, and each
 	// part of a writev(2) counts as a page, however short it is.
 	maxPages int
+	fits     bool       // no request has more
 	turn     sync.Mutex // is held for the whole of a retrieval
 
 	gate   sync.RWMutex // workers hold it for reading while they read a request
@@ -27,6 +31,13 @@ type retriever struct {
 
 	piping sync.Mutex // guards the pipe, which is empty between two requests
 	pipe   pinned.Pipe
+}
+
+// opNotifyReply is the opcode of the kernel's answer in linux/fuse.h.
+const opNotifyReply = 41
+
+func header(request []byte) *fuse.InHeader {
+	return (*fuse.InHeader)(unsafe.Pointer(unsafe.SliceData(request)))
 }
 
 type retrieval struct {
@@ -87,6 +98,15 @@ func (r *retriever) read(device int, b []byte) (int, error) {
 	if r.wanted == nil {
 		return unix.Read(device, b)
 	}
+	if r.wanted.to == nil {
+		n, err := unix.Read(device, b)
+		if err != nil || header(b).Opcode != opNotifyReply {
+			return n, err
+		}
+		r.wanted.n = n - int(unsafe.Sizeof(fuse.NotifyRetrieveIn{}))
+		close(r.wanted.done)
+		return unix.Read(device, b)
+	}
 	r.piping.Lock()
 	defer r.piping.Unlock()
 	room := min(len(b), (r.maxPages+1)*unix.Getpagesize()) // a BATCH_FORGET fills all of it
@@ -94,13 +114,12 @@ func (r *retriever) read(device int, b []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	const opNotifyReply = 41
 	head, err := unix.Read(r.pipe.Out, b[:unsafe.Sizeof(fuse.NotifyRetrieveIn{})])
 	if err != nil {
 		return 0, err
 	}
 	rest := b[head:n]
-	if (*fuse.InHeader)(unsafe.Pointer(&b[0])).Opcode == opNotifyReply {
+	if header(b).Opcode == opNotifyReply {
 		r.deliver(rest)
 		return unix.Read(device, b)
 	}
@@ -108,17 +127,11 @@ func (r *retriever) read(device int, b []byte) (int, error) {
 	return int(n), err
 }
 
-// deliver passes the pages in the pipe on. They have as many bytes as spare, into which it reads those that nobody takes.
+// deliver passes the pages in the pipe on. They have as many bytes as spare, into which it reads those that find no room.
 func (r *retriever) deliver(spare []byte) {
 	want := r.wanted
 	defer close(want.done)
-	var moved int64
-	if want.n = len(spare); want.to != nil {
-		moved, want.err = unix.Splice(r.pipe.Out, nil, want.to.In, nil, len(spare), unix.SPLICE_F_NONBLOCK)
-		moved = max(moved, 0)
-		want.n = int(moved)
-	}
-	if int(moved) < len(spare) {
+	if want.n, want.err = r.pipe.MoveTo(want.to, len(spare)); want.n < len(spare) {
 		_, err := unix.Read(r.pipe.Out, spare)
 		want.err = errors.Join(want.err, err)
 	}

@@ -39,7 +39,7 @@ func TestStuckWorkersAreRelieved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := newDevice(fd, fuse.NewProtocolServer(fs, &fuse.MountOptions{}), 0, slog.Default())
+	d, err := newDevice(fd, fuse.NewProtocolServer(fs, &fuse.MountOptions{}), 0, Options{}, slog.Default())
 	if err != nil {
 		t.Fatal(errors.Join(err, detach(point)))
 	}

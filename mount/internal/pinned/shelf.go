@@ -33,6 +33,15 @@ func NewPipe(size int) (Pipe, error) {
 	return p, nil
 }
 
+// MoveTo passes the references to n bytes on to another pipe. It fails if it moves fewer.
+func (p Pipe) MoveTo(to *Pipe, n int) (int, error) {
+	moved, err := unix.Splice(p.Out, nil, to.In, nil, n, unix.SPLICE_F_NONBLOCK)
+	if err == nil && int(moved) < n {
+		err = io.ErrShortWrite
+	}
+	return max(int(moved), 0), err
+}
+
 // Close ends the pipe, and with it the references to its pages.
 func (p Pipe) Close() {
 	_, _ = unix.Close(p.Out), unix.Close(p.In)

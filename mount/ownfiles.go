@@ -1,0 +1,256 @@
+package mount
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/pause"
+	"rfs/mount/internal/pinned"
+)
+
+// ownFiles get references to cached pages for a mount whose requests do not fit into the retriever's pipe. The mount
+// opens a mapped file itself, as a program would, and splices the pages from that descriptor.
+//
+// A WRITE waits for that open while the kernel has pages, and perhaps the file and its directory, locked. So the open
+// must need none of these locks, and no server:
+//
+//   - It finds the file by its number, in a directory that only the opening threads can look up. That also reaches a file
+//     that has no name any more.
+//   - ownRequests answers the requests of these threads from memory.
+//   - The kernel ignores the attributes in these answers, since the mount invalidates them while the request is under
+//     way. A new size would make it drop pages.
+//
+// A mount with cache=page has shorter requests instead. There a failed write(2) marks its pages as unfilled, and a look
+// at a page that was spliced from a file would then wait for the READ that wants the look.
+type ownFiles struct {
+	dev        *device
+	point, dir string
+
+	opening atomic.Int32 // entries in threads
+	threads sync.Map     // by thread id, the *ownFile that it opens
+
+	mu    sync.Mutex
+	files map[rfs.InodeID]*ownFile // guarded by mu
+	idle  *pinned.Pipe             // an empty pipe for the next splice, or nil; guarded by mu
+}
+
+type ownFile struct {
+	ino   rfs.InodeID
+	size  int64
+	began time.Time
+	users map[*file]struct{} // the file stays open until these handles are released; guarded by ownFiles.mu
+
+	opened chan struct{} // is closed when file or err is set
+	file   *os.File
+	err    error
+}
+
+const (
+	ownDir    = 1<<inodeBits - 1 // the node of the directory, which is the last number that an inode could get
+	ownHandle = 0                // no other handle has this number
+)
+
+func newOwnFiles(point string) *ownFiles {
+	return &ownFiles{point: point, dir: ".rfs-" + rand.Text(), files: map[rfs.InodeID]*ownFile{}}
+}
+
+// enterDir has the kernel look the directory up and keep it. Later a program may have the mount's root locked.
+func (o *ownFiles) enterDir() {
+	if o.dev.retriever.fits {
+		return
+	}
+	defer o.enter(&ownFile{})()
+	if fd, err := unix.Open(o.point+"/"+o.dir, unix.O_PATH|unix.O_CLOEXEC, 0); err == nil { // else the first open looks it up
+		_ = unix.Close(fd)
+	}
+}
+
+// enter marks the requests of the calling goroutine as those that open a file.
+func (o *ownFiles) enter(own *ownFile) (leave func()) {
+	runtime.LockOSThread()
+	thread := uint32(unix.Gettid())
+	o.threads.Store(thread, own)
+	o.opening.Add(1)
+	return func() {
+		o.opening.Add(-1)
+		o.threads.Delete(thread)
+		runtime.UnlockOSThread()
+	}
+}
+
+// use opens the file of a handle, if the mount needs that, and keeps it open until release. It waits until the open
+// has ended, or has taken longer than patience.
+func (o *ownFiles) use(ctx context.Context, f *file, patience time.Duration) {
+	if o.dev.retriever.fits {
+		return
+	}
+	size := f.Size()
+	o.mu.Lock()
+	own := o.files[f.Inode()]
+	if own == nil {
+		own = &ownFile{ino: f.Inode(), size: size, began: time.Now(), users: map[*file]struct{}{}, opened: make(chan struct{})}
+		o.files[own.ino] = own
+		go o.open(own)
+	}
+	own.users[f] = struct{}{}
+	o.mu.Unlock()
+	if !isClosed(own.opened) {
+		pause.Until(ctx, patience-time.Since(own.began), own.opened)
+	}
+}
+
+func (o *ownFiles) open(own *ownFile) {
+	defer o.enter(own)()
+	path := o.dir + "/" + own.ino.String()
+	// A descriptor in a copy of the mount does not make umount(8) fail. Only root may make one.
+	tree, err := unix.OpenTree(unix.AT_FDCWD, o.point, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err == nil {
+		defer unix.Close(tree)
+	} else {
+		tree, path = unix.AT_FDCWD, o.point+"/"+path
+	}
+	defer close(own.opened)
+	defer o.dev.dropName(ownDir, own.ino.String()) // the name would keep a removed file's pages in memory
+	fd := -1
+	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+		fd, err = unix.Openat(tree, path, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
+	}
+	if err != nil {
+		own.err = fmt.Errorf("open file %v in %s, as a mount must without CAP_SYS_RESOURCE or an fs.pipe-max-size of 2097152: %w", own.ino, o.point, err)
+		return
+	}
+	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM) // it only saves read-ahead that would be refused
+	own.file = os.NewFile(uintptr(fd), path)
+}
+
+// release ends a handle's use.
+func (o *ownFiles) release(f *file) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if own := o.files[f.Inode()]; own != nil {
+		if delete(own.users, f); len(own.users) == 0 {
+			delete(o.files, own.ino)
+			go own.close()
+		}
+	}
+}
+
+func (own *ownFile) close() {
+	if <-own.opened; own.file != nil {
+		_ = own.file.Close() // it was only read
+	}
+}
+
+// close closes all descriptors. The mount has ended.
+func (o *ownFiles) close() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, own := range o.files {
+		go own.close()
+	}
+	if clear(o.files); o.idle != nil {
+		o.idle.Close()
+		o.idle = nil
+	}
+}
+
+// retrieve is pinned.Config.Retrieve.
+func (o *ownFiles) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (_ int, err error) {
+	if to == nil || o.dev.retriever.fits {
+		return o.dev.retrieve(ino, off, n, to)
+	}
+	o.mu.Lock()
+	own := o.files[ino]
+	o.mu.Unlock()
+	if own == nil || !isClosed(own.opened) {
+		return 0, fmt.Errorf("open file %v in %s: %w", ino, o.point, os.ErrDeadlineExceeded)
+	} else if own.err != nil {
+		return 0, own.err
+	}
+	if writesCopies() { // other kernels keep the pages of a WRITE
+		if n, err = o.dev.retrieve(ino, off, n, nil); n == 0 {
+			return 0, err
+		}
+	}
+	return o.splice(own, off, n, to)
+}
+
+// spliceTime is how long a splice may take before the mount checks that it does not wait for a page. Some
+// old kernels count unfilled pages as cached, so the mount gives up after maxSpliceTime in any case.
+const spliceTime, maxSpliceTime = 10 * time.Millisecond, 2 * time.Second
+
+// splice puts n bytes of cached pages into a pipe. If the kernel drops one of them just now, splice(2) reads it again,
+// and for that it waits for the caller's WRITE. So it runs beside the caller, with a pipe that it can be left with.
+func (o *ownFiles) splice(own *ownFile, off int64, n int, to *pinned.Pipe) (int, error) {
+	via, err := o.takePipe()
+	if err != nil {
+		return 0, err
+	}
+	var got int
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		got, err = own.spliceTo(via, off, n)
+	}()
+	for wait := spliceTime; ; wait *= 2 {
+		if pause.Until(context.Background(), wait, done); isClosed(done) {
+			break
+		}
+		cached, _ := o.dev.retrieve(own.ino, off, n, nil)
+		if (cached < n || wait > maxSpliceTime) && !isClosed(done) {
+			go func() { <-done; via.Close() }()
+			if 0 < cached && cached < n {
+				return o.splice(own, off, cached, to)
+			}
+			return 0, nil
+		}
+	}
+	if got > 0 {
+		got, err = via.MoveTo(to, got)
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if err == nil && o.idle == nil && len(o.files) > 0 {
+		o.idle = via
+	} else {
+		via.Close()
+	}
+	return got, err
+}
+
+func (o *ownFiles) takePipe() (*pinned.Pipe, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if p := o.idle; p != nil {
+		o.idle = nil
+		return p, nil
+	}
+	p, err := pinned.NewPipe(pinned.ShelfSize)
+	return &p, err
+}
+
+func (own *ownFile) spliceTo(to *pinned.Pipe, off int64, n int) (got int, err error) {
+	raw, err := own.file.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	closed := raw.Control(func(fd uintptr) {
+		k, failed := unix.Splice(int(fd), &off, to.In, nil, n, unix.SPLICE_F_NONBLOCK)
+		got, err = max(int(k), 0), failed
+	})
+	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EIO) { // ownRequests.Read has refused the first page
+		err = nil
+	}
+	return got, cmp.Or(closed, err)
+}

@@ -1,0 +1,92 @@
+package mount
+
+import (
+	"math"
+	"os"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+)
+
+// ownRequests answers the requests that the mount itself causes for its ownFiles, and passes all others on.
+type ownRequests struct {
+	*fileSystem
+	own *ownFiles
+}
+
+// opens returns the file that the thread of a request opens for the mount, or nil.
+func (r *ownRequests) opens(h *fuse.InHeader) *ownFile {
+	if r.own.opening.Load() == 0 {
+		return nil
+	}
+	x, _ := r.own.threads.Load(h.Pid)
+	own, _ := x.(*ownFile)
+	return own
+}
+
+// void makes the kernel keep nothing of the attributes and ACLs in the answers that it awaits for a node.
+func (r *ownRequests) void(id uint64) {
+	if id == r.own.dev.root {
+		id = fuse.FUSE_ROOT_ID
+	}
+	r.own.dev.invalidate(id, -1, 0)
+}
+
+// describe returns attributes of the root, of ownDir or of the file, and how many seconds they are valid.
+func (r *ownRequests) describe(id uint64, own *ownFile) (fuse.Attr, uint64) {
+	a := fuse.Attr{Ino: id, Mode: unix.S_IFDIR | 0o500, Nlink: 1, Owner: fuse.Owner{Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())}}
+	if id == ownDir {
+		return a, math.MaxInt32
+	}
+	if r.void(id); id == uint64(own.ino) {
+		a.Mode, a.Size = unix.S_IFREG|0o400, uint64(own.size)
+	}
+	return a, 0
+}
+
+func (r *ownRequests) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	own := r.opens(h)
+	if own == nil || h.NodeId != ownDir && name != r.own.dir {
+		return r.fileSystem.Lookup(cancel, h, name, out)
+	}
+	if out.NodeId, out.Generation = ownDir, 1; h.NodeId == ownDir {
+		out.NodeId = uint64(own.ino)
+	}
+	out.Attr, out.AttrValid = r.describe(out.NodeId, own)
+	out.EntryValid = out.AttrValid
+	return fuse.OK
+}
+
+func (r *ownRequests) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	own := r.opens(&in.InHeader)
+	if own == nil {
+		return r.fileSystem.GetAttr(cancel, in, out)
+	}
+	out.Attr, out.AttrValid = r.describe(in.NodeId, own)
+	return fuse.OK
+}
+
+// GetXAttr fetches no ACL for root, who needs none.
+func (r *ownRequests) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
+	if r.opens(h) == nil || name != "system.posix_acl_access" || os.Geteuid() != 0 {
+		return r.fileSystem.GetXAttr(cancel, h, name, dest)
+	}
+	r.void(h.NodeId)
+	return 0, fuse.ENODATA
+}
+
+func (r *ownRequests) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if r.opens(&in.InHeader) == nil {
+		return r.fileSystem.Open(cancel, in, out)
+	}
+	out.Fh, out.OpenFlags = ownHandle, fuse.FOPEN_KEEP_CACHE|fuse.FOPEN_NOFLUSH
+	return fuse.OK
+}
+
+// Read fills no page for the mount, which wants only those that are cached.
+func (r *ownRequests) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
+	if in.Fh == ownHandle {
+		return nil, fuse.ENODATA
+	}
+	return r.fileSystem.Read(cancel, in, buf)
+}
