@@ -49,6 +49,13 @@ func (ino *inode) shrankSince(since readStart) bool {
 	return ino.size.shrunk > since.change || ino.stripes() != since.own // the old object may be gone
 }
 
+// LastShrink returns a number that changes whenever this client learns that the open file has become shorter.
+func (f *File) LastShrink() uint64 {
+	f.ino.mu.Lock()
+	defer f.ino.mu.Unlock()
+	return f.ino.size.shrunk
+}
+
 // looksCut reports whether a truncation could explain the result of a read: its error, or a zero at the end of p, which begins at off, or at
 // that of a cell. Each cell comes from one target at one instant, and a truncation leaves zeros up to its end.
 func (ino *inode) looksCut(p []byte, off int64, failed error) bool {

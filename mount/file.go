@@ -31,14 +31,17 @@ type file struct {
 	noCaps, noIDs atomic.Uint64
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
-	direct        bool        // it was opened with FOPEN_DIRECT_IO
-	noFlush       bool        // it was opened with FOPEN_NOFLUSH
-	oldAtime      atomic.Bool // it was read from kept pages or by a ring, so that the kernel does not expect a new access time
-	mapped        atomic.Bool // pages were read through it for a mapping that can store
-	flocked       atomic.Bool // flock(2) was called for it
-	interrupted   atomic.Bool // a READ has failed for a drop of pages (pages.read)
-	opener        uint32      // the user, since the kernel names none in a RELEASE
-	closed        func()      // of KernelTimes.KeepNew, or nil
+	trial         trial
+	session       rfs.SessionID // in which it was opened
+	toldShrink    atomic.Uint64 // the LastShrink that the kernel knows of
+	direct        bool          // it was opened with FOPEN_DIRECT_IO
+	noFlush       bool          // it was opened with FOPEN_NOFLUSH
+	oldAtime      atomic.Bool   // it was read from kept pages or by a ring, so that the kernel does not expect a new access time
+	mapped        atomic.Bool   // pages were read through it for a mapping that can store
+	flocked       atomic.Bool   // flock(2) was called for it
+	interrupted   atomic.Bool   // a READ has failed for a drop of pages (readPages)
+	opener        uint32        // the user, since the kernel names none in a RELEASE
+	closed        func()        // of KernelTimes.KeepNew, or nil
 }
 
 // openFlags translates the flags of open(2). Append is not among them: it can be set and
@@ -59,7 +62,7 @@ func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 	if flags&unix.O_NOATIME != 0 {
 		f |= client.OpenNoAtime
 	}
-	if fs.opts.Cache == CacheNone {
+	if fs.opts.Cache != CachePage {
 		f |= client.OpenReadFirst
 	}
 	if fs.opts.StrictAtime {
@@ -67,9 +70,6 @@ func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 	}
 	return f
 }
-
-// smallFile is the largest file that the kernel reads through its page cache, with one request.
-const smallFile = 128 << 10
 
 // opened hands f to the kernel. With unprivileged, the file surely has no set-ID bits and no capabilities.
 func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse.OpenOut) {
@@ -79,18 +79,18 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 		f.noIDs.Store(now)
 	}
 	version, _ := f.Versions()
-	f.access = flags & unix.O_ACCMODE
-	keep := fs.kept.open(f, version)
+	f.access, f.session = flags&unix.O_ACCMODE, fs.c.Session()
+	f.toldShrink.Store(f.LastShrink())
+	keep := fs.kept.open(f.Inode(), f, version)
 	if fs.opts.Cache == CachePage { // writes leave pages, too
-		f.kept.paged.Store(true)
+		f.kept.notePages()
 	}
-	// The kernel drops the pages of a file each time that it maps a handle for direct I/O. Programs and libraries are mapped by many processes,
-	// a file that was mapped is likely to be mapped again, and small files are often read again.
-	cached := flags&(unix.O_ACCMODE|unix.O_DIRECT) == unix.O_RDONLY && (f.Program() || f.kept.mapped.Load() || f.Size() <= smallFile) && !f.Shared()
+	cached := fs.usesPageCache(f, flags)
 	// Files open for appending are never in the page cache: the kernel cannot know at which offset an append lands.
-	if fs.opts.Cache == CacheNone && !cached || flags&unix.O_APPEND != 0 {
+	if f.direct = fs.opts.Cache != CachePage && !cached || flags&unix.O_APPEND != 0; f.direct {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
-		f.direct = true
+	} else {
+		f.kept.cached.Add(1)
 	}
 	// Only a FLUSH tells the mount that a process has closed the file, which ends the locks that it took through any descriptor.
 	// The kernel reports no unlock for that: it has no record of locks that the mount keeps.
@@ -178,14 +178,14 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	forCache, writable := in.ReadFlags&fuse.READ_LOCKOWNER == 0, in.Flags&unix.O_ACCMODE == unix.O_RDWR
 	defer fs.pins.EndRead(fs.pins.BeginRead())
 	if off := int64(in.Offset); forCache {
-		f.kept.paged.Store(true)
-		if f.direct {
-			f.kept.mapped.Store(true)
-		}
+		f.kept.notePages()
+		f.kept.habit.notePages(f.direct)
+		fs.trials.read(&f.trial, len(buf))
 		if err = fs.pages.upgrades.await(c, f, off, len(buf)); err == nil {
 			err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))
 		}
 	} else {
+		f.kept.habit.noteDirect(off, len(buf))
 		err = fs.pins.BeforeRead(c, f.Inode(), off, off+int64(len(buf)))
 	}
 	if errors.Is(err, pinned.ErrReadAhead) {
@@ -197,8 +197,10 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 		fs.sizes.noteMapped(f.Inode())
 		f.learnShare(in.Pid)
 	}
-	if forCache && fs.opts.Cache == CacheNone {
-		n, err = fs.pages.read(c, &fs.sizes, f, writable, buf, int64(in.Offset))
+	if forCache && fs.opts.Cache != CachePage {
+		if n, err = fs.readPages(c, f, writable, buf, int64(in.Offset)); in.Offset == 0 && n > 0 {
+			f.kept.code.Store(isCode(buf[:n]))
+		}
 	} else {
 		n, err = f.ReadZeroCopy(c, buf, int64(in.Offset), zerocopy.Dest{Loan: loan})
 	}
@@ -234,7 +236,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	}
 	if in.Flags&unix.O_APPEND != 0 && !mapped {
 		off, n, err := f.Append(c, data)
-		c.fs.pages.wroteAround(f.Inode(), f.direct, off, n)
+		c.fs.pages.wroteAround(f.Inode(), f, off, n)
 		return n, err
 	}
 	if in.Offset > math.MaxInt64-uint64(len(data)) {
@@ -244,7 +246,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 		return c.fs.writeMapped(c, f, data, int64(in.Offset))
 	}
 	n, err = f.WriteAt(c, data, int64(in.Offset))
-	c.fs.pages.wroteAround(f.Inode(), f.direct, int64(in.Offset), n)
+	c.fs.pages.wroteAround(f.Inode(), f, int64(in.Offset), n)
 	return n, err
 }
 
@@ -388,10 +390,12 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 		fs.unlockAll(c, node(in.NodeId), attr.LockSpec{Owner: in.Fh, Flock: true})
 	}
 	unlocked()
+	fs.trials.end(&f.trial)
+	fs.kept.beginClose(f)
 	c.status(f.Close(c)) // for the log
 	if f.noFlush && f.oldAtime.Load() {
 		fs.pages.drop(in.NodeId, -1, 0) // as Flush does
 	}
 	_, version := f.Versions()
-	fs.kept.close(f, version)
+	fs.kept.close(f.Inode(), f, version)
 }

@@ -9,11 +9,14 @@ import (
 	"rfs"
 )
 
-// keptPages tracks the files whose cached pages are still valid when a program opens them again: mapped programs and libraries,
-// and with cache=page all that was read. Unless the answer to an OPEN says so, the kernel drops them.
+// keptPages tracks the files whose cached pages are still valid when a program opens them again. Unless the answer to
+// an OPEN says so, the kernel drops them.
 //
 //	the file is open here     pages that others may change are dropped in time, or by a recall
 //	it was closed meanwhile   the pages are good if the file has the version that it had then
+//
+// The kernel drops old pages only when the program that opened the file runs again. A second program must not get ahead
+// of that, so no open keeps pages until the kernel has asked for new ones.
 type keptPages struct {
 	mu    sync.Mutex
 	files map[rfs.InodeID]*keptFile // guarded by mu
@@ -21,13 +24,19 @@ type keptPages struct {
 
 type keptFile struct {
 	opens     int
-	version   uint64 // when the file was closed; 0: not known
-	forgotten bool   // the kernel has dropped the inode, with its pages
+	session   rfs.SessionID // of the last open
+	leased    int           // handles of that session which the client has not begun to close
+	found     uint64        // the file's version at the last open, while any handle is left; 0: not known
+	version   uint64        // when the file was closed; 0: not known
+	forgotten bool          // the kernel has dropped the inode, with its pages
 
+	filled   atomic.Bool  // the kernel has read pages since it was last told to drop old ones at an open
+	cached   atomic.Int32 // handles that read through the page cache
+	code     atomic.Bool  // the file is a program or a library
 	paged    atomic.Bool  // the kernel may have pages that a mapping can reach
 	mappable atomic.Int32 // handles through which a mapping can store into them
 	share    atomic.Int32 // for pinned.Watch.Write
-	mapped   atomic.Bool  // pages were read through a handle for direct I/O, as only mappings and sendfile(2) do
+	habit    readHabit
 
 	// opened counts the opens with O_RDWR, and upgraded those that are surely writers (upgrades.go).
 	opened, upgraded atomic.Uint64
@@ -35,9 +44,14 @@ type keptFile struct {
 
 func (f *keptFile) mayBeDirty() bool { return f.paged.Load() && f.mappable.Load() > 0 }
 
+// notePages notes that the kernel is about to get pages.
+func (f *keptFile) notePages() {
+	setOnce(&f.filled)
+	setOnce(&f.paged)
+}
+
 // open notes that a file is open once more, and reports whether the kernel may keep its pages.
-func (k *keptPages) open(h *file, version uint64) bool {
-	ino := h.Inode()
+func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	f := k.files[ino]
@@ -45,30 +59,66 @@ func (k *keptPages) open(h *file, version uint64) bool {
 		f = &keptFile{}
 		k.files[ino] = f
 	}
-	good := f.opens > 0 || version != 0 && f.version == version
-	if h.kept = f; h.access == unix.O_RDWR && f.mappable.Add(1) == 1 {
-		f.paged.Store(false) // the kernel drops all pages when it maps a handle for direct I/O
+	if f.session != h.session { // the handles of an earlier session may have lost the file
+		f.session, f.leased = h.session, 0
 	}
-	if h.access == unix.O_RDWR {
-		f.opened.Add(1)
+	if f.leased == 0 && (version == 0 || version != f.version && version != f.found) {
+		f.filled.Store(false)
+		f.habit.reread.Store(false)
+	}
+	if h.kept = f; h.access == unix.O_RDWR {
+		if f.opened.Add(1); f.mappable.Add(1) == 1 {
+			f.paged.Store(false) // the kernel drops all pages when it maps a handle for direct I/O
+		}
 	}
 	f.opens++
-	f.version, f.forgotten = 0, false
-	return good
+	f.leased++
+	f.found, f.version, f.forgotten = version, 0, false
+	return f.filled.Load()
+}
+
+// beginClose notes that a handle no longer vouches for the pages: other clients may write as soon as the client has closed it.
+func (k *keptPages) beginClose(h *file) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if h.session == h.kept.session {
+		h.kept.leased--
+	}
+	if !h.direct {
+		h.kept.cached.Add(-1)
+	}
 }
 
 // close notes that a handle was closed, and which version of the file it left.
-func (k *keptPages) close(h *file, version uint64) {
+func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	ino, f := h.Inode(), h.kept
+	f := h.kept
 	if h.access == unix.O_RDWR {
 		f.mappable.Add(-1)
 	}
+	if version != 0 && version != f.found {
+		f.habit.reread.Store(false)
+	}
 	f.version = max(f.version, version)
-	if f.opens--; f.opens == 0 && (f.version == 0 || f.forgotten) {
+	if f.opens--; f.opens > 0 {
+		return
+	}
+	if f.found = 0; f.version == 0 || f.forgotten {
 		delete(k.files, ino)
 	}
+}
+
+// openData returns the files that programs may be reading from the page cache, without programs and libraries.
+func (k *keptPages) openData() (files []rfs.InodeID) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for ino, f := range k.files {
+		if f.cached.Load() > 0 && f.filled.Load() && !f.code.Load() {
+			files = append(files, ino)
+		}
+	}
+	return files
 }
 
 func (k *keptPages) forget(ino rfs.InodeID) {

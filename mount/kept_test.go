@@ -60,8 +60,8 @@ func TestKeptPagesAgainstWriters(t *testing.T) {
 	var words [3]uint64
 	var held [2][len(words)][]*os.File
 	names := []string{"/x", "/y", "/z"}
-	for _, n := range names {
-		create(t, a+n, make([]byte, 4096)...)
+	for i, n := range names {
+		create(t, a+n, make([]byte, 4096+i*100_000)...)
 	}
 	check(t, os.Chmod(a+names[0], 0o755)) // read through the kernel's page cache
 	check(t, os.Chmod(a+names[1], 0o755))
@@ -106,18 +106,4 @@ func mincore(m, in []byte) error {
 		return errno
 	}
 	return nil
-}
-
-// A large file that was mapped once keeps its pages for the next mapping, until another client writes it.
-func TestPagesOutlastASecondMapping(t *testing.T) {
-	a, b := two(t)
-	create(t, a+"/f", make([]byte, 1<<20)...)
-	eventually(t, "page that outlasts an mmap", func() bool {
-		_, had := mapped(t, b+"/f")
-		return had
-	})
-	check(t, write(open(t, a+"/f", unix.O_WRONLY), []byte{7}, 0))
-	if got, _ := mapped(t, b+"/f"); got != 7 {
-		t.Errorf("the other client wrote 7, and the page has %d", got)
-	}
 }

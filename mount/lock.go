@@ -218,7 +218,7 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 // no other client can use them without a recall. It is a call of its own, since only a signal that kills may end it.
 func (fs *fileSystem) dropGuarded(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status {
 	ino := node(h.NodeId)
-	drop := fs.opts.Cache != CacheNone || fs.pages.hasReads(ino)
+	drop := fs.opts.Cache == CachePage || fs.pages.hasReads(ino)
 	if !drop && !fs.pins.Has(ino) {
 		return fuse.OK
 	}

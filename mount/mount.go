@@ -30,7 +30,7 @@ import (
 type Config struct {
 	// FS is the client to serve. The mount does not close it.
 	FS *client.FS
-	// Alone says that nothing but this mount changes files through FS. Only then does the kernel keep names of delegated directories,
+	// Alone says that nothing but this mount changes files through FS. Only then does the kernel keep names of delegated directories, or pages without a check,
 	// and only then does the mount go on with a new session when that of FS is lost. Closing FS ends the newest session.
 	Alone bool
 	// Root is the directory that the mount shows; nothing outside of it can be reached. Default: the root directory.
@@ -60,6 +60,9 @@ type Server struct {
 // Mount mounts cfg.FS and serves it. An error names the obstacle and the remedy.
 func Mount(cfg Config) (*Server, error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Options.Cache == CacheAuto && !cfg.Alone {
+		cfg.Options.Cache = CacheNone
+	}
 	root := os.Geteuid() == 0
 	if err := hostfuse.Check(root, cfg.Options.AllowOther); err != nil {
 		return nil, err
@@ -92,7 +95,6 @@ func Mount(cfg Config) (*Server, error) {
 	}
 	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
 	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, s.dev.fullRead
-	s.fs.pages.afterWrites = s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0
 	s.fs.pins.start(s.fs, s.dev)
 	s.fs.rings.start(s.fs)
 	watchdog := make(chan func(), 1)
@@ -108,10 +110,13 @@ func Mount(cfg Config) (*Server, error) {
 	if cfg.Options.NoAtime || cfg.Options.ReadOnly {
 		cfg.FS.KeepAtimes()
 	}
+	if cfg.Options.Cache == CacheAuto {
+		go s.fs.dropAtLapse(cfg.FS.Meta().LeaseUntil)
+	}
 	s.tune()
 	watchdog <- s.guard()
 	neverPoll(point)
-	if cfg.Options.Cache == CacheNone && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
+	if cfg.Options.Cache != CachePage && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
 		cfg.Log.Warn("this kernel (before Linux 6.6) maps no file shared that is read and written directly: programs that need it, such as SQLite with a WAL, need the mount option cache=page")
 	}
 	s.fs.pins.own.enterDir()
@@ -146,6 +151,10 @@ func (s *Server) protocol() *fuse.MountOptions {
 	if o.Debug && s.cfg.Log.Enabled(context.Background(), slog.LevelDebug) { // a log limits the lines of higher levels
 		level = slog.LevelDebug
 	}
+	var disabled uint64
+	if o.Cache == CacheAuto {
+		disabled = fuse.CAP_AUTO_INVAL_DATA
+	}
 	return &fuse.MountOptions{
 		MaxWrite:      o.MaxRead,
 		MaxReadAhead:  MaxIO,
@@ -156,6 +165,7 @@ func (s *Server) protocol() *fuse.MountOptions {
 		// open, leaves the clearing of privileges to the mount (instead of a GETXATTR before each write), and
 		// leaves the umask to the metadata service, which knows the default ACLs.
 		ExtraCapabilities:    fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_DONT_MASK | fuse.CAP_SETXATTR_EXT,
+		DisabledCapabilities: disabled,
 		EnableSymlinkCaching: true, // the target of a link never changes
 		EnableAcl:            true,
 		PanicHandler:         panicked(s.cfg.Log),

@@ -20,13 +20,16 @@ type Cache uint8
 
 const (
 	// CacheNone hands each read and write straight to the client (FOPEN_DIRECT_IO), which keeps its own
-	// caches coherent with the other clients'. Only mapped files are in the kernel's page cache.
+	// caches coherent with the other clients'. Only mapped files, small files and programs are in the kernel's page cache.
 	CacheNone Cache = iota
 	// CachePage lets the kernel's page cache keep the bytes of reads, and checks them at each open. Writes still go through.
 	CachePage
+	// CacheAuto, the default, also lets the page cache answer short and repeated reads, coherently with other clients.
+	// It needs Config.Alone, and is CacheNone without.
+	CacheAuto
 )
 
-func (c Cache) String() string { return [...]string{"none", "page"}[c] }
+func (c Cache) String() string { return [...]string{"none", "page", "auto"}[c] }
 
 // MaxIO is the largest read or write of a request in bytes, what the kernel allows without a sysctl.
 const MaxIO = 1 << 20
@@ -95,7 +98,7 @@ type Options struct {
 
 // DefaultOptions returns the options of a mount without `-o`; root says whether root mounts.
 func DefaultOptions(root bool) Options {
-	return Options{AllowOther: root, Timeout: time.Minute, MaxRead: MaxIO, MaxBackground: 64}
+	return Options{AllowOther: root, Cache: CacheAuto, Timeout: time.Minute, MaxRead: MaxIO, MaxBackground: 64}
 }
 
 // ignored are options of mount(8) and fstab(5) that are for other programs, or that describe how rfs behaves anyway.
@@ -202,12 +205,14 @@ func known() string {
 
 func setCache(o *Options, v string) error {
 	switch v {
+	case "auto":
+		o.Cache = CacheAuto
 	case "none":
 		o.Cache = CacheNone
 	case "page":
 		o.Cache = CachePage
 	default:
-		return errors.New("want none (each request goes to the client) or page (the kernel caches what was read)")
+		return errors.New("want auto (the default), none (each request goes to the client) or page (the kernel caches what was read)")
 	}
 	return nil
 }

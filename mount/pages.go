@@ -5,7 +5,6 @@ import (
 	"math"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"rfs"
@@ -24,11 +23,10 @@ import (
 //
 // Pages of files that no other client writes stay until a recall. A lock or an unlock drops the others at once (fileSystem.dropGuarded).
 type pages struct {
-	drop   func(ino uint64, off, n int64) // returns when the kernel has written and dropped them
-	failed atomic.Uint64                  // writes of pages
-	// afterWrites says that the kernel keeps the pages which a direct write has made old, as it does before Linux 6.6.
-	afterWrites bool
-	upgrades    upgrades
+	drop     func(ino uint64, off, n int64) // returns when the kernel has written and dropped them
+	failed   atomic.Uint64                  // writes of pages
+	shrinks  shrinks
+	upgrades upgrades
 
 	mu    sync.Mutex
 	was   map[page][]byte           // guarded by mu
@@ -44,10 +42,6 @@ type page struct {
 
 // pageTime is how long the kernel keeps a page: long enough for a program to get its bytes. A writer on another client waits no longer.
 const pageTime = 200 * time.Microsecond
-
-// shrinkTime is pageTime for a READ whose short answer tells the kernel that the file has shrunk. The kernel ignores that if pages are dropped before the
-// program that asked has run again, and gives it the zeros with which it has filled the page.
-const shrinkTime = 50 * time.Millisecond
 
 // maxStoreTime is the longest time for pages of a program that stores into a mapping. Its pages are written, dropped and read again and again.
 // Each time that this happens within a second, the kernel keeps them a millisecond longer, so that the program mostly works and does not wait. When a
@@ -80,15 +74,8 @@ func (ps *pages) read(ctx context.Context, told *sizes, f *file, writable bool, 
 		ps.keep(f.Inode(), off, len(buf))
 		return n, err
 	}
-	life := pageTime
-	if told.noteDrop(f.Inode(), off+int64(n), n < len(buf)) {
-		life = shrinkTime
-		// A drop that waits for this READ has the same effect, so the READ fails. The kernel sends it again, or the program repeats its call.
-		if ps.isDropping(f.Inode()) && !f.interrupted.Swap(true) {
-			err = syscall.EINTR
-		}
-	}
-	ps.give(f, writable, off, buf[:n], len(buf), life, given)
+	told.noteDrop(f.Inode())
+	ps.give(f, writable, off, buf[:n], len(buf), given)
 	return n, err
 }
 
@@ -117,19 +104,20 @@ func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
 }
 
 // give remembers n bytes at off that the kernel is about to get, data and then zeros, and makes it drop them soon.
-func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, life time.Duration, given *client.Pages) {
+func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, given *client.Pages) {
 	was := make([]byte, n)
 	copy(was, data)
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	ino := f.Inode()
+	ino, life := f.Inode(), pageTime
 	if writable {
-		life = max(life, f.pageLife.next(f.Awaited()))
+		life = f.pageLife.next(f.Awaited())
 	}
 	for at := 0; at+pageSize <= n; at += pageSize {
 		ps.was[page{ino, off + int64(at)}] = was[at : at+pageSize]
 	}
 	time.AfterFunc(life, func() {
+		ps.shrinks.await(ino)
 		ps.dropAll(ino, off, int64(n))
 		ps.forget(ino, off, was)
 		ps.add(ps.reads, ino, -1)
@@ -138,8 +126,9 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, lif
 }
 
 // wroteAround notes that n bytes at off were written. A direct write goes around the page cache, where mappings and other handles may have them.
-func (ps *pages) wroteAround(ino rfs.InodeID, direct bool, off int64, n int) {
-	if ps.afterWrites && direct && n > 0 { // the pages of any other write are locked, and the kernel keeps them right
+// Kernels before 6.6 keep these pages, and most later ones keep those that were read during the write.
+func (ps *pages) wroteAround(ino rfs.InodeID, f *file, off int64, n int) {
+	if f.direct && f.kept.filled.Load() && n > 0 { // the pages of any other write are locked, and the kernel keeps them right
 		ps.dropAll(ino, off, int64(n))
 	}
 }

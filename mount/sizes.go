@@ -36,8 +36,6 @@ type toldSize struct {
 type toldFile struct {
 	ino     rfs.InodeID
 	size    int64
-	largest int64     // of the sizes since the last READ that was short
-	shrunk  time.Time // when a short READ ended before that
 	pid     uint32    // that asked last
 	crowded time.Time // when it took over from another thread, or pages were dropped
 	unsure  bool      // the file has grown, and the kernel may not know
@@ -78,19 +76,14 @@ func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
 	}
 }
 
-// noteDrop notes a READ up to end whose pages the mount is about to drop. That, too, makes the kernel ignore an answer under way.
-// It reports whether the READ is short, and the kernel may know a larger size.
-func (s *sizes) noteDrop(ino rfs.InodeID, end int64, short bool) bool {
+// noteDrop notes a READ whose pages the mount is about to drop. That, too, makes the kernel ignore an answer under way.
+func (s *sizes) noteDrop(ino rfs.InodeID) {
 	t := s.place(ino)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.ino != ino {
-		return false
+	if t.ino == ino {
+		t.crowded = time.Now()
 	}
-	if t.crowded = time.Now(); short && end < t.largest {
-		t.largest, t.shrunk = end, t.crowded
-	}
-	return short && time.Since(t.shrunk) < shrinkTime // the READ may come again
 }
 
 // tell notes an answer, and reports whether the kernel may keep a smaller size all the same.
@@ -102,7 +95,7 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	defer t.mu.Unlock()
 	t.asks(pid)
 	t.unsure = t.unsure || t.size >= 0 && t.size != a.Size
-	t.size, t.largest = a.Size, max(t.largest, a.Size)
+	t.size = a.Size
 	if !t.unsure || a.Size == 0 || time.Since(t.crowded) >= crowdTime {
 		return false
 	}
@@ -132,9 +125,7 @@ func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 	}
 	fs.relieve() // the kernel may wait for a READ of that page
 	fs.sizes.store(uint64(a.Inode), off, last[0])
-	if off%int64(pageSize) == 0 { // the kernel takes that one byte for the whole page, and would keep it
-		fs.pages.drop(uint64(a.Inode), off, 1)
-	}
+	fs.pages.drop(uint64(a.Inode), off, 1) // the byte may be old by now, and the kernel may take it for the whole page
 	t := fs.sizes.of(a.Inode)
 	t.unsure = t.unsure && t.size != a.Size
 	t.mu.Unlock()

@@ -3,7 +3,6 @@ package mount
 import (
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -35,22 +34,16 @@ func TestNoByteIsStoredIntoAMappedFile(t *testing.T) {
 	})
 }
 
-// The kernel may have ignored a new size while pages were dropped, also in a single thread. A short READ before an earlier end tells it of a truncation.
+// The kernel may have ignored a new size while pages were dropped, also in a single thread.
 func TestSizesBesideDroppedPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(sizes)
 		tell := func(size int64) bool { return s.tell(&attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: size}, 1) }
-		if tell(100) || tell(200) || s.noteDrop(2, 200, true) {
+		if tell(100) || tell(200) {
 			t.Error("the kernel has heard of each size, and the file has only grown")
 		}
-		if !tell(300) {
+		if s.noteDrop(2); !tell(300) {
 			t.Error("the kernel surely has a size that came beside a drop")
-		}
-		if s.noteDrop(2, 128, false) || !s.noteDrop(2, 0, true) || !s.noteDrop(2, 0, true) {
-			t.Error("only the short READ and its repetition tell of a truncation")
-		}
-		if time.Sleep(shrinkTime); s.noteDrop(2, 0, true) {
-			t.Error("the truncation is news for ever")
 		}
 	})
 }

@@ -263,6 +263,8 @@ func (f *File) Inode() rfs.InodeID { return f.handle.Load().Inode() }
 
 func (f *File) Size() int64 { return f.handle.Load().Size() }
 
+func (f *File) LastShrink() uint64 { return f.handle.Load().LastShrink() }
+
 func (f *File) Shared() bool { return f.handle.Load().Shared() }
 
 func (f *File) Program() bool { return f.handle.Load().Program() }

@@ -31,9 +31,10 @@ Options for -o and /etc/fstab:
                                milliseconds later, or at fsync
     flock, localflock          locks of flock and fcntl hold on all nodes (default), or only on this one.
                                localflock makes reading small files cheaper, and has all writes use FUSE
-    cache=none                 send each read and write to the rfs client, so that all nodes see the same
-                               bytes (default)
-    cache=page                 let the kernel cache the bytes that it has read
+    cache=auto                 let the kernel's page cache answer short, repeated and mapped reads, and send
+                               streams and writes to the rfs client. All nodes see the same bytes (default)
+    cache=none                 the same, but only small files and programs are read through the page cache
+    cache=page                 let the kernel cache all bytes that it has read, and check them at each open
     cache_dir=DIR, cache_size=SIZE
                                keep up to SIZE of what was read in DIR on a local disk, e.g. 500G. All nodes
                                still see the same bytes; see rfs cache

@@ -1,0 +1,135 @@
+package mount
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// The kernel's page cache answers a short or repeated read without a request, and keeps mapped pages. A long stream gains
+// nothing by it, and pays for new pages, a second copy, and eight requests for each MiB. The mount has to choose when a
+// file is opened, before it has seen a read. With cache=auto, an O_RDONLY handle of a file that no other client writes
+// gets the page cache in these cases:
+//
+//	the file is small, or a program          always, also with cache=none
+//	an earlier handle would have gained      it was mapped, or read in short steps (readHabit)
+//	the file has up to trialBytes            if it was read here before, or else on trial (pageTrials)
+//
+// A handle that can write is always direct, since the kernel does not report the first store into a mapped page that it has.
+//
+// With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the mount
+// alone keeps the pages right: at an open (kept.go), when others write (pages.go) or truncate (shrinks.go), and when
+// the session's lease runs out (lapse.go).
+
+// smallFile is the most that the kernel reads into its page cache with one request.
+const smallFile = 128 << 10
+
+// usesPageCache reports whether a new handle reads through the page cache, whatever cache=page says.
+func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
+	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Shared() {
+		return false
+	}
+	size, habit := f.Size(), &f.kept.habit
+	switch {
+	case size <= smallFile || f.Program():
+		return true
+	case fs.opts.Cache != CacheAuto:
+		return false
+	case f.kept.mappable.Load() > 0: // a READ of pages would turn these handles into writers (upgrades.go)
+		return false
+	case habit.wantsPages.Load():
+		return true
+	}
+	return size <= trialBytes && (habit.reread.Load() || fs.trials.begin(&f.trial, size))
+}
+
+// A readHabit is what the handles of a file have shown of its use. It lasts until the kernel forgets the inode.
+type readHabit struct {
+	wantsPages atomic.Bool  // the file was mapped, or read in short steps
+	reread     atomic.Bool  // its present bytes were read before
+	end        atomic.Int64 // of the last short direct read
+	steps      atomic.Int32 // short direct reads in a row, each close behind the one before
+}
+
+// After shortSteps reads of up to shortRead bytes in a row, a file wants the page cache.
+const shortRead, shortSteps = 32 << 10, 16
+
+// noteDirect notes a direct read of n bytes at off.
+func (h *readHabit) noteDirect(off int64, n int) {
+	setOnce(&h.reread)
+	if n > shortRead || h.wantsPages.Load() {
+		return
+	}
+	if gap := off - h.end.Swap(off+int64(n)); gap < 0 || gap > shortRead {
+		h.steps.Store(0)
+	} else if h.steps.Add(1) >= shortSteps {
+		h.wantsPages.Store(true)
+	}
+}
+
+// notePages notes a READ for the page cache. Only a mapping or sendfile(2) sends one through a direct handle.
+func (h *readHabit) notePages(direct bool) {
+	if setOnce(&h.reread); direct {
+		setOnce(&h.wantsPages)
+	}
+}
+
+// setOnce sets a flag that many processors read.
+func setOnce(b *atomic.Bool) {
+	if !b.Load() {
+		b.Store(true)
+	}
+}
+
+// pageTrials is a token bucket that bounds what streams lose by the page cache. A file of unknown use pays its size at
+// the open. It gets all back if its first READ is not that of a stream, and else what it has not read at the close.
+type pageTrials struct {
+	mu    sync.Mutex
+	spent int64     // bytes; guarded by mu
+	at    time.Time // when spent was last lowered
+}
+
+// The bucket holds trialBytes, and gains trialRate in a second. That rate costs about 2% of a processor.
+const trialBytes, trialRate = 80 << 20, 32 << 20
+
+// A trial is the part of a handle in pageTrials.
+type trial struct {
+	unread  atomic.Int64 // bytes that are paid for
+	started atomic.Bool
+}
+
+// begin takes size bytes from the bucket, if it has them.
+func (p *pageTrials) begin(t *trial, size int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	gained := int64(min(now.Sub(p.at), time.Minute).Seconds() * trialRate)
+	if p.spent, p.at = max(p.spent-gained, 0), now; p.spent+size > trialBytes {
+		return false
+	}
+	p.spent += size
+	t.unread.Store(size)
+	return true
+}
+
+// read notes a READ of n bytes for the page cache.
+func (p *pageTrials) read(t *trial, n int) {
+	if t.unread.Load() <= 0 {
+		return
+	}
+	if !t.started.Swap(true) && n <= shortRead {
+		p.end(t)
+	}
+	t.unread.Add(-int64(n))
+}
+
+// end gives back what a handle has not read.
+func (p *pageTrials) end(t *trial) {
+	if n := t.unread.Swap(0); n > 0 {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.spent -= n
+	}
+}

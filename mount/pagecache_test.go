@@ -1,0 +1,129 @@
+package mount_test
+
+import (
+	"bytes"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/mount/mounttest"
+)
+
+// hasPage reports whether the kernel has the first page of a file after one more mmap, which drops the pages of a direct handle.
+func hasPage(t *testing.T, fd int) bool {
+	t.Helper()
+	m, err := unix.Mmap(fd, 0, 4096, unix.PROT_READ, unix.MAP_PRIVATE)
+	check(t, err)
+	defer func() { check(t, unix.Munmap(m)) }()
+	in := make([]byte, 1)
+	check(t, mincore(m, in))
+	return in[0]&1 != 0
+}
+
+// readInSteps reads from off to the end of a file, or to end, in calls of step bytes.
+func readInSteps(t *testing.T, fd, off, end, step int) (all []byte) {
+	t.Helper()
+	for p := make([]byte, step); off < end; {
+		n, err := unix.Pread(fd, p, int64(off))
+		if check(t, err); n == 0 {
+			break
+		}
+		all, off = append(all, p[:n]...), off+n
+	}
+	return all
+}
+
+func TestWhichReadsUseThePageCache(t *testing.T) {
+	s, _ := mounttest.Shared(t)
+	for name, c := range map[string]struct {
+		options       string
+		size          int64
+		flags, step   int
+		first, second bool // handle
+	}{
+		"middle":      {"", 8 << 20, 0, 16, true, true},
+		"none":        {"cache=none", 8 << 20, 0, 16, false, false},
+		"direct":      {"", 8 << 20, unix.O_DIRECT, 16, false, false},
+		"large-steps": {"", 1 << 30, 0, 16, false, true},
+		"stream":      {"", 1 << 30, 0, 128 << 10, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := create(t, s.Mount(t, name, c.options)+"/which-"+name)
+			defer os.Remove(path)
+			check(t, os.Truncate(path, c.size))
+			for i, want := range []bool{c.first, c.second} {
+				fd := open(t, path, unix.O_RDONLY|c.flags)
+				if readInSteps(t, fd, 0, 20*c.step, c.step); hasPage(t, fd) != want {
+					t.Errorf("handle %d has pages: %v", i, !want)
+				}
+			}
+		})
+	}
+}
+
+// cachedFile returns a handle on the second of two mounts, through which the kernel has read the first page of data.
+func cachedFile(t *testing.T, a, b string, data []byte) (fd int) {
+	t.Helper()
+	create(t, a, data...)
+	eventually(t, "handle with pages", func() bool { // the writer's RELEASE may be on its way
+		var err error
+		fd, err = unix.Open(b, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		check(t, err)
+		if readInSteps(t, fd, 0, 1, 1); hasPage(t, fd) {
+			return true
+		}
+		check(t, unix.Close(fd))
+		return false
+	})
+	t.Cleanup(func() { unix.Close(fd) })
+	return fd
+}
+
+// An open handle with pages sees each write and each new size at once, without a stat.
+func TestCachedReadsFollowChanges(t *testing.T) {
+	a, b := two(t)
+	for name, writer := range map[string]string{"/other": a, "/same": b} {
+		data := bytes.Repeat([]byte("old "), 100_000)
+		fd := cachedFile(t, a+name, b+name, data)
+		readInSteps(t, fd, 0, len(data), 5000)
+		w := open(t, writer+name, unix.O_WRONLY)
+		for i, size := range []int{400_000, 399_990, 300_000, 350_000, 131_072, 131_000, 10, 0, 9000} {
+			if size < len(data) {
+				data = data[:size]
+				check(t, unix.Ftruncate(w, int64(size)))
+			} else {
+				data = bytes.Repeat([]byte{byte(i + 1)}, size)
+				check(t, write(w, data, 0))
+			}
+			from := max(size-20_000, 0)
+			if got := readInSteps(t, fd, from, 1<<20, 100); !bytes.Equal(got, data[from:]) {
+				t.Fatalf("%s: a file of %d bytes reads as %d, or has wrong ones", name, size, from+len(got))
+			}
+		}
+	}
+}
+
+// A mount that cannot renew its lease gets no recall. It drops the pages of open files, but for those of programs.
+func TestPagesEndWithTheLease(t *testing.T) {
+	s := mounttest.Expiring(t)
+	root := s.Point(t, "mnt")
+	var maps [][]byte
+	for name, head := range []string{"data", "\x7fELF"} {
+		path := root + "/" + string(rune('a'+name))
+		m, err := unix.Mmap(cachedFile(t, path, path, []byte(head)), 0, 4096, unix.PROT_READ, unix.MAP_SHARED)
+		check(t, err)
+		defer func() { check(t, unix.Munmap(m)) }()
+		maps = append(maps, m)
+	}
+	check(t, unix.Fsync(open(t, root, unix.O_RDONLY)))
+	for replica := range 2 {
+		check(t, s.Do(mounttest.Request{Op: "stop-meta", Target: replica}))
+		defer func() { check(t, s.Do(mounttest.Request{Op: "start-meta", Target: replica})) }()
+	}
+	in := make([]byte, 1)
+	eventually(t, "drop of the data's page", func() bool { return mincore(maps[0], in) == nil && in[0]&1 == 0 })
+	if check(t, mincore(maps[1], in)); in[0]&1 == 0 {
+		t.Error("the program has lost its page")
+	}
+}

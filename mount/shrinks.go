@@ -1,0 +1,128 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/pause"
+)
+
+// shrinks tells the kernel of truncations by other clients. A short answer to a READ of pages is the only way to do that.
+// The kernel ignores the new size if pages were dropped, or another READ was short, since it sent the READ. The program
+// then gets the zeros with which the kernel has filled the pages. So the mount takes three steps:
+//
+//  1. It refuses the READ. That is a read-ahead, whose error no program sees. Drops of the file's pages wait from now on.
+//  2. The kernel asks again for each page that the program needs, one after the other. The mount answers.
+//  3. After shrinkTime without such a READ the refused pages are dropped, so that the next READ is a read-ahead again.
+type shrinks struct {
+	mu    sync.Mutex
+	files map[rfs.InodeID]*shrink // guarded by mu, with their fields
+}
+
+type shrink struct {
+	refused []pageSpan
+	reads   int // of step 2, under way
+	timer   *time.Timer
+	over    chan struct{}
+}
+
+// shrinkTime is how long a program may take to run again after its READ, on a busy node.
+const shrinkTime = 50 * time.Millisecond
+
+// maxShrinkTime bounds the wait of a drop, for which a writer on another client may be waiting.
+const maxShrinkTime = time.Second
+
+// refuse notes that a READ fails.
+func (s *shrinks) refuse(read pageSpan, drop func(ino rfs.InodeID, off, n int64)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x := s.files[read.ino]
+	if x == nil {
+		x = &shrink{over: make(chan struct{})}
+		x.timer = time.AfterFunc(shrinkTime, func() {
+			for _, r := range s.end(read.ino, x) {
+				drop(r.ino, r.off, r.n)
+			}
+		})
+		if s.files == nil {
+			s.files = map[rfs.InodeID]*shrink{}
+		}
+		s.files[read.ino] = x
+	}
+	x.refused = append(x.refused, read)
+	x.timer.Reset(shrinkTime)
+}
+
+// end ends x unless a READ is under way, and returns the pages to drop.
+func (s *shrinks) end(ino rfs.InodeID, x *shrink) []pageSpan {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if x.reads > 0 || s.files[ino] != x {
+		return nil
+	}
+	delete(s.files, ino)
+	close(x.over)
+	return x.refused
+}
+
+// beginRetry returns nil, unless a READ asks again for refused pages. The caller then calls endRetry.
+func (s *shrinks) beginRetry(read pageSpan) *shrink {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x := s.files[read.ino]
+	if x == nil || !slices.ContainsFunc(x.refused, func(r pageSpan) bool { return r.off <= read.off && read.off+read.n <= r.off+r.n }) {
+		return nil
+	}
+	x.reads++
+	return x
+}
+
+func (s *shrinks) endRetry(x *shrink) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x.reads--
+	x.timer.Reset(shrinkTime)
+}
+
+// await returns when pages of a file may be dropped.
+func (s *shrinks) await(ino rfs.InodeID) {
+	s.mu.Lock()
+	x := s.files[ino]
+	s.mu.Unlock()
+	if x != nil {
+		pause.Until(context.Background(), maxShrinkTime, x.over)
+	}
+}
+
+// tellsOfShrink reports whether the kernel may take the file for longer than an answer of n bytes says. It asks for no page past its size.
+func (f *file) tellsOfShrink(n, asked int) bool {
+	return asked-n >= unix.Getpagesize() || n < asked && f.LastShrink() != f.toldShrink.Load()
+}
+
+// readPages carries out a READ for the page cache.
+func (fs *fileSystem) readPages(ctx context.Context, f *file, writable bool, buf []byte, off int64) (int, error) {
+	ps, span := &fs.pages, pageSpan{f.Inode(), off, int64(len(buf))}
+	retry := ps.shrinks.beginRetry(span)
+	if retry != nil {
+		defer ps.shrinks.endRetry(retry)
+	}
+	n, err := ps.read(ctx, &fs.sizes, f, writable, buf, off)
+	switch {
+	case err != nil && !errors.Is(err, io.EOF) || !f.tellsOfShrink(n, len(buf)):
+	case retry == nil:
+		ps.shrinks.refuse(span, ps.dropAll)
+		err = unix.EINTR
+	case ps.isDropping(span.ino) && !f.interrupted.Swap(true): // a recall cannot wait, so the program has to repeat its call
+		err = unix.EINTR
+	case n > 0:
+		f.toldShrink.Store(f.LastShrink())
+	}
+	return n, err
+}
