@@ -26,10 +26,11 @@
 //
 // # Bytes
 //
-// Files are opened with FOPEN_DIRECT_IO: reads and writes of up to 1 MiB come
+// Writers and streams get FOPEN_DIRECT_IO: reads and writes of up to 1 MiB come
 // straight from the program, several at once for one file, and the kernel keeps no pages that
-// could be stale or that could write back bytes nobody wrote. What is mapped, or sent by sendfile(2), goes
-// through the page cache. The kernel writes and drops a file's pages when another client opens it and one of them writes.
+// could be stale or that could write back bytes nobody wrote. Mappings, sendfile(2), and readers that are no
+// streams go through the page cache (pagecache.go).
+// The kernel writes and drops a file's pages when another client opens it and one of them writes.
 // From then on it drops each page 0.2 ms after reading it, and the writes of other clients wait for that. The mount writes only the changed
 // bytes of a dirty page (pages.go). It saves the bytes that a direct read puts into a mapped page after its drop (pins.go).
 // A WRITE's bytes are copied once, from FUSE's buffer into the stripe's; a READ's are

@@ -118,7 +118,7 @@ func (g *generator) phrases(steps int) {
 		}
 		pick(g, g.newFiles, g.changeNames, g.changeNames, g.changeNames, g.moveDir, g.changeAttr, g.changeAttr, g.changeAttr, g.look, g.look, g.walk,
 			g.rewrite, g.rewrite, g.runAgain, g.useHandle, g.useHandle, g.useHandle, g.share, g.lockFile, g.rare, g.special, g.clones, g.snapshot,
-			g.logLines, g.objects, g.objects)()
+			g.follow, g.logLines, g.objects, g.objects)()
 	}
 }
 
@@ -393,6 +393,20 @@ func (g *generator) share() {
 		for range 1 + g.IntN(3) {
 			g.transfer(who[i], h[i])
 		}
+	}
+}
+
+// follow reads a file through the page cache, while the same mount or another changes it.
+func (g *generator) follow() {
+	f, reader, writer := g.file(), g.who, g.anyone()
+	r := g.openFile(reader, f, "r")
+	g.addFor(reader, "pread", r, 0, g.size())
+	w := g.openFile(writer, f, pick(g, "rw", "rw", "rw,trunc", "rw,append"))
+	for range 1 + g.IntN(4) {
+		if g.transfer(writer, w); g.oneIn(3) {
+			g.addFor(writer, "ftruncate", w, g.size())
+		}
+		g.addFor(reader, "pread", r, pick(g, 0, g.size()), g.size())
 	}
 }
 
