@@ -143,15 +143,13 @@ func (f *File) Flush(ctx context.Context) error {
 	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
 }
 
-// Sync makes all bytes of the file durable that any client has written, and reports its size and mtime to the metadata service.
+// Sync makes all bytes of the file durable that any client has written, and its size and names.
 // It returns the errors that Flush returns.
-func (f *File) Sync(ctx context.Context) error { return f.sync(ctx, (*inode).tellAttr) }
-
-func (f *File) sync(ctx context.Context, tell func(*inode, context.Context) error) error {
+func (f *File) Sync(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
 	}
-	err := f.report(f.ino.syncAnd(ctx, true, tell))
+	err := f.report(f.ino.sync(ctx, true))
 	if err == nil {
 		err = f.ino.stripes().AwaitPages(ctx)
 	}

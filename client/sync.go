@@ -26,11 +26,6 @@ type syncs struct {
 //
 // With whole, sync also covers what other clients have written to the file.
 func (ino *inode) sync(ctx context.Context, whole bool) error {
-	return ino.syncAnd(ctx, whole, (*inode).tellAttr)
-}
-
-// syncAnd is sync with another function for the part of the metadata service.
-func (ino *inode) syncAnd(ctx context.Context, whole bool, tell func(*inode, context.Context) error) error {
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if err := ino.precede(ctx); err != nil {
@@ -41,7 +36,7 @@ func (ino *inode) syncAnd(ctx context.Context, whole bool, tell func(*inode, con
 		return err
 	}
 	told := make(chan error, 1)
-	go func() { told <- tell(ino, ctx) }() // the metadata's disks and those of the targets need not wait for each other
+	go func() { told <- ino.tellAttr(ctx) }() // the metadata's disks and those of the targets need not wait for each other
 	err := ino.syncTouched(ctx, whole, hidden)
 	return cmp.Or(err, <-told)
 }
@@ -56,10 +51,11 @@ func (ino *inode) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	touched, foreign := ino.stripes().TakeTouched(), ino.syncs.foreign || !ino.cached()
 	ino.syncs.foreign = !ino.cached() || foreign && !whole
 	ino.mu.Unlock()
-	ino.fs.targets.PushCommits(ctx)
 	var err error
 	if foreign && whole {
 		err = ino.touchForeign(ctx, touched)
+	} else if foreign {
+		touched.Widen()
 	}
 	if err == nil {
 		err = ino.syncSlots(ctx, touched)
@@ -118,20 +114,34 @@ func (ino *inode) precede(ctx context.Context) error {
 	return nil
 }
 
-// tellAttr returns when the metadata service has durably stored size and mtime, and the file's names.
+// tellAttr returns when the metadata service has durably stored the file's size and names.
+//
+// Writes in place by the file's only user need no command, and stay unreported until the close or a recall. A stored
+// mtime would be of no use: the service asks a living writer for it, and gives the file a new one if the writer dies.
 func (ino *inode) tellAttr(ctx context.Context) (err error) {
 	ino.mu.Lock()
-	batched := ino.worksAlone()
+	alone, inPlace := ino.worksAlone(), ino.wroteInPlace()
 	ino.mu.Unlock()
-	if batched {
-		err = ino.commitInBatch(ctx, 0)
-	} else {
+	if !alone {
 		err = ino.commitAttr(ctx)
+	} else if !inPlace {
+		err = ino.commitInBatch(ctx, 0)
 	}
 	if err != nil {
 		return err
 	}
 	return ino.fs.meta.Settle(ctx, ino.id)
+}
+
+// wroteInPlace reports whether readers find the unreported writes by the attributes that are reported already.
+// mu is held.
+func (ino *inode) wroteInPlace() bool {
+	s, f := &ino.size, &ino.filled
+	if s.reportingEnd > 0 || s.place.Pack != 0 || ino.shares.Bytes > 0 {
+		return false
+	}
+	// After a power failure, checkEnd would take a zero in the place of Filled.Last for a lost append.
+	return s.now == s.reported && s.unreportedEnd <= f.End && f.Unsure == 0 && (f.Last == 0 || f.run.Last == f.Last)
 }
 
 // syncSlots makes changes durable. If the targets have lost some, each handle reports that once.

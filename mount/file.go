@@ -354,14 +354,8 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 	})
 }
 
-// onlyData in FsyncIn.FsyncFlags stands for fdatasync(2) (FUSE_FSYNC_FDATASYNC).
-const onlyData = 1
-
 func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return fs.withFile("fsync", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
-		if in.FsyncFlags&onlyData != 0 {
-			return cmp.Or(fs.pins.sync(c, f), f.SyncData(c))
-		}
 		return cmp.Or(fs.pins.sync(c, f), f.Sync(c))
 	})
 }

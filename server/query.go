@@ -129,6 +129,9 @@ func (s *Server) list(ctx context.Context, q *request) {
 
 // sync makes all acknowledged changes durable. The reply has the epoch of the target's map, which is newer after a restart.
 func (s *Server) sync(ctx context.Context, q *request) {
+	if q.c.Flags&wire.FlagCommits != 0 && !s.commitFirst(ctx, q) {
+		return
+	}
 	do := q.t.store.Sync
 	if q.c.Flags&wire.FlagLater != 0 {
 		do = q.t.store.SyncLater
@@ -141,6 +144,20 @@ func (s *Server) sync(ctx context.Context, q *request) {
 	default:
 		q.failStore(err)
 	}
+}
+
+// commitFirst carries out the COMMIT that a SYNC brings. If that fails, it answers q and returns false.
+func (s *Server) commitFirst(ctx context.Context, q *request) bool {
+	entries, ok := s.admitEntries(ctx, q)
+	if !ok {
+		return false
+	}
+	_, err := q.t.commit(entries)
+	q.endChange()
+	if q.leaveQueue(); err != nil {
+		q.failStore(err)
+	}
+	return err == nil
 }
 
 // targetStat returns the space of the target, its state, and the epoch of its map.

@@ -193,14 +193,9 @@ func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n i
 }
 
 // Sync is client.File.Sync. It also reports changes of the file that were lost with a session.
-func (f *File) Sync(ctx context.Context) error { return f.sync(ctx, (*client.File).Sync) }
-
-// SyncData is the same for client.File.SyncData.
-func (f *File) SyncData(ctx context.Context) error { return f.sync(ctx, (*client.File).SyncData) }
-
-func (f *File) sync(ctx context.Context, sync func(*client.File, context.Context) error) error {
+func (f *File) Sync(ctx context.Context) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error {
-		if err := sync(h, ctx); err != nil {
+		if err := h.Sync(ctx); err != nil {
 			return err
 		}
 		return f.fs.reportLoss(h.Inode())

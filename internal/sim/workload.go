@@ -228,11 +228,7 @@ func (w *worker) randomStep(ctx context.Context) error {
 	case dice < 16:
 		return w.truncate(ctx, i, f, off)
 	case dice < 18:
-		flush := f.Sync
-		if f, ok := f.(interface{ SyncData(context.Context) error }); ok && dice == 17 { // earlier releases lack it
-			flush = f.SyncData
-		}
-		err := withRoom(ctx, func() error { return flush(ctx) })
+		err := withRoom(ctx, func() error { return f.Sync(ctx) })
 		w.noteLostWrites()
 		if err == nil {
 			w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)

@@ -47,7 +47,7 @@ import (
 //	REPACK    80 inode of the new pack 8 | parts 4 | reserved 4 | 96 (off 4 | len 4) x parts      inode: the pack
 //	FREE      80 from 8 | to 8                                                                     offsets in the object
 //	GATHER    80 tag 16 | nseg 4 | reserved 4 | 104 segment 12 x nseg
-//	SYNC, DELETE, TARGET-STAT, SCRUB   the common part alone
+//	SYNC, DELETE, TARGET-STAT, SCRUB   the common part alone (SYNC with flag 2: as COMMIT)
 //	PROBE     the common part alone                             flag 1: of the disk; else the payload is dropped, and zeros are pushed
 //	DROPPED   as COMMIT: an entry's inode, and its tag, are those of a READ with FlagPages
 //	AWAIT     80 page number 8 | 88

@@ -159,3 +159,7 @@ func DecodeRetag(b []byte) (r Retag, err error) {
 
 // FlagLater of SYNC makes the target reply after its next flush, which it does not start for this.
 const FlagLater = 1
+
+// FlagCommits of SYNC says that the request has the form of a COMMIT, which the target carries out first. It needs
+// cluster version 7.
+const FlagCommits = 2

@@ -165,6 +165,5 @@ func (pb *Publisher) write(ctx context.Context, b *batch) error {
 	if err := o.Write(ctx, buf, stripeio.Plan{Kind: wire.Full, Synced: true}); err != nil {
 		return err
 	}
-	pb.Targets.PushCommits(ctx)
 	return pb.Targets.Sync(ctx, b.layout, o.TakeTouched())
 }

@@ -115,7 +115,7 @@ func copyTag(ino rfs.InodeID, made int64) rfs.Tag {
 }
 
 // CopyOut writes p, the bytes of a packed file that was made at a time, to the file's own first stripe. All clients write the copy with the same tag,
-// which is lower than those of their changes. above is as in stripeio.Object.WriteAs.
+// which is lower than those of their changes. above is as in stripeio.Object.WriteAs. The caller syncs the copy.
 func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64, p []byte, above func() error) (err error) {
 	tag := copyTag(file.ID, made)
 	if err := r.Targets.Clock.Observe(tag.HLC); err != nil {
@@ -126,7 +126,6 @@ func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64,
 	if err := r.fill(ctx, file, b, p); err != nil {
 		return err
 	}
-	defer r.Targets.PushCommits(ctx)
 	return file.WriteAs(ctx, b, tag, above)
 }
 

@@ -2,17 +2,19 @@ package stripeio
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/placement"
 	"rfs/transport/wire"
 )
 
 // commits queues COMMIT hints by target. It sends them when a target has
 // hintsMax of them, when the oldest is hintAge old, and before a request that
-// needs this client's versions complete. A lost hint costs a reader one RESOLVE.
+// needs this client's versions complete. A SYNC takes them along. A lost hint costs a reader one RESOLVE.
 type commits struct {
 	ts   *Targets
 	kick chan struct{} // capacity 1: hints wait
@@ -25,6 +27,7 @@ type commits struct {
 type hints struct {
 	sending chan struct{}      // capacity 1, full while hints are on their way: one sender at a time
 	entries []wire.CommitEntry // guarded by commits.mu
+	taken   uint64             // how often a sender has taken them; guarded by commits.mu
 	batch   []wire.CommitEntry // batch and hdr belong to the sender
 	hdr     []byte
 }
@@ -82,6 +85,30 @@ func (ts *Targets) PushCommits(ctx context.Context) {
 	wg.Wait()
 }
 
+// syncHeader returns a SYNC whose flush covers the target's hints: it has them, or the target has answered them. The
+// caller calls synced after a good answer. Until then they stay queued, since a reader must not wait for the flush.
+// One SYNC at a time goes to a target.
+func (c *commits) syncHeader(ctx context.Context, head wire.Common) (hdr []byte, synced func()) {
+	c.mu.Lock()
+	h := c.by[head.Target]
+	if h == nil || len(h.sending) > 0 || len(h.entries) > wire.MaxEntries || len(h.entries) == 0 || !c.ts.Map().Has(placement.Version7) {
+		if c.mu.Unlock(); h != nil {
+			c.send(ctx, head.Target, h)
+		}
+		return wire.AppendCommon(nil, &head), func() {}
+	}
+	defer c.mu.Unlock()
+	n, taken := len(h.entries), h.taken
+	head.Flags |= wire.FlagCommits
+	return wire.AppendCommit(nil, &head, h.entries), func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if h.taken == taken {
+			h.entries = slices.Delete(h.entries, 0, n)
+		}
+	}
+}
+
 // each calls f for each target with hints that wait or are on their way.
 func (c *commits) each(f func(t rfs.TargetID, h *hints)) {
 	c.mu.Lock()
@@ -105,6 +132,7 @@ func (c *commits) send(ctx context.Context, t rfs.TargetID, h *hints) {
 	}
 	c.mu.Lock()
 	h.entries, h.batch = h.batch[:0], h.entries
+	h.taken++
 	c.mu.Unlock()
 	for rest := h.batch; len(rest) > 0 && c.ts.Map().IsUp(t); {
 		n := min(len(rest), wire.MaxEntries)

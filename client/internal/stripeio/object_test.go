@@ -76,6 +76,13 @@ func firstWrong(a, b []byte) int {
 // write writes p at an offset of a stripe, and sends the COMMITs.
 func write(t *testing.T, o *Object, kind wire.Kind, stripe uint32, in int64, p []byte) {
 	t.Helper()
+	prepare(t, o, kind, stripe, in, p)
+	o.ts.PushCommits(t.Context())
+}
+
+// prepare is write that leaves the COMMITs queued.
+func prepare(t *testing.T, o *Object, kind wire.Kind, stripe uint32, in int64, p []byte) {
+	t.Helper()
 	b := stripebuf.New(o.Layout, stripe)
 	defer b.Release()
 	for i := range o.Layout.K {
@@ -89,7 +96,6 @@ func write(t *testing.T, o *Object, kind wire.Kind, stripe uint32, in int64, p [
 	if err := o.Write(t.Context(), b, Plan{Kind: kind}); err != nil {
 		t.Fatal(err)
 	}
-	o.ts.PushCommits(t.Context())
 }
 
 func check(t *testing.T, o *Object, stripe uint32, want []byte) {
@@ -165,8 +171,8 @@ func TestWritesLeaveNotes(t *testing.T) {
 		syncs += s.Calls[wire.OpSync]
 		s.Mu.Unlock()
 	}
-	if syncs != o.Layout.Width() {
-		t.Errorf("%d SYNCs, want one for each member of the slot", syncs)
+	if syncs != 1+int(o.Layout.M) {
+		t.Errorf("%d SYNCs, want one for each member with the bytes", syncs)
 	}
 }
 

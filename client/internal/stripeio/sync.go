@@ -19,10 +19,12 @@ import (
 type change struct {
 	slot rfs.SlotID
 	in   placement.Epochs
+	// only is one more than a data shard if the change concerns that shard and the parity alone. 0: it concerns all.
+	only uint8
 }
 
 func changeIn(slot rfs.SlotID, e rfs.Epoch) change {
-	return change{slot, placement.Epochs{First: e, End: e + 1}}
+	return change{slot: slot, in: placement.Epochs{First: e, End: e + 1}}
 }
 
 // Changes are writes that no SYNC has covered.
@@ -39,6 +41,35 @@ func (o *Object) touch(c change) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.touched[c] = true
+}
+
+// touchShards is touch for a version with the write set w. A short write thus leaves the other disks of its slot alone.
+func (o *Object) touchShards(c change, w rfs.ShardSet) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	some := uint8(0)
+	for i := range o.Layout.K {
+		if w.Has(i) {
+			some++
+		}
+	}
+	if some == 0 || some == o.Layout.K {
+		o.touched[c] = true
+		return
+	}
+	for i := range o.Layout.K {
+		if c.only = i + 1; w.Has(i) {
+			o.touched[c] = true
+		}
+	}
+}
+
+// Widen makes the changes concern all members of their slots, for writes on top of bytes that may not be durable.
+func (touched Changes) Widen() {
+	for c := range touched {
+		c.only = 0
+		touched[c] = true
+	}
 }
 
 // TouchStripe has the next SYNC cover a stripe, which other clients may have written.
@@ -128,18 +159,21 @@ func (touched Changes) dropLost(l rfs.Layout, pool *placement.Pool) (err error) 
 	return err
 }
 
-// targets returns the live targets of the touched slots, and whether they are enough.
+// targets returns the live targets that the changes concern, and whether their slots have enough members.
 func (touched Changes) targets(l rfs.Layout, m *placement.Map, pool *placement.Pool) (want map[rfs.TargetID]bool, enough bool) {
 	want, enough = map[rfs.TargetID]bool{}, true
 	for c := range touched {
 		s := &pool.Slots[c.slot]
-		for _, t := range liveMembers(m, s) {
-			want[t] = true
-		}
 		whole := 0
 		for i := range s.Members {
 			if m.Whole(s, i) {
 				whole++
+			}
+		}
+		all := c.only == 0 || c.in.First != s.Epoch || whole < len(s.Members) // a rebuild may have moved the bytes
+		for i, t := range liveMembers(m, s) {
+			if all || i+1 == c.only || i >= l.K {
+				want[t] = true
 			}
 		}
 		enough = enough && whole >= int(l.K)
@@ -254,7 +288,12 @@ func (ts *Targets) sendSync(ctx context.Context, t rfs.TargetID) (transport.Repl
 		}
 	})
 	defer watch.Stop()
-	return ts.ask(ctx, t, wire.OpSync, wire.AppendCommon(nil, &head), nil)
+	hdr, synced := ts.commits.syncHeader(ctx, head)
+	rep, err := ts.ask(ctx, t, wire.OpSync, hdr, nil)
+	if err == nil && rep.Status == wire.StatusOK {
+		synced()
+	}
+	return rep, err
 }
 
 func noPool(id rfs.PoolID) error {

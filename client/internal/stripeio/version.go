@@ -371,8 +371,12 @@ func (w *version) committed(in placement.Epochs) {
 		w.ts.counts.Partial.Inc()
 	}
 	w.countStored()
-	w.change = change{w.slot.ID, in}
-	w.obj.touch(w.change)
+	w.change = change{slot: w.slot.ID, in: in}
+	if w.core.done {
+		w.obj.touch(w.change)
+	} else {
+		w.obj.touchShards(w.change, w.w)
+	}
 }
 
 // abort tells the members that took the version to drop it. Where it does not arrive, the slot's leader rolls the version back later.

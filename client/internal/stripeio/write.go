@@ -66,7 +66,6 @@ func (o *Object) Durably(ctx context.Context, stripe uint32, write func(*Object)
 	if o.tagged(stripe, rfs.Tag{HLC: apart.UnreportedClock()}); err != nil {
 		return err
 	}
-	o.ts.PushCommits(ctx)
 	apart.TouchStripe(stripe)
 	return o.ts.Sync(ctx, o.Layout, apart.TakeTouched())
 }

@@ -265,15 +265,18 @@ func (t *Target) serve(c *Cluster, op wire.Op, h wire.Common, hdr, src, dst []by
 		v.Tag = r.New
 		t.sort(h.Key)
 		return wire.StatusOK, nil, 0
-	case wire.OpCommit, wire.OpAbort:
-		_, entries, _ := wire.DecodeCommit(hdr)
+	case wire.OpCommit, wire.OpAbort, wire.OpSync:
+		_, entries, _ := wire.DecodeCommit(hdr) // a plain SYNC has none
 		for i := range entries.Len() {
 			e := entries.At(i)
-			if v := t.find(e.Key, e.Tag, e.Kind); v != nil && op == wire.OpCommit {
+			if v := t.find(e.Key, e.Tag, e.Kind); v != nil && op != wire.OpAbort {
 				v.done = true
 			} else if v != nil && !v.done {
 				t.drop(e.Key, v)
 			}
+		}
+		if op == wire.OpSync {
+			return wire.StatusOK, wire.AppendTargetStat(nil, new(wire.TargetStat)), 0
 		}
 		return wire.StatusOK, wire.AppendCommitReply(nil, nil), 0
 	case wire.OpRead:
@@ -302,8 +305,6 @@ func (t *Target) serve(c *Cluster, op wire.Op, h wire.Common, hdr, src, dst []by
 			}
 		}
 		return wire.StatusOK, nil, 0
-	case wire.OpSync:
-		return wire.StatusOK, wire.AppendTargetStat(nil, new(wire.TargetStat)), 0
 	case wire.OpList:
 		return t.list(hdr, dst)
 	}

@@ -10,7 +10,7 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-func TestSyncDataReportsOnlyWhatReadersNeed(t *testing.T) {
+func TestSyncReportsOnlyWhatReadersNeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newCluster(t)
 		fs := newClient(t, d)
@@ -36,7 +36,7 @@ func TestSyncDataReportsOnlyWhatReadersNeed(t *testing.T) {
 			time.Sleep(time.Microsecond) // a bubble's clock stands still between two calls
 			before := reported()
 			writeAt(t, f, step.bytes, step.page*int64(len(page)))
-			metatest.OK(t, f.SyncData(t.Context()))
+			metatest.OK(t, f.Sync(t.Context()))
 			if got := reported() != before; got != step.reports {
 				t.Errorf("%s: reported: %v, want %v", step.name, got, step.reports)
 			}
