@@ -74,14 +74,7 @@ func (d *device) work() {
 	for w.await() == nil {
 		d.listens.Store(false)
 		d.watch()
-		for n := 1; w.err == nil; n++ {
-			if d.taken.Add(1); n%inARow == 0 || len(w.in) > smallFile || payloadRoom(w.in) > smallFile {
-				d.relieve()
-			}
-			w.answer()
-			w.read()
-		}
-		if d.listens.Swap(true) && !d.rest() {
+		if !w.answerAll() && d.listens.Swap(true) && !d.rest() {
 			return
 		}
 	}
@@ -91,6 +84,21 @@ func (d *device) work() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	close(d.ended)
+}
+
+// answerAll answers the worker's request, and further ones while another worker listens. It reports whether this one
+// listens now, which begins with a look for a request.
+func (w *worker) answerAll() (listens bool) {
+	for d := w.d; w.err == nil; w.read() {
+		d.taken.Add(1)
+		if w.found++; w.found%inARow == 0 || len(w.in) > smallFile || payloadRoom(w.in) > smallFile {
+			d.relieve()
+		}
+		if w.answer(); !d.listens.Swap(true) {
+			return true
+		}
+	}
+	return false
 }
 
 // rest returns true when the worker is called to listen, and false if it is to end.
@@ -143,6 +151,7 @@ type worker struct {
 
 	ready func(fd uintptr) bool // is poll
 	err   error                 // of read
+	found int                   // requests without a pause
 
 	ins, outs [1][]byte
 }
@@ -178,7 +187,7 @@ func (w *worker) read() {
 	n, err := w.d.retriever.read(w.d.fd, b)
 	w.err = err
 	if err != nil {
-		n = 0
+		n, w.found = 0, 0
 	}
 	w.in = b[:n]
 	if n <= pageSize-outHeader {
