@@ -1,4 +1,4 @@
-// Package arena provides the memory for payload: mapped, pre-faulted, on huge pages
+// Package arena provides the memory for payload: mapped, on huge pages
 // where the system has them, and never on the Go heap. A process has one arena, so
 // that an RDMA device registers each chunk of it once.
 //
@@ -277,7 +277,7 @@ func (a *Arena) drop(blk *block) {
 // wait for the chunk too.
 func (a *Arena) grow() error {
 	n := min(chunkSize, a.limit-a.mapped)
-	mem, huge, err := mapMemory(int(n), a.huge)
+	mem, huge, err := mapMemory(int(n), a.huge, a.mapped > 0)
 	if err != nil {
 		return fmt.Errorf("arena: map %d bytes beyond %d: %w: lower the arena's limit (%d) or give the process more memory", n, a.mapped, err, a.limit)
 	}
@@ -306,14 +306,16 @@ func (blk *block) cut(a *Arena, class int) {
 	}
 	blk.class, blk.bufs, blk.free = class, blk.cuts[class], blk.free[:0]
 	for i := n - 1; i >= 0; i-- {
-		x := &blk.bufs[i]
+		x := &blk.bufs[i] // one that exists is left untouched, since that would cost a cache miss
 		if fresh {
 			x.a, x.blk, x.idx = a, blk, uint16(i)
 			x.mem = blk.mem[i*size : (i+1)*size : (i+1)*size]
 		}
 		blk.free = append(blk.free, uint16(i))
-		if x.unused = unused; invariants.Enabled && !unused {
-			fill(x.mem, poison)
+		if invariants.Enabled {
+			if x.unused = unused; !unused {
+				fill(x.mem, poison)
+			}
 		}
 	}
 }

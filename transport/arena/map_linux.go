@@ -16,7 +16,10 @@ const hugePage = 2 << 20
 // mapMemory maps n bytes, a multiple of 4 MiB, on a 2 MiB boundary, and faults them in:
 // a page fault on the data path would cost more than the copy. With huge it uses reserved
 // huge pages if there are any, and else asks for transparent ones.
-func mapMemory(n int, huge bool) (mem []byte, isHuge bool, err error) {
+//
+// With hurry a caller waits for the first bytes. Transparent huge pages are then left to their first use, which takes
+// only one fault for 2 MiB. Clearing them all would take milliseconds, and small buffers reach few of them.
+func mapMemory(n int, huge, hurry bool) (mem []byte, isHuge bool, err error) {
 	defer func() {
 		if err == nil {
 			_ = unix.Madvise(mem, unix.MADV_DONTDUMP) // keeps users' data out of core files
@@ -46,6 +49,11 @@ func mapMemory(n int, huge bool) (mem []byte, isHuge bool, err error) {
 		advice = unix.MADV_HUGEPAGE
 	}
 	isHuge = unix.Madvise(mem, advice) == nil && huge
+	if hurry && isHuge {
+		if mem[0] = 0; isResident(mem[:hugePage]) { // the system does give huge pages
+			return mem, true, nil
+		}
+	}
 	if err := unix.Madvise(mem, unix.MADV_POPULATE_WRITE); err == unix.EINVAL {
 		for i := 0; i < n; i += 4096 { // a kernel before 5.14
 			mem[i] = 0
