@@ -144,7 +144,7 @@ func isClosed(c <-chan struct{}) bool {
 type worker struct {
 	d *device
 	// small has a request without payload in its first page. The answer begins at the end of that page, so that its payload
-	// is on whole pages. Longer requests and answers use large memory.
+	// is on whole pages. Longer requests and answers use pooled memory.
 	small []byte
 	in    []byte
 	large *[largeSize]byte // the memory that in is a part of, or nil
@@ -207,12 +207,21 @@ func (w *worker) release() {
 // up to 31 bytes further into its page than the source, and the large buffers of malloc(3) begin 16 bytes into one.
 const skew = 64
 
+// A middleAnswer has room for a READ of the kernel's read-ahead, of which a hundred may come at once.
+type middleAnswer [pageSize + smallFile + pageSize]byte
+
+var middleAnswers = invariants.Pool{New: func() any { return new(middleAnswer) }}
+
 // answer carries out the request. The next request uses the same memory: a handler copies what it keeps.
 func (w *worker) answer() {
 	out := w.small[pageSize-outHeader:]
-	if room := payloadRoom(w.in); room > 2*pageSize {
+	if room := payloadRoom(w.in); room > smallFile {
 		b := w.d.large.Get().(*[largeSize]byte)
 		defer w.d.large.Put(b)
+		out = b[pageSize+skew-outHeader:]
+	} else if room > 2*pageSize {
+		b := middleAnswers.Get().(*middleAnswer)
+		defer middleAnswers.Put(b)
 		out = b[pageSize+skew-outHeader:]
 	}
 	if w.d.root != fuse.FUSE_ROOT_ID {
