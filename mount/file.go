@@ -196,6 +196,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	if forCache && writable {
 		fs.sizes.noteMapped(f.Inode())
 		f.learnShare(in.Pid)
+		fs.pins.beforeStores(c, f, int64(in.Offset), len(buf))
 	}
 	if forCache && fs.opts.Cache != CachePage {
 		if n, err = fs.readPages(c, f, writable, buf, int64(in.Offset)); in.Offset == 0 && n > 0 {

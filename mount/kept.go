@@ -121,6 +121,13 @@ func (k *keptPages) openData() (files []rfs.InodeID) {
 	return files
 }
 
+func (k *keptPages) mayBeDirty(ino rfs.InodeID) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	f := k.files[ino]
+	return f != nil && f.mayBeDirty()
+}
+
 func (k *keptPages) forget(ino rfs.InodeID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -167,7 +167,17 @@ func (o *ownFiles) close() {
 
 // retrieve is pinned.Config.Retrieve.
 func (o *ownFiles) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (_ int, err error) {
-	if to == nil || o.dev.retriever.fits {
+	if to == nil || writesCopies() && !o.dev.retriever.fits { // other kernels keep the pages of a WRITE
+		if n, err = o.dev.retrieve(ino, off, n, nil); n == 0 || to == nil {
+			return n, err
+		}
+	}
+	return o.retrieveCached(ino, off, n, to)
+}
+
+// retrieveCached is retrieve for pages that are very likely cached.
+func (o *ownFiles) retrieveCached(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (_ int, err error) {
+	if o.dev.retriever.fits {
 		return o.dev.retrieve(ino, off, n, to)
 	}
 	o.mu.Lock()
@@ -178,21 +188,22 @@ func (o *ownFiles) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) 
 	} else if own.err != nil {
 		return 0, own.err
 	}
-	if writesCopies() { // other kernels keep the pages of a WRITE
-		if n, err = o.dev.retrieve(ino, off, n, nil); n == 0 {
-			return 0, err
+	for wait := spliceTime; n > 0; wait *= 2 {
+		if got, err := o.splice(own, off, n, to, wait); !errors.Is(err, os.ErrDeadlineExceeded) || wait > maxSpliceTime {
+			return got, err
 		}
+		n, err = o.dev.retrieve(ino, off, n, nil)
 	}
-	return o.splice(own, off, n, to)
+	return 0, err
 }
 
-// spliceTime is how long a splice may take before the mount checks that it does not wait for a page. Some
-// old kernels count unfilled pages as cached, so the mount gives up after maxSpliceTime in any case.
-const spliceTime, maxSpliceTime = 10 * time.Millisecond, 2 * time.Second
+// spliceTime is how long the first splice may take before the mount tries again with the pages that are still cached.
+// Some old kernels count unfilled pages as cached, so the tries end after one of maxSpliceTime.
+const spliceTime, maxSpliceTime = 10 * time.Millisecond, time.Second
 
-// splice puts n bytes of cached pages into a pipe. If the kernel drops one of them just now, splice(2) reads it again,
-// and for that it waits for the caller's WRITE. So it runs beside the caller, with a pipe that it can be left with.
-func (o *ownFiles) splice(own *ownFile, off int64, n int, to *pinned.Pipe) (int, error) {
+// splice puts n bytes of cached pages into a pipe. splice(2) reads a page that was just dropped, and may read ahead. For
+// that an old kernel waits for WRITEs, which wait for the caller. So it runs beside the caller, with a pipe of its own.
+func (o *ownFiles) splice(own *ownFile, off int64, n int, to *pinned.Pipe, wait time.Duration) (int, error) {
 	via, err := o.takePipe()
 	if err != nil {
 		return 0, err
@@ -203,18 +214,9 @@ func (o *ownFiles) splice(own *ownFile, off int64, n int, to *pinned.Pipe) (int,
 		defer close(done)
 		got, err = own.spliceTo(via, off, n)
 	}()
-	for wait := spliceTime; ; wait *= 2 {
-		if pause.Until(context.Background(), wait, done); isClosed(done) {
-			break
-		}
-		cached, _ := o.dev.retrieve(own.ino, off, n, nil)
-		if (cached < n || wait > maxSpliceTime) && !isClosed(done) {
-			go func() { <-done; via.Close() }()
-			if 0 < cached && cached < n {
-				return o.splice(own, off, cached, to)
-			}
-			return 0, nil
-		}
+	if pause.Until(context.Background(), wait, done); !isClosed(done) {
+		go func() { <-done; via.Close() }()
+		return 0, fmt.Errorf("splice pages of %v: %w", own.ino, os.ErrDeadlineExceeded)
 	}
 	if got > 0 {
 		got, err = via.MoveTo(to, got)

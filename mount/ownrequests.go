@@ -86,6 +86,9 @@ func (r *ownRequests) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 // Read fills no page for the mount, which wants only those that are cached.
 func (r *ownRequests) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if in.Fh == ownHandle {
+		if len(buf) > unix.Getpagesize() { // programs would read the unfilled pages of a read-ahead one by one
+			go r.pages.dropAll(node(in.NodeId), int64(in.Offset), int64(len(buf)))
+		}
 		return nil, fuse.ENODATA
 	}
 	return r.fileSystem.Read(cancel, in, buf)

@@ -28,6 +28,10 @@ type pages struct {
 	shrinks  shrinks
 	upgrades upgrades
 
+	// These two are nil from Linux 6.16 on.
+	copies     *copies
+	keepSpares func(f *file, off int64, n int) bool
+
 	mu    sync.Mutex
 	was   map[page][]byte           // guarded by mu
 	reads map[rfs.InodeID]int       // READs that are under way, or whose pages are still to be dropped; guarded by mu
@@ -118,10 +122,17 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 	}
 	time.AfterFunc(life, func() {
 		ps.shrinks.await(ino)
+		if ps.copies != nil && f.kept.mayBeDirty() {
+			ps.keepSpares(f, off, n)
+		}
 		ps.dropAll(ino, off, int64(n))
+		given.Dropped()
+		if ps.copies != nil && f.kept.mayBeDirty() {
+			time.Sleep(forgetLull)
+			ps.copies.settle(ino, forgetLull)
+		}
 		ps.forget(ino, off, was)
 		ps.add(ps.reads, ino, -1)
-		given.Dropped()
 	})
 }
 
@@ -143,13 +154,18 @@ func (ps *pages) dropAll(ino rfs.InodeID, off, n int64) {
 }
 
 // startDrop begins dropAll of a whole file. The channel is closed at its end.
-func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} {
+func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} { return ps.startDropWith(ino, 0) }
+
+// startDropWith is startDrop with a lull for copies.settle. The wait before the drop lets WRITEs find their pages.
+func (ps *pages) startDropWith(ino rfs.InodeID, lull time.Duration) <-chan struct{} {
 	dropped := make(chan struct{})
 	ps.add(ps.whole, ino, 1)
 	go func() {
 		defer close(dropped)
 		defer ps.noteMove(ino)
+		ps.copies.settle(ino, 0)
 		ps.upgrades.dropAround(ino, ps.dropAll)
+		ps.copies.settle(ino, lull)
 		if !ps.add(ps.whole, ino, -1) {
 			ps.upgrades.wake(ino)
 		}
@@ -167,7 +183,7 @@ const (
 // recall has the kernel write and drop a file's pages before another client uses it. Pages from the time of the lease are
 // written whole, so that a late one would overwrite that client's bytes.
 func (ps *pages) recall(ino rfs.InodeID) {
-	dropped := ps.startDrop(ino)
+	dropped := ps.startDropWith(ino, recallLull)
 	for wait := recallWait; wait > 0 && !isClosed(dropped); {
 		pause.Until(context.Background(), wait, dropped)
 		ps.mu.Lock()

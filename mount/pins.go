@@ -7,12 +7,15 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/door"
 	"rfs/internal/hostmem"
+	"rfs/internal/pause"
 	"rfs/mount/internal/pinned"
 )
 
@@ -22,6 +25,7 @@ type pins struct {
 	dev    *device
 	own    *ownFiles
 	probed atomic.Bool
+	spares int // pinned.Config.Spares
 }
 
 // watchedBytes bounds the watched pages. The kernel cannot reclaim them, and they count for the memory limit of their job.
@@ -43,13 +47,16 @@ func (f *file) learnShare(tid uint32) {
 
 func (p *pins) start(fs *fileSystem, dev *device) {
 	shelves := watchedBytes / pinned.ShelfSize
+	if writesCopies() && fs.opts.Cache != CachePage { // there a write(2) makes pages without a READ
+		p.spares = shelves
+	}
 	if os.Geteuid() != 0 { // all pipes of a user may have 64 MiB together
-		shelves /= 2
+		shelves, p.spares = shelves/2, p.spares/4
 	}
 	var once sync.Once
 	p.dev, p.own.dev = dev, dev
 	p.Start(fs.base, pinned.Config{
-		Retrieve: p.own.retrieve, Drop: fs.pages.dropAll, Wrote: fs.pages.wrote, Shelves: shelves,
+		Retrieve: p.own.retrieve, Drop: fs.pages.dropAll, Wrote: fs.pages.wrote, Shelves: shelves, Spares: p.spares,
 		LargeFolios: kernelFrom(7, 4), // FUSE is known to have none before
 		Warn: func(err error) {
 			once.Do(func() { fs.log.Warn("bytes that a direct read puts into a shared mapping may be lost", "err", err) })
@@ -58,7 +65,19 @@ func (p *pins) start(fs *fileSystem, dev *device) {
 	if !writesCopies() {
 		p.probed.Store(true)
 		p.Trust()
+		return
 	}
+	c := &copies{drain: fs.drainWrites, fill: fs.fill, crowd: (fs.opts.MaxBackground + 1) / 2, writes: map[uint64]copiedWrite{}}
+	dev.retriever.copies, fs.pages.copies, fs.pages.keepSpares = c, c, p.keepSpares
+}
+
+// drainWrites is copies.drain. The answer to a retrieval queues up behind all earlier requests.
+func (fs *fileSystem) drainWrites(ino rfs.InodeID) bool {
+	if !fs.kept.mayBeDirty(ino) {
+		return false
+	}
+	_, err := fs.pins.dev.retrieve(ino, 0, 0, nil)
+	return err == nil
 }
 
 // Close releases all pages and descriptors. No request may be under way.
@@ -66,9 +85,6 @@ func (p *pins) Close() {
 	p.Watch.Close()
 	p.own.close()
 }
-
-// writesCopies reports whether the kernel writes a mapped page from a copy, and not from the cached page itself.
-var writesCopies = sync.OnceValue(func() bool { return !kernelFrom(6, 16) })
 
 // kernelFrom reports whether Linux has at least this version.
 func kernelFrom(major, minor int) bool {
@@ -88,6 +104,46 @@ func (p *pins) beforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int
 		}
 	}
 	return p.BeforeFill(ctx, ino, off, n)
+}
+
+// beforeStores is called while a READ for a mapping that can store has its pages locked. A kernel that retrieves unfilled
+// pages gives the spares now, since later it might give those of the next READ.
+func (p *pins) beforeStores(ctx context.Context, f *file, off int64, n int) {
+	if p.spares == 0 {
+		return
+	}
+	if p.own.use(ctx, f, recallWait/2); p.mayGetUnfilled() {
+		p.KeepSpares(f.Inode(), off, n, int(f.kept.share.Load()), p.own.retrieve)
+	}
+}
+
+func (p *pins) mayGetUnfilled() bool { return p.dev.retriever.fits && !p.Trusted() }
+
+// keepSpares is Watch.KeepSpares for pages that have been filled. It reports whether nothing is left to do.
+func (p *pins) keepSpares(f *file, off int64, n int) bool {
+	return p.spares == 0 || p.mayGetUnfilled() || p.KeepSpares(f.Inode(), off, n, int(f.kept.share.Load()), p.own.retrieve)
+}
+
+// fill is copies.fill. From the answer on a program can pin the pages, and others can copy and drop them. So the answer
+// waits until the retrieval can follow at once.
+func (fs *fileSystem) fill(in fuse.ReadIn, answer func()) {
+	p, off, n := &fs.pins, int64(in.Offset), int(in.Size)
+	f, ok := fs.files.get(in.Fh)
+	if !ok || p.spares == 0 || p.mayGetUnfilled() {
+		answer()
+		return
+	}
+	answer = sync.OnceFunc(answer)
+	fs.relieve()
+	kept := p.KeepSpares(f.Inode(), off, n, int(f.kept.share.Load()), func(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (int, error) {
+		answer()
+		return p.own.retrieveCached(ino, off, n, to)
+	})
+	answer()
+	// A single page counts as filled only when the thread that wants it has run again.
+	for wait := 50 * time.Microsecond; !kept && n <= unix.Getpagesize() && wait < recallLull && pause.For(fs.base, wait); wait *= 3 {
+		kept = p.keepSpares(f, off, n)
+	}
 }
 
 // sync is Watch.Sync for an fsync or a close.

@@ -50,6 +50,12 @@ func testMappingAsBuffer(t *testing.T, a, b string) {
 	drops := map[string]func(*testing.T, *scene){
 		"another mmap":   mapAgain,
 		"msync and mmap": func(t *testing.T, s *scene) { check(t, unix.Msync(s.m, unix.MS_SYNC)); mapAgain(t, s) },
+		"write-back and mmap": func(t *testing.T, s *scene) { // before Linux 6.16 the drop overtakes the WRITE
+			// This READ is answered only when the mount has the spares of the earlier ones.
+			mapShared(t, open(t, create(t, s.here+".next", 0), unix.O_RDWR), 1)[0]++
+			check(t, unix.SyncFileRange(s.fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE))
+			mapShared(t, s.fd, 4096)
+		},
 		"longer file": func(t *testing.T, s *scene) {
 			check(t, unix.Ftruncate(s.fd, size+1))
 			s.want = append(s.want, 0)

@@ -24,6 +24,7 @@ type retriever struct {
 	// part of a writev(2) counts as a page, however short it is.
 	maxPages int
 	fits     bool       // no request has more
+	copies   *copies    // hears of each request before a later retrieval returns; nil from Linux 6.16 on
 	turn     sync.Mutex // is held for the whole of a retrieval
 
 	gate   sync.RWMutex // workers hold it for reading while they read a request
@@ -95,6 +96,14 @@ func (r *retriever) await(want *retrieval) {
 func (r *retriever) read(device int, b []byte) (int, error) {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
+	n, err := r.next(device, b)
+	if r.copies != nil && err == nil {
+		r.copies.begin(asIO(b[:n]))
+	}
+	return n, err
+}
+
+func (r *retriever) next(device int, b []byte) (int, error) {
 	if r.wanted == nil {
 		return unix.Read(device, b)
 	}

@@ -214,6 +214,11 @@ var middleAnswers = invariants.Pool{New: func() any { return new(middleAnswer) }
 
 // answer carries out the request. The next request uses the same memory: a handler copies what it keeps.
 func (w *worker) answer() {
+	var in fuse.ReadIn
+	copies := w.d.retriever.copies
+	if copies != nil {
+		in = asIO(w.in)
+	}
 	out := w.small[pageSize-outHeader:]
 	if room := payloadRoom(w.in); room > smallFile {
 		b := w.d.large.Get().(*[largeSize]byte)
@@ -235,8 +240,16 @@ func (w *worker) answer() {
 	if n == 0 || (*fuse.OutHeader)(unsafe.Pointer(&out[0])).Status == -int32(answered) { // the kernel wants no answer, or has it
 		return
 	}
-	_, err := unix.Write(w.d.fd, out[:n])
-	w.d.checkAnswer(err)
+	if copies != nil {
+		copies.send(w.d, in, out[:n])
+	} else {
+		w.d.send(out[:n])
+	}
+}
+
+func (d *device) send(answer []byte) {
+	_, err := unix.Write(d.fd, answer)
+	d.checkAnswer(err)
 }
 
 func (d *device) checkAnswer(err error) {
@@ -248,9 +261,9 @@ func (d *device) checkAnswer(err error) {
 // payloadRoom returns how many bytes of payload the kernel takes in answer to a request.
 func payloadRoom(in []byte) uint32 {
 	// The opcodes are those of linux/fuse.h; go-fuse does not export them.
-	const opRead, opGetxattr, opListxattr, opReaddir, opIoctl, opReaddirplus = 15, 22, 23, 28, 39, 44
+	const opGetxattr, opListxattr, opReaddir, opIoctl, opReaddirplus = 22, 23, 28, 39, 44
 	p := unsafe.Pointer(unsafe.SliceData(in))
-	switch (*fuse.InHeader)(p).Opcode {
+	switch header(in).Opcode {
 	case opRead, opReaddir, opReaddirplus:
 		return (*fuse.ReadIn)(p).Size
 	case opGetxattr, opListxattr:

@@ -81,7 +81,7 @@ func (w *Watch) makeRoom(share int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for began := w.ticks; ; w.mu.Lock() {
-		s := w.surplus(share)
+		s := surplus(w.shelves, w.cfg.Shelves, share)
 		if s == nil || s.born > began { // later WRITEs wait for their own shelves
 			return
 		}
@@ -98,14 +98,14 @@ func (w *Watch) makeRoom(share int) {
 
 // surplus returns the oldest shelf if there are too many, or the oldest of a share that is exceeded, or nil. It is never
 // the one that gets new pages. mu is held.
-func (w *Watch) surplus(share int) (oldest *shelf) {
-	if len(w.shelves) > w.cfg.Shelves {
-		return w.shelves[0]
+func surplus(shelves []*shelf, most, share int) (oldest *shelf) {
+	if len(shelves) > most {
+		return shelves[0]
 	}
 	size := 0
-	for i := len(w.shelves) - 1; i >= 0 && share > 0; i-- {
-		if s := w.shelves[i]; slices.Contains(s.shares, share) {
-			if size += len(s.pages) * pageSize; size > share {
+	for i := len(shelves) - 1; i >= 0 && share > 0; i-- {
+		if s := shelves[i]; slices.Contains(s.shares, share) {
+			if size += ShelfSize - s.room(); size > share {
 				oldest = s
 			}
 		}

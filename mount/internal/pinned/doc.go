@@ -22,7 +22,8 @@
 //	read returns             fills the dropped page
 //	loads from the mapping   READ of the page        ->   finds the difference, and writes it first
 //
-// The reason of the drop does not matter, so the mount may drop pages whenever coherence needs it.
+// The reason of the drop does not matter, so the mount may drop pages whenever coherence needs it. Before Linux
+// 6.16 the page may be gone when its WRITE comes, so there the Watch also keeps spare references (spares.go).
 //
 // # Invariants
 //

@@ -13,6 +13,7 @@ var ErrReadAhead = errors.New("a page of the read-ahead may be the buffer of a c
 
 // BeforeFill is called before the kernel gets n bytes for its page cache.
 func (w *Watch) BeforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int) error {
+	w.endSpares(ino, off, n)
 	f := w.find(ino)
 	if f == nil {
 		return nil
@@ -30,7 +31,7 @@ func (w *Watch) BeforeFill(ctx context.Context, ino rfs.InodeID, off int64, n in
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range pages {
-		if p.replaced, p.refused = true, false; !w.trusted.Load() {
+		if p.replaced, p.refused = true, false; !p.sure {
 			p.forget()
 		}
 	}
@@ -86,6 +87,8 @@ func (w *Watch) rescueRange(ctx context.Context, ino rfs.InodeID, off, end int64
 // Clears says that the kernel may clear the bytes [off, end) of its pages, for a hole or a smaller size. It does so only
 // in the pages at both ends, and drops those between.
 func (w *Watch) Clears(ino rfs.InodeID, off, end int64) {
+	w.endSpares(ino, off, 1)
+	w.endSpares(ino, end-1, 1)
 	f := w.find(ino)
 	if f == nil {
 		return

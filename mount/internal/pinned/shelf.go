@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -53,6 +54,7 @@ type shelf struct {
 	made    time.Time
 	born    int              // the tick of the clock in which it got its pages
 	pages   []*page          // in the order of the pipe, also those that are no longer watched
+	places  []place          // instead of pages, on a shelf of spares
 	size    int              // bytes in the pipe
 	watched int              // of the pages
 	shares  []int            // of the WRITEs that it has pages of
@@ -61,7 +63,13 @@ type shelf struct {
 
 var shelfCopies = sync.Pool{New: func() any { return new([ShelfSize]byte) }}
 
-func (s *shelf) room() int { return ShelfSize - len(s.pages)*pageSize }
+func (s *shelf) room() int { return ShelfSize - (len(s.pages)+len(s.places))*pageSize }
+
+func (s *shelf) noteShare(share int) {
+	if !slices.Contains(s.shares, share) {
+		s.shares = append(s.shares, share)
+	}
+}
 
 // A lens reads the present bytes of pages on shelves. It duplicates the references with tee(2), and reads the
 // duplicates.
@@ -87,10 +95,7 @@ func newLens() (*lens, error) {
 // read returns the bytes [from, to) of a shelf. They are valid until the next call.
 func (l *lens) read(s *shelf, from, to int) ([]byte, error) {
 	b := l.buf[:to-from]
-	_, err := unix.Tee(s.pipe.Out, l.pipe.In, to, unix.SPLICE_F_NONBLOCK)
-	if err == nil && from > 0 {
-		err = l.skip(from)
-	}
+	err := l.focus(s, from, to)
 	if err == nil {
 		var n int
 		if n, err = unix.Read(l.pipe.Out, b); err == nil && n < len(b) {
@@ -102,6 +107,25 @@ func (l *lens) read(s *shelf, from, to int) ([]byte, error) {
 		return nil, fmt.Errorf("read pages of a mapping from their pipe: %w", err)
 	}
 	return b, nil
+}
+
+// duplicate puts references to the bytes [from, to) of a shelf into a pipe, and returns how many bytes these have.
+func (l *lens) duplicate(s *shelf, from, to int, into *Pipe) (n int, err error) {
+	if err = l.focus(s, from, to); err == nil {
+		n, err = l.pipe.MoveTo(into, to-from)
+	}
+	if err != nil {
+		_ = l.skip(ShelfSize) // the next call must find the pipe empty
+	}
+	return n, err
+}
+
+// focus fills the lens's pipe with the bytes [from, to) of a shelf.
+func (l *lens) focus(s *shelf, from, to int) error {
+	if _, err := unix.Tee(s.pipe.Out, l.pipe.In, to, unix.SPLICE_F_NONBLOCK); err != nil {
+		return err
+	}
+	return l.skip(from)
 }
 
 // skip discards n bytes. A signal interrupts splice(2) even if that does not wait.

@@ -19,17 +19,21 @@ type Handle interface {
 	WriteChanged(ctx context.Context, p, was []byte, off int64) error
 }
 
+// Retrieve puts references to the cached pages of up to n bytes into a pipe, and returns how many bytes these have.
+// It stops at the first page that the kernel lacks. Without a pipe it only counts.
+type Retrieve func(ino rfs.InodeID, off int64, n int, to *Pipe) (int, error)
+
 // Config connects a Watch to its mount.
 type Config struct {
-	// Retrieve puts references to the cached pages of up to n bytes into a pipe, and returns how many bytes these have.
-	// It stops at the first page that the kernel lacks. Without a pipe it only counts.
-	Retrieve func(ino rfs.InodeID, off int64, n int, to *Pipe) (int, error)
+	Retrieve Retrieve
 	// Drop returns when the kernel has written and dropped some pages.
 	Drop func(ino rfs.InodeID, off, n int64)
 	// Wrote reports the bytes that were rescued from the kernel's newest copy of a page.
 	Wrote func(ino rfs.InodeID, off int64, data []byte)
 	// Shelves bounds the memory: each shelf keeps ShelfSize bytes of pages, as many of copies, and two descriptors.
 	Shelves int
+	// Spares is how many more shelves KeepSpares may fill. It must be 0 if the kernel can get a page without a READ.
+	Spares int
 	// LargeFolios says that the kernel may cache several pages as one, which it cannot read one by one.
 	LargeFolios bool
 	// Warn reports an error for which no request waits.
@@ -47,13 +51,15 @@ type Watch struct {
 	trusted atomic.Bool
 	files   sync.Map // by inode, the *file; changed under mu
 	count   atomic.Int32
+	spared  atomic.Bool // there have been spares
 
 	evicting sync.Mutex // is held while a shelf ends early, so that only one of the waiting WRITEs looks at it
 	adding   sync.Mutex // is held while a shelf gets pages
 
 	mu      sync.Mutex // guards all below, the shelves, the pages, and the files but for their order
 	shelves []*shelf   // the oldest first
-	lens    *lens      // nil while there is no shelf
+	spares  spares
+	lens    *lens // nil while there is no shelf
 	ticks   int
 	ticked  chan struct{} // is closed and replaced at each tick
 	ticking bool
@@ -68,6 +74,7 @@ type page struct {
 	pos    int    // in the shelf's pipe
 	was    []byte // the bytes that were written from it; nil when it is no longer watched
 
+	sure     bool // it is surely the page of its WRITE (see Trust)
 	loose    bool // the kernel may have dropped it
 	replaced bool // the kernel has dropped it, and has read the offset into another page
 	buried   bool // its offset has had maxCopies newer pages
@@ -79,12 +86,16 @@ type page struct {
 // Start readies the Watch for its first Write. It ends with ctx, and the caller then calls Close.
 func (w *Watch) Start(ctx context.Context, cfg Config) {
 	w.ctx, w.cfg, w.ticked = ctx, cfg, make(chan struct{})
+	w.spares.at = map[place]spare{}
 }
 
 // Trust says that the kernel either keeps a page until its WRITE is answered, or retrieves only filled pages. Otherwise
 // Retrieve could return a new page with the bytes of a stranger. So until then a page is watched only if it has the bytes
-// of its WRITE, and only until the next READ of its offset.
+// of its WRITE, and only until the next READ of its offset. Spares need no trust.
 func (w *Watch) Trust() { w.trusted.Store(true) }
+
+// Trusted reports whether Trust was called.
+func (w *Watch) Trusted() bool { return w.trusted.Load() }
 
 // find returns the entry of a file, or nil. It costs one load on a mount without watched pages.
 func (w *Watch) find(ino rfs.InodeID) *file {
@@ -166,27 +177,44 @@ func (w *Watch) hold(f *file, data []byte, off int64, share int) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	n, err := w.cfg.Retrieve(f.ino, off, min(len(data), s.room()), &s.pipe)
+	trusted := w.Trusted()
+	n, spared, err := w.retrieve(f, off, min(len(data), s.room()), &s.pipe, trusted)
 	was := s.copies[s.size:][:n]
 	copy(was, data)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !slices.Contains(s.shares, share) {
-		s.shares = append(s.shares, share)
-	}
+	s.noteShare(share)
 	first := len(s.pages)
 	for part := range slices.Chunk(was, pageSize) {
 		if old := f.newest(off); old != nil && !old.replaced { // it is the same page
 			old.forget()
 		}
-		p := &page{file: f, off: off, shelf: s, pos: s.size, was: part}
+		p := &page{file: f, off: off, shelf: s, pos: s.size, was: part, sure: trusted || spared}
 		f.add(p)
 		s.pages, s.size, off = append(s.pages, p), s.size+len(part), off+int64(len(part))
 	}
-	if err == nil && !w.trusted.Load() {
+	if spared {
+		f.loosen()
+	} else if err == nil && !trusted {
 		_, err = w.compare(s.pages[first:], func(p *page, _ []byte) { p.forget() })
 	}
 	return n, err
+}
+
+// retrieve gets the pages of a WRITE from the kernel or from the spares. A kernel that is trusted comes first, since it
+// also tells that the pages are still cached. adding is held.
+func (w *Watch) retrieve(f *file, off int64, n int, to *Pipe, trusted bool) (got int, spared bool, err error) {
+	for _, spared = range [...]bool{!trusted, trusted} {
+		if spared {
+			got, err = w.useSpares(f, off, n, to)
+		} else {
+			got, err = w.cfg.Retrieve(f.ino, off, n, to)
+		}
+		if got > 0 || err != nil {
+			return got, spared, err
+		}
+	}
+	return 0, false, nil
 }
 
 // openShelf returns a shelf of this tick that has room for a page. adding is held.
@@ -241,5 +269,7 @@ func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) er
 
 // Close releases all pages. No request may be under way.
 func (w *Watch) Close() {
-	w.sweep(func(*shelf) bool { return true })
+	all := func(*shelf) bool { return true }
+	w.sweep(all)
+	w.sweepSpares(all)
 }

@@ -1,0 +1,170 @@
+package pinned
+
+import (
+	"slices"
+	"time"
+
+	"rfs"
+)
+
+// spares are references to pages that the kernel has not written yet. A kernel that writes from copies (before Linux
+// 6.16) may drop a pinned page before its WRITE reaches the mount: one program's close(2) copies the page, which leaves
+// it clean, and another program's mmap(2) drops it. So the Watch takes a reference as soon as the page is read. That
+// costs no copy and no look, unless a WRITE needs it.
+//
+// A spare is always the page from which the next WRITE of its offset was copied. A new page needs a READ, which ends
+// the spare, and the kernel sends that READ only after the old page's WRITEs are answered.
+type spares struct {
+	shelves []*shelf // the oldest first
+	at      map[place]spare
+}
+
+type place struct {
+	ino rfs.InodeID
+	off int64
+}
+
+// A spare is n bytes at pos of a shelf. It has no shelf while it is being retrieved.
+type spare struct {
+	shelf  *shelf
+	pos, n int
+}
+
+// KeepSpares takes references to the cached pages of n bytes, up to the first that the kernel lacks, and reports whether
+// it has all. retrieve must return no page whose READ is yet to come. The share is that of Write.
+func (w *Watch) KeepSpares(ino rfs.InodeID, off int64, n, share int, retrieve Retrieve) bool {
+	w.adding.Lock()
+	defer w.adding.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for end := off + int64(n); off < end; off += int64(pageSize) {
+		if w.spares.at[place{ino, off}].shelf == nil && !w.addSpares(ino, off, int(end-off), share, retrieve) {
+			return false
+		}
+	}
+	return true
+}
+
+// addSpares retrieves up to n bytes, and reports whether it got any. An error is left for the WRITE to meet. adding and
+// mu are held, but mu is released meanwhile.
+func (w *Watch) addSpares(ino rfs.InodeID, off int64, n, share int, retrieve Retrieve) bool {
+	s := w.spareShelf(share)
+	if s == nil {
+		return false
+	}
+	w.spared.Store(true)
+	n = min(n, s.room())
+	for at := 0; at < n; at += pageSize {
+		p := place{ino, off + int64(at)}
+		if _, has := w.spares.at[p]; has {
+			n = at
+		} else {
+			w.spares.at[p] = spare{}
+		}
+	}
+	w.mu.Unlock()
+	got, _ := retrieve(ino, off, n, &s.pipe)
+	w.mu.Lock()
+	for at := 0; at < n; at += pageSize {
+		p := place{ino, off + int64(at)}
+		if at >= got {
+			delete(w.spares.at, p)
+			continue
+		}
+		if _, valid := w.spares.at[p]; valid { // no READ has come meanwhile
+			w.spares.at[p] = spare{s, s.size + at, min(got-at, pageSize)}
+		}
+		s.places = append(s.places, p)
+	}
+	s.size += got
+	return got > 0
+}
+
+// spareShelf returns a shelf with room for a spare, or nil. The oldest spares make way at once. adding and mu are held.
+func (w *Watch) spareShelf(share int) *shelf {
+	sp := &w.spares
+	if w.cfg.Spares == 0 || w.ctx.Err() != nil {
+		return nil
+	}
+	if n := len(sp.shelves); n == 0 || sp.shelves[n-1].room() == 0 || time.Since(sp.shelves[n-1].made) > time.Second {
+		pipe, err := NewPipe(ShelfSize)
+		if err != nil {
+			return nil
+		}
+		s := &shelf{pipe: pipe, made: time.Now()}
+		sp.shelves = append(sp.shelves, s)
+		time.AfterFunc(lifeTicks*tickTime, func() { w.sweepSpares(func(x *shelf) bool { return x == s }) })
+	}
+	s := sp.shelves[len(sp.shelves)-1]
+	s.noteShare(share)
+	for old := surplus(sp.shelves, w.cfg.Spares, share); old != nil; old = surplus(sp.shelves, w.cfg.Spares, share) {
+		sp.sweep(func(x *shelf) bool { return x == old })
+	}
+	return s
+}
+
+// sweep closes some shelves, and forgets their spares.
+func (sp *spares) sweep(isOver func(*shelf) bool) {
+	sp.shelves = slices.DeleteFunc(sp.shelves, func(s *shelf) bool {
+		if !isOver(s) {
+			return false
+		}
+		for _, p := range s.places {
+			if sp.at[p].shelf == s {
+				delete(sp.at, p)
+			}
+		}
+		s.pipe.Close()
+		return true
+	})
+}
+
+func (w *Watch) sweepSpares(isOver func(*shelf) bool) {
+	w.adding.Lock()
+	defer w.adding.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.spares.sweep(isOver)
+}
+
+// endSpares forgets the spares that have bytes of a range of n.
+func (w *Watch) endSpares(ino rfs.InodeID, off int64, n int) {
+	if !w.spared.Load() {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	first := off - off%int64(pageSize)
+	for at := 0; at < int(off-first)+n; at += pageSize {
+		p := place{ino, first + int64(at)}
+		if s := w.spares.at[p]; s.shelf == nil || off-p.off < int64(s.n) {
+			delete(w.spares.at, p)
+		}
+	}
+}
+
+// useSpares is Config.Retrieve from the references that the Watch has. adding is held.
+func (w *Watch) useSpares(f *file, off int64, n int, to *Pipe) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	run := w.spareOf(f, off)
+	if run.shelf == nil {
+		return 0, nil
+	}
+	for run.n < n && run.n%pageSize == 0 {
+		next := w.spareOf(f, off+int64(run.n))
+		if next.shelf != run.shelf || next.pos != run.pos+run.n {
+			break
+		}
+		run.n += next.n
+	}
+	return w.lens.duplicate(run.shelf, run.pos, run.pos+min(run.n, n), to)
+}
+
+// spareOf returns the spare of an offset. A page that is watched since an earlier WRITE serves as well. mu is held.
+func (w *Watch) spareOf(f *file, off int64) spare {
+	if p := f.newest(off); w.cfg.Spares > 0 && p != nil && p.sure && !p.replaced && (p.clearedTo == 0 || p.clearedFrom >= len(p.was)) {
+		return spare{p.shelf, p.pos, len(p.was)}
+	}
+	return w.spares.at[place{f.ino, off}]
+}
