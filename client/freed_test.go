@@ -156,3 +156,23 @@ func TestRefusalsDoNotWaitForADeadClient(t *testing.T) {
 		}
 	})
 }
+
+// A log that has lost its name takes no room, although its writer has kept the open.
+func TestAKeptOpenHoldsNoRoom(t *testing.T) {
+	for _, limit := range []attr.Quota{{Bytes: runFiles * runSize}, {Files: 2 + runFiles}} {
+		for _, who := range [][2]int{{0, 0}, {1, 0}, {1, 1}} { // the clients that free the room, and that need it
+			simnet.Run(t, fmt.Sprint(limit, who), func(t *testing.T) {
+				d := newCluster(t)
+				clients := [2]*client.FS{newClient(t, d), newClient(t, d)}
+				r := startQuotaRun(t, d, clients[0], rfs.RootInode, limit)
+				for range 3 {
+					time.Sleep(700 * time.Millisecond)
+					mustClose(t, openPath(t, r.fs, "/run/10", client.OpenWrite))
+				}
+				r.fs = clients[who[0]]
+				waysToFree["rename"](r, 10)
+				writeAt(t, createFile(t, clients[who[1]], "/run/next"), make([]byte, runSize), 0)
+			})
+		}
+	}
+}

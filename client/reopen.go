@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -182,4 +183,16 @@ func (fs *FS) stopKeeping(ctx context.Context, id rfs.InodeID) {
 		return
 	}
 	_ = ino.endWriter(ctx, r.kept) // the close goes on if the caller gives up
+}
+
+// stopKeepingIn ends the kept opens in an account that is full. Their files may have been replaced, or removed by
+// another client, and count until they are closed.
+func (fs *FS) stopKeepingIn(account rfs.InodeID) {
+	var closes sync.WaitGroup // they share a command
+	for _, ino := range fs.openInodes() {
+		if of := ino.accounts(); slices.Contains(of[:], account) {
+			closes.Go(func() { fs.stopKeeping(fs.ctx, ino.id) })
+		}
+	}
+	closes.Wait()
 }

@@ -12,6 +12,10 @@ import (
 // sizeWanted reports the size of a file whose attributes another client asks for. That client may be about to finish a truncation. So this
 // one fetches the attributes: a write under way must hear of the truncation, and later writes must ask for room in quotas.
 func (fs *FS) sizeWanted(id rfs.InodeID) {
+	if full := attr.ReservedIn(id); full != 0 {
+		fs.stopKeepingIn(full)
+		return
+	}
 	ino := fs.lookupOpen(id)
 	if ino == nil {
 		return

@@ -23,7 +23,7 @@ import (
 // collectRoom returns the answer to a command of session id, after the reports for the accounts that have refused it.
 func (l *lead) collectRoom(ctx context.Context, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	if full := fullAccount(rep); full != nil {
-		l.recallChanges(ctx, id, full.Dir)
+		l.recallChanges(ctx, 0, full.Dir) // session id may keep a removed file open, too (client/reopen.go)
 	}
 	var asked []rfs.InodeID
 	for i, file := range rep.GetBatch() { // of a Publish, whose sender tries again only after StatusStale

@@ -49,6 +49,9 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 		_ = c.backlog.Flush(ctx, r.Object)
 		switch {
 		case attr.ReservedIn(r.Object) != 0: // a quota is full, and the session may have freed room there
+			if ev.SizeWanted != nil { // the client closes the files that no program has open
+				ev.SizeWanted(r.Object)
+			}
 			_ = c.backlog.Flush(ctx)
 		case r.Kind == grant.Size && ev.SizeWanted != nil:
 			ev.SizeWanted(r.Object)
