@@ -48,10 +48,13 @@ func (ino *inode) hiddenWrites() uint64 {
 	return 0
 }
 
-// flushToClose is flush, and makes hidden writes durable.
+// flushToClose is flush, and makes hidden writes and the name of a large file durable.
 func (ino *inode) flushToClose(ctx context.Context) error {
 	hidden := ino.hiddenWrites()
-	if err := ino.buffers.Flush(ctx); err != nil || hidden == 0 {
+	if err := ino.buffers.Flush(ctx); err != nil {
+		return err
+	}
+	if err := ino.settleLarge(ctx); err != nil || hidden == 0 {
 		return err
 	}
 	ctx, done := ino.fs.work.Call(ctx)

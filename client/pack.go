@@ -19,6 +19,10 @@ import (
 // names to remove files.
 const nameTime = 30 * time.Second
 
+// largeFile is the size from which a closed file outlives its client. To write so much takes about as long as a name
+// stays unreported, so close(2) seldom has to wait for that.
+const largeFile = 8 << 20
+
 // A heldFile is a handle of a new or overwritten file whose name waits for its bytes (package pack).
 type heldFile File
 
@@ -33,7 +37,7 @@ func (f *File) closeBehind(closed bool) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	small := ino.packContent().Buffer != nil
-	middle := ino.size.now < ino.layout.StripeSize() && ino.isWrittenInOrder() // longer ones could fill the targets unseen
+	middle := ino.size.now < min(ino.layout.StripeSize(), largeFile) && ino.isWrittenInOrder() // longer ones could fill the targets unseen
 	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.now, closed) {
 		return false
 	}
@@ -48,6 +52,27 @@ func (f *File) closeBehind(closed bool) bool {
 		f.ahead.Drop()
 	}
 	return true
+}
+
+// settleLarge waits until the service knows the file's name and object, if largeFile bytes were written since the last
+// time. The service can recover the size from the targets.
+func (ino *inode) settleLarge(ctx context.Context) error {
+	s := &ino.size
+	ino.mu.Lock()
+	was := *s
+	ino.mu.Unlock()
+	if was.written-was.settledBytes < largeFile {
+		return nil
+	}
+	ctx, done := ino.fs.work.Call(ctx)
+	defer done()
+	err := ino.fs.meta.Settle(ctx, ino.id)
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if err == nil && s.emptied == was.emptied {
+		s.settledBytes = was.written
+	}
+	return err
 }
 
 // mayOwe reports whether a file has one handle in the cluster, and the targets can be expected to take its bytes. mu is held.

@@ -200,3 +200,29 @@ func TestAClientDiesWithAKeptOpen(t *testing.T) {
 		}
 	})
 }
+
+// A client dies right after close(2), and its reports were slow. A file of 8 MiB is there, and a smaller one is as it was.
+func TestAClientDiesAfterAClose(t *testing.T) {
+	const large = 8 << 20
+	for _, x := range []struct {
+		name string
+		size int
+	}{{"new", large}, {"15", large}, {"15", 5 * unit}, {"15", 3 * cell}} {
+		t.Run(fmt.Sprint(x), func(t *testing.T) {
+			runLone(t, func(t *testing.T, l *lone) {
+				l.gate.noService.Store(true)
+				time.AfterFunc(2*time.Second, func() { l.gate.noService.Store(false) })
+				f, p := l.open(x.name, client.OpenTruncate), pattern(1, x.size)
+				writeAt(t, f, p, 0)
+				if err := f.Flush(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				if l.gate.dead.Store(true); x.size == large {
+					l.want["/run/"+x.name] = p
+				}
+				time.Sleep(time.Minute) // the service deletes the objects of which it has not heard
+				hasAll(t, l.other, l.want)
+			})
+		})
+	}
+}

@@ -32,6 +32,8 @@ type sizes struct {
 	// written counts the bytes that were written since the file is open here, reportedBytes those of them that
 	// are reported. otherBytes is the most that the file has without the unreported ones.
 	written, reportedBytes, otherBytes int64
+	// settledBytes is written at the last close that waited for the file's name (settleLarge).
+	settledBytes int64
 }
 
 // edit notes a change that left the file as long as the metadata service knows it.
