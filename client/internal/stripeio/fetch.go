@@ -239,21 +239,30 @@ func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 	if open == 0 {
 		return
 	}
-	if open == 1 && r.spare() > 0 { // most small reads: they need no goroutine
-		r.readAlone(ctx, last)
-		return
-	}
 	ctx, w := r.ts.watch(ctx, detour{}, r.targetsOf(pieceSent)...)
 	defer w.end()
+	inline := open <= r.spare() // the watch alone can end these READs, so the last one needs no goroutine
 	for i := range r.pieces {
-		if r.pieces[i].state == pieceSent {
-			go func() { r.readPiece(ctx, i); r.done <- i }()
+		if r.pieces[i].state == pieceSent && (i != last || !inline) {
+			go r.readBeside(ctx, i)
 		}
+	}
+	if inline {
+		w.allow(r.detour())
+		r.readPiece(ctx, last)
+		open--
 	}
 	r.await(w, news, open)
 	if wasSlow(ctx) {
 		r.ts.counts.Hedged.Inc()
 	}
+}
+
+// readBeside is readPiece in a new goroutine.
+func (r *Fetch) readBeside(ctx context.Context, i int) {
+	growStack()
+	r.readPiece(ctx, i)
+	r.done <- i
 }
 
 // targetsOf returns the targets of the pieces in a state. The result is valid until the next call.
@@ -271,16 +280,6 @@ var (
 	errSlow   = errors.New("target is much slower than usual")
 	errAround = errors.New("target is slower than the others")
 )
-
-// readAlone sends the round's only READ.
-func (r *Fetch) readAlone(ctx context.Context, i int) {
-	ctx, w := r.ts.watch(ctx, r.detour(), r.slot.Members[i])
-	defer w.end()
-	r.readPiece(ctx, i)
-	if wasSlow(ctx) {
-		r.ts.counts.Hedged.Inc()
-	}
-}
 
 // await waits for open READs. When only few are out and they take much longer
 // than these targets do, they are cancelled, and rebuilt like lost ones; so are all when the slot changes.

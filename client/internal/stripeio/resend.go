@@ -45,7 +45,7 @@ type Copy struct {
 	payload  []byte
 }
 
-func (c *Copy) size() int64 { return int64(len(c.payload)) + copyOverhead }
+func (c *Copy) size() int64 { return int64(cap(c.payload)) + copyOverhead }
 
 // sentCopies has the copies, oldest first.
 type sentCopies struct {
@@ -80,7 +80,7 @@ func (w *version) keepCopy(files []rfs.InodeID) {
 	if crowded && n > int(l.K)*int(l.Cell) {
 		return
 	}
-	c := &Copy{ID: w.obj.ID, File: w.obj.File, Files: files, layout: l, stripe: w.stripe, kind: w.kind, w: w.w, tag: w.core.tag, change: w.change, at: time.Now(), payload: make([]byte, 0, n)}
+	c := &Copy{ID: w.obj.ID, File: w.obj.File, Files: files, layout: l, stripe: w.stripe, kind: w.kind, w: w.w, tag: w.core.tag, change: w.change, at: time.Now(), payload: all.memory(n)}
 	for i := range parts {
 		if p := &parts[i]; p.view.n > 0 {
 			c.payload = append(c.payload, p.view.Bytes()...)
@@ -98,9 +98,31 @@ func (s *sentCopies) add(c *Copy) {
 	defer s.mu.Unlock()
 	s.list, s.size = append(s.list, c), s.size+c.size()
 	for s.size > s.room {
-		s.size -= s.list[0].size()
-		s.list[0], s.list = nil, s.list[1:]
+		s.dropOldest()
 	}
+}
+
+// memory returns room for the n bytes of a new copy. It takes that of a copy which has to go anyway, if that has about
+// the size. New memory costs page faults and collections, which take longer than the rest of a write.
+func (s *sentCopies) memory(n int) (old []byte) {
+	s.mu.Lock()
+	for old == nil && len(s.list) > 0 && s.size+int64(n)+copyOverhead > s.room {
+		if b := s.dropOldest().payload; n <= cap(b) && cap(b) <= n+n/4 {
+			old = b[:0]
+		}
+	}
+	s.mu.Unlock()
+	if old == nil {
+		return make([]byte, 0, n)
+	}
+	return old
+}
+
+// dropOldest removes the first copy, and returns it. mu is held.
+func (s *sentCopies) dropOldest() *Copy {
+	c := s.list[0]
+	s.list[0], s.list, s.size = nil, s.list[1:], s.size-c.size()
+	return c
 }
 
 // takeLost removes and returns the copies whose slots have lost writes since, and when each file was written last. It drops those from before a time whose slots are in order.

@@ -266,6 +266,7 @@ func (w *version) receive(a answer) {
 
 // call carries out one action of a leg.
 func (w *version) call(ctx context.Context, i int, act legAction, l leg) {
+	growStack()
 	p := &w.parts[l.shard]
 	c := w.common(l)
 	op, hdr, src := wire.OpPrepare, w.hdrs[i][:0], p.src()
