@@ -23,3 +23,6 @@ func (fs *FS) KernelTimes() KernelTimes {
 	k, _ := fs.cfg.Meta.(KernelTimes)
 	return k
 }
+
+// DialAhead begins to connect to the servers of a small cluster, so that the first reads and writes of a mount need not.
+func (fs *FS) DialAhead() { fs.targets.DialAhead() }

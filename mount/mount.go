@@ -113,6 +113,7 @@ func Mount(cfg Config) (*Server, error) {
 	if cfg.Options.Cache == CacheAuto {
 		go s.fs.dropAtLapse(cfg.FS.Meta().LeaseUntil)
 	}
+	cfg.FS.DialAhead()
 	s.tune()
 	watchdog <- s.guard()
 	neverPoll(point)

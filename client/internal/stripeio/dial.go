@@ -1,0 +1,24 @@
+package stripeio
+
+import (
+	"rfs"
+	"rfs/placement"
+)
+
+// fewNodes is the size of a cluster of which a client reaches all nodes with its first few stripes.
+const fewNodes = 16
+
+// DialAhead connects to the nodes of the targets that are up, in the background, unless the cluster is large.
+func (ts *Targets) DialAhead() {
+	m := ts.Map()
+	if len(m.Nodes) > fewNodes {
+		return
+	}
+	dialled := map[rfs.UUID]bool{}
+	for i := range m.Targets {
+		if t := &m.Targets[i]; t.State == placement.Up && !dialled[t.Node] {
+			dialled[t.Node] = true
+			ts.work.Go(func() { _, _ = ts.conn(ts.work.Ctx, t.ID) }) // the first call dials again, and reports the error
+		}
+	}
+}
