@@ -32,6 +32,7 @@ type file struct {
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
 	trial         trial
+	advice        advice
 	session       rfs.SessionID // in which it was opened
 	toldShrink    atomic.Uint64 // the LastShrink that the kernel knows of
 	direct        bool          // it was opened with FOPEN_DIRECT_IO
@@ -185,6 +186,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 			err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))
 		}
 	} else {
+		setOnce(&f.advice.readsDirectly)
 		f.kept.habit.noteDirect(off, len(buf))
 		err = fs.pins.BeforeRead(c, f.Inode(), off, off+int64(len(buf)))
 	}

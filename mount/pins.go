@@ -57,7 +57,7 @@ func (p *pins) start(fs *fileSystem, dev *device) {
 	p.dev, p.own.dev = dev, dev
 	p.Start(fs.base, pinned.Config{
 		Retrieve: p.own.retrieve, Drop: fs.pages.dropAll, Wrote: fs.pages.wrote, Shelves: shelves, Spares: p.spares,
-		LargeFolios: kernelFrom(7, 4), // FUSE is known to have none before
+		LargeFolios: largeFolios,
 		Warn: func(err error) {
 			once.Do(func() { fs.log.Warn("bytes that a direct read puts into a shared mapping may be lost", "err", err) })
 		},
@@ -177,3 +177,6 @@ func (fs *fileSystem) releasePins(ctx context.Context, f *file) error {
 		return nil
 	})
 }
+
+// largeFolios is pinned.Config.LargeFolios. FUSE is known to have none before this kernel.
+var largeFolios = kernelFrom(7, 4)

@@ -60,6 +60,16 @@ func (s *shrinks) refuse(read pageSpan, drop func(ino rfs.InodeID, off, n int64)
 	x.timer.Reset(shrinkTime)
 }
 
+// refusals returns how many of a file's READs were refused whose pages are not dropped yet.
+func (s *shrinks) refusals(ino rfs.InodeID) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if x := s.files[ino]; x != nil {
+		return len(x.refused)
+	}
+	return 0
+}
+
 // end ends x unless a READ is under way, and returns the pages to drop.
 func (s *shrinks) end(ino rfs.InodeID, x *shrink) []pageSpan {
 	s.mu.Lock()
@@ -112,6 +122,10 @@ func (fs *fileSystem) readPages(ctx context.Context, f *file, writable bool, buf
 	retry := ps.shrinks.beginRetry(span)
 	if retry != nil {
 		defer ps.shrinks.endRetry(retry)
+		setOnce(&f.advice.needsPages)
+	} else if fs.isVainAdvice(f, span) {
+		ps.shrinks.refuse(span, ps.dropAll)
+		return 0, unix.EINTR
 	}
 	n, err := ps.read(ctx, &fs.sizes, f, writable, buf, off)
 	switch {
