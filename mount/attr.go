@@ -82,6 +82,7 @@ func (fs *fileSystem) fillEntry(out *fuse.EntryOut, a *attr.Attr, kept time.Dura
 	out.NodeId, out.Generation = uint64(a.Inode), 1
 	out.SetEntryTimeout(max(fs.opts.EntryTimeout, kept))
 	out.SetAttrTimeout(max(fs.attrTimeout(a), kept))
+	fs.hideTail(a)
 	fs.tellAttr(&out.Attr, a)
 	fs.noACL.note(a)
 }
@@ -133,9 +134,11 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		if err != nil {
 			return c.inodeStatus(err)
 		}
-		if fs.sizes.tell(&a, in.Pid) && handle {
+		if ignored := fs.dropTail(&a); fs.sizes.tell(&a, in.Pid) && handle || ignored {
 			_ = fs.raiseSize(c, &a) // a read reports why the file's end cannot be read
 		}
+	} else {
+		fs.hideTail(&a)
 	}
 	fs.tellAttr(&out.Attr, &a)
 	if !a.IsDir() {

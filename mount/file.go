@@ -237,9 +237,13 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 			return 0, err
 		}
 	}
+	tails := &c.fs.pages.tails
 	if in.Flags&unix.O_APPEND != 0 && !mapped {
+		defer tails.end(tails.begin(f, math.MaxInt64))
 		off, n, err := f.Append(c, data)
-		c.fs.pages.wroteAround(f.Inode(), f, off, n)
+		if from := min(off, int64(in.Offset)); n > 0 { // the kernel's size grows over what others have appended
+			c.fs.pages.wroteAround(f.Inode(), f, from, int(off-from)+n)
+		}
 		return n, err
 	}
 	if in.Offset > math.MaxInt64-uint64(len(data)) {
@@ -248,6 +252,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	if mapped {
 		return c.fs.writeMapped(c, f, data, int64(in.Offset))
 	}
+	defer tails.end(tails.begin(f, int64(in.Offset)+int64(len(data))))
 	n, err = f.WriteAt(c, data, int64(in.Offset))
 	c.fs.pages.wroteAround(f.Inode(), f, int64(in.Offset), n)
 	return n, err

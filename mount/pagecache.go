@@ -20,8 +20,8 @@ import (
 // A handle that can write is always direct, since the kernel does not report the first store into a mapped page that it has.
 //
 // With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the mount
-// alone keeps the pages right: at an open (kept.go), when others write (pages.go) or truncate (shrinks.go), and when
-// the session's lease runs out (lapse.go).
+// alone keeps the pages right: at an open (kept.go), when others write (pages.go), append (tails.go) or truncate
+// (shrinks.go), and when the session's lease runs out (lapse.go).
 
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10

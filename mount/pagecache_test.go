@@ -3,6 +3,7 @@ package mount_test
 import (
 	"bytes"
 	"os"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -125,5 +126,38 @@ func TestPagesEndWithTheLease(t *testing.T) {
 	eventually(t, "drop of the data's page", func() bool { return mincore(maps[0], in) == nil && in[0]&1 == 0 })
 	if check(t, mincore(maps[1], in)); in[0]&1 == 0 {
 		t.Error("the program has lost its page")
+	}
+}
+
+// Readers with pages follow a log while both clients append to it. The zeros after the end of its last page never show.
+func TestCachedReadsOfAGrowingFile(t *testing.T) {
+	a, b := two(t)
+	line := bytes.Repeat([]byte("x"), 300)
+	for name, writers := range map[string][]string{"/same": {b}, "/both": {a, b}} {
+		fd := cachedFile(t, a+name, b+name, line)
+		size := (1 + 100*len(writers)) * len(line)
+		var all sync.WaitGroup
+		for _, dir := range writers {
+			w := open(t, dir+name, unix.O_WRONLY|unix.O_APPEND)
+			all.Go(func() {
+				for range 100 {
+					if _, err := unix.Write(w, line); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		for range 3 {
+			all.Go(func() {
+				for p, off := make([]byte, 5000), 0; off < size && !t.Failed(); {
+					n, err := unix.Pread(fd, p, int64(off))
+					if err != nil || bytes.IndexByte(p[:n], 0) >= 0 {
+						t.Errorf("%s: %d bytes at %d have zeros, or %v", name, n, off, err)
+					}
+					off += n
+				}
+			})
+		}
+		all.Wait()
 	}
 }

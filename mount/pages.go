@@ -26,6 +26,7 @@ type pages struct {
 	drop     func(ino uint64, off, n int64) // returns when the kernel has written and dropped them
 	failed   atomic.Uint64                  // writes of pages
 	shrinks  shrinks
+	tails    tails
 	upgrades upgrades
 
 	// These two are nil from Linux 6.16 on.
@@ -73,13 +74,15 @@ func (l *pageLife) next(awaited bool) time.Duration {
 // read reads buf for the page cache.
 func (ps *pages) read(ctx context.Context, told *sizes, f *file, writable bool, buf []byte, off int64) (int, error) {
 	ps.add(ps.reads, f.Inode(), 1)
+	last := ps.tails.begin(f, off+int64(len(buf)))
 	n, given, err := f.ReadPages(ctx, buf, off)
 	if given == nil {
+		ps.tails.end(last)
 		ps.keep(f.Inode(), off, len(buf))
 		return n, err
 	}
 	told.noteDrop(f.Inode())
-	ps.give(f, writable, off, buf[:n], len(buf), given)
+	ps.give(f, writable, off, buf[:n], len(buf), given, last)
 	return n, err
 }
 
@@ -108,7 +111,7 @@ func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
 }
 
 // give remembers n bytes at off that the kernel is about to get, data and then zeros, and makes it drop them soon.
-func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, given *client.Pages) {
+func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, given *client.Pages, last tail) {
 	was := make([]byte, n)
 	copy(was, data)
 	ps.mu.Lock()
@@ -126,6 +129,7 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 			ps.keepSpares(f, off, n)
 		}
 		ps.dropAll(ino, off, int64(n))
+		ps.tails.end(last)
 		given.Dropped()
 		if ps.copies != nil && f.kept.mayBeDirty() {
 			time.Sleep(forgetLull)

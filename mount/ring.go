@@ -126,10 +126,15 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 	} else if err != nil {
 		return -int64(c.status(err))
 	}
+	last := rs.fs.pages.tails.begin(f, off+int64(len(p)))
+	defer rs.fs.pages.tails.end(last)
 	n, err := f.WriteAt(c, p, off)
 	rs.fs.recent.noteChange(c.node)
 	if c.bytes = n; n == 0 {
 		return -int64(c.status(err))
+	}
+	if last != (tail{}) {
+		rs.fs.pages.dropAll(f.Inode(), off, int64(n))
 	}
 	// Mappings and sendfile(2) end at the kernel's size, without a question. Only a byte in its page cache raises that.
 	rs.fs.sizes.store(c.node, off+int64(n)-1, p[n-1])
