@@ -29,6 +29,7 @@
 //   - Each file has one name, which changes for all clients at once.
 //   - A name exists for all clients or for none: also in a tree, in a directory that they have jointly, and when followers answer.
 //   - A published file is one whole version, and stays until it is replaced or removed. Of those that need a free name one wins (publish.go).
+//   - A file that renames replace is always whole, and does not go back once another client has seen it (checkpoint.go).
 //   - The files pass no quota by more than the clients may reserve. A call that a quota refuses changes nothing, and no other fails for it.
 //   - Every call ends once the faults have ended.
 //   - A scan and the stream after it give the final tree. Small files come back from the trash with their bytes (past.go).

@@ -77,6 +77,7 @@ type history struct {
 	made         []*madeOp
 	published    []*publishedOp
 	holds        []*holdOp
+	checkpoints  [clients]checkpoints
 	small        []rfs.InodeID        // small files that must be there (small.go)
 	removedSmall map[rfs.InodeID]bool // that were among them
 	links        sync.Map             // how many names each of them was given, if several

@@ -156,7 +156,7 @@ func (h *history) undone(client string, died bool) {
 	}
 }
 
-// makeSome makes, removes or looks up a file of one of the names, or syncs them.
+// makeSome makes, removes or looks up a file of one of the names, or syncs them. Now and then it turns to the checkpoints.
 func (w *worker) makeSome(ctx context.Context) error {
 	if w.rng.IntN(10) == 0 {
 		err := w.m.SyncDir(ctx, w.c.dirs[1])
@@ -164,6 +164,9 @@ func (w *worker) makeSome(ctx context.Context) error {
 			w.h.syncMade(w.name)
 		}
 		return err
+	}
+	if w.rng.IntN(10) == 0 {
+		return w.useCheckpoints(ctx)
 	}
 	if w.rng.IntN(30) == 0 {
 		return w.watchMade(ctx)

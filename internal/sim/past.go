@@ -151,9 +151,10 @@ func (w *worker) readRestored(ctx context.Context, p *past, g subtree.Hit, ino r
 	if err != nil {
 		return err
 	}
-	content := make([]byte, smallSize+1)
+	size, _ := w.h.sizes.Load(ino)
+	content := make([]byte, size.(int)+1)
 	n, err := f.ReadAt(ctx, content, 0)
-	if size, _ := w.h.sizes.Load(ino); errors.Is(err, io.EOF) {
+	if err == nil || errors.Is(err, io.EOF) {
 		if err = nil; n != size.(int) || !bytes.Equal(content[:n], numbers(ino, n/8)) {
 			err = fmt.Errorf("it has %d of %d bytes: %x", n, size, content[:min(n, 32)])
 		}

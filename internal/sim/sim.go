@@ -36,7 +36,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	if err != nil {
 		return err
 	}
-	// Quotas need the upgrade. Some other runs get them late, too, because clients overwrite files by themselves only without them.
+	// Quotas need the upgrade. Some other runs get them late, too, because clients take other ways without them.
 	late := c.version() < placement.Version2 || c.born == 0 && c.seed%8 == 4
 	if !late {
 		if err := c.setQuotas(ctx); err != nil {
