@@ -14,8 +14,13 @@ import (
 // the targets of that read have answered. With ok the read has had the effect of ReadAt, and got is short only at the end of the file. Without ok p is unchanged, and the
 // caller has to use ReadAt: TryReads waits for no lease, no rebuild and no slow target, and reports no error. done must not wait for that ReadAt.
 func (fs *FS) TryReads(ctx context.Context, n int, read func(i int) (f *File, p []byte, off int64), done func(i, got int, ok bool)) {
+	fs.tryReads(ctx, n, false, read, done)
+}
+
+// tryReads is TryReads. With guessed, no program has asked for the reads, so that they count for nothing.
+func (fs *FS) tryReads(ctx context.Context, n int, guessed bool, read func(int) (*File, []byte, int64), done func(int, int, bool)) {
 	b := readBatches.Get().(*readBatch)
-	b.stripes, b.reads, b.done = fs.targets.NewBatch(), slices.Grow(b.reads, n)[:n], done
+	b.stripes, b.reads, b.done, b.guessed = fs.targets.NewBatch(), slices.Grow(b.reads, n)[:n], done, guessed
 	ctx, end := fs.work.Call(ctx)
 	defer end()
 	for i := range n {
@@ -39,6 +44,7 @@ type readBatch struct {
 	reads   []batchRead
 	done    func(i, got int, ok bool)
 	streams []*File // handles that read in sequence
+	guessed bool
 }
 
 var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
@@ -65,7 +71,7 @@ func (b *readBatch) begin(i int) bool {
 	if r.stripe = stripe; int64(len(r.p)) > ino.layout.StripeSize()-in || !r.isPlain() || f.usesDisk() {
 		return false
 	}
-	ahead := f.flags&OpenDirect == 0
+	ahead := f.flags&OpenDirect == 0 && !b.guessed
 	if ahead && f.ahead.Continues(r.off, len(r.p)) { // read-ahead serves it better, and the handle's next reads, too
 		b.streams = append(b.streams, f)
 		return false
@@ -76,7 +82,9 @@ func (b *readBatch) begin(i int) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	ino.lease.BeginUse()
-	f.ahead.Advance(r.off, len(r.p), size, false)
+	if !b.guessed {
+		f.ahead.Advance(r.off, len(r.p), size, false)
+	}
 	return true
 }
 
@@ -98,6 +106,8 @@ func (b *readBatch) Done(i int, ok bool) {
 	r, got := &b.reads[i], 0
 	if ok {
 		got = len(r.p)
+	}
+	if ok && !b.guessed {
 		r.file.ino.countRead(got)
 		r.file.NoteRead()
 	}

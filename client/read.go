@@ -20,7 +20,7 @@ import (
 //
 //	read          clip to the size, cut at stripes; again if a truncation came between (overtaken.go)
 //	readPieces    the bytes that a cache on the node's disk has (ondisk.go)
-//	readRecent    the blocks of earlier short reads (recent.go)
+//	readShort     the blocks of earlier short reads, and of those that a stride predicts (recent.go)
 //	readShared    the bytes that lie in sealed objects (shared.go)
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	Object.Read   from the targets (package stripeio)
@@ -119,8 +119,8 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	*filled = max(*filled, len(p))
 	if ps, ok := f.pieces(); ok && ps.size == size {
 		err = f.readPieces(ctx, &ps, p, off, to)
-	} else if f.remembers(len(p)) {
-		err = f.readRecent(ctx, p, off, size, to)
+	} else if len(p) <= shortRead && f.flags&OpenDirect == 0 {
+		err = f.readShort(ctx, p, off, size, to)
 	} else {
 		err = f.fetch(ctx, p, off, size, to)
 	}

@@ -10,31 +10,59 @@ import (
 )
 
 // shortRead is the longest read whose bytes the client remembers.
-const shortRead = 64 << 10
+const shortRead = cache.ShortRead
 
 // wholeBlocks has room for the blocks of a short read.
 type wholeBlocks [shortRead + rfs.BlockSize]byte
 
 var blockBuffers = sync.Pool{New: func() any { return new(wholeBlocks) }}
 
-// remembers reports whether the client keeps the bytes of a read of n bytes.
-func (f *File) remembers(n int) bool {
-	return n <= shortRead && f.flags&(OpenReadFirst|OpenWrite|OpenDirect) == OpenReadFirst|OpenWrite
-}
-
-// readRecent is fetch through the blocks that the client remembers under its lease.
-func (f *File) readRecent(ctx context.Context, p []byte, off, size int64, to zerocopy.Dest) error {
-	ino, alive := f.ino, f.ino.fs.leaseHolds()
-	ino.mu.Lock()
-	since, cached := ino.buffers.Stamp(), alive && ino.cached() && size == ino.size.now
-	hit := cached && ino.buffers.ReadRecent(p, off)
-	ino.mu.Unlock()
-	switch {
-	case hit:
-		return nil
-	case !cached:
+// readShort is fetch through the blocks that the client remembers under its lease.
+func (f *File) readShort(ctx context.Context, p []byte, off, size int64, to zerocopy.Dest) error {
+	strided, remembers := !f.exact.Load() && f.ahead.Strides(off, len(p)), f.remembers(off, len(p), size)
+	if !strided && !remembers {
 		return f.fetch(ctx, p, off, size, to)
 	}
+	since, cached, hit := f.ino.readRecent(p, off, size)
+	if strided && cached && !hit && f.fetchStrides(ctx, since, off) {
+		since, cached, hit = f.ino.readRecent(p, off, size)
+	}
+	switch {
+	case hit && strided:
+		f.ino.fs.counts.Hits.Inc()
+		f.ahead.StrideHit(off, len(p))
+	case hit:
+	case cached && remembers:
+		return f.fetchBlocks(ctx, since, p, off, size)
+	default:
+		return f.fetch(ctx, p, off, size, to)
+	}
+	return nil
+}
+
+// remembers reports whether the client keeps the bytes of a short read, because the kernel does not. That holds for a
+// mount's handles that can write, and for a part of a block, which no page cache asks for.
+func (f *File) remembers(off int64, n int, size int64) bool {
+	return f.flags&OpenReadFirst != 0 && (f.flags&OpenWrite != 0 || n < rfs.BlockSize && off+int64(n) < size)
+}
+
+// readRecent reads p from remembered blocks. With cached, the client may remember what it fetches from now on.
+func (ino *inode) readRecent(p []byte, off, size int64) (since cache.Stamp, cached, hit bool) {
+	alive := ino.fs.leaseHolds()
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	since, cached = ino.buffers.Stamp(), alive && ino.cached() && size == ino.size.now
+	return since, cached, cached && ino.buffers.ReadRecent(p, off)
+}
+
+func (ino *inode) remember(since cache.Stamp, blocks []byte, off int64) {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	ino.buffers.Remember(since, blocks, off)
+}
+
+// fetchBlocks is fetch that remembers the blocks of p.
+func (f *File) fetchBlocks(ctx context.Context, since cache.Stamp, p []byte, off, size int64) error {
 	buf := blockBuffers.Get().(*wholeBlocks) // a program may change p at any time
 	defer blockBuffers.Put(buf)
 	x := cache.Blocks(off, len(p))
@@ -43,8 +71,35 @@ func (f *File) readRecent(ctx context.Context, p []byte, off, size int64, to zer
 		return err
 	}
 	copy(p, whole[off-x.Off:])
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.buffers.Remember(since, whole, x.Off)
+	f.ino.remember(since, whole, x.Off)
 	return nil
+}
+
+// A strideBatch is the memory of fetchStrides.
+type strideBatch struct {
+	spans [cache.MaxStrides]cache.Span
+	parts [cache.MaxStrides][]byte
+	bytes [cache.MaxStrideBytes]byte
+}
+
+var strideBatches = sync.Pool{New: func() any { return new(strideBatch) }}
+
+// fetchStrides fetches and remembers the blocks of the strided read at off and of the next ones, with one message to
+// each target. It reports whether it has tried that.
+func (f *File) fetchStrides(ctx context.Context, since cache.Stamp, off int64) bool {
+	first := batchRead{file: f, since: f.ino.beginRead()}
+	if first.stripe, _ = f.ino.layout.Stripe(off); !first.isPlain() {
+		return false
+	}
+	b := strideBatches.Get().(*strideBatch)
+	defer strideBatches.Put(b)
+	spans, room := f.ahead.NextStrides(b.spans[:0], first.since.size), b.bytes[:]
+	if len(spans) == 0 {
+		return false
+	}
+	f.ino.fs.tryReads(ctx, len(spans), true, func(i int) (*File, []byte, int64) {
+		b.parts[i], room = room[:spans[i].Len()], room[spans[i].Len():]
+		return f, b.parts[i], spans[i].Off
+	}, func(i, got int, _ bool) { f.ino.remember(since, b.parts[i][:got], spans[i].Off) })
+	return true
 }

@@ -178,3 +178,21 @@ func TestShortReadsAreRemembered(t *testing.T) {
 		}
 	})
 }
+
+// The headers in one block take one READ, also for a handle that cannot write. Whole blocks are left to the kernel.
+func TestPartsOfBlocksAreRemembered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoader(t, small(t), 4*mib)
+		f, err := l.f.ino.fs.Open(t.Context(), l.f.ino.id, OpenRead|OpenReadFirst)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.f = f
+		for round := range 3 {
+			l.walk(512*round, 512, 256*kib, 16)
+		}
+		if l.walk(0, 4*kib, mib, 2); l.requests.Load() != 18 {
+			t.Errorf("%d READs, want 18", l.requests.Load())
+		}
+	})
+}

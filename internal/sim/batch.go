@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/pause"
 )
 
 // readInBatch is ReadAt as a ring does it: in pieces of some blocks, which it tries together, and reads by themselves if that fails.
@@ -44,3 +45,24 @@ func (w *worker) readInBatch(ctx context.Context, f file, p []byte, off int64, b
 	}
 	return n, nil
 }
+
+// readColumn reads grains that are one stride apart, so that the client fetches the later ones ahead, in batches. Others
+// may write them during its pause.
+func (w *worker) readColumn(ctx context.Context, i int, f file, off int) error {
+	const stride = 4 * perBlock
+	for w.batchBlocks(off, 1) > 0 {
+		off++
+	}
+	for off %= stride; off < fileGrains; off += stride {
+		if err := w.read(ctx, i, f, off, 1); err != nil {
+			return err
+		}
+		if off/stride == fileGrains/stride-2 {
+			pause.For(ctx, millis(w.rng, 300))
+		}
+	}
+	return nil
+}
+
+// batchBlocks returns the blocks of each piece in which the worker reads n grains, or 0 if it uses no batch.
+func (w *worker) batchBlocks(off, n int) int { return (off + n + w.number) % 4 }

@@ -223,6 +223,8 @@ func (w *worker) randomStep(ctx context.Context) error {
 		return w.takeTurns(ctx)
 	case dice < 8:
 		return w.write(ctx, i, f, off, n)
+	case dice < 9:
+		return w.readColumn(ctx, i, f, off)
 	case dice < 15:
 		return w.read(ctx, i, f, off, n)
 	case dice < 16:
@@ -362,7 +364,7 @@ func (w *worker) truncate(ctx context.Context, i int, f file, off int) error {
 // size that a dead writer left may be found later.
 func (w *worker) read(ctx context.Context, i int, f file, off, n int) error {
 	const block = rfs.BlockSize / grain
-	blocks := (off + n + w.number) % 4
+	blocks := w.batchBlocks(off, n)
 	if blocks == 0 && n*grain >= cell && n%2 == 0 { // such a read can go to its place
 		off, n = off/block*block, n/block*block
 	}

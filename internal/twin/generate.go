@@ -447,7 +447,7 @@ func (g *generator) kill(who string) {
 // special has the phrases that each try one promise of docs/posix.md.
 func (g *generator) special() {
 	pick(g, g.stream, g.circle, g.deadWaiter, g.accessTimes, g.accessTimes, g.privileges, g.removedWhileOpen, g.largeXattr,
-		func() { g.add("signals", 200) })()
+		g.column, func() { g.add("signals", 200) })()
 }
 
 // privileges changes a file with set-ID bits or a capability. docs/posix.md exempts files that are open elsewhere.

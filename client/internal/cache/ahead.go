@@ -41,10 +41,11 @@ type Stream struct {
 	payer  *Stream      // has the credit: this stream, or that of the handle whose extent it reads
 	listed bool         // it is in File.streams; guarded by the file's lock
 
-	mu    sync.Mutex // guards all below, and each ahead
-	run   run
-	gen   uint64   // of the file, when the parts were fetched
-	parts []*ahead // they do not overlap
+	mu     sync.Mutex // guards all below, and each ahead
+	run    run
+	stride stride
+	gen    uint64   // of the file, when the parts were fetched
+	parts  []*ahead // they do not overlap
 
 	entered, took time.Duration // when the stream came to its stripe, and how long it was in the one before
 }

@@ -53,7 +53,8 @@ func (f *File) Stamp() Stamp {
 // lockSlot returns the slot for the block with an offset, which the caller unlocks, and the block's key.
 func (f *File) lockSlot(off int64) (*recentSlot, blockKey) {
 	key := blockKey{f.recent.id, f.gen.Load(), off / rfs.BlockSize}
-	s := &f.cache.recent()[(key.file*0x9e3779b97f4a7c15>>51+uint64(key.block))%recentSlots] // Fibonacci hashing
+	turn := key.file + uint64(key.block)/recentSlots<<20                                // else strides of a power of two would share few slots
+	s := &f.cache.recent()[(turn*0x9e3779b97f4a7c15>>51+uint64(key.block))%recentSlots] // Fibonacci hashing
 	s.mu.Lock()
 	return s, key
 }
