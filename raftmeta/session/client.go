@@ -76,6 +76,7 @@ type Client struct {
 	backlog *dircache.Backlog
 	home    homeLocks
 	counted counted
+	past    snapshotCache
 	trace   *trace.Client
 
 	sess atomic.Pointer[session] // the last one that was opened, until CloseSession; nil: none

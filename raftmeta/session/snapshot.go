@@ -67,8 +67,10 @@ func (s *snapshots) enter(ctx context.Context, dir rfs.InodeID) (attr.Attr, erro
 
 // list returns the snapshots that can be read of the account that begins at a directory.
 func (s *snapshots) list(ctx context.Context, top rfs.InodeID) ([]*metapb.Snapshot, error) {
+	asked := time.Now()
 	rep, err := (*Client)(s).AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(top), Bytes: listingBytes, Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: &metapb.ListSnapshots{}}})
 	if set := rep.GetSnapshots(); set.GetAccount() == uint64(top) {
+		s.past.listed(set.GetAll(), asked)
 		return slices.DeleteFunc(set.GetAll(), func(x *metapb.Snapshot) bool { return !x.GetReady() }), err
 	}
 	return nil, err
@@ -77,7 +79,12 @@ func (s *snapshots) list(ctx context.Context, top rfs.InodeID) ([]*metapb.Snapsh
 // Query sends a query, which has the inode's number in the present.
 func (s *snapshots) Query(ctx context.Context, id rfs.InodeID, q *metapb.Query) (*metapb.Response, error) {
 	q.Snapshot, _ = attr.SnapshotOf(id)
-	return s.service.Query(ctx, q, int(q.GetReaddir().GetBytes())*5/4)
+	names, asked := s.past.of(id), time.Now()
+	rep, err := s.service.Query(ctx, q, int(q.GetReaddir().GetBytes())*5/4)
+	if err == nil {
+		names.prove(asked)
+	}
+	return rep, err
 }
 
 // present returns the number that an inode has outside snapshots.
@@ -122,15 +129,23 @@ func (s *snapshots) Getattr(ctx context.Context, id rfs.InodeID, _ bool) (attr.A
 	return a, err
 }
 
+// cachedAttr is Getattr that may answer from the cache.
+func (s *snapshots) cachedAttr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
+	return s.past.of(id).get(nameIn{inode: id}, func() (attr.Attr, error) { return s.Getattr(ctx, id, false) })
+}
+
 func (s *snapshots) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	if !isList(dir) {
-		rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: present(dir), Name: []byte(name)}}})
-		return attrIn(dir, rep.GetAttr()), err
+		return s.past.of(dir).get(nameIn{dir: dir, name: name}, func() (attr.Attr, error) {
+			rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: present(dir), Name: []byte(name)}}})
+			return attrIn(dir, rep.GetAttr()), err
+		})
 	}
 	top := rfs.InodeID(present(dir))
 	all, err := s.list(ctx, top)
 	if i := slices.IndexFunc(all, func(x *metapb.Snapshot) bool { return string(x.GetName()) == name }); i >= 0 {
-		return s.Getattr(ctx, attr.InSnapshot(all[i].GetTag(), top), false)
+		s.past.enter(all[i])
+		return s.cachedAttr(ctx, attr.InSnapshot(all[i].GetTag(), top))
 	}
 	return attr.Attr{}, cmp.Or(err, refused(wire.StatusNotFound))
 }
@@ -147,6 +162,7 @@ func (s *snapshots) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64,
 
 func (s *snapshots) readdir(ctx context.Context, dir rfs.InodeID, op *metapb.Readdir, plus bool) ([]attr.DirEntry, bool, error) {
 	op.Inode, op.Bytes = present(dir), listingBytes
+	names := s.past.of(dir)
 	rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Readdir{Readdir: op}})
 	out := make([]attr.DirEntry, len(rep.GetEntries()))
 	for i, e := range rep.GetEntries() {
@@ -154,6 +170,7 @@ func (s *snapshots) readdir(ctx context.Context, dir rfs.InodeID, op *metapb.Rea
 		if out[i] = (attr.DirEntry{Name: string(e.GetName()), Inode: a.Inode, Type: e.GetType(), Cookie: e.GetCookie()}); plus {
 			out[i].Attr = &a
 		}
+		names.put(nameIn{dir: dir, name: out[i].Name}, a)
 	}
 	return out, rep.GetEof(), err
 }
@@ -209,7 +226,7 @@ func (s *snapshots) Listxattr(ctx context.Context, id rfs.InodeID) (names []stri
 }
 
 func (s *snapshots) Open(ctx context.Context, id rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error) {
-	a, err := s.Getattr(ctx, id, false)
+	a, err := s.cachedAttr(ctx, id)
 	switch {
 	case err != nil:
 	case a.IsDir():
