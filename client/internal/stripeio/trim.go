@@ -107,7 +107,6 @@ func (o trimmer) zeroRest(ctx context.Context, stripe uint32, from int64, tag, t
 	if err != nil && !errors.Is(err, errFinished) {
 		return err
 	}
-	o.ts.PushCommits(ctx)
 	return nil
 }
 

@@ -60,6 +60,7 @@ type deferred struct {
 	told func()        // called after the answer; nil: nothing
 
 	merges bool // the change may merge into the command that makes its file
+	joint  bool // it is in a directory that is delegated jointly
 }
 
 // concerns are the inodes that a command changes: two directories, a file, and the file that it replaces. 0 is none.
@@ -210,6 +211,13 @@ func (q *Backlog) Precede(ctx context.Context, ino rfs.InodeID) error {
 	return q.Flush(ctx)
 }
 
+// hasVisible reports whether the service lacks a change that other clients can see.
+func (q *Backlog) hasVisible() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.told < q.changed
+}
+
 // Lost returns the inodes with a change that was refused, or not reported before the session ended.
 func (q *Backlog) Lost() []rfs.InodeID {
 	q.mu.Lock()
@@ -333,7 +341,7 @@ func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger
 	ctx = q.trace.Names.In(ctx)
 	for pause.Await(ctx, q.kick) == nil {
 		calm := q.pause(ctx, backlogDelay)
-		if calm && q.isWithholding() {
+		if calm && q.gainsByWaiting() {
 			calm = q.pause(ctx, packDelay)
 		}
 		if pack != nil {

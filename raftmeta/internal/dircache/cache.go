@@ -173,7 +173,7 @@ func (c *Cache) reset(id rfs.SessionID) {
 	c.session = id
 	c.dirs, c.files, c.size = map[rfs.InodeID]*localDir{}, map[rfs.InodeID]*localFile{}, 0
 	c.numbers, c.reads, c.tries, c.trees = numbers{}, nil, map[rfs.InodeID]*tries{}, map[rfs.InodeID]*tree{}
-	c.opens = localOpens{unknown: map[rfs.InodeID]localOpen{}, told: map[rfs.InodeID]int{}}
+	c.opens = localOpens{unknown: map[rfs.InodeID]localOpen{}, told: map[rfs.InodeID]int{}, writing: map[rfs.InodeID]int{}}
 	c.allowances.reset()
 }
 
@@ -417,7 +417,7 @@ func (c *Cache) makeHere(cmd *metapb.Command, op attr.Creation) (res attr.OpenRe
 	f = &localFile{dir: d, name: name, attr: a, known: !a.IsDir(), private: true, changed: true, target: string(target)}
 	res = attr.OpenResult{Attr: a, Cache: attr.CacheRead, Grant: d.grant, Created: true}
 	if cmd.GetCreate().GetOpen() != 0 {
-		c.opens.told[ino]++
+		c.opens.begin(ino, attr.OpenMode(cmd.GetCreate().GetOpen()))
 	}
 	if attr.OpenMode(cmd.GetCreate().GetOpen())&attr.OpenWrite != 0 {
 		f.writers, res.Cache = 1, attr.CacheReadWrite
@@ -481,7 +481,7 @@ func (c *Cache) openHere(cmd *metapb.Command) (res attr.OpenResult, ok bool) {
 	if !f.private || !c.mayWorkAlone() {
 		return res, false
 	}
-	c.opens.told[ino]++
+	c.opens.begin(ino, attr.OpenRead)
 	c.postpone(cmd, f.dir, f.dir, f.attr.Inode)
 	res = attr.OpenResult{Attr: f.attr, Cache: attr.CacheRead, Grant: f.dir.grant}
 	if f.writers > 0 {
@@ -643,5 +643,6 @@ func (c *Cache) postponeChange(change deferred, d, nd *localDir) {
 	}
 	c.claimAfter(&change, d, nd)
 	change.merges = c.isVersion2() && (d.joint == nil || cmd.GetRename() == nil) // a merged rename sets the directory's times
+	change.joint = d.joint != nil
 	c.backlog.add(change)
 }

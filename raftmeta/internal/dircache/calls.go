@@ -188,8 +188,8 @@ func (c *Cache) Make(ctx context.Context, cmd *metapb.Command, op attr.Creation)
 	}
 	rep, err := c.Command(ctx, cmd)
 	if err == nil && cmd.GetCreate().GetOpen() != 0 {
-		c.beginOpen(rfs.InodeID(rep.GetAttr().GetInode()))
-		c.endOpen(0, rep, nil)
+		c.beginOpen(rfs.InodeID(rep.GetAttr().GetInode()), attr.OpenMode(cmd.GetCreate().GetOpen()))
+		c.endOpen(0, 0, rep, nil)
 	}
 	return openResult(rep), err
 }
@@ -306,9 +306,9 @@ func (c *Cache) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (
 	if res, ok := c.openHere(cmd); ok {
 		return res, nil
 	}
-	c.beginOpen(ino)
+	c.beginOpen(ino, mode)
 	rep, err := c.Command(ctx, cmd)
-	c.endOpen(ino, rep, err)
+	c.endOpen(ino, mode, rep, err)
 	res := openResult(rep)
 	if mode == attr.OpenRead {
 		c.sawLinked(ctx, &res.Attr)

@@ -129,7 +129,7 @@ func (c *Cache) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Durati
 // writer sets times, and a write clears set-ID bits. mu is held.
 func (c *Cache) isSteady(a *attr.Attr) bool {
 	is, _ := c.attr(a.Inode)
-	return is != nil && is.Change == a.Change && is.Ctime == a.Ctime && c.opens.told[a.Inode] == 0 && (a.IsDir() || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0)
+	return is != nil && is.Change == a.Change && is.Ctime == a.Ctime && c.opens.writing[a.Inode] == 0 && (a.IsDir() || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0)
 }
 
 // isOnce reports whether a file of a directory that is delegated for reading may be wanted only once: no program has listed the directory, nor

@@ -16,6 +16,7 @@ import (
 type localOpens struct {
 	unknown map[rfs.InodeID]localOpen
 	told    map[rfs.InodeID]int // opens that the service knows, or hears of next
+	writing map[rfs.InodeID]int // of these, those for writing
 	newest  uint64              // grant that the session got
 }
 
@@ -30,6 +31,20 @@ func (o *localOpens) add(ino rfs.InodeID, d *localDir) uint64 {
 	return o.newest
 }
 
+// begin counts an open that the service knows, or hears of next.
+func (o *localOpens) begin(ino rfs.InodeID, mode attr.OpenMode) {
+	if o.told[ino]++; mode&attr.OpenWrite != 0 {
+		o.writing[ino]++
+	}
+}
+
+// end undoes begin.
+func (o *localOpens) end(ino rfs.InodeID, mode attr.OpenMode) {
+	if uncount(o.told, ino); mode&attr.OpenWrite != 0 {
+		uncount(o.writing, ino)
+	}
+}
+
 // has reports whether the session has a file open.
 func (o *localOpens) has(ino rfs.InodeID) bool { return o.told[ino] > 0 || o.unknown[ino].count > 0 }
 
@@ -40,7 +55,7 @@ func (o *localOpens) close(ino rfs.InodeID, f *metapb.CloseOne) bool {
 	case mode&(attr.OpenRead|attr.OpenWrite) == 0:
 		return false
 	case x.count == 0 || mode&attr.OpenWrite != 0:
-		uncount(o.told, ino)
+		o.end(ino, mode)
 		return false
 	case x.count == 1:
 		delete(o.unknown, ino)
@@ -70,22 +85,22 @@ func (c *Cache) tellOpens(also func(ino, dir rfs.InodeID) bool) {
 func (c *Cache) tellOpen(ino, dir rfs.InodeID) {
 	cmd := &metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Open{Open: &metapb.Open{Inode: uint64(ino), Mode: uint32(attr.OpenRead)}}}
 	c.backlog.add(deferred{cmd: cmd, on: concerns{dir, 0, ino}})
-	c.opens.told[ino]++
+	c.opens.begin(ino, attr.OpenRead)
 }
 
 // beginOpen notes that the service is about to hear of an open. The caller calls endOpen with the answer.
-func (c *Cache) beginOpen(ino rfs.InodeID) {
+func (c *Cache) beginOpen(ino rfs.InodeID, mode attr.OpenMode) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.opens.told[ino]++
+	c.opens.begin(ino, mode)
 }
 
-func (c *Cache) endOpen(ino rfs.InodeID, rep *metapb.Response, err error) {
+func (c *Cache) endOpen(ino rfs.InodeID, mode attr.OpenMode, rep *metapb.Response, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.opens.newest = max(c.opens.newest, rep.GetOpen().GetGrant())
 	if err != nil {
-		uncount(c.opens.told, ino)
+		c.opens.end(ino, mode)
 	}
 	if a := rep.GetAttr(); a.GetShared() != nil { // the open may have given the file a new object
 		p := spot{inode: rfs.InodeID(a.GetInode())}

@@ -63,7 +63,8 @@ func (c *Cache) Bind(ctx context.Context, cmd *metapb.Command) error {
 		return remote.ErrNoSession
 	}
 	cmd.Session = uint32(id)
-	if isVisible(cmd) {
+	// Closes need not precede an open: their bytes are on the targets, where the service finds the sizes after a death.
+	if isVisible(cmd) && (cmd.GetOpen() == nil || c.backlog.hasVisible()) {
 		if err := c.backlog.Flush(ctx); err != nil || cmd.GetRename() != nil || cmd.GetUnlink().GetDir() {
 			return err
 		}

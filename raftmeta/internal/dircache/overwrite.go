@@ -31,7 +31,7 @@ func (c *Cache) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (res attr.OpenRes
 	}
 	f := c.files[ino]
 	f.private, f.writers = true, 1
-	c.opens.told[ino]++
+	c.opens.begin(ino, mode)
 	return attr.OpenResult{Attr: f.attr, Cache: attr.CacheReadWrite, Grant: c.opens.newest}, f.attr.Object()
 }
 

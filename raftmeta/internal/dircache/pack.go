@@ -1,6 +1,8 @@
 package dircache
 
 import (
+	"slices"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -16,21 +18,23 @@ import (
 //
 // Of an empty file, too, the service hears once, if it is closed before the next report.
 
-// packDelay is how much longer a report waits if names are withheld, so that packs get full.
+// packDelay is how much longer a report waits if names are withheld, so that packs get full. It also does
+// in a joint directory, where each name may wait for its claim, and many clients would send reports of one or two.
 const packDelay = 4 * backlogDelay
 
-// isWithholding reports whether names are withheld, and another report would have room for more.
-func (q *Backlog) isWithholding() bool {
+// gainsByWaiting reports whether packDelay applies, and the next report has room for more changes.
+func (q *Backlog) gainsByWaiting() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.ops) < maxBatch {
-		for _, m := range q.made {
-			if m.withheld {
-				return true
-			}
+	if len(q.ops) >= maxBatch {
+		return false
+	}
+	for _, m := range q.made {
+		if m.withheld {
+			return true
 		}
 	}
-	return false
+	return slices.ContainsFunc(q.ops, func(d deferred) bool { return d.joint })
 }
 
 // A madeFile is a file that this session made or overwrote, of which the service has not heard.
@@ -171,7 +175,7 @@ func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.C
 			q.packed = max(q.packed, m.number)
 			packedFiles.Inc()
 		}
-		uncount(c.opens.told, x.Inode)
+		c.opens.end(x.Inode, attr.OpenWrite)
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue
 		}
