@@ -59,6 +59,7 @@ type inode struct {
 	cuts    cuts        // unfinished truncations
 	appends appends     // the turns of appends
 	reopens reopens     // opens that handles share
+	guests  guests      // readers without opens of their own
 	syncs   syncs       // fsync
 	filled  filled      // the bytes that the targets must have
 	hidden  hidden      // writes that close has to sync

@@ -22,6 +22,9 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File,
 	if f := fs.reopen(ctx, id, flags); f != nil {
 		return f.ready(ctx, false)
 	}
+	if f := fs.openAsGuest(id, flags); f != nil {
+		return f, nil
+	}
 	if readsFirst(id, flags) {
 		return fs.openReadFirst(ctx, id, flags)
 	}
@@ -142,6 +145,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	if unchanged && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
 		f.opened = res.Attr.Change
 	}
+	ino.guests.change, ino.guests.opened = ino.size.change, f.opened
 	ino.mu.Unlock()
 	fs.mu.Unlock()
 	return f.ready(ctx, res.Created)
@@ -226,6 +230,8 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	if mode&attr.OpenWrite != 0 {
 		ino.writers--
 		ino.reopens.ending--
+	} else {
+		ino.guests.ending--
 	}
 	if ino.opens == 0 {
 		ino.buffers.Discard()

@@ -108,7 +108,7 @@ func (ino *inode) worksAlone() bool {
 func (fs *FS) release(ctx context.Context, f *File) error {
 	ino, r := f.ino, &f.ino.reopens
 	if !f.IsWriter() {
-		return fs.endOpen(ctx, f)
+		return fs.endReader(ctx, f)
 	}
 	ino.mu.Lock()
 	switch {
@@ -146,7 +146,7 @@ func (ino *inode) endWriter(ctx context.Context, f *File) error {
 		r.kept = nil
 	}
 	ino.mu.Unlock()
-	return ino.fs.endOpen(ctx, f)
+	return ino.fs.endHost(ctx, f)
 }
 
 // watchKept reports the closes that the service has not heard of, and ends the kept open when its time is over.

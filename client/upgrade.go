@@ -115,7 +115,9 @@ func (f *File) upgrade(ctx context.Context) error {
 		ino.opens--
 		f.borrowed = w.borrowed
 		f.stage.Store(asOpened)
-		fs.meta.Release(ino.id, attr.OpenRead) // before the handle can be closed
+		if !ino.guests.leave() {
+			fs.meta.Release(ino.id, attr.OpenRead) // before the handle can be closed
+		}
 		fs.streak.note(true)
 	}
 	ino.mu.Unlock()

@@ -250,15 +250,31 @@ func (w *worker) randomStep(ctx context.Context) error {
 		if err := withRoom(ctx, func() error { return f.Flush(ctx) }); err != nil {
 			return err
 		}
-		w.files[i] = nil
-		err := f.Close(ctx)
-		w.noteLostWrites()
+		if dice == 25 {
+			return w.closeFile(ctx, i, off, n)
+		}
+		reader, err := w.m.Open(ctx, w.ids[i], client.OpenRead) // under a lease it shares the writer's open
 		if err != nil {
 			return err
 		}
-		w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)
-		return w.reread(ctx, i, off, n)
+		if err = w.closeFile(ctx, i, off, n); err == nil {
+			err = w.read(ctx, i, reader, off, n)
+		}
+		return errors.Join(err, reader.Close(ctx))
 	}
+}
+
+// closeFile closes a file that is flushed, and may read a part of it again.
+func (w *worker) closeFile(ctx context.Context, i, off, n int) error {
+	f := w.files[i]
+	w.files[i] = nil
+	err := f.Close(ctx)
+	w.noteLostWrites()
+	if err != nil {
+		return err
+	}
+	w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)
+	return w.reread(ctx, i, off, n)
 }
 
 // others returns the ops of all files but one.
