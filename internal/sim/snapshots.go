@@ -117,6 +117,9 @@ func (w *worker) snapshot(ctx context.Context) error {
 		return err
 	}
 	w.c.log.Info("sim: snapshot", "at", w.name, "name", x.name, "began", at)
+	if _, err := w.m.Lookup(ctx, attr.InSnapshot(attr.SnapshotsTag, rfs.RootInode), x.name); err != nil { // the client keeps its names from now on
+		return fmt.Errorf("snapshot %s: %w", x.name, err)
+	}
 	if _, err := w.m.Lookup(ctx, attr.InSnapshot(s.GetTag(), mine), fmt.Sprint(x.name, ".", marks-1)); err != nil {
 		return fmt.Errorf("snapshot %s lacks the name that its maker made last: %w", x.name, err)
 	}
