@@ -70,7 +70,7 @@ func newSweep() *cobra.Command {
 				o.Systems = append(o.Systems, testbed.Peers(o.Progress)...)
 			}
 			if o.Systems, err = testbed.Only(o.Systems, only); err != nil {
-				return err
+				return cli.Usage("--only: %w", err)
 			}
 			r, err := sweep.Run(c.Context(), o)
 			if r == nil {

@@ -54,6 +54,16 @@ func TestSweepByCounts(t *testing.T) {
 	}
 }
 
+func TestASweepThatMeasuresNothingFails(t *testing.T) {
+	var errs bytes.Buffer
+	root := newRoot()
+	root.SetErr(&errs)
+	root.SetArgs([]string{"sweep", "--dir", t.TempDir(), "--axes", "order", "--at", "place=job"})
+	if code := cli.Execute(t.Context(), root); code != 2 || !strings.Contains(errs.String(), "nothing was measured") {
+		t.Errorf("exit %d: %s", code, &errs)
+	}
+}
+
 func TestSweepOfADirectory(t *testing.T) {
 	dir, page := t.TempDir(), filepath.Join(t.TempDir(), "map.html")
 	m := runSweep(t, "--dir", dir, "--html", page, "--rounds", "1", "--max-size", "8k", "--workloads", "read-samples,update,append-lines")

@@ -47,7 +47,7 @@ func named(words []string) (names []string, _ error) {
 		names = append(names, p.Name)
 	}
 	for _, w := range words {
-		if !slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, w) }) {
+		if !slices.ContainsFunc(names, func(name string) bool { return testbed.HasWord(name, []string{w}) }) {
 			return nil, cli.Usage("no program has %q in its name; the programs are %s", w, strings.Join(names, ", "))
 		}
 	}

@@ -92,6 +92,9 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		}
 		r.Maps = append(r.Maps, m)
 	}
+	if !slices.ContainsFunc(r.Maps, func(m *Map) bool { return len(m.Points) > 0 }) {
+		return nil, cli.Usage("nothing was measured: snapshots and places need the sweep's own rfs, and --dir has no second client")
+	}
 	return r, nil
 }
 

@@ -68,9 +68,12 @@ func Only(all []Starter, words []string) (list []Starter, _ error) {
 	return list, nil
 }
 
-// HasWord reports whether a name has one of the words, or there are no words.
+// HasWord reports whether a name has one of the words, or there are no words. At the start of the name case does not
+// matter. Elsewhere it does, so that "rfs" is not in "GlusterFS".
 func HasWord(name string, words []string) bool {
-	return len(words) == 0 || slices.ContainsFunc(words, func(w string) bool { return strings.Contains(name, w) })
+	return len(words) == 0 || slices.ContainsFunc(words, func(w string) bool {
+		return strings.Contains(name, w) || strings.HasPrefix(strings.ToLower(name), strings.ToLower(w))
+	})
 }
 
 // Use starts the file system in a new directory below parent, calls do, and removes all of it again.
