@@ -20,7 +20,7 @@ import (
 // A write over bytes in extents fills a buffer like any other write. Its write-back then redirects these bytes:
 //
 //	write    to the file's own object, where the extents still hide them
-//	copy     the stripe's shortest extents there too, if it would have too many
+//	copy     the stripe's shortest extents there too, if it would have too many, and the remnants of old objects
 //	sync     the extents have the only durable bytes until now
 //	drop     the service takes these bytes out of the extents; the stripes that wait meanwhile share the next command
 //
@@ -46,8 +46,17 @@ type redirection struct {
 	changed extent.Ranges
 	alone   bool // no other client can use the file before the change has ended
 	through bool // other clients may keep pages of the changed bytes
+	zeros   bool // it is a hole, which should take no space
 	// write makes the change in an object. If synced, the caller syncs it at once.
 	write func(o *stripeio.Object, synced bool) error
+}
+
+// remnants returns extent.Remnants for the stripe's extents.
+func (r *redirection) remnants(l rfs.Layout, all []attr.Extent) extent.Ranges {
+	if r.zeros {
+		return nil
+	}
+	return extent.Remnants(l, all, r.changed)
 }
 
 // redirectionOf returns that of a buffer, without its write, or nil if no extent has its bytes. mu is held.
@@ -82,7 +91,7 @@ func (ino *inode) zero(ctx context.Context, stripe uint32, in, n int64) error {
 	}
 	off := int64(stripe)*ino.layout.StripeSize() + in
 	ino.mu.Lock()
-	r := redirection{stripe: stripe, changed: extent.Ranges{{Off: off, End: off + n}}, through: !ino.Alone()}
+	r := redirection{stripe: stripe, changed: extent.Ranges{{Off: off, End: off + n}}, through: !ino.Alone(), zeros: true}
 	ino.mu.Unlock()
 	r.write = func(o *stripeio.Object, _ bool) error { return o.Zero(ctx, stripe, in, n) }
 	return ino.redirect(ctx, &r) // with the lock, since a recall does not wait for it
@@ -95,7 +104,8 @@ func (ino *inode) redirect(ctx context.Context, r *redirection) error {
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(all, func(x attr.Extent) bool { return r.changed.Overlaps(x.Off, x.End()) }) {
+		hidden := slices.ContainsFunc(all, func(x attr.Extent) bool { return r.changed.Overlaps(x.Off, x.End()) })
+		if !hidden && len(r.remnants(ino.layout, all)) == 0 {
 			return r.write(ino.stripes(), false)
 		}
 		if r.alone {
@@ -138,14 +148,16 @@ func (ino *inode) replaceLocked(ctx context.Context, r *redirection) error {
 // replace takes the changed bytes out of the stripe's extents. It fails with errMoved if the change is still to be made.
 func (ino *inode) replace(ctx context.Context, r *redirection, all []attr.Extent) error {
 	dropped, left := extent.Split(all, r.changed)
-	if len(dropped) == 0 {
+	remnants := r.remnants(ino.layout, all)
+	if len(dropped) == 0 && len(remnants) == 0 {
 		return errMoved
 	}
 	var copied []attr.Extent
 	if r.through {
 		copied, left = extent.Split(all, extent.Widen(ino.layout, all, r.changed))
 	}
-	copied = append(copied, extent.Excess(left)...)
+	merged, left := extent.Split(left, remnants)
+	copied = slices.Concat(copied, merged, extent.Excess(left))
 	var result error
 	err := ino.stripes().Durably(ctx, r.stripe, func(o *stripeio.Object) error {
 		switch err := ino.copyExtents(ctx, o, r.stripe, extent.Neighbours(all, copied)); {

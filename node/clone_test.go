@@ -219,6 +219,50 @@ func TestSharedBytesAreFreedInPart(t *testing.T) {
 	})
 }
 
+// A database and a log are copied again and again, and some bytes of each generation stay in use.
+func TestOldGenerationsAreFreed(t *testing.T) {
+	const generations, step = 12, 5000
+	for _, watched := range []bool{false, true} {
+		withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+			other, db, log := newTenant(x.T, d), noise(1, smallStripe), noise(2, smallStripe/2)
+			x.write("/a/db", db, 0)
+			x.write("/a/log", log, 0)
+			plain := x.used()
+			write := func(path string, p []byte, off int) {
+				x.cp(path, "/backup")
+				f := x.open(path, client.OpenWrite)
+				if watched {
+					mapped := other.open(path, client.OpenRead)
+					_, pages, err := mapped.ReadPages(x.Context(), make([]byte, rfs.BlockSize), 0)
+					x.ok(err)
+					pages.Dropped()
+					defer func() { x.ok(mapped.Close(x.Context())) }()
+				}
+				_, err := f.WriteAt(x.Context(), p, int64(off))
+				x.ok(errors.Join(err, f.Close(x.Context())))
+				x.remove("backup")
+			}
+			for i := range generations {
+				p := db[:smallStripe-(i+1)*step]
+				slices.Reverse(p)
+				write("/a/db", p, 0)
+				write("/a/log", p[:step], len(log))
+				log = append(log, p[:step]...)
+			}
+			if used := x.used(); used > 3*plain {
+				x.Errorf("the files take %d bytes, and took %d at first", used, plain)
+			}
+			a, err := x.Walk(x.Context(), "/a/log")
+			x.ok(err)
+			if all, _, _, err := x.cluster.Meta.Extents(x.Context(), a.Inode, 0); len(all) > generations/2 || err != nil {
+				x.Errorf("the log has %d extents: %v", len(all), err)
+			}
+			other.hasBytes("/a/db", db)
+			other.hasBytes("/a/log", log)
+		})
+	}
+}
+
 func TestShrinkingNeedsNoRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := small

@@ -46,6 +46,36 @@ func TestAWriteOverSharedBytesLeavesTheOldOrTheNew(t *testing.T) {
 	}
 }
 
+// Appends after snapshots copy the earlier ones. These were durable, and stay so wherever the power fails.
+func TestMergedGenerationsOutlastAPowerCut(t *testing.T) {
+	tell(t, func(s *story) {
+		want := letters(2 * cell)
+		s.actor("first").put("log", want)
+		for delay, closed := 200*time.Microsecond, false; !closed; delay *= 3 {
+			a, line := s.actor(delay.String()), letters(100)
+			s.snapshot("before" + delay.String())
+			a.put("log", line)
+			want = append(want, line...)
+			s.snapshot("after" + delay.String())
+			f, more := a.open("log", client.OpenWrite), letters(len(want)-2*cell)
+			_, _, err := f.Append(s.ctx, more)
+			s.must(err)
+			done := make(chan error, 1)
+			go func() { done <- f.Close(s.ctx) }()
+			time.Sleep(delay)
+			closed = len(done) > 0
+			s.powerCut(a)
+			b := s.actor("after " + delay.String())
+			got, err := b.get("log")
+			if err != nil || len(got) < len(want) || !bytes.HasPrefix(slices.Concat(want, more), got) {
+				t.Fatalf("after %v the log has %d bytes, and had %d: %v", delay, len(got), len(want), err)
+			}
+			want = got
+			s.must(s.c.unmount(s.ctx, b.m))
+		}
+	})
+}
+
 // The own object then ends before the last extent, or has nothing of the stripe.
 func TestALostAppendCutsNoSharedBytes(t *testing.T) {
 	tell(t, func(s *story) {

@@ -2,6 +2,7 @@ package extent
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"rfs"
@@ -15,6 +16,9 @@ type Ranges = stripebuf.Extents[int64]
 // MaxPerStripe is how many extents a change leaves in a stripe. With half as many, the copies would cost random writes
 // of 4 KiB three times their own bytes.
 const MaxPerStripe = 64
+
+// MaxObjects is how many sealed objects a write leaves in a stripe.
+const MaxObjects = 3
 
 // Compare orders extents by their offsets in the file.
 func Compare(a, b attr.Extent) int { return cmp.Compare(a.Off, b.Off) }
@@ -39,6 +43,36 @@ func Split(all []attr.Extent, r Ranges) (inside, outside []attr.Extent) {
 func Excess(all []attr.Extent) []attr.Extent {
 	slices.SortStableFunc(all, func(a, b attr.Extent) int { return cmp.Compare(a.Len, b.Len) })
 	return all[:max(len(all)-MaxPerStripe, 0)]
+}
+
+// Remnants returns the bytes that a write copies so that the stripe keeps few sealed objects.
+//
+// Each clone or snapshot of a changing file adds an object. The targets cannot free the middle of a stripe, so that one
+// byte in use can keep all of it. Objects therefore merge like the digits of a binary counter: the own object takes in
+// the smallest one while it has as many bytes itself, or while there are more than MaxObjects. The largest always stays.
+func Remnants(l rfs.Layout, all []attr.Extent, changed Ranges) (remnants Ranges) {
+	if !slices.ContainsFunc(all, func(x attr.Extent) bool { return x.Object != all[0].Object }) {
+		return nil
+	}
+	_, left := Split(all, changed)
+	_, in := l.Stripe(max(all[len(all)-1].End(), changed.End()) - 1)
+	own, bytes := in+1, map[rfs.InodeID]int64{}
+	for _, x := range left {
+		bytes[x.Object] += x.Len
+		own -= x.Len
+	}
+	stay := slices.SortedFunc(maps.Keys(bytes), func(a, b rfs.InodeID) int {
+		return cmp.Or(cmp.Compare(bytes[a], bytes[b]), cmp.Compare(a, b))
+	})
+	for len(stay) > MaxObjects || len(stay) > 1 && bytes[stay[0]] <= own {
+		own, stay = own+bytes[stay[0]], stay[1:]
+	}
+	for _, x := range left {
+		if !slices.Contains(stay, x.Object) {
+			remnants.Add(x.Off, x.End())
+		}
+	}
+	return remnants
 }
 
 // Widen returns the ranges to copy before a change of a stripe with these extents: whole blocks. A change that continues

@@ -27,6 +27,30 @@ func TestRandomBlocksCostAtMostFourTimesTheirBytes(t *testing.T) {
 	}
 }
 
+// Each generation writes one block and is then sealed.
+func TestGenerationsMergeCheaply(t *testing.T) {
+	all, copied := []attr.Extent{{Len: usualLayout.StripeSize(), Object: 1}}, int64(0)
+	for n := int64(1); n <= 20; n++ {
+		own := Ranges{{Off: n * 100_000, End: n*100_000 + rfs.BlockSize}}
+		for _, x := range Remnants(usualLayout, all, own) {
+			own.Add(x.Off, x.End)
+			copied += x.Len()
+		}
+		_, all = Split(all, own)
+		objects := map[rfs.InodeID]bool{}
+		for _, x := range all {
+			objects[x.Object] = true
+		}
+		if len(objects) > MaxObjects || copied > 3*n*rfs.BlockSize {
+			t.Fatalf("%d generations keep %d objects, and have copied %d bytes", n, len(objects), copied)
+		}
+		for _, x := range own {
+			all = append(all, attr.Extent{Off: x.Off, At: x.Off, Len: x.Len(), Object: rfs.InodeID(n + 1)})
+		}
+		slices.SortFunc(all, Compare)
+	}
+}
+
 func TestFewWritesInOrderNeedACopy(t *testing.T) {
 	const record = 1000
 	size, copies := usualLayout.StripeSize(), 0
