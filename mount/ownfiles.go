@@ -46,10 +46,12 @@ type ownFiles struct {
 }
 
 type ownFile struct {
-	ino   rfs.InodeID
-	size  int64
-	began time.Time
-	users map[*file]struct{} // the file stays open until these handles are released; guarded by ownFiles.mu
+	ino    rfs.InodeID
+	size   int64
+	flags  int         // of open(2); 0: for reading
+	lowers *kernelSize // if set, the thread opens nothing, and lowers the size of the file
+	began  time.Time
+	users  map[*file]struct{} // the file stays open until these handles are released; guarded by ownFiles.mu
 
 	opened chan struct{} // is closed when file or err is set
 	file   *os.File
@@ -124,7 +126,7 @@ func (o *ownFiles) open(own *ownFile) {
 	defer o.dev.dropName(ownDir, own.ino.String()) // the name would keep a removed file's pages in memory
 	fd := -1
 	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-		fd, err = unix.Openat(tree, path, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
+		fd, err = unix.Openat(tree, path, own.flags|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 	}
 	if err != nil {
 		own.err = fmt.Errorf("open file %v in %s, as a mount must without CAP_SYS_RESOURCE or an fs.pipe-max-size of 2097152: %w", own.ino, o.point, err)

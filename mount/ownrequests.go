@@ -62,6 +62,9 @@ func (r *ownRequests) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	if own == nil {
 		return r.fileSystem.GetAttr(cancel, in, out)
 	}
+	if own.lowers != nil {
+		return own.lowers.answer(in.Pid, out)
+	}
 	out.Attr, out.AttrValid = r.describe(in.NodeId, own)
 	return fuse.OK
 }

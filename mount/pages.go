@@ -71,19 +71,20 @@ func (l *pageLife) next(awaited bool) time.Duration {
 	return l.last
 }
 
-// read reads buf for the page cache.
-func (ps *pages) read(ctx context.Context, told *sizes, f *file, writable bool, buf []byte, off int64) (int, error) {
+// fillPages reads buf for the page cache. longer is that of fetchPages.
+func (fs *fileSystem) fillPages(ctx context.Context, f *file, writable bool, buf []byte, off int64) (n int, longer bool, err error) {
+	ps := &fs.pages
 	ps.add(ps.reads, f.Inode(), 1)
 	last := ps.tails.begin(f, off+int64(len(buf)))
-	n, given, err := f.ReadPages(ctx, buf, off)
+	n, given, longer, err := fs.fetchPages(ctx, f, buf, off)
 	if given == nil {
 		ps.tails.end(last)
 		ps.keep(f.Inode(), off, len(buf))
-		return n, err
+		return n, longer, err
 	}
-	told.noteDrop(f.Inode())
+	fs.sizes.noteDrop(f.Inode())
 	ps.give(f, writable, off, buf[:n], len(buf), given, last)
-	return n, err
+	return n, longer, err
 }
 
 // add adds n to the count of a file, and reports whether that is above 0.

@@ -2,8 +2,6 @@ package mount
 
 import (
 	"context"
-	"errors"
-	"io"
 	"slices"
 	"sync"
 	"time"
@@ -14,7 +12,7 @@ import (
 	"rfs/internal/pause"
 )
 
-// shrinks tells the kernel of truncations by other clients. A short answer to a READ of pages is the only way to do that.
+// shrinks tells the kernel of truncations where kernelSize cannot. A short answer to a READ of pages is then the only way.
 // The kernel ignores the new size if pages were dropped, or another READ was short, since it sent the READ. The program
 // then gets the zeros with which the kernel has filled the pages. So the mount takes three steps:
 //
@@ -127,9 +125,9 @@ func (fs *fileSystem) readPages(ctx context.Context, f *file, writable bool, buf
 		ps.shrinks.refuse(span, ps.dropAll)
 		return 0, unix.EINTR
 	}
-	n, err := ps.read(ctx, &fs.sizes, f, writable, buf, off)
+	n, longer, err := fs.fillPages(ctx, f, writable, buf, off)
 	switch {
-	case err != nil && !errors.Is(err, io.EOF) || !f.tellsOfShrink(n, len(buf)):
+	case !longer:
 	case retry == nil:
 		ps.shrinks.refuse(span, ps.dropAll)
 		err = unix.EINTR

@@ -1,0 +1,126 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"rfs/client"
+	"rfs/internal/pause"
+	"rfs/raftmeta/attr"
+)
+
+// After a truncation the kernel may take a file for longer than it is. It fills the pages of a short READ with zeros, and
+// programs read these up to that old size. The short answer should lower the size, but the kernel ignores it during a
+// truncation on this node, or if any other answer or drop has come between. FUSE has no message that lowers a size.
+//
+// So the mount holds such an answer back until it has seen that the kernel's size is right. It reaches the inode through
+// its own mount point (ownfiles.go):
+//
+//	statx with AT_STATX_DONT_SYNC    gives the kernel's size, without a request
+//	statx with AT_STATX_FORCE_SYNC   sends a GETATTR, whose answer lowers it. The call then waits for the READ's pages
+//
+// A mount that cannot reach the inode, as after a lazy unmount, falls back on shrinks.
+
+// A kernelSize is the size that the kernel has for the file of a handle.
+type kernelSize struct {
+	fs    *fileSystem
+	f     *file
+	own   *ownFile
+	stats sync.WaitGroup // the calls that lower the size
+}
+
+// fetchPages is ReadPages. It also reports whether the kernel may still take the file for longer than the result says.
+func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off int64) (n int, given *client.Pages, longer bool, err error) {
+	var k *kernelSize
+	defer func() { k.close() }()
+	for wait := 200 * time.Microsecond; ; wait *= 2 {
+		n, given, err = f.ReadPages(ctx, buf, off)
+		shrink := f.LastShrink()
+		valid := min(int64(n), max(f.Size()-off, 0)) // writes under way may have put bytes behind the end
+		if err != nil && !errors.Is(err, io.EOF) || !f.tellsOfShrink(int(valid), len(buf)) {
+			return n, given, false, err
+		}
+		if k == nil {
+			k = fs.openKernelSize(ctx, f)
+		}
+		switch {
+		case k == nil || wait > maxShrinkTime:
+			return n, given, true, err
+		case k.lowerTo(ctx, off+valid, wait):
+			if valid > 0 {
+				f.toldShrink.Store(shrink)
+			}
+			return n, given, false, err
+		case given != nil: // the file may have grown again
+			given.Dropped()
+		}
+	}
+}
+
+// openKernelSize returns nil if the mount cannot reach the file.
+func (fs *fileSystem) openKernelSize(ctx context.Context, f *file) *kernelSize {
+	o := fs.pins.own
+	if o.dev.caps&fuse.CAP_HANDLE_KILLPRIV_V2 == 0 { // before Linux 5.11, ownRequests.void may have no effect
+		return nil
+	}
+	k := &kernelSize{fs: fs, f: f, own: &ownFile{ino: f.Inode(), size: f.Size(), flags: unix.O_PATH, opened: make(chan struct{})}}
+	fs.relieve()
+	go o.open(k.own)
+	if pause.Until(ctx, maxShrinkTime, k.own.opened); !isClosed(k.own.opened) || k.own.err != nil {
+		k.close()
+		return nil
+	}
+	return k
+}
+
+func (k *kernelSize) close() {
+	if k != nil {
+		go func() { k.stats.Wait(); k.own.close() }()
+	}
+}
+
+// lowerTo tries once to lower the size, and reports whether that is at most end after a wait.
+func (k *kernelSize) lowerTo(ctx context.Context, end int64, wait time.Duration) bool {
+	if k.isAtMost(end) {
+		return true
+	}
+	k.stats.Go(func() {
+		defer k.fs.pins.own.enter(&ownFile{ino: k.own.ino, lowers: k})()
+		_, _ = k.stat(unix.AT_STATX_FORCE_SYNC) // isAtMost tells whether it has worked
+	})
+	return pause.For(ctx, wait) && k.isAtMost(end)
+}
+
+func (k *kernelSize) isAtMost(end int64) bool {
+	st, err := k.stat(unix.AT_STATX_DONT_SYNC)
+	return err == nil && int64(st.Size) <= end
+}
+
+func (k *kernelSize) stat(how int) (st unix.Statx_t, err error) {
+	err = unix.Statx(int(k.own.file.Fd()), "", unix.AT_EMPTY_PATH|how, unix.STATX_BASIC_STATS, &st)
+	return st, err
+}
+
+// answer answers the GETATTR of lowerTo with the kernel's own attributes and the client's size. It asks no server, since
+// the kernel would ignore a slow answer on a busy file.
+func (k *kernelSize) answer(pid uint32, out *fuse.AttrOut) fuse.Status {
+	st, err := k.stat(unix.AT_STATX_DONT_SYNC)
+	size := k.f.Size()
+	if err != nil || int64(st.Size) <= size {
+		return fuse.EAGAIN
+	}
+	out.Attr = fuse.Attr{
+		Ino: st.Ino, Size: uint64(size), Blocks: st.Blocks, Blksize: st.Blksize,
+		Mode: uint32(st.Mode), Nlink: st.Nlink, Owner: fuse.Owner{Uid: st.Uid, Gid: st.Gid},
+		Atime: uint64(st.Atime.Sec), Mtime: uint64(st.Mtime.Sec), Ctime: uint64(st.Ctime.Sec),
+		Atimensec: st.Atime.Nsec, Mtimensec: st.Mtime.Nsec, Ctimensec: st.Ctime.Nsec,
+	}
+	k.fs.sizes.tell(&attr.Attr{Inode: k.own.ino, Mode: out.Mode, Size: size}, pid)
+	return fuse.OK
+}
