@@ -243,6 +243,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 		off, n, err := f.Append(c, data)
 		if from := min(off, int64(in.Offset)); n > 0 { // the kernel's size grows over what others have appended
 			c.fs.pages.wroteAround(f.Inode(), f, from, int(off-from)+n)
+			c.fs.sizes.noteAppend(f.Inode(), int64(in.Offset)+int64(n))
 		}
 		return n, err
 	}

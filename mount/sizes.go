@@ -86,6 +86,16 @@ func (s *sizes) noteDrop(ino rfs.InodeID) {
 	}
 }
 
+// noteAppend notes an append up to end, to which the kernel raises its size by itself.
+func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
+	t := s.place(ino)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ino == ino {
+		t.size = end
+	}
+}
+
 // tell notes an answer, and reports whether the kernel may keep a smaller size all the same.
 func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	if !a.IsRegular() {

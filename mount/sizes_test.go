@@ -47,3 +47,20 @@ func TestSizesBesideDroppedPages(t *testing.T) {
 		}
 	})
 }
+
+// Processes that take turns at a log would else pay an open and a read for each line.
+func TestTheKernelKnowsItsOwnAppends(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(sizes)
+		tell := func(size int64, pid uint32) bool {
+			return s.tell(&attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: size}, pid)
+		}
+		tell(100, 1)
+		if s.noteAppend(2, 200); tell(200, 2) {
+			t.Error("the size is raised after an append on this node")
+		}
+		if s.noteAppend(2, 300); !tell(350, 1) {
+			t.Error("the size is not raised over another client's append")
+		}
+	})
+}
