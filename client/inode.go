@@ -37,8 +37,9 @@ type inode struct {
 	io        *semaphore.Weighted
 	reporting *semaphore.Weighted
 
-	awaited       atomic.Bool // another client waits for pages that a kernel here has
-	rememberedFor uint64      // after its last close the inode is remembered for the questions before this one; guarded by fs.mu
+	awaited       atomic.Bool                   // another client waits for pages that a kernel here has
+	dropped       atomic.Pointer[chan struct{}] // is closed when that kernel has dropped its pages for the last recall
+	rememberedFor uint64                        // after its last close the inode is remembered for the questions before this one; guarded by fs.mu
 
 	mu sync.Mutex // guards all below, but for atomics and semaphores; never held during a call to targets or the service
 

@@ -81,6 +81,8 @@ func (fs *FS) recall(r attr.Recall) {
 	if dropPages != nil && buffered { // a kernel writes dirty pages one by one, and without the lease each would wait for the targets
 		(*dropPages)(r.Inode)
 	}
+	dropped := make(chan struct{})
+	ino.dropped.Store(&dropped)
 	ino.mu.Lock()
 	if ino.shares.Bytes > 0 { // under the lease they need no locks of their stripes
 		ino.buffers.LaunchAll()
@@ -94,6 +96,7 @@ func (fs *FS) recall(r attr.Recall) {
 	if dropPages != nil {
 		(*dropPages)(r.Inode)
 	}
+	close(dropped)
 	// The client also writes if it lost the lease before: a new leader recalls it again, and its answer means that all bytes are written.
 	ino.tellAll()
 }

@@ -23,6 +23,12 @@ type Pages struct {
 // writes wait. The caller must make the kernel drop the bytes soon, and then call Dropped. If pages is nil, the kernel may keep the bytes until
 // OnRecall's function is called.
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *Pages, err error) {
+	return f.ReadLockedPages(ctx, p, off, nil)
+}
+
+// ReadLockedPages is ReadPages for rfs's own mount, whose OnRecall function waits for the pages that are being read. A
+// read of a shared file in turn waits for the recall. It does so within aside, and fetches its bytes only afterwards.
+func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside func(dropped <-chan struct{})) (n int, pages *Pages, err error) {
 	if off < 0 {
 		return 0, nil, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
 	}
@@ -45,6 +51,9 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 			f.ino.endUse()
 			return n, nil, err
 		}
+	}
+	if dropped := f.ino.dropped.Load(); dropped != nil && aside != nil {
+		aside(*dropped)
 	}
 	pages = &Pages{ino: f.ino}
 	for {

@@ -40,7 +40,9 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 	var k *kernelSize
 	defer func() { k.close() }()
 	for wait := 200 * time.Microsecond; ; wait *= 2 {
-		n, given, err = f.ReadPages(ctx, buf, off)
+		n, given, err = f.ReadLockedPages(ctx, buf, off, func(dropped <-chan struct{}) {
+			fs.pages.upgrades.awaitDrop(ctx, f.Inode(), off, len(buf), dropped)
+		})
 		shrink := f.LastShrink()
 		valid := min(int64(n), max(f.Size()-off, 0)) // writes under way may have put bytes behind the end
 		if err != nil && !errors.Is(err, io.EOF) || !f.tellsOfShrink(int(valid), len(buf)) {

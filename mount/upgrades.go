@@ -7,11 +7,13 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/internal/pause"
 )
 
 // upgrades are the READs for the page cache that wait until their file is open for writing (client.File.ExpectStores).
 // That open recalls this client's lease, and the recall drops the file's pages. A drop waits for the pages that a READ
 // has locked, so it has to go around these. They have no bytes yet, and get them under the new lease.
+// The same goes for READs that meet the recall for another client.
 type upgrades struct {
 	mu      sync.Mutex
 	waiting []*pageSpan                   // guarded by mu
@@ -35,6 +37,14 @@ func (u *upgrades) await(ctx context.Context, f *file, off int64, n int) error {
 		f.kept.upgraded.Store(opened)
 	}
 	return err
+}
+
+// awaitDrop holds a READ of n bytes until a recall has dropped all other pages.
+func (u *upgrades) awaitDrop(ctx context.Context, ino rfs.InodeID, off int64, n int, dropped <-chan struct{}) {
+	if !isClosed(dropped) {
+		defer u.enter(&pageSpan{ino, off, int64(n)})()
+		_ = pause.Await(ctx, dropped) // the read fails for the same reason
+	}
 }
 
 func (u *upgrades) enter(s *pageSpan) (leave func()) {

@@ -219,8 +219,12 @@ func (f *File) WarmPiece(ctx context.Context, off int64, take func(p diskcache.P
 }
 
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *client.Pages, err error) {
+	return f.ReadLockedPages(ctx, p, off, nil)
+}
+
+func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside func(<-chan struct{})) (n int, pages *client.Pages, err error) {
 	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
-		n, pages, err = h.ReadPages(ctx, p, off)
+		n, pages, err = h.ReadLockedPages(ctx, p, off, aside)
 		return err
 	})
 	return n, pages, err

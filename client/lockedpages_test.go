@@ -1,0 +1,49 @@
+package client_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+)
+
+// The recall's drop waits for the pages of a read until that steps aside, and the service holds the read up until then.
+func TestAReadOfPagesStepsAsideForARecall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ctx := newCluster(t), t.Context()
+		a, b := newClient(t, d), newClient(t, d)
+		f, _, err := a.Create(ctx, rfs.RootInode, "f", attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
+		if err != nil {
+			t.Fatal(err)
+		}
+		writeAt(t, f, []byte{7}, 0)
+		if err := f.Sync(ctx); err != nil {
+			t.Fatal(err)
+		}
+		p, aside, read := make([]byte, 1), make(chan struct{}), make(chan error, 1)
+		a.OnRecall(func(rfs.InodeID) {
+			if !f.Shared() {
+				return
+			}
+			a.OnRecall(func(rfs.InodeID) {})
+			go func() {
+				_, pages, err := f.ReadLockedPages(ctx, p, 0, func(dropped <-chan struct{}) { close(aside); <-dropped })
+				if pages != nil {
+					pages.Dropped()
+				}
+				read <- err
+			}()
+			<-aside
+		})
+		w, err := b.Open(ctx, f.Inode(), client.OpenWrite)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(<-read, w.Close(ctx), f.Close(ctx)); err != nil || p[0] != 7 {
+			t.Errorf("read %v: %v", p, err)
+		}
+	})
+}
