@@ -1605,10 +1605,10 @@ type Create struct {
 	// The session's next changes of the new file: Setattr without a size, Setxattr of a user attribute, and Rename in the directory. If one is refused, Response.batch
 	// has their answers.
 	Then []*Command `protobuf:"bytes,12,rep,name=then,proto3" json:"then,omitempty"`
-	// A file of the directory that is emptied instead, for an open with O_TRUNC. The command has no name, and made.inode only numbers its pack. Since version 3.
+	// Since version 3: a file of the directory that is emptied instead. There is no name, and made.inode numbers its pack.
 	Over uint64 `protobuf:"varint,13,opt,name=over,proto3" json:"over,omitempty"`
-	// If set, the emptied file gets made.inode as its object, and so it may have shards. The session may have sent so many stripes to the old
-	// object, as in Commit.stripes.
+	// Since version 7: if set, the emptied file also gets made.inode as its object, and so it may have shards. The
+	// session may have sent so many stripes to the old object, as in Commit.stripes.
 	OldStripes    *uint32 `protobuf:"varint,14,opt,name=old_stripes,json=oldStripes,proto3,oneof" json:"old_stripes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -386,7 +386,7 @@ func (x *Extents) GetTo() int64 {
 	return 0
 }
 
-// Unshare drops the extents in one stripe of a file. The session has copied their bytes to the file's object, and made them durable.
+// Unshare drops the extents of one stripe of a file, or of some bytes. The file's own object has these bytes durably.
 type Unshare struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Inode  uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
