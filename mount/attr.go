@@ -162,6 +162,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 	if err != nil {
 		return c.inodeStatus(err)
 	}
+	if set.Size != nil {
+		defer fs.sizes.beginCut(node(in.NodeId)).endCut()
+	}
 	a, err := fs.c.Setattr(c, node(in.NodeId), set)
 	if err != nil {
 		return c.inodeStatus(err)

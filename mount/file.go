@@ -35,6 +35,7 @@ type file struct {
 	advice        advice
 	session       rfs.SessionID // in which it was opened
 	toldShrink    atomic.Uint64 // the LastShrink that the kernel knows of
+	toldSize      atomic.Int64  // the size then: the client may hear of its own truncation before it lowers that
 	direct        bool          // it was opened with FOPEN_DIRECT_IO
 	noFlush       bool          // it was opened with FOPEN_NOFLUSH
 	oldAtime      atomic.Bool   // it was read from kept pages or by a ring, so that the kernel does not expect a new access time
@@ -81,7 +82,7 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	}
 	version, _ := f.Versions()
 	f.access, f.session = flags&unix.O_ACCMODE, fs.c.Session()
-	f.toldShrink.Store(f.LastShrink())
+	f.noteTold(f.LastShrink(), f.Size())
 	keep := fs.kept.open(f.Inode(), f, version)
 	if fs.opts.Cache == CachePage { // writes leave pages, too
 		f.kept.notePages()
@@ -113,6 +114,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 	defer c.end()
 	if in.Flags&unix.O_TRUNC != 0 {
 		defer fs.recent.noteChange(in.NodeId)
+		defer fs.sizes.beginCut(node(in.NodeId)).endCut()
 		if err := fs.dropPrivileges(c, in.Mode&fuse.OPEN_KILL_SUIDGID != 0); err != nil {
 			return c.inodeStatus(err)
 		}

@@ -27,6 +27,9 @@ import (
 //
 // A mount that cannot reach the inode, as after a lazy unmount, falls back on shrinks.
 
+// The waits for the size double up to 0.1 s, and end after 10 s. A truncation on this node may wait for slow targets.
+const firstLowerWait, lowerTries = 200 * time.Microsecond, 108
+
 // A kernelSize is the size that the kernel has for the file of a handle.
 type kernelSize struct {
 	fs    *fileSystem
@@ -39,7 +42,7 @@ type kernelSize struct {
 func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off int64) (n int, given *client.Pages, longer bool, err error) {
 	var k *kernelSize
 	defer func() { k.close() }()
-	for wait := 200 * time.Microsecond; ; wait *= 2 {
+	for try := 0; ; try++ {
 		n, given, err = f.ReadLockedPages(ctx, buf, off, func(dropped <-chan struct{}) {
 			fs.pages.upgrades.awaitDrop(ctx, f.Inode(), off, len(buf), dropped)
 		})
@@ -52,11 +55,11 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 			k = fs.openKernelSize(ctx, f)
 		}
 		switch {
-		case k == nil || wait > maxShrinkTime:
+		case k == nil || try == lowerTries:
 			return n, given, true, err
-		case k.lowerTo(ctx, off+valid, wait):
+		case k.lowerTo(ctx, off+valid, firstLowerWait<<min(try, 9)):
 			if valid > 0 {
-				f.toldShrink.Store(shrink)
+				f.noteTold(shrink, off+valid)
 			}
 			return n, given, false, err
 		case given != nil: // the file may have grown again

@@ -111,7 +111,13 @@ func (s *shrinks) await(ino rfs.InodeID) {
 
 // tellsOfShrink reports whether the kernel may take the file for longer than an answer of n bytes says. It asks for no page past its size.
 func (f *file) tellsOfShrink(n, asked int) bool {
-	return asked-n >= unix.Getpagesize() || n < asked && f.LastShrink() != f.toldShrink.Load()
+	return asked-n >= unix.Getpagesize() || n < asked && (f.LastShrink() != f.toldShrink.Load() || f.Size() < f.toldSize.Load())
+}
+
+// noteTold notes a truncation and a size that the kernel knows of.
+func (f *file) noteTold(shrink uint64, size int64) {
+	f.toldSize.Store(size)
+	f.toldShrink.Store(shrink)
 }
 
 // readPages carries out a READ for the page cache.
@@ -134,7 +140,7 @@ func (fs *fileSystem) readPages(ctx context.Context, f *file, writable bool, buf
 	case ps.isDropping(span.ino) && !f.interrupted.Swap(true): // a recall cannot wait, so the program has to repeat its call
 		err = unix.EINTR
 	case n > 0:
-		f.toldShrink.Store(f.LastShrink())
+		f.noteTold(f.LastShrink(), off+int64(n))
 	}
 	return n, err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -31,6 +32,9 @@ const sizeBits = 12
 type toldSize struct {
 	mu sync.Mutex
 	toldFile
+
+	storing sync.RWMutex // shared during a store of a last byte; taken alone to raise cuts
+	cuts    atomic.Int32 // truncations on this node that are under way
 }
 
 type toldFile struct {
@@ -119,6 +123,29 @@ func (s *sizes) noteMapped(ino rfs.InodeID) { s.mapped.LoadOrStore(ino, nil) }
 // forget notes that the kernel has dropped an inode, with its pages.
 func (s *sizes) forget(ino rfs.InodeID) { s.mapped.Delete(ino) }
 
+// beginCut precedes a truncation on this node, which gives the kernel the size by itself. endCut follows it.
+func (s *sizes) beginCut(ino rfs.InodeID) *toldSize {
+	t := s.place(ino)
+	t.storing.Lock()
+	defer t.storing.Unlock()
+	t.cuts.Add(1)
+	return t
+}
+
+func (t *toldSize) endCut() { t.cuts.Add(-1) }
+
+// storeLast stores a byte, unless that could bring back the size from before a truncation. It reports whether it did.
+func (s *sizes) storeLast(ino rfs.InodeID, off int64, b byte, size func() int64) bool {
+	t := s.place(ino)
+	t.storing.RLock()
+	defer t.storing.RUnlock()
+	if t.cuts.Load() > 0 || size() <= off {
+		return false
+	}
+	s.store(uint64(ino), off, b)
+	return true
+}
+
 // raiseSize makes the kernel's size of a file at least that in a.
 func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 	f, err := fs.c.Open(ctx, a.Inode, client.OpenRead|client.OpenDirect|client.OpenNoAtime)
@@ -134,7 +161,9 @@ func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 		return errors.Join(err, f.Close(ctx))
 	}
 	fs.relieve() // the kernel may wait for a READ of that page
-	fs.sizes.store(uint64(a.Inode), off, last[0])
+	if !fs.sizes.storeLast(a.Inode, off, last[0], f.Size) {
+		return f.Close(ctx)
+	}
 	fs.pages.drop(uint64(a.Inode), off, 1) // the byte may be old by now, and the kernel may take it for the whole page
 	t := fs.sizes.of(a.Inode)
 	t.unsure = t.unsure && t.size != a.Size

@@ -64,3 +64,15 @@ func TestTheKernelKnowsItsOwnAppends(t *testing.T) {
 		}
 	})
 }
+
+func TestNoStoreUndoesATruncation(t *testing.T) {
+	s := &sizes{store: func(uint64, int64, byte) {}}
+	stores := func(size int64) bool { return s.storeLast(2, 99, 1, func() int64 { return size }) }
+	cut := s.beginCut(2)
+	if stores(100) {
+		t.Error("a byte is stored during a truncation")
+	}
+	if cut.endCut(); stores(99) || !stores(100) {
+		t.Error("a byte is stored behind the end, or none before it")
+	}
+}
