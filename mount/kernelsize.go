@@ -108,8 +108,12 @@ func (k *kernelSize) isAtMost(end int64) bool {
 }
 
 func (k *kernelSize) stat(how int) (st unix.Statx_t, err error) {
-	err = unix.Statx(int(k.own.file.Fd()), "", unix.AT_EMPTY_PATH|how, unix.STATX_BASIC_STATS, &st)
-	return st, err
+	raw, err := k.own.file.SyscallConn()
+	if err != nil {
+		return st, err
+	}
+	closed := raw.Control(func(fd uintptr) { err = unix.Statx(int(fd), "", unix.AT_EMPTY_PATH|how, unix.STATX_BASIC_STATS, &st) })
+	return st, errors.Join(closed, err)
 }
 
 // answer answers the GETATTR of lowerTo with the kernel's own attributes and the client's size. It asks no server, since
