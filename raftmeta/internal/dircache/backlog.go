@@ -60,7 +60,6 @@ type deferred struct {
 	told func()        // called after the answer; nil: nothing
 
 	merges bool // the change may merge into the command that makes its file
-	joint  bool // it is in a directory that is delegated jointly
 }
 
 // concerns are the inodes that a command changes: two directories, a file, and the file that it replaces. 0 is none.
@@ -341,7 +340,7 @@ func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger
 	ctx = q.trace.Names.In(ctx)
 	for pause.Await(ctx, q.kick) == nil {
 		calm := q.pause(ctx, backlogDelay)
-		if calm && q.gainsByWaiting() {
+		if calm && q.isWithholding() {
 			calm = q.pause(ctx, packDelay)
 		}
 		if pack != nil {

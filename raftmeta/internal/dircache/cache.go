@@ -643,6 +643,5 @@ func (c *Cache) postponeChange(change deferred, d, nd *localDir) {
 	}
 	c.claimAfter(&change, d, nd)
 	change.merges = c.isVersion2() && (d.joint == nil || cmd.GetRename() == nil) // a merged rename sets the directory's times
-	change.joint = d.joint != nil
 	c.backlog.add(change)
 }

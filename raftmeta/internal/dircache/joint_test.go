@@ -1,7 +1,6 @@
 package dircache_test
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"sync"
@@ -96,22 +95,6 @@ func (j *jointDir) requests() (n int64) {
 		n += asked.Load()
 	}
 	return n
-}
-
-// A name that nobody can guess costs one query, and shares its command with all of 50 ms.
-func TestRandomNamesShareTheirReports(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const clients, each = 4, 200
-		j := crowded(t, clients)
-		requests, commands := j.requests(), j.proposals()
-		j.inStep(each, func(n, i int) error {
-			_, err := j.make(j.clients[n], fmt.Sprintf("tmp%x", sha256.Sum224([]byte(fileOf(n, i)))))
-			return err
-		})
-		if requests, commands = j.requests()-requests, j.proposals()-commands; requests > clients*each*11/10 || commands > clients*each/25 {
-			t.Errorf("%d requests and %d commands for %d names", requests, commands, clients*each)
-		}
-	})
 }
 
 // A new or removed name with a number costs a small part of a query and of a command.

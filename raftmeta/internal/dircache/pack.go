@@ -1,8 +1,6 @@
 package dircache
 
 import (
-	"slices"
-
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -18,23 +16,21 @@ import (
 //
 // Of an empty file, too, the service hears once, if it is closed before the next report.
 
-// packDelay is how much longer a report waits if names are withheld, so that packs get full. It also does
-// in a joint directory, where each name may wait for its claim, and many clients would send reports of one or two.
+// packDelay is how much longer a report waits if names are withheld, so that packs get full.
 const packDelay = 4 * backlogDelay
 
-// gainsByWaiting reports whether packDelay applies, and the next report has room for more changes.
-func (q *Backlog) gainsByWaiting() bool {
+// isWithholding reports whether names are withheld, and another report would have room for more.
+func (q *Backlog) isWithholding() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.ops) >= maxBatch {
-		return false
-	}
-	for _, m := range q.made {
-		if m.withheld {
-			return true
+	if len(q.ops) < maxBatch {
+		for _, m := range q.made {
+			if m.withheld {
+				return true
+			}
 		}
 	}
-	return slices.ContainsFunc(q.ops, func(d deferred) bool { return d.joint })
+	return false
 }
 
 // A madeFile is a file that this session made or overwrote, of which the service has not heard.
