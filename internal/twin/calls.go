@@ -167,7 +167,7 @@ func (c *caller) list() error {
 func (c *caller) stat(fd int, path string) error {
 	var st unix.Stat_t
 	err := unix.Fstatat(fd, path, &st, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH)
-	c.Text, c.Times = describeStat(&st), &times{st.Ino, st.Mtim.Nano(), st.Ctim.Nano()}
+	c.Text, c.Times = describeStat(&st), &times{st.Ino, st.Mtim.Nano(), st.Ctim.Nano(), time.Now().UnixNano(), st.Mode&unix.S_IFMT == unix.S_IFDIR}
 	return err
 }
 

@@ -48,6 +48,8 @@ type result struct {
 type times struct {
 	Inode        uint64
 	Mtime, Ctime int64
+	Asked        int64 // the time of the stat
+	Dir          bool
 }
 
 func (r result) String() string {

@@ -118,7 +118,7 @@ func (r *run) end() {
 
 func (r *run) unmountAll() {
 	for _, m := range r.allMounts() {
-		r.noteMechanisms(m)
+		m.addCounts(r.used)
 		m.unmount()
 	}
 	r.mu.Lock()
@@ -133,7 +133,7 @@ func (r *run) unmount(i int) {
 	delete(r.mounts, i)
 	r.mu.Unlock()
 	if m != nil {
-		r.noteMechanisms(m)
+		m.addCounts(r.used)
 		m.unmount()
 	}
 }
@@ -296,8 +296,8 @@ func (r *run) compareTrees() error {
 
 var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{event|ring_fallbacks_total\{reason|cache_(?:events|bytes)_total\{dir="[^"]*",(?:event|kind)|mount_bytes_total\{op="write",way)="(\w+)"\} (\S+)$`)
 
-// noteMechanisms adds the counts of a mount, unless it is dead.
-func (r *run) noteMechanisms(m *mount) {
+// addCounts adds the counts of a mount, unless it is dead.
+func (m *mount) addCounts(to map[string]int) {
 	if m.metrics == "" || m.hasEnded() {
 		return
 	}
@@ -310,7 +310,7 @@ func (r *run) noteMechanisms(m *mount) {
 	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 		if f := eventLine.FindStringSubmatch(lines.Text()); f != nil {
 			if n, _ := strconv.ParseFloat(f[2], 64); n > 0 {
-				r.used[f[1]] += int(n)
+				to[f[1]] += int(n)
 			}
 		}
 	}

@@ -81,6 +81,20 @@ func (t *turns) mayComeLate(s Step, got, want result) bool {
 	return want.Text == wasRead
 }
 
+// wasReportedLate reports whether a directory's times now show a change from before its last stat. docs/posix.md allows
+// that for 0.3 s, if several clients change the directory.
+func (t *turns) wasReportedLate(got, was times) bool {
+	lag := time.Duration(was.Asked - got.Ctime)
+	if !got.Dir || got.Ctime <= was.Ctime || lag < 0 || lag > 300*time.Millisecond {
+		return false
+	}
+	counts := map[string]int{}
+	for _, m := range t.allMounts() {
+		m.addCounts(counts)
+	}
+	return counts["delegation_joint"] > 0
+}
+
 // compareTimes checks that each time of a file has changed since its last stat exactly if the twin's has.
 func (t *turns) compareTimes(i int, s Step, got, want times) error {
 	was, known := t.seen[got.Inode]
@@ -90,6 +104,7 @@ func (t *turns) compareTimes(i int, s Step, got, want times) error {
 	case !known:
 	case was[1].Inode != want.Inode:
 		return differsAt("inode", i, s, "inode %d was another file before", got.Inode)
+	case want.Ctime == was[1].Ctime && t.wasReportedLate(got, was[0]):
 	case (got.Mtime != was[0].Mtime) != (want.Mtime != was[1].Mtime):
 		return differsAt("mtime", i, s, "mtime has moved by %d ns since the last stat, and on the twin by %d", got.Mtime-was[0].Mtime, want.Mtime-was[1].Mtime)
 	case (got.Ctime != was[0].Ctime) != (want.Ctime != was[1].Ctime):
