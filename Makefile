@@ -81,7 +81,7 @@ bench-programs: ## real programs in a job's space, beside GlusterFS and MooseFS 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench programs
 
-performance: ## measure the tables of docs/performance.md again; takes root, an idle machine and 45 minutes; ONLY=WORD for the commands with that word
+performance: ## measure the tables of docs/*/performance*.md again; takes root, an idle machine and 45 minutes; ONLY=WORD for the commands with that word
 	@scripts/deps.sh bench && scripts/deps.sh programs && scripts/deps.sh test && scripts/rig/deps.sh
 	@$(MAKE) --no-print-directory build
 	PATH=$(CURDIR)/bin:$$PATH go run ./scripts/figures $(ONLY)
@@ -176,8 +176,8 @@ api: ## say what in the exported Go API breaks programs that were written for an
 fmt: ## gofmt all sources
 	gofmt -s -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
-formats: ## docs/formats.md, from the comments of the packages
-	go run ./scripts/formats > docs/.formats.md && mv docs/.formats.md docs/formats.md
+formats: ## docs/reference/formats.md, from the comments of the packages
+	go run ./scripts/formats > docs/.formats.md && mv docs/.formats.md docs/reference/formats.md
 
 man: build ## the man pages and shell completions, into bin/
 	for p in $(PROGRAMS); do bin/$$p man bin/man || exit 1; done

@@ -20,8 +20,8 @@ import (
 
 // TestBudget bounds the cost of operations on bytes and names: in system calls, copied bytes and allocations,
 // not in time. The counts are those of the whole embedded cluster and its client, without FUSE;
-// docs/performance.md explains them. The heartbeats of the daemons count too, so each step has to be short: the stores are in memory,
-// and the race detector is off. A change that needs more says why in docs/performance.md, and raises the budget here.
+// docs/internals/performance-data.md explains them. The heartbeats of the daemons count too, so each step has to be short: the stores are in memory,
+// and the race detector is off. A change that needs more says why in docs/internals/performance-data.md, and raises the budget here.
 func TestBudget(t *testing.T) {
 	if _, err := OwnUsage(); err != nil {
 		t.Skip("this kernel does not count I/O:", err)

@@ -199,7 +199,7 @@ func (s store) edit(ino rfs.InodeID, f func(v []byte)) {
 	}
 	v = bytes.Clone(v)
 	_ = closer.Close()
-	past := 1 // its flags and fields stand between the version and the rest (docs/formats.md)
+	past := 1 // its flags and fields stand between the version and the rest (docs/reference/formats.md)
 	for bit, size := range []int{8, 8, 4, 4, 8, 0, 8, 24} {
 		past += size * int(v[1]>>bit&1)
 	}

@@ -1,5 +1,5 @@
 #!/bin/sh
-# An upgrade does not restart the daemon: servers restart one after the other (docs/operations.md, Upgrading).
+# An upgrade does not restart the daemon: servers restart one after the other (docs/admin/upgrading.md).
 set -e
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
 case "$1:$2" in

@@ -1,5 +1,5 @@
 // Package rfsclient lets a Go program use the files of an rfs cluster without a mount. Its calls are shaped like those
-// of package os. docs/go.md says how another module imports it.
+// of package os. docs/user/go.md says how another module imports it.
 //
 //	Open(configPath) -> Client -> OpenFile -> File: io.ReaderAt, io.WriterAt, io.ReadWriteSeeker
 //	                       \----> FS: an io/fs.FS, for fs.ReadFile, fs.ReadDir, fs.WalkDir, fs.Glob

@@ -9,19 +9,19 @@ import (
 	"testing"
 )
 
-// TestAnotherModule builds the go.mod and the program of docs/go.md outside the checkout, and runs the program.
+// TestAnotherModule builds the go.mod and the program of docs/user/go.md outside the checkout, and runs the program.
 func TestAnotherModule(t *testing.T) {
 	t.Parallel()
 	checkout, err := filepath.Abs("..")
 	check(t, err)
-	page, err := os.ReadFile("../docs/go.md")
+	page, err := os.ReadFile("../docs/user/go.md")
 	check(t, err)
 	sums, err := os.ReadFile("../go.sum") // in the place of `go mod tidy`, which may need the network
 	check(t, err)
 	block := func(start string) string {
 		m := regexp.MustCompile("(?s)\n```\\w*\n(" + start + " .*?)```").FindSubmatch(page)
 		if m == nil {
-			t.Fatalf("docs/go.md has no block that starts with %q", start)
+			t.Fatalf("docs/user/go.md has no block that starts with %q", start)
 		}
 		return string(m[1])
 	}

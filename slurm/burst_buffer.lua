@@ -5,7 +5,7 @@
 --	#RFS stage_out source=results destination=/proj/run7
 --	#RFS broadcast source=data                 into the cache of each node, by broadcast_prolog.sh
 --
--- The job finds its space in $RFS_JOB_DIR. docs/jobs.md says how to set this up.
+-- The job finds its space in $RFS_JOB_DIR. docs/admin/slurm.md says how to set this up.
 --
 -- The file stands beside slurm.conf. slurmctld calls the functions. job_process and paths run while slurmctld holds locks,
 -- and must not wait for anything. The others run in a process of their own. Before 23.02 only setup gets uid and gid,

@@ -201,7 +201,7 @@ kept() { rfs job ls | grep -q "^$refused.* kept "; }
 eventually "the results that nobody could take are kept" kept
 path=$(rfs job ls --json | sed -n "s,.*\"path\": \"\(/jobs/${refused}[^\"]*\)\".*,\1,p")
 [ "$(cat "$dir/mnt$path/f")" = precious ] || fail "results that could not be staged out are lost"
-# No other job ends now: before 24.11, Slurm can let it wait for this staging (docs/jobs.md).
+# No other job ends now: before 24.11, Slurm can let it wait for this staging (docs/admin/slurm.md).
 late=$(submit daemon "#RFS size=10M
 #RFS stage_out source=. destination=$dir/proj/late
 echo precious >\$RFS_JOB_DIR/f")

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// policyScript begins in a cluster that has the policy of docs/deploy.md.
+// policyScript begins in a cluster that has the policy of docs/admin/deploy.md.
 const policyScript = `
 trap 'cd /; umount -l /mnt/all /mnt/bound 2> /dev/null || true' EXIT
 node() { admin --key-file "$CLIENT_KEY" "$@"; }
@@ -66,7 +66,7 @@ says 0 False way; says 0 '!(*merger*)' user trash show bound; says 0 '*.keep*' u
 `
 
 func TestThePolicyOfTheDeployment(t *testing.T) {
-	page, err := os.ReadFile("../../docs/deploy.md")
+	page, err := os.ReadFile("../../docs/admin/deploy.md")
 	if err != nil {
 		t.Fatal(err)
 	}

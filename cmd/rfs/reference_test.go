@@ -39,8 +39,8 @@ func TestReferenceOfMountOptions(t *testing.T) {
 		}
 	}
 
-	page := "# Mount options\n\nFor `rfs mount -o`, `mount -t rfs -o` and `/etc/fstab`. [posix.md](../posix.md#options-that-change-it) says how they change what programs see.\n" +
-		"`transport=` takes each value of [`transport.mode`](../rdma.md#choose).\n\n" + reference.Head("option", "meaning")
+	page := "# Mount options\n\nFor `rfs mount -o`, `mount -t rfs -o` and `/etc/fstab`. [coherence.md](../user/coherence.md#options-that-change-it) says how they change what programs see.\n" +
+		"`transport=` takes each value of [`transport.mode`](../admin/rdma.md#choose).\n\n" + reference.Head("option", "meaning")
 	var documented []string
 	for _, o := range append(options, unlisted...) {
 		page += reference.Row("`"+strings.ReplaceAll(o[0], ", ", "`, `")+"`", o[1])

@@ -40,7 +40,7 @@ const (
 	inSnapshot route = "snapshot"
 )
 
-// A copier is a command as docs/copying.md names it, with its sides.
+// A copier is a command as docs/user/copying.md names it, with its sides.
 type copier struct {
 	command  string
 	from, to route

@@ -10,7 +10,7 @@ import (
 	"rfs/internal/treetest"
 )
 
-// A difference from `rsync -aHAXS` that is meant is a row of the table in docs/copying.md. It says which other
+// A difference from `rsync -aHAXS` that is meant is a row of the table in docs/user/copying.md. It says which other
 // result the commands must have.
 type difference struct {
 	name     string
@@ -159,7 +159,7 @@ func (x *trial) keepDir(path string) {
 }
 
 func TestTheManualListsEachDifferenceFromRsync(t *testing.T) {
-	page, err := os.ReadFile("../../docs/copying.md")
+	page, err := os.ReadFile("../../docs/user/copying.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,7 @@
 // Package archtest keeps the shape of the tree: its tests parse all sources and
 // fail when a package has no package doc, imports a package that is not below
 // it, uses cgo outside cgo/, or names a path or host that has no place in the repository.
-// They also look up the functions that docs/design.md names, and refuse comments without a subject.
+// They also look up the functions that the manual names, and refuse comments without a subject.
 //
 //	cmd/*                s3/cmd/*          flags and wiring only
 //	s3/internal/gateway, objects, keys     the S3 gateway, a module of its own, from the top down

@@ -12,19 +12,20 @@ import (
 )
 
 const (
-	walksHeading   = "## Three walks through the code"
+	walksPage      = "docs/internals/walks.md"
+	grantsPage     = "docs/internals/grants.md"
 	drawingHeading = "## The way of a write"
 	maxSteps       = 10
 )
 
-// TestWalksExist looks up each step of the walks in docs/design.md. Whoever renames or moves a function corrects the list.
+// TestWalksExist looks up each step of the walks through the code. Whoever renames or moves a function corrects the list.
 func TestWalksExist(t *testing.T) {
 	declared := declarations(t)
-	walks := regexp.MustCompile(`(?m)^### `).Split(section(t, walksHeading), -1)[1:]
+	walks := regexp.MustCompile(`(?m)^## `).Split(readPage(t, walksPage), -1)[1:]
 	if len(walks) != 3 {
-		t.Errorf("docs/design.md, %q has %d lists, want 3", walksHeading, len(walks))
+		t.Errorf("%s has %d lists, want 3", walksPage, len(walks))
 	}
-	walks = append(walks, "Grants\n"+section(t, "## Grants"))
+	walks = append(walks, readPage(t, grantsPage))
 	for _, walk := range walks {
 		title, steps, _ := strings.Cut(walk, "\n")
 		count := 0
@@ -34,11 +35,11 @@ func TestWalksExist(t *testing.T) {
 			}
 			count++
 			if problem := checkStep(declared, line); problem != "" {
-				t.Errorf("docs/design.md, %q, step %d: %s", title, count, problem)
+				t.Errorf("docs/internals, %q, step %d: %s", title, count, problem)
 			}
 		}
 		if count == 0 || count > maxSteps {
-			t.Errorf("docs/design.md, %q has %d steps, want 1 to %d", title, count, maxSteps)
+			t.Errorf("docs/internals, %q has %d steps, want 1 to %d", title, count, maxSteps)
 		}
 	}
 }
@@ -99,14 +100,20 @@ func TestCommentsNameTheirSubject(t *testing.T) {
 	}
 }
 
-// section returns the part of docs/design.md under a heading.
-func section(t *testing.T, heading string) string {
+// readPage returns the text of a page, whose path begins at the root of the checkout.
+func readPage(t *testing.T, path string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(repoRoot(t), "docs/design.md"))
+	text, err := os.ReadFile(filepath.Join(repoRoot(t), path))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, after, ok := strings.Cut(string(text), "\n"+heading+"\n")
+	return string(text)
+}
+
+// section returns the part of docs/design.md under a heading.
+func section(t *testing.T, heading string) string {
+	t.Helper()
+	_, after, ok := strings.Cut(readPage(t, "docs/design.md"), "\n"+heading+"\n")
 	if !ok {
 		t.Fatalf("docs/design.md has no heading %q", heading)
 	}

@@ -12,7 +12,7 @@
 //
 // A session keeps a Holder for the leases of each open file. For names and locks it keeps a back-off and a Transit.
 //
-// The table kinds in grant.go says what conflicts with what, and where each kind is kept. docs/design.md adds what each allows, and
+// The table kinds in grant.go says what conflicts with what, and where each kind is kept. docs/internals/grants.md adds what each allows, and
 // what the death of a holder costs. Nothing here reads a clock, sends a message or starts a goroutine, so the tests are
 // transcripts (testdata). Replica and session translate a Recall to and from the messages of package metapb.
 //

@@ -14,7 +14,7 @@
 // All other metrics are read from their owners when Prometheus asks (AddSource); the
 // table below names them. The label target has the first 8 digits of a target's id, or
 // "meta" for a metadata request; rfs_target_info has the names of the targets. The names are an interface, documented in
-// docs/operations.md: they change only with a release note.
+// docs/admin/monitoring.md: they change only with a release note.
 package metrics
 
 import (

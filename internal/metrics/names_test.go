@@ -18,7 +18,7 @@ func TestAlertsNameMetrics(t *testing.T) {
 	for _, n := range name.FindAllString(string(reference), -1) {
 		known[n] = true
 	}
-	for _, file := range []string{"../../examples/prometheus/rfs.rules.yml", "../../docs/operations.md"} {
+	for _, file := range []string{"../../examples/prometheus/rfs.rules.yml", "../../docs/admin/monitoring.md"} {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

@@ -17,7 +17,7 @@ for a key that has no fixed default, such as an address or a device.
 ## rfsd.toml
 
 The configuration of a daemon. `+"`rfsd config init` prints it with these comments, and `rfsd config check FILE` reports all errors at once.\n\n"+
-		keys(t, "default.toml")+"\n## client.toml\n\nThe configuration of mounts, the `rfs` command and [Go programs](../go.md). "+
+		keys(t, "default.toml")+"\n## client.toml\n\nThe configuration of mounts, the `rfs` command and [Go programs](../user/go.md). "+
 		"The keys of `[transport]` and `[dpdk]` mean the same as above.\n\n"+keys(t, "client.toml"))
 }
 

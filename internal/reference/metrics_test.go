@@ -16,7 +16,7 @@ import (
 
 func TestReferenceOfMetrics(t *testing.T) {
 	page := "# Metrics\n\nA daemon serves `/metrics` at `http.listen`, and a mount with the option `metrics=HOST:PORT`. Both add the usual `go_` and `process_` metrics.\n" +
-		"[operations.md](../operations.md#monitoring) says which deserve an alarm.\n\n" + Head("metric", "type", "labels", "meaning")
+		"[monitoring.md](../admin/monitoring.md) says which deserve an alarm.\n\n" + Head("metric", "type", "labels", "meaning")
 	for _, m := range declaredMetrics(t) {
 		page += Row("`"+m.name+"`", m.kind, strings.Join(m.labels, ", "), m.help)
 	}

@@ -4,7 +4,7 @@ import "rfs/placement"
 
 // A truncation cuts off the writes with lower tags than its own. From cluster version 2 on, a write within a shared file returns before
 // the metadata service has heard of its clock. If the client then dies, the targets tell that clock, but only from version 3 on. So in between,
-// the bytes of a dead writer whose clock was ahead may come back when the file grows (docs/operations.md).
+// the bytes of a dead writer whose clock was ahead may come back when the file grows (docs/admin/upgrading.md).
 
 // forgetsClocks reports whether that can happen to a write that returns now.
 func (c *cluster) forgetsClocks() bool {

@@ -174,7 +174,7 @@ func (c *caller) stat(fd int, path string) error {
 // past is a time in 2014. Scripts set times before it, and clocks give times after it.
 const past = 1.4e18
 
-// describeStat leaves out st_blocks and the access time (docs/posix.md), and the size of a directory, which POSIX leaves open.
+// describeStat leaves out st_blocks and the access time (docs/user/posix.md), and the size of a directory, which POSIX leaves open.
 func describeStat(st *unix.Stat_t) string {
 	s := fmt.Sprintf("mode %#o owner %d:%d links %d", st.Mode, st.Uid, st.Gid, st.Nlink)
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
@@ -328,7 +328,7 @@ func (c *caller) open() error {
 	for f := range strings.SplitSeq(c.Args[2], ",") {
 		flags |= openFlags[f]
 	}
-	if c.local { // docs/posix.md: O_DIRECT needs no alignment
+	if c.local { // docs/user/posix.md: O_DIRECT needs no alignment
 		flags &^= unix.O_DIRECT
 	}
 	if err := c.close(); err != nil {
@@ -396,7 +396,7 @@ func (c *caller) write() error {
 	b := data(c.num(1), c.num(2))
 	n, err := unix.Writev(c.fd(0), [][]byte{b[:len(b)/3], b[len(b)/3:]})
 	if flags, _ := unix.FcntlInt(uintptr(c.fd(0)), unix.F_GETFL, 0); n > 0 && flags&unix.O_APPEND != 0 {
-		_, err = unix.Seek(c.fd(0), 0, io.SeekEnd) // docs/posix.md: the kernel does not learn where an append went
+		_, err = unix.Seek(c.fd(0), 0, io.SeekEnd) // docs/user/posix.md: the kernel does not learn where an append went
 	}
 	return c.moved(n, err)
 }
@@ -424,7 +424,7 @@ func (c *caller) fallocate() error {
 	if err := unix.Fallocate(fd, mode, int64(c.num(2)), int64(c.num(3))); err != nil || mode&^unix.FALLOC_FL_KEEP_SIZE != 0 {
 		return err
 	}
-	// docs/posix.md: only ext4 sets the times where the file does not grow. Both get the same, unless the caller may not write the file any more.
+	// docs/user/posix.md: only ext4 sets the times where the file does not grow. Both get the same, unless the caller may not write the file any more.
 	_ = unix.UtimesNanoAt(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), nil, 0)
 	return nil
 }
@@ -476,7 +476,7 @@ func (c *caller) clone() error {
 }
 
 func (c *caller) copyBetween(src, dst int) error {
-	for _, fd := range []int{src, dst} { // docs/posix.md: the call ends at the size that this client saw last
+	for _, fd := range []int{src, dst} { // docs/user/posix.md: the call ends at the size that this client saw last
 		if _, err := sizeOf(fd); err != nil {
 			return err
 		}
@@ -492,7 +492,7 @@ func (c *caller) copyBetween(src, dst int) error {
 
 // sendfile reads a range.
 func (c *caller) sendfile() error {
-	if _, err := sizeOf(c.fd(0)); err != nil { // docs/posix.md: the call ends at the size that this client saw last
+	if _, err := sizeOf(c.fd(0)); err != nil { // docs/user/posix.md: the call ends at the size that this client saw last
 		return err
 	}
 	fd, err := unix.MemfdCreate("twin", unix.MFD_CLOEXEC)

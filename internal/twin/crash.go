@@ -213,7 +213,7 @@ func isPartOf(got, before tree, after moment) bool {
 	return true
 }
 
-// hasNewMtime reports whether two trees differ only in the mtime of one file. docs/posix.md gives a new one to each file that a dead client had open for writing.
+// hasNewMtime reports whether two trees differ only in the mtime of one file. docs/user/crashes.md gives a new one to each file that a dead client had open for writing.
 func hasNewMtime(got, want tree, file string) bool {
 	for _, name := range got.differences(want) {
 		g, w := got[name], want[name]

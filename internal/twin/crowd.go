@@ -78,7 +78,7 @@ func (c *caller) race(i int) error {
 	return errors.Join(err, unix.Symlink("won", name+"."+c.Args[1]))
 }
 
-// checkCrowds checks the files of all steps of crowds that have ended, and that no two crowds have won one race. docs/posix.md: a mount that crashes may lose its last changes.
+// checkCrowds checks the files of all steps of crowds that have ended, and that no two crowds have won one race. docs/user/crashes.md: a mount that crashes may lose its last changes.
 func checkCrowds(t tree, steps []Step, outcomes []outcome) error {
 	winners := map[string]bool{}
 	for n, s := range steps {

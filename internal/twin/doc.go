@@ -28,5 +28,5 @@
 //
 // Half of the reads and writes go by a ring (ring.go).
 //
-// Only differences that docs/posix.md lists are exempt. The code says so at each of them.
+// Only differences that docs/user/posix.md, coherence.md and crashes.md list are exempt. The code says so at each of them.
 package twin

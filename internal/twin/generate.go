@@ -444,13 +444,13 @@ func (g *generator) kill(who string) {
 	delete(g.open, who)
 }
 
-// special has the phrases that each try one promise of docs/posix.md.
+// special has the phrases that each try one promise of docs/user/posix.md.
 func (g *generator) special() {
 	pick(g, g.stream, g.circle, g.deadWaiter, g.accessTimes, g.accessTimes, g.privileges, g.removedWhileOpen, g.largeXattr,
 		g.column, func() { g.add("signals", 200) })()
 }
 
-// privileges changes a file with set-ID bits or a capability. docs/posix.md exempts files that are open elsewhere.
+// privileges changes a file with set-ID bits or a capability. docs/user/posix.md exempts files that are open elsewhere.
 func (g *generator) privileges() {
 	f, who := g.newName(g.dir(), "s"), g.anyone()
 	g.add("put", f, 100, g.next())
@@ -474,7 +474,7 @@ func (g *generator) privileges() {
 	g.add("xattrs", f)
 }
 
-// accessTimes has a file of its own, because docs/posix.md lets other mounts learn of a read a minute later, and lets an open count as one.
+// accessTimes has a file of its own, because docs/user/posix.md lets other mounts learn of a read a minute later, and lets an open count as one.
 func (g *generator) accessTimes() {
 	f, root := g.newName(g.dir(), "r"), strings.ToLower(g.who) // whether a new file counts as read depends on a tick of the clock, so utimes must succeed
 	g.addFor(root, "put", f, 1+g.size(), g.next())

@@ -95,7 +95,7 @@ func (c *caller) request() error {
 	c.requested = done
 	go func() {
 		err := error(unix.EINTR)
-		for errors.Is(err, unix.EINTR) { // docs/posix.md: any signal ends the wait
+		for errors.Is(err, unix.EINTR) { // docs/user/posix.md: any signal ends the wait
 			err = unix.FcntlFlock(uintptr(wanted), unix.F_SETLKW, &unix.Flock_t{Type: unix.F_WRLCK, Start: int64(off), Len: 1})
 		}
 		if errors.Is(err, unix.EDEADLK) {

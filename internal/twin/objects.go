@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// On the twin the calls of S3 are the system calls that docs/s3.md likens them to. So the kernel judges the permissions, and gives new files their
+// On the twin the calls of S3 are the system calls that docs/user/s3.md likens them to. So the kernel judges the permissions, and gives new files their
 // owners, modes and ACLs.
 
 const (

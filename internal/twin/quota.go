@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A usage is what a quota counts, as docs/quotas.md says.
+// A usage is what a quota counts, as docs/user/quotas.md says.
 type usage struct{ bytes, files int }
 
 // A quota is the limit of the run's directory, of the ordinary user, or of that user's group.
@@ -85,7 +85,7 @@ func (r *run) underQuota(steps []Step) (err error) {
 	return r.compareUsage(limit)
 }
 
-// awaitFreed returns when no removed file counts any more. One does until the other mount has reported its close, as docs/quotas.md says.
+// awaitFreed returns when no removed file counts any more. One does until the other mount has reported its close, as docs/user/quotas.md says.
 func (r *run) awaitFreed(q quota) error {
 	want, err := r.usageOf(q)
 	if err != nil {
@@ -136,7 +136,7 @@ func (r *run) setQuota(limit quota) error {
 	if _, err := r.quotaCommand("set", limit, "--size", fmt.Sprint(limit.bytes, "B"), "--files", fmt.Sprint(limit.files)); err != nil {
 		return err
 	}
-	if limit.of != "dir" { // docs/quotas.md: a mount may learn of it 10 s later, and nothing shows when it has
+	if limit.of != "dir" { // docs/user/quotas.md: a mount may learn of it 10 s later, and nothing shows when it has
 		r.killPrograms()
 		r.unmountAll()
 		return until("old files are counted", func() error { _, err := r.counted(limit); return err })
@@ -172,7 +172,7 @@ func (r *run) takeUnder(limit quota, i int, s Step) error {
 	if err != nil {
 		return err
 	}
-	mayPass := over && !tooMany && got.Errno == "" && len(r.allMounts()) > 1 // docs/quotas.md: only a client that writes alone stops exactly at a limit of bytes
+	mayPass := over && !tooMany && got.Errno == "" && len(r.allMounts()) > 1 // docs/user/quotas.md: only a client that writes alone stops exactly at a limit of bytes
 	if got.String() != want.String() && !mayPass {
 		return differsAt(s.Call, i, s, "%v, want %v: the step leads to %+v under a limit of %+v", got, want, used, limit)
 	}

@@ -216,7 +216,7 @@ func (r *run) killPrograms() {
 	}
 }
 
-// keptByKernel is how long a mount may show old attributes of a directory: the 10 ms of docs/posix.md, and two ticks of a slow kernel's clock.
+// keptByKernel is how long a mount may show old attributes of a directory: the 10 ms of docs/user/coherence.md, and two ticks of a slow kernel's clock.
 const keptByKernel = 30 * time.Millisecond
 
 // take has a program take a step on its mount, or on the twin.

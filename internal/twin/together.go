@@ -98,7 +98,7 @@ var possibleErrors = map[string]string{
 	"rename": "ENOENT ENOTDIR EISDIR ENOTEMPTY EINVAL", "put": "ENOENT ENOTDIR EISDIR", "append": "ENOENT ENOTDIR EISDIR",
 	"truncate": "ENOENT ENOTDIR EISDIR", "stat": "ENOENT ENOTDIR", "chmod": "ENOENT ENOTDIR", "xattrs": "ENOENT ENOTDIR",
 	"claim": "EEXIST", "s3create": "412", "s3put": "409", "s3head": "404",
-	"list": "ENOENT ENOTDIR ESTALE", // docs/posix.md: an open directory that another client removed
+	"list": "ENOENT ENOTDIR ESTALE", // docs/user/posix.md: an open directory that another client removed
 }
 
 // An outcome is what became of a step.

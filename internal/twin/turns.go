@@ -54,7 +54,7 @@ func (t *turns) step(i int, s Step) error {
 	case "readinto": // a direct read makes its whole buffer dirty, also if it finds no bytes
 		clear(t.seen)
 	case "fallocate":
-		if s.num(1)&^unix.FALLOC_FL_KEEP_SIZE == 0 { // docs/posix.md: it leaves the times unless the file grows
+		if s.num(1)&^unix.FALLOC_FL_KEEP_SIZE == 0 { // docs/user/posix.md: it leaves the times unless the file grows
 			clear(t.seen)
 		}
 	}
@@ -73,7 +73,7 @@ func (t *turns) step(i int, s Step) error {
 	return t.compareTimes(i, s, *got.Times, *want.Times)
 }
 
-// mayComeLate reports whether docs/posix.md lets the twin's result come a moment after a close: the end of a lock, or the time of a read.
+// mayComeLate reports whether docs/user/posix.md lets the twin's result come a moment after a close: the end of a lock, or the time of a read.
 func (t *turns) mayComeLate(s Step, got, want result) bool {
 	if s.Call == "flock" || s.Call == "lock" {
 		return t.closed && got.Errno == "EAGAIN" && want.Errno == ""
@@ -81,7 +81,7 @@ func (t *turns) mayComeLate(s Step, got, want result) bool {
 	return want.Text == wasRead
 }
 
-// wasReportedLate reports whether a directory's times now show a change from before its last stat. docs/posix.md allows
+// wasReportedLate reports whether a directory's times now show a change from before its last stat. docs/user/coherence.md allows
 // that for 0.3 s, if several clients change the directory.
 func (t *turns) wasReportedLate(got, was times) bool {
 	lag := time.Duration(was.Asked - got.Ctime)

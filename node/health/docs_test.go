@@ -10,13 +10,9 @@ import (
 
 // The manual lists the name of each problem.
 func TestManualNamesAllProblems(t *testing.T) {
-	var manual []byte
-	for _, page := range []string{"operations.md", "slow.md"} {
-		text, err := os.ReadFile("../../docs/" + page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		manual = append(manual, text...)
+	manual, err := os.ReadFile("../../docs/admin/monitoring.md")
+	if err != nil {
+		t.Fatal(err)
 	}
 	files, err := filepath.Glob("*.go")
 	if err != nil {

@@ -142,7 +142,7 @@ func TestUsersLeaveRoomForTheAdminsSnapshots(t *testing.T) {
 	f.want(p.beginScheduled(), wire.StatusOK)
 }
 
-// The policy has the numbers of docs/deploy.md.
+// The policy has the numbers of docs/admin/deploy.md.
 func TestOneOwnersSpacesUseUpAllSnapshotsOnlyWithoutAPolicy(t *testing.T) {
 	for _, c := range []struct {
 		policy    *metapb.Policy

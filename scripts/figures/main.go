@@ -1,4 +1,4 @@
-// Figures measures the tables of docs/performance.md again (make performance). The page names its own commands: a line that begins with
+// Figures measures the tables of docs/*/performance*.md again (make performance). Each page names its own commands: a line that begins with
 //
 //	Measured by `COMMAND`
 //
@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
@@ -24,7 +25,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const path = "docs/performance.md"
+// pages matches the pages whose tables are measured, from the root of the checkout.
+const pages = "docs/*/performance*.md"
 
 var (
 	machineLine = regexp.MustCompile(`(?m)^Machine: .*$`)
@@ -34,13 +36,25 @@ var (
 )
 
 func main() {
-	if err := update(os.Args[1:]); err != nil {
+	if err := updateAll(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "figures:", err)
 		os.Exit(1)
 	}
 }
 
-func update(words []string) error {
+// updateAll goes on after a page has failed, so that one missing peer does not cost the other figures.
+func updateAll(words []string) (failed error) {
+	paths, _ := filepath.Glob(pages)
+	if len(paths) == 0 {
+		return fmt.Errorf("no page matches %s: run this in the root of the checkout", pages)
+	}
+	for _, path := range paths {
+		failed = errors.Join(failed, update(path, words))
+	}
+	return failed
+}
+
+func update(path string, words []string) error {
 	old, err := os.ReadFile(path)
 	if err != nil {
 		return err

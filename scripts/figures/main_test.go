@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -27,8 +28,18 @@ func TestTablesComeFromTheOutput(t *testing.T) {
 	}
 }
 
-func TestEachTableOfThePageHasItsCommand(t *testing.T) {
-	page, err := os.ReadFile("../../" + path)
+func TestEachTableHasItsCommand(t *testing.T) {
+	paths, _ := filepath.Glob("../../" + pages)
+	if len(paths) == 0 {
+		t.Fatalf("no page matches %s", pages)
+	}
+	for _, path := range paths {
+		checkTables(t, path)
+	}
+}
+
+func checkTables(t *testing.T, path string) {
+	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}

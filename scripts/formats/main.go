@@ -1,7 +1,7 @@
-// Formats writes docs/formats.md from the comments in which the packages draw their
+// Formats writes docs/reference/formats.md from the comments in which the packages draw their
 // bytes. So each format is described in one place, next to its code.
 //
-//	go run ./scripts/formats > docs/formats.md      (make formats)
+//	go run ./scripts/formats > docs/reference/formats.md      (make formats)
 package main
 
 import (

@@ -166,7 +166,7 @@ func judge(r Route, p Port, g GID) (rule int, why string) {
 	none := len(rules)
 	switch {
 	case g.Type == verbs.GIDInfiniBand && p.Link == verbs.LinkEthernet:
-		return none, "speaks iWARP, not RoCE: switch it over (docs/rdma.md, Set up a node)"
+		return none, "speaks iWARP, not RoCE: switch it over (docs/admin/rdma.md, Set up a node)"
 	case g.Type == verbs.GIDInfiniBand:
 		if infiniband(r, p) == none {
 			return none, fmt.Sprintf("not of the route's interface %s", r.Netdev)
