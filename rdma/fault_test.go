@@ -233,7 +233,10 @@ func TestBitFlipsAtEachHop(t *testing.T) {
 		t.Run(hop.name, func(t *testing.T) {
 			w, net := simWorld(t)
 			var log syncBuffer
-			c, _ := w.pair(t, w.echo, func(c *tcp.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+			c, _ := w.pair(t, w.echo, func(c *tcp.Config) {
+				c.Log = slog.New(slog.NewTextHandler(&log, nil))
+				c.Streams = 1 // the set-up of a second link could take the flip, and the call would not wait for that
+			})
 			flipped := false
 			net.Fault(func(a sim.Attempt) (v sim.Verdict) {
 				if a.Opcode == hop.opcode && a.Length >= hop.length && !flipped {
