@@ -25,6 +25,10 @@ import (
 //
 // The kernel acts on answers in any order: an earlier one may still take the dentry back to its old parent. So for retryTime after the
 // last answer with another parent the mount is not sure where a node is, and treats each LOOKUP of it as a move.
+//
+// After rmdir(2), or a rename over a directory, the kernel fails all calls in the node that it had found there with ENOENT, for as long as
+// anybody holds it. The directory may live on: another client has moved it away just in time, or it comes back from the trash. It then gets
+// a further node id, too.
 
 // inodeBits is how many bits of a node id are the inode's number. The others tell the node ids of one directory apart.
 // A directory in a snapshot has its tag there, and so only one node id.
@@ -50,6 +54,7 @@ type dirNode struct {
 	lookups uint64 // that the kernel has not forgotten
 	parent  uint64 // node id, as the kernel was told last; 0: not known
 	sure    bool   // the dentry is there and stays there, if the kernel has one
+	dead    bool   // the kernel may take it for removed
 	// The times of the last answer with this node, and of the last one with another parent.
 	told, left time.Time
 }
@@ -78,7 +83,7 @@ func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, mayMove bool) (move
 		if i < 0 {
 			i = len(d.nodes) - 1
 		}
-		if moves = i >= 0 && mayMove && !ds.mayBeInside(parent, d.nodes[i].id); moves {
+		if moves = i >= 0 && mayMove && !d.nodes[i].dead && !ds.mayBeInside(parent, d.nodes[i].id); moves {
 			d.nodes[i].sure = false
 			out.SetAttrTimeout(0)
 		} else if i < 0 || !attr.IsSnapshot(ino) {
@@ -184,6 +189,18 @@ func (ds *dirNodes) renamed(ino rfs.InodeID, from, to uint64) {
 	defer ds.mu.Unlock()
 	if d := ds.of[ino]; d != nil && d.under(from) >= 0 {
 		d.place(d.under(from), to)
+	}
+}
+
+// removed notes that the kernel takes an inode for removed, if it is a directory. No LOOKUP gives its present nodes again.
+func (ds *dirNodes) removed(ino rfs.InodeID) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	if d := ds.of[ino]; d != nil {
+		for i := range d.nodes {
+			n := &d.nodes[i]
+			n.dead, n.parent, n.sure = true, 0, false
+		}
 	}
 }
 

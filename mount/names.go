@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -81,11 +82,15 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 		if !fs.retries.has(h.Pid) {
 			return c.inodeStatus(err) // the kernel looks again, once
 		}
-		if found, err = fs.removable(c, h.NodeId, name); err == nil {
-			a, err = try(found)
+		var now rfs.InodeID
+		if now, err = fs.removable(c, h.NodeId, name); err == nil {
+			a, err = try(now)
 		}
 	}
 	fs.retries.end(h.Pid)
+	if err == nil && a.IsDir() {
+		fs.nodes.removed(cmp.Or(found, a.Inode))
+	}
 	fs.recent.noteChange(uint64(a.Inode))
 	if err == nil && a.Nlink == 0 { // a process may work in it, or have it open with O_PATH, and ask for its attributes
 		fs.removed.Store(uint64(a.Inode), a)
@@ -153,6 +158,8 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		fs.nodes.renamed(dentries.Inode, in.NodeId, in.Newdir)
 		if in.Flags&unix.RENAME_EXCHANGE != 0 {
 			fs.nodes.renamed(dentries.New, in.Newdir, in.NodeId)
+		} else if old.IsDir() {
+			fs.nodes.removed(old.Inode)
 		}
 	}
 	if err == nil && in.Flags&unix.RENAME_EXCHANGE == 0 && (old.IsDir() || old.Nlink == 1) {

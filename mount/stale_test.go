@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/mount/mounttest"
 )
 
 // A queue of directories: the clients take turns at moving a task on, also back to where a kernel has had it, and also while it is in use.
@@ -160,4 +163,26 @@ func TestDirectoriesThatAnotherTurnedInsideOut(t *testing.T) {
 	inner := open(t, a+"/outer/inner", unix.O_RDONLY)
 	check(t, errors.Join(unix.Rename(b+"/outer/inner", b+"/inner"), unix.Rename(b+"/outer", b+"/inner/outer")))
 	want(t, "stat", unix.Fstatat(inner, "outer", new(unix.Stat_t), 0), 0)
+}
+
+// The kernel takes the directory that it had found for dead, but the call has removed the one that got its name meanwhile.
+func TestADirectoryThatEscapedItsRemovalStaysUsable(t *testing.T) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	s, root := mounttest.Shared(t)
+	// The timeout keeps the name between the kernel's look-up and its request.
+	a, b := s.Mount(t, "escaped", "entry_timeout=600")+"/escaped", root+"/escaped"
+	t.Cleanup(func() { check(t, os.RemoveAll(b)) })
+	check(t, errors.Join(os.MkdirAll(b+"/d/inner", 0o755), os.Mkdir(b+"/gone", 0o755)))
+	gone := open(t, a+"/gone", unix.O_PATH)
+	open(t, a+"/d", unix.O_PATH)
+	check(t, errors.Join(unix.Rmdir(b+"/gone"), unix.Rename(b+"/d", b+"/moved"), unix.Mkdir(b+"/d", 0o755)))
+	// After this failure the mount takes the thread's next call for a second try, which it must not refuse.
+	if unix.Mkdirat(gone, "x", 0o755) == nil {
+		t.Fatal("mkdir succeeded in a removed directory")
+	}
+	check(t, unix.Rmdir(a+"/d"))
+	if list, err := os.ReadDir(a + "/moved"); err != nil || len(list) != 1 {
+		t.Errorf("the moved directory has %v: %v", list, err)
+	}
 }

@@ -27,6 +27,10 @@ says 0 '*run: 3 names, * restored' user trash restore run
 says 0 'db out' ls run; says 0 2 rows
 says 0 'run/lock: 1 name, 0 B restored' user trash restore run/lock
 
+# A shell still works in the directory that was removed.
+as mkdir held; as touch held/f; exec 9< held; as rm -r held; sync .; user trash restore held
+says 0 f ls held; exec 9<&-
+
 # A crashed transaction needs its journal.
 py 'c = sqlite3.connect("run/db"); c.execute("pragma cache_size=1"); c.executemany("insert into t values (?)", [("x" * 999,)] * 99); os._exit(0)'
 work rm -r run; user trash restore run
