@@ -66,5 +66,15 @@ func TestOnlyStreamsUseTheTrialsUp(t *testing.T) {
 		if time.Sleep(time.Second); !try(smallFile, 0, true) {
 			t.Error("the bucket does not fill again")
 		}
+		var node pageTrials
+		cached := 0
+		for range 64 {
+			if node.begin(new(trial), 4<<20) {
+				cached++
+			}
+		}
+		if cached != 6 {
+			t.Errorf("%d of 64 checkpoints of 4 MiB are on trial, want 6", cached)
+		}
 	})
 }

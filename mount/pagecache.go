@@ -91,8 +91,9 @@ type pageTrials struct {
 	at    time.Time // when spent was last lowered
 }
 
-// The bucket holds trialBytes, and gains trialRate in a second. That rate costs about 2% of a processor.
-const trialBytes, trialRate = 80 << 20, 32 << 20
+// The bucket holds trialBurst, and gains trialRate in a second. That rate costs about 2% of a processor. A file of up to
+// trialBytes may overdraw it, so that one large file gets its trial, but not all checkpoints that a node's ranks open at once.
+const trialBytes, trialBurst, trialRate = 80 << 20, 24 << 20, 32 << 20
 
 // A trial is the part of a handle in pageTrials.
 type trial struct {
@@ -100,13 +101,13 @@ type trial struct {
 	started atomic.Bool
 }
 
-// begin takes size bytes from the bucket, if it has them.
+// begin takes size bytes from the bucket, unless that is empty.
 func (p *pageTrials) begin(t *trial, size int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	gained := int64(min(now.Sub(p.at), time.Minute).Seconds() * trialRate)
-	if p.spent, p.at = max(p.spent-gained, 0), now; p.spent+size > trialBytes {
+	if p.spent, p.at = max(p.spent-gained, 0), now; p.spent >= trialBurst {
 		return false
 	}
 	p.spent += size
