@@ -66,15 +66,17 @@ func TestOnlyStreamsUseTheTrialsUp(t *testing.T) {
 		if time.Sleep(time.Second); !try(smallFile, 0, true) {
 			t.Error("the bucket does not fill again")
 		}
-		var node pageTrials
-		cached := 0
-		for range 64 {
-			if node.begin(new(trial), 4<<20) {
-				cached++
+		for size, want := range map[int64]int{140_000: 1000, 4 << 20: 7} {
+			var node pageTrials
+			cached := 0
+			for range 1000 {
+				if node.begin(new(trial), size) {
+					cached++
+				}
 			}
-		}
-		if cached != 6 {
-			t.Errorf("%d of 64 checkpoints of 4 MiB are on trial, want 6", cached)
+			if cached != want {
+				t.Errorf("%d of 1000 open files of %d bytes are on trial, want %d", cached, size, want)
+			}
 		}
 	})
 }

@@ -83,8 +83,9 @@ func setOnce(b *atomic.Bool) {
 	}
 }
 
-// pageTrials is a token bucket that bounds what streams lose by the page cache. A file of unknown use pays its size at
-// the open. It gets all back if its first READ is not that of a stream, and else what it has not read at the close.
+// pageTrials is a token bucket that bounds what streams lose by the page cache. A file of unknown use pays at the open
+// for its bytes beyond smallFile, so that no size is a step. It gets all back if its first READ is not that of a stream, and
+// else what it has not read at the close.
 type pageTrials struct {
 	mu    sync.Mutex
 	spent int64     // bytes; guarded by mu
@@ -101,7 +102,7 @@ type trial struct {
 	started atomic.Bool
 }
 
-// begin takes size bytes from the bucket, unless that is empty.
+// begin takes the price of a file of size bytes from the bucket, unless that is empty.
 func (p *pageTrials) begin(t *trial, size int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -110,8 +111,8 @@ func (p *pageTrials) begin(t *trial, size int64) bool {
 	if p.spent, p.at = max(p.spent-gained, 0), now; p.spent >= trialBurst {
 		return false
 	}
-	p.spent += size
-	t.unread.Store(size)
+	p.spent += size - smallFile
+	t.unread.Store(size - smallFile)
 	return true
 }
 
