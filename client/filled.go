@@ -34,6 +34,7 @@ type filled struct {
 	run         attr.Run  // that is not reported
 	checked     rfs.Epoch // one more than the end of the slot's lost epochs when the file's end was found whole
 	torn        torn
+	paged       bool // a kernel has read pages of the file
 }
 
 // lastOf returns the end of the last byte that is not zero of p, which begins at off, or 0.

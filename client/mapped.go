@@ -27,7 +27,7 @@ func (f *File) Versions() (opened, closed uint64) {
 func (f *File) Size() int64 {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	return f.ino.size.now
+	return f.ino.shownSize(f.ino.size.now)
 }
 
 // Program reports whether any user might execute the file when it was opened: it is a program or a library, which is mapped again and again.

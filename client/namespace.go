@@ -35,6 +35,10 @@ func (fs *FS) withOpen(a attr.Attr, err error) (attr.Attr, error) {
 	if err == nil && a.IsRegular() {
 		if ino := fs.lookupOpen(a.Inode); ino != nil {
 			ino.merge(&a)
+			ino.mu.Lock()
+			defer ino.mu.Unlock()
+			a.Size = ino.shownSize(a.Size)
+			a.Holes = min(a.Holes, a.Size)
 		}
 	}
 	return a, err

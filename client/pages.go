@@ -45,6 +45,7 @@ func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside f
 	if err != nil {
 		return 0, nil, err
 	}
+	f.ino.notePaged()
 	if !f.Shared() {
 		n, err = f.read(ctx, p, off, zerocopy.Dest{})
 		if !f.Shared() { // else a recall may have come before the kernel had the bytes
@@ -109,18 +110,27 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 	ino, end := f.ino, off+int64(len(p))
 	for {
 		since := ino.beginRead()
-		failed := f.readStripes(ctx, p, off, pages, zerocopy.Dest{})
+		gap, err := ino.untorn(ctx, end)
+		if err != nil {
+			return 0, err
+		}
+		whole := p[:max(gap-off, 0)]
+		clear(p[len(whole):])
+		failed := f.readStripes(ctx, whole, off, pages, zerocopy.Dest{})
 		if failed != nil && !errors.Is(failed, stripeio.ErrAbsent) {
 			return 0, failed
 		}
 		size, err := ino.sizeNow(ctx, off, end)
+		if err == nil {
+			size, err = ino.untorn(ctx, size)
+		}
 		if err != nil {
 			return 0, err
 		}
 		if now := ino.beginRead(); now.version != since.version || now.own != pages.Object() {
 			return 0, errMoved
 		}
-		changed := ino.shrankSince(since) || since.size < min(size, end)
+		changed := ino.shrankSince(since) || min(since.size, gap) < min(size, end)
 		if !changed || !ino.looksCut(p[:min(max(size-off, 0), end-off)], off, failed) {
 			return size, failed
 		}

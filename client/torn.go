@@ -14,12 +14,35 @@ import (
 //
 //	unreported   a writer says from where on it reports bytes that are still on their way
 //	untorn       a reader finds that end, and changes nothing: the writer may only have been cut off, and fill the gaps when it is back
+//	shownSize    a kernel that reads pages gets that end as the size, since it would show zeros up to any larger one
 //	beginChange  the next change truncates the file there (cutTorn)
 
 // torn is where a torn file ends.
 type torn struct {
 	of  attr.Filled // when it was found
 	end int64
+}
+
+// Torn reports whether the file's writer has died, so that reads may end before its size.
+func (f *File) Torn() bool {
+	_, _, is := f.ino.tornNow()
+	return is
+}
+
+// shownSize returns the size that a kernel may get instead of size. mu is held.
+func (ino *inode) shownSize(size int64) int64 {
+	f := &ino.filled
+	if !f.paged || !ino.isTorn() || f.torn.of != f.Filled || f.torn.end == f.End {
+		return size
+	}
+	return min(size, f.torn.end)
+}
+
+// notePaged precedes a read for a kernel's page cache.
+func (ino *inode) notePaged() {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	ino.filled.paged = true
 }
 
 // isTorn reports whether the file may have gaps. A client that has written since the death has cut it, or filled its gaps. mu is held.

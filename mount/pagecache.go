@@ -18,6 +18,7 @@ import (
 //	the file has up to trialBytes            if it was read here before, or else on trial (pageTrials)
 //
 // A handle that can write is always direct, since the kernel does not report the first store into a mapped page that it has.
+// So is that of a file whose writer has died, since its bytes may end before its size.
 //
 // With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the mount
 // alone keeps the pages right: at an open (kept.go), when others write (pages.go), append (tails.go) or truncate
@@ -28,7 +29,7 @@ const smallFile = 128 << 10
 
 // usesPageCache reports whether a new handle reads through the page cache, whatever cache=page says.
 func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
-	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Shared() {
+	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Shared() || f.Torn() {
 		return false
 	}
 	size, habit := f.Size(), &f.kept.habit

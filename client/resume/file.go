@@ -266,6 +266,8 @@ func (f *File) LastShrink() uint64 { return f.handle.Load().LastShrink() }
 
 func (f *File) Shared() bool { return f.handle.Load().Shared() }
 
+func (f *File) Torn() bool { return f.handle.Load().Torn() }
+
 func (f *File) Program() bool { return f.handle.Load().Program() }
 
 func (f *File) Awaited() bool { return f.handle.Load().Awaited() }
