@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -224,10 +225,10 @@ func (m Measurement) text() string {
 	return fmt.Sprintf("%7.0f /s %8.0f us   ", float64(m.Ops)/m.Time.Seconds(), m.CPU.Seconds()*1e6/float64(m.Ops))
 }
 
-// MountTable prints a row for each job and a column for each file system, summed over all rounds.
+// MountTable prints a row for each job and a column for each file system. A cell shows the median round.
 func MountTable(w io.Writer, list []Measurement) {
 	var jobs, systems []string
-	sum := map[[2]string]Measurement{}
+	rounds := map[[2]string][]Measurement{}
 	for _, m := range list {
 		if !slices.Contains(jobs, m.Job) {
 			jobs = append(jobs, m.Job)
@@ -235,8 +236,8 @@ func MountTable(w io.Writer, list []Measurement) {
 		if !slices.Contains(systems, m.System) {
 			systems = append(systems, m.System)
 		}
-		s := sum[[2]string{m.Job, m.System}]
-		sum[[2]string{m.Job, m.System}] = Measurement{Work: Work{s.Ops + m.Ops, s.Bytes + m.Bytes, s.Time + m.Time}, Usage: s.Usage.Plus(m.Usage)}
+		cell := [2]string{m.Job, m.System}
+		rounds[cell] = append(rounds[cell], m)
 	}
 	header := []any{"job"}
 	for _, s := range systems {
@@ -246,10 +247,23 @@ func MountTable(w io.Writer, list []Measurement) {
 	for _, j := range jobs {
 		row := []any{j}
 		for _, s := range systems {
-			row = append(row, sum[[2]string{j, s}].text())
+			row = append(row, medianRound(rounds[[2]string{j, s}]).text())
 		}
 		t.AppendRow(row)
 	}
 	t.Render()
 	fmt.Fprintln(w, "Beside each rate: CPU time of the file system's processes, per GiB or per operation, with their background work afterwards.\n(tmpfs and a local disk have no processes: their callers spend the time.)")
+}
+
+// medianRound returns the round with the median rate, or the sum of the two rounds in the middle. It sorts the rounds.
+func medianRound(rounds []Measurement) (sum Measurement) {
+	if len(rounds) == 0 {
+		return sum
+	}
+	speed := func(m Measurement) float64 { return cmp.Or(float64(m.Bytes), float64(m.Ops)) / m.Time.Seconds() }
+	slices.SortFunc(rounds, func(a, b Measurement) int { return cmp.Compare(speed(a), speed(b)) })
+	for _, m := range rounds[(len(rounds)-1)/2 : len(rounds)/2+1] {
+		sum = Measurement{Work: Work{sum.Ops + m.Ops, sum.Bytes + m.Bytes, sum.Time + m.Time}, Usage: sum.Usage.Plus(m.Usage)}
+	}
+	return sum
 }
