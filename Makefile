@@ -38,9 +38,9 @@ SEEDS    ?= 200
 SEED     ?= $(shell date +%s)
 # Packages tested at once: one more than a small machine has cores, since those with real daemons and mounts often wait. They start first.
 PARALLEL ?= 3
-PKG      ?= ./internal/cluster ./internal/twin ./client ./mount $(filter-out $(SERIAL),$(shell go list ./...))
+PKG      ?= ./test/internal/cluster ./test/internal/twin ./client ./mount $(filter-out $(SERIAL),$(shell go list ./...))
 # Packages without goroutines, or that test C. The race detector has nothing to find there, and makes their tests ten times slower.
-SERIAL   := rfs/placement rfs/raftmeta/state rfs/raftmeta/codec rfs/client/internal/stripebuf rfs/internal/archtest rfs/librfs/test
+SERIAL   := rfs/placement rfs/raftmeta/state rfs/raftmeta/codec rfs/client/internal/stripebuf rfs/test/internal/archtest rfs/librfs/test
 
 LINT_VERSION := v2.15.0
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rfs
@@ -132,11 +132,11 @@ $(S3_CLIENTS)/.installed: scripts/s3/environment.yml
 		micromamba create --yes --quiet --override-channels --channel conda-forge --prefix $(@D) --file $< && touch $@; fi
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
-	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
+	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./test/internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
 
 twin: ## SEEDS (200) random scripts on real mounts and on a local file system, with crashes and power cuts; takes root
 	@scripts/deps.sh test
-	go test -count 1 -v -timeout $$((15 + $(SEEDS)))m ./internal/twin -run TestTwin -seeds $(SEEDS)
+	go test -count 1 -v -timeout $$((15 + $(SEEDS)))m ./test/internal/twin -run TestTwin -seeds $(SEEDS)
 
 unit: ## the Go tests only, with the race detector where there are goroutines; PKG=./client narrows them
 	@scripts/deps.sh test
@@ -228,7 +228,7 @@ test-packages: ## install the packages in a new Debian beside files of the first
 	packaging/test.sh
 
 test-files: ## 100 000 files in one directory of a real cluster, made, listed and removed
-	go test -v -timeout 2h -run TestPrograms/files ./internal/cluster -files 100000
+	go test -v -timeout 2h -run TestPrograms/files ./test/internal/cluster -files 100000
 
 include scripts/rig/rig.mk
 

@@ -20,7 +20,7 @@ import (
 	"rfs/client/internal/pack"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/transport"

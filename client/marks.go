@@ -7,12 +7,12 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/merkle"
 	"rfs/internal/parallel"
+	"rfs/internal/tree/merkle"
 	"rfs/raftmeta/attr"
 )
 
-// A mount records the hashes of files (internal/recorder). It first makes their bytes durable, so that no power failure takes back what it has
+// A mount records the hashes of files (internal/tree/recorder). It first makes their bytes durable, so that no power failure takes back what it has
 // hashed. After a change of a file, marks tell it which leaves are still good.
 
 // SyncSpans is for rfs's own mount. It makes one span (merkle.Span) of each file durable, whoever wrote it. Each target gets one SYNC for all.

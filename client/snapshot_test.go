@@ -7,7 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"

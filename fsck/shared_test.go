@@ -13,7 +13,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 )
 

@@ -10,7 +10,7 @@ import (
 	"rfs"
 	"rfs/client/resume"
 	"rfs/internal/door"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 )
 

@@ -12,8 +12,8 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/config"
 	"rfs/internal/diskcache"
-	"rfs/internal/recorder"
 	"rfs/internal/swarm/host"
+	"rfs/internal/tree/recorder"
 )
 
 // leastCache is the least cache_size in bytes.

@@ -14,8 +14,8 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/ring/hub"
 	"rfs/internal/zerocopy"
+	"rfs/mount/internal/hub"
 	"rfs/mount/internal/pinned"
 	"rfs/raftmeta/attr"
 )

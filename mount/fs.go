@@ -15,9 +15,9 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/diskcache"
 	"rfs/internal/door"
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
 	"rfs/internal/swarm/host"
-	"rfs/internal/trace"
 	"rfs/raftmeta/attr"
 )
 

@@ -21,8 +21,8 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/door"
 	"rfs/internal/hostfuse"
-	"rfs/internal/metrics"
 	"rfs/internal/mountinfo"
+	"rfs/internal/observe/metrics"
 	"rfs/internal/pause"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"rfs"
 	"rfs/internal/hostmem"
+	"rfs/internal/observe/trace"
 	"rfs/internal/ring"
-	"rfs/internal/ring/hub"
-	"rfs/internal/trace"
+	"rfs/mount/internal/hub"
 )
 
 // rings carries out the reads and writes that programs send past the kernel (package hub), and keeps the kernel's view of their files right:

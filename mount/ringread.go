@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/client/resume"
-	"rfs/internal/ring/hub"
 	"rfs/internal/zerocopy"
+	"rfs/mount/internal/hub"
 )
 
 // Read tries reads that came together as one batch. Each that the batch leaves gets a goroutine of its own.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs/internal/door"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/raftmeta/attr"
 )
 

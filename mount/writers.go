@@ -10,7 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/door"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 )
 
 // writers remembers which processes have made an inode or opened it for writing. A process that removes such an inode

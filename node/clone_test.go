@@ -12,8 +12,8 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/subtree"
 	"rfs/internal/testseed"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 )
 

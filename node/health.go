@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/metrics"
-	"rfs/internal/overview"
+	"rfs/internal/observe/metrics"
+	"rfs/internal/observe/overview"
 	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"

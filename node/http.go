@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/node/health"
 	"rfs/raftmeta/session"
 )

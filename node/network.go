@@ -10,7 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/config"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/rdma"
 	"rfs/transport/arena"
 	"rfs/transport/tcp"

@@ -10,7 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/carrier"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 	"rfs/transport"

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"rfs/internal/overview"
+	"rfs/internal/observe/overview"
 	"rfs/raftmeta/session"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

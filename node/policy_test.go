@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"rfs/internal/config"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/transport"
 	"rfs/transport/wire"
 	"rfs/verbs/roce/rocetest"

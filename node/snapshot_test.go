@@ -16,8 +16,8 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/subtree"
 	"rfs/internal/testseed"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/stock"
 	"rfs/internal/testseed"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/stock"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )

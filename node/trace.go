@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"

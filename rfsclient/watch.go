@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 )

@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"

@@ -1,6 +1,6 @@
 package server
 
-import "rfs/internal/metrics"
+import "rfs/internal/observe/metrics"
 
 // measure passes Stats to Prometheus.
 func (s *Server) measure(emit metrics.Emit) {

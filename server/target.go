@@ -9,7 +9,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/hlc"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/leader"

@@ -1,7 +1,7 @@
 package server
 
 import (
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport/wire"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"rfs/internal/parallel"
 	"rfs/internal/pause"
-	"rfs/internal/stock"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/stock"
 	"rfs/raftmeta/attr"
 	"rfs/transfer/internal/plan"
 	"rfs/transport/wire"

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"rfs/internal/stock"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/stock"
 	"rfs/transport/wire"
 )
 

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/time/rate"
 
 	"rfs"
-	"rfs/internal/hashtree"
 	"rfs/internal/parallel"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
 	"rfs/transfer/internal/plan"
 )
 

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"rfs/internal/exclude"
 	"rfs/internal/testseed"
+	"rfs/internal/tree/exclude"
 )
 
 // memoryDir is a temporary directory in which fsync costs nothing, if the system has one.

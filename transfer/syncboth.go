@@ -12,11 +12,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/hashtree"
 	"rfs/internal/parallel"
 	"rfs/internal/random"
-	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/reconcile"
 	"rfs/raftmeta/attr"
 	"rfs/transfer/internal/plan"
 )

@@ -17,9 +17,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/hashtree"
-	"rfs/internal/reconcile"
 	"rfs/internal/testseed"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/reconcile"
 )
 
 func TestBothWays(t *testing.T) {

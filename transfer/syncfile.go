@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"rfs/internal/hashtree"
-	"rfs/internal/merkle"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/merkle"
 	"rfs/transfer/internal/plan"
 )
 

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/hashtree"
 	"rfs/internal/pause"
 	"rfs/internal/random"
-	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/reconcile"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transfer/internal/plan"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"rfs/internal/hashtree"
-	"rfs/internal/reconcile"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/reconcile"
 	"rfs/transfer/internal/plan"
 )
 

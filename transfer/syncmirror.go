@@ -9,9 +9,9 @@ import (
 	"path"
 	"slices"
 
-	"rfs/internal/hashtree"
-	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/reconcile"
 	"rfs/raftmeta/attr"
 	"rfs/transfer/internal/plan"
 )

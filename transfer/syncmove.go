@@ -5,9 +5,9 @@ import (
 	"slices"
 	"sync"
 
-	"rfs/internal/hashtree"
-	"rfs/internal/merkle"
-	"rfs/internal/reconcile"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/merkle"
+	"rfs/internal/tree/reconcile"
 	"rfs/transfer/internal/plan"
 )
 

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/reconcile"
 )
 
 // skipping returns a sync that collects the names which it passes over.

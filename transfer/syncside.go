@@ -8,9 +8,9 @@ import (
 	"strings"
 	"sync"
 
-	"rfs/internal/hashtree"
-	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/reconcile"
 	"rfs/raftmeta/attr"
 	"rfs/transfer/internal/plan"
 )

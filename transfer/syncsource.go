@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"rfs"
-	"rfs/internal/hashtree"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
 	"rfs/raftmeta/attr"
 	"rfs/transfer/internal/plan"
 )

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"rfs/internal/hashtree"
-	"rfs/internal/merkle"
-	"rfs/internal/reconcile"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/hashtree"
+	"rfs/internal/tree/merkle"
+	"rfs/internal/tree/reconcile"
 	"rfs/transfer/internal/plan"
 )
 

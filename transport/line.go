@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"rfs/internal/carrier"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 )
 
 // A Line is a connection to one peer that many callers share. It is dialled when one of

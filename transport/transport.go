@@ -22,7 +22,7 @@ import (
 	"net"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport/wire"
 )
 

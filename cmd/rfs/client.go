@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/node"
 	"rfs/raftmeta/attr"

@@ -10,7 +10,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/raftmeta/attr"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 )
 
 // manyFiles copies a tree of small files there and back. The copies share packs.

@@ -5,10 +5,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/cmd/internal/demo"
+	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/demo"
-	"rfs/internal/mountd"
 	"rfs/node"
 )
 

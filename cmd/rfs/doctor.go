@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
+	"rfs/cmd/internal/doctor"
 	"rfs/internal/cli"
-	"rfs/internal/doctor"
 	"rfs/node/health"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/cmd/internal/admin"
 	"rfs/fsck"
-	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/node"
 )

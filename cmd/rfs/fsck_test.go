@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 )
 

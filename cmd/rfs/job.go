@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/pause"
 	"rfs/internal/when"

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
-	"rfs/internal/mountd"
 	"rfs/raftmeta/attr"
 )
 

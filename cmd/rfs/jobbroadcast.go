@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
-	"rfs/internal/broadcast"
+	"rfs/cmd/internal/admin"
+	"rfs/cmd/internal/broadcast"
+	"rfs/cmd/internal/staging"
 	"rfs/internal/cli"
 	"rfs/internal/launch"
-	"rfs/internal/staging"
 	"rfs/internal/swarm"
 	"rfs/ondemand"
 	"rfs/raftmeta/attr"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs/client"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/mount/mounttest"
 	"rfs/raftmeta/attr"
 )

@@ -14,10 +14,10 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
+	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/mountd"
 	"rfs/internal/pause"
 	"rfs/internal/tree/access"
 )

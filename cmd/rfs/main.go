@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
-	"rfs/internal/mountd"
 )
 
 func main() {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/mountd"
 	"rfs/internal/when"
 	"rfs/mount"
 )

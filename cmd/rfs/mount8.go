@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
-	"rfs/internal/mountd"
 	"rfs/mount"
 )
 

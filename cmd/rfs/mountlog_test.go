@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"rfs/internal/mountd"
+	"rfs/cmd/internal/mountd"
 )
 
 // A mount in the background that dies leaves the last words of the Go runtime in its log.

@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
+	"rfs/cmd/internal/mountd"
+	"rfs/cmd/internal/staging"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/mountd"
-	"rfs/internal/staging"
 	"rfs/node"
 	"rfs/ondemand"
 	"rfs/placement"

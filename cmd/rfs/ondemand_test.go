@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 )
 
 // Four nodes on this machine make a cluster for a job. One dies.

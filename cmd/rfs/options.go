@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/when"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/door"
 	"rfs/node"

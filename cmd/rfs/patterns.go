@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/exclude"
+	"rfs/internal/tree/exclude"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

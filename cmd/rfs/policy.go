@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )

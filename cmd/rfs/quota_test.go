@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/hostuser"
 	"rfs/raftmeta/attr"
 )

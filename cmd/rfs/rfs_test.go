@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"

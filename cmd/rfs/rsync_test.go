@@ -24,9 +24,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/cmd/internal/treetest"
 	"rfs/internal/cli"
 	"rfs/internal/testseed"
-	"rfs/internal/treetest"
 )
 
 // A route is the way by which a command reaches one of its sides.

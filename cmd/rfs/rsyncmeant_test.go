@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"rfs/internal/treetest"
+	"rfs/cmd/internal/treetest"
 )
 
 // A difference from `rsync -aHAXS` that is meant is a row of the table in docs/user/copying.md. It says which other

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 )
 

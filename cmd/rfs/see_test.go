@@ -19,13 +19,13 @@ import (
 	"strings"
 	"testing"
 
+	"rfs/cmd/internal/doctor"
+	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/diskcache"
-	"rfs/internal/doctor"
 	"rfs/internal/hostfuse"
-	"rfs/internal/mountd"
-	"rfs/internal/overview"
+	"rfs/internal/observe/overview"
 	"rfs/node"
 	"rfs/verbs/roce/rocetest"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
+	"rfs/cmd/internal/staging"
 	"rfs/internal/cli"
-	"rfs/internal/staging"
 	"rfs/transfer"
 )
 

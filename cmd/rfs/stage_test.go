@@ -10,7 +10,7 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"rfs/internal/staging"
+	"rfs/cmd/internal/staging"
 )
 
 // A job stages its results out to S3, and the next job stages them in.

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"rfs/cmd/internal/staging"
 	"rfs/internal/cli"
-	"rfs/internal/staging"
 )
 
 const oldManifest = `{"path":".","type":"dir","mode":"0755"}`

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"rfs"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/exclude"
+	"rfs/internal/tree/exclude"
 )
 
 func newSync(o *options) *cobra.Command {

@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/node"
 	"rfs/placement"

@@ -13,9 +13,9 @@ import (
 	"github.com/gdamore/tcell/v2"
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/overview"
+	"rfs/internal/observe/overview"
 	"rfs/internal/when"
 )
 

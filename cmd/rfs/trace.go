@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/internal/when"
 	"rfs/node"
 )

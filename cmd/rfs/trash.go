@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/admin"
+	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )

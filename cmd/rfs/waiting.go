@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/cmd/internal/mountd"
+	"rfs/cmd/internal/staging"
 	"rfs/internal/config"
-	"rfs/internal/mountd"
-	"rfs/internal/staging"
 	"rfs/mount"
 )
 

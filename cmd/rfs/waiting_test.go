@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"testing"
 
+	"rfs/cmd/internal/staging"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/staging"
 )
 
 // firstLine ends a command when it has printed something.

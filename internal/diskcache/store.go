@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/internal/pause"
 )
 

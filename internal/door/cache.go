@@ -10,7 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/diskcache"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 )
 
 // A Cache is a mount's cache on the node's disk.

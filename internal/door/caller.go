@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/mountinfo"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 )
 
 // Identify looks a thread up in /proc. It reports false for one in a pid namespace that this process does not see.

@@ -12,9 +12,9 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/permit"
-	"rfs/internal/recorder"
 	"rfs/internal/swarm/host"
+	"rfs/internal/tree/permit"
+	"rfs/internal/tree/recorder"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

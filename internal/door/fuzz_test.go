@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"rfs/internal/merkle"
+	"rfs/internal/tree/merkle"
 	"rfs/raftmeta/metapb"
 )
 

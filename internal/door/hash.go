@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/merkle"
-	"rfs/internal/permit"
-	"rfs/internal/recorder"
+	"rfs/internal/tree/merkle"
+	"rfs/internal/tree/permit"
+	"rfs/internal/tree/recorder"
 	"rfs/raftmeta/attr"
 )
 

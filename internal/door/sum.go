@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"rfs"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 )
 

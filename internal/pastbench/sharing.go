@@ -15,7 +15,7 @@ import (
 	"rfs"
 	"rfs/internal/parallel"
 	"rfs/internal/pause"
-	"rfs/internal/subtree"
+	"rfs/internal/tree/subtree"
 )
 
 // compare runs two lines by turns, and returns their median times. The lines get the number of the round as $n.

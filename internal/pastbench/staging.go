@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"rfs/internal/cli"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/internal/parallel"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/merkle"
+	"rfs/internal/tree/merkle"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -18,10 +18,10 @@ import (
 	"rfs"
 	"rfs/internal/diskcache"
 	"rfs/internal/invariants"
-	"rfs/internal/merkle"
 	"rfs/internal/pause"
 	"rfs/internal/simnet"
 	"rfs/internal/testseed"
+	"rfs/internal/tree/merkle"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

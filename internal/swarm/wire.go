@@ -10,7 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/diskcache"
-	"rfs/internal/merkle"
+	"rfs/internal/tree/merkle"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

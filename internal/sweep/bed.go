@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"rfs"
-	"rfs/internal/subtree"
 	"rfs/internal/testbed"
+	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 )
 

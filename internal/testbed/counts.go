@@ -1,7 +1,7 @@
 package testbed
 
 import (
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/transport/wire"
 )
 

@@ -29,7 +29,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/mount"
 )
 

@@ -24,7 +24,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Caller has the ids of a user for whom a mount asks (internal/permit). A request without one has all permissions.
+// Caller has the ids of a user for whom a mount asks (internal/tree/permit). A request without one has all permissions.
 type Caller struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Uid           uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`

@@ -30,7 +30,7 @@ type SlowOp struct {
 	Age           int64                  `protobuf:"varint,2,opt,name=age,proto3" json:"age,omitempty"` // since it began
 	Took          int64                  `protobuf:"varint,3,opt,name=took,proto3" json:"took,omitempty"`
 	Failed        bool                   `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
-	Op            []byte                 `protobuf:"bytes,5,opt,name=op,proto3" json:"op,omitempty"`         // the rest, as JSON: Op of internal/trace
+	Op            []byte                 `protobuf:"bytes,5,opt,name=op,proto3" json:"op,omitempty"`         // the rest, as JSON: Op of internal/observe/trace
 	Client        string                 `protobuf:"bytes,6,opt,name=client,proto3" json:"client,omitempty"` // set by the replica: the name of the session
 	Job           string                 `protobuf:"bytes,7,opt,name=job,proto3" json:"job,omitempty"`       // likewise
 	unknownFields protoimpl.UnknownFields
@@ -193,10 +193,10 @@ func (x *ListSlowOps) GetHost() string {
 	return ""
 }
 
-// FindRequests (OpTrace) asks a daemon for its slow requests. Response.value has the answer, as JSON: Answer of internal/trace.
+// FindRequests (OpTrace) asks a daemon for its slow requests. Response.value has the answer, as JSON: Answer of internal/observe/trace.
 type FindRequests struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Names         []byte                 `protobuf:"bytes,1,opt,name=names,proto3" json:"names,omitempty"` // as JSON: a list of Name of internal/trace
+	Names         []byte                 `protobuf:"bytes,1,opt,name=names,proto3" json:"names,omitempty"` // as JSON: a list of Name of internal/observe/trace
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

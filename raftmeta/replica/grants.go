@@ -10,8 +10,8 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )

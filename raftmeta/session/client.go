@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/internal/dircache"
 	"rfs/raftmeta/internal/remote"

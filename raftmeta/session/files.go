@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"

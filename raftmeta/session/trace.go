@@ -3,7 +3,7 @@ package session
 import (
 	"google.golang.org/protobuf/proto"
 
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 )

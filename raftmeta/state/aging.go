@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
-	"rfs/internal/exclude"
+	"rfs/internal/tree/exclude"
 	"rfs/placement"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"

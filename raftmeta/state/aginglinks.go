@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"

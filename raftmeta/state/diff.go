@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )

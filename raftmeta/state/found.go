@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/internal/exclude"
+	"rfs/internal/tree/exclude"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

@@ -6,7 +6,7 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/internal/merkle"
+	"rfs/internal/tree/merkle"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"

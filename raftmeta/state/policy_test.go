@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
-	"rfs/internal/exclude"
-	"rfs/internal/permit"
+	"rfs/internal/tree/exclude"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"

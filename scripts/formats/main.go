@@ -24,7 +24,7 @@ var sections = []section{
 	{"Files and stripes", "Which byte of a file is where.", ".", ""},
 	{"Tags", "", ".", "Tag"},
 	{"Block checksums", "", "internal/crc", ""},
-	{"Hashes of files and trees", "", "internal/merkle", ""},
+	{"Hashes of files and trees", "", "internal/tree/merkle", ""},
 	{"The wire: frames", "The same on TCP and Unix sockets, and on what carries rfs later.", "transport/wire", ""},
 	{"The wire: peers that may talk", "", "transport/internal/link", "~READY proof"},
 	{"The wire: data operations", "Golden encodings are in transport/wire/testdata.", "transport/wire", "CommonSize"},
@@ -38,7 +38,7 @@ var sections = []section{
 	{"On disk: objects of S3", "", "s3/internal/objects", ""},
 	{"On disk: keys of S3's users", "", "s3/internal/keys", ""},
 	{"On disk: the cache of a mount", "", "internal/diskcache", ""},
-	{"On disk: the state of a sync both ways", "The file `.rfs-sync` in the top of each side. Golden bytes are in internal/reconcile/format_test.go.", "internal/reconcile", "magic"},
+	{"On disk: the state of a sync both ways", "The file `.rfs-sync` in the top of each side. Golden bytes are in internal/tree/reconcile/format_test.go.", "internal/tree/reconcile", "magic"},
 	{"On disk: the key file", "", "internal/config", "Identity"},
 	{"On disk: a node's state directory", "", "node", "~The state directory of a node"},
 }
@@ -57,7 +57,7 @@ var formats = []format{
 	{"target", "chunkstore", "FormatVersion", "file `rfs-target`", "target is not opened"},
 	{"target: record of a shard", "chunkstore", "recFormat", "first byte", "shard is not read"},
 	{"cache of a mount", "internal/diskcache", "format", "each record", "piece is fetched again"},
-	{"state of a sync both ways", "internal/reconcile", "formatVersion", "after `rfs-sync`", "`rfs sync` changes nothing"},
+	{"state of a sync both ways", "internal/tree/reconcile", "formatVersion", "after `rfs-sync`", "`rfs sync` changes nothing"},
 	{"key file", "internal/config", "keyVersion", "`version`; absent: 1", "program does not start"},
 	{"node's state directory", "node", "stateFormat", "file `format`; absent: 1", "`rfsd` does not start"},
 }

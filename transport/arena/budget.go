@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"rfs/internal/invariants"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport"
 )
 

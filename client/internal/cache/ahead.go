@@ -13,8 +13,8 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 	"rfs/internal/zerocopy"
 )
 

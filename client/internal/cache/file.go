@@ -10,7 +10,7 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 )
 
 // An Owner knows a file's lease. A File calls it with the lock held.

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 )
 
 // Streams that Memory.Streams has no room for take turns in 2/3 of Memory.Dirty. A turn lasts for one stripe, which nobody evicts meanwhile.

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"rfs/internal/flow"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 )
 
 // A Count counts one kind of event.

@@ -12,7 +12,7 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/work"
 	"rfs/internal/crc"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/internal/zerocopy"
 	"rfs/placement"
 	"rfs/transport"

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"

@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"

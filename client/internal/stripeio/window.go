@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport/arena"
 )
 

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 )
 
 // A Group is the work of one client. Its methods may be called from any goroutine.

@@ -13,10 +13,10 @@ import (
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/diskcache"
-	"rfs/internal/merkle"
 	"rfs/internal/parallel"
-	"rfs/internal/recorder"
 	"rfs/internal/swarm"
+	"rfs/internal/tree/merkle"
+	"rfs/internal/tree/recorder"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

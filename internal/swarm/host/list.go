@@ -9,9 +9,9 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/permit"
 	"rfs/internal/swarm"
 	"rfs/internal/tree/paging"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"rfs"
 	"rfs/internal/door"
-	"rfs/internal/merkle"
 	"rfs/internal/parallel"
-	"rfs/internal/recorder"
+	"rfs/internal/tree/merkle"
+	"rfs/internal/tree/recorder"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

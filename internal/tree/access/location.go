@@ -12,7 +12,7 @@ import (
 
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/recorder"
+	"rfs/internal/tree/recorder"
 	"rfs/raftmeta/attr"
 )
 

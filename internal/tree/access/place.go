@@ -6,9 +6,9 @@ import (
 
 	"rfs"
 	"rfs/internal/door"
-	"rfs/internal/merkle"
-	"rfs/internal/recorder"
+	"rfs/internal/tree/merkle"
 	"rfs/internal/tree/paging"
+	"rfs/internal/tree/recorder"
 	"rfs/raftmeta/metapb"
 )
 

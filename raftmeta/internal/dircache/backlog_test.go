@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/raftmeta/metapb"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
 	"rfs/internal/random"
-	"rfs/internal/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

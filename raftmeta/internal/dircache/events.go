@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 )
 
 // events counts how often the mechanisms came into play that save requests to the service.

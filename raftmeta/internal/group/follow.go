@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )

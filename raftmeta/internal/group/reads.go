@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs"
-	"rfs/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/hostuser"
 	"rfs/internal/when"
@@ -106,7 +105,7 @@ func setIDs(k *keys.Key, user string, groups []string) (err error) {
 	if user == "" {
 		return cli.Usage("key create: --user says whose key it is")
 	}
-	if k.UID, err = admin.UserID(user); err != nil {
+	if k.UID, err = hostuser.UserID(user); err != nil {
 		return cli.Usage("--user %s: %w", user, err)
 	}
 	if len(groups) == 0 {
@@ -120,7 +119,7 @@ func setIDs(k *keys.Key, user string, groups []string) (err error) {
 		groups = append([]string{u.Gid}, groups...)
 	}
 	for _, name := range groups {
-		gid, err := admin.GroupID(name)
+		gid, err := hostuser.GroupID(name)
 		if err != nil {
 			return cli.Usage("--group %s: %w", name, err)
 		}
@@ -141,7 +140,7 @@ func newKeyList(o *options) *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			var uid uint32
 			if user != "" {
-				if uid, err = admin.UserID(user); err != nil {
+				if uid, err = hostuser.UserID(user); err != nil {
 					return cli.Usage("--user %s: %w", user, err)
 				}
 			}

@@ -29,7 +29,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/hostfuse"
-	"rfs/internal/mountd"
+	"rfs/mount"
 	"rfs/mount/mounttest"
 	"rfs/node"
 	"rfs/s3/internal/keys"
@@ -86,11 +86,11 @@ func withSite(m *testing.M) (err error) {
 	if err := os.Mkdir(site.mount, 0o755); err != nil {
 		return err
 	}
-	mounted, err := mountd.MountDev(ctx, site.DevCluster, site.mount, slog.New(slog.DiscardHandler))
+	unmount, err := mountSite(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, mounted.Unmount(ctx), mounted.Files.End()) }()
+	defer func() { err = errors.Join(err, unmount()) }()
 	if err := os.Chmod(site.mount, 0o777|os.ModeSticky); err != nil {
 		return err
 	}
@@ -99,6 +99,24 @@ func withSite(m *testing.M) (err error) {
 		return errors.New("tests have failed")
 	}
 	return nil
+}
+
+// mountSite mounts the cluster at site.mount, with a session of its own.
+func mountSite(ctx context.Context) (unmount func() error, _ error) {
+	log := slog.New(slog.DiscardHandler)
+	c, err := node.Connect(site.ClientConfig(), log)
+	if err != nil {
+		return nil, err
+	}
+	fs, err := c.Files(ctx)
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	m, err := mount.Mount(mount.Config{FS: fs, Alone: true, Point: site.mount, Source: "rfs:dev", Options: mount.DefaultOptions(os.Geteuid() == 0), Log: log})
+	if err != nil {
+		return nil, errors.Join(err, fs.Close(ctx), c.Close())
+	}
+	return func() error { return errors.Join(m.Unmount(ctx), fs.Close(ctx), c.Close()) }, nil
 }
 
 // A process is a gateway.

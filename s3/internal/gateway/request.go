@@ -18,8 +18,8 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/metrics"
-	"rfs/internal/permit"
+	"rfs/internal/observe/metrics"
+	"rfs/internal/tree/permit"
 	"rfs/s3/internal/objects"
 )
 

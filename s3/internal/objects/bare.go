@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"rfs"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/versity/versitygw/s3err"
 
 	"rfs"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 )
 

@@ -12,7 +12,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/permit"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

@@ -14,8 +14,8 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/permit"
 	"rfs/internal/tree/paging"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/permit"
 	"rfs/internal/random"
+	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )

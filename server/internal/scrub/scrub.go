@@ -16,7 +16,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/metrics"
+	"rfs/internal/observe/metrics"
 	"rfs/internal/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"

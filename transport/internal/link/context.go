@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport"
 )
 

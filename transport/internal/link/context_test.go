@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"rfs"
 	"rfs/internal/invariants"
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

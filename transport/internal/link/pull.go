@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

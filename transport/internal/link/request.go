@@ -6,8 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

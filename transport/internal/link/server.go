@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/observe/trace"
 	"rfs/internal/pause"
-	"rfs/internal/trace"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"rfs/internal/trace"
+	"rfs/internal/observe/trace"
 	"rfs/transport/wire"
 )
 

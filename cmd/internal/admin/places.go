@@ -1,0 +1,80 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/door"
+	"rfs/internal/tree/access"
+	"rfs/internal/tree/subtree"
+	"rfs/raftmeta/attr"
+	"rfs/transport"
+)
+
+// Places returns the Opener for paths in the cluster.
+func (f *Files) Places() subtree.Opener {
+	return subtree.ByNames(f.Cluster.Meta, func(ctx context.Context, path string, follow bool) (attr.Attr, error) {
+		if follow {
+			return f.Walk(ctx, path)
+		}
+		return f.WalkNoFollow(ctx, path)
+	})
+}
+
+// Places returns the Opener for local paths. Without a Timeout it waits for as long as the mount does.
+func (m *Mounts) Places() subtree.Opener {
+	return func(ctx context.Context, path string, follow bool) (*subtree.Place, error) {
+		p, err := access.LeaveBehind(ctx, m.Timeout, func() (*door.Place, error) { return (&door.Client{Answered: func() {}}).Open(path, follow) })
+		if err != nil {
+			return nil, err
+		}
+		return &subtree.Place{
+			Service: access.ThroughMount(p, m.Timeout), Path: path, Below: p.Below(), IsDir: p.Stat.Mode&unix.S_IFMT == unix.S_IFDIR, Mount: p.Stat.Mnt_id, Close: p.Close,
+			InSnapshot: attr.IsSnapshot(rfs.InodeID(p.Stat.Ino)),
+		}, nil
+	}
+}
+
+// Plain returns an error of the metadata service in its own words alone.
+func Plain(err error) error {
+	if refusal, ok := errors.AsType[*transport.StatusError](err); ok {
+		return plain{refusal}
+	}
+	return err
+}
+
+type plain struct{ *transport.StatusError }
+
+func (p plain) Error() string { return cmp.Or(p.Detail, p.Status.String()) }
+func (p plain) Unwrap() error { return p.StatusError }
+
+// At returns the location of a path in the cluster. Only one goroutine may call it.
+func (f *Files) At(path string) access.Location {
+	if f.direct == nil {
+		f.direct = access.NewCluster(f.FS, f.Cluster.Meta)
+	}
+	return access.Location{Cluster: f.direct, Path: path}
+}
+
+// Check returns an error if a local path, which need not exist, is not on a mount of rfs.
+func (m *Mounts) Check(ctx context.Context, path string) error {
+	info, err := access.LeaveBehind(ctx, m.Timeout, func() (os.FileInfo, error) { return os.Lstat(strings.TrimRight(path, "/")) })
+	if errors.Is(err, rfs.ErrUnavailable) {
+		return err
+	} else if err == nil && info.Mode().Type() == os.ModeSymlink {
+		dir, _ := access.Location{Path: path}.Split()
+		if _, err := m.splitAtMount(ctx, dir.Path); err == nil { // the link is on rfs, wherever it leads
+			return nil
+		}
+	}
+	if _, err := m.splitAtMount(ctx, path); !access.IsMissing(err) { // else the command reports it
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,73 @@
+package doctor
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"rfs"
+	"rfs/cmd/internal/admin"
+	"rfs/internal/config"
+	"rfs/node/health"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/verbs"
+	"rfs/verbs/discover"
+)
+
+// healthy returns the facts of a node with an InfiniBand port, in a cluster of two nodes.
+func healthy() *Facts {
+	return &Facts{
+		Root: true, Config: new(config.DefaultClient()), Keys: []Key{{Role: rfs.KeyClient}}, Lockable: 1 << 40, MTUs: map[string]int{"ib0": 2044},
+		Devices: []string{"mlx5_0"}, Ports: []discover.Port{{Device: "mlx5_0", State: verbs.PortActive, Link: verbs.LinkInfiniBand, MTU: 5}},
+		Status: &admin.Status{
+			Versions: attr.Versions{Cluster: placement.Newest}, Replicas: make([]attr.ReplicaStatus, 3),
+			Nodes: []admin.NodeStatus{{Name: "node1", Transport: "rdma"}, {Name: "node2", Transport: "rdma"}},
+		},
+	}
+}
+
+// Each fault is found by one check, which names it and has a remedy.
+func TestEachFaultHasItsCheck(t *testing.T) {
+	for want, fault := range map[string]func(*Facts){
+		"":                                       func(*Facts) {},
+		"critical fuse: no such file":            func(f *Facts) { f.FUSEError = "no such file" },
+		"critical mounts: /a: not connected":     func(f *Facts) { f.DeadMounts = map[string]string{"/a": "not connected"} },
+		"critical configuration: missing":        func(f *Facts) { f.Config, f.Status, f.ConfigError = nil, nil, "missing" },
+		"critical keys: denied":                  func(f *Facts) { f.Keys, f.Status, f.KeyError = nil, nil, "denied" },
+		"critical keys: only a scheduler's":      func(f *Facts) { f.Keys[0].Role = rfs.KeyScheduler },
+		"warning rdma: none of 1 ports":          func(f *Facts) { f.Ports[0].State = verbs.PortDown },
+		"warning rdma: built without":            func(f *Facts) { f.Ports, f.NoPorts = nil, "built without RDMA" },
+		"critical rdma: has 0 devices":           func(f *Facts) { f.Ports, f.Devices, f.Config.Transport.Mode = nil, nil, config.ModeRDMA },
+		"critical memlock: 64.0 KiB":             func(f *Facts) { f.Lockable = 64 << 10 },
+		"critical metadata: no leader":           func(f *Facts) { f.StatusError = "no leader" },
+		"warning metadata: refused":              func(f *Facts) { f.Status.Replicas[1].Err = errors.New("refused") },
+		"warning clocks: differ by 3s":           func(f *Facts) { f.Status.Replicas[2].Skew = -3 * time.Second },
+		"info versions: has version 1":           func(f *Facts) { f.Status.Versions.Cluster = placement.Version1 },
+		"critical versions: this rfs understand": func(f *Facts) { f.Status.Versions.Cluster++ },
+		"critical links: node2":                  func(f *Facts) { f.Status.Nodes[1].Transport = "" },
+		"warning links: 1 of 2 nodes":            func(f *Facts) { f.Status.Nodes[1].Transport = "tcp" },
+		"warning mtu: eth0 1500, ib0 2044":       func(f *Facts) { f.MTUs["eth0"] = 1500 },
+		"info mtu: 1024":                         func(f *Facts) { f.Ports[0].Link, f.Ports[0].MTU = verbs.LinkEthernet, 3 },
+		"warning cluster: is down": func(f *Facts) {
+			f.Status.Problems = []health.Problem{{Severity: health.Warning, Text: "a target is down"}}
+		},
+	} {
+		f := healthy()
+		fault(f)
+		var got []Check
+		for _, c := range f.Checks() {
+			if c.Severity != OK {
+				got = append(got, c)
+			}
+		}
+		kind, text, _ := strings.Cut(want, ": ")
+		if want == "" && len(got) == 0 {
+			continue
+		}
+		if len(got) != 1 || string(got[0].Severity)+" "+got[0].Name != kind || !strings.Contains(got[0].Text, text) || got[0].Remedy == "" && got[0].Text != text {
+			t.Errorf("want %q, got %+v", want, got)
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"time"
+
+	"rfs"
+	"rfs/internal/parallel"
+	"rfs/internal/tree/hashtree"
+)
+
+// A Scanner reads the tree of a side.
+type Scanner struct {
+	Tree *hashtree.Tree
+	// Skip is that of the tree's options. The state keeps what it has of such names.
+	Skip func(at hashtree.Path, isDir bool) bool
+	// Failed is called, from any goroutine, for a name that cannot be read. The state keeps what it has of it.
+	Failed func(at hashtree.Path, err error)
+	// Unmounted takes a mount point that has lost its mount for a directory whose names were removed. Else it counts as one that cannot be read.
+	Unmounted bool
+	Spare     parallel.Spare
+}
+
+// coarseClock is the longest time in which a file system may give two changes one ctime.
+const coarseClock = 2 * time.Second
+
+var errUnmounted = errors.New("it was a mount point: mount it again. With --force its files count as removed")
+
+// A Scan is the tree that a side has.
+type Scan struct {
+	root  *node
+	began int64
+}
+
+// Scan reads a side for Update. It lists only directories that may have changed, and hashes only such files. It fails if the top cannot be listed.
+func (sc *Scanner) Scan(ctx context.Context, s *State) (Scan, error) {
+	found := Scan{&node{Entry: sc.Tree.Top}, time.Now().UnixNano()}
+	found.root.Sum = [32]byte{}
+	return found, sc.dir(ctx, nil, found.root, s.root, s.began-int64(coarseClock))
+}
+
+// dir fills in the names of a directory. Those that are unchanged, or cannot be read, get their old nodes. A ctime before steady shows all later changes.
+func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, steady int64) error {
+	all, err := sc.Tree.List(ctx, dir)
+	if err != nil {
+		return err
+	}
+	var files []*hashtree.Entry
+	for i := range all {
+		e, was := &all[i], old.kid(all[i].Name)
+		if e.IsFile() && !e.Sum.Known() && !e.Writers && !sc.Tree.Records && was != nil && was.IsFile() && was.Sum.Known() && was.Ctime < steady &&
+			was.Inode == e.Inode && was.Size == e.Size && was.Mtime == e.Mtime && was.Ctime == e.Ctime {
+			e.Sum = was.Sum
+		} else if !IsPart(e.Name) {
+			files = append(files, e)
+		}
+	}
+	if err := sc.Tree.HashFiles(ctx, dir, files); err != nil {
+		return err
+	}
+	kids := make([]*node, len(all))
+	err = sc.Spare.For(ctx, len(all), func(ctx context.Context, i int) error {
+		kids[i] = sc.name(ctx, dir.With(all[i].Name), &all[i], old.kid(all[i].Name), steady)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, k := range kids {
+		if k != nil {
+			n.kids = append(n.kids, k)
+		}
+	}
+	n.kids = sc.withSkipped(dir, n, old)
+	if len(dir) == 0 { // the state is in it, so it never has a hash
+		return nil
+	}
+	err = sc.Tree.Seal(ctx, dir, &n.Entry, all)
+	n.Sum, n.Attrs = hashtree.SumOf(all) // unlike the recorded ones if a name was skipped, so that the next scan lists it again
+	return err
+}
+
+// name returns the node for an entry, or nil. It gives a directory's entry its hash.
+func (sc *Scanner) name(ctx context.Context, at hashtree.Path, e *hashtree.Entry, old *node, steady int64) *node {
+	n := &node{Entry: *e}
+	switch {
+	case old != nil && old.Mounted && !e.Mounted && !sc.Unmounted:
+		e.Err = errUnmounted
+	case !e.IsDir() || IsPart(e.Name):
+	case old != nil && old.IsDir() && e.Sum.Known() && e.Sum == old.Sum && e.Attrs.Same(old.Attrs, true):
+		n.kids = old.kids
+	default:
+		e.Err = sc.dir(ctx, at, n, old, steady)
+		e.Sum, e.Attrs = n.Sum, n.Attrs
+	}
+	if e.Err == nil {
+		return n
+	}
+	if e.Sum = [32]byte{}; ctx.Err() == nil && !errors.Is(e.Err, fs.ErrNotExist) && !errors.Is(e.Err, rfs.ErrNotFound) { // the next scan sees a removal
+		sc.Failed(at, e.Err)
+	}
+	return old
+}
+
+// withSkipped returns the nodes of a directory, and its old ones for names that listings leave out.
+func (sc *Scanner) withSkipped(dir hashtree.Path, n, old *node) (all []*node) {
+	for _, name := range namesOf(n, old) {
+		if k := n.kid(name); k != nil {
+			all = append(all, k)
+		} else if k = old.kid(name); sc.Skip(dir.With(name), k.IsDir()) {
+			all = append(all, k)
+		} else if k.Mounted && !sc.Unmounted { // an automounter removes its mount points
+			sc.Failed(dir.With(name), errUnmounted)
+			all = append(all, k)
+		}
+	}
+	return all
+}
+
+// Update makes the state that of a scan. Each name that is as the merged tree has it takes over what that knows. Other changes belong to a new run.
+func (s *State) Update(found Scan) {
+	u := updater{state: s, run: -1}
+	s.root, s.next, s.began = u.update(found.root, s.root, s.next), nil, found.began
+}
+
+// Unchanged returns the last scan, for a side that was left as it is.
+func (s *State) Unchanged() Scan { return Scan{s.root, s.began} }
+
+type updater struct {
+	state *State
+	run   run // -1 until there is a change
+}
+
+// update returns the new node of a name. Only next may be nil.
+func (u *updater) update(found, old, next *node) *node {
+	if next != nil && next.Mode == undecided {
+		next = nil
+	}
+	n := &node{Entry: found.Entry, known: old.known}
+	switch {
+	case next != nil && sameVersion(found, next):
+		n.found, n.known = next.found, next.known
+	case sameVersion(found, old):
+		n.found = old.found
+	}
+	if n.Mode != 0 && len(n.found) == 0 && n.Name != "" { // changed, or a directory that only stays for the names in it
+		if u.run < 0 {
+			u.run = u.state.history.newRun()
+			u.state.own = union(u.state.own, setOf(u.run))
+		}
+		n.found = []run{u.run}
+	}
+	for _, name := range namesOf(found, old, next) {
+		k := found.kid(name)
+		if !IsPart(name) {
+			k = u.update(found.kidOrAbsent(name), old.kidOrAbsent(name), next.kidOrAbsent(name))
+		}
+		if k != nil && !k.saysNothing(n) {
+			n.kids = append(n.kids, k)
+		}
+	}
+	return n
+}

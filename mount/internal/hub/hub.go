@@ -1,0 +1,163 @@
+package hub
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/observe/metrics"
+	"rfs/internal/pause"
+	"rfs/internal/ring"
+	"rfs/internal/syscalls"
+)
+
+// Files carries out requests. Its methods are called from many goroutines, and call Done of each Op before they return.
+// The program may change the bytes of an Op at any time.
+type Files interface {
+	// Read carries out one long read, or short ones that came together.
+	Read(ctx context.Context, by Program, ops []Op)
+	Write(ctx context.Context, by Program, op *Op)
+}
+
+// A Program is the process of a session, as the kernel saw it connect.
+type Program struct{ UID, PID uint32 }
+
+// Config is what a Hub needs.
+type Config struct {
+	Files Files
+	// AllowOther lets users connect other than the one of this process.
+	AllowOther bool
+	// Memory bounds the bytes of one user's rings and regions, and Objects the number of these and of the sessions.
+	Memory  int64
+	Objects int
+	// Poll is how long a ring is watched for another request before its goroutine sleeps.
+	Poll time.Duration
+	Log  *slog.Logger
+}
+
+// A Hub serves the rings of a mount. Its methods may be called from any goroutine.
+type Hub struct {
+	cfg    Config
+	hello  ring.Hello
+	limits limits
+	stop   context.CancelFunc
+	serves sync.WaitGroup
+	counts counts
+
+	lingering atomic.Int32 // rings
+
+	mu       sync.Mutex
+	sessions map[ring.Token]*session
+}
+
+// Start listens on a new socket. Requests end with ctx.
+func Start(ctx context.Context, cfg Config) (*Hub, error) {
+	name := "rfs-ring-" + rand.Text()
+	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: "@" + name})
+	if err != nil {
+		return nil, err
+	}
+	h := &Hub{cfg: cfg, sessions: map[ring.Token]*session{}}
+	h.limits.init(amount{cfg.Memory, cfg.Objects})
+	h.hello.Version, h.hello.NameLen = ring.Version, uint32(copy(h.hello.Name[:], name))
+	ctx, h.stop = context.WithCancel(ctx)
+	context.AfterFunc(ctx, func() { _ = l.Close() })
+	context.AfterFunc(ctx, metrics.AddSource(h.measure))
+	h.serves.Go(func() { h.accept(ctx, l) })
+	return h, nil
+}
+
+// Close ends all sessions, and waits for their requests.
+func (h *Hub) Close() {
+	h.stop()
+	h.serves.Wait()
+}
+
+// Hello returns the answer to ring.HelloCommand.
+func (h *Hub) Hello() *ring.Hello { return &h.hello }
+
+func (h *Hub) accept(ctx context.Context, l *net.UnixListener) {
+	for {
+		conn, err := l.AcceptUnix()
+		if err == nil {
+			h.serves.Go(func() { h.serve(ctx, conn) })
+		} else if !pause.For(ctx, 100*time.Millisecond) { // else the process is out of descriptors
+			return
+		}
+	}
+}
+
+// serve is the life of a session.
+func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
+	defer conn.Close() // last, since it tells the program that no request is under way
+	s := &session{hub: h, conn: conn, queues: map[uint32]*queue{}, regions: map[uint32]*Region{}, files: map[uint32]*binding{}}
+	peer, err := syscalls.Peer(conn)
+	if err == nil && !h.cfg.AllowOther && int(peer.Uid) != os.Geteuid() {
+		err = unix.EACCES
+	}
+	if err == nil {
+		s.by = Program{UID: peer.Uid, PID: uint32(peer.Pid)}
+		s.user, err = h.limits.take(s.by.UID, 0)
+	}
+	if err != nil {
+		_ = s.answer(0, err)
+		return
+	}
+	defer h.limits.give(s.user, 0)
+	_, _ = rand.Read(s.token[:]) // it never fails
+	h.mu.Lock()
+	h.sessions[s.token] = s
+	h.mu.Unlock()
+	s.run(ctx)
+	h.mu.Lock()
+	delete(h.sessions, s.token)
+	h.mu.Unlock()
+}
+
+// hasThread reports whether a thread belongs to the program. It does not if either is outside the mount's pid namespace.
+func (p Program) hasThread(tid uint32) bool {
+	err := unix.Tgkill(int(p.PID), int(tid), 0)
+	return err == nil || errors.Is(err, unix.EPERM)
+}
+
+// Bind answers ring.BindCommand: it returns the number of the open file f in the session that has this token.
+//
+// The calling thread must belong to the process that opened the session. Without that check, another user could listen on the socket's name
+// in the program's network namespace, and pass on the token of their own session. The program would then bind its files for that user.
+func (h *Hub) Bind(token ring.Token, tid uint32, f File) (uint32, error) {
+	h.mu.Lock()
+	s := h.sessions[token]
+	h.mu.Unlock()
+	switch {
+	case s == nil:
+		return 0, unix.ENOKEY
+	case !s.by.hasThread(tid):
+		return 0, unix.EPERM
+	}
+	return f.bindings().bind(s, f)
+}
+
+// Fence ends all bindings of a thread's process, and waits for their requests. A process that dies loses its locks
+// while it closes its files. A write of it that came later could overwrite what the next holder of the lock wrote.
+func (h *Hub) Fence(ctx context.Context, tid uint32) error {
+	h.mu.Lock()
+	sessions := slices.Collect(maps.Values(h.sessions))
+	h.mu.Unlock()
+	var all []*binding
+	for _, s := range sessions {
+		if s.by.hasThread(tid) {
+			all = append(all, s.bindings()...)
+		}
+	}
+	return unbind(ctx, all)
+}

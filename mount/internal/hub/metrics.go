@@ -1,0 +1,43 @@
+package hub
+
+import (
+	"sync/atomic"
+
+	"rfs/internal/observe/metrics"
+	"rfs/internal/ring"
+)
+
+// reasons names the results from ring.Unbound downward.
+var reasons = [...]string{0: "unbound", ring.Unbound - ring.Mapped: "mapped", ring.Unbound - ring.Privileged: "privileged", ring.Unbound - ring.Cached: "cached"}
+
+// counts has what the metrics need beside the limits.
+type counts struct {
+	rings     atomic.Int64
+	fallbacks [len(reasons)]atomic.Int64
+}
+
+// note counts a result that sends a request back to the program.
+func (c *counts) note(result int64) {
+	if i := uint64(ring.Unbound - result); i < uint64(len(c.fallbacks)) {
+		c.fallbacks[i].Add(1)
+	}
+}
+
+func (h *Hub) measure(emit metrics.Emit) {
+	for i, reason := range reasons {
+		emit("rfs_ring_fallbacks_total", float64(h.counts.fallbacks[i].Load()), reason)
+	}
+	h.mu.Lock()
+	sessions := len(h.sessions)
+	h.mu.Unlock()
+	h.limits.mu.Lock()
+	used, refused, rings := h.limits.used, h.limits.refused, int(h.counts.rings.Load())
+	h.limits.mu.Unlock()
+	emit("rfs_ring_objects", float64(sessions), "sessions")
+	emit("rfs_ring_objects", float64(rings), "rings")
+	emit("rfs_ring_objects", float64(max(used.objects-sessions-rings, 0)), "buffers")
+	emit("rfs_ring_memory_bytes", float64(used.bytes), "used")
+	emit("rfs_ring_memory_bytes", float64(h.cfg.Memory), "limit")
+	emit("rfs_ring_refusals_total", float64(refused.objects), "rings")
+	emit("rfs_ring_refusals_total", float64(refused.bytes), "ring_memory")
+}

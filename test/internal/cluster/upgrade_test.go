@@ -1,0 +1,385 @@
+package cluster
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/mount/mounttest"
+	"rfs/placement"
+)
+
+// releases has the folders with the programs of the earlier releases, the first one first. The cluster starts with that, and is
+// upgraded before the first test. It is empty if the checkout lacks the history.
+var releases = filepath.SplitList(os.Getenv("RFS_RELEASED"))
+
+// buildReleases returns what becomes releases.
+func buildReleases() (folders []string, err error) {
+	for n := 1; n <= 3; n++ {
+		cmd := exec.Command("../../../scripts/released.sh", "build", fmt.Sprint(n))
+		cmd.Stderr = os.Stderr
+		out, err := cmd.Output()
+		if cmd.ProcessState.ExitCode() == 3 {
+			return nil, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("build release %d: %w", n, err)
+		}
+		folders = append(folders, strings.TrimSpace(string(out)))
+	}
+	return folders, nil
+}
+
+var upgraded sync.Once
+
+func needReleased(t *testing.T) {
+	if len(releases) == 0 {
+		t.Skip("needs root and the history with the earlier releases: git fetch --unshallow")
+	}
+}
+
+// TestUpgrade checks the result of the upgrade that start makes. The upgrade itself checks, after each daemon, that the
+// files of the earlier releases are intact and can be used.
+func TestUpgrade(t *testing.T) {
+	needReleased(t)
+	m := start(t)
+	if v := m.newest().Version; v != placement.Newest {
+		t.Errorf("the cluster's version is %d after the upgrade, want %d", v, placement.Newest)
+	}
+}
+
+// aged holds the content of files that the first release stored: plain, overwritten and sparse ones, with many kinds of names.
+type aged struct {
+	t     *testing.T
+	files map[string][]byte
+	lock  *os.File
+}
+
+// upgrade takes the cluster through the releases, so that today's daemons work beside those of each, on what each has stored:
+//
+//	cluster version   daemons                              mount
+//	1                 first release, one by one today's    first release
+//	2                 back to the second release           second release
+//	2                 one by one today's                   second release, then today's
+//	6                 back to the third release            third release
+//	6                 one by one today's                   third release, then today's
+//	newest            today's                              today's
+func (m *machines) upgrade() {
+	if len(releases) == 0 {
+		return
+	}
+	first, second, third, today := releases[0], releases[1], releases[2], os.Getenv("RFS_BIN")
+	m.healthy()
+	a := &aged{t: m.t, files: map[string][]byte{}}
+	a.store("whole")
+	m.loseLast()
+	a.store("degraded")
+	a.check()
+	keys := jsonKeys(m.t, first+"/rfs", firstListings)
+	m.exchangeDaemons(a, "first")
+	a.unlock()
+
+	m.exchange(second, "client")
+	m.raise(placement.Version2)
+	m.exchange(second, daemons...)
+	m.healthy()
+	a.check()
+	s := storeSecond(m, second)
+	maps.Copy(keys, jsonKeys(m.t, second+"/rfs", secondListings))
+	m.loseLast()
+	m.exchangeDaemons(a, "second")
+	s.check()
+
+	m.exchange(today, "client")
+	a.check()
+	s.check()
+
+	m.exchange(third, "client")
+	m.raise(placement.Version6)
+	m.exchange(third, daemons...)
+	m.healthy()
+	th := storeThird(m, third, today)
+	maps.Copy(keys, jsonKeys(m.t, third+"/rfs", thirdListings))
+	th.use(commandsFirst)
+	m.loseLast()
+	m.exchangeDaemons(a, "third")
+	m.exchange(today, "client")
+	th.use(oldCommands)
+	th.use(notUpgraded)
+
+	m.raise(placement.Newest)
+	a.check()
+	s.check()
+	a.write("upgraded", content(10, 3<<20))
+	keysStay(m.t, keys, jsonKeys(m.t, "rfs", thirdListings))
+	th.use(oldCommandsUpgraded)
+	th.use(allUpgraded)
+	keysStay(m.t, th.jsonKeys(oldCommands), th.jsonKeys(allUpgraded))
+	th.remove()
+	m.shareAged(a, s)
+	s.useUp()
+}
+
+var daemons = []string{"meta1", "meta2", "meta3", "store1", "store2", "store3", "store4", "store5", "store6", "store7"}
+
+// exchange ends the processes of nodes, and starts the programs of a folder in their place.
+func (m *machines) exchange(folder string, nodes ...string) {
+	for _, n := range slices.Backward(nodes) { // storage daemons take leave of the replicas
+		m.do("kill", n, "TERM")
+	}
+	for _, n := range nodes {
+		run(m.t, ".", "env", "RFS_BIN="+folder, script, "start", n)
+	}
+}
+
+// loseLast kills store7.
+func (m *machines) loseLast() {
+	m.do("kill", "store7")
+	mounttest.Eventually(m.t, "the lost target is down", func() bool { return m.up() == 6 })
+}
+
+// exchangeDaemons starts today's daemons one by one, under the mount of a release. store7 is down, and comes last.
+func (m *machines) exchangeDaemons(a *aged, release string) {
+	for _, n := range daemons[:len(daemons)-1] {
+		m.do("kill", n, "TERM")
+		m.do("start", n)
+		mounttest.Eventually(m.t, n+" has caught up", m.caughtUp)
+		if n == "meta2" { // all daemons are asked for an id that no replica knows, and eight are of the release
+			silent, replicas := 8, 1
+			if release == "third" { // it knows the question, so only store7 is silent
+				silent, replicas = 1, 0
+			}
+			out, _ := exec.Command("rfs", "trace", "1").CombinedOutput()
+			if s := string(out); !strings.Contains(s, "no daemon knows") || strings.Count(s, "did not answer") != silent || strings.Count(s, "; replica") != replicas {
+				m.t.Errorf("rfs trace beside daemons of the %s release: %s", release, out)
+			}
+		}
+		a.write(release+"-"+n, content(9, 300<<10))
+		a.check()
+	}
+	m.restart("store7")
+	a.check()
+	if out, err := exec.Command("rfs", "cluster", "upgrade").CombinedOutput(); err == nil {
+		m.t.Errorf("the cluster is upgraded while a client of the %s release is mounted: %s", release, out)
+	}
+}
+
+// raise upgrades the cluster, which must then have version v.
+func (m *machines) raise(v placement.Version) {
+	out := run(m.t, ".", "rfs", "cluster", "upgrade")
+	if now := m.newest().Version; now != v {
+		m.t.Fatalf("the cluster has version %d, want %d: %s", now, v, out)
+	}
+}
+
+// up returns the number of targets that are up.
+func (m *machines) up() int {
+	if cmap := m.newest(); cmap != nil {
+		return cmap.UpTargets()
+	}
+	return 0
+}
+
+// caughtUp reports whether all replicas have caught up with the leader, and all live members of slots are in sync.
+func (m *machines) caughtUp() bool {
+	var most, least uint64 = 0, 1 << 63
+	leads := false
+	for _, r := range m.Meta.ClusterStatus(m.t.Context()) {
+		most, least, leads = max(most, r.Applied), min(least, r.Applied), leads || r.Role == "leader"
+	}
+	cmap := m.newest()
+	return leads && most-least < 100 && cmap != nil && m.up() >= 6 && !slices.ContainsFunc(cmap.Pools[0].Slots, func(s placement.Slot) bool {
+		return s.Incoming != nil || slices.ContainsFunc(s.Members, func(id rfs.TargetID) bool { return cmap.IsUp(id) && !cmap.Readable(&s, s.Index(id)) })
+	})
+}
+
+func (a *aged) write(name string, b []byte) {
+	mounttest.Check(a.t, os.MkdirAll(filepath.Dir(mounted("aged/"+name)), 0o755))
+	mounttest.Check(a.t, store("aged/"+name, b, nil))
+	a.files[name] = b
+}
+
+func (a *aged) store(dir string) {
+	t, in := a.t, func(name string) string { return mounted("aged/" + dir + "/" + name) }
+	for i, size := range []int{0, 1, 4096, 130_000, 9<<20 + 77} {
+		a.write(fmt.Sprint(dir, "/", size), content(uint64(20+i), size))
+	}
+	// Overwrite small pieces of a stripe, truncate the file, and extend it with a hole.
+	big := slices.Clone(a.files[dir+"/9437261"])
+	f, err := os.OpenFile(in("9437261"), os.O_RDWR, 0)
+	mounttest.Check(t, err)
+	for _, off := range []int{5, 1 << 20, 4<<20 - 100, 8 << 20} {
+		copy(big[off:], "written over")
+		_, err = f.WriteAt([]byte("written over"), int64(off))
+		mounttest.Check(t, err)
+	}
+	big = append(big[:6<<20], make([]byte, 5<<20)...)
+	mounttest.Check(t, errors.Join(f.Truncate(6<<20), f.Truncate(11<<20), f.Sync(), f.Close()))
+	a.files[dir+"/9437261"] = big
+	// Names.
+	long := strings.Repeat("ü", 127)
+	mounttest.Check(t, errors.Join(os.Link(in("4096"), in(long)), os.Symlink("../"+dir+"/4096", in("link")), os.Rename(in("1"), in("renamed")),
+		os.Chmod(in("renamed"), 0o640), os.Chown(in("renamed"), 12, 34), unix.Setxattr(in("renamed"), "user.key", []byte("value"), 0)))
+	a.files[dir+"/"+long], a.files[dir+"/link"], a.files[dir+"/renamed"] = a.files[dir+"/4096"], a.files[dir+"/4096"], a.files[dir+"/1"]
+	delete(a.files, dir+"/1")
+	if a.lock == nil {
+		a.lock, err = os.Open(in("renamed"))
+		mounttest.Check(t, errors.Join(err, syscall.Flock(int(a.lock.Fd()), syscall.LOCK_EX)))
+	}
+}
+
+// check compares all files and their attributes, and checks that the lock still holds.
+func (a *aged) check() {
+	a.t.Helper()
+	for _, name := range slices.Sorted(maps.Keys(a.files)) {
+		if b, err := os.ReadFile(mounted("aged/" + name)); err != nil || !bytes.Equal(b, a.files[name]) {
+			a.t.Errorf("%s: %d bytes, %v; not the %d that were stored", name, len(b), err, len(a.files[name]))
+		}
+	}
+	for _, dir := range []string{"whole", "degraded"} {
+		path := mounted("aged/" + dir + "/renamed")
+		var st unix.Stat_t
+		value := make([]byte, 10)
+		n, err := unix.Getxattr(path, "user.key", value)
+		if err = errors.Join(err, unix.Stat(path, &st)); err != nil || string(value[:max(n, 0)]) != "value" || st.Mode != unix.S_IFREG|0o640 || st.Uid != 12 || st.Gid != 34 {
+			a.t.Errorf("%s: attribute %q, %+v, %v", path, value[:max(n, 0)], st, err)
+		}
+	}
+	if a.lock != nil {
+		f, err := os.Open(a.lock.Name())
+		mounttest.Check(a.t, err)
+		if err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); !errors.Is(err, syscall.EWOULDBLOCK) {
+			a.t.Errorf("a lock that is held is given again: %v", err)
+		}
+		f.Close()
+	}
+}
+
+func (a *aged) unlock() {
+	mounttest.Check(a.t, a.lock.Close())
+	a.lock = nil
+}
+
+// The commands of each release that print JSON.
+var (
+	firstListings  = []string{"status", "pool ls", "target ls", "meta members", "ls /aged/whole", "stat /aged/whole/4096", "version", "config show"}
+	secondListings = append(slices.Clip(firstListings), "quota ls", "job ls", "job show aged", "du /second", "stat /second/small/7")
+	thirdListings  = append(slices.Clip(secondListings), "client ls", "stock show", "stat --stripes 1 /aged/whole/130000")
+)
+
+// jsonKeys returns the paths of all fields in a program's JSON listings.
+func jsonKeys(t *testing.T, program string, listings []string) map[string]bool {
+	keys := map[string]bool{}
+	for _, c := range listings {
+		var v any
+		out := run(t, ".", program, append(strings.Fields(c), "--json")...)
+		if err := json.Unmarshal([]byte(out), &v); err != nil {
+			t.Errorf("rfs %s --json: %v: %s", c, err, out)
+		}
+		addKeys(keys, c, v)
+	}
+	return keys
+}
+
+func keysStay(t *testing.T, released, today map[string]bool) {
+	t.Helper()
+	for k := range released {
+		if !today[k] {
+			t.Errorf("%s was in the JSON of a release and is not in today's", k)
+		}
+	}
+}
+
+func addKeys(keys map[string]bool, at string, v any) {
+	switch v := v.(type) {
+	case map[string]any:
+		for k, x := range v {
+			keys[at+"."+k] = true
+			addKeys(keys, at+"."+k, x)
+		}
+	case []any:
+		for _, x := range v {
+			addKeys(keys, at, x)
+		}
+	}
+}
+
+// Each command and flag of each release still exists.
+func TestCommandsStay(t *testing.T) { eachRelease(t, commandsStay) }
+
+func eachRelease(t *testing.T, test func(t *testing.T, released string)) {
+	needReleased(t)
+	for i, folder := range releases {
+		t.Run(fmt.Sprint("release ", i+1), func(t *testing.T) { test(t, folder) })
+	}
+}
+
+func commandsStay(t *testing.T, released string) {
+	flag := regexp.MustCompile(`\\fB(--?[a-z0-9-]+)\\fP`)
+	for _, program := range []string{"rfs", "rfsd", "rfs-bench", "rfs-s3"} {
+		if program == "rfs-s3" && slices.Contains(releases[:2], released) {
+			continue
+		}
+		old, now := t.TempDir(), t.TempDir()
+		run(t, ".", filepath.Join(released, program), "man", old)
+		run(t, ".", program, "man", now)
+		pages, err := filepath.Glob(old + "/*")
+		mounttest.Check(t, err)
+		for _, page := range pages {
+			b, err := os.ReadFile(page)
+			mounttest.Check(t, err)
+			today, err := os.ReadFile(filepath.Join(now, filepath.Base(page)))
+			if err != nil {
+				t.Errorf("a command is gone: %v", err)
+				continue
+			}
+			for _, f := range flag.FindAll(b, -1) {
+				if !bytes.Contains(today, f) {
+					t.Errorf("%s lacks the flag %s", filepath.Base(page), flag.FindSubmatch(f)[1])
+				}
+			}
+		}
+	}
+}
+
+// Each configuration key and each metric of each release still exists.
+func TestKeysAndMetricsStay(t *testing.T) { eachRelease(t, keysAndMetricsStay) }
+
+func keysAndMetricsStay(t *testing.T, released string) {
+	for _, program := range []string{"rfs", "rfsd"} {
+		template := run(t, ".", filepath.Join(released, program), "config", "init")
+		file := filepath.Join(t.TempDir(), "all.toml")
+		mounttest.Check(t, os.WriteFile(file, []byte(regexp.MustCompile(`(?m)^#(\[|[a-z_]+ = )`).ReplaceAllString(template, "$1")), 0o600))
+		if out, _ := try(t, ".", program, "config", "check", file); strings.Contains(out, "unknown key") {
+			t.Errorf("%s config check of the release's keys: %s", program, out)
+		}
+	}
+	names, err := os.ReadFile(filepath.Join(released, "metrics"))
+	mounttest.Check(t, err)
+	today, err := filepath.Glob("../../../internal/observe/metrics/*.go")
+	mounttest.Check(t, err)
+	var source []byte
+	for _, f := range today {
+		b, err := os.ReadFile(f)
+		mounttest.Check(t, err)
+		source = append(source, b...)
+	}
+	for _, n := range strings.Fields(string(names)) {
+		if !bytes.Contains(source, []byte(n)) {
+			t.Errorf("the metric %s is gone", n)
+		}
+	}
+}

@@ -1,0 +1,75 @@
+// Package sim runs whole clusters from seeds: the metadata replicas, storage
+// daemons and clients of rfs, unchanged, in one process, on a simulated network,
+// simulated disks and simulated time.
+//
+//	client0 client1 client2     write, read, truncate, sync, close,      history.go, names.go, made.go, locks.go: what they did
+//	   |  \    |    /           rename, list, make, remove, lock              |
+//	session.Client, client.FS                                            a register for each 4 KiB block, one of the
+//	   |                                                                 names, and one for each name that comes and
+//	transport/tcp                                                        goes, checked by porcupine
+//	   |
+//	network ........ delays, resets, cuts           faults.go: the storm that
+//	   |                                            breaks and mends all this
+//	replica.Replica x 3, server.Server x 6
+//	   |
+//	vfs.Disk ....... a kill leaves the page cache, a power cut loses and tears it
+//
+// A seed runs in a testing/synctest bubble. Its time moves on when all goroutines wait, so that minutes of timeouts
+// pass in a second. A goroutine that waits for a sync.Mutex does not count as waiting. So no code may hold a mutex while
+// it waits for time or for other goroutines: such a run is ended, with all stacks.
+//
+// Now and then all disks are full for some seconds. Clients then write the same bytes again until there is room. A try that failed
+// may have changed the file all the same, as on any file system.
+//
+// # What is checked
+//
+//   - A read returns the last completed write or a concurrent one, also when its writer, up to m of the targets or
+//     all replicas are away. Three of four reads are tried as a batch first (batch.go). Two clients have a cache on a disk (ondisk.go).
+//   - A lock has one owner at a time.
+//   - Each file has one name, which changes for all clients at once.
+//   - A name exists for all clients or for none: also in a tree, in a directory that they have jointly, and when followers answer.
+//   - A published file is one whole version, and stays until it is replaced or removed. Of those that need a free name one wins (publish.go).
+//   - A file that renames replace is always whole, and does not go back once another client has seen it (checkpoint.go).
+//   - The files pass no quota by more than the clients may reserve. A call that a quota refuses changes nothing, and no other fails for it.
+//   - Every call ends once the faults have ended.
+//   - A scan and the stream after it give the final tree. Small files come back from the trash with their bytes (past.go).
+//   - A snapshot or a clone shows one moment between its call and its return, and never changes (snapshots.go).
+//   - No target leaves because of bad sectors, and its scrub repairs them (sectors.go).
+//   - No target keeps shards of files that were removed.
+//   - All slots get in sync. Targets are then lost for good, one after the other, until as many are left as a slot needs. Each
+//     time the cluster rebuilds the slots by itself. When m more are lost at once, all bytes are still there.
+//
+// The writes of a client that died, and truncations, are checked by the KiB, all others by the block. In a cluster of version 2
+// with wrong clocks, a truncation may miss the last writes of a client that died (forgotten.go).
+//
+// Others may read the bytes of a write under way. If one of them then truncates the file, the bytes are gone, and there again when the
+// write returns.
+//
+// # Replay
+//
+// A seed decides everything, to the last message: the seeds run in a binary whose Go runtime takes
+// its random numbers from the bubble (replay_test.go). So a failure comes again with its seed,
+// as long as the code is the same: a change that draws or sends one thing more makes another history of it.
+//
+// # Earlier releases
+//
+// With -release N a cluster is born with an earlier release of rfs. Its code comes from git, is compiled into the same
+// binary (released_test.go) and runs on the same network and disks (testdata/released.go). A life then has two storms:
+//
+//   - In the first, each daemon that is killed starts again with the other release, and so does each client.
+//   - In the second, all that starts is today's code. The daemons of the earlier release are killed before others, and the
+//     cluster is upgraded as soon as none is left.
+//
+// The logs of the replicas are so short that both releases send each other snapshots. One history of both storms is
+// checked. Disks fill up only after the exchange, as the first release then loses bytes that write had taken.
+// With the third release, the trash, the stream, snapshots and clones are there in both storms. Today's clients make the
+// snapshots and clones, and the clients of both releases write to the files that share their bytes.
+//
+// # Planted bugs
+//
+// The bugs of bugs.go are planted between the processes, to check that the seeds find them.
+//
+//	go test ./test/internal/sim -seed 17               one seed again; with -log, what all processes logged
+//	go test ./test/internal/sim -seed 17 -release 2    the same, born with the second release
+//	make sim SEEDS=1000                           the first thousand, and 125 for each earlier release
+package sim

@@ -1,0 +1,137 @@
+package sim
+
+import (
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+	"time"
+
+	"rfs/placement"
+)
+
+var (
+	seedFlag  = flag.Int("seed", 0, "run this seed")
+	seedsFlag = flag.Int("seeds", 0, "run this many seeds")
+	firstFlag = flag.Int("first", 1, "the first of these seeds")
+	logFlag   = flag.Bool("log", false, "print what all processes log")
+	bornFlag  = flag.Int("release", 0, "begin with this earlier release: 1, 2 or 3")
+	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy or hasty-snapshot")
+)
+
+func logger() *slog.Logger {
+	if !*logFlag {
+		return slog.New(slog.DiscardHandler)
+	}
+	began := time.Now()
+	return slog.New(slog.NewTextHandler(direct{}, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey {
+			return slog.Duration("t", time.Since(began))
+		}
+		return a
+	}}))
+}
+
+// TestSeeds runs seeds, each in a process of its own, as many at a time as there are CPUs.
+func TestSeeds(t *testing.T) {
+	switch {
+	case *bornFlag < 0 || *bornFlag > len(releasedVersions):
+		t.Fatalf("-release %d: want 1 to %d", *bornFlag, len(releasedVersions))
+	case replays != "":
+		life(t, uint64(*seedFlag))
+		return
+	case *seedFlag+*seedsFlag == 0:
+		t.Skip("make sim runs them")
+	}
+	bin, hasReleased := build(t)
+	if *seedFlag != 0 {
+		cmd := command(t, bin, *seedFlag, "-bug="+*bugFlag, fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-release=%d", *bornFlag))
+		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+		if err := finish(cmd); err != nil {
+			t.Error(err)
+		}
+		return
+	}
+	testAll(t, bin, *seedsFlag)
+	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
+	for i := range releasedVersions {
+		t.Run(fmt.Sprint("release ", i+1), func(t *testing.T) { testMixed(t, bin, i+1, hasReleased) })
+	}
+	if testing.Short() { // the search for a planted bug takes up to 200 seeds
+		return
+	}
+	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge, falseClaim, earlyFree, unsyncedCopy, hastySnapshot} {
+		t.Run(string(b), func(t *testing.T) { testPlanted(t, bin, b) })
+	}
+}
+
+// testAll runs n seeds. It names the command that runs a failed one again, which scripts/testsum repeats at the end of its summary.
+func testAll(t *testing.T, bin string, n int, flags ...string) {
+	search(t, bin, *firstFlag, n, flags, func(seed int, why string) bool {
+		again := strings.Join(append([]string{"go test ./test/internal/sim -seed", strconv.Itoa(seed)}, flags...), " ")
+		t.Errorf("run again: %s\n%s", again, why)
+		return true
+	})
+}
+
+// testPlanted plants a bug, which one of 200 seeds must find.
+func testPlanted(t *testing.T, bin string, b bug) {
+	found := 0
+	search(t, bin, 1, 200, []string{"-bug=" + string(b)}, func(seed int, _ string) bool {
+		found = seed
+		return false
+	})
+	if found == 0 {
+		t.Fatal("200 seeds do not find it")
+	}
+	t.Logf("found by seed %d", found)
+}
+
+// search runs n seeds, and calls failed with each that fails and with its output, one at a time. It ends early when failed returns false.
+func search(t *testing.T, bin string, first, n int, flags []string, failed func(seed int, why string) (goOn bool)) {
+	seeds := make(chan int)
+	var mu sync.Mutex
+	var ended atomic.Bool
+	var wg sync.WaitGroup
+	for range runtime.NumCPU() {
+		wg.Go(func() {
+			for seed := range seeds {
+				var out strings.Builder
+				cmd := command(t, bin, seed, flags...)
+				cmd.Stdout, cmd.Stderr = &out, &out
+				if err := finish(cmd); err != nil {
+					mu.Lock()
+					if !ended.Load() && !failed(seed, fmt.Sprintf("%v\n%s", err, &out)) {
+						ended.Store(true)
+					}
+					mu.Unlock()
+				}
+			}
+		})
+	}
+	for seed := first; seed < first+n && !ended.Load(); seed++ {
+		seeds <- seed
+	}
+	close(seeds)
+	wg.Wait()
+}
+
+// life runs one seed.
+func life(t *testing.T, seed uint64) {
+	var born placement.Version
+	if *bornFlag > 0 {
+		born = releasedVersions[*bornFlag-1]
+	}
+	cryptotest.SetGlobalRandom(t, seed)
+	synctest.Test(t, func(t *testing.T) {
+		t.Logf("network: %016x", run(t.Context(), t, seed, bug(*bugFlag), born, logger()))
+	})
+}

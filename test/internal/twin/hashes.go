@@ -1,0 +1,50 @@
+package twin
+
+import (
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/tree/merkle"
+)
+
+// compareHash has a mount hash the tree, which must give the hash of the twin's. The judge does so at each snapshot and in the end, so that each change
+// in between must have voided what was recorded.
+func (r *run) compareHash(mount int, twin tree) error {
+	if !r.site.hasHashes {
+		return nil
+	}
+	r.watchdog.Reset(patience)
+	dir, err := r.dir(mount)
+	if err != nil {
+		return err
+	}
+	r.used["hashes"]++
+	if out, err := r.site.output(r.site.bin+"/rfs", "hash", dir); err != nil || !strings.HasPrefix(out, twin.hash(".").String()) {
+		others, _ := r.site.output(r.site.bin+"/rfs", "diff", dir, r.twinDir())
+		return differs("hash", "rfs hash gives %s, %v, and the twin has %v:\n%s", out, err, twin.hash("."), others)
+	}
+	return nil
+}
+
+func (t tree) hash(path string) merkle.Sum {
+	switch e := t[path]; e.stat.Mode & unix.S_IFMT {
+	case unix.S_IFDIR:
+		var all []merkle.Entry
+		for below, e := range t {
+			if below != "." && filepath.Dir(below) == path {
+				all = append(all, merkle.Entry{Name: filepath.Base(below), Mode: e.stat.Mode, Sum: t.hash(below)})
+			}
+		}
+		return merkle.Dir(all)
+	case unix.S_IFREG:
+		var leaves []merkle.Sum
+		for off := 0; off < len(e.bytes); off += merkle.LeafSize {
+			leaves = append(leaves, merkle.Leaf(e.bytes[off:min(off+merkle.LeafSize, len(e.bytes))]))
+		}
+		return merkle.Root(leaves)
+	default:
+		return merkle.Link(e.bytes)
+	}
+}
