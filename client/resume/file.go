@@ -129,11 +129,12 @@ func use[T any](ctx context.Context, f *File, call func(context.Context, *client
 	return v, err
 }
 
-// Append is client.File.Append. It is repeated only if the file is as long as before: else bytes, or room for them, may be there already.
+// Append is client.File.Append. If the session ends meanwhile, the next one appends the rest of p. It does so only if
+// the file ends where this call left it: else more bytes of p, or bytes of another writer, may be there already.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
-	before := int64(-1)
-	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
-		if before >= 0 && h.Size() != before {
+	end := int64(-1) // of the file after the last attempt
+	err = f.do(ctx, func(ctx context.Context, h *client.File) error {
+		if end >= 0 && h.Size() != end {
 			return lost("an append to %v may have taken effect", h.Inode())
 		}
 		if h.Shared() { // others make the file longer, so it is better to wait before the append than in it
@@ -141,9 +142,18 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 				return err
 			}
 		}
-		before = h.Size()
-		if off, n, err = h.Append(ctx, p); n > 0 && errors.Is(err, rfs.ErrSessionLost) {
-			return lost("an append to %v ended after %d bytes", h.Inode(), n)
+		if n == 0 {
+			end = h.Size()
+		}
+		at, more, err := h.Append(ctx, p[n:])
+		if n == 0 {
+			off = at
+		} else if more > 0 && at != end {
+			n = 0 // a caller that got a count would pass over the error
+			return lost("another writer came between two parts of an append to %v", h.Inode())
+		}
+		if n += more; n > 0 {
+			end = off + int64(n)
 		}
 		return err
 	})

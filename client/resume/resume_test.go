@@ -253,6 +253,32 @@ func testFilesThatNobodyUsedComeBack(t *testing.T) {
 	}
 }
 
+func TestAnAppendGoesOnInTheNextSession(t *testing.T) {
+	synctest.Test(t, testAnAppendGoesOnInTheNextSession)
+}
+
+func testAnAppendGoesOnInTheNextSession(t *testing.T) {
+	s := newScene(t)
+	log := s.create("log", "one\n")
+	record := make([]byte, 17<<20) // more than the client's memory, so that the append waits in its middle
+	_, _ = rand.NewChaCha8([32]byte{}).Read(record)
+	h := s.cable.cut(all)
+	var appending sync.WaitGroup
+	appending.Go(func() {
+		if off, n, err := log.Append(s.ctx, record); off != 4 || n != len(record) || err != nil {
+			t.Errorf("appended %d bytes at %d (%v), want %d at 4", n, off, err, len(record))
+		}
+	})
+	s.expire()
+	if size := log.Size(); size <= 4 || size >= int64(len(record)) {
+		t.Errorf("the session has ended at a size of %d, outside the append", size)
+	}
+	close(h.over)
+	appending.Wait()
+	s.ok(log.Sync(s.ctx))
+	s.has(s.open(s.others, log, client.OpenRead), "one\n"+string(record))
+}
+
 func TestOnlyHandlesThatLostSomethingFail(t *testing.T) {
 	synctest.Test(t, testOnlyHandlesThatLostSomethingFail)
 }
