@@ -108,7 +108,7 @@ test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulat
 		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
 
 test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED
-	go test -p $(PARALLEL) -timeout $(TIMEOUT) -json $$(go list -test -f '{{range .Deps}}{{if eq . "rfs/internal/testseed"}}{{$$.ImportPath}}{{end}}{{end}}' ./... | \
+	go test -p $(PARALLEL) -timeout $(TIMEOUT) -json $$(go list -test -f '{{range .Deps}}{{if eq . "rfs/internal/base/testseed"}}{{$$.ImportPath}}{{end}}{{end}}' ./... | \
 		sed -n 's/\.test$$//p') -seed $(SEED) | go run ./scripts/testsum
 
 test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quotas, requeue, dead nodes, a cluster of their own

@@ -12,7 +12,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/hostmem"
+	"rfs/internal/host"
 	"rfs/mount/mounttest"
 	"rfs/node"
 	"rfs/raftmeta/attr"
@@ -172,7 +172,7 @@ func TestBudget(t *testing.T) {
 		{"file unlinked", names, reported(func(i int) error { _, err := fs.Unlink(ctx, rfs.RootInode, fmt.Sprint("n", i)); return err }), Usage{Syscalls: 5, Copied: 3 << 10, Allocs: 300}},
 		{"name looked up elsewhere", names, each(names, lookup(other)), Usage{Syscalls: 10, Copied: 1 << 10, Allocs: 150}},
 	}
-	if hostmem.Total() >= 4<<30 { // a smaller node has no memory for 64 streams
+	if host.Memory() >= 4<<30 { // a smaller node has no memory for 64 streams
 		steps = append(steps, []step{
 			{what: "open for writing", do: reopen(fs, client.OpenWrite)},
 			{"MiB written by 64 ranks in step", ranks * perRank, inStep(1<<20, (*client.File).WriteAt), Usage{Syscalls: 40, Copied: 155 << 20 / 100, Allocs: 200}},

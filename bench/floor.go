@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/erasure"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 )
 
 // The floor does to each MiB what the design of rfs needs for ec:4+2 with targets on the same host, and nothing else:

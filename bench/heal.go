@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
-	"rfs/internal/pause"
 	"rfs/internal/testbed"
 	"rfs/internal/vfs"
 	"rfs/node"

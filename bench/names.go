@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"rfs/internal/cputime"
+	"rfs/internal/host"
 )
 
 // workers are processes that carry out steps on many files, or on parts of one, as mdtest does. They take the mount points by turns.
@@ -171,7 +171,7 @@ func WorkNames(args []string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	before, _ := cputime.Own() // the second call reports the error
+	before, _ := host.ProcessCPU() // the second call reports the error
 	w := workDone{Start: time.Now()}
 	for w.Done < n && time.Since(w.Start) < limit {
 		if err := t.do(w.Done); err != nil {
@@ -182,7 +182,7 @@ func WorkNames(args []string) (any, error) {
 	if t.end != nil {
 		err = t.end()
 	}
-	after, cpuErr := cputime.Own()
+	after, cpuErr := host.ProcessCPU()
 	w.End, w.CPU = time.Now(), after-before
 	return w, errors.Join(err, cpuErr)
 }

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"rfs/internal/config"
-	"rfs/internal/cputime"
+	"rfs/internal/host"
 	"rfs/internal/testbed"
 	"rfs/internal/vfs"
 	"rfs/node"
@@ -111,11 +111,11 @@ func (p *peer) ServeRPC(ctx context.Context, r transport.Request) {
 			return
 		}
 	case askCPU:
-		cpu, err = cputime.Own()
+		cpu, err = host.ProcessCPU()
 		hdr = appendCPU(cpu)
 	case askMachine:
 		if text != vfs.OS.BootID() {
-			cpu, err = cputime.Machine()
+			cpu, err = host.MachineCPU()
 		}
 		hdr = appendCPU(cpu)
 	case askStream:

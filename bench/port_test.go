@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs/cgo/dpdk"
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
 	"rfs/internal/config"
 )
 

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"rfs"
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 )
 
 // A stream is the file of the ring's jobs, and the program's buffer. With a ring, that is a region.

@@ -15,12 +15,12 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/jedib0t/go-pretty/v6/text"
 
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/cputime"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/host"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/transport"
@@ -304,9 +304,9 @@ func quantile(h *hdrhistogram.Histogram, q float64) time.Duration {
 // cpu returns the CPU time of both ends so far. With RDMA it is the time of their
 // machines, because soft-RoCE works in the kernel, where no process is charged.
 func (c *peerClient) cpu(ctx context.Context, by string) (time.Duration, error) {
-	r, mine := request{kind: askCPU}, cputime.Own
+	r, mine := request{kind: askCPU}, host.ProcessCPU
 	if by == "rdma" && !c.software {
-		r, mine = request{askMachine, vfs.OS.BootID()}, cputime.Machine
+		r, mine = request{askMachine, vfs.OS.BootID()}, host.MachineCPU
 	}
 	hdr, err := call(ctx, c.conns[0], r, nil, nil)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 	"rfs/internal/vfs"
 )
 

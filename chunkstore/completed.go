@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
-	"rfs/internal/hlc"
+	"rfs/internal/base/hlc"
 )
 
 // completed has the tags of the last versions that Commit made complete, one for

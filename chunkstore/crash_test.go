@@ -10,7 +10,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/chunkstore/storetest"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/internal/vfs"
 )
 

@@ -61,7 +61,7 @@
 //	80  payload length            4
 //	84  number of segments        2 + 2 zero
 //	88  segments, each: off 4 | len 4 | shard 1 | zero-flag 1 | mask-flag 1 | 1 zero
-//	..  CRC32C of each block of a full version, or of the segments without zero-flag, 4 each (package internal/crc)
+//	..  CRC32C of each block of a full version, or of the segments without zero-flag, 4 each (package internal/base/crc)
 //
 // # Index
 //

@@ -5,7 +5,7 @@ import (
 	"unsafe"
 
 	"rfs"
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/internal/vfs"
 )
 

@@ -2,7 +2,7 @@ package chunkstore
 
 import (
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // With Options.Hold a superseded version is not condemned at once. A power failure may

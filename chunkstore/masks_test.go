@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/crc"
-	"rfs/internal/testseed"
+	"rfs/internal/base/crc"
+	"rfs/internal/base/testseed"
 	"rfs/internal/vfs"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sort"
 
 	"rfs"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 )
 
 // A fragment is a range of a shard whose bytes come from one segment of one record.

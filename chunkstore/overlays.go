@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"rfs"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 )
 
 // OverlayResult has the merged complete overlays of a range of a data shard.

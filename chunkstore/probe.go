@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 )
 
 // probeShard is the length of one write or read of Probe, in bytes.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/internal/vfs"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/transport/wire"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

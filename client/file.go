@@ -12,8 +12,8 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/extent"
-	"rfs/internal/invariants"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/invariants"
+	"rfs/internal/base/zerocopy"
 	"rfs/raftmeta/attr"
 )
 

@@ -1,6 +1,6 @@
 package client
 
-import "rfs/internal/flow"
+import "rfs/internal/observe/flow"
 
 // meterOf returns the meter of a Meta that reports flows, or nil.
 func meterOf(m Meta) *flow.Meter {

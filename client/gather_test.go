@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"rfs/client"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // The slots' leaders write the stripes of which three clients have the records by turns.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"rfs/client/internal/work"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

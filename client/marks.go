@@ -7,7 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/internal/tree/merkle"
 	"rfs/raftmeta/attr"
 )

@@ -13,8 +13,8 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/base/zerocopy"
 	"rfs/internal/diskcache"
-	"rfs/internal/zerocopy"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

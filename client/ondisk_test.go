@@ -15,10 +15,10 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/base/zerocopy"
 	"rfs/internal/diskcache"
 	"rfs/internal/diskcache/cachetest"
 	"rfs/internal/vfs"
-	"rfs/internal/zerocopy"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"

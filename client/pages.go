@@ -10,7 +10,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 )
 
 // Pages are bytes that a kernel keeps while other clients may write them.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"rfs/client"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/node"
 	"rfs/raftmeta/metatest"
 )

@@ -13,7 +13,7 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 )
 
 // The way of a read:

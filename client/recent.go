@@ -6,7 +6,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/cache"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 )
 
 // shortRead is the longest read whose bytes the client remembers.

@@ -12,7 +12,7 @@ import (
 	"rfs/client/internal/extent"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

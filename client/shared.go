@@ -12,7 +12,7 @@ import (
 	"rfs/client/internal/cache"
 	"rfs/client/internal/extent"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/raftmeta/attr"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"rfs/client/internal/extent"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/pause"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/zerocopy"
 	"rfs/raftmeta/attr"
 )
 

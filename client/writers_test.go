@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/transport/wire"
 )
 

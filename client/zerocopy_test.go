@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"rfs/client"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/node"
 	"rfs/transport"
 	"rfs/transport/wire"

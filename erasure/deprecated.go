@@ -5,18 +5,18 @@ import (
 	"fmt"
 
 	"rfs"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 )
 
 // This file has exported functions that rfs itself no longer uses.
 
 // Sums asks EncodeStripe for the checksums of a stripe's blocks.
 //
-// Deprecated: rfs encodes with Code.Encode, and takes checksums with internal/crc.
+// Deprecated: rfs encodes with Code.Encode, and takes checksums with internal/base/crc.
 type Sums struct {
 	Inode  rfs.InodeID
 	Stripe uint32
-	// CRCs[i][b] becomes the checksum of block b of shard i (see internal/crc).
+	// CRCs[i][b] becomes the checksum of block b of shard i (see internal/base/crc).
 	// Each must have room for the blocks that its shard has: Blocks of
 	// Layout.ShardLen. A nil one is left out.
 	CRCs [][]uint32

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 )
 
 // stripeOf returns n bytes of a stripe and room for its parity and checksums.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // mul multiplies in GF(2^8) by the definition: as polynomials modulo 0x11d.

@@ -13,7 +13,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/raftmeta/attr"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 	"rfs/internal/vfs"
 	"rfs/raftmeta/attr"
 )

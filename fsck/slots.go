@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/server"

@@ -1,4 +1,4 @@
-/* The core of librfs and of the preload library: the program's end of the ring (internal/ring/doc.go).
+/* The core of librfs and of the preload library: the program's end of the ring (internal/mountapi/ring/doc.go).
  *
  *   process ---- mount (a device) ---- session ---- rings, each with a bounce region; a call borrows one
  *           \--- own descriptors               \--- bindings, by descriptor

@@ -1,4 +1,4 @@
-/* The bytes that a program shares with its mount. internal/ring/doc.go defines them. */
+/* The bytes that a program shares with its mount. internal/mountapi/ring/doc.go defines them. */
 #ifndef PROTOCOL_H
 #define PROTOCOL_H
 

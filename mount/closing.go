@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // closingFiles are the open files with locks of which a descriptor was just closed. If it was the last one, their locks have to be gone when

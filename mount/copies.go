@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // writesCopies reports whether the kernel writes a mapped page from a copy, and not from the cached page itself.

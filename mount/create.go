@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 )
@@ -108,7 +108,7 @@ func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 	if in.Flags&unix.O_TRUNC != 0 {
 		want |= permit.Write
 	}
-	caller, _ := door.Identify(in.Pid)
+	caller, _ := control.Identify(in.Pid)
 	caller.UID, caller.GID = in.Uid, in.Gid // a CREATE has them, also as an idmapped mount maps them
 	return caller.May(c, fs.c, a, want)
 }

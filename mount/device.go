@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 )
 
 // A device is the kernel's end of a mount, /dev/fuse: the workers read requests from it and write answers to it.

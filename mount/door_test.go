@@ -20,13 +20,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/door"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
+	"rfs/internal/mountapi/control"
 	"rfs/mount/mounttest"
 	"rfs/raftmeta/attr"
 )
 
-var doorClient = door.Client{Answered: func() {}}
+var doorClient = control.Client{Answered: func() {}}
 
 // A person has the credentials of a thread.
 type person struct {
@@ -176,7 +176,7 @@ func TestDoorChecksAsTheKernel(t *testing.T) {
 }
 
 func (r *randomTree) compare(t *testing.T, p person, top string) {
-	c, ok := door.Identify(uint32(unix.Gettid()))
+	c, ok := control.Identify(uint32(unix.Gettid()))
 	if !ok {
 		t.Fatal("this thread is not in /proc")
 	}
@@ -266,13 +266,13 @@ func TestDoorRefusesBadRequests(t *testing.T) {
 		b := make([]byte, 1<<14)
 		copy(b, request)
 		person{uid: me, gid: me}.as(t, func() {
-			n, _, got := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), door.Command, uintptr(unsafe.Pointer(&b[0])))
+			n, _, got := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), control.Command, uintptr(unsafe.Pointer(&b[0])))
 			if got != errno || got == 0 && len(bytes.TrimRight(b, "\x00")) != int(n) {
 				t.Errorf("%.60s: %v, want %v; the buffer has %.200q", request, got, errno, bytes.TrimRight(b, "\x00"))
 			}
 		})
 	}
-	if _, err := doorClient.Open(t.TempDir(), false); !errors.Is(err, door.ErrNotMounted) {
+	if _, err := doorClient.Open(t.TempDir(), false); !errors.Is(err, control.ErrNotMounted) {
 		t.Errorf("another file system: %v", err)
 	}
 }
@@ -317,7 +317,7 @@ func TestDoorOfAnIdmappedMount(t *testing.T) {
 		p, err := doorClient.Open(point, false)
 		check(t, err)
 		defer p.Close()
-		if _, err := p.Quota(attr.UserAccount(me)); !errors.Is(err, door.ErrUnknownCaller) {
+		if _, err := p.Quota(attr.UserAccount(me)); !errors.Is(err, control.ErrUnknownCaller) {
 			t.Errorf("the quota of a user: %v", err)
 		}
 	})

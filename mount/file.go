@@ -14,7 +14,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/mount/internal/hub"
 	"rfs/mount/internal/pinned"
 	"rfs/raftmeta/attr"

@@ -13,10 +13,10 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/base/pause"
 	"rfs/internal/diskcache"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 	"rfs/internal/swarm/host"
 	"rfs/raftmeta/attr"
 )
@@ -26,7 +26,7 @@ type fileSystem struct {
 	fuse.RawFileSystem // answers ENOSYS to what is not here
 
 	c      *resume.FS
-	door   *door.Door
+	door   *control.Door
 	swarms *host.Swarms     // nil without a cache
 	disk   *diskcache.Store // may be nil
 	times  client.KernelTimes

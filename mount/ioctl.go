@@ -5,20 +5,20 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"rfs/internal/door"
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/control"
+	"rfs/internal/mountapi/ring"
 )
 
 // Ioctl answers the commands of users who have no cluster key (package door) and those that set rings up, and refuses all others.
 func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, request []byte, out *fuse.IoctlOut, answer []byte) fuse.Status {
-	if in.Cmd != door.Command && in.Cmd != ring.HelloCommand && in.Cmd != ring.BindCommand {
+	if in.Cmd != control.Command && in.Cmd != ring.HelloCommand && in.Cmd != ring.BindCommand {
 		return fuse.Status(syscall.ENOTTY)
 	}
 	c := fs.begin("ioctl", cancel, &in.InHeader)
 	defer c.end()
 	var n int
 	var err error
-	if in.Cmd == door.Command {
+	if in.Cmd == control.Command {
 		n, err = fs.door.Answer(c, in.Pid, node(in.NodeId), request, answer, func() { c.idle = true })
 	} else {
 		n, err = fs.rings.ioctl(c, in, request, answer)

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/raftmeta/metatest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/client"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 )
 

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // lapseCheck is how often the mount looks at its lease: a session can end before its time.

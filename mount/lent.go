@@ -7,7 +7,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 )
 
 // A lentAnswer answers a READ straight from the cells of the arena: the kernel's copy to the program is then the only one.

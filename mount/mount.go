@@ -19,11 +19,10 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/door"
-	"rfs/internal/hostfuse"
-	"rfs/internal/mountinfo"
+	"rfs/internal/base/pause"
+	"rfs/internal/host"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/observe/metrics"
-	"rfs/internal/pause"
 )
 
 // Config says what to mount where.
@@ -64,7 +63,7 @@ func Mount(cfg Config) (*Server, error) {
 		cfg.Options.Cache = CacheNone
 	}
 	root := os.Geteuid() == 0
-	if err := hostfuse.Check(root, cfg.Options.AllowOther); err != nil {
+	if err := host.CheckFUSE(root, cfg.Options.AllowOther); err != nil {
 		return nil, err
 	}
 	point, err := preparePoint(cfg.Point)
@@ -84,8 +83,8 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs = newFileSystem(context.Background(), cfg)
 	s.fs.slow = cfg.FS.Trace()
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
-	meta, _ := cfg.FS.Meta().(door.Meta)
-	s.fs.door = door.New(s.fs.c, meta, cfg.Network)
+	meta, _ := cfg.FS.Meta().(control.Meta)
+	s.fs.door = control.New(s.fs.c, meta, cfg.Network)
 	s.fs.door.Detached, s.fs.door.Root = cfg.Options.Detached, cfg.Root
 	s.fs.openCache(cfg.FS, cfg.Network)
 	s.fs.pins.own = newOwnFiles(point)
@@ -307,7 +306,7 @@ func Mounts() ([]string, error) {
 	var points []string
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) > 2 && f[2] == fsType {
-			points = append(points, mountinfo.Unescape(f[1]))
+			points = append(points, host.Unescape(f[1]))
 		}
 	}
 	return points, nil

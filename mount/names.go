@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )
@@ -206,7 +206,7 @@ func (fs *fileSystem) removable(c *call, in uint64, name string) (rfs.InodeID, e
 	if dir.Mode&syscall.S_ISVTX == 0 {
 		return a.Inode, nil
 	}
-	if caller, ok := door.Identify(c.pid); !ok || !caller.PassesSticky(&dir, &a) {
+	if caller, ok := control.Identify(c.pid); !ok || !caller.PassesSticky(&dir, &a) {
 		return 0, rfs.ErrPermission
 	}
 	return a.Inode, nil

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/when"
 	"rfs/internal/config"
-	"rfs/internal/when"
 )
 
 // Cache says which cache keeps the bytes of files that programs read and write.

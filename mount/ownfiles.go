@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/mount/internal/pinned"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // pages are the pages of files in the kernel's page cache that other clients may change. Also with direct I/O the kernel

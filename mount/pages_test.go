@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // When a client's write has returned, no other client finds old bytes, whichever way they go: also by the pages that kernels

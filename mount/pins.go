@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/door"
-	"rfs/internal/hostmem"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
+	"rfs/internal/host"
+	"rfs/internal/mountapi/control"
 	"rfs/mount/internal/pinned"
 )
 
@@ -35,11 +35,11 @@ const watchedBytes, jobParts = 64 << 20, 16
 // learnShare finds out, once for a handle, how much of its file may be watched. The pages count for the job of the thread
 // that reads them; a WRITE names none. That thread's page fault does not wait for the kernel's locks of cgroups.
 func (f *file) learnShare(tid uint32) {
-	if f.mapped.Swap(true) || !door.OwnProc() {
+	if f.mapped.Swap(true) || !control.OwnProc() {
 		return
 	}
 	go func() {
-		if share := hostmem.LimitOf(int(tid)) / jobParts; share < watchedBytes {
+		if share := host.MemoryLimitOf(int(tid)) / jobParts; share < watchedBytes {
 			f.kept.share.Store(int32(max(share, pinned.ShelfSize)))
 		}
 	}()

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/mountinfo"
+	"rfs/internal/host"
 )
 
 // fsType is the type of the file system in /proc/mounts.
@@ -114,13 +114,13 @@ func mountError(dir string, root bool, err error) error {
 }
 
 // A mounted is a mount of this process.
-type mounted mountinfo.Mount
+type mounted host.Mount
 
 // mountedAt returns the topmost mount at exactly dir.
-func mountedAt(dir string) (mounted, bool) { return findMount(mountinfo.Self, dir) }
+func mountedAt(dir string) (mounted, bool) { return findMount(host.MountTable, dir) }
 
 func findMount(table, dir string) (last mounted, ok bool) {
-	all, _ := mountinfo.Read(table) // without /proc there is none
+	all, _ := host.ReadMounts(table) // without /proc there is none
 	for _, m := range all {
 		if m.Point == dir {
 			last, ok = mounted(m), true

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // random returns n bytes of a seed.

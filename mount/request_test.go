@@ -15,8 +15,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 )

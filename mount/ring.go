@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/hostmem"
+	"rfs/internal/host"
+	"rfs/internal/mountapi/ring"
 	"rfs/internal/observe/trace"
-	"rfs/internal/ring"
 	"rfs/mount/internal/hub"
 )
 
@@ -35,7 +35,7 @@ func (rs *rings) start(fs *fileSystem) {
 	if o.NoRing {
 		return
 	}
-	cfg := hub.Config{Files: rs, AllowOther: o.AllowOther, Memory: hostmem.Total() / 8, Objects: 4096, Poll: o.RingPoll, Log: fs.log}
+	cfg := hub.Config{Files: rs, AllowOther: o.AllowOther, Memory: host.Memory() / 8, Objects: 4096, Poll: o.RingPoll, Log: fs.log}
 	if o.RingMemory > 0 {
 		cfg.Memory = o.RingMemory
 	}

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 	"rfs/mount/mounttest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/client/resume"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/mount/internal/hub"
 )
 

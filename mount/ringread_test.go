@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/ring"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
+	"rfs/internal/mountapi/ring"
 )
 
 // Batches mix reads that travel together with those that cannot: of dirty bytes, of a file that another client writes, beyond the end, and without the right.

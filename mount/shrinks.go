@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // shrinks tells the kernel of truncations where kernelSize cannot. A short answer to a READ of pages is then the only way.

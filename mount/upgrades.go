@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // upgrades are the READs for the page cache that wait until their file is open for writing (client.File.ExpectStores).

@@ -10,7 +10,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 )
 
 // A crew is the workers of a device. The client answers most requests from memory, in less time than it takes to wake another

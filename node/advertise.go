@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -16,8 +16,8 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/raftmeta/attr"
 	"rfs/server"

@@ -7,7 +7,7 @@ import (
 
 	"rfs/chunkstore"
 	"rfs/internal/config"
-	"rfs/internal/hostmem"
+	"rfs/internal/host"
 )
 
 // maxCache bounds the default of node.cache.
@@ -15,7 +15,7 @@ const maxCache = 16 << 30
 
 // cacheOfRole returns the bytes of node.cache for each role of a daemon.
 func cacheOfRole(cfg *config.Daemon) int64 {
-	return cmp.Or(cfg.Node.Cache.Bytes, min(hostmem.Total()/32, maxCache)) / int64(max(1, len(cfg.Node.Roles)))
+	return cmp.Or(cfg.Node.Cache.Bytes, min(host.Memory()/32, maxCache)) / int64(max(1, len(cfg.Node.Roles)))
 }
 
 // storeCaches are the caches of a daemon's targets. Half of the role's memory is for the blocks of their indexes, and half for decoded records.

@@ -12,7 +12,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 )

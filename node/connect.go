@@ -13,9 +13,9 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
 	"rfs/internal/config"
-	"rfs/internal/hostid"
+	"rfs/internal/host"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
@@ -149,7 +149,7 @@ func (c *Cluster) Probe(ctx context.Context, addr placement.Addr) (by, reason st
 	}
 	defer conn.Close()
 	by = carrier.Of(conn)
-	if reason = c.reason(conn, by); by == "tcp" && addr.HostID != "" && addr.HostID == hostid.Get() {
+	if reason = c.reason(conn, by); by == "tcp" && addr.HostID != "" && addr.HostID == host.ID() {
 		reason = "same host, but its Unix socket cannot be used; " + reason
 	}
 	return by, reason

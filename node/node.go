@@ -37,11 +37,11 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"rfs/chunkstore"
+	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/internal/hostid"
+	"rfs/internal/host"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -159,7 +159,7 @@ func (d *Daemon) identify() (placement.Node, error) {
 		return placement.Node{}, err
 	}
 	addr := ParseAddr(d.cfg.Node.Advertise)
-	addr.Local, addr.HostID = d.cfg.Node.Socket, hostid.Get()
+	addr.Local, addr.HostID = d.cfg.Node.Socket, host.ID()
 	name, _, err := net.SplitHostPort(addr.Address)
 	if addr.Network == "unix" || err != nil {
 		name = filepath.Base(filepath.Dir(addr.Address)) // a node of a DevCluster: DIR/node1/sock

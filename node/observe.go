@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
+	"rfs/internal/base/zerocopy"
 	"rfs/internal/observe/metrics"
-	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 	"rfs/transport/wire"

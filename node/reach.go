@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"rfs/internal/base/parallel"
 	"rfs/internal/config"
-	"rfs/internal/parallel"
 	"rfs/raftmeta/session"
 )
 

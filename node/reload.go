@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/internal/pause"
 	"rfs/transport/tcp"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/stock"
 	"rfs/raftmeta/metapb"

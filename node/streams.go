@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/internal/hostmem"
-	"rfs/internal/pause"
+	"rfs/internal/host"
 )
 
 const (
@@ -23,10 +23,10 @@ func streamMemory(cfg *config.Transport) int64 {
 	if !cfg.ArenaGrows || cfg.DPDK != nil { // DPDK accepts about 100 chunks
 		return 0
 	}
-	n := min(hostmem.Total()/16, maxStreamMemory)
+	n := min(host.Memory()/16, maxStreamMemory)
 	if (cfg.Mode == config.ModeAuto || cfg.Mode == config.ModeRDMA) && anyDevice() == nil {
 		rails := int64(max(1, len(cfg.Devices))) // each locks all chunks
-		n = min(n, hostmem.Lockable()/rails-cfg.Arena.Bytes-lockedBeside)
+		n = min(n, host.LockableMemory()/rails-cfg.Arena.Bytes-lockedBeside)
 	}
 	return max(n, 0)
 }

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 )
 
 // maxNodes limits how many nodes a list may name. A slip like n[1-10000000] is an error, not gigabytes of names.

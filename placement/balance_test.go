@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // A site is a cluster with data: each slot has bytes on each of its members, and other programs fill a part of each disk.

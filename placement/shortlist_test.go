@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // fillOneByOne is placer.fill without shortlists.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/transport/arena"
 	"rfs/verbs"
 )

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/transport"
 	"rfs/transport/wire"
 	"rfs/verbs/roce"

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/transport"
 	"rfs/transport/tcp"
 	"rfs/transport/transporttest"

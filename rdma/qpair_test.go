@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/transport"
 	"rfs/transport/tcp"
 	"rfs/transport/wire"

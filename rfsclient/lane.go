@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"syscall"
 
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 )
 
 const (

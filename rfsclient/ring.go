@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 )
 
 // A Ring reads and writes the files of one mount past FUSE, through memory that it shares with the mount. The files come from package os,

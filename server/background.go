@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/server/internal/peer"
 	"rfs/transport/wire"
 )

@@ -20,7 +20,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/erasure"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 	"rfs/internal/simnet"
 	"rfs/internal/vfs"
 	"rfs/placement"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // A failed target refuses all requests, and the metadata service hears of it at once, so

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/placement"
 	"rfs/server/stripe"
 	"rfs/transport/wire"

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"rfs/internal/hlc"
-	"rfs/internal/pause"
+	"rfs/internal/base/hlc"
+	"rfs/internal/base/pause"
 	"rfs/server/internal/leader"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"

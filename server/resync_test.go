@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/server/internal/heal"

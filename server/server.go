@@ -69,7 +69,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/hlc"
+	"rfs/internal/base/hlc"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
 	"rfs/placement"

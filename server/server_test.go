@@ -15,7 +15,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport"

@@ -8,7 +8,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/hlc"
+	"rfs/internal/base/hlc"
 	"rfs/internal/observe/metrics"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/transport/wire"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"rfs"
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 	"rfs/internal/tree/access"
 	"rfs/transfer/internal/plan"
 )

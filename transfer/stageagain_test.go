@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 	"rfs/transfer/internal/plan"
 )
 

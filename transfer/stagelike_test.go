@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/internal/tree/access"
 )
 

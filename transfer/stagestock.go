@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/stock"
 	"rfs/raftmeta/attr"

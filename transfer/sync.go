@@ -13,7 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"rfs"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/hashtree"
 	"rfs/transfer/internal/plan"

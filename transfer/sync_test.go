@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/internal/tree/exclude"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/parallel"
-	"rfs/internal/random"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/random"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/hashtree"
 	"rfs/internal/tree/reconcile"

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/internal/tree/hashtree"
 	"rfs/internal/tree/reconcile"
 )

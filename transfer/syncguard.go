@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
-	"rfs/internal/random"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/hashtree"
 	"rfs/internal/tree/reconcile"

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
 	"rfs/internal/observe/trace"
 )
 

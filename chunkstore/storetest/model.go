@@ -15,7 +15,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 )
 
 // A Stored is one version with its payload. It is never changed.

@@ -11,7 +11,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 	"rfs/internal/vfs"
 )
 

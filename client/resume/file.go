@@ -7,8 +7,8 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/base/zerocopy"
 	"rfs/internal/diskcache"
-	"rfs/internal/zerocopy"
 	"rfs/raftmeta/attr"
 )
 

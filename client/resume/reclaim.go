@@ -11,8 +11,8 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/locks"
 )

@@ -28,8 +28,8 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/pause"
-	"rfs/internal/random"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/bench"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
-	"rfs/internal/when"
 )
 
 func newGrowth() *cobra.Command {

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/bench"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
-	"rfs/internal/when"
 )
 
 func newMount() *cobra.Command {

@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/programbench"
 	"rfs/internal/testbed"
-	"rfs/internal/when"
 )
 
 func newPrograms() *cobra.Command {

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"rfs/internal/base/testseed"
 	"rfs/internal/cli"
 	"rfs/internal/programbench"
-	"rfs/internal/testseed"
 )
 
 func runPrograms(t *testing.T, args ...string) (r programbench.Report, code int, stderr string) {

@@ -10,9 +10,9 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 	"github.com/spf13/cobra"
 
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/s3bench"
-	"rfs/internal/when"
 )
 
 func newS3() *cobra.Command {

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/internal/child"
+	"rfs/internal/base/child"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/syncbench"
-	"rfs/internal/when"
 )
 
 func newSync() *cobra.Command {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
-	"rfs/internal/when"
 	"rfs/node"
 	"rfs/placement"
 )

@@ -13,11 +13,11 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/tree/exclude"
 	"rfs/internal/tree/subtree"
-	"rfs/internal/when"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

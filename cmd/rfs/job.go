@@ -12,9 +12,9 @@ import (
 
 	"rfs"
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
-	"rfs/internal/pause"
-	"rfs/internal/when"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )

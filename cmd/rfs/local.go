@@ -13,7 +13,7 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/mount"
 )
 
@@ -69,7 +69,7 @@ func (o *options) withMounts(c *cobra.Command, timeout time.Duration, do func(*a
 		return fmt.Errorf("%w (without a key the command asks a mount of rfs, but this node has none)", o.lacksKey())
 	}
 	err = do(&admin.Mounts{Points: points, Timeout: timeout, Notes: c.ErrOrStderr()})
-	if !o.local && (errors.Is(err, door.ErrNotMounted) || errors.Is(err, os.ErrNotExist)) {
+	if !o.local && (errors.Is(err, control.ErrNotMounted) || errors.Is(err, os.ErrNotExist)) {
 		err = fmt.Errorf("%w (paths are local, since you have no readable cluster key; rfs is mounted on %s)", err, cli.Name(points[0]))
 	}
 	return err

@@ -16,9 +16,9 @@ import (
 	"rfs/client/resume"
 	"rfs/cmd/internal/admin"
 	"rfs/cmd/internal/mountd"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/pause"
 	"rfs/internal/tree/access"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/cmd/internal/mountd"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/when"
 	"rfs/mount"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"rfs"
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/when"
 	"rfs/node"
 	"rfs/placement"
 )

@@ -13,7 +13,7 @@ import (
 
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/node"
 )
 
@@ -283,7 +283,7 @@ func (r *pathReader) translate(into translation, name string) (string, error) {
 
 // checkRelative refuses a plain path in the cluster, or warns of it, if the user may mean the working directory.
 func (r *pathReader) checkRelative(arg string) error {
-	if path.IsAbs(arg) || !door.WorksBelowRoot() || r.o.lacksKey() != nil {
+	if path.IsAbs(arg) || !control.WorksBelowRoot() || r.o.lacksKey() != nil {
 		return nil //nolint:nilerr // without a key the command says that it needs one
 	}
 	taken := cli.Name(":" + path.Clean("/"+arg))

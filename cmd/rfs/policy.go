@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/tree/subtree"
-	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )
 

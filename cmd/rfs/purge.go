@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/tree/subtree"
-	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )
 

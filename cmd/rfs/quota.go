@@ -9,7 +9,7 @@ import (
 	"rfs"
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -68,14 +68,14 @@ func (q *quotaOwners) each(o *options, c *cobra.Command, dirs []string, do func(
 func (q *quotaOwners) accounts(dirs []string) (names []string, accounts []rfs.InodeID, err error) {
 	names, accounts = slices.Clone(dirs), slices.Repeat([]rfs.InodeID{0}, len(dirs))
 	for _, name := range q.users {
-		id, err := hostuser.UserID(name)
+		id, err := host.UserID(name)
 		if err != nil {
 			return nil, nil, cli.Usage("--user %s: %w", name, err)
 		}
 		names, accounts = append(names, "user "+name), append(accounts, attr.UserAccount(id))
 	}
 	for _, name := range q.groups {
-		id, err := hostuser.GroupID(name)
+		id, err := host.GroupID(name)
 		if err != nil {
 			return nil, nil, cli.Usage("--group %s: %w", name, err)
 		}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"rfs/cmd/internal/admin"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 	"rfs/raftmeta/attr"
 )
 
@@ -66,7 +66,7 @@ func TestQuotaCommands(t *testing.T) {
 	s.fails(1, "the quota of user "+uid+" is 6 files", "mkdir", "-p", "/q/1/2/3/4/5/6")
 	s.must("quota", "rm", "--user", uid)
 	s.must("mkdir", "-p", "/q/1/2/3/4/5/6")
-	if out := s.must("quota", "ls"); !strings.Contains(out, "group 4711") || !strings.Contains(out, "user "+hostuser.Name(uint32(os.Getuid()))) {
+	if out := s.must("quota", "ls"); !strings.Contains(out, "group 4711") || !strings.Contains(out, "user "+host.UserName(uint32(os.Getuid()))) {
 		t.Errorf("quota ls: %s", out)
 	}
 	s.fails(2, "no such person", "quota", "set", "--user", "no such person")

@@ -25,8 +25,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/cmd/internal/treetest"
+	"rfs/internal/base/testseed"
 	"rfs/internal/cli"
-	"rfs/internal/testseed"
 )
 
 // A route is the way by which a command reaches one of its sides.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
-	"rfs/internal/when"
 )
 
 const preloadLibrary = "librfs-preload.so"

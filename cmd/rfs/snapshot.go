@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/tree/subtree"
-	"rfs/internal/when"
 	"rfs/raftmeta/metapb"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/observe/overview"
-	"rfs/internal/when"
 )
 
 func newTop(o *options) *cobra.Command {

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/observe/trace"
-	"rfs/internal/when"
 	"rfs/node"
 )
 

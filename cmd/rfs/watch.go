@@ -12,9 +12,9 @@ import (
 
 	"rfs/client"
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/tree/subtree"
-	"rfs/internal/when"
 )
 
 // watchFlags are those of inotifywait, and --since, --for and --once.

@@ -19,9 +19,9 @@ import (
 
 	"rfs"
 	"rfs/erasure"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/when"
 	"rfs/node"
 	"rfs/placement"
 )

@@ -15,7 +15,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/hostid"
+	"rfs/internal/host"
 	"rfs/node"
 	"rfs/raftmeta/replica"
 )
@@ -70,7 +70,7 @@ With --from the command makes the replica from a backup ("rfs meta backup") in a
 				}
 			}
 			addr := node.ParseAddr(cfg.Node.Advertise)
-			addr.Local, addr.HostID = cfg.Node.Socket, hostid.Get()
+			addr.Local, addr.HostID = cfg.Node.Socket, host.ID()
 			if err := s.Recover(addr); err != nil {
 				return err
 			}

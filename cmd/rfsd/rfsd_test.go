@@ -12,14 +12,14 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/hostid"
+	"rfs/internal/host"
 	"rfs/node"
 )
 
 // TestMain lets the test binary run as rfsd, so that the tests start real daemons.
 func TestMain(m *testing.M) {
-	if host := os.Getenv("RFSD_TEST_HOST"); host != "" {
-		hostid.Get = func() string { return host } // as if on a machine of its own, without Unix sockets to the others
+	if id := os.Getenv("RFSD_TEST_HOST"); id != "" {
+		host.ID = func() string { return id } // as if on a machine of its own, without Unix sockets to the others
 		main()
 	}
 	os.Exit(m.Run())

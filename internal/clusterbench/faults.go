@@ -7,7 +7,7 @@ import (
 	"rfs"
 	"rfs/internal/clusterbench/load"
 	"rfs/internal/clusterbench/report"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 )
 
 func hasRDMA(l load.Links) bool { return slices.Contains(l.Carriers, "rdma") }
@@ -15,11 +15,11 @@ func hasRDMA(l load.Links) bool { return slices.Contains(l.Carriers, "rdma") }
 // fallbacks records the nodes and servers that have only TCP, where others have RDMA. For a node its mount counts, which may have
 // other limits and devices than the worker. For a server the workers count, which know each link.
 func (r *run) fallbacks(ctx context.Context) error {
-	mounts, err := ask[door.Links](ctx, r, "asking the mounts", load.Order{Mount: true})
+	mounts, err := ask[control.Links](ctx, r, "asking the mounts", load.Order{Mount: true})
 	if err != nil {
 		return err
 	}
-	someRDMA, noted := slices.ContainsFunc(mounts, func(m door.Links) bool { return m.RDMA > 0 }), false
+	someRDMA, noted := slices.ContainsFunc(mounts, func(m control.Links) bool { return m.RDMA > 0 }), false
 	for n, m := range mounts {
 		if someRDMA && m.RDMA == 0 && m.TCP > 0 {
 			r.report.Fallbacks = append(r.report.Fallbacks, report.Fallback{Kind: report.Node, Name: r.Nodes[n], Why: m.WhyTCP})

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/clusterbench/load"
-	"rfs/internal/pause"
 )
 
 const (

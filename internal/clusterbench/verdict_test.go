@@ -13,11 +13,11 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/clusterbench/crew"
 	"rfs/internal/clusterbench/load"
 	"rfs/internal/clusterbench/report"
-	"rfs/internal/door"
-	"rfs/internal/pause"
+	"rfs/internal/mountapi/control"
 )
 
 // A site models 8 nodes and 8 servers with 3 disks each. Its measurements scatter by 30%, and one in 50 meets a disturbance.
@@ -82,9 +82,9 @@ func (w *siteWorker) Do(ctx context.Context, o load.Order) (any, error) {
 		}
 		return l, nil
 	case o.Mount && w.tcp == nodeName(w.index):
-		return door.Links{TCP: 32, WhyTCP: "memlock is 64 KiB"}, nil
+		return control.Links{TCP: 32, WhyTCP: "memlock is 64 KiB"}, nil
 	case o.Mount:
-		return door.Links{RDMA: 32}, nil
+		return control.Links{RDMA: 32}, nil
 	case o.Prepare != nil:
 		w.phase = *o.Prepare
 	case o.Go != nil:

@@ -11,7 +11,7 @@ import (
 	"os"
 	"time"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 )
 
 // CheckDaemon reads the configuration, and returns all errors in it and in the files that it names: the cluster key

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 )
 
 // KeySize is the length of a cluster key in bytes. MaxKeys is the most keys that a cluster can have at once.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 )
 
 func numbered(format string, n int) string {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 )
 
 // LoadDaemon reads and validates the file.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 )
 
 // normalize returns a file's text in the form of TOML: UTF-8, with lines that end in "\n" or "\r\n".

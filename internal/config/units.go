@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"rfs/internal/when"
+	"rfs/internal/base/when"
 )
 
 // unitError is the error for text that is not a number with a unit.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/metrics"
-	"rfs/internal/pause"
 )
 
 // MaxPiece is the largest size of a piece in bytes.

@@ -16,9 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs/internal/base/testseed"
 	"rfs/internal/diskcache"
 	"rfs/internal/diskcache/cachetest"
-	"rfs/internal/testseed"
 	"rfs/internal/vfs"
 )
 

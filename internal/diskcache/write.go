@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 const (

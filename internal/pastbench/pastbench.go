@@ -19,10 +19,10 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )

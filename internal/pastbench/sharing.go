@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/internal/tree/subtree"
 )
 

@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
 	"rfs/internal/observe/metrics"
-	"rfs/internal/parallel"
 )
 
 // A Staged is the stage-in of a data set by one or several jobs.

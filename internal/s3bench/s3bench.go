@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"rfs/internal/cli"
-	"rfs/internal/cputime"
+	"rfs/internal/host"
 )
 
 // Options say what Measure measures.
@@ -157,13 +157,13 @@ func (r *run) listing(ctx context.Context, s *system) error {
 // measure calls do, whose context ends at the time limit, and records the job if it is wanted.
 func (r *run) measure(ctx context.Context, s *system, j job, do func(context.Context) (int, error)) (ops int, err error) {
 	before, err1 := s.cpu()
-	ownBefore, err2 := cputime.Own()
+	ownBefore, err2 := host.ProcessCPU()
 	limited, cancel := context.WithTimeout(ctx, r.Limit)
 	defer cancel()
 	began := time.Now()
 	ops, err = do(limited)
 	took := time.Since(began)
-	own, err3 := cputime.Own()
+	own, err3 := host.ProcessCPU()
 	if err = errors.Join(err, err1, err2, err3, context.Cause(ctx)); err != nil {
 		return 0, err
 	}

@@ -17,9 +17,9 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"rfs/internal/child"
+	"rfs/internal/base/child"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
-	"rfs/internal/pause"
 )
 
 const defaultRegion = "us-east-1"

@@ -26,7 +26,7 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // A Network carries streams between hosts. Written bytes arrive later, in the order of their stream.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/diskcache"
-	"rfs/internal/pause"
 	"rfs/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/transport"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/transport/wire"
 )
 

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/child"
+	"rfs/internal/base/child"
+	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/internal/pause"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"

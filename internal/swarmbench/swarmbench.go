@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/child"
+	"rfs/internal/base/child"
+	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
-	"rfs/internal/parallel"
 )
 
 // Options say what Measure measures.

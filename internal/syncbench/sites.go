@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"rfs/internal/child"
+	"rfs/internal/base/child"
 )
 
 // sites are the clusters near and far, each one rfsd with six targets at one end of a link. Commands run at the near end, where both are mounted.

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
 )
 
 // Options say how much Measure measures. A size of 0 leaves its part out.

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // A System is a file system under test, with its store.

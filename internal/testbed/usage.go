@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"rfs/internal/cputime"
+	"rfs/internal/host"
 )
 
 // Usage counts the resources that processes have used so far.
@@ -35,7 +35,7 @@ func OwnUsage() (Usage, error) {
 		return Usage{}, err
 	}
 	out, err1 := ioUsage(p)
-	cpu, err2 := cputime.Own()
+	cpu, err2 := host.ProcessCPU()
 	out.CPU = cpu
 	s := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}}
 	metrics.Read(s)

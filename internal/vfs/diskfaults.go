@@ -10,7 +10,7 @@ import (
 	"sync"
 	"syscall"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // Op is a kind of operation, for Rules and OnOp.

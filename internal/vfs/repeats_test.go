@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // Random writes, some of repeated words, read like those to a plain slice.

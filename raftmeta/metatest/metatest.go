@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // Patience bounds every wait of the tests. A cluster in a bubble waits three times as long, because its leases are 30 s.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"rfs/internal/hlc"
+	"rfs/internal/base/hlc"
 	"rfs/raftmeta/internal/keeper"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"

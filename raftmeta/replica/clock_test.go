@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/hlc"
+	"rfs/internal/base/hlc"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"

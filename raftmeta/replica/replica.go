@@ -13,8 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/protobuf/proto"
 
+	"rfs/internal/base/random"
 	"rfs/internal/observe/trace"
-	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/random"
 	"rfs/internal/grant"
-	"rfs/internal/parallel"
-	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/remote"

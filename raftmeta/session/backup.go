@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"

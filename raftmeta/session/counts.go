@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/flow"
+	"rfs/internal/observe/flow"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"

@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"rfs"
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"

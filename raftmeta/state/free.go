@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 
 	"rfs"
-	"rfs/internal/bloom"
+	"rfs/raftmeta/internal/bloom"
 )
 
 // freePlaces knows for some directories which places for entries are surely free, so that new names need not be searched for in the store. These are the

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/locks"
 	"rfs/raftmeta/metapb"

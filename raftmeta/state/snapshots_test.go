@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"

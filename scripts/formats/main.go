@@ -23,7 +23,7 @@ type section struct{ title, text, dir, symbol string }
 var sections = []section{
 	{"Files and stripes", "Which byte of a file is where.", ".", ""},
 	{"Tags", "", ".", "Tag"},
-	{"Block checksums", "", "internal/crc", ""},
+	{"Block checksums", "", "internal/base/crc", ""},
 	{"Hashes of files and trees", "", "internal/tree/merkle", ""},
 	{"The wire: frames", "The same on TCP and Unix sockets, and on what carries rfs later.", "transport/wire", ""},
 	{"The wire: peers that may talk", "", "transport/internal/link", "~READY proof"},

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/transport/wire"
 )
 

@@ -21,7 +21,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/transport"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/invariants"
-	"rfs/internal/testseed"
+	"rfs/internal/base/invariants"
+	"rfs/internal/base/testseed"
 	"rfs/transport"
 )
 

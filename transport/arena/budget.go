@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
 )

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 )
 
 const hugePage = 2 << 20

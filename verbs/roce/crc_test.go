@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 func TestCRC(t *testing.T) {

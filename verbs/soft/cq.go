@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/verbs"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/verbs"
 )
 

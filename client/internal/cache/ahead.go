@@ -13,9 +13,9 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/zerocopy"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
-	"rfs/internal/zerocopy"
 )
 
 // A Stream is the read-ahead of one handle. Its methods may be called from any goroutine, after Init.

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"rfs/internal/flow"
+	"rfs/internal/observe/flow"
 	"rfs/internal/observe/metrics"
 )
 

@@ -12,7 +12,7 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/raftmeta/attr"
 	"rfs/transport/wire"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/raftmeta/attr"
 )
 

@@ -8,7 +8,7 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/stripeio"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/raftmeta/attr"
 )
 

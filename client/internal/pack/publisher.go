@@ -10,7 +10,7 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"

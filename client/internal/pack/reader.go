@@ -13,7 +13,7 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/internal/hlc"
+	"rfs/internal/base/hlc"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

@@ -15,8 +15,8 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/internal/flow"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
+	"rfs/internal/observe/flow"
 	"rfs/raftmeta/attr"
 	"rfs/transport/wire"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -8,8 +8,8 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
-	"rfs/internal/flow"
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
+	"rfs/internal/observe/flow"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"

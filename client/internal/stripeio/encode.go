@@ -7,7 +7,7 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/erasure"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 	"rfs/placement"
 	"rfs/transport/wire"
 )

@@ -2,7 +2,7 @@ package stripeio
 
 import (
 	"rfs"
-	"rfs/internal/flow"
+	"rfs/internal/observe/flow"
 	"rfs/transport/wire"
 )
 

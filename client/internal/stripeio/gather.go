@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"rfs/client/internal/stripebuf"
-	"rfs/internal/flow"
+	"rfs/internal/observe/flow"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -8,8 +8,8 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/work"
-	"rfs/internal/crc"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/crc"
+	"rfs/internal/base/zerocopy"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/client/internal/targettest"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 	"rfs/rdma"
 	"rfs/transport"
 	"rfs/transport/arena"

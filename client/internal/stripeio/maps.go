@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 )
 

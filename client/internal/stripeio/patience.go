@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
 	"rfs/placement"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 )
 
 // The way of a read:

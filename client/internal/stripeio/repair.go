@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"rfs/client/internal/stripebuf"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

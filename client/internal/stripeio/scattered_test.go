@@ -7,7 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/placement"
 	"rfs/transport/wire"
 )

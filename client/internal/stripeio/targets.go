@@ -15,7 +15,7 @@ import (
 	"rfs"
 	"rfs/client/internal/counts"
 	"rfs/client/internal/work"
-	"rfs/internal/hlc"
+	"rfs/internal/base/hlc"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
 	"rfs/placement"

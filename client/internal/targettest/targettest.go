@@ -19,7 +19,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 )
 
 // A Group is the work of one client. Its methods may be called from any goroutine.

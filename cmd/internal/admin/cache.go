@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/cmd/internal/reach"
+	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
 	"rfs/internal/diskcache"
-	"rfs/internal/door"
-	"rfs/internal/parallel"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 )
 
@@ -28,12 +28,12 @@ type CacheStatus struct {
 
 // Caches returns the caches of the mounts of some paths, or of all mounts that have one.
 func (m *Mounts) Caches(ctx context.Context, paths []string) ([]CacheStatus, error) {
-	return m.askCaches(ctx, "cache status", paths, (*door.Place).Cache)
+	return m.askCaches(ctx, "cache status", paths, (*control.Handle).Cache)
 }
 
 // DropCaches empties the caches that Caches finds, and returns what they had.
 func (m *Mounts) DropCaches(ctx context.Context, paths []string) ([]CacheStatus, error) {
-	return m.askCaches(ctx, "cache drop", paths, func(p *door.Place) (diskcache.Status, error) {
+	return m.askCaches(ctx, "cache drop", paths, func(p *control.Handle) (diskcache.Status, error) {
 		s, err := p.Cache()
 		if err != nil {
 			return s, err
@@ -48,17 +48,17 @@ func (m *Mounts) DropCaches(ctx context.Context, paths []string) ([]CacheStatus,
 	})
 }
 
-func (m *Mounts) askCaches(ctx context.Context, command string, paths []string, ask func(*door.Place) (diskcache.Status, error)) (all []CacheStatus, err error) {
+func (m *Mounts) askCaches(ctx context.Context, command string, paths []string, ask func(*control.Handle) (diskcache.Status, error)) (all []CacheStatus, err error) {
 	named := len(paths) > 0
 	if !named {
 		paths = m.Points
 	}
 	for _, path := range paths {
-		one, failed := askAt(ctx, m, path, true, func(p *door.Place) ([]CacheStatus, error) {
+		one, failed := askAt(ctx, m, path, true, func(p *control.Handle) ([]CacheStatus, error) {
 			s, err := ask(p)
 			return []CacheStatus{{path, s}}, err
 		})
-		passed := slices.ContainsFunc([]error{door.ErrNoCache, door.ErrOldMount, door.ErrNotMounted, unix.EACCES, os.ErrNotExist}, func(e error) bool { return errors.Is(failed, e) })
+		passed := slices.ContainsFunc([]error{control.ErrNoCache, control.ErrOldMount, control.ErrNotMounted, unix.EACCES, os.ErrNotExist}, func(e error) bool { return errors.Is(failed, e) })
 		switch {
 		case failed == nil && (named || !slices.ContainsFunc(all, func(s CacheStatus) bool { return s.Dir == one[0].Dir && s.Problem == one[0].Problem })): // else a bind mount
 			all = append(all, one...)
@@ -121,7 +121,7 @@ type warming struct {
 
 // A warmStep is one request to a mount.
 type warmStep struct {
-	at         *door.Place
+	at         *control.Handle
 	name, path string // as in reach.Entry
 	off, n     int64
 }
@@ -132,7 +132,7 @@ func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *P
 	w := &warming{progress: progress, room: map[string]int64{}, named: map[string]bool{}}
 	w.walker.Skip = w.skip
 	for _, path := range paths {
-		p, err := access.LeaveBehind(ctx, 0, func() (*door.Place, error) { return w.plan(ctx, path) })
+		p, err := access.LeaveBehind(ctx, 0, func() (*control.Handle, error) { return w.plan(ctx, path) })
 		if err != nil {
 			return Warmed{}, fmt.Errorf("cache warm %s: %w", cli.Name(path), err)
 		}
@@ -155,8 +155,8 @@ func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *P
 }
 
 // plan adds the steps for the files at and below a path.
-func (w *warming) plan(ctx context.Context, path string) (*door.Place, error) {
-	p, err := (&door.Client{Answered: func() {}}).Open(path, true)
+func (w *warming) plan(ctx context.Context, path string) (*control.Handle, error) {
+	p, err := (&control.Client{Answered: func() {}}).Open(path, true)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func (w *warming) plan(ctx context.Context, path string) (*door.Place, error) {
 }
 
 // add adds the steps for the pieces of a file that the cache has room for.
-func (w *warming) add(p *door.Place, cache string, e reach.Entry) {
+func (w *warming) add(p *control.Handle, cache string, e reach.Entry) {
 	size := e.Size
 	w.Files, w.Bytes = w.Files+1, w.Bytes+size
 	var end int64
@@ -194,8 +194,8 @@ func (w *warming) add(p *door.Place, cache string, e reach.Entry) {
 		}
 		w.room[cache], end = w.room[cache]-diskcache.Cost(int(n)), end+n
 	}
-	for off := int64(0); off < end; off += door.WarmStep {
-		w.steps = append(w.steps, warmStep{p, e.Name, e.Path, off, min(end-off, door.WarmStep)})
+	for off := int64(0); off < end; off += control.WarmStep {
+		w.steps = append(w.steps, warmStep{p, e.Name, e.Path, off, min(end-off, control.WarmStep)})
 	}
 	if w.planned += end; end == 0 {
 		w.progress.Moved(1, 0)

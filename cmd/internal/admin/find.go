@@ -14,8 +14,8 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/internal/door"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -135,7 +135,7 @@ func (l *FileList) Add(f *FoundFile) (err error) {
 	}
 	if l.Long && !l.Zero {
 		if l.users[f.UID] == "" {
-			l.users[f.UID] = hostuser.Name(f.UID)
+			l.users[f.UID] = host.UserName(f.UID)
 		}
 		fmt.Fprintf(l.w, "%s  %s  %-8s %10s  ", cmp.Or(f.Removed, f.Due, f.Used).Format(time.DateTime), f.Mode, l.users[f.UID], cli.Bytes(f.Size))
 		if f.Purged {
@@ -183,7 +183,7 @@ func (s *Search) Shares(ctx context.Context, p *subtree.Place, byAge bool) (all 
 			by.Times = append(by.Times, time.Now().Add(-time.Duration(days)*24*time.Hour).UnixNano())
 		}
 	}
-	tally := door.NewTally()
+	tally := control.NewTally()
 	err := s.scan(ctx, p, &metapb.Scan{Kind: &metapb.Scan_Sums{Sums: by}}, func(h subtree.Hit) error {
 		tally.AddLinked(h.GetKey(), rfs.InodeID(h.GetFacts().GetInode()), attr.Quota{Bytes: countedBytes(h.GetFacts()), Files: 1})
 		return nil
@@ -192,7 +192,7 @@ func (s *Search) Shares(ctx context.Context, p *subtree.Place, byAge bool) (all 
 		x := Share{Path: p.Path, Quota: tally.Sums[key]}
 		switch i := int(key); {
 		case !byAge:
-			x.User, x.UID = hostuser.Name(key), new(key)
+			x.User, x.UID = host.UserName(key), new(key)
 		case i+1 < len(ageDays):
 			x.Age, x.Days = fmt.Sprintf("%d to %s", ageDays[i], cli.Count(ageDays[i+1], "day")), &ageDays[i]
 		default:

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs/internal/cli"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 	"rfs/internal/observe/overview"
 	"rfs/raftmeta/attr"
 )
@@ -20,7 +20,7 @@ func ShowJobs(w io.Writer, all []attr.JobSpace) {
 	t := cli.Table(w, "job", "state", "owner", "used", "files", "ends", "mounts", "path")
 	for i := range all {
 		j := &all[i]
-		t.AppendRow([]any{j.Name, j.State, hostuser.Name(j.UID) + ":" + hostuser.GroupName(j.GID), usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files), jobEnds(j, now), j.Mounts, j.Path})
+		t.AppendRow([]any{j.Name, j.State, host.UserName(j.UID) + ":" + host.GroupName(j.GID), usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files), jobEnds(j, now), j.Mounts, j.Path})
 	}
 	t.Render()
 }
@@ -37,7 +37,7 @@ func formatCount(n int64) string { return strconv.FormatInt(n, 10) }
 
 // ShowJob prints all that is known of a space.
 func ShowJob(w io.Writer, j *attr.JobSpace, pool string) {
-	fmt.Fprintf(w, "%s: %s, of %s:%s, in pool %s, created %s\n", j.Name, j.State, hostuser.Name(j.UID), hostuser.GroupName(j.GID), pool, j.Created.Format(time.DateTime))
+	fmt.Fprintf(w, "%s: %s, of %s:%s, in pool %s, created %s\n", j.Name, j.State, host.UserName(j.UID), host.GroupName(j.GID), pool, j.Created.Format(time.DateTime))
 	switch {
 	case j.State == attr.JobRemoving:
 		fmt.Fprintf(w, "  %d files and directories are removed so far\n", j.Removed)
@@ -94,7 +94,7 @@ func ShowTop(w io.Writer, all []attr.JobLoad, users bool) {
 			cli.Bytes(int64(l.Read)), cli.Bytes(int64(l.Written)), cli.Name(l.Busiest()),
 		}
 		if users {
-			row = slices.Insert(row, 1, any(hostuser.Name(l.UID)))
+			row = slices.Insert(row, 1, any(host.UserName(l.UID)))
 		}
 		t.AppendRow(row)
 	}

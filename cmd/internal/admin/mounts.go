@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
-	"rfs/internal/door"
-	"rfs/internal/parallel"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
@@ -31,8 +31,8 @@ type Mounts struct {
 }
 
 // askAt returns what ask learns at the place of a path. It gives up when ctx ends or the mount is silent.
-func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask func(*door.Place) (T, error)) (T, error) {
-	answer, err := access.WhileAnswered(ctx, m.Timeout, func(c *door.Client) (none T, _ error) {
+func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask func(*control.Handle) (T, error)) (T, error) {
+	answer, err := access.WhileAnswered(ctx, m.Timeout, func(c *control.Client) (none T, _ error) {
 		p, err := c.Open(path, follow)
 		if err != nil {
 			return none, err
@@ -47,7 +47,7 @@ func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask 
 }
 
 // askEach is askAt for several paths, whose symbolic links it does not follow.
-func askEach[T any](ctx context.Context, m *Mounts, command string, paths []string, ask func(*door.Place) (T, error)) (all []T, err error) {
+func askEach[T any](ctx context.Context, m *Mounts, command string, paths []string, ask func(*control.Handle) (T, error)) (all []T, err error) {
 	var errs []error
 	for _, path := range paths {
 		one, err := askAt(ctx, m, path, false, ask)
@@ -64,7 +64,7 @@ func askEach[T any](ctx context.Context, m *Mounts, command string, paths []stri
 
 // askAll asks all mounts that the user may open at once, and the working directory if that is on one. The mount of the working directory
 // comes first in the answer. A mount that fails is named. It is an error if none answers.
-func askAll[T any](ctx context.Context, m *Mounts, ask func(*door.Place) ([]T, error)) ([]T, error) {
+func askAll[T any](ctx context.Context, m *Mounts, ask func(*control.Handle) ([]T, error)) ([]T, error) {
 	paths := slices.Clone(m.Points)
 	cwd, _ := unix.Getwd()
 	if i := slices.IndexFunc(paths, func(point string) bool { return strings.HasPrefix(cwd+"/", point+"/") }); i > 0 {
@@ -79,7 +79,7 @@ func askAll[T any](ctx context.Context, m *Mounts, ask func(*door.Place) ([]T, e
 	all := slices.Concat(lists...)
 	answered := len(all) > 0 || slices.Contains(errs, nil)
 	failures := slices.DeleteFunc(errs[:len(m.Points)], func(err error) bool {
-		return err == nil || errors.Is(err, unix.EACCES) || errors.Is(err, door.ErrNotMounted) || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ENOTDIR)
+		return err == nil || errors.Is(err, unix.EACCES) || errors.Is(err, control.ErrNotMounted) || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ENOTDIR)
 	})
 	switch {
 	case ctx.Err() != nil:
@@ -99,7 +99,7 @@ func notFound(format string, args ...any) error {
 
 // Stat is StatFile for local paths. The kernel gives the attributes, so that owners are those of the user's namespace.
 func (m *Mounts) Stat(ctx context.Context, paths []string, stripes int) ([]FileStatus, error) {
-	return askEach(ctx, m, "stat", paths, func(p *door.Place) (s FileStatus, err error) {
+	return askEach(ctx, m, "stat", paths, func(p *control.Handle) (s FileStatus, err error) {
 		st := &p.Stat
 		s = FileStatus{Path: p.Path, Entry: entryOf(filepath.Base(p.Path), &attr.Attr{Inode: rfs.InodeID(st.Ino), Mode: uint32(st.Mode), Nlink: st.Nlink,
 			UID: st.Uid, GID: st.Gid, Size: int64(st.Size), Mtime: time.Unix(st.Mtime.Sec, int64(st.Mtime.Nsec)).UnixNano()})}
@@ -115,7 +115,7 @@ func (m *Mounts) Sizes(ctx context.Context, paths []string) ([]TreeSize, error) 
 	if len(paths) == 0 {
 		paths = []string{"."}
 	}
-	sums, err := askEach(ctx, m, "du", paths, func(p *door.Place) (s TreeSize, err error) {
+	sums, err := askEach(ctx, m, "du", paths, func(p *control.Handle) (s TreeSize, err error) {
 		s.Path = p.Path
 		s.Quota, err = p.Sum(func(dir string) {
 			s.Closed++
@@ -131,9 +131,9 @@ func (m *Mounts) Sizes(ctx context.Context, paths []string) ([]TreeSize, error) 
 
 // Quotas returns the quotas of some accounts, or all that the user sees if there is none. The account 0 stands for those that apply at the path in names.
 func (m *Mounts) Quotas(ctx context.Context, names []string, accounts []rfs.InodeID) (lines []QuotaLine, err error) {
-	var all []door.Quota
+	var all []control.Quota
 	if len(names) == 0 {
-		all, err = askAll(ctx, m, (*door.Place).Quotas)
+		all, err = askAll(ctx, m, (*control.Handle).Quotas)
 	}
 	for i, name := range names {
 		some, failed := m.quotasOf(ctx, name, accounts[i])
@@ -158,11 +158,11 @@ func (m *Mounts) Quotas(ctx context.Context, names []string, accounts []rfs.Inod
 }
 
 // quotasOf returns the quotas that apply at a path, or those of a user or group in the clusters that are mounted.
-func (m *Mounts) quotasOf(ctx context.Context, name string, account rfs.InodeID) ([]door.Quota, error) {
+func (m *Mounts) quotasOf(ctx context.Context, name string, account rfs.InodeID) ([]control.Quota, error) {
 	if account == 0 {
-		return askAt(ctx, m, name, true, (*door.Place).Limits)
+		return askAt(ctx, m, name, true, (*control.Handle).Limits)
 	}
-	list, err := askAll(ctx, m, func(p *door.Place) ([]door.Quota, error) { return p.Quota(account) })
+	list, err := askAll(ctx, m, func(p *control.Handle) ([]control.Quota, error) { return p.Quota(account) })
 	if err != nil {
 		err = fmt.Errorf("%s: %w", name, err)
 	}
@@ -170,13 +170,13 @@ func (m *Mounts) quotasOf(ctx context.Context, name string, account rfs.InodeID)
 }
 
 // Jobs returns the spaces of a job that the user may enter.
-func (m *Mounts) Jobs(ctx context.Context, name string) (all []door.Job, err error) {
+func (m *Mounts) Jobs(ctx context.Context, name string) (all []control.Job, err error) {
 	if name == "" {
 		return nil, cli.Usage("job show: name a job")
 	}
-	found, err := askAll(ctx, m, func(p *door.Place) ([]door.Job, error) { return p.Jobs(name) })
+	found, err := askAll(ctx, m, func(p *control.Handle) ([]control.Job, error) { return p.Jobs(name) })
 	for _, j := range found {
-		if !slices.ContainsFunc(all, func(k door.Job) bool { return k.Inode == j.Inode && k.Created.Equal(j.Created) }) {
+		if !slices.ContainsFunc(all, func(k control.Job) bool { return k.Inode == j.Inode && k.Created.Equal(j.Created) }) {
 			all = append(all, j)
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"path"
 
 	"rfs"
+	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
-	"rfs/internal/door"
-	"rfs/internal/parallel"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
@@ -126,6 +126,6 @@ func removeTree(ctx context.Context, top access.Location, v access.Volume, dir s
 }
 
 // pathsOf returns the paths of inodes in the cluster.
-func pathsOf(ctx context.Context, meta door.Names, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
-	return door.Paths(ctx, meta, rfs.RootInode, inodes)
+func pathsOf(ctx context.Context, meta control.Names, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
+	return control.Paths(ctx, meta, rfs.RootInode, inodes)
 }

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
@@ -30,7 +30,7 @@ func (f *Files) Places() subtree.Opener {
 // Places returns the Opener for local paths. Without a Timeout it waits for as long as the mount does.
 func (m *Mounts) Places() subtree.Opener {
 	return func(ctx context.Context, path string, follow bool) (*subtree.Place, error) {
-		p, err := access.LeaveBehind(ctx, m.Timeout, func() (*door.Place, error) { return (&door.Client{Answered: func() {}}).Open(path, follow) })
+		p, err := access.LeaveBehind(ctx, m.Timeout, func() (*control.Handle, error) { return (&control.Client{Answered: func() {}}).Open(path, follow) })
 		if err != nil {
 			return nil, err
 		}

@@ -13,8 +13,8 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/door"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
+	"rfs/internal/mountapi/control"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -77,9 +77,9 @@ type QuotaLine struct {
 func NewQuotaLine(a attr.Account, path string) QuotaLine {
 	l := QuotaLine{Used: a.Used, Limit: a.Limit, Counting: a.Counting}
 	if l.UID, l.GID = a.Owner(); l.UID != nil {
-		l.User = hostuser.Name(*l.UID)
+		l.User = host.UserName(*l.UID)
 	} else if l.GID != nil {
-		l.Group = hostuser.GroupName(*l.GID)
+		l.Group = host.GroupName(*l.GID)
 	} else {
 		l.Path, l.Inode = path, a.Dir
 	}
@@ -160,7 +160,7 @@ func SizeOfTree(ctx context.Context, fs *Files, p string) ([]TreeSize, error) {
 	if err != nil {
 		return nil, err
 	}
-	sum, err := door.SumOf(ctx, fs.FS, as, &a)
+	sum, err := control.SumOf(ctx, fs.FS, as, &a)
 	return []TreeSize{{Path: p, Quota: sum}}, err
 }
 

@@ -13,9 +13,9 @@ import (
 	"github.com/gdamore/tcell/v2"
 	wrap "github.com/jedib0t/go-pretty/v6/text"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/observe/overview"
-	"rfs/internal/pause"
 )
 
 // topScreen is `rfs top` in a terminal.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
-	"rfs/internal/pause"
 	"rfs/node"
 	"rfs/node/health"
 	"rfs/placement"

@@ -18,7 +18,7 @@ import (
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/cli"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -239,7 +239,7 @@ type Cloner struct {
 // Clone is `rfs clone` for one source.
 func (c *Cloner) Clone(ctx context.Context, from, to string, recursive bool) (Cloned, error) {
 	for _, name := range []string{from, to} { // elsewhere it would be a copy
-		if p, err := c.Open.Nearest(ctx, name, name == to || !recursive); errors.Is(err, door.ErrNotMounted) {
+		if p, err := c.Open.Nearest(ctx, name, name == to || !recursive); errors.Is(err, control.ErrNotMounted) {
 			return Cloned{}, fmt.Errorf("%s is %w", cli.Name(name), err)
 		} else if err == nil {
 			p.Close()

@@ -11,8 +11,8 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/internal/door"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 	"rfs/transfer"
@@ -22,7 +22,7 @@ import (
 type FileStatus struct {
 	Entry
 	Path string `json:"path"`
-	door.Layout
+	control.Layout
 }
 
 // StatFile describes a file, with the places of its first stripes, or of all if stripes is negative.
@@ -34,7 +34,7 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 	s.Path = path.Clean("/" + p)
 	s.Entry, err = newEntry(ctx, fs, path.Base(s.Path), a)
 	if err == nil {
-		s.Layout, err = door.LayoutOf(fs.Map(), &a, stripes)
+		s.Layout, err = control.LayoutOf(fs.Map(), &a, stripes)
 	}
 	return s, err
 }
@@ -47,7 +47,7 @@ func ShowFiles(w io.Writer, all []FileStatus) {
 }
 
 func (s FileStatus) show(w io.Writer) {
-	fmt.Fprintf(w, "%s: %s, %s, inode %v, %d links, %s:%s\n", cli.Name(s.Path), s.Type, s.Mode, s.Inode, s.Links, hostuser.Name(s.UID), hostuser.GroupName(s.GID))
+	fmt.Fprintf(w, "%s: %s, %s, inode %v, %d links, %s:%s\n", cli.Name(s.Path), s.Type, s.Mode, s.Inode, s.Links, host.UserName(s.UID), host.GroupName(s.GID))
 	if s.Link != "" {
 		fmt.Fprintf(w, "  points to %s\n", cli.Name(s.Link))
 	}
@@ -160,7 +160,7 @@ func ShowEntries(w io.Writer, es []Entry, long bool) {
 		if e.Link != "" {
 			name += " -> " + cli.Name(e.Link)
 		}
-		t.AppendRow([]any{e.Mode, e.Links, hostuser.Name(e.UID), hostuser.GroupName(e.GID), e.Size, e.Mtime.Format(time.DateTime), name})
+		t.AppendRow([]any{e.Mode, e.Links, host.UserName(e.UID), host.GroupName(e.GID), e.Size, e.Mtime.Format(time.DateTime), name})
 	}
 	if len(es) > 0 {
 		t.Render()

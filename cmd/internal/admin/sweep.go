@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )

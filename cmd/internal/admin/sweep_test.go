@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 	"rfs/ondemand"
 )
 

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
 	"rfs/internal/observe/trace"
-	"rfs/internal/parallel"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"

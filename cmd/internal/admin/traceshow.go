@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs/internal/cli"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 	"rfs/internal/observe/trace"
 )
 
@@ -24,7 +24,7 @@ func ShowTraces(w io.Writer, t Traces, q TraceQuery) {
 	table := cli.Table(w, "began", "id", "host", "job", "user", "pid", "operation", "took", "time went to", "most at")
 	for _, x := range t.Operations {
 		if users[x.UID] == "" {
-			users[x.UID] = hostuser.Name(x.UID)
+			users[x.UID] = host.UserName(x.UID)
 		}
 		table.AppendRow([]any{
 			x.Began.Format(time.TimeOnly), x.ID, cli.Name(x.Host), cmp.Or(cli.Name(x.Job), "-"), users[x.UID], x.PID, cli.Name(x.Op), rounded(x.Took),
@@ -72,7 +72,7 @@ func ShowTrace(w io.Writer, t Traces) {
 	}
 	for _, line := range [][2]string{
 		{"operation", what}, {"error", cli.Name(x.Error)}, {"began", x.Began.Format(time.DateTime + ".000")},
-		{"client", cli.Name(x.Client)}, {"job", cli.Name(x.Job)}, {"user", fmt.Sprintf("%s, pid %d", hostuser.Name(x.UID), x.PID)},
+		{"client", cli.Name(x.Client)}, {"job", cli.Name(x.Job)}, {"user", fmt.Sprintf("%s, pid %d", host.UserName(x.UID), x.PID)},
 		{"took", rounded(x.Took).String() + ": " + x.Split.times()}, {"most at", cli.Name(x.By)},
 	} {
 		if line[1] != "" {

@@ -13,7 +13,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/node"
 	"rfs/raftmeta/attr"
@@ -36,7 +36,7 @@ func (m *Mounts) splitAtMount(ctx context.Context, local string) (mountedPath, e
 		if err != nil {
 			return at, err
 		}
-		p, err := (&door.Client{Answered: func() {}}).Open(there, true)
+		p, err := (&control.Client{Answered: func() {}}).Open(there, true)
 		if err != nil {
 			return at, err
 		}
@@ -76,8 +76,8 @@ func (m *Mounts) InCluster(ctx context.Context, cl *node.Cluster, local string) 
 	if err != nil {
 		return "", err
 	}
-	mounted, err := askAt(ctx, m, at.point, true, (*door.Place).Cluster)
-	if errors.Is(err, door.ErrOldMount) {
+	mounted, err := askAt(ctx, m, at.point, true, (*control.Handle).Cluster)
+	if errors.Is(err, control.ErrOldMount) {
 		return "", fmt.Errorf("%s %w: write :/PATH, or mount it anew", cli.Name(at.point), errNamesNoCluster)
 	} else if err != nil {
 		return "", err
@@ -120,7 +120,7 @@ func (m *Mounts) InSpace(ctx context.Context, job, local string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	spaces, err := askAt(ctx, m, at.point, true, func(p *door.Place) ([]door.Job, error) { return p.Jobs(job) })
+	spaces, err := askAt(ctx, m, at.point, true, func(p *control.Handle) ([]control.Job, error) { return p.Jobs(job) })
 	if err != nil {
 		return "", err
 	}

@@ -11,7 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -210,10 +210,10 @@ func ShowRules(w io.Writer, rules *metapb.SubtreeReply) {
 			exempt = append(exempt, cli.Name(string(pattern)))
 		}
 		for _, uid := range r.GetExemptUids() {
-			exempt = append(exempt, "user "+hostuser.Name(uid))
+			exempt = append(exempt, "user "+host.UserName(uid))
 		}
 		for _, gid := range r.GetExemptGids() {
-			exempt = append(exempt, "group "+hostuser.GroupName(gid))
+			exempt = append(exempt, "group "+host.GroupName(gid))
 		}
 		if len(exempt) > 0 {
 			fmt.Fprintf(w, "; exempt: %s", strings.Join(exempt, ", "))

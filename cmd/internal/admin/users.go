@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"rfs/internal/cli"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 )
 
 // ParseOwner reads USER[:GROUP].
@@ -17,10 +17,10 @@ func ParseOwner(s string) (uid, gid uint32, err error) {
 	bad := func(err error) error {
 		return cli.Usage("--owner %q: %w: want USER or USER:GROUP, names or numbers", s, err)
 	}
-	u, err := hostuser.Lookup(name)
+	u, err := host.LookupUser(name)
 	if n, nerr := strconv.ParseUint(name, 10, 32); nerr == nil {
 		uid = uint32(n)
-		if u, err = hostuser.LookupID(name); err != nil && hasGroup {
+		if u, err = host.LookupUserID(name); err != nil && hasGroup {
 			err = nil // a number needs no name on this host
 		}
 	} else if err == nil {
@@ -35,7 +35,7 @@ func ParseOwner(s string) (uid, gid uint32, err error) {
 	}
 	n, err := strconv.ParseUint(group, 10, 32)
 	if err != nil {
-		g, err := hostuser.LookupGroup(group)
+		g, err := host.LookupGroup(group)
 		if err != nil {
 			return 0, 0, bad(err)
 		}

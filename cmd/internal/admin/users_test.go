@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 )
 
 // Users and groups that only the host's name services know can own spaces.
@@ -33,7 +33,7 @@ esac
 	if _, _, err := ParseOwner("ldap-eve"); err == nil {
 		t.Error("a user whom nobody knows is taken")
 	}
-	if u, g := hostuser.Name(471100), hostuser.GroupName(471300); u != "ldap-ada" || g != "ldap-crew" {
+	if u, g := host.UserName(471100), host.GroupName(471300); u != "ldap-ada" || g != "ldap-crew" {
 		t.Errorf("names: %s, %s", u, g)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/swarm"
 )
 
@@ -87,7 +87,7 @@ func (a Agent) serve(ctx context.Context, first order, orders <-chan order, say 
 	if err != nil {
 		return err
 	}
-	p, err := (&door.Client{Answered: func() {}}).Open(path, true)
+	p, err := (&control.Client{Answered: func() {}}).Open(path, true)
 	if err != nil {
 		return fmt.Errorf("%s: %w", cli.Name(path), err)
 	}
@@ -126,7 +126,7 @@ func (a Agent) serve(ctx context.Context, first order, orders <-chan order, say 
 }
 
 // start waits for the addresses of the others, and starts the mount's member.
-func (a Agent) start(ctx context.Context, p *door.Place, addr string, orders <-chan order) (leads bool, _ error) {
+func (a Agent) start(ctx context.Context, p *control.Handle, addr string, orders <-chan order) (leads bool, _ error) {
 	for {
 		select {
 		case o := <-orders:

@@ -32,8 +32,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/launch"
-	"rfs/internal/pause"
 	"rfs/internal/swarm"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"rfs"
 	"rfs/cmd/internal/reach"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 )
 
 // A survey is the leading agent's walk through the tree. The mount lists the tree, too, but it cannot follow symbolic
@@ -19,10 +19,10 @@ type survey struct {
 const oldMount = "the leading node's mount is of an older release, which follows no symbolic link: ask an admin to mount it anew"
 
 // lead takes the survey, and tells of it when the command asks. It returns with an error, or when ctx ends.
-func lead(ctx context.Context, p *door.Place, addr string, orders <-chan order, say func(note) error) error {
+func lead(ctx context.Context, p *control.Handle, addr string, orders <-chan order, say func(note) error) error {
 	s := takeSurvey(ctx, p, addr)
 	err := p.SealBroadcast(addr)
-	if errors.Is(err, door.ErrOldMount) { // it has not waited
+	if errors.Is(err, control.ErrOldMount) { // it has not waited
 		err = nil
 	}
 	for err == nil {
@@ -36,7 +36,7 @@ func lead(ctx context.Context, p *door.Place, addr string, orders <-chan order, 
 	return err
 }
 
-func takeSurvey(ctx context.Context, p *door.Place, addr string) *survey {
+func takeSurvey(ctx context.Context, p *control.Handle, addr string) *survey {
 	s := &survey{names: map[rfs.InodeID]string{}}
 	unfollowed := map[uint64][]string{} // links by their targets, which may still turn up in the tree itself
 	w := reach.Walker{
@@ -45,7 +45,7 @@ func takeSurvey(ctx context.Context, p *door.Place, addr string) *survey {
 			if s.names[rfs.InodeID(e.Inode)] = e.Name; err == nil && e.Linked {
 				err = p.AddToBroadcast(addr, e.Path)
 			}
-			if errors.Is(err, door.ErrOldMount) {
+			if errors.Is(err, control.ErrOldMount) {
 				unfollowed[e.Inode] = append(unfollowed[e.Inode], e.Name)
 			} else {
 				delete(unfollowed, e.Inode)
@@ -53,7 +53,7 @@ func takeSurvey(ctx context.Context, p *door.Place, addr string) *survey {
 			return err
 		},
 		Skip: func(name string, why error) {
-			if !errors.Is(why, door.ErrOldMount) {
+			if !errors.Is(why, control.ErrOldMount) {
 				s.skipped = append(s.skipped, Skipped{name, why.Error(), reach.Harmless(why)})
 			}
 		},

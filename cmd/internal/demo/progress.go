@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs/bench"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // lineEvery is the time between two lines of progress.

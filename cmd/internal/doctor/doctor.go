@@ -20,10 +20,9 @@ import (
 
 	"rfs"
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/syscalls"
 	"rfs/internal/config"
-	"rfs/internal/hostfuse"
-	"rfs/internal/hostmem"
-	"rfs/internal/syscalls"
+	"rfs/internal/host"
 	"rfs/internal/version"
 	"rfs/node"
 	"rfs/verbs/discover"
@@ -62,7 +61,7 @@ type Key struct {
 
 // Examine looks at this node, and asks the cluster until ctx ends. cfgErr says why there is no configuration.
 func Examine(ctx context.Context, mounts []string, cfg config.Client, cfgErr error, log *slog.Logger) *Facts {
-	f := &Facts{Version: version.Get(), Transports: node.Transports(), Root: os.Geteuid() == 0, Mounts: mounts, Lockable: hostmem.Lockable(), MTUs: map[string]int{}}
+	f := &Facts{Version: version.Get(), Transports: node.Transports(), Root: os.Geteuid() == 0, Mounts: mounts, Lockable: host.LockableMemory(), MTUs: map[string]int{}}
 	f.examineHost()
 	f.examineMounts()
 	if f.ConfigError = textOf(cfgErr); cfgErr != nil {
@@ -97,7 +96,7 @@ func (f *Facts) examineHost() {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // it fails only for a bad pointer
 	f.Kernel = unix.ByteSliceToString(u.Release[:])
-	f.FUSEError = textOf(hostfuse.Check(f.Root, false))
+	f.FUSEError = textOf(host.CheckFUSE(f.Root, false))
 	devices, _ := filepath.Glob("/sys/class/infiniband/*") // the pattern is right
 	for _, d := range devices {
 		f.Devices = append(f.Devices, filepath.Base(d))

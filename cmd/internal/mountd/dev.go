@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"rfs/cmd/internal/admin"
-	"rfs/internal/child"
+	"rfs/internal/base/child"
 	"rfs/internal/config"
 	"rfs/mount"
 	"rfs/node"

@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"rfs"
-	"rfs/internal/child"
+	"rfs/internal/base/child"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )

@@ -22,9 +22,9 @@ import (
 	"time"
 
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/pause"
 	"rfs/mount"
 	"rfs/node"
 )

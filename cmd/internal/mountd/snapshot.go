@@ -6,9 +6,9 @@ import (
 
 	"rfs"
 	"rfs/cmd/internal/admin"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/tree/subtree"
-	"rfs/internal/when"
 	"rfs/mount"
 	"rfs/raftmeta/attr"
 )

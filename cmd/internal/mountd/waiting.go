@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/internal/pause"
 	"rfs/node"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/syscalls"
+	"rfs/internal/base/syscalls"
 )
 
 // The reasons for which a name is left out although nothing has failed.

@@ -19,7 +19,7 @@ import (
 
 	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 	"rfs/mount"
 	"rfs/transfer"
 )
@@ -146,14 +146,14 @@ func ownerOf(dir *os.File) (cred *syscall.Credential, home string, err error) {
 	}
 	st := info.Sys().(*syscall.Stat_t)
 	cred = &syscall.Credential{Uid: st.Uid, Gid: st.Gid}
-	u, err := hostuser.LookupID(strconv.Itoa(int(st.Uid)))
+	u, err := host.LookupUserID(strconv.Itoa(int(st.Uid)))
 	if errors.As(err, new(user.UnknownUserIdError)) { // a number needs no name on this host, but then it has no other groups
 		return cred, "/", nil
 	}
 	if err != nil {
 		return nil, "", err
 	}
-	groups, err := hostuser.GroupsOf(u)
+	groups, err := host.GroupsOf(u)
 	if err != nil {
 		return nil, "", fmt.Errorf("groups of %s: %w", u.Username, err)
 	}

@@ -11,8 +11,8 @@ import (
 
 	"rfs"
 	"rfs/cmd/internal/admin"
-	"rfs/internal/pause"
-	"rfs/internal/random"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/state"

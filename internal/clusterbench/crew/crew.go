@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
-	"rfs/internal/pause"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"io"
 	"sync"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/cli"
-	"rfs/internal/pause"
 )
 
 // A Worker carries out orders of type O, one at a time.

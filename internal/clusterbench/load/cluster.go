@@ -16,9 +16,9 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
+	"rfs/internal/base/parallel"
 	"rfs/internal/config"
-	"rfs/internal/parallel"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/transport"

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/syscalls"
+	"rfs/internal/base/syscalls"
 )
 
 // A file makes exactly the system calls that IOR and mdtest make. An os.File would add some for Go's poller.

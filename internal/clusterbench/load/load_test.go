@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/internal/version"
 )
 

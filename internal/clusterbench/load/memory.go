@@ -6,7 +6,7 @@ import (
 
 	"rfs"
 	"rfs/erasure"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 )
 
 // The ranks of a node read at least coldBytes together and coldRank each, which is more than the processors' caches hold.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 	"rfs/transport/wire"

@@ -14,7 +14,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/clusterbench/crew"
-	"rfs/internal/cputime"
+	"rfs/internal/host"
 )
 
 // A task is the work of one rank in one phase. Only step is never nil.
@@ -201,8 +201,8 @@ func (t *team) sample() (stop func() [][2]int64) {
 
 // cpuTimes returns the CPU time of this process and of its machine. Those that cannot be read are 0.
 func cpuTimes() (own, node time.Duration) {
-	own, _ = cputime.Own()
-	node, _ = cputime.Machine()
+	own, _ = host.ProcessCPU()
+	node, _ = host.MachineCPU()
 	return own, node
 }
 

@@ -16,11 +16,11 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
 	"rfs/internal/clusterbench/crew"
 	"rfs/internal/config"
-	"rfs/internal/door"
-	"rfs/internal/parallel"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/version"
 	"rfs/internal/vfs"
 )
@@ -69,7 +69,7 @@ func (w *Worker) Do(ctx context.Context, o Order) (any, error) {
 		s.Disks, w.cluster.disks = w.cluster.disks, nil
 		return s, err
 	case o.Mount:
-		if p, err := (&door.Client{Answered: func() {}}).Open(w.runs[0], true); err == nil {
+		if p, err := (&control.Client{Answered: func() {}}).Open(w.runs[0], true); err == nil {
 			defer p.Close()
 			l, _ := p.Links()
 			return l, nil

@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
+	"rfs/internal/base/textfile"
 	"rfs/internal/cli"
-	"rfs/internal/textfile"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/hostuser"
+	"rfs/internal/host"
 	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -87,7 +87,7 @@ func (o *Overview) nameUsers(ctx context.Context) {
 	for _, j := range o.Jobs {
 		uids = append(uids, j.UID)
 	}
-	for i, name := range hostuser.Names(ctx, uids) {
+	for i, name := range host.UserNames(ctx, uids) {
 		o.Jobs[i].User = name
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 )
 
 // An Op is what a mount knows of an operation, besides its Report. It travels as JSON, which replicas do not read.

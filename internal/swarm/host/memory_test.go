@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"rfs/internal/carrier"
+	"rfs/internal/base/carrier"
 	"rfs/internal/config"
 	"rfs/node"
 	"rfs/transport"

@@ -14,8 +14,8 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/parallel"
-	"rfs/internal/random"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/random"
 	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/internal/door"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/merkle"
 	"rfs/internal/tree/recorder"
 	"rfs/placement"
@@ -63,7 +63,7 @@ func (p *directPlace) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeComm
 	return p.Meta.ChangeSubtree(ctx, cmd)
 }
 
-func (p *directPlace) HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (leaves []door.Leaves, read int64, _ error) {
+func (p *directPlace) HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (leaves []control.Leaves, read int64, _ error) {
 	all, err := p.spans(ctx, dir, files)
 	if err != nil {
 		return nil, 0, err
@@ -75,7 +75,7 @@ func (p *directPlace) HashLeaves(ctx context.Context, dir []string, files []ToHa
 	}
 	all, err = untilError(all)
 	for _, x := range all {
-		leaves = append(leaves, door.Leaves{Size: x.Size, Sums: x.Sums})
+		leaves = append(leaves, control.Leaves{Size: x.Size, Sums: x.Sums})
 	}
 	return leaves, read, err
 }

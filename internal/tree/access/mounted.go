@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/parallel"
-	"rfs/internal/syscalls"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/syscalls"
 	"rfs/raftmeta/attr"
 )
 

@@ -8,19 +8,19 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/raftmeta/metapb"
 )
 
 // mountedPlace is a Place on a mount. It is the tree that rfs has: file systems that are mounted within it do not count.
 type mountedPlace struct {
-	at      *door.Place
+	at      *control.Handle
 	timeout time.Duration
 }
 
 // ThroughMount returns a Place on a mount. The calls of its Service end with their contexts, or after a timeout above 0.
 // Its other calls wait for as long as the mount does.
-func ThroughMount(at *door.Place, timeout time.Duration) Place { return mountedPlace{at, timeout} }
+func ThroughMount(at *control.Handle, timeout time.Duration) Place { return mountedPlace{at, timeout} }
 
 func (m mountedPlace) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	return LeaveBehind(ctx, m.timeout, func() (*metapb.SubtreeReply, error) { return m.at.AskSubtree(q) })
@@ -30,7 +30,7 @@ func (m mountedPlace) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeComm
 	return LeaveBehind(ctx, m.timeout, func() (*metapb.SubtreeReply, error) { return m.at.ChangeSubtree(cmd) })
 }
 
-func (m mountedPlace) HashLeaves(_ context.Context, dir []string, files []ToHash, span int) ([]door.Leaves, int64, error) {
+func (m mountedPlace) HashLeaves(_ context.Context, dir []string, files []ToHash, span int) ([]control.Leaves, int64, error) {
 	names := make([]string, len(files))
 	for i, f := range files {
 		names[i] = f.Name
@@ -51,11 +51,11 @@ func (m mountedPlace) Close()                                          { m.at.Cl
 // LeaveBehind returns the result of a call to a mount, or gives up when ctx ends or after a time; 0: never. The call is
 // left behind then, since only the end of the process ends its system call.
 func LeaveBehind[T any](ctx context.Context, timeout time.Duration, call func() (T, error)) (T, error) {
-	return WhileAnswered(ctx, timeout, func(*door.Client) (T, error) { return call() })
+	return WhileAnswered(ctx, timeout, func(*control.Client) (T, error) { return call() })
 }
 
 // WhileAnswered is LeaveBehind for a call with many requests. The time begins anew with each answer to the client.
-func WhileAnswered[T any](ctx context.Context, timeout time.Duration, call func(*door.Client) (T, error)) (none T, _ error) {
+func WhileAnswered[T any](ctx context.Context, timeout time.Duration, call func(*control.Client) (T, error)) (none T, _ error) {
 	timeout = cmp.Or(timeout, math.MaxInt64)
 	silence := time.NewTimer(timeout)
 	defer silence.Stop()
@@ -63,7 +63,7 @@ func WhileAnswered[T any](ctx context.Context, timeout time.Duration, call func(
 	done := make(chan error, 1)
 	go func() {
 		var err error
-		result, err = call(&door.Client{Answered: func() { silence.Reset(timeout) }})
+		result, err = call(&control.Client{Answered: func() { silence.Reset(timeout) }})
 		done <- err
 	}()
 	select {

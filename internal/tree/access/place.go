@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/merkle"
 	"rfs/internal/tree/paging"
 	"rfs/internal/tree/recorder"
@@ -29,7 +29,7 @@ type Place interface {
 	Below() [][]byte
 	// HashLeaves hashes one span of some files in a directory. It returns the leaves of the first of them, at least one,
 	// or else the error of the first. read is how many bytes were read for that.
-	HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (all []door.Leaves, read int64, err error)
+	HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (all []control.Leaves, read int64, err error)
 	// SealHash records the hash of a directory, or of a file with several spans, after those of all its parts.
 	SealHash(ctx context.Context, at []string) error
 	// Stamp sets Inode and Seen.Stamp of up to attr.MaxHashed files, as recorder.Recorder.Stamp does. It does nothing
@@ -55,7 +55,7 @@ func (l Location) OpenPlace(ctx context.Context, reader *merkle.Reader) (_ Place
 	if l.Cluster != nil {
 		return l.openDirect(ctx, reader)
 	}
-	if at, err := (&door.Client{Answered: func() {}}).Open(l.Path, true); err == nil {
+	if at, err := (&control.Client{Answered: func() {}}).Open(l.Path, true); err == nil {
 		p := ThroughMount(at, 0)
 		if _, err := HashOf(ctx, p, nil); err == nil {
 			return p, true, nil

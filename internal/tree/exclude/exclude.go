@@ -22,7 +22,7 @@ import (
 	"slices"
 	"strings"
 
-	"rfs/internal/textfile"
+	"rfs/internal/base/textfile"
 )
 
 // A List has patterns. The zero List matches nothing.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 var (

@@ -8,8 +8,8 @@ import (
 	"syscall"
 
 	"rfs"
-	"rfs/internal/door"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/merkle"
 	"rfs/internal/tree/recorder"
@@ -77,7 +77,7 @@ func plainEntry(name string, f *access.Facts, target string) Entry {
 }
 
 // leaves hashes one span of some files in a directory, as access.Place.HashLeaves does.
-func (t *Tree) leaves(ctx context.Context, dir Path, files []*Entry, span int) ([]door.Leaves, int64, error) {
+func (t *Tree) leaves(ctx context.Context, dir Path, files []*Entry, span int) ([]control.Leaves, int64, error) {
 	if t.place != nil {
 		return t.place.HashLeaves(ctx, dir, toHash(files), span)
 	}
@@ -97,12 +97,12 @@ func (t *Tree) leaves(ctx context.Context, dir Path, files []*Entry, span int) (
 		return nil, 0, merkle.ErrChanged
 	}
 	off, end, leaves := merkle.Span(info.Size(), span)
-	x := door.Leaves{Size: info.Size(), Sums: make([]merkle.Sum, leaves)}
+	x := control.Leaves{Size: info.Size(), Sums: make([]merkle.Sum, leaves)}
 	read, err := t.reader.Fill(ctx, x.Sums, off, end, func(_ context.Context, p []byte, off int64) (int, error) { return f.ReadAt(p, off) })
 	if err != nil {
 		return nil, read, err
 	}
-	return []door.Leaves{x}, read, nil
+	return []control.Leaves{x}, read, nil
 }
 
 func toHash(files []*Entry) []access.ToHash {

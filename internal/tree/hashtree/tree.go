@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/merkle"
 	"rfs/internal/tree/recorder"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/internal/tree/hashtree"
 )
 

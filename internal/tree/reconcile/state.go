@@ -17,7 +17,7 @@ import (
 	"slices"
 	"strings"
 
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 	"rfs/internal/tree/hashtree"
 	"rfs/raftmeta/attr"
 )

@@ -18,7 +18,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/internal/tree/merkle"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

@@ -17,7 +17,7 @@ import (
 	"slices"
 	"sync"
 
-	"rfs/internal/door"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/merkle"
 	"rfs/raftmeta/metapb"
@@ -50,7 +50,7 @@ type Dir struct {
 
 // Has reports whether an open directory is on a mount, and in a cluster, that have a stock and know the caller.
 func Has(dir *os.File) bool {
-	if !door.MayAnswer(dir) {
+	if !control.MayAnswer(dir) {
 		return false
 	}
 	_, err := Mounted(dir, 0).ask(&metapb.FindStock{})
@@ -59,7 +59,7 @@ func Has(dir *os.File) bool {
 
 // Mounted returns an open directory for which Has holds. The number of the staging is the same in all its tries, and tells it from others.
 func Mounted(dir *os.File, staging uint64) *Dir {
-	return In(context.Background(), access.ThroughMount(door.At(dir), 0), staging)
+	return In(context.Background(), access.ThroughMount(control.At(dir), 0), staging)
 }
 
 // In is Mounted for any place of a directory. The calls of the Dir end with ctx.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/metapb"
 )
 

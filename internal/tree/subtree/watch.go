@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/metapb"
 )

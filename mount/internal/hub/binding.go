@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // A File is an open file of the kernel: a type that embeds Bindings.

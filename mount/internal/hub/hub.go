@@ -15,10 +15,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/pause"
+	"rfs/internal/base/syscalls"
+	"rfs/internal/mountapi/ring"
 	"rfs/internal/observe/metrics"
-	"rfs/internal/pause"
-	"rfs/internal/ring"
-	"rfs/internal/syscalls"
 )
 
 // Files carries out requests. Its methods are called from many goroutines, and call Done of each Op before they return.

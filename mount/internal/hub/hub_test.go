@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -3,8 +3,8 @@ package hub
 import (
 	"sync/atomic"
 
+	"rfs/internal/mountapi/ring"
 	"rfs/internal/observe/metrics"
-	"rfs/internal/ring"
 )
 
 // reasons names the results from ring.Unbound downward.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 )
 
 // An Op is a request that has passed the checks.

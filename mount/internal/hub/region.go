@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 )
 
 // A Region is memory that the mount shares with a program.

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 )
 
 // A session is one connection of a program.

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 const (

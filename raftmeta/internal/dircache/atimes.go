@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )

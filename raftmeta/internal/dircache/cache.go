@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/internal/grant"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
-	"rfs/internal/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

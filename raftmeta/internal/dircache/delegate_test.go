@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/testseed"
 	"rfs/internal/simnet"
-	"rfs/internal/testseed"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 )

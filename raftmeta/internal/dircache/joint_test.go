@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/raftmeta/attr"
 )
 

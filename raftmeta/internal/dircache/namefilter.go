@@ -6,8 +6,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"rfs"
-	"rfs/internal/bloom"
 	"rfs/internal/tree/paging"
+	"rfs/raftmeta/internal/bloom"
 )
 
 // A nameFilter is a Bloom filter that tells which names a directory surely lacks. It needs 10 bits a name, where a name with its attributes

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )

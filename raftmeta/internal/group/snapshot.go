@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"rfs/internal/pause"
-	"rfs/internal/random"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"

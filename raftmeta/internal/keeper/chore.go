@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // A chore makes one pass after the other. Each pass does a bounded amount of work, and returns the rest before the next.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/transport"
 )

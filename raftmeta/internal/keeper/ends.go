@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/transport"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
-	"rfs/internal/pause"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"

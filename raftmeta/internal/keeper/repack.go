@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/hlc"
-	"rfs/internal/parallel"
+	"rfs/internal/base/hlc"
+	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

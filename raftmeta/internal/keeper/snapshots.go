@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/parallel"
 	"rfs/internal/grant"
-	"rfs/internal/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"

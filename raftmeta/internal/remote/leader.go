@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
-	"rfs/internal/random"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"

@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
-	"rfs/internal/random"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

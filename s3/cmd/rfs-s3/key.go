@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"rfs"
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
-	"rfs/internal/hostuser"
-	"rfs/internal/when"
+	"rfs/internal/host"
 	"rfs/s3/internal/gateway"
 	"rfs/s3/internal/keys"
 )
@@ -105,13 +105,13 @@ func setIDs(k *keys.Key, user string, groups []string) (err error) {
 	if user == "" {
 		return cli.Usage("key create: --user says whose key it is")
 	}
-	if k.UID, err = hostuser.UserID(user); err != nil {
+	if k.UID, err = host.UserID(user); err != nil {
 		return cli.Usage("--user %s: %w", user, err)
 	}
 	if len(groups) == 0 {
-		u, err := hostuser.LookupID(strconv.FormatUint(uint64(k.UID), 10))
+		u, err := host.LookupUserID(strconv.FormatUint(uint64(k.UID), 10))
 		if err == nil {
-			groups, err = hostuser.GroupsOf(u)
+			groups, err = host.GroupsOf(u)
 		}
 		if err != nil {
 			return cli.Usage("--user %s: %w: name the groups with --group", user, err)
@@ -119,7 +119,7 @@ func setIDs(k *keys.Key, user string, groups []string) (err error) {
 		groups = append([]string{u.Gid}, groups...)
 	}
 	for _, name := range groups {
-		gid, err := hostuser.GroupID(name)
+		gid, err := host.GroupID(name)
 		if err != nil {
 			return cli.Usage("--group %s: %w", name, err)
 		}
@@ -140,7 +140,7 @@ func newKeyList(o *options) *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			var uid uint32
 			if user != "" {
-				if uid, err = hostuser.UserID(user); err != nil {
+				if uid, err = host.UserID(user); err != nil {
 					return cli.Usage("--user %s: %w", user, err)
 				}
 			}
@@ -166,14 +166,14 @@ func newKeyList(o *options) *cobra.Command {
 func showKeys(w io.Writer, all []*keys.Key) {
 	t := cli.Table(w, "access key", "user", "group", "umask", "job", "created", "expires", "comment")
 	for _, k := range all {
-		group, expires := hostuser.GroupName(k.GID), ""
+		group, expires := host.GroupName(k.GID), ""
 		if len(k.Groups) > 1 {
 			group += fmt.Sprintf(" and %d more", len(k.Groups)-1)
 		}
 		if k.Expires != nil {
 			expires = k.Expires.Local().Format(time.DateTime)
 		}
-		t.AppendRow([]any{k.Access, hostuser.Name(k.UID), group, fmt.Sprintf("%03o", k.Umask), k.Job, k.Created.Local().Format(time.DateTime), expires, cli.Name(k.Comment)})
+		t.AppendRow([]any{k.Access, host.UserName(k.UID), group, fmt.Sprintf("%03o", k.Umask), k.Job, k.Created.Local().Format(time.DateTime), expires, cli.Name(k.Comment)})
 	}
 	t.Render()
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // rolledUp returns what S3 lists of sorted keys.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/when"
 	"rfs/node"
 )
 

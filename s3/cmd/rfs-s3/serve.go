@@ -18,8 +18,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"rfs/internal/base/when"
 	"rfs/internal/cli"
-	"rfs/internal/when"
 	"rfs/node"
 	"rfs/s3/internal/gateway"
 )

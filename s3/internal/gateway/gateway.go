@@ -27,7 +27,7 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/s3/internal/keys"

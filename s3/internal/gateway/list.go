@@ -15,7 +15,7 @@ import (
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 	"rfs/s3/internal/objects"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/cputime"
-	"rfs/internal/random"
+	"rfs/internal/base/random"
+	"rfs/internal/host"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -89,12 +89,12 @@ func connect(b *testing.B, dev *node.DevCluster) *Store {
 
 // cpuTime calls do n times, and returns the milliseconds of CPU time that the process takes for a call.
 func cpuTime(b *testing.B, n int, do func()) float64 {
-	before, err := cputime.Own()
+	before, err := host.ProcessCPU()
 	must(b, err)
 	for range n {
 		do()
 	}
-	after, err := cputime.Own()
+	after, err := host.ProcessCPU()
 	must(b, err)
 	return (after - before).Seconds() * 1000 / float64(n)
 }

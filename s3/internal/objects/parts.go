@@ -17,7 +17,7 @@ import (
 
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 )
 
 // S3's limits of a multipart upload.

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"

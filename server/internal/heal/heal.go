@@ -23,7 +23,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"

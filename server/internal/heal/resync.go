@@ -12,7 +12,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/server/internal/peer"
 	"rfs/transport/wire"

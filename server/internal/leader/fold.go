@@ -9,7 +9,7 @@ import (
 
 	"rfs"
 	"rfs/erasure"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"

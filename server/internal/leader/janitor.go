@@ -10,8 +10,8 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/parallel"
-	"rfs/internal/pause"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"

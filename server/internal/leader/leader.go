@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/stripe"

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"rfs"
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/stripe"

@@ -6,7 +6,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/crc"
+	"rfs/internal/base/crc"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"

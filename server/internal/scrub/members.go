@@ -6,8 +6,8 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/internal/hlc"
-	"rfs/internal/pause"
+	"rfs/internal/base/hlc"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"

@@ -16,8 +16,8 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/metrics"
-	"rfs/internal/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"

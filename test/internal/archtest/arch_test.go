@@ -49,7 +49,7 @@ var layers = [][]string{
 	{"rfs/node/..."},
 	{"rfs/internal/tree/recorder", "rfs/internal/swarm"},
 	{"rfs/internal/swarm/host"},
-	{"rfs/internal/door/..."},
+	{"rfs/internal/mountapi/control/..."},
 	{"rfs/internal/tree/access"},
 	{"rfs/internal/tree/subtree", "rfs/internal/tree/stock", "rfs/internal/tree/hashtree"},
 	{"rfs/internal/tree/reconcile"},
@@ -239,9 +239,9 @@ func TestLayerRules(t *testing.T) {
 		{"rfs/chunkstore", "rfs/raftmeta", false},
 		{"rfs/transport/wire", "rfs/transport", false},
 		{"rfs/transport/tcp", "rfs/transport/arena", true},
-		{"rfs", "rfs/internal/crc", false},
-		{"rfs/internal/crc", "rfs", true},
-		{"rfs/internal/crc", "rfs/transport", false},
+		{"rfs", "rfs/internal/base/crc", false},
+		{"rfs/internal/base/crc", "rfs", true},
+		{"rfs/internal/base/crc", "rfs/transport", false},
 		{"rfs/test/internal/sim", "rfs/client", true},
 	} {
 		if got := mayImport(c.from, c.to); got != c.want {

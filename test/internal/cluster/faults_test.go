@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/crc"
-	"rfs/internal/hlc"
+	"rfs/internal/base/crc"
+	"rfs/internal/base/hlc"
 	"rfs/mount/mounttest"
 	"rfs/raftmeta/attr"
 	"rfs/transport"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"rfs/internal/testseed"
+	"rfs/internal/base/testseed"
 )
 
 // A pythonProgram prints results that need the libraries of its packages, and then the directories of these packages.

@@ -7,7 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // readInBatch is ReadAt as a ring does it: in pieces of some blocks, which it tries together, and reads by themselves if that fails.

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
-	"rfs/internal/pause"
-	"rfs/internal/random"
+	"rfs/internal/base/pause"
+	"rfs/internal/base/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 )
 
 // Once in a run all clients make and remove files in one more directory, each mostly under names of its own, so that they have the directory

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/server"

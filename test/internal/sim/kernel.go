@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"rfs/client"
+	"rfs/internal/base/pause"
 	"rfs/internal/diskcache"
 	"rfs/internal/diskcache/cachetest"
-	"rfs/internal/pause"
 	"rfs/internal/vfs"
 )
 

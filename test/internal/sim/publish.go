@@ -15,7 +15,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/internal/simnet"
 	"rfs/placement"
 )

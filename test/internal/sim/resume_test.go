@@ -12,7 +12,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/server"
 	"rfs/transport/wire"
 )

@@ -12,7 +12,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )

@@ -11,7 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 )
 

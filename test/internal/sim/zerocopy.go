@@ -5,7 +5,7 @@ import (
 
 	"rfs"
 	"rfs/client"
-	"rfs/internal/zerocopy"
+	"rfs/internal/base/zerocopy"
 )
 
 // readWithoutCopy is ReadAt as a mount does it: whole blocks go into a program's region, and others into a loan.

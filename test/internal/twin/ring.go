@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/ring"
+	"rfs/internal/mountapi/ring"
 )
 
 // Half of the steps that read or write at an offset do so by a ring, so that both ways meet in each file and each kind of script.

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/internal/mountinfo"
+	"rfs/internal/host"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )
@@ -80,7 +80,7 @@ func (d *Dir) join(name string) string {
 func (d *Dir) Mounts() map[string]bool {
 	d.once.Do(func() {
 		if d.Cluster == nil {
-			d.mounts = mountinfo.Below(d.Path)
+			d.mounts = host.MountPointsBelow(d.Path)
 		}
 	})
 	return d.mounts

@@ -25,7 +25,7 @@ import (
 	"path"
 	"sync"
 
-	"rfs/internal/parallel"
+	"rfs/internal/base/parallel"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 )

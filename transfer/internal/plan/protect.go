@@ -12,8 +12,8 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/internal/door"
-	"rfs/internal/mountinfo"
+	"rfs/internal/host"
+	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -79,8 +79,8 @@ func (d *Dir) isAccount(ctx context.Context, name string) (bool, error) {
 		a, err := d.Cluster.Files.Walk(ctx, d.join(name))
 		return a.Account == a.Inode, err
 	}
-	at, err := (&door.Client{Answered: func() {}}).Open(d.join(name), false)
-	if errors.Is(err, door.ErrNotMounted) {
+	at, err := (&control.Client{Answered: func() {}}).Open(d.join(name), false)
+	if errors.Is(err, control.ErrNotMounted) {
 		return false, nil
 	} else if err != nil {
 		return false, err
@@ -98,11 +98,11 @@ func (d *Dir) IsSnapshot(id access.FileID) bool {
 	if is := attr.IsSnapshot(rfs.InodeID(id.Ino)); !is || d.Cluster != nil {
 		return is
 	}
-	at, err := (&door.Client{Answered: func() {}}).Open(d.Path, true)
+	at, err := (&control.Client{Answered: func() {}}).Open(d.Path, true)
 	if err == nil {
 		at.Close()
 	}
-	return !errors.Is(err, door.ErrNotMounted) // the number means something else on other file systems
+	return !errors.Is(err, control.ErrNotMounted) // the number means something else on other file systems
 }
 
 // findHidden sets Root.hidden if the source is in a snapshot.
@@ -142,7 +142,7 @@ func isOutOfSight(err error) bool {
 func (d *Dir) presentPath(ctx context.Context, source string) string {
 	at := d.join(source)
 	if d.Cluster == nil {
-		at = mountinfo.RealPath(at)
+		at = host.RealPath(at)
 	}
 	names := strings.Split(path.Clean("/"+at), "/")
 	for i, name := range names[:len(names)-1] {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

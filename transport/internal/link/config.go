@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/hostid"
+	"rfs/internal/host"
 	"rfs/transport/wire"
 )
 
@@ -32,7 +32,7 @@ type Config struct {
 	OnFailedSetUp func()
 	// Name tells the peer who this process is (Peer.Node); at most 255 bytes.
 	Name string
-	// HostID is this host's, to compare with Addr.HostID. Default: hostid.Get().
+	// HostID is this host's, to compare with Addr.HostID. Default: host.ID().
 	HostID string
 
 	// Session and MapEpoch provide two fields of every frame sent. OnMapEpoch is
@@ -155,7 +155,7 @@ func (c *Config) setDefaults() {
 	c.TotalBytes = cmp.Or(c.TotalBytes, 512<<20)
 	c.MaxHandshakes = cmp.Or(c.MaxHandshakes, 256)
 	if c.HostID == "" {
-		c.HostID = hostid.Get()
+		c.HostID = host.ID()
 	}
 	if c.Session == nil {
 		c.Session = func() rfs.SessionID { return 0 }

@@ -9,7 +9,7 @@ import (
 	"net"
 	"time"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

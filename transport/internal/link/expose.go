@@ -1,6 +1,6 @@
 package link
 
-import "rfs/internal/zerocopy"
+import "rfs/internal/base/zerocopy"
 
 var _ zerocopy.Conn = (*Conn)(nil)
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"rfs/internal/syscalls"
+	"rfs/internal/base/syscalls"
 )
 
 // A gate bounds how many peers are unauthenticated at once. While it is full, a newcomer

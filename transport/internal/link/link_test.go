@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/invariants"
+	"rfs/internal/base/invariants"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
 	"rfs/transport/wire"

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/syscalls"
+	"rfs/internal/base/syscalls"
 )
 
 // A process is the peer on a Unix socket, whose memory this process may read.

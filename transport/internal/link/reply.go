@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

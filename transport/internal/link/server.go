@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
-	"rfs/internal/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/random"
+	"rfs/internal/base/random"
 	"rfs/transport"
 	"rfs/transport/wire"
 )

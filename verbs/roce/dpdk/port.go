@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/cgo/dpdk"
-	"rfs/internal/pause"
+	"rfs/internal/base/pause"
 	"rfs/verbs"
 	"rfs/verbs/roce"
 )

@@ -1,0 +1,26 @@
+package pause
+
+import (
+	"time"
+
+	"rfs/internal/base/random"
+)
+
+// Growing is the pause between tries. It doubles from First to Last.
+type Growing struct {
+	First, Last time.Duration
+	next        time.Duration
+}
+
+// Next returns the pause before the next try.
+func (g *Growing) Next() time.Duration {
+	d := max(g.next, g.First)
+	g.next = min(2*d, g.Last)
+	return d
+}
+
+// Reset makes the next pause the first one again.
+func (g *Growing) Reset() { g.next = 0 }
+
+// Jitter shortens d by a random part, up to a half, so that those who failed together do not try again together.
+func Jitter(d time.Duration) time.Duration { return d/2 + random.Duration(d/2+1) }

@@ -1,0 +1,133 @@
+package control
+
+import (
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+)
+
+// Layout says how the bytes of a regular file are stored. The tags are the format of `rfs stat --json`.
+type Layout struct {
+	Pool   string     `json:"pool,omitempty"`
+	Scheme string     `json:"scheme,omitempty"`
+	Unit   uint32     `json:"unit,omitempty"`
+	Cell   uint32     `json:"cell,omitempty"`
+	Start  rfs.SlotID `json:"start_slot"`
+	Pack   string     `json:"pack,omitempty"`         // that has the bytes of a small file
+	Offset int64      `json:"pack_offset,omitempty"`  // of the file's bytes in the pack
+	Object string     `json:"object,omitempty"`       // under which targets keep the file's own stripes, if that is not its inode
+	Shared int64      `json:"shared_bytes,omitempty"` // that lie in other objects; Stripes does not say where
+	Count  int64      `json:"stripe_count"`
+
+	Stripes []Stripe `json:"stripes,omitempty"`
+}
+
+// Stripe says where a stripe is.
+type Stripe struct {
+	Stripe uint32     `json:"stripe"`
+	Slot   rfs.SlotID `json:"slot"`
+	Epoch  rfs.Epoch  `json:"epoch"`
+	Shards []Shard    `json:"shards"`
+}
+
+// Shard says which target has a shard.
+type Shard struct {
+	Shard  int          `json:"shard"`
+	Parity bool         `json:"parity"`
+	Target string       `json:"target"`
+	ID     rfs.TargetID `json:"id"`
+	State  string       `json:"state"`
+}
+
+// LayoutOf describes a file, with the places of its first stripes, or of all if stripes is negative.
+func LayoutOf(m *placement.Map, a *attr.Attr, stripes int) (Layout, error) {
+	return layoutOf(m, a, layoutArgs{Stripes: stripes}, func(any) bool { return true })
+}
+
+var layoutPage = define("layout", (*visit).layout)
+
+type layoutArgs struct {
+	Stripes int
+	Stripe  uint32 // the page begins with this stripe, after Shard shards: a wide stripe is longer than a page
+	Shard   int
+}
+
+func (v *visit) layout(args layoutArgs) (Layout, error) {
+	return layoutOf(v.files.Map(), &v.at, args, new(page).fits)
+}
+
+func layoutOf(m *placement.Map, a *attr.Attr, args layoutArgs, fits func(any) bool) (out Layout, err error) {
+	if !a.IsRegular() {
+		return out, nil
+	}
+	l := a.Layout
+	if a.Place.Pack != 0 {
+		l, out.Pack, out.Offset = a.Place.Layout(l), a.Place.Pack.String(), a.Place.Off
+	}
+	if out.Shared = a.Shared.Bytes; a.Shared.Object != 0 {
+		out.Object = a.Shared.Object.String()
+	}
+	if p := m.Pool(l.Pool); p != nil {
+		out.Pool = p.Name
+	}
+	out.Scheme, out.Unit, out.Cell, out.Start = placement.Scheme{K: l.K, M: l.M}.String(), l.Unit, l.Cell, l.Start
+	out.Count = (a.Size + l.StripeSize() - 1) / l.StripeSize()
+	names := m.TargetNames()
+	for i := int64(args.Stripe); i < out.shown(args.Stripes); i++ {
+		_, slot, err := m.Slot(l, uint32(i))
+		if err != nil {
+			return out, err
+		}
+		for n := max(args.Shard, 0); n < len(slot.Members); n++ {
+			s := Stripe{uint32(i), slot.ID, slot.Epoch, []Shard{shardOf(m, names, slot, n, int(l.K))}}
+			if !fits(s) {
+				return out, nil
+			}
+			out.add(s)
+		}
+		args.Shard = 0
+	}
+	return out, nil
+}
+
+// shown returns how many stripes a description has, if some were asked for.
+func (l *Layout) shown(stripes int) int64 {
+	if stripes < 0 {
+		return l.Count
+	}
+	return min(l.Count, int64(stripes))
+}
+
+// add appends a stripe, or further shards of the last one.
+func (l *Layout) add(s Stripe) {
+	if n := len(l.Stripes) - 1; n >= 0 && l.Stripes[n].Stripe == s.Stripe {
+		l.Stripes[n].Shards = append(l.Stripes[n].Shards, s.Shards...)
+	} else {
+		l.Stripes = append(l.Stripes, s)
+	}
+}
+
+func shardOf(m *placement.Map, names map[rfs.TargetID]string, slot *placement.Slot, i, k int) Shard {
+	id := slot.Members[i]
+	s := Shard{Shard: i, Parity: i >= k, ID: id, Target: id.String()[:8], State: "unknown"}
+	if t := m.Target(id); t != nil {
+		s.Target, s.State = names[id], t.State.String()
+		if t.State == placement.Up && slot.Syncing.Has(uint8(i)) {
+			s.State = "syncing"
+		}
+	}
+	return s
+}
+
+// Layout is LayoutOf for the place.
+func (p *Handle) Layout(stripes int) (Layout, error) {
+	l, err := layoutPage.ask(p, layoutArgs{Stripes: stripes})
+	for more := l; err == nil && len(more.Stripes) > 0; {
+		last := l.Stripes[len(l.Stripes)-1]
+		more, err = layoutPage.ask(p, layoutArgs{stripes, last.Stripe, len(last.Shards)})
+		for _, s := range more.Stripes {
+			l.add(s)
+		}
+	}
+	return l, err
+}
