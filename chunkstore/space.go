@@ -122,11 +122,11 @@ func (s *Store) Stat() (Usage, error) {
 	u := Usage{Capacity: s.capacity, Used: s.alloc.used, Reserve: s.reserve, Segments: len(s.alloc.segs)}
 	u.Free = u.Capacity - u.Used - u.Reserve
 	if s.o.MinAvail >= 0 {
-		room := disk.Avail - s.o.MinAvail
+		avail := disk.Avail - s.o.MinAvail
 		if !s.sparse { // preallocated segments have room that the disk counts as taken
-			room += int64(u.Segments)*s.id.SegmentSize - u.Used
+			avail += int64(u.Segments)*s.id.SegmentSize - u.Used
 		}
-		u.Free = min(u.Free, room)
+		u.Free = min(u.Free, avail)
 		if s.diskFull = disk.Avail < s.o.MinAvail; s.diskFull { // Put refuses everything then
 			u.Free = 0
 		}

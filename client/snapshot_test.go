@@ -15,7 +15,7 @@ import (
 
 func TestListedFilesOfASnapshotOpenWithoutTheService(t *testing.T) {
 	runLone(t, func(t *testing.T, l *lone) {
-		ctx, top := t.Context(), &subtree.Place{Service: l.other.Meta().(*session.Client), Dir: rfs.RootInode, IsDir: true}
+		ctx, top := t.Context(), &subtree.Scope{Service: l.other.Meta().(*session.Client), Dir: rfs.RootInode, IsDir: true}
 		_, err := top.CreateSnapshot(ctx, "s")
 		metatest.OK(t, err)
 		l.dir = metatest.Must[attr.Attr](t)(l.Walk(ctx, "/.snapshots/s/run")).Inode

@@ -210,7 +210,7 @@ func (c *checker) lastByte(ctx context.Context, s *suspect, m *placement.Map, h 
 			continue
 		}
 		for at := shardEnd(h.Held[i], x.Pos); at > l.ShardLen(x.Pos, min(size-start, l.StripeSize())); {
-			from := (at - 1) / answerRoom * answerRoom
+			from := (at - 1) / answerBytes * answerBytes
 			q := wire.Read{Off: from, N: at - from, Common: wire.Common{
 				Target: h.Targets[i], Pool: pool.ID, Slot: sl.ID, Epoch: sl.Epoch,
 				Key: rfs.ShardKey{Inode: s.Inode, Stripe: s.Stripe.Stripe, Shard: x.Pos},

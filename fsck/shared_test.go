@@ -37,8 +37,8 @@ func (c *cluster) ok(err error) {
 	}
 }
 
-func (c *cluster) root() *subtree.Place {
-	return &subtree.Place{Service: c.Admin().Meta, Dir: rfs.RootInode, IsDir: true}
+func (c *cluster) root() *subtree.Scope {
+	return &subtree.Scope{Service: c.Admin().Meta, Dir: rfs.RootInode, IsDir: true}
 }
 
 func startSharing(t *testing.T, dir string) *sharing {

@@ -24,8 +24,8 @@ const (
 	maxWorkers = 32
 	// lookers is how many suspects are looked at again at the same time.
 	lookers = 8
-	// answerRoom is the memory for an answer, in bytes.
-	answerRoom = 128 << 10
+	// answerBytes is the memory for an answer, in bytes.
+	answerBytes = 128 << 10
 	// answerTime bounds a request to a target. A repair may take longer.
 	answerTime, repairTime = 5 * time.Second, 20 * time.Second
 	// silence is how long the check waits for a target that does not answer. The metadata service declares it down before.
@@ -305,7 +305,7 @@ func (c *checker) ask(m *placement.Map, d time.Duration) server.Ask {
 		}
 		ctx, cancel := context.WithTimeout(ctx, d)
 		defer cancel()
-		buf, err := c.cfg.Arena.Get(ctx, answerRoom)
+		buf, err := c.cfg.Arena.Get(ctx, answerBytes)
 		if err != nil {
 			return nil, page, err
 		}

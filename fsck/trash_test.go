@@ -22,7 +22,7 @@ func TestUnreachableTrash(t *testing.T) { synctest.Test(t, testUnreachableTrash)
 
 func testUnreachableTrash(t *testing.T) {
 	c, ctx, must := startCluster(t, t.TempDir()), t.Context(), metatest.Must[attr.Attr](t)
-	root := &subtree.Place{Service: c.Admin().Meta, Dir: rfs.RootInode, IsDir: true}
+	root := &subtree.Scope{Service: c.Admin().Meta, Dir: rfs.RootInode, IsDir: true}
 	metatest.OK(t, root.SetTrash(ctx, time.Hour))
 	fs, end := c.connect()
 	group := must(fs.Mkdir(ctx, rfs.RootInode, "group", 0o755, 0, 0)).Inode

@@ -223,16 +223,16 @@ TAKE(pwritev2, (int fd, const struct iovec *iov, int count, off_t at, int flags)
 /* Programs that were built with _FORTIFY_SOURCE call these. */
 _Noreturn void __chk_fail(void);
 
-EXPORT ssize_t __read_chk(int fd, void *buf, size_t len, size_t room)
+EXPORT ssize_t __read_chk(int fd, void *buf, size_t len, size_t buflen)
 {
-	if (len > room)
+	if (len > buflen)
 		__chk_fail();
 	return read(fd, buf, len);
 }
 
-EXPORT ssize_t __pread_chk(int fd, void *buf, size_t len, off_t at, size_t room)
+EXPORT ssize_t __pread_chk(int fd, void *buf, size_t len, off_t at, size_t buflen)
 {
-	if (len > room)
+	if (len > buflen)
 		__chk_fail();
 	return pread(fd, buf, len, at);
 }

@@ -54,7 +54,7 @@ func putBytes(d *DevCluster) (n int64) {
 
 // A plain write of a block costs three blocks. The folds that may follow count here, too.
 func TestASmallWriteIntoSharedBytesIsSmall(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Scope) {
 		was, block := noise(1, 2*smallStripe), noise(2, rfs.BlockSize)
 		other := newTenant(x.T, d)
 		for _, name := range []string{"source", "old", "watched"} {
@@ -82,7 +82,7 @@ func TestASmallWriteIntoSharedBytesIsSmall(t *testing.T) {
 
 // Beside a kernel that keeps pages, a write first copies the two blocks that it touches.
 func TestAWriteThroughCopiesOnlyItsBlocks(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Scope) {
 		want, block := noise(1, smallStripe), noise(2, rfs.BlockSize)
 		x.write("/a/source", want, 0)
 		x.cp("/a/source", "/a/clone")
@@ -104,7 +104,7 @@ func TestAWriteThroughCopiesOnlyItsBlocks(t *testing.T) {
 }
 
 func TestWritesIntoACloneShareTheirCommands(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Scope) {
 		const stripes = 8
 		want := noise(1, stripes*smallStripe)
 		x.write("/a/source", want, 0)
@@ -138,7 +138,7 @@ func TestRandomWritesLeaveFewExtents(t *testing.T) {
 	const record, writes = 64, 240
 	for _, writers := range []int{1, 3} {
 		order := rand.New(rand.NewPCG(testseed.Of(t), 0)).Perm(smallStripe / record)[:writes]
-		withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+		withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Scope) {
 			was, news := noise(1, smallStripe), noise(2, smallStripe)
 			x.write("/a/source", was, 0)
 			x.cp("/a/source", "/a/clone")
@@ -171,7 +171,7 @@ func TestRandomWritesLeaveFewExtents(t *testing.T) {
 // one that was never shared.
 func TestSharedBytesAreFreedInPart(t *testing.T) {
 	const stripes, size = 6, 6 * smallStripe
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Scope) {
 		was := noise(1, size)
 		for i, change := range []func(name string) []byte{
 			func(name string) []byte { x.shrink(name, smallStripe); return was[:smallStripe] },
@@ -223,7 +223,7 @@ func TestSharedBytesAreFreedInPart(t *testing.T) {
 func TestOldGenerationsAreFreed(t *testing.T) {
 	const generations, step = 12, 5000
 	for _, watched := range []bool{false, true} {
-		withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+		withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Scope) {
 			other, db, log := newTenant(x.T, d), noise(1, smallStripe), noise(2, smallStripe/2)
 			x.write("/a/db", db, 0)
 			x.write("/a/log", log, 0)

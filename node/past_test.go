@@ -22,7 +22,7 @@ type tenant struct {
 	*client.FS
 	*testing.T
 	cluster *Cluster
-	root    *subtree.Place
+	root    *subtree.Scope
 }
 
 func newTenant(t *testing.T, d *DevCluster) *tenant {
@@ -30,7 +30,7 @@ func newTenant(t *testing.T, d *DevCluster) *tenant {
 	if err != nil {
 		t.Fatal(err)
 	}
-	x := &tenant{T: t, cluster: c, root: &subtree.Place{Service: c.Meta, Dir: rfs.RootInode, IsDir: true}}
+	x := &tenant{T: t, cluster: c, root: &subtree.Scope{Service: c.Meta, Dir: rfs.RootInode, IsDir: true}}
 	x.FS, err = c.Files(t.Context())
 	x.ok(err)
 	t.Cleanup(func() { x.ok(errors.Join(x.Close(context.Background()), c.Close())) })

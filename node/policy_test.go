@@ -15,7 +15,7 @@ import (
 // The times of these tests are those of a bubble.
 
 func TestTheNewestSnapshotOutlivesALargeRemoval(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Scope) {
 		ctx, bytes := x.Context(), noise(1, smallStripe)
 		x.ok(top.SetPolicy(ctx, &metapb.SetPolicy{Policy: &metapb.Policy{Held: new(int64(100)), Grace: new(int64(30 * time.Second))}}))
 		x.write("/a/f", bytes, 0)
@@ -41,8 +41,8 @@ func TestTheNewestSnapshotOutlivesALargeRemoval(t *testing.T) {
 }
 
 func TestFlushesForSnapshotsKeepTheirInterval(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
-		root := &subtree.Place{Service: top.Service, Dir: rfs.RootInode, IsDir: true}
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Scope) {
+		root := &subtree.Scope{Service: top.Service, Dir: rfs.RootInode, IsDir: true}
 		x.ok(root.SetPolicy(x.Context(), &metapb.SetPolicy{Policy: &metapb.Policy{FlushInterval: new(int64(10 * time.Second))}}))
 		began := time.Now()
 		x.snapshot(top, "s")

@@ -26,11 +26,11 @@ import (
 const smallStripe = 4 * 64 << 10
 
 // account makes a directory with a quota.
-func (x *tenant) account(d *DevCluster, name string, limit attr.Quota) *subtree.Place {
+func (x *tenant) account(d *DevCluster, name string, limit attr.Quota) *subtree.Scope {
 	dir, err := x.Mkdir(x.Context(), rfs.RootInode, name, 0o755, 0, 0)
 	x.ok(errors.Join(err, x.SyncDir(x.Context(), rfs.RootInode)))
 	x.ok(d.Admin().Meta.SetQuota(x.Context(), dir.Inode, limit))
-	return &subtree.Place{Service: x.cluster.Meta, Dir: dir.Inode, IsDir: true}
+	return &subtree.Scope{Service: x.cluster.Meta, Dir: dir.Inode, IsDir: true}
 }
 
 func (x *tenant) open(path string, flags client.OpenFlags) *client.File {
@@ -133,7 +133,7 @@ type history struct {
 	*rand.Rand
 	clients   [2]*tenant
 	handles   [2]map[string]*client.File
-	top       *subtree.Place
+	top       *subtree.Scope
 	now       tree
 	snapshots map[string]tree
 	made      int
@@ -355,13 +355,13 @@ func noise(seed uint64, n int) []byte {
 	return p
 }
 
-func (x *tenant) snapshot(top *subtree.Place, name string) {
+func (x *tenant) snapshot(top *subtree.Scope, name string) {
 	x.Helper()
 	_, err := top.CreateSnapshot(x.Context(), name)
 	x.ok(err)
 }
 
-func (x *tenant) names(top *subtree.Place) (names []string, held int64) {
+func (x *tenant) names(top *subtree.Scope) (names []string, held int64) {
 	set, _, err := top.Snapshots(x.Context())
 	x.ok(err)
 	for _, s := range set.GetAll() {
@@ -378,7 +378,7 @@ func (x *tenant) fails(want, got error) {
 }
 
 // withTenant runs a test on a cluster with one replica, in the account /a.
-func withTenant(t *testing.T, limit attr.Quota, test func(d *DevCluster, x *tenant, top *subtree.Place)) {
+func withTenant(t *testing.T, limit attr.Quota, test func(d *DevCluster, x *tenant, top *subtree.Scope)) {
 	synctest.Test(t, func(t *testing.T) {
 		o := small
 		o.Replicas = 1
@@ -390,7 +390,7 @@ func withTenant(t *testing.T, limit attr.Quota, test func(d *DevCluster, x *tena
 
 // A clone takes no space, and a change takes that of its bytes. A file of many unaligned extents is read ahead like any other.
 func TestClonesShareTheirBytes(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Scope) {
 		const parts, part = 300, smallStripe + 4099
 		p := noise(1, 8*smallStripe)
 		src, dst := x.open("/a/src", client.OpenRead|client.OpenWrite), x.open("/a/dst", client.OpenWrite)
@@ -424,7 +424,7 @@ func TestClonesShareTheirBytes(t *testing.T) {
 
 // A snapshot cannot be changed, hides behind a real name, leaves nested accounts out, and keeps its files in their account.
 func TestTheBordersOfASnapshot(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Scope) {
 		ctx, other := x.Context(), x.account(d, "b", attr.Quota{})
 		_, err := x.Lookup(ctx, top.Dir, attr.SnapshotsDir)
 		x.fails(rfs.ErrNotFound, err)
@@ -464,7 +464,7 @@ func TestTheBordersOfASnapshot(t *testing.T) {
 
 // A reader of a snapshot that is removed gets an error, and never the zeros of deleted bytes.
 func TestARemovedSnapshotIsStale(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Scope) {
 		x.write("/a/f", noise(1, smallStripe), smallStripe) // behind a hole, so that no target has to have it
 		for i := range 5 {                                  // the last ones go into a pack
 			x.write(fmt.Sprint("/a/", i), noise(2, 100), 0)
@@ -491,7 +491,7 @@ func TestARemovedSnapshotIsStale(t *testing.T) {
 // The leader makes and removes snapshots by their schedule, and the oldest go when they hold more than the quota.
 func TestSnapshotsFollowTheirRule(t *testing.T) {
 	const size = 2 * smallStripe
-	withTenant(t, attr.Quota{Bytes: 2 * size}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{Bytes: 2 * size}, func(_ *DevCluster, x *tenant, top *subtree.Scope) {
 		for i, want := range []string{"[0] 0", "[0 1] 1", "[0 1 2] 2", "[1 2 3] 2"} {
 			f := x.open("/a/f", client.OpenWrite|client.OpenTruncate)
 			_, err := f.WriteAt(x.Context(), noise(uint64(i), size), 0)
@@ -511,7 +511,7 @@ func TestSnapshotsFollowTheirRule(t *testing.T) {
 }
 
 func TestSnapshotsHoldNoHoles(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Scope) {
 		x.write("/a/f", noise(1, 100), 20*smallStripe)
 		x.snapshot(top, "s")
 		x.ok(x.open("/a/f", client.OpenWrite|client.OpenTruncate).Close(x.Context()))
@@ -522,7 +522,7 @@ func TestSnapshotsHoldNoHoles(t *testing.T) {
 }
 
 func TestADiffHasTheFilesOfWriters(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(_ *DevCluster, x *tenant, top *subtree.Scope) {
 		var files []*client.File
 		for i, size := range []int{100, 2 * smallStripe, 2 * smallStripe} {
 			x.write(fmt.Sprint("/a/", i), noise(1, size), 0)
@@ -545,13 +545,13 @@ func TestADiffHasTheFilesOfWriters(t *testing.T) {
 
 // The end of a job's space frees what its snapshots hold.
 func TestSnapshotsEndWithTheirJob(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Scope) {
 		empty := x.used()
 		space, err := d.Admin().Meta.CreateJob(x.Context(), attr.JobSpec{Name: "1"})
 		x.ok(err)
 		x.write("/jobs/1/large", noise(1, smallStripe), 0)
 		x.write("/jobs/1/small", noise(2, 100), 0)
-		x.snapshot(&subtree.Place{Service: x.cluster.Meta, Dir: space.Inode, IsDir: true}, "s")
+		x.snapshot(&subtree.Scope{Service: x.cluster.Meta, Dir: space.Inode, IsDir: true}, "s")
 		x.write("/jobs/1/large", []byte("x"), 0)
 		_, err = d.Admin().Meta.EndJob(x.Context(), "1", 0)
 		if x.ok(err); x.used() != empty {
@@ -562,7 +562,7 @@ func TestSnapshotsEndWithTheirJob(t *testing.T) {
 
 // A writer that does not yield is named, and the others go on. A clone of its file is refused, so that programs copy.
 func TestASnapshotNamesTheClientThatHoldsItUp(t *testing.T) {
-	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Place) {
+	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Scope) {
 		x.write("/a/f", noise(1, smallStripe), 0)
 		deaf, err := d.Connect()
 		x.ok(err)

@@ -134,24 +134,24 @@ func Replace(m *Map, pool rfs.PoolID, slot rfs.SlotID, index int) (rfs.TargetID,
 func ChooseStart(m *Map, p *Pool, rand func() uint64) rfs.SlotID {
 	n := uint64(len(p.Slots))
 	a, b := rfs.SlotID(rand()%n), rfs.SlotID(rand()%n)
-	if m.room(p, b) > m.room(p, a) {
+	if m.leastFree(p, b) > m.leastFree(p, a) {
 		return b
 	}
 	return a
 }
 
-// room returns the free share of the slot's fullest member, or -1 if the slot cannot be written.
-func (m *Map) room(p *Pool, id rfs.SlotID) float64 {
-	s, room := &p.Slots[id], 1.0
+// leastFree returns the free share of the slot's fullest member, or -1 if the slot cannot be written.
+func (m *Map) leastFree(p *Pool, id rfs.SlotID) float64 {
+	s, least := &p.Slots[id], 1.0
 	if !m.CanWrite(p, s) {
 		return -1
 	}
 	for _, id := range s.Members {
 		if t := m.Target(id); t != nil {
-			room = min(room, t.Free())
+			least = min(least, t.Free())
 		}
 	}
-	return room
+	return least
 }
 
 // assigned returns slots with these members, or nil if a member is twice in a slot, down, draining or gone.

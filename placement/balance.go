@@ -82,8 +82,8 @@ func newQueue(m *Map) *queue {
 	return q
 }
 
-// hasRoom reports whether the target has space for one more position than are moving to it.
-func (q *queue) hasRoom(id rfs.TargetID) bool {
+// hasSpace reports whether the target has space for one more position than are moving to it.
+func (q *queue) hasSpace(id rfs.TargetID) bool {
 	t := q.m.Target(id)
 	return t.Capacity <= 0 || float64(t.Used)+float64(q.coming[id]+1)*q.size <= (1-freeToBegin)*float64(t.Capacity)
 }
@@ -92,7 +92,7 @@ func (q *queue) hasRoom(id rfs.TargetID) bool {
 func (q *queue) withoutFull(view *Map) *Map {
 	open := view.ownTargets()
 	for i := range open.Targets {
-		if t := &open.Targets[i]; !q.hasRoom(t.ID) {
+		if t := &open.Targets[i]; !q.hasSpace(t.ID) {
 			t.State = Down
 		}
 	}
@@ -111,7 +111,7 @@ func (q *queue) level(shares *Map, p *Pool) *placer {
 	pl := newPlacer(shares, p)
 	pl.keep()
 	for t := range pl.targets {
-		if c := &pl.targets[t]; !q.hasRoom(c.id) {
+		if c := &pl.targets[t]; !q.hasSpace(c.id) {
 			c.share = min(c.share, float64(c.load)) // it gives positions, and takes none
 		}
 	}
@@ -204,7 +204,7 @@ func (q *queue) begin() (moves []Move) {
 		case busy[at], q.movesElsewhere(s, mv.Index):
 		case !mv.drains && q.m.SpareMembers(p, s) < int(p.Scheme.M):
 		case !mv.fits && (!mv.drains || fits[at]): // another position of the slot goes first
-		case mv.To != mv.From && (q.coming[mv.To] >= movesAtOnce || q.leaving[mv.From] >= movesAtOnce || !q.hasRoom(mv.To)):
+		case mv.To != mv.From && (q.coming[mv.To] >= movesAtOnce || q.leaving[mv.From] >= movesAtOnce || !q.hasSpace(mv.To)):
 		default:
 			busy[at] = true
 			q.coming[mv.To]++

@@ -73,7 +73,7 @@ func (m *Map) startMove(p *Pool, mv Move) (*Slot, error) {
 // setIncoming changes Incoming[i] in a copy; Incoming becomes nil when it has no target
 // left. A new incoming target has none of the slot's writes yet.
 func (s *Slot) setIncoming(i int, t rfs.TargetID) {
-	s.changePast(func(x *Span) { x.Incoming.Remove(uint8(i)) })
+	s.changeHistory(func(x *Span) { x.Incoming.Remove(uint8(i)) })
 	in := make([]rfs.TargetID, len(s.Members))
 	copy(in, s.Incoming)
 	in[i] = t

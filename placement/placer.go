@@ -95,8 +95,8 @@ func (pl *placer) setLimits() {
 			inHost[c.host]++
 		}
 	}
-	// room returns how many members of one slot the hosts have places for within the limits.
-	room := func(hostLimit, rackLimit int) (n int) {
+	// capacity returns how many members of one slot the hosts have places for within the limits.
+	capacity := func(hostLimit, rackLimit int) (n int) {
 		inRack := make([]int, len(pl.racks))
 		for h, t := range inHost {
 			inRack[pl.hosts[h].rack] += min(t, hostLimit)
@@ -107,13 +107,13 @@ func (pl *placer) setLimits() {
 		return n
 	}
 	host := 1
-	for host < pl.width && room(host, pl.width) < pl.width {
+	for host < pl.width && capacity(host, pl.width) < pl.width {
 		host++
 	}
 	rack := pl.width
-	if m := max(1, int(pl.pool.Scheme.M)); room(host, 1) >= pl.width {
+	if m := max(1, int(pl.pool.Scheme.M)); capacity(host, 1) >= pl.width {
 		rack = 1
-	} else if room(host, m) >= pl.width {
+	} else if capacity(host, m) >= pl.width {
 		rack = m
 	}
 	for i := range pl.hosts {

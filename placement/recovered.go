@@ -20,7 +20,7 @@ func Recovered(m *Map) *Map {
 		for pos := range s.Members {
 			s.Syncing.Add(uint8(pos))
 		}
-		s.changePast(func(x *Span) { x.Behind, x.Incoming = s.Syncing, rfs.ShardSet{} })
+		s.changeHistory(func(x *Span) { x.Behind, x.Incoming = s.Syncing, rfs.ShardSet{} })
 		next.beginEpoch(p, s)
 	}
 	return next

@@ -163,10 +163,10 @@ func (m *Map) setMemberStates(state TargetState, lossy bool, changed []bool) (to
 				s.Syncing.Add(pos)
 			}
 			if member && lossy {
-				s.changePast(func(x *Span) { x.Behind.Add(pos) })
+				s.changeHistory(func(x *Span) { x.Behind.Add(pos) })
 			}
 			if incoming && lossy {
-				s.changePast(func(x *Span) { x.Incoming.Remove(pos) })
+				s.changeHistory(func(x *Span) { x.Incoming.Remove(pos) })
 			}
 			hit = hit || member || incoming
 		}
@@ -242,7 +242,7 @@ func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 		s.setIncoming(i, rfs.TargetID{})
 	}
 	s.Syncing.Remove(uint8(i))
-	s.changePast(func(x *Span) { x.Behind.Remove(uint8(i)) })
+	s.changeHistory(func(x *Span) { x.Behind.Remove(uint8(i)) })
 	s.Lost = s.Lost.Join(x.Lost)
 	m.beginEpoch(p, s)
 	return true

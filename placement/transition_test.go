@@ -185,7 +185,7 @@ func (l *ledger) short() (lost Epochs) {
 }
 
 // The map and a ledger of all writes agree on what each member lacks, whatever happens to the slot's targets.
-func TestPast(t *testing.T) {
+func TestHistory(t *testing.T) {
 	lost := 0
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 7))

@@ -70,8 +70,8 @@ func (d *device) setRegions(regions []region) {
 	d.regions.Store(&regions)
 }
 
-// messageRoom is the locked memory that is kept for the messages of queue pairs: some 1 600 have room in it.
-const messageRoom = 1 << 30
+// messageBytes is the locked memory that is kept for the messages of queue pairs: some 1 600 have room in it.
+const messageBytes = 1 << 30
 
 // spareMemlock returns how many bytes the regions of programs may lock. The arena must still be able to grow, or all links would lose their queue pairs.
 func spareMemlock(cfg *Config) int64 {
@@ -79,7 +79,7 @@ func spareMemlock(cfg *Config) int64 {
 	if unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) != nil || limit.Cur > math.MaxInt64 || mayLockAll() {
 		return math.MaxInt64
 	}
-	own := int64(messageRoom)
+	own := int64(messageBytes)
 	if a, ok := cfg.Memory.(*arena.Arena); ok {
 		own += a.Stats().Limit
 	}

@@ -54,7 +54,7 @@ type WatchOptions struct {
 // goroutine may use it at a time.
 type Watcher struct {
 	c     *Client
-	place *subtree.Place
+	place *subtree.Scope
 	from  *subtree.Watcher
 }
 

@@ -27,7 +27,7 @@ const (
 type traffic struct {
 	started time.Time     // origin of the throttle's times
 	begun   atomic.Int64  // requests of clients so far
-	room    chan struct{} // a piece has ended: another one may begin
+	freed   chan struct{} // a piece has ended: another one may begin
 
 	mu       sync.Mutex // guards throttle
 	throttle throttle
@@ -59,10 +59,10 @@ func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration
 		wait := x.throttle.begin(now, asked, period)
 		x.mu.Unlock()
 		if wait == 0 {
-			pause.Signal(x.room) // there may be room for one more
+			pause.Signal(x.freed) // there may be room for one more
 			return func() { x.endPiece(now, s.opts.ProcessorsBusy()) }, nil
 		}
-		if !pause.Until(ctx, min(wait, time.Second), x.room) {
+		if !pause.Until(ctx, min(wait, time.Second), x.freed) {
 			return nil, ctx.Err()
 		}
 		if why := t.failed.Load(); why != nil {
@@ -76,7 +76,7 @@ func (x *traffic) endPiece(began time.Duration, busy bool) {
 	x.mu.Lock()
 	x.throttle.end(now-began, now, busy)
 	x.mu.Unlock()
-	pause.Signal(x.room)
+	pause.Signal(x.freed)
 }
 
 // periodOf returns the period for work on the slot of a request.

@@ -59,7 +59,7 @@ func testLongListsOfVersions(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	model := c.model()
 	away := c.member(0)
-	for v := range uint32(peer.ListRoom/(200*wire.SegmentSize) + 1) {
+	for v := range uint32(peer.ListBytes/(200*wire.SegmentSize) + 1) {
 		if v == 50 {
 			c.stop(away)
 			c.down(away)

@@ -244,13 +244,13 @@ func New(o Options) (*Server, error) {
 		}
 		s.targets[t.id] = t
 	}
-	s.openRooms()
+	s.newChores()
 	s.removeMetrics = metrics.AddSource(s.measure)
 	return s, nil
 }
 
-// openRooms makes the types that do the work of the server and of each target. Start runs them.
-func (s *Server) openRooms() {
+// newChores makes the types that do the work of the server and of each target. Start runs them.
+func (s *Server) newChores() {
 	o := &s.opts
 	s.host = &chore.Host{Ctx: s.ctx, Go: s.wg.Go, Log: s.log, Tick: o.Tick, Memory: o.Background, Map: s.Map, RefreshMap: s.refreshMap, Send: s.send}
 	s.healer = heal.New(s.host, o.Heavy, maps.Keys(s.targets))

@@ -118,7 +118,7 @@ func (h *throttle) begin(now, asked, period time.Duration) (wait time.Duration) 
 		idle = true
 	}
 	if left := min(h.begun+period, asked+chore.MaxWait) - now; !idle && left > 0 {
-		if wait = h.room(now); wait > 0 {
+		if wait = h.delay(now); wait > 0 {
 			return min(wait, left)
 		}
 	}
@@ -127,8 +127,8 @@ func (h *throttle) begin(now, asked, period time.Duration) (wait time.Duration) 
 	return 0
 }
 
-// room returns how long the clients' requests keep a piece from beginning.
-func (h *throttle) room(now time.Duration) time.Duration {
+// delay returns how long the clients' requests keep a piece from beginning.
+func (h *throttle) delay(now time.Duration) time.Duration {
 	if alone := aloneTime - time.Duration(uint64(now)%uint64(aloneEvery)); alone > 0 {
 		return alone
 	}

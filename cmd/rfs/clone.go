@@ -65,7 +65,7 @@ func (f *cloneFlags) run(o *options, c *cobra.Command, paths []string, done stri
 	}
 	f.Progress, f.Quiet, f.List = c.ErrOrStderr(), f.Quiet || o.json, f.List || f.zero
 	var results []admin.Cloned
-	err := o.withPlacesAndFiles(c, true, func(open subtree.Opener, fs *client.FS) (failed error) {
+	err := o.withScopesAndFiles(c, true, func(open subtree.Opener, fs *client.FS) (failed error) {
 		f.Open, f.FS = open, fs
 		for _, path := range paths {
 			r, err := do(&f.Cloner, path)

@@ -53,7 +53,7 @@ The default is the working directory then. Directories that you may not read are
 				scan.Depth = &depth
 			}
 			list.Out, list.JSON = c.OutOrStdout(), o.json
-			return errors.Join(o.search(c, args, true, exact, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+			return errors.Join(o.search(c, args, true, exact, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 				if cli.Terminal(list.Out) != nil { // the lines show the progress
 					s.Counter.End()
 				}
@@ -159,18 +159,18 @@ func (q *quotaOwners) ids() (uids, gids []uint32, _ error) {
 	return uids, gids, err
 }
 
-// withPlaces runs do with the Opener of the command's paths. With patient it waits for the cluster for ever, unless --timeout says otherwise.
-func (o *options) withPlaces(c *cobra.Command, patient bool, do func(subtree.Opener) error) error {
-	return o.withPlacesAndFiles(c, patient, func(open subtree.Opener, _ *client.FS) error { return do(open) })
+// withScopes runs do with the Opener of the command's paths. With patient it waits for the cluster for ever, unless --timeout says otherwise.
+func (o *options) withScopes(c *cobra.Command, patient bool, do func(subtree.Opener) error) error {
+	return o.withScopesAndFiles(c, patient, func(open subtree.Opener, _ *client.FS) error { return do(open) })
 }
 
-// withPlacesAndFiles is withPlaces that also passes the client. That is nil if the paths are local.
-func (o *options) withPlacesAndFiles(c *cobra.Command, patient bool, do func(subtree.Opener, *client.FS) error) (err error) {
+// withScopesAndFiles is withScopes that also passes the client. That is nil if the paths are local.
+func (o *options) withScopesAndFiles(c *cobra.Command, patient bool, do func(subtree.Opener, *client.FS) error) (err error) {
 	if !patient {
 		o.timeout = o.askTimeout()
 	}
 	if o.asksMount() {
-		return o.withMounts(c, o.timeout, func(m *admin.Mounts) error { return do(m.Places(), nil) })
+		return o.withMounts(c, o.timeout, func(m *admin.Mounts) error { return do(m.Scopes(), nil) })
 	}
 	fs, err := o.files(c.Context())
 	if err != nil {
@@ -178,8 +178,8 @@ func (o *options) withPlacesAndFiles(c *cobra.Command, patient bool, do func(sub
 	}
 	defer func() { err = errors.Join(err, fs.End()) }()
 	missed := false // a path, and not a snapshot
-	err = do(func(ctx context.Context, path string, follow bool) (*subtree.Place, error) {
-		p, err := fs.Places()(ctx, path, follow)
+	err = do(func(ctx context.Context, path string, follow bool) (*subtree.Scope, error) {
+		p, err := fs.Scopes()(ctx, path, follow)
 		missed = missed || errors.Is(err, rfs.ErrNotFound)
 		return p, err
 	}, fs.FS)
@@ -190,23 +190,23 @@ func (o *options) withPlacesAndFiles(c *cobra.Command, patient bool, do func(sub
 }
 
 // A locator finds the place of a path.
-type locator func(open subtree.Opener, ctx context.Context, path string) (*subtree.Place, error)
+type locator func(open subtree.Opener, ctx context.Context, path string) (*subtree.Scope, error)
 
-func exact(open subtree.Opener, ctx context.Context, path string) (*subtree.Place, error) { //nolint:revive // as a method of Opener has it
+func exact(open subtree.Opener, ctx context.Context, path string) (*subtree.Scope, error) { //nolint:revive // as a method of Opener has it
 	return open(ctx, path, false)
 }
 
-func followed(open subtree.Opener, ctx context.Context, path string) (*subtree.Place, error) { //nolint:revive // as a method of Opener has it
+func followed(open subtree.Opener, ctx context.Context, path string) (*subtree.Scope, error) { //nolint:revive // as a method of Opener has it
 	return open(ctx, path, true)
 }
 
 // search runs do for the place of each path, also after one has failed. With strict, a directory that the user may not read is named, and is an error.
-func (o *options) search(c *cobra.Command, paths []string, strict bool, locate locator, do func(context.Context, *admin.Search, *subtree.Place) error) error {
+func (o *options) search(c *cobra.Command, paths []string, strict bool, locate locator, do func(context.Context, *admin.Search, *subtree.Scope) error) error {
 	if len(paths) == 0 {
 		paths = []string{map[bool]string{true: ".", false: "/"}[o.asksMount()]}
 	}
 	command, closed := commandName(c), 0
-	err := o.withPlaces(c, false, func(open subtree.Opener) (failed error) {
+	err := o.withScopes(c, false, func(open subtree.Opener) (failed error) {
 		for _, path := range paths {
 			p, err := locate(open, c.Context(), path)
 			if err == nil {
@@ -245,7 +245,7 @@ func (o *options) duBy(c *cobra.Command, paths []string, by string) error {
 		return cli.Usage("--by %s: want user or age", cli.Name(by))
 	}
 	all := []admin.Share{}
-	err := o.search(c, paths, true, exact, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+	err := o.search(c, paths, true, exact, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 		shares, err := s.Shares(ctx, p, by == "age")
 		if err == nil {
 			all = append(all, shares...)

@@ -53,7 +53,7 @@ mount. They take local paths then, and do what your permissions allow. "hash", "
 	o.flags(root)
 	root.AddGroup(
 		&cobra.Group{ID: "files", Title: "Files:"},
-		&cobra.Group{ID: "past", Title: "Finding, restoring and watching files:"},
+		&cobra.Group{ID: "retention", Title: "Finding, restoring and watching files:"},
 		&cobra.Group{ID: "jobs", Title: "Jobs:"},
 		&cobra.Group{ID: "cluster", Title: "The cluster:"},
 		&cobra.Group{ID: "play", Title: "Trying it:"})
@@ -73,7 +73,7 @@ mount. They take local paths then, and do what your permissions allow. "hash", "
 	job := newJob(o)
 	explainWaits(job, o.jobConfigOf)
 	group("files", mount, newUmount(o), remote(newPut(o)), remote(newGet(o)), remote(newClone(o)), newHash(o), newDiff(o), newSync(o), remote(newLs(o)), remote(newStat(o)), remote(newMkdir(o)), remote(newRm(o)), remote(newQuota(o)), remote(newDu(o)), newCache(o))
-	group("past", remote(newFind(o)), remote(newTrash(o)), remote(newPurge(o)), remote(newSnapshot(o)), remote(newWatch(o)), remote(newWait(o)), remote(newPolicy(o)))
+	group("retention", remote(newFind(o)), remote(newTrash(o)), remote(newPurge(o)), remote(newSnapshot(o)), remote(newWatch(o)), remote(newWait(o)), remote(newPolicy(o)))
 	group("jobs", job, remote(newStock(o)), newOndemand(o), newRun())
 	group("cluster", remote(newStatus(o)), newTop(o), remote(newTrace(o)), remote(newPool(o)), remote(newTarget(o)), remote(newNode(o)), remote(newMeta(o)), remote(newClients(o)), remote(newCluster(o)), remote(newFsck(o)), newConfig(o), newNet(o), newDoctor(o))
 	group("play", newDev(), newDemo())

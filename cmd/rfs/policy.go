@@ -92,7 +92,7 @@ func ifGiven[T any](c *cobra.Command, flag string, value T) *T {
 // policies prints the policies of some paths, after a change unless that is nil.
 func (o *options) policies(c *cobra.Command, paths []string, change *metapb.SetPolicy) error {
 	var all []admin.PathPolicy
-	err := o.search(c, paths, true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Place) error {
+	err := o.search(c, paths, true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Scope) error {
 		if change != nil {
 			if err := p.SetPolicy(ctx, change); err != nil {
 				return err

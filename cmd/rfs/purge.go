@@ -93,7 +93,7 @@ A new or changed rule removes nothing for the time of --warn, and for 2 minutes 
 // tryPurge lists the files that a rule would remove first.
 func (o *options) tryPurge(c *cobra.Command, dirs []string, rule *metapb.AgeRule) error {
 	return o.listFound(c, dirs, &admin.FileList{Long: true}, followed, "would be purged", func(io.Writer, *metapb.SubtreeReply) {},
-		func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+		func(ctx context.Context, s *admin.Search, p *subtree.Scope) ([]subtree.Hit, error) {
 			if err := p.Itself(); err != nil {
 				return nil, err
 			}
@@ -122,7 +122,7 @@ from which the file may go.
 			if c.Flags().Changed("within") {
 				due.Within = new(int64(within))
 			}
-			return o.listFound(c, args, &list, exact, "to be purged", admin.ShowRules, func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+			return o.listFound(c, args, &list, exact, "to be purged", admin.ShowRules, func(ctx context.Context, s *admin.Search, p *subtree.Scope) ([]subtree.Hit, error) {
 				return s.Due(ctx, p, f, due)
 			})
 		},

@@ -52,7 +52,7 @@ the newest stays for a day ("rfs policy"). A --max-held that is set with a key i
 			if len(args) == 2 && args[1] == "" {
 				return cli.Usage("snapshot create: the name is empty")
 			}
-			return o.search(c, args[:1], true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+			return o.search(c, args[:1], true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 				s.Counter.End()
 				made, err := p.CreateSnapshot(ctx, append(args, "")[1])
 				return answer(o, c, admin.SnapshotOf(made), err, func(w io.Writer, s admin.Snapshot) { fmt.Fprintln(w, cli.Name(s.Name)) })
@@ -79,7 +79,7 @@ func (r *ruleFlags) set(o *options, c *cobra.Command, args []string) error {
 	} else if len(args) > 1 {
 		return cli.Usage("snapshot create: --every, --keep and --max-held change settings, and take no NAME")
 	}
-	return o.search(c, args, true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+	return o.search(c, args, true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 		s.Counter.End()
 		set, _, err := p.Snapshots(ctx)
 		if err != nil {
@@ -115,7 +115,7 @@ are what that quota counted at the time. The last lines name the snapshots that 
 		Example: "  rfs snapshot ls /scratch/physics\n  rfs snapshot ls --json --local . | jq '.[0].held_bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
 			var all []admin.Snapshots
-			err := o.search(c, args, true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Place) error {
+			err := o.search(c, args, true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Scope) error {
 				s, err := admin.ListSnapshots(ctx, p)
 				if err == nil {
 					all = append(all, s)
@@ -158,7 +158,7 @@ func newSnapshotRm(o *options) *cobra.Command {
 		Args:    cli.Args(cobra.MinimumNArgs(2)), ValidArgsFunction: o.completeAfterDir(256),
 		RunE: func(c *cobra.Command, args []string) error {
 			removed := []string{}
-			err := o.search(c, args[:1], true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Place) (missing error) {
+			err := o.search(c, args[:1], true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Scope) (missing error) {
 				for _, name := range args[1:] {
 					if err := p.RemoveSnapshot(ctx, name); err == nil {
 						removed = append(removed, name)
@@ -192,7 +192,7 @@ that are neither synced nor closed. Directories that you may not read are left o
 		Example: "  rfs snapshot diff /scratch/physics before-update\n  rfs snapshot diff run7 monday tuesday --json",
 		Args:    cli.Args(cobra.RangeArgs(2, 3)), ValidArgsFunction: o.completeAfterDir(2),
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.search(c, args[:1], true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+			return o.search(c, args[:1], true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 				all, err := s.Diff(ctx, p, args[1], append(args, "")[2])
 				s.Counter.End()
 				return answer(o, c, all, err, func(w io.Writer, all []admin.Change) { admin.ShowChanges(w, all, zero) })
@@ -266,7 +266,7 @@ func (o *options) completeAfterDir(names int) cobra.CompletionFunc {
 func (o *options) snapshotNames(c *cobra.Command, paths []string) (names []string) {
 	o.timeout = cmp.Or(o.timeout, 2*time.Second)
 	c.SetErr(io.Discard)
-	_ = o.search(c, paths, false, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Place) error { // then there are none
+	_ = o.search(c, paths, false, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Scope) error { // then there are none
 		s, err := admin.ListSnapshots(ctx, p)
 		names = namesOf(s)
 		return err

@@ -43,7 +43,7 @@ With --keep 0 the trash takes no more files, and keeps those that it has as befo
 			if !c.Flags().Changed("keep") {
 				return cli.Usage("trash set: say how long files are kept, like --keep 3d")
 			}
-			return o.showSettings(c, args, admin.ShowTrash, func(ctx context.Context, p *subtree.Place) error { return p.SetTrash(ctx, keep) })
+			return o.showSettings(c, args, admin.ShowTrash, func(ctx context.Context, p *subtree.Scope) error { return p.SetTrash(ctx, keep) })
 		},
 	}
 	c.Flags().Var(when.Span(&keep, 0), "keep", "keep removed files for `TIME`, like 3d; 0: take no more")
@@ -60,15 +60,15 @@ func newTrashShow(o *options) *cobra.Command {
 					fmt.Fprintf(w, "It has %v in all.\n", admin.Tally{Names: int(t.GetFiles()), Bytes: t.GetBytes()})
 				}
 				admin.ShowRules(w, &metapb.SubtreeReply{Rules: rules.GetRules()})
-			}, func(_ context.Context, p *subtree.Place) error { return p.Itself() })
+			}, func(_ context.Context, p *subtree.Scope) error { return p.Itself() })
 		},
 	}
 }
 
 // showSettings prints the settings of each directory, after a step.
-func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Writer, *metapb.SubtreeReply), step func(context.Context, *subtree.Place) error) error {
+func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Writer, *metapb.SubtreeReply), step func(context.Context, *subtree.Scope) error) error {
 	all := []admin.Settings{}
-	err := o.search(c, dirs, true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+	err := o.search(c, dirs, true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 		s.Counter.End()
 		if err := step(ctx, p); err != nil {
 			return err
@@ -111,7 +111,7 @@ func newTrashLs(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return o.listFound(c, args, &list, subtree.Opener.Removed, "in the trash", admin.ShowTrash, func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+			return o.listFound(c, args, &list, subtree.Opener.Removed, "in the trash", admin.ShowTrash, func(ctx context.Context, s *admin.Search, p *subtree.Scope) ([]subtree.Hit, error) {
 				return s.Ghosts(ctx, p, f)
 			})
 		},
@@ -123,11 +123,11 @@ func newTrashLs(o *options) *cobra.Command {
 
 // listFound lists what find finds for each path. Its sum, and the settings that apply, go to standard error.
 func (o *options) listFound(c *cobra.Command, paths []string, list *admin.FileList, locate locator, what string, show func(io.Writer, *metapb.SubtreeReply),
-	find func(context.Context, *admin.Search, *subtree.Place) ([]subtree.Hit, error),
+	find func(context.Context, *admin.Search, *subtree.Scope) ([]subtree.Hit, error),
 ) error {
 	list.Out, list.JSON = c.OutOrStdout(), o.json
 	var notes []func()
-	err := o.search(c, paths, false, locate, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+	err := o.search(c, paths, false, locate, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 		all, err := find(ctx, s, p)
 		if s.Counter.End(); err != nil {
 			return err
@@ -185,7 +185,7 @@ The exit code is 4 if the trash has nothing there, and 1 if nothing came back, o
 		if err != nil {
 			return err
 		}
-		find := func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, admin.Unwanted, error) {
+		find := func(ctx context.Context, s *admin.Search, p *subtree.Scope) ([]subtree.Hit, admin.Unwanted, error) {
 			if !forget {
 				return s.ToRestore(ctx, p, f, all)
 			}
@@ -194,7 +194,7 @@ The exit code is 4 if the trash has nothing there, and 1 if nothing came back, o
 		}
 		if dryRun {
 			return o.listFound(c, args, &admin.FileList{Long: true}, subtree.Opener.Removed, "to be "+done, admin.ShowTrash,
-				func(ctx context.Context, s *admin.Search, p *subtree.Place) ([]subtree.Hit, error) {
+				func(ctx context.Context, s *admin.Search, p *subtree.Scope) ([]subtree.Hit, error) {
 					ghosts, unwanted, err := find(ctx, s, p)
 					if s.Counter.End(); !o.json {
 						unwanted.Show(c.ErrOrStderr())
@@ -213,11 +213,11 @@ The exit code is 4 if the trash has nothing there, and 1 if nothing came back, o
 }
 
 // A ghostFinder returns the ghosts that are to leave the trash, and those that are not.
-type ghostFinder func(context.Context, *admin.Search, *subtree.Place) ([]subtree.Hit, admin.Unwanted, error)
+type ghostFinder func(context.Context, *admin.Search, *subtree.Scope) ([]subtree.Hit, admin.Unwanted, error)
 
 func (o *options) undelete(c *cobra.Command, paths []string, forget bool, done string, find ghostFinder) error {
 	results := []admin.Undeleted{}
-	err := o.search(c, paths, false, subtree.Opener.Removed, func(ctx context.Context, s *admin.Search, p *subtree.Place) error {
+	err := o.search(c, paths, false, subtree.Opener.Removed, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 		all, unwanted, err := find(ctx, s, p)
 		if err == nil && len(all)+len(unwanted.Skipped) == 0 && !forget {
 			var rules *metapb.SubtreeReply

@@ -47,7 +47,7 @@ of a move), %k (the cursor), %n (a new line), %0 (a zero byte) and %%.
 			if err := w.parse(o); err != nil {
 				return err
 			}
-			return o.withPlaces(c, true, func(open subtree.Opener) error {
+			return o.withScopes(c, true, func(open subtree.Opener) error {
 				if err := w.run(c, open, args[0]); err != nil {
 					return fmt.Errorf("watch %s: %w", cli.Name(args[0]), admin.Plain(err))
 				}
@@ -154,7 +154,7 @@ of a link or a directory on the way that was replaced. Links with absolute paths
 ` + localHelp,
 		Example: "  rfs wait --local out/step3/result.h5 --for 10m && postprocess", Args: cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.withPlacesAndFiles(c, true, func(open subtree.Opener, fs *client.FS) error {
+			return o.withScopesAndFiles(c, true, func(open subtree.Opener, fs *client.FS) error {
 				ctx, stop := endAfter(c.Context(), limit)
 				defer stop()
 				for _, path := range args {

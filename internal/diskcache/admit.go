@@ -22,8 +22,8 @@ const (
 	fullTime = time.Minute
 )
 
-// room is the store's space, and the history that decides who gets it.
-type room struct {
+// admission is the store's space, and the history that decides who gets it.
+type admission struct {
 	used    int64 // the cost of the segments, and of the arrivals
 	fits    int64 // the bytes that the disk could take; they count until fullEnd
 	fullEnd time.Time
@@ -44,14 +44,14 @@ type use struct {
 
 // limit returns how much the store may take now. mu is held.
 func (s *Store) limit() int64 {
-	if time.Now().Before(s.room.fullEnd) {
-		return s.room.fits
+	if time.Now().Before(s.admission.fullEnd) {
+		return s.admission.fits
 	}
 	return s.cfg.Size
 }
 
 // noteHit notes the use of a piece. mu is held.
-func (s *Store) noteHit(g *segment, r Request, at *place) {
+func (s *Store) noteHit(g *segment, r Request, at *pieceAddr) {
 	if at.round != g.round+1 {
 		at.round = g.round + 1
 		s.index[r.Key] = *at
@@ -60,20 +60,20 @@ func (s *Store) noteHit(g *segment, r Request, at *place) {
 	if g.touched < g.cost/useShare && !r.Insist {
 		return
 	}
-	s.room.clock++
-	g.used, g.round, g.touched = s.room.clock, g.round+1, 0
+	s.admission.clock++
+	g.used, g.round, g.touched = s.admission.clock, g.round+1, 0
 }
 
 // admit notes a miss, and reports whether the piece gets room. mu is held.
 func (s *Store) admit(r Request) bool {
 	cost := Cost(r.Size)
-	s.room.clock += cost * int64(r.Len) / int64(r.Size)
-	if s.room.used+cost > s.limit() {
+	s.admission.clock += cost * int64(r.Len) / int64(r.Size)
+	if s.admission.used+cost > s.limit() {
 		before := s.noteMiss(r.Key)
 		if before == 0 && !r.Insist {
 			return false
 		}
-		for s.room.used+cost > s.limit() {
+		for s.admission.used+cost > s.limit() {
 			g := s.leastUsed()
 			if g == nil || g.used >= before && !r.Insist {
 				return false
@@ -82,13 +82,13 @@ func (s *Store) admit(r Request) bool {
 			s.push(job{do: func(w *writer) error { return w.remove(g) }})
 		}
 	}
-	s.room.used += cost
+	s.admission.used += cost
 	return true
 }
 
 // noteMiss notes that a full store lacks a piece. The piece may replace segments that were last used before the time that it returns. mu is held.
 func (s *Store) noteMiss(key Key) (before int64) {
-	r := &s.room
+	r := &s.admission
 	if r.misses == nil {
 		r.misses = make([]miss, max(s.cfg.Size/missBytes, 1<<12))
 	}
@@ -124,6 +124,6 @@ func (s *Store) forget(g *segment) (pieces int) {
 		}
 	}
 	delete(s.segments, g.number)
-	s.room.used -= g.cost
+	s.admission.used -= g.cost
 	return pieces
 }

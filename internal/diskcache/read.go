@@ -104,7 +104,7 @@ func (s *Store) arrived(a *arrival, failed error) {
 		s.queue.bytes -= len(a.buf.mem)
 	}
 	if failed != nil {
-		s.room.used -= Cost(a.Size)
+		s.admission.used -= Cost(a.Size)
 	}
 	a.buf.Release()
 }
@@ -132,7 +132,7 @@ type diskRead struct {
 var errChecksum = errors.New("a checksum does not match")
 
 // readAt reads a piece from the disk. It releases mu meanwhile. With again, the piece is not at that place, or the disk hangs.
-func (s *Store) readAt(ctx context.Context, r Request, at place) (p []byte, b *Buffer, again bool) {
+func (s *Store) readAt(ctx context.Context, r Request, at pieceAddr) (p []byte, b *Buffer, again bool) {
 	g := s.segments[at.segment]
 	s.noteHit(g, r, &at)
 	d := &diskRead{Request: r, file: g.data, off: int64(at.off), atDisk: s.atDisk, done: make(chan struct{})}

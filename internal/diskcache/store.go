@@ -59,21 +59,21 @@ type Store struct {
 	ended       chan struct{} // closed when the writer has ended
 	unpublish   func()
 
-	mu       sync.Mutex // guards all below; never held during a call to the disk
-	down     error      // why the store has no directory; nil: it has one
-	overdue  int        // reads that their callers have given up
-	restEnd  time.Time  // the disk is not read before this time
-	far      bool       // the last read had to wait for the disk
-	index    map[Key]place
-	segments map[uint32]*segment
-	arriving map[Key]*arrival // pieces that are being fetched, or wait for the disk
-	queue    queue
-	room     room
-	counts   Counts
+	mu        sync.Mutex // guards all below; never held during a call to the disk
+	down      error      // why the store has no directory; nil: it has one
+	overdue   int        // reads that their callers have given up
+	restEnd   time.Time  // the disk is not read before this time
+	far       bool       // the last read had to wait for the disk
+	index     map[Key]pieceAddr
+	segments  map[uint32]*segment
+	arriving  map[Key]*arrival // pieces that are being fetched, or wait for the disk
+	queue     queue
+	admission admission
+	counts    Counts
 }
 
-// A place is where a piece lies.
-type place struct {
+// A pieceAddr is where a piece lies.
+type pieceAddr struct {
 	segment, off uint32
 	round        uint32 // of the segment, in which the piece was last read
 }
@@ -115,7 +115,7 @@ func Open(cfg Config) *Store {
 		cfg: cfg, segmentSize: min(max(cfg.Size/512, min(cfg.Size/16, 4<<20)), 1<<30), stop: stop, atDisk: make(chan struct{}, maxReads),
 		wake: make(chan struct{}, 1), ended: make(chan struct{}), down: errOpening, arriving: map[Key]*arrival{},
 	}
-	s.room.clock = apart * s.segmentSize // later than the use of the segments on the disk
+	s.admission.clock = apart * s.segmentSize // later than the use of the segments on the disk
 	s.unpublish = metrics.AddSource(s.measure)
 	tried := make(chan struct{}, 1)
 	go s.run(ctx, tried)
@@ -157,7 +157,7 @@ func (s *Store) Has(key Key) bool {
 func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := Status{Dir: s.cfg.Name, Size: s.cfg.Size, Used: s.room.used, Pieces: len(s.index), Counts: s.counts}
+	st := Status{Dir: s.cfg.Name, Size: s.cfg.Size, Used: s.admission.used, Pieces: len(s.index), Counts: s.counts}
 	switch err := s.problem(); {
 	case err != nil:
 		st.Problem = err.Error()

@@ -43,8 +43,8 @@ func open(t *testing.T, disk *vfs.Disk, size int64, sizeOf func(int) int) *scene
 	return s
 }
 
-// withRoomFor opens a new store for so many small pieces.
-func withRoomFor(t *testing.T, pieces int) *scene {
+// withCapacity opens a new store for so many small pieces.
+func withCapacity(t *testing.T, pieces int) *scene {
 	return open(t, vfs.NewDisk(0), int64(pieces)*diskcache.LeastCost, small)
 }
 
@@ -149,7 +149,7 @@ const (
 
 func TestGoldenBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := withRoomFor(t, 100)
+		s := withCapacity(t, 100)
 		for i, text := range []string{"hello", "rfs"} {
 			p := diskcache.Piece{Key: diskcache.Key{0: byte(1 + i), 15: 0xff}, Size: len(text)}
 			_, buf := s.Read(t.Context(), diskcache.Request{Piece: p, Len: 1}, func(b []byte) error { copy(b, text); return nil })
@@ -268,9 +268,9 @@ func FuzzSegment(f *testing.F) {
 }
 
 func TestABadDisk(t *testing.T) {
-	const room = 256
+	const capacity = 256
 	begin := func(t *testing.T) *scene {
-		s := withRoomFor(t, room)
+		s := withCapacity(t, capacity)
 		s.read(span(0, 32))
 		return s
 	}
@@ -349,7 +349,7 @@ func TestABadDisk(t *testing.T) {
 
 func TestOneReadFetchesForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := withRoomFor(t, 100)
+		s := withCapacity(t, 100)
 		p, _ := s.piece(0)
 		slow := func(err error) {
 			_, buf := s.Read(t.Context(), diskcache.Request{Piece: p, Len: 1}, func(b []byte) error { time.Sleep(time.Hour); clear(b); return err })
@@ -378,70 +378,70 @@ func TestOneReadFetchesForAll(t *testing.T) {
 }
 
 func TestWhatAFullStoreKeeps(t *testing.T) {
-	const room = 256
+	const capacity = 256
 	inBubble(t, "a scan takes nothing away", func(t *testing.T) {
-		s := withRoomFor(t, room)
-		s.read(span(0, room/2))
-		for _, i := range span(1000, 4*room) {
+		s := withCapacity(t, capacity)
+		s.read(span(0, capacity/2))
+		for _, i := range span(1000, 4*capacity) {
 			s.read([]int{i, i, i, i - 1}) // ranks side by side
 		}
-		s.wantHits(span(0, room/2), room/2, room/2)
+		s.wantHits(span(0, capacity/2), capacity/2, capacity/2)
 	})
-	for name, file := range map[string]int{"in order": 4 * room, "small files at random": 1, "large files at random": 32} {
+	for name, file := range map[string]int{"in order": 4 * capacity, "small files at random": 1, "large files at random": 32} {
 		inBubble(t, "epochs hit in proportion: "+name, func(t *testing.T) {
-			s, r := withRoomFor(t, room), rand.New(rand.NewPCG(testseed.Of(t), 0))
+			s, r := withCapacity(t, capacity), rand.New(rand.NewPCG(testseed.Of(t), 0))
 			for epoch := range 4 {
 				var order []int
-				for _, i := range r.Perm(4 * room / file) {
+				for _, i := range r.Perm(4 * capacity / file) {
 					order = append(order, span(i*file, file)...)
 				}
-				s.wantHits(order, min(epoch, 1)*room, room)
+				s.wantHits(order, min(epoch, 1)*capacity, capacity)
 			}
 		})
 	}
 	inBubble(t, "epochs hit in proportion: there and back", func(t *testing.T) {
-		s, order := withRoomFor(t, room), span(0, 4*room)
+		s, order := withCapacity(t, capacity), span(0, 4*capacity)
 		for epoch := range 4 {
-			s.wantHits(order, min(epoch, 1)*room, room)
+			s.wantHits(order, min(epoch, 1)*capacity, capacity)
 			slices.Reverse(order)
 		}
 	})
 	inBubble(t, "a new data set comes in its third epoch", func(t *testing.T) {
-		s := withRoomFor(t, room)
-		s.read(span(0, room+32))
-		next := span(1000, room/2)
+		s := withCapacity(t, capacity)
+		s.read(span(0, capacity+32))
+		next := span(1000, capacity/2)
 		s.read(slices.Concat(next, next, next))
-		s.wantHits(next, room/2*7/8, room/2)
-		if _, size := s.files(); s.Status().Used > s.Status().Size || size > room*100 {
+		s.wantHits(next, capacity/2*7/8, capacity/2)
+		if _, size := s.files(); s.Status().Used > s.Status().Size || size > capacity*100 {
 			t.Errorf("the files have %d bytes: %+v", size, s.Status())
 		}
 	})
 	inBubble(t, "also beside one that is in use", func(t *testing.T) {
-		s := withRoomFor(t, room)
-		s.read(span(0, room+32))
-		old, next := span(0, room/4), span(1000, room/2)
+		s := withCapacity(t, capacity)
+		s.read(span(0, capacity+32))
+		old, next := span(0, capacity/4), span(1000, capacity/2)
 		for range 3 {
 			s.read(next)
-			s.wantHits(old, room/4, room/4)
+			s.wantHits(old, capacity/4, capacity/4)
 		}
-		s.wantHits(next, room/2*7/8, room/2)
+		s.wantHits(next, capacity/2*7/8, capacity/2)
 	})
 	inBubble(t, "a few pieces in use keep no segment", func(t *testing.T) {
-		s := withRoomFor(t, room)
-		s.read(span(0, room+32))
-		next := span(1000, room/2)
+		s := withCapacity(t, capacity)
+		s.read(span(0, capacity+32))
+		next := span(1000, capacity/2)
 		for range 3 {
-			for i := 0; i < room; i += 16 {
+			for i := 0; i < capacity; i += 16 {
 				s.read([]int{i})
 			}
 			s.read(next)
 		}
-		s.wantHits(next, room/2*7/8, room/2)
+		s.wantHits(next, capacity/2*7/8, capacity/2)
 	})
 	inBubble(t, "a read that insists gets room at once", func(t *testing.T) {
-		s := withRoomFor(t, room)
-		s.read(span(0, room))
-		next := slices.Concat(span(0, 16), span(1000, room*3/4))
+		s := withCapacity(t, capacity)
+		s.read(span(0, capacity))
+		next := slices.Concat(span(0, 16), span(1000, capacity*3/4))
 		for _, i := range next {
 			s.readPart(i, 0, 0, true)
 			synctest.Wait()

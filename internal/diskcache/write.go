@@ -133,7 +133,7 @@ func (w *writer) serve(ctx context.Context) error {
 
 // noteFull has the store stay at its present size for some time. mu is held.
 func (w *writer) noteFull() {
-	r := &w.room
+	r := &w.admission
 	if r.fullEnd.IsZero() {
 		w.cfg.Log.Warn("the cache's disk is full: free some space, or lower cache_size")
 	}
@@ -158,7 +158,7 @@ func (w *writer) close(why error) {
 		w.endJob(j, why)
 	}
 	for _, g := range w.segments {
-		w.room.used -= g.cost
+		w.admission.used -= g.cost
 	}
 	w.index, w.segments, w.queue.jobs, w.queue.open = nil, nil, nil, nil
 	w.mu.Unlock()
@@ -187,7 +187,7 @@ func (w *writer) load() (err error) {
 	if err != nil {
 		return err
 	}
-	index, segments, used := map[Key]place{}, map[uint32]*segment{}, int64(0)
+	index, segments, used := map[Key]pieceAddr{}, map[uint32]*segment{}, int64(0)
 	for _, number := range slices.Backward(numbers) {
 		w.next = max(w.next, number+1)
 		g := &segment{number: number}
@@ -201,14 +201,14 @@ func (w *writer) load() (err error) {
 		segments[number], used, g.keys = g, used+g.cost, make([]Key, 0, len(all))
 		for _, r := range slices.Backward(all) {
 			if _, newer := index[r.Key]; !newer {
-				index[r.Key], g.keys = place{segment: number, off: r.off}, append(g.keys, r.Key)
+				index[r.Key], g.keys = pieceAddr{segment: number, off: r.off}, append(g.keys, r.Key)
 			}
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.index, w.segments, w.down = index, segments, nil
-	w.room.used += used
+	w.admission.used += used
 	w.cfg.Log.Info("the cache is in use", "pieces", len(index), "bytes", used)
 	return nil
 }
@@ -272,9 +272,9 @@ func (w *writer) append(a *arrival) error {
 	w.end = off + a.Size
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.room.clock++
-	w.index[a.Key] = place{segment: g.number, off: uint32(off)}
-	g.keys, g.cost, g.used = append(g.keys, a.Key), g.cost+Cost(a.Size), w.room.clock
+	w.admission.clock++
+	w.index[a.Key] = pieceAddr{segment: g.number, off: uint32(off)}
+	g.keys, g.cost, g.used = append(g.keys, a.Key), g.cost+Cost(a.Size), w.admission.clock
 	w.counts.Written += int64(a.Size)
 	return nil
 }
@@ -319,10 +319,10 @@ func (w *writer) remove(g *segment) error {
 func (w *writer) dropAll() error {
 	w.mu.Lock()
 	for _, g := range w.segments {
-		w.room.used -= g.cost
+		w.admission.used -= g.cost
 	}
-	w.index, w.segments, w.queue.open = map[Key]place{}, map[uint32]*segment{}, nil
-	w.room.fullEnd = time.Time{}
+	w.index, w.segments, w.queue.open = map[Key]pieceAddr{}, map[uint32]*segment{}, nil
+	w.admission.fullEnd = time.Time{}
 	w.mu.Unlock()
 	w.closeRecords()
 	for _, g := range slices.SortedFunc(maps.Keys(w.files), func(a, b *segment) int { return cmp.Compare(a.number, b.number) }) {

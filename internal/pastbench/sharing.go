@@ -85,7 +85,7 @@ const ranks, rankPause = 128, 50 * time.Millisecond
 
 // snapshots measures snapshots of the root, which has the tree.
 func (s *site) snapshots() error {
-	root := &subtree.Place{Service: s.conn.Meta, Dir: rfs.RootInode, IsDir: true}
+	root := &subtree.Scope{Service: s.conn.Meta, Dir: rfs.RootInode, IsDir: true}
 	var creates []time.Duration
 	var longest [2][]time.Duration
 	for i := range 2 * s.Rounds {

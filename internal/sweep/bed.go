@@ -142,8 +142,8 @@ func (b *bed) remount(ctx context.Context, clients int) (err error) {
 }
 
 // account returns the directory that the mounts show, for its snapshots.
-func (b *bed) account() *subtree.Place {
-	p := &subtree.Place{Service: b.cluster.Dev.Admin().Meta, Dir: rfs.RootInode, IsDir: true}
+func (b *bed) account() *subtree.Scope {
+	p := &subtree.Scope{Service: b.cluster.Dev.Admin().Meta, Dir: rfs.RootInode, IsDir: true}
 	if b.place == inJob {
 		p.Dir = b.space
 	}

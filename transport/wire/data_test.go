@@ -283,10 +283,10 @@ func TestInodesArePackedInOrder(t *testing.T) {
 	}
 	all = append(all, rfs.InodeRange{First: 1 << 60, End: ^rfs.InodeID(0)})
 	shuffled := slices.Concat(all[500:], all[:600])
-	const room = 100
+	const bufSize = 100
 	var got []rfs.InodeRange
-	for _, l := range PackInodes(rfs.JoinInodes(shuffled), room) {
-		if err := l.validate(); err != nil || len(l) > room {
+	for _, l := range PackInodes(rfs.JoinInodes(shuffled), bufSize) {
+		if err := l.validate(); err != nil || len(l) > bufSize {
 			t.Errorf("list of %d bytes: %v", len(l), err)
 		}
 		got = slices.AppendSeq(got, l.From(0))
@@ -294,7 +294,7 @@ func TestInodesArePackedInOrder(t *testing.T) {
 	if want := rfs.JoinInodes(all); !slices.Equal(got, want) {
 		t.Errorf("got %v\nwant %v", got, want)
 	}
-	l := PackInodes([]rfs.InodeRange{{First: 5, End: 9}, {First: 20, End: 30}}, room)[0]
+	l := PackInodes([]rfs.InodeRange{{First: 5, End: 9}, {First: 20, End: 30}}, bufSize)[0]
 	if got := slices.Collect(l.From(25)); !slices.Equal(got, []rfs.InodeRange{{First: 25, End: 30}}) {
 		t.Errorf("from 25 on: %v", got)
 	}

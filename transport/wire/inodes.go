@@ -14,12 +14,12 @@ import (
 //	range     inodes between the end of the range before and this one, uvarint | inodes in it, uvarint
 type Inodes []byte
 
-// PackInodes encodes ranges as rfs.JoinInodes returns them, in lists of up to room bytes each.
-func PackInodes(rs []rfs.InodeRange, room int) (lists []Inodes) {
+// PackInodes encodes ranges as rfs.JoinInodes returns them, in lists of up to bufSize bytes each.
+func PackInodes(rs []rfs.InodeRange, bufSize int) (lists []Inodes) {
 	var l Inodes
 	end := rfs.InodeID(0)
 	for _, r := range rs {
-		if len(l) > room-2*binary.MaxVarintLen64 {
+		if len(l) > bufSize-2*binary.MaxVarintLen64 {
 			lists, l, end = append(lists, l), nil, 0
 		}
 		l = binary.AppendUvarint(binary.AppendUvarint(l, uint64(r.First-end)), uint64(r.End-r.First))
@@ -119,8 +119,8 @@ const (
 	inodeEndSize   = 16
 )
 
-// MaxInodeEnds is how many ends fit a reply of room bytes.
-func MaxInodeEnds(room int) int { return (room - inodeReplySize) / inodeEndSize }
+// MaxInodeEnds is how many ends fit a reply of bufSize bytes.
+func MaxInodeEnds(bufSize int) int { return (bufSize - inodeReplySize) / inodeEndSize }
 
 // AppendInodeReply encodes r.
 func AppendInodeReply(b []byte, r *InodeReply) []byte {

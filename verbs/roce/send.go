@@ -45,7 +45,7 @@ type sendHalf struct {
 	wentBack   bool      // for the packet una already
 }
 
-// begin takes the settings of the change to RTS. most is how many packets the peer has room for.
+// begin takes the settings of the change to RTS. most is how many packets the peer has space for.
 func (o *sendHalf) begin(a *verbs.QPAttr, most int) {
 	*o = sendHalf{ring: o.ring, una: a.SQPSN, nxt: a.SQPSN, sent: a.SQPSN, free: a.SQPSN, asked: o.asked[:0], maxAsked: int(a.MaxRdAtomic),
 		window: newWindow(most), limit: 4096 * time.Nanosecond << a.Timeout, retries: int(a.RetryCount), rnrRetries: int(a.RNRRetry)}
@@ -79,13 +79,13 @@ func (o *sendHalf) post(wr *verbs.SendWR, sge []verbs.SGE, mtu int) error {
 // packets returns how many packets n bytes take.
 func packets(n, mtu int) uint32 { return uint32(max(1, (n+mtu-1)/mtu)) }
 
-// transmit sends the packets that the window has room for.
+// transmit sends the packets that the window has space for.
 func (q *qpair) transmit() {
 	o := &q.out
 	for q.state == verbs.QPRTS && o.pause.IsZero() && o.at != o.tail {
 		r := &o.ring[o.at%uint64(len(o.ring))]
-		room := o.window.size - ahead(o.nxt, o.una)
-		if room <= 0 || r.Flags&verbs.Fence != 0 && len(o.asked) > 0 {
+		avail := o.window.size - ahead(o.nxt, o.una)
+		if avail <= 0 || r.Flags&verbs.Fence != 0 && len(o.asked) > 0 {
 			return
 		}
 		if o.nxt == r.first {
@@ -105,7 +105,7 @@ func (q *qpair) transmit() {
 		from := o.nxt
 		if r.Opcode != verbs.OpRead {
 			q.sendNext(r)
-		} else if !q.askNext(r, room) {
+		} else if !q.askNext(r, avail) {
 			return
 		}
 		if ahead(o.nxt, o.sent) > 0 {
@@ -200,14 +200,14 @@ const (
 )
 
 // askNext asks for the next part of a READ. It reports false if that has to wait.
-func (q *qpair) askNext(r *request, room int) bool {
+func (q *qpair) askNext(r *request, avail int) bool {
 	o := &q.out
 	done, each := ahead(o.nxt, r.first), askLeast/q.mtu
 	if o.nxt == o.sent && o.window.size >= 2*askSize/q.mtu {
 		each = askSize / q.mtu
 	}
 	n := min(each-done%each, ahead(r.end, o.nxt))
-	if len(o.asked) >= o.maxAsked || n > room && o.nxt != o.una {
+	if len(o.asked) >= o.maxAsked || n > avail && o.nxt != o.una {
 		return false
 	}
 	off := done * q.mtu

@@ -319,16 +319,16 @@ func (p *qpair) receive(r *sendReq, local [][]byte, n, flip int) answer {
 		return notReady
 	}
 	dst, ok := p.p.scatter(p.rq[0].sge, verbs.LocalWrite)
-	room := 0
+	capacity := 0
 	for _, b := range dst {
-		room += len(b)
+		capacity += len(b)
 	}
 	switch {
 	case !ok:
 		p.received(verbs.StatusLocProt, 0, 0, nil)
 		p.fail(verbs.EventQPFatal)
 		return answer(verbs.StatusRemOp)
-	case n > room:
+	case n > capacity:
 		p.received(verbs.StatusLocLen, 0, 0, nil)
 		p.fail(verbs.EventQPReqError)
 		return answer(verbs.StatusRemInvReq)

@@ -108,7 +108,7 @@ func ShowWarmed(w io.Writer, r Warmed) {
 // A warming is one run of Warm.
 type warming struct {
 	progress *Progress
-	room     map[string]int64 // the bytes that are left of each cache, by its directory
+	avail    map[string]int64 // the bytes that are left of each cache, by its directory
 	walker   reach.Walker
 	steps    []warmStep
 	planned  int64 // their bytes
@@ -129,7 +129,7 @@ type warmStep struct {
 // Warm reads the files at and below some paths into the caches of their mounts, as far as they fit. It has so many requests under way, and goes on
 // after a file that fails. It is an error if a byte is left out.
 func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *Progress) (Warmed, error) {
-	w := &warming{progress: progress, room: map[string]int64{}, named: map[string]bool{}}
+	w := &warming{progress: progress, avail: map[string]int64{}, named: map[string]bool{}}
 	w.walker.Skip = w.skip
 	for _, path := range paths {
 		p, err := access.LeaveBehind(ctx, 0, func() (*control.Handle, error) { return w.plan(ctx, path) })
@@ -168,8 +168,8 @@ func (w *warming) plan(ctx context.Context, path string) (*control.Handle, error
 		p.Close()
 		return nil, err
 	}
-	if _, known := w.room[s.Dir]; !known {
-		w.room[s.Dir] = s.Size - s.Size/10 // the cache makes room in large steps, which must not take what was just warmed
+	if _, known := w.avail[s.Dir]; !known {
+		w.avail[s.Dir] = s.Size - s.Size/10 // the cache makes room in large steps, which must not take what was just warmed
 	}
 	w.walker.Visit = func(e reach.Entry) error {
 		if !e.IsDir {
@@ -181,18 +181,18 @@ func (w *warming) plan(ctx context.Context, path string) (*control.Handle, error
 	return p, nil
 }
 
-// add adds the steps for the pieces of a file that the cache has room for.
+// add adds the steps for the pieces of a file that the cache has space for.
 func (w *warming) add(p *control.Handle, cache string, e reach.Entry) {
 	size := e.Size
 	w.Files, w.Bytes = w.Files+1, w.Bytes+size
 	var end int64
 	for end < size {
 		n := min(size-end, diskcache.MaxPiece)
-		if w.room[cache] < diskcache.Cost(int(n)) {
-			w.skip(e.Name, errNoRoom)
+		if w.avail[cache] < diskcache.Cost(int(n)) {
+			w.skip(e.Name, errNoSpace)
 			break
 		}
-		w.room[cache], end = w.room[cache]-diskcache.Cost(int(n)), end+n
+		w.avail[cache], end = w.avail[cache]-diskcache.Cost(int(n)), end+n
 	}
 	for off := int64(0); off < end; off += control.WarmStep {
 		w.steps = append(w.steps, warmStep{p, e.Name, e.Path, off, min(end-off, control.WarmStep)})
@@ -218,7 +218,7 @@ func (w *warming) note(s warmStep, kept int64, err error) {
 
 // The verdict counts the bytes of these files.
 var (
-	errNoRoom  = errors.New("it does not fit")
+	errNoSpace = errors.New("it does not fit")
 	errNotKept = errors.New("it is being written, or the cache has not kept it")
 )
 
@@ -229,7 +229,7 @@ func (w *warming) skip(path string, why error) {
 	if w.named[path] {
 		return
 	}
-	if w.named[path] = true; !reach.Harmless(why) && !errors.Is(why, errNoRoom) && !errors.Is(why, errNotKept) {
+	if w.named[path] = true; !reach.Harmless(why) && !errors.Is(why, errNoSpace) && !errors.Is(why, errNotKept) {
 		w.failures++
 	}
 	w.progress.Printf("rfs: cache warm %s: %v", cli.Name(path), why)

@@ -30,7 +30,7 @@ type Search struct {
 }
 
 // scan calls found for each result.
-func (s *Search) scan(ctx context.Context, p *subtree.Place, op *metapb.Scan, found func(subtree.Hit) error, sum func(*metapb.Sum)) error {
+func (s *Search) scan(ctx context.Context, p *subtree.Scope, op *metapb.Scan, found func(subtree.Hit) error, sum func(*metapb.Sum)) error {
 	return p.Scan(ctx, op, func(rep *metapb.SubtreeReply) error {
 		s.Counter.Add(int64(rep.GetScanned()))
 		for _, x := range rep.GetSums() {
@@ -47,13 +47,13 @@ func (s *Search) scan(ctx context.Context, p *subtree.Place, op *metapb.Scan, fo
 	})
 }
 
-func (s *Search) collect(ctx context.Context, p *subtree.Place, op *metapb.Scan) (all []subtree.Hit, err error) {
+func (s *Search) collect(ctx context.Context, p *subtree.Scope, op *metapb.Scan) (all []subtree.Hit, err error) {
 	err = s.scan(ctx, p, op, func(h subtree.Hit) error { all = append(all, h); return nil }, nil)
 	return all, err
 }
 
 // Find lists the names at and below a place that pass a filter, as it finds them.
-func (s *Search) Find(ctx context.Context, p *subtree.Place, op *metapb.Scan, out *FileList) error {
+func (s *Search) Find(ctx context.Context, p *subtree.Scope, op *metapb.Scan, out *FileList) error {
 	op.Attrs = out.Long || out.JSON
 	return s.scan(ctx, p, op, func(h subtree.Hit) error { return out.Add(foundFile(p, h)) }, nil)
 }
@@ -87,7 +87,7 @@ type FoundFile struct {
 	Due     time.Time   `json:"due,omitzero"`     // for the purge
 }
 
-func foundFile(p *subtree.Place, h subtree.Hit) *FoundFile {
+func foundFile(p *subtree.Scope, h subtree.Hit) *FoundFile {
 	f, x := &FoundFile{PathText: pathText(p.Name(h.Path))}, h.GetFacts()
 	if x == nil {
 		return f
@@ -176,7 +176,7 @@ type Share struct {
 var ageDays = []int{0, 1, 7, 30, 90, 365}
 
 // Shares adds up the files at and below a place by their ages, or else by their users. The oldest or the largest come last.
-func (s *Search) Shares(ctx context.Context, p *subtree.Place, byAge bool) (all []Share, _ error) {
+func (s *Search) Shares(ctx context.Context, p *subtree.Scope, byAge bool) (all []Share, _ error) {
 	by := &metapb.Sums{}
 	for _, days := range ageDays[1:] {
 		if byAge {

@@ -37,7 +37,7 @@ func TestScrubNamesTheFileOfASealedObject(t *testing.T) {
 		ok(err)
 		_, err = f.WriteAt(ctx, make([]byte, 1<<20), 0)
 		ok(err)
-		_, err = (&subtree.Place{Service: cl.Meta, Dir: rfs.RootInode, IsDir: true}).CreateSnapshot(ctx, "s")
+		_, err = (&subtree.Scope{Service: cl.Meta, Dir: rfs.RootInode, IsDir: true}).CreateSnapshot(ctx, "s")
 		ok(err)
 		for _, x := range []struct {
 			size int64

@@ -69,7 +69,7 @@ func SnapshotOf(s *metapb.Snapshot) Snapshot {
 }
 
 // ListSnapshots returns the snapshots that have a place.
-func ListSnapshots(ctx context.Context, p *subtree.Place) (Snapshots, error) {
+func ListSnapshots(ctx context.Context, p *subtree.Scope) (Snapshots, error) {
 	set, way, err := p.Snapshots(ctx)
 	s := Snapshots{
 		PathText: pathText(p.Path), Account: rfs.InodeID(set.GetAccount()), Top: path.Clean(dirOf(p) + strings.Repeat("/..", len(way))), All: []Snapshot{},
@@ -91,7 +91,7 @@ func ListSnapshots(ctx context.Context, p *subtree.Place) (Snapshots, error) {
 }
 
 // dirOf returns the path of a place's directory.
-func dirOf(p *subtree.Place) string {
+func dirOf(p *subtree.Scope) string {
 	dir := p.Path
 	for range p.Below {
 		dir, _ = path.Split(strings.TrimRight(dir, "/"))
@@ -163,7 +163,7 @@ type Change struct {
 }
 
 // Diff returns the changes below a place between two snapshots. Without the second it compares with the present.
-func (s *Search) Diff(ctx context.Context, p *subtree.Place, from, to string) ([]Change, error) {
+func (s *Search) Diff(ctx context.Context, p *subtree.Scope, from, to string) ([]Change, error) {
 	if err := p.Itself(); err != nil {
 		return nil, err
 	}

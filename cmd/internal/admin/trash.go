@@ -18,14 +18,14 @@ import (
 )
 
 // Ghosts returns the removed names at and below a place that pass a filter, in the order of subtree.SortGhosts.
-func (s *Search) Ghosts(ctx context.Context, p *subtree.Place, f *metapb.Filter) ([]subtree.Hit, error) {
+func (s *Search) Ghosts(ctx context.Context, p *subtree.Scope, f *metapb.Filter) ([]subtree.Hit, error) {
 	all, err := s.collect(ctx, p, &metapb.Scan{Filter: f, Kind: &metapb.Scan_Trash{Trash: true}})
 	subtree.SortGhosts(all)
 	return all, err
 }
 
 // Due returns the files at and below a place that a purge will remove, the first ones first.
-func (s *Search) Due(ctx context.Context, p *subtree.Place, f *metapb.Filter, due *metapb.Due) ([]subtree.Hit, error) {
+func (s *Search) Due(ctx context.Context, p *subtree.Scope, f *metapb.Filter, due *metapb.Due) ([]subtree.Hit, error) {
 	due.Now = time.Now().UnixNano()
 	all, err := s.collect(ctx, p, &metapb.Scan{Filter: f, Kind: &metapb.Scan_Due{Due: due}})
 	slices.SortFunc(all, func(a, b subtree.Hit) int {
@@ -35,7 +35,7 @@ func (s *Search) Due(ctx context.Context, p *subtree.Place, f *metapb.Filter, du
 }
 
 // AddAll prints what a scan of a place has found, and returns its sum.
-func (l *FileList) AddAll(p *subtree.Place, all []subtree.Hit) (sum Tally, _ error) {
+func (l *FileList) AddAll(p *subtree.Scope, all []subtree.Hit) (sum Tally, _ error) {
 	for _, h := range all {
 		if err := l.Add(foundFile(p, h)); err != nil {
 			return sum, err
@@ -77,7 +77,7 @@ type Skipped struct {
 
 // ToRestore returns the ghosts that a restore of a place gives back: those that a mistake took or, with all, the newest
 // of each path.
-func (s *Search) ToRestore(ctx context.Context, p *subtree.Place, f *metapb.Filter, all bool) (back []subtree.Hit, u Unwanted, _ error) {
+func (s *Search) ToRestore(ctx context.Context, p *subtree.Scope, f *metapb.Filter, all bool) (back []subtree.Hit, u Unwanted, _ error) {
 	ghosts, err := s.Ghosts(ctx, p, f)
 	var left []subtree.Skipped
 	if all {
@@ -122,7 +122,7 @@ type Left struct {
 }
 
 // Undelete restores sorted ghosts, or with forget frees them.
-func (s *Search) Undelete(ctx context.Context, p *subtree.Place, all []subtree.Hit, forget bool) (u Undeleted, err error) {
+func (s *Search) Undelete(ctx context.Context, p *subtree.Scope, all []subtree.Hit, forget bool) (u Undeleted, err error) {
 	u = Undeleted{PathText: pathText(p.Path), Left: []Left{}}
 	do := p.Restore
 	if forget {

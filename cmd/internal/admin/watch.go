@@ -80,7 +80,7 @@ type event struct {
 }
 
 // Run prints the changes of a place until ctx ends, or its directory is removed. It returns how many they were, and the cursor after the last one.
-func (w *Watch) Run(ctx context.Context, p *subtree.Place, from *subtree.Watcher, out io.Writer) (printed int, cursor string, _ error) {
+func (w *Watch) Run(ctx context.Context, p *subtree.Scope, from *subtree.Watcher, out io.Writer) (printed int, cursor string, _ error) {
 	to, raw := cli.Raw(out)
 	buffer := bufio.NewWriter(to)
 	for {
@@ -109,7 +109,7 @@ func (w *Watch) Run(ctx context.Context, p *subtree.Place, from *subtree.Watcher
 	}
 }
 
-func (w *Watch) line(p *subtree.Place, c *subtree.Change, name string, raw bool) string {
+func (w *Watch) line(p *subtree.Scope, c *subtree.Change, name string, raw bool) string {
 	words := eventWords(c.Kind)
 	if w.JSON {
 		b, _ := json.Marshal(event{pathText(name), words, c.Inode, c.Time, c.Cursor}) // it has nothing that fails

@@ -29,7 +29,7 @@ func CheckSnapshot(mo *mount.Options) (asOf time.Time, err error) {
 
 // snapshotRoot returns the inode and the name of an account's snapshot, which subtree.Choose finds.
 func snapshotRoot(ctx context.Context, fs *admin.Files, account rfs.InodeID, name string, asOf time.Time) (rfs.InodeID, string, error) {
-	set, _, err := (&subtree.Place{Service: fs.Cluster.Meta, Dir: account}).Snapshots(ctx)
+	set, _, err := (&subtree.Scope{Service: fs.Cluster.Meta, Dir: account}).Snapshots(ctx)
 	if err != nil {
 		return 0, "", admin.Plain(err)
 	}

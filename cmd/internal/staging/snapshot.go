@@ -22,7 +22,7 @@ import (
 const snapshotEnv = "RFS_STAGING_SNAPSHOT"
 
 // withSnapshot makes a snapshot of a space, calls use with its name, and removes it, also after an error or an interrupt.
-func withSnapshot(ctx context.Context, space *subtree.Place, use func(name string) error) error {
+func withSnapshot(ctx context.Context, space *subtree.Scope, use func(name string) error) error {
 	name := fmt.Sprintf("%s%08x", state.StageOutPrefix, uint32(random.Uint64()))
 	_, err := space.CreateSnapshot(ctx, name)
 	for errors.Is(err, rfs.ErrQuota) && pause.For(ctx, time.Second) { // the policy wants more time between two snapshots
@@ -60,7 +60,7 @@ func inSnapshot(ctx context.Context, space string, use func(dir string) error) e
 	if name := os.Getenv(snapshotEnv); name != "" && os.Getenv(CopierEnv) != "" {
 		return enter(name)
 	}
-	p, err := new(admin.Mounts).Places()(ctx, space, true)
+	p, err := new(admin.Mounts).Scopes()(ctx, space, true)
 	if err != nil {
 		return fmt.Errorf("snapshot of %s: %w", space, err)
 	}
@@ -76,7 +76,7 @@ func (order Order) stageSnapshotAsOwner(ctx context.Context, mountFlags []string
 	}
 	defer func() { err = errors.Join(err, fs.End()) }()
 	began := false
-	err = withSnapshot(ctx, &subtree.Place{Service: fs.Cluster.Meta, Dir: space, IsDir: true}, func(name string) error {
+	err = withSnapshot(ctx, &subtree.Scope{Service: fs.Cluster.Meta, Dir: space, IsDir: true}, func(name string) error {
 		began = true
 		return order.stageAsOwner(ctx, mountFlags, name)
 	})

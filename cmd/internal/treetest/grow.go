@@ -187,13 +187,13 @@ func (g *Gardener) acl() []byte {
 	return b
 }
 
-// past is later than each mtime that stamp sets.
-var past = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+// backdatedBefore is later than each mtime that stamp sets.
+var backdatedBefore = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // stamp gives each name that has changed a random mtime in the past.
 func (g *Gardener) stamp() {
 	walk(g.t, g.top, func(path string, info fs.FileInfo) {
-		if at := unix.NsecToTimespec(g.r.Int64N(past.UnixNano())); info.ModTime().After(past) {
+		if at := unix.NsecToTimespec(g.r.Int64N(backdatedBefore.UnixNano())); info.ModTime().After(backdatedBefore) {
 			check(g.t, unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{at, at}, unix.AT_SYMLINK_NOFOLLOW))
 		}
 	})

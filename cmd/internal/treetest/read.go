@@ -81,7 +81,7 @@ func Read(t testing.TB, top string) Tree {
 		st, name, f := info.Sys().(*syscall.Stat_t), path[len(top):], attributes(t, path)
 		f["type"], f["inode"] = strings.TrimSuffix(info.Mode().Type().String(), "---------"), identity(t, path)
 		f["mode"], f["owner"], f["mtime"] = fmt.Sprintf("%04o", st.Mode&0o7777), fmt.Sprint(st.Uid, ":", st.Gid), "now"
-		if info.ModTime().Before(past) {
+		if info.ModTime().Before(backdatedBefore) {
 			f["mtime"] = info.ModTime().UTC().String()
 		}
 		switch {

@@ -93,8 +93,8 @@ func (c *Client) Ended(w *Work, took time.Duration, op Op) {
 	c.fresh = slices.Insert(c.fresh[:min(len(c.fresh), MaxReports-1)], at, x)
 }
 
-// Reports returns the operations for a heartbeat with room for so many bytes. It returns them again until Answered is called, and drops those that do not fit.
-func (c *Client) Reports(room int) (out []Report) {
+// Reports returns the operations for a heartbeat with budget for so many bytes. It returns them again until Answered is called, and drops those that do not fit.
+func (c *Client) Reports(budget int) (out []Report) {
 	const overhead = 48 // the other fields of a report
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -103,8 +103,8 @@ func (c *Client) Reports(room int) (out []Report) {
 	c.sent = c.sent[:min(len(c.sent), MaxReports)]
 	for _, x := range c.sent {
 		x.Op, _ = json.Marshal(x.op) // all its types encode
-		if len(x.Op) <= min(room-overhead, MaxOp) {
-			out, room = append(out, x.Report), room-overhead-len(x.Op)
+		if len(x.Op) <= min(budget-overhead, MaxOp) {
+			out, budget = append(out, x.Report), budget-overhead-len(x.Op)
 		}
 	}
 	return out

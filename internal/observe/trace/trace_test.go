@@ -78,8 +78,8 @@ func TestAHeartbeatHasTheSlowestUntilItIsAnswered(t *testing.T) {
 		c.Ended(&Work{ID: i}, time.Duration(i)*ms, Op{Name: "read"})
 	}
 	c.Ended(&Work{ID: 1000}, 0, Op{Name: "write", Error: strings.Repeat("é", 5000)})
-	ids := func(room int) (all []uint64) {
-		for _, r := range c.Reports(room) {
+	ids := func(budget int) (all []uint64) {
+		for _, r := range c.Reports(budget) {
 			all = append(all, r.ID)
 		}
 		return all

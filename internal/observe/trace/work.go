@@ -176,8 +176,8 @@ func (w Wait) End() {
 	}
 	at, now := w.from, Now()
 	if w.other != nil && now-at >= SlowCall {
-		var room [maxSteps]Step
-		for _, s := range w.other.between(at, now, room[:0]) {
+		var backing [maxSteps]Step
+		for _, s := range w.other.between(at, now, backing[:0]) {
 			w.work.add(Step{From: at, To: s.From, Part: w.part})
 			w.work.add(s)
 			at = s.To

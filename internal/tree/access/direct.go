@@ -114,7 +114,7 @@ func (d direct) Xattrs(ctx context.Context, name string) (map[string][]byte, err
 			keys, err = d.fs.Listxattr(ctx, a.Inode)
 		}
 		for _, key := range keys {
-			if err == nil && !isOfPlace(key) && (d.groups == nil || isCopied(key)) {
+			if err == nil && !isOfLocation(key) && (d.groups == nil || isCopied(key)) {
 				if all[key] = values[key]; len(values) == 0 {
 					all[key], err = d.fs.Getxattr(ctx, a.Inode, key)
 				}

@@ -3,7 +3,7 @@
 //
 //	                                          local path                  path in a Cluster
 //	Location --> Volume: names and bytes      system calls                the process's own client
-//	        \--> Place: hashes, scans, the    requests to the mount       requests to the metadata service;
+//	        \--> Anchor: hashes, scans, the    requests to the mount       requests to the metadata service;
 //	             trash, snapshots, the stock  (package door)              the process hashes by itself
 //
 // Any file system has volumes, and only rfs has places. On a local path the user's permissions apply. With a key the

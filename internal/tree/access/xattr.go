@@ -32,7 +32,7 @@ func changeXattr(f *os.File, name string, change func(path string) error) error 
 // isCopied reports whether a copy gets the extended attribute of this name.
 func isCopied(name string) bool {
 	switch {
-	case isOfPlace(name):
+	case isOfLocation(name):
 		return false
 	case name == AccessACL, name == DefaultACL:
 		return true
@@ -40,8 +40,8 @@ func isCopied(name string) bool {
 	return strings.HasPrefix(name, "user.") || KeepsOwners() && (strings.HasPrefix(name, "trusted.") || strings.HasPrefix(name, "security."))
 }
 
-// isOfPlace reports whether an extended attribute describes the place of a file, and not the file.
-func isOfPlace(name string) bool { return name == "user.rfs.expires" || name == "security.selinux" }
+// isOfLocation reports whether an extended attribute describes the location of a file, and not the file.
+func isOfLocation(name string) bool { return name == "user.rfs.expires" || name == "security.selinux" }
 
 // xattrsOf returns the extended attributes that a copy gets.
 func xattrsOf(f *os.File) (map[string][]byte, error) {

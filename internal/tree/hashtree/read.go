@@ -23,7 +23,7 @@ func (t *Tree) stat(ctx context.Context, at Path) (Entry, error) {
 	case t.absent:
 		return Entry{}, fs.ErrNotExist
 	case t.Records:
-		x, err := access.HashOf(ctx, t.place, at)
+		x, err := access.HashOf(ctx, t.anchor, at)
 		if err != nil {
 			return Entry{}, err
 		}
@@ -43,7 +43,7 @@ func (t *Tree) list(ctx context.Context, dir Path) (all []Entry, err error) {
 	case t.absent:
 		return nil, nil
 	case t.Records:
-		err = access.HashesIn(ctx, t.place, dir).Each(func(x *metapb.Hashed) error {
+		err = access.HashesIn(ctx, t.anchor, dir).Each(func(x *metapb.Hashed) error {
 			all = append(all, recordedEntry(x))
 			return nil
 		})
@@ -76,10 +76,10 @@ func plainEntry(name string, f *access.Facts, target string) Entry {
 	return e
 }
 
-// leaves hashes one span of some files in a directory, as access.Place.HashLeaves does.
+// leaves hashes one span of some files in a directory, as access.Anchor.HashLeaves does.
 func (t *Tree) leaves(ctx context.Context, dir Path, files []*Entry, span int) ([]control.Leaves, int64, error) {
-	if t.place != nil {
-		return t.place.HashLeaves(ctx, dir, toHash(files), span)
+	if t.anchor != nil {
+		return t.anchor.HashLeaves(ctx, dir, toHash(files), span)
 	}
 	at, flags := dir.With(files[0].Name), os.O_RDONLY|syscall.O_NONBLOCK // a pipe may have taken the file's place
 	if len(at) > 0 {
@@ -118,7 +118,7 @@ func (t *Tree) seal(ctx context.Context, at Path) error {
 	if !t.Records {
 		return nil
 	}
-	return t.place.SealHash(ctx, at)
+	return t.anchor.SealHash(ctx, at)
 }
 
 // Stamp precedes the reading of files of a directory, or follows the writing of files that nobody else knows. If their
@@ -130,7 +130,7 @@ func (t *Tree) Stamp(ctx context.Context, dir Path, files []*Entry) {
 	}
 	_ = parallel.Each(slices.Collect(slices.Chunk(files, attr.MaxHashed)), len(files)+1, func(some []*Entry) error {
 		all := toHash(some)
-		err := t.place.Stamp(ctx, dir, all)
+		err := t.anchor.Stamp(ctx, dir, all)
 		for i, e := range some {
 			if e.Inode = uint64(all[i].Inode); e.Hints != nil {
 				e.Hints.Seen.Stamp = all[i].Seen.Stamp

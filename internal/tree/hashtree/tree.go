@@ -1,6 +1,6 @@
 // Package hashtree hashes and compares the trees of files that a user names (package merkle has the definition).
 //
-// A Tree on rfs takes the hashes that are recorded, and has its access.Place compute and record the others. Any other
+// A Tree on rfs takes the hashes that are recorded, and has its access.Anchor compute and record the others. Any other
 // Tree lists its names through an access.Volume, and reads all bytes.
 package hashtree
 
@@ -98,7 +98,7 @@ type Tree struct {
 	Records bool
 	access.Location
 
-	place   access.Place // nil where this process reads the files through the kernel
+	anchor  access.Anchor // nil where this process reads the files through the kernel
 	reader  *merkle.Reader
 	shown   func(dir Path) []Entry // see Showing
 	absent  bool                   // see Empty
@@ -117,7 +117,7 @@ func Open(ctx context.Context, at access.Location, o Options) (*Tree, error) {
 	}
 	var err error
 	if !o.WithMounts {
-		if t.place, t.Records, err = at.OpenPlace(ctx, t.reader); err != nil {
+		if t.anchor, t.Records, err = at.OpenAnchor(ctx, t.reader); err != nil {
 			return nil, t.failed(nil, err)
 		}
 	}
@@ -133,8 +133,8 @@ func Open(ctx context.Context, at access.Location, o Options) (*Tree, error) {
 
 // Close ends the use of the tree.
 func (t *Tree) Close() {
-	if t.place != nil {
-		t.place.Close()
+	if t.anchor != nil {
+		t.anchor.Close()
 	}
 }
 

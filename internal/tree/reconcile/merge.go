@@ -107,11 +107,11 @@ func asideName(e *hashtree.Entry, try int) string {
 		ext = ""
 	}
 	stem := strings.TrimSuffix(e.Name, ext)
-	if room := longest - len(mark) - len(ext); len(stem) > room {
-		for room > 0 && !utf8.RuneStart(stem[room]) {
-			room--
+	if maxStem := longest - len(mark) - len(ext); len(stem) > maxStem {
+		for maxStem > 0 && !utf8.RuneStart(stem[maxStem]) {
+			maxStem--
 		}
-		stem = stem[:room]
+		stem = stem[:maxStem]
 	}
 	return stem + mark + ext
 }

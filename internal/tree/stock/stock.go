@@ -41,7 +41,7 @@ type File struct {
 // A Dir is a staging's use of a directory. Renew may be called during the other methods.
 type Dir struct {
 	ctx     context.Context
-	place   access.Place
+	place   access.Anchor
 	staging uint64
 
 	mu    sync.Mutex
@@ -63,7 +63,7 @@ func Mounted(dir *os.File, staging uint64) *Dir {
 }
 
 // In is Mounted for any place of a directory. The calls of the Dir end with ctx.
-func In(ctx context.Context, dir access.Place, staging uint64) *Dir {
+func In(ctx context.Context, dir access.Anchor, staging uint64) *Dir {
 	return &Dir{ctx: ctx, place: dir, staging: staging}
 }
 
@@ -182,9 +182,9 @@ func (d *Dir) change(files []*File, command func([]*metapb.Wanted) *metapb.Subtr
 	}
 	for len(files) > 0 {
 		var all []*metapb.Wanted
-		for room := commandBytes; len(all) < len(files) && room > 0; {
+		for budget := commandBytes; len(all) < len(files) && budget > 0; {
 			f := files[len(all)]
-			all, room = append(all, &metapb.Wanted{Name: []byte(f.Name), Size: f.Size, Sum: f.sum(), Mode: f.Mode, Gid: f.GID, Mtime: f.Mtime}), room-len(f.Name)-80
+			all, budget = append(all, &metapb.Wanted{Name: []byte(f.Name), Size: f.Size, Sum: f.sum(), Mode: f.Mode, Gid: f.GID, Mtime: f.Mtime}), budget-len(f.Name)-80
 		}
 		page, err := d.place.ChangeSubtree(d.ctx, command(all))
 		if n := len(page.GetOutcomes()); err != nil || n == 0 || n > len(all) {

@@ -58,9 +58,9 @@ type Skipped struct {
 	Why Reason
 }
 
-// Mistaken divides the newest ghosts of each path into those that a restore of the place gives back, and the others.
+// Mistaken divides the newest ghosts of each path into those that a restore of the scope gives back, and the others.
 // The sorted ghosts have passed a filter. Its names count as named, and its time replaces the guess of what is Earlier.
-func (p *Place) Mistaken(ctx context.Context, sorted []Hit, f *metapb.Filter) (back []Hit, left []Skipped, _ error) {
+func (p *Scope) Mistaken(ctx context.Context, sorted []Hit, f *metapb.Filter) (back []Hit, left []Skipped, _ error) {
 	var why map[uint64]Reason
 	named := p.below()
 	if len(f.GetNames()) == 0 {
@@ -175,7 +175,7 @@ func lastRemoval(tree []Hit, why map[uint64]Reason) (earlier []Hit) {
 
 // isStaleJournal reports whether a ghost is named like a journal of SQLite, and its database is there or was removed
 // at another time. This also covers ghosts whose removers are not known, as those of older mounts.
-func (p *Place) isStaleJournal(ctx context.Context, h Hit) (bool, error) {
+func (p *Scope) isStaleJournal(ctx context.Context, h Hit) (bool, error) {
 	i := strings.LastIndexByte(h.Path, '-')
 	if i < 0 || !h.is(attr.TypeFile) || !slices.Contains([]string{"-journal", "-wal", "-shm"}, h.Path[i:]) {
 		return false, nil
@@ -200,8 +200,8 @@ func (h Hit) wentWith(db *metapb.Found) bool {
 	return !h.GetOwn() && (byOne || idle > max(apart, int64(time.Second)))
 }
 
-// filesAt returns the regular files that a scan finds at one path from the place's directory.
-func (p *Place) filesAt(ctx context.Context, name string, scan *metapb.Scan) (all []*metapb.Found, _ error) {
+// filesAt returns the regular files that a scan finds at one path from the scope's directory.
+func (p *Scope) filesAt(ctx context.Context, name string, scan *metapb.Scan) (all []*metapb.Found, _ error) {
 	at := *p
 	at.Below = bytes.Split([]byte(name), []byte("/"))
 	scan.Depth, scan.Filter = new(uint32(0)), &metapb.Filter{Types: []uint32{attr.TypeFile}}

@@ -85,7 +85,7 @@ func TestWhatAMistakeTook(t *testing.T) {
 		"names and patterns":         {"1 7 run/lock own; 1 7 run/live-wal own; 1 7 run/live-journal own", "run/live-journal:journal", names},
 	} {
 		s := newStory(t, x.removals)
-		p := &Place{Service: s, Below: [][]byte{[]byte("run")}}
+		p := &Scope{Service: s, Below: [][]byte{[]byte("run")}}
 		back, left, err := p.Mistaken(t.Context(), slices.Clone(s.ghosts), x.filter)
 		var words []string
 		for _, h := range left {

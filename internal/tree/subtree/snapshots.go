@@ -13,8 +13,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Snapshots returns the snapshots of the account that has the place, and the names that lead from the top of that account to the place's directory.
-func (p *Place) Snapshots(ctx context.Context) (set *metapb.SnapshotSet, way [][]byte, _ error) {
+// Snapshots returns the snapshots of the account that has the scope, and the names that lead from the top of that account to the scope's directory.
+func (p *Scope) Snapshots(ctx context.Context) (set *metapb.SnapshotSet, way [][]byte, _ error) {
 	var all []*metapb.Snapshot
 	for op := (&metapb.ListSnapshots{}); ; op.After = all[len(all)-1].GetIndex() {
 		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: op}})
@@ -28,10 +28,10 @@ func (p *Place) Snapshots(ctx context.Context) (set *metapb.SnapshotSet, way [][
 	}
 }
 
-// CreateSnapshot makes a snapshot of the account that begins at the place, and returns when it is durable. Without a name it gets that of its time.
+// CreateSnapshot makes a snapshot of the account that begins at the scope, and returns when it is durable. Without a name it gets that of its time.
 // It waits while the files of a new quota are counted. If ctx ends, the snapshot may still come.
 // One that comes sooner than the policy allows fails with rfs.ErrQuota.
-func (p *Place) CreateSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
+func (p *Scope) CreateSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
 	var s *metapb.Snapshot
 	for wait := 2 * time.Millisecond; ; wait = min(wait*3/2, 250*time.Millisecond) {
 		var err error
@@ -49,7 +49,7 @@ func (p *Place) CreateSnapshot(ctx context.Context, name string) (*metapb.Snapsh
 	}
 }
 
-func (p *Place) beginSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
+func (p *Scope) beginSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
 	rep, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_CreateSnapshot{CreateSnapshot: &metapb.CreateSnapshot{Name: []byte(name)}}})
 	return rep.GetSnapshot(), err
 }
@@ -58,7 +58,7 @@ func (p *Place) beginSnapshot(ctx context.Context, name string) (*metapb.Snapsho
 var ErrSnapshotFailed = errors.New("the snapshot has failed")
 
 // progressOf returns a snapshot that has begun as it is now.
-func (p *Place) progressOf(ctx context.Context, s *metapb.Snapshot) (*metapb.Snapshot, error) {
+func (p *Scope) progressOf(ctx context.Context, s *metapb.Snapshot) (*metapb.Snapshot, error) {
 	set, _, err := p.Snapshots(ctx)
 	switch i := slices.IndexFunc(set.GetAll(), func(x *metapb.Snapshot) bool { return x.GetTag() == s.GetTag() }); {
 	case err != nil:
@@ -71,34 +71,34 @@ func (p *Place) progressOf(ctx context.Context, s *metapb.Snapshot) (*metapb.Sna
 	return nil, fmt.Errorf("%w: it was removed meanwhile", ErrSnapshotFailed)
 }
 
-// RemoveSnapshot removes a snapshot of the account that begins at the place. Its space comes back in the background.
-func (p *Place) RemoveSnapshot(ctx context.Context, name string) error {
+// RemoveSnapshot removes a snapshot of the account that begins at the scope. Its space comes back in the background.
+func (p *Scope) RemoveSnapshot(ctx context.Context, name string) error {
 	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_RemoveSnapshot{RemoveSnapshot: &metapb.RemoveSnapshot{Name: []byte(name)}}})
 	return err
 }
 
-// SetSnapshotRule replaces the rule of the account that begins at the place.
-func (p *Place) SetSnapshotRule(ctx context.Context, rule *metapb.SnapshotRule) error {
+// SetSnapshotRule replaces the rule of the account that begins at the scope.
+func (p *Scope) SetSnapshotRule(ctx context.Context, rule *metapb.SnapshotRule) error {
 	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SnapshotRule{SnapshotRule: rule}})
 	return err
 }
 
-// SetPolicy changes the policy of the account that begins at the place. It takes a member's key.
-func (p *Place) SetPolicy(ctx context.Context, op *metapb.SetPolicy) error {
+// SetPolicy changes the policy of the account that begins at the scope. It takes a member's key.
+func (p *Scope) SetPolicy(ctx context.Context, op *metapb.SetPolicy) error {
 	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SetPolicy{SetPolicy: op}})
 	return err
 }
 
-func (p *Place) changeItself(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+func (p *Scope) changeItself(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
 	if err := p.Itself(); err != nil {
 		return nil, err
 	}
 	return p.change(ctx, cmd)
 }
 
-// Diff calls page with each page of the differences below the place's directory between two snapshots. Without the second it compares with the present.
+// Diff calls page with each page of the differences below the scope's directory between two snapshots. Without the second it compares with the present.
 // The differences come in no order.
-func (p *Place) Diff(ctx context.Context, from, to string, page func(*metapb.SubtreeReply) error) error {
+func (p *Scope) Diff(ctx context.Context, from, to string, page func(*metapb.SubtreeReply) error) error {
 	for op := (&metapb.Diff{From: []byte(from), To: []byte(to)}); ; {
 		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Diff{Diff: op}})
 		if err == nil {

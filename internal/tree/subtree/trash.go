@@ -13,8 +13,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// SetTrash says how long the trash of the place keeps removed files; 0: it takes no more.
-func (p *Place) SetTrash(ctx context.Context, keep time.Duration) error {
+// SetTrash says how long the trash of the scope keeps removed files; 0: it takes no more.
+func (p *Scope) SetTrash(ctx context.Context, keep time.Duration) error {
 	if err := p.Itself(); err != nil {
 		return err
 	}
@@ -24,7 +24,7 @@ func (p *Place) SetTrash(ctx context.Context, keep time.Duration) error {
 
 // A Hit is what a scan has found.
 type Hit struct {
-	Path string // from the directory of the place
+	Path string // from the directory of the scope
 	*metapb.Found
 }
 
@@ -44,14 +44,14 @@ func Newest(sorted []Hit) []Hit {
 }
 
 // Restore gives sorted ghosts their names back, and calls done with the outcome of each. StatusIsDir says that the directory has been made anew.
-func (p *Place) Restore(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
+func (p *Scope) Restore(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
 	return p.route(ctx, sorted, done, func(r *metapb.Routes) *metapb.SubtreeCommand {
 		return &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_Restore{Restore: r}}
 	})
 }
 
 // Forget frees sorted ghosts for good, and calls done with the outcome of each.
-func (p *Place) Forget(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
+func (p *Scope) Forget(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
 	filesFirst := slices.Clone(sorted)
 	slices.Reverse(filesFirst)
 	return p.route(ctx, filesFirst, done, func(r *metapb.Routes) *metapb.SubtreeCommand {
@@ -62,7 +62,7 @@ func (p *Place) Forget(ctx context.Context, sorted []Hit, done func(Hit, wire.St
 // A command has up to maxRoutes routes, and ends with the one that passes routeBytes, so that it fits through a mount.
 const maxRoutes, routeBytes = 128, 6 << 10
 
-func (p *Place) route(ctx context.Context, all []Hit, done func(Hit, wire.Status), command func(*metapb.Routes) *metapb.SubtreeCommand) error {
+func (p *Scope) route(ctx context.Context, all []Hit, done func(Hit, wire.Status), command func(*metapb.Routes) *metapb.SubtreeCommand) error {
 	for len(all) > 0 {
 		routes := &metapb.Routes{}
 		for size := 0; size < routeBytes && len(routes.All) < min(len(all), maxRoutes); {

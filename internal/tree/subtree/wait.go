@@ -45,7 +45,7 @@ func (open Opener) Wait(ctx context.Context, name string, readlink Readlink) err
 	for {
 		w := &waiter{open: open, readlink: readlink}
 		err := w.wait(ctx, name)
-		for _, p := range w.places {
+		for _, p := range w.scopes {
 			p.Close()
 		}
 		if !errors.Is(err, errMoved) && !errors.Is(err, ErrBehind) && !errors.Is(streamError(nil, err), ErrGone) {
@@ -102,14 +102,14 @@ type waiter struct {
 	open     Opener
 	readlink Readlink
 	trail
-	places  []*Place // are closed afterwards
+	scopes  []*Scope // are closed afterwards
 	marks   []mark
 	outside []link // on other file systems
 }
 
 // A mark is a name on the way, and the inode that it had.
 type mark struct {
-	*Place
+	*Scope
 	inode uint64
 }
 
@@ -139,8 +139,8 @@ func (w *waiter) wait(ctx context.Context, name string) (err error) {
 	return w.watch(ctx, end)
 }
 
-// openEnd returns the place of the trail's end, or nil if that is a file of a snapshot, which nobody writes.
-func (w *waiter) openEnd(ctx context.Context) (*Place, error) {
+// openEnd returns the scope of the trail's end, or nil if that is a file of a snapshot, which nobody writes.
+func (w *waiter) openEnd(ctx context.Context) (*Scope, error) {
 	p, err := w.open(ctx, w.end, false)
 	there := err == nil
 	if _, last := split(w.end); access.IsMissing(err) && last != "" {
@@ -149,7 +149,7 @@ func (w *waiter) openEnd(ctx context.Context) (*Place, error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.places = append(w.places, p); there && w.arrives && p.InSnapshot {
+	if w.scopes = append(w.scopes, p); there && w.arrives && p.InSnapshot {
 		if w.dir && !p.IsDir {
 			return nil, rfs.ErrNotDir
 		}
@@ -168,7 +168,7 @@ func (w *waiter) markWay(ctx context.Context) error {
 	return w.mark(ctx, path.Dir(w.end))
 }
 
-// mark notes the inode of a path. Its place begins at the path's first directory on the same mount, so that the mark
+// mark notes the inode of a path. Its scope begins at the path's first directory on the same mount, so that the mark
 // also covers all directories between.
 func (w *waiter) mark(ctx context.Context, name string) error {
 	p, err := w.open(ctx, name, false)
@@ -188,7 +188,7 @@ func (w *waiter) mark(ctx context.Context, name string) error {
 		p.Close()
 		p, up.Below = up, slices.Concat(up.Below, below)
 	}
-	w.places = append(w.places, p)
+	w.scopes = append(w.scopes, p)
 	f, err := p.facts(ctx)
 	if err == nil {
 		w.marks = append(w.marks, mark{p, f.GetInode()})
@@ -197,7 +197,7 @@ func (w *waiter) mark(ctx context.Context, name string) error {
 }
 
 // watch looks at the end after each of its changes, and from time to time.
-func (w *waiter) watch(ctx context.Context, end *Place) error {
+func (w *waiter) watch(ctx context.Context, end *Scope) error {
 	stream, err := end.Watch(ctx, false, "")
 	if errors.Is(err, rfs.ErrPermission) || errors.Is(err, rfs.ErrAccess) { // the user may have no stream here
 		stream, err = nil, nil
@@ -228,7 +228,7 @@ func (w *Watcher) awaitName(ctx context.Context) error {
 
 // look reports whether the path leads to a closed file. It checks the way last, since a file that is closed after its
 // directory was moved away does not count.
-func (w *waiter) look(ctx context.Context, end *Place) (done bool, _ error) {
+func (w *waiter) look(ctx context.Context, end *Scope) (done bool, _ error) {
 	f, err := end.facts(ctx)
 	if err != nil {
 		return false, err
@@ -251,8 +251,8 @@ func (w *waiter) look(ctx context.Context, end *Place) (done bool, _ error) {
 	return f != nil && !f.GetWriters(), nil
 }
 
-// facts describes the place, or returns nil if it does not exist.
-func (p *Place) facts(ctx context.Context) (facts *metapb.Facts, _ error) {
+// facts describes the scope, or returns nil if it does not exist.
+func (p *Scope) facts(ctx context.Context) (facts *metapb.Facts, _ error) {
 	err := p.Scan(ctx, &metapb.Scan{Depth: new(uint32(0)), Attrs: true}, func(rep *metapb.SubtreeReply) error {
 		for _, f := range rep.GetFound() {
 			if facts = f.GetFacts(); f.GetClosed() {

@@ -27,15 +27,15 @@ var (
 // A Change is what has happened to a name.
 type Change struct {
 	Kind   uint32 // a bit of inotify(7), and IN_ISDIR
-	Path   string // from the directory of the place
+	Path   string // from the directory of the scope
 	Inode  rfs.InodeID
 	Time   time.Time
 	Cursor string // goes on after it
 }
 
-// A Watcher reads the changes at or below a place. One goroutine uses it at a time.
+// A Watcher reads the changes at or below a scope. One goroutine uses it at a time.
 type Watcher struct {
-	place     *Place
+	scope     *Scope
 	recursive bool
 	at        *metapb.StreamCursor
 	opened    time.Time
@@ -49,9 +49,9 @@ const (
 	gather = 20 * time.Millisecond
 )
 
-// Watch begins with the next change, or with the one at a cursor. A place that is a file has only its own changes.
-func (p *Place) Watch(ctx context.Context, recursive bool, since string) (w *Watcher, err error) {
-	w = &Watcher{place: p, recursive: recursive}
+// Watch begins with the next change, or with the one at a cursor. A scope that is a file has only its own changes.
+func (p *Scope) Watch(ctx context.Context, recursive bool, since string) (w *Watcher, err error) {
+	w = &Watcher{scope: p, recursive: recursive}
 	if since != "" {
 		w.at = new(metapb.StreamCursor)
 		if _, err := fmt.Sscanf(strings.TrimSpace(since), "%x.%x.%x\n", &w.at.Group, &w.at.Account, &w.at.Number); err != nil || w.at.Account == 0 {
@@ -65,7 +65,7 @@ func (p *Place) Watch(ctx context.Context, recursive bool, since string) (w *Wat
 }
 
 func (w *Watcher) open(ctx context.Context) error {
-	rep, err := w.place.change(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_OpenStream{OpenStream: &metapb.OpenStream{Cursor: w.at}}})
+	rep, err := w.scope.change(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_OpenStream{OpenStream: &metapb.OpenStream{Cursor: w.at}}})
 	if w.opened = time.Now(); w.at == nil {
 		w.at = rep.GetStream()
 	}
@@ -99,7 +99,7 @@ func (w *Watcher) Next(ctx context.Context) (changes []Change, err error) {
 
 // read is Next for one request, which the service answers after a second even without changes.
 func (w *Watcher) read(ctx context.Context) (changes []Change, _ error) {
-	file := w.place.below()
+	file := w.scope.below()
 	if wait := time.Until(w.next); wait > 0 && !pause.For(ctx, wait) || ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
@@ -109,8 +109,8 @@ func (w *Watcher) read(ctx context.Context) (changes []Change, _ error) {
 		}
 	}
 	w.next = time.Now().Add(gather)
-	op := &metapb.ReadStream{Cursor: w.at, Recursive: w.recursive || len(w.place.Below) > 1}
-	rep, err := w.place.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ReadStream{ReadStream: op}})
+	op := &metapb.ReadStream{Cursor: w.at, Recursive: w.recursive || len(w.scope.Below) > 1}
+	rep, err := w.scope.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ReadStream{ReadStream: op}})
 	if err = streamError(rep, err); err != nil {
 		return nil, err
 	}

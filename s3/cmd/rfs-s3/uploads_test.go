@@ -191,7 +191,7 @@ func TestQuotasAndPoolsOutlastKeys(t *testing.T) {
 func TestPartsSkipTheTrash(t *testing.T) {
 	s := newStory(t)
 	s.ok(s.put("q/", nil))
-	q := &subtree.Place{Service: site.Admin().Meta, Dir: rfs.InodeID(s.stat("q").Ino), IsDir: true}
+	q := &subtree.Scope{Service: site.Admin().Meta, Dir: rfs.InodeID(s.stat("q").Ino), IsDir: true}
 	s.ok(errors.Join(site.Admin().Meta.SetQuota(s.Context(), q.Dir, attr.Quota{Files: 99}), q.SetTrash(s.Context(), time.Hour)))
 	u := s.begin("q/k")
 	s.ok(errors.Join(s.part(&upload{u.key, u.id, nil}, []byte("replaced")), s.part(u, []byte("kept")), s.complete(u), s.delete("q/k")))

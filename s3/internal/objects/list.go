@@ -106,12 +106,12 @@ type lister struct {
 
 var errPageFull = errors.New("the page is full")
 
-func (l *lister) room() int { return l.Most - len(l.page.Objects) - len(l.page.Prefixes) }
+func (l *lister) remaining() int { return l.Most - len(l.page.Objects) - len(l.page.Prefixes) }
 
 // add puts an object on the page or, if that is nil, a common prefix.
 func (l *lister) add(key string, o *Object) error {
 	switch {
-	case l.room() == 0:
+	case l.remaining() == 0:
 		l.page.Next = l.last
 		return errPageFull
 	case o == nil:
@@ -161,7 +161,7 @@ func sortName(e *attr.DirEntry) string {
 	return e.Name
 }
 
-// walkLarge is walk for a directory whose sorted names are kept from page to page. It asks for the attributes of as many as the page has room for.
+// walkLarge is walk for a directory whose sorted names are kept from page to page. It asks for the attributes of as many as the page has space for.
 func (l *lister) walkLarge(ctx context.Context, dir *attr.Attr, base string) error {
 	names, err := l.s.sortedNames(ctx, dir.Inode, l.Listing)
 	if err != nil {
@@ -170,7 +170,7 @@ func (l *lister) walkLarge(ctx context.Context, dir *attr.Attr, base string) err
 	for {
 		names = names[sort.Search(len(names), func(i int) bool { return base+names[i] >= l.Prefix && !l.passed(base+names[i]) }):]
 		var some []string
-		for ; len(names) > 0 && len(some) <= max(l.room(), 16) && strings.HasPrefix(base+names[0], l.Prefix); names = names[1:] {
+		for ; len(names) > 0 && len(some) <= max(l.remaining(), 16) && strings.HasPrefix(base+names[0], l.Prefix); names = names[1:] {
 			some = append(some, strings.TrimSuffix(names[0], "/"))
 		}
 		if len(some) == 0 {

@@ -1,5 +1,5 @@
 // Package chore has what a server gives to the rooms that work for it in the background: the
-// cluster map, memory, calls to targets, and its own targets. No room sees more of the server.
+// cluster map, memory, calls to targets, and its own targets. No subpackage sees more of the server.
 //
 //	server                       answers requests, and makes one Host
 //	  scrub                      reads and checks all that a target stores
@@ -8,7 +8,7 @@
 //	  peer                       the members of a slot, and the versions that they store
 //	  chore                      Host, Target, Locks
 //
-// A room imports only those below it.
+// A subpackage imports only those below it.
 package chore
 
 import (
@@ -82,10 +82,10 @@ func (h *Host) CallFor(ctx context.Context, d time.Duration, m *placement.Map, t
 	return rep, nil
 }
 
-// CallForList calls a target for a list of versions, and hands the reply to use. It offers room bytes, and more if the target needs them:
+// CallForList calls a target for a list of versions, and hands the reply to use. It offers bufSize bytes, and more if the target needs them:
 // a stripe whose versions cannot be listed could never be folded or synced.
-func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.TargetID, op wire.Op, hdr []byte, room int, use func(header, list []byte) error) error {
-	buf, err := h.Memory.Get(ctx, room)
+func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.TargetID, op wire.Op, hdr []byte, bufSize int, use func(header, list []byte) error) error {
+	buf, err := h.Memory.Get(ctx, bufSize)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.Tar
 		err = use(rep.Header, buf.Bytes()[:rep.Pushed])
 	}
 	buf.Release()
-	if need := wire.TooLong(rep.Status, rep.Header); need > room && room < transport.MaxPayload {
+	if need := wire.TooLong(rep.Status, rep.Header); need > bufSize && bufSize < transport.MaxPayload {
 		return h.CallForList(ctx, m, target, op, hdr, min(2*need, transport.MaxPayload), use) // more versions may have come
 	}
 	return err

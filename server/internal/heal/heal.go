@@ -37,8 +37,8 @@ const (
 	copiesPerLeader = 2
 	// maxFound is how many repairs of versions that requests found corrupt may be under way or wait.
 	maxFound = 256
-	// queryRoom is the first size of the buffer for the answer to a QUERY, in bytes: enough for some 800 overlays.
-	queryRoom = 64 << 10
+	// queryBytes is the first size of the buffer for the answer to a QUERY, in bytes: enough for some 800 overlays.
+	queryBytes = 64 << 10
 )
 
 // A Healer makes the Jobs of one server.
@@ -195,7 +195,7 @@ func (j *Job) transfer(ctx context.Context, member int, op wire.Op, hdr []byte, 
 // Query returns the versions that a member stores. The member promises to refuse new tags up to floor.
 func (j *Job) Query(ctx context.Context, member int, floor rfs.Tag) (rep wire.QueryReply, vs []stripe.Version, err error) {
 	hdr := wire.AppendTagRequest(nil, &wire.TagRequest{Common: j.Common(member), Tag: floor})
-	err = j.host.CallForList(ctx, j.Slot.Map, j.Targets[member], wire.OpQuery, hdr, queryRoom, func(header, list []byte) (err error) {
+	err = j.host.CallForList(ctx, j.Slot.Map, j.Targets[member], wire.OpQuery, hdr, queryBytes, func(header, list []byte) (err error) {
 		rep, vs, err = peer.DecodeQuery(header, list)
 		return err
 	})

@@ -100,8 +100,8 @@ func (f *folding) compact(parts []wire.PackPart) {
 	for _, p := range parts {
 		for from, end := int64(p.Off), int64(p.Off)+int64(p.Len); from < end; {
 			src, at, n := l.Locate(from)
-			dst, off, room := l.Locate(to)
-			n = min(n, room, uint32(end-from))
+			dst, off, avail := l.Locate(to)
+			n = min(n, avail, uint32(end-from))
 			copy(f.shards[dst].Bytes()[off:off+n], f.shards[src].Bytes()[at:at+n])
 			from, to = from+int64(n), to+int64(n)
 		}

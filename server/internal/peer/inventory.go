@@ -11,8 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// ListRoom is the memory for a page of LIST, in bytes.
-const ListRoom = 128 << 10
+// ListBytes is the memory for a page of LIST, in bytes.
+const ListBytes = 128 << 10
 
 // An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload to page.
 type Ask func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error)
@@ -20,7 +20,7 @@ type Ask func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []
 // AskBy returns an Ask by which a server reaches the targets of a map.
 func AskBy(h *chore.Host, m *placement.Map) Ask {
 	return func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error) {
-		err = h.CallForList(ctx, m, target, op, hdr, ListRoom, func(header, list []byte) error {
+		err = h.CallForList(ctx, m, target, op, hdr, ListBytes, func(header, list []byte) error {
 			reply, page = header, append(page, list...)
 			return nil
 		})

@@ -24,7 +24,7 @@ func (m *machines) shareAged(a *aged, s *secondAged) {
 	}
 	accounts := []string{"second/", "jobs/aged/", ""}
 	for _, dir := range accounts {
-		top := &subtree.Place{Service: m.Meta, Dir: m.inodeOf(dir), IsDir: true}
+		top := &subtree.Scope{Service: m.Meta, Dir: m.inodeOf(dir), IsDir: true}
 		_, err := top.CreateSnapshot(t.Context(), "aged")
 		mounttest.Check(t, err)
 		defer func() { mounttest.Check(t, top.RemoveSnapshot(t.Context(), "aged")) }()

@@ -282,7 +282,7 @@ func (w *worker) rewriteMade(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	err = withRoom(ctx, func() error {
+	err = retryOnNoSpace(ctx, func() error {
 		if w.c.released == nil && w.rng.IntN(2) == 0 { // targets of the first release keep zeros of files that are removed meanwhile
 			return errors.Join(f.Truncate(ctx, int64(8+w.rng.IntN(grain))), f.Flush(ctx))
 		}

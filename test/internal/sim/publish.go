@@ -190,7 +190,7 @@ func (w *worker) publish(ctx context.Context, fs *client.FS, x publication) erro
 		o.needs, o.text = func(v version) bool { return v == x.was }, fmt.Sprint(o.text, " over ", x.was)
 	}
 	for again := false; ; again = true {
-		err := withRoom(ctx, func() error { return w.tryToPublish(ctx, fs, x, again) })
+		err := retryOnNoSpace(ctx, func() error { return w.tryToPublish(ctx, fs, x, again) })
 		w.c.log.Info("sim: "+o.text, "at", w.name, "path", x.path, "small", x.small, "err", err)
 		switch {
 		case err == nil:

@@ -16,7 +16,7 @@ import (
 // snapshot makes one of the root, and returns its tag.
 func (s *story) snapshot(name string) uint32 {
 	s.Helper()
-	root := &subtree.Place{Service: s.c.admin, Dir: rfs.RootInode, IsDir: true}
+	root := &subtree.Scope{Service: s.c.admin, Dir: rfs.RootInode, IsDir: true}
 	made, err := root.CreateSnapshot(s.ctx, name)
 	s.must(err)
 	return made.GetTag()

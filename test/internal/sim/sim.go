@@ -43,7 +43,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 			return err
 		}
 	}
-	past, err := c.beginPast(ctx)
+	retention, err := c.beginRetention(ctx)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		return err
 	}
 	if c.sharing == nil || c.seed%2 == 1 { // else the snapshots and clones stay, and have to outlast what follows
-		if err := c.checkRemoved(ctx, past, newWorker("restorer", clients, false)); err != nil {
+		if err := c.checkRemoved(ctx, retention, newWorker("restorer", clients, false)); err != nil {
 			return err
 		}
 	}
@@ -136,13 +136,13 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 }
 
 // checkRemoved removes snapshots, clones and the trash. Then the targets must have, and the quotas count, just the files that are left.
-func (c *cluster) checkRemoved(ctx context.Context, p *past, w *worker) error {
+func (c *cluster) checkRemoved(ctx context.Context, p *retention, w *worker) error {
 	if c.sharing != nil {
 		if err := w.endSharing(ctx); err != nil {
 			return err
 		}
 	}
-	if err := c.endPast(ctx, p, w); err != nil {
+	if err := c.endRetention(ctx, p, w); err != nil {
 		return err
 	}
 	return cmp.Or(c.deleted(ctx), c.counted(ctx))

@@ -103,7 +103,7 @@ func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []
 			if err == nil && w.rng.IntN(4) == 0 {
 				if f, err = w.m.Open(ctx, ino, client.OpenRead); err == nil {
 					// The first sync reports refused bytes that were dropped, also if they are written again since.
-					err = errors.Join(withRoom(ctx, func() error { return f.Sync(ctx) }), f.Close(ctx))
+					err = errors.Join(retryOnNoSpace(ctx, func() error { return f.Sync(ctx) }), f.Close(ctx))
 				}
 			}
 			if err != nil {
@@ -124,7 +124,7 @@ func (w *worker) lengthen(ctx context.Context, ino rfs.InodeID) error {
 		return err
 	}
 	size, _ := w.h.sizes.Load(ino)
-	err = withRoom(ctx, func() error {
+	err = retryOnNoSpace(ctx, func() error {
 		_, err := f.WriteAt(ctx, numbers(ino, 1), int64(size.(int)))
 		if errors.Is(err, rfs.ErrQuota) {
 			return f.Flush(ctx)
@@ -228,7 +228,7 @@ func (w *worker) makeFull(ctx context.Context, dir rfs.InodeID, name string, use
 func (w *worker) fill(ctx context.Context, f file, ino rfs.InodeID, size int, later int64) (written bool, err error) {
 	p := numbers(ino, 1+w.rng.IntN(size/8))
 	w.h.sizes.Store(ino, len(p))
-	err = withRoom(ctx, func() error {
+	err = retryOnNoSpace(ctx, func() error {
 		_, err := f.WriteAt(ctx, p, 0)
 		if err == nil && later > 0 {
 			_, err = f.WriteAt(ctx, p, later)

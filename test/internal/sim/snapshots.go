@@ -23,7 +23,7 @@ import (
 
 // sharing is what a run knows of its snapshots and clones. The history's lock guards all.
 type sharing struct {
-	root *subtree.Place
+	root *subtree.Scope
 	dirs [cloneDir + 1]rfs.InodeID // one for each worker, and that of the clones, which has an account of its own
 	all  []*frozen
 }
@@ -53,7 +53,7 @@ func (c *cluster) beginSharing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s := &sharing{root: &subtree.Place{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}
+	s := &sharing{root: &subtree.Scope{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}
 	for i := range s.dirs {
 		dir, err := m.Mkdir(ctx, rfs.RootInode, sharingDir(i), 0o755, sharingUser, 0)
 		if s.dirs[i] = dir.Inode; err != nil {
@@ -232,9 +232,9 @@ func (w *worker) clone(ctx context.Context, i int) error {
 	if len(p) > 0 {
 		off := w.rng.IntN(len(p))
 		p[off]++
-		err = withRoom(ctx, func() error { _, err := f.WriteAt(ctx, p[off:off+1], int64(off)); return err })
+		err = retryOnNoSpace(ctx, func() error { _, err := f.WriteAt(ctx, p[off:off+1], int64(off)); return err })
 	}
-	if err = errors.Join(err, withRoom(ctx, func() error { return f.Sync(ctx) }), f.Close(ctx)); err != nil {
+	if err = errors.Join(err, retryOnNoSpace(ctx, func() error { return f.Sync(ctx) }), f.Close(ctx)); err != nil {
 		return err
 	}
 	h.mu.Lock()

@@ -165,7 +165,7 @@ func (w *worker) unmount(ctx context.Context) error {
 	return w.step(ctx, func(ctx context.Context) error {
 		for _, f := range w.files {
 			if f != nil {
-				if err := withRoom(ctx, func() error { return f.Flush(ctx) }); err != nil {
+				if err := retryOnNoSpace(ctx, func() error { return f.Flush(ctx) }); err != nil {
 					return err
 				}
 			}
@@ -230,7 +230,7 @@ func (w *worker) randomStep(ctx context.Context) error {
 	case dice < 16:
 		return w.truncate(ctx, i, f, off)
 	case dice < 18:
-		err := withRoom(ctx, func() error { return f.Sync(ctx) })
+		err := retryOnNoSpace(ctx, func() error { return f.Sync(ctx) })
 		w.noteLostWrites()
 		if err == nil {
 			w.dirty, w.untold = others(w.dirty, i), others(w.untold, i)
@@ -247,7 +247,7 @@ func (w *worker) randomStep(ctx context.Context) error {
 	case dice < 25:
 		return w.lock(ctx, i)
 	default:
-		if err := withRoom(ctx, func() error { return f.Flush(ctx) }); err != nil {
+		if err := retryOnNoSpace(ctx, func() error { return f.Flush(ctx) }); err != nil {
 			return err
 		}
 		if dice == 25 {
@@ -341,8 +341,8 @@ func (w *worker) endUnlessOver(o *op, err error) error {
 	return err
 }
 
-// withRoom calls do until it does not fail for want of space.
-func withRoom(ctx context.Context, do func() error) error {
+// retryOnNoSpace calls do until it does not fail for want of space.
+func retryOnNoSpace(ctx context.Context, do func() error) error {
 	for {
 		err := do()
 		if !errors.Is(err, rfs.ErrNoSpace) || !pause.For(ctx, 100*time.Millisecond) {
@@ -351,9 +351,9 @@ func withRoom(ctx context.Context, do func() error) error {
 	}
 }
 
-// untilTaken is withRoom for a call that changes a file. It counts the tries that failed.
+// untilTaken is retryOnNoSpace for a call that changes a file. It counts the tries that failed.
 func (o *op) untilTaken(ctx context.Context, do func() error) error {
-	return withRoom(ctx, func() error {
+	return retryOnNoSpace(ctx, func() error {
 		err := do()
 		if errors.Is(err, rfs.ErrNoSpace) {
 			o.refused++

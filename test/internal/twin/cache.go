@@ -52,7 +52,7 @@ func (g *generator) epoch() {
 
 // changeInPlace changes a file between two reads. Its size stays, and often its mtime.
 func (g *generator) changeInPlace() {
-	f, writer, size, mtime := g.file(), pick(g, "a", "b", "c"), 1+g.size(), 2+g.Int64N(past-2)
+	f, writer, size, mtime := g.file(), pick(g, "a", "b", "c"), 1+g.size(), 2+g.Int64N(backdatedBefore-2)
 	for _, call := range []string{"put", pick(g, "put", "overwrite")} {
 		if g.addFor(writer, call, f, size, g.next()); !g.oneIn(4) {
 			g.addFor(writer, "utimes", f, mtime)
@@ -119,8 +119,8 @@ func (t *turns) cacheStep(s Step) error {
 	switch {
 	case s.Call == "restart":
 		for _, who := range []string{who, strings.ToUpper(who)} {
-			t.killProgram(place{who, false})
-			t.killProgram(place{who, true})
+			t.killProgram(programKey{who, false})
+			t.killProgram(programKey{who, true})
 		}
 		t.unmount(mount)
 		return nil

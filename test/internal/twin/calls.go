@@ -171,8 +171,8 @@ func (c *caller) stat(fd int, path string) error {
 	return err
 }
 
-// past is a time in 2014. Scripts set times before it, and clocks give times after it.
-const past = 1.4e18
+// backdatedBefore is a time in 2014. Scripts set times before it, and clocks give times after it.
+const backdatedBefore = 1.4e18
 
 // describeStat leaves out st_blocks and the access time (docs/user/posix.md), and the size of a directory, which POSIX leaves open.
 func describeStat(st *unix.Stat_t) string {
@@ -180,7 +180,7 @@ func describeStat(st *unix.Stat_t) string {
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		s += fmt.Sprint(" size ", st.Size)
 	}
-	if mtime := st.Mtim.Nano(); mtime < past {
+	if mtime := st.Mtim.Nano(); mtime < backdatedBefore {
 		s += fmt.Sprint(" mtime ", mtime)
 	}
 	return s
@@ -193,7 +193,7 @@ func (c *caller) atime() error {
 	var st unix.Stat_t
 	err := unix.Stat(c.Args[0], &st)
 	switch at := st.Atim.Nano(); {
-	case at < past:
+	case at < backdatedBefore:
 		c.Text = fmt.Sprint("atime ", at)
 	case at >= st.Mtim.Nano():
 		c.Text = wasRead
@@ -307,9 +307,9 @@ func (c *caller) get() error {
 	return withFile(c.Args[0], unix.O_RDONLY, func(fd int) error {
 		size, err := sizeOf(fd)
 		var b []byte
-		for n, room := -1, max(size+1, 512); n != 0 && err == nil; {
-			b = slices.Grow(b, room)
-			n, err = c.readAt(fd, b[len(b):len(b)+room], int64(len(b)))
+		for n, bufSize := -1, max(size+1, 512); n != 0 && err == nil; {
+			b = slices.Grow(b, bufSize)
+			n, err = c.readAt(fd, b[len(b):len(b)+bufSize], int64(len(b)))
 			b = b[:len(b)+max(n, 0)]
 		}
 		c.Text = describe(b)

@@ -14,7 +14,7 @@ func generateCrash(g *generator) {
 	for range 8 {
 		f := g.newFile(g.dir())
 		g.add("put", f, g.size(), g.next())
-		g.add("utimes", f, g.Int64N(past))
+		g.add("utimes", f, g.Int64N(backdatedBefore))
 	}
 	g.addFor(judge, "settle")
 	g.addFor("b", "put", g.newFile(shared), 100, g.next())
@@ -237,5 +237,5 @@ func isBetween(got, was, will entry, appended bool) bool {
 			return false
 		}
 	}
-	return bytes.Equal(got.bytes, was.bytes) || got.stat.Mtim.Nano() >= past
+	return bytes.Equal(got.bytes, was.bytes) || got.stat.Mtim.Nano() >= backdatedBefore
 }

@@ -21,7 +21,7 @@ func (g *generator) addDeath(who string) {
 
 // doom takes the step of a death.
 func (r *run) doom(s Step) (*death, error) {
-	p, err := r.program(place{who: s.Args[0]})
+	p, err := r.program(programKey{who: s.Args[0]})
 	if err != nil {
 		return nil, err
 	}

@@ -240,7 +240,7 @@ func (g *generator) setAttr(name string) {
 	case 1:
 		g.add("chown", name, pick(g, -1, 0, userID), pick(g, 0, userID, otherGroup))
 	case 2:
-		g.add("utimes", name, pick(g, 0, g.Int64N(past), -g.Int64N(past)))
+		g.add("utimes", name, pick(g, 0, g.Int64N(backdatedBefore), -g.Int64N(backdatedBefore)))
 	case 3:
 		g.add("setacl", name, pick(g, "access", "access", "default"), octal(0o70000|g.IntN(0o10000)))
 	case 4:
@@ -478,7 +478,7 @@ func (g *generator) privileges() {
 func (g *generator) accessTimes() {
 	f, root := g.newName(g.dir(), "r"), strings.ToLower(g.who) // whether a new file counts as read depends on a tick of the clock, so utimes must succeed
 	g.addFor(root, "put", f, 1+g.size(), g.next())
-	g.addFor(root, "utimes", f, 2+g.Int64N(past-2))
+	g.addFor(root, "utimes", f, 2+g.Int64N(backdatedBefore-2))
 	switch who := g.anyone(); g.IntN(4) {
 	case 0:
 		g.addFor(who, "open", "x", f, "r,noatime")

@@ -108,7 +108,7 @@ func TestOnlyTheFileOfTheLastStepMayBeUnfinished(t *testing.T) {
 	file := func(bytes string, mtime int64) entry {
 		return entry{unix.Stat_t{Mtim: unix.NsecToTimespec(mtime)}, "file", []byte(bytes)}
 	}
-	const old, now = 1, past + 1
+	const old, now = 1, backdatedBefore + 1
 	before := tree{"f": file("ab", old), "other": file("x", old)}
 	after := moment{step: Step{Call: "append"}, tree: tree{"f": file("abcd", now), "other": before["other"]}}
 	for name, c := range map[string]struct {

@@ -48,7 +48,7 @@ type run struct {
 	site     *Site
 	name     string // of the directory
 	ids      ids
-	programs map[place]*program
+	programs map[programKey]*program
 	used     Mechanisms
 	kept     map[int]tree      // the twin's tree at each snapshot that is not removed
 	last     int               // the mount of the last step
@@ -65,8 +65,8 @@ type run struct {
 	mounts map[int]*mount                    // guarded by mu; they start when they are first used
 }
 
-// A place is a program on a mount, or on the twin.
-type place struct {
+// A programKey is a program on a mount, or on the twin.
+type programKey struct {
 	who  string
 	twin bool
 }
@@ -80,7 +80,7 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	if err := os.Truncate(s.path("log"), 0); err != nil {
 		return nil, err
 	}
-	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[place]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{},
+	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[programKey]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{},
 		meant: map[string]string{}, put: map[twinVersion]string{}, keys: map[bool]*credentials.Credentials{}}
 	r.watchdog = time.AfterFunc(patience, func() {
 		r.stuck.Store(true)
@@ -181,14 +181,14 @@ func (r *run) dir(mount int, snapshot ...string) (string, error) {
 
 func (r *run) twinDir() string { return r.site.path("local/" + r.name) }
 
-func (r *run) dirOf(at place) (string, error) {
+func (r *run) dirOf(at programKey) (string, error) {
 	if at.twin {
 		return r.twinDir(), nil
 	}
 	return r.dir(mountOf(at.who))
 }
 
-func (r *run) program(at place) (*program, error) {
+func (r *run) program(at programKey) (*program, error) {
 	if p := r.programs[at]; p != nil {
 		return p, nil
 	}
@@ -203,7 +203,7 @@ func (r *run) program(at place) (*program, error) {
 	return p, err
 }
 
-func (r *run) killProgram(at place) {
+func (r *run) killProgram(at programKey) {
 	if p := r.programs[at]; p != nil {
 		p.kill()
 		delete(r.programs, at)
@@ -222,7 +222,7 @@ const keptByKernel = 30 * time.Millisecond
 // take has a program take a step on its mount, or on the twin.
 func (r *run) take(s Step, twin bool) (result, error) {
 	r.watchdog.Reset(patience)
-	at := place{s.Who, twin}
+	at := programKey{s.Who, twin}
 	if isOfS3(s) && (!twin || !r.site.hasS3) {
 		r.left[r.last] = time.Now()
 		return r.send(s)

@@ -168,7 +168,7 @@ func (r *run) prepareTogether(steps []Step) error {
 	}
 	first := map[string][]byte{}
 	for _, s := range steps {
-		if _, err := r.program(place{who: s.program()}); err != nil {
+		if _, err := r.program(programKey{who: s.program()}); err != nil {
 			return err
 		}
 		if isOfS3(s) {

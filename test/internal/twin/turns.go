@@ -44,8 +44,8 @@ func (t *turns) step(i int, s Step) error {
 	}
 	switch s.Call {
 	case "kill":
-		t.killProgram(place{s.Args[0], false})
-		t.killProgram(place{s.Args[0], true})
+		t.killProgram(programKey{s.Args[0], false})
+		t.killProgram(programKey{s.Args[0], true})
 		return nil
 	case "restart", "spoil", "warm", "drop":
 		return t.cacheStep(s)
@@ -144,7 +144,7 @@ var tools = map[string]string{
 	"rsync": `rsync -aHAXS "$1/" "$2" && rsync -aHAXi "$1/" "$2"`,
 }
 
-func (r *run) runTool(at place, s Step) (result, error) {
+func (r *run) runTool(at programKey, s Step) (result, error) {
 	dir, err := r.dirOf(at)
 	if err != nil {
 		return result{}, err

@@ -185,7 +185,7 @@ type last struct {
 	frame     int // bytes
 	packet    int // bytes
 	headers   []byte
-	room      [maxHeaders]byte
+	backing   [maxHeaders]byte
 }
 
 // datagram returns the packet of RoCE in a frame that has the headers of the last one. The checksum of UDP, at their end, may differ.
@@ -200,5 +200,5 @@ func (l *last) datagram(b []byte) (d roce.Datagram, ok bool) {
 // note remembers the headers of a frame that has the packet d.
 func (l *last) note(b []byte, d *roce.Datagram) {
 	l.from, l.congested, l.frame, l.packet = d.From, d.Congested, len(b), len(d.Bytes)
-	l.headers = append(l.room[:0], b[:cap(b)-cap(d.Bytes)]...)
+	l.headers = append(l.backing[:0], b[:cap(b)-cap(d.Bytes)]...)
 }

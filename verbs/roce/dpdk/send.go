@@ -62,10 +62,10 @@ type way struct {
 // headers are those before the BTH. Packets that follow each other mostly have the same.
 type headers struct {
 	way
-	flow  roce.Flow
-	n     int // bytes of the packet behind them
-	bytes []byte
-	room  [maxHeaders]byte
+	flow    roce.Flow
+	n       int // bytes of the packet behind them
+	bytes   []byte
+	backing [maxHeaders]byte
 }
 
 func (h *headers) follow(w way, from netip.Addr) {
@@ -78,7 +78,7 @@ func (h *headers) follow(w way, from netip.Addr) {
 func (p *port) fill(m *dpdk.Mbuf, x *roce.Packet, more []*dpdk.Mbuf) {
 	h := &p.headers
 	if n := x.Len(); n != h.n {
-		h.n, h.bytes = n, p.udp(h.room[:0], h.to, h.class, h.at, h.port, n)
+		h.n, h.bytes = n, p.udp(h.backing[:0], h.to, h.class, h.at, h.port, n)
 	}
 	if more == nil {
 		m.Align(len(h.bytes) + len(x.Head))

@@ -67,8 +67,8 @@ func (p *port) Loops() bool      { return true }
 func (p *port) MTU() int         { return 9000 }
 func (p *port) Window() int      { return 1 << 20 }
 
-// A port has room for as much as this; further packets are lost.
-const room = 4 << 20
+// A port has capacity for as much as this; further packets are lost.
+const capacity = 4 << 20
 
 func (p *port) Send(to netip.Addr, _ uint8, packets []roce.Packet) {
 	p.w.mu.Lock()
@@ -87,7 +87,7 @@ func (p *port) Send(to netip.Addr, _ uint8, packets []roce.Packet) {
 		tail := peer.flow.Seal(&packets[i], 0)
 		b := peer.bytes[0]
 		if cap(b) == 0 {
-			b = make([]byte, 0, room)
+			b = make([]byte, 0, capacity)
 		}
 		if len(b)+packets[i].Len() > cap(b) {
 			break

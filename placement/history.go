@@ -51,7 +51,7 @@ func (s *Slot) Behind(i int) bool {
 //   - An fsync needs k members that never missed a write, or have been compared since.
 func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 	end := s.Epoch
-	for _, x := range slices.Backward(s.clonePast()) {
+	for _, x := range slices.Backward(s.cloneHistory()) {
 		n := 0
 		for i := range s.Members {
 			if m.Writable(s, i) && !x.Behind.Has(uint8(i)) || m.IsUp(s.IncomingAt(i)) && x.Incoming.Has(uint8(i)) {
@@ -82,7 +82,7 @@ func (m *Map) beginEpoch(p *Pool, s *Slot) {
 			now.Incoming.Add(uint8(i))
 		}
 	}
-	s.setPast(append(s.clonePast(), now))
+	s.setHistory(append(s.cloneHistory(), now))
 }
 
 // canComplete reports whether a write can complete now: by its client, or by the slot's
@@ -91,24 +91,24 @@ func (m *Map) canComplete(p *Pool, s *Slot) bool {
 	return m.CanWrite(p, s) || m.Live(s) >= int(p.Scheme.K) && slices.ContainsFunc(s.Members, m.IsUp)
 }
 
-func (s *Slot) changePast(f func(*Span)) {
-	past := s.clonePast()
-	for i := range past {
-		f(&past[i])
+func (s *Slot) changeHistory(f func(*Span)) {
+	history := s.cloneHistory()
+	for i := range history {
+		f(&history[i])
 	}
-	s.setPast(past)
+	s.setHistory(history)
 }
 
-// clonePast returns a copy of Past with room for one more Span. If Past is nil, the copy has one empty Span.
-func (s *Slot) clonePast() []Span {
-	past := make([]Span, max(len(s.Past), 1), len(s.Past)+2)
-	copy(past, s.Past)
-	return past
+// cloneHistory returns a copy of Past with room for one more Span. If Past is nil, the copy has one empty Span.
+func (s *Slot) cloneHistory() []Span {
+	history := make([]Span, max(len(s.Past), 1), len(s.Past)+2)
+	copy(history, s.Past)
+	return history
 }
 
-// setPast stores the past in its shortest form: equal neighbours are joined, and nil means that all members have all writes.
-func (s *Slot) setPast(past []Span) {
-	s.Past = slices.CompactFunc(past, func(a, b Span) bool {
+// setHistory stores the history in its shortest form: equal neighbours are joined, and nil means that all members have all writes.
+func (s *Slot) setHistory(history []Span) {
+	s.Past = slices.CompactFunc(history, func(a, b Span) bool {
 		a.First = b.First
 		return a == b
 	})

@@ -2,10 +2,10 @@
 // holds the cursors, so that neither a mount nor a replica keeps anything between two requests.
 //
 //	rfs find, du --by, trash, purge, watch, wait         rfsclient
-//	                        Opener: path -> Place <---------'
+//	                        Opener: path -> Scope <---------'
 //	                            |
 //	   with a key: session.Client ----------------------+--> metadata service, which checks the permissions
-//	   without: access.Place, and the mount adds ids ---'
+//	   without: access.Anchor, and the mount adds ids ---'
 package subtree
 
 import (
@@ -22,8 +22,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A Place is a path, as a directory and the names that lead from there to it.
-type Place struct {
+// A Scope is a path, as a directory and the names that lead from there to it.
+type Scope struct {
 	Service    access.Service
 	Path       string // as the user gave it
 	Dir        rfs.InodeID
@@ -34,13 +34,13 @@ type Place struct {
 	Close      func()
 }
 
-// An Opener returns the place of a path that exists. With follow it follows a symbolic link at the path's end.
-type Opener func(ctx context.Context, path string, follow bool) (*Place, error)
+// An Opener returns the scope of a path that exists. With follow it follows a symbolic link at the path's end.
+type Opener func(ctx context.Context, path string, follow bool) (*Scope, error)
 
 // ByNames returns the Opener of a client that has a key, and looks paths up with walk.
 func ByNames(s access.Service, walk func(ctx context.Context, path string, follow bool) (attr.Attr, error)) Opener {
-	return func(ctx context.Context, name string, follow bool) (*Place, error) {
-		p := &Place{Service: s, Path: name, Close: func() {}}
+	return func(ctx context.Context, name string, follow bool) (*Scope, error) {
+		p := &Scope{Service: s, Path: name, Close: func() {}}
 		a, err := walk(ctx, name, follow)
 		if p.IsDir = a.IsDir(); err == nil && !p.IsDir {
 			dir, last := split(name)
@@ -64,8 +64,8 @@ func split(name string) (dir, last string) {
 	return dir, last
 }
 
-// Nearest returns the place of a path that need not exist. Its directory is the nearest one on the way that does.
-func (open Opener) Nearest(ctx context.Context, name string, follow bool) (*Place, error) {
+// Nearest returns the scope of a path that need not exist. Its directory is the nearest one on the way that does.
+func (open Opener) Nearest(ctx context.Context, name string, follow bool) (*Scope, error) {
 	p, err := open(ctx, name, follow)
 	if _, last := split(name); !access.IsMissing(err) || last == "" {
 		return p, err
@@ -73,7 +73,7 @@ func (open Opener) Nearest(ctx context.Context, name string, follow bool) (*Plac
 	return open.inParent(ctx, name)
 }
 
-func (open Opener) inParent(ctx context.Context, name string) (*Place, error) {
+func (open Opener) inParent(ctx context.Context, name string) (*Scope, error) {
 	dir, last := split(name)
 	p, err := open.Nearest(ctx, dir, true)
 	if err == nil {
@@ -82,8 +82,8 @@ func (open Opener) inParent(ctx context.Context, name string) (*Place, error) {
 	return p, err
 }
 
-// Removed is Nearest for the trash. An earlier directory of the same name is in the trash of the parent, so the place begins there.
-func (open Opener) Removed(ctx context.Context, name string) (*Place, error) {
+// Removed is Nearest for the trash. An earlier directory of the same name is in the trash of the parent, so the scope begins there.
+func (open Opener) Removed(ctx context.Context, name string) (*Scope, error) {
 	p, err := open.Nearest(ctx, name, false)
 	if _, last := split(name); err != nil || len(p.Below) > 0 || last == "" {
 		return p, err
@@ -98,11 +98,11 @@ func (open Opener) Removed(ctx context.Context, name string) (*Place, error) {
 	return p, nil // it is a mount point, or its parent is closed
 }
 
-// below returns the path from the directory to the place.
-func (p *Place) below() string { return string(bytes.Join(p.Below, []byte("/"))) }
+// below returns the path from the directory to the scope.
+func (p *Scope) below() string { return string(bytes.Join(p.Below, []byte("/"))) }
 
 // Name returns a path from the directory as the user would write it.
-func (p *Place) Name(found string) string {
+func (p *Scope) Name(found string) string {
 	rest, ok := strings.CutPrefix(found, p.below())
 	if rest = strings.TrimPrefix(rest, "/"); !ok || rest == "" {
 		return p.Path
@@ -112,7 +112,7 @@ func (p *Place) Name(found string) string {
 
 var errInSnapshot = errors.New("it is in a snapshot: name the path that it has in the present")
 
-func (p *Place) ask(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+func (p *Scope) ask(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	if p.InSnapshot {
 		return nil, errInSnapshot
 	}
@@ -120,7 +120,7 @@ func (p *Place) ask(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.Subtre
 	return p.Service.AskSubtree(ctx, q)
 }
 
-func (p *Place) change(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+func (p *Scope) change(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
 	if p.InSnapshot {
 		return nil, errInSnapshot
 	}
@@ -128,8 +128,8 @@ func (p *Place) change(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb
 	return p.Service.ChangeSubtree(ctx, cmd)
 }
 
-// Scan calls page with each page of a scan of the place. A name that stays where it is all the while is found once.
-func (p *Place) Scan(ctx context.Context, scan *metapb.Scan, page func(*metapb.SubtreeReply) error) error {
+// Scan calls page with each page of a scan of the scope. A name that stays where it is all the while is found once.
+func (p *Scope) Scan(ctx context.Context, scan *metapb.Scan, page func(*metapb.SubtreeReply) error) error {
 	for scan.Below, scan.Cursor = slices.Clone(p.Below), nil; ; {
 		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Scan{Scan: scan}})
 		if err == nil {
@@ -141,13 +141,13 @@ func (p *Place) Scan(ctx context.Context, scan *metapb.Scan, page func(*metapb.S
 	}
 }
 
-// Rules returns the trash and the rules of the purge that apply at the place.
-func (p *Place) Rules(ctx context.Context) (*metapb.SubtreeReply, error) {
+// Rules returns the trash and the rules of the purge that apply at the scope.
+func (p *Scope) Rules(ctx context.Context) (*metapb.SubtreeReply, error) {
 	return p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: p.Below}}})
 }
 
-// Itself returns an error unless the place is the directory about which requests ask.
-func (p *Place) Itself() error {
+// Itself returns an error unless the scope is the directory about which requests ask.
+func (p *Scope) Itself() error {
 	switch {
 	case !p.IsDir:
 		return rfs.ErrNotDir

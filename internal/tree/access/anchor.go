@@ -21,11 +21,11 @@ type Service interface {
 // PageBytes is the size of an answer of the Service. A mount asks for less.
 const PageBytes = 256 << 10
 
-// A Place is a file or directory of rfs. Its Service fills in the directory of each request: the place itself, or one
-// above it. A path is a list of names from the place on. Several goroutines may call at once.
-type Place interface {
+// An Anchor is a file or directory of rfs. Its Service fills in the directory of each request: the anchor itself, or one
+// above it. A path is a list of names from the anchor on. Several goroutines may call at once.
+type Anchor interface {
 	Service
-	// Below returns the names that lead from the directory of the requests to the place.
+	// Below returns the names that lead from the directory of the requests to the anchor.
 	Below() [][]byte
 	// HashLeaves hashes one span of some files in a directory. It returns the leaves of the first of them, at least one,
 	// or else the error of the first. read is how many bytes were read for that.
@@ -35,23 +35,23 @@ type Place interface {
 	// Stamp sets Inode and Seen.Stamp of up to attr.MaxHashed files, as recorder.Recorder.Stamp does. It does nothing
 	// through a mount, which trusts no leaves of a user.
 	Stamp(ctx context.Context, dir []string, files []ToHash) error
-	// AwaitClosed returns when the hashes of files in the place, which the caller has closed, can be recorded.
+	// AwaitClosed returns when the hashes of files in the anchor, which the caller has closed, can be recorded.
 	AwaitClosed(ctx context.Context, names []string) error
 	Close()
 }
 
-// ToHash names a file for a Place. The other fields spare reads, and may be zero.
+// ToHash names a file for an Anchor. The other fields spare reads, and may be zero.
 type ToHash struct {
-	Name  string        // empty for the place itself
+	Name  string        // empty for the anchor itself
 	Like  rfs.InodeID   // as in recorder.Span; the same for all files of a call
 	Seen  recorder.Seen // counts only while the name has Inode
 	Inode rfs.InodeID
 }
 
-// OpenPlace returns the place at a location, and follows a symbolic link at its end. A place in a cluster hashes with
-// the reader. The place is nil for a local path where no mount records hashes: it is on another file system or in a
+// OpenAnchor returns the anchor at a location, and follows a symbolic link at its end. An anchor in a cluster hashes with
+// the reader. The anchor is nil for a local path where no mount records hashes: it is on another file system or in a
 // snapshot, the mount or the cluster is older, or the mount cannot tell who asks.
-func (l Location) OpenPlace(ctx context.Context, reader *merkle.Reader) (_ Place, records bool, _ error) {
+func (l Location) OpenAnchor(ctx context.Context, reader *merkle.Reader) (_ Anchor, records bool, _ error) {
 	if l.Cluster != nil {
 		return l.openDirect(ctx, reader)
 	}
@@ -66,7 +66,7 @@ func (l Location) OpenPlace(ctx context.Context, reader *merkle.Reader) (_ Place
 }
 
 // HashOf returns the entry at a path, with its hash if that is recorded.
-func HashOf(ctx context.Context, p Place, at []string) (*metapb.Hashed, error) {
+func HashOf(ctx context.Context, p Anchor, at []string) (*metapb.Hashed, error) {
 	page, err := askHashes(ctx, p, at, &metapb.ListHashes{Itself: true})
 	if err != nil {
 		return nil, err
@@ -77,11 +77,11 @@ func HashOf(ctx context.Context, p Place, at []string) (*metapb.Hashed, error) {
 }
 
 // HashesIn lists the entries of a directory, as HashOf returns them.
-func HashesIn(ctx context.Context, p Place, dir []string) *paging.Cursor[*metapb.Hashed] {
+func HashesIn(ctx context.Context, p Anchor, dir []string) *paging.Cursor[*metapb.Hashed] {
 	return paging.Hashes(func(op *metapb.ListHashes) (*metapb.SubtreeReply, error) { return askHashes(ctx, p, dir, op) })
 }
 
-func askHashes(ctx context.Context, p Place, at []string, op *metapb.ListHashes) (*metapb.SubtreeReply, error) {
+func askHashes(ctx context.Context, p Anchor, at []string, op *metapb.ListHashes) (*metapb.SubtreeReply, error) {
 	op.Below = slices.Clone(p.Below())
 	for _, name := range at {
 		op.Below = append(op.Below, []byte(name))

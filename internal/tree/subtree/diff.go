@@ -43,7 +43,7 @@ type Changed struct {
 }
 
 // Changes returns all of a Diff, sorted by path. It calls scanned after each page.
-func (p *Place) Changes(ctx context.Context, from, to string, scanned func(int64)) ([]Changed, error) {
+func (p *Scope) Changes(ctx context.Context, from, to string, scanned func(int64)) ([]Changed, error) {
 	for {
 		var all []*metapb.Difference
 		err := p.Diff(ctx, from, to, func(rep *metapb.SubtreeReply) error {
@@ -64,8 +64,8 @@ func (p *Place) Changes(ctx context.Context, from, to string, scanned func(int64
 }
 
 // findNames scans for the files whose names the service does not know, since they have lost the one that they got last. Those that are
-// not below the place are left out of a diff with the present.
-func (p *Place) findNames(ctx context.Context, all []*metapb.Difference, present bool, scanned func(int64)) ([]*metapb.Difference, error) {
+// not below the scope are left out of a diff with the present.
+func (p *Scope) findNames(ctx context.Context, all []*metapb.Difference, present bool, scanned func(int64)) ([]*metapb.Difference, error) {
 	nameless := map[uint64]*metapb.Difference{}
 	for _, d := range all {
 		if len(d.GetPath()) == 0 {

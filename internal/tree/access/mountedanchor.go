@@ -12,25 +12,27 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// mountedPlace is a Place on a mount. It is the tree that rfs has: file systems that are mounted within it do not count.
-type mountedPlace struct {
+// mountedAnchor is an Anchor on a mount. It is the tree that rfs has: file systems that are mounted within it do not count.
+type mountedAnchor struct {
 	at      *control.Handle
 	timeout time.Duration
 }
 
-// ThroughMount returns a Place on a mount. The calls of its Service end with their contexts, or after a timeout above 0.
+// ThroughMount returns an Anchor on a mount. The calls of its Service end with their contexts, or after a timeout above 0.
 // Its other calls wait for as long as the mount does.
-func ThroughMount(at *control.Handle, timeout time.Duration) Place { return mountedPlace{at, timeout} }
+func ThroughMount(at *control.Handle, timeout time.Duration) Anchor {
+	return mountedAnchor{at, timeout}
+}
 
-func (m mountedPlace) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+func (m mountedAnchor) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	return LeaveBehind(ctx, m.timeout, func() (*metapb.SubtreeReply, error) { return m.at.AskSubtree(q) })
 }
 
-func (m mountedPlace) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+func (m mountedAnchor) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
 	return LeaveBehind(ctx, m.timeout, func() (*metapb.SubtreeReply, error) { return m.at.ChangeSubtree(cmd) })
 }
 
-func (m mountedPlace) HashLeaves(_ context.Context, dir []string, files []ToHash, span int) ([]control.Leaves, int64, error) {
+func (m mountedAnchor) HashLeaves(_ context.Context, dir []string, files []ToHash, span int) ([]control.Leaves, int64, error) {
 	names := make([]string, len(files))
 	for i, f := range files {
 		names[i] = f.Name
@@ -38,15 +40,15 @@ func (m mountedPlace) HashLeaves(_ context.Context, dir []string, files []ToHash
 	return m.at.Within(dir).HashLeaves(names, span, files[0].Like)
 }
 
-func (m mountedPlace) SealHash(_ context.Context, at []string) error {
+func (m mountedAnchor) SealHash(_ context.Context, at []string) error {
 	return m.at.Within(at).SealHash()
 }
-func (m mountedPlace) AwaitClosed(_ context.Context, names []string) error {
+func (m mountedAnchor) AwaitClosed(_ context.Context, names []string) error {
 	return m.at.AwaitClosed(names)
 }
-func (m mountedPlace) Stamp(context.Context, []string, []ToHash) error { return nil }
-func (m mountedPlace) Below() [][]byte                                 { return m.at.Below() }
-func (m mountedPlace) Close()                                          { m.at.Close() }
+func (m mountedAnchor) Stamp(context.Context, []string, []ToHash) error { return nil }
+func (m mountedAnchor) Below() [][]byte                                 { return m.at.Below() }
+func (m mountedAnchor) Close()                                          { m.at.Close() }
 
 // LeaveBehind returns the result of a call to a mount, or gives up when ctx ends or after a time; 0: never. The call is
 // left behind then, since only the end of the process ends its system call.

@@ -24,19 +24,19 @@ import (
 // A quarter of the runs have a trash and a stream of changes. In half of these the trash keeps files for some seconds only, so that
 // they go during the storm.
 
-// A past is what a run knows from before its storm.
-type past struct {
-	root    *subtree.Place
+// A retention is what a run knows from before its storm.
+type retention struct {
+	root    *subtree.Scope
 	watcher *subtree.Watcher
 	tree    map[string]rfs.InodeID
 }
 
-// beginPast returns nil for a run without a trash.
-func (c *cluster) beginPast(ctx context.Context) (p *past, err error) {
+// beginRetention returns nil for a run without a trash.
+func (c *cluster) beginRetention(ctx context.Context) (p *retention, err error) {
 	if c.seed%4 != 1 || c.version() < placement.Version4 {
 		return nil, nil
 	}
-	p = &past{root: &subtree.Place{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}
+	p = &retention{root: &subtree.Scope{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}
 	keep := time.Hour
 	if c.seed%8 == 5 {
 		keep = 3 * time.Second
@@ -51,7 +51,7 @@ func (c *cluster) beginPast(ctx context.Context) (p *past, err error) {
 	return p, err
 }
 
-func (p *past) hits(ctx context.Context, scan *metapb.Scan) (all []subtree.Hit, err error) {
+func (p *retention) hits(ctx context.Context, scan *metapb.Scan) (all []subtree.Hit, err error) {
 	err = p.root.Scan(ctx, scan, func(rep *metapb.SubtreeReply) error {
 		for path, f := range rep.Paths() {
 			all = append(all, subtree.Hit{Path: path, Found: f})
@@ -61,7 +61,7 @@ func (p *past) hits(ctx context.Context, scan *metapb.Scan) (all []subtree.Hit, 
 	return all, err
 }
 
-func (p *past) scan(ctx context.Context) (map[string]rfs.InodeID, error) {
+func (p *retention) scan(ctx context.Context) (map[string]rfs.InodeID, error) {
 	all, err := p.hits(ctx, &metapb.Scan{Attrs: true})
 	tree := map[string]rfs.InodeID{}
 	for _, h := range all {
@@ -70,14 +70,14 @@ func (p *past) scan(ctx context.Context) (map[string]rfs.InodeID, error) {
 	return tree, err
 }
 
-func (p *past) ghosts(ctx context.Context) ([]subtree.Hit, error) {
+func (p *retention) ghosts(ctx context.Context) ([]subtree.Hit, error) {
 	all, err := p.hits(ctx, &metapb.Scan{Kind: &metapb.Scan_Trash{Trash: true}})
 	subtree.SortGhosts(all)
 	return all, err
 }
 
-// endPast checks the stream and the trash when no client is left, and empties the trash.
-func (c *cluster) endPast(ctx context.Context, p *past, w *worker) error {
+// endRetention checks the stream and the trash when no client is left, and empties the trash.
+func (c *cluster) endRetention(ctx context.Context, p *retention, w *worker) error {
 	if p == nil {
 		return nil
 	}
@@ -92,7 +92,7 @@ func (c *cluster) endPast(ctx context.Context, p *past, w *worker) error {
 }
 
 // checkStream fails unless the first scan and the changes after it give the tree. No run moves a directory.
-func (p *past) checkStream(ctx context.Context) error {
+func (p *retention) checkStream(ctx context.Context) error {
 	for {
 		quiet, cancel := context.WithTimeout(ctx, 10*time.Second)
 		changes, err := p.watcher.Next(quiet)
@@ -121,7 +121,7 @@ func (p *past) checkStream(ctx context.Context) error {
 }
 
 // checkTrash restores the small files that were whole when they were removed, reads them, and removes them again. Their packs may have been rewritten.
-func (c *cluster) checkTrash(ctx context.Context, p *past, w *worker) error {
+func (c *cluster) checkTrash(ctx context.Context, p *retention, w *worker) error {
 	all, err := p.ghosts(ctx)
 	for _, q := range quotas {
 		err = errors.Join(err, c.admin.SetQuota(ctx, q.Dir, attr.Quota{}))
@@ -142,7 +142,7 @@ func (c *cluster) checkTrash(ctx context.Context, p *past, w *worker) error {
 	return errors.Join(err, w.unmount(ctx), c.setQuotas(ctx))
 }
 
-func (w *worker) readRestored(ctx context.Context, p *past, g subtree.Hit, ino rfs.InodeID) error {
+func (w *worker) readRestored(ctx context.Context, p *retention, g subtree.Hit, ino rfs.InodeID) error {
 	var outcome wire.Status
 	if err := p.root.Restore(ctx, []subtree.Hit{g}, func(_ subtree.Hit, st wire.Status) { outcome = st }); err != nil || outcome != wire.StatusOK {
 		return errors.Join(err, outcome.Err())

@@ -17,8 +17,8 @@ import (
 	"rfs/transport"
 )
 
-// Places returns the Opener for paths in the cluster.
-func (f *Files) Places() subtree.Opener {
+// Scopes returns the Opener for paths in the cluster.
+func (f *Files) Scopes() subtree.Opener {
 	return subtree.ByNames(f.Cluster.Meta, func(ctx context.Context, path string, follow bool) (attr.Attr, error) {
 		if follow {
 			return f.Walk(ctx, path)
@@ -27,14 +27,14 @@ func (f *Files) Places() subtree.Opener {
 	})
 }
 
-// Places returns the Opener for local paths. Without a Timeout it waits for as long as the mount does.
-func (m *Mounts) Places() subtree.Opener {
-	return func(ctx context.Context, path string, follow bool) (*subtree.Place, error) {
+// Scopes returns the Opener for local paths. Without a Timeout it waits for as long as the mount does.
+func (m *Mounts) Scopes() subtree.Opener {
+	return func(ctx context.Context, path string, follow bool) (*subtree.Scope, error) {
 		p, err := access.LeaveBehind(ctx, m.Timeout, func() (*control.Handle, error) { return (&control.Client{Answered: func() {}}).Open(path, follow) })
 		if err != nil {
 			return nil, err
 		}
-		return &subtree.Place{
+		return &subtree.Scope{
 			Service: access.ThroughMount(p, m.Timeout), Path: path, Below: p.Below(), IsDir: p.Stat.Mode&unix.S_IFMT == unix.S_IFDIR, Mount: p.Stat.Mnt_id, Close: p.Close,
 			InSnapshot: attr.IsSnapshot(rfs.InodeID(p.Stat.Ino)),
 		}, nil

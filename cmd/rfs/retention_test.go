@@ -7,8 +7,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// pastScript has the user 1234 find, restore and watch files on one mount while they change on another.
-const pastScript = `
+// retentionScript has the user 1234 find, restore and watch files on one mount while they change on another.
+const retentionScript = `
 trap 'cd /; umount -l /mnt/one /mnt/two /mnt/ro 2> /dev/null || true' EXIT
 mkdir one two ro
 for m in one two; do admin --key-file "$CLIENT_KEY" mount -o log=/mnt/$m.log --background $m; done
@@ -72,7 +72,7 @@ says 1 '*end that first*' user trash set . --keep 0
 says 0 'No purge*' admin purge set /p --older 0
 `
 
-func TestUsersFindRestoreAndWatch(t *testing.T) { runAsUsers(t, pastScript) }
+func TestUsersFindRestoreAndWatch(t *testing.T) { runAsUsers(t, retentionScript) }
 
 func TestSizesOfFind(t *testing.T) {
 	for text, want := range map[string][2]int64{"+1G": {1<<30 + 1, math.MaxInt64}, "-1k": {0, 1023}, "512": {512, 512}, "+5c": {6, math.MaxInt64}, "0": {0, 0}, "1.5 MB": {15e5, 15e5}} {

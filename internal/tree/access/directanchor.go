@@ -15,8 +15,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// directPlace is a Place in a Cluster.
-type directPlace struct {
+// directAnchor is an Anchor in a Cluster.
+type directAnchor struct {
 	*Cluster
 	inode   rfs.InodeID
 	dir     rfs.InodeID // of the requests
@@ -25,20 +25,20 @@ type directPlace struct {
 	records bool // not in a snapshot, and not in an older cluster
 }
 
-// Dir returns the place of a directory.
-func (c *Cluster) Dir(dir rfs.InodeID) Place { return c.place(dir) }
+// Dir returns the anchor of a directory.
+func (c *Cluster) Dir(dir rfs.InodeID) Anchor { return c.anchor(dir) }
 
-func (c *Cluster) place(ino rfs.InodeID) *directPlace {
-	return &directPlace{Cluster: c, inode: ino, dir: ino, hashes: recorder.New(c.Files, c.Meta), records: true}
+func (c *Cluster) anchor(ino rfs.InodeID) *directAnchor {
+	return &directAnchor{Cluster: c, inode: ino, dir: ino, hashes: recorder.New(c.Files, c.Meta), records: true}
 }
 
-func (l Location) openDirect(ctx context.Context, reader *merkle.Reader) (_ Place, records bool, _ error) {
+func (l Location) openDirect(ctx context.Context, reader *merkle.Reader) (_ Anchor, records bool, _ error) {
 	files := l.Cluster.Files
 	top, err := files.Walk(ctx, l.Path)
 	if err != nil {
 		return nil, false, err
 	}
-	p := l.Cluster.place(top.Inode)
+	p := l.Cluster.anchor(top.Inode)
 	p.hashes.Reader, p.records = reader, !attr.IsSnapshot(top.Inode) && files.Map().Has(placement.Version6)
 	if top.IsDir() || !p.records {
 		return p, p.records, nil
@@ -53,17 +53,17 @@ func (l Location) openDirect(ctx context.Context, reader *merkle.Reader) (_ Plac
 	return p, p.records, err
 }
 
-func (p *directPlace) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+func (p *directAnchor) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	q.Dir = uint64(p.dir)
 	return p.Meta.AskSubtree(ctx, q)
 }
 
-func (p *directPlace) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
+func (p *directAnchor) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
 	cmd.Dir = uint64(p.dir)
 	return p.Meta.ChangeSubtree(ctx, cmd)
 }
 
-func (p *directPlace) HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (leaves []control.Leaves, read int64, _ error) {
+func (p *directAnchor) HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (leaves []control.Leaves, read int64, _ error) {
 	all, err := p.spans(ctx, dir, files)
 	if err != nil {
 		return nil, 0, err
@@ -80,7 +80,7 @@ func (p *directPlace) HashLeaves(ctx context.Context, dir []string, files []ToHa
 	return leaves, read, err
 }
 
-func (p *directPlace) Stamp(ctx context.Context, dir []string, files []ToHash) error {
+func (p *directAnchor) Stamp(ctx context.Context, dir []string, files []ToHash) error {
 	all, err := p.spans(ctx, dir, files)
 	if err == nil {
 		err = p.hashes.Stamp(ctx, all)
@@ -91,7 +91,7 @@ func (p *directPlace) Stamp(ctx context.Context, dir []string, files []ToHash) e
 	return err
 }
 
-func (p *directPlace) SealHash(ctx context.Context, at []string) error {
+func (p *directAnchor) SealHash(ctx context.Context, at []string) error {
 	a, err := p.walk(ctx, at)
 	if err != nil {
 		return err
@@ -99,11 +99,11 @@ func (p *directPlace) SealHash(ctx context.Context, at []string) error {
 	return p.hashes.Seal(ctx, a.Inode)
 }
 
-func (p *directPlace) AwaitClosed(context.Context, []string) error { return nil } // no kernel delays a close
-func (p *directPlace) Below() [][]byte                             { return p.below }
-func (p *directPlace) Close()                                      {}
+func (p *directAnchor) AwaitClosed(context.Context, []string) error { return nil } // no kernel delays a close
+func (p *directAnchor) Below() [][]byte                             { return p.below }
+func (p *directAnchor) Close()                                      {}
 
-func (p *directPlace) walk(ctx context.Context, at []string) (a attr.Attr, err error) {
+func (p *directAnchor) walk(ctx context.Context, at []string) (a attr.Attr, err error) {
 	if a.Inode = p.inode; len(at) == 0 {
 		return p.Files.Getattr(ctx, p.inode)
 	}
@@ -114,7 +114,7 @@ func (p *directPlace) walk(ctx context.Context, at []string) (a attr.Attr, err e
 }
 
 // spans returns the spans of some files in a directory, up to the first that is none.
-func (p *directPlace) spans(ctx context.Context, dir []string, files []ToHash) ([]recorder.Span, error) {
+func (p *directAnchor) spans(ctx context.Context, dir []string, files []ToHash) ([]recorder.Span, error) {
 	d, err := p.walk(ctx, dir)
 	if err != nil {
 		return nil, err
