@@ -162,9 +162,9 @@ lint-python: ## mypy, and ruff where it is installed
 	@scripts/deps.sh lint
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy librfs/python examples/python
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-s3 --ignore-missing-imports --no-site-packages scripts/s3
-	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-bench --ignore-missing-imports --no-site-packages internal/programbench/python
+	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-bench --ignore-missing-imports --no-site-packages bench/internal/programs/python
 	@if ! command -v ruff >/dev/null; then echo 'lint: ruff is left out: pipx install ruff'; else for do in check 'format --diff'; do \
-		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python scripts/s3 internal/programbench/python || exit 1; done; fi
+		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python scripts/s3 bench/internal/programs/python || exit 1; done; fi
 
 $(LINT):
 	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
 	"rfs/internal/diskcache"
-	"rfs/internal/testbed"
 	"rfs/node"
 )
 
@@ -57,26 +57,26 @@ func (o CacheOptions) Measure(ctx context.Context) (out []Measurement, err error
 	if local, err = filepath.Abs(local); err != nil {
 		return nil, err
 	}
-	onDisk := testbed.Starter{Start: func(ctx context.Context, dir string) (testbed.System, error) {
+	onDisk := harness.Starter{Start: func(ctx context.Context, dir string) (harness.System, error) {
 		return newNullOn(ctx, dir, local+"/null")
 	}}
-	cached := testbed.Starter{Start: func(ctx context.Context, dir string) (testbed.System, error) {
-		c, err := testbed.NewCluster(ctx, dir, node.DevOptions{})
+	cached := harness.Starter{Start: func(ctx context.Context, dir string) (harness.System, error) {
+		c, err := harness.NewCluster(ctx, dir, node.DevOptions{})
 		if err == nil {
 			c.CacheDir, c.CacheSize = local, max(usualCache, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost))
 		}
 		return c, err
 	}}
-	err = onDisk.Use(ctx, "/dev/shm", func(floor testbed.System, _ string) error {
-		return cached.Use(ctx, "/dev/shm", func(ours testbed.System, _ string) (err error) {
-			out, err = o.byTurns(ctx, local, map[string]testbed.System{nullWay: floor, cacheWay: ours})
+	err = onDisk.Use(ctx, "/dev/shm", func(floor harness.System, _ string) error {
+		return cached.Use(ctx, "/dev/shm", func(ours harness.System, _ string) (err error) {
+			out, err = o.byTurns(ctx, local, map[string]harness.System{nullWay: floor, cacheWay: ours})
 			return err
 		})
 	})
 	return out, err
 }
 
-func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[string]testbed.System) (out []Measurement, err error) {
+func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[string]harness.System) (out []Measurement, err error) {
 	for _, s := range systems { // the files, and the first epoch
 		for _, step := range []string{"stream write", "small write", "stream read", "small random"} {
 			if _, err := o.epoch(ctx, s, step); err != nil {
@@ -92,9 +92,9 @@ func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[str
 					step = "small random"
 				}
 				if j.cold {
-					ready = testbed.DropPages
+					ready = harness.DropPages
 				}
-				if err := testbed.EachFileIn(local, ready); err != nil {
+				if err := harness.EachFileIn(local, ready); err != nil {
 					return out, err
 				}
 				m, err := o.epoch(ctx, systems[way], step)
@@ -111,7 +111,7 @@ func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[str
 }
 
 // epoch carries out a step on a new mount.
-func (o CacheOptions) epoch(ctx context.Context, s testbed.System, step string) (m Measurement, err error) {
+func (o CacheOptions) epoch(ctx context.Context, s harness.System, step string) (m Measurement, err error) {
 	n := &workers{count: o.Files, procs: 4, limit: time.Hour, made: slices.Repeat([]int{o.Files / 4}, 4)}
 	large := step == "stream write" || step == "stream read"
 	if large {
@@ -121,7 +121,7 @@ func (o CacheOptions) epoch(ctx context.Context, s testbed.System, step string) 
 	if err != nil {
 		return m, err
 	}
-	traffic := testbed.CountsOf(s)
+	traffic := harness.CountsOf(s)
 	before, err1 := s.Usage()
 	m.Work, err = n.step(step)(ctx, dirs...)
 	after, err2 := s.Usage()

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/testbed"
+	"rfs/bench/internal/harness"
 )
 
 // fio holds the arguments of a fio job.
@@ -58,7 +58,7 @@ func (f fio) latency(ctx context.Context, dir string) (Latency, error) {
 
 func (f fio) command(ctx context.Context, dir string, more ...string) *exec.Cmd {
 	common := []string{"--name=rfs-bench", "--directory=" + dir, "--output-format=json", "--group_reporting", "--fallocate=none", "--thread"}
-	return testbed.Command(ctx, "fio", slices.Concat(common, more, f)...)
+	return harness.Command(ctx, "fio", slices.Concat(common, more, f)...)
 }
 
 // fioResult is what fio reports of the reads, or of the writes, of a job.

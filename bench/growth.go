@@ -21,10 +21,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"rfs"
+	"rfs/bench/internal/harness"
 	"rfs/client"
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/testbed"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -77,7 +77,7 @@ type growthCluster struct {
 	procs []*exec.Cmd
 	names int
 	files int
-	testbed.Client
+	harness.Client
 }
 
 // Measure grows one cluster to each size in turn.
@@ -128,11 +128,11 @@ func (g *growthCluster) create(ctx context.Context) error {
 		return err
 	}
 	// The daemons answer only after their start, and register later still.
-	err := testbed.Retry(ctx, func() error { _, err := g.Conn.Meta.ClusterInit(ctx); return err })
+	err := harness.Retry(ctx, func() error { _, err := g.Conn.Meta.ClusterInit(ctx); return err })
 	if err != nil {
 		return err
 	}
-	err = testbed.Retry(ctx, func() error {
+	err = harness.Retry(ctx, func() error {
 		m, err := g.Conn.Meta.RefreshMap(ctx)
 		if err == nil && len(m.Targets) < growthTargets {
 			err = fmt.Errorf("%d of %d targets have registered", len(m.Targets), growthTargets)

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"rfs"
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/pause"
 	"rfs/internal/cli"
-	"rfs/internal/testbed"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/placement"
@@ -57,7 +57,7 @@ type Latency struct {
 
 // A healer is a file system that can lose a target.
 type healer interface {
-	testbed.System
+	harness.System
 	// share is the part of the files' bytes that the target has which is lost first.
 	share() float64
 	// lose takes the next target away, and its data. It returns how much that was.
@@ -73,22 +73,22 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
-	systems := []testbed.Starter{{Name: "rfs " + strings.TrimPrefix(o.Scheme.String(), "ec:"), Start: o.newCluster}}
+	systems := []harness.Starter{{Name: "rfs " + strings.TrimPrefix(o.Scheme.String(), "ec:"), Start: o.newCluster}}
 	if o.Simulate {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it cannot use simulated disks")
 	} else if o.Scheme != (placement.Scheme{K: 4, M: 2}) {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it is measured with ec:4+2")
-	} else if testbed.CanRun("glusterd") {
-		systems = append(systems, testbed.Starter{Name: "GlusterFS 4+2", Start: newHealGluster})
+	} else if harness.CanRun("glusterd") {
+		systems = append(systems, harness.Starter{Name: "GlusterFS 4+2", Start: newHealGluster})
 	} else {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it needs root and the package glusterfs-server")
 	}
 	for _, mib := range o.Sizes {
 		for _, s := range systems {
-			if !testbed.HasWord(s.Name, o.Only) {
+			if !harness.HasWord(s.Name, o.Only) {
 				continue
 			}
-			err := s.Use(ctx, tmp, func(sys testbed.System, dir string) error {
+			err := s.Use(ctx, tmp, func(sys harness.System, dir string) error {
 				list, err := o.measure(ctx, s.Name, sys.(healer), dir, mib)
 				out = append(out, list...)
 				return err
@@ -131,7 +131,7 @@ func (o HealOptions) measure(ctx context.Context, name string, s healer, dir str
 	}
 	reads := append(data, "--bs=4k", "--rw=randread", "--direct=1", "--norandommap", fmt.Sprintf("--rate_iops=%d", max(1, o.Rate/4)))
 	for _, busy := range []bool{false, true}[:min(1+o.Rate, 2)] {
-		if _, err := testbed.WaitIdle(ctx, s, 6*time.Second); err != nil {
+		if _, err := harness.WaitIdle(ctx, s, 6*time.Second); err != nil {
 			return out, err
 		}
 		h := Heal{System: name, Busy: busy, Disks: disks}
@@ -183,19 +183,19 @@ func (o HealOptions) rebuildRate(ctx context.Context, dir string) (int64, error)
 
 // A healCluster loses its targets from the last to the first.
 type healCluster struct {
-	*testbed.Cluster
+	*harness.Cluster
 	scheme placement.Scheme
 	left   int
 	lost   rfs.TargetID
 }
 
-func (o HealOptions) newCluster(ctx context.Context, dir string) (testbed.System, error) {
+func (o HealOptions) newCluster(ctx context.Context, dir string) (harness.System, error) {
 	dev := node.DevOptions{Targets: o.Targets, Scheme: o.Scheme.String()}
 	if o.Simulate {
 		dev.Capacity = int64(slices.Max(o.Sizes)) << 20 * 4
 		dev.Disk = vfs.NewRepeats(vfs.OS, dev.Capacity*int64(o.Targets))
 	}
-	s, err := testbed.NewCluster(ctx, dir, dev)
+	s, err := harness.NewCluster(ctx, dir, dev)
 	if err != nil {
 		return nil, err
 	}
@@ -236,17 +236,17 @@ func (c *healCluster) heal(ctx context.Context) error {
 
 // A healGluster is a volume whose bricks are replaced by new ones.
 type healGluster struct {
-	*testbed.Gluster
+	*harness.Gluster
 	next int
 	size int64 // of the brick that was lost
 }
 
-func newHealGluster(ctx context.Context, dir string) (testbed.System, error) {
-	s, err := testbed.NewGluster(ctx, dir)
+func newHealGluster(ctx context.Context, dir string) (harness.System, error) {
+	s, err := harness.NewGluster(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	return &healGluster{Gluster: s.(*testbed.Gluster)}, nil
+	return &healGluster{Gluster: s.(*harness.Gluster)}, nil
 }
 
 func (g *healGluster) share() float64 { return 1. / 4 }

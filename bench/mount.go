@@ -14,8 +14,8 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"rfs"
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
-	"rfs/internal/testbed"
 )
 
 // MountOptions say how much Mount measures.
@@ -34,10 +34,10 @@ type MountOptions struct {
 }
 
 // Usage counts the resources that processes have used so far.
-type Usage = testbed.Usage
+type Usage = harness.Usage
 
 // OwnUsage returns the usage of this process.
-func OwnUsage() (Usage, error) { return testbed.OwnUsage() }
+func OwnUsage() (Usage, error) { return harness.OwnUsage() }
 
 // Work counts the operations and bytes of a job, and its time.
 type Work struct {
@@ -88,15 +88,15 @@ func (o MountOptions) jobs() (list []job) {
 	for _, step := range []string{"create", "stat", "unlink"} {
 		list = append(list, job{name: step + " x4", run: n.step(step), needs: "create"})
 	}
-	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: testbed.FoldAfter})
+	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: harness.FoldAfter})
 	list = slices.Concat(list, o.newerJobs(), o.cliffJobs(), o.toolJobs())
 	want := slices.Clone(o.Jobs)
 	for _, j := range slices.Backward(list) {
-		if len(want) > 0 && j.needs != "" && testbed.HasWord(j.name, want) {
+		if len(want) > 0 && j.needs != "" && harness.HasWord(j.name, want) {
 			want = append(want, j.needs)
 		}
 	}
-	return slices.DeleteFunc(list, func(j job) bool { return !testbed.HasWord(j.name, want) })
+	return slices.DeleteFunc(list, func(j job) bool { return !harness.HasWord(j.name, want) })
 }
 
 // newerJobs are the jobs with small files, locks, and a file that two clients write.
@@ -106,7 +106,7 @@ func (o MountOptions) newerJobs() []job {
 	locks := &workers{count: 1 << 20, procs: 1, limit: o.Limit / 5}
 	shared := &workers{count: o.MiB << 20 / recordSize, procs: 2, limit: o.Limit / 2}
 	const write = "small files write x4"
-	list := []job{{name: write, run: small.step("small write"), background: testbed.FoldAfter}}
+	list := []job{{name: write, run: small.step("small write"), background: harness.FoldAfter}}
 	twice := func(name, suffix string, clients int, first, again func(context.Context, ...string) (Work, error)) {
 		list = append(list, job{name: name + suffix, run: first, clients: clients, remount: true, needs: write},
 			job{name: name + " again" + suffix, run: again, clients: clients, needs: name + suffix})
@@ -119,11 +119,11 @@ func (o MountOptions) newerJobs() []job {
 		twice("small files read", fmt.Sprintf(", %d clients", n), n, first, again)
 	}
 	list = append(list,
-		job{name: "small files synced x4", run: synced.step("small sync"), background: testbed.FoldAfter},
+		job{name: "small files synced x4", run: synced.step("small sync"), background: harness.FoldAfter},
 		job{name: "locks x1", run: locks.step("lock")},
 		job{name: "locks: write 4 KiB x1", run: locks.step("write 4 KiB")})
 	for _, how := range []string{"strided", "segments", "separate"} {
-		list = append(list, job{name: "shared file " + how + " x2", run: inRecords(shared.step(how)), clients: 2, background: testbed.FoldAfter})
+		list = append(list, job{name: "shared file " + how + " x2", run: inRecords(shared.step(how)), clients: 2, background: harness.FoldAfter})
 	}
 	return list
 }
@@ -142,8 +142,8 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 	if slices.ContainsFunc(o.Clients, func(n int) bool { return n < 1 }) {
 		return nil, fmt.Errorf("%v clients: want at least one: %w", o.Clients, rfs.ErrInvalid)
 	}
-	all := []testbed.Starter{{Name: o.bare(), Start: testbed.NewBare}, {Name: "null FUSE", Start: newNull}, testbed.RFS(o.Space)}
-	systems, err := testbed.Only(append(all, testbed.Peers(o.Progress)...), o.Only)
+	all := []harness.Starter{{Name: o.bare(), Start: harness.NewBare}, {Name: "null FUSE", Start: newNull}, harness.RFS(o.Space)}
+	systems, err := harness.Only(append(all, harness.Peers(o.Progress)...), o.Only)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +161,7 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 				fmt.Fprintf(o.Progress, "%-14s %-34s %s%s\n", m.System, m.Job, m.text(), m.counts())
 				out = append(out, m)
 			}
-			err := s.Use(ctx, o.Dir, func(sys testbed.System, _ string) error { return o.runJobs(ctx, sys, report) })
+			err := s.Use(ctx, o.Dir, func(sys harness.System, _ string) error { return o.runJobs(ctx, sys, report) })
 			if err != nil {
 				return out, fmt.Errorf("%s: %w", s.Name, err)
 			}
@@ -171,13 +171,13 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 }
 
 // runJobs runs all jobs on one file system.
-func (o MountOptions) runJobs(ctx context.Context, s testbed.System, report func(Measurement)) (err error) {
+func (o MountOptions) runJobs(ctx context.Context, s harness.System, report func(Measurement)) (err error) {
 	var dirs []string
 	_, flat := s.(*null)
 	jobs := slices.DeleteFunc(o.jobs(), func(j job) bool { return flat && j.dirs })
 	for i, j := range jobs {
 		if clients := max(j.clients, 1); j.remount || len(dirs) != clients {
-			if dirs, err = testbed.Remount(ctx, s, clients); err != nil {
+			if dirs, err = harness.Remount(ctx, s, clients); err != nil {
 				return err
 			}
 		}
@@ -188,7 +188,7 @@ func (o MountOptions) runJobs(ctx context.Context, s testbed.System, report func
 			}
 			defer stop()
 		}
-		traffic := testbed.CountsOf(s)
+		traffic := harness.CountsOf(s)
 		before, err := s.Usage()
 		if err != nil {
 			return err
@@ -197,7 +197,7 @@ func (o MountOptions) runJobs(ctx context.Context, s testbed.System, report func
 		if err != nil {
 			return fmt.Errorf("%s: %w", j.name, err)
 		}
-		after, err := testbed.WaitIdle(ctx, s, j.background)
+		after, err := harness.WaitIdle(ctx, s, j.background)
 		if err != nil {
 			return err
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"rfs/internal/testbed"
+	"rfs/bench/internal/harness"
 )
 
 // null is a FUSE file system with one directory and no bytes. It shows the cost of a mount with nothing
@@ -39,14 +39,14 @@ type nullFile struct {
 	at   atomic.Int64 // in the store
 }
 
-func newNull(_ context.Context, dir string) (testbed.System, error) {
+func newNull(_ context.Context, dir string) (harness.System, error) {
 	n := &null{RawFileSystem: fuse.NewDefaultRawFileSystem(), point: dir}
 	n.last.Store(fuse.FUSE_ROOT_ID)
 	return n, nil
 }
 
 // newNullOn is newNull with a store.
-func newNullOn(ctx context.Context, dir, store string) (testbed.System, error) {
+func newNullOn(ctx context.Context, dir, store string) (harness.System, error) {
 	s, err := newNull(ctx, dir)
 	if err == nil {
 		s.(*null).store, err = os.Create(store)

@@ -15,9 +15,9 @@ import (
 	"strings"
 	"time"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/config"
 	"rfs/internal/host"
-	"rfs/internal/testbed"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/transport"
@@ -187,7 +187,7 @@ func startPeer(ctx context.Context, name string, args []string) (_ *peerProcess,
 	if err != nil {
 		return nil, err
 	}
-	p.cmd = testbed.Command(ctx, args[0], append(args[1:], "--transport", name, "--listen", listen, "--key-file", key)...)
+	p.cmd = harness.Command(ctx, args[0], append(args[1:], "--transport", name, "--listen", listen, "--key-file", key)...)
 	p.cmd.Stderr = os.Stderr
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return nil, err

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
-	"rfs/internal/testbed"
 )
 
 // RingOptions say how much Measure measures of a mount's ring.
@@ -51,15 +51,15 @@ func (o RingOptions) Measure(ctx context.Context) (out []Measurement, err error)
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	for round := range o.Rounds {
 		for _, s := range []struct {
-			start func(context.Context, string) (testbed.System, error)
+			start func(context.Context, string) (harness.System, error)
 			jobs  []ringJob
 		}{
-			{testbed.NewBare, []ringJob{{writeJob, floorWay, "floor write", 0}, {readJob, floorWay, "floor read", 0}}},
+			{harness.NewBare, []ringJob{{writeJob, floorWay, "floor write", 0}, {readJob, floorWay, "floor read", 0}}},
 			{newNull, []ringJob{{"", "", "stream write", 0}, {loneJob, floorWay, "random read", 1}}},
-			{testbed.RFS(false).Start, []ringJob{{writeJob, fuseWay, "stream write", 0}, {readJob, fuseWay, "stream read", 0}, {loneJob, fuseWay, "random read", 1}}},
-			{testbed.RFS(false).Start, []ringJob{{writeJob, ringWay, "ring write", 0}, {readJob, ringWay, "ring read", 0}, {loneJob, ringWay, "ring random", 1}, {deepJob, ringWay, "ring deep", ringDepth / 2}}},
+			{harness.RFS(false).Start, []ringJob{{writeJob, fuseWay, "stream write", 0}, {readJob, fuseWay, "stream read", 0}, {loneJob, fuseWay, "random read", 1}}},
+			{harness.RFS(false).Start, []ringJob{{writeJob, ringWay, "ring write", 0}, {readJob, ringWay, "ring read", 0}, {loneJob, ringWay, "ring random", 1}, {deepJob, ringWay, "ring deep", ringDepth / 2}}},
 		} {
-			err := testbed.Starter{Start: s.start}.Use(ctx, tmp, func(sys testbed.System, dir string) error {
+			err := harness.Starter{Start: s.start}.Use(ctx, tmp, func(sys harness.System, dir string) error {
 				for _, j := range s.jobs {
 					m, err := o.run(ctx, sys, dir, j)
 					if err != nil {
@@ -81,7 +81,7 @@ func (o RingOptions) Measure(ctx context.Context) (out []Measurement, err error)
 }
 
 // run runs a job on a new mount.
-func (o RingOptions) run(ctx context.Context, s testbed.System, dir string, j ringJob) (m Measurement, err error) {
+func (o RingOptions) run(ctx context.Context, s harness.System, dir string, j ringJob) (m Measurement, err error) {
 	if err = s.Unmount(); err == nil && j.job == writeJob {
 		err = warm(dir, 2*o.MiB)
 	}
@@ -92,7 +92,7 @@ func (o RingOptions) run(ctx context.Context, s testbed.System, dir string, j ri
 	if err != nil {
 		return m, err
 	}
-	before, err := testbed.WaitIdle(ctx, s, 0)
+	before, err := harness.WaitIdle(ctx, s, 0)
 	if err != nil {
 		return m, err
 	}
@@ -111,7 +111,7 @@ func (o RingOptions) run(ctx context.Context, s testbed.System, dir string, j ri
 	if err != nil {
 		return m, err
 	}
-	after, err := testbed.WaitIdle(ctx, s, 0)
+	after, err := harness.WaitIdle(ctx, s, 0)
 	m = Measurement{System: j.way, Job: j.job, Work: Work{Ops: int64(done.Done * max(j.ops, 1)), Time: done.End.Sub(done.Start)}, Usage: after.Minus(before)}
 	if m.CPU += done.CPU; j.ops == 0 {
 		m.Bytes = m.Ops << 20

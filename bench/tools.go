@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/internal/testbed"
+	"rfs/bench/internal/harness"
 )
 
 // perDir is how many files a directory of the tree has, and how many subdirectories one of the upper two levels has.
@@ -61,7 +61,7 @@ func writeLog(p place) (task, error) {
 func (n *workers) shell(line string) func(context.Context, ...string) (Work, error) {
 	return func(ctx context.Context, dirs ...string) (Work, error) {
 		began := time.Now()
-		if out, err := testbed.Shell(ctx, dirs[0], line).CombinedOutput(); err != nil {
+		if out, err := harness.Shell(ctx, dirs[0], line).CombinedOutput(); err != nil {
 			return Work{}, fmt.Errorf("%w: %s", err, out)
 		}
 		return Work{Ops: int64(n.made[0]), Time: time.Since(began)}, nil
@@ -78,7 +78,7 @@ func (n *workers) watched(step, line string) func(context.Context, ...string) (W
 		if line == "" {
 			return n.step(step)(ctx, dir)
 		}
-		watcher := testbed.Shell(ctx, filepath.Join(dirs[1], filepath.Base(dir)), line)
+		watcher := harness.Shell(ctx, filepath.Join(dirs[1], filepath.Base(dir)), line)
 		watcher.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		if err := watcher.Start(); err != nil {
 			return Work{}, err

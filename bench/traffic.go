@@ -3,7 +3,7 @@ package bench
 import (
 	"fmt"
 
-	"rfs/internal/testbed"
+	"rfs/bench/internal/harness"
 )
 
 // Traffic is what a job has asked of a cluster of rfs.
@@ -14,8 +14,8 @@ type Traffic struct {
 }
 
 // trafficSince returns the traffic of a file system since it had the given counts.
-func trafficSince(s testbed.System, before testbed.Counts) Traffic {
-	n := testbed.CountsOf(s).Since(before)
+func trafficSince(s harness.System, before harness.Counts) Traffic {
+	n := harness.CountsOf(s).Since(before)
 	return Traffic{n.Commands, n.Reads, n.Stored}
 }
 

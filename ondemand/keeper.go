@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/agent"
 	"rfs/internal/config"
-	"rfs/internal/launch"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -93,7 +93,7 @@ func (k *keeper) launch(ctx context.Context) error {
 			close(k.ended)
 		}()
 	}()
-	for _, args := range launch.Commands(k.Nodes, k.Launch, exe, "ondemand", "node") {
+	for _, args := range agent.Commands(k.Nodes, k.Launch, exe, "ondemand", "node") {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		cmd.Stderr = log
 		in, err := cmd.StdinPipe()

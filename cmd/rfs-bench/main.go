@@ -1,52 +1,7 @@
-// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems, its ring, its cache, a broadcast, the
-// transports, a cluster as it fills, one that loses a target, and S3.
+// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems,
+// its ring, its cache, a broadcast, the transports, a cluster as it fills, one that loses a target, and S3.
 package main
 
-import (
-	"context"
-	"io"
-	"os"
-	"os/signal"
-	"syscall"
+import "rfs/bench/command"
 
-	"github.com/spf13/cobra"
-
-	"rfs/internal/cli"
-)
-
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends a clean-up that hangs
-	os.Exit(cli.Execute(ctx, newRoot()))
-}
-
-func newRoot() *cobra.Command {
-	root := &cobra.Command{
-		Use:     "rfs-bench",
-		Short:   "Measure a cluster of rfs, beside its ceilings and other file systems",
-		Long:    "rfs-bench cluster measures the cluster of a site. The other commands start one of their own on this machine.\nEach removes everything that it made, also after Ctrl-C.\n\n" + cli.ExitHelp,
-		Example: "  rfs-bench cluster --nodes 'node[01-32]' --dir /scratch/bench\n  rfs-bench mount\n  rfs-bench mount --json > today.json",
-	}
-	root.PersistentFlags().Bool("json", false, "print the results as JSON")
-	markdown := root.PersistentFlags().Bool("markdown", false, "print the table of results in Markdown")
-	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
-		if *markdown {
-			c.SetOut(cli.Markdown{Writer: c.OutOrStdout()})
-		}
-	}
-	root.AddCommand(newCluster(), newCompare(), newMount(), newPrograms(), newSweep(), newSweepWorker(), newRing(), newCache(), newBroadcast(), newTransport(), newGrowth(), newHeal(), newPast(), newSync(), newStage(), newS3(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
-	return root
-}
-
-// report prints the results of a measurement that has not failed: as a table, or with --json as JSON.
-func report[T any](c *cobra.Command, results T, err error, table func(io.Writer, T)) error {
-	if err != nil {
-		return err
-	}
-	if asJSON, _ := c.Flags().GetBool("json"); asJSON {
-		return cli.JSON(c.OutOrStdout(), results)
-	}
-	table(c.OutOrStdout(), results)
-	return nil
-}
+func main() { command.Main() }

@@ -14,8 +14,8 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/cmd/internal/broadcast"
 	"rfs/cmd/internal/staging"
+	"rfs/internal/agent"
 	"rfs/internal/cli"
-	"rfs/internal/launch"
 	"rfs/internal/swarm"
 	"rfs/ondemand"
 	"rfs/raftmeta/attr"
@@ -99,7 +99,7 @@ func prepareBroadcast(ctx context.Context, order *broadcast.Order, nodes string)
 	}
 	exe, err := os.Executable()
 	order.Agent = []string{exe, "job", "broadcast-node"}
-	return errors.Join(err, launch.Check(order.Nodes, order.Launch))
+	return errors.Join(err, agent.Check(order.Nodes, order.Launch))
 }
 
 func newJobBroadcastNode() *cobra.Command {

@@ -9,8 +9,8 @@
 //	examples/grafana/rfs.json       the same                                dashboard_test.go
 package reference
 
-//go:generate env RFS_WRITE_REFERENCE=1 go test -count 1 -run ^TestReference . ../../cmd/...
-//go:generate env RFS_WRITE_REFERENCE=1 go test -C ../../s3 -count 1 -run ^TestReference ./cmd/...
+//go:generate env RFS_WRITE_REFERENCE=1 go test -count 1 -run ^TestReference . ../../cmd/... ../../bench/command
+//go:generate env RFS_WRITE_REFERENCE=1 go test -C ../../s3 -count 1 -run ^TestReference ./cmd/... ./bench/command
 
 import (
 	"fmt"

@@ -14,7 +14,7 @@ rig: ## download the RDMA rig's kernel with soft-RoCE, outside the tree
 
 test-dpdk: ## test RoCE over DPDK, on ports of shared memory: it needs no device and no huge pages
 	@scripts/rig/deps.sh
-	go test -tags dpdk ./cgo/dpdk ./verbs/roce/dpdk && go test -tags dpdk -run TestPort ./bench ./cmd/rfs-bench
+	go test -tags dpdk ./cgo/dpdk ./verbs/roce/dpdk && go test -tags dpdk -run TestPort ./bench ./bench/command
 	@[ "$$(id -u)" = 0 ] || { echo "test-dpdk: the cluster takes root, and is left out"; exit 0; }; \
 	dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; \
 	go build -tags dpdk -o "$$dir/" ./cmd/rfs ./cmd/rfsd && unshare --net scripts/rig/dpdk.sh "$$dir"

@@ -5,8 +5,8 @@ import (
 	"io"
 	"path/filepath"
 
+	"rfs/internal/agent"
 	"rfs/internal/cli"
-	"rfs/internal/launch"
 	"rfs/ondemand"
 	"rfs/placement"
 )
@@ -18,7 +18,7 @@ func CheckOndemand(s *ondemand.Cluster) error {
 			return cli.Usage("--%s %q: want a path that begins with /, as all nodes use it", dir.flag, dir.path)
 		}
 	}
-	if err := launch.Check(s.Nodes, s.Launch); err != nil {
+	if err := agent.Check(s.Nodes, s.Launch); err != nil {
 		return err
 	}
 	n := len(s.Nodes)
@@ -35,7 +35,7 @@ func CheckOndemand(s *ondemand.Cluster) error {
 	if scheme.Width() > n {
 		return cli.Usage("--scheme %s needs %d nodes, and there are %d: %s would fit", s.Scheme, scheme.Width(), n, ondemand.SchemeFor(n))
 	}
-	if s.Launch == "" && !launch.InSlurm() {
+	if s.Launch == "" && !agent.InSlurm() {
 		return cli.Usage("this is not a Slurm job: say with --launch which command runs another one on a node, like \"ssh {node}\"")
 	}
 	return nil

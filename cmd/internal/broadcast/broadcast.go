@@ -32,8 +32,8 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/agent"
 	"rfs/internal/base/pause"
-	"rfs/internal/launch"
 	"rfs/internal/swarm"
 )
 
@@ -50,7 +50,7 @@ const (
 type Order struct {
 	Job, Path string
 	Nodes     []string
-	Launch    string   // see launch.Commands
+	Launch    string   // see agent.Commands
 	Agent     []string // the command that runs Agent.Serve
 	// Progress is called from time to time with the plan, and the bytes that the nodes have on average.
 	Progress func(plan *swarm.Summary, cached int64)
@@ -153,7 +153,7 @@ func (r *round) launch(life context.Context) error {
 	for i, name := range r.Nodes {
 		r.index[name] = i
 	}
-	for i, args := range launch.Commands(r.Nodes, r.Launch, r.Agent...) {
+	for i, args := range agent.Commands(r.Nodes, r.Launch, r.Agent...) {
 		nodes, said := r.Nodes, new(lastLine)
 		if r.Launch != "" {
 			nodes = nodes[i : i+1]

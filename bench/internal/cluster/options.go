@@ -1,0 +1,160 @@
+// Package cluster owns a run of rfs-bench cluster: which phases run on the nodes of a site, in which order, and what bounds each.
+//
+//	cluster   the run: options, layers, jobs on files, ceilings
+//	  report       its results: verdict, table, CSV, page, comparison
+//	  load         the worker of a node, and its ranks
+//	  crew         the workers' processes, and their orders
+package cluster
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"rfs/bench/internal/cluster/crew"
+	"rfs/bench/internal/cluster/report"
+	"rfs/internal/agent"
+	"rfs/internal/cli"
+)
+
+// WorkerCommand is the command of rfs-bench that runs a worker.
+const WorkerCommand = "cluster-worker"
+
+// ssh starts a worker outside Slurm. Nobody could type a password for a thousand nodes.
+const ssh = "ssh -T -x -o BatchMode=yes -o ConnectTimeout=20 {node}"
+
+// maxRanks and maxTransfer bound the memory of a worker, in which each rank has a buffer.
+const (
+	maxRanks    = 4096
+	maxTransfer = 1 << 30
+)
+
+// Options describe a run.
+type Options struct {
+	Nodes   []string // default: this machine
+	Launch  string   // see agent.Commands; default: srun inside a Slurm job, else ssh
+	Program string   // rfs-bench on the nodes; default: the path of this one
+	Config  string   // of rfs on the nodes; default: each node's own
+	Dir     string
+	Against []string // DIR=NAME
+	Only    []string // words, of which a phase's name or layer must have one; default: all
+	report.Settings
+	Progress io.Writer
+}
+
+func (o *Options) validate() error {
+	var errs []error
+	bad := func(format string, args ...any) { errs = append(errs, cli.Usage(format, args...)) }
+	if o.Dir == "" {
+		bad("--dir is missing: name a directory that all nodes have, like /scratch/bench")
+	}
+	if o.Ranks < 0 || o.Ranks > maxRanks {
+		bad("--tasks-per-node %d: want 1 to %d", o.Ranks, maxRanks)
+	}
+	if o.Transfer < 4096 || o.Transfer%4096 != 0 || o.Transfer > maxTransfer {
+		bad("--transfer-size of %d bytes: want a multiple of 4 KiB, up to %s", o.Transfer, cli.Bytes(maxTransfer))
+	}
+	if o.Block < o.Transfer || o.Block > 1<<44 {
+		bad("--block-size %s: want between --transfer-size, which is %s, and 16 TiB", cli.Bytes(o.Block), cli.Bytes(o.Transfer))
+	}
+	for _, n := range []struct {
+		flag  string
+		value int64
+	}{{"segments", o.Segments}, {"items", o.Items}, {"repetitions", int64(o.Repetitions)}} {
+		if n.value < 1 || n.value > 1e8 {
+			bad("--%s %d: want 1 to 100 000 000", n.flag, n.value)
+		}
+	}
+	if o.Stonewall < 0 {
+		bad("--stonewall %v: want a time, or 0 for none", o.Stonewall)
+	}
+	if o.Launch != "" && len(o.Nodes) == 0 {
+		bad("--launch needs --nodes")
+	}
+	for _, word := range o.Only {
+		if !slices.ContainsFunc(PhaseNames(), func(name string) bool { return strings.Contains(name, word) }) {
+			bad("--only %q: want words of %s", word, strings.Join(PhaseNames(), ", "))
+		}
+	}
+	return errors.Join(append(errs, agent.Check(o.Nodes, o.Launch))...)
+}
+
+// PhaseNames returns the names of the layers, and those of the phases on files.
+func PhaseNames() []string {
+	names := []string{memoryLayer, networkLayer, diskLayer, metadataLayer}
+	for _, j := range jobs(report.Settings{Transfer: 1}) {
+		for _, p := range j.phases {
+			if p.name != "" {
+				names = append(names, p.name)
+			}
+		}
+	}
+	return append(names, report.Files, report.Scaling)
+}
+
+// wants reports whether --only allows one of the names.
+func (o *Options) wants(names ...string) bool {
+	all := strings.Join(names, ",")
+	return len(o.Only) == 0 || slices.ContainsFunc(o.Only, func(word string) bool { return strings.Contains(all, word) })
+}
+
+// systems returns the measured directories. Those without a name get the type of their file system later.
+func (o *Options) systems() (list []report.System, err error) {
+	list = []report.System{{Dir: o.Dir}}
+	for _, s := range o.Against {
+		other := report.System{Dir: s}
+		if i := strings.LastIndex(s, "="); i > 0 && !strings.Contains(s[i:], "/") {
+			other = report.System{Dir: s[:i], Name: s[i+1:]}
+		}
+		list = append(list, other)
+	}
+	for i := range list {
+		if list[i].Dir, err = filepath.Abs(list[i].Dir); err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(list[:i], func(s report.System) bool { return s.Dir == list[i].Dir }) {
+			return nil, cli.Usage("--against %s: that directory is measured already", list[i].Dir)
+		}
+	}
+	return list, nil
+}
+
+// processes returns those that run the workers. It fills in o.Nodes.
+func (o *Options) processes() (list []crew.Process, err error) {
+	program := o.Program
+	if program == "" {
+		if program, err = os.Executable(); err != nil {
+			return nil, err
+		}
+	}
+	how := o.Launch
+	switch {
+	case len(o.Nodes) == 0:
+		host, err := os.Hostname()
+		o.Nodes = []string{host}
+		return []crew.Process{crew.Command(o.Nodes, []string{program, WorkerCommand, "--", host})}, err
+	case how == "" && agent.InSlurm():
+		return []crew.Process{crew.Command(o.Nodes, agent.Commands(o.Nodes, "", program, WorkerCommand)[0])}, nil
+	case how == "":
+		how = ssh
+	}
+	if filepath.Base(strings.Fields(how)[0]) == "ssh" { // a shell on the node reads the words
+		program = "'" + strings.ReplaceAll(program, "'", `'\''`) + "'"
+	}
+	for i, argv := range agent.Commands(o.Nodes, how, program, WorkerCommand) {
+		list = append(list, crew.Command(o.Nodes[i:i+1], argv))
+	}
+	return list, nil
+}
+
+// roundTime is how long a layer is measured at a time.
+func (o *Options) roundTime() time.Duration {
+	if o.Stonewall == 0 {
+		return time.Second
+	}
+	return min(max(o.Stonewall/10, 10*time.Millisecond), 3*time.Second)
+}

@@ -1,0 +1,139 @@
+// Package harness starts the file systems that rfs-bench compares on one machine, mounts them, and counts what they do.
+// They are a cluster of rfs in this process, GlusterFS, MooseFS, and any directory. Each keeps its store below a
+// directory of its own, in memory or on a disk.
+//
+// This process serves the mounts of rfs. So a load that maps files, or runs programs from a mount, needs a process of
+// its own.
+package harness
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"rfs"
+	"rfs/internal/base/pause"
+)
+
+// A System is a file system under test, with its store.
+type System interface {
+	// Mount mounts the file system for some clients, and returns their mount points.
+	Mount(ctx context.Context, clients int) (dirs []string, err error)
+	Unmount() error
+	// Usage returns what the processes of the file system have used so far.
+	Usage() (Usage, error)
+	// Close unmounts and ends the file system; the caller removes its store.
+	Close() error
+}
+
+// A Starter starts a file system below an empty directory.
+type Starter struct {
+	Name  string
+	Start func(ctx context.Context, dir string) (System, error)
+}
+
+// Peers returns the other distributed file systems that can run here, and says on progress which cannot.
+func Peers(progress io.Writer) (list []Starter) {
+	if CanRun("glusterd") {
+		list = append(list, Starter{"GlusterFS 4+2", NewGluster})
+	} else {
+		fmt.Fprintln(progress, "GlusterFS is left out: it needs root and the package glusterfs-server")
+	}
+	if CanRun("mfsmaster", "mfschunkserver", "mfsmount", "ip") {
+		list = append(list, Starter{"MooseFS x3", newMoose})
+	} else {
+		fmt.Fprintln(progress, "MooseFS is left out: it needs root and the packages moosefs-master, moosefs-chunkserver and moosefs-client")
+	}
+	return list
+}
+
+// Only returns the file systems that have one of the words in their names. Without words it returns all.
+func Only(all []Starter, words []string) (list []Starter, _ error) {
+	var names []string
+	for _, s := range all {
+		if names = append(names, s.Name); HasWord(s.Name, words) {
+			list = append(list, s)
+		}
+	}
+	if len(list) == 0 {
+		return nil, fmt.Errorf("no file system here has one of the words %q in its name; there are %s: %w", words, strings.Join(names, ", "), rfs.ErrInvalid)
+	}
+	return list, nil
+}
+
+// HasWord reports whether a name has one of the words, or there are no words. At the start of the name case does not
+// matter. Elsewhere it does, so that "rfs" is not in "GlusterFS".
+func HasWord(name string, words []string) bool {
+	return len(words) == 0 || slices.ContainsFunc(words, func(w string) bool {
+		return strings.Contains(name, w) || strings.HasPrefix(strings.ToLower(name), strings.ToLower(w))
+	})
+}
+
+// Use starts the file system in a new directory below parent, calls do, and removes all of it again.
+// An empty parent stands for memory.
+func (st Starter) Use(ctx context.Context, parent string, do func(s System, dir string) error) (err error) {
+	if parent, err = filepath.Abs(cmp.Or(parent, "/dev/shm")); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(parent, "rfs-bench-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	s, err := st.Start(ctx, dir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	return do(s, dir)
+}
+
+// Remount replaces the mounts of a file system by new ones, which have nothing in their caches.
+func Remount(ctx context.Context, s System, clients int) (dirs []string, _ error) {
+	if err := s.Unmount(); err != nil {
+		return nil, err
+	}
+	return s.Mount(ctx, clients)
+}
+
+// FoldAfter is when rfs has begun to fold the overlays of a job.
+const FoldAfter = 6 * time.Second
+
+// WaitIdle waits until the file system has finished the background work of the last job, and
+// returns its usage by then. So the work counts for that job, and does not slow the next one.
+// The file system is idle if it hardly used the CPU in the last interval, and the time in which
+// background work begins has passed.
+func WaitIdle(ctx context.Context, s System, background time.Duration) (Usage, error) {
+	const interval, idleCPU, timeout = 250 * time.Millisecond, 25 * time.Millisecond, 30 * time.Second
+	last, err := s.Usage()
+	began := time.Now()
+	for idle := false; err == nil && !(idle && time.Since(began) > background) && time.Since(began) < timeout; {
+		if !pause.For(ctx, interval) {
+			return last, context.Cause(ctx)
+		}
+		var now Usage
+		now, err = s.Usage()
+		idle, last = now.CPU-last.CPU < idleCPU, now
+	}
+	return last, err
+}
+
+// Bare is a directory without any of the file systems.
+type Bare struct{ Dir string }
+
+// NewBare returns the directory as it is.
+func NewBare(_ context.Context, dir string) (System, error) { return Bare{dir}, nil }
+
+func (m Bare) Mount(_ context.Context, clients int) ([]string, error) {
+	return slices.Repeat([]string{m.Dir}, clients), nil
+}
+func (m Bare) Unmount() error        { return nil }
+func (m Bare) Usage() (Usage, error) { return Usage{}, nil }
+func (m Bare) Close() error          { return nil }

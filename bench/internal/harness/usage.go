@@ -1,0 +1,67 @@
+package harness
+
+import (
+	"errors"
+	"runtime/metrics"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	"rfs/internal/host"
+)
+
+// Usage counts the resources that processes have used so far.
+type Usage struct {
+	CPU      time.Duration `json:"cpu_ns"`
+	Syscalls int64         `json:"syscalls"` // only calls that read or write
+	Copied   int64         `json:"copied"`   // bytes that the kernel copied for these calls
+	Allocs   int64         `json:"allocs"`   // objects on the heap; only of this process
+}
+
+// Plus returns the sum of two usages.
+func (u Usage) Plus(v Usage) Usage {
+	return Usage{u.CPU + v.CPU, u.Syscalls + v.Syscalls, u.Copied + v.Copied, u.Allocs + v.Allocs}
+}
+
+// Minus returns the usage since an earlier one.
+func (u Usage) Minus(v Usage) Usage {
+	return u.Plus(Usage{-v.CPU, -v.Syscalls, -v.Copied, -v.Allocs})
+}
+
+// OwnUsage returns the usage of this process.
+func OwnUsage() (Usage, error) {
+	p, err := procfs.Self()
+	if err != nil {
+		return Usage{}, err
+	}
+	out, err1 := ioUsage(p)
+	cpu, err2 := host.ProcessCPU()
+	out.CPU = cpu
+	s := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}}
+	metrics.Read(s)
+	out.Allocs = int64(s[0].Value.Uint64())
+	return out, errors.Join(err1, err2)
+}
+
+// usageOf returns the usage of other processes together. Their CPU time is in ticks of 10 ms.
+func usageOf(pids []int) (sum Usage, err error) {
+	for _, pid := range pids {
+		p, err := procfs.NewProc(pid)
+		if err != nil {
+			return sum, err
+		}
+		u, err1 := ioUsage(p)
+		s, err2 := p.Stat()
+		if err := errors.Join(err1, err2); err != nil {
+			return sum, err
+		}
+		u.CPU = time.Duration(s.CPUTime() * float64(time.Second))
+		sum = sum.Plus(u)
+	}
+	return sum, nil
+}
+
+func ioUsage(p procfs.Proc) (Usage, error) {
+	n, err := p.IO()
+	return Usage{Syscalls: int64(n.SyscR + n.SyscW), Copied: int64(n.RChar + n.WChar)}, err
+}

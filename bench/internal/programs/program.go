@@ -1,0 +1,112 @@
+package programs
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"rfs"
+	"rfs/bench/internal/harness"
+	"rfs/internal/cli"
+)
+
+//go:embed python/*.py python/programs/*.py
+var scripts embed.FS
+
+// A Program is a file of python/programs.
+type Program struct {
+	Name  string
+	Title string // its first line, with the sizes of scale 1
+}
+
+// All returns all programs, by name.
+func All() (list []Program) {
+	files, _ := fs.Glob(scripts, "python/programs/*.py") // embedded files have no errors
+	for _, file := range files {
+		text, _ := scripts.ReadFile(file)
+		title, _, _ := strings.Cut(string(text), "\n")
+		list = append(list, Program{strings.TrimSuffix(path.Base(file), ".py"), strings.Trim(title, `"`)})
+	}
+	return list
+}
+
+// named returns the names of the programs that have one of the words in them. Without words it returns all.
+func named(words []string) (names []string, _ error) {
+	for _, p := range All() {
+		names = append(names, p.Name)
+	}
+	for _, w := range words {
+		if !slices.ContainsFunc(names, func(name string) bool { return harness.HasWord(name, []string{w}) }) {
+			return nil, cli.Usage("no program has %q in its name; the programs are %s", w, strings.Join(names, ", "))
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !harness.HasWord(name, words) }), nil
+}
+
+// An installed program can run on this machine.
+type installed struct {
+	name   string
+	python string
+	home   string // has the scripts and the temporary files
+	scale  float64
+	sums   map[string]uint32 // of each step's results, from its first run
+}
+
+// An outcome is the output of python/step.py.
+type outcome struct {
+	Missing string        `json:"missing"` // a module or command
+	Time    time.Duration `json:"ns"`
+	Sum     uint32        `json:"sum"`
+	Used    int64         `json:"used"`
+}
+
+// findPython looks for a Python that has the program's modules: the user's, then the system's. If neither has, it
+// returns what is missing.
+func (p *installed) findPython(ctx context.Context) (missing string, _ error) {
+	missing = "python3"
+	for _, p.python = range []string{"python3", "/usr/bin/python3"} {
+		if _, err := exec.LookPath(p.python); err != nil {
+			continue
+		}
+		o, err := p.step(ctx, "import", p.home)
+		if missing = o.Missing; err != nil || missing == "" {
+			return "", err
+		}
+	}
+	return missing, nil
+}
+
+// step carries out a step in the program's directory below dir. It fails if the step has had other results before.
+func (p *installed) step(ctx context.Context, step, dir string) (o outcome, _ error) {
+	c := harness.Command(ctx, p.python, filepath.Join(p.home, "python/step.py"), p.name, step, filepath.Join(dir, p.name), fmt.Sprint(p.scale))
+	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
+	c.Env = append(os.Environ(), "TMPDIR="+p.home, "OPENBLAS_NUM_THREADS=1") // its idle threads spin
+	var stderr bytes.Buffer
+	c.Stderr = &stderr
+	out, err := c.Output()
+	if ctx.Err() != nil {
+		return o, context.Cause(ctx)
+	}
+	if err == nil {
+		err = json.Unmarshal(out, &o)
+	}
+	if err != nil {
+		return o, fmt.Errorf("%s: %s: %w\n%s", p.name, step, err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	if want, ok := p.sums[step]; ok && o.Sum != want {
+		return o, fmt.Errorf("%s: %s: the results differ from those on %s: %w", p.name, step, reference, rfs.ErrCorrupt)
+	}
+	p.sums[step] = o.Sum
+	return o, nil
+}
